@@ -74,8 +74,8 @@ test("only a replica's own pages and those of allowed origins can use it", {
   const rebound = await browser.open(`http://rebound.test:${port}/`);
   await closed(pagesBefore);
 
-  const founding = ['--id', '1', '--peers', `1=${own}`, '--data', join(t.testdir({}), 'data')];
-  await new KvdProcess(t, [...founding, '--allow-origin', `http://127.0.0.1:${allowedPort}`]).ready();
+  const bootstrapFlags = ['--id', '1', '--peers', `1=${own}`, '--data', join(t.testdir({}), 'data')];
+  await new KvdProcess(t, [...bootstrapFlags, '--allow-origin', `http://127.0.0.1:${allowedPort}`]).ready();
   await untilReady(port);
   t.equal((await http(port, 'PUT', '/v1/kv/secret', { body: 'kept' })).status, 200);
 

@@ -151,8 +151,15 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
     await page.getByRole('alert').getByText('No replica is responding').waitFor();
     shown.length = 0;
     const other = localClusterDirectory(t);
-    const founded = await runProgram(kvctlBin, ['cluster', '--dir', other, 'up', '--port', String(port)]);
-    t.equal(founded.code, 0, founded.stderr);
+    const bootstrapped = await runProgram(kvctlBin, [
+      'cluster',
+      '--dir',
+      other,
+      'up',
+      '--port',
+      String(port),
+    ]);
+    t.equal(bootstrapped.code, 0, bootstrapped.stderr);
     await page
       .getByRole('alert')
       .getByText('A different cluster is now running at this address. The data')

@@ -198,8 +198,9 @@ test('a usage error exits with code 2 and a one-line explanation', async (t) => 
   const kvd = await new KvdProcess(t, one(port, data)).ready();
   await kvd.kill('SIGTERM');
   const others = `1=127.0.0.1:${port},2=127.0.0.1:1`;
-  const founding = /belongs to a cluster founded by '1=.*', but the founding members given are '1=.*,2=/;
-  await refuses(t, ['--id', '1', '--peers', others, '--data', data], 2, founding);
+  const initialMembersDiffer =
+    /belongs to a cluster founded by '1=.*', but the founding members given are '1=.*,2=/;
+  await refuses(t, ['--id', '1', '--peers', others, '--data', data], 2, initialMembersDiffer);
   const help = new KvdProcess(t, ['--help']);
   t.equal(await help.ended, 0);
   t.match(help.stdout, /--election-timeout-ms/);

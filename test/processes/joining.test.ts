@@ -70,11 +70,11 @@ test('a replica joins a running cluster, becomes a voter, changes its address, i
   const directory = t.testdir({});
   const ports = await freePorts(5);
   const [first = 0, , , fourth = 0, elsewhere = 0] = ports;
-  const founders = ports.slice(0, 3);
+  const initialMembers = ports.slice(0, 3);
   const data = (id: number): string => join(directory, `${id}`);
   const run = (id: number, ...more: readonly string[]): KvdProcess =>
     new KvdProcess(t, ['--id', `${id}`, '--data', data(id), ...more], FAST);
-  const asked = founders.map((port) => `127.0.0.1:${port}`).join(',');
+  const asked = initialMembers.map((port) => `127.0.0.1:${port}`).join(',');
 
   const early = run(4, '--join', asked, '--listen', `127.0.0.1:${fourth}`);
   await until(() => early.stderr.includes('join-waits'), 'its log to say that nobody answers');
@@ -87,7 +87,7 @@ test('a replica joins a running cluster, becomes a voter, changes its address, i
     /knows none of its members yet: --join must be given/,
   );
 
-  await Promise.all(founders.map((_, i) => run(i + 1, '--peers', peersOf(founders)).ready()));
+  await Promise.all(initialMembers.map((_, i) => run(i + 1, '--peers', peersOf(initialMembers)).ready()));
   await untilReady(first);
   for (let i = 0; i < 20; i += 1) await http(first, 'PUT', `/v1/kv/k${i}`, { body: `v${i}` });
   const joined = run(4, '--join', asked, '--listen', `127.0.0.1:${fourth}`);
@@ -163,8 +163,8 @@ test('a cluster whose membership changed since bootstrap moves to new addresses 
     new KvdProcess(t, ['--id', `${id}`, '--data', join(directory, data), ...more], FAST);
   const run = (id: number, ...more: readonly string[]): Promise<KvdProcess> =>
     start(id, `${id}`, more).ready();
-  const founder = ['--peers', `1=${at(old)}`];
-  let running = [await run(1, ...founder)];
+  const initialMember = ['--peers', `1=${at(old)}`];
+  let running = [await run(1, ...initialMember)];
   const add = async (id: number, to: number): Promise<void> => {
     const [port] = ports.splice(0, 1);
     running.push(await run(id, '--join', at(to), '--listen', at(port)));
@@ -214,7 +214,7 @@ test('a cluster whose membership changed since bootstrap moves to new addresses 
   await add(4, first);
   await change(first, { type: 'remove', id: 2 });
   t.equal(await two.ended, 6);
-  const stranger = await start(1, 'stranger', founder).ready();
+  const stranger = await start(1, 'stranger', initialMember).ready();
   const now = await move([1, 3, 4], peers);
   t.pass('replica 3 was away, and did not know of replica 4');
   await running[2]?.kill('SIGTERM');

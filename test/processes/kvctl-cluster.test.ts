@@ -16,14 +16,14 @@ t.test('kvctl cluster starts, pauses, kills, extends and stops a local cluster',
   const cluster = (...args: string[]) =>
     runProgram(kvctlBin, ['-o', 'json', 'cluster', '--dir', dir, ...args]);
   t.equal((await cluster('status')).code, 4, 'there is no cluster yet');
-  const founding = ['--replicas', '1', '--port', String(port)];
+  const bootstrapFlags = ['--replicas', '1', '--port', String(port)];
   // The first flag applies only at bootstrap, so a replica that is added later does not get it.
   const flags = ['--accept-quorum', '1', '--log-level', 'warn'];
-  const up = await cluster('up', ...founding, '--', ...flags);
+  const up = await cluster('up', ...bootstrapFlags, '--', ...flags);
   t.match(jsonLines(up), [{ id: 1, state: 'running', pid: Number }], up.stderr);
   if (process.platform === 'linux')
     t.match(environmentOf(Number(jsonLines(up)[0]?.['pid'])), MEMORY_SETTINGS, 'it bounds its memory');
-  t.same(await cluster('up', ...founding, '--', ...flags), {
+  t.same(await cluster('up', ...bootstrapFlags, '--', ...flags), {
     ...up,
     stderr: `the cluster in ${dir} is already up\n`,
   });
@@ -69,7 +69,7 @@ t.test('kvctl cluster starts, pauses, kills, extends and stops a local cluster',
   t.equal((await cluster('status')).code, 0, 'status does not miss a removed replica');
   t.equal((await cluster('restart', '2')).code, 2, 'a removed replica cannot be started again');
   const other = path.join(dir, 'other');
-  const taken = await runProgram(kvctlBin, ['cluster', 'up', ...founding, '--dir', other]);
+  const taken = await runProgram(kvctlBin, ['cluster', 'up', ...bootstrapFlags, '--dir', other]);
   t.equal(taken.code, 4);
   t.match(taken.stderr, new RegExp(`port ${port} is in use`));
   t.match(jsonLines(await cluster('down')), [{ state: 'stopped' }]);

@@ -281,15 +281,15 @@ test('the replica that bootstrapped a cluster restarts first, with an empty disk
   const before = await statusOf(first);
   let running = start.all();
   /** Stops all replicas, and starts the one that bootstrapped the cluster on an empty disk. */
-  const loseFounder = async (): Promise<KvdProcess> => {
+  const loseInitialMember = async (): Promise<KvdProcess> => {
     await Promise.all(running.map((kvd) => kvd.kill('SIGTERM')));
     rmSync(data(1), { recursive: true });
-    const founder = await start.one(1);
+    const initialMember = await start.one(1);
     await untilReady(first);
     t.equal((await http(first, 'GET', '/v1/kv/a')).status, 404, 'it cannot know of the others');
-    return founder;
+    return initialMember;
   };
-  const founder = await loseFounder();
+  const founder = await loseInitialMember();
   await t.rejects(
     kv.get('a'),
     /this is cluster .*, not /,
@@ -305,7 +305,7 @@ test('the replica that bootstrapped a cluster restarts first, with an empty disk
   await until(async () => (await http(first, 'GET', '/v1/kv/a')).text === 'kept', 'its data');
   t.match(founder.stderr, /directory-set-aside.*founded cluster .* but it is a member of cluster/);
 
-  const writer = await loseFounder();
+  const writer = await loseInitialMember();
   t.equal((await http(first, 'PUT', '/v1/kv/b', { body: 'new' })).status, 200);
   running = [await start.one(2), await start.one(3)];
   t.equal(await writer.ended, 6, 'what somebody has written is not put away');

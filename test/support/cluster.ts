@@ -285,9 +285,12 @@ export class TestCluster {
   private discoveryFlags(id: number): string[] {
     const { replicas, witnesses = [] } = this.options;
     if (id <= replicas) {
-      const founders = this.ids.slice(0, replicas);
+      const initialMembers = this.ids.slice(0, replicas);
       const roleOf = (peer: number): string => (witnesses.includes(peer) ? '/witness' : '');
-      return ['--peers', founders.map((peer) => `${peer}=${this.address(peer)}${roleOf(peer)}`).join(',')];
+      return [
+        '--peers',
+        initialMembers.map((peer) => `${peer}=${this.address(peer)}${roleOf(peer)}`).join(','),
+      ];
     }
     const others = this.running.filter((other) => other !== id).map((other) => this.address(other));
     return ['--join', others.join(','), '--listen', this.address(id), ...(this.joinFlags.get(id) ?? [])];

@@ -45,7 +45,7 @@ export async function openReplica(
     disk,
     {
       replicaId: id,
-      founding: REPLICAS.map((peer) => `${peer}=${addressOf(peer)}`).join(','),
+      initialCluster: REPLICAS.map((peer) => `${peer}=${addressOf(peer)}`).join(','),
       state: stateOptions,
       newIncarnation: () => String(id).repeat(32),
     },
@@ -56,9 +56,9 @@ export async function openReplica(
     {
       ...options,
       witness: false,
-      founding: REPLICAS.map((peer) => ({ id: peer, address: addressOf(peer) })),
+      initialMembers: REPLICAS.map((peer) => ({ id: peer, address: addressOf(peer) })),
       newClusterId: 'c'.repeat(32),
-      mayFound: true,
+      mayBootstrap: true,
       address: addressOf(id),
     },
     {

@@ -5,7 +5,7 @@ import t from 'tap';
 import { Entry } from '../src/entry.js';
 import { ObjectSnapshotter } from '../src/replicate/snapshotter.js';
 import { ObjectStateMachine } from '../src/replicate/machine.js';
-import { type SnapshotHead, ObjectKeys } from '../src/replicate/object-keys.js';
+import { type SnapshotManifest, ObjectKeys } from '../src/replicate/object-keys.js';
 
 const places = new ObjectKeys('x');
 const machine = ObjectStateMachine.create(() => null, {}, 1);
@@ -20,7 +20,7 @@ function entryOf(key: string, value: string): Entry {
  * many times a transaction wrote the key.
  */
 function setUp(through: number) {
-  const head: SnapshotHead = { id: 'old', through, parts: 1, bytes: 1, hash: '' };
+  const manifest: SnapshotManifest = { id: 'old', through, parts: 1, bytes: 1, hash: '' };
   const done: string[] = [];
   const writes = {
     put: () => Promise.resolve({ revision: 8 }),
@@ -31,36 +31,36 @@ function setUp(through: number) {
       return Promise.resolve({ revision: 8, succeeded: true, results: [] });
     },
   };
-  const me = entryOf(`${places.copies}me`, '1');
+  const me = entryOf(`${places.instances}me`, '1');
   const copies = { signal: new AbortController().signal, entries: () => [me], get: () => me };
-  const log = { get: () => entryOf(places.head, JSON.stringify(head)) };
+  const log = { get: () => entryOf(places.manifest, JSON.stringify(manifest)) };
   const parts = [{ writes }, places, { id: 'me' }, copies, log] as unknown;
   const caretaker = new ObjectSnapshotter(...(parts as ConstructorParameters<typeof ObjectSnapshotter>));
-  return { caretaker, head, wrote: (what: string) => done.filter((each) => each === what).length };
+  return { caretaker, head: manifest, wrote: (what: string) => done.filter((each) => each === what).length };
 }
 
 t.test('a snapshot never replaces a newer one', async (t) => {
   const { caretaker, wrote } = setUp(2_000);
   caretaker.onSnapshotMarker(1_000, 'me', machine);
   await endOfTurn();
-  t.equal(wrote(places.head), 0, 'the entries between them are trimmed');
+  t.equal(wrote(places.manifest), 0, 'the entries between them are trimmed');
   caretaker.onSnapshotMarker(3_000, 'me', machine);
   await endOfTurn();
-  t.equal(wrote(places.head), 1);
+  t.equal(wrote(places.manifest), 1);
 });
 
 t.test('an instance that skipped its own snapshot marker still takes later snapshots', async (t) => {
-  const { caretaker, head, wrote } = setUp(0);
+  const { caretaker, head: manifest, wrote } = setUp(0);
   const countThousand = async (): Promise<void> => {
     for (let i = 0; i < 1_000; i += 1) caretaker.countAppliedEntry(1);
-    await caretaker.saveIfDue(head);
+    await caretaker.saveIfDue(manifest);
   };
   await countThousand();
   t.equal(wrote('append'), 1, 'a mark');
   await countThousand();
   t.equal(wrote('append'), 1, 'one mark at a time');
   caretaker.onSnapshotLoaded();
-  await caretaker.saveIfDue(head);
+  await caretaker.saveIfDue(manifest);
   t.equal(wrote('append'), 1, 'a snapshot was just made');
   await countThousand();
   t.equal(wrote('append'), 2);

@@ -5,7 +5,7 @@
  * corrupt, and why.
  */
 import { damaged, type LoadedLog, loadFrom, type OrderedStore, writeAll } from '@kvd/storage';
-import { formatStateOps, freshState, type LoadedState, loadState } from '@kvd/state';
+import { initialStateOps, freshState, type LoadedState, loadState } from '@kvd/state';
 import type { DirectoryDisk } from './directory-disk.js';
 import { recordRepair } from './repairs.js';
 import { damageReasonOf, readMarkerFile, openDatabase } from './open-helpers.js';
@@ -25,7 +25,7 @@ export async function createState(disk: DirectoryDisk): Promise<OpenedState> {
   // Values of an earlier state must not be mistaken for this one's.
   disk.remove(['values']);
   const store = await openDatabase(disk, () => disk.openState(true));
-  await writeAll(store, formatStateOps());
+  await writeAll(store, initialStateOps());
   return { store, loaded: freshState() };
 }
 

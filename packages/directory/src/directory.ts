@@ -19,7 +19,7 @@ import {
   type CompactableStore,
   damaged,
   DirectoryError,
-  formatLogOps,
+  initialLogOps,
   formatAckFile,
   emptyLog,
   type LoadedLog,
@@ -50,7 +50,7 @@ export interface OpenDirectoryOptions {
    * which is an error for a new directory. A used directory keeps its own list; a list given here must match either
    * that list or the latest members in the directory's log.
    */
-  readonly founding: string | null;
+  readonly initialCluster: string | null;
   readonly state?: KvStateOptions;
   /** True for a witness, which never keeps a state. Default: as recorded in the directory, otherwise false. */
   readonly witness?: boolean;
@@ -67,12 +67,12 @@ export interface OpenedDirectory {
   /** Empty if it is not known yet. */
   readonly clusterId: ClusterId;
   /** The initial members as `ID=HOST:PORT,…`. Empty if the replica joined an existing cluster. */
-  readonly foundingList: string;
+  readonly initialCluster: string;
   /**
    * True if the replica may take part in bootstrapping a new cluster. Permanently false once the directory has been
    * quarantined, and for a replica that joined an existing cluster.
    */
-  readonly mayFound: boolean;
+  readonly mayBootstrap: boolean;
   /** True if the directory was formatted at this startup. */
   readonly isNew: boolean;
   /** Human-readable messages: what was quarantined or dropped at this startup, and why. */
@@ -125,14 +125,14 @@ export async function openOnDisk(
   disk: DirectoryDisk,
   options: OpenDirectoryOptions,
 ): Promise<OpenedDirectory> {
-  const { founding, witness } = options;
+  const { initialCluster, witness } = options;
   const context: OpenContext = {
     disk,
     options,
-    founding,
+    initialCluster,
     witness,
     clusterId: NO_CLUSTER,
-    mayFound: true,
+    mayBootstrap: true,
     repairNotices: [],
   };
   const existing = await inspectDirectory(context);
@@ -149,11 +149,11 @@ interface OpenContext {
   readonly disk: DirectoryDisk;
   readonly options: OpenDirectoryOptions;
   /** The initial members recorded in the directory, otherwise those in `options`. */
-  founding: string | null;
+  initialCluster: string | null;
   witness: boolean | undefined;
   clusterId: ClusterId;
   /** Whether the replica may bootstrap a cluster. Becomes false if an existing identity file says so. */
-  mayFound: boolean;
+  mayBootstrap: boolean;
   readonly repairNotices: string[];
 }
 
@@ -227,9 +227,9 @@ function adoptIdentity(context: OpenContext, identity: DirectoryIdentity): void 
   context.witness ??= identity.witness;
   checkWitnessRole(context, identity);
   refuseIfRemoved(context.disk);
-  context.founding = identity.founding;
+  context.initialCluster = identity.founding;
   context.clusterId = identity.clusterId;
-  context.mayFound &&= identity.mayFound;
+  context.mayBootstrap &&= identity.mayFound;
 }
 
 async function quarantine(context: OpenContext, label: string, reason: string): Promise<void> {
@@ -282,20 +282,20 @@ function checkOwner(disk: DirectoryDisk, options: OpenDirectoryOptions, identity
  */
 function checkInitialMembers(
   { disk, options }: OpenContext,
-  { founding }: DirectoryIdentity,
+  { founding: initialCluster }: DirectoryIdentity,
   log?: LoadedLog,
 ): void {
-  if (!options.founding) return;
+  if (!options.initialCluster) return;
   const members = log?.recovered.configurations.at(-1)?.configuration.members ?? [];
-  const requested = initialIdsAndRoles(options.founding);
-  if (requested === initialIdsAndRoles(founding) || matchesMembers(requested, members)) return;
+  const requested = initialIdsAndRoles(options.initialCluster);
+  if (requested === initialIdsAndRoles(initialCluster) || matchesMembers(requested, members)) return;
   const written =
-    founding === ''
+    initialCluster === ''
       ? `${disk.name} joined an existing cluster`
-      : `${disk.name} belongs to a cluster founded by '${founding}'`;
+      : `${disk.name} belongs to a cluster founded by '${initialCluster}'`;
   const memberIds = members.map(({ replicaId }) => replicaId).join(', ');
   const known = memberIds === '' ? '' : `, and its known members are ${memberIds}`;
-  const message = `${written}, but the founding members given are '${options.founding}'${known}`;
+  const message = `${written}, but the founding members given are '${options.initialCluster}'${known}`;
   throw new DirectoryError('founding-differs', message);
 }
 
@@ -320,23 +320,32 @@ function checkWitnessRole(context: OpenContext, identity: DirectoryIdentity): vo
  * is written, so interrupted formatting is detected and starts over.
  */
 async function format(context: OpenContext): Promise<OpenedDirectory> {
-  const { disk, founding, clusterId } = context;
-  if (founding === null) {
+  const { disk, initialCluster, clusterId } = context;
+  if (initialCluster === null) {
     throw new DirectoryError('founding-missing', `${disk.name} is new: the founding members must be given`);
   }
-  const mayFound = context.mayFound && founding !== '' && !disk.exists('set-aside');
+  const mayBootstrap = context.mayBootstrap && initialCluster !== '' && !disk.exists('set-aside');
   const { replicaId } = context.options;
   const incarnation = disk.newIncarnation();
   const witness = isWitness(context);
   // A new directory starts at cluster version (`level`) 0. recordClusterVersion() raises version and format later.
   const format = FORMAT_OF_CLUSTER_VERSION_0;
-  const identity = { format, replicaId, incarnation, clusterId, founding, mayFound, witness, level: 0 };
+  const identity = {
+    format,
+    replicaId,
+    incarnation,
+    clusterId,
+    founding: initialCluster,
+    mayFound: mayBootstrap,
+    witness,
+    level: 0,
+  };
   disk.writeText('formatting', '');
   // Remove these marker files, because they referred to the old log and state.
   disk.remove(['state-condemned', 'log-condemned']);
   const logStore = await openDatabase(disk, () => disk.openLog(true));
   const loaded = emptyLog({ replicaId, incarnation });
-  await writeAll(logStore, formatLogOps(loaded.recovered.identity));
+  await writeAll(logStore, initialLogOps(loaded.recovered.identity));
   const state = witness ? null : await createState(disk);
   disk.createAckFile(formatAckFile(loaded.recovered.marker));
   if (context.options.reserve !== false) disk.setReserve(true);
@@ -435,8 +444,8 @@ function assemble(
     state,
     identity: parts.loaded.recovered.identity,
     clusterId: identity.clusterId,
-    foundingList: identity.founding,
-    mayFound: identity.mayFound && !disk.exists('set-aside'),
+    initialCluster: identity.founding,
+    mayBootstrap: identity.mayFound && !disk.exists('set-aside'),
     isNew,
     repairNotices,
     repairs: readRepairs(disk),

@@ -14,7 +14,7 @@ import {
   asPromise,
   asStoreError,
   DirectoryError,
-  formatLogOps,
+  initialLogOps,
   formatAckFile,
   emptyLog,
   MemoryContent,
@@ -137,7 +137,7 @@ export async function openMemoryDirectory(
 /** A new log in memory, for tests of a replica. */
 export function createMemoryLog(identity: Identity, schedule: Schedule = scheduleMicrotask): OrderedLogStore {
   const content = new MemoryContent();
-  content.apply(formatLogOps(identity));
+  content.apply(initialLogOps(identity));
   const loaded = emptyLog(identity);
   const ackFile = new MemoryAckFile(formatAckFile(loaded.recovered.marker));
   const store = new MemoryStore(content, schedule);

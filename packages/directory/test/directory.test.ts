@@ -56,7 +56,7 @@ import {
   call,
   del,
   entry,
-  FOUNDING,
+  INITIAL_CLUSTER,
   flush,
   kept,
   persist,
@@ -67,7 +67,7 @@ import {
   text,
 } from '../../state/test/helpers.js';
 
-const REQUEST = { replicaId: 1, founding: FOUNDING };
+const REQUEST = { replicaId: 1, initialCluster: INITIAL_CLUSTER };
 const CLUSTER = 'cd'.repeat(16);
 
 interface Used {
@@ -152,7 +152,13 @@ async function refused(promise: Promise<OpenedDirectory>): Promise<DirectoryErro
 test('a nonexistent directory is formatted and may bootstrap a cluster', async (t) => {
   const path = join(scratch(t), 'a', 'b');
   const opened = await openDirectory(path, REQUEST);
-  t.match(opened, { isNew: true, mayFound: true, repairNotices: [], clusterId: '', foundingList: FOUNDING });
+  t.match(opened, {
+    isNew: true,
+    mayBootstrap: true,
+    repairNotices: [],
+    clusterId: '',
+    initialCluster: INITIAL_CLUSTER,
+  });
   t.match(opened.identity.incarnation, /^[0-9a-f]{32}$/);
   t.match(opened.log.recovered, { chosenThrough: 0, marker: 1, accepted: [] });
   t.equal(opened.state.appliedThrough, 0);
@@ -160,13 +166,13 @@ test('a nonexistent directory is formatted and may bootstrap a cluster', async (
   t.throws(() => opened.setClusterId('ef'.repeat(16)), { name: 'DirectoryError', kind: 'foreign' });
   await opened.close();
 
-  const again = await openDirectory(path, { replicaId: 1, founding: null });
+  const again = await openDirectory(path, { replicaId: 1, initialCluster: null });
   t.match(again, {
     isNew: false,
-    mayFound: true,
+    mayBootstrap: true,
     repairNotices: [],
     clusterId: CLUSTER,
-    foundingList: FOUNDING,
+    initialCluster: INITIAL_CLUSTER,
   });
   t.equal(again.identity.incarnation, opened.identity.incarnation);
   await again.close();
@@ -364,11 +370,11 @@ test('a deleted key that was resurrected under an earlier release is detected at
 test('a directory of another replica, with other founding members, or in a newer format is refused and left unchanged', async (t) => {
   const { path } = await used(t);
   const before = readFileSync(join(path, 'identity.json'), 'utf8');
-  const foreign = await refused(openDirectory(path, { replicaId: 2, founding: FOUNDING }));
+  const foreign = await refused(openDirectory(path, { replicaId: 2, initialCluster: INITIAL_CLUSTER }));
   t.equal(foreign.kind, 'foreign');
   t.match(foreign.message, /belongs to replica 1, this is replica 2/);
   const differs = await refused(
-    openDirectory(path, { replicaId: 1, founding: '1=127.0.0.1:1,2=127.0.0.1:2' }),
+    openDirectory(path, { replicaId: 1, initialCluster: '1=127.0.0.1:1,2=127.0.0.1:2' }),
   );
   t.equal(differs.kind, 'founding-differs');
   t.match(differs.message, /3=127\.0\.0\.1:3/);
@@ -410,55 +416,58 @@ test('a directory of another replica, with other founding members, or in a newer
   writeFileSync(join(path, 'identity.json'), before);
   t.notOk(existsSync(join(path, 'set-aside')));
 
-  const moved = await openDirectory(path, { replicaId: 1, founding: FOUNDING.replaceAll('127.0.0.1', 'db') });
-  t.equal(moved.foundingList, FOUNDING, 'other addresses do not make it another cluster');
+  const moved = await openDirectory(path, {
+    replicaId: 1,
+    initialCluster: INITIAL_CLUSTER.replaceAll('127.0.0.1', 'db'),
+  });
+  t.equal(moved.initialCluster, INITIAL_CLUSTER, 'other addresses do not make it another cluster');
   await moved.close();
-  const empty = await refused(openDirectory(join(scratch(t), 'x'), { replicaId: 1, founding: null }));
+  const empty = await refused(openDirectory(join(scratch(t), 'x'), { replicaId: 1, initialCluster: null }));
   t.equal(empty.kind, 'founding-missing');
 });
 
 test('a directory created to join a cluster never bootstraps one, whatever founding list is given later', async (t) => {
   const path = join(scratch(t), 'joined');
-  const opened = await openDirectory(path, { replicaId: 4, founding: '' });
-  t.match(opened, { isNew: true, mayFound: false, foundingList: '' });
+  const opened = await openDirectory(path, { replicaId: 4, initialCluster: '' });
+  t.match(opened, { isNew: true, mayBootstrap: false, initialCluster: '' });
   await opened.close();
-  for (const founding of ['', null]) {
-    const again = await openDirectory(path, { replicaId: 4, founding });
-    t.match(again, { isNew: false, mayFound: false, foundingList: '' });
+  for (const initialCluster of ['', null]) {
+    const again = await openDirectory(path, { replicaId: 4, initialCluster });
+    t.match(again, { isNew: false, mayBootstrap: false, initialCluster: '' });
     t.equal(again.identity.incarnation, opened.identity.incarnation);
     await again.close();
   }
-  const founder = await refused(openDirectory(path, { replicaId: 4, founding: '4=127.0.0.1:4' }));
-  t.equal(founder.kind, 'founding-differs');
+  const initialMember = await refused(openDirectory(path, { replicaId: 4, initialCluster: '4=127.0.0.1:4' }));
+  t.equal(initialMember.kind, 'founding-differs');
   t.match(
-    founder.message,
+    initialMember.message,
     /joined an existing cluster, but the founding members given are '4=127\.0\.0\.1:4'/,
   );
 
-  const founded = await used(t);
-  const joins = await openDirectory(founded.path, { replicaId: 1, founding: '' });
-  t.match(joins, { mayFound: true, foundingList: FOUNDING }, 'a founding member stays one');
+  const bootstrapped = await used(t);
+  const joins = await openDirectory(bootstrapped.path, { replicaId: 1, initialCluster: '' });
+  t.match(joins, { mayBootstrap: true, initialCluster: INITIAL_CLUSTER }, 'a founding member stays one');
   await joins.close();
-  rmSync(join(founded.path, 'log', 'CURRENT'));
-  const lost = await openDirectory(founded.path, { replicaId: 1, founding: '' });
-  t.match(lost, { isNew: true, mayFound: false, foundingList: FOUNDING });
+  rmSync(join(bootstrapped.path, 'log', 'CURRENT'));
+  const lost = await openDirectory(bootstrapped.path, { replicaId: 1, initialCluster: '' });
+  t.match(lost, { isNew: true, mayBootstrap: false, initialCluster: INITIAL_CLUSTER });
   await lost.close();
 });
 
 test('the founding list check compares member roles but ignores addresses', async (t) => {
   const path = join(scratch(t), 'd');
-  const founding = '1=a:1,2=b:2,3=c:3/witness';
-  await (await openDirectory(path, { replicaId: 1, founding })).close();
-  await (await openDirectory(path, { replicaId: 1, founding: '1=x:1,2=y:2,3=z:3/witness' })).close();
-  const differs = await refused(openDirectory(path, { replicaId: 1, founding: '1=a:1,2=b:2,3=c:3' }));
+  const initialCluster = '1=a:1,2=b:2,3=c:3/witness';
+  await (await openDirectory(path, { replicaId: 1, initialCluster })).close();
+  await (await openDirectory(path, { replicaId: 1, initialCluster: '1=x:1,2=y:2,3=z:3/witness' })).close();
+  const differs = await refused(openDirectory(path, { replicaId: 1, initialCluster: '1=a:1,2=b:2,3=c:3' }));
   t.equal(differs.kind, 'founding-differs');
 
   const witness = join(scratch(t), 'w');
-  await (await openDirectory(witness, { replicaId: 3, founding, witness: true })).close();
-  await (await openDirectory(witness, { replicaId: 3, founding: null })).close();
+  await (await openDirectory(witness, { replicaId: 3, initialCluster, witness: true })).close();
+  await (await openDirectory(witness, { replicaId: 3, initialCluster: null })).close();
   t.ok(existsSync(join(witness, 'log')) && !existsSync(join(witness, 'state')), 'it stays a witness');
   t.equal(
-    (await refused(openDirectory(witness, { replicaId: 3, founding, witness: false }))).kind,
+    (await refused(openDirectory(witness, { replicaId: 3, initialCluster, witness: false }))).kind,
     'foreign',
   );
 });
@@ -516,7 +525,7 @@ for (const [name, damage] of Object.entries(LOG_DAMAGES)) {
     const { path, incarnation } = await used(t);
     damage(path);
     const opened = await openDirectory(path, REQUEST);
-    t.match(opened, { isNew: true, mayFound: false, foundingList: FOUNDING });
+    t.match(opened, { isNew: true, mayBootstrap: false, initialCluster: INITIAL_CLUSTER });
     t.equal(opened.repairNotices.length, 1);
     t.match(opened.repairNotices[0], /set-aside/);
     t.not(opened.identity.incarnation, incarnation);
@@ -529,8 +538,8 @@ for (const [name, damage] of Object.entries(LOG_DAMAGES)) {
     t.match(repairs, [{ part: 'log', atMs: Number }]);
     await opened.close();
 
-    const again = await openDirectory(path, { replicaId: 1, founding: null });
-    t.match(again, { isNew: false, mayFound: false, repairNotices: [], repairs });
+    const again = await openDirectory(path, { replicaId: 1, initialCluster: null });
+    t.match(again, { isNew: false, mayBootstrap: false, repairNotices: [], repairs });
     t.equal(again.identity.incarnation, opened.identity.incarnation);
     await again.close();
   });
@@ -542,7 +551,7 @@ test('a replica remembers that it lost its log even after the quarantine directo
   await (await openDirectory(path, REQUEST)).close();
   rmSync(join(path, 'set-aside'), { recursive: true });
   const tidied = await openDirectory(path, REQUEST);
-  t.equal(tidied.mayFound, false);
+  t.equal(tidied.mayBootstrap, false);
   await tidied.close();
 });
 
@@ -604,7 +613,7 @@ for (const [name, damage] of Object.entries(STATE_DAMAGES)) {
     const { path, incarnation } = await used(t);
     damage(path);
     const opened = await openDirectory(path, REQUEST);
-    t.match(opened, { isNew: false, mayFound: true });
+    t.match(opened, { isNew: false, mayBootstrap: true });
     t.match(opened.repairNotices, [/the state was dropped/]);
     t.match(opened.repairs, [{ part: 'state', atMs: Number }]);
     t.equal(opened.identity.incarnation, incarnation);
@@ -728,7 +737,7 @@ test('interrupted formatting starts over', async (t) => {
   rmSync(join(path, 'identity.json'));
   writeFileSync(join(path, 'formatting'), '');
   const opened = await openDirectory(path, REQUEST);
-  t.match(opened, { isNew: true, mayFound: true, repairNotices: [] });
+  t.match(opened, { isNew: true, mayBootstrap: true, repairNotices: [] });
   t.equal(opened.log.recovered.marker, 1);
   t.notOk(existsSync(join(path, 'formatting')));
   await opened.close();
@@ -743,7 +752,7 @@ test('a log copied from another data directory is detected', async (t) => {
   cpSync(join(other, 'log'), join(mine.path, 'log'), { recursive: true });
   cpSync(join(other, 'acknowledged'), join(mine.path, 'acknowledged'));
   const opened = await openDirectory(mine.path, REQUEST);
-  t.equal(opened.mayFound, false);
+  t.equal(opened.mayBootstrap, false);
   t.match(opened.repairNotices, [/were not formatted together/]);
   t.notOk([mine.incarnation, stranger.identity.incarnation].includes(opened.identity.incarnation));
   await opened.close();
@@ -851,7 +860,7 @@ async function crashAt(
 }
 
 test('a crash while a directory is quarantined and reformatted preserves its replica identity and cluster id', async (t) => {
-  const asWritten = { replicaId: 1, founding: null };
+  const asWritten = { replicaId: 1, initialCluster: null };
   for (const method of ['writeText', 'openLog', 'createAckFile', 'setReserve'] as const) {
     const path = join(scratch(t), 'data');
     const first = await openDirectory(path, { ...REQUEST, witness: true });
@@ -862,14 +871,18 @@ test('a crash while a directory is quarantined and reformatted preserves its rep
     if (method === 'writeText' || method === 'openLog') await crashAt(path, asWritten, method);
     else await crashInChild(path, method);
     const opened = await openDirectory(path, asWritten);
-    t.match(opened, { isNew: true, clusterId: CLUSTER, foundingList: FOUNDING, mayFound: false }, method);
+    t.match(
+      opened,
+      { isNew: true, clusterId: CLUSTER, initialCluster: INITIAL_CLUSTER, mayBootstrap: false },
+      method,
+    );
     t.type(opened.state, WitnessState, 'a witness stays one');
     const { incarnation } = opened.identity;
     await opened.close();
     const again = await openDirectory(path, asWritten);
     t.match(
       again,
-      { isNew: false, repairNotices: [], mayFound: false },
+      { isNew: false, repairNotices: [], mayBootstrap: false },
       'the new directory is used from then on',
     );
     t.equal(again.identity.incarnation, incarnation);
@@ -911,7 +924,7 @@ async function crashInChild(path: string, method: keyof FileDisk): Promise<void>
     const { openOnDisk } = await import('${store}directory.js');
     const disk = new FileDisk(${JSON.stringify(path)});
     disk[${JSON.stringify(method)}] = () => process.kill(process.pid, 'SIGKILL');
-    await openOnDisk(disk, { replicaId: 1, founding: null });`;
+    await openOnDisk(disk, { replicaId: 1, initialCluster: null });`;
   const child = spawn(process.execPath, ['--input-type=module', '-e', script], { stdio: 'inherit' });
   const [, signal] = (await once(child, 'exit')) as [number | null, NodeJS.Signals | null];
   if (signal !== 'SIGKILL') throw new Error('it was to die');

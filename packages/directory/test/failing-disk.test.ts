@@ -9,9 +9,9 @@ import { test } from 'tap';
 import { openOnDisk } from '../src/directory.js';
 import { FileDisk, levelDbOptions, openDirectory } from '../src/file-disk.js';
 import { LevelStore, StoreError } from '@kvd/storage';
-import { FOUNDING, scratch } from '../../state/test/helpers.js';
+import { INITIAL_CLUSTER, scratch } from '../../state/test/helpers.js';
 
-const REQUEST = { replicaId: 1, founding: FOUNDING };
+const REQUEST = { replicaId: 1, initialCluster: INITIAL_CLUSTER };
 const skip = spawnSync('prlimit', ['--version']).error === undefined ? false : 'there is no prlimit';
 const PACKAGES = new URL('../../', import.meta.url).href;
 

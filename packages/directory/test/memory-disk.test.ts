@@ -5,9 +5,19 @@
 import { test } from 'tap';
 import type { OpenDirectoryOptions, OpenedDirectory } from '../src/directory.js';
 import { MemoryDisk, openMemoryDirectory } from '../src/memory-disk.js';
-import { BALLOT, call, entry, FOUNDING, flush, persist, put, run, text } from '../../state/test/helpers.js';
+import {
+  BALLOT,
+  call,
+  entry,
+  INITIAL_CLUSTER,
+  flush,
+  persist,
+  put,
+  run,
+  text,
+} from '../../state/test/helpers.js';
 
-const REQUEST: OpenDirectoryOptions = { replicaId: 1, founding: FOUNDING };
+const REQUEST: OpenDirectoryOptions = { replicaId: 1, initialCluster: INITIAL_CLUSTER };
 
 /** Returns a function that opens the disk. Incarnations are numbered so that they can be distinguished. */
 function opener(disk: MemoryDisk): (request?: Partial<OpenDirectoryOptions>) => Promise<OpenedDirectory> {
@@ -58,10 +68,10 @@ test('an open disk is locked, and a wiped disk opens as new', async (t) => {
   await t.rejects(open(), { name: 'DirectoryError', kind: 'locked' });
   await first.close();
   await t.rejects(open({ replicaId: 2 }), { name: 'DirectoryError', kind: 'foreign' });
-  const second = await open({ founding: null });
+  const second = await open({ initialCluster: null });
   disk.wipe();
   const third = await open();
-  t.match(third, { isNew: true, mayFound: true, repairNotices: [] });
+  t.match(third, { isNew: true, mayBootstrap: true, repairNotices: [] });
   t.not(third.identity.incarnation, second.identity.incarnation);
 });
 
@@ -79,8 +89,8 @@ test('a replica loses its vote if its log or ack file is corrupt, but not if its
     await fill(first);
     disk.crash();
     damage(disk);
-    const second = await open({ founding: null });
-    t.match(second, { isNew: true, mayFound: false, foundingList: FOUNDING }, name);
+    const second = await open({ initialCluster: null });
+    t.match(second, { isNew: true, mayBootstrap: false, initialCluster: INITIAL_CLUSTER }, name);
     t.equal(second.state.appliedThrough, 0);
     t.equal(disk.quarantined.length, 1);
   }
@@ -91,7 +101,7 @@ test('a replica loses its vote if its log or ack file is corrupt, but not if its
   disk.crash();
   disk.state?.corrupt(disk.state.keys()[2] ?? Buffer.of(), 45);
   const second = await open();
-  t.match(second, { isNew: false, mayFound: true });
+  t.match(second, { isNew: false, mayBootstrap: true });
   t.match(second.repairNotices, [/the state was dropped/]);
   t.equal(second.state.appliedThrough, 0);
   t.equal(second.log.recovered.chosenThrough, 9);

@@ -23,7 +23,7 @@ import {
   BALLOT,
   call,
   entry,
-  FOUNDING,
+  INITIAL_CLUSTER,
   flush,
   persist,
   put,
@@ -32,7 +32,7 @@ import {
 } from '../../state/test/helpers.js';
 
 const skip = noBadSectors;
-const REQUEST = { replicaId: 1, founding: FOUNDING };
+const REQUEST = { replicaId: 1, initialCluster: INITIAL_CLUSTER };
 const PACKAGES = new URL('../../', import.meta.url).href;
 
 interface Used {

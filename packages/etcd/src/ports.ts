@@ -54,7 +54,7 @@ export interface KeyChange {
 /** Password authentication. If a client sends too many logins, some are rejected with KVD_OVERLOADED. */
 export interface Logins {
   /** Returns the user id for an auth token, or null if the string did not come from a password login. */
-  idOf(credential: string): TokenId | Promise<TokenId> | null;
+  idOf(authToken: string): TokenId | Promise<TokenId> | null;
   /**
    * Returns an auth token to send with each call, or null if the user does not exist or the password is wrong.
    * @throws KvdError
@@ -66,7 +66,7 @@ export interface Logins {
 
 export interface EtcdPorts {
   readonly replica: Pick<ReplicaApi, 'watch' | 'unwatch' | 'dropWatches' | 'deliveredThrough' | 'status'>;
-  readonly replicaClientOf: (token: TokenId) => ReplicaClient;
+  readonly replicaClientOf: (userId: TokenId) => ReplicaClient;
   readonly logins: Logins;
   /** True if TLS is on, so that clients can present certificates. */
   readonly hasTls: boolean;
@@ -78,7 +78,7 @@ export interface EtcdPorts {
   /** Returns the identity that the client presented when it connected. */
   certificateIdentityOf(socket: Socket): CertificateIdentity;
   /** Called when a watch is opened. Logs which user watches which keys, if the logging of reads is enabled. */
-  onWatch(token: TokenId, remoteAddress: string, request: Parameters<ReplicaApi['watch']>[2]): void;
+  onWatch(userId: TokenId, remoteAddress: string, request: Parameters<ReplicaApi['watch']>[2]): void;
   /**
    * The origin check (against CSRF and DNS rebinding) for HTTP/1.1 requests, the same as on kvd's own HTTP port.
    * Returns false if it has already sent a response, so that the request must not be handled further.
@@ -89,11 +89,11 @@ export interface EtcdPorts {
    * Checks a user id. Returns null at once if it is known to be valid or none is required. Otherwise returns a
    * promise of the reason for rejecting it, or of null if it turns out to be valid.
    */
-  refusalOf(token: TokenId): Promise<Refusal | null> | null;
+  refusalOf(userId: TokenId): Promise<Refusal | null> | null;
   /** Like `refusalOf()`, for admin-only operations. */
-  adminRefusalOf(token: TokenId): Promise<Refusal | null> | null;
+  adminRefusalOf(userId: TokenId): Promise<Refusal | null> | null;
   /** Called when the client of this connection has authenticated as a valid user, or does not need to. */
-  onAuthenticated(socket: Socket, token: TokenId): void;
+  onAuthenticated(socket: Socket, userId: TokenId): void;
   /**
    * Called when a client was denied access to a method. `isAuthenticated` is true if its user is valid but lacks the
    * permission.
@@ -132,7 +132,7 @@ export interface Caller {
   readonly ports: EtcdPorts;
   /** Builds etcd's response headers. */
   readonly headers: ResponseHeaders;
-  readonly token: TokenId;
+  readonly userId: TokenId;
   readonly replicaClient: ReplicaClient;
   readonly remoteAddress: string;
   /** An opaque object that identifies the connection. */

@@ -25,7 +25,7 @@ function callerWith(result: CommandResult, code: 'KVD_COMPACTED' | 'KVD_UNAVAILA
     headers,
     requiresLeader: false,
     isDisconnected: () => false,
-    token: NO_TOKEN,
+    userId: NO_TOKEN,
     replicaClient,
     remoteAddress: '',
     connection: {},
@@ -60,7 +60,7 @@ test('a write that would return data the client may not read is rejected before 
   };
   const caller: Caller = {
     ...callerWith({ type: 'put', revision: 7 }, 'KVD_UNAVAILABLE'),
-    token: tokenIdOf('a token'),
+    userId: tokenIdOf('a token'),
     replicaClient: {
       request: () => Promise.resolve(forbidden),
       session: { mutate: () => Promise.reject(new Error('it was done')) },

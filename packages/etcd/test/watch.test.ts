@@ -12,7 +12,7 @@ import type { StreamListener } from '../src/services/method.js';
 import { WATCHES } from '../src/services/watch-service.js';
 import { EtcdWatch, type WatchResponseBody } from '../src/services/watch.js';
 
-const caller = { token: NO_TOKEN } as Caller;
+const caller = { userId: NO_TOKEN } as Caller;
 const NO_PUT = 0;
 
 function watchWith(

@@ -17,7 +17,7 @@ import { serve } from './serve.js';
 
 const CLUSTER = 'cd'.repeat(16);
 const VOTER = { replicaId: 1, role: 'voter', incarnation: 'ab'.repeat(16), address: '127.0.0.1:1' } as const;
-const FOUNDED: Value = {
+const INITIAL_CONFIGURATION_VALUE: Value = {
   type: 'configuration',
   configuration: { clusterId: CLUSTER, alpha: 16, replaces: 0, members: [VOTER], acceptQuorum: 0 },
 };
@@ -47,7 +47,7 @@ async function write(state: KvState, value: Value): Promise<void> {
 
 async function stateOf(count: number, valueBytes: number): Promise<KvState> {
   const state = createMemoryState();
-  await write(state, FOUNDED);
+  await write(state, INITIAL_CONFIGURATION_VALUE);
   for (let i = 0; i < count; i += 5) await write(state, puts(i, Math.min(5, count - i), valueBytes));
   return state;
 }

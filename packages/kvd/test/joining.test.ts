@@ -34,12 +34,12 @@ const saying = (t: Test, body: unknown, status = 200): Promise<string> =>
   });
 
 test('a joining replica polls until another replica returns the members, and logs each failure once', async (t) => {
-  let founded = false;
+  let isBootstrapped = false;
   const paths = new Set<string>();
   const late = await answering(t, ({ url = '' }, response) => {
     paths.add(url);
     const known = { clusterId: CLUSTER, members: [MEMBER] };
-    const status = founded ? known : { clusterId: '', members: [] };
+    const status = isBootstrapped ? known : { clusterId: '', members: [] };
     response.writeHead(200, { Connection: 'close' }).end(JSON.stringify(status));
   });
   const asked: Record<string, RegExp> = {
@@ -66,7 +66,7 @@ test('a joining replica polls until another replica returns the members, and log
   });
   const counted = findCluster([counting, late], { event: () => undefined });
   while (said.length < 6 || rounds < 3) await new Promise((resolve) => setTimeout(resolve, 5));
-  founded = true;
+  isBootstrapped = true;
   t.match(await found, { clusterId: CLUSTER, members: [{ id: 1, address: 'db1:1' }] });
   t.match(await counted, { clusterId: CLUSTER });
   t.strictSame([...paths], ['/v1/status']);
@@ -170,8 +170,8 @@ test('a data directory keeps its role and its cluster', async (t) => {
     ['1', '2', '3'].map((id) => start(t, '--id', id, '--peers', peers, ...data(id))),
   );
   if (one === undefined || two === undefined || three === undefined) throw new Error('not started');
-  const founding = ['--peers', `1=127.0.0.1:${alone}`, '--accept-quorum', '1', '--readmit', 'manual'];
-  const other = await start(t, '--id', '1', ...founding, ...data('other'));
+  const bootstrapFlags = ['--peers', `1=127.0.0.1:${alone}`, '--accept-quorum', '1', '--readmit', 'manual'];
+  const other = await start(t, '--id', '1', ...bootstrapFlags, ...data('other'));
   await untilReady(t, one);
   const { members } = await membersOnce(one, () => true);
   t.strictSame(

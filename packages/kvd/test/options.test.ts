@@ -150,7 +150,7 @@ test('the defaults suit a LAN, and chaos is off', async (t) => {
     readmit: 'auto',
     acceptQuorum: 0,
     alpha: 256,
-    foundingOptions: new Map(),
+    bootstrapOptions: new Map(),
     inFlightSlots: 8,
     batchBytes: 1_048_576,
     batchCommands: 4_096,

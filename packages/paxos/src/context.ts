@@ -12,7 +12,7 @@ import type { Rules } from './rules.js';
 import type { ClusterId, Identity, ReplicaId, Slot } from './types.js';
 
 /** A member of the initial cluster. */
-export interface FoundingMember {
+export interface InitialMember {
   readonly id: ReplicaId;
   readonly address: string;
   /** Defaults to 'voter'. */
@@ -22,25 +22,25 @@ export interface FoundingMember {
 export interface NodeOptions {
   readonly identity: Identity;
   /** The initial members, sorted by id; empty for a replica that joins an existing cluster. */
-  readonly founding: readonly FoundingMember[];
+  readonly initialMembers: readonly InitialMember[];
   /** The cluster's id if this replica bootstraps it. */
   readonly newClusterId: ClusterId;
   /**
    * Whether this replica may help to bootstrap a cluster. False after its data directory was found damaged and moved
    * aside.
    */
-  readonly mayFound: boolean;
+  readonly mayBootstrap: boolean;
   /** The number of slots after which a configuration takes effect. Used only at bootstrap. */
   readonly alpha: number;
   /** The size of a phase-2 quorum; 0 or absent means a majority. Used only at bootstrap. */
   readonly acceptQuorum?: number;
   /** The cluster version that all initial members support; 0 while one of them is not connected. Defaults to 0. */
-  readonly foundingVersion?: () => number;
+  readonly initialClusterVersion?: () => number;
   /**
    * Replicas that may know the membership although no configuration lists them. They are queried while there is no
    * leader, and when a peer has truncated slots that this replica needs.
    */
-  readonly contacts?: () => readonly ReplicaId[];
+  readonly seedPeers?: () => readonly ReplicaId[];
   /**
    * The highest ballot counter of any batch of commands that the state machine has applied. The state machine ignores
    * batches of lower ballots, so a new ballot must be above this counter. Phase 1 normally ensures that, but not after
@@ -91,7 +91,7 @@ export interface PaxosContext {
    * True if a peer has reported that the cluster is already bootstrapped. A replica with an empty log then waits to
    * learn that cluster's configuration instead of bootstrapping a second cluster.
    */
-  foundedElsewhere: boolean;
+  bootstrappedElsewhere: boolean;
 }
 
 /** The slot through which all slots are known to be chosen. */

@@ -62,7 +62,7 @@ export class Leadership {
   /** The members that have responded at this ballot since a quorum last did. */
   private readonly responded = new Map<ReplicaId, Incarnation>();
   /** For each member, the ticks for which a large message has been arriving from it without any response in between. */
-  private readonly arrivingTicks = new Map<ReplicaId, number>();
+  private readonly partialFrameTicks = new Map<ReplicaId, number>();
   /** For each member, the first slot of the last prepare sent to it, and the last round that had begun then. */
   private readonly lastPrepares = new Map<ReplicaId, { readonly fromSlot: Slot; readonly round: number }>();
   /** For each member, the last round that had begun while a large message was in flight to or from it. */
@@ -170,13 +170,13 @@ export class Leadership {
    * A large message is being received from a member. Its responses are queued behind that message, so the member counts
    * as responsive, for up to HOLD_OFF_TIMEOUTS election timeouts.
    */
-  onArriving(peer: ReplicaId): void {
+  onPartialFrame(peer: ReplicaId): void {
     this.lastBackloggedRound.set(peer, this.reads.round);
     const incarnation = this.promises.votes().get(peer);
-    const ticks = (this.arrivingTicks.get(peer) ?? 0) + 1;
+    const ticks = (this.partialFrameTicks.get(peer) ?? 0) + 1;
     if (incarnation === undefined || ticks > this.context.options.timing.electionTicks * HOLD_OFF_TIMEOUTS)
       return;
-    this.arrivingTicks.set(peer, ticks);
+    this.partialFrameTicks.set(peer, ticks);
     this.responded.set(peer, incarnation);
   }
 
@@ -245,7 +245,7 @@ export class Leadership {
 
   private recordResponse({ replicaId, incarnation }: Identity): void {
     this.responded.set(replicaId, incarnation);
-    this.arrivingTicks.delete(replicaId);
+    this.partialFrameTicks.delete(replicaId);
   }
 
   /** True if a phase-2 quorum has responded since the last time one did. */
@@ -426,15 +426,21 @@ export class Leadership {
 
   /** The value of slot 1, which bootstraps the cluster: the initial members, with the incarnations that promised. */
   private initialConfigurationValue(): Value {
-    const { founding, newClusterId, alpha, acceptQuorum = 0, foundingVersion } = this.context.options;
+    const {
+      initialMembers,
+      newClusterId,
+      alpha,
+      acceptQuorum = 0,
+      initialClusterVersion,
+    } = this.context.options;
     const votes = this.promises.votes();
-    const members = founding.map(({ id, address, role = 'voter' }) => {
+    const members = initialMembers.map(({ id, address, role = 'voter' }) => {
       const incarnation = votes.get(id);
       invariant(incarnation !== undefined, 'S11', `founding without a promise of replica ${id}`);
       return { replicaId: id, incarnation, role, address };
     });
     // `level` is the stored name of the cluster version.
-    const level = foundingVersion?.() ?? 0;
+    const level = initialClusterVersion?.() ?? 0;
     const configuration: Configuration = {
       clusterId: newClusterId,
       alpha,
@@ -456,7 +462,7 @@ export class Leadership {
     const { history, options } = this.context;
     const ids = history.isBootstrapped
       ? history.replicasFrom(this.chosenThrough + 1)
-      : options.founding.map((member) => member.id);
+      : options.initialMembers.map((member) => member.id);
     return ids.filter((id) => id !== this.self.replicaId);
   }
 

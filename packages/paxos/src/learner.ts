@@ -26,7 +26,7 @@ import type {
   Value,
 } from './types.js';
 
-interface KnownValue {
+interface ChosenValue {
   readonly value: Value;
   /** The ballot at which the value was chosen, if it is known. */
   readonly ballot: Ballot | null;
@@ -40,7 +40,7 @@ const FETCH_SLOTS = 512;
 export class Learner {
   chosenThrough: Slot;
   /** Values that are chosen while a slot below them is still missing. At most alpha ahead. */
-  readonly known = new Map<Slot, KnownValue>();
+  readonly chosenOutOfOrder = new Map<Slot, ChosenValue>();
   /** The chosenThrough that each peer has reported. */
   private readonly chosenThroughByPeer = new Map<ReplicaId, Slot>();
   /** The one outstanding fetch. `unsent` is set if there was no connection to send it on. */
@@ -64,7 +64,7 @@ export class Learner {
   ) {
     this.chosenThrough = recovered.chosenThrough;
     for (const entry of recovered.accepted) {
-      if (entry.chosen) this.known.set(entry.slot, { value: entry.value, ballot: null });
+      if (entry.chosen) this.chosenOutOfOrder.set(entry.slot, { value: entry.value, ballot: null });
     }
     this.advance();
   }
@@ -96,12 +96,12 @@ export class Learner {
     // Before the cluster is bootstrapped, only slot 1 can be learned: it holds the initial configuration.
     const ahead = this.history.isBootstrapped ? this.history.alpha : 1;
     if (slot <= this.chosenThrough || slot > this.chosenThrough + ahead) return;
-    if (!this.known.has(slot)) this.known.set(slot, { value, ballot });
+    if (!this.chosenOutOfOrder.has(slot)) this.chosenOutOfOrder.set(slot, { value, ballot });
     this.advance();
   }
 
   /** Handles the response to a fetch. `chosenThrough` is the sender's. */
-  onChosen(from: ReplicaId, entries: readonly ChosenEntry[], chosenThrough: Slot): void {
+  onFetchResponse(from: ReplicaId, entries: readonly ChosenEntry[], chosenThrough: Slot): void {
     this.recordPeerProgress(from, chosenThrough);
     const before = this.chosenThrough;
     for (const entry of entries) this.learn(entry.slot, entry.value, null);
@@ -135,7 +135,7 @@ export class Learner {
   }
 
   /** A large message from the peer is still arriving. It may be our response, so pause the fetch's timeout. */
-  onArriving(peer: ReplicaId): void {
+  onPartialFrame(peer: ReplicaId): void {
     if (this.fetching?.from === peer) this.fetching.timer.holdOff();
   }
 
@@ -195,7 +195,8 @@ export class Learner {
     if (slot > this.chosenThrough) {
       this.chosenThrough = slot;
       this.history.replace(configurations, slot);
-      for (const known of this.known.keys()) if (known <= slot) this.known.delete(known);
+      for (const bufferedSlot of this.chosenOutOfOrder.keys())
+        if (bufferedSlot <= slot) this.chosenOutOfOrder.delete(bufferedSlot);
       this.acceptor()?.onChosenThrough(slot);
       this.out.persistChosenThrough(slot);
       this.out.persistConfigurations(this.history.all);
@@ -207,9 +208,9 @@ export class Learner {
   /** Moves `chosenThrough` over the values in `chosenOutOfOrder`, up to the first gap. */
   private advance(): void {
     for (
-      let next = this.known.get(this.chosenThrough + 1);
+      let next = this.chosenOutOfOrder.get(this.chosenThrough + 1);
       next;
-      next = this.known.get(this.chosenThrough + 1)
+      next = this.chosenOutOfOrder.get(this.chosenThrough + 1)
     ) {
       this.choose(this.chosenThrough + 1, next.value, next.ballot);
     }
@@ -228,10 +229,10 @@ export class Learner {
       const at = held?.ballot ?? ballot ?? ZERO;
       this.out.persistEntry({ slot, ballot: at, value, chosen: true });
     }
-    this.known.delete(slot);
+    this.chosenOutOfOrder.delete(slot);
     this.chosenThrough = slot;
     this.out.persistChosenThrough(slot);
-    if (value.type === 'configuration') this.takeConfiguration(slot, value.configuration);
+    if (value.type === 'configuration') this.recordConfiguration(slot, value.configuration);
     this.acceptor()?.onChosenThrough(slot);
     this.out.chosen.push({ slot, value });
   }
@@ -241,7 +242,7 @@ export class Learner {
    * configuration that is already in the history. It is written again, because the first write may have been dropped
    * after a log failure.
    */
-  private takeConfiguration(slot: Slot, configuration: Configuration): void {
+  private recordConfiguration(slot: Slot, configuration: Configuration): void {
     const isKnown = slot <= (this.history.latest?.slot ?? 0);
     if (isKnown || this.history.add(slot, configuration)) this.out.persistConfigurations(this.history.all);
   }

@@ -78,7 +78,7 @@ export class MessageHandler {
         });
         return;
       case 'chosen':
-        return learner?.onChosen(from.replicaId, message.entries, message.chosenThrough);
+        return learner?.onFetchResponse(from.replicaId, message.entries, message.chosenThrough);
       // The sender has truncated its log through `cutThrough`. We need a snapshot if that is beyond our position.
       case 'cut':
         if (message.cutThrough <= this.chosenThrough) return;
@@ -146,10 +146,10 @@ export class MessageHandler {
    * Called while a large message from `peer` is being received. On a slow network link, such a message blocks all
    * others for longer than any timeout. Meanwhile its sender is not considered silent.
    */
-  onArriving(peer: ReplicaId): void {
+  onPartialFrame(peer: ReplicaId): void {
     const { acceptor, digest, election, learner, out } = this.context;
-    learner?.onArriving(peer);
-    this.proposer?.onArriving(peer);
+    learner?.onPartialFrame(peer);
+    this.proposer?.onPartialFrame(peer);
     const ballot = election.leaderBallot;
     if (!ballot || ballot.replicaId !== peer) return;
     election.holdOff();
@@ -210,10 +210,10 @@ export class MessageHandler {
    */
   mayVote(): boolean {
     const { acceptor, history, options } = this.context;
-    const { identity, founding, mayFound } = options;
+    const { identity, initialMembers, mayBootstrap } = options;
     if (history.isBootstrapped)
       return history.isVoterFrom((acceptor?.chosenThrough ?? this.chosenThrough) + 1, identity);
-    return mayFound && founding.some((member) => member.id === identity.replicaId);
+    return mayBootstrap && initialMembers.some((member) => member.id === identity.replicaId);
   }
 
   private get proposer(): Proposer | null {

@@ -41,7 +41,7 @@ export interface NodeStatus {
   /** May this incarnation vote? */
   readonly votes: boolean;
   /** True once this replica knows the cluster's initial configuration. */
-  readonly founded: boolean;
+  readonly isBootstrapped: boolean;
   /** True if any known configuration lists this incarnation. */
   readonly named: boolean;
   /** 0 when no live leader is known. */
@@ -82,7 +82,7 @@ export class PaxosNode {
       acceptor: null,
       learner: null,
       digest: { slot: 0, hash: '' },
-      foundedElsewhere: false,
+      bootstrappedElsewhere: false,
     };
     this.context.acceptor = this.buildAcceptor(recovered);
     this.context.learner = this.buildLearner(recovered);
@@ -244,7 +244,7 @@ export class PaxosNode {
     return {
       phase: this.proposer?.state.phase ?? 'idle',
       votes: this.messages.mayVote(),
-      founded: this.history.isBootstrapped,
+      isBootstrapped: this.history.isBootstrapped,
       named: this.history.listsMember(this.options.identity),
       leader: this.election.leader,
       ballot: formatBallot(this.context.acceptor?.promised ?? ZERO_BALLOT),
@@ -259,12 +259,12 @@ export class PaxosNode {
    * the others have empty disks too. It still votes in a bootstrap that another replica starts.
    */
   onClusterExists(): void {
-    this.context.foundedElsewhere = true;
+    this.context.bootstrappedElsewhere = true;
   }
 
   /** True if a peer has reported an existing cluster. */
   get knowsCluster(): boolean {
-    return this.context.foundedElsewhere;
+    return this.context.bootstrappedElsewhere;
   }
 
   /** Chaos testing: drops the role's in-memory state. The role receives nothing until restoreRole. */
@@ -330,7 +330,7 @@ export class PaxosNode {
       () => context.acceptor,
       out,
       options.random,
-      () => this.peersAndContacts(),
+      () => this.peersAndSeedPeers(),
       context.rules,
     );
   }
@@ -363,7 +363,7 @@ export class PaxosNode {
       case 'snapshot-installed':
         return learner?.onSnapshotInstalled(input.slot, input.configurations);
       case 'arriving':
-        return this.messages.onArriving(input.peer);
+        return this.messages.onPartialFrame(input.peer);
       case 'unsent':
         return learner?.onUnsent(input.peer);
       case 'disconnected':
@@ -392,7 +392,7 @@ export class PaxosNode {
     this.leaderlessTicks = this.election.leader === 0 ? this.leaderlessTicks + 1 : 0;
     if (this.leaderlessTicks < this.options.timing.electionTicks) return;
     this.leaderlessTicks = 0;
-    const peers = this.peersAndContacts();
+    const peers = this.peersAndSeedPeers();
     const peer = peers[Math.floor(this.options.random() * peers.length)];
     if (peer !== undefined) this.context.learner?.fetchFrom(peer);
   }
@@ -413,13 +413,13 @@ export class PaxosNode {
   private peers(): ReplicaId[] {
     const ids = this.history.isBootstrapped
       ? this.history.replicasFrom(this.chosenThrough + 1)
-      : this.options.founding.map((member) => member.id);
+      : this.options.initialMembers.map((member) => member.id);
     return ids.filter((id) => id !== this.self.replicaId);
   }
 
   /** Seed peers are replicas that may know the membership although no configuration lists them. */
-  private peersAndContacts(): ReplicaId[] {
-    return [...new Set([...this.peers(), ...(this.options.contacts?.() ?? [])])];
+  private peersAndSeedPeers(): ReplicaId[] {
+    return [...new Set([...this.peers(), ...(this.options.seedPeers?.() ?? [])])];
   }
 
   private get self(): Identity {

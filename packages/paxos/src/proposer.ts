@@ -72,8 +72,8 @@ export class Proposer {
     if (!learner) return false;
     const configuration = history.at(learner.chosenThrough + 1);
     if (configuration) return rules.mayLead(configuration, this.self);
-    const initialMember = options.founding.find((member) => member.id === this.self.replicaId);
-    const mayBootstrap = options.mayFound && !this.context.foundedElsewhere;
+    const initialMember = options.initialMembers.find((member) => member.id === this.self.replicaId);
+    const mayBootstrap = options.mayBootstrap && !this.context.bootstrappedElsewhere;
     return mayBootstrap && initialMember !== undefined && initialMember.role !== 'witness';
   }
 
@@ -161,8 +161,8 @@ export class Proposer {
   }
 
   /** A large message is being received from a peer. It may be the promise, or a message queued ahead of it. */
-  onArriving(peer: ReplicaId): void {
-    this.leadership?.onArriving(peer);
+  onPartialFrame(peer: ReplicaId): void {
+    this.leadership?.onPartialFrame(peer);
     if (this.state.phase !== 'preparing' || this.state.promises.isComplete(peer)) return;
     this.retransmitTimer.holdOff();
     this.context.election.holdOff();
@@ -294,7 +294,9 @@ export class Proposer {
     const { history, learner, options } = this.context;
     const configuration = history.at((learner?.chosenThrough ?? 0) + 1);
     if (configuration) return isPhase1Quorum(configuration, votes);
-    return options.founding.length > 0 && options.founding.every((member) => votes.has(member.id));
+    return (
+      options.initialMembers.length > 0 && options.initialMembers.every((member) => votes.has(member.id))
+    );
   }
 
   /** A ballot above all that we have promised or seen, and above those of the commands that we have applied. */
@@ -329,7 +331,7 @@ export class Proposer {
       ? configuration.members
           .filter((member) => isVoterOf(configuration, member))
           .map((member) => member.replicaId)
-      : options.founding.map((member) => member.id);
+      : options.initialMembers.map((member) => member.id);
     return ids.filter((id) => id !== this.self.replicaId);
   }
 

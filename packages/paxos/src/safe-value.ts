@@ -13,7 +13,7 @@ import type { Identity, Incarnation, LogEntry, ReplicaId, Slot } from './types.j
 interface PromiseProgress {
   readonly incarnation: Incarnation;
   /** Pages through this slot have arrived; Infinity after the last one. */
-  covered: number;
+  receivedThrough: number;
 }
 
 /**
@@ -56,16 +56,16 @@ export class PromiseSet {
     // The replica has a new data directory, so its earlier pages no longer count.
     if (promise && promise.incarnation !== from.incarnation) promise = undefined;
     if (!promise) {
-      promise = { incarnation: from.incarnation, covered: this.fromSlot - 1 };
+      promise = { incarnation: from.incarnation, receivedThrough: this.fromSlot - 1 };
       this.promises.set(from.replicaId, promise);
       this.complete.delete(from.replicaId);
     }
     // An earlier page is missing. Ignore this one and request the missing one.
-    if (page.fromSlot > promise.covered + 1) return promise.covered + 1;
-    promise.covered = Math.max(promise.covered, page.throughSlot ?? Number.POSITIVE_INFINITY);
+    if (page.fromSlot > promise.receivedThrough + 1) return promise.receivedThrough + 1;
+    promise.receivedThrough = Math.max(promise.receivedThrough, page.throughSlot ?? Number.POSITIVE_INFINITY);
     this.chosenThrough = Math.max(this.chosenThrough, page.chosenThrough);
     for (const entry of page.accepted) if (entry.chosen || !hasPromisesFor(entry.slot)) this.report(entry);
-    if (promise.covered !== Number.POSITIVE_INFINITY) return promise.covered + 1;
+    if (promise.receivedThrough !== Number.POSITIVE_INFINITY) return promise.receivedThrough + 1;
     this.complete.set(from.replicaId, from.incarnation);
     return null;
   }
@@ -81,8 +81,8 @@ export class PromiseSet {
 
   /** The first slot of the next page to request from the acceptor; the first page if its promise is complete. */
   nextPageFrom(id: ReplicaId): Slot {
-    const covered = this.promises.get(id)?.covered ?? this.fromSlot - 1;
-    return covered === Number.POSITIVE_INFINITY ? this.fromSlot : covered + 1;
+    const receivedThrough = this.promises.get(id)?.receivedThrough ?? this.fromSlot - 1;
+    return receivedThrough === Number.POSITIVE_INFINITY ? this.fromSlot : receivedThrough + 1;
   }
 
   /** The highest slot in which any promise reports an entry, or 0 if none does. */

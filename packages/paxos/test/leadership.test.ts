@@ -6,7 +6,7 @@ import { Cluster } from './support/cluster.js';
 import { batch, configuration, configurationValue, identity, member, NOOP } from './support/literals.js';
 
 /** Creates a cluster in which all replicas are members and have learned slot 1. */
-function founded(size: number, alpha = 8): Cluster {
+function bootstrappedCluster(size: number, alpha = 8): Cluster {
   const ids = Array.from({ length: size }, (_, i) => i + 1);
   return new Cluster(size, { alpha, disks: ids.map((id) => member(id, ids, { alpha })) });
 }
@@ -30,7 +30,7 @@ function settle(cluster: Cluster, among: readonly number[]): void {
 }
 
 test('a leader that learns a different value in a slot it proposed in steps down, and does not report its own value as chosen', async (t) => {
-  const cluster = founded(5);
+  const cluster = bootstrappedCluster(5);
   lead(cluster, 1, [1, 2, 3, 4, 5]);
   t.equal(cluster.propose(1, batch('lost')), 3);
   settle(cluster, [1, 5]);
@@ -48,7 +48,7 @@ test('a leader that learns a different value in a slot it proposed in steps down
 });
 
 test('a leader that learns its own value from a peer remains the leader', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, [1, 2, 3]);
   cluster.propose(1, batch('a'));
   const entries = [{ slot: 3, value: batch('a') }];
@@ -118,7 +118,7 @@ test('S7: a read waits for promises from the configuration that governs the next
 });
 
 test('a leader that cannot learn a slot reported as chosen lets another ballot decide', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   cluster.crash(3);
   lead(cluster, 1, [1, 2]);
   const ballot = cluster.at(1).disk.promised;
@@ -139,7 +139,7 @@ test('a leader that cannot learn a slot reported as chosen lets another ballot d
 });
 
 test("a leader asks a member's new incarnation to promise once a configuration names it", async (t) => {
-  const cluster = founded(3, 1);
+  const cluster = bootstrappedCluster(3, 1);
   cluster.partition([2]);
   lead(cluster, 1, [1, 3]);
   const { promised } = cluster.at(1).disk;
@@ -152,7 +152,7 @@ test("a leader asks a member's new incarnation to promise once a configuration n
 });
 
 test('S11: a leader proposes no-ops until the new configuration is in force', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, [1, 2, 3]);
   const slot = cluster.propose(1, configurationValue([1, 2], { replaces: 1 })) ?? 0;
   for (let i = 0; i < 5; i++) cluster.round();
@@ -163,7 +163,7 @@ test('S11: a leader proposes no-ops until the new configuration is in force', as
 });
 
 test('a lost accept is retransmitted, but one that is still in flight is not', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, [1, 2, 3]);
   cluster.propose(1, batch('a'));
   const accepts = (): number[] =>
@@ -188,7 +188,7 @@ test('a lost accept is retransmitted, but one that is still in flight is not', a
 });
 
 test('a lost promise is requested again, but a delayed one is not', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, [1, 2]);
   const prepares = (): number =>
     cluster.packets.filter(({ to, cargo }) => to === 3 && cargo.type === 'prepare').length;
@@ -206,7 +206,7 @@ test('a lost promise is requested again, but a delayed one is not', async (t) =>
 });
 
 test('a leader that receives only partial messages eventually steps down', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, [1, 2]);
   cluster.crash(3);
   // The acceptor of replica 2 is killed, but its clients keep sending large values.
@@ -220,7 +220,7 @@ test('a leader that receives only partial messages eventually steps down', async
 });
 
 test('a member that is receiving a large message from the leader does not campaign, and counts as alive', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, [1, 2]);
   cluster.crash(3);
   for (let i = 0; i < 100; i++) {
@@ -240,7 +240,7 @@ test('a member that is receiving a large message from the leader does not campai
 });
 
 test('a leader survives a period without responses, but steps down after two election timeouts', (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, [1, 2, 3]);
   // The election timeout is ten ticks.
   cluster.tick(1, 20);

@@ -96,21 +96,21 @@ test('members can be added, be promoted, replace others and be removed', (t) => 
 });
 
 test('a replica without a vote in the upcoming slots receives no promise', (t) => {
-  const founding = { slot: 1, configuration: configuration([1, 2, 3]) };
+  const initialConfiguration = { slot: 1, configuration: configuration([1, 2, 3]) };
   const shrunk = { slot: 5, configuration: configuration([1, 2], { replaces: 1 }) };
   const open = (chosenThrough: number): PaxosNode =>
     new PaxosNode(
       {
         identity: identity(2),
-        founding: [],
+        initialMembers: [],
         newClusterId: CLUSTER_ID,
-        mayFound: false,
+        mayBootstrap: false,
         alpha: 8,
         timing: { electionTicks: 10, heartbeatTicks: 3 },
         inFlightSlots: 4,
         random: () => 0,
       },
-      member(2, [1, 2, 3], { chosenThrough, configurations: [founding, shrunk] }),
+      member(2, [1, 2, 3], { chosenThrough, configurations: [initialConfiguration, shrunk] }),
     );
   const answers = (node: PaxosNode, from: ReplicaId): string[] => {
     const message = { type: 'prepare', ballot: ballot(7, from), fromSlot: 2 } as const;

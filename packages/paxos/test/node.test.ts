@@ -33,14 +33,14 @@ class Alone {
   draw = 0;
   private after: Message[] = [];
 
-  constructor(log: RecoveredLog = member(2, IDS), mayFound = true, mayServe = () => true) {
+  constructor(log: RecoveredLog = member(2, IDS), mayBootstrap = true, mayServe = () => true) {
     this.disk = new Disk(log);
     this.node = new PaxosNode(
       {
         identity: log.identity,
-        founding: IDS.map((id) => ({ id, address: `replica-${id}:15000` })),
+        initialMembers: IDS.map((id) => ({ id, address: `replica-${id}:15000` })),
         newClusterId: CLUSTER_ID,
-        mayFound,
+        mayBootstrap,
         alpha: 8,
         mayServe,
         timing: { electionTicks: 10, heartbeatTicks: 3 },
@@ -554,9 +554,9 @@ test('founding: the configuration names the incarnations that promised', async (
   cluster.wipe(2);
   cluster.restart(2);
   cluster.elect();
-  const founding = cluster.node(1).history.latest?.configuration;
+  const initialConfiguration = cluster.node(1).history.latest?.configuration;
   t.same(
-    founding?.members.map(({ incarnation }) => incarnation),
+    initialConfiguration?.members.map(({ incarnation }) => incarnation),
     [identity(1).incarnation, identity(2, 1).incarnation, identity(3).incarnation],
   );
 });
@@ -604,13 +604,13 @@ test('leadership is transferred without waiting for an election timeout', async 
 });
 
 test('a sole founding member founds a cluster, unless a peer reports an existing one', (t) => {
-  const founder = (): PaxosNode =>
+  const initialMember = (): PaxosNode =>
     new PaxosNode(
       {
         identity: identity(1),
-        founding: [{ id: 1, address: 'replica-1:15000' }],
+        initialMembers: [{ id: 1, address: 'replica-1:15000' }],
         newClusterId: CLUSTER_ID,
-        mayFound: true,
+        mayBootstrap: true,
         alpha: 8,
         timing: { electionTicks: 10, heartbeatTicks: 3 },
         inFlightSlots: 4,
@@ -622,8 +622,8 @@ test('a sole founding member founds a cluster, unless a peer reports an existing
     for (let tick = 0; tick < 100; tick++) node.step({ type: 'tick' });
     return node.status().phase;
   };
-  t.equal(phaseAfter(founder()), 'preparing', 'as soon as its ballot is on disk it founds');
-  const lostItsDisk = founder();
+  t.equal(phaseAfter(initialMember()), 'preparing', 'as soon as its ballot is on disk it founds');
+  const lostItsDisk = initialMember();
   lostItsDisk.onClusterExists();
   t.equal(phaseAfter(lostItsDisk), 'idle', 'it waits to learn of that one');
   t.end();

@@ -10,7 +10,7 @@ import { at, ballot, batch, configurationValue, identity, member } from './suppo
 const THREE = [1, 2, 3];
 
 /** Creates a cluster whose members have learned slot 1. */
-function founded(size: number, alpha = 8): Cluster {
+function bootstrappedCluster(size: number, alpha = 8): Cluster {
   const ids = Array.from({ length: size }, (_, i) => i + 1);
   return new Cluster(size, { alpha, disks: ids.map((id) => member(id, ids, { alpha })) });
 }
@@ -42,7 +42,7 @@ function underWay<T extends Message['type']>(cluster: Cluster, type: T): Extract
 }
 
 test('P1: "An acceptor must accept the first proposal that it receives."', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, THREE);
   cluster.propose(1, batch('first'));
   cluster.deliver(({ to }) => to === 3);
@@ -51,7 +51,7 @@ test('P1: "An acceptor must accept the first proposal that it receives."', async
 });
 
 test('P1a: "An acceptor can accept a proposal numbered n iff it has not responded to a prepare request having a number greater than n."', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, THREE);
   cluster.propose(1, batch('late'));
   const accepts = cluster.packets;
@@ -64,7 +64,7 @@ test('P1a: "An acceptor can accept a proposal numbered n iff it has not responde
 });
 
 test('a promise survives a crash after the sync; a crash before the sync leaves no promise', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   cluster.step(1, { type: 'campaign' });
   cluster.sync(1);
   const [prepare] = underWay(cluster, 'prepare');
@@ -81,7 +81,7 @@ test('a promise survives a crash after the sync; a crash before the sync leaves 
 });
 
 test('P2: "If a proposal with value v is chosen, then every higher-numbered proposal that is chosen has value v."', async (t) => {
-  const cluster = founded(5);
+  const cluster = bootstrappedCluster(5);
   lead(cluster, 1, [1, 2, 3]);
   cluster.propose(1, batch('v'));
   settle(cluster, [1, 2, 3]);
@@ -98,7 +98,7 @@ test('P2: "If a proposal with value v is chosen, then every higher-numbered prop
 });
 
 test('P2a, P2b: once a value is chosen no acceptor accepts, and no proposer issues, another at a higher number', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, [1, 2]);
   cluster.propose(1, batch('v'));
   settle(cluster, [1, 2]);
@@ -151,14 +151,14 @@ test('P2c: a proposer issues the value of the highest-numbered proposal that a m
 });
 
 test('P2c: if a majority has accepted nothing, the proposer issues any value', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, [1, 2]);
   t.equal(cluster.oracle.chosen.get(2), 'noop', 'a no-op, to have a slot of its own number');
   t.equal(cluster.propose(1, batch('any')), 3);
 });
 
 test('"different proposals have different numbers": a restarted proposer never uses a number again', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   const used: string[] = [];
   for (let i = 0; i < 5; i++) {
     cluster.step(1, { type: 'campaign' });
@@ -171,7 +171,7 @@ test('"different proposals have different numbers": a restarted proposer never u
 });
 
 test('learning: "a value is chosen when a large enough set of acceptors have accepted it", and is not learned earlier', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, THREE);
   cluster.propose(1, batch('v'));
   t.equal(cluster.at(1).applied, 2);
@@ -184,7 +184,7 @@ test('learning: "a value is chosen when a large enough set of acceptors have acc
 });
 
 test('learning: a replica that missed everything learns from any other, without the leader', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   cluster.crash(3);
   lead(cluster, 1, [1, 2]);
   for (let i = 0; i < 20; i++) {
@@ -197,7 +197,7 @@ test('learning: a replica that missed everything learns from any other, without 
 });
 
 test('progress: "if a single proposer is distinguished" a value is chosen; dueling proposers livelock until one backs off', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   for (let i = 0; i < 20; i++) {
     const id = 1 + (i % 2);
     cluster.step(id, { type: 'campaign' });
@@ -214,7 +214,7 @@ test('progress: "if a single proposer is distinguished" a value is chosen; dueli
 });
 
 test('section 3: one prepare serves all slots, and a leader then needs phase 2 only', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, THREE);
   const seen = new Set<string>();
   for (let i = 0; i < 5; i++) {
@@ -227,7 +227,7 @@ test('section 3: one prepare serves all slots, and a leader then needs phase 2 o
 });
 
 test('section 3: slots are proposed before earlier ones are chosen, up to a bound', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, THREE);
   const slots = Array.from({ length: 6 }, (_, i) => cluster.propose(1, batch(`v${i}`)));
   t.same(slots, [3, 4, 5, 6, null, null], 'four in flight');
@@ -254,7 +254,7 @@ test('section 3: a new leader proposes accepted values again, and no-ops in the 
 });
 
 test('S3: a new leader learns what is chosen before it proposes', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, [1, 2]);
   cluster.propose(1, batch('v'));
   settle(cluster, [1, 2]);
@@ -278,7 +278,7 @@ test('S3: a new leader learns what is chosen before it proposes', async (t) => {
 });
 
 test('S6: chosen values are delivered in slot order, without gaps', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, THREE);
   for (let i = 0; i < 4; i++) cluster.propose(1, batch(`v${i}`));
   cluster.packets.reverse();
@@ -292,14 +292,14 @@ test('S6: chosen values are delivered in slot order, without gaps', async (t) =>
 });
 
 test('S11: a leader proposes at most alpha slots past the chosen ones', async (t) => {
-  const cluster = founded(3, 2);
+  const cluster = bootstrappedCluster(3, 2);
   lead(cluster, 1, THREE);
   const slots = Array.from({ length: 4 }, (_, i) => cluster.propose(1, batch(`v${i}`)));
   t.same(slots, [3, 4, null, null]);
 });
 
 test('S11: a configuration takes effect alpha slots after its own, and then only its members vote', async (t) => {
-  const cluster = founded(3, 2);
+  const cluster = bootstrappedCluster(3, 2);
   lead(cluster, 1, THREE);
   cluster.propose(1, configurationValue([1, 2], { alpha: 2, replaces: 1 }));
   for (let i = 0; i < 3; i++) cluster.round();
@@ -311,7 +311,7 @@ test('S11: a configuration takes effect alpha slots after its own, and then only
 });
 
 test('S12: heartbeats carry the state digest in both directions', async (t) => {
-  const cluster = founded(3);
+  const cluster = bootstrappedCluster(3);
   lead(cluster, 1, THREE);
   const digest = { slot: 1024, hash: 'abc' };
   for (const id of THREE) cluster.node(id).digest = digest;

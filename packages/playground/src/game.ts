@@ -264,7 +264,11 @@ export class Game {
       this.#narration.push(describeClient(completed));
     };
     const handlers = { onResponse, onWelcome: () => undefined, onWatchMessage: () => undefined };
-    const client = { id, slowMs: 0, onFrame: (frame: Uint8Array) => decodeServerFrame(frame, handlers) };
+    const client = {
+      id,
+      responseDelayMs: 0,
+      onFrame: (frame: Uint8Array) => decodeServerFrame(frame, handlers),
+    };
     const command = encodeCommand({ type: 'put', origin: NO_ORIGIN, key: KEY, value: Buffer.from(value) });
     // `revision: 0` reads the current state.
     const request =

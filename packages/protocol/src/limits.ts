@@ -57,7 +57,7 @@ export const CLIENT_NAME_BYTES_MAX = 256;
 /** A connection is closed if one WebSocket message contains more invalid requests than this. */
 export const INVALID_REQUESTS_PER_FRAME_MAX = 256;
 /** Limit for the list of initial members with which a cluster is bootstrapped: `ID=HOST:PORT/witness,…`. */
-export const FOUNDING_BYTES_MAX = MEMBERS_MAX * (ADDRESS_BYTES_MAX + 20);
+export const INITIAL_CLUSTER_BYTES_MAX = MEMBERS_MAX * (ADDRESS_BYTES_MAX + 20);
 /** Limit for the records in one chunk of a snapshot: a full page, plus the record that overflows the page. */
 export const SNAPSHOT_RECORDS_BYTES_MAX = PAGE_BYTES_MAX + REQUEST_BYTES_MAX;
 /** Conditions of a transaction, and operations of one branch. */

@@ -57,7 +57,7 @@ export interface WatchSink {
 }
 
 /** A member of the initial cluster. */
-export interface FoundingReplica {
+export interface InitialReplica {
   readonly id: ReplicaId;
   /** The replica's address, from the options with which this process was started. */
   readonly address: string;
@@ -67,9 +67,9 @@ export interface FoundingReplica {
 
 export interface ReplicaOptions {
   /** The initial members of a new cluster, sorted by id. Null if this replica joins an existing cluster. */
-  readonly founding: readonly FoundingReplica[] | null;
+  readonly initialMembers: readonly InitialReplica[] | null;
   /** Other replicas to contact, from this process's startup options. They may know a newer configuration than we do. */
-  readonly contacts?: readonly { readonly id: ReplicaId; readonly address: string }[];
+  readonly seedPeers?: readonly { readonly id: ReplicaId; readonly address: string }[];
   /** Addresses where any member may be found. */
   readonly fallbackAddresses?: readonly string[];
   /** A leader that is much slower than the others for this long transfers leadership; 0 disables this. */
@@ -88,7 +88,7 @@ export interface ReplicaOptions {
   /** The cluster's id if this replica bootstraps it. */
   readonly newClusterId: ClusterId;
   /** Whether this replica may take part in bootstrapping a cluster. False once its damaged data was moved aside. */
-  readonly mayFound: boolean;
+  readonly mayBootstrap: boolean;
   /** HOST:PORT where peers reach this replica. */
   readonly address: string;
   /** The number of slots after which a new configuration takes effect. Used only when the cluster is bootstrapped. */

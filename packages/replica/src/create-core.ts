@@ -15,21 +15,21 @@ export interface CoreDependencies
 
 export function createCore(deps: CoreDependencies): PaxosNode {
   const { identity, options, ports, versions, neighbors, toTicks, mayServe, wantsChosenNotice } = deps;
-  const { promiseEntries, contacts = [] } = options;
-  const founding = options.founding ?? [];
+  const { promiseEntries, seedPeers = [] } = options;
+  const initialMembers = options.initialMembers ?? [];
   const create = ports.createCore ?? ((nodeOptions, log) => new PaxosNode(nodeOptions, log));
   return create(
     {
       identity,
-      founding,
+      initialMembers,
       newClusterId: options.newClusterId,
-      mayFound: options.mayFound,
+      mayBootstrap: options.mayBootstrap,
       alpha: options.alpha,
       // 0 means a majority.
       acceptQuorum: options.acceptQuorum ?? 0,
       // The cluster version (feature level) that all initial members support.
-      foundingVersion: () => versions.ofInitialMembers(founding),
-      contacts: () => [...neighbors.ids, ...contacts.map(({ id }) => id)],
+      initialClusterVersion: () => versions.ofInitialMembers(initialMembers),
+      seedPeers: () => [...neighbors.ids, ...seedPeers.map(({ id }) => id)],
       // The highest ballot counter that the state machine has applied. A new ballot must be above it.
       appliedCounter: () => ports.state.leader.counter,
       mayServe,

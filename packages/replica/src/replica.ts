@@ -386,7 +386,7 @@ export class Replica implements ReplicaApi, TransportHandler {
     // A large message that is still arriving shows that its sender is alive, and may be delaying other messages.
     for (const peer of this.ports.transport.peersWithPartialFrames()) {
       this.node.step({ type: 'arriving', peer });
-      this.stateManager.receiver.onArriving(peer);
+      this.stateManager.receiver.onPartialFrame(peer);
     }
     this.node.step({ type: 'tick' });
     // Tell waiting followers of chosen slots that no later proposal has announced.

@@ -30,10 +30,10 @@ export type StatusSources = Pick<
 
 export function describeStatus(deps: StatusSources): ReplicaStatus {
   const { node, logDriver, identity, ports, options } = deps;
-  const { phase, votes, founded, leader, ballot, clusterId } = node.status();
+  const { phase, votes, isBootstrapped, leader, ballot, clusterId } = node.status();
   const { state } = ports;
   const { copying, applyFailure } = deps.stateManager;
-  const [role, reason] = roleOf(deps, phase, votes, founded);
+  const [role, reason] = roleOf(deps, phase, votes, isBootstrapped);
   const catchingUp = catchingUpReason(deps);
   // The auth tokens that cause the most load, by name.
   const busiest = deps.requests.scheduler.busiest((token) => state.authState.nameOf(token));
@@ -80,7 +80,7 @@ function roleOf(
   deps: StatusSources,
   phase: 'idle' | 'probing' | 'preparing' | 'leading',
   votes: boolean,
-  founded: boolean,
+  isBootstrapped: boolean,
 ): [ReplicaStatus['role'], string] {
   if (deps.isStopped()) return ['stopped', 'stopped'];
   if (!deps.logDriver.isWritable) return ['stopped', 'its log failed, so it does not vote'];
@@ -88,11 +88,11 @@ function roleOf(
   // Why peers ignore this replica, or '' if they do not.
   const muted = deps.ports.transport.whyMuted?.() ?? '';
   if (muted !== '') return ['stopped', muted];
-  if (!founded) {
+  if (!isBootstrapped) {
     if (deps.node.knowsCluster)
       return ['founding', 'its data directory is new: it is copying all data from the other replicas'];
     // Quarantine (moving damaged files aside) forbids a replica to take part in bootstrapping.
-    const reason = deps.options.mayFound
+    const reason = deps.options.mayBootstrap
       ? 'waiting for all founding members'
       : 'its data directory was quarantined: it is waiting for a peer that knows the cluster';
     return ['founding', reason];
@@ -113,7 +113,7 @@ function learnerReason({ node, identity, options }: StatusSources): string {
   if (listed === undefined) {
     // A replica that an earlier configuration lists, or that was started as an initial member, was once a member.
     const hint =
-      node.history.listsMember(identity) || options.founding?.length
+      node.history.listsMember(identity) || options.initialMembers?.length
         ? 'it was removed'
         : 'add it with kvctl member add';
     return `it is not a member: ${hint}`;

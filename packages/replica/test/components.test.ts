@@ -704,10 +704,10 @@ test('a stopping replica does not report "nothing was done" for a request in fli
 test('an established leader, not a lagging replica, decides whether the cluster version supports tokens', (t) => {
   const self = { replicaId: 1, incarnation: 'a' };
   const members = [{ ...self, role: 'voter', address: 'one:1' }] as const;
-  const founding = { clusterId: 'c', alpha: 8, replaces: 0, members, acceptQuorum: 0 };
+  const initialConfiguration = { clusterId: 'c', alpha: 8, replaces: 0, members, acceptQuorum: 0 };
   // The replica has only the slots from before the cluster version was raised.
-  const history = new ConfigurationHistory([{ slot: 1, configuration: founding }]);
-  const neighbours = new Neighbors(self, { address: 'a:1', founding: null }, undefined);
+  const history = new ConfigurationHistory([{ slot: 1, configuration: initialConfiguration }]);
+  const neighbours = new Neighbors(self, { address: 'a:1', initialMembers: null }, undefined);
   neighbours.onConnected({ replicaId: 2, incarnation: 'b' }, 'two:2', 0);
   neighbours.onConnected({ replicaId: 3, incarnation: 'c' }, 'three:3', CLUSTER_VERSION);
   const auth: Request = { type: 'auth', timeoutMs: 100, consistency: 'linearizable', list: false };
@@ -807,7 +807,7 @@ test('a snapshot transfer is aborted if the peer sends long messages but no snap
   const { receiver, aborted } = receiverOfNothing();
   receiver.start(2);
   for (let tick = 0; tick < 1_000; tick++) {
-    if (tick % 10 === 0) receiver.onArriving(2);
+    if (tick % 10 === 0) receiver.onPartialFrame(2);
     receiver.tick();
   }
   t.equal(aborted(), 1);

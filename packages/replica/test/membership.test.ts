@@ -58,7 +58,11 @@ class Stage {
   readonly handedTo: (ReplicaId | null)[] = [];
   readonly dismissed: Slot[] = [];
   readonly answers: Response[] = [];
-  readonly neighbours = new Neighbors(identity(1), { address: addressOf(1), founding: null }, undefined);
+  readonly neighbours = new Neighbors(
+    identity(1),
+    { address: addressOf(1), initialMembers: null },
+    undefined,
+  );
   readonly membership: MembershipManager;
   /**
    * The reporting incarnations. `durable` is the durable slot that each one reports; null means the last chosen slot.
@@ -356,7 +360,7 @@ test('a replica is added as a learner, and once caught up is promoted and replac
 });
 
 test('a pending replacement for a manually removed member does not replace a later member with the same id', (t) => {
-  const founding = configurationOf([1, 2, 3]);
+  const initialConfiguration = configurationOf([1, 2, 3]);
   const waiting: Member = {
     ...identity(6),
     address: addressOf(6),
@@ -364,7 +368,7 @@ test('a pending replacement for a manually removed member does not replace a lat
     promoteTo: 'voter',
     replaces: 3,
   };
-  const stage = new Stage({ ...founding, members: [...founding.members, waiting] });
+  const stage = new Stage({ ...initialConfiguration, members: [...initialConfiguration.members, waiting] });
   stage.speaks(identity(6), { durable: 3 });
   stage.run(LONG);
   stage.ask({ type: 'remove', replicaId: 3 });
@@ -495,10 +499,12 @@ test('a change that is already in effect is a no-op, and a superseded change is 
 });
 
 test('a learner without a state can only become a witness', (t) => {
-  const founding = configurationOf([1, 2, 6], { 6: 'learner' });
+  const initialConfiguration = configurationOf([1, 2, 6], { 6: 'learner' });
   const wish = {
-    ...founding,
-    members: founding.members.map((m) => (m.replicaId === 6 ? { ...m, promoteTo: 'witness' as const } : m)),
+    ...initialConfiguration,
+    members: initialConfiguration.members.map((m) =>
+      m.replicaId === 6 ? { ...m, promoteTo: 'witness' as const } : m,
+    ),
   };
   const stage = new Stage(wish);
   stage.speaks(identity(6), { witness: true, durable: 1 });
@@ -506,7 +512,7 @@ test('a learner without a state can only become a witness', (t) => {
   stage.ask({ type: 'demote', replicaId: 6 });
   stage.run(REPORT_TICKS);
   t.match(stage.answer, { code: 'KVD_MEMBERS_REFUSED', message: /only be removed/ });
-  const plain = new Stage(founding);
+  const plain = new Stage(initialConfiguration);
   plain.speaks(identity(6), { witness: true, durable: 1 });
   plain.run(LONG);
   plain.ask({ type: 'promote', replicaId: 6 });

@@ -18,7 +18,7 @@ const configurationOf = (replaces: Slot, ...members: Member[]): Configuration =>
 });
 
 /** Replicas 1 and 2 were replaced by 4 and 5. Replica 1 was offline, and has only the initial configuration. */
-const FOUNDING = configurationOf(0, voter(1), voter(2), witness(3));
+const INITIAL_CONFIGURATION = configurationOf(0, voter(1), voter(2), witness(3));
 const LATEST: ConfigurationAt = {
   slot: 60,
   configuration: configurationOf(40, witness(3), voter(4), voter(5)),
@@ -69,18 +69,22 @@ test("a replica dials the members in a witness's referral until its own log has 
   const referral = referralIn(entries, 5);
   t.equal(referral, configuration);
 
-  const neighbours = new Neighbors(identity(1), { address: 'h:1', founding: null }, FOUNDING);
+  const neighbours = new Neighbors(
+    identity(1),
+    { address: 'h:1', initialMembers: null },
+    INITIAL_CONFIGURATION,
+  );
   const dialled = (known: Configuration): string =>
     neighbours
       .peersToDial(known)
       .map(({ id, address }) => `${id}=${address}`)
       .sort()
       .join(' ');
-  t.equal(dialled(FOUNDING), '2=h:2 3=h:3');
+  t.equal(dialled(INITIAL_CONFIGURATION), '2=h:2 3=h:3');
   t.ok(neighbours.onReferral(configuration));
   t.notOk(neighbours.onReferral(configuration), 'it is told again and again');
   t.notOk(neighbours.onReferral(configurationOf(20, witness(3), voter(6))), 'another witness lags');
-  t.equal(dialled(FOUNDING), '2=h:2 3=h:3 4=h:4 5=h:5');
+  t.equal(dialled(INITIAL_CONFIGURATION), '2=h:2 3=h:3 4=h:4 5=h:5');
   t.equal(dialled(configurationOf(60, witness(3), voter(5))), '3=h:3 5=h:5', 'replica 4 has left since');
   t.end();
 });
@@ -88,15 +92,15 @@ test("a replica dials the members in a witness's referral until its own log has 
 test('a replica dials members at their announced addresses, those in its startup options and those in the log', (t) => {
   const told = {
     address: 'new:1',
-    founding: null,
-    contacts: [
+    initialMembers: null,
+    seedPeers: [
       { id: 2, address: 'new:2' },
       { id: 4, address: 'new:4' },
     ],
     fallbackAddresses: ['any:1'],
     dialOverrides: [{ id: 3, address: 'tunnel:3' }],
   };
-  const neighbours = new Neighbors(identity(1), told, FOUNDING);
+  const neighbours = new Neighbors(identity(1), told, INITIAL_CONFIGURATION);
   const places = (known: Configuration): string[] =>
     neighbours
       .peersToDial(known)
@@ -104,13 +108,13 @@ test('a replica dials members at their announced addresses, those in its startup
       .sort();
   const onlyTunnel = '3=tunnel:3';
   t.strictSame(
-    places(FOUNDING),
+    places(INITIAL_CONFIGURATION),
     ['2=new:2,h:2,any:1', onlyTunnel, '4=new:4,any:1'],
     'the members may have changed while it was away',
   );
   t.equal(neighbours.addressOf(voter(1)), 'new:1', 'its own is that of this start');
   neighbours.onConnected(identity(2), 'newer:2', 0);
-  t.strictSame(places(FOUNDING)[0], '2=newer:2,h:2,new:2,any:1', 'it has moved again');
+  t.strictSame(places(INITIAL_CONFIGURATION)[0], '2=newer:2,h:2,new:2,any:1', 'it has moved again');
   neighbours.onDisconnected(identity(2));
   const moved = { ...voter(2), address: 'latest:2' };
   const later = configurationOf(5, voter(1), moved, witness(3));

@@ -1,6 +1,6 @@
 /** The steps by which an untrusted state is repaired. */
 import { test } from 'tap';
-import { logHeadOf } from '../src/log/log-head.js';
+import { logBaseOf } from '../src/log/log-head.js';
 import { StateTrust } from '../src/state/state-trust.js';
 
 const TRIAL_TICKS = 10;
@@ -54,7 +54,7 @@ test('a failure counts as the first one again after a healthy period or a snapsh
 
 test('a state that a majority contradicts is fetched from a peer, and never trusted from disk', (t) => {
   const trust = new StateTrust(TRIAL_TICKS);
-  trust.onContradicted('the majority disagrees', 2);
+  trust.onDiverged('the majority disagrees', 2);
   t.same(trust.repair, { type: 'fetch', from: 2 });
   trust.onNoSnapshot(false);
   t.same(trust.repair, { type: 'fetch', from: null }, 'from another peer');
@@ -93,17 +93,17 @@ test('W2: a witness skips ahead only to a slot up to which all data voters hold 
     acceptQuorum: 0,
   };
   const history = { all: [{ slot: 1, configuration }], alpha: 8 };
-  const head = (truncatedThrough: number, installedThrough: number, heldThrough: number): number | null =>
-    logHeadOf({ truncatedThrough, installedThrough }, history, heldThrough)?.slot ?? null;
-  t.equal(head(0, 0, 100), null, 'nothing is cut');
-  t.equal(head(50, 0, 0), 50, 'cut behind our own state');
-  t.equal(head(50, 50, 40), null, 'cut by a snapshot, and not held by all');
-  t.equal(head(50, 50, 60), 50, 'cut by a snapshot, and held by all');
-  t.equal(head(60, 50, 40), 60, 'cut behind our own state since');
+  const baseSlot = (truncatedThrough: number, installedThrough: number, heldThrough: number): number | null =>
+    logBaseOf({ truncatedThrough, installedThrough }, history, heldThrough)?.slot ?? null;
+  t.equal(baseSlot(0, 0, 100), null, 'nothing is cut');
+  t.equal(baseSlot(50, 0, 0), 50, 'cut behind our own state');
+  t.equal(baseSlot(50, 50, 40), null, 'cut by a snapshot, and not held by all');
+  t.equal(baseSlot(50, 50, 60), 50, 'cut by a snapshot, and held by all');
+  t.equal(baseSlot(60, 50, 40), 60, 'cut behind our own state since');
   const later = { ...configuration, replaces: 1 };
   const incomplete = { all: [{ slot: 48, configuration: later }], alpha: 8 };
   t.equal(
-    logHeadOf({ truncatedThrough: 50, installedThrough: 0 }, incomplete, 0),
+    logBaseOf({ truncatedThrough: 50, installedThrough: 0 }, incomplete, 0),
     null,
     'the configuration that governs the next slot is missing',
   );

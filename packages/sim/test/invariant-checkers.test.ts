@@ -24,7 +24,7 @@ const entry = (slot: number, at: Ballot, value: Value): LogEntry => ({
 const write = (...entries: LogEntry[]): Persist => ({ entries });
 
 /** Three replicas that bootstrapped a cluster in slot 1. */
-function founded(): ProtocolChecker {
+function bootstrappedChecker(): ProtocolChecker {
   const votes = new ProtocolChecker();
   const configuration: Configuration = {
     clusterId: 'c'.repeat(32),
@@ -39,7 +39,7 @@ function founded(): ProtocolChecker {
 }
 
 test('a value is chosen when a majority of the configured incarnations has it on disk', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   t.ok(votes.isBootstrapped);
   votes.onWritten(identity(1), write(entry(2, ballot(1), batch('x'))), 0);
   votes.onWritten(identity(2, 'wiped'), write(entry(2, ballot(1), batch('x'))), 0);
@@ -53,7 +53,7 @@ test('a value is chosen when a majority of the configured incarnations has it on
 });
 
 test('a slot has one chosen value, and a ballot has one value in a slot', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   for (const id of [1, 2]) votes.onWritten(identity(id), write(entry(2, ballot(1), batch('x'))), 0);
   votes.onWritten(identity(3), write(entry(2, ballot(2, 3), batch('y'))), 0);
   t.throws(
@@ -65,7 +65,7 @@ test('a slot has one chosen value, and a ballot has one value in a slot', (t) =>
 });
 
 test('a promise that was sent is on disk, binds its replica and survives a restart', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   const promise = (at: Ballot) =>
     ({
       type: 'promise',
@@ -94,7 +94,7 @@ test('a promise that was sent is on disk, binds its replica and survives a resta
 });
 
 test('an accepted message is sent only after the vote is on disk', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   const accepted = { type: 'accepted', ballot: ballot(1), slots: [2] } as const;
   objects(t, 'S1', () => votes.onSent(identity(2), 1, accepted));
   votes.onWritten(identity(2), write(entry(2, ballot(1), NOOP)), 0);
@@ -103,7 +103,7 @@ test('an accepted message is sent only after the vote is on disk', (t) => {
 });
 
 test('two processes never use the same ballot', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   votes.onWritten(identity(1), { entries: [], promised: ballot(7) }, 0);
   const prepare = { type: 'prepare', ballot: ballot(7), fromSlot: 2 } as const;
   votes.onSent(identity(1), 1, prepare);
@@ -113,7 +113,7 @@ test('two processes never use the same ballot', (t) => {
 });
 
 test('a replica knows the founding configuration once it has recorded slot 1 as chosen', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   t.notOk(votes.knowsBootstrap(identity(2)), 'accepting slot 1 is not enough');
   knows(votes, 2, 1);
   t.ok(votes.knowsBootstrap(identity(2)));
@@ -121,7 +121,7 @@ test('a replica knows the founding configuration once it has recorded slot 1 as 
 });
 
 test('a replica persists the configurations of the slots that it has recorded as chosen', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   objects(t, 'S9', () => votes.onWritten(identity(2), { entries: [], chosenThrough: 1 }, 0));
   knows(votes, 2, 1);
   const loaded = {
@@ -135,14 +135,14 @@ test('a replica persists the configurations of the slots that it has recorded as
 });
 
 test("a log is not truncated beyond the state's durable slot", (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   votes.onWritten(identity(1), { entries: [], cutThrough: 4 }, 4);
   objects(t, 'S9', () => votes.onWritten(identity(1), { entries: [], cutThrough: 6 }, 5));
   t.end();
 });
 
 test('a snapshot is not installed if the log no longer reaches back to it', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   votes.onWritten(identity(1), { entries: [], cutThrough: 4 }, 4);
   votes.onInstalled(identity(1), 4);
   objects(t, 'S9', () => votes.onInstalled(identity(1), 3));
@@ -180,7 +180,7 @@ const voter = (id: number, life = 'a') =>
 const witness = (id: number) => ({ ...voter(id), role: 'witness' }) as const;
 
 test('a configuration takes effect alpha slots after its own, and its voters count only in the slots that it governs', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   reconfigured(votes, 2, [voter(1), voter(2)]);
   for (let slot = 3; slot <= 9; slot++) accepted(votes, [1, 3], slot, NOOP);
   votes.onApplied(identity(1), 9, NOOP);
@@ -193,14 +193,14 @@ test('a configuration takes effect alpha slots after its own, and its voters cou
 });
 
 test('no replica votes in a slot whose configuration cannot be known yet', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   accepted(votes, [1], 9, NOOP);
   objects(t, 'S11', () => accepted(votes, [1], 10, NOOP), 'slot 2 is not chosen');
   t.end();
 });
 
 test('a value that is recorded as chosen is the one that was chosen in its slot', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   accepted(votes, [1, 2], 2, NOOP);
   const wrong = { ...entry(2, ballot(1), batch('x')), chosen: true };
   objects(t, 'agreement', () => votes.onWritten(identity(3), write(wrong), 0));
@@ -208,13 +208,13 @@ test('a value that is recorded as chosen is the one that was chosen in its slot'
 });
 
 test('a new voter holds what was known as chosen when its directory was formatted', (t) => {
-  const late = founded();
+  const late = bootstrappedChecker();
   accepted(late, [1, 2], 2, NOOP);
   accepted(late, [1, 2], 3, NOOP);
   knows(late, 1, 3);
   knows(late, 3, 2, 'b');
   objects(t, 'caught-up', () => reconfigured(late, 4, [voter(1), voter(2), voter(3, 'b')]));
-  const intime = founded();
+  const intime = bootstrappedChecker();
   accepted(intime, [1, 2], 2, NOOP);
   accepted(intime, [1, 2], 3, NOOP);
   knows(intime, 1, 3);
@@ -225,7 +225,7 @@ test('a new voter holds what was known as chosen when its directory was formatte
 });
 
 test('a replica campaigns only if it was a voter, or if it knows no configuration yet', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   const probe = { type: 'probe', attempt: 1, ballot: ballot(9, 3) } as const;
   votes.onSent(identity(3, 'b'), 1, probe);
   knows(votes, 3, 1, 'b');
@@ -258,7 +258,7 @@ test('with a witness, no log is truncated beyond what a data voter holds', (t) =
 });
 
 test('a membership change is complete when a prepare quorum has recorded every slot before it as chosen', (t) => {
-  const votes = founded();
+  const votes = bootstrappedChecker();
   reconfigured(votes, 2, [voter(1), voter(2)]);
   const isAlive = (): boolean => true;
   for (let slot = 3; slot <= 9; slot++) accepted(votes, [1, 2], slot, NOOP);

@@ -14,9 +14,9 @@ test('two in five seeds have spare machines, and plans have few witnesses and ev
     if (replicas + spares > 9 || clockRates.length !== replicas + spares)
       t.fail(`seed ${seed}: too many machines`);
     if (acceptQuorum > replicas) t.fail(`seed ${seed}: an accept quorum of ${acceptQuorum}`);
-    const founders = witnesses.filter((id) => id <= replicas).length;
-    if (founders > Math.floor((replicas - 1) / 2)) t.fail(`seed ${seed}: ${founders} witnesses`);
-    for (const fault of faults) asked.add(fault.kind === 'members' ? fault.ask.type : fault.kind);
+    const initialMembers = witnesses.filter((id) => id <= replicas).length;
+    if (initialMembers > Math.floor((replicas - 1) / 2)) t.fail(`seed ${seed}: ${initialMembers} witnesses`);
+    for (const fault of faults) asked.add(fault.kind === 'members' ? fault.change.type : fault.kind);
   }
   t.ok(withSpares > 150 && withSpares < 250, `${withSpares} of 500`);
   for (const type of [
@@ -70,6 +70,6 @@ test('with manual readmission, a disk counts as lost until the operator has read
 });
 
 test('no other disk may be lost while a voter is being removed', async (t) => {
-  const remove: Fault = { kind: 'members', ask: { type: 'remove', replica: 3 }, atMs: 5000 };
+  const remove: Fault = { kind: 'members', change: { type: 'remove', replica: 3 }, atMs: 5000 };
   t.strictSame(await losses(quiet(remove, wipe(1, 5001), wipe(1, 15_000), wipe(3, 15_000))), ['3 at 15000']);
 });

@@ -81,7 +81,7 @@ test('plans are deterministic, stay within their bounds and contain every kind o
     sizes.add(plan.replicas);
     for (const { kind, atMs } of plan.faults) {
       kinds.add(kind);
-      if (atMs > plan.calmMs) t.fail(`seed ${seed}: a fault after the calm`);
+      if (atMs > plan.faultsEndMs) t.fail(`seed ${seed}: a fault after the calm`);
     }
   }
   t.strictSame(
@@ -164,10 +164,10 @@ test("an urgent frame may overtake long ones, unless a machine's version is too 
     machine(2, CLUSTER_VERSION, heard),
     machine(3, 4),
   ] as const;
-  const weather = { loss: 0, duplication: 0, reordering: 0, delayMs: 10, jitterMs: 100 };
+  const conditions = { loss: 0, duplication: 0, reordering: 0, delayMs: 10, jitterMs: 100 };
   const network = new Network(
     [one, two, old],
-    weather,
+    conditions,
     clock,
     new Random(1),
     new EventLog(clock, false),
@@ -199,10 +199,10 @@ test("an urgent frame may overtake long ones, unless a machine's version is too 
 test('a long frame counts as arriving until its sender dies or the connection ends', (t) => {
   const clock = new VirtualClock();
   const [one, two, three] = [machine(1), machine(2), machine(3)] as const;
-  const weather = { loss: 0, duplication: 0, reordering: 0, delayMs: 100, jitterMs: 0 };
+  const conditions = { loss: 0, duplication: 0, reordering: 0, delayMs: 100, jitterMs: 0 };
   const random = new Random(1);
   const journal = new EventLog(clock, false);
-  const network = new Network([one, two, three], weather, clock, random, journal, false, true);
+  const network = new Network([one, two, three], conditions, clock, random, journal, false, true);
   const pass = (ms: number): void => {
     const untilMs = clock.nowMs + ms;
     while (clock.step(untilMs));

@@ -19,7 +19,7 @@ export const CLOSE = {
   protocolVersion: 4001,
   wrongCluster: 4002,
   /** Two replicas were bootstrapped with different lists of initial members. */
-  foundingMismatch: 4003,
+  initialClusterMismatch: 4003,
   /** The peer is not the replica that was dialed, or has the receiver's own id. */
   wrongIdentity: 4004,
   badFrame: 4005,

@@ -34,7 +34,7 @@ export { readLease } from './lease/lease-name.js';
 export { LeaseTable } from './lease/lease-table.js';
 export { withLoadedValue } from './persistence/out-of-line-values.js';
 export {
-  formatStateOps,
+  initialStateOps,
   freshState,
   type LoadedState,
   loadState,
@@ -65,14 +65,14 @@ export {
   NO_HISTORY_METRICS,
   PREFIX_BYTES,
   currentRecordsRange,
-  sealFlush,
-  sealStateHead,
+  encodeFlushRecord,
+  encodeStateHeadRecord,
   STATE_HEAD_KEY,
   type StateHead,
   stateHeadCodec,
   stateKey,
-  unsealFlush,
-  unsealStateHead,
+  decodeFlushRecord,
+  decodeStateHeadRecord,
   userKey,
 } from './persistence/state-records.js';
 export { StateStore } from './persistence/state-store.js';

@@ -45,8 +45,8 @@ import { type LoadedState, scrubState, loadStateSteps, type Tables } from './per
 import {
   flushKey,
   MARKERS_RETAINED,
-  sealFlush,
-  sealStateHead,
+  encodeFlushRecord,
+  encodeStateHeadRecord,
   STATE_HEAD_KEY,
   type StateHead,
 } from './persistence/state-records.js';
@@ -327,8 +327,8 @@ export class KvState extends StateQueries implements StateMachine {
       }
       head = headAfter();
       const last: StoreOp[] = [
-        { key: STATE_HEAD_KEY, value: sealStateHead(number, head) },
-        { key: flushKey(number), value: sealFlush(number, head.appliedThrough, records) },
+        { key: STATE_HEAD_KEY, value: encodeStateHeadRecord(number, head) },
+        { key: flushKey(number), value: encodeFlushRecord(number, head.appliedThrough, records) },
       ];
       if (number > MARKERS_RETAINED) last.push({ key: flushKey(number - MARKERS_RETAINED), value: null });
       yield last;

@@ -5,7 +5,7 @@ import { LevelStore, MemoryContent, MemoryStore, type OrderedStore } from '@kvd/
 import { levelDbOptions } from '@kvd/directory';
 import type { KvState } from '../src/kv-state.js';
 import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from '../src/kv-state-options.js';
-import { formatStateOps } from '../src/persistence/state-loader.js';
+import { initialStateOps } from '../src/persistence/state-loader.js';
 import { call, run, scratch } from './helpers.js';
 
 /**
@@ -20,13 +20,13 @@ export async function freshStore(t: Test, kind: (typeof KINDS)[number]): Promise
   if (kind === 'a memory store') return freshMemoryStore();
   const store = await LevelStore.open(scratch(t), { ...levelDbOptions('state'), createIfMissing: true });
   t.teardown(() => call<void>((done) => store.close(done)));
-  await call<void>((done) => store.batch(formatStateOps(), done));
+  await call<void>((done) => store.batch(initialStateOps(), done));
   return store;
 }
 
 export async function freshMemoryStore(): Promise<MemoryStore> {
   const store = new MemoryStore(new MemoryContent());
-  await call<void>((done) => store.batch(formatStateOps(), done));
+  await call<void>((done) => store.batch(initialStateOps(), done));
   return store;
 }
 

@@ -22,7 +22,7 @@ export { call };
 export const INCARNATION = 'ab'.repeat(16);
 export const IDENTITY = { replicaId: 1, incarnation: INCARNATION };
 export const BALLOT: Ballot = { counter: 3, ...IDENTITY };
-export const FOUNDING = '1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3';
+export const INITIAL_CLUSTER = '1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3';
 
 /** Returns the state of a directory that does not belong to a witness. */
 export function kept(state: OpenedDirectory['state']): KvState {

@@ -23,16 +23,23 @@ export {
   U53_BYTES,
   writeU53,
 } from './bytes/bytes.js';
-export { addSealed, Hash64, mixA, mixB, recordHash, subtractSealed } from './bytes/content-hash.js';
+export {
+  addRecordToHash,
+  Hash64,
+  mixA,
+  mixB,
+  recordHash,
+  subtractRecordFromHash,
+} from './bytes/content-hash.js';
 export { extendedRecord } from './bytes/extended-record.js';
 export {
   decodeBody,
   decodeRecord,
   formatKey,
-  seal,
-  sealedCrc,
-  sealNumbered,
-  unseal,
+  addChecksum,
+  storedCrc,
+  addChecksumWithNumber,
+  verifyChecksum,
 } from './bytes/record-envelope.js';
 export {
   withReaders,
@@ -83,7 +90,7 @@ export { mustCheckState, markStateChecked } from './leveldb/misordered-versions.
 export { checkTables } from './leveldb/table-check.js';
 export {
   checkedEntry,
-  formatLogOps,
+  initialLogOps,
   emptyLog,
   type LoadedLog,
   loadLog,
@@ -96,10 +103,10 @@ export {
   IDENTITY_KEY,
   type LogMarker,
   type StoredLogHead,
-  unsealConfigurations,
-  unsealEntry,
-  unsealHead,
-  unsealIdentity,
+  decodeConfigurationsRecord,
+  decodeEntryRecord,
+  decodeHeadRecord,
+  decodeIdentityRecord,
 } from './log/log-records.js';
 export { type DurableProgress, OrderedLogStore } from './log/log-store.js';
 export { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from './log/ack-file.js';

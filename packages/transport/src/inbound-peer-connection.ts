@@ -9,7 +9,7 @@
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
-import { FOUNDING_BYTES_MAX, KvdError } from '@kvd/protocol';
+import { INITIAL_CLUSTER_BYTES_MAX, KvdError } from '@kvd/protocol';
 import { decodePeerHello, DIALED_HEADER, encodePeerHello, CLUSTER_VERSION_HEADER } from '@kvd/replica';
 import type { WebSocket } from 'ws';
 import {
@@ -51,7 +51,7 @@ export interface InboundPeerConnectionHost extends PeerHost {
 /** No more than this is buffered for a peer that does not read. */
 const PRIORITY_BYTES_MAX = 1024 * 1024;
 /** A hello contains the list of initial members and little else. Before the handshake, a peer may send no more. */
-const HELLO_BYTES_MAX = FOUNDING_BYTES_MAX + 1024;
+const HELLO_BYTES_MAX = INITIAL_CLUSTER_BYTES_MAX + 1024;
 /** isAlive() returns false once nothing has arrived for this long. */
 const DEAD_MS = 1_000;
 /** The timeout for the response to a ping. */

@@ -42,7 +42,7 @@ export function checkPeerHello(
   }
   if (initialMembersDiffer(ours.founding, theirs.founding)) {
     const reason = `replica ${theirs.replicaId} was founded with ${theirs.founding}, not ${ours.founding}`;
-    return { code: CLOSE.foundingMismatch, reason };
+    return { code: CLOSE.initialClusterMismatch, reason };
   }
   if (theirs.replicaId === ours.replicaId) {
     const reason =

@@ -47,7 +47,7 @@ export interface PeerMeshOptions {
   /** Empty until this replica knows the cluster's first configuration. */
   readonly clusterId: ClusterId;
   /** The initial members for bootstrapping the cluster, `ID=HOST:PORT,…` sorted by id, or '' if unknown. */
-  readonly founding: string;
+  readonly initialCluster: string;
   /** The highest cluster version that this replica supports. Default: CLUSTER_VERSION. */
   readonly supportedVersion?: number;
   readonly handler: TransportHandler;
@@ -289,7 +289,7 @@ export class PeerMesh implements Transport {
   }
 
   private createHost(): PeerLinkHost & InboundPeerConnectionHost {
-    const { identity, address, founding, trace } = this.options;
+    const { identity, address, initialCluster, trace } = this.options;
     const { random = Math.random, supportedVersion = CLUSTER_VERSION, tls = null } = this.options;
     return {
       limits: this.limits,
@@ -303,7 +303,7 @@ export class PeerMesh implements Transport {
         ...identity,
         address,
         // Only replicas that have no cluster yet must agree on the initial members.
-        founding: this.clusterId === '' ? founding : '',
+        founding: this.clusterId === '' ? initialCluster : '',
         supportedVersion,
         clusterVersion: this.clusterVersion,
       }),

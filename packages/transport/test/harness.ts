@@ -200,7 +200,7 @@ export async function startNode(
     identity: { replicaId: id, incarnation: incarnation(id.toString(16)) },
     address: server.address,
     clusterId: '',
-    founding: '',
+    initialCluster: '',
     handler: told,
     trace: log,
     ...options,

@@ -100,7 +100,7 @@ test('a large message is sent unbatched, and keeps its position in the order', a
 });
 
 test('a peer that lists the same members under different addresses is accepted', async (t) => {
-  const node = await startNode(t, 1, { founding: '1=h:1,2=h:2' });
+  const node = await startNode(t, 1, { initialCluster: '1=h:1,2=h:2' });
   const stranger = await Stranger.open(t, `ws://${node.address}/peer`);
   stranger.ws.send(hello(2, { founding: '2=moved:2,1=moved:1' }));
   await until('it is a peer', () => node.told.links.length === 1);
@@ -108,16 +108,16 @@ test('a peer that lists the same members under different addresses is accepted',
 
 test('an incompatible hello is rejected with a code, a reason and one log line', async (t) => {
   const clusterId = incarnation('c');
-  const founding = '1=h:1,2=h:2';
-  const founder = await startNode(t, 1, { founding });
+  const initialCluster = '1=h:1,2=h:2';
+  const initialMember = await startNode(t, 1, { initialCluster });
   const others = { founding: '1=h:1,3=h:3' };
-  const unfit = await stranger(t, founder, hello(2, others));
+  const unfit = await stranger(t, initialMember, hello(2, others));
   t.match(
     await unfit.ended(),
     { code: 4003, reason: /was founded with 1=h:1,3=h:3/ },
     'another founding list',
   );
-  const node = await startNode(t, 1, { clusterId, founding });
+  const node = await startNode(t, 1, { clusterId, initialCluster });
   await stranger(t, node, hello(7, others));
   await until('a known cluster tells it who the members are', () => node.told.links.length === 1);
   const cases = [
@@ -153,7 +153,7 @@ test('an incompatible hello is rejected with a code, a reason and one log line',
 });
 
 test('an unknown cluster id or founding member list is compatible with any other', async (t) => {
-  const a = await startNode(t, 1, { clusterId: incarnation('c'), founding: '1=h:1,2=h:2' });
+  const a = await startNode(t, 1, { clusterId: incarnation('c'), initialCluster: '1=h:1,2=h:2' });
   const b = await startNode(t, 2);
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
   await until('both send', () => stats(a).connected && stats(b).connected);

@@ -49,7 +49,7 @@ export const benchmark = defineBenchmark({
     const directory = await openDirectory(sandbox.makeDirectory('data'), {
       replicaId: 1,
       // The initial members of the cluster: only this replica. The address is never used.
-      founding: '1=127.0.0.1:1',
+      initialCluster: '1=127.0.0.1:1',
     });
     try {
       const { log, state } = directory;

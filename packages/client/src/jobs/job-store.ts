@@ -20,7 +20,7 @@ import {
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
 import { op } from '../txn.js';
-import { membersIn } from './job-view.js';
+import { parseJsonFields } from './job-view.js';
 import type { QueueClient } from './operations.js';
 import { retryTransient, LINEARIZABLE } from './retry.js';
 
@@ -174,7 +174,7 @@ export class JobStore {
     const { kv, keys } = this.context;
     const steps = new Map(await this.readInlineSteps());
     for await (const entry of kv.scan({ ...LINEARIZABLE, prefix: keys.steps(this.id) })) {
-      const step = membersIn(entry);
+      const step = parseJsonFields(entry);
       const name = parseRecordJson(step.get('name') ?? '');
       if (typeof name === 'string') steps.set(name, step.get('result') ?? 'null');
     }

@@ -72,7 +72,7 @@ export function viewOf<Data>(job: StoredJob): JobView<Data> {
  * Returns the id at the end of a key, or null if it is not a valid job or schedule id, which means that the key was
  * written by hand.
  */
-export function idIn({ key, keyBytes }: Entry, prefix: string): string | null {
+export function parseIdFromKey({ key, keyBytes }: Entry, prefix: string): string | null {
   const id = key.slice(prefix.length);
   // `\P{Cc}` matches anything but a control character.
   const isId = /^\P{Cc}+$/u.test(id) && Buffer.byteLength(id) <= JOB_ID_BYTES_MAX && isUtf8(keyBytes);
@@ -80,12 +80,12 @@ export function idIn({ key, keyBytes }: Entry, prefix: string): string | null {
 }
 
 /** The fields of a record as JSON texts. None if it was written by hand and is not a JSON object. */
-export function membersIn(entry: Entry | undefined): ReadonlyMap<string, string> {
+export function parseJsonFields(entry: Entry | undefined): ReadonlyMap<string, string> {
   return jsonMembers(entry?.text() ?? '');
 }
 
 /** Returns a field that is a non-negative integer. Any other value counts as 0. */
-export function integerIn(members: ReadonlyMap<string, string>, name: string): number {
+export function integerFieldOrZero(members: ReadonlyMap<string, string>, name: string): number {
   return Number(ifNonNegativeInteger(members.get(name)) ?? 0);
 }
 
@@ -93,7 +93,7 @@ export function integerIn(members: ReadonlyMap<string, string>, name: string): n
  * Parses the value of a queue key.
  * @throws KvdError KVD_BAD_REQUEST: the value was edited by hand
  */
-export function recordIn<T extends object>({
+export function parseRecord<T extends object>({
   key,
   value,
 }: {

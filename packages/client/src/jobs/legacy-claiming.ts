@@ -23,7 +23,7 @@ import {
 } from '@kvd/protocol';
 import type { Entry } from '../entry.js';
 import { compare, op } from '../txn.js';
-import { recordIn } from './job-view.js';
+import { parseRecord } from './job-view.js';
 import { commit, type QueueClient } from './operations.js';
 import { LINEARIZABLE, commitResolvingOutcome } from './retry.js';
 import type { WorkerSession } from './worker-session.js';
@@ -40,8 +40,8 @@ export async function claimJobs(
 ): Promise<readonly AssignedJob[]> {
   const due = { from: keys.keyOf('later'), to: keys.keyOf('later', sortableDigits(Date.now())) };
   const claimed: AssignedJob[] = [];
+  // Reads more entries than needed, because other workers may claim some of them first.
   for (const range of [due, { prefix: keys.keyOf('ready') }])
-    // Reads more entries than needed, because other workers may claim some of them first.
     for await (const queueEntry of kv.scan({ ...LINEARIZABLE, ...range, limit: 4 * limit })) {
       if (claimed.length === limit) return claimed;
       const job = await claimJob(kv, keys, session, queueEntry);
@@ -144,6 +144,6 @@ export function requeueOperations(
   delayMs = 0,
 ): readonly TxnOperation[] {
   const key = keys.keyOf('job', id);
-  const { attempts, backoffMs } = recordIn<JobRecord>({ key, value: record });
+  const { attempts, backoffMs } = parseRecord<JobRecord>({ key, value: record });
   return [op.delete(key), op.enqueue(keys.queue, jobDataOf(record), { id, delayMs, attempts, backoffMs })];
 }

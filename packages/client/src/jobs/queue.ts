@@ -35,13 +35,13 @@ import type { MutationOptions, ReadOptions } from '../options.js';
 import { op } from '../txn.js';
 import type { ClusterVersionCache } from './cluster-version.js';
 import {
-  idIn,
+  parseIdFromKey,
   type JobView,
-  membersIn,
-  recordIn,
+  parseJsonFields,
+  parseRecord,
   type Schedule,
   viewOf,
-  integerIn,
+  integerFieldOrZero,
   withJson,
 } from './job-view.js';
 import type { Jsonified } from './json-types.js';
@@ -198,8 +198,8 @@ export class Queue<Data = unknown> {
   }: { readonly state?: JobState } & ReadOptions = {}): AsyncGenerator<JobView<Data>, void, void> {
     if (state !== undefined && !LISTED_STATES.includes(state))
       throw badRequest(`state: '${state}' is not one of ${LISTED_STATES.join(', ')}`);
+    // For a query by state, `name` is the page cursor: '' for the first page, null after the last.
     for (const of of state === undefined ? LISTED_STATES : [state])
-      // For a query by state, `name` is the page cursor: '' for the first page, null after the last.
       for (let name: string | null = ''; name !== null; ) {
         const page: JobsPage = await this.queryJobs({ of, name }, options);
         for (const job of page.jobs) yield viewOf<Data>(job);
@@ -224,7 +224,7 @@ export class Queue<Data = unknown> {
    * the job is running, its `signal` fires and it can no longer complete.
    */
   async cancel(id: string, options: MutationOptions = {}): Promise<boolean> {
-    return this.commitSetting(this.keys.cancel(id), {
+    return this.checkVersionAndCommit(this.keys.cancel(id), {
       ...options,
       reason: cancellationReason(options.reason),
     });
@@ -232,17 +232,17 @@ export class Queue<Data = unknown> {
 
   /** Stops dispatching jobs to workers until resume() is called. Running jobs continue. */
   async pause(options?: MutationOptions): Promise<void> {
-    await this.commitSetting(this.keys.pause(true), options);
+    await this.checkVersionAndCommit(this.keys.pause(true), options);
   }
 
   /** Resumes dispatching jobs after pause(). */
   async resume(options?: MutationOptions): Promise<void> {
-    await this.commitSetting(this.keys.pause(false), options);
+    await this.checkVersionAndCommit(this.keys.pause(false), options);
   }
 
   /** Sets a rate limit on job starts, across all workers. Null removes the limit. */
   async setLimit(limit: QueueLimit | null, options?: MutationOptions): Promise<void> {
-    await this.commitSetting(this.keys.limit(limit), options);
+    await this.checkVersionAndCommit(this.keys.limit(limit), options);
   }
 
   /** Returns whether the queue is paused, and its rate limit. */
@@ -252,9 +252,9 @@ export class Queue<Data = unknown> {
     const [paused, limit] = await Promise.all(
       ['paused', 'limit'].map((key) => this.kv.get(this.keys.prefix + key, options)),
     );
-    const members = membersIn(limit);
-    const jobs = integerIn(members, 'jobs');
-    const perMs = integerIn(members, 'perMs');
+    const members = parseJsonFields(limit);
+    const jobs = integerFieldOrZero(members, 'jobs');
+    const perMs = integerFieldOrZero(members, 'perMs');
     // The cluster ignores a limit that is not valid.
     return { paused: paused !== undefined, limit: jobs > 0 && perMs > 0 ? { jobs, perMs } : null };
   }
@@ -280,8 +280,8 @@ export class Queue<Data = unknown> {
     checkUnambiguousZone(timetable, stored);
     // Declaring an unchanged schedule is a no-op, so a schedule that has ended must be reopened first.
     const reopen = keys.reopenSchedule(id, stored);
-    if (reopen !== null) await this.commitSetting(reopen);
-    await this.commitSetting(declare);
+    if (reopen !== null) await this.checkVersionAndCommit(reopen);
+    await this.checkVersionAndCommit(declare);
     // Waits for the leader to store the next run: `nextMs` is undefined until then, and null if there is none. A
     // schedule that was removed in the meantime counts as 0, which ends the wait.
     for (
@@ -290,7 +290,7 @@ export class Queue<Data = unknown> {
       await pause(NEXT_RUN_POLL_MS, timeout)
     ) {
       const entry = await kv.get(keys.keyOf('schedule', id), LINEARIZABLE);
-      const nextMs = entry ? recordIn<Partial<Schedule>>(entry).nextMs : 0;
+      const nextMs = entry ? parseRecord<Partial<Schedule>>(entry).nextMs : 0;
       if (nextMs === null)
         throw badRequest(
           `schedule '${id}' is stored, but the leader finds no next run for it. If the leader runs an older release, which may not know the expression or the time zone, upgrade it and call schedule() again`,
@@ -310,7 +310,7 @@ export class Queue<Data = unknown> {
     const { kv, keys } = this;
     const found: Schedule<Data>[] = [];
     for await (const entry of kv.scan({ ...options, prefix: keys.keyOf('schedule') })) {
-      const id = idIn(entry, keys.keyOf('schedule'));
+      const id = parseIdFromKey(entry, keys.keyOf('schedule'));
       if (id === null) continue;
       const data = await kv.get(keys.keyOf('scheduled', id), options);
       found.push(withJson(scheduleJson(id, entry.text(), data?.text())));
@@ -320,7 +320,7 @@ export class Queue<Data = unknown> {
 
   /** Removes a schedule. Returns false if there is no such schedule. Jobs that it has already added remain. */
   async unschedule(id: string, options?: MutationOptions): Promise<boolean> {
-    return this.commitSetting(this.keys.unschedule(id), options);
+    return this.checkVersionAndCommit(this.keys.unschedule(id), options);
   }
 
   /** Counts the jobs in each state, all at one revision. */
@@ -346,19 +346,19 @@ export class Queue<Data = unknown> {
     checkOptions(options, ['revision']);
     const prefix = this.keys.keyOf('failed');
     for await (const entry of this.kv.scan({ ...options, prefix })) {
-      const id = idIn(entry, prefix);
+      const id = parseIdFromKey(entry, prefix);
       if (id === null) continue;
       const stored = await this.kv.get(this.keys.keyOf('job', id), options);
       if (stored === undefined) continue;
-      const failure = membersIn(entry);
+      const failure = parseJsonFields(entry);
       const data = jobDataOf(stored.value);
       yield {
         id,
         data: data.parse() as Jsonified<Data>,
         text: () => data.text,
-        attempts: integerIn(membersIn(stored), 'attempts'),
+        attempts: integerFieldOrZero(parseJsonFields(stored), 'attempts'),
         error: JSON.parse(failure.get('error') ?? '"its record was edited by hand"') as string,
-        failedMs: integerIn(failure, 'failedMs'),
+        failedMs: integerFieldOrZero(failure, 'failedMs'),
       };
     }
   }
@@ -377,7 +377,7 @@ export class Queue<Data = unknown> {
     const prefix = this.keys.keyOf('failed');
     const ids: string[] = [];
     for await (const entry of this.kv.scan({ ...LINEARIZABLE, prefix, keysOnly: true })) {
-      const id = idIn(entry, prefix);
+      const id = parseIdFromKey(entry, prefix);
       if (id !== null) ids.push(id);
     }
     let count = 0;
@@ -428,7 +428,7 @@ export class Queue<Data = unknown> {
    * cluster is new enough to dispatch jobs.
    * @throws KvdError KVD_LEVEL_TOO_LOW: older replicas would ignore the change
    */
-  private async commitSetting(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {
+  private async checkVersionAndCommit(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {
     await this.queryJobs({ of: 'waiting', limit: 1 }, { ...options, ...LINEARIZABLE });
     return (await commit(this.kv, parts, options)).succeeded;
   }

@@ -30,7 +30,7 @@ import type { CloseOptions } from '../options.js';
 import { settlesWithin } from '../timeouts.js';
 import type { ClusterVersionCache } from './cluster-version.js';
 import { runIsolated } from './isolation.js';
-import { recordIn } from './job-view.js';
+import { parseRecord } from './job-view.js';
 import { type WorkerContext, Job } from './job.js';
 import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy-claiming.js';
 import type { QueryJobs, QueueClient } from './operations.js';
@@ -465,10 +465,10 @@ function readJob(
 } {
   try {
     const key = `job '${assigned.id}'`;
-    const record = recordIn<JobRecord>({ key, value: assigned.record });
+    const record = parseRecord<JobRecord>({ key, value: assigned.record });
     // Throws if the notes (stored step results and progress) are invalid. A job that ran without its notes would repeat
     // the steps that it has completed.
-    if (assigned.notes.length > 0) recordIn({ key, value: assigned.notes });
+    if (assigned.notes.length > 0) parseRecord({ key, value: assigned.notes });
     if (!hasValidOptions(record))
       throw new Error(`${key} has options that are not valid: was it edited by hand?`);
     return {

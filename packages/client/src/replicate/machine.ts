@@ -1,6 +1,6 @@
 /**
  * The state machine of a replicated object (`kv.replicate()`). The application supplies a JSON state and a
- * deterministic apply(state, command). Any process submits commands with do(), and every process runs them in log order
+ * deterministic apply(state, command). Any process submits commands with applyCommand(), and every process runs them in log order
  * on its own instance. This file holds one instance's state and cached results. Both depend only on the
  * order of the commands, so they are identical in every process. No I/O.
  */
@@ -14,7 +14,7 @@ import { freezeState } from './freeze-state.js';
 export interface ApplyContext {
   /** The position of this command among all commands passed to apply(), starting at 1. */
   readonly index: number;
-  /** When do() was called, in ms since 1970, by the clock of the cluster. */
+  /** When applyCommand() was called, in ms since 1970, by the clock of the cluster. */
   readonly wallMs: number;
   /** The version of apply() that is in effect at this position in the log. */
   readonly version: number;
@@ -24,7 +24,7 @@ export type Apply<State, Command, Result> = (state: State, command: Command, con
 
 /** A command as it is stored in the cluster. */
 export interface CommandJson {
-  /** A random request id, unique to one do() call, by which the submitting process finds its result. */
+  /** A random request id, unique to one applyCommand() call, by which the submitting process finds its result. */
   readonly call: string;
   readonly command?: unknown;
   readonly wallMs: number;
@@ -64,9 +64,9 @@ export class ObjectStateMachine {
 
   /** Restores a state machine from a snapshot, which toText() wrote. */
   static parse(apply: Apply<object, unknown, unknown>, text: string): ObjectStateMachine {
-    const { answers, ...checkpoint } = JSON.parse(text) as MachineJson;
+    const { answers: resultCacheJson, ...checkpoint } = JSON.parse(text) as MachineJson;
     freezeState(checkpoint.state);
-    return new ObjectStateMachine(apply, checkpoint, new ApplyResultCache(answers));
+    return new ObjectStateMachine(apply, checkpoint, new ApplyResultCache(resultCacheJson));
   }
 
   get checkpoint(): ObjectCheckpoint {
@@ -74,13 +74,13 @@ export class ObjectStateMachine {
   }
 
   /** Returns the result of a command, or undefined if it was not applied or is no longer cached. */
-  cachedResult(call: string, id: string | undefined): ApplyResult | undefined {
-    return this.results.get(call, id);
+  cachedResult(requestId: string, id: string | undefined): ApplyResult | undefined {
+    return this.results.get(requestId, id);
   }
 
   /** Applies the command, unless its id has been seen before. */
-  do({ call, command, wallMs, id }: CommandJson): ApplyResult {
-    return this.results.applyOnce(call, id, wallMs, () => this.run(command, wallMs));
+  applyCommand({ call: requestId, command, wallMs, id }: CommandJson): ApplyResult {
+    return this.results.applyOnce(requestId, id, wallMs, () => this.run(command, wallMs));
   }
 
   setVersion(version: number): void {
@@ -93,7 +93,7 @@ export class ObjectStateMachine {
 
   /** Runs apply() on an Immer draft, so that the state is unchanged if apply() throws. */
   private run(command: unknown, wallMs: number): ApplyResult {
-    const { state, version, trail } = this.current;
+    const { state, version, trail: resultHash } = this.current;
     const index = this.current.index + 1;
     this.current = { ...this.current, index };
     try {
@@ -108,10 +108,10 @@ export class ObjectStateMachine {
       const problem = problemOf(result);
       const next = immer.finishDraft(draft);
       freezeState(next, state);
-      this.current = { state: next, version, index, trail: crc32(text ?? '', trail) };
+      this.current = { state: next, version, index, trail: crc32(text ?? '', resultHash) };
       return { code: 'done', text, ...(problem !== undefined && { problem }) };
     } catch (error) {
-      this.current = { ...this.current, trail: crc32('refused', trail) };
+      this.current = { ...this.current, trail: crc32('refused', resultHash) };
       return { code: 'KVD_REJECTED', text: error instanceof Error ? error.message : String(error) };
     }
   }
@@ -132,8 +132,8 @@ function problemOf(result: unknown): string | undefined {
 
 /** Hashes a checkpoint. Instances compare these hashes to detect an apply() that is not deterministic. */
 export function hashOf(checkpoint: ObjectCheckpoint): string {
-  const { state, version, index, trail } = checkpoint;
+  const { state, version, index, trail: resultHash } = checkpoint;
   return createHash('sha256')
-    .update(JSON.stringify([version, index, trail, state]))
+    .update(JSON.stringify([version, index, resultHash, state]))
     .digest('hex');
 }

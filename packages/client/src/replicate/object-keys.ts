@@ -2,7 +2,7 @@
  * The key layout of a replicated object (replicated.ts), and the format of its log entries. A replicated object is an
  * application-defined state machine. Each process has an instance of it, and applies the commands in the
  * object's log. That log is a journal: an append-only log stored as one key per entry. Snapshots of the state allow it
- * to be trimmed, and a manifest (the key `head`) points to the latest snapshot. No I/O.
+ * to be trimmed, and a manifest (the key `manifest`) points to the latest snapshot. No I/O.
  */
 import { randomBytes } from 'node:crypto';
 import { sortableDigits, journalPrefix, KvdError, op, type TxnOperation, writeJson } from '@kvd/protocol';
@@ -20,7 +20,7 @@ export type LogEntry =
   | { readonly type: 'mark'; readonly writer: string };
 
 /** Points to the current snapshot. */
-export interface SnapshotHead {
+export interface SnapshotManifest {
   readonly id: string;
   /** The index of the last log entry that the snapshot includes. */
   readonly through: number;
@@ -49,13 +49,13 @@ export function parseEntry(text: string): LogEntry {
 }
 
 /** Returns null if the text is not a valid manifest, which means that the key was written by hand. */
-export function parseHead(text: string): SnapshotHead | null {
+export function parseManifest(text: string): SnapshotManifest | null {
   try {
-    const { id, through, parts, bytes, hash } = JSON.parse(text) as SnapshotHead;
-    const isHead =
+    const { id, through, parts, bytes, hash } = JSON.parse(text) as SnapshotManifest;
+    const isManifest =
       [id, hash].every((each) => typeof each === 'string') &&
       [through, parts, bytes].every((each) => Number.isSafeInteger(each) && each >= 0);
-    return isHead ? { id, through, parts, bytes, hash } : null;
+    return isManifest ? { id, through, parts, bytes, hash } : null;
   } catch {
     return null;
   }
@@ -67,11 +67,11 @@ export class ObjectKeys {
   /** The prefix of the log's entries, and of the manifest. */
   readonly log: string;
   /** The key that holds the SnapshotManifest. */
-  readonly head: string;
+  readonly manifest: string;
   /**
    * The prefix under which each running instance has a key. The value is the highest version of apply() it supports.
    */
-  readonly copies: string;
+  readonly instances: string;
   /** A key that is rewritten whenever an instance joins, so that a transaction can check that none has joined. */
   readonly joinMarker: string;
   /** The prefix of the snapshots' parts. */
@@ -82,8 +82,8 @@ export class ObjectKeys {
     const prefix = `kvd/object/${name}/`;
     this.journal = `object/${name}`;
     this.log = journalPrefix(this.journal);
-    this.head = `${this.log}head`;
-    this.copies = `${prefix}copy/`;
+    this.manifest = `${this.log}head`;
+    this.instances = `${prefix}copy/`;
     this.joinMarker = `${prefix}copy/entered`;
     this.snapshots = `${prefix}snapshot/`;
   }

@@ -31,11 +31,17 @@ import { ClusterClock } from './cluster-clock.js';
 import { type Apply, hashOf, ObjectStateMachine } from './machine.js';
 import { withDeadline } from './with-deadline.js';
 import { checkId, checkReplicateOptions, type DoOptions, type ReplicateOptions } from './options.js';
-import { type SnapshotHead, type LogEntry, parseEntry, parseHead, ObjectKeys } from './object-keys.js';
+import {
+  type SnapshotManifest,
+  type LogEntry,
+  parseEntry,
+  parseManifest,
+  ObjectKeys,
+} from './object-keys.js';
 import { deleteSnapshots, readSnapshot, writeSnapshot } from './snapshots.js';
 
 /** A request, made by do(), that is waiting for its result. */
-interface PendingCall {
+interface PendingRequest {
   /** The application's idempotency key, if it gave one. */
   readonly id: string | undefined;
   /** The command's index in the log, once it is known. */
@@ -61,9 +67,9 @@ export class Replicated<State extends object, Command, Result> {
   private machine: ObjectStateMachine | null = null;
   /** The index of the last log entry that was applied; -1 until the first snapshot is loaded. */
   private appliedThrough = -1;
-  private head: SnapshotHead | null = null;
+  private manifest: SnapshotManifest | null = null;
   /** True while the state hash in a changed manifest has not been compared with this instance's state. */
-  private isHeadNew = false;
+  private isManifestNew = false;
   /** Entries that have not been applied yet, by index. */
   private unappliedEntries = new Map<number, Entry>();
   /** The highest log index that was seen deleted. Infinity if the manifest was deleted or moved backward. */
@@ -75,11 +81,11 @@ export class Replicated<State extends object, Command, Result> {
   private hasGap = true;
   private isLoading = false;
   /** The pending requests, by request id. */
-  private readonly pendingCalls = new Map<string, PendingCall>();
+  private readonly pendingRequests = new Map<string, PendingRequest>();
   /** This instance's registration: a leased key that holds the highest version it supports. */
   private membership: Membership | null = null;
   /** Mirrors the registrations of all running instances. */
-  private copies: Mirror | null = null;
+  private instances: Mirror | null = null;
   private log: Mirror | null = null;
   private snapshotter: ObjectSnapshotter | null = null;
   private markStarted = (): void => undefined;
@@ -105,15 +111,15 @@ export class Replicated<State extends object, Command, Result> {
     if (typeof name !== 'string' || name === '') throw badRequest('a replicated object needs a name');
     checkReplicateOptions(options);
     const { timeoutMs, signal } = options;
-    const copy = new Replicated(context, name, options);
+    const instance = new Replicated(context, name, options);
     const limits = { timeoutMs: timeoutMs ?? context.timeoutMs, ...(signal !== undefined && { signal }) };
     try {
       const timeoutError = (reason: string): KvdError =>
-        new KvdError('KVD_TIMEOUT', `${copy.description} ${reason}`);
-      await withDeadline(copy.start(limits), limits, timeoutError);
-      return copy;
+        new KvdError('KVD_TIMEOUT', `${instance.description} ${reason}`);
+      await withDeadline(instance.start(limits), limits, timeoutError);
+      return instance;
     } catch (error) {
-      void copy.shutDown(error as KvdError);
+      void instance.shutDown(error as KvdError);
       throw error;
     }
   }
@@ -145,10 +151,10 @@ export class Replicated<State extends object, Command, Result> {
     const { id, ...mutationOptions } = checkObject('options', options);
     checkId(id);
     this.requireMachine();
-    const call = randomBytes(16).toString('hex');
+    const requestId = randomBytes(16).toString('hex');
     const logEntry = {
       type: 'command',
-      call,
+      call: requestId,
       command,
       wallMs: this.clock.nowMs,
       ...(id !== undefined && { id }),
@@ -159,7 +165,7 @@ export class Replicated<State extends object, Command, Result> {
     const unknown = (reason: string): KvdError =>
       new KvdError('KVD_OUTCOME_UNKNOWN', `the result of ${this.description} ${reason}`);
     const resultPromise = new Promise<ApplyResult | null>((resolve) => {
-      this.pendingCalls.set(call, { id, logIndex: null, resolve });
+      this.pendingRequests.set(requestId, { id, logIndex: null, resolve });
     });
     const waitForResult = (): Promise<ApplyResult | null> =>
       withDeadline(resultPromise, limits, unknown, sinceMs);
@@ -181,7 +187,7 @@ export class Replicated<State extends object, Command, Result> {
         );
       return (applyResult.text === null ? undefined : JSON.parse(applyResult.text)) as Result;
     } finally {
-      this.pendingCalls.delete(call);
+      this.pendingRequests.delete(requestId);
     }
   }
 
@@ -245,10 +251,10 @@ export class Replicated<State extends object, Command, Result> {
     const extraOperations = [op.put(keys.joinMarker, '')];
     // An instance that was paused rejoins, and resets its clock when it does.
     const onJoined = (revision: number, options: OperationOptions) => this.clock.set(revision, options);
-    const spec = { id, key: keys.copies + id, value: String(version), ttlMs, extraOperations, onJoined };
+    const spec = { id, key: keys.instances + id, value: String(version), ttlMs, extraOperations, onJoined };
     this.membership = await Membership.join(context, spec, limits);
     const onUpdate = (): void => this.raiseVersion();
-    this.copies = await Mirror.open(context, { prefix: keys.copies, ...limits }, { onUpdate });
+    this.instances = await Mirror.open(context, { prefix: keys.instances, ...limits }, { onUpdate });
     this.log = await Mirror.open(
       context,
       { prefix: keys.log, ...limits },
@@ -258,11 +264,12 @@ export class Replicated<State extends object, Command, Result> {
         onUpdate: () => this.onLogUpdate(),
       },
     );
-    this.snapshotter = new ObjectSnapshotter(context, keys, this.membership, this.copies, this.log);
+    this.snapshotter = new ObjectSnapshotter(context, keys, this.membership, this.instances, this.log);
     this.membership.signal.addEventListener('abort', () =>
       this.fail(this.membership?.signal.reason as KvdError),
     );
-    while (this.head === null && this.endError === null) await this.createObject(this.snapshotter, limits);
+    while (this.manifest === null && this.endError === null)
+      await this.createObject(this.snapshotter, limits);
     this.onLogUpdate();
     await this.waitForSnapshotLoad();
     await this.snapshotter.raiseVersion(this.requireMachine().checkpoint.version);
@@ -278,17 +285,17 @@ export class Replicated<State extends object, Command, Result> {
     // The initial state is stored as a snapshot that includes no log entries.
     const id = keys.newSnapshotId(0);
     const size = await writeSnapshot(context, keys, id, machine.toText(), limits);
-    const head: SnapshotHead = { id, through: 0, ...size, hash: hashOf(machine.checkpoint) };
+    const manifest: SnapshotManifest = { id, through: 0, ...size, hash: hashOf(machine.checkpoint) };
     const created = await context.writes.transact(
       {
-        compares: [compare.absent(keys.head), snapshotter.noCopyJoined],
-        success: [op.put(keys.head, JSON.stringify(head))],
+        compares: [compare.absent(keys.manifest), snapshotter.noInstanceJoined],
+        success: [op.put(keys.manifest, JSON.stringify(manifest))],
         failure: [],
       },
       limits,
     );
     if (!created.succeeded) await deleteSnapshots(context, keys, { only: id });
-    await this.copies?.sync(limits);
+    await this.instances?.sync(limits);
     await this.log?.sync(limits);
   }
 
@@ -309,14 +316,14 @@ export class Replicated<State extends object, Command, Result> {
   /** Records the change of one key in the log mirror: the manifest, or a log entry. onLogUpdate() then acts on it. */
   private onChange(before: Entry | undefined, entry: Entry | undefined): void {
     const { key = '' } = entry ?? before ?? {};
-    if (key === this.keys.head) {
-      const head = entry === undefined ? null : parseHead(entry.text());
-      if (entry !== undefined && head === null) return this.failAsEdited(`the key ${key} is not valid`);
-      if (head === null || head.through < (this.head?.through ?? 0))
+    if (key === this.keys.manifest) {
+      const manifest = entry === undefined ? null : parseManifest(entry.text());
+      if (entry !== undefined && manifest === null) return this.failAsEdited(`the key ${key} is not valid`);
+      if (manifest === null || manifest.through < (this.manifest?.through ?? 0))
         // The object was deleted or restored to an older state. This makes onLogUpdate() end the instance.
         this.deletedThrough = Number.POSITIVE_INFINITY;
-      this.head = head ?? this.head;
-      this.isHeadNew = true;
+      this.manifest = manifest ?? this.manifest;
+      this.isManifestNew = true;
       return;
     }
     const logIndex = journalIndex(this.keys.log, key);
@@ -327,12 +334,12 @@ export class Replicated<State extends object, Command, Result> {
 
   /** Catches up: loads a snapshot if entries are missing, applies the new entries, and checks for divergence. */
   private onLogUpdate(): void {
-    const { log, head, snapshotter } = this;
-    if (this.endError !== null || log === null || snapshotter === null || head === null) return;
+    const { log, manifest, snapshotter } = this;
+    if (this.endError !== null || log === null || snapshotter === null || manifest === null) return;
     if (log.signal.aborted) return this.fail(log.signal.reason as KvdError);
     if (this.hasGap) {
       if (this.isLoading) return;
-      if (head.through > this.appliedThrough) return void this.load(head);
+      if (manifest.through > this.appliedThrough) return void this.load(manifest);
       this.hasGap = false;
     }
     const entries = [...this.unappliedEntries].sort(([a], [b]) => a - b);
@@ -341,7 +348,7 @@ export class Replicated<State extends object, Command, Result> {
       if (logIndex > this.appliedThrough) this.applyEntry(logIndex, entry);
     if (this.endError !== null) return;
     // Entries are trimmed only once a snapshot includes them, so something else deleted these.
-    if (this.deletedThrough > head.through)
+    if (this.deletedThrough > manifest.through)
       return this.fail(
         new KvdError(
           'KVD_STATE_DIVERGED',
@@ -349,16 +356,16 @@ export class Replicated<State extends object, Command, Result> {
           'not-done',
         ),
       );
-    if (this.isHeadNew && !snapshotter.verifyHead(head))
+    if (this.isManifestNew && !snapshotter.verifyManifest(manifest))
       return this.fail(
         new KvdError(
           'KVD_STATE_DIVERGED',
           `${this.description} has diverged from the other copies: apply() is not deterministic`,
         ),
       );
-    this.isHeadNew = false;
+    this.isManifestNew = false;
     this.markStarted();
-    void snapshotter.saveIfDue(head);
+    void snapshotter.saveIfDue(manifest);
   }
 
   /** Applies an entry of the log. */
@@ -374,8 +381,8 @@ export class Replicated<State extends object, Command, Result> {
     }
     snapshotter.countAppliedEntry(entry.value.length);
     if (logEntry.type === 'command') {
-      const applyResult = machine.do(logEntry);
-      this.pendingCalls.get(logEntry.call)?.resolve(applyResult);
+      const applyResult = machine.applyCommand(logEntry);
+      this.pendingRequests.get(logEntry.call)?.resolve(applyResult);
     } else if (logEntry.type === 'mark') snapshotter.onSnapshotMarker(logIndex, logEntry.writer, machine);
     else if (logEntry.version > machine.checkpoint.version) {
       machine.setVersion(logEntry.version);
@@ -384,33 +391,33 @@ export class Replicated<State extends object, Command, Result> {
   }
 
   /** Loads a snapshot, because log entries have been trimmed. */
-  private async load(head: SnapshotHead): Promise<void> {
+  private async load(manifest: SnapshotManifest): Promise<void> {
     this.isLoading = true;
     try {
-      const text = await readSnapshot(this.context, this.keys, head, {});
+      const text = await readSnapshot(this.context, this.keys, manifest, {});
       if (text === null) {
         // A snapshot is deleted only after the manifest points to a newer one.
         await this.log?.sync();
-        if (this.head?.id === head.id) this.failAsEdited('parts of its snapshot are missing');
-      } else this.installSnapshot(head, text);
+        if (this.manifest?.id === manifest.id) this.failAsEdited('parts of its snapshot are missing');
+      } else this.installSnapshot(manifest, text);
     } catch {
       // The cluster may be unavailable. If that is permanent, the mirror ends.
     }
     this.isLoading = false;
-    if (this.appliedThrough < head.through) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    if (this.appliedThrough < manifest.through) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
     this.onLogUpdate();
   }
 
-  private installSnapshot(head: SnapshotHead, snapshot: string): void {
+  private installSnapshot(manifest: SnapshotManifest, snapshot: string): void {
     try {
       this.machine = ObjectStateMachine.parse(this.applyFunction, snapshot);
     } catch {
       return this.failAsEdited('its snapshot is not valid');
     }
-    this.appliedThrough = head.through;
+    this.appliedThrough = manifest.through;
     this.snapshotter?.onSnapshotLoaded();
     this.checkVersion(this.machine);
-    for (const pendingCall of this.pendingCalls.keys()) this.resolveFromCache(pendingCall);
+    for (const pendingRequest of this.pendingRequests.keys()) this.resolveFromCache(pendingRequest);
   }
 
   /** Ends this instance if the version in effect is newer than the application supports. */
@@ -422,8 +429,8 @@ export class Replicated<State extends object, Command, Result> {
   }
 
   private raiseVersion(): void {
-    const { machine, snapshotter, copies } = this;
-    if (machine === null || this.endError !== null || copies?.signal.aborted !== false) return;
+    const { machine, snapshotter, instances } = this;
+    if (machine === null || this.endError !== null || instances?.signal.aborted !== false) return;
     void snapshotter?.raiseVersion(machine.checkpoint.version);
   }
 
@@ -435,22 +442,22 @@ export class Replicated<State extends object, Command, Result> {
   ): Promise<void> {
     const txn = { compares: [], success: [this.keys.append(logEntry)], failure: [] };
     const [result] = (await this.context.writes.transact(txn, options)).results;
-    const pendingCall = this.pendingCalls.get(logEntry.call);
-    if (pendingCall === undefined || result?.type !== 'appended') return;
-    pendingCall.logIndex = result.index;
-    if (pendingCall.logIndex <= this.appliedThrough) this.resolveFromCache(logEntry.call);
+    const pendingRequest = this.pendingRequests.get(logEntry.call);
+    if (pendingRequest === undefined || result?.type !== 'appended') return;
+    pendingRequest.logIndex = result.index;
+    if (pendingRequest.logIndex <= this.appliedThrough) this.resolveFromCache(logEntry.call);
   }
 
   /**
    * Resolves a request from the result cache, because its command may be in the snapshot that this instance loaded.
    * Resolves it with null if the command is known to be applied but its result is no longer cached.
    */
-  private resolveFromCache(call: string): void {
-    const pendingCall = this.pendingCalls.get(call);
-    const applyResult = this.machine?.cachedResult(call, pendingCall?.id);
-    if (applyResult !== undefined) pendingCall?.resolve(applyResult);
-    else if (pendingCall?.logIndex !== null && (pendingCall?.logIndex ?? 0) <= this.appliedThrough)
-      pendingCall?.resolve(null);
+  private resolveFromCache(requestId: string): void {
+    const pendingRequest = this.pendingRequests.get(requestId);
+    const applyResult = this.machine?.cachedResult(requestId, pendingRequest?.id);
+    if (applyResult !== undefined) pendingRequest?.resolve(applyResult);
+    else if (pendingRequest?.logIndex !== null && (pendingRequest?.logIndex ?? 0) <= this.appliedThrough)
+      pendingRequest?.resolve(null);
   }
 
   // Shutdown
@@ -471,8 +478,8 @@ export class Replicated<State extends object, Command, Result> {
     this.endError ??= error;
     this.markStarted();
     this.log?.close();
-    this.copies?.close();
-    for (const pendingCall of this.pendingCalls.values()) pendingCall.resolve(null);
+    this.instances?.close();
+    for (const pendingRequest of this.pendingRequests.values()) pendingRequest.resolve(null);
     await this.membership?.leave().catch(() => undefined);
   }
 }

@@ -44,46 +44,46 @@ export class ApplyResultCache {
 
   constructor(json: ApplyResultCacheJson = { clockMs: 0, ids: [], latest: [] }) {
     this.clockMs = json.clockMs;
-    this.ids = new Map(json.ids.map(([id, atMs, answer]) => [id, { atMs, answer }]));
+    this.ids = new Map(json.ids.map(([id, atMs, result]) => [id, { atMs, answer: result }]));
     this.latest = new Map(json.latest);
   }
 
   /** Returns the result of a command, or undefined if it is no longer cached. */
-  get(call: string, id: string | undefined): ApplyResult | undefined {
-    return this.latest.get(call) ?? (id === undefined ? undefined : this.ids.get(id)?.answer);
+  get(requestId: string, id: string | undefined): ApplyResult | undefined {
+    return this.latest.get(requestId) ?? (id === undefined ? undefined : this.ids.get(id)?.answer);
   }
 
   /**
    * Returns the cached result for the id, or else the result of `run`. `wallMs`: when the caller submitted the command.
    */
-  applyOnce(call: string, id: string | undefined, wallMs: number, run: () => ApplyResult): ApplyResult {
+  applyOnce(requestId: string, id: string | undefined, wallMs: number, run: () => ApplyResult): ApplyResult {
     this.clockMs =
       this.clockMs === 0 ? wallMs : this.clockMs + clamp(wallMs - this.clockMs, 0, CLOCK_STEP_MS_MAX);
     for (const [old, { atMs }] of this.ids) {
       if (atMs + KEEP_MS > this.clockMs) break;
       this.ids.delete(old);
     }
-    const answer = id === undefined ? run() : this.applyOnceForId(id, run);
-    this.latest.set(call, answer);
+    const result = id === undefined ? run() : this.applyOnceForId(id, run);
+    this.latest.set(requestId, result);
     const [oldest] = this.latest.keys();
     if (this.latest.size > RECENT_RESULTS_MAX && oldest !== undefined) this.latest.delete(oldest);
-    return answer;
+    return result;
   }
 
   toJson(): ApplyResultCacheJson {
-    const ids = [...this.ids].map(([id, { atMs, answer }]) => [id, atMs, answer] as const);
+    const ids = [...this.ids].map(([id, { atMs, answer: result }]) => [id, atMs, result] as const);
     return { clockMs: this.clockMs, ids, latest: [...this.latest] };
   }
 
   private applyOnceForId(id: string, run: () => ApplyResult): ApplyResult {
-    const known = this.ids.get(id)?.answer;
-    if (known !== undefined) return known;
+    const cached = this.ids.get(id)?.answer;
+    if (cached !== undefined) return cached;
     // The text goes into snapshots that instances of other releases load, so it must not change.
     if (this.ids.size >= IDS_MAX)
       return { code: 'KVD_OVERLOADED', text: `${IDS_MAX} ids were given within an hour` };
-    const answer = run();
-    this.ids.set(id, { atMs: this.clockMs, answer });
-    return answer;
+    const result = run();
+    this.ids.set(id, { atMs: this.clockMs, answer: result });
+    return result;
   }
 }
 

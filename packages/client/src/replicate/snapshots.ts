@@ -5,7 +5,7 @@
  */
 import type { OperationOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';
-import type { SnapshotHead, ObjectKeys } from './object-keys.js';
+import type { SnapshotManifest, ObjectKeys } from './object-keys.js';
 
 const PART_BYTES = 512 * 1024;
 const PART_DIGITS = 6;
@@ -17,7 +17,7 @@ export async function writeSnapshot(
   id: string,
   text: string,
   options: OperationOptions,
-): Promise<Pick<SnapshotHead, 'parts' | 'bytes'>> {
+): Promise<Pick<SnapshotManifest, 'parts' | 'bytes'>> {
   const bytes = Buffer.from(text);
   let parts = 0;
   for (let at = 0; at < bytes.length; at += PART_BYTES) {
@@ -32,13 +32,13 @@ export async function writeSnapshot(
 export async function readSnapshot(
   { reads }: ClientContext,
   keys: ObjectKeys,
-  head: SnapshotHead,
+  manifest: SnapshotManifest,
   options: OperationOptions,
 ): Promise<string | null> {
-  const prefix = `${keys.snapshots}${head.id}/`;
+  const prefix = `${keys.snapshots}${manifest.id}/`;
   const { entries: found } = await reads.all({ prefix, consistency: 'linearizable' }, options);
   const bytes = Buffer.concat(found.map(({ value }) => value));
-  return found.length === head.parts && bytes.length === head.bytes ? bytes.toString() : null;
+  return found.length === manifest.parts && bytes.length === manifest.bytes ? bytes.toString() : null;
 }
 
 /** Deletes all snapshots older than the one with the id `before`, or just the snapshot with the id `only`. */

@@ -24,7 +24,7 @@ import type { Mirror } from '../mirror/mirror.js';
 import type { ClientContext } from '../client-context.js';
 import { compare, op } from '../txn.js';
 import { hashOf, type ObjectStateMachine, type ObjectCheckpoint } from './machine.js';
-import type { SnapshotHead, ObjectKeys } from './object-keys.js';
+import type { SnapshotManifest, ObjectKeys } from './object-keys.js';
 import { deleteSnapshots, writeSnapshot } from './snapshots.js';
 
 /**
@@ -34,7 +34,7 @@ import { deleteSnapshots, writeSnapshot } from './snapshots.js';
 const SNAPSHOT_INTERVAL_ENTRIES = 1_000;
 const BYTES_MIN = 1024 * 1024;
 /** The number of snapshot markers that are remembered. A marker whose writer died never gets a snapshot. */
-const MARKS_MAX = 4;
+const MARKERS_MAX = 4;
 const TIMEOUT_MS = 60_000;
 
 interface LogUsage {
@@ -47,7 +47,7 @@ const lowest = (numbers: readonly number[]): number =>
 
 export class ObjectSnapshotter {
   /** For each recent marker, by log index: this instance's state and the value of `total` at that position. */
-  private readonly marks = new Map<
+  private readonly markers = new Map<
     number,
     { readonly checkpoint: ObjectCheckpoint; readonly counted: LogUsage }
   >();
@@ -66,7 +66,7 @@ export class ObjectSnapshotter {
     /**
      * A watch-backed cache of all registrations: one leased key per instance, holding the highest version it supports.
      */
-    private readonly copies: Mirror,
+    private readonly instances: Mirror,
     /** A watch-backed cache of the log's entries and of the manifest key. */
     private readonly log: Mirror,
   ) {}
@@ -76,14 +76,14 @@ export class ObjectSnapshotter {
    * restore.
    */
   private get running(): readonly Entry[] {
-    return this.copies.entries().filter(({ lease }) => lease !== 0);
+    return this.instances.entries().filter(({ lease }) => lease !== 0);
   }
 
   /** True if this instance is the one that joined first. */
   private get isOldestInstance(): boolean {
-    if (this.copies.signal.aborted) return false;
+    if (this.instances.signal.aborted) return false;
     const first = lowest(this.running.map(({ createRevision }) => createRevision));
-    return this.copies.get(this.keys.copies + this.membership.id)?.createRevision === first;
+    return this.instances.get(this.keys.instances + this.membership.id)?.createRevision === first;
   }
 
   /** The highest version that all instances support. */
@@ -95,9 +95,9 @@ export class ObjectSnapshotter {
    * A condition that holds if no instance has joined since `instances` was read. Every join rewrites the key
    * `joinMarker`.
    */
-  get noCopyJoined() {
+  get noInstanceJoined() {
     const { joinMarker } = this.keys;
-    return compare.modRevision(joinMarker, '=', this.copies.get(joinMarker)?.modRevision ?? 0);
+    return compare.modRevision(joinMarker, '=', this.instances.get(joinMarker)?.modRevision ?? 0);
   }
 
   /** Activates a higher version if all instances support one. Never rejects. */
@@ -107,7 +107,7 @@ export class ObjectSnapshotter {
     if (!(version > currentVersion) || !Number.isFinite(version)) return;
     this.isRaising = true;
     const success = [this.keys.append({ type: 'version', version })];
-    await this.transact({ compares: [this.noCopyJoined], success });
+    await this.transact({ compares: [this.noInstanceJoined], success });
     this.isRaising = false;
   }
 
@@ -117,11 +117,11 @@ export class ObjectSnapshotter {
   }
 
   /** Begins a snapshot when one is due. */
-  async saveIfDue(head: SnapshotHead): Promise<void> {
+  async saveIfDue(manifest: SnapshotManifest): Promise<void> {
     const entries = this.total.entries - this.saved.entries;
     const bytes = this.total.bytes - this.saved.bytes;
     if (this.isSaving) return;
-    if (entries < SNAPSHOT_INTERVAL_ENTRIES && bytes < Math.max(BYTES_MIN, head.bytes)) return;
+    if (entries < SNAPSHOT_INTERVAL_ENTRIES && bytes < Math.max(BYTES_MIN, manifest.bytes)) return;
     if (!this.isOldestInstance) return;
     this.isSaving = true;
     const success = [this.keys.append({ type: 'mark', writer: this.membership.id })];
@@ -131,9 +131,9 @@ export class ObjectSnapshotter {
   /** Handles log entry `logIndex`, which is a snapshot marker. */
   onSnapshotMarker(logIndex: number, writer: string, machine: ObjectStateMachine): void {
     const { checkpoint } = machine;
-    this.marks.set(logIndex, { checkpoint, counted: this.total });
-    const [oldest] = this.marks.keys();
-    if (this.marks.size > MARKS_MAX && oldest !== undefined) this.marks.delete(oldest);
+    this.markers.set(logIndex, { checkpoint, counted: this.total });
+    const [oldest] = this.markers.keys();
+    if (this.markers.size > MARKERS_MAX && oldest !== undefined) this.markers.delete(oldest);
     if (writer === this.membership.id) void this.save(logIndex, checkpoint, machine.toText());
   }
 
@@ -147,31 +147,32 @@ export class ObjectSnapshotter {
   }
 
   /** Records a new current snapshot. Returns false if this instance had a different state at that log position. */
-  verifyHead(head: SnapshotHead): boolean {
-    const mark = this.marks.get(head.through);
-    for (const logIndex of this.marks.keys()) if (logIndex <= head.through) this.marks.delete(logIndex);
-    if (mark === undefined) return true;
-    this.saved = mark.counted;
-    return hashOf(mark.checkpoint) === head.hash;
+  verifyManifest(manifest: SnapshotManifest): boolean {
+    const marker = this.markers.get(manifest.through);
+    for (const logIndex of this.markers.keys())
+      if (logIndex <= manifest.through) this.markers.delete(logIndex);
+    if (marker === undefined) return true;
+    this.saved = marker.counted;
+    return hashOf(marker.checkpoint) === manifest.hash;
   }
 
   private async save(through: number, checkpoint: ObjectCheckpoint, text: string): Promise<void> {
     const { context, keys, log } = this;
     const id = keys.newSnapshotId(through);
     try {
-      const before = log.get(keys.head);
+      const before = log.get(keys.manifest);
       // While this instance was partitioned, another instance may have taken a newer snapshot and trimmed the log up to
       // it.
-      if (before === undefined || (JSON.parse(before.text()) as SnapshotHead).through >= through) return;
+      if (before === undefined || (JSON.parse(before.text()) as SnapshotManifest).through >= through) return;
       const size = await writeSnapshot(context, keys, id, text, { timeoutMs: TIMEOUT_MS });
-      const head: SnapshotHead = { id, through, ...size, hash: hashOf(checkpoint) };
-      const isHeadUpdated = await this.transact({
-        compares: [compare.modRevision(keys.head, '=', before.modRevision)],
-        success: [op.put(keys.head, JSON.stringify(head))],
+      const manifest: SnapshotManifest = { id, through, ...size, hash: hashOf(checkpoint) };
+      const isManifestUpdated = await this.transact({
+        compares: [compare.modRevision(keys.manifest, '=', before.modRevision)],
+        success: [op.put(keys.manifest, JSON.stringify(manifest))],
       });
-      if (isHeadUpdated) await this.trim(id, through);
+      if (isManifestUpdated) await this.trim(id, through);
       // If the outcome is unknown, the manifest may point to this snapshot.
-      else if (isHeadUpdated === false) await deleteSnapshots(context, keys, { only: id });
+      else if (isManifestUpdated === false) await deleteSnapshots(context, keys, { only: id });
     } catch {
       // The next snapshot deletes what is left of this one.
     } finally {

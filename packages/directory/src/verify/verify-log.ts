@@ -18,7 +18,7 @@ import {
   lostTailError,
   type LogMarker,
   type OrderedStore,
-  sealedCrc,
+  storedCrc,
 } from '@kvd/storage';
 
 /** Count and checksum of the entries of one write: as listed in its marker, and as found. */
@@ -66,7 +66,7 @@ export function verifyLog(
           if (tally !== undefined) {
             tally.foundCount += 1;
             // A marker's checksum is the sum of its entries' CRCs, modulo 2^32.
-            tally.foundChecksum = (tally.foundChecksum + sealedCrc(pair[1])) >>> 0;
+            tally.foundChecksum = (tally.foundChecksum + storedCrc(pair[1])) >>> 0;
           }
           found += 1;
         },

@@ -116,8 +116,8 @@ async function grant(kv: KvdClient, prefix: string): Promise<Lease> {
   const { id } = await kv.lease.grant({ ttlMs: LEASE_TTL_MS });
   const deletions: Lease['deletions'] = [];
   const watch = async (): Promise<void> => {
+    // push() returns the new length: stop once both keys are deleted.
     for await (const { type, modRevision: revision } of kv.watch({ prefix, fromRevision }))
-      // push() returns the new length: stop once both keys are deleted.
       if (type === 'delete' && deletions.push({ revision, atMs: performance.now() }) === 2) return;
   };
   // The watch fails when its client is closed, by which time it is no longer needed.

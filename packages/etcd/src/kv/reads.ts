@@ -46,20 +46,20 @@ const SCAN_DEFAULTS = { limit: 0, keysOnly: false, countOnly: false, reverse: fa
  * Returns the response, or the command result inside it, which must have the given `type`.
  * @throws StatusError if it is an error instead
  */
-export function successOf<Type>(response: Response, type: Type, token: TokenId): SuccessOf<Type> {
+export function successOf<Type>(response: Response, type: Type, userId: TokenId): SuccessOf<Type> {
   const result = response.type === 'result' ? response.result : response;
   if (result.type === type) return result as SuccessOf<Type>;
-  if (result.type === 'error') throw statusOf(result, token);
+  if (result.type === 'error') throw statusOf(result, userId);
   throw new Error(`unexpected response: expected "${String(type)}", got "${result.type}"`);
 }
 
 /** Sends a read. @throws StatusError */
 export async function read<Type extends Response['type']>(
-  { replicaClient, token, timeoutMs }: Caller,
+  { replicaClient, userId, timeoutMs }: Caller,
   request: Untimed<Request>,
   type: Type,
 ): Promise<SuccessOf<Type>> {
-  return successOf(await replicaClient.request({ timeoutMs, ...request }), type, token);
+  return successOf(await replicaClient.request({ timeoutMs, ...request }), type, userId);
 }
 
 /**
@@ -231,7 +231,7 @@ export async function currentRevision(caller: Caller, consistency?: Consistency)
  * @throws StatusError
  */
 export async function checkReadable(caller: Caller, ranges: readonly KeyRange[]): Promise<void> {
-  if (caller.token === NO_TOKEN) return;
+  if (caller.userId === NO_TOKEN) return;
   for (const range of ranges) {
     if (isEmpty(range)) continue;
     const query = { ...range, limit: 1, keysOnly: true };

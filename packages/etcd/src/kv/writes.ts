@@ -36,14 +36,14 @@ export type EtcdMutation = WithOrigin extends infer C
  * @throws StatusError; if its message is "request timed out", the mutation may have been applied
  */
 export async function mutate<Type extends CommandResult['type']>(
-  { replicaClient, token, timeoutMs }: Caller,
+  { replicaClient, userId, timeoutMs }: Caller,
   command: EtcdMutation,
   type: Type,
 ): Promise<SuccessOf<Type>> {
   const response = await replicaClient.session.mutate(timeoutMs, (origin) =>
     encodeCommand({ ...command, origin } as WithOrigin),
   );
-  return successOf(response, type, token);
+  return successOf(response, type, userId);
 }
 
 /** A mutation that may have preconditions, without its origin. */
@@ -120,7 +120,7 @@ export async function readAfterChange<Result>(reading: Promise<Result>): Promise
  * @throws StatusError
  */
 export async function sendIdempotent<Type extends CommandResult['type']>(
-  { replicaClient, token, timeoutMs }: Caller,
+  { replicaClient, userId, timeoutMs }: Caller,
   command: Extract<Command, { type: 'compact' | 'lease-keep-alive' }>,
   type: Type,
 ): Promise<SuccessOf<Type>> {
@@ -129,5 +129,5 @@ export async function sendIdempotent<Type extends CommandResult['type']>(
     timeoutMs,
     command: encodeCommand(command),
   });
-  return successOf(response, type, token);
+  return successOf(response, type, userId);
 }

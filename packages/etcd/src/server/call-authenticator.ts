@@ -78,18 +78,18 @@ export class CallAuthenticator {
     if (identity.refusal !== null)
       // The reason is both the message for the client and the text that `logRefusal()` logs.
       throw new StatusError(CODE.unauthenticated, identity.refusal, identity.refusal);
-    const login = this.#ports.logins.idOf(bareTokenOf(metadata));
+    const login = this.#ports.logins.idOf(bareAuthTokenOf(metadata));
     if (login instanceof Promise) return login.then((id) => this.#callerWith(id, socket, metadata));
-    const presented = login ?? tokenIn(metadata);
+    const presented = login ?? userIdFromSecret(metadata);
     return this.#callerWith(presented === NO_TOKEN ? identity.token : presented, socket, metadata);
   }
 
-  #callerWith(token: TokenId, socket: Socket, metadata: CallMetadata): Caller {
+  #callerWith(userId: TokenId, socket: Socket, metadata: CallMetadata): Caller {
     return {
       ports: this.#ports,
       headers: this.#headers,
-      token,
-      replicaClient: this.#ports.replicaClientOf(token),
+      userId,
+      replicaClient: this.#ports.replicaClientOf(userId),
       remoteAddress: socket.remoteAddress ?? '',
       connection: socket,
       timeoutMs: Math.min(metadata.timeoutMs ?? TIMEOUT_MS, TIMEOUT_MS),
@@ -103,7 +103,7 @@ export class CallAuthenticator {
 }
 
 /** The auth token alone, without the word `Bearer` before it. */
-function bareTokenOf({ token, authorization = '' }: CallMetadata): string {
+function bareAuthTokenOf({ token, authorization = '' }: CallMetadata): string {
   return token ?? authorization.replace(/^Bearer +/i, '');
 }
 
@@ -111,7 +111,7 @@ function bareTokenOf({ token, authorization = '' }: CallMetadata): string {
  * The id of the user whose secret is in the headers, bare or as `Bearer SECRET`. A string that is not a kvd secret
  * maps to an id that no user has. The call is then rejected, which makes etcd's clients log in again.
  */
-function tokenIn({ token, authorization = '' }: CallMetadata): TokenId {
+function userIdFromSecret({ token, authorization = '' }: CallMetadata): TokenId {
   if (token) return tokenIdOf(token);
   return /^\S+$/.test(authorization) ? tokenIdOf(authorization) : bearerOf(authorization);
 }

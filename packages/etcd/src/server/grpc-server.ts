@@ -100,7 +100,7 @@ export class GrpcServer {
       // Returns null if the call may begin at once. Otherwise returns a promise of the error, or of null if the user
       // is valid after all. PendingAuthCall buffers the request until that promise resolves.
       const authorize = (caller: Caller) =>
-        method.allowsUnauthenticated ? null : authenticator.refusalOf(socket, caller.token);
+        method.allowsUnauthenticated ? null : authenticator.refusalOf(socket, caller.userId);
       const refusal =
         resolvedCaller instanceof Promise
           ? resolvedCaller.then(authorize, asStatus)

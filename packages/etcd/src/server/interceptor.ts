@@ -105,7 +105,7 @@ ${ended.join('')}`;
           countEnd(counts, CODE.ok);
           return response;
         } catch (thrown) {
-          const error = asStatus(thrown, caller.token);
+          const error = asStatus(thrown, caller.userId);
           countEnd(counts, error.code);
           throw error;
         }
@@ -127,7 +127,7 @@ ${ended.join('')}`;
       yield* method.handle(caller, request);
       code = CODE.ok;
     } catch (thrown) {
-      const error = asStatus(thrown, caller.token);
+      const error = asStatus(thrown, caller.userId);
       code = error.code;
       throw error;
     } finally {

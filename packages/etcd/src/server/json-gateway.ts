@@ -51,7 +51,7 @@ const LEGACY_PATH = /^\/v3(beta)?\/(kv\/(?=lease\/(revoke|timetolive|leases)$))?
  * Browsers cannot set an Authorization header on a WebSocket. So, as with etcd's gateway, they send `Bearer, TOKEN` in
  * the header Sec-WebSocket-Protocol.
  */
-const TOKEN_AS_PROTOCOL = /^Bearer, *(\S+)$/;
+const AUTH_TOKEN_AS_PROTOCOL = /^Bearer, *(\S+)$/;
 
 export class JsonGateway {
   readonly #server: Server;
@@ -140,12 +140,12 @@ export class JsonGateway {
       const path = pathOf(request);
       const method = this.#methodAt(path);
       if (method.kind === 'unary') throw new StatusError(CODE.unimplemented, `${path} accepts only POST`);
-      const token = TOKEN_AS_PROTOCOL.exec(request.headers['sec-websocket-protocol'] ?? '')?.[1];
+      const authToken = AUTH_TOKEN_AS_PROTOCOL.exec(request.headers['sec-websocket-protocol'] ?? '')?.[1];
       const caller = await this.#callerOf(
         request,
         socket,
         method.allowsUnauthenticated,
-        token && `Bearer ${token}`,
+        authToken && `Bearer ${authToken}`,
       );
       if (socket.destroyed) return;
       response.detachSocket(request.socket);
@@ -190,7 +190,7 @@ export class JsonGateway {
       isWritable: () => true,
       whenWritable: (callback) => callback(),
     });
-    const refusal = allowsUnauthenticated ? null : await authenticator.refusalOf(socket, caller.token);
+    const refusal = allowsUnauthenticated ? null : await authenticator.refusalOf(socket, caller.userId);
     if (refusal !== null) throw refusal;
     return caller;
   }

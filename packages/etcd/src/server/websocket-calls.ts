@@ -28,7 +28,7 @@ export function serveWebSocketStream(socket: WebSocket, method: StreamMethod, ca
       for (const message of messagesIn(data.toString()))
         listener.onMessage(fromJson(method.request, message));
     } catch (error) {
-      end(asStatus(error, caller.token));
+      end(asStatus(error, caller.userId));
     }
     if (socket.bufferedAmount > UNREAD_BYTES_MAX) socket.pause();
   });

@@ -8,9 +8,9 @@ import { statusOf } from './status.js';
  * The admin check for calls that this replica serves locally. If authentication is disabled, every client is an admin.
  * @throws StatusError
  */
-export async function checkAdmin({ token, ports }: Caller): Promise<void> {
-  const refusal = await ports.adminRefusalOf(token);
-  if (refusal !== null) throw statusOf(refusal, token);
+export async function checkAdmin({ userId, ports }: Caller): Promise<void> {
+  const refusal = await ports.adminRefusalOf(userId);
+  if (refusal !== null) throw statusOf(refusal, userId);
 }
 
 /**

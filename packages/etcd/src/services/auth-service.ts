@@ -101,16 +101,16 @@ export const AUTH = [
       response({ token: string(2) }),
       async (caller, { name, password }) => {
         const { replicaClientOf, logins } = caller.ports;
-        const isToken = password.startsWith(TOKEN_PREFIX);
-        const id = isToken ? tokenIdOf(password) : caller.token;
+        const isSecret = password.startsWith(TOKEN_PREFIX);
+        const id = isSecret ? tokenIdOf(password) : caller.userId;
         // If the password is a user's secret, read as that user: `report.name` is then the user's name.
         const report = await readAuthReport(
-          { ...caller, token: id, replicaClient: replicaClientOf(id) },
+          { ...caller, userId: id, replicaClient: replicaClientOf(id) },
           false,
         );
         if (!report.enabled) throw status('authNotEnabled');
-        const isOwnToken = isToken && name !== '' && report.name === name;
-        const token = isOwnToken ? password : await logins.logIn(name, password, caller);
+        const isOwnSecret = isSecret && name !== '' && report.name === name;
+        const token = isOwnSecret ? password : await logins.logIn(name, password, caller);
         // The user may have typed a secret as the name, and a secret must not appear in the log.
         const user = name.startsWith(TOKEN_PREFIX)
           ? 'this name'

@@ -125,8 +125,8 @@ function memberAddInstructions(
   const [other] = waiting;
   if (other !== undefined)
     return `${problem}, but replica ${other.id} is waiting at ${other.address}: kvctl member add ${other.id}`;
-  const contacts = members.map((member) => member.address).join(',');
-  return `${problem}: start it with an unused ID, kvd --id ID --join ${contacts} --listen ${address} --data DIRECTORY, and then repeat this, or: kvctl member add ID`;
+  const seedPeers = members.map((member) => member.address).join(',');
+  return `${problem}: start it with an unused ID, kvd --id ID --join ${seedPeers} --listen ${address} --data DIRECTORY, and then repeat this, or: kvctl member add ID`;
 }
 
 function membersOf(

@@ -118,7 +118,7 @@ export const LOCKS = [
     (caller, responses) => ({
       onMessage: ({ name }) =>
         void observe(caller, name, responses).catch((error: unknown) =>
-          responses.end(asStatus(error, caller.token)),
+          responses.end(asStatus(error, caller.userId)),
         ),
     }),
   ),
@@ -260,7 +260,7 @@ async function readContenders(caller: Caller, name: Uint8Array): Promise<[readon
 
 /** Waits until something changes in the range after a revision, the watch ends, or the client is gone. */
 function nextChange(
-  { ports, token, remoteAddress, onDisconnect }: Caller,
+  { ports, userId, remoteAddress, onDisconnect }: Caller,
   range: KeyRange,
   revision: Revision,
 ): Promise<void> {
@@ -275,7 +275,7 @@ function nextChange(
       setTimeout(resolve, waitMs);
     };
     const sink: WatchSink = {
-      token,
+      token: userId,
       // No events are forwarded to the client, so this sink is never a slow reader.
       bufferedBytes: 0,
       staysWithoutLeader: true,
@@ -285,7 +285,7 @@ function nextChange(
       },
     };
     const request = { ...range, fromRevision: revision + 1, previous: false };
-    ports.onWatch(token, remoteAddress, request);
+    ports.onWatch(userId, remoteAddress, request);
     ports.replica.watch(sink, WATCH_ID, request);
     // The client may wait a long time and through many changes, so the callback has to be unregistered each time.
     removeDisconnectListener = onDisconnect(() => end(0));

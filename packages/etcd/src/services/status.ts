@@ -126,19 +126,22 @@ const STATUS_BY_ERROR_CODE: Partial<Readonly<Record<ErrorCode, StatusName>>> = {
  * Converts a kvd error to etcd's form. `userId` is the user that the client claimed to be. An unauthenticated client
  * without an auth token gets "user name is empty", because that error makes etcd's clients log in.
  */
-export function statusOf({ code, message }: Pick<KvdError, 'code' | 'message'>, token: TokenId): StatusError {
+export function statusOf(
+  { code, message }: Pick<KvdError, 'code' | 'message'>,
+  userId: TokenId,
+): StatusError {
   if (isOverQuota({ code, message })) return new StatusError(CODE.resourceExhausted, message, message);
   const refusal = code === 'KVD_UNAUTHENTICATED' || code === 'KVD_FORBIDDEN' ? message : null;
-  if (code === 'KVD_UNAUTHENTICATED' && token === NO_TOKEN) return status('userEmpty', refusal);
+  if (code === 'KVD_UNAUTHENTICATED' && userId === NO_TOKEN) return status('userEmpty', refusal);
   const name = STATUS_BY_ERROR_CODE[code];
   if (name !== undefined) return status(name, refusal);
   return new StatusError(code === 'KVD_BAD_REQUEST' ? CODE.invalidArgument : CODE.unknown, message);
 }
 
 /** Converts any thrown error to the status that the client receives. */
-export function asStatus(error: unknown, token: TokenId = NO_TOKEN): StatusError {
+export function asStatus(error: unknown, userId: TokenId = NO_TOKEN): StatusError {
   if (error instanceof StatusError) return error;
-  if (error instanceof KvdError) return statusOf(error, token);
+  if (error instanceof KvdError) return statusOf(error, userId);
   if (error instanceof ProtoError) return new StatusError(CODE.invalidArgument, error.message);
   return new StatusError(CODE.internal, error instanceof Error ? error.message : String(error));
 }

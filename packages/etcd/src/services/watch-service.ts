@@ -47,7 +47,7 @@ class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
   #progressTimer: NodeJS.Timeout | undefined;
 
   constructor(caller: Caller, responses: ResponseStream<Response>) {
-    this.token = caller.token;
+    this.token = caller.userId;
     this.#responses = responses;
     this.#caller = caller;
   }

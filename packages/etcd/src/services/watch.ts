@@ -174,7 +174,7 @@ export class EtcdWatch {
       case 'KVD_UNAUTHENTICATED':
       case 'KVD_OVERLOADED':
       case 'KVD_BAD_REQUEST':
-        return this.#sendCanceled(statusOf(ending, this.#caller.token).message);
+        return this.#sendCanceled(statusOf(ending, this.#caller.userId).message);
       default:
         // There was no leader to determine the current revision, so start from the local one.
         if (wasNeverOpened && this.#fromRevision === 0) return this.beginAtLocalRevision();

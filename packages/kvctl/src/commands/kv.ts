@@ -111,8 +111,8 @@ export const KEY_COMMANDS: CommandRows = {
         for (const key of wanted) {
           const entry = await client.get(key, defined({ revision }));
           if (entry !== undefined) await showValue(context, entry, raw);
+          // negative() prints the message to stderr and returns exit code 1.
           else
-            // negative() prints the message to stderr and returns exit code 1.
             exitCode = context.out.negative('KVD_NOT_FOUND', `no such key${when}: ${context.display(key)}`);
         }
         return exitCode;

@@ -59,6 +59,6 @@ export type Later<T> = () => T;
  * The replicas to connect to, and to direct clients to, until the membership is known: the cluster's initial members
  * and the seed peers (the other known replicas). For the same id, the seed peer wins.
  */
-export function seedPeersOf({ founding, contacts }: DataDirectory): readonly PeerAddress[] {
-  return [...new Map([...(founding ?? []), ...contacts].map((peer) => [peer.id, peer])).values()];
+export function startupPeersOf({ initialMembers, seedPeers }: DataDirectory): readonly PeerAddress[] {
+  return [...new Map([...(initialMembers ?? []), ...seedPeers].map((peer) => [peer.id, peer])).values()];
 }

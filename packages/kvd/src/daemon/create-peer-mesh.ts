@@ -9,7 +9,7 @@ import type { Replica, TransportHandler } from '@kvd/replica';
 import { DEFAULT_PEER_LIMITS, PeerMesh } from '@kvd/transport';
 import { RivalClusterDetector } from '../network/rival-cluster-detector.js';
 import type { AccessControl } from './create-access-control.js';
-import { type DaemonContext, type Later, seedPeersOf } from './context.js';
+import { type DaemonContext, type Later, startupPeersOf } from './context.js';
 
 export function createPeerMesh(
   { options, directory, certificates, trace, lifecycle }: DaemonContext,
@@ -29,12 +29,12 @@ export function createPeerMesh(
     certificates,
     yieldToCluster: (cluster) => lifecycle.yieldToCluster(cluster),
   });
-  const { identity, clusterId, foundingList: founding } = directory.opened;
+  const { identity, clusterId, initialCluster } = directory.opened;
   const mesh = new PeerMesh({
     identity,
     address: directory.address,
     clusterId,
-    founding,
+    initialCluster,
     handler,
     trace,
     tls: certificates,
@@ -51,7 +51,7 @@ export function createPeerMesh(
   mesh.isIsolated = true;
   // These addresses are used until the replica learns a configuration.
   mesh.setPeers(
-    seedPeersOf(directory).map((peer) => options.dialOverrides.find(({ id }) => id === peer.id) ?? peer),
+    startupPeersOf(directory).map((peer) => options.dialOverrides.find(({ id }) => id === peer.id) ?? peer),
   );
   return mesh;
 }

@@ -6,7 +6,7 @@ import type { UpgradeHandler } from '../http/http-server.js';
 import { SocketBytes } from '../metrics/socket-bytes.js';
 import { welcomeOf } from '../network/welcome.js';
 import type { AccessControl } from './create-access-control.js';
-import { type DaemonContext, seedPeersOf } from './context.js';
+import { type DaemonContext, startupPeersOf } from './context.js';
 import type { Monitors } from './create-monitors.js';
 
 export interface WebSocketClients {
@@ -46,7 +46,7 @@ export function createWebSocketClients(
       },
     },
     // The message that tells a client the members and the leader.
-    welcome: () => welcomeOf(replica.status(), seedPeersOf(directory)),
+    welcome: () => welcomeOf(replica.status(), startupPeersOf(directory)),
     tokenOf,
     trace,
   });

@@ -33,7 +33,7 @@ import { systemClock, type Timer } from '../time/clock.js';
 import { withTimeout } from '../time/timeout.js';
 import { Certificates } from '../tls/certificates.js';
 import { type Components, createComponents } from './components.js';
-import { type DaemonContext, type Lifecycle, seedPeersOf } from './context.js';
+import { type DaemonContext, type Lifecycle, startupPeersOf } from './context.js';
 import type { Daemon, DaemonPorts } from './daemon-types.js';
 import { openEtcdListener } from './create-etcd-listener.js';
 import { tlsStatusOf } from './create-metrics.js';
@@ -220,7 +220,7 @@ class RunningDaemon implements Daemon {
   async #warnIfOnlyLocal(requested: HostPort): Promise<void> {
     const { directory, trace } = this.#context;
     const { id } = this.status();
-    const others = seedPeersOf(directory).filter((peer) => peer.id !== id);
+    const others = startupPeersOf(directory).filter((peer) => peer.id !== id);
     const reason = await loopbackOnlyWarning(requested, this.listening, others);
     if (reason === null || this.#stopping !== null) return;
     warnAndPrint(trace, 'only-local', { reason }, `replica ${id}: ${reason}`);
@@ -269,7 +269,7 @@ class RunningDaemon implements Daemon {
     monitors.live.onChange();
     monitors.hourStats.onChange();
     // The welcome message tells clients the members and the leader. Leader id 0 means none.
-    const welcome = welcomeOf(this.status(), seedPeersOf(directory));
+    const welcome = welcomeOf(this.status(), startupPeersOf(directory));
     if (welcome.leaderId !== 0 && welcome.leaderId !== this.#lastLeader) {
       this.#lastLeader = welcome.leaderId;
       const { leader, why: reason } = meters.recorder.leadership;

@@ -8,18 +8,18 @@ import type { KvdOptions } from '../options/kvd-options.js';
 import type { DataDirectory } from '../storage/data-directory.js';
 
 export function replicaOptions(options: KvdOptions, directory: DataDirectory): ReplicaOptions {
-  const { address, founding, contacts, opened } = directory;
+  const { address, initialMembers, seedPeers, opened } = directory;
   return {
     ...options,
     // The initial members of the cluster, and other known replicas to connect to.
-    founding,
-    contacts,
+    initialMembers,
+    seedPeers,
     fallbackAddresses: options.join ?? [],
     // A witness votes but keeps no keys.
     witness: opened.state instanceof WitnessState,
     // Used only if this replica bootstraps a cluster.
     newClusterId: randomBytes(16).toString('hex'),
-    mayFound: opened.mayFound,
+    mayBootstrap: opened.mayBootstrap,
     address,
   };
 }

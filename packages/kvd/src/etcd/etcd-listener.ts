@@ -116,7 +116,7 @@ export class EtcdListener {
       replicaClientOf: (token) => requesters.forToken(token),
       logins: {
         // Maps etcd's auth token from an earlier login to the id of the user's kvd token.
-        idOf: (credential) => (credential.startsWith(LOGIN_PREFIX) ? logins.idOf(credential) : null),
+        idOf: (authToken) => (authToken.startsWith(LOGIN_PREFIX) ? logins.idOf(authToken) : null),
         logIn: (name, password, caller) => logins.logIn(name, password, passwordClientOf(caller)),
         newPassword: (password, caller) => logins.newPassword(password, passwordClientOf(caller)),
       },

@@ -6,7 +6,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { errorMessage, initialIdsAndRoles, matchesMembers } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
-import { formatPeers, type FoundingMember, type PeerAddress } from '../options/addresses.js';
+import { formatPeers, type InitialMember, type PeerAddress } from '../options/addresses.js';
 import type { Certificates } from '../tls/certificates.js';
 import { type HttpGetResponse, httpGet, NoTlsError } from './http-get.js';
 import * as v from 'valibot';
@@ -66,7 +66,7 @@ export async function findCluster(
  * definite answer in time.
  */
 export async function matchesCurrentMembers(
-  peers: readonly FoundingMember[],
+  peers: readonly InitialMember[],
   self: number,
   trace: Trace,
   certificates: Certificates | null,

@@ -17,7 +17,7 @@ export interface PeerAddress {
 }
 
 /** An initial member of a cluster, as --peers lists it. A witness votes but stores no keys. */
-export interface FoundingMember extends PeerAddress {
+export interface InitialMember extends PeerAddress {
   readonly role: 'voter' | 'witness';
 }
 
@@ -90,10 +90,10 @@ export function parseAddresses(text: string): string[] {
  * Parses `1=127.0.0.1:15000,2=[::1]:15000,3=db3:15000/witness` and sorts the members by id.
  * @throws Error naming the entry that is malformed or given twice
  */
-export function parsePeers(text: string): FoundingMember[] {
+export function parsePeers(text: string): InitialMember[] {
   const parts = text.split(',').map((part) => part.trim());
   if (parts.length > MEMBERS_MAX) throw new Error(`${parts.length} members; the limit is ${MEMBERS_MAX}`);
-  const peers: FoundingMember[] = [];
+  const peers: InitialMember[] = [];
   for (const part of parts) {
     const role = part.endsWith(WITNESS_SUFFIX) ? 'witness' : 'voter';
     const entry = role === 'witness' ? part.slice(0, -WITNESS_SUFFIX.length) : part;
@@ -124,7 +124,7 @@ export function parseDial(text: string): PeerAddress[] {
 }
 
 /** Formats members as --peers takes them. */
-export function formatPeers(peers: readonly FoundingMember[]): string {
+export function formatPeers(peers: readonly InitialMember[]): string {
   return peers
     .map(({ id, address, role }) => `${id}=${address}${role === 'witness' ? WITNESS_SUFFIX : ''}`)
     .join(',');

@@ -1,7 +1,7 @@
 /** The options of a daemon after parsing and validation, with the defaults applied. options.ts produces them. */
 import type { HistoryBounds, PaxosRole } from '@kvd/replica';
 import type { TlsSettings } from '../tls/tls-settings.js';
-import type { FoundingMember, HostPort, PeerAddress } from './addresses.js';
+import type { InitialMember, HostPort, PeerAddress } from './addresses.js';
 import type { OptionValue } from './option-table.js';
 
 /** Fault injection for tests (the --chaos-* flags). */
@@ -27,7 +27,7 @@ export interface KvdOptions {
    * The initial members of the cluster (--peers), sorted by id. Null when not given, as for a replica that joins, or
    * whose data directory was used before.
    */
-  readonly peers: readonly FoundingMember[] | null;
+  readonly peers: readonly InitialMember[] | null;
   /**
    * HOST:PORT of the replicas to query for the membership, excluding this one. Null if this replica bootstraps the
    * cluster or does not need discovery.
@@ -63,7 +63,7 @@ export interface KvdOptions {
   /** The number of slots after which a membership change takes effect. */
   readonly alpha: number;
   /** The BOOTSTRAP_OPTIONS that were given explicitly at this start. */
-  readonly foundingOptions: ReadonlyMap<FoundingOption, number>;
+  readonly bootstrapOptions: ReadonlyMap<BootstrapOption, number>;
   /** How many log slots the leader may propose at the same time. */
   readonly inFlightSlots: number;
   /** The most bytes of commands in one slot. `batchCommands` limits their number. */
@@ -84,5 +84,5 @@ export interface KvdOptions {
 }
 
 /** Options that take effect only when a cluster is bootstrapped. */
-export const FOUNDING_OPTIONS = ['alpha', 'accept-quorum'] as const;
-export type FoundingOption = (typeof FOUNDING_OPTIONS)[number];
+export const BOOTSTRAP_OPTIONS = ['alpha', 'accept-quorum'] as const;
+export type BootstrapOption = (typeof BOOTSTRAP_OPTIONS)[number];

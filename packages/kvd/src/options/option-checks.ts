@@ -1,7 +1,7 @@
 /** Validates the command-line options of kvd that depend on each other. Every error is a StartError (exit code 2). */
 import { whyInvalid } from '@kvd/paxos';
 import { badUsage } from '../process/exit-codes.js';
-import { formatPeers, formatAddress, type FoundingMember } from './addresses.js';
+import { formatPeers, formatAddress, type InitialMember } from './addresses.js';
 import type { KvdOptions } from './kvd-options.js';
 
 /** `alpha` is the delay, in slots, after which a membership change takes effect. It limits the slots in flight. */
@@ -31,7 +31,7 @@ function checkUsage(condition: boolean, message: string): void {
 /** Checks the options of a replica that bootstraps a cluster with --peers. A witness votes but stores no keys. */
 function checkBootstrap(
   { id, join, witness, alpha, acceptQuorum }: KvdOptions,
-  peers: readonly FoundingMember[],
+  peers: readonly InitialMember[],
 ): void {
   checkUsage(join === null, '--peers founds a cluster and --join joins one: only one of them can be given');
   const ownEntry = peers.find((peer) => peer.id === id);

@@ -11,7 +11,7 @@ import { formatAddress, type HostPort, isWildcard, parseAddress, unreachableReas
 import { readFlags } from './flags.js';
 import { withFreePort } from './free-port.js';
 import { expandHome } from './home-path.js';
-import { type EtcdOptions, FOUNDING_OPTIONS, type FoundingOption, type KvdOptions } from './kvd-options.js';
+import { type EtcdOptions, BOOTSTRAP_OPTIONS, type BootstrapOption, type KvdOptions } from './kvd-options.js';
 import { checkCombinations } from './option-checks.js';
 import {
   OPTION_NAMES,
@@ -79,20 +79,20 @@ export async function readOptions(sourceOf: (name: string) => OptionSource | und
   const valuesWithFreePort = await withFreePort(sourceOf);
   const values: OptionValues = {};
   // The explicitly given options that apply only when a cluster is bootstrapped. They cause a warning if ignored.
-  const foundingOptions = new Map<FoundingOption, number>();
+  const bootstrapOptions = new Map<BootstrapOption, number>();
   for (const name of OPTION_NAMES) {
     const value = valuesWithFreePort.get(name);
     const source = value === undefined ? sourceOf(name) : { value, origin: 'with a free port' };
     assignValue(values, name, source);
-    const foundingOption = FOUNDING_OPTIONS.find((option) => option === name);
-    if (foundingOption !== undefined && source !== undefined)
-      foundingOptions.set(foundingOption, required(values, foundingOption));
+    const bootstrapOption = BOOTSTRAP_OPTIONS.find((option) => option === name);
+    if (bootstrapOption !== undefined && source !== undefined)
+      bootstrapOptions.set(bootstrapOption, required(values, bootstrapOption));
     // --in-flight-slots must not exceed --alpha. Lower its default, so that giving only a small --alpha is no error.
     if (name === 'in-flight-slots' && source === undefined) {
       values[name] = Math.min(required(values, name), required(values, 'alpha'));
     }
   }
-  return toOptions(values, foundingOptions);
+  return toOptions(values, bootstrapOptions);
 }
 
 function isOptionName(name: string): name is OptionName {
@@ -168,7 +168,7 @@ function assignValue<N extends OptionName>(
   values[name] = result.output as OptionValues[N];
 }
 
-function toOptions(values: OptionValues, foundingOptions: KvdOptions['foundingOptions']): KvdOptions {
+function toOptions(values: OptionValues, bootstrapOptions: KvdOptions['bootstrapOptions']): KvdOptions {
   const { peers = null, listen = null } = values;
   const id = required(values, 'id');
   const address = addressOf(values, id);
@@ -194,7 +194,7 @@ function toOptions(values: OptionValues, foundingOptions: KvdOptions['foundingOp
     slowLeaderMs: required(values, 'slow-leader-ms'),
     acceptQuorum: values['accept-quorum'] ?? 0,
     alpha: required(values, 'alpha'),
-    foundingOptions,
+    bootstrapOptions,
     inFlightSlots: required(values, 'in-flight-slots'),
     batchBytes: required(values, 'batch-bytes'),
     batchCommands: required(values, 'batch-commands'),

@@ -8,7 +8,7 @@
 import { isIP } from 'node:net';
 import { openDirectory, type OpenedDirectory } from '@kvd/directory';
 import type { Configuration } from '@kvd/paxos';
-import type { FoundingReplica, Trace } from '@kvd/replica';
+import type { InitialReplica, Trace } from '@kvd/replica';
 import { DirectoryError, type DirectoryErrorKind } from '@kvd/storage';
 import type { StartupListener } from '../http/startup-listener.js';
 import { warnAndPrint } from '../log/warn.js';
@@ -30,12 +30,12 @@ export interface DataDirectory {
    * The initial members, sorted by id, with the addresses given at this start. Null if this replica joined an existing
    * cluster.
    */
-  readonly founding: readonly FoundingReplica[] | null;
+  readonly initialMembers: readonly InitialReplica[] | null;
   /**
    * The replicas to contact while no configuration is known. Those found through --join take precedence over those in
    * the initial cluster.
    */
-  readonly contacts: readonly PeerAddress[];
+  readonly seedPeers: readonly PeerAddress[];
   /** The HOST:PORT advertised to peers and clients. */
   readonly address: string;
 }
@@ -63,13 +63,13 @@ export async function openDataDirectory(
 ): Promise<DataDirectory> {
   const { id: replicaId, peers, join, witness, ephemeral } = options;
   // The initial members for openDirectory(): a list with --peers, '' with --join, and null if neither is given.
-  const founding = peers !== null ? formatPeers(peers) : join !== null ? '' : null;
+  const initialMembers = peers !== null ? formatPeers(peers) : join !== null ? '' : null;
   const diskWait = { onWait: startupListener.onWait };
   // `reserve` keeps a ballast file that can be deleted to free space when the disk is full.
   const request = { replicaId, reserve: !ephemeral, diskWait, ...(witness !== null && { witness }) };
   const open = (list: string | null): Promise<OpenedDirectory> =>
-    openDirectory(options.dataDirectory, { ...request, founding: list });
-  const opened = await open(founding)
+    openDirectory(options.dataDirectory, { ...request, initialCluster: list });
+  const opened = await open(initialMembers)
     .catch(async (error: unknown) => {
       // --peers matches neither the stored list nor the log, but the membership may have changed while this replica was
       // offline. If the other replicas confirm --peers, open the directory without a list to compare.
@@ -105,9 +105,9 @@ async function resolveMembership(
   trace: Trace,
   certificates: Certificates | null,
 ): Promise<DataDirectory> {
-  const { foundingList, identity } = opened;
+  const { initialCluster, identity } = opened;
   const { id } = options;
-  const storedInitialMembers = foundingList === '' ? null : parsePeers(foundingList);
+  const storedInitialMembers = initialCluster === '' ? null : parsePeers(initialCluster);
   const configuration = opened.log.recovered.configurations.at(-1)?.configuration;
   const known = (configuration?.members ?? []).map((member) => ({ ...member, id: member.replicaId }));
   const initialAddress = storedInitialMembers?.find((each) => each.id === id)?.address;
@@ -116,7 +116,8 @@ async function resolveMembership(
   const given = options.peers ?? [];
   const currentAddress = (each: PeerAddress): string =>
     each.id === id ? address : (given.find((peer) => peer.id === each.id)?.address ?? each.address);
-  const founding = storedInitialMembers?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
+  const initialMembers =
+    storedInitialMembers?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
   warnAboutIgnoredOptions(options, configuration, trace);
   warnAboutOldAddress(options, address, trace);
   // An incarnation identifies one data directory. If the log lists this one as a member, no discovery is needed.
@@ -134,10 +135,10 @@ async function resolveMembership(
     }
   }
   const loggedMembers = storedInitialMembers === null ? known : [];
-  const contacts = [...given, ...(cluster?.members ?? loggedMembers)]
+  const seedPeers = [...given, ...(cluster?.members ?? loggedMembers)]
     .filter((each) => each.id !== id)
     .map((each) => ({ id: each.id, address: each.address }));
-  return { opened, founding, contacts, address };
+  return { opened, initialMembers, seedPeers, address };
 }
 
 /**
@@ -147,19 +148,19 @@ async function resolveMembership(
  */
 function advertisedAddressOf(
   { id, address, listen }: KvdOptions,
-  foundingAddress: string | undefined,
+  initialAddress: string | undefined,
   known: string | undefined,
 ): string {
   // Precedence: the address from the flags; --listen, unless this is an initial member that has an address; the log;
   // the initial cluster. NO_ADDRESS, the placeholder of a replica without a port, is used only without --listen.
-  const hasInitialAddress = foundingAddress !== undefined && foundingAddress !== NO_ADDRESS;
-  const candidate = [hasInitialAddress ? null : connectableAddressOf(listen), known, foundingAddress].find(
+  const hasInitialAddress = initialAddress !== undefined && initialAddress !== NO_ADDRESS;
+  const candidate = [hasInitialAddress ? null : connectableAddressOf(listen), known, initialAddress].find(
     (each) => each && each !== NO_ADDRESS,
   );
-  const found = address ?? candidate ?? (listen === null ? foundingAddress : undefined);
+  const found = address ?? candidate ?? (listen === null ? initialAddress : undefined);
   if (found !== undefined) return found;
   const cause =
-    foundingAddress === undefined ? 'no known configuration contains it' : 'it has not had a port before';
+    initialAddress === undefined ? 'no known configuration contains it' : 'it has not had a port before';
   throw new StartError(
     EXIT.badUsage,
     `the address of replica ${id} is not known, because ${cause}: specify --advertise`,
@@ -173,7 +174,7 @@ function warnAboutIgnoredOptions(
   trace: Trace,
 ): void {
   if (configuration === undefined && options.join === null) return;
-  for (const [option, given] of options.foundingOptions) {
+  for (const [option, given] of options.bootstrapOptions) {
     const value = option === 'alpha' ? configuration?.alpha : configuration?.acceptQuorum;
     if (value === given) continue;
     const actualValueText =

@@ -5,7 +5,7 @@
  *
  * It hosts a node as packages/replica does, without the key-value part.
  */
-import type { FoundingMember, NodeOptions } from '../../src/context.js';
+import type { InitialMember, NodeOptions } from '../../src/context.js';
 import { ConfigurationHistory, trimConfigurations } from '../../src/configuration.js';
 import type { Message } from '../../src/messages.js';
 import type { PaxosInput, Role } from '../../src/input.js';
@@ -105,7 +105,7 @@ export class Cluster {
   readonly blocked = new Set<string>();
   readonly confirmedReads: { replica: ReplicaId; token: number; slot: Slot }[] = [];
   readonly refusedReads: { replica: ReplicaId; token: number }[] = [];
-  private readonly founding: readonly FoundingMember[];
+  private readonly initialMembers: readonly InitialMember[];
   private tokens = 0;
 
   constructor(
@@ -113,11 +113,11 @@ export class Cluster {
     private readonly options: ClusterOptions = {},
   ) {
     this.random = seededRandom(options.seed ?? 1);
-    this.founding = Array.from({ length: size }, (_, i) => ({
+    this.initialMembers = Array.from({ length: size }, (_, i) => ({
       id: i + 1,
       address: `replica-${i + 1}:15000`,
     }));
-    const disks = options.disks ?? this.founding.map(({ id }) => recovered(id));
+    const disks = options.disks ?? this.initialMembers.map(({ id }) => recovered(id));
     this.replicas = disks.map((log) => new Replica(log.identity.replicaId, log));
     for (const { slot, configuration } of disks[0]?.configurations ?? []) {
       this.oracle.assume(slot, { type: 'configuration', configuration });
@@ -417,9 +417,9 @@ export class Cluster {
     const { alpha, electionTicks, heartbeatTicks, inFlightSlots } = this.options;
     return {
       identity: replica.identity,
-      founding: this.founding,
+      initialMembers: this.initialMembers,
       newClusterId: CLUSTER_ID,
-      mayFound: true,
+      mayBootstrap: true,
       alpha: alpha ?? 8,
       timing: { electionTicks: electionTicks ?? 10, heartbeatTicks: heartbeatTicks ?? 3 },
       inFlightSlots: inFlightSlots ?? 4,

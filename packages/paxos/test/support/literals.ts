@@ -105,8 +105,11 @@ export function member(
   parts: Partial<RecoveredLog> & { readonly alpha?: number } = {},
 ): RecoveredLog {
   const { alpha, ...rest } = parts;
-  const founding: ConfigurationAt = { slot: 1, configuration: configuration(ids, { alpha: alpha ?? 8 }) };
-  return recovered(replica, { chosenThrough: 1, configurations: [founding], marker: 1, ...rest });
+  const initialConfiguration: ConfigurationAt = {
+    slot: 1,
+    configuration: configuration(ids, { alpha: alpha ?? 8 }),
+  };
+  return recovered(replica, { chosenThrough: 1, configurations: [initialConfiguration], marker: 1, ...rest });
 }
 
 /** xorshift32: numbers from 0 (inclusive) to 1. The same seed gives the same numbers on every machine. */

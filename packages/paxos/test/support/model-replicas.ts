@@ -64,7 +64,7 @@ export interface ReplicaParts {
 export interface ReplicaScope {
   readonly slots: readonly Slot[];
   readonly values: ReadonlyMap<string, Value>;
-  readonly founding: readonly ConfigurationAt[];
+  readonly initialConfigurations: readonly ConfigurationAt[];
   readonly broadcasts: readonly Broadcast[];
   /** Whether an acceptor responds to a repeated prepare again, with its state at that time. */
   readonly answersAgain: boolean;
@@ -152,7 +152,7 @@ export class Replicas {
     const entry = slot <= disk.mark ? disk.entries.find((one) => one.slot === slot) : undefined;
     if (!entry) return [];
     return this.remember(number, `fetch ${nameOf(entry.value)}`, () => {
-      const act = (replica: Replica): void => replica.learner.onChosen(0, [entry], slot);
+      const act = (replica: Replica): void => replica.learner.onFetchResponse(0, [entry], slot);
       return [this.stepOf(number, `fetches slot ${slot}`, act)].flatMap((step) => step ?? []);
     });
   }
@@ -241,13 +241,13 @@ export class Replicas {
     const log: RecoveredLog = recovered(1, {
       promised: memory.promised,
       chosenThrough: memory.mark,
-      configurations: this.scope.founding,
+      configurations: this.scope.initialConfigurations,
       accepted: memory.entries,
     });
     const out = new Outbox();
     // If chosenThrough is not on disk yet, it is persisted with the next write.
     if (memory.mark > synced.mark) out.persistChosenThrough(memory.mark);
-    const history = new ConfigurationHistory(this.scope.founding);
+    const history = new ConfigurationHistory(this.scope.initialConfigurations);
     const acceptor = new this.parts.acceptor(log, history, out);
     const learner = new this.parts.learner(
       { ...log, accepted: [] },

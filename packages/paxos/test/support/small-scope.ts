@@ -118,7 +118,7 @@ export class Model {
     this.replicas = new Replicas(parts, {
       slots: this.slots,
       values: new Map(['x', 'y', 'z'].map((name) => [name, valueOf(name, bounds.pages ? LARGE_BYTES : 1)])),
-      founding: [{ slot: 1, configuration: CONFIGURATION }],
+      initialConfigurations: [{ slot: 1, configuration: CONFIGURATION }],
       broadcasts: this.broadcasts,
       answersAgain: bounds.answersAgain,
     });

@@ -11,8 +11,8 @@ export const WITNESS_SUFFIX = '/witness';
  * Reduces a list of initial members to its ids and roles, sorted by id: `1,2,3/witness`. Two lists that describe the
  * same initial cluster give the same text.
  */
-export function initialIdsAndRoles(founding: string): string {
-  return founding
+export function initialIdsAndRoles(initialCluster: string): string {
+  return initialCluster
     .split(',')
     .map((member) => ({ id: Number(member.split('=')[0]), witness: member.endsWith(WITNESS_SUFFIX) }))
     .sort((a, b) => a.id - b.id)

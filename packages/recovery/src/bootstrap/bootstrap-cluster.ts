@@ -3,7 +3,7 @@
  * survivors of a lost cluster. The data directories of all members are created together, because they contain each
  * other's incarnations (the unique ids of data directories).
  *
- * In an ordinary new cluster, the initial members agree on their first configuration in slot 1 (`founding` and
+ * In an ordinary new cluster, the initial members agree on their first configuration in slot 1 (`initialCluster` and
  * `mayFound` in identity.json refer to that step). This cluster skips the step: its first configuration is written
  * directly into `BootstrapRequest.slot`. Every log starts out chosen and truncated (`cutThrough`) through that slot, so
  * phase 1 starts above it. A configuration normally takes effect alpha slots after its own, but the oldest one also
@@ -31,7 +31,7 @@ import {
   asPromise,
   BackupError,
   damaged,
-  formatLogOps,
+  initialLogOps,
   formatAckFile,
   emptyLog,
   OrderedLogStore,
@@ -43,7 +43,7 @@ import {
   FORMAT_VERSION,
   makeDirectory,
 } from '@kvd/directory';
-import { formatStateOps, freshState, KvState } from '@kvd/state';
+import { initialStateOps, freshState, KvState } from '@kvd/state';
 import { convertChunk, type SnapshotConversion } from './convert-snapshot.js';
 
 export interface BootstrapMember {
@@ -140,7 +140,7 @@ async function createDirectories(
       // A witness votes but stores no state. For other members, `true` creates the database.
       if (witness) continue;
       const store = await disk.openState(true);
-      await asPromise<void>((done) => store.batch(formatStateOps(), done));
+      await asPromise<void>((done) => store.batch(initialStateOps(), done));
       states.push(new KvState(store, freshState()));
     }
     await install(request, { slot, configurations, revisionStep }, states);
@@ -149,7 +149,7 @@ async function createDirectories(
   }
   // Write the identities only now that all directories are complete: without one, a directory cannot be started. The
   // members have a configuration, so they never run the slot 1 step.
-  const founding = request.members.map(initialMemberEntry).join(',');
+  const initialCluster = request.members.map(initialMemberEntry).join(',');
   const format = clusterVersion > 0 ? FORMAT_VERSION : FORMAT_OF_CLUSTER_VERSION_0;
   for (const { disk, identity, witness } of replicas)
     disk.writeText(
@@ -159,7 +159,7 @@ async function createDirectories(
         level: clusterVersion,
         ...identity,
         clusterId,
-        founding,
+        founding: initialCluster,
         mayFound: false,
         witness,
       }),
@@ -181,7 +181,7 @@ async function formatLog(
   // written in quick succession: a crash between two of them would leave only some members able to start.
   disk.setReserve(true);
   const store = await disk.openLog(true);
-  await asPromise<void>((done) => store.batch(formatLogOps(identity), done));
+  await asPromise<void>((done) => store.batch(initialLogOps(identity), done));
   // Only called when a failed log is reopened, which does not happen here.
   const verify = (done: Done<void>): void =>
     done(damaged('cannot verify a log that is still being created'), undefined);

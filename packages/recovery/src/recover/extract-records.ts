@@ -20,7 +20,7 @@ import {
   type OrderedStore,
   type Pair,
   type StoreOp,
-  unseal,
+  verifyChecksum,
   writeAll,
 } from '@kvd/storage';
 import {
@@ -134,7 +134,7 @@ function extractRecord([key, record]: Pair, source: DamagedState): ExtractedReco
   if (!isWanted(key)) return null;
   try {
     if (isUserKey(key)) return { key, value: recordWithValue(key, record, source) };
-    unseal(checksummedKey(key), record);
+    verifyChecksum(checksummedKey(key), record);
     return { key, value: record };
   } catch {
     return isUserKey(key) ? { key: Buffer.concat([UNREADABLE, key]), value: EMPTY } : null;
@@ -145,8 +145,8 @@ function extractRecord([key, record]: Pair, source: DamagedState): ExtractedReco
 function isWanted(key: Buffer): boolean {
   if (!isRecordKey(key))
     return key.equals(STATE_HEAD_KEY) || (flushKey(0).compare(key) <= 0 && FLUSHES_END.compare(key) > 0);
-  const logical = key.subarray(PREFIX_BYTES);
-  return isCurrentRecord(logical) || logical[0] === KIND_REVISION;
+  const unprefixedKey = key.subarray(PREFIX_BYTES);
+  return isCurrentRecord(unprefixedKey) || unprefixedKey[0] === KIND_REVISION;
 }
 
 const isUserKey = (key: Buffer): boolean => isRecordKey(key) && key[PREFIX_BYTES] === KIND_KEY;
@@ -160,8 +160,8 @@ const checksummedKey = (key: Buffer): Buffer => (isRecordKey(key) ? key.subarray
  */
 function recordWithValue(key: Buffer, record: Buffer, { records, values }: DamagedState): KvRecord {
   const user = userKey(key);
-  const read = (logical: Buffer): Buffer | undefined => {
-    const diskKey = stateKey(generationOf(key), logical);
+  const read = (unprefixedKey: Buffer): Buffer | undefined => {
+    const diskKey = stateKey(generationOf(key), unprefixedKey);
     // In older directories, values are stored among the records (identity-file.ts).
     return values?.get(diskKey) ?? records.get(diskKey);
   };
@@ -176,6 +176,6 @@ function isNewer({ key, value }: ExtractedRecord, before: Buffer | undefined): b
   if (before === undefined) return true;
   if (value.length === 0) return false;
   const versionOf = (record: Buffer): number =>
-    isUserKey(key) ? modRevisionOf(record) : unseal(checksummedKey(key), record).marker;
+    isUserKey(key) ? modRevisionOf(record) : verifyChecksum(checksummedKey(key), record).marker;
   return versionOf(value) > versionOf(before);
 }

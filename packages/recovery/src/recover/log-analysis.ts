@@ -168,9 +168,9 @@ class SurvivorLogAnalyzer {
   private knownConfigurations(): ConfigurationAt[] {
     const bySlot = new Map<Slot, ConfigurationAt>();
     for (const { configurations } of this.logs) for (const at of configurations) bySlot.set(at.slot, at);
-    const founding = this.entryToKeep(1)?.value;
-    if (bySlot.size === 0 && founding?.type === 'configuration')
-      bySlot.set(1, { slot: 1, configuration: founding.configuration });
+    const firstValue = this.entryToKeep(1)?.value;
+    if (bySlot.size === 0 && firstValue?.type === 'configuration')
+      bySlot.set(1, { slot: 1, configuration: firstValue.configuration });
     return [...bySlot.values()].sort((a, b) => a.slot - b.slot);
   }
 

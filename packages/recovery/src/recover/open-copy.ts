@@ -4,7 +4,7 @@
  */
 import { loadFrom, loadLog, OrderedLogStore, writeAll } from '@kvd/storage';
 import { FileDisk } from '@kvd/directory';
-import { formatStateOps, KvState, type KvStateOptions, loadState } from '@kvd/state';
+import { initialStateOps, KvState, type KvStateOptions, loadState } from '@kvd/state';
 
 /** The log must have been verified, which also replayed its WAL into its database. */
 export async function openLog(copy: string): Promise<OrderedLogStore> {
@@ -26,6 +26,6 @@ export async function openState(copy: string, options?: KvStateOptions): Promise
 /** Creates an empty state in `directory`. */
 export async function createState(directory: string, options?: KvStateOptions): Promise<KvState> {
   const store = await new FileDisk(directory).openState(true);
-  await writeAll(store, formatStateOps());
+  await writeAll(store, initialStateOps());
   return new KvState(store, await loadFrom(store, loadState), options);
 }

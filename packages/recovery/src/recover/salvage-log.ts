@@ -19,11 +19,11 @@ import {
   keyText,
   type OrderedStore,
   type StoredLogHead,
-  unseal,
-  unsealConfigurations,
-  unsealEntry,
-  unsealHead,
-  unsealIdentity,
+  verifyChecksum,
+  decodeConfigurationsRecord,
+  decodeEntryRecord,
+  decodeHeadRecord,
+  decodeIdentityRecord,
   type WalFile,
   decodeWalWrites,
 } from '@kvd/storage';
@@ -42,7 +42,8 @@ export interface SalvagedLog {
  * reused.
  */
 function newerWalRecords(store: OrderedStore, file: WalFile): Map<string, Buffer> {
-  const markerOf = (key: Buffer): number => orNull(() => unseal(key, store.get(key) as Buffer).marker) ?? 0;
+  const markerOf = (key: Buffer): number =>
+    orNull(() => verifyChecksum(key, store.get(key) as Buffer).marker) ?? 0;
   const walRecords = new Map<string, Buffer>();
   // Each WAL write after the one that stored the head, with its number. An unreadable WAL counts as empty.
   for (const [number, ops] of orNull(() => decodeWalWrites(file.read() ?? Buffer.of(), markerOf(HEAD_KEY))) ??
@@ -66,9 +67,9 @@ export function salvageLog(
       const record = walRecords.get(keyText(key)) ?? store.get(key);
       return record === undefined ? null : read(record);
     });
-  const head = tryRead<StoredLogHead>(HEAD_KEY, (record) => unsealHead(record).head);
-  const identity = tryRead(IDENTITY_KEY, (record) => unsealIdentity(record).identity);
-  const list = tryRead(CONFIGURATIONS_KEY, (record) => unsealConfigurations(record).configurations);
+  const head = tryRead<StoredLogHead>(HEAD_KEY, (record) => decodeHeadRecord(record).head);
+  const identity = tryRead(IDENTITY_KEY, (record) => decodeIdentityRecord(record).identity);
+  const list = tryRead(CONFIGURATIONS_KEY, (record) => decodeConfigurationsRecord(record).configurations);
   const found: SalvagedLog = {
     identity,
     promised: head?.promised ?? null,
@@ -77,7 +78,7 @@ export function salvageLog(
   };
   const range = { gte: entryKey(fromSlot), lt: entryKey(Number.MAX_SAFE_INTEGER) };
   const emitEntry = (key: Buffer, record: Buffer): void => {
-    const entry = orNull(() => unsealEntry(key, record).entry);
+    const entry = orNull(() => decodeEntryRecord(key, record).entry);
     if (entry !== null) onEntry(entry);
   };
   // Merge the WAL's entries into the scan of the database, in slot order. If both have a slot, the WAL's entry wins.

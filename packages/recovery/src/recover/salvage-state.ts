@@ -49,11 +49,11 @@ import {
   type StateHead,
   stateKey,
   StateRecords,
-  unsealFlush,
-  unsealStateHead,
+  decodeFlushRecord,
+  decodeStateHeadRecord,
   userKey,
 } from '@kvd/state';
-import { keyBytes, keyText, type OrderedStore, type Pair, StoreError, unseal } from '@kvd/storage';
+import { keyBytes, keyText, type OrderedStore, type Pair, StoreError, verifyChecksum } from '@kvd/storage';
 import { withoutHistory } from '../bootstrap/convert-snapshot.js';
 import { type StateBuilder, writeState } from './state-builder.js';
 import { scanRange, unreadableKey, unreadableRange } from './extract-records.js';
@@ -82,7 +82,7 @@ export async function copyWithoutHistory(
   if (head === null || !(await hasAllCurrentRecords(extracted, head))) return null;
   return writeState(directory, async (state) => {
     for await (const pair of scanRange(extracted, currentRecordsRange(head.generation)))
-      await state.add(...logical(pair));
+      await state.add(...stripPrefix(pair));
     // Keep `leader`, the highest ballot applied. The log will be replayed on this state, and batches with a lower
     // ballot must still have no effect.
     return { ...withoutHistory(head), leader: head.leader };
@@ -93,7 +93,7 @@ async function hasAllCurrentRecords(extracted: OrderedStore, head: StateHead): P
   const records = new StateRecords();
   try {
     for await (const pair of scanRange(extracted, currentRecordsRange(head.generation)))
-      records.add(...logical(pair));
+      records.add(...stripPrefix(pair));
     records.finish();
     records.checkCurrent(head);
     return true;
@@ -147,7 +147,7 @@ class StateSalvager {
     const latestMs = await this.keepIdempotency(state);
     await this.keepPermissions(state);
     const clusterMs = damagedHead?.clusterMs ?? latestMs;
-    for await (const pair of this.recordsOfKind(KIND_JOURNAL)) this.journals.load(...logical(pair));
+    for await (const pair of this.recordsOfKind(KIND_JOURNAL)) this.journals.load(...stripPrefix(pair));
     for await (const pair of this.recordsOfKind(KIND_LEASE)) regrantLease(leases, pair, clusterMs);
     this.changes = await lastChanges(this.recordsOfKind(KIND_REVISION));
     await this.markExpectedKeysLost();
@@ -174,9 +174,9 @@ class StateSalvager {
   private async keepPermissions(state: StateBuilder): Promise<void> {
     const { auth } = this;
     for await (const pair of this.recordsOfKind(KIND_AUTH)) {
-      auth.load(...logical(pair));
+      auth.load(...stripPrefix(pair));
       // Quota accounts are not copied: keepKeys() recounts them.
-      if (!AuthTable.isAccountKey(logical(pair)[0])) await state.add(...logical(pair));
+      if (!AuthTable.isAccountKey(stripPrefix(pair)[0])) await state.add(...stripPrefix(pair));
     }
     auth.enableIfTokensExist();
   }
@@ -186,8 +186,8 @@ class StateSalvager {
     const table = new IdempotencyTable();
     for await (const pair of this.recordsOfKind(KIND_IDEMPOTENCY)) {
       if (table.isFull) break;
-      table.load(...logical(pair));
-      await state.add(...logical(pair));
+      table.load(...stripPrefix(pair));
+      await state.add(...stripPrefix(pair));
     }
     table.finishLoading();
     return table.latestMs;
@@ -211,7 +211,7 @@ class StateSalvager {
     const count = this.auth.accounts.startRecount();
     for await (const pair of this.recordsOfKind(KIND_KEY)) {
       const key = keyText(userKey(pair[0]));
-      const [logicalKey, record] = logical(pair);
+      const [unprefixedKey, record] = stripPrefix(pair);
       const revision = modRevisionOf(record);
       this.revision = Math.max(this.revision, revision);
       // The history shows a later change, so this record is outdated.
@@ -227,7 +227,7 @@ class StateSalvager {
       if (number <= SEQUENCE_NUMBER_MAX) this.highestNumber = Math.max(this.highestNumber, number);
       lost.delete(key);
       count(key, record);
-      await state.add(logicalKey, record);
+      await state.add(unprefixedKey, record);
     }
     this.auth.accounts.writeChanged();
   }
@@ -239,14 +239,14 @@ class StateSalvager {
 }
 
 /** Strips the generation prefix from a pair's key, because StateRecords takes unprefixed keys. */
-const logical = ([key, record]: Pair): [unprefixedKey: Buffer, record: Buffer] => [
+const stripPrefix = ([key, record]: Pair): [unprefixedKey: Buffer, record: Buffer] => [
   key.subarray(PREFIX_BYTES),
   record,
 ];
 
 function headOf(extracted: OrderedStore): StateHead | null {
   const record = extracted.get(STATE_HEAD_KEY);
-  return record === undefined ? null : unsealStateHead(record).head;
+  return record === undefined ? null : decodeStateHeadRecord(record).head;
 }
 
 interface Change {
@@ -258,8 +258,11 @@ interface Change {
 async function lastChanges(revisions: AsyncIterable<Pair>): Promise<Map<string, Change>> {
   const changes = new Map<string, Change>();
   for await (const pair of revisions) {
-    const [logicalKey, record] = logical(pair);
-    for (const { revision, events } of decodeRevisions(logicalKey, unseal(logicalKey, record).body))
+    const [unprefixedKey, record] = stripPrefix(pair);
+    for (const { revision, events } of decodeRevisions(
+      unprefixedKey,
+      verifyChecksum(unprefixedKey, record).body,
+    ))
       for (const { key, kind } of events) changes.set(key, { revision, isDelete: kind === 'delete' });
   }
   return changes;
@@ -270,10 +273,10 @@ async function lastChanges(revisions: AsyncIterable<Pair>): Promise<Map<string, 
  * the lease id follows the kind byte, at offset 1.
  */
 function regrantLease(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
-  const [logicalKey, record] = logical(pair);
+  const [unprefixedKey, record] = stripPrefix(pair);
   const read = new LeaseTable();
-  read.loadLease(logicalKey, record);
-  const lease = read.get(readLease(logicalKey, 1));
+  read.loadLease(unprefixedKey, record);
+  const lease = read.get(readLease(unprefixedKey, 1));
   if (lease === undefined) return;
   const { id, leaseId, ttlMs, owner } = lease;
   leases.grant(leaseId === undefined ? { id } : { id, leaseId }, { ttlMs, expiresMs: now + ttlMs, owner });
@@ -295,6 +298,6 @@ async function largestGeneration(extracted: OrderedStore): Promise<number> {
 /** The last slot of the latest flush whose marker can be read; 0 if there is none. */
 async function lastFlush(extracted: OrderedStore): Promise<Slot> {
   const flushes = { gte: flushKey(0), lt: FLUSHES_END, reverse: true };
-  for await (const [key, record] of scanRange(extracted, flushes, 1)) return unsealFlush(key, record);
+  for await (const [key, record] of scanRange(extracted, flushes, 1)) return decodeFlushRecord(key, record);
   return 0;
 }

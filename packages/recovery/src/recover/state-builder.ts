@@ -7,10 +7,10 @@ import { closeStore, type Hash64, type OrderedStore, type StoreOp, writeAll } fr
 import { makeDirectory, openStateStore } from '@kvd/directory';
 import {
   flushKey,
-  formatStateOps,
+  initialStateOps,
   freshState,
-  sealFlush,
-  sealStateHead,
+  encodeFlushRecord,
+  encodeStateHeadRecord,
   STATE_HEAD_KEY,
   type StateHead,
   stateKey,
@@ -32,7 +32,7 @@ export async function writeState(
   makeDirectory(directory);
   const store = await openStateStore(directory, { createIfMissing: true, mayCreate: true });
   try {
-    await writeAll(store, formatStateOps());
+    await writeAll(store, initialStateOps());
     const state = new StateBuilder(store);
     return await state.finish(await fill(state));
   } finally {
@@ -58,9 +58,9 @@ export class StateBuilder {
    * Adds a record by its unprefixed key. Its value must be inside the record, not stored separately.
    * @throws StoreError
    */
-  async add(logical: Buffer, record: Buffer): Promise<void> {
-    this.records.add(logical, record);
-    this.ops.push({ key: stateKey(this.generation, logical), value: record });
+  async add(unprefixedKey: Buffer, record: Buffer): Promise<void> {
+    this.records.add(unprefixedKey, record);
+    this.ops.push({ key: stateKey(this.generation, unprefixedKey), value: record });
     this.bytes += record.length;
     if (this.ops.length >= PAGE_RECORDS || this.bytes >= PAGE_BYTES) await this.write();
   }
@@ -73,8 +73,11 @@ export class StateBuilder {
     // A replica numbers its flushes (writes of the state), and stores a marker for each. Record all this as one flush.
     const flush = freshState().flush + 1;
     this.ops.push(
-      { key: STATE_HEAD_KEY, value: sealStateHead(flush, complete) },
-      { key: flushKey(flush), value: sealFlush(flush, head.appliedThrough, this.written + this.ops.length) },
+      { key: STATE_HEAD_KEY, value: encodeStateHeadRecord(flush, complete) },
+      {
+        key: flushKey(flush),
+        value: encodeFlushRecord(flush, head.appliedThrough, this.written + this.ops.length),
+      },
     );
     await this.write();
     return complete;

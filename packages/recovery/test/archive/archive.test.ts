@@ -23,8 +23,14 @@ import { apply, call, del, flush, put, scanAll, scratch, text } from '../../../s
 
 const CLUSTER = 'cd'.repeat(16);
 const VOTER = { replicaId: 1, role: 'voter', incarnation: 'ab'.repeat(16), address: '127.0.0.1:1' } as const;
-const FOUNDING = { clusterId: CLUSTER, alpha: 16, replaces: 0, members: [VOTER], acceptQuorum: 0 };
-const FOUNDED: Value = { type: 'configuration', configuration: FOUNDING };
+const INITIAL_CONFIGURATION = {
+  clusterId: CLUSTER,
+  alpha: 16,
+  replaces: 0,
+  members: [VOTER],
+  acceptQuorum: 0,
+};
+const INITIAL_CONFIGURATION_VALUE: Value = { type: 'configuration', configuration: INITIAL_CONFIGURATION };
 const HOUR = 3_600_000;
 
 /** A replica's state, and an archive that follows it. */
@@ -89,7 +95,7 @@ class Followed {
 async function follow(t: Test): Promise<Followed> {
   const followed = new Followed(scratch(t));
   await followed.folder.initialize(CLUSTER);
-  await followed.take(FOUNDED);
+  await followed.take(INITIAL_CONFIGURATION_VALUE);
   return followed;
 }
 
@@ -146,10 +152,10 @@ test('a revision can be restored when leases expired in its slot, each with its 
 
 test('a revision can be restored when several schedules ran in one command, each with its own revision', async (t) => {
   const followed = await follow(t);
-  const configuration = { ...FOUNDING, alpha: 1, level: STRICT_QUEUES_VERSION };
+  const configuration = { ...INITIAL_CONFIGURATION, alpha: 1, level: STRICT_QUEUES_VERSION };
   await followed.take({ type: 'configuration', configuration: { ...configuration, replaces: 1 } });
   // The new cluster version takes effect after alpha slots.
-  for (let slot = 0; slot < FOUNDING.alpha; slot += 1) await followed.do(5, HOUR, []);
+  for (let slot = 0; slot < INITIAL_CONFIGURATION.alpha; slot += 1) await followed.do(5, HOUR, []);
   const ids = ['a', 'b', 'c'];
   const schedules = ids.map((id) => put(`kvd/queue/q/schedule/${id}`, '{"everyMs":1000,"nextMs":1}'));
   await followed.do(5, HOUR, schedules);

@@ -31,7 +31,13 @@ const CLUSTER = 'cd'.repeat(16);
 const NEW_CLUSTER = 'ef'.repeat(16);
 const ORIGIN = { version: '0.3.0+1234567', clusterId: CLUSTER, replicaId: 2, wallMs: 1_700_000_000_000 };
 const VOTER = { replicaId: 1, role: 'voter', incarnation: 'ab'.repeat(16), address: '127.0.0.1:1' } as const;
-const FOUNDED = { clusterId: CLUSTER, alpha: 16, replaces: 0, members: [VOTER], acceptQuorum: 0 };
+const INITIAL_CONFIGURATION = {
+  clusterId: CLUSTER,
+  alpha: 16,
+  replaces: 0,
+  members: [VOTER],
+  acceptQuorum: 0,
+};
 
 /** Some values are stored out of line; in a backup they are inline in their records. */
 const OPTIONS = {
@@ -44,7 +50,7 @@ const OPTIONS = {
 /** A configuration, keys with a history, a session, an idempotency key, a lease. */
 async function lived(puts = 30): Promise<KvState> {
   const state = createMemoryState(undefined, OPTIONS);
-  await apply(state, { type: 'configuration', configuration: FOUNDED });
+  await apply(state, { type: 'configuration', configuration: INITIAL_CONFIGURATION });
   await run(state, [{ type: 'open-session' }], 1000);
   for (let sequence = 1; sequence <= puts; sequence += 1) {
     const origin = { session: 131_072, sequence, lowestUnanswered: Math.max(1, sequence - 5) };
@@ -103,7 +109,7 @@ test('a backup records its origin, and decodes completely with any chunk size', 
     t.equal(head.contentHash.toString(), state.contentHash);
     t.equal(head.runningHash.toString(), state.stateHash);
     t.match(head, { appliedThrough: state.appliedThrough, revision: state.revision, keys: 10 });
-    t.same(head.configurations, [{ slot: 1, configuration: FOUNDED }]);
+    t.same(head.configurations, [{ slot: 1, configuration: INITIAL_CONFIGURATION }]);
     t.same(head.retainedHistory.records, 0, 'without the history');
   }
 });
@@ -199,7 +205,7 @@ test('backup format 2, which records the release, is used only at cluster versio
   const formats = [];
   for (const level of [4, 5]) {
     const state = createMemoryState();
-    await apply(state, { type: 'configuration', configuration: { ...FOUNDED, level } });
+    await apply(state, { type: 'configuration', configuration: { ...INITIAL_CONFIGURATION, level } });
     await run(state, [put('a', '1')]);
     await flush(state);
     const parts = await partsOf(state);
@@ -233,7 +239,7 @@ test('a restored cluster has the content of the backup, a new id, and higher slo
   t.equal(seen.at(-1), 10);
   for (const replicaId of [1, 2]) {
     const path = join(root, `replica-${replicaId}`);
-    const opened = await openDirectory(path, { replicaId, founding: null });
+    const opened = await openDirectory(path, { replicaId, initialCluster: null });
     t.teardown(() => opened.close());
     const { clusterId, log } = opened;
     const copy = kept(opened.state);

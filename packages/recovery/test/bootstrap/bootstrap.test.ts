@@ -70,7 +70,10 @@ async function requestOf(state: KvState, more: Partial<BootstrapRequest> = {}): 
 }
 
 async function opened(t: Test, root: string, replicaId: number): Promise<OpenedDirectory> {
-  const directory = await openDirectory(join(root, `replica-${replicaId}`), { replicaId, founding: null });
+  const directory = await openDirectory(join(root, `replica-${replicaId}`), {
+    replicaId,
+    initialCluster: null,
+  });
   t.teardown(() => directory.close());
   return directory;
 }
@@ -89,14 +92,14 @@ test('every member gets a directory that lists all members and has the same stat
       repairNotices,
       identity,
       clusterId,
-      foundingList,
-      mayFound,
+      initialCluster,
+      mayBootstrap,
     } = await opened(t, root, replicaId);
     t.same(repairNotices, []);
     t.same(identity, { replicaId, incarnation });
     t.equal(clusterId, CLUSTER);
-    t.equal(foundingList, '1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3');
-    t.equal(mayFound, false);
+    t.equal(initialCluster, '1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3');
+    t.equal(mayBootstrap, false);
     t.match(log.recovered, { chosenThrough: 10_000, cutThrough: 10_000, accepted: [] });
     const [first] = log.recovered.configurations;
     t.match(first, { slot: 10_000, configuration: { clusterId: CLUSTER, alpha: 16, replaces: 0 } });
@@ -201,9 +204,13 @@ test('an incompletely seeded directory is quarantined at the next start, and doe
   await bootstrapCluster(root, await requestOf(state, { snapshot: reader }));
   t.ok(copies > 2, `${copies} copies`);
   for (let i = 0; i < copies; i += 1) {
-    const request = { replicaId: 1, founding: '1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3', reserve: false };
+    const request = {
+      replicaId: 1,
+      initialCluster: '1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3',
+      reserve: false,
+    };
     const again = await openDirectory(join(`${killed}-${i}`, 'replica-1'), request);
-    t.match(again, { isNew: true, mayFound: false });
+    t.match(again, { isNew: true, mayBootstrap: false });
     t.equal(again.repairNotices.length, 1);
     t.equal(again.log.recovered.chosenThrough, 0);
     await again.close();

@@ -26,7 +26,7 @@ import { LevelStore } from '@kvd/storage';
 import { stateKey } from '@kvd/state';
 import { apply, batch, call, flush, put, scratch, text } from '../../../state/test/helpers.js';
 
-const FOUNDING = [1, 2, 3, 4, 5].map((id) => `${id}=127.0.0.1:${id}`).join(',');
+const INITIAL_CLUSTER = [1, 2, 3, 4, 5].map((id) => `${id}=127.0.0.1:${id}`).join(',');
 const CLUSTER = 'c'.repeat(32);
 const incarnationOf = (id: number): string => `${id}`.repeat(32);
 
@@ -57,7 +57,9 @@ async function survivors(t: Test, written: readonly Written[]): Promise<string[]
   const opened: OpenedDirectory[] = [];
   for (const index of written.keys()) {
     const replicaId = index + 1;
-    opened.push(await openDirectory(join(root, `${replicaId}`), { replicaId, founding: FOUNDING }));
+    opened.push(
+      await openDirectory(join(root, `${replicaId}`), { replicaId, initialCluster: INITIAL_CLUSTER }),
+    );
   }
   const members = [1, 2, 3, 4, 5].map((id) => ({
     replicaId: id,
@@ -204,7 +206,7 @@ t.test('a new cluster has every kept write, a new id, and higher revisions', asy
   t.not(seeded.clusterId, CLUSTER);
   t.match(seeded, { revision: 1020, keys: 20, contentHash: opened.plan.recovered?.contentHash });
   for (const { replicaId, path } of seeded.directories) {
-    const directory = await openDirectory(path, { replicaId, founding: null });
+    const directory = await openDirectory(path, { replicaId, initialCluster: null });
     t.equal(directory.clusterId, seeded.clusterId);
     t.equal(directory.isNew, false);
     for (let slot = 2; slot <= 21; slot += 1) {
@@ -360,7 +362,7 @@ t.test(
     t.equal(await refusal(t, [one, join(two, '..', '1')]), 'twice');
     cpSync(one, join(root, 'copy'), { recursive: true });
     t.equal(await refusal(t, [one, join(root, 'copy')]), 'twice');
-    const other = await openDirectory(join(root, 'other'), { replicaId: 2, founding: FOUNDING });
+    const other = await openDirectory(join(root, 'other'), { replicaId: 2, initialCluster: INITIAL_CLUSTER });
     other.setClusterId('d'.repeat(32));
     await other.close();
     t.equal(await refusal(t, [one, join(root, 'other')]), 'other-cluster');
@@ -435,7 +437,7 @@ async function holdOpen(t: Test, directory: string): Promise<ChildProcess> {
   const index = fileURLToPath(new URL('../../../directory/dist/index.js', import.meta.url));
   const program = `
     const { openDirectory } = await import(${JSON.stringify(index)});
-    const opened = await openDirectory(${JSON.stringify(directory)}, { replicaId: 1, founding: null });
+    const opened = await openDirectory(${JSON.stringify(directory)}, { replicaId: 1, initialCluster: null });
     console.log('open');
     process.stdin.resume();
     process.stdin.on('end', () => opened.log.write({ entries: [], chosenThrough: 5 }, (error) => {

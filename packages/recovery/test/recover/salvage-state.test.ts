@@ -60,7 +60,7 @@ async function written(
   const word = words(7);
   let slot = 1;
   for (let round = 0; round < rounds; round += 1) {
-    const opened = await openDirectory(directory, { replicaId: 1, founding: '1=127.0.0.1:1' });
+    const opened = await openDirectory(directory, { replicaId: 1, initialCluster: '1=127.0.0.1:1' });
     const state = kept(opened.state);
     const member = { ...MEMBER, incarnation: opened.identity.incarnation };
     const configuration: Configuration = {
@@ -115,7 +115,7 @@ async function written(
     await opened.close();
   }
   // Opening the directory writes LevelDB's WAL file out as a table.
-  await (await openDirectory(directory, { replicaId: 1, founding: null })).close();
+  await (await openDirectory(directory, { replicaId: 1, initialCluster: null })).close();
   return { directory, truth };
 }
 
@@ -171,7 +171,7 @@ async function contentOf(
   const directory = join(scratch(t), 'new');
   const seeded = await opened.bootstrap({ directory, members: [MEMBER], revisionStep: 1000 });
   const path = seeded.directories[0]?.path ?? '';
-  const replica = await openDirectory(path, { replicaId: 1, founding: null });
+  const replica = await openDirectory(path, { replicaId: 1, initialCluster: null });
   const state: KvState = kept(replica.state);
   t.equal(state.contentHash, opened.plan.recovered?.contentHash);
   await call<void>((done) => state.scrub(done));

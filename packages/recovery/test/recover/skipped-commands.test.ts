@@ -70,7 +70,7 @@ function plantInPut(t: Test, error: Error = new RangeError('planted')): void {
  */
 async function directoryWith(t: Test, values: readonly Value[], applied = 0): Promise<string> {
   const path = join(scratch(t), 'old');
-  const directory = await openDirectory(path, { replicaId: 1, founding: '1=127.0.0.1:1' });
+  const directory = await openDirectory(path, { replicaId: 1, initialCluster: '1=127.0.0.1:1' });
   const { incarnation } = directory.identity;
   const members = [{ ...MEMBER, incarnation }];
   const configuration = {
@@ -106,7 +106,7 @@ async function newState(t: Test, recovery: Recovery, ...deleted: string[]): Prom
   const directory = join(scratch(t), 'new');
   const deleteKeys = deleted.map((key) => Buffer.from(key));
   await recovery.bootstrap({ directory, members: [MEMBER], revisionStep: 1000, deleteKeys });
-  const opened = await openDirectory(join(directory, 'replica-1'), { replicaId: 1, founding: null });
+  const opened = await openDirectory(join(directory, 'replica-1'), { replicaId: 1, initialCluster: null });
   t.teardown(() => opened.close());
   return kept(opened.state);
 }

@@ -5,7 +5,7 @@
  */
 import type { ConfigurationAt, ConfigurationHistory, Slot } from '@kvd/paxos';
 
-export interface LogHead {
+export interface LogBase {
   /** The log is truncated through this slot. */
   readonly slot: Slot;
   /** The configurations (member lists) that were chosen through `slot`. */
@@ -19,11 +19,11 @@ export interface LogHead {
  *   holds after an ordinary log truncation. A truncation caused by installing a snapshot shows only that we have them,
  *   so the slot must then be at most `heldThrough`, the last one that all data voters are known to have.
  */
-export function logHeadOf(
+export function logBaseOf(
   log: { readonly truncatedThrough: Slot; readonly installedThrough: Slot },
   history: Pick<ConfigurationHistory, 'all' | 'alpha'>,
   heldThrough: Slot,
-): LogHead | null {
+): LogBase | null {
   const { truncatedThrough: slot, installedThrough } = log;
   if (slot === 0 || (slot <= installedThrough && slot > heldThrough)) return null;
   const configurations = history.all.filter((entry) => entry.slot <= slot);

@@ -12,7 +12,7 @@ import {
   TOKENS_VERSION,
 } from '@kvd/protocol';
 import type { Neighbors } from '../peers/neighbors.js';
-import type { FoundingReplica } from '../api.js';
+import type { InitialReplica } from '../api.js';
 
 /** Whether the cluster version is high enough for a request. */
 export type VersionCheck =
@@ -50,8 +50,8 @@ export class ClusterVersionManager {
   }
 
   /** The highest cluster version that all initial members support, for bootstrap; 0 while one is not connected. */
-  ofInitialMembers(founding: readonly FoundingReplica[]): number {
-    const others = founding.filter(({ id }) => id !== this.self.replicaId);
+  ofInitialMembers(initialMembers: readonly InitialReplica[]): number {
+    const others = initialMembers.filter(({ id }) => id !== this.self.replicaId);
     // Math.min() of no values is Infinity, which here marks a member that is not connected.
     const versions = others.map(({ id }) =>
       Math.min(...this.neighbors.withId(id).map(({ supportedVersion }) => supportedVersion)),

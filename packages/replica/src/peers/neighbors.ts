@@ -26,7 +26,7 @@ export interface Neighbor {
  */
 type AddressOptions = Pick<
   ReplicaOptions,
-  'address' | 'founding' | 'contacts' | 'fallbackAddresses' | 'dialOverrides'
+  'address' | 'initialMembers' | 'seedPeers' | 'fallbackAddresses' | 'dialOverrides'
 >;
 
 export class Neighbors {
@@ -107,7 +107,7 @@ export class Neighbors {
       (each) => each.replicaId === replicaId,
     )?.address;
     const contact =
-      addressAtStartup === address ? this.options.contacts?.find(({ id }) => id === replicaId) : undefined;
+      addressAtStartup === address ? this.options.seedPeers?.find(({ id }) => id === replicaId) : undefined;
     return (live ?? contact ?? member).address;
   }
 
@@ -123,7 +123,7 @@ export class Neighbors {
    * that has connected to us, so that it can be sent responses.
    */
   peersToDial(configuration: Configuration | undefined): PeerAddresses[] {
-    const { founding, contacts = [], fallbackAddresses = [], dialOverrides = [] } = this.options;
+    const { initialMembers, seedPeers = [], fallbackAddresses = [], dialOverrides = [] } = this.options;
     const addressesById = new Map<ReplicaId, string[]>();
     const add = (id: ReplicaId, ...addresses: string[]): void =>
       void addressesById.set(id, [...(addressesById.get(id) ?? []), ...addresses]);
@@ -131,14 +131,15 @@ export class Neighbors {
     const referredMembers = referral !== null && isLater(referral, configuration) ? referral.members : [];
     for (const member of [...referredMembers, ...(configuration?.members ?? [])])
       add(member.replicaId, this.addressOf(member), member.address);
-    if (!configuration) for (const { id, address } of founding ?? []) add(id, address);
+    if (!configuration) for (const { id, address } of initialMembers ?? []) add(id, address);
     // A replica that is not a member, or was offline for a long time, may be able to learn the members only from its
     // seed peers. So seed peers that are not members are dialed until we learn a newer configuration that lists us.
     const hasLearnedMembers =
       configuration !== undefined &&
       isLater(configuration, this.startupConfiguration) &&
       configuration.members.some(({ incarnation }) => incarnation === this.self.incarnation);
-    for (const { id, address } of contacts) if (addressesById.has(id) || !hasLearnedMembers) add(id, address);
+    for (const { id, address } of seedPeers)
+      if (addressesById.has(id) || !hasLearnedMembers) add(id, address);
     for (const { identity, address } of this.nonMembers(configuration)) add(identity.replicaId, address);
     addressesById.delete(this.self.replicaId);
     return [...addressesById].map(([id, known]) => {

@@ -65,7 +65,7 @@ export class SnapshotReceiver {
      * base of the sender's log: the slot through which that log is truncated, and the configurations that apply
      * there. (Rule W2 of MEMBERSHIP.md)
      */
-    private readonly headOnly: boolean,
+    private readonly logBaseOnly: boolean,
   ) {
     this.retransmitTimer = new RetransmitTimer(resendTicks);
   }
@@ -127,7 +127,7 @@ export class SnapshotReceiver {
    * Called while a large message from `peer` is still arriving. It may be the awaited chunk, so the next tick does not
    * count as silence.
    */
-  onArriving(peer: ReplicaId): void {
+  onPartialFrame(peer: ReplicaId): void {
     if (this.receiving?.from !== peer || this.receiving.busy) return;
     this.receiving.silentTicks -= 1;
     this.retransmitTimer.holdOff();
@@ -188,6 +188,6 @@ export class SnapshotReceiver {
 
   private requestChunk(receiving: IncomingSnapshot): void {
     const { from, snapshotId, sequence } = receiving;
-    this.handler.send(from, { type: 'snapshot-fetch', snapshotId, sequence, headOnly: this.headOnly });
+    this.handler.send(from, { type: 'snapshot-fetch', snapshotId, sequence, headOnly: this.logBaseOnly });
   }
 }

@@ -12,7 +12,7 @@ const NONE: Digest = { slot: 0, hash: '' };
 /** Sent in place of a hash if all voters have responded and no hash has a majority. */
 export const SPLIT = 'split';
 
-export type DigestVerdict = 'agrees' | 'contradicted' | 'split';
+export type DigestComparison = 'agrees' | 'contradicted' | 'split';
 
 export class StateDigests {
   /** Our own latest digest, sent with heartbeat responses. */
@@ -41,17 +41,17 @@ export class StateDigests {
    */
   tally(self: ReplicaId, voters: readonly ReplicaId[]): Digest {
     for (const { slot } of this.recent.toReversed()) {
-      const verdict = this.tallyAt(slot, self, voters);
-      if (verdict) return verdict;
+      const majorityDigest = this.tallyAt(slot, self, voters);
+      if (majorityDigest) return majorityDigest;
     }
     return NONE;
   }
 
   /** Compares our own state with the majority's digest. Also returns 'agrees' if we have no digest for that slot. */
-  compare(verdict: Digest): DigestVerdict {
-    if (verdict.hash === SPLIT) return 'split';
-    const own = this.recent.find((digest) => digest.slot === verdict.slot);
-    return own && own.hash !== verdict.hash ? 'contradicted' : 'agrees';
+  compare(majorityDigest: Digest): DigestComparison {
+    if (majorityDigest.hash === SPLIT) return 'split';
+    const own = this.recent.find((digest) => digest.slot === majorityDigest.slot);
+    return own && own.hash !== majorityDigest.hash ? 'contradicted' : 'agrees';
   }
 
   /** Called when the state was replaced, which makes our old digests meaningless. */

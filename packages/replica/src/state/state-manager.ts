@@ -25,7 +25,7 @@ import { type CommandResult, KvdError } from '@kvd/protocol';
 import type { ReplicaOptions, ReplicaPorts, ReplicaStatus } from '../api.js';
 import { LogTruncator } from '../log/log-truncator.js';
 import type { LogDriver } from '../log/log-driver.js';
-import { logHeadOf } from '../log/log-head.js';
+import { logBaseOf } from '../log/log-head.js';
 import type { ReplicaContext } from '../replica-context.js';
 import { Applier, type ApplierHandler } from './applier.js';
 import { ApplyError, type ApplyFailure, ApplyFailureTracker } from './apply-failure.js';
@@ -49,7 +49,7 @@ const STUCK_REPAIR_EVERY_MS = 5000;
 /** If a reloaded state fails again within this time, a peer's snapshot is preferred to another reload. */
 const RELOAD_PROBATION_MS = 60_000;
 /** The snapshot id of the single, empty chunk that `sendLogBase()` sends to a witness. */
-const HEAD_ONLY = 1;
+const LOG_BASE_SNAPSHOT_ID = 1;
 
 export interface StateManagerDependencies
   extends Pick<
@@ -207,7 +207,7 @@ export class StateManager {
   onPeerMessage(from: ReplicaId, message: PeerMessage): void {
     switch (message.type) {
       case 'snapshot-fetch':
-        if (message.headOnly) this.sendHead(from);
+        if (message.headOnly) this.sendLogBase(from);
         else if (this.trust.isTrusted && !this.options.witness) this.sender.onFetch(from, message);
         // Refuse immediately, so that two replicas that both need repair do not wait for each other.
         else this.deps.traffic.send(from, { type: 'snapshot-gone', snapshotId: message.snapshotId });
@@ -233,17 +233,17 @@ export class StateManager {
    * Sends a witness the base of our log in place of a snapshot: the slot through which the log is truncated, and the
    * configurations that apply there (log-head.ts). The witness skips to that slot. (Rule W2 of MEMBERSHIP.md)
    */
-  sendHead(to: ReplicaId): void {
-    const head = logHeadOf(this.driver, this.node.history, this.deps.membership.heldThrough);
-    if (head === null) this.deps.traffic.send(to, { type: 'snapshot-gone', snapshotId: 0 });
+  sendLogBase(to: ReplicaId): void {
+    const base = logBaseOf(this.driver, this.node.history, this.deps.membership.heldThrough);
+    if (base === null) this.deps.traffic.send(to, { type: 'snapshot-gone', snapshotId: 0 });
     else {
       const singleChunk = {
-        snapshotId: HEAD_ONLY,
+        snapshotId: LOG_BASE_SNAPSHOT_ID,
         sequence: 0,
         last: true,
         records: new Uint8Array(0),
       } as const;
-      this.deps.traffic.send(to, { type: 'snapshot-chunk', ...singleChunk, ...head });
+      this.deps.traffic.send(to, { type: 'snapshot-chunk', ...singleChunk, ...base });
     }
   }
 
@@ -380,18 +380,18 @@ export class StateManager {
   }
 
   /** Compares our own state with the majority's digest. */
-  private checkDigest(verdict: Digest): void {
+  private checkDigest(majorityDigest: Digest): void {
     // A witness has no state that could be wrong.
-    if (!this.trust.isTrusted || verdict.slot === 0 || this.options.witness) return;
-    const comparison = this.digests.compare(verdict);
+    if (!this.trust.isTrusted || majorityDigest.slot === 0 || this.options.witness) return;
+    const comparison = this.digests.compare(majorityDigest);
     if (comparison === 'agrees') return;
     const what = comparison === 'split' ? 'no majority agrees' : 'the majority disagrees';
     const { leader } = this.node;
     // Repair from the leader's snapshot. If no hash has a majority, or we are the leader, ask any peer (null).
     const from = comparison === 'split' || leader === this.driver.replicaId ? null : leader;
-    this.tracer.event('error', 'state-diverged', { slot: verdict.slot, what });
-    const reason = `${what} about the state after slot ${verdict.slot}`;
-    this.trust.onContradicted(reason, from);
+    this.tracer.event('error', 'state-diverged', { slot: majorityDigest.slot, what });
+    const reason = `${what} about the state after slot ${majorityDigest.slot}`;
+    this.trust.onDiverged(reason, from);
     this.onDistrusted(new Error(reason));
   }
 
@@ -472,11 +472,11 @@ export class StateManager {
       return;
     }
     const dataVoters = votersOf(configuration).filter((member) => member.role === 'voter');
-    const verdict = this.digests.tally(
+    const majorityDigest = this.digests.tally(
       this.driver.replicaId,
       dataVoters.map((member) => member.replicaId),
     );
-    this.node.digest = verdict;
-    this.checkDigest(verdict);
+    this.node.digest = majorityDigest;
+    this.checkDigest(majorityDigest);
   }
 }

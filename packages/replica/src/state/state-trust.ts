@@ -29,7 +29,7 @@ export type TrustState =
       /**
        * True if a majority has a different state, or there is no majority. Reloading from disk does not change that.
        */
-      readonly isContradicted: boolean;
+      readonly hasDiverged: boolean;
       readonly repair: StateRepair;
     };
 
@@ -82,16 +82,16 @@ export class StateTrust {
     if (this.current.type === 'distrusted') return;
     const failedDuringProbation = this.ticks - this.current.reloadedAtTick < this.probationTicks;
     const repair: StateRepair = { type: 'reload', trustsReload: !(failedDuringProbation && hasPeer) };
-    this.current = { type: 'distrusted', reason, isContradicted: false, repair };
+    this.current = { type: 'distrusted', reason, hasDiverged: false, repair };
   }
 
   /**
    * Called when the voters' state hashes show that this state is wrong. (Safety rule S12 of PROTOCOL.md: equal logs
    * give equal states.) `from` is the peer to ask for a snapshot, or null for any peer.
    */
-  onContradicted(reason: string, from: ReplicaId | null): void {
+  onDiverged(reason: string, from: ReplicaId | null): void {
     if (this.current.type === 'distrusted') return;
-    this.current = { type: 'distrusted', reason, isContradicted: true, repair: { type: 'fetch', from } };
+    this.current = { type: 'distrusted', reason, hasDiverged: true, repair: { type: 'fetch', from } };
   }
 
   onReloadBegun(): void {
@@ -115,7 +115,7 @@ export class StateTrust {
   onReloaded(hasPeer: boolean): boolean {
     if (this.current.type === 'trusted' || this.current.repair.type !== 'reloading') return false;
     const { trustsReload } = this.current.repair;
-    const mustRetryLocally = !this.current.isContradicted && !hasPeer;
+    const mustRetryLocally = !this.current.hasDiverged && !hasPeer;
     this.current = {
       ...this.current,
       repair: mustRetryLocally ? { type: 'reload', trustsReload: true } : FETCH,
@@ -132,8 +132,8 @@ export class StateTrust {
    */
   onNoSnapshot(whileInstalling: boolean): void {
     if (this.current.type === 'trusted') return;
-    const { isContradicted, repair } = this.current;
-    if (isContradicted)
+    const { hasDiverged, repair } = this.current;
+    if (hasDiverged)
       this.current = {
         ...this.current,
         repair: whileInstalling ? { type: 'reload', trustsReload: false } : FETCH,

@@ -33,7 +33,7 @@ import {
   bool,
   type Codec,
   codec,
-  FOUNDING_BYTES_MAX,
+  INITIAL_CLUSTER_BYTES_MAX,
   ID,
   ID_OR_NONE,
   identifier,
@@ -362,7 +362,7 @@ const messages = new Union<PeerMessage>(
 );
 
 /** The fields of a peer-hello after its number and the protocol version. */
-const hello = packed<Omit<PeerHello, 'type' | 'protocolVersion'>>('peer-hello', FOUNDING_BYTES_MAX, {
+const hello = packed<Omit<PeerHello, 'type' | 'protocolVersion'>>('peer-hello', INITIAL_CLUSTER_BYTES_MAX, {
   clusterId: ID_OR_NONE,
   replicaId: REPLICA_ID_MAX,
   incarnation: ID,

@@ -127,10 +127,10 @@ export const MEMBER_BUGS: readonly Bug[] = [
     scenario: 'witness-far-behind',
     replica: ({ logDriver, stateManager }) =>
       // `sendLogBase()` tells a lagging witness to skip to the slot through which the sender's log is truncated.
-      wrap(stateManager, 'sendHead', (sendHead) => (to) => {
+      wrap(stateManager, 'sendLogBase', (sendLogBase) => (to) => {
         const { truncatedThrough } = logDriver;
         logDriver.truncatedThrough = logDriver.chosenThrough;
-        sendHead(to);
+        sendLogBase(to);
         logDriver.truncatedThrough = truncatedThrough;
       }),
   },

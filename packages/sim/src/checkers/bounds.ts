@@ -17,7 +17,7 @@ export function checkBounds(replica: Replica, id: number): void {
       throw safety('bounds', `replica ${id}: ${what} has ${size} entries, exceeding the limit of ${bound}`);
   };
   check('accepted entries', acceptor?.accepted.size ?? 0, alpha + 1);
-  check('known values', learner?.known.size ?? 0, alpha + 1);
+  check('known values', learner?.chosenOutOfOrder.size ?? 0, alpha + 1);
   check('slots in flight', replica.node.proposer?.leadership?.inFlight.size ?? 0, alpha);
   check('apply queue', replica.stateManager.applier.queue.length, APPLY_QUEUE_MAX);
   check('requests', replica.requests.unanswered, PENDING_MAX);

@@ -70,8 +70,8 @@ export class DiskBudget {
    * (docs/MEMBERS.md).
    */
   isClusterKnownElsewhere(host: Host): boolean {
-    const { protocol, foundingHosts } = this.world;
-    return foundingHosts.some(
+    const { protocol, initialHosts } = this.world;
+    return initialHosts.some(
       ({ number, identity, isDiskLost, isRemoved }) =>
         number !== host.number &&
         !isDiskLost &&
@@ -105,12 +105,12 @@ export class DiskBudget {
    * is not enough, because a power failure may occur at the same time.
    */
   private survivesBootstrapLoss(host: Host): boolean {
-    const { protocol, foundingHosts } = this.world;
+    const { protocol, initialHosts } = this.world;
     if (!protocol.isBootstrapped) return false;
     // A second configuration has been chosen, so bootstrapping is complete.
     if (protocol.chain.all.length > 1) return true;
-    if (foundingHosts.some(({ identity }) => identity === null)) return false;
-    return foundingHosts.every(
+    if (initialHosts.some(({ identity }) => identity === null)) return false;
+    return initialHosts.every(
       (other) =>
         other === host ||
         other.isDiskLost ||

@@ -41,7 +41,7 @@ export class FaultInjector {
         this.inject(fault);
       });
     }
-    clock.at(plan.calmMs, () => this.startCalmPhase());
+    clock.at(plan.faultsEndMs, () => this.endFaults());
   }
 
   /** True when this machine must refuse to start, because it holds the directory of another replica. */
@@ -57,11 +57,11 @@ export class FaultInjector {
     switch (fault.kind) {
       case 'crash': {
         const crash = (): void => {
-          host.crash(fault.writes, fault.sideLags);
+          host.crash(fault.writes, fault.revertsAckFile);
           this.keepDown(host, fault.downMs);
         };
         // A trigger delays the crash until the process has sent or written a given number of times.
-        return fault.fuse === null ? crash() : host.armCrashTrigger(fault.fuse, crash);
+        return fault.trigger === null ? crash() : host.armCrashTrigger(fault.trigger, crash);
       }
       case 'crash-all':
         for (const each of world.hosts) {
@@ -74,9 +74,9 @@ export class FaultInjector {
         return this.keepDown(host, fault.downMs);
       case 'partition':
         return this.partition(
-          fault.side.map((target) => findTarget(world, target)),
+          fault.isolated.map((target) => findTarget(world, target)),
           fault.oneWay,
-          fault.noticed,
+          fault.isDetected,
           fault.forMs,
         );
       case 'flap':
@@ -122,13 +122,13 @@ export class FaultInjector {
         return;
       case 'storm':
         // For a while, loss rates and delays are worse.
-        world.network.conditions = fault.weather;
+        world.network.conditions = fault.conditions;
         return this.repairAfter(fault.forMs, () => {
           world.network.conditions = world.plan.networkConditions;
         });
       case 'members':
         // The simulated administrator requests the membership change.
-        return world.operator.request(fault.ask);
+        return world.operator.request(fault.change);
       case 'join':
         // Starts a spare machine, which can then be added to the cluster.
         world.operator.start(host);
@@ -164,8 +164,9 @@ export class FaultInjector {
     if (!world.budget.tryCharge(host)) return;
     // Bookkeeping for the budget. The argument says that no startup check can detect the loss.
     host.recordDiskLoss(fault.kind === 'wipe');
-    const live = fault.kind === 'flip-bit' && fault.live && (fault.part === 'log' || fault.part === 'state');
-    if (!live) host.crash('some', false);
+    const keepsRunning =
+      fault.kind === 'flip-bit' && fault.keepsRunning && (fault.part === 'log' || fault.part === 'state');
+    if (!keepsRunning) host.crash('some', false);
     switch (fault.kind) {
       case 'wipe':
         disk.wipe();
@@ -176,10 +177,10 @@ export class FaultInjector {
         disk.loseTail(fault.part, fault.batches);
         break;
       case 'flip-bit':
-        disk.flipBit(fault.part, fault.where);
+        disk.flipBit(fault.part, fault.position);
     }
     world.eventLog.trace(host.id, () => 'its disk is damaged');
-    if (!live) this.keepDown(host, fault.downMs);
+    if (!keepsRunning) this.keepDown(host, fault.downMs);
   }
 
   /** Copies the data directory now, and replaces the directory with that copy after `ageMs`. */
@@ -241,17 +242,17 @@ export class FaultInjector {
    * Blocks traffic from `isolated` to all other machines, and back unless `oneWay`. If `isDetected`, the connections
    * break after a timeout; otherwise they just go silent.
    */
-  private partition(side: readonly Host[], oneWay: boolean, noticed: boolean, forMs: number): void {
+  private partition(isolated: readonly Host[], oneWay: boolean, isDetected: boolean, forMs: number): void {
     const { network, machines } = this.world;
     const pairs: [number, number][] = [];
-    for (const a of side) {
+    for (const a of isolated) {
       for (const b of machines) {
-        if (side.includes(b)) continue;
+        if (isolated.includes(b)) continue;
         pairs.push([a.number, b.number]);
         if (!oneWay) pairs.push([b.number, a.number]);
       }
     }
-    for (const [a, b] of pairs) network.block(a, b, noticed);
+    for (const [a, b] of pairs) network.block(a, b, isDetected);
     this.repairAfter(forMs, () => {
       for (const [a, b] of pairs) network.unblock(a, b);
     });
@@ -260,7 +261,7 @@ export class FaultInjector {
   /** Partitions a machine for the first half of every period, until `untilMs`. */
   private flap(host: Host, periodMs: number, untilMs: number): void {
     const { clock, plan } = this.world;
-    if (clock.nowMs >= Math.min(untilMs, plan.calmMs)) return;
+    if (clock.nowMs >= Math.min(untilMs, plan.faultsEndMs)) return;
     this.partition([host], false, true, periodMs / 2);
     clock.after(periodMs, () => this.flap(host, periodMs, untilMs));
   }
@@ -282,7 +283,7 @@ export class FaultInjector {
     this.world.clock.after(afterMs, once);
   }
 
-  private startCalmPhase(): void {
+  private endFaults(): void {
     const { world } = this;
     world.eventLog.trace('fault', () => 'calm phase: no further faults');
     // Each call removes itself from the set.

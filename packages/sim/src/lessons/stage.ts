@@ -201,7 +201,7 @@ export class LessonCluster {
     };
     const client = {
       id: this.puts.length,
-      slowMs: 0,
+      responseDelayMs: 0,
       onFrame: (frame: Uint8Array) => decodeServerFrame(frame, { ...IGNORE_SERVER_FRAMES, onResponse }),
     };
     this.puts.push(put);
@@ -320,7 +320,7 @@ export function lessonPlan(seed: number): Plan {
     readMs: 0.1,
     keys: 1,
     // In effect never: the script decides when faults end and when the run is over.
-    calmMs: 1e9,
+    faultsEndMs: 1e9,
     graceMs: 1e9,
     endMs: 1e9,
     clients: [],

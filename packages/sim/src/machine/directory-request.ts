@@ -18,7 +18,7 @@ const FIRST_PROCESS = 1;
 interface ProcessSettings {
   readonly replicaId: number;
   /** The cluster's initial members (`1=HOST:PORT,2=…`), or an empty string for a replica that joins. */
-  readonly founding: string;
+  readonly initialCluster: string;
   readonly witness: boolean;
   /** A counter that grows with each restart of the machine. The first process has number 1. */
   readonly processNumber: number;
@@ -28,11 +28,11 @@ interface ProcessSettings {
 
 export function directoryOptions(
   random: Random,
-  { replicaId, founding, witness, processNumber, supportedVersion }: ProcessSettings,
+  { replicaId, initialCluster, witness, processNumber, supportedVersion }: ProcessSettings,
 ): Parameters<typeof openMemoryDirectory>[1] {
   return {
     replicaId,
-    founding,
+    initialCluster,
     witness,
     newIncarnation: () => random.identifier(),
     state: {

@@ -204,12 +204,12 @@ export class VirtualDisk {
     if (part === 'log') this.hasLostTail = true;
   }
 
-  /** Flips one bit; `where`, from 0 to 1, selects it. Returns false when there is nothing to damage. */
-  flipBit(part: DamagedPart, where: number): boolean {
+  /** Flips one bit; `position`, from 0 to 1, selects it. Returns false when there is nothing to damage. */
+  flipBit(part: DamagedPart, position: number): boolean {
     this.isTampered = true;
     const { memory } = this;
-    // Derives a second fraction from `where`: `where` selects the record, and `within` the position in it.
-    const within = (where * 7919) % 1;
+    // Derives a second fraction from `position`: `position` selects the record, and `within` the position in it.
+    const within = (position * 7919) % 1;
     if (part === 'side') {
       if (memory.ackFile === null) return false;
       // Damages both sectors, because one is a spare. The byte belongs to the checksum at the end of each.
@@ -220,13 +220,13 @@ export class VirtualDisk {
     if (part === 'identity') {
       const text = memory.texts.get('identity.json');
       if (text === undefined) return false;
-      const at = Math.floor(where * (text.length - 1));
+      const at = Math.floor(position * (text.length - 1));
       const flipped = String.fromCharCode(text.charCodeAt(at) ^ 1);
       memory.texts.set('identity.json', text.slice(0, at) + flipped + text.slice(at + 1));
       return true;
     }
     const records = this.contents(part).flatMap((content) => content.keys().map((key) => ({ content, key })));
-    const record = records[Math.floor(where * records.length)];
+    const record = records[Math.floor(position * records.length)];
     if (record !== undefined && record.content === memory.wal) {
       // A flipped bit in the WAL's last write looks like a write torn by a crash, which recovery discards. Only a
       // current ack file reveals that the write had been acknowledged, so without one the fault is skipped.

@@ -1,16 +1,16 @@
 /** The initial members with which a cluster is bootstrapped, and the addresses on which machines listen. */
 import { WITNESS_SUFFIX } from '@kvd/protocol';
-import type { FoundingReplica } from '@kvd/replica';
+import type { InitialReplica } from '@kvd/replica';
 import type { Plan } from '../plan/plan.js';
 
 export interface InitialMembers {
-  readonly replicas: readonly FoundingReplica[];
+  readonly replicas: readonly InitialReplica[];
   /** The initial members, in the format that an operator uses in kvd's configuration. */
   readonly list: string;
 }
 
 export function initialMembersOf({ replicas: count, witnesses }: Plan): InitialMembers {
-  const replicas = Array.from({ length: count }, (_, i): FoundingReplica => {
+  const replicas = Array.from({ length: count }, (_, i): InitialReplica => {
     const id = i + 1;
     return { id, address: addressOf(id), role: witnesses.includes(id) ? 'witness' : 'voter' };
   });

@@ -77,7 +77,7 @@ export class Host implements NetworkNode {
   /** The random stream that decides the outcome of directory verifications. */
   private readonly verificationRandom: Random;
   private readonly inbox = new Inbox((event) => this.run(event));
-  private crashTrigger: { what: CrashTrigger['what']; count: number; fire: () => void } | null = null;
+  private crashTrigger: { ioKind: CrashTrigger['ioKind']; count: number; fire: () => void } | null = null;
   /**
    * True if the process died in the middle of an event. Whatever it does for the rest of that event has no external
    * effect.
@@ -199,8 +199,14 @@ export class Host implements NetworkNode {
       ? this.disk.stateSchedule(this.onWrite)
       : schedule;
     // The list of initial members, with which the replica bootstraps the cluster.
-    const founding = this.joins ? '' : world.founding.list;
-    const settings = { replicaId: id, founding, witness: this.isWitness, processNumber, supportedVersion };
+    const initialCluster = this.joins ? '' : world.initialMembers.list;
+    const settings = {
+      replicaId: id,
+      initialCluster,
+      witness: this.isWitness,
+      processNumber,
+      supportedVersion,
+    };
     const request = directoryOptions(this.random, settings);
     const ports: MemoryProcessPorts = {
       after: (delayMs, task) =>
@@ -347,9 +353,9 @@ export class Host implements NetworkNode {
       this.crashTrigger?.fire();
   }
 
-  private advanceCrashTrigger(what: CrashTrigger['what']): void {
+  private advanceCrashTrigger(what: CrashTrigger['ioKind']): void {
     const { crashTrigger: trigger } = this;
-    if (trigger === null || trigger.what !== what || this.isDying) return;
+    if (trigger === null || trigger.ioKind !== what || this.isDying) return;
     trigger.count -= 1;
     if (trigger.count <= 0) this.isDying = true;
   }
@@ -387,16 +393,16 @@ export class Host implements NetworkNode {
     const guard = this.createStorageGuard(opened);
     const { address, joins, isWitness, supportedVersion } = this;
     // Whether this directory may take part in bootstrapping. It may not after a damaged directory was quarantined.
-    const { mayFound } = opened;
+    const { mayBootstrap } = opened;
     const newClusterId = this.random.identifier();
     const options: ReplicaOptions = {
-      ...replicaOptions(world, { address, joins, isWitness, supportedVersion, mayFound, newClusterId }),
+      ...replicaOptions(world, { address, joins, isWitness, supportedVersion, mayBootstrap, newClusterId }),
       // After the machines have changed addresses, exercise both ways to find peers: replicas with even ids are given
       // each peer's address, the others only a list of addresses to try.
       ...(this.candidateAddresses.length > 0 &&
-        (id % 2 === 0 ? { contacts: world.contacts } : { fallbackAddresses: this.candidateAddresses })),
+        (id % 2 === 0 ? { seedPeers: world.seedPeers } : { fallbackAddresses: this.candidateAddresses })),
     };
-    this.dialer.set(options.founding ?? options.contacts ?? []);
+    this.dialer.set(options.initialMembers ?? options.seedPeers ?? []);
     observeLog(opened.log, opened.identity, this.storageProcess(), world);
     // Only a rare planted bug has a `seed`: the one known to expose it. Such a bug runs with the write-ahead log (WAL)
     // disabled, as at cluster version 0, so that the seed does not depend on the timing of WAL checkpoints.

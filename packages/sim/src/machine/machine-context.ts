@@ -26,9 +26,9 @@ export interface MachineContext {
   readonly states: StateChecker;
   readonly rollbacks: RollbackChecker;
   /** The initial members, which bootstrap the cluster. */
-  readonly founding: InitialMembers;
+  readonly initialMembers: InitialMembers;
   /** The addresses that a joining replica may contact. */
-  readonly contacts: NonNullable<ReplicaOptions['contacts']>;
+  readonly seedPeers: NonNullable<ReplicaOptions['seedPeers']>;
   /** All machines, including this one. */
   readonly machines: readonly (NetworkNode & { readonly isUp: boolean })[];
   /** Runs a callback. An exception ends the run with a violation. */

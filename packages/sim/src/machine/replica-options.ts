@@ -14,26 +14,26 @@ export interface MachineOptions {
   /** The highest cluster version (feature level) that the simulated release supports. */
   readonly supportedVersion: number;
   /** True if its data directory may take part in bootstrapping a new cluster. */
-  readonly mayFound: boolean;
+  readonly mayBootstrap: boolean;
   /** The id that the cluster gets if this replica bootstraps it. */
   readonly newClusterId: string;
 }
 
 export function replicaOptions(
-  { plan, contacts, founding }: Pick<MachineContext, 'plan' | 'contacts' | 'founding'>,
-  { address, joins, isWitness, supportedVersion, mayFound, newClusterId }: MachineOptions,
+  { plan, seedPeers, initialMembers }: Pick<MachineContext, 'plan' | 'seedPeers' | 'initialMembers'>,
+  { address, joins, isWitness, supportedVersion, mayBootstrap, newClusterId }: MachineOptions,
 ): ReplicaOptions {
   return {
     // A replica gets either the initial members, to bootstrap with, or the addresses to contact in order to join.
-    founding: joins ? null : founding.replicas,
-    contacts: joins ? contacts : [],
+    initialMembers: joins ? null : initialMembers.replicas,
+    seedPeers: joins ? seedPeers : [],
     acceptQuorum: plan.acceptQuorum,
     // Whether the leader automatically takes back a member that has lost its disk.
     readmit: plan.readmit,
     witness: isWitness,
     supportedVersion,
     newClusterId,
-    mayFound,
+    mayBootstrap,
     address,
     alpha: plan.alpha,
     tickMs: plan.tickMs,

@@ -45,7 +45,7 @@ const IGNORE_CLIENT_FRAMES: ClientFrameHandler = {
 export interface ResponseReceiver {
   readonly id: number;
   /** The additional delay before a response arrives. */
-  readonly slowMs: number;
+  readonly responseDelayMs: number;
   onFrame(frame: Uint8Array): void;
 }
 
@@ -93,7 +93,7 @@ export class Connections {
       const responseFrame = encodeResponse(requestId, response);
       world.eventLog.markBytes(EVENT_KIND.client, to * 16 + client.id, responseFrame);
       world.eventLog.trace(to, () => `responds to client ${client.id} ${describeResponse(response)}`);
-      world.clock.after(this.delay(this.random) + client.slowMs, () =>
+      world.clock.after(this.delay(this.random) + client.responseDelayMs, () =>
         world.guard(() => client.onFrame(responseFrame)),
       );
     }, token);

@@ -70,8 +70,8 @@ export class FaultRandom extends Random {
   }
 
   /** Draws a trigger that delays a crash until the process's Nth send or disk write, with N at most `countMax`. */
-  crashTrigger(countMax: number, kinds: readonly CrashTrigger['what'][] = ['send', 'write']): CrashTrigger {
-    return { what: this.pick(kinds), count: this.integer(1, countMax) };
+  crashTrigger(countMax: number, kinds: readonly CrashTrigger['ioKind'][] = ['send', 'write']): CrashTrigger {
+    return { ioKind: this.pick(kinds), count: this.integer(1, countMax) };
   }
 }
 
@@ -83,10 +83,10 @@ export function crash(
   replica: FaultTarget,
   downMs: number,
   writes: WritesAtCrash,
-  fuse: CrashTrigger | null,
+  trigger: CrashTrigger | null,
   atMs: number,
 ): Fault {
-  return { kind: 'crash', replica, downMs, writes, sideLags: false, fuse, atMs };
+  return { kind: 'crash', replica, downMs, writes, revertsAckFile: false, trigger, atMs };
 }
 
 export function wipe(replica: FaultTarget, downMs: number, atMs: number): Fault {
@@ -97,12 +97,12 @@ export function wipe(replica: FaultTarget, downMs: number, atMs: number): Fault 
  * Partitions a replica from all others, in both directions. If `isDetected` is false, its connections go silent instead
  * of breaking.
  */
-export function isolate(replica: FaultTarget, forMs: number, atMs: number, noticed = true): Fault {
-  return { kind: 'partition', side: [replica], oneWay: false, noticed, forMs, atMs };
+export function isolate(replica: FaultTarget, forMs: number, atMs: number, isDetected = true): Fault {
+  return { kind: 'partition', isolated: [replica], oneWay: false, isDetected, forMs, atMs };
 }
 
-export function memberChange(atMs: number, what: PlannedMemberChange): Fault {
-  return { kind: 'members', ask: what, atMs };
+export function memberChange(atMs: number, change: PlannedMemberChange): Fault {
+  return { kind: 'members', change, atMs };
 }
 
 /** Sorts faults or operations by their times. */

@@ -40,18 +40,18 @@ const FAULT_KINDS = [
 
 export function drawFaults(random: FaultRandom): Fault[] {
   if (random.chance(0.03)) return [];
-  const { calmMs, electionTimeoutMs } = random.plan;
+  const { faultsEndMs, electionTimeoutMs } = random.plan;
   // Each run uses a random subset of the kinds, so that some runs concentrate on a few of them.
   const kinds = random.sample(FAULT_KINDS, random.pick([1, 2, 3, 5, FAULT_KINDS.length]));
   const episodes = times(random.pick([1, 3, 5, 8]), () => {
-    const beginMs = random.between(200, calmMs - 500);
+    const beginMs = random.between(200, faultsEndMs - 500);
     if (random.chance(0.25))
       return random
         .pick(RECIPES)(random, beginMs)
-        .filter(({ atMs }) => atMs < calmMs);
+        .filter(({ atMs }) => atMs < faultsEndMs);
     return times(random.pick([1, 1, 2, 3, 4]), () => {
       const atMs = beginMs + random.exponential(electionTimeoutMs / 3);
-      return atMs < calmMs ? [{ ...drawFault(random, random.pick(kinds)), atMs }] : [];
+      return atMs < faultsEndMs ? [{ ...drawFault(random, random.pick(kinds)), atMs }] : [];
     }).flat();
   });
   return sortedByTime(episodes.flat());
@@ -77,7 +77,7 @@ function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): Fau
     const forMs = drawMs();
     // A storm temporarily replaces the network conditions with worse ones.
     if (kind === 'storm')
-      return { kind, weather: { ...drawNetworkConditions(random), loss: random.pick([0.1, 0.4]) }, forMs };
+      return { kind, conditions: { ...drawNetworkConditions(random), loss: random.pick([0.1, 0.4]) }, forMs };
     if (kind === 'flap')
       return {
         kind,
@@ -87,8 +87,8 @@ function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): Fau
       };
     const isSingle = random.chance(0.6);
     const size = random.integer(1, Math.max(1, Math.floor(replicas / 2)));
-    const side = isSingle ? [random.anyReplica()] : random.sample(random.ids, size);
-    return { kind, side, oneWay: random.chance(0.35), noticed: random.chance(0.5), forMs };
+    const isolated = isSingle ? [random.anyReplica()] : random.sample(random.ids, size);
+    return { kind, isolated, oneWay: random.chance(0.35), isDetected: random.chance(0.5), forMs };
   }
 
   // Processes
@@ -106,10 +106,10 @@ function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): Fau
         replica,
         downMs: drawDownMs(),
         // Usually delay the crash until one of the next 12 sends or disk writes, so that it interrupts an event.
-        fuse: random.chance(0.7) ? random.crashTrigger(12) : null,
+        trigger: random.chance(0.7) ? random.crashTrigger(12) : null,
         writes: random.writes(),
         // The ack file, which records the last acknowledged log write, reverts to an older version.
-        sideLags: random.chance(0.3),
+        revertsAckFile: random.chance(0.3),
       };
     case 'crash-all':
       return { kind, downMs: drawDownMs(), writes: random.lossyWrites() };
@@ -149,8 +149,8 @@ function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): Fau
         kind,
         replica,
         part: random.pick(['log', 'log', 'state', 'state', 'side', 'identity']),
-        where: random.next(),
-        live: random.chance(0.3),
+        position: random.next(),
+        keepsRunning: random.chance(0.3),
         downMs,
       };
     case 'lose-tail':
@@ -203,7 +203,7 @@ export const partialBroadcast: FaultRecipe = (random, atMs) => {
       'leader',
       random.electionTimeouts(0.2, 5),
       random.lossyWrites(),
-      { what: 'send', count: random.integer(1, 9) },
+      { ioKind: 'send', count: random.integer(1, 9) },
       atMs + laterMs,
     );
   return [crashOf(0), crashOf(random.electionTimeouts(1.2, 3))];
@@ -216,8 +216,8 @@ export const rapidRestarts: FaultRecipe = (random, atMs) =>
     replica: random.initialMember(),
     downMs: 1,
     writes: random.lossyWrites(),
-    sideLags: random.chance(0.3),
-    fuse: null,
+    revertsAckFile: random.chance(0.3),
+    trigger: null,
     atMs: atMs + i * random.plan.electionTimeoutMs * random.between(0.1, 0.5),
   }));
 
@@ -235,7 +235,7 @@ export const laggingFollowerReturns: FaultRecipe = (random, atMs) => {
       target,
       downMs,
       random.lossyWrites(),
-      random.chance(0.5) ? { what: 'write', count: random.integer(1, 6) } : null,
+      random.chance(0.5) ? { ioKind: 'write', count: random.integer(1, 6) } : null,
       diesMs,
     );
   };

@@ -72,12 +72,14 @@ function withMachines(random: Random, drawn: Plan): Plan {
  * All happen well before `faultsEndMs`.
  */
 function drawEpisode(random: Random, plan: Plan): Fault[] {
-  const { electionTimeoutMs, calmMs, faults } = plan;
+  const { electionTimeoutMs, faultsEndMs, faults } = plan;
   const beginMs =
-    faults.length > 0 && random.chance(0.5) ? random.pick(faults).atMs : random.between(1500, calmMs - 4000);
+    faults.length > 0 && random.chance(0.5)
+      ? random.pick(faults).atMs
+      : random.between(1500, faultsEndMs - 4000);
   return times(random.pick([1, 1, 2, 3]), () => ({
     ...drawChange(random, plan),
-    atMs: Math.min(Math.max(beginMs + random.between(-1, 6) * electionTimeoutMs, 500), calmMs - 2000),
+    atMs: Math.min(Math.max(beginMs + random.between(-1, 6) * electionTimeoutMs, 500), faultsEndMs - 2000),
   }));
 }
 
@@ -87,7 +89,7 @@ function drawChange(random: Random, { electionTimeoutMs, replicas, spares }: Pla
   const spare = (): number => replicas + random.integer(1, Math.max(1, spares));
   const drawRequest = (type: PlannedMemberChange['type'], joiner: number): PlannedMemberChange => {
     if (type === 'add') return { type, replica: joiner, promote: random.chance(0.8) };
-    if (type === 'replace') return { type, replica: joiner, leaves: member() };
+    if (type === 'replace') return { type, replica: joiner, replaces: member() };
     if (type === 'accept-quorum') return { type, size: random.pick([0, 0, 1, 2, 3, 4]) };
     return { type, replica: member() };
   };
@@ -101,5 +103,5 @@ function drawChange(random: Random, { electionTimeoutMs, replicas, spares }: Pla
   // `join` starts a spare machine. `return` restarts a removed replica on its old data directory.
   if (roll < 0.36) return { kind: 'join', replica: spare() };
   if (roll < 0.42) return { kind: 'return', replica: anyId() };
-  return { kind: 'members', ask: drawRequest(random.pick(CHANGE_TYPES), spare()) };
+  return { kind: 'members', change: drawRequest(random.pick(CHANGE_TYPES), spare()) };
 }

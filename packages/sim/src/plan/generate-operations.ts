@@ -49,7 +49,7 @@ export function drawOperations(
 
 function drawBasic(
   random: Random,
-  { keys, clients, electionTimeoutMs, calmMs }: PlanShape,
+  { keys, clients, electionTimeoutMs, faultsEndMs }: PlanShape,
   faults: readonly Fault[],
 ): PlannedOperation[] {
   return times(random.pick([60, 120, 160]), () => {
@@ -57,7 +57,7 @@ function drawBasic(
     const atMs =
       faults.length > 0 && random.chance(0.6)
         ? random.pick(faults).atMs + random.between(-0.5, 4) * electionTimeoutMs
-        : random.between(0, calmMs * 1.1);
+        : random.between(0, faultsEndMs * 1.1);
     return {
       atMs: Math.max(0, atMs),
       client: random.integer(0, clients.length - 1),
@@ -72,7 +72,7 @@ function drawBasic(
 
 function drawData(
   random: Random,
-  { keys, clients, electionTimeoutMs, calmMs }: PlanShape,
+  { keys, clients, electionTimeoutMs, faultsEndMs }: PlanShape,
   faults: readonly Fault[],
   amount: number,
 ): PlannedOperation[] {
@@ -81,10 +81,10 @@ function drawData(
     const atMs =
       faults.length > 0 && random.chance(0.6)
         ? random.pick(faults).atMs + random.between(-1, 3) * electionTimeoutMs
-        : random.between(0, calmMs);
+        : random.between(0, faultsEndMs);
     return {
       // `hold` keeps a lock for a while, and its lease must expire before the run ends, so it starts earlier.
-      atMs: Math.min(Math.max(0, atMs), calmMs * (kind === 'hold' ? 0.8 : 1)),
+      atMs: Math.min(Math.max(0, atMs), faultsEndMs * (kind === 'hold' ? 0.8 : 1)),
       client: random.integer(0, clients.length - 1),
       kind,
       // Locks, transactions and counters use only four key indices, so that they contend.
@@ -97,7 +97,7 @@ function drawData(
   };
   if (amount === 0) return [];
   return [
-    { ...drawOperation('watch'), atMs: random.between(0, calmMs / 4) },
+    { ...drawOperation('watch'), atMs: random.between(0, faultsEndMs / 4) },
     ...times(amount * OPERATIONS_PER_SCALE, () => drawOperation(random.pick(DATA_KINDS))),
   ];
 }
@@ -110,13 +110,13 @@ function drawData(
 export function drawLongRunningClients(
   kind: 'tenant' | 'odd-writer',
   random: Random,
-  { clients, calmMs, electionTimeoutMs }: PlanShape,
+  { clients, faultsEndMs, electionTimeoutMs }: PlanShape,
   count: number,
 ): PlannedOperation[] {
   return times(
     count,
     (): PlannedOperation => ({
-      atMs: random.between(0, calmMs * 0.7),
+      atMs: random.between(0, faultsEndMs * 0.7),
       client: random.integer(0, clients.length - 1),
       kind,
       key: 0,

@@ -17,7 +17,7 @@ import type { Fault, Plan, PlanShape } from './plan.js';
  * The time at which faults stop. Together with the grace period that follows, this makes every run last at least thirty
  * virtual seconds (World).
  */
-const CALM_MS = 24_000;
+const FAULTS_END_MS = 24_000;
 /** Cluster sizes, as a weighted list: each appears in proportion to its probability. */
 const SIZES = [3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 5, 5, 5, 4, 2, 3, 5, 4, 1, 7, 6, 3, 9, 3, 8, 3, 3];
 /** One in this many runs is in slow motion: hours of cluster time pass, so sessions and idempotency keys expire. */
@@ -90,9 +90,9 @@ export function drawShape(random: Random, replicas: number, limits: Random): Pla
     syncMs: random.pick([0.5, 2, 8]),
     readMs: 0.3,
     keys: random.pick([1, 3, 8]),
-    calmMs: CALM_MS,
+    faultsEndMs: FAULTS_END_MS,
     graceMs: 4000 + 5 * electionTimeoutMs,
-    endMs: CALM_MS + 14_000 + 20 * electionTimeoutMs,
+    endMs: FAULTS_END_MS + 14_000 + 20 * electionTimeoutMs,
     clients: times(random.integer(2, 4), () => ({
       session: random.chance(0.75),
       concurrency: random.pick([1, 1, 2, 4]),
@@ -100,7 +100,7 @@ export function drawShape(random: Random, replicas: number, limits: Random): Pla
       deadlineMs: electionTimeoutMs * random.pick([4, 12]),
       backoffMs: 40,
       hedging: random.chance(0.3) ? 0.2 : 0,
-      slowMs: random.chance(0.1) ? random.between(30, 150) : 0,
+      responseDelayMs: random.chance(0.1) ? random.between(30, 150) : 0,
       stickiness: random.pick([0.2, 0.9]),
     })),
     // These limits are often much lower than in production, so that short runs with small values reach them.
@@ -124,7 +124,7 @@ export function inSlowMotion(plan: Plan, factor: number): Plan {
     tickMs: slow(plan.tickMs),
     heartbeatMs: slow(plan.heartbeatMs),
     electionTimeoutMs: slow(plan.electionTimeoutMs),
-    calmMs: slow(plan.calmMs),
+    faultsEndMs: slow(plan.faultsEndMs),
     graceMs: slow(plan.graceMs),
     endMs: slow(plan.endMs),
     networkConditions: { ...plan.networkConditions, jitterMs: slow(plan.networkConditions.jitterMs) / 4 },

@@ -14,7 +14,7 @@ export type FaultTarget = number | 'leader';
 
 /** Delays a crash until its target has sent or written `count` times. */
 export interface CrashTrigger {
-  readonly what: 'send' | 'write';
+  readonly ioKind: 'send' | 'write';
   readonly count: number;
 }
 
@@ -35,9 +35,9 @@ export type FaultAction =
       readonly downMs: number;
       readonly writes: WritesAtCrash;
       /** The ack file reverts to an older version, as in a power failure. */
-      readonly sideLags: boolean;
+      readonly revertsAckFile: boolean;
       /** If set, the crash is delayed until the trigger fires. */
-      readonly fuse: CrashTrigger | null;
+      readonly trigger: CrashTrigger | null;
     }
   /** A power failure: all processes die at once. */
   | { readonly kind: 'crash-all'; readonly downMs: number; readonly writes: 'lost' | 'some' }
@@ -46,10 +46,10 @@ export type FaultAction =
   /** A network partition between `isolated` and the rest. With `oneWay`, only what `isolated` sends is lost. */
   | {
       readonly kind: 'partition';
-      readonly side: readonly FaultTarget[];
+      readonly isolated: readonly FaultTarget[];
       readonly oneWay: boolean;
       /** If true, the processes detect that their connections are dead. If false, the connections just go silent. */
-      readonly noticed: boolean;
+      readonly isDetected: boolean;
       readonly forMs: number;
     }
   | {
@@ -89,8 +89,8 @@ export type FaultAction =
       readonly replica: FaultTarget;
       readonly part: DamagedPart;
       /** Selects the bit, as a fraction from 0 to 1. */
-      readonly where: number;
-      readonly live: boolean;
+      readonly position: number;
+      readonly keepsRunning: boolean;
       readonly downMs: number;
     }
   | {
@@ -130,9 +130,9 @@ export type FaultAction =
   /** The replica campaigns immediately, without a probe (Raft: pre-vote). */
   | { readonly kind: 'campaign'; readonly replica: FaultTarget }
   /** For a while, the network has these worse `conditions`. */
-  | { readonly kind: 'storm'; readonly weather: NetworkConditions; readonly forMs: number }
+  | { readonly kind: 'storm'; readonly conditions: NetworkConditions; readonly forMs: number }
   /** The operator requests a membership change. */
-  | { readonly kind: 'members'; readonly ask: PlannedMemberChange }
+  | { readonly kind: 'members'; readonly change: PlannedMemberChange }
   /** A spare machine is started, so that it can join on request. */
   | { readonly kind: 'join'; readonly replica: number }
   /** A replica that was removed and has stopped is started again, with its old directory. */
@@ -162,7 +162,7 @@ export type FaultAction =
 export type PlannedMemberChange =
   | { readonly type: 'add'; readonly replica: number; readonly promote: boolean }
   /** `replica` joins, and the member that it `replaces` is removed when `replica` has caught up. */
-  | { readonly type: 'replace'; readonly replica: number; readonly leaves: FaultTarget }
+  | { readonly type: 'replace'; readonly replica: number; readonly replaces: FaultTarget }
   | {
       readonly type: 'remove' | 'demote' | 'promote' | 'readmit' | 'move-leader';
       readonly replica: FaultTarget;
@@ -196,7 +196,7 @@ export interface ClientPlan {
   /** The probability of a hedged request: one that is also sent to a second replica immediately, where that is safe. */
   readonly hedging: number;
   /** The additional delay before a response arrives. */
-  readonly slowMs: number;
+  readonly responseDelayMs: number;
   /** Probability that the next attempt goes to the same replica. */
   readonly stickiness: number;
 }
@@ -298,7 +298,7 @@ export interface Plan {
   /** The number of keys that the basic operations use. */
   readonly keys: number;
   /** The time at which all active faults are repaired. No fault starts after it. */
-  readonly calmMs: number;
+  readonly faultsEndMs: number;
   /** How long after `faultsEndMs` the cluster has to recover. Then a write and a read are sent to every replica. */
   readonly graceMs: number;
   /**

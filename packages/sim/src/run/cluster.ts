@@ -17,7 +17,7 @@ export interface SimCluster extends MachineContext {
    */
   readonly hosts: readonly Host[];
   /** The machines of the initial members, which bootstrap the cluster. */
-  readonly foundingHosts: readonly Host[];
+  readonly initialHosts: readonly Host[];
   /** All of `hosts`, followed by the machines added with `addDuplicate()`. */
   readonly machines: readonly Host[];
   /** The simple model of the store that provides the expected responses. */

@@ -98,7 +98,7 @@ export class World {
   readonly reference: ReferenceModel;
   readonly guarantees: GuaranteeChecker;
   /** The list of initial members, with which they bootstrap the cluster. */
-  readonly founding: InitialMembers;
+  readonly initialMembers: InitialMembers;
   readonly scenario: Scenario | undefined;
   readonly faults: FaultInjector;
   /** Keeps faults from destroying more disks than the cluster can survive. */
@@ -136,7 +136,7 @@ export class World {
     const allConditions = [
       plan.networkConditions,
       // A `storm` fault temporarily replaces the network conditions with its own.
-      ...plan.faults.flatMap((fault) => (fault.kind === 'storm' ? fault.weather : [])),
+      ...plan.faults.flatMap((fault) => (fault.kind === 'storm' ? fault.conditions : [])),
     ];
     this.monotonicReads = new MonotonicReadChecker(this.states, {
       ...time,
@@ -148,7 +148,7 @@ export class World {
       leadersSince: (sinceMs) => this.leaderships.filter(({ atMs }) => atMs >= sinceMs).length,
     });
     this.history = new HistoryChecker(() => clock.nowMs);
-    this.founding = initialMembersOf(plan);
+    this.initialMembers = initialMembersOf(plan);
     this.scenario = scenarioNamed(plan.scenario);
     this.hosts = times(plan.replicas + plan.spares, (i) => new Host(i + 1, this));
     this.machines = [...this.hosts];
@@ -182,7 +182,7 @@ export class World {
     this.faults.schedule();
     if (plan.readmit === 'manual') this.operator.readmitLost();
     this.operator.reinstallRemoved();
-    clock.at(plan.calmMs + plan.graceMs, () => this.probe());
+    clock.at(plan.faultsEndMs + plan.graceMs, () => this.probe());
     clock.after(BOUNDS_EVERY_MS, () => this.checkBounds());
     while (this.runUntilAsyncWork()) {
       // Let asynchronous work, such as opening a directory, finish before the next event.
@@ -198,12 +198,12 @@ export class World {
   }
 
   /** The addresses that a joining replica may contact: those of the members. */
-  get contacts(): readonly { readonly id: ReplicaId; readonly address: string }[] {
+  get seedPeers(): readonly { readonly id: ReplicaId; readonly address: string }[] {
     const { members } = this.convergence;
-    return (members.length > 0 ? members : this.foundingHosts).map(({ id, address }) => ({ id, address }));
+    return (members.length > 0 ? members : this.initialHosts).map(({ id, address }) => ({ id, address }));
   }
 
-  get foundingHosts(): readonly Host[] {
+  get initialHosts(): readonly Host[] {
     return this.hosts.slice(0, this.plan.replicas);
   }
 
@@ -293,7 +293,7 @@ export class World {
     const { convergence, clock, plan } = this;
     const { nowMs: atMs } = clock;
     const waitUntilMs =
-      plan.calmMs + plan.graceMs + PROBE_WAIT_FRACTION * (plan.endMs - plan.calmMs - plan.graceMs);
+      plan.faultsEndMs + plan.graceMs + PROBE_WAIT_FRACTION * (plan.endMs - plan.faultsEndMs - plan.graceMs);
     // `pendingChange` describes the membership change in progress, and is empty if there is none.
     if (convergence.pendingChange !== '' && atMs < waitUntilMs) {
       clock.after(PROBE_POLL_MS, () => this.probe());

@@ -75,15 +75,16 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     shape: (plan) => inSlowMotion(plan, SLOW_MOTION_FACTORS[0]),
     faults: firstThree(crashes('some', null)),
     // No requests start between 25% and 85% of the fault phase, a gap longer than the session TTL.
-    retime: (atMs, { calmMs }) => (atMs > calmMs * 0.25 && atMs < calmMs * 0.85 ? atMs / 4 : atMs),
+    retime: (atMs, { faultsEndMs }) =>
+      atMs > faultsEndMs * 0.25 && atMs < faultsEndMs * 0.85 ? atMs / 4 : atMs,
   },
   {
     name: 'rights',
     title: 'tokens are created, used and revoked while leaders crash: a revoked token is rejected',
-    shape: ({ clients, calmMs }) => ({
+    shape: ({ clients, faultsEndMs }) => ({
       authEnabled: true,
       operations: times(TOKEN_LIFECYCLES, (i) => ({
-        atMs: (calmMs * (i + 1)) / (TOKEN_LIFECYCLES + 1),
+        atMs: (faultsEndMs * (i + 1)) / (TOKEN_LIFECYCLES + 1),
         client: i % clients.length,
         // This operation creates, uses and revokes one token. It ignores `key`, `span` and `valueBytes`.
         kind: 'rights',
@@ -169,10 +170,10 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
       );
     },
     // Move the operations that would fall into the idle period to after it.
-    retime: (atMs, { calmMs }) =>
+    retime: (atMs, { faultsEndMs }) =>
       atMs < 1000 || atMs > IDLE_UNTIL_MS
         ? atMs
-        : IDLE_UNTIL_MS + 200 + atMs * ((calmMs - IDLE_UNTIL_MS) / calmMs) * 0.7,
+        : IDLE_UNTIL_MS + 200 + atMs * ((faultsEndMs - IDLE_UNTIL_MS) / faultsEndMs) * 0.7,
   },
   {
     name: 'role-kills',

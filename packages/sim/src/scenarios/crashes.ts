@@ -103,9 +103,9 @@ export const CRASHES: readonly Scenario[] = [
         })),
       crashes('some', null),
     ),
-    expect: ({ foundingHosts }) => {
+    expect: ({ initialHosts }) => {
       // The status field `level` is the cluster version.
-      const versions = foundingHosts.map(({ replica }) => replica?.status().level);
+      const versions = initialHosts.map(({ replica }) => replica?.status().level);
       if (versions.some((level) => level !== CLUSTER_VERSION))
         throw liveness('level', `the cluster version was not raised: ${versions.join(', ')}`);
     },

@@ -40,8 +40,8 @@ export const DISKS: readonly Scenario[] = [
       replica: random.anyReplica(),
       // `side` is the ack file. `position` selects the bit. Unless `keepsRunning`, the process restarts.
       part: random.pick(['log', 'state', 'side', 'identity']),
-      where: random.next(),
-      live: random.chance(0.3),
+      position: random.next(),
+      keepsRunning: random.chance(0.3),
       downMs: random.electionTimeouts(0.1, 3),
     })),
   },
@@ -73,8 +73,8 @@ export const DISKS: readonly Scenario[] = [
         kind: 'flip-bit',
         replica: 'leader',
         part: seed % 2 === 0 ? 'state' : 'log',
-        where: random.next(),
-        live: true,
+        position: random.next(),
+        keepsRunning: true,
         downMs: 1,
         atMs: random.between(5000, 8000),
       },
@@ -88,7 +88,15 @@ export const DISKS: readonly Scenario[] = [
     faults: (random) => {
       const replica = random.initialMember();
       return [3000, 7000, 11_000].flatMap((atMs) => [
-        { kind: 'flip-bit', replica, part: 'state', where: random.next(), live: true, downMs: 1, atMs },
+        {
+          kind: 'flip-bit',
+          replica,
+          part: 'state',
+          position: random.next(),
+          keepsRunning: true,
+          downMs: 1,
+          atMs,
+        },
         // Restarting the learner role reloads the state from disk.
         { kind: 'kill-role', replica, role: 'learner', downMs: 50, atMs: atMs + 20 },
       ]);
@@ -235,11 +243,11 @@ export const DISKS: readonly Scenario[] = [
     title: 'two followers with full disks abandon their snapshots, then a new member needs one',
     replicasMin: 4,
     shape: (plan) => ({ ...defaultTiming(plan), ...shortLogs() }),
-    faults: (random, { calmMs }) =>
+    faults: (random, { faultsEndMs }) =>
       // Of three replicas, the last two have full disks for 7 s. Then the first is wiped, and so needs a snapshot.
       random.sample(random.ids, 3).map((replica, i) =>
         i === 0
-          ? wipe(replica, 1, calmMs - 500)
+          ? wipe(replica, 1, faultsEndMs - 500)
           : {
               kind: 'write-error',
               replica,
@@ -247,11 +255,11 @@ export const DISKS: readonly Scenario[] = [
               error: 'no-space',
               extent: 'always',
               forMs: 7000,
-              atMs: calmMs - 8000,
+              atMs: faultsEndMs - 8000,
             },
       ),
     // Some operations must arrive while the disks are full.
-    retime: (atMs, { calmMs }, i) => (i % 2 === 0 ? atMs : calmMs - 8000 + i * 50),
+    retime: (atMs, { faultsEndMs }, i) => (i % 2 === 0 ? atMs : faultsEndMs - 8000 + i * 50),
   },
   {
     name: 'read-error-and-laggard',
@@ -259,9 +267,9 @@ export const DISKS: readonly Scenario[] = [
     shape: shortLogs,
     faults: atTimes([2000, 8000, 14_000], (random, atMs) => {
       // Cut off a minority. The leader's reads start to fail just before that minority returns.
-      const side = random.sample(random.ids, Math.floor((random.plan.replicas - 1) / 2));
+      const isolated = random.sample(random.ids, Math.floor((random.plan.replicas - 1) / 2));
       return [
-        { kind: 'partition', side, oneWay: false, noticed: true, forMs: 3500, atMs },
+        { kind: 'partition', isolated, oneWay: false, isDetected: true, forMs: 3500, atMs },
         { kind: 'read-error', replica: 'leader', part: 'state', forMs: 3000, atMs: atMs + 3400 },
       ];
     }),
@@ -269,7 +277,7 @@ export const DISKS: readonly Scenario[] = [
   {
     name: 'slow-everything',
     title: 'disks are slow or stuck, processes are paused and clients are slow: the others make progress',
-    shape: (plan) => clientsWith(plan, { slowMs: 100 }),
+    shape: (plan) => clientsWith(plan, { responseDelayMs: 100 }),
     faults: atRandomTimes(3, 8, (random) => {
       const replica = random.anyReplica();
       const kind = random.pick(['slow-disk', 'stuck-disk', 'pause'] as const);

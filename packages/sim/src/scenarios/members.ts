@@ -32,7 +32,7 @@ import {
 function expectCompleted(...types: readonly PlannedMemberChange['type'][]): (run: EndedRun) => void {
   return ({ operator, plan }) => {
     for (const type of types) {
-      const isPlanned = plan.faults.some((fault) => fault.kind === 'members' && fault.ask.type === type);
+      const isPlanned = plan.faults.some((fault) => fault.kind === 'members' && fault.change.type === type);
       // The operator requests a replacement as an `add` that names the leaver. An empty `refused` means success.
       const name = type === 'replace' ? 'add' : type;
       const done = operator.finished.some(({ change, refused }) => change.type === name && refused === '');
@@ -69,19 +69,19 @@ export const MEMBERS: readonly Scenario[] = [
     shape: ({ alpha }) => ({ spares: 2, inFlightSlots: 8, alpha: Math.max(8, Math.min(alpha, 32)) }),
     faults: combine(
       // In any order, one at a time or several at once.
-      (random, { replicas, spares, calmMs }) => {
+      (random, { replicas, spares, faultsEndMs }) => {
         let atMs = 1500;
         return times(10, (i) => {
-          atMs = Math.min(atMs + random.pick([5, 600, 2500]), calmMs - 2500);
+          atMs = Math.min(atMs + random.pick([5, 600, 2500]), faultsEndMs - 2500);
           const replica = random.integer(1, replicas + spares);
           return i % 2 === 0
             ? add(atMs, replica)
             : memberChange(atMs, { type: 'remove', replica: random.pick(['leader', replica]) });
         });
       },
-      (random, { calmMs }) =>
+      (random, { faultsEndMs }) =>
         times(random.integer(0, 4), () => {
-          const atMs = random.between(2000, calmMs - 2000);
+          const atMs = random.between(2000, faultsEndMs - 2000);
           return random.chance(0.3)
             ? { kind: 'campaign', replica: random.initialMember(), atMs }
             : { ...crashOfLeader(random, atMs), atMs };
@@ -99,12 +99,12 @@ export const MEMBERS: readonly Scenario[] = [
     title: 'one replica loses its disk again and again, even while it is being readmitted',
     // With even seeds, logs are truncated early, so that the new disk needs a snapshot.
     shape: ({ seed }) => (seed % 2 === 0 ? { alpha: 2, snapshotSlots: 4 } : {}),
-    faults: (random, { calmMs }) => {
+    faults: (random, { faultsEndMs }) => {
       const replica = random.initialMember();
       let atMs = 2000;
       return times(12, () => {
         atMs += random.electionTimeouts(0.2, 5);
-        return wipe(replica, 1, Math.min(atMs, calmMs - 1000));
+        return wipe(replica, 1, Math.min(atMs, faultsEndMs - 1000));
       });
     },
     expect: expectReadmitted,
@@ -167,9 +167,9 @@ export const MEMBERS: readonly Scenario[] = [
             replica: random.spare,
             downMs: random.electionTimeouts(0, 2),
             writes: random.writes(),
-            sideLags: random.chance(0.3),
+            revertsAckFile: random.chance(0.3),
             // A `trigger` delays the crash until the Nth write or send.
-            fuse: random.chance(0.7) ? random.crashTrigger(8, ['write', 'send']) : null,
+            trigger: random.chance(0.7) ? random.crashTrigger(8, ['write', 'send']) : null,
             atMs: beginMs + random.electionTimeouts(0, 8),
           }),
         ),
@@ -185,10 +185,10 @@ export const MEMBERS: readonly Scenario[] = [
     faults: every(3000, 6, (random, atMs) => {
       const later = (): number => atMs + random.electionTimeouts(-1, 4);
       const forMs = random.electionTimeouts(0.5, 4);
-      const noticed = random.chance(0.5);
+      const isDetected = random.chance(0.5);
       return [
         memberChange(atMs, { type: 'accept-quorum', size: random.integer(0, random.plan.replicas) }),
-        isolate('leader', forMs, later(), noticed),
+        isolate('leader', forMs, later(), isDetected),
         { ...crashOfLeader(random, atMs), atMs: later() },
         wipe('leader', random.electionTimeouts(0, 2), later() + 800),
       ];
@@ -200,10 +200,10 @@ export const MEMBERS: readonly Scenario[] = [
     // Up to 3 spares, and at most 9 machines in all.
     shape: (plan) => withSpares(Math.min(3, 9 - plan.replicas))(plan),
     faults: (random, { replicas }) =>
-      random.ids.slice(0, 4).flatMap((leaves) => {
-        const atMs = 1000 + leaves * 3800;
+      random.ids.slice(0, 4).flatMap((oldMember) => {
+        const atMs = 1000 + oldMember * 3800;
         const dies = { ...crashOfLeader(random, atMs), atMs: atMs + random.electionTimeouts(0, 5) };
-        return [replace(atMs, leaves, replicas + leaves), ...(random.chance(0.6) ? [dies] : [])];
+        return [replace(atMs, oldMember, replicas + oldMember), ...(random.chance(0.6) ? [dies] : [])];
       }),
     expect: expectCompleted('replace'),
   },
@@ -230,7 +230,7 @@ export const MEMBERS: readonly Scenario[] = [
         3,
         (): Fault => ({
           kind: 'partition',
-          side: random.sample(
+          isolated: random.sample(
             [...random.ids, random.spare],
             random.integer(1, Math.ceil(random.plan.replicas / 2)),
           ),
@@ -238,7 +238,7 @@ export const MEMBERS: readonly Scenario[] = [
           atMs: atMs + random.electionTimeouts(-0.5, 6),
           oneWay: random.chance(0.3),
           // If `isDetected` is false, connections go silent instead of breaking.
-          noticed: random.chance(0.5),
+          isDetected: random.chance(0.5),
         }),
       ),
     ]),

@@ -65,9 +65,9 @@ export const NETWORKS: readonly Scenario[] = [
     title: 'links work one way only: a proposer still makes progress',
     faults: atRandomTimes(3, 8, (random) => ({
       kind: 'partition',
-      side: [random.anyReplica()],
+      isolated: [random.anyReplica()],
       oneWay: true,
-      noticed: random.chance(0.3),
+      isDetected: random.chance(0.3),
       forMs: random.electionTimeouts(1, 8),
     })),
   },
@@ -101,7 +101,7 @@ export const NETWORKS: readonly Scenario[] = [
     faults: atRandomTimes(0, 3, ({ plan }) => ({
       // For a while, the network conditions are even worse.
       kind: 'storm',
-      weather: { loss: 0.4, duplication: 0.3, reordering: 0.6, delayMs: 1, jitterMs: 60 },
+      conditions: { loss: 0.4, duplication: 0.3, reordering: 0.6, delayMs: 1, jitterMs: 60 },
       forMs: plan.electionTimeoutMs * 4,
     })),
   },
@@ -124,7 +124,7 @@ export const NETWORKS: readonly Scenario[] = [
           'leader',
           random.electionTimeouts(3, 6),
           random.lossyWrites(),
-          { what: 'send', count: random.integer(4, 24) },
+          { ioKind: 'send', count: random.integer(4, 24) },
           atMs + successorMs,
         ),
       ];

@@ -84,7 +84,7 @@ export const ROLE_KILLS: readonly Scenario[] = [
     title: 'members change while roles are killed, leadership moves and disks are full',
     shape: ({ seed }) => ({ spares: 1, alpha: seed % 3 === 0 ? 8 : 2, inFlightSlots: 2, snapshotSlots: 4 }),
     faults: every(2600, 8, (random, atMs, i) => {
-      const founder = random.initialMember();
+      const initialMember = random.initialMember();
       // Each round requests the next of these changes. Null stands for adding the spare.
       const type = ([null, 'remove', 'move-leader', 'demote', 'promote'] as const)[i % 5];
       const kill = (replica: FaultTarget): Fault => ({
@@ -97,7 +97,7 @@ export const ROLE_KILLS: readonly Scenario[] = [
       return [
         // The spare joins and leaves. Then an initial member is made leader, demoted and promoted.
         type
-          ? memberChange(atMs, { type, replica: type === 'remove' ? random.spare : founder })
+          ? memberChange(atMs, { type, replica: type === 'remove' ? random.spare : initialMember })
           : add(atMs, random.spare),
         kill(random.initialMember()),
         kill('leader'),

@@ -83,8 +83,11 @@ export function atRandomTimes(
   max: number,
   draw: (random: FaultRandom) => FaultAction,
 ): FaultGenerator {
-  return (random, { calmMs }) =>
-    times(random.integer(min, max), () => ({ ...draw(random), atMs: random.between(1500, calmMs - 1000) }));
+  return (random, { faultsEndMs }) =>
+    times(random.integer(min, max), () => ({
+      ...draw(random),
+      atMs: random.between(1500, faultsEndMs - 1000),
+    }));
 }
 
 /** Generates single faults, far enough apart for a failover between them. */
@@ -98,19 +101,19 @@ export function spacedOut(draw: (random: FaultRandom) => FaultAction): FaultGene
 // Faults
 
 /**
- * Generates 4 to 10 crashes. `writes` says how many of the process's unfinished writes reach the disk. If `what` is
+ * Generates 4 to 10 crashes. `writes` says how many of the process's unfinished writes reach the disk. If `ioKind` is
  * set, each crash occurs in the middle of a send or a write.
  */
-export function crashes(writes: WritesAtCrash, what: CrashTrigger['what'] | null): FaultGenerator {
+export function crashes(writes: WritesAtCrash, ioKind: CrashTrigger['ioKind'] | null): FaultGenerator {
   return atRandomTimes(4, 10, (random) => ({
     kind: 'crash',
     replica: random.anyReplica(),
     downMs: random.electionTimeouts(0.1, 4),
     writes,
     // Whether the ack file reverts to an older version, as in a power failure.
-    sideLags: random.chance(0.5),
+    revertsAckFile: random.chance(0.5),
     // Delays the crash until the process has sent or written `count` times.
-    fuse: what && { what, count: random.integer(1, 8) },
+    trigger: ioKind && { ioKind, count: random.integer(1, 8) },
   }));
 }
 
@@ -120,8 +123,8 @@ export function add(atMs: number, replica: number, promote = true): Fault {
 }
 
 /** Requests that `replica` join, and that `oldMember` be removed once `replica` has caught up. */
-export function replace(atMs: number, leaves: number, replica: number): Fault {
-  return memberChange(atMs, { type: 'replace', replica, leaves });
+export function replace(atMs: number, oldMember: number, replica: number): Fault {
+  return memberChange(atMs, { type: 'replace', replica, replaces: oldMember });
 }
 
 // Plan overrides
@@ -153,7 +156,7 @@ export function defaultTiming(plan: Plan): Partial<Plan> {
     clockRates: plan.clockRates.map(() => 1),
     networkConditions: GOOD_NETWORK,
     syncMs: 0.5,
-    ...clientsWith(plan, { attemptMs: 200, deadlineMs: 6000, stickiness: 0, slowMs: 0 }),
+    ...clientsWith(plan, { attemptMs: 200, deadlineMs: 6000, stickiness: 0, responseDelayMs: 0 }),
   };
 }
 

@@ -105,10 +105,10 @@ export const WITNESSES: readonly Scenario[] = [
     faults: (random) => {
       const beginMs = random.between(5000, 7000);
       const { spare: witness } = random;
-      const leaves = random.initialMember();
+      const oldMember = random.initialMember();
       return [
         isolate(random.initialMember(), random.electionTimeouts(3, 8), beginMs - 1500),
-        random.chance(0.5) ? add(beginMs, witness) : replace(beginMs, leaves, witness),
+        random.chance(0.5) ? add(beginMs, witness) : replace(beginMs, oldMember, witness),
         ...[5000, 9000].map((laterMs) =>
           wipe(random.pick(['leader', witness]), random.electionTimeouts(0, 3), beginMs + laterMs),
         ),
@@ -130,8 +130,8 @@ export const WITNESSES: readonly Scenario[] = [
       );
       return [
         isolate(replaced[0] ?? 1, random.between(14_000, 17_000), 3500),
-        ...replaced.map((leaves, i) =>
-          replace(4000 + i * 4000 + random.between(0, 500), leaves, random.spare + i),
+        ...replaced.map((oldMember, i) =>
+          replace(4000 + i * 4000 + random.between(0, 500), oldMember, random.spare + i),
         ),
       ];
     },

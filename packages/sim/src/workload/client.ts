@@ -155,8 +155,8 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     return this.inFlight === 0 && this.queue.length === 0;
   }
 
-  get slowMs(): number {
-    return this.plan.slowMs;
+  get responseDelayMs(): number {
+    return this.plan.responseDelayMs;
   }
 
   // Operations

@@ -69,8 +69,8 @@ export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask)
       consistency: 'stale',
       queue: FUZZ_QUEUE,
     } as const;
+    // `of` is the job state to list. The other fields ask for the first page.
     for (const of of ['waiting', 'delayed', 'running', 'failed', 'done'] as const)
-      // `of` is the job state to list. The other fields ask for the first page.
       caller.read({ ...read, of, name: '', after: 0, limit: 0 }, () => undefined, EXPECTED_READ_ERRORS);
   }
 }

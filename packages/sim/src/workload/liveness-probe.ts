@@ -23,7 +23,7 @@ export function probeClient({ electionTimeoutMs, endMs }: Plan): ClientPlan {
     deadlineMs: endMs,
     backoffMs: 40,
     hedging: 0,
-    slowMs: 0,
+    responseDelayMs: 0,
     stickiness: 1,
   };
 }

@@ -55,7 +55,7 @@ interface RequestedChange {
 export class Operator {
   readonly id = OPERATOR_CLIENT_ID;
   /** The extra delay of responses, which `Connections` reads from every client. */
-  readonly slowMs = 0;
+  readonly responseDelayMs = 0;
   /** The changes that completed (`refused` is empty) or were given up after refusals (`refused` is the last error). */
   readonly finished: { readonly change: MemberChange; readonly refused: string }[] = [];
   private readonly requested: RequestedChange[] = [];
@@ -74,7 +74,7 @@ export class Operator {
   request(planned: PlannedMemberChange): void {
     const change = this.changeFor(planned);
     // No new change is requested after the faults have ended.
-    if (change !== null) this.begin(change, this.world.plan.calmMs);
+    if (change !== null) this.begin(change, this.world.plan.faultsEndMs);
   }
 
   /** Periodically readmits replicas that have a new disk, for clusters that do not do so automatically. */
@@ -172,7 +172,7 @@ export class Operator {
     const { clock, plan } = world;
     if (requested.isFinished) return;
     const { change } = requested;
-    const isLate = clock.nowMs > plan.calmMs;
+    const isLate = clock.nowMs > plan.faultsEndMs;
     const isObsolete = isLate && change.type === 'readmit' && !this.hasNewIncarnation(change.replicaId);
     if (clock.nowMs > requested.deadlineMs || isObsolete) {
       requested.isFinished = true;
@@ -262,7 +262,7 @@ export class Operator {
     }
     if (planned.type === 'replace') {
       const host = this.pickJoiner(planned.replica);
-      const { id: replaces } = findTarget(this.world, planned.leaves);
+      const { id: replaces } = findTarget(this.world, planned.replaces);
       return host && { type: 'add', replicaId: host.id, promote: true, replaces };
     }
     const { id } = findTarget(this.world, planned.replica);
@@ -304,10 +304,10 @@ export class Operator {
         const { replicaId } = change;
         const role = this.world.plan.witnesses.includes(replicaId) ? 'witness' : 'voter';
         const incarnation = this.world.hosts[replicaId - 1]?.identity?.incarnation ?? '';
-        const leaves = change.type === 'add' ? change.replaces : 0;
+        const replacedId = change.type === 'add' ? change.replaces : 0;
         return {
           ...configuration,
-          members: [...without(replicaId, leaves), { replicaId, incarnation, address: '', role }],
+          members: [...without(replicaId, replacedId), { replicaId, incarnation, address: '', role }],
         };
       }
       case 'readmit':

@@ -111,8 +111,8 @@ export class StateModel {
   }
 
   /** Reads an on-disk record by its key without the generation prefix. */
-  readonly readFromDisk = (logical: Buffer): Buffer | undefined =>
-    this.store.get(stateKey(this.generation, logical));
+  readonly readFromDisk = (unprefixedKey: Buffer): Buffer | undefined =>
+    this.store.get(stateKey(this.generation, unprefixedKey));
 
   /** @throws KvdError KVD_FUTURE_REVISION, KVD_COMPACTED: the range cannot be read as of this revision */
   checkRevision(revision: Revision, range: KeyStringRange): void {

@@ -7,7 +7,7 @@
  * character.
  */
 
-import { Hash64, keyBytes, keyText, recordHash, seal, type StoreOp } from '@kvd/storage';
+import { Hash64, keyBytes, keyText, recordHash, addChecksum, type StoreOp } from '@kvd/storage';
 export class Table {
   /** The sum of the records' hashes. It is part of the content hash, which covers the whole state. */
   readonly hash = new Hash64();
@@ -25,7 +25,7 @@ export class Table {
   takeChanges(flush: number): Iterable<StoreOp> {
     const { dirty } = this;
     this.dirty = new Map();
-    return sealedOps(dirty, flush);
+    return checksummedOps(dirty, flush);
   }
 
   /**
@@ -39,15 +39,15 @@ export class Table {
   }
 }
 
-function* sealedOps(bodies: Table['dirty'], flush: number): Generator<StoreOp> {
+function* checksummedOps(bodies: Table['dirty'], flush: number): Generator<StoreOp> {
   for (const [text, body] of bodies) {
     const key = keyBytes(text);
-    yield { key, value: body === null ? null : seal(key, flush, body) };
+    yield { key, value: body === null ? null : addChecksum(key, flush, body) };
   }
 }
 
 /** The unprefixed key of a record of this kind. */
-export function logicalKey(kind: number, name: Uint8Array): Buffer {
+export function unprefixedKeyOf(kind: number, name: Uint8Array): Buffer {
   return Buffer.concat([Buffer.of(kind), name]);
 }
 

@@ -42,12 +42,12 @@ import {
   TOKENS_MAX,
   updatedQuota,
 } from '@kvd/protocol';
-import { decodeRecord, recordHash, unseal } from '@kvd/storage';
+import { decodeRecord, recordHash, verifyChecksum } from '@kvd/storage';
 import { KIND_AUTH } from '../persistence/state-records.js';
 import { QuotaAccounts } from './quota-accounts.js';
 import { DONE, errorResult } from '../apply/batches.js';
 import { ROLE, RoleTable } from './roles.js';
-import { logicalKey, sortMap, Table } from '../apply/table.js';
+import { unprefixedKeyOf, sortMap, Table } from '../apply/table.js';
 import { auditEventOf } from './audit-event.js';
 import {
   ACCOUNT_PREFIX,
@@ -264,22 +264,22 @@ export class AuthTable extends Table {
   }
 
   /** Loads one record from disk, given its key and its checksummed value. @throws StoreError damaged */
-  load(logical: Buffer, sealed: Buffer): void {
-    const { body } = unseal(logical, sealed);
-    const name = logical.toString('utf8', 1);
-    if (name === SETTINGS_KEY) this.isEnabled = decodeRecord(logical, body, SETTINGS).enabled;
+  load(unprefixedKey: Buffer, checksummed: Buffer): void {
+    const { body } = verifyChecksum(unprefixedKey, checksummed);
+    const name = unprefixedKey.toString('utf8', 1);
+    if (name === SETTINGS_KEY) this.isEnabled = decodeRecord(unprefixedKey, body, SETTINGS).enabled;
     else if (name.startsWith(REVOKED_PREFIX))
-      this.revoked.set(name.slice(REVOKED_PREFIX.length), decodeRecord(logical, body, REVOCATION));
+      this.revoked.set(name.slice(REVOKED_PREFIX.length), decodeRecord(unprefixedKey, body, REVOCATION));
     else if (name.startsWith(ROLE_PREFIX))
-      this.roles.set(name.slice(ROLE_PREFIX.length), decodeRecord(logical, body, ROLE));
+      this.roles.set(name.slice(ROLE_PREFIX.length), decodeRecord(unprefixedKey, body, ROLE));
     else if (name.startsWith(ACCOUNT_PREFIX))
-      this.accounts.load(name.slice(ACCOUNT_PREFIX.length), logical, body);
+      this.accounts.load(name.slice(ACCOUNT_PREFIX.length), unprefixedKey, body);
     else if (name === LOGIN_KEYS_KEY)
-      this.loginKeyBytes = decodeRecord(logical, body, LOGIN_KEYS_RECORD).keys;
-    else if (name === CHANGE_COUNT_KEY) this.changeCount = decodeRecord(logical, body, CHANGE_COUNT);
-    else this.addToIndex(decodeRecord(logical, body, TOKEN));
+      this.loginKeyBytes = decodeRecord(unprefixedKey, body, LOGIN_KEYS_RECORD).keys;
+    else if (name === CHANGE_COUNT_KEY) this.changeCount = decodeRecord(unprefixedKey, body, CHANGE_COUNT);
+    else this.addToIndex(decodeRecord(unprefixedKey, body, TOKEN));
     this.bodies.set(name, Uint8Array.from(body));
-    this.hash.add(recordHash(logical, body));
+    this.hash.add(recordHash(unprefixedKey, body));
   }
 
   /** Must be called after the last record has been loaded. */
@@ -290,8 +290,8 @@ export class AuthTable extends Table {
   }
 
   /** True if this is the unprefixed key of a quota account. */
-  static isAccountKey(logical: Buffer): boolean {
-    return logical.toString('utf8', 1).startsWith(ACCOUNT_PREFIX);
+  static isAccountKey(unprefixedKey: Buffer): boolean {
+    return unprefixedKey.toString('utf8', 1).startsWith(ACCOUNT_PREFIX);
   }
 
   /**
@@ -541,7 +541,7 @@ export class AuthTable extends Table {
 
   /** Like `write()`, for a record that does not affect any permissions. */
   private store(name: string, body: Uint8Array | null): void {
-    this.rewrite(logicalKey(KIND_AUTH, Buffer.from(name)), this.bodies.get(name) ?? null, body);
+    this.rewrite(unprefixedKeyOf(KIND_AUTH, Buffer.from(name)), this.bodies.get(name) ?? null, body);
     if (body === null) this.bodies.delete(name);
     else this.bodies.set(name, body);
   }

@@ -185,9 +185,9 @@ export class QuotaAccounts {
   }
 
   /** Loads one record. @throws StoreError damaged */
-  load(name: string, logical: Buffer, body: Buffer): void {
-    if (name === '') this.lastNumber = decodeRecord(logical, body, LAST_ACCOUNT_NUMBER);
-    else this.addToIndex(decodeRecord(logical, body, ACCOUNT));
+  load(name: string, unprefixedKey: Buffer, body: Buffer): void {
+    if (name === '') this.lastNumber = decodeRecord(unprefixedKey, body, LAST_ACCOUNT_NUMBER);
+    else this.addToIndex(decodeRecord(unprefixedKey, body, ACCOUNT));
   }
 
   /**

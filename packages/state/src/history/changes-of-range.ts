@@ -10,7 +10,7 @@ import type { Revision, ScanRequest } from '@kvd/protocol';
 import { nextPairs, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { isInRange, PLAIN_SCAN, keyStringRangeOf } from '../kv/key-range.js';
-import { unsealPair, revisionOfVersion, supersededBy } from './history-records.js';
+import { unwrapHistoryRecord, revisionOfVersion, supersededBy } from './history-records.js';
 import { scanState } from '../kv/scan.js';
 
 /** With more versions than this, scanning all revisions is about as fast. */
@@ -58,8 +58,8 @@ export function* findRangeChanges(
       const pairs = yield* nextPairs(versions, DISK_PAGE_RECORDS);
       const last = pairs.at(-1);
       if (last === undefined) return foundSince(0);
-      for (const [logical, body] of pairs.map(unsealPair))
-        found.add(revisionOfVersion(logical)).add(supersededBy(body));
+      for (const [unprefixedKey, body] of pairs.map(unwrapHistoryRecord))
+        found.add(revisionOfVersion(unprefixedKey)).add(supersededBy(body));
       count += pairs.length;
       // The versions of a single key are read newest first, so a partial list is complete back to the last one read.
       if (count >= VERSIONS_MAX) return isOneKey ? foundSince(revisionOfVersion(last[0])) : null;

@@ -17,13 +17,13 @@
  */
 import { type HistoryPosition, isSystemKey, type Revision } from '@kvd/protocol';
 import {
-  addSealed,
+  addRecordToHash,
   firstPairs,
   keyBytes,
-  seal,
+  addChecksum,
   type Coroutine,
   type StoreOp,
-  subtractSealed,
+  subtractRecordFromHash,
 } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { isStub, sizeOf } from '../kv/kv-record.js';
@@ -31,7 +31,7 @@ import { type StateHead, stateKey, valueKey } from '../persistence/state-records
 import {
   decodeRevisions,
   encodePart,
-  unsealPair,
+  unwrapHistoryRecord,
   recordBody,
   revisionKey,
   type RevisionPart,
@@ -97,25 +97,25 @@ export function* compactPage(
   let { compactedThrough, records } = retainedHistory;
   let next = systemHistoryFrom;
   let isLast = pairs.length < PAGE_READS;
-  const remove = (diskKey: Buffer, sealed: Buffer): void => {
-    subtractSealed(hash, sealed);
+  const remove = (diskKey: Buffer, checksummed: Buffer): void => {
+    subtractRecordFromHash(hash, checksummed);
     records -= 1;
     ops.push({ key: diskKey, value: null });
   };
-  const removeVersion = ({ key, before }: StoredEvent, superseded: Revision): void => {
+  const removeVersion = ({ key, previousRevision }: StoredEvent, superseded: Revision): void => {
     // If the key did not exist, the event superseded no version.
-    if (before === 0) return;
-    const found = spans.find(readFromDisk, key, before, superseded);
-    remove(stateKey(generation, found.logical), found.sealed);
+    if (previousRevision === 0) return;
+    const found = spans.find(readFromDisk, key, previousRevision, superseded);
+    remove(stateKey(generation, found.unprefixedKey), found.checksummed);
     // A stub is a record whose large value is stored under a separate disk key, which must be deleted too.
     if (!isStub(found.record)) return;
-    const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), before));
+    const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), previousRevision));
     values.push({ key: valueDiskKey, value: null, freedBytes: sizeOf(found.record) });
   };
   for (const pair of pairs) {
-    const [diskKey, sealed] = pair;
-    const [logical, old] = unsealPair(pair);
-    const parts = decodeRevisions(logical, old);
+    const [diskKey, checksummed] = pair;
+    const [unprefixedKey, old] = unwrapHistoryRecord(pair);
+    const parts = decodeRevisions(unprefixedKey, old);
     const { revision, index, more, events: last } = parts.at(-1) as RevisionPart;
     isLast ||= revision > through;
     if (revision > through) break;
@@ -124,12 +124,12 @@ export function* compactPage(
     // etcd clients may start a watch at the compact revision itself, so keep its events in memory.
     if (!systemKeysOnly && revision === through) compactedRevision.retain(parts.at(-1) as RevisionPart);
     const rest = parts.flatMap((part) => survivingParts(part, isRemoved));
-    if (rest.length === 0) remove(diskKey, sealed);
+    if (rest.length === 0) remove(diskKey, checksummed);
     else if (parts.some(({ events }) => events.some(({ key }) => isRemoved(key)))) {
       const body = recordBody(rest.length, Buffer.concat(rest.map((part) => Buffer.from(encodePart(part)))));
-      const value = seal(logical, flush, body);
-      subtractSealed(hash, sealed);
-      addSealed(hash, value);
+      const value = addChecksum(unprefixedKey, flush, body);
+      subtractRecordFromHash(hash, checksummed);
+      addRecordToHash(hash, value);
       ops.push({ key: diskKey, value });
     }
     if (systemKeysOnly)

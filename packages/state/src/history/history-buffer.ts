@@ -7,7 +7,7 @@
  * or deleted) it. A revision record lists the events of one or more revisions (history-records.ts).
  */
 import type { HistoryPosition, Revision } from '@kvd/protocol';
-import { addSealed, ByteArena, Hash64, seal, type StoreOp } from '@kvd/storage';
+import { addRecordToHash, ByteArena, Hash64, addChecksum, type StoreOp } from '@kvd/storage';
 import type { DeleteSet } from '../kv/delete-set.js';
 import { type KvRecord, modRevisionOf } from '../kv/kv-record.js';
 import { hasNewValue, valueOp } from '../persistence/out-of-line-values.js';
@@ -15,7 +15,7 @@ import {
   type BufferedRevisionRecord,
   revisionKey,
   type RevisionPart,
-  sealVersion,
+  encodeVersionRecord,
   type Version,
 } from './history-records.js';
 import { RevisionLog } from './revision-log.js';
@@ -227,19 +227,19 @@ export class HistoryRecords {
   *generate(): Generator<StoreOp> {
     const { layer, flush, flushed, spans } = this;
     for (const [key, version] of layer.versions()) {
-      const logical = spans.keyOf(key, version);
-      yield this.counted(logical, sealVersion(logical, flush, version));
+      const unprefixedKey = spans.keyOf(key, version);
+      yield this.counted(unprefixedKey, encodeVersionRecord(unprefixedKey, flush, version));
       // A large value is stored separately from its record (kv-record.ts), and does not count toward the history's
       // hash.
       if (hasNewValue(version.record, flushed)) yield valueOp(key, version.record);
     }
     for (const record of layer.revisions.records)
-      yield this.counted(record.key, seal(record.key, flush, record.body()));
+      yield this.counted(record.key, addChecksum(record.key, flush, record.body()));
   }
 
   private counted(key: Buffer, value: Buffer): StoreOp {
     this.count += 1;
-    addSealed(this.hash, value);
+    addRecordToHash(this.hash, value);
     return { key, value };
   }
 }

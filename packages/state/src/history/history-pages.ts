@@ -106,8 +106,9 @@ export class HistoryPageBuilder {
   }
 
   /** Adds the values to a stored event. `previousRevision` is 0 if the key did not exist. */
-  private resolve(revision: Revision, { kind, key, before }: StoredEvent): KvEvent {
-    const previous = this.query.previous && before > 0 ? this.entry(key, before, revision) : null;
+  private resolve(revision: Revision, { kind, key, previousRevision }: StoredEvent): KvEvent {
+    const previous =
+      this.query.previous && previousRevision > 0 ? this.entry(key, previousRevision, revision) : null;
     if (kind === 'put') return { type: 'put', entry: this.entry(key, revision, null), previous };
     return { type: 'delete', key: keyBytes(key), modRevision: revision, previous };
   }
@@ -125,9 +126,9 @@ export class HistoryPageBuilder {
 
   private fromDisk(key: string, revision: Revision, superseded: Revision | null): KvRecord {
     const { model } = this;
-    const read = (logical: Buffer): Buffer | undefined => {
+    const read = (unprefixedKey: Buffer): Buffer | undefined => {
       this.lookups += 1;
-      return model.readFromDisk(logical);
+      return model.readFromDisk(unprefixedKey);
     };
     // Versions are partitioned on disk by the revision that superseded them. If that is unknown, try all later ones.
     const [first, last] = superseded === null ? [revision + 1, model.revision] : [superseded, superseded];

@@ -21,7 +21,12 @@ import {
   missingHistoryError,
   INITIAL_SCAN_EVENTS,
 } from './history-pages.js';
-import { decodeVersion, unsealPair, type RevisionPart, type StoredEvent } from './history-records.js';
+import {
+  decodeVersion,
+  unwrapHistoryRecord,
+  type RevisionPart,
+  type StoredEvent,
+} from './history-records.js';
 import { RevisionPartReader } from './revision-parts.js';
 
 /** Returns the entry of a key as of `revision`. */
@@ -50,7 +55,7 @@ function* recordAt(model: StateModel, key: string, revision: Revision): Coroutin
   try {
     for (const reader of readers) {
       const [pair] = yield* nextPairs(reader, 1);
-      const version = pair && decodeVersion(...unsealPair(pair));
+      const version = pair && decodeVersion(...unwrapHistoryRecord(pair));
       if (version === undefined || revision >= version.superseded) continue;
       const [record = null] = yield* loadValues(reader, generation, [[keyBytes(key), version.record]]);
       return record;

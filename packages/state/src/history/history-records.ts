@@ -33,9 +33,9 @@ import {
   keyText,
   type Pair,
   readU53,
-  sealNumbered,
+  addChecksumWithNumber,
   U53_BYTES,
-  unseal,
+  verifyChecksum,
   writeU53,
 } from '@kvd/storage';
 import { checkRecord, type KvRecord, storedPartOf } from '../kv/kv-record.js';
@@ -56,7 +56,7 @@ export interface StoredEvent {
   /** The key, as a key string (one character per byte). */
   readonly key: string;
   /** The revision of the version that it superseded; 0 if the key was absent. */
-  readonly before: number;
+  readonly previousRevision: number;
 }
 
 /** All changes of one revision. */
@@ -105,10 +105,10 @@ export type Span = number | null;
 /** The first possible key of a span. */
 function spanKey(span: Span): Buffer {
   if (span === null) return Buffer.of(KIND_OLD_VERSION);
-  const logical = Buffer.allocUnsafe(1 + SPAN_BYTES);
-  logical.writeUInt8(KIND_VERSION, 0);
-  logical.writeUIntBE(span, 1, SPAN_BYTES);
-  return logical;
+  const unprefixedKey = Buffer.allocUnsafe(1 + SPAN_BYTES);
+  unprefixedKey.writeUInt8(KIND_VERSION, 0);
+  unprefixedKey.writeUIntBE(span, 1, SPAN_BYTES);
+  return unprefixedKey;
 }
 
 /** The first possible key after a span. */
@@ -125,22 +125,27 @@ export function versionKey(span: Span, key: string, revision: number): Buffer {
   const escaped = escape(key);
   const start = span === null ? 1 : 1 + SPAN_BYTES;
   const end = start + escaped.length;
-  const logical = Buffer.allocUnsafe(end + 2 + U53_BYTES);
-  logical.writeUInt8(span === null ? KIND_OLD_VERSION : KIND_VERSION, 0);
-  if (span !== null) logical.writeUIntBE(span, 1, SPAN_BYTES);
-  logical.write(escaped, start, 'latin1');
-  logical.writeUInt16BE(0, end);
-  writeU53(logical, revision, end + 2);
-  return logical;
+  const unprefixedKey = Buffer.allocUnsafe(end + 2 + U53_BYTES);
+  unprefixedKey.writeUInt8(span === null ? KIND_OLD_VERSION : KIND_VERSION, 0);
+  if (span !== null) unprefixedKey.writeUIntBE(span, 1, SPAN_BYTES);
+  unprefixedKey.write(escaped, start, 'latin1');
+  unprefixedKey.writeUInt16BE(0, end);
+  writeU53(unprefixedKey, revision, end + 2);
+  return unprefixedKey;
 }
 
 /**
  * Offset of key' in the unprefixed key of a version. From there on, versions of different spans can be compared.
  */
-export const orderOffset = (logical: Buffer): number => (logical[0] === KIND_VERSION ? 1 + SPAN_BYTES : 1);
+export const orderOffset = (unprefixedKey: Buffer): number =>
+  unprefixedKey[0] === KIND_VERSION ? 1 + SPAN_BYTES : 1;
 
-export function keyOfVersion(logical: Buffer): string {
-  const escaped = logical.toString('latin1', orderOffset(logical), logical.length - 2 - U53_BYTES);
+export function keyOfVersion(unprefixedKey: Buffer): string {
+  const escaped = unprefixedKey.toString(
+    'latin1',
+    orderOffset(unprefixedKey),
+    unprefixedKey.length - 2 - U53_BYTES,
+  );
   return escaped.includes('\0') ? escaped.replaceAll('\0\xff', '\0') : escaped;
 }
 
@@ -149,20 +154,25 @@ function escape(key: string): string {
 }
 
 /** Encodes a version for disk. `unprefixedKey` is its `versionKey()`, and `flush` the write's sequence number. */
-export function sealVersion(logical: Buffer, flush: number, { superseded, record }: Version): Buffer {
-  return sealNumbered(logical, flush, superseded, storedPartOf(record));
+export function encodeVersionRecord(
+  unprefixedKey: Buffer,
+  flush: number,
+  { superseded, record }: Version,
+): Buffer {
+  return addChecksumWithNumber(unprefixedKey, flush, superseded, storedPartOf(record));
 }
 
-export const revisionOfVersion = (logical: Buffer): number => readU53(logical, logical.length - U53_BYTES);
+export const revisionOfVersion = (unprefixedKey: Buffer): number =>
+  readU53(unprefixedKey, unprefixedKey.length - U53_BYTES);
 
 /** The revision that superseded a version, from the body of its record. */
 export const supersededBy = (body: Buffer): number => readU53(body, 0);
 
 /** @throws StoreError damaged */
-export function decodeVersion(logical: Buffer, body: Buffer): Version {
-  const superseded = decodeBody(logical, body, (bytes) => readU53(bytes as Buffer, 0));
-  const record = checkRecord(keyBytes(keyOfVersion(logical)), body.subarray(U53_BYTES));
-  return { revision: revisionOfVersion(logical), superseded, record };
+export function decodeVersion(unprefixedKey: Buffer, body: Buffer): Version {
+  const superseded = decodeBody(unprefixedKey, body, (bytes) => readU53(bytes as Buffer, 0));
+  const record = checkRecord(keyBytes(keyOfVersion(unprefixedKey)), body.subarray(U53_BYTES));
+  return { revision: revisionOfVersion(unprefixedKey), superseded, record };
 }
 
 /** The unprefixed key of the record that begins with this part. */
@@ -183,10 +193,10 @@ export function encodePart({ revision, note, index, more, events }: RevisionPart
   writer.uint(index);
   writer.bool(more);
   writer.array(EVENT_FIELDS * events.length);
-  for (const { kind, key, before } of events) {
+  for (const { kind, key, previousRevision } of events) {
     writer.uint(kind === 'put' ? PUT : DELETE);
     writer.bin(keyBytes(key));
-    writer.uint(before);
+    writer.uint(previousRevision);
   }
   if (clusterMs > 0) writer.uint(clusterMs);
   return writer.finish();
@@ -203,14 +213,14 @@ export function recordBody(parts: number, encoded: Uint8Array): Buffer {
  * Verifies the checksum of an on-disk history record, and returns its unprefixed key and its body.
  * @throws StoreError damaged
  */
-export function unsealPair([diskKey, sealed]: Pair): [unprefixedKey: Buffer, body: Buffer] {
-  const logical = diskKey.subarray(PREFIX_BYTES);
-  return [logical, unseal(logical, sealed).body];
+export function unwrapHistoryRecord([diskKey, checksummed]: Pair): [unprefixedKey: Buffer, body: Buffer] {
+  const unprefixedKey = diskKey.subarray(PREFIX_BYTES);
+  return [unprefixedKey, verifyChecksum(unprefixedKey, checksummed).body];
 }
 
 /** The parts in a record, at least one. @throws StoreError damaged */
-export function decodeRevisions(logical: Buffer, body: Buffer): RevisionPart[] {
-  return decodeBody(logical, body, (bytes) => {
+export function decodeRevisions(unprefixedKey: Buffer, body: Buffer): RevisionPart[] {
+  return decodeBody(unprefixedKey, body, (bytes) => {
     const reader = new MsgpackReader(bytes);
     const count = reader.readArrayHeader(RECORD_EVENTS_MAX, 'parts');
     if (count === 0) reader.refuse('a record without a revision');
@@ -239,7 +249,7 @@ function readPart(reader: MsgpackReader): RevisionPart {
   for (let i = 0; i < length; i += EVENT_FIELDS) {
     const kind = reader.readUint('kind of an event') === PUT ? 'put' : 'delete';
     const key = keyText(reader.readBin('key', STORED_KEY_BYTES_MAX));
-    events.push({ kind, key, before: reader.readUint('version before') });
+    events.push({ kind, key, previousRevision: reader.readUint('version before') });
   }
   if (width === PART_FIELDS) return { revision, note, index, more, events };
   return { revision, note: { ...note, clusterMs: reader.readUint('cluster time') }, index, more, events };

@@ -51,9 +51,9 @@ export function* keyChangesAt(
   if (!isComplete || events.length > EVENTS_MAX || mayLackSome) return null;
   return events
     .filter(({ key }) => isInRange(key, range))
-    .map(({ kind, key, before }) => ({
+    .map(({ kind, key, previousRevision }) => ({
       type: kind,
       key: keyBytes(key),
-      hadPrevious: before > 0,
+      hadPrevious: previousRevision > 0,
     }));
 }

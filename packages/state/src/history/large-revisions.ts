@@ -63,7 +63,7 @@ export class EventList {
 }
 
 function deletionOf(deleteSet: DeleteSet, i: number): StoredEvent {
-  return { kind: 'delete', key: deleteSet.keys[i] as string, before: deleteSet.revisionAt(i) };
+  return { kind: 'delete', key: deleteSet.keys[i] as string, previousRevision: deleteSet.revisionAt(i) };
 }
 
 /** Splits the revision into records, without encoding them yet. */

@@ -8,7 +8,7 @@ import { nextPairs, type Pair, type RangeReader, type Coroutine } from '@kvd/sto
 import type { StateModel } from '../apply/state-model.js';
 import { isInRange, type KeyStringRange } from '../kv/key-range.js';
 import { KIND_REVISION, kindRange, stateKey } from '../persistence/state-records.js';
-import { decodeRevisions, unsealPair, revisionKey, type RevisionPart } from './history-records.js';
+import { decodeRevisions, unwrapHistoryRecord, revisionKey, type RevisionPart } from './history-records.js';
 
 /** The number of records per forward read from disk. */
 const DISK_PAGE = 128;
@@ -21,7 +21,7 @@ const BACK_PAGE_MAX = 16;
 /** Returns false to stop. May throw. */
 type PartVisitor = (part: RevisionPart) => boolean;
 
-const partsIn = (pair: Pair): RevisionPart[] => decodeRevisions(...unsealPair(pair));
+const partsIn = (pair: Pair): RevisionPart[] => decodeRevisions(...unwrapHistoryRecord(pair));
 
 /** Reads forward from a position in the history. The first parts may precede the position. */
 export class RevisionPartReader {
@@ -92,7 +92,7 @@ export function* readPartsBefore(
 /** A key that has changed after some revision. */
 export interface ChangedKey {
   /** The revision of the version that the key had then, or 0 if it did not exist. */
-  readonly before: Revision;
+  readonly previousRevision: Revision;
   /** The revision that superseded that version. */
   readonly supersededBy: Revision;
   /** True if the key currently exists. */
@@ -115,10 +115,10 @@ export function* changedSince(
     if (revision <= since) return true;
     changes += events.length;
     if (changes > changesMax) return false;
-    for (const { key, before, kind } of events)
+    for (const { key, previousRevision, kind } of events)
       if (isInRange(key, range))
         keys.set(key, {
-          before,
+          previousRevision,
           supersededBy: revision,
           // An entry from an earlier change overrides the two fields above; only `exists` follows the latest change.
           ...keys.get(key),

@@ -16,7 +16,7 @@
  * by key, and compaction eventually removes them.
  */
 import type { Revision } from '@kvd/protocol';
-import { damaged, type KeyRange, unseal } from '@kvd/storage';
+import { damaged, type KeyRange, verifyChecksum } from '@kvd/storage';
 import type { KeyStringRange } from '../kv/key-range.js';
 import type { KvRecord } from '../kv/kv-record.js';
 import { stateKey } from '../persistence/state-records.js';
@@ -34,9 +34,9 @@ export const DEFAULT_SPAN_REVISIONS = 2 ** 18;
 
 interface FoundVersion {
   /** The disk key without its generation prefix. */
-  readonly logical: Buffer;
+  readonly unprefixedKey: Buffer;
   /** The stored bytes, in their checksummed envelope. */
-  readonly sealed: Buffer;
+  readonly checksummed: Buffer;
   /** Lacks the value (is a stub) if that is stored separately. */
   readonly record: KvRecord;
 }
@@ -63,17 +63,21 @@ export class VersionSpans {
    * @throws StoreError damaged: the version is missing, or was compacted in the meantime
    */
   find(
-    read: (logical: Buffer) => Buffer | undefined,
+    read: (unprefixedKey: Buffer) => Buffer | undefined,
     key: string,
     revision: Revision,
     first: Revision,
     last = first,
   ): FoundVersion {
     for (const span of [...this.spansOf(first, last), null]) {
-      const logical = versionKey(span, key, revision);
-      const sealed = read(logical);
-      if (sealed === undefined) continue;
-      return { logical, sealed, record: decodeVersion(logical, unseal(logical, sealed).body).record };
+      const unprefixedKey = versionKey(span, key, revision);
+      const checksummed = read(unprefixedKey);
+      if (checksummed === undefined) continue;
+      return {
+        unprefixedKey,
+        checksummed,
+        record: decodeVersion(unprefixedKey, verifyChecksum(unprefixedKey, checksummed).body).record,
+      };
     }
     throw damaged(`version ${revision} of a key is missing from the history`);
   }

@@ -16,7 +16,7 @@ import { PREFIX_BYTES } from '../persistence/state-records.js';
 import {
   decodeVersion,
   keyOfVersion,
-  unsealPair,
+  unwrapHistoryRecord,
   orderOffset,
   revisionOfVersion,
   supersededBy,
@@ -66,9 +66,12 @@ export class PastVersions implements ScanSource {
     const readers = ranges.map(({ gte, lt }) => store.range({ gte, lt, reverse }));
     const reader = new MergedReader(readers, sortKeyOf, reverse);
     const decode: PairDecoder = (pair) => {
-      const [logical, body] = unsealPair(pair);
-      const valid = revisionOfVersion(logical) <= revision && revision < supersededBy(body);
-      return { key: keyOfVersion(logical), record: valid ? decodeVersion(logical, body).record : null };
+      const [unprefixedKey, body] = unwrapHistoryRecord(pair);
+      const valid = revisionOfVersion(unprefixedKey) <= revision && revision < supersededBy(body);
+      return {
+        key: keyOfVersion(unprefixedKey),
+        record: valid ? decodeVersion(unprefixedKey, body).record : null,
+      };
     };
     const overlay = [...memory].sort(([a], [b]) => compareKeys(request, a, b));
     this.versions = new ScanStream(request, { overlay, reader, rangeEnd: null, decode, generation });
@@ -116,14 +119,15 @@ export class PastVersions implements ScanSource {
     const { keySpace, spans, readFromDisk } = this.model;
     const items: ScanItem[] = [];
     let bytes = 0;
-    for (const [key, { before, supersededBy }] of [...changed].sort(([a], [b]) =>
+    for (const [key, { previousRevision, supersededBy }] of [...changed].sort(([a], [b]) =>
       compareKeys(request, a, b),
     )) {
       // The key did not exist at the revision.
-      if (before === 0) continue;
+      if (previousRevision === 0) continue;
       if (items.length >= pageCountMax(request) || bytes > PAGE_BYTES_MAX) return { items, end: key };
       const version =
-        keySpace.history.versionOf(key, before) ?? spans.find(readFromDisk, key, before, supersededBy);
+        keySpace.history.versionOf(key, previousRevision) ??
+        spans.find(readFromDisk, key, previousRevision, supersededBy);
       const record = keySpace.withValue(keyBytes(key), version.record);
       items.push([key, record]);
       bytes += bytesOf(key, record, request);
@@ -134,6 +138,6 @@ export class PastVersions implements ScanSource {
 
 /** The part of the disk key by which versions of all spans are sorted: key and revision. */
 function sortKeyOf([diskKey]: Pair): Buffer {
-  const logical = diskKey.subarray(PREFIX_BYTES);
-  return logical.subarray(orderOffset(logical));
+  const unprefixedKey = diskKey.subarray(PREFIX_BYTES);
+  return unprefixedKey.subarray(orderOffset(unprefixedKey));
 }

@@ -28,10 +28,18 @@ import {
   uint,
 } from '@kvd/protocol';
 import type { ExpiredJournalEntries } from '@kvd/replica';
-import { decodeRecord, extendedRecord, Hash64, keyBytes, seal, type StoreOp, unseal } from '@kvd/storage';
+import {
+  decodeRecord,
+  extendedRecord,
+  Hash64,
+  keyBytes,
+  addChecksum,
+  type StoreOp,
+  verifyChecksum,
+} from '@kvd/storage';
 import { KIND_JOURNAL } from '../persistence/state-records.js';
 import { errorResult } from '../apply/batches.js';
-import { logicalKey } from '../apply/table.js';
+import { unprefixedKeyOf } from '../apply/table.js';
 import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
 import { type JournalTimeMark, lastAllocatedBy, MARKS_MAX, withTimeMark } from './time-marks.js';
 
@@ -248,11 +256,15 @@ export class JournalTable {
   /** Returns the changes since the last call, as store operations whose records carry the flush number `flush`. */
   takeChanges(flush: number): StoreOp[] {
     const ops = [...this.dirty].map((prefix) => {
-      const key = logicalKey(KIND_JOURNAL, Buffer.from(prefix));
+      const key = unprefixedKeyOf(KIND_JOURNAL, Buffer.from(prefix));
       const journal = this.journals.get(prefix);
       return {
         key,
-        value: seal(key, flush, journal ? encodeAs(JOURNAL, journal) : encodeAs(SEQUENCE_BASE, this.base)),
+        value: addChecksum(
+          key,
+          flush,
+          journal ? encodeAs(JOURNAL, journal) : encodeAs(SEQUENCE_BASE, this.base),
+        ),
       };
     });
     this.dirty.clear();
@@ -260,14 +272,14 @@ export class JournalTable {
   }
 
   /** Loads one record. @throws StoreError damaged */
-  load(logical: Buffer, sealed: Buffer): void {
-    const { body } = unseal(logical, sealed);
-    const prefix = logical.toString('utf8', 1);
+  load(unprefixedKey: Buffer, checksummed: Buffer): void {
+    const { body } = verifyChecksum(unprefixedKey, checksummed);
+    const prefix = unprefixedKey.toString('utf8', 1);
     if (prefix === SEQUENCE_BASE_KEY) {
-      this.base = decodeRecord(logical, body, SEQUENCE_BASE);
+      this.base = decodeRecord(unprefixedKey, body, SEQUENCE_BASE);
       this.hasBase = true;
       this.hash.add(hashOfBase(this.base));
-    } else this.insert(asJournal(prefix, decodeRecord(logical, body, JOURNAL)));
+    } else this.insert(asJournal(prefix, decodeRecord(unprefixedKey, body, JOURNAL)));
   }
 
   private put(journal: Journal): void {

@@ -78,8 +78,8 @@ export function* countPage(
     const next = current?.next ?? null;
     let count = current?.count ?? keyCount;
     // Undo the changes since the revision. A key existed then if `previousRevision > 0`, and does now if `exists`.
-    for (const [key, { before, exists }] of changed)
-      if (next === null || key < next) count += Number(before > 0) - Number(exists);
+    for (const [key, { previousRevision, exists }] of changed)
+      if (next === null || key < next) count += Number(previousRevision > 0) - Number(exists);
     return { count, next };
   } finally {
     reader?.close();

@@ -143,7 +143,9 @@ export class KeySpace {
    * @throws StoreError damaged
    */
   withValue(key: Uint8Array, record: KvRecord): KvRecord {
-    return withLoadedValue(key, record, (logical) => this.store.get(stateKey(this.generation, logical)));
+    return withLoadedValue(key, record, (unprefixedKey) =>
+      this.store.get(stateKey(this.generation, unprefixedKey)),
+    );
   }
 
   /**
@@ -305,7 +307,7 @@ export class KeySpace {
     return {
       kind: after === null ? 'delete' : 'put',
       key,
-      before: before === null ? 0 : modRevisionOf(before),
+      previousRevision: before === null ? 0 : modRevisionOf(before),
     };
   }
 

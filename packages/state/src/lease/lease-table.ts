@@ -35,7 +35,7 @@ import {
   recordHash,
   type StoreOp,
   U53_BYTES,
-  unseal,
+  verifyChecksum,
 } from '@kvd/storage';
 import { type LeaseIdentity, longLeaseId, readLease, writeLease } from './lease-name.js';
 import { KIND_LEASE, KIND_LEASE_ATTACHMENT } from '../persistence/state-records.js';
@@ -158,19 +158,19 @@ export class LeaseTable extends Table {
   /** Adds the key to the lease and to the hashes. Returns the unprefixed key of its attachment record. */
   private addKey(lease: LeaseState, key: string): Buffer {
     lease.keys.add(key);
-    const logical = attachmentKey(lease, key);
-    const hash = recordHash(logical, EMPTY);
+    const unprefixedKey = attachmentKey(lease, key);
+    const hash = recordHash(unprefixedKey, EMPTY);
     this.hash.add(hash);
     lease.keysHash.add(hash);
-    return logical;
+    return unprefixedKey;
   }
 
   detach(id: LeaseId, key: string): void {
     const lease = this.leases.get(id);
     if (!lease?.keys.delete(key)) return;
-    const logical = attachmentKey(lease, key);
-    this.dirty.set(keyText(logical), null);
-    const hash = recordHash(logical, EMPTY);
+    const unprefixedKey = attachmentKey(lease, key);
+    this.dirty.set(keyText(unprefixedKey), null);
+    const hash = recordHash(unprefixedKey, EMPTY);
     this.hash.subtract(hash);
     lease.keysHash.subtract(hash);
   }
@@ -252,10 +252,10 @@ export class LeaseTable extends Table {
    * Loads a lease. Its keys may already have been loaded.
    * @throws StoreError damaged
    */
-  loadLease(logical: Buffer, sealed: Buffer): void {
-    const { body } = unseal(logical, sealed);
-    const { ttlMs, expiresMs, owner } = decodeRecord(logical, body, LEASE);
-    const name = leaseIdentityIn(logical);
+  loadLease(unprefixedKey: Buffer, checksummed: Buffer): void {
+    const { body } = verifyChecksum(unprefixedKey, checksummed);
+    const { ttlMs, expiresMs, owner } = decodeRecord(unprefixedKey, body, LEASE);
+    const name = leaseIdentityIn(unprefixedKey);
     const { id } = name;
     const before = this.leases.get(id);
     if (before !== undefined && before.ttlMs !== 0) throw damaged(`lease ${id} exists twice`);
@@ -263,7 +263,7 @@ export class LeaseTable extends Table {
     const lease = { ...name, ttlMs, expiresMs, owner, keys, keysHash };
     this.leases.set(id, lease);
     this.leasesByOwner.add(owner, 1);
-    this.hash.add(recordHash(logical, encodeAs(LEASE, lease)));
+    this.hash.add(recordHash(unprefixedKey, encodeAs(LEASE, lease)));
   }
 
   /**
@@ -271,12 +271,12 @@ export class LeaseTable extends Table {
    * the keys until `loadLease()` replaces it.
    * @throws StoreError damaged
    */
-  loadKey(logical: Buffer, sealed: Buffer): void {
-    unseal(logical, sealed);
-    const name = leaseIdentityIn(logical);
+  loadKey(unprefixedKey: Buffer, checksummed: Buffer): void {
+    verifyChecksum(unprefixedKey, checksummed);
+    const name = leaseIdentityIn(unprefixedKey);
     const lease = this.leases.get(name.id) ?? { ...name, ttlMs: 0, expiresMs: 0, owner: '', ...noKeys() };
     this.leases.set(name.id, lease);
-    this.addKey(lease, keyText(logical.subarray(1 + U53_BYTES)));
+    this.addKey(lease, keyText(unprefixedKey.subarray(1 + U53_BYTES)));
   }
 
   /**
@@ -328,7 +328,7 @@ function leaseRecordKey(prefix: string, lease: LeaseIdentity): Buffer {
 }
 
 /** Decodes the lease that a record's key refers to. */
-function leaseIdentityIn(logical: Buffer): LeaseIdentity {
-  const leaseId = longLeaseId(logical, 1);
-  return { id: readLease(logical, 1), ...(leaseId !== undefined && { leaseId }) };
+function leaseIdentityIn(unprefixedKey: Buffer): LeaseIdentity {
+  const leaseId = longLeaseId(unprefixedKey, 1);
+  return { id: readLease(unprefixedKey, 1), ...(leaseId !== undefined && { leaseId }) };
 }

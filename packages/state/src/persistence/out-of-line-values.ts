@@ -56,7 +56,7 @@ export function valueOp(key: string, record: KvRecord): StoreOp {
 export function withLoadedValue(
   key: Uint8Array,
   record: KvRecord,
-  read: (logical: Buffer) => Buffer | undefined,
+  read: (unprefixedKey: Buffer) => Buffer | undefined,
 ): KvRecord {
   if (!isStub(record)) return record;
   const valueRecord = read(valueKey(key, modRevisionOf(record)));
@@ -106,10 +106,10 @@ export class ValueBalance {
   }
 
   /** @throws StoreError damaged */
-  addValue(logical: Buffer, record: Buffer): void {
-    checkValueRecord(logical, record);
+  addValue(unprefixedKey: Buffer, record: Buffer): void {
+    checkValueRecord(unprefixedKey, record);
     this.values += 1;
-    this.sum.subtract(hashOfValue(logical, checkOfValueRecord(record)));
+    this.sum.subtract(hashOfValue(unprefixedKey, checkOfValueRecord(record)));
   }
 
   /** @throws StoreError damaged: stubs and values do not match */
@@ -121,7 +121,7 @@ export class ValueBalance {
   }
 }
 
-function hashOfValue(logical: Buffer, crc: number): Hash64 {
-  const name = crc32(logical);
+function hashOfValue(unprefixedKey: Buffer, crc: number): Hash64 {
+  const name = crc32(unprefixedKey);
   return new Hash64(mixA(name, crc) >>> 0, mixB(crc, name) >>> 0);
 }

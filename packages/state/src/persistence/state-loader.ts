@@ -12,7 +12,7 @@
  */
 import type { Done } from '@kvd/replica';
 import {
-  addSealed,
+  addRecordToHash,
   damaged,
   eachPair,
   firstPairs,
@@ -26,7 +26,7 @@ import {
   run,
   type Coroutine,
   type StoreOp,
-  unseal,
+  verifyChecksum,
   wait,
 } from '@kvd/storage';
 import { IdempotencyTable } from '../session/idempotency-table.js';
@@ -62,11 +62,11 @@ import {
   MARKERS_RETAINED,
   PREFIX_BYTES,
   rangesOf,
-  sealFlush,
-  sealStateHead,
+  encodeFlushRecord,
+  encodeStateHeadRecord,
   STATE_HEAD_KEY,
   type StateHead,
-  unsealStateHead,
+  decodeStateHeadRecord,
   userKey,
 } from './state-records.js';
 import { ValueBalance } from './out-of-line-values.js';
@@ -85,10 +85,10 @@ const FIRST_FLUSH = 1;
 const FIRST_GENERATION = 1;
 
 /** Returns the writes that initialize an empty database. */
-export function formatStateOps(): StoreOp[] {
+export function initialStateOps(): StoreOp[] {
   return [
-    { key: STATE_HEAD_KEY, value: sealStateHead(FIRST_FLUSH, emptyHead(FIRST_GENERATION)) },
-    { key: flushKey(FIRST_FLUSH), value: sealFlush(FIRST_FLUSH, 0, 0) },
+    { key: STATE_HEAD_KEY, value: encodeStateHeadRecord(FIRST_FLUSH, emptyHead(FIRST_GENERATION)) },
+    { key: flushKey(FIRST_FLUSH), value: encodeFlushRecord(FIRST_FLUSH, 0, 0) },
   ];
 }
 
@@ -132,36 +132,36 @@ export class StateRecords extends Tables {
   private readonly values = new ValueBalance();
 
   /** Adds a record by its unprefixed key. @throws StoreError damaged */
-  add(logical: Buffer, record: Buffer): void {
-    if (logical.length === 0) throw damaged('a record has no key');
-    switch (logical.readUInt8(0)) {
+  add(unprefixedKey: Buffer, record: Buffer): void {
+    if (unprefixedKey.length === 0) throw damaged('a record has no key');
+    switch (unprefixedKey.readUInt8(0)) {
       case KIND_KEY:
-        this.values.addRecord(logical.subarray(1), checkRecord(logical.subarray(1), record));
+        this.values.addRecord(unprefixedKey.subarray(1), checkRecord(unprefixedKey.subarray(1), record));
         this.kvHash.addHalves(hashA(record), hashB(record));
         this.keys += 1;
         return;
       case KIND_SESSION:
-        return this.sessions.loadSession(logical, record);
+        return this.sessions.loadSession(unprefixedKey, record);
       case KIND_RESULTS:
-        return this.sessions.loadResults(logical, record);
+        return this.sessions.loadResults(unprefixedKey, record);
       case KIND_RESULT:
-        return this.sessions.loadResult(logical, record);
+        return this.sessions.loadResult(unprefixedKey, record);
       case KIND_IDEMPOTENCY:
-        return this.idempotency.load(logical, record);
+        return this.idempotency.load(unprefixedKey, record);
       case KIND_LEASE_ATTACHMENT:
-        return this.leases.loadKey(logical, record);
+        return this.leases.loadKey(unprefixedKey, record);
       case KIND_LEASE:
-        return this.leases.loadLease(logical, record);
+        return this.leases.loadLease(unprefixedKey, record);
       case KIND_AUTH:
-        return this.auth.load(logical, record);
+        return this.auth.load(unprefixedKey, record);
       case KIND_JOURNAL:
-        return this.journals.load(logical, record);
+        return this.journals.load(unprefixedKey, record);
       case KIND_VALUE:
-        return this.values.addValue(logical, record);
+        return this.values.addValue(unprefixedKey, record);
       case KIND_VERSION:
       case KIND_OLD_VERSION:
       case KIND_REVISION:
-        return this.addHistory(logical, record);
+        return this.addHistory(unprefixedKey, record);
       default:
         throw damaged('a record has an unknown kind');
     }
@@ -209,11 +209,12 @@ export class StateRecords extends Tables {
     throw damaged(`the state has ${this.keys} keys with hash ${found.toString()}, ${expected} were written`);
   }
 
-  private addHistory(logical: Buffer, record: Buffer): void {
-    const { body } = unseal(logical, record);
-    if (logical.readUInt8(0) === KIND_REVISION) decodeRevisions(logical, body);
-    else this.values.addRecord(keyBytes(keyOfVersion(logical)), decodeVersion(logical, body).record);
-    addSealed(this.historyHash, record);
+  private addHistory(unprefixedKey: Buffer, record: Buffer): void {
+    const { body } = verifyChecksum(unprefixedKey, record);
+    if (unprefixedKey.readUInt8(0) === KIND_REVISION) decodeRevisions(unprefixedKey, body);
+    else
+      this.values.addRecord(keyBytes(keyOfVersion(unprefixedKey)), decodeVersion(unprefixedKey, body).record);
+    addRecordToHash(this.historyHash, record);
     this.historyRecords += 1;
   }
 }
@@ -265,7 +266,7 @@ function* checkFlushes(store: OrderedStore, last: number): Coroutine {
   let expected = Math.max(FIRST_FLUSH, last - MARKERS_RETAINED + 1);
   yield* eachPair(store.range({ gte: flushKey(0), lt: FLUSHES_END }), ([key, record]) => {
     if (!key.equals(flushKey(expected))) throw damaged(`the marker of flush ${expected} is missing`);
-    unseal(key, record);
+    verifyChecksum(key, record);
     expected += 1;
   });
   if (expected !== last + 1) throw damaged(`the state's head is of flush ${last}, not ${expected - 1}`);
@@ -287,7 +288,7 @@ function* lastGenerationFrom(store: OrderedStore, first: number): Coroutine<numb
 function readStateHead(store: OrderedStore): { readonly flush: number; readonly head: StateHead } {
   const record = store.get(STATE_HEAD_KEY);
   if (record === undefined) throw damaged("the state's head is missing");
-  return unsealStateHead(record);
+  return decodeStateHeadRecord(record);
 }
 
 /**

@@ -63,9 +63,9 @@ import {
   type KeyRange,
   numberKey,
   readU53,
-  seal,
+  addChecksum,
   U53_BYTES,
-  unseal,
+  verifyChecksum,
   writeU53,
 } from '@kvd/storage';
 import { MARKS_MAX } from '../history/history-meter.js';
@@ -257,7 +257,7 @@ export function isOutdatedKey(key: Buffer): boolean {
 
 /** Verifies a record that marks a value as outdated, and returns the value's disk key. @throws StoreError damaged */
 export function outdatedValueKeyOf(key: Buffer, record: Buffer): Buffer {
-  unseal(key, record);
+  verifyChecksum(key, record);
   return key.subarray(OUTDATED.length);
 }
 
@@ -266,7 +266,7 @@ export function outdatedValueKeyOf(key: Buffer, record: Buffer): Buffer {
  * @throws StoreError damaged
  */
 export function outdatedValueBytesOf(key: Buffer, record: Buffer): number {
-  return readU53(unseal(key, record).body, 0);
+  return readU53(verifyChecksum(key, record).body, 0);
 }
 
 export function generationOf(key: Buffer): number {
@@ -274,11 +274,11 @@ export function generationOf(key: Buffer): number {
 }
 
 /** Adds the generation prefix to a key, which gives its disk key. */
-export function stateKey(generation: number, logical: Buffer): Buffer {
-  const key = Buffer.allocUnsafe(PREFIX_BYTES + logical.length);
-  key.write(logical[0] === KIND_VALUE ? VALUES : RECORDS, 0, 'latin1');
+export function stateKey(generation: number, unprefixedKey: Buffer): Buffer {
+  const key = Buffer.allocUnsafe(PREFIX_BYTES + unprefixedKey.length);
+  key.write(unprefixedKey[0] === KIND_VALUE ? VALUES : RECORDS, 0, 'latin1');
   key.writeUInt32BE(generation, 1);
-  logical.copy(key, PREFIX_BYTES);
+  unprefixedKey.copy(key, PREFIX_BYTES);
   return key;
 }
 
@@ -292,8 +292,8 @@ export function kvKey(prefix: Buffer, key: string): Buffer {
 }
 
 /** True for a record of the present state: neither an earlier version nor a separately stored value. */
-export function isCurrentRecord(logical: Buffer): boolean {
-  const kind = logical[0] ?? 0;
+export function isCurrentRecord(unprefixedKey: Buffer): boolean {
+  const kind = unprefixedKey[0] ?? 0;
   return kind >= KIND_IDEMPOTENCY && kind <= KIND_RESULT;
 }
 
@@ -313,11 +313,11 @@ export function kindRange(generation: number, first: number, last: number): KeyR
  * in the order in which they are written.
  */
 export function valueKey(key: Uint8Array, revision: Revision): Buffer {
-  const logical = Buffer.allocUnsafe(1 + U53_BYTES + key.length);
-  logical.writeUInt8(KIND_VALUE, 0);
-  writeU53(logical, revision, 1);
-  logical.set(key, 1 + U53_BYTES);
-  return logical;
+  const unprefixedKey = Buffer.allocUnsafe(1 + U53_BYTES + key.length);
+  unprefixedKey.writeUInt8(KIND_VALUE, 0);
+  writeU53(unprefixedKey, revision, 1);
+  unprefixedKey.set(key, 1 + U53_BYTES);
+  return unprefixedKey;
 }
 
 /** The user's key in a disk key of kind KIND_KEY. */
@@ -345,13 +345,13 @@ export function resultKey(session: number, sequence: number): Buffer {
   return key;
 }
 
-export function sessionOf(logical: Buffer): number {
-  return readU53(logical, 1);
+export function sessionOf(unprefixedKey: Buffer): number {
+  return readU53(unprefixedKey, 1);
 }
 
 /** The second number in the unprefixed key of stored results: the block, or the sequence number of a single result. */
-export function blockOf(logical: Buffer): number {
-  return readU53(logical, 1 + U53_BYTES);
+export function blockOf(unprefixedKey: Buffer): number {
+  return readU53(unprefixedKey, 1 + U53_BYTES);
 }
 
 export function flushKey(flush: number): Buffer {
@@ -427,20 +427,23 @@ export const stateHeadCodec: Codec<StateHead> = extendedRecord(
 /** The marker of a flush: the last slot it applied, and how many records it wrote. */
 const FLUSH = record('flush', { appliedThrough: uint('appliedThrough'), records: uint('records') });
 
-export function sealStateHead(flush: MarkerNumber, head: StateHead): Buffer {
-  return seal(STATE_HEAD_KEY, flush, encodeAs(stateHeadCodec, head));
+export function encodeStateHeadRecord(flush: MarkerNumber, head: StateHead): Buffer {
+  return addChecksum(STATE_HEAD_KEY, flush, encodeAs(stateHeadCodec, head));
 }
 
-export function unsealStateHead(sealed: Buffer): { readonly flush: MarkerNumber; readonly head: StateHead } {
-  const { marker, body } = unseal(STATE_HEAD_KEY, sealed);
+export function decodeStateHeadRecord(checksummed: Buffer): {
+  readonly flush: MarkerNumber;
+  readonly head: StateHead;
+} {
+  const { marker, body } = verifyChecksum(STATE_HEAD_KEY, checksummed);
   return { flush: marker, head: decodeRecord(STATE_HEAD_KEY, body, stateHeadCodec) };
 }
 
-export function sealFlush(flush: MarkerNumber, appliedThrough: Slot, records: number): Buffer {
-  return seal(flushKey(flush), flush, encodeAs(FLUSH, { appliedThrough, records }));
+export function encodeFlushRecord(flush: MarkerNumber, appliedThrough: Slot, records: number): Buffer {
+  return addChecksum(flushKey(flush), flush, encodeAs(FLUSH, { appliedThrough, records }));
 }
 
 /** The last slot that the flush applied. @throws StoreError damaged */
-export function unsealFlush(key: Buffer, sealed: Buffer): Slot {
-  return decodeRecord(key, unseal(key, sealed).body, FLUSH).appliedThrough;
+export function decodeFlushRecord(key: Buffer, checksummed: Buffer): Slot {
+  return decodeRecord(key, verifyChecksum(key, checksummed).body, FLUSH).appliedThrough;
 }

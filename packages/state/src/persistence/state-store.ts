@@ -44,14 +44,14 @@ import {
   Reclaimer,
   run,
   runInSerialQueue,
-  seal,
-  sealNumbered,
+  addChecksum,
+  addChecksumWithNumber,
   SerialQueue,
   type Coroutine,
   type StoreBatch,
   StoreError,
   type StoreOp,
-  unseal,
+  verifyChecksum,
   wait,
   writePages,
 } from '@kvd/storage';
@@ -67,7 +67,7 @@ import {
   OUTDATED_VALUES,
   outdatedKey,
   STATE_HEAD_KEY,
-  unsealStateHead,
+  decodeStateHeadRecord,
   outdatedValueKeyOf,
   valuesBeyond,
 } from './state-records.js';
@@ -245,8 +245,8 @@ export class StateStore implements OrderedStore {
     yield* eachPair(records.range(OUTDATED_VALUES), ([key, record]) =>
       this.addOutdated({ key: outdatedValueKeyOf(key, record), bytes: outdatedValueBytesOf(key, record) }),
     );
-    const sealedHead = records.get(STATE_HEAD_KEY);
-    const head = sealedHead && unsealStateHead(sealedHead).head;
+    const headRecord = records.get(STATE_HEAD_KEY);
+    const head = headRecord && decodeStateHeadRecord(headRecord).head;
     const noted = this.outdated.size;
     // An interrupted flush may have left values.
     const unfinished = head === undefined ? values.range() : values.range(valuesBeyond(head));
@@ -328,11 +328,14 @@ export class StateStore implements OrderedStore {
     // its values.
     const last = added.at(-1)?.key ?? (isLastValueSwept || this.isLastUnknown ? EMPTY : this.lastValueKey);
     if (last !== null && last !== this.lastValueKey)
-      markers.push({ key: LAST_VALUE_KEY, value: seal(LAST_VALUE_KEY, 0, last) });
+      markers.push({ key: LAST_VALUE_KEY, value: addChecksum(LAST_VALUE_KEY, 0, last) });
     const sweptBytes = swept.reduce((sum, { bytes }) => sum + bytes, 0);
     if (shouldSweep) {
       const deadBytes = this.deadBytes + sweptBytes;
-      markers.push({ key: DEAD_BYTES_KEY, value: sealNumbered(DEAD_BYTES_KEY, 0, deadBytes, EMPTY) });
+      markers.push({
+        key: DEAD_BYTES_KEY,
+        value: addChecksumWithNumber(DEAD_BYTES_KEY, 0, deadBytes, EMPTY),
+      });
     }
     try {
       records.add(markers);
@@ -411,7 +414,7 @@ class PendingBatch {
 
 function outdatedMarkerOf({ key, bytes }: OutdatedValue): StoreOp {
   const noted = outdatedKey(key);
-  return { key: noted, value: sealNumbered(noted, 0, bytes, EMPTY) };
+  return { key: noted, value: addChecksumWithNumber(noted, 0, bytes, EMPTY) };
 }
 
 async function openValues(databases: StateDatabases, mustExist: boolean): Promise<CompactableStore> {
@@ -422,7 +425,7 @@ async function openValues(databases: StateDatabases, mustExist: boolean): Promis
 
 function lastValueOf(records: OrderedStore): Buffer | null {
   const record = records.get(LAST_VALUE_KEY);
-  return record === undefined ? null : unseal(LAST_VALUE_KEY, record).body;
+  return record === undefined ? null : verifyChecksum(LAST_VALUE_KEY, record).body;
 }
 
 function* inSlices(ops: readonly StoreOp[]): Generator<readonly StoreOp[]> {
@@ -434,7 +437,7 @@ function* inSlices(ops: readonly StoreOp[]): Generator<readonly StoreOp[]> {
 function deadBytesOf(records: OrderedStore): number {
   try {
     const record = records.get(DEAD_BYTES_KEY);
-    return record === undefined ? 0 : readU53(unseal(DEAD_BYTES_KEY, record).body, 0);
+    return record === undefined ? 0 : readU53(verifyChecksum(DEAD_BYTES_KEY, record).body, 0);
   } catch {
     return 0;
   }

@@ -26,7 +26,8 @@ export function loadQueues(store: OrderedStore, generation: number, done: Done<Q
       // The table does not index the contents of jobs.
       if (parseQueueKey(text)?.kind === 'job') return;
       // A large value is stored apart from its record, and `withLoadedValue()` fetches it with this function.
-      const read = (logical: Buffer): Buffer | undefined => store.get(stateKey(generation, logical));
+      const read = (unprefixedKey: Buffer): Buffer | undefined =>
+        store.get(stateKey(generation, unprefixedKey));
       table.update(text, withLoadedValue(keyBytes(text), checkRecord(key, record), read));
     },
     (error) => done(error, table),

@@ -27,10 +27,18 @@ import {
   uint,
   withReserve,
 } from '@kvd/protocol';
-import { compareText, damaged, decodeBody, keyBytes, keyText, recordHash, unseal } from '@kvd/storage';
+import {
+  compareText,
+  damaged,
+  decodeBody,
+  keyBytes,
+  keyText,
+  recordHash,
+  verifyChecksum,
+} from '@kvd/storage';
 import { KIND_IDEMPOTENCY } from '../persistence/state-records.js';
 import { largeBytesOf } from './session-table.js';
-import { logicalKey, sortMap, Table } from '../apply/table.js';
+import { unprefixedKeyOf, sortMap, Table } from '../apply/table.js';
 import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
 
 const DIGEST_BYTES = 16;
@@ -140,7 +148,7 @@ export class IdempotencyTable extends Table {
     if (before !== undefined) this.remove(text, before);
     this.entries.set(text, entry);
     this.updateUsage(text, entry, 1);
-    this.rewrite(logicalKey(KIND_IDEMPOTENCY, key), null, encodeEntry(entry));
+    this.rewrite(unprefixedKeyOf(KIND_IDEMPOTENCY, key), null, encodeEntry(entry));
   }
 
   expire(now: ClusterMs): void {
@@ -153,7 +161,7 @@ export class IdempotencyTable extends Table {
   private remove(key: string, entry: IdempotencyEntry): void {
     this.entries.delete(key);
     this.updateUsage(key, entry, -1);
-    this.rewrite(logicalKey(KIND_IDEMPOTENCY, keyBytes(key)), encodeEntry(entry), null);
+    this.rewrite(unprefixedKeyOf(KIND_IDEMPOTENCY, keyBytes(key)), encodeEntry(entry), null);
   }
 
   /** Updates the usage counters for an entry that is added (`keys` is 1) or removed (-1). */
@@ -168,14 +176,14 @@ export class IdempotencyTable extends Table {
    * Loads one record, given its unprefixed key (state-records.ts) and its checksummed bytes.
    * @throws StoreError damaged
    */
-  load(logical: Buffer, sealed: Buffer): void {
-    const { body } = unseal(logical, sealed);
+  load(unprefixedKey: Buffer, checksummed: Buffer): void {
+    const { body } = verifyChecksum(unprefixedKey, checksummed);
     if (this.isFull) throw damaged('too many idempotency keys');
-    const entry = decodeBody(logical, body, decodeEntry);
-    const text = keyText(logical.subarray(1));
+    const entry = decodeBody(unprefixedKey, body, decodeEntry);
+    const text = keyText(unprefixedKey.subarray(1));
     this.entries.set(text, entry);
     this.updateUsage(text, entry, 1);
-    this.hash.add(recordHash(logical, encodeEntry(entry)));
+    this.hash.add(recordHash(unprefixedKey, encodeEntry(entry)));
   }
 
   /** Must be called after the last record has been loaded. Sorts the results by expiry. */

@@ -33,7 +33,15 @@ import {
   uint,
   withReserve,
 } from '@kvd/protocol';
-import { damaged, decodeBody, decodeRecord, Hash64, seal, type StoreOp, unseal } from '@kvd/storage';
+import {
+  damaged,
+  decodeBody,
+  decodeRecord,
+  Hash64,
+  addChecksum,
+  type StoreOp,
+  verifyChecksum,
+} from '@kvd/storage';
 import { blockOf, resultKey, resultsKey, sessionKey, sessionOf } from '../persistence/state-records.js';
 import { sortMap } from '../apply/table.js';
 import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
@@ -229,10 +237,10 @@ export class SessionTable {
   }
 
   /** Loads a session. All sessions must be loaded before results. @throws StoreError damaged */
-  loadSession(logical: Buffer, sealed: Buffer): void {
-    const { body } = unseal(logical, sealed);
-    const { activeMs, lowest, principal } = decodeRecord(logical, body, SESSION);
-    const id = sessionOf(logical);
+  loadSession(unprefixedKey: Buffer, checksummed: Buffer): void {
+    const { body } = verifyChecksum(unprefixedKey, checksummed);
+    const { activeMs, lowest, principal } = decodeRecord(unprefixedKey, body, SESSION);
+    const id = sessionOf(unprefixedKey);
     if (this.sessions.has(id) || this.sessions.size >= withReserve(SESSIONS_MAX))
       throw damaged(`session ${id} exists twice, or there are too many`);
     const session = newSession(id, activeMs, lowest, principal);
@@ -241,12 +249,12 @@ export class SessionTable {
   }
 
   /** Loads a block of results. @throws StoreError damaged */
-  loadResults(logical: Buffer, sealed: Buffer): void {
-    const { body } = unseal(logical, sealed);
-    const session = this.sessionOfResult(logical);
-    const block = blockOf(logical);
+  loadResults(unprefixedKey: Buffer, checksummed: Buffer): void {
+    const { body } = verifyChecksum(unprefixedKey, checksummed);
+    const session = this.sessionOfResult(unprefixedKey);
+    const block = blockOf(unprefixedKey);
     session.diskBlocks.add(block);
-    decodeBody(logical, body, (bytes) => {
+    decodeBody(unprefixedKey, body, (bytes) => {
       const reader = new MsgpackReader(bytes);
       const length = reader.readArrayHeader(2 * RESULTS_PER_BLOCK, 'results');
       for (let i = 0; i < length; i += 2) {
@@ -260,15 +268,15 @@ export class SessionTable {
   }
 
   /** Loads a large result. Its key has the sequence number in place of a block number. @throws StoreError damaged */
-  loadResult(logical: Buffer, sealed: Buffer): void {
-    const { body } = unseal(logical, sealed);
-    const session = this.sessionOfResult(logical);
-    const sequence = blockOf(logical);
+  loadResult(unprefixedKey: Buffer, checksummed: Buffer): void {
+    const { body } = verifyChecksum(unprefixedKey, checksummed);
+    const session = this.sessionOfResult(unprefixedKey);
+    const sequence = blockOf(unprefixedKey);
     if (sequence < session.lowest || session.results.has(sequence))
       throw damaged(
         `result ${sequence} of session ${session.id} exists twice, or should have been discarded`,
       );
-    const result = decodeBody(logical, body, decodeResult);
+    const result = decodeBody(unprefixedKey, body, decodeResult);
     this.addResult(session, sequence, result);
     this.addLarge(session, sequence, body.length, true);
   }
@@ -279,10 +287,10 @@ export class SessionTable {
   }
 
   /** The session of a stored result. @throws StoreError damaged */
-  private sessionOfResult(logical: Buffer): Session {
-    const session = this.sessions.get(sessionOf(logical));
+  private sessionOfResult(unprefixedKey: Buffer): Session {
+    const session = this.sessions.get(sessionOf(unprefixedKey));
     if (session !== undefined) return session;
-    throw damaged(`there are results of session ${sessionOf(logical)}, but no such session`);
+    throw damaged(`there are results of session ${sessionOf(unprefixedKey)}, but no such session`);
   }
 
   private addResult(session: Session, sequence: number, result: CommandResult): void {
@@ -366,7 +374,7 @@ function isKnownSmall({ results }: Extract<CommandResult, { type: 'txn' }>): boo
 /** Appends to `ops` the writes that bring the session's records on disk up to date, and marks them as written. */
 function appendSessionWrites(session: Session, flush: number, ops: StoreOp[]): void {
   const key = sessionKey(session.id);
-  ops.push({ key, value: seal(key, flush, encodeAs(SESSION, session)) });
+  ops.push({ key, value: addChecksum(key, flush, encodeAs(SESSION, session)) });
   session.onDisk = true;
   const firstBlock = Math.floor(session.lowest / RESULTS_PER_BLOCK);
   for (const block of session.diskBlocks) {
@@ -377,7 +385,7 @@ function appendSessionWrites(session: Session, flush: number, ops: StoreOp[]): v
   for (const block of session.dirtyBlocks) {
     if (block < firstBlock) continue;
     const blockKey = resultsKey(session.id, block);
-    ops.push({ key: blockKey, value: seal(blockKey, flush, encodeBlock(session, block)) });
+    ops.push({ key: blockKey, value: addChecksum(blockKey, flush, encodeBlock(session, block)) });
     session.diskBlocks.add(block);
   }
   session.dirtyBlocks.clear();
@@ -385,7 +393,7 @@ function appendSessionWrites(session: Session, flush: number, ops: StoreOp[]): v
     const result = session.results.get(sequence);
     if (large.onDisk || result === undefined) continue;
     const largeKey = resultKey(session.id, sequence);
-    ops.push({ key: largeKey, value: seal(largeKey, flush, encodeResult(result)) });
+    ops.push({ key: largeKey, value: addChecksum(largeKey, flush, encodeResult(result)) });
     large.onDisk = true;
   }
 }

@@ -111,13 +111,13 @@ export class StateSnapshot implements SnapshotReader {
       const taken: Pair[] = [];
       for (; this.position < this.pending.length && size < bytesMax; this.position += 1) {
         const [diskKey, record] = this.pending[this.position] as Pair;
-        const logical = diskKey.subarray(PREFIX_BYTES);
-        this.records.add(logical, record);
+        const unprefixedKey = diskKey.subarray(PREFIX_BYTES);
+        this.records.add(unprefixedKey, record);
         size +=
           RECORD_HEADER_BYTES +
-          logical.length +
-          (this.lacksValue(logical, record) ? sizeOf(record) : record.length);
-        taken.push([logical, record]);
+          unprefixedKey.length +
+          (this.lacksValue(unprefixedKey, record) ? sizeOf(record) : record.length);
+        taken.push([unprefixedKey, record]);
       }
       this.recordsSent += taken.length;
       parts.push(encodeRecords(yield* this.withValues(taken)));
@@ -135,8 +135,8 @@ export class StateSnapshot implements SnapshotReader {
   }
 
   /** True for a stub whose value must be fetched and inlined, as a snapshot of the extent `present` requires. */
-  private lacksValue(logical: Buffer, record: Buffer): boolean {
-    return this.extent === 'present' && logical[0] === KIND_KEY && isStub(record);
+  private lacksValue(unprefixedKey: Buffer, record: Buffer): boolean {
+    return this.extent === 'present' && unprefixedKey[0] === KIND_KEY && isStub(record);
   }
 
   /** Returns the pairs in the same order, with the missing values inlined in their records. */
@@ -144,7 +144,7 @@ export class StateSnapshot implements SnapshotReader {
     const lacking = taken.filter((pair) => this.lacksValue(...pair));
     if (lacking.length === 0) return taken;
     // The first byte of an unprefixed key is the record's kind, and the rest is the user's key.
-    const stubs = lacking.map(([logical, record]) => [logical.subarray(1), record] as const);
+    const stubs = lacking.map(([unprefixedKey, record]) => [unprefixedKey.subarray(1), record] as const);
     const withValues = (yield* loadValues(this.reader, this.head.generation, stubs)).values();
     return taken.map((pair) =>
       this.lacksValue(...pair) ? [pair[0], inlineRecord(withValues.next().value as KvRecord)] : pair,
@@ -210,15 +210,16 @@ function encodeHead(head: StateHead): Buffer {
 /** Encodes records under their unprefixed keys. */
 function encodeRecords(records: readonly Pair[]): Buffer {
   let size = 0;
-  for (const [logical, record] of records) size += RECORD_HEADER_BYTES + logical.length + record.length;
+  for (const [unprefixedKey, record] of records)
+    size += RECORD_HEADER_BYTES + unprefixedKey.length + record.length;
   const bytes = Buffer.allocUnsafe(size);
   let at = 0;
-  for (const [logical, record] of records) {
+  for (const [unprefixedKey, record] of records) {
     bytes.writeUInt8(RECORD, at);
-    bytes.writeUInt16BE(logical.length, at + 1);
+    bytes.writeUInt16BE(unprefixedKey.length, at + 1);
     bytes.writeUInt32BE(record.length, at + 3);
     at += RECORD_HEADER_BYTES;
-    at += logical.copy(bytes, at);
+    at += unprefixedKey.copy(bytes, at);
     at += record.copy(bytes, at);
   }
   return bytes;

@@ -46,7 +46,11 @@ test('a count matches the number of keys in a scan, despite concurrent changes',
   const random = randomFrom(seed);
   const int = (below: number): number => Math.floor(random() * below);
   const directory = scratch(t);
-  const opened = await openDirectory(directory, { replicaId: 1, founding: '1=127.0.0.1:1', reserve: false });
+  const opened = await openDirectory(directory, {
+    replicaId: 1,
+    initialCluster: '1=127.0.0.1:1',
+    reserve: false,
+  });
   t.teardown(() => opened.close());
   const { store } = kept(opened.state);
   const options = { cacheBytes: 0, outOfLineBytes: 8, spanRevisions: 50, versionLayout: 'spans' } as const;

@@ -32,7 +32,7 @@ import {
 import { createMemoryState } from '../../src/memory-state.js';
 import { KvState } from '../../src/kv-state.js';
 import type { KvStateOptions } from '../../src/kv-state-options.js';
-import { formatStateOps, freshState } from '../../src/persistence/state-loader.js';
+import { initialStateOps, freshState } from '../../src/persistence/state-loader.js';
 import { KINDS, freshStore, one } from '../fresh-store.js';
 import {
   apply,
@@ -65,7 +65,7 @@ const OPTIONS = {
 const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };
 const MEMBER = { replicaId: 1, role: 'voter', incarnation: 'ab'.repeat(16), address: '127.0.0.1:1' } as const;
 /** The latest cluster version is in effect from the second slot on. */
-const FOUNDED = {
+const INITIAL_CONFIGURATION = {
   type: 'configuration',
   configuration: {
     clusterId: 'cd'.repeat(16),
@@ -186,8 +186,8 @@ for (const kind of KINDS) {
       const oldest = compactedIn(from, to);
       return Math.max(Math.min(1, states.length - 1), oldest + pick(states.length - oldest));
     };
-    for (const each of [state, witness]) await apply(each, FOUNDED);
-    log.push(FOUNDED);
+    for (const each of [state, witness]) await apply(each, INITIAL_CONFIGURATION);
+    log.push(INITIAL_CONFIGURATION);
 
     const change = (changes: ReadonlyMap<string, string | null>): void => {
       const before = states.at(-1) ?? new Map();
@@ -391,7 +391,7 @@ for (const kind of KINDS) {
 test('the history of system keys can be compacted before that of other keys, even in a revision that changed both', async (t) => {
   const store = await freshStore(t, 'a memory store');
   const state = new KvState(store, freshState());
-  await apply(state, FOUNDED);
+  await apply(state, INITIAL_CONFIGURATION);
   const both = txn([], [putOp('kvd/a', 'x'), putOp('a', '1'), putOp('kvd/b', 'x'), putOp('b', '1')]);
   for (let i = 0; i < 200; i += 1) await run(state, [both, put('kvd/lock', `${i}`)]);
   await flush(state);
@@ -508,7 +508,7 @@ class LandingStore extends MemoryStore {
 test('a historical read misses nothing that a concurrent flush writes', async (t) => {
   for (const landsAt of [1, 2, 3, 4, 5, 6]) {
     const store = new LandingStore();
-    await call<void>((done) => store.batch(formatStateOps(), done));
+    await call<void>((done) => store.batch(initialStateOps(), done));
     const state = new KvState(store, freshState(), OPTIONS);
     // Enough revisions that a historical scan reads revisions instead of versions, and that a flush writes several
     // records.
@@ -576,7 +576,7 @@ class CountingStore extends MemoryStore {
 
 test('the number of lookups for one history page is bounded', async (t) => {
   const content = new MemoryContent();
-  content.apply(formatStateOps());
+  content.apply(initialStateOps());
   const store = new CountingStore(content);
   // Each revision has its own span, and each version is superseded 300 revisions after it was written.
   const state = new KvState(store, freshState(), { ...OPTIONS, cacheBytes: 0, spanRevisions: 1 });
@@ -608,7 +608,7 @@ test('the number of lookups for one history page is bounded', async (t) => {
 
 test('a historical scan finds all keys without a lookup per key, even if all of them have changed often since', async (t) => {
   const content = new MemoryContent();
-  content.apply(formatStateOps());
+  content.apply(initialStateOps());
   const store = new CountingStore(content);
   const state = new KvState(store, freshState(), { ...OPTIONS, outOfLineBytes: 1000, cacheBytes: 0 });
   const keys = Array.from({ length: 3000 }, (_, i) => `k${String(i).padStart(4, '0')}`);

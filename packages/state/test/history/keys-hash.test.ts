@@ -22,7 +22,7 @@ test('the hash at a revision is the same when it is current, later on, and in an
   for (const spanRevisions of [50, 1_000]) {
     const opened = await openDirectory(scratch(t), {
       replicaId: 1,
-      founding: '1=127.0.0.1:1',
+      initialCluster: '1=127.0.0.1:1',
       reserve: false,
     });
     t.teardown(() => opened.close());

@@ -19,7 +19,7 @@ function done(revision: number, count: number, keyBytes = 12): CommittedRevision
   const events: StoredEvent[] = Array.from({ length: count }, (_, i) => ({
     kind: i % 3 === 2 ? 'delete' : 'put',
     key: `${i}`.padEnd(keyBytes, 'x'),
-    before: i % 2 === 0 ? 0 : revision - 1,
+    previousRevision: i % 2 === 0 ? 0 : revision - 1,
   }));
   const note = {
     wallMs: 1_700_000_000_000 + revision,

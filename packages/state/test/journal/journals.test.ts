@@ -55,7 +55,7 @@ function again(table: JournalTable): JournalTable {
   return other;
 }
 
-async function founded(level = 5): Promise<KvState> {
+async function bootstrapped(level = 5): Promise<KvState> {
   const state = createMemoryState();
   await raise(state, 0, level);
   return state;
@@ -229,7 +229,7 @@ async function restored(t: Test, state: KvState): Promise<KvState> {
     members: [{ replicaId: 1, address: '127.0.0.1:1', role: 'voter' }],
     revisionStep: 5000,
   });
-  const opened = await openDirectory(`${root}/replica-1`, { replicaId: 1, founding: null });
+  const opened = await openDirectory(`${root}/replica-1`, { replicaId: 1, initialCluster: null });
   t.teardown(() => opened.close());
   return kept(opened.state);
 }
@@ -237,7 +237,7 @@ async function restored(t: Test, state: KvState): Promise<KvState> {
 t.test(
   'numbering continues after a reload, a snapshot install and the deletion of all entries',
   async (t) => {
-    const state = await founded();
+    const state = await bootstrapped();
     t.same(await numbersOf(state, append('a', 'one'), append('b', 'x'), append('a', 'two')), [1, 1, 2]);
     await run(state, [keep('b', 5), put('key', 'value')]);
     await flush(state);
@@ -250,7 +250,7 @@ t.test(
     ];
     t.same([journalsOf(state), journalsOf(state, 'a')], [all, all.slice(1)]);
     const reader = await call<SnapshotReader>((done) => state.openSnapshot(done));
-    const other = await founded();
+    const other = await bootstrapped();
     await install(other, await readSnapshot(reader), reader.slot);
     t.same([other.contentHash, journalsOf(other)], [hash, all]);
     for (const each of [state, other]) {
@@ -262,7 +262,7 @@ t.test(
 );
 
 t.test('a restored cluster never reuses a number', async (t) => {
-  const state = await founded();
+  const state = await bootstrapped();
   await numbersOf(state, append('a', 'one'), append('a', 'two'));
   await flush(state);
   const copy = await restored(t, state);
@@ -281,7 +281,7 @@ t.test('a restored cluster never reuses a number', async (t) => {
 t.test(
   'a journal created after the backup does not restart its numbering in the restored cluster',
   async (t) => {
-    const state = await founded();
+    const state = await bootstrapped();
     await run(state, [put('key', 'value')]);
     await flush(state);
     const copy = await restored(t, state);
@@ -304,7 +304,7 @@ t.test(
 );
 
 t.test('numbering continues above entries that were written directly by key', async (t) => {
-  const state = await founded();
+  const state = await bootstrapped();
   const key = (index: number): string => `kvd/journal/a/${String(index).padStart(16, '0')}`;
   await run(state, [put(key(7), 'loaded'), put('kvd/journal/a/8', 'no entry')]);
   t.same(await numbersOf(state, append('a', 'next')), [8]);
@@ -316,7 +316,7 @@ t.test('numbering continues above entries that were written directly by key', as
 });
 
 t.test('an appended entry never overwrites an existing entry that the table does not track', async (t) => {
-  const state = await founded(4);
+  const state = await bootstrapped(4);
   const key = (index: number): string => `kvd/journal/a/${String(index).padStart(16, '0')}`;
   for (let index = 1; index <= 100; index += 1) await run(state, [put(key(index), 'loaded')]);
   await raise(state, 1, 5);
@@ -336,7 +336,7 @@ t.test('an appended entry never overwrites an existing entry that the table does
 });
 
 t.test('keys that are invalid for a journal or queue do not create one', async (t) => {
-  const state = await founded();
+  const state = await bootstrapped();
   const names = ['a'.repeat(257), 'ä'.repeat(129), 'a\nb', 'ä'.repeat(128)];
   for (const name of names) await run(state, [put(`kvd/journal/${name}/${'1'.padStart(16, '0')}`, 'x')]);
   await run(state, [put(`kvd/journal/a/ready/${'1'.padStart(16, '0')}`, 'x')]);
@@ -351,7 +351,7 @@ t.test('keys that are invalid for a journal or queue do not create one', async (
 t.test(
   'job numbering continues above jobs that were written directly by key, including delayed ones',
   async (t) => {
-    const state = await founded();
+    const state = await bootstrapped();
     const place = (number: number): string => String(number).padStart(16, '0');
     const enqueue = { type: 'enqueue', queue: 'q', data: bytes('1'), id: '', delayMs: 0 } as const;
     const number = async (): Promise<string | undefined> => {
@@ -370,7 +370,7 @@ t.test(
 );
 
 t.test('a rejected transaction consumes no number', async (t) => {
-  const state = await founded();
+  const state = await bootstrapped();
   await run(state, [put('text', 'no number')]);
   const add: TxnOperation = { type: 'add', key: bytes('text'), delta: 1n };
   await t.rejects(numbersOf(state, append('a', 'one'), add), /KVD_NOT_AN_INTEGER/);
@@ -378,7 +378,7 @@ t.test('a rejected transaction consumes no number', async (t) => {
 });
 
 t.test('pages list the entries in order, with their principal and time', async (t) => {
-  const state = await founded();
+  const state = await bootstrapped();
   t.same(await pageOf(state), { type: 'journal', entries: [], last: 0, more: false, revision: 0 });
   for (let i = 1; i <= 700; i += 1) {
     if (i % 7 === 0) await run(state, [put(`other ${i}`, 'x')]);

@@ -7,7 +7,7 @@ import { test } from 'tap';
 import { LeaseTable } from '../../src/lease/lease-table.js';
 import { type KeyRange, MemoryContent, MemoryStore, type RangeReader } from '@kvd/storage';
 import { KvState } from '../../src/kv-state.js';
-import { formatStateOps, freshState } from '../../src/persistence/state-loader.js';
+import { initialStateOps, freshState } from '../../src/persistence/state-loader.js';
 import { apply, batch, bytes, delRange, flush, put, randomFrom, run } from '../helpers.js';
 
 const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };
@@ -31,7 +31,7 @@ class CountingStore extends MemoryStore {
 
 function open(bulkDeleteKeysMin?: number): { state: KvState; store: CountingStore } {
   const content = new MemoryContent();
-  content.apply(formatStateOps());
+  content.apply(initialStateOps());
   const store = new CountingStore(content);
   const together = bulkDeleteKeysMin === undefined ? {} : { bulkDeleteKeysMin };
   const options = {

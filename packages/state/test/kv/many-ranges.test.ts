@@ -13,7 +13,7 @@ import { DeleteSet } from '../../src/kv/delete-set.js';
 import { type KeyRange, MemoryContent, MemoryStore, type RangeReader } from '@kvd/storage';
 import { KvState } from '../../src/kv-state.js';
 import { putRecord } from '../../src/kv/kv-record.js';
-import { formatStateOps, freshState } from '../../src/persistence/state-loader.js';
+import { initialStateOps, freshState } from '../../src/persistence/state-loader.js';
 import { apply, batch, bytes, delRange, flush, keyed, put, randomFrom, run } from '../helpers.js';
 
 const MEMBER = { replicaId: 1, incarnation: 'ab'.repeat(16), role: 'voter', address: '127.0.0.1:1' } as const;
@@ -33,7 +33,7 @@ async function stateAt(
   bulkDeleteKeysMin = 256,
 ): Promise<KvState & { readonly reads: CountingStore }> {
   const content = new MemoryContent();
-  content.apply(formatStateOps());
+  content.apply(initialStateOps());
   const reads = new CountingStore(content);
   const options = {
     cacheBytes: 0,

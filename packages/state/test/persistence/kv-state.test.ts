@@ -24,7 +24,7 @@ import { createMemoryState } from '../../src/memory-state.js';
 import { KvState } from '../../src/kv-state.js';
 import { MemoryContent, MemoryStore, scheduleMicrotask } from '@kvd/storage';
 import { DEFAULT_STATE_OPTIONS } from '../../src/kv-state-options.js';
-import { formatStateOps, freshState } from '../../src/persistence/state-loader.js';
+import { initialStateOps, freshState } from '../../src/persistence/state-loader.js';
 import { KINDS, freshStore, one } from '../fresh-store.js';
 import {
   apply,
@@ -704,7 +704,7 @@ test('a command that needs a higher cluster version than its slot has is rejecte
 
 test('after a crash between freeze and writeFrozen, the state is that of the last flush', async (t) => {
   const content = new MemoryContent();
-  content.apply(formatStateOps());
+  content.apply(initialStateOps());
   const store = new MemoryStore(content);
   const state = new KvState(store, freshState());
   await run(state, [put('a', '1')]);
@@ -720,7 +720,7 @@ test('after a crash between freeze and writeFrozen, the state is that of the las
 
 test('after a failed flush, reads still work, and writes work again after a reload', async (t) => {
   const content = new MemoryContent();
-  content.apply(formatStateOps());
+  content.apply(initialStateOps());
   const state = new KvState(new MemoryStore(content), freshState());
   await run(state, [put('a', '1')]);
   content.failWrites(new Error('ENOSPC: no space left on device'), 'once');
@@ -742,7 +742,7 @@ test('after a failed flush, reads still work, and writes work again after a relo
 
 test('reading a corrupt record fails, and the scrub detects it', async (t) => {
   const content = new MemoryContent();
-  content.apply(formatStateOps());
+  content.apply(initialStateOps());
   const state = new KvState(new MemoryStore(content), freshState());
   await run(state, [put('a', '1'), put('b', '2'), put('c', '3')]);
   await flush(state);
@@ -766,7 +766,7 @@ test('reading a corrupt record fails, and the scrub detects it', async (t) => {
 
 test('a partially applied slot is never flushed', async (t) => {
   const content = new MemoryContent();
-  content.apply(formatStateOps());
+  content.apply(initialStateOps());
   const state = new KvState(new MemoryStore(content), freshState());
   await run(state, [put('b', '2')]);
   await flush(state);

@@ -8,7 +8,7 @@ import { MemoryContent, MemoryStore, type Pair, type StoreOp } from '@kvd/storag
 import { KvState } from '../../src/kv-state.js';
 import type { KvStateOptions } from '../../src/kv-state-options.js';
 import {
-  formatStateOps,
+  initialStateOps,
   freshState,
   type LoadedState,
   loadState,
@@ -39,7 +39,7 @@ const INLINE = {
 
 function formatted(): MemoryContent {
   const content = new MemoryContent();
-  content.apply(formatStateOps());
+  content.apply(initialStateOps());
   return content;
 }
 

@@ -4,7 +4,7 @@ import { test } from 'tap';
 import { createMemoryState } from '../../src/memory-state.js';
 import { KvState } from '../../src/kv-state.js';
 import { MemoryContent, MemoryStore } from '@kvd/storage';
-import { formatStateOps, freshState } from '../../src/persistence/state-loader.js';
+import { initialStateOps, freshState } from '../../src/persistence/state-loader.js';
 import { bytes, call, flush, install, keyed, put, readSnapshot, run, scanAll, text } from '../helpers.js';
 import { freshStore } from '../fresh-store.js';
 
@@ -24,7 +24,7 @@ interface Rig {
 
 function rig(): Rig {
   const content = new MemoryContent();
-  content.apply(formatStateOps());
+  content.apply(initialStateOps());
   const store = new MemoryStore(content);
   return { content, store, state: new KvState(store, freshState(), OPTIONS) };
 }

@@ -13,7 +13,7 @@ import {
   type RangeReader,
   type StoreOp,
 } from '@kvd/storage';
-import { consistentRange, formatStateOps } from '../../src/persistence/state-loader.js';
+import { consistentRange, initialStateOps } from '../../src/persistence/state-loader.js';
 import {
   ALL_VALUES,
   DEAD_BYTES_KEY,
@@ -22,9 +22,9 @@ import {
   LAST_VALUE_KEY,
   currentRecordsRange,
   STATE_HEAD_KEY,
-  sealStateHead,
+  encodeStateHeadRecord,
   stateKey,
-  unsealStateHead,
+  decodeStateHeadRecord,
   valueKey,
 } from '../../src/persistence/state-records.js';
 import { StateStore } from '../../src/persistence/state-store.js';
@@ -98,7 +98,7 @@ class Lives {
     oldValues: boolean,
   ) {
     this.tasks = new Tasks(random);
-    this.records.apply(formatStateOps());
+    this.records.apply(initialStateOps());
     const pairs = new Map<string, string>();
     const revision = oldValues ? 6 : 0;
     for (let at = 1; at <= revision; at += 1) {
@@ -173,7 +173,7 @@ class Lives {
   head(): { readonly number: number; readonly revision: number } {
     const record = this.current().get(STATE_HEAD_KEY);
     if (record === undefined) throw new Error('there is no head');
-    const { appliedThrough, revision } = unsealStateHead(record).head;
+    const { appliedThrough, revision } = decodeStateHeadRecord(record).head;
     return { number: appliedThrough, revision };
   }
 
@@ -288,7 +288,7 @@ class Lives {
 
 function headOf(number: number, revision: number): { key: Buffer; value: Buffer } {
   const head = { ...emptyHead(GENERATION), appliedThrough: number, revision };
-  return { key: STATE_HEAD_KEY, value: sealStateHead(number + 1, head) };
+  return { key: STATE_HEAD_KEY, value: encodeStateHeadRecord(number + 1, head) };
 }
 
 async function readPairs(reader: RangeReader): Promise<Pair[]> {

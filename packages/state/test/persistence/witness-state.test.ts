@@ -21,7 +21,7 @@ import {
   bytes,
   call,
   entry,
-  FOUNDING,
+  INITIAL_CLUSTER,
   IDENTITY,
   persist,
   put,
@@ -30,7 +30,7 @@ import {
   scratch,
 } from '../helpers.js';
 
-const REQUEST = { replicaId: 1, founding: FOUNDING };
+const REQUEST = { replicaId: 1, initialCluster: INITIAL_CLUSTER };
 const ALPHA = 4;
 const NOOP: Value = { type: 'noop' };
 const REFUSED = { code: 'KVD_UNAVAILABLE', message: 'a witness keeps no state' };
@@ -100,7 +100,7 @@ for (const [kind, opener] of [
   test(`a witness restarts at the last slot that its log knows to be chosen, on ${kind}`, async (t) => {
     const { open } = opener(t);
     const first = await open(true);
-    t.match(first, { isNew: true, mayFound: true, repairNotices: [] });
+    t.match(first, { isNew: true, mayBootstrap: true, repairNotices: [] });
     t.match(witnessOf(first), { appliedThrough: 0, durableThrough: 0, configurations: [] });
     await accept(first, 1, 12, 9);
     const { state } = first;
@@ -109,7 +109,7 @@ for (const [kind, opener] of [
     await first.close();
 
     const second = await open(true);
-    t.match(second, { isNew: false, mayFound: true, repairNotices: [] });
+    t.match(second, { isNew: false, mayBootstrap: true, repairNotices: [] });
     t.match(witnessOf(second), { appliedThrough: 9, durableThrough: 9 });
     t.same(
       second.log.recovered.accepted.map(({ slot }) => slot),
@@ -158,7 +158,7 @@ test('a witness with a corrupt log starts over as a witness, without a vote', as
   disk.crash();
   disk.log?.loseTail(1);
   const second = await open(true);
-  t.match(second, { isNew: true, mayFound: false, repairNotices: [/acknowledged/] });
+  t.match(second, { isNew: true, mayBootstrap: false, repairNotices: [/acknowledged/] });
   t.equal(witnessOf(second).appliedThrough, 0);
   t.not(second.identity.incarnation, first.identity.incarnation);
   t.equal(disk.state, undefined);

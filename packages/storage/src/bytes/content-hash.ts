@@ -7,7 +7,7 @@
  * log slots that were applied (`mix()`).
  */
 import { crc32 } from 'node:zlib';
-import { sealedCrc } from './record-envelope.js';
+import { storedCrc } from './record-envelope.js';
 
 const TWO_TO_32 = 2 ** 32;
 
@@ -84,12 +84,12 @@ export function recordHash(key: Buffer, body: Uint8Array): Hash64 {
  * Adds a stored record to a sum of record hashes. The record is wrapped in an envelope with a CRC (record-envelope.ts).
  * That CRC is reused, so the record need not be hashed again.
  */
-export function addSealed(hash: Hash64, record: Buffer): void {
-  const crc = sealedCrc(record);
+export function addRecordToHash(hash: Hash64, record: Buffer): void {
+  const crc = storedCrc(record);
   hash.addHalves(crc, mixB(crc, record.length) >>> 0);
 }
 
-export function subtractSealed(hash: Hash64, record: Buffer): void {
-  const crc = sealedCrc(record);
+export function subtractRecordFromHash(hash: Hash64, record: Buffer): void {
+  const crc = storedCrc(record);
   hash.subtractHalves(crc, mixB(crc, record.length) >>> 0);
 }

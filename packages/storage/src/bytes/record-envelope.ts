@@ -23,14 +23,14 @@ const SLAB_BYTES = 256 * 1024;
 let slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
 let slabUsed = 0;
 
-interface Sealed {
+interface VerifiedRecord {
   readonly marker: number;
   readonly body: Buffer;
   readonly crc: number;
 }
 
 /** Wraps a copy of `body` in a checksummed envelope. */
-export function seal(key: Buffer, marker: number, body: Uint8Array): Buffer {
+export function addChecksum(key: Buffer, marker: number, body: Uint8Array): Buffer {
   const record = allocate(BODY_OFFSET + body.length);
   record.writeUInt8(VERSION, 0);
   writeU53(record, marker, MARKER_OFFSET);
@@ -40,7 +40,7 @@ export function seal(key: Buffer, marker: number, body: Uint8Array): Buffer {
 }
 
 /** Creates a checksummed record whose body is a number followed by `body`. */
-export function sealNumbered(key: Buffer, marker: number, number: number, body: Uint8Array): Buffer {
+export function addChecksumWithNumber(key: Buffer, marker: number, number: number, body: Uint8Array): Buffer {
   const record = allocate(BODY_OFFSET + U53_BYTES + body.length);
   record.writeUInt8(VERSION, 0);
   writeU53(record, marker, MARKER_OFFSET);
@@ -51,9 +51,9 @@ export function sealNumbered(key: Buffer, marker: number, number: number, body: 
 }
 
 /** @throws StoreError damaged */
-export function unseal(key: Buffer, record: Buffer): Sealed {
+export function verifyChecksum(key: Buffer, record: Buffer): VerifiedRecord {
   if (record.length < BODY_OFFSET) throw damaged(`record ${formatKey(key)} is truncated`);
-  const crc = sealedCrc(record);
+  const crc = storedCrc(record);
   if (crc !== checksum(key, record)) throw damaged(`record ${formatKey(key)} fails its checksum`);
   const version = record.readUInt8(0);
   if (version !== VERSION) throw damaged(`record ${formatKey(key)} has the unknown format ${version}`);
@@ -61,7 +61,7 @@ export function unseal(key: Buffer, record: Buffer): Sealed {
 }
 
 /** The CRC in a record's envelope. */
-export function sealedCrc(record: Buffer): number {
+export function storedCrc(record: Buffer): number {
   return record.readUInt32BE(CRC_OFFSET);
 }
 

@@ -32,14 +32,14 @@ import {
   MARKERS_END,
   type LogMarker,
   markerKey,
-  sealHead,
-  sealIdentity,
-  sealMarker,
-  unsealConfigurations,
-  unsealEntry,
-  unsealHead,
-  unsealIdentity,
-  unsealMarker,
+  encodeHeadRecord,
+  encodeIdentityRecord,
+  encodeMarkerRecord,
+  decodeConfigurationsRecord,
+  decodeEntryRecord,
+  decodeHeadRecord,
+  decodeIdentityRecord,
+  decodeMarkerRecord,
 } from './log-records.js';
 import { MarkerSeries } from './marker-series.js';
 
@@ -53,7 +53,7 @@ export interface LoadedLog {
 const FIRST_MARKER = 1;
 
 /** The database operations that initialize ("format") a new, empty log. */
-export function formatLogOps(identity: Identity): StoreOp[] {
+export function initialLogOps(identity: Identity): StoreOp[] {
   const marker: LogMarker = {
     promised: ZERO_BALLOT,
     oldestMarker: FIRST_MARKER,
@@ -63,9 +63,9 @@ export function formatLogOps(identity: Identity): StoreOp[] {
     checksum: 0,
   };
   return [
-    { key: IDENTITY_KEY, value: sealIdentity(FIRST_MARKER, identity) },
-    { key: HEAD_KEY, value: sealHead(FIRST_MARKER, emptyHead()) },
-    { key: markerKey(FIRST_MARKER), value: sealMarker(FIRST_MARKER, marker) },
+    { key: IDENTITY_KEY, value: encodeIdentityRecord(FIRST_MARKER, identity) },
+    { key: HEAD_KEY, value: encodeHeadRecord(FIRST_MARKER, emptyHead()) },
+    { key: markerKey(FIRST_MARKER), value: encodeMarkerRecord(FIRST_MARKER, marker) },
   ];
 }
 
@@ -128,8 +128,8 @@ export function loadLog(
 }
 
 /** The head, with the number of the last write. @throws StoreError damaged */
-export function readHead(store: OrderedStore): ReturnType<typeof unsealHead> {
-  return unsealHead(requireRecord(store, HEAD_KEY, 'head'));
+export function readHead(store: OrderedStore): ReturnType<typeof decodeHeadRecord> {
+  return decodeHeadRecord(requireRecord(store, HEAD_KEY, 'head'));
 }
 
 /**
@@ -147,7 +147,7 @@ export function lostTailError(
 
 /** Decodes a stored log entry. @throws StoreError damaged: it is not the version that the markers say is the latest */
 export function checkedEntry(series: MarkerSeries, [key, record]: Pair): LogEntry {
-  const { marker, entry } = unsealEntry(key, record);
+  const { marker, entry } = decodeEntryRecord(key, record);
   const owner = series.ownerOf(entry.slot);
   if (owner === undefined) throw damaged(`slot ${entry.slot} is in the log, but no marker lists it`);
   if (marker !== owner)
@@ -179,7 +179,7 @@ function readSeries(
     const number = keyNumber(key);
     if (number !== series.last + 1)
       throw damaged(`marker ${series.last + 1} is missing: found ${number} instead`);
-    last = unsealMarker(key, record);
+    last = decodeMarkerRecord(key, record);
     const slots = last.slots.filter((slot) => slot > head.truncatedThrough);
     series.add({ slots, identity: last.identity, configurations: last.configurations });
     onMarker(number, last);
@@ -210,12 +210,14 @@ function readIdentityAndConfigurations(
   store: OrderedStore,
   series: MarkerSeries,
 ): Pick<RecoveredLog, 'identity' | 'configurations'> {
-  const identity = unsealIdentity(requireRecord(store, IDENTITY_KEY, 'identity'));
+  const identity = decodeIdentityRecord(requireRecord(store, IDENTITY_KEY, 'identity'));
   if (identity.marker !== series.identityOwner)
     throw damaged('the identity is not the one that was written last');
   // 0 means that no write has stored configurations yet.
   if (series.configurationsOwner === 0) return { identity: identity.identity, configurations: [] };
-  const configurations = unsealConfigurations(requireRecord(store, CONFIGURATIONS_KEY, 'configurations'));
+  const configurations = decodeConfigurationsRecord(
+    requireRecord(store, CONFIGURATIONS_KEY, 'configurations'),
+  );
   if (configurations.marker !== series.configurationsOwner) {
     throw damaged('the configurations are not the ones written last');
   }

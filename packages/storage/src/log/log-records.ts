@@ -22,7 +22,13 @@ import {
 } from '@kvd/replica';
 import { numberKey, readU53 } from '../bytes/bytes.js';
 import { extendedRecord } from '../bytes/extended-record.js';
-import { decodeBody, decodeRecord, formatKey, seal, unseal } from '../bytes/record-envelope.js';
+import {
+  decodeBody,
+  decodeRecord,
+  formatKey,
+  addChecksum,
+  verifyChecksum,
+} from '../bytes/record-envelope.js';
 import { damaged } from '../errors.js';
 
 export const CONFIGURATIONS_KEY = Buffer.from('c');
@@ -100,59 +106,65 @@ const IDENTITY = record<Identity>('identity', {
   incarnation: str('incarnation', INCARNATION_BYTES),
 });
 
-export function sealHead(marker: MarkerNumber, head: StoredLogHead): Buffer {
-  return seal(HEAD_KEY, marker, encodeAs(HEAD, head));
+export function encodeHeadRecord(marker: MarkerNumber, head: StoredLogHead): Buffer {
+  return addChecksum(HEAD_KEY, marker, encodeAs(HEAD, head));
 }
 
-export function unsealHead(record: Buffer): { readonly marker: MarkerNumber; readonly head: StoredLogHead } {
-  const { marker, body } = unseal(HEAD_KEY, record);
+export function decodeHeadRecord(record: Buffer): {
+  readonly marker: MarkerNumber;
+  readonly head: StoredLogHead;
+} {
+  const { marker, body } = verifyChecksum(HEAD_KEY, record);
   return { marker, head: decodeRecord(HEAD_KEY, body, HEAD) };
 }
 
-export function sealMarker(number: MarkerNumber, marker: LogMarker): Buffer {
-  return seal(markerKey(number), number, encodeAs(MARKER, marker));
+export function encodeMarkerRecord(number: MarkerNumber, marker: LogMarker): Buffer {
+  return addChecksum(markerKey(number), number, encodeAs(MARKER, marker));
 }
 
-export function unsealMarker(key: Buffer, record: Buffer): LogMarker {
-  const { marker, body } = unseal(key, record);
+export function decodeMarkerRecord(key: Buffer, record: Buffer): LogMarker {
+  const { marker, body } = verifyChecksum(key, record);
   if (marker !== keyNumber(key)) throw damaged(`marker ${formatKey(key)} carries the number ${marker}`);
   return decodeRecord(key, body, MARKER);
 }
 
-export function sealEntry(marker: MarkerNumber, key: Buffer, entry: LogEntry): Buffer {
-  return seal(key, marker, encodeLogEntry(entry));
+export function encodeEntryRecord(marker: MarkerNumber, key: Buffer, entry: LogEntry): Buffer {
+  return addChecksum(key, marker, encodeLogEntry(entry));
 }
 
-export function unsealEntry(
+export function decodeEntryRecord(
   key: Buffer,
   record: Buffer,
 ): { readonly marker: MarkerNumber; readonly entry: LogEntry } {
-  const { marker, body } = unseal(key, record);
+  const { marker, body } = verifyChecksum(key, record);
   const entry = decodeBody(key, body, decodeLogEntry);
   if (entry.slot !== keyNumber(key)) throw damaged(`entry ${formatKey(key)} contains slot ${entry.slot}`);
   return { marker, entry };
 }
 
-export function sealIdentity(marker: MarkerNumber, identity: Identity): Buffer {
-  return seal(IDENTITY_KEY, marker, encodeAs(IDENTITY, identity));
+export function encodeIdentityRecord(marker: MarkerNumber, identity: Identity): Buffer {
+  return addChecksum(IDENTITY_KEY, marker, encodeAs(IDENTITY, identity));
 }
 
-export function unsealIdentity(record: Buffer): {
+export function decodeIdentityRecord(record: Buffer): {
   readonly marker: MarkerNumber;
   readonly identity: Identity;
 } {
-  const { marker, body } = unseal(IDENTITY_KEY, record);
+  const { marker, body } = verifyChecksum(IDENTITY_KEY, record);
   return { marker, identity: decodeRecord(IDENTITY_KEY, body, IDENTITY) };
 }
 
-export function sealConfigurations(marker: MarkerNumber, configurations: readonly ConfigurationAt[]): Buffer {
-  return seal(CONFIGURATIONS_KEY, marker, encodeConfigurations(configurations));
+export function encodeConfigurationsRecord(
+  marker: MarkerNumber,
+  configurations: readonly ConfigurationAt[],
+): Buffer {
+  return addChecksum(CONFIGURATIONS_KEY, marker, encodeConfigurations(configurations));
 }
 
-export function unsealConfigurations(record: Buffer): {
+export function decodeConfigurationsRecord(record: Buffer): {
   readonly marker: MarkerNumber;
   readonly configurations: readonly ConfigurationAt[];
 } {
-  const { marker, body } = unseal(CONFIGURATIONS_KEY, record);
+  const { marker, body } = verifyChecksum(CONFIGURATIONS_KEY, record);
   return { marker, configurations: decodeBody(CONFIGURATIONS_KEY, body, decodeConfigurations) };
 }

@@ -26,7 +26,7 @@ import {
 } from '@kvd/paxos';
 import type { Done, LogStore } from '@kvd/replica';
 import { keyText } from '../bytes/bytes.js';
-import { sealedCrc } from '../bytes/record-envelope.js';
+import { storedCrc } from '../bytes/record-envelope.js';
 import type { CompactableStore, Pair, StoreOp } from '../database/ordered-store.js';
 import { Reclaimer } from '../database/reclaimer.js';
 import { asStoreError, damaged, StoreError } from '../errors.js';
@@ -40,13 +40,13 @@ import {
   IDENTITY_KEY,
   keyNumber,
   markerKey,
-  sealConfigurations,
-  sealEntry,
-  sealHead,
-  sealIdentity,
-  sealMarker,
-  unsealEntry,
-  unsealMarker,
+  encodeConfigurationsRecord,
+  encodeEntryRecord,
+  encodeHeadRecord,
+  encodeIdentityRecord,
+  encodeMarkerRecord,
+  decodeEntryRecord,
+  decodeMarkerRecord,
 } from './log-records.js';
 import type { MarkerSeries } from './marker-series.js';
 import type { AckFile } from './ack-file.js';
@@ -207,7 +207,7 @@ export class OrderedLogStore implements LogStore {
      */
     const take = ([key, record]: Pair): boolean => {
       full = entries.length > 0 && bytes + record.length > bytesMax;
-      const { entry } = unsealEntry(key, record);
+      const { entry } = decodeEntryRecord(key, record);
       if (full || entry.slot !== fromSlot + entries.length) return false;
       entries.push(entry);
       bytes += record.length;
@@ -335,13 +335,14 @@ export class OrderedLogStore implements LogStore {
     let checksum = 0;
     let lastSlot = this.head.lastSlot;
     for (const [slot, op] of records) {
-      if (op.value !== null) checksum = (checksum + sealedCrc(op.value)) >>> 0;
+      if (op.value !== null) checksum = (checksum + storedCrc(op.value)) >>> 0;
       lastSlot = Math.max(lastSlot, slot);
       ops.push(op);
     }
-    if (writeIdentity) ops.push({ key: IDENTITY_KEY, value: sealIdentity(number, this.recovered.identity) });
+    if (writeIdentity)
+      ops.push({ key: IDENTITY_KEY, value: encodeIdentityRecord(number, this.recovered.identity) });
     if (writeConfigurations) {
-      ops.push({ key: CONFIGURATIONS_KEY, value: sealConfigurations(number, this.configurations) });
+      ops.push({ key: CONFIGURATIONS_KEY, value: encodeConfigurationsRecord(number, this.configurations) });
     }
     this.truncate(truncatedThrough, ops);
     const slots = [...records.keys()];
@@ -369,8 +370,8 @@ export class OrderedLogStore implements LogStore {
       configurations: writeConfigurations,
       checksum,
     };
-    ops.push({ key: HEAD_KEY, value: sealHead(number, head) });
-    ops.push({ key: markerKey(number), value: sealMarker(number, marker) });
+    ops.push({ key: HEAD_KEY, value: encodeHeadRecord(number, head) });
+    ops.push({ key: markerKey(number), value: encodeMarkerRecord(number, marker) });
     return { ops, head };
   }
 
@@ -380,7 +381,7 @@ export class OrderedLogStore implements LogStore {
     const add = (entry: LogEntry): void => {
       if (entry.slot <= truncatedThrough) return;
       const key = entryKey(entry.slot);
-      records.set(entry.slot, { key, value: sealEntry(number, key, entry) });
+      records.set(entry.slot, { key, value: encodeEntryRecord(number, key, entry) });
     };
     for (const entry of batch.entries) add(entry);
     const { oldest, slotCount } = this.series;
@@ -388,7 +389,7 @@ export class OrderedLogStore implements LogStore {
     if (number - oldest <= MARKERS_SLACK + 2 * slotCount) return records;
     const record = this.wal.get(markerKey(oldest));
     if (record === undefined) throw damaged(`marker ${oldest} is missing`);
-    for (const slot of unsealMarker(markerKey(oldest), record).slots) {
+    for (const slot of decodeMarkerRecord(markerKey(oldest), record).slots) {
       if (this.series.ownerOf(slot) !== oldest || records.has(slot)) continue;
       const key = entryKey(slot);
       const value = this.wal.get(key);

@@ -15,7 +15,7 @@ import type { Done } from '@kvd/replica';
 import { closeSync, constants, openSync, write } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { asBuffer, readU53, U53_BYTES } from '../bytes/bytes.js';
-import { decodeRecord, sealNumbered, unseal } from '../bytes/record-envelope.js';
+import { decodeRecord, addChecksumWithNumber, verifyChecksum } from '../bytes/record-envelope.js';
 import type { StoreOp } from '../database/ordered-store.js';
 import { type Durability, DURABILITY } from '../durability.js';
 import { StoreError } from '../errors.js';
@@ -103,7 +103,7 @@ export function encodeWalWrite(number: number, ops: readonly StoreOp[]): Buffer 
   const payload = Buffer.allocUnsafe(SECTOR_PAYLOAD_BYTES);
   for (let at = 0; at < bytes.length; at += SECTOR_PAYLOAD_BYTES) {
     payload.fill(0).set(bytes.subarray(at, at + SECTOR_PAYLOAD_BYTES));
-    sectors.push(sealNumbered(WAL_KEY, number, bytes.length, payload));
+    sectors.push(addChecksumWithNumber(WAL_KEY, number, bytes.length, payload));
   }
   return Buffer.concat(sectors);
 }
@@ -119,7 +119,7 @@ export function decodeWalWrites(
   const bodies = new Map<number, Buffer[]>();
   for (let at = 0; at < file.length; at += SECTOR_BYTES) {
     try {
-      const { marker, body } = unseal(WAL_KEY, file.subarray(at, at + SECTOR_BYTES));
+      const { marker, body } = verifyChecksum(WAL_KEY, file.subarray(at, at + SECTOR_BYTES));
       if (marker > after) bodies.set(marker, [...(bodies.get(marker) ?? []), body]);
     } catch {
       // The sector was never written, or is torn or corrupt. The caller decides whether the missing write matters.

@@ -13,7 +13,7 @@
 import type { MarkerNumber } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
 import { keyText } from '../bytes/bytes.js';
-import { seal } from '../bytes/record-envelope.js';
+import { addChecksum } from '../bytes/record-envelope.js';
 import type { OrderedStore, StoreOp } from '../database/ordered-store.js';
 import { asStoreError, damaged } from '../errors.js';
 import { WAL_KEY, type WalFile, encodeWalWrite, decodeWalWrites } from './wal-file.js';
@@ -82,7 +82,7 @@ export class WriteAheadLog {
     const all = [...this.pendingOps.values(), ...ops];
     if (file !== undefined && this.position === null && this.store.get(WAL_KEY) === undefined) {
       file.create();
-      all.push({ key: WAL_KEY, value: seal(WAL_KEY, number, Buffer.of()) });
+      all.push({ key: WAL_KEY, value: addChecksum(WAL_KEY, number, Buffer.of()) });
     }
     this.store.batch(all, (error) => {
       if (error === null) {

@@ -27,7 +27,7 @@ import { checkTablesInChild, openDirectory } from '@kvd/directory';
 import { liveTables, manifestPathOf } from '../../src/leveldb/level-manifest.js';
 import { LevelStore, type LevelStoreOptions } from '../../src/leveldb/level-store.js';
 import { checkTable, checkTables } from '../../src/leveldb/table-check.js';
-import { call, FOUNDING, flush, put, randomFrom, run, scratch } from '../../../state/test/helpers.js';
+import { call, INITIAL_CLUSTER, flush, put, randomFrom, run, scratch } from '../../../state/test/helpers.js';
 
 const FOOTER_BYTES = 48;
 const TRAILER_BYTES = 5;
@@ -228,7 +228,7 @@ test('killing a process during compaction causes no corruption', async (t) => {
 
 test('a state can be checked while a replica has it open', async (t) => {
   const path = join(scratch(t), 'data');
-  const request = { replicaId: 1, founding: FOUNDING };
+  const request = { replicaId: 1, initialCluster: INITIAL_CLUSTER };
   const filled = await openDirectory(path, request);
   await run(
     filled.state,

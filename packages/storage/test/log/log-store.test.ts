@@ -20,7 +20,7 @@ import { createMemoryLog, levelDbOptions, verifyLogPart } from '@kvd/directory';
 import { MemoryContent, MemoryStore } from '../../src/database/memory-store.js';
 import { OrderedLogStore } from '../../src/log/log-store.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
-import { formatLogOps, emptyLog, type LoadedLog, loadLog } from '../../src/log/log-loader.js';
+import { initialLogOps, emptyLog, type LoadedLog, loadLog } from '../../src/log/log-loader.js';
 import { entryKey, markerKey } from '../../src/log/log-records.js';
 import { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from '../../src/log/ack-file.js';
 import {
@@ -47,7 +47,7 @@ async function rig(t: Test, kind: (typeof KINDS)[number]): Promise<Rig> {
   const path = scratch(t);
   const store = await LevelStore.open(join(path, 'log'), { ...levelDbOptions('log'), createIfMissing: true });
   t.teardown(() => call<void>((done) => store.close(done)));
-  await call<void>((done) => store.batch(formatLogOps(IDENTITY), done));
+  await call<void>((done) => store.batch(initialLogOps(IDENTITY), done));
   writeFileSync(join(path, 'side'), formatAckFile(1));
   const ackFile = new DiskAckFile(join(path, 'side'));
   const log = new OrderedLogStore(
@@ -59,7 +59,7 @@ async function rig(t: Test, kind: (typeof KINDS)[number]): Promise<Rig> {
 
 function memoryRig(): Rig & { readonly content: MemoryContent; readonly side: MemoryAckFile } {
   const content = new MemoryContent();
-  content.apply(formatLogOps(IDENTITY));
+  content.apply(initialLogOps(IDENTITY));
   const store = new MemoryStore(content);
   const ackFile = new MemoryAckFile(formatAckFile(1));
   const verify = (done: (error: Error | null, result: void) => void): void =>
@@ -105,18 +105,18 @@ for (const kind of KINDS) {
     const higher = { counter: 9, replicaId: 2, incarnation: 'cd'.repeat(16) };
     const noop: LogEntry = { slot: 2, ballot: higher, value: { type: 'noop' }, chosen: true };
     t.equal(await write(log, persist([noop], { promised: higher, chosenThrough: 2, configurations })), 3);
-    const founding: LogEntry = {
+    const initialMembers: LogEntry = {
       ...noop,
       slot: 5,
       value: { type: 'configuration', configuration: configuration(1) },
     };
-    t.equal(await write(log, persist([founding])), 4);
+    t.equal(await write(log, persist([initialMembers])), 4);
 
     const recovered = await reload(log);
     t.match(recovered, { identity: IDENTITY, marker: 4, promised: higher, chosenThrough: 2, cutThrough: 0 });
     t.same(recovered.configurations, configurations);
     t.same(slotsOf(recovered.accepted), [4, 5]);
-    t.same(recovered.accepted[1], founding);
+    t.same(recovered.accepted[1], initialMembers);
     t.equal(log.recovered, recovered);
     const [first, second] = await read(log, 1, 2);
     t.same(Buffer.from(first?.value.type === 'batch' ? first.value.bytes : []).toString(), 'one');
@@ -250,7 +250,7 @@ class SizedStore extends MemoryStore {
 
 test('truncated entries are compacted once the log has grown enough', async (t) => {
   const content = new MemoryContent();
-  content.apply(formatLogOps(IDENTITY));
+  content.apply(initialLogOps(IDENTITY));
   const store = new SizedStore(content);
   const ackFile = new MemoryAckFile(formatAckFile(1));
   const verify = (done: Done<void>): void => done(null, undefined);
@@ -417,7 +417,7 @@ test('a last write torn at any byte is dropped, and everything acknowledged is k
   const live = join(path, 'log');
   const options = levelDbOptions('log');
   const store = await LevelStore.open(live, { ...options, createIfMissing: true });
-  await call<void>((done) => store.batch(formatLogOps(IDENTITY), done));
+  await call<void>((done) => store.batch(initialLogOps(IDENTITY), done));
   const sidePath = join(path, 'side');
   writeFileSync(sidePath, formatAckFile(1));
   const log = new OrderedLogStore(

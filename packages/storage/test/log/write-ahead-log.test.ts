@@ -33,7 +33,7 @@ import {
   text,
 } from '../../../state/test/helpers.js';
 
-const REQUEST = { replicaId: 1, founding: '1=127.0.0.1:1', reserve: false };
+const REQUEST = { replicaId: 1, initialCluster: '1=127.0.0.1:1', reserve: false };
 const CLUSTER = 'cd'.repeat(16);
 
 const write = ({ log }: OpenedDirectory, batch: Persist): Promise<number> =>
@@ -49,7 +49,7 @@ const inMemory = (disk: MemoryDisk): Promise<OpenedDirectory> =>
   openMemoryDirectory(disk, { ...REQUEST, newIncarnation: () => INCARNATION });
 
 /** The write of an initial configuration with the given cluster version, in slot 1. */
-function founding({ identity }: OpenedDirectory, level = WAL_VERSION): Persist {
+function initialMembers({ identity }: OpenedDirectory, level = WAL_VERSION): Persist {
   const members = [{ ...identity, role: 'voter' as const, address: '127.0.0.1:1' }];
   const configuration = { clusterId: CLUSTER, alpha: 16, replaces: 0, members, acceptQuorum: 0, level };
   const entries = [{ ...entry(1, ''), value: { type: 'configuration' as const, configuration } }];
@@ -74,7 +74,7 @@ const flip = (path: string, sector: number): void =>
 const template = join(scratch(t), 'data');
 t.before(async () => {
   const opened = await openDirectory(template, REQUEST);
-  await write(opened, founding(opened));
+  await write(opened, initialMembers(opened));
   for (const [slot, value] of [
     [2, 'a'],
     [3, 'b'],
@@ -103,10 +103,10 @@ async function start(path: string): Promise<{ slots: number[]; setAside: string 
 test('no WAL file is created until the identity file records its cluster version, so a downgrade remains possible', async (t) => {
   const path = scratch(t);
   const opened = await openDirectory(path, REQUEST);
-  await write(opened, founding(opened, WAL_VERSION - 1));
+  await write(opened, initialMembers(opened, WAL_VERSION - 1));
   await write(opened, persist([entry(2, 'a')]));
   t.equal(existsSync(fileOf(path)), false);
-  await write(opened, founding(opened));
+  await write(opened, initialMembers(opened));
   t.match(JSON.parse(readFileSync(join(path, 'identity.json'), 'utf8')), { level: WAL_VERSION });
   t.same(numbersIn(path), [], 'the write that notes the file goes to the database');
   const number = await write(opened, persist([entry(3, 'b')]));
@@ -184,7 +184,7 @@ test('recovery reads the WAL, even that of a corrupt log, and leaves it unchange
 test('without a log head, salvage does not overwrite a later vote with one from an old WAL round', async (t) => {
   const path = scratch(t);
   const opened = await openDirectory(path, REQUEST);
-  await write(opened, founding(opened));
+  await write(opened, initialMembers(opened));
   const large = 'later'.repeat(10_000);
   for (const each of [entry(3, 'a'), entry(2, 'old'), entry(2, large), entry(4, 'only in the file')])
     await write(opened, persist([each]));
@@ -221,7 +221,7 @@ test('a value that looks like a sector of a later write is not mistaken for one'
 test('once the database has run out of disk space, no write is accepted until space is available', async (t) => {
   const disk = new MemoryDisk();
   const opened = await inMemory(disk);
-  await write(opened, founding(opened));
+  await write(opened, initialMembers(opened));
   disk.log?.failWrites(new StoreError('no-space', 'full'), 'always');
   await write(opened, persist([entry(2, 'small')]));
   await t.rejects(write(opened, persist([entry(3, 'large'.repeat(1000))])), {
@@ -248,7 +248,7 @@ test('reads see the latest entries of the WAL and the database, across many WAL 
     const [disk, path] = [new MemoryDisk(), scratch(t)];
     const open = (): Promise<OpenedDirectory> => (isReal ? openDirectory(path, REQUEST) : inMemory(disk));
     let opened = await open();
-    await write(opened, founding(opened));
+    await write(opened, initialMembers(opened));
     const values = ['', 'configuration'];
     let cutThrough = 0;
     for (let step = 1; step <= 600; step += 1) {
