@@ -193,13 +193,13 @@ test('a usage error exits with code 2 and a one-line explanation', async (t) => 
   const directory = t.testdir({});
   const data = join(directory, 'data');
   const port = first(await freePorts(1));
-  await refuses(t, ['--id', '1', '--data', data], 2, /founding members must be given/);
+  await refuses(t, ['--id', '1', '--data', data], 2, /initial members must be given/);
   await refuses(t, [...one(port, data), '--fast'], 2, /^kvd: Unknown argument: fast$/);
   const kvd = await new KvdProcess(t, one(port, data)).ready();
   await kvd.kill('SIGTERM');
   const others = `1=127.0.0.1:${port},2=127.0.0.1:1`;
   const initialMembersDiffer =
-    /belongs to a cluster founded by '1=.*', but the founding members given are '1=.*,2=/;
+    /belongs to a cluster bootstrapped with '1=.*', but the initial members given are '1=.*,2=/;
   await refuses(t, ['--id', '1', '--peers', others, '--data', data], 2, initialMembersDiffer);
   const help = new KvdProcess(t, ['--help']);
   t.equal(await help.ended, 0);

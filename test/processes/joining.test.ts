@@ -223,7 +223,7 @@ test('a cluster whose membership changed since bootstrap moves to new addresses 
     t,
     tooFew,
     2,
-    /existing cluster, but the founding members given are '1=.*its known members are 1, 3, 4/,
+    /existing cluster, but the initial members given are '1=.*its known members are 1, 3, 4/,
   );
   t.equal((await status(old))['role'], 'leader', 'another cluster at an old address is left alone');
   t.equal(await stranger.kill('SIGTERM'), 0);

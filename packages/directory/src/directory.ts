@@ -292,10 +292,10 @@ function checkInitialMembers(
   const written =
     initialCluster === ''
       ? `${disk.name} joined an existing cluster`
-      : `${disk.name} belongs to a cluster founded by '${initialCluster}'`;
+      : `${disk.name} belongs to a cluster bootstrapped with '${initialCluster}'`;
   const memberIds = members.map(({ replicaId }) => replicaId).join(', ');
   const known = memberIds === '' ? '' : `, and its known members are ${memberIds}`;
-  const message = `${written}, but the founding members given are '${options.initialCluster}'${known}`;
+  const message = `${written}, but the initial members given are '${options.initialCluster}'${known}`;
   throw new DirectoryError('founding-differs', message);
 }
 
@@ -322,7 +322,7 @@ function checkWitnessRole(context: OpenContext, identity: DirectoryIdentity): vo
 async function format(context: OpenContext): Promise<OpenedDirectory> {
   const { disk, initialCluster, clusterId } = context;
   if (initialCluster === null) {
-    throw new DirectoryError('founding-missing', `${disk.name} is new: the founding members must be given`);
+    throw new DirectoryError('founding-missing', `${disk.name} is new: the initial members must be given`);
   }
   const mayBootstrap = context.mayBootstrap && initialCluster !== '' && !disk.exists('set-aside');
   const { replicaId } = context.options;

@@ -441,7 +441,7 @@ test('a directory created to join a cluster never bootstraps one, whatever found
   t.equal(initialMember.kind, 'founding-differs');
   t.match(
     initialMember.message,
-    /joined an existing cluster, but the founding members given are '4=127\.0\.0\.1:4'/,
+    /joined an existing cluster, but the initial members given are '4=127\.0\.0\.1:4'/,
   );
 
   const bootstrapped = await used(t);

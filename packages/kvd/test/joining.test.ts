@@ -185,7 +185,7 @@ test('a data directory keeps its role and its cluster', async (t) => {
   t.equal(await three.stop(), 0);
   await t.rejects(start(t, '--id', '3', '--peers', peers.replace('/witness', ''), ...data('3')), {
     exitCode: 2,
-    message: /belongs to a cluster founded by .*\/witness', but the founding members given are/,
+    message: /belongs to a cluster bootstrapped with .*\/witness', but the initial members given are/,
   });
   const lines: string[] = [];
   const again = await startWith(t, logTo(lines), [

@@ -356,8 +356,8 @@ export interface TransportHandler {
    */
   onPeerFrame(from: Identity, bytes: Uint8Array): number;
   /**
-   * `clusterId` is the cluster that the peer knows, or '' if it knows none yet. `supportedVersion` is the highest cluster version
-   * that it supports.
+   * `clusterId` is the cluster that the peer knows, or '' if it knows none yet. `supportedVersion` is the highest
+   * cluster version that it supports.
    */
   onPeerConnected(from: Identity, address: string, clusterId: ClusterId, supportedVersion: number): void;
   onPeerDisconnected(from: Identity): void;

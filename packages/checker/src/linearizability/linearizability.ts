@@ -124,8 +124,8 @@ export function checkLinearizability(history: History, options: CheckOptions = {
   let stepsUsed = 0;
 
   /**
-   * Searches for at most `stepsMax` steps, and until the time `deadlineMs`. `variant` selects the heuristic order in which
-   * the search tries its choices.
+   * Searches for at most `stepsMax` steps, and until the time `deadlineMs`. `variant` selects the heuristic order in
+   * which the search tries its choices.
    */
   function attempt(
     problem: () => SearchProblem,
@@ -146,8 +146,8 @@ export function checkLinearizability(history: History, options: CheckOptions = {
 
   /**
    * Searches a group, and records it in `violated` if it cannot be linearized. Returns true if an attempt reached a
-   * verdict. In the first pass (`isFirstPass`) there is a single attempt. In the second pass the search restarts until a
-   * limit is reached, each time with a different heuristic variant. A lucky search ends quickly, so most attempts are
+   * verdict. In the first pass (`isFirstPass`) there is a single attempt. In the second pass the search restarts until
+   * a limit is reached, each time with a different heuristic variant. A lucky search ends quickly, so most attempts are
    * short. Some are longer, for groups that are expensive under any variant.
    */
   function decide(group: KeyGroup, isFirstPass: boolean, deadlineMs: number): boolean {

@@ -7,8 +7,8 @@ import { Entry } from '../entry.js';
 import type { WatchEvent } from '../watch/watch-event.js';
 
 /**
- * Called for each key that changes. `keyString` is the key's bytes as a latin1 string. At least one of `before` and `entry`
- * is defined.
+ * Called for each key that changes. `keyString` is the key's bytes as a latin1 string. At least one of `before` and
+ * `entry` is defined.
  */
 export type OnChange = (keyString: string, before: Entry | undefined, entry: Entry | undefined) => void;
 

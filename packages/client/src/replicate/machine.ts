@@ -1,8 +1,8 @@
 /**
  * The state machine of a replicated object (`kv.replicate()`). The application supplies a JSON state and a
- * deterministic apply(state, command). Any process submits commands with applyCommand(), and every process runs them in log order
- * on its own instance. This file holds one instance's state and cached results. Both depend only on the
- * order of the commands, so they are identical in every process. No I/O.
+ * deterministic apply(state, command). Any process submits commands with applyCommand(), and every process runs them in
+ * log order on its own instance. This file holds one instance's state and cached results. Both depend only on the order
+ * of the commands, so they are identical in every process. No I/O.
  */
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';

@@ -262,7 +262,8 @@ async function streamLiveEvents(signal: AbortSignal): Promise<void> {
 }
 
 /**
- * The substitute for streamLiveEvents() without an admin token. The state of every member is derived from the endpoint's status.
+ * The substitute for streamLiveEvents() without an admin token. The state of every member is derived from the
+ * endpoint's status.
  */
 async function poll(signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {

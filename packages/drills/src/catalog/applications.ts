@@ -171,9 +171,9 @@ class LockHolderProcess {
 }
 
 /**
- * Checks in the history that only the holder of a lock wrote under it. `contenderPrefix` is the prefix of the contenders' keys.
- * The contender with the oldest key holds the lock, and the revision that created that key is its fencing token. `key`
- * is the key that holders write; its values begin with the writer's token.
+ * Checks in the history that only the holder of a lock wrote under it. `contenderPrefix` is the prefix of the
+ * contenders' keys. The contender with the oldest key holds the lock, and the revision that created that key is its
+ * fencing token. `key` is the key that holders write; its values begin with the writer's token.
  *
  * @returns `writes`: the number of writes. `tokens`: the number of distinct fencing tokens among them. `wrong`: a
  * description of the first write by a non-holder, or null

@@ -97,7 +97,9 @@ export class DataInvariantChecker {
    * For each revision, its plain puts and deletes as text, such as `put drill/3 c1.7`. Bank and counter are left out.
    */
   private readonly keyChangesByRevision = new Map<number, string>();
-  /** For each combination of balances, as formatted by `balancesText`, the last revision at which the accounts had it. */
+  /**
+   * For each combination of balances, as formatted by `balancesText`, the last revision at which the accounts had it.
+   */
   private readonly lastRevisionOfBalances = new Map<string, number>();
 
   constructor(

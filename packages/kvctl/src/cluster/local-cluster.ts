@@ -76,7 +76,7 @@ const LOCAL_CLUSTER = 'KVD_LOCAL_CLUSTER';
 const BAD_USAGE = 2;
 
 const EXIT_MEANINGS: Readonly<Record<number, string>> = {
-  [BAD_USAGE]: 'usage error, or the founding members differ from those in its data directory',
+  [BAD_USAGE]: 'usage error, or the initial members differ from those in its data directory',
   3: 'its data directory belongs to another replica or is locked',
   4: 'its storage failed',
   5: 'its port is in use',

@@ -101,7 +101,8 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
   // The line where the next row begins.
   let nextRowLine = line;
   // csv-parse is told to skip empty lines, which is much faster than reading them as rows. It reports only their
-  // running total. skipEmptyLines() advances `start` and `nextRowLine` past the empty lines that are new since its last call.
+  // running total. skipEmptyLines() advances `start` and `nextRowLine` past the empty lines that are new since its last
+  // call.
   let skipped = 0;
   const skipEmptyLines = (total: number): void => {
     for (; skipped < total; skipped++, nextRowLine++) {

@@ -188,7 +188,7 @@ export const OPTION_TABLE = {
   id: integer('set the id of this replica, unique in the cluster', 1, REPLICA_ID_MAX),
   data: parsed('store the data in this directory', 'the path of a directory', parsePath),
   peers: parsed(
-    'found a cluster of these members, ID=HOST:PORT,…; a witness ends in /witness; later starts use only the addresses',
+    'bootstrap a cluster with these members, ID=HOST:PORT,…; a witness ends in /witness; later starts use only the addresses',
     'a list ID=HOST:PORT,…, where the entry of a witness ends in /witness',
     reachable(parsePeers, addressesOfAll),
   ),

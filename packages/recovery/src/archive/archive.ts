@@ -9,7 +9,12 @@ import { fsErrorReason } from '@kvd/protocol';
 import { ArchiveError, BackupError } from '@kvd/storage';
 import { BackupDecoder } from '../backup/backup-decoder.js';
 import { checkBackup } from '../backup/backup-source.js';
-import { ArchiveDirectory, type BaseBackupName, isMissing, type SegmentName } from './archive-directory.js';
+import {
+  type ArchiveDirectory,
+  type BaseBackupName,
+  isMissing,
+  type SegmentName,
+} from './archive-directory.js';
 import { endOfSegment, readSegment } from './segments.js';
 import {
   type BaseBackup,

@@ -3,7 +3,7 @@
  * survivors of a lost cluster. The data directories of all members are created together, because they contain each
  * other's incarnations (the unique ids of data directories).
  *
- * In an ordinary new cluster, the initial members agree on their first configuration in slot 1 (`initialCluster` and
+ * In an ordinary new cluster, the initial members agree on their first configuration in slot 1 (`founding` and
  * `mayFound` in identity.json refer to that step). This cluster skips the step: its first configuration is written
  * directly into `BootstrapRequest.slot`. Every log starts out chosen and truncated (`cutThrough`) through that slot, so
  * phase 1 starts above it. A configuration normally takes effect alpha slots after its own, but the oldest one also

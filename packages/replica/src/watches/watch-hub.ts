@@ -198,7 +198,10 @@ export class WatchHub {
     this.starts.seal();
   }
 
-  /** Starts watches "from now" after the revision `startRevision`, or ends them if that revision could not be determined. */
+  /**
+   * Starts watches "from now" after the revision `startRevision`, or ends them if that revision could not be
+   * determined.
+   */
   private onStartRevision(
     watchers: readonly Watcher[],
     startRevision: Revision | CurrentRevisionError,

@@ -54,7 +54,7 @@ export function overrideProperty<T extends object, Name extends keyof T>(
 ): () => void {
   if (!(name in owner)) throw new PlantError(`cannot override ${String(name)}: no such property`);
   const original = Object.getOwnPropertyDescriptor(owner, name);
-  Object.defineProperty(owner, name, { get, set: () => undefined, configurable: true });
+  Object.defineProperty(owner, name, { get, set: () => {}, configurable: true });
   return () => {
     if (original === undefined) delete owner[name];
     else Object.defineProperty(owner, name, original);

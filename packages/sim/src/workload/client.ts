@@ -289,7 +289,10 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     this.clock.after(0, () => this.connect(this.random.pick(this.network.replicaIds)));
   }
 
-  /** Makes a new connection the current one. With `resendOutstanding`, requests unanswered on other connections are resent. */
+  /**
+   * Makes a new connection the current one. With `resendOutstanding`, requests unanswered on other connections are
+   * resent.
+   */
   private connect(to: ReplicaId, resendOutstanding = false): void {
     const connection: SimConnection = {
       to,

@@ -12,7 +12,9 @@ import type { ClockStamp } from './time-index.js';
 import { searchByTime, timeText, ambiguousTimeMessage } from './time-search.js';
 import { RevisionPartReader } from './revision-parts.js';
 
-/** The first pass samples the revisions: at most `SAMPLES_MAX` samples, at least `SAMPLE_STRIDE_MIN` revisions apart. */
+/**
+ * The first pass samples the revisions: at most `SAMPLES_MAX` samples, at least `SAMPLE_STRIDE_MIN` revisions apart.
+ */
 const SAMPLES_MAX = 128;
 const SAMPLE_STRIDE_MIN = 512;
 /** How far ahead the client's clock may be. */

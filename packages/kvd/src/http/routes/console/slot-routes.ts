@@ -68,8 +68,8 @@ export class SlotRoutes {
       const last = query.integer('last', 1, SLOT_COUNT_MAX) ?? DEFAULT_SLOT_COUNT;
       return this.#describe(Math.max(1, newest - last + 1), newest);
     }
-    // `changeRevision` is a revision. If no replica remembers its slot, get the operation id from the history and search the
-    // log for it. If that fails too, respond with what the history knows.
+    // `changeRevision` is a revision. If no replica remembers its slot, get the operation id from the history and
+    // search the log for it. If that fails too, respond with what the history knows.
     const recordedSlot = await collector.slotOf(changeRevision);
     if (recordedSlot !== null) return this.#describe(recordedSlot, recordedSlot, changeRevision);
     const historyEntry = await historyOf(call, changeRevision);
