@@ -54,7 +54,7 @@ test('an invalid option is rejected, and the message uses its camelCase name', a
     [{}, /^data is missing/],
     [{ data, tlsCrt: 'a' }, /no option 'tlsCrt'; did you mean 'tlsCert'\?$/],
     [{ data, 'tls-cert': 'a' }, /did you mean 'tlsCert'/],
-    [{ data, tlsCert: 'a' }, /^tlsCert needs tlsKey and tlsCa, too$/],
+    [{ data, tlsCert: 'a' }, /^tlsCert requires tlsKey and tlsCa$/],
     [{ data, electionTimeoutMs: '5' }, /^electionTimeoutMs must be an integer from 10 to 600000: not "5"/],
     [{ data, join: 'a:1', listen: '127.0.0.1:1' }, /^id is missing/],
     [{ data, listen: '0.0.0.0:15000' }, /specify advertise too$/],

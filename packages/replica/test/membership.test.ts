@@ -90,7 +90,7 @@ class Stage {
     const isEstablished = (): boolean => this.isEstablished;
     const history = live(
       { latest: () => this.latest, all: () => [this.latest] },
-      { from: () => [this.latest.configuration], lists: () => self.replicaId === 1 },
+      { from: () => [this.latest.configuration], listsMember: () => self.replicaId === 1 },
     );
     const node = live(
       {
