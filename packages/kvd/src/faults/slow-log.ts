@@ -1,7 +1,7 @@
 /**
  * Wraps the store of the Paxos log and adds latency to its writes, to show how a cluster behaves with a slow disk.
  * Records reach the real disk immediately, but the completion callback is delayed. Until then the replica must not send
- * messages that depend on the records (safety rule S1 of PROTOCOL.md, "Persist before sending").
+ * messages that depend on the records (safety rule S1 of PROTOCOL.md: persist before sending).
  */
 import type { Persist, RecoveredLog } from '@kvd/paxos';
 import type { Done, LogStore } from '@kvd/replica';

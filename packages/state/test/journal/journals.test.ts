@@ -406,7 +406,7 @@ t.test('pages list the entries in order, with their principal and time', async (
   await run(state, [del(`kvd/journal/a/${'355'.padStart(16, '0')}`)]);
   t.same(shown(await pageOf(state, 355, 1)), ['356 356'], 'one that somebody deleted is left out');
   await run(state, [delRange('kvd/journal/a/', `kvd/journal/a/${'400'.padStart(16, '0')}`)]);
-  await t.rejects(pageOf(state, 399), { code: 'KVD_COMPACTED', message: /is 400, not 399/ });
+  await t.rejects(pageOf(state, 399), { code: 'KVD_COMPACTED', message: /entry 399 .* the oldest is 400/ });
   t.same(shown(await pageOf(state, 0, 1)), ['400 400']);
   await run(state, [delRange('kvd/journal/a/', 'kvd/journal/a0')]);
   t.match(await pageOf(state), { entries: [], last: 700 });
