@@ -360,7 +360,7 @@ test('a deleted key that was resurrected under an earlier release is detected at
   toEarlierRelease(path);
   const again = await openDirectory(path, REQUEST);
   t.match(again.repairNotices, [
-    /^the state was dropped and is being rebuilt: .*(keys with hash|values stored apart)/,
+    /^the state was dropped and is being rebuilt: .*(keys with hash|out-of-line values)/,
   ]);
   t.equal(again.state.get(Buffer.from('key 7')), null);
   await again.close();

@@ -97,10 +97,10 @@ function openThere(path: string, bad: BadSectors, onWait = ''): Record<string, u
     const request = { ...${JSON.stringify(REQUEST)}, diskWait: { onWait } };
     const answer = await openDirectory(${JSON.stringify(path)}, request).then(
       async (opened) => {
-        const { identity, isNew, setAside, state } = opened;
+        const { identity, isNew, repairNotices, state } = opened;
         const { appliedThrough } = state;
         await opened.close();
-        return { incarnation: identity.incarnation, isNew, setAside, appliedThrough, waits };
+        return { incarnation: identity.incarnation, isNew, repairNotices, appliedThrough, waits };
       },
       ({ name, kind, message }) => ({ name, kind, message }));
     console.log(JSON.stringify(answer));`;
@@ -138,7 +138,7 @@ for (const [name, file] of Object.entries(OF_THE_STATE)) {
     t.match(openThere(path, bad), {
       incarnation,
       isNew: false,
-      setAside: [/^the state was dropped and is being rebuilt: .*cannot be read: EIO/],
+      repairNotices: [/^the state was dropped and is being rebuilt: .*cannot be read: EIO/],
       appliedThrough: 0,
     });
   });
@@ -160,7 +160,7 @@ for (const [name, file] of Object.entries(OF_THE_LOG)) {
     const { ino } = statSync(spoilt);
     bad.spoil(spoilt);
     const opened = openThere(path, bad);
-    t.match(opened, { isNew: true, setAside: [/cannot be read: EIO/], appliedThrough: 0 });
+    t.match(opened, { isNew: true, repairNotices: [/cannot be read: EIO/], appliedThrough: 0 });
     t.not(opened.incarnation, incarnation);
     const aside = readdirSync(join(path, 'set-aside'), { recursive: true, encoding: 'utf8' });
     t.ok(
@@ -208,7 +208,7 @@ test('if every read fails, the disk is treated as offline: startup waits and cha
   for (const entry of readdirSync(path, { recursive: true, withFileTypes: true }))
     if (entry.isFile()) bad.spoil(join(entry.parentPath, entry.name));
   const opened = openThere(path, bad, "writeFileSync(process.env.BAD_SECTORS, '');");
-  t.match(opened, { incarnation, isNew: false, setAside: [], appliedThrough: 10 });
+  t.match(opened, { incarnation, isNew: false, repairNotices: [], appliedThrough: 10 });
   t.match(opened['waits'], [/^the disk is not responding \(EIO/]);
 });
 
@@ -220,7 +220,7 @@ test('if LevelDB aborts the check because it cannot create a thread, startup wai
   const bad = new BadSectors(t);
   bad.takeThreads();
   const opened = openThere(path, bad, 'rmSync(process.env.NO_THREADS, { force: true });');
-  t.match(opened, { incarnation, isNew: false, setAside: [], appliedThrough: 20 });
+  t.match(opened, { incarnation, isNew: false, repairNotices: [], appliedThrough: 20 });
   t.match(opened['waits'], [/ended early \(SIGABRT: pthread create/]);
 });
 
@@ -232,7 +232,7 @@ test('a marker file for the next start takes effect even if it is unreadable', {
     bad.spoil(join(path, name));
   };
   note('state-condemned');
-  t.match(openThere(path, bad), { incarnation, setAside: [/state-condemned cannot be read/] });
+  t.match(openThere(path, bad), { incarnation, repairNotices: [/state-condemned cannot be read/] });
   note('removed');
   t.match(openThere(path, bad), { name: 'DirectoryError', kind: 'removed' });
 });
@@ -241,7 +241,7 @@ test('an unreadable marker file that is only an optimization has no effect', { s
   const { path, incarnation } = await used(t);
   const bad = new BadSectors(t);
   for (const part of ['log', 'state', 'values']) bad.spoil(join(path, part, 'IN-ORDER'));
-  t.match(openThere(path, bad), { incarnation, isNew: false, setAside: [], appliedThrough: 10 });
+  t.match(openThere(path, bad), { incarnation, isNew: false, repairNotices: [], appliedThrough: 10 });
 });
 
 test('recovery copies what is readable and fills the rest with zeros', { skip }, async (t) => {

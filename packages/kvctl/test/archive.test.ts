@@ -95,7 +95,9 @@ test('a restore point is selected by timestamp; a gap is reported, and no revisi
 
   // The gap alone causes exit code 1. A flipped bit is also detected, and its file is named.
   t.match(await archiver.kvctl('check'), { code: 1, stdout: /"damages":\[\]/ });
-  const name = readdirSync(archiver.directory).findLast((file) => file.endsWith('.part')) ?? '';
+  // The restore below needs the last segment before the gap, which begins before slot 50. One after the gap may exist.
+  const isBeforeGap = (file: string): boolean => Number(/^log-(\d+)-\d+\.part$/.exec(file)?.[1]) < 50;
+  const name = readdirSync(archiver.directory).findLast(isBeforeGap) ?? '';
   const file = path.join(archiver.directory, name);
   const bytes = readFileSync(file);
   const middle = Math.floor(bytes.length / 2);
