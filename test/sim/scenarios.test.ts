@@ -67,7 +67,7 @@ const CHANGED: Readonly<Record<string, RegExp>> = {
   'a removed replica stops': /exits: it was removed/,
   'a removed replica is not started again': /cannot start: .*removed/,
   'a witness skips slots': /snapshot-installed .*"stateHash":""/,
-  'the operator readmits a replica': /operator .*wants .*readmit/,
+  'the operator readmits a replica': /operator .*requests .*readmit/,
 };
 
 /** Seeds that currently cover most changes. If their plans change, the test continues with other seeds. */
