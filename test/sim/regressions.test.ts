@@ -57,6 +57,7 @@ const SEEDS: readonly (readonly [number, number | null, string | null])[] = [
   [236767788, null, null],
   [669141378, null, null],
   [4287456660, null, null],
+  [1658821090, null, null],
   [64, 3, 'joiner-crashes'],
   [6, null, 'witness-joins'],
   [4, null, 'members-come-and-go'],

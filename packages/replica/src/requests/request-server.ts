@@ -8,7 +8,15 @@
  * Only a request that is safe to repeat is retried: a read, or a mutation with a session or an idempotency key. Every
  * request gets a response, at the latest when it times out.
  */
-import type { Ballot, ChosenEntry, PaxosNode, Ready, ReplicaId, Slot } from '@kvd/paxos';
+import {
+  type Ballot,
+  type ChosenEntry,
+  memberOf,
+  type PaxosNode,
+  type Ready,
+  type ReplicaId,
+  type Slot,
+} from '@kvd/paxos';
 import {
   type CommandResult,
   type ErrorCode,
@@ -418,7 +426,10 @@ export class RequestServer {
     const code = response.type === 'error' ? response.code : null;
     const isLost = code === 'KVD_OUTCOME_UNKNOWN';
     pending.mayHaveEffect ||= isLost;
-    if (code === 'KVD_UNAVAILABLE' || code === 'KVD_TIMEOUT') {
+    if (response.type === 'error' && code === 'KVD_UNAVAILABLE' && this.isForwardingForbidden) {
+      // Another attempt from here would be refused too. The client is told why, and tries another replica.
+      pending.fail(code, response.message);
+    } else if (code === 'KVD_UNAVAILABLE' || code === 'KVD_TIMEOUT') {
       // The leader is certain that this attempt had no effect, so it may be retried until the request times out.
       this.awaitingLeader.push(pending);
     } else if (response.type === 'error' && isLost && pending.retrySafe) {
@@ -427,6 +438,13 @@ export class RequestServer {
       pending.holdResponse(response);
       this.deferredResponses.add(pending, appliedThrough);
     }
+  }
+
+  /** With authentication enabled, the leader accepts forwarded requests only from members (peer-inbox.ts). */
+  private get isForwardingForbidden(): boolean {
+    const { latest } = this.node.history;
+    if (!this.state.authState.enabled || latest === undefined) return false;
+    return memberOf(latest.configuration, this.deps.identity) === undefined;
   }
 
   /** Called when the leader has changed, or the connection to it has closed. Requests in flight to it may be lost. */
