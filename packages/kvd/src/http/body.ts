@@ -13,14 +13,15 @@ import { ConcurrencyGate } from '../flow-control/concurrency-gate.js';
 import { MIB } from '../options/units.js';
 
 const BUDGET_BYTES = 256 * MIB;
-const WAIT_MS = 10_000;
+/** How long a large body may wait for its share of the budget. */
+const BUDGET_WAIT_MS = 10_000;
 /** A body up to this size does not count against the memory budget. */
 const SMALL_BYTES = 16 * 1024;
 
 /** Shared by all ports of the process. */
 const LARGE_BODIES = new ConcurrencyGate(
   BUDGET_BYTES,
-  WAIT_MS,
+  BUDGET_WAIT_MS,
   `too many large request bodies are being received (limit: ${BUDGET_BYTES / MIB} MiB); try again`,
 );
 
@@ -37,51 +38,53 @@ export function readBody(
   largeBodies: ConcurrencyGate = LARGE_BODIES,
 ): Promise<Buffer> {
   return new Promise((resolve, reject) => {
-    // 0 for a chunked body, whose length is unknown. `declared || …` below falls back to a bound for that case.
-    const declared = Number(request.headers['content-length'] ?? 0);
-    let body = Buffer.allocUnsafe(Math.min(declared, SMALL_BYTES));
-    let length = 0;
+    // 0 for a chunked body, whose length is unknown. `contentLength || …` below falls back to a bound for that case.
+    const contentLength = Number(request.headers['content-length'] ?? 0);
+    let body = Buffer.allocUnsafe(Math.min(contentLength, SMALL_BYTES));
+    let receivedBytes = 0;
     let isSettled = false;
     let hasRequestedMemory = false;
     let releaseMemory: (() => void) | null = null;
-    const settle = (finish: () => void): void => {
+    const settle = (resolveOrReject: () => void): void => {
       if (isSettled) return;
       isSettled = true;
       releaseMemory?.();
       request.off('data', onData).off('end', onEnd).off('close', onDisconnect).off('error', onDisconnect);
       request.on('error', () => undefined);
-      finish();
+      resolveOrReject();
     };
     const fail = (error: unknown): void => settle(() => reject(error));
-    const tooLarge = (): void =>
+    const failTooLarge = (): void =>
       fail(new KvdError('KVD_TOO_LARGE', `the body is larger than ${bytesMax} bytes`));
     const onDisconnect = (): void => fail(new KvdError('KVD_CLOSED', 'the client closed the connection'));
     const reserveMemory = async (): Promise<void> => {
       hasRequestedMemory = true;
       request.pause();
-      const release = await largeBodies.acquire(tokenOf(request), declared || bytesMax);
+      const release = await largeBodies.acquire(tokenOf(request), contentLength || bytesMax);
       if (isSettled) return release();
       releaseMemory = release;
       request.resume();
     };
     const onData = (chunk: Buffer): void => {
-      const neededBytes = length + chunk.length;
-      if (neededBytes > bytesMax) return tooLarge();
+      const neededBytes = receivedBytes + chunk.length;
+      if (neededBytes > bytesMax) return failTooLarge();
       // Copy into one buffer, because many small chunks would use more memory than their contents.
       if (neededBytes > body.length) {
-        const grown = Buffer.allocUnsafe(declared || Math.min(bytesMax, 2 * neededBytes));
-        body.copy(grown, 0, 0, length);
+        const grown = Buffer.allocUnsafe(contentLength || Math.min(bytesMax, 2 * neededBytes));
+        body.copy(grown, 0, 0, receivedBytes);
         body = grown;
       }
-      chunk.copy(body, length);
-      length = neededBytes;
+      chunk.copy(body, receivedBytes);
+      receivedBytes = neededBytes;
       // Reserve memory once the body turns out to be large, unless all of it has already arrived.
-      if (!hasRequestedMemory && neededBytes > SMALL_BYTES && neededBytes !== declared)
+      if (!hasRequestedMemory && neededBytes > SMALL_BYTES && neededBytes !== contentLength)
         reserveMemory().catch(fail);
     };
     const onEnd = (): void =>
-      settle(() => resolve(length === body.length ? body : Buffer.from(body.subarray(0, length))));
-    if (declared > bytesMax) return tooLarge();
+      settle(() =>
+        resolve(receivedBytes === body.length ? body : Buffer.from(body.subarray(0, receivedBytes))),
+      );
+    if (contentLength > bytesMax) return failTooLarge();
     // The client may have disconnected while the request was queued.
     if (request.destroyed) return onDisconnect();
     if (expectsContinue) response.writeContinue();

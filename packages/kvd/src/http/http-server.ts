@@ -7,7 +7,8 @@
  * concurrency limits. The concurrency limits are accounted per auth token, so that one client cannot starve the others.
  *
  * A "listing" is a request that reads many entries, such as a scan. Listings have a lower concurrency limit of their
- * own. A "refusal" is the reason for rejecting a request; null means that the request is allowed.
+ * own. A "refusal" is the reason for rejecting a request; null means that the request is allowed. An Exchange is one
+ * request with its response, until the response is sent or the connection closes.
  */
 import {
   createServer,
@@ -40,7 +41,7 @@ import { exceptionResponse, sendResponse } from './respond.js';
 import { type RouteTargets, route } from './router.js';
 
 /** The number of refused connections between two log lines. */
-const DROPS_PER_LINE = 1_000;
+const DROPS_PER_LOG_LINE = 1_000;
 /** A scan's URL may hold three keys (prefix, from, to), each up to 12 KiB when percent-encoded. */
 const HEADER_BYTES_MAX = 48 * 1024;
 
@@ -49,9 +50,9 @@ const UNLIMITED_PATHS = new Set(['/livez', '/readyz', '/metrics']);
 /** Paths for health probes, which have no client certificate. Their responses reveal nothing about the data. */
 const HEALTH_PATHS = new Set(['/livez', '/readyz']);
 /** Paths whose responses have many entries. */
-const LISTINGS = new Set(['/v1/kv', '/v1/history', '/v1/folders', '/v1/search']);
+const LISTING_PATHS = new Set(['/v1/kv', '/v1/history', '/v1/folders', '/v1/search']);
 /** Counts as a listing although it is a POST, because it reads all entries of its range twice. */
-const RESTORE = '/v1/restore';
+const RESTORE_PATH = '/v1/restore';
 const NO_WEBSOCKET: RawHttpError = [404, 'Not Found', 'KVD_NOT_FOUND', 'WebSockets are served at /client'];
 /**
  * The maximum number of log lines per second about one token's rejected requests. Each address without a valid token
@@ -96,22 +97,23 @@ export class HttpServer {
   /** Null without TLS. */
   readonly #tls: TlsPort | null;
   /** The HTTP connections, with their pending requests. */
-  readonly #sockets = new Map<Socket, RequestPipeline>();
-  readonly #listings: ConcurrencyGate;
+  readonly #pipelines = new Map<Socket, RequestPipeline>();
+  /** Limits the concurrent listings. Further listings are queued. */
+  readonly #listingGate: ConcurrencyGate;
   readonly #refusalLog: RefusalLog;
-  /** The in-flight requests of authorized clients. */
-  readonly #inFlight: CapacityLimiter;
+  /** Limits the concurrent requests of authorized clients. */
+  readonly #requestLimiter: CapacityLimiter;
   /** The number of unfinished requests, including those that are queued or not yet authorized. */
-  #active = 0;
+  #unfinishedRequests = 0;
   /** The number of connections that node:http has refused because of the connection limit. */
-  #dropped = 0;
+  #droppedConnections = 0;
 
   constructor(ports: HttpServerPorts, limits: HttpLimits = DEFAULT_HTTP_LIMITS) {
     this.#ports = ports;
     this.#limits = limits;
-    this.#inFlight = new CapacityLimiter(limits.requests);
+    this.#requestLimiter = new CapacityLimiter(limits.requests);
     this.#refusalLog = new RefusalLog((fields) => ports.log('warn', 'request-refused', fields));
-    this.#listings = new ConcurrencyGate(
+    this.#listingGate = new ConcurrencyGate(
       limits.listings,
       limits.listingWaitMs,
       `too many concurrent scans and history reads (limit: ${limits.listings})`,
@@ -162,7 +164,7 @@ export class HttpServer {
 
   /** The number of HTTP requests in flight. */
   get activeRequests(): number {
-    return this.#active;
+    return this.#unfinishedRequests;
   }
 
   /** Binds the port. Resolves with the IP address and port, or rejects with Node's error (EADDRINUSE, …). */
@@ -178,7 +180,7 @@ export class HttpServer {
   close(graceMs: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = setTimeout(() => {
-        for (const socket of this.#sockets.keys()) socket.destroy();
+        for (const socket of this.#pipelines.keys()) socket.destroy();
       }, graceMs);
       this.#server.close(() => {
         clearTimeout(timer);
@@ -187,17 +189,17 @@ export class HttpServer {
       });
       this.#tls?.close();
       this.#server.closeIdleConnections();
-      if (this.#active === 0) for (const socket of this.#sockets.keys()) socket.destroy();
+      if (this.#unfinishedRequests === 0) for (const socket of this.#pipelines.keys()) socket.destroy();
     });
   }
 
   #onConnection(socket: Socket): void {
     // #reparseWithoutUpgrade() emits a known connection again.
-    if (this.#sockets.has(socket)) return;
+    if (this.#pipelines.has(socket)) return;
     const pipeline = new RequestPipeline();
-    this.#sockets.set(socket, pipeline);
+    this.#pipelines.set(socket, pipeline);
     socket.once('close', () => {
-      this.#sockets.delete(socket);
+      this.#pipelines.delete(socket);
       pipeline.abort();
     });
   }
@@ -208,7 +210,7 @@ export class HttpServer {
    * may have been executed.
    */
   #refuseBadHttp(error: NodeJS.ErrnoException, socket: Socket): void {
-    if (error.code === 'ECONNRESET' || !socket.writable || this.#sockets.get(socket)?.hasPendingResponse) {
+    if (error.code === 'ECONNRESET' || !socket.writable || this.#pipelines.get(socket)?.hasPendingResponse) {
       socket.destroy();
       return;
     }
@@ -217,19 +219,19 @@ export class HttpServer {
 
   /** Logs refused connections only now and then, because there may be many. */
   #onDrop(): void {
-    this.#dropped += 1;
-    if (this.#dropped % DROPS_PER_LINE !== 1) return;
+    this.#droppedConnections += 1;
+    if (this.#droppedConnections % DROPS_PER_LOG_LINE !== 1) return;
     const { connections } = this.#limits;
-    this.#ports.log('warn', 'connections-refused', { refused: this.#dropped, connections });
+    this.#ports.log('warn', 'connections-refused', { refused: this.#droppedConnections, connections });
   }
 
   async #handle(request: IncomingMessage, response: ServerResponse, expectsContinue: boolean): Promise<void> {
     // A request that was still buffered when the connection was closed.
     if (request.socket.destroyed) return;
     const exchange = new Exchange(request, response);
-    this.#active += 1;
+    this.#unfinishedRequests += 1;
     exchange.onFinished(() => {
-      this.#active -= 1;
+      this.#unfinishedRequests -= 1;
     });
     let passedOriginCheck = false;
     response.once('close', () => {
@@ -239,22 +241,24 @@ export class HttpServer {
       if (response.statusCode === 403) this.#logRefusal(request, 'permission denied', passedOriginCheck);
     });
     // The pipelined requests on this connection that must finish before this one starts.
-    const earlier = this.#sockets.get(request.socket)?.add(exchange) ?? [];
-    if (this.#closeLongestPipeline(request.socket)) return;
+    const earlierRequests = this.#pipelines.get(request.socket)?.add(exchange) ?? [];
+    const wasClosed = this.#closeLongestPipeline(request.socket);
+    if (wasClosed) return;
     const path = pathOf(request);
     try {
+      // False for a CORS preflight request, which the check has answered. A forbidden origin throws.
       if (!enforceOriginCheck(request, response, path, this.#ports.originRules)) return;
       passedOriginCheck = true;
       const refusal = HEALTH_PATHS.has(path) ? null : this.#tls?.certificateRefusalOf(request.socket);
       if (refusal) throw refusal;
-      if (earlier.length > 0) await allFinished(earlier);
+      if (earlierRequests.length > 0) await allFinished(earlierRequests);
       // The client disconnected while the request was waiting.
       if (request.socket.destroyed) return;
       // The router runs the callback once the request is authorized, before the handler.
       await route(this.#ports.targets, request, response, expectsContinue, (token) => {
         this.#ports.connections?.markAuthenticated(request.socket, token);
         if (!UNLIMITED_PATHS.has(path)) this.#acquireRequestSlot(exchange, token);
-        const needsListingSlot = path === RESTORE || (exchange.isRead && isListing(path, request));
+        const needsListingSlot = path === RESTORE_PATH || (exchange.isRead && isListing(path, request));
         return needsListingSlot ? this.#acquireListingSlot(exchange, token) : undefined;
       });
     } catch (error) {
@@ -268,11 +272,11 @@ export class HttpServer {
    */
   #closeLongestPipeline(socket: Socket): boolean {
     const { pendingPerConnection, pendingTotal } = this.#limits;
-    const lengthOf = (candidate: Socket): number => this.#sockets.get(candidate)?.exchanges.size ?? 0;
+    const lengthOf = (candidate: Socket): number => this.#pipelines.get(candidate)?.exchanges.size ?? 0;
     let longest = socket;
     if (lengthOf(socket) <= pendingPerConnection) {
-      if (this.#active <= pendingTotal) return false;
-      for (const candidate of this.#sockets.keys())
+      if (this.#unfinishedRequests <= pendingTotal) return false;
+      for (const candidate of this.#pipelines.keys())
         if (lengthOf(candidate) > lengthOf(longest)) longest = candidate;
       // Connections with a single request are bounded by the connection limit. A connection that is already closed will
       // free its requests shortly.
@@ -287,7 +291,7 @@ export class HttpServer {
   }
 
   async #acquireListingSlot(exchange: Exchange, token: TokenId): Promise<void> {
-    exchange.onFinished(await this.#listings.acquire(token));
+    exchange.onFinished(await this.#listingGate.acquire(token));
     await yieldToOtherStreams();
   }
 
@@ -296,10 +300,10 @@ export class HttpServer {
    * @throws KvdError KVD_OVERLOADED if the token has too many requests in flight
    */
   #acquireRequestSlot(exchange: Exchange, token: TokenId): void {
-    const inFlight = this.#inFlight;
-    if (!inFlight.hasCapacity(token))
-      throw new KvdError('KVD_OVERLOADED', `too many concurrent requests (limit: ${inFlight.max})`);
-    exchange.onFinished(inFlight.acquire(token));
+    const limiter = this.#requestLimiter;
+    if (!limiter.hasCapacity(token))
+      throw new KvdError('KVD_OVERLOADED', `too many concurrent requests (limit: ${limiter.max})`);
+    exchange.onFinished(limiter.acquire(token));
   }
 
   #fail(request: IncomingMessage, response: ServerResponse, error: unknown): void {
@@ -315,7 +319,7 @@ export class HttpServer {
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    const pipeline = this.#sockets.get(request.socket);
+    const pipeline = this.#pipelines.get(request.socket);
     if (!offersWebSocket(request)) {
       void allFinished([...(pipeline?.exchanges ?? [])]).then(() =>
         this.#reparseWithoutUpgrade(request, socket, head),
@@ -332,25 +336,28 @@ export class HttpServer {
     // Until the handler has the socket, nothing else listens for its errors.
     const onError = (): void => void socket.destroy();
     socket.on('error', onError);
-    const finish = (refusal: RawHttpError | null): void => {
+    const acceptOrRefuse = (refusal: RawHttpError | null): void => {
       if (refusal !== null || handler === undefined) return sendRawError(socket, refusal ?? NO_WEBSOCKET);
       socket.off('error', onError);
-      this.#sockets.delete(request.socket);
+      this.#pipelines.delete(request.socket);
       // Other replicas authenticate later, with the first message on the WebSocket (the hello).
       if (path !== '/peer') this.#ports.connections?.markAuthenticated(request.socket, tokenOf(request));
       handler(request, socket, head);
     };
     const refusal = this.#webSocketRefusalOf(request, path);
-    const authenticated = path === '/client' && refusal === null ? this.#authenticateClient(request) : null;
-    if (authenticated === null) finish(refusal);
-    else void authenticated.then(finish);
+    const pendingRefusal = path === '/client' && refusal === null ? this.#authenticateClient(request) : null;
+    if (pendingRefusal === null) acceptOrRefuse(refusal);
+    else void pendingRefusal.then(acceptOrRefuse);
   }
 
-  /** Checks that a connecting client has a valid token. Null, returned directly or through the promise, means yes. */
+  /**
+   * Checks the token of a client that opens a WebSocket. Returns null if the token is accepted at once. Otherwise
+   * returns a promise of the error to send, or of null if the token turns out to be valid.
+   */
   #authenticateClient(request: IncomingMessage): Promise<RawHttpError | null> | null {
-    const authenticated = this.#ports.targets.authorizer.refusalOf(ANY_TOKEN, tokenOf(request));
-    if (authenticated === null) return null;
-    return authenticated.then((refusal) => {
+    const pendingRefusal = this.#ports.targets.authorizer.refusalOf(ANY_TOKEN, tokenOf(request));
+    if (pendingRefusal === null) return null;
+    return pendingRefusal.then((refusal) => {
       if (refusal === null) return null;
       this.#logRefusal(request, refusal.message);
       return [401, 'Unauthorized', 'KVD_UNAUTHENTICATED', refusal.message];
@@ -371,8 +378,8 @@ export class HttpServer {
       return;
     }
     const token = tokenOf(request);
-    const by = this.#ports.nameOf?.(token) ?? '';
-    const fields = { by, remoteAddress, method, url, reason };
+    const tokenName = this.#ports.nameOf?.(token) ?? '';
+    const fields = { by: tokenName, remoteAddress, method, url, reason };
     this.#refusalLog.record(token || remoteAddress, REFUSAL_LINES_MAX, `${remoteAddress} ${url}`, fields);
   }
 
@@ -414,7 +421,7 @@ function offersWebSocket({ headers }: IncomingMessage): boolean {
  * counts, unless `?follow` makes the response endless.
  */
 function isListing(path: string, { url = '' }: IncomingMessage): boolean {
-  return LISTINGS.has(path) || (path.startsWith('/v1/journals/') && !/[?&]follow\b(?!=false)/.test(url));
+  return LISTING_PATHS.has(path) || (path.startsWith('/v1/journals/') && !/[?&]follow\b(?!=false)/.test(url));
 }
 
 function hasBody({ headers }: IncomingMessage): boolean {
@@ -422,6 +429,6 @@ function hasBody({ headers }: IncomingMessage): boolean {
 }
 
 function pathOf({ url = '' }: IncomingMessage): string {
-  const mark = url.indexOf('?');
-  return mark < 0 ? url : url.slice(0, mark);
+  const queryStart = url.indexOf('?');
+  return queryStart < 0 ? url : url.slice(0, queryStart);
 }

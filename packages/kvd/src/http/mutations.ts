@@ -46,7 +46,7 @@ export function prepareMutation(
   const idempotencyKey = idempotencyKeyOf(request);
   const { principal, reason: clientReason } = noteOf(request);
   const reason = reasonOf(clientReason);
-  const client = request.socket;
+  const clientSocket = request.socket;
   return async (mutation, render = renderFullResult) => {
     const encode = (origin: Origin): Uint8Array => {
       // A `noted` command wraps the write with its author (`principal`) and reason, if the client gave either.
@@ -56,10 +56,13 @@ export function prepareMutation(
         : encodeCommand({ type: 'noted', principal, reason, command });
     };
     if (idempotencyKey === undefined)
-      return renderOutcome(await requester.session.mutate(timeoutMs, encode, client), render);
+      return renderOutcome(await requester.session.mutate(timeoutMs, encode, clientSocket), render);
     // A `keyed` command wraps the write with its idempotency key, so the write needs no session (NO_ORIGIN).
     const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encode(NO_ORIGIN) });
-    return renderOutcome(await requester.request({ type: 'mutate', timeoutMs, command }, client), render);
+    return renderOutcome(
+      await requester.request({ type: 'mutate', timeoutMs, command }, clientSocket),
+      render,
+    );
   };
 }
 

@@ -104,8 +104,8 @@ export function createOriginRules(
 /** The origins of the pages that the member at `address` serves. A loopback address also counts as `localhost`. */
 function originsOf(scheme: string, address: string): readonly (string | null)[] {
   const { host, port } = parseAddress(address);
-  const local = isLoopback(host) ? [`${scheme}://localhost:${port}`] : [];
-  return [`${scheme}://${address}`, ...local].map(originIn);
+  const localhostOrigins = isLoopback(host) ? [`${scheme}://localhost:${port}`] : [];
+  return [`${scheme}://${address}`, ...localhostOrigins].map(originIn);
 }
 
 export function checkOrigin(request: RequestOrigin, rules: OriginRules): OriginDecision {
@@ -117,14 +117,14 @@ export function checkOrigin(request: RequestOrigin, rules: OriginRules): OriginD
   }
   if (!isFromPage) return { type: 'taken' };
   // The normalized origin of the requesting page, or '' if `Origin` is missing or invalid.
-  const page = originIn(origin ?? '') ?? '';
-  const isMemberOrigin = rules.isMemberOrigin?.(page) === true && !isSameOrigin(request);
-  if (origin !== undefined && (rules.origins.has(page) || isMemberOrigin)) {
+  const pageOrigin = originIn(origin ?? '') ?? '';
+  const isMemberOrigin = rules.isMemberOrigin?.(pageOrigin) === true && !isSameOrigin(request);
+  if (origin !== undefined && (rules.origins.has(pageOrigin) || isMemberOrigin)) {
     if (method === 'OPTIONS' && preflightMethod !== undefined) return { type: 'preflight', origin };
     return { type: 'shared', origin, isMemberOrigin };
   }
-  const isLink = request.path === CONSOLE_PATH && method === 'GET' && origin === undefined;
-  if (isLink || isSameOrigin(request)) return { type: 'taken' };
+  const isLinkToConsole = request.path === CONSOLE_PATH && method === 'GET' && origin === undefined;
+  if (isLinkToConsole || isSameOrigin(request)) return { type: 'taken' };
   return { type: 'refused', message: crossOriginMessage(origin) };
 }
 
@@ -148,16 +148,16 @@ function isSameOrigin({ host = '', origin, site }: RequestOrigin): boolean {
   // 'none' means that the user started the request, by typing the address or opening a bookmark.
   if (site !== undefined && site !== 'none') return false;
   if (origin === undefined) return true;
-  const page = originIn(origin);
-  if (page === null || hostIn(host) === null) return false;
+  const pageOrigin = originIn(origin);
+  if (pageOrigin === null || hostIn(host) === null) return false;
   // A proxy may terminate TLS in front of this replica, so use the scheme of the page.
-  return page === originIn(`${page.slice(0, page.indexOf(':'))}://${host}`);
+  return pageOrigin === originIn(`${pageOrigin.slice(0, pageOrigin.indexOf(':'))}://${host}`);
 }
 
 function crossOriginMessage(origin: string | undefined): string {
-  const page = originIn(origin ?? '');
-  if (page !== null)
-    return `pages of ${page} may not use this replica: to allow them, start kvd with --allow-origin ${page}`;
+  const pageOrigin = originIn(origin ?? '');
+  if (pageOrigin !== null)
+    return `pages of ${pageOrigin} may not use this replica: to allow them, start kvd with --allow-origin ${pageOrigin}`;
   return 'cross-origin request from a page that this replica did not serve: enter the address in the browser directly, or start kvd with --allow-origin URL to allow your own pages';
 }
 

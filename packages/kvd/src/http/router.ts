@@ -5,6 +5,8 @@
  * A client authenticates with a token. Routes require NO_PERMISSIONS (open to all), ANY_TOKEN (any valid token),
  * ANY_WRITE (write access to some key), BACKUP or ADMIN. refusalOf() returns why a token is denied, or null if it is
  * allowed.
+ *
+ * The "replica" is the part of this process that runs Paxos and serves reads and writes. The "daemon" is the rest.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import {
@@ -149,9 +151,13 @@ const pointInTime =
     return handler(call, targets);
   };
 
+/** Whether this replica belongs to a development cluster that only this machine can reach. */
 const isLocal = (call: HttpCall, { local }: RouteTargets): boolean => local?.isAvailableFor(call) ?? false;
 
-/** A path that ends with a slash matches everything below it. Each method needs a description in openapi/operations. */
+/**
+ * A path that ends with a slash matches everything below it. `*` stands for one id. Each method needs a description in
+ * openapi/operations.
+ */
 const ROUTES: Readonly<Record<string, Route>> = {
   // These four ignore query parameters, because probes and scrapers add their own.
   '/livez': {
@@ -304,10 +310,10 @@ async function serveOpenApiDocument(): Promise<HttpResponse> {
 /** Every method and path that ROUTES serves. */
 export function listEndpoints(): Endpoint[] {
   return Object.entries(ROUTES).flatMap(([routePath, route]) => {
-    const base = routePath.endsWith('/') ? `${routePath}*` : routePath;
+    const basePath = routePath.endsWith('/') ? `${routePath}*` : routePath;
     return (route.subroutes ?? methodsOf(route)).map((subroute) => {
-      const [method = '', rest = ''] = subroute.split(' ');
-      const path = base + rest.replace('/ID', '/*');
+      const [method = '', subpath = ''] = subroute.split(' ');
+      const path = basePath + subpath.replace('/ID', '/*');
       return { method, path, access: accessOf(requiredPermissionsOfRoute(method, path)) };
     });
   });
@@ -330,10 +336,10 @@ function findRoute(path: string): readonly [Route | undefined, string] {
   const route = ROUTES[path];
   if (route !== undefined && !path.endsWith('/')) return [route, ''];
   const [pathPrefix = ''] = /^\/v1\/[a-z]+\//.exec(path) ?? [];
-  const tail = path.slice(pathPrefix.length);
-  if (pathPrefix === '/v1/leases/' && tail.endsWith(KEEP_ALIVE))
-    return [ROUTES[`${pathPrefix}*${KEEP_ALIVE}`], tail.slice(0, -KEEP_ALIVE.length)];
-  return [ROUTES[pathPrefix], tail];
+  const pathKey = path.slice(pathPrefix.length);
+  if (pathPrefix === '/v1/leases/' && pathKey.endsWith(KEEP_ALIVE))
+    return [ROUTES[`${pathPrefix}*${KEEP_ALIVE}`], pathKey.slice(0, -KEEP_ALIVE.length)];
+  return [ROUTES[pathPrefix], pathKey];
 }
 
 /** @param method as in the request, with GET for HEAD */
@@ -357,14 +363,14 @@ export async function route(
   expectsContinue: boolean,
   admit: (token: TokenId) => Promise<void> | undefined,
 ): Promise<void> {
-  const target = originForm(request.url ?? '');
-  const mark = target.indexOf('?');
-  const path = mark < 0 ? target : target.slice(0, mark);
-  const rawQuery = mark < 0 ? '' : target.slice(mark + 1);
+  const pathAndQuery = originForm(request.url ?? '');
+  const queryStart = pathAndQuery.indexOf('?');
+  const path = queryStart < 0 ? pathAndQuery : pathAndQuery.slice(0, queryStart);
+  const rawQuery = queryStart < 0 ? '' : pathAndQuery.slice(queryStart + 1);
   const method = request.method === 'HEAD' ? 'GET' : (request.method ?? '');
   // The web console's static files need no token.
-  const page = method === 'GET' ? await pageResponse(path, request.headers) : null;
-  if (page !== null) return sendResponse(request, response, page);
+  const consoleFile = method === 'GET' ? await pageResponse(path, request.headers) : null;
+  if (consoleFile !== null) return sendResponse(request, response, consoleFile);
   const token = tokenOf(request);
   const requiredPermissions = requiredPermissionsOfRoute(method, path);
   const refusal = await targets.authorizer.refusalOf(requiredPermissions, token);
@@ -372,12 +378,12 @@ export async function route(
     // /v1/status and /metrics have a reduced response for clients without a token. Prometheus gets it even with a bad
     // token, because it would otherwise report the replica as down.
     const isScrape = path === '/metrics' && 'x-prometheus-scrape-timeout-seconds' in request.headers;
-    const anonymous =
+    const reducedResponse =
       method === 'GET' && (token === NO_TOKEN || isScrape) ? anonymousResponse(targets, path, request) : null;
-    if (anonymous === null) throw new KvdError(refusal.code, refusal.message);
-    return sendResponse(request, response, anonymous);
+    if (reducedResponse === null) throw new KvdError(refusal.code, refusal.message);
+    return sendResponse(request, response, reducedResponse);
   }
-  const [matchedRoute, tail] = findRoute(path);
+  const [matchedRoute, pathKey] = findRoute(path);
   // The replica rate-limits the requests that reach it. Those that the daemon answers itself are charged here.
   const rateLimitMessage =
     matchedRoute?.requiredPermissions !== undefined ? targets.replica.chargeRateLimit(token) : null;
@@ -385,15 +391,16 @@ export async function route(
   if (requiredPermissions.length > 0) await admit(token);
 
   // ?key= is for keys that a path cannot express: every URL library treats the key `..` as the parent directory.
-  const { rawKey, rest } = path === '/v1/kv' ? splitKey(rawQuery) : { rawKey: undefined, rest: rawQuery };
+  const { rawKey, rest: remainingQuery } =
+    path === '/v1/kv' ? splitKey(rawQuery) : { rawKey: undefined, rest: rawQuery };
   const selectedRoute = rawKey === undefined ? matchedRoute : ROUTES['/v1/kv/'];
   const call = new HttpCall(
     request,
     response,
     expectsContinue,
     targets.requesters.forToken(token),
-    rawKey ?? tail,
-    rest,
+    rawKey ?? pathKey,
+    remainingQuery,
   );
   if (selectedRoute === undefined || selectedRoute.isAvailable?.(call, targets) === false)
     throw new KvdError('KVD_NOT_FOUND', 'no such path; keys are at /v1/kv/KEY');
@@ -407,16 +414,19 @@ export async function route(
   } catch (error) {
     // For a malformed write, prefer a permission error to the validation error (see `writePermissions`).
     const { writePermissions = NO_PERMISSIONS } = selectedRoute;
-    if (method === 'GET' || !(error instanceof KvdError && BAD_REQUESTS.includes(error.code))) throw error;
-    const denial = await targets.authorizer.refusalOf(
+    if (method === 'GET' || !(error instanceof KvdError && VALIDATION_ERROR_CODES.includes(error.code)))
+      throw error;
+    const writeRefusal = await targets.authorizer.refusalOf(
       typeof writePermissions === 'function' ? writePermissions(call.rawKey) : writePermissions,
       token,
     );
-    throw denial?.code === 'KVD_FORBIDDEN' ? new KvdError(denial.code, denial.message) : error;
+    throw writeRefusal?.code === 'KVD_FORBIDDEN'
+      ? new KvdError(writeRefusal.code, writeRefusal.message)
+      : error;
   }
 }
 
-const BAD_REQUESTS: readonly ErrorCode[] = ['KVD_BAD_REQUEST', 'KVD_TOO_LARGE'];
+const VALIDATION_ERROR_CODES: readonly ErrorCode[] = ['KVD_BAD_REQUEST', 'KVD_TOO_LARGE'];
 const METHODS = ['GET', 'PUT', 'POST', 'DELETE'];
 
 /** The reduced response for a client without a token, or null if the path has none. */
@@ -440,7 +450,7 @@ function originForm(target: string): string {
 
 function notAllowed(method: string, route: Route): HttpResponse {
   const allow = methodsOf(route)
-    .flatMap((each) => (each === 'GET' && !route.isStream ? ['GET', 'HEAD'] : [each]))
+    .flatMap((allowed) => (allowed === 'GET' && !route.isStream ? ['GET', 'HEAD'] : [allowed]))
     .join(', ');
   const hint = route.hint === undefined ? '' : `; ${route.hint}`;
   return httpErrorResponse(

@@ -51,7 +51,7 @@ export interface DaemonInfo {
 }
 
 /** A smaller offset is ordinary clock drift, and is not reported. */
-const CLOCK_OFFSET_MS = 1_000;
+const REPORTED_CLOCK_OFFSET_MS_MIN = 1_000;
 
 const CHAOS_SETTINGS = v.strictObject({
   failRate: v.exactOptional(v.pipe(v.number(), v.minValue(0), v.maxValue(1))),
@@ -88,7 +88,7 @@ export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
     ...(twins.length > 0 && { twins }),
     ...(repairs.length > 0 && { repairs }),
     ...(Number.isFinite(logKeptFrom) && { logKeptFrom }),
-    ...(Math.abs(clockOffsetMs) >= CLOCK_OFFSET_MS && { clockOffsetMs }),
+    ...(Math.abs(clockOffsetMs) >= REPORTED_CLOCK_OFFSET_MS_MIN && { clockOffsetMs }),
     ...(isLocal && { local: true }),
     ...(tls !== null && { tls }),
   };
@@ -119,9 +119,9 @@ function transferProgressOf(
   { from, bytes, ms }: NonNullable<ReplicaStatus['copying']>,
   stateBytesOf: (id: number) => number,
 ): Fields {
-  const total = stateBytesOf(from);
-  if (total === 0 || bytes === 0) return { from, bytes, ofBytes: null, leftMs: null };
-  const ofBytes = Math.max(total, bytes);
+  const senderStateBytes = stateBytesOf(from);
+  if (senderStateBytes === 0 || bytes === 0) return { from, bytes, ofBytes: null, leftMs: null };
+  const ofBytes = Math.max(senderStateBytes, bytes);
   return { from, bytes, ofBytes, leftMs: Math.round(((ofBytes - bytes) / bytes) * ms) };
 }
 

@@ -19,9 +19,13 @@
  * A token is the secret with which a client authenticates. "rate" limits its requests per second, and "rateBytes" its
  * bytes per second. "maxKeys" and "maxBytes" limit what it may store.
  *
- * In commands and reports, a token has three parts: `rights` (admin flag, prefix permissions called `grants`,
- * expiration time and "rate"), `more` (range permissions and roles) and `quota` (the other three limits). For a limit
- * or expiration time, 0 means none, and null in an update means unchanged.
+ * This file converts between that JSON and the replica's commands and reports, in which a token has three fields:
+ *
+ * - `rights`: the admin flag, the prefix permissions (`grants`), the expiration time (`endsMs`) and `rate`.
+ * - `more`: the range permissions and the roles.
+ * - `quota`: `maxKeys`, `maxBytes` and `rateBytes`.
+ *
+ * For a limit or expiration time, 0 means none, and null in an update means unchanged.
  */
 import {
   type AuthReport,
@@ -64,7 +68,7 @@ export async function postAuth(
   call: HttpCall,
   { members, needsToken }: Pick<ReplicaStatus, 'members' | 'needsToken'>,
 ): Promise<HttpResponse> {
-  const send = prepareMutation(call);
+  const mutate = prepareMutation(call);
   const body = new JsonObject(await call.json(), 'request', '');
   const mutation = readAuthMutation(body);
   // end() rejects any field that has not been read. Its argument lists the valid fields for the error message.
@@ -72,9 +76,10 @@ export async function postAuth(
   // Authentication protects nothing while a member on another machine accepts connections without TLS, so each member
   // is contacted before it is enabled. If it is already enabled (`needsToken`), the state machine rejects the request
   // anyway. The check is then skipped, so that an unauthenticated client cannot make this replica open connections.
-  const insecure = mutation.type === 'auth-enable' && !needsToken ? await insecureMembers(members) : [];
-  if (insecure.length > 0) throw badRequest(insecureMembersMessage(insecure));
-  return send(mutation);
+  const membersWithoutTls =
+    mutation.type === 'auth-enable' && !needsToken ? await insecureMembers(members) : [];
+  if (membersWithoutTls.length > 0) throw badRequest(insecureMembersMessage(membersWithoutTls));
+  return mutate(mutation);
 }
 
 function readAuthMutation(body: JsonObject): Mutation {
@@ -88,21 +93,21 @@ function readAuthMutation(body: JsonObject): Mutation {
 }
 
 function readNameAndId(body: JsonObject, field: string): { readonly name: string; readonly token: TokenId } {
-  const named = new JsonObject(body.take(field), field);
-  const read = { name: readString(named, 'name'), token: readId(named) };
-  named.end('name, id');
-  return read;
+  const fields = new JsonObject(body.take(field), field);
+  const nameAndId = { name: readString(fields, 'name'), token: readId(fields) };
+  fields.end('name, id');
+  return nameAndId;
 }
 
 function readTokenCreate(fields: JsonObject): Mutation {
   const { endsMs, rate, ...rights } = readPermissions(fields);
-  const more = readRangesAndRoles(fields);
+  const rangesAndRoles = readRangesAndRoles(fields);
   const mutation: Mutation = {
     type: 'token-create',
     name: readString(fields, 'name'),
     token: readId(fields),
     rights: { ...rights, endsMs: endsMs ?? 0, rate: rate ?? 0 },
-    ...more,
+    ...rangesAndRoles,
     ...readQuota(fields),
   };
   fields.end(`name, id, ${TOKEN_FIELDS}`);
@@ -113,19 +118,24 @@ function readTokenUpdate(fields: JsonObject): Mutation {
   const hasPermissions = PERMISSION_FIELDS.some((field) => fields.has(field));
   const name = readString(fields, 'name');
   const rights = readPermissions(fields);
-  const rest = { ...readRangesAndRoles(fields), ...readQuota(fields) };
+  const optionalFields = { ...readRangesAndRoles(fields), ...readQuota(fields) };
   fields.end(`name, ${TOKEN_FIELDS}`);
   const { endsMs, rate } = rights;
   // `token-update` replaces the permissions. `token-limit` keeps them, and is for a request that has a rate or quota
   // but no permission fields.
-  if (hasPermissions || (rate === null && rest.quota === undefined))
-    return { type: 'token-update', name, rights, ...rest };
-  return { type: 'token-limit', name, limits: { endsMs, rate }, quota: rest.quota ?? UNCHANGED_QUOTA };
+  if (hasPermissions || (rate === null && optionalFields.quota === undefined))
+    return { type: 'token-update', name, rights, ...optionalFields };
+  return {
+    type: 'token-limit',
+    name,
+    limits: { endsMs, rate },
+    quota: optionalFields.quota ?? UNCHANGED_QUOTA,
+  };
 }
 
 /** Reads the command's field `rights`: the admin flag, prefix permissions, expiration time and rate limit. */
 function readPermissions(fields: JsonObject): PermissionsUpdate {
-  const prefixes = (access: Grant['access']): Grant[] =>
+  const readPrefixGrants = (access: Grant['access']): Grant[] =>
     readOptionalList(fields, access, (prefix, path) => ({
       access,
       // Wrapped in an object only to reuse JsonObject's parsing of byte strings.
@@ -133,7 +143,7 @@ function readPermissions(fields: JsonObject): PermissionsUpdate {
     }));
   return {
     admin: fields.take('admin') === true,
-    grants: [...prefixes('read'), ...prefixes('write')],
+    grants: [...readPrefixGrants('read'), ...readPrefixGrants('write')],
     endsMs: readOptionalInteger(fields, 'ends'),
     rate: readOptionalInteger(fields, 'rate'),
   };
@@ -231,13 +241,15 @@ function limitsJson({ rights: { rate }, quota, used }: ReportedToken): object {
  * All permissions of the token, including those from its roles. `grants` holds the prefix permissions, which every
  * client understands; all others are in `ranges`.
  */
-function permissionsJson({ rights, more }: ReportedToken, roles: readonly Role[]): object {
-  const roleRanges = roles.filter(({ name }) => more?.roles.includes(name)).flatMap(({ ranges }) => ranges);
-  const ranges = [...(more?.ranges ?? []), ...roleRanges];
+function permissionsJson({ rights, more: rangesAndRoles }: ReportedToken, roles: readonly Role[]): object {
+  const roleRanges = roles
+    .filter(({ name }) => rangesAndRoles?.roles.includes(name))
+    .flatMap(({ ranges }) => ranges);
+  const ranges = [...(rangesAndRoles?.ranges ?? []), ...roleRanges];
   const grants = [...rights.grants, ...ranges.flatMap(asGrant)];
   const nonPrefixRanges = ranges.filter((range) => asGrant(range).length === 0);
   return {
-    admin: rights.admin || more?.roles.includes(ROOT_ROLE) === true,
+    admin: rights.admin || rangesAndRoles?.roles.includes(ROOT_ROLE) === true,
     grants: grants.map(({ access, prefix }) => ({ access, ...bytesField('prefix', prefix) })),
     ...(nonPrefixRanges.length > 0 && {
       ranges: nonPrefixRanges.map(({ access, from, to }) => ({
@@ -246,11 +258,11 @@ function permissionsJson({ rights, more }: ReportedToken, roles: readonly Role[]
         ...bytesField('to', to),
       })),
     }),
-    ...(more !== undefined && more.roles.length > 0 && { roles: more.roles }),
+    ...(rangesAndRoles !== undefined && rangesAndRoles.roles.length > 0 && { roles: rangesAndRoles.roles }),
   };
 }
 
-/** Converts a range permission to the equivalent prefix permission, if there is one. */
+/** Returns the prefix permission that is equivalent to a range permission, as a list of one, or else an empty list. */
 function asGrant({ access, from, to }: RangeGrant): readonly Grant[] {
   const isPrefix = access !== 'write-only' && Buffer.compare(prefixEnd(from), to) === 0;
   return isPrefix ? [{ access, prefix: from }] : [];

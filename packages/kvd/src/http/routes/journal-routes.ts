@@ -45,9 +45,10 @@ export async function appendEntry(call: HttpCall): Promise<HttpResponse> {
   const value = await call.body(VALUE_BYTES_MAX);
   const success = [{ type: 'append', journal, value }] as const;
   return mutate({ type: 'txn', compares: [], success, failure: [] }, (result) => {
-    const [first] = result.type === 'txn' ? result.results : [];
-    if (first?.type !== 'appended') throw new Error(`unexpected response to an append: "${first?.type}"`);
-    return jsonResponse(200, { index: first.index });
+    const [appendResult] = result.type === 'txn' ? result.results : [];
+    if (appendResult?.type !== 'appended')
+      throw new Error(`unexpected response to an append: "${appendResult?.type}"`);
+    return jsonResponse(200, { index: appendResult.index });
   });
 }
 
@@ -71,14 +72,14 @@ export async function readEntries(call: HttpCall, watches: WatchStreams): Promis
     throw badRequest('follow requires GET and HTTP/1.1');
   // An endless response counts against the limit on open watches.
   if (params.follow) watches.acquireStream(call);
-  const first = await call.read('journal', request, call.request.socket);
-  const lines: LineSource = () => linesOf(pagesOf(watches, call, params, first), params, first.last);
+  const firstPage = await call.read('journal', request, call.request.socket);
+  const lines: LineSource = () => linesOf(pagesOf(watches, call, params, firstPage), params, firstPage.last);
   // The header keeps nginx from buffering the stream.
-  await sendJsonLines(call, first.revision, lines, { 'X-Accel-Buffering': 'no' });
+  await sendJsonLines(call, firstPage.revision, lines, { 'X-Accel-Buffering': 'no' });
 }
 
 /**
- * Yields the pages, starting with `first`. With `follow`, at the end of the journal it watches the keys of future
+ * Yields the pages, starting with `firstPage`. With `follow`, at the end of the journal it watches the keys of future
  * entries, from the revision after the last page, and then reads on. The client's readJournal() works the same way;
  * read-journal.ts explains why no entry is missed or duplicated.
  */
@@ -86,12 +87,12 @@ async function* pagesOf(
   watches: WatchStreams,
   call: HttpCall,
   { request, follow }: JournalReadParams,
-  first: JournalPage,
+  firstPage: JournalPage,
 ): AsyncGenerator<JournalPage, void, undefined> {
   const { response } = call;
   const { socket } = call.request;
   const prefix = journalPrefix(request.journal);
-  let page = first;
+  let page = firstPage;
   let from = request.from;
   // The index of the new entry that ended the last wait, or null if unknown.
   let appendedIndex: number | null = null;
@@ -115,22 +116,25 @@ async function* pagesOf(
       if (response.destroyed) return;
     }
     const readOptions = follow ? ({ timeoutMs: FOLLOW_TIMEOUT_MS, consistency: 'stale' } as const) : {};
-    const read = (first: number): Promise<JournalPage> =>
-      call.read('journal', { ...request, ...readOptions, from: first }, socket);
+    const read = (fromIndex: number): Promise<JournalPage> =>
+      call.read('journal', { ...request, ...readOptions, from: fromIndex }, socket);
     // Throws KVD_COMPACTED if entries were deleted before they could be read.
     page = await readJournalAcrossGap(read, from, appendedIndex);
   }
 }
 
-/** Without `follow`, entries appended after the first page was read are omitted, or the response might never end. */
+/**
+ * Without `follow`, entries appended after the first page was read are omitted, or the response might never end.
+ * `lastIndex` is the journal's latest index at that time.
+ */
 async function* linesOf(
   pages: AsyncIterable<JournalPage>,
   { limit, follow, details }: JournalReadParams,
-  last: number,
+  lastIndex: number,
 ): AsyncGenerator<Iterable<object>> {
   let remaining = limit === 0 ? Number.POSITIVE_INFINITY : limit;
   for await (const { entries } of pages) {
-    const selected = entries.filter(({ index }) => follow || index <= last).slice(0, remaining);
+    const selected = entries.filter(({ index }) => follow || index <= lastIndex).slice(0, remaining);
     remaining -= selected.length;
     yield selected.map((entry) => journalEntryJson(entry, details));
     if (remaining === 0 || selected.length < entries.length) return;
@@ -142,13 +146,13 @@ export async function listJournals(call: HttpCall): Promise<void> {
   const consistency = call.query('consistency').consistency();
   const read = (after: string): Promise<JournalsPage> =>
     call.read('journals', { type: 'journals', consistency, after });
-  const first = await read('');
-  await sendJsonLines(call, first.revision, async function* lines() {
-    for (let page = first; ; ) {
+  const firstPage = await read('');
+  await sendJsonLines(call, firstPage.revision, async function* lines() {
+    for (let page = firstPage; ; ) {
       yield page.journals;
-      const last = page.journals.at(-1);
-      if (!page.more || last === undefined) return;
-      page = await read(last.name);
+      const lastJournal = page.journals.at(-1);
+      if (!page.more || lastJournal === undefined) return;
+      page = await read(lastJournal.name);
     }
   });
 }

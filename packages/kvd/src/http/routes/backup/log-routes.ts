@@ -13,6 +13,9 @@
  * a second, the leader is asked how far the log is chosen. When everything up to there has been sent, a `complete`
  * item tells the client that it has all writes up to that moment. A replica that is cut off from the leader sends
  * none.
+ *
+ * A slot is a position in the Paxos log, and "chosen" means committed. Of the slots that this replica stores,
+ * `cutThrough` is the last that was truncated, and `chosenThrough` the last up to which all are chosen.
  */
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -83,8 +86,9 @@ export class LogStreams {
       throw new KvdError('KVD_COMPACTED', `the log of this replica begins with slot ${cutThrough + 1}`);
     // A reader that reconnects may not have saved what it last received, so its recorded position is not advanced to
     // `from`. The checkpoint estimates from elapsed time how much the reader has saved.
-    const savedFrom = from === undefined || reader === undefined ? firstSlot : readers.positionOf(reader);
-    const checkpoint = new ReaderCheckpoint(Math.min(firstSlot, savedFrom), performance.now());
+    const recordedPosition =
+      from === undefined || reader === undefined ? firstSlot : readers.positionOf(reader);
+    const checkpoint = new ReaderCheckpoint(Math.min(firstSlot, recordedPosition), performance.now());
     const savePosition = (): void => {
       if (reader !== undefined) readers.setPosition(reader, checkpoint.savedPosition);
     };
@@ -106,7 +110,7 @@ class LogStream {
    * The last slot that the leader reported as chosen, and when it was asked. Once that slot has been sent, a `complete`
    * item follows and this is reset to null. Also null until a leader has responded.
    */
-  #completenessTarget: { readonly slot: Slot; readonly atMs: number } | null = null;
+  #completenessTarget: { readonly slot: Slot; readonly askedAtMs: number } | null = null;
   /** The last slot for which the state hash was sent. */
   #lastHashedSlot: Slot = 0;
   /** Whether the origin block has been sent: a header that names the cluster and replica whose entries follow. */
@@ -133,7 +137,8 @@ class LogStream {
     try {
       this.savePosition();
       void this.#checkWithLeader();
-      while (!response.destroyed && (await this.#sendNextPage()));
+      let canContinue = true;
+      while (canContinue && !response.destroyed) canContinue = await this.#sendNextPage();
     } finally {
       for (const timer of timers) timer.cancel();
       // Errors cannot be reported in the stream. The client learns the cause from the response when it reconnects.
@@ -144,28 +149,28 @@ class LogStream {
   /** Returns false if this replica cannot continue the stream. */
   async #sendNextPage(): Promise<boolean> {
     const { response, ports } = this;
-    const { slot, revision, stateHash } = this.state.durable;
+    const { slot: durableSlot, revision, stateHash } = this.state.durable;
     const { cutThrough, chosenThrough } = ports.storedSlots();
     this.checkpoint.onConsumed(this.nextSlot, performance.now());
     if (this.nextSlot <= cutThrough) return this.#sendFromSpool();
     if (!this.#hasSentOrigin) response.write(encodeOriginBlock(ports, this.nextSlot));
     this.#hasSentOrigin = true;
-    const through = Math.min(slot, chosenThrough);
-    const hasNewEntries = this.nextSlot <= through;
+    const lastSendableSlot = Math.min(durableSlot, chosenThrough);
+    const hasNewEntries = this.nextSlot <= lastSendableSlot;
     if (hasNewEntries) {
-      const entries = await readLog(ports.log, this.nextSlot, through, PAGE_BYTES);
+      const entries = await readLog(ports.log, this.nextSlot, lastSendableSlot, PAGE_BYTES);
       if (entries[0]?.slot !== this.nextSlot) return false;
       const blocks = entries.map((entry) => encodeLogItem({ type: 'entry', ...entry }));
       this.nextSlot += entries.length;
       if (!response.write(Buffer.concat(blocks))) await drained(response);
     }
     // The state hash is known only for the last slot of the on-disk state, so send it when the stream is there.
-    if (this.nextSlot - 1 === slot && this.#lastHashedSlot !== slot) {
-      this.#lastHashedSlot = slot;
-      response.write(encodeLogItem({ type: 'state', slot, revision, stateHash }));
+    if (this.nextSlot - 1 === durableSlot && this.#lastHashedSlot !== durableSlot) {
+      this.#lastHashedSlot = durableSlot;
+      response.write(encodeLogItem({ type: 'state', slot: durableSlot, revision, stateHash }));
     }
     if (this.#completenessTarget !== null && this.#completenessTarget.slot < this.nextSlot) {
-      const agoMs = Math.ceil(performance.now() - this.#completenessTarget.atMs);
+      const agoMs = Math.ceil(performance.now() - this.#completenessTarget.askedAtMs);
       this.#completenessTarget = null;
       response.write(encodeLogItem({ type: 'complete', agoMs }));
     }
@@ -174,39 +179,42 @@ class LogStream {
     return true;
   }
 
-  /** Sends entries that were truncated from the log from the archive spool. Returns false if it lacks the next slot. */
+  /**
+   * Sends entries that the log no longer has, from the archive spool. Returns false if the spool lacks the next slot.
+   */
   async #sendFromSpool(): Promise<boolean> {
-    const { response, nextSlot } = this;
+    const { response, nextSlot: firstSlot } = this;
     let page: Buffer[] = [];
     let bytes = 0;
-    const send = async (): Promise<void> => {
+    const flushPage = async (): Promise<void> => {
       await writeChunk(response, Buffer.concat(page));
       page = [];
       bytes = 0;
     };
     this.#hasSentOrigin = false;
-    for await (const read of this.ports.spool.read(nextSlot)) {
+    for await (const spooled of this.ports.spool.read(firstSlot)) {
       if (response.destroyed) return false;
-      if (read.item.type === 'entry') this.nextSlot = read.item.slot + 1;
-      page.push(read.bytes);
-      bytes += read.bytes.length;
-      if (bytes >= PAGE_BYTES) await send();
+      if (spooled.item.type === 'entry') this.nextSlot = spooled.item.slot + 1;
+      page.push(spooled.bytes);
+      bytes += spooled.bytes.length;
+      if (bytes >= PAGE_BYTES) await flushPage();
     }
-    await send();
-    return this.nextSlot > nextSlot;
+    await flushPage();
+    return this.nextSlot > firstSlot;
   }
 
   /** Ends the stream if it may no longer be served, and asks the leader how far the log is chosen. */
   async #checkWithLeader(): Promise<void> {
     const { response, ports, token } = this;
-    const atMs = performance.now();
+    const askedAtMs = performance.now();
     const timeoutMs = LEADER_CHECK_TIMEOUT_MS;
-    const page = await ports.request({ ...MINIMAL_READ, timeoutMs });
+    const healthCheck = await ports.request({ ...MINIMAL_READ, timeoutMs });
     // By now the token may have been revoked, or the state may no longer be trusted.
-    if (page.type !== 'page' || ports.refusalOf(token) !== null) response.destroy();
+    if (healthCheck.type !== 'page' || ports.refusalOf(token) !== null) response.destroy();
     // The leader answers a request for the member list, and its report includes the last chosen slot.
     const members = await ports.request({ type: 'members', timeoutMs, ...LIST_MEMBERS });
     // Keep the first target until it is reached: a newer one might always stay ahead of a slow disk.
-    if (members.type === 'members') this.#completenessTarget ??= { slot: members.report.chosenThrough, atMs };
+    if (members.type === 'members')
+      this.#completenessTarget ??= { slot: members.report.chosenThrough, askedAtMs };
   }
 }

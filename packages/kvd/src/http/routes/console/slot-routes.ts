@@ -45,7 +45,7 @@ export class SlotRoutes {
 
   async #find(call: HttpCall, query: Query): Promise<readonly JsonFields[]> {
     const { times, collector, reader, status } = this.sources;
-    const newest = Math.max(times.newest, status().chosenThrough);
+    const newestSlot = Math.max(times.newest, status().chosenThrough);
     const requestedSlot = query.integer('slot');
     if (requestedSlot !== undefined) return this.#describe(requestedSlot, requestedSlot);
     const operation = query.text('operation');
@@ -53,7 +53,7 @@ export class SlotRoutes {
       if (parseOperationId(operation) === null)
         throw badRequest('operation must be the id of an operation, SESSION.NUMBER');
       // Search the whole log, which has been truncated up to and including `cutThrough`.
-      const slot = await reader.findSlotOf(operation, newest, status().cutThrough + 1);
+      const slot = await reader.findSlotOf(operation, newestSlot, status().cutThrough + 1);
       if (slot === null)
         throw new KvdError(
           'KVD_NOT_FOUND',
@@ -65,16 +65,16 @@ export class SlotRoutes {
     const changeRevision =
       key === undefined ? query.integer('revision') : await lastChangeRevision(call, key);
     if (changeRevision === undefined) {
-      const last = query.integer('last', 1, SLOT_COUNT_MAX) ?? DEFAULT_SLOT_COUNT;
-      return this.#describe(Math.max(1, newest - last + 1), newest);
+      const slotCount = query.integer('last', 1, SLOT_COUNT_MAX) ?? DEFAULT_SLOT_COUNT;
+      return this.#describe(Math.max(1, newestSlot - slotCount + 1), newestSlot);
     }
-    // `changeRevision` is a revision. If no replica remembers its slot, get the operation id from the history and
+    // Ask the replicas which slot created the revision. If none remembers, get the operation id from the history and
     // search the log for it. If that fails too, respond with what the history knows.
     const recordedSlot = await collector.slotOf(changeRevision);
     if (recordedSlot !== null) return this.#describe(recordedSlot, recordedSlot, changeRevision);
     const historyEntry = await historyOf(call, changeRevision);
-    const found = await reader.findSlotOf(historyEntry.operation, newest, status().cutThrough + 1);
-    return found === null ? [historyEntry.line] : this.#describe(found, found, changeRevision);
+    const slotInLog = await reader.findSlotOf(historyEntry.operation, newestSlot, status().cutThrough + 1);
+    return slotInLog === null ? [historyEntry.line] : this.#describe(slotInLog, slotInLog, changeRevision);
   }
 
   /**
@@ -127,8 +127,8 @@ async function lastChangeRevision(call: HttpCall, key: Uint8Array): Promise<numb
   // The key does not exist, so look for its deletion: read the history backward from its end (revision 0).
   const before = { revision: 0, index: 0 };
   const page = await call.read('history', { type: 'history-back', ...rangeOfKey(key), before, limit: 1 });
-  const [last] = page.revisions;
-  if (last !== undefined) return last.revision;
+  const [lastChange] = page.revisions;
+  if (lastChange !== undefined) return lastChange.revision;
   throw new KvdError('KVD_NOT_FOUND', 'key not found, neither in the current state nor in the history');
 }
 
@@ -141,9 +141,9 @@ async function historyOf(
   revision: number,
 ): Promise<{ readonly line: JsonFields; readonly operation: string }> {
   // Empty bounds select all keys.
-  const all = { from: new Uint8Array(0), to: new Uint8Array(0) };
+  const allKeys = { from: new Uint8Array(0), to: new Uint8Array(0) };
   const start = { revision, index: 0 };
-  const page = await call.read('history', { type: 'history', ...all, start, limit: 1 });
+  const page = await call.read('history', { type: 'history', ...allKeys, start, limit: 1 });
   const [historyEntry] = page.revisions;
   if (historyEntry?.revision !== revision)
     throw new KvdError('KVD_NOT_FOUND', `revision ${revision} is not in the history`);
@@ -153,7 +153,7 @@ async function historyOf(
     const key = event.type === 'put' ? event.entry.key : event.key;
     return { kind: event.type, ...bytesField('key', key), ...attribution };
   });
-  const unknown = { slot: null, ballot: null, bytes: null, replicas: [] };
+  const unknownFields = { slot: null, ballot: null, bytes: null, replicas: [] };
   const operation = typeof attribution.operation === 'string' ? attribution.operation : '';
-  return { line: { ...unknown, value: 'batch', time, commands, revision }, operation };
+  return { line: { ...unknownFields, value: 'batch', time, commands, revision }, operation };
 }

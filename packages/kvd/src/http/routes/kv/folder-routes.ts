@@ -16,18 +16,18 @@ import { scanOf, rangeParamsOf, readNextPage } from './scan-routes.js';
 
 /**
  * The bounds of the scan's page size, in keys. A page that yields at most one line lay in a single subfolder and was
- * mostly wasted, so the next page has PAGE_MIN keys. Otherwise the size doubles, because each request costs as much as
- * reading a hundred keys.
+ * mostly wasted, so the next page has PAGE_KEYS_MIN keys. Otherwise the size doubles, because each request costs as
+ * much as reading a hundred keys.
  */
-const PAGE_MIN = 128;
-const PAGE_MAX = 1024;
+const PAGE_KEYS_MIN = 128;
+const PAGE_KEYS_MAX = 1024;
 /** The number of lines that are sent together. */
 const CHUNK_LINES = 256;
 
 interface FolderListingParams {
   readonly scan: ScanRequest;
   /** The length of the prefix. The search for the delimiter in a key starts at this offset. */
-  readonly start: number;
+  readonly prefixLength: number;
   readonly delimiter: Buffer;
   /** The maximum number of lines. */
   readonly limit: number;
@@ -46,9 +46,13 @@ export async function listFolder(call: HttpCall): Promise<void> {
   );
   const delimiter = query.bytes('delimiter') ?? Buffer.from('/');
   if (delimiter.length === 0) throw badRequest('the delimiter is empty');
-  const scan = scanOf(call, { ...rangeParamsOf(query), limit: PAGE_MIN, keysOnly: !query.flag('details') });
+  const scan = scanOf(call, {
+    ...rangeParamsOf(query),
+    limit: PAGE_KEYS_MIN,
+    keysOnly: !query.flag('details'),
+  });
   const limit = query.limit() || Number.POSITIVE_INFINITY;
-  const params = { scan, start: query.bytes('prefix')?.length ?? 0, delimiter, limit };
+  const params = { scan, prefixLength: query.bytes('prefix')?.length ?? 0, delimiter, limit };
   const page = await call.read('page', scan);
   await sendJsonLines(call, page.revision, () => folderLines(call, params, page));
 }
@@ -58,62 +62,62 @@ export async function listFolder(call: HttpCall): Promise<void> {
  */
 async function* folderLines(
   call: HttpCall,
-  { scan, start, delimiter, limit }: FolderListingParams,
+  { scan, prefixLength, delimiter, limit }: FolderListingParams,
   firstPage: ScanPage,
 ): AsyncGenerator<Iterable<object>> {
   let page = firstPage;
   let remaining = limit;
   let pageSize = scan.limit;
   /** The end of the most recently listed subfolder. Keys below this bound are in that subfolder, and are skipped. */
-  let after: Uint8Array = new Uint8Array(0);
+  let subfolderEnd: Uint8Array = new Uint8Array(0);
   let lines: object[] = [];
   for (;;) {
     let linesInPage = 0;
     let hasFolder = false;
     for (const entry of page.entries) {
-      if (Buffer.compare(entry.key, after) < 0) continue;
+      if (Buffer.compare(entry.key, subfolderEnd) < 0) continue;
       if (remaining === 0) {
         yield [...lines, { more: true, ...bytesField('next', entry.key) }];
         return;
       }
       remaining -= 1;
       linesInPage += 1;
-      const folder = folderOf(entry, start, delimiter);
+      const folder = folderOf(entry, prefixLength, delimiter);
       if (folder === null)
         // `true` omits the value. With ?details, values are read only to report their size and format.
         lines.push({ ...entryJson(entry, true), ...(!scan.keysOnly && detailsOf(entry.value)) });
       else {
         lines.push(bytesField('folder', folder));
-        after = prefixEnd(folder);
+        subfolderEnd = prefixEnd(folder);
         hasFolder = true;
-        if (isPastEndOfRange(after, scan)) break;
+        if (isPastEndOfRange(subfolderEnd, scan)) break;
       }
     }
-    const isLast = page.next === null || (hasFolder && isPastEndOfRange(after, scan));
-    if (isLast || lines.length >= CHUNK_LINES) {
+    const isLastPage = page.next === null || (hasFolder && isPastEndOfRange(subfolderEnd, scan));
+    if (isLastPage || lines.length >= CHUNK_LINES) {
       yield lines;
       lines = [];
     }
-    if (page.next === null || isLast) return;
-    pageSize = linesInPage > 1 ? Math.min(pageSize * 2, PAGE_MAX) : PAGE_MIN;
+    if (page.next === null || isLastPage) return;
+    pageSize = linesInPage > 1 ? Math.min(pageSize * 2, PAGE_KEYS_MAX) : PAGE_KEYS_MIN;
     // `page.next` is where the scan would continue. Jump past the subfolder if that is further.
-    const from = Buffer.compare(page.next, after) < 0 ? after : page.next;
+    const from = Buffer.compare(page.next, subfolderEnd) < 0 ? subfolderEnd : page.next;
     page = await readNextPage(call, { ...scan, from, limit: pageSize, revision: page.revision });
   }
 }
 
 /**
  * Whether the scan's range has no keys after a subfolder.
- * @param after the end of the subfolder; empty if no key can follow it, as with a prefix of 0xff bytes
+ * @param subfolderEnd the end of the subfolder; empty if no key can follow it, as with a prefix of 0xff bytes
  */
-function isPastEndOfRange(after: Uint8Array, { to }: ScanRequest): boolean {
-  return after.length === 0 || (to.length > 0 && Buffer.compare(after, to) >= 0);
+function isPastEndOfRange(subfolderEnd: Uint8Array, { to }: ScanRequest): boolean {
+  return subfolderEnd.length === 0 || (to.length > 0 && Buffer.compare(subfolderEnd, to) >= 0);
 }
 
 /** Returns the subfolder that contains the key, including its delimiter, or null if the key is in none. */
-function folderOf({ key }: Entry, start: number, delimiter: Buffer): Uint8Array | null {
-  const at = asBuffer(key).indexOf(delimiter, start);
-  return at < 0 ? null : key.subarray(0, at + delimiter.length);
+function folderOf({ key }: Entry, prefixLength: number, delimiter: Buffer): Uint8Array | null {
+  const delimiterIndex = asBuffer(key).indexOf(delimiter, prefixLength);
+  return delimiterIndex < 0 ? null : key.subarray(0, delimiterIndex + delimiter.length);
 }
 
 /** The size of a value, and a guess at its format. */

@@ -75,16 +75,16 @@ async function* linesOf(
 ): AsyncGenerator<Iterable<object>> {
   let page = firstPage;
   let remaining = request.limit === 0 ? Number.POSITIVE_INFINITY : request.limit;
-  // The revision of the last line.
-  let last = 0;
+  // The revision of the last line, or 0 before the first.
+  let lastRevision = 0;
   for (;;) {
     const lines: RevisionEvents[] = [];
     for (const line of page.revisions) {
       if (line.revision < oldest || line.revision > newest) break;
-      if (line.revision !== last) {
+      if (line.revision !== lastRevision) {
         if (remaining === 0) break;
         remaining -= 1;
-        last = line.revision;
+        lastRevision = line.revision;
       }
       lines.push(line);
     }
@@ -92,11 +92,11 @@ async function* linesOf(
     const { next } = page;
     if (next === null) return;
     // Whether the next page continues the last revision.
-    const isSplit = next.index > 0 && next.revision === last;
+    const continuesLastRevision = next.index > 0 && next.revision === lastRevision;
     // Whether the next page would lie outside the requested revisions.
     const isOutsideRequestedRevisions =
       request.type === 'history' ? next.revision > newest : next.revision <= oldest && next.index === 0;
-    if ((remaining === 0 && !isSplit) || isOutsideRequestedRevisions) return;
+    if ((remaining === 0 && !continuesLastRevision) || isOutsideRequestedRevisions) return;
     // One extra, because the rest of a split revision may come first.
     const limit = request.limit === 0 ? 0 : remaining + 1;
     const nextRequest =
@@ -118,8 +118,8 @@ export async function postCompact(call: HttpCall): Promise<HttpResponse> {
     fields.end(expectedFields);
     return sendIdempotent(call, { type: 'compact', revision });
   }
-  const bound = (name: string): number => (fields.has(name) ? fields.nonNegativeInteger(name) : 0);
-  const retention = { keepRevisions: bound('keepRevisions'), keepMs: bound('keepMs') };
+  const integerOrZero = (name: string): number => (fields.has(name) ? fields.nonNegativeInteger(name) : 0);
+  const retention = { keepRevisions: integerOrZero('keepRevisions'), keepMs: integerOrZero('keepMs') };
   fields.end(expectedFields);
   return mutate({ type: 'set-retention', ...retention });
 }

@@ -36,32 +36,32 @@ function decodeKey(rawKey: string): Uint8Array {
 export async function putKey(call: HttpCall): Promise<HttpResponse> {
   const key = decodeKey(call.rawKey);
   const query = call.query('lease', 'keep_lease', 'if_absent', 'if_revision');
-  const condition = readCondition(query);
+  const expectedModRevision = readExpectedModRevision(query);
   const lease = query.lease();
   const keepLease = query.flag('keep_lease');
   if (keepLease && lease !== 0) throw badRequest('lease and keep_lease are mutually exclusive');
   // Validates the request's headers, and returns the function that submits the write and builds the response.
   const mutate = prepareMutation(call);
   const value = await call.body(VALUE_BYTES_MAX);
-  if (condition === null && lease === 0 && !keepLease) return mutate({ type: 'put', key, value });
+  if (expectedModRevision === null && lease === 0 && !keepLease) return mutate({ type: 'put', key, value });
   const put = { type: 'put', key, value, lease, ...(keepLease && { keepLease }) } as const;
-  const command = conditional(key, condition, put);
+  const command = compareAndSwap(key, expectedModRevision, put);
   return mutate(command, (result) =>
-    conditionalResponse(result, condition, ({ revision }) => ({ revision })),
+    conditionalResponse(result, expectedModRevision, ({ revision }) => ({ revision })),
   );
 }
 
 /** DELETE /v1/kv/KEY[?if_revision=N]. */
 export async function deleteKey(call: HttpCall): Promise<HttpResponse> {
   const key = decodeKey(call.rawKey);
-  const condition = readCondition(call.query('if_revision'));
+  const expectedModRevision = readExpectedModRevision(call.query('if_revision'));
   const mutate = prepareMutation(call);
-  if (condition === null) return mutate({ type: 'delete', key });
-  const command = conditional(key, condition, { type: 'delete', key });
+  if (expectedModRevision === null) return mutate({ type: 'delete', key });
+  const command = compareAndSwap(key, expectedModRevision, { type: 'delete', key });
   return mutate(command, (result) =>
-    conditionalResponse(result, condition, ({ revision, results: [first] }) => ({
+    conditionalResponse(result, expectedModRevision, ({ revision, results: [deleteResult] }) => ({
       revision,
-      deleted: first?.type === 'deleted' ? first.deleted : 0,
+      deleted: deleteResult?.type === 'deleted' ? deleteResult.deleted : 0,
     })),
   );
 }
@@ -111,6 +111,7 @@ export async function getKey(call: HttpCall): Promise<HttpResponse> {
   const revision = query.revision();
   const request = { type: 'get', timeoutMs: call.timeoutMs, consistency, key, revision } as const;
   const { entry } = expectResponse(
+    // The socket only supplies the address for the audit log. A disconnect does not cancel the read.
     await call.requester.request(request, undefined, call.request.socket),
     'entry',
   );
@@ -137,7 +138,7 @@ function entryResponse(entry: Entry): HttpResponse {
 }
 
 /** Returns the mod revision that the key must have, 0 if it must be absent, or null if there is no condition. */
-function readCondition(query: Query): Revision | null {
+function readExpectedModRevision(query: Query): Revision | null {
   const revision = query.integer('if_revision', 0);
   if (!query.flag('if_absent')) return revision ?? null;
   if (revision !== undefined) {
@@ -146,21 +147,29 @@ function readCondition(query: Query): Revision | null {
   return 0;
 }
 
-/** Wraps `operation` in a transaction that checks `condition`, as readCondition() returns it. */
-function conditional(key: Uint8Array, condition: Revision | null, operation: TxnOperation): Mutation {
+/** Wraps `operation` in a transaction that checks `expectedModRevision`, as readExpectedModRevision() returns it. */
+function compareAndSwap(
+  key: Uint8Array,
+  expectedModRevision: Revision | null,
+  operation: TxnOperation,
+): Mutation {
   const compares: Compare[] =
-    condition === null ? [] : [{ key, target: 'mod-revision', comparison: '=', number: condition }];
+    expectedModRevision === null
+      ? []
+      : [{ key, target: 'mod-revision', comparison: '=', number: expectedModRevision }];
   return { type: 'txn', compares, success: [operation], failure: [] };
 }
 
 function conditionalResponse(
   result: SuccessResult,
-  condition: Revision | null,
+  expectedModRevision: Revision | null,
   toJson: (txn: Extract<SuccessResult, { type: 'txn' }>) => object,
 ): HttpResponse {
   if (result.type !== 'txn') return jsonResponse(200, resultJson(result));
   if (result.succeeded) return jsonResponse(200, toJson(result));
   const message =
-    condition === 0 ? 'the key already exists' : `the mod revision of the key is not ${condition}`;
+    expectedModRevision === 0
+      ? 'the key already exists'
+      : `the mod revision of the key is not ${expectedModRevision}`;
   return httpErrorResponse('KVD_CONDITION_FALSE', message);
 }

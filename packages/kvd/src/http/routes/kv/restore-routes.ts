@@ -2,10 +2,10 @@
  * POST /v1/restore restores the keys of a range to their state at a revision (restore.ts in @kvd/protocol). With `plan`
  * it is a dry run that only shows what would change.
  *
- * A restore scans the range twice: at the target revision (the past), and at a base revision called `since` (the
+ * A restore scans the range twice: at the target revision (the past), and at a base revision (the
  * present, or `ifUnchangedSince`). restoreParts() turns the differences into transactions of puts and deletes. A
- * transaction fails if one of its keys has changed after `since`. There is a single transaction, unless the request
- * allows `parts`.
+ * transaction fails if one of its keys has changed after the base revision. There is a single transaction, unless the
+ * request sets `parts`, which allows several.
  */
 import {
   changedKeysMessage,
@@ -48,10 +48,10 @@ interface RestoreParams {
 
 export async function restore(call: HttpCall): Promise<HttpResponse | void> {
   const params = await readParams(call);
-  const { read, since } = await openSource(call, params);
+  const { scanBoth, baseRevision } = await openSource(call, params);
   return params.plan
-    ? sendJsonLines(call, since, () => linesOf(read(), since))
-    : applyRestore(call, params, since, read());
+    ? sendJsonLines(call, baseRevision, () => linesOf(scanBoth(), baseRevision))
+    : applyRestore(call, params, baseRevision, scanBoth());
 }
 
 async function readParams(call: HttpCall): Promise<RestoreParams> {
@@ -88,15 +88,15 @@ function rangeOf(fields: JsonObject): KeyRange {
 
 /**
  * Reads the first page at the target revision and at the base revision, so that a compacted revision fails before the
- * response begins. Returns the base revision, and `read`, which starts both scans from the beginning on each call.
+ * response begins. Returns the base revision, and `scanBoth`, which starts both scans from the beginning on each call.
  */
 async function openSource(
   call: HttpCall,
   { range, revision, ifUnchangedSince }: RestoreParams,
-): Promise<{ readonly read: () => RestoreSource; readonly since: Revision }> {
+): Promise<{ readonly scanBoth: () => RestoreSource; readonly baseRevision: Revision }> {
   const scanAt = (at: Revision): ScanRequest => scanOf(call, { ...range, revision: at });
-  const past = await firstPage(call, scanAt(revision));
-  const current = await firstPage(call, scanAt(ifUnchangedSince));
+  const targetPage = await firstPage(call, scanAt(revision));
+  const basePage = await firstPage(call, scanAt(ifUnchangedSince));
   // Whether a lease of the past still exists, so that a restored key can be attached to it.
   const hasLease = async (lease: number): Promise<boolean> => {
     const { requester, timeoutMs } = call;
@@ -111,12 +111,12 @@ async function openSource(
     if (response.type === 'error' && response.code === 'KVD_FORBIDDEN') return false;
     return expectResponse(response, 'leases').leases.length > 0;
   };
-  const read = (): RestoreSource => ({
-    past: entriesOf(followPages(call, scanAt(revision), past)),
-    present: entriesOf(followPages(call, scanAt(current.revision), current)),
+  const scanBoth = (): RestoreSource => ({
+    past: entriesOf(followPages(call, scanAt(revision), targetPage)),
+    present: entriesOf(followPages(call, scanAt(basePage.revision), basePage)),
     hasLease,
   });
-  return { read, since: current.revision };
+  return { scanBoth, baseRevision: basePage.revision };
 }
 
 async function* entriesOf(pages: AsyncIterable<ScanPage>): AsyncGenerator<Entry, void, void> {
@@ -127,14 +127,14 @@ async function* entriesOf(pages: AsyncIterable<ScanPage>): AsyncGenerator<Entry,
  * Yields the keys of the range that were modified after a revision. Yields none if one of the modifications has this
  * request's idempotency key: the request is then a retry, and gets its original response.
  */
-async function* keysChanged(
+async function* keysChangedAfter(
   call: HttpCall,
   range: KeyRange,
-  since: Revision,
+  baseRevision: Revision,
 ): AsyncGenerator<Uint8Array, void, void> {
   const idempotencyKey = idempotencyKeyOf(call.request);
   const keys: Uint8Array[] = [];
-  for (let start: HistoryPosition | null = { revision: since + 1, index: 0 }; start !== null; ) {
+  for (let start: HistoryPosition | null = { revision: baseRevision + 1, index: 0 }; start !== null; ) {
     const page: HistoryPage = await call.read('history', { type: 'history', ...range, start, limit: 0 });
     for (const { note, events } of page.revisions) {
       if (idempotencyKey !== undefined && Buffer.compare(note.idempotencyKey, idempotencyKey) === 0) return;
@@ -148,7 +148,7 @@ async function* keysChanged(
 }
 
 /** Yields one line per key that would change, followed by a line with the totals. */
-async function* linesOf(source: RestoreSource, since: Revision): AsyncGenerator<Iterable<object>> {
+async function* linesOf(source: RestoreSource, baseRevision: Revision): AsyncGenerator<Iterable<object>> {
   const counts = emptyRestoreCounts();
   let transactions = 0;
   // `true`: a dry run may always plan several transactions.
@@ -156,36 +156,41 @@ async function* linesOf(source: RestoreSource, since: Revision): AsyncGenerator<
     transactions += 1;
     yield keys.map(restoreChangeJson);
   }
-  yield [{ ...restoreCountsJson(counts), transactions, ifUnchangedSince: since }];
+  yield [{ ...restoreCountsJson(counts), transactions, ifUnchangedSince: baseRevision }];
 }
 
 async function applyRestore(
   call: HttpCall,
   { range, revision: targetRevision, parts, ifUnchangedSince }: RestoreParams,
-  since: Revision,
+  baseRevision: Revision,
   source: RestoreSource,
 ): Promise<HttpResponse> {
   // Without ifUnchangedSince, a retry would compute a different plan, and therefore a different transaction.
   if (idempotencyKeyOf(call.request) !== undefined && (parts || ifUnchangedSince === 0))
     throw badRequest('an Idempotency-Key requires ifUnchangedSince, and cannot be combined with parts');
   const mutate = prepareMutation(call, (clientReason) => clientReason || restoreReason(targetRevision));
-  // The error response that names the keys changed after `since`, or null if there are none.
+  // The error response that names the keys changed after `baseRevision`, or null if there are none.
   const conflictResponse = async (): Promise<HttpResponse | null> => {
-    const changed = await changedKeysMessage(since, keysChanged(call, range, since));
-    return changed === null ? null : httpErrorResponse('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
+    const conflictMessage = await changedKeysMessage(
+      baseRevision,
+      keysChangedAfter(call, range, baseRevision),
+    );
+    return conflictMessage === null
+      ? null
+      : httpErrorResponse('KVD_CONDITION_FALSE', `${conflictMessage}; nothing was done`);
   };
   const earlyConflict = ifUnchangedSince === 0 ? null : await conflictResponse();
   if (earlyConflict !== null) return earlyConflict;
   const counts = emptyRestoreCounts();
   let transactions = 0;
-  let revision = since;
+  let latestRevision = baseRevision;
   let hasConflict = false;
   const render = (result: SuccessResult): HttpResponse => {
     if (result.type !== 'txn' || !result.succeeded) {
       hasConflict = true;
       return httpErrorResponse('KVD_CONDITION_FALSE', CONFLICT_MESSAGE);
     }
-    ({ revision } = result);
+    latestRevision = result.revision;
     return OK;
   };
   for await (const { txn } of restoreParts(source, counts, parts)) {
@@ -195,7 +200,11 @@ async function applyRestore(
       return transactions === 0 ? response : partialFailureResponse(response, transactions);
     transactions += 1;
   }
-  return jsonResponse(200, { revision, ...restoreCountsJson(counts), ...(parts && { transactions }) });
+  return jsonResponse(200, {
+    revision: latestRevision,
+    ...restoreCountsJson(counts),
+    ...(parts && { transactions }),
+  });
 }
 
 const CONFLICT_MESSAGE = 'one of the keys was changed since the plan was made; this transaction did nothing';

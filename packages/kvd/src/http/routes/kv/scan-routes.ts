@@ -28,18 +28,18 @@ export async function scan(call: HttpCall): Promise<HttpResponse | void> {
     'consistency',
     'revision',
   );
-  const first = scanOf(call, {
+  const request = scanOf(call, {
     ...rangeParamsOf(query),
     limit: query.limit(),
     keysOnly: query.flag('keys_only'),
     countOnly: query.flag('count_only'),
     reverse: query.flag('reverse'),
   });
-  const page = await firstPage(call, first);
-  const pages = (): AsyncGenerator<ScanPage> => followPages(call, first, page);
-  if (!first.countOnly) return sendJsonLines(call, page.revision, () => linesOf(pages(), first.keysOnly));
+  const page = await firstPage(call, request);
+  const pages = (): AsyncGenerator<ScanPage> => followPages(call, request, page);
+  if (!request.countOnly) return sendJsonLines(call, page.revision, () => linesOf(pages(), request.keysOnly));
   let count = 0;
-  for await (const each of pages()) count += each.count;
+  for await (const countedPage of pages()) count += countedPage.count;
   return jsonResponse(200, { count }, { 'Kvd-Revision': String(page.revision) });
 }
 
@@ -68,23 +68,27 @@ export function firstPage(call: HttpCall, scan: ScanRequest): Promise<ScanPage> 
   return call.read('page', pageRequestOf(scan, scan.limit));
 }
 
-/** Yields `firstPage` and then the following pages of the scan `first`, until its end or its limit. */
+/** Yields `initialPage` and then the following pages of the scan `request`, until its end or its limit. */
 export async function* followPages(
   call: HttpCall,
-  first: ScanRequest,
-  firstPage: ScanPage,
+  request: ScanRequest,
+  initialPage: ScanPage,
 ): AsyncGenerator<ScanPage, void, undefined> {
-  let page = firstPage;
-  let remaining = first.limit;
+  let page = initialPage;
+  let remaining = request.limit;
   for (;;) {
     yield page;
     if (page.next === null) return;
-    if (first.limit > 0) {
-      remaining -= first.countOnly ? page.count : page.entries.length;
+    if (request.limit > 0) {
+      remaining -= request.countOnly ? page.count : page.entries.length;
       if (remaining <= 0) return;
     }
-    const rest = first.reverse ? { to: page.next } : { from: page.next };
-    page = await call.read('page', { ...pageRequestOf(first, remaining), ...rest, revision: page.revision });
+    const remainingRange = request.reverse ? { to: page.next } : { from: page.next };
+    page = await call.read('page', {
+      ...pageRequestOf(request, remaining),
+      ...remainingRange,
+      revision: page.revision,
+    });
   }
 }
 

@@ -72,11 +72,11 @@ function readSearch(call: HttpCall): SearchParams {
   if (scope !== 'keys' && scope !== 'values' && scope !== 'both')
     rejectField('in', 'must be keys, values or both');
   const scan = scanOf(call, { ...rangeParamsOf(query), limit: PAGE_ENTRIES, keysOnly: scope === 'keys' });
-  const isWords = query.flag('words');
+  const splitsIntoWords = query.flag('words');
   // The longest word is the most selective, so it is matched first.
-  const texts = isWords ? splitWords(text).sort((a, b) => b.length - a.length) : [text];
-  const findLongest = matcherOf(texts[0] ?? text, ignoresCase);
-  const matchers = [findLongest, ...texts.slice(1).map((each) => matcherOf(each, ignoresCase))];
+  const searchTerms = splitsIntoWords ? splitWords(text).sort((a, b) => b.length - a.length) : [text];
+  const findLongest = matcherOf(searchTerms[0] ?? text, ignoresCase);
+  const matchers = [findLongest, ...searchTerms.slice(1).map((each) => matcherOf(each, ignoresCase))];
   // Lets the scan skip entries that lack the longest word. A page's `entries` are therefore only candidates, while its
   // `count` is the number of keys examined.
   const prefilter: ScanPrefilter = {
@@ -84,7 +84,7 @@ function readSearch(call: HttpCall): SearchParams {
     inValues: scope !== 'keys',
     matches: (bytes, start) => findLongest(bytes, start) !== null,
   };
-  const showsValues = isWords && scope !== 'keys';
+  const showsValues = splitsIntoWords && scope !== 'keys';
   return {
     scan: { ...scan, prefilter },
     matchers,
@@ -119,13 +119,12 @@ async function* linesOf(
   let page = initialPage;
   let { from } = scan;
   let remaining = limit;
-  // The keys examined and the bytes read so far.
-  let keys = 0;
-  let bytes = 0;
+  let keysExamined = 0;
+  let bytesRead = 0;
   for (;;) {
     const hits: object[] = [];
     for (const [i, entry] of page.entries.entries()) {
-      bytes += entry.key.length + entry.value.length;
+      bytesRead += entry.key.length + entry.value.length;
       const hit = hitLineOf(entry, params);
       if (hit === null) continue;
       hits.push(hit);
@@ -136,13 +135,14 @@ async function* linesOf(
       const next = nextHit?.key ?? page.next;
       if (next === null) return yield hits;
       // If the search stops inside the page, count only the keys before that point as examined.
-      const before = { ...scan, from, to: next, revision: page.revision, countOnly: true, limit: 0 };
-      const { count } = nextHit === undefined ? page : await readNextPage(call, before);
-      return yield [...hits, continuationLine(next, keys + count)];
+      const countRequest = { ...scan, from, to: next, revision: page.revision, countOnly: true, limit: 0 };
+      const { count } = nextHit === undefined ? page : await readNextPage(call, countRequest);
+      return yield [...hits, continuationLine(next, keysExamined + count)];
     }
-    keys += page.count;
+    keysExamined += page.count;
     if (page.next === null) return yield hits;
-    if (keys >= KEYS_MAX || bytes >= BYTES_MAX) return yield [...hits, continuationLine(page.next, keys)];
+    if (keysExamined >= KEYS_MAX || bytesRead >= BYTES_MAX)
+      return yield [...hits, continuationLine(page.next, keysExamined)];
     yield hits;
     await yieldToOtherStreams();
     if (call.response.destroyed) return;
@@ -163,12 +163,16 @@ function continuationLine(next: Uint8Array, keys: number): object {
  */
 function hitLineOf(entry: Entry, { scope, matchers, showsValues }: SearchParams): object | null {
   // For each word, where it occurs in the value, or null.
-  const inValue = scope === 'keys' ? [] : matchers.map((find) => find(entry.value));
+  const valueMatches = scope === 'keys' ? [] : matchers.map((find) => find(entry.value));
   const isHit = matchers.every(
-    (find, i) => (inValue[i] ?? null) !== null || (scope !== 'values' && find(entry.key) !== null),
+    (find, i) => (valueMatches[i] ?? null) !== null || (scope !== 'values' && find(entry.key) !== null),
   );
   if (!isHit) return null;
-  const at = inValue.find((hit) => hit !== null) ?? (showsValues ? { start: 0, end: 0 } : null);
+  const excerptMatch =
+    valueMatches.find((match) => match !== null) ?? (showsValues ? { start: 0, end: 0 } : null);
+  // `true` omits the value.
   const line = entryJson(entry, true);
-  return at === null ? line : { ...line, ...bytesField('excerpt', excerptOf(entry.value, at)) };
+  return excerptMatch === null
+    ? line
+    : { ...line, ...bytesField('excerpt', excerptOf(entry.value, excerptMatch)) };
 }

@@ -2,9 +2,9 @@
  * Stores the progress and the step results of a job that a worker is running over HTTP (JOBS.md, "Keys"). A step is a
  * named checkpoint: later attempts receive its stored result and need not repeat the work.
  *
- * A job's "notes" are a JSON object in the queue's key `notes/ID`, and hold the job's `progress`. In clusters older
- * than STRICT_QUEUES_VERSION they also hold `steps`, an object of results by step name. In newer clusters each step has
- * its own numbered key, with the value {"name":…,"result":…}.
+ * A job's "notes" are a JSON object in the queue's key `notes/ID`, and hold the job's `progress`. In clusters whose
+ * version is older than STRICT_QUEUES_VERSION they also hold `steps`, an object of results by step name. In newer
+ * clusters each step has its own numbered key, with the value {"name":…,"result":…}.
  *
  * When the replica returns a job, it adds to `job.notes` the number of step keys (`storedSteps`), and either their
  * contents (in `steps`) or, if they exceed 1 MiB, the flag `stepsOmitted`.
@@ -63,12 +63,12 @@ export async function storeStep(
       const steps = jsonMembers(notes.get('steps') ?? '');
       if (!steps.has(name)) notes.set('steps', joinJsonMembers(steps.set(name, result)));
     });
-  const number = Number(jsonMembersOf(job.notes).get('storedSteps') ?? 0) + 1;
-  if (number > JOB_STEPS_MAX)
+  const stepNumber = Number(jsonMembersOf(job.notes).get('storedSteps') ?? 0) + 1;
+  if (stepNumber > JOB_STEPS_MAX)
     throw new KvdError('KVD_TOO_LARGE', `a job can have at most ${JOB_STEPS_MAX} steps`);
   const value = joinJsonMembers(Object.entries({ name: writeJson(name, 'name'), result }));
   // 0: the step's key must not exist yet.
-  return putUnlessChanged(queue, job, queue.keys.step(job.id, number), value, 0);
+  return putUnlessChanged(queue, job, queue.keys.step(job.id, stepNumber), value, 0);
 }
 
 /** Whether the cluster version allows storing each step under its own key. */
@@ -106,14 +106,14 @@ async function putUnlessChanged(
   value: string,
   modRevision: number,
 ): Promise<HttpResponse> {
-  const change = queue.keys.ifClaimed(id, claim, op.put(key, value));
+  const claimedPut = queue.keys.ifClaimed(id, claim, op.put(key, value));
   const unchangedSinceRead: Compare = {
     key: Buffer.from(key),
     target: 'mod-revision',
     comparison: '=',
     number: modRevision,
   };
-  if (await queue.commit({ ...change, compares: [...change.compares, unchangedSinceRead] }))
+  if (await queue.commit({ ...claimedPut, compares: [...claimedPut.compares, unchangedSinceRead] }))
     return jsonResponse(200, { id });
   throw new KvdError(
     'KVD_UNAVAILABLE',

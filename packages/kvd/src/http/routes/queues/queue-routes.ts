@@ -5,6 +5,9 @@
  * A schedule adds a job to its queue repeatedly, by cron expression or interval, like a BullMQ job scheduler. Queues
  * and schedules are stored as ordinary keys. Methods such as `queue.keys.retry(id)` only build a transaction on those
  * keys, which the handler then commits. A bare `queue.query()` rejects any query parameter.
+ *
+ * Each handler receives a QueueCall, named `queue`: the HTTP request, with the queue and the job or schedule id that
+ * its path names.
  */
 import {
   checkUnambiguousZone,
@@ -46,7 +49,7 @@ const ENQUEUE_PARAMETERS = { delay_ms: 'delayMs', start_ms: 'startMs', ...JOB_PA
 type QueueHandler = (queue: QueueCall) => Promise<HttpResponse | void>;
 
 /** Handlers by method and by the path after the queue name. `ID` stands for a job or schedule id. */
-const QUEUES: Readonly<Record<string, QueueHandler>> = {
+const QUEUE_HANDLERS: Readonly<Record<string, QueueHandler>> = {
   GET: listJobs,
   POST: addJob,
   'POST /take': takeJob,
@@ -58,14 +61,14 @@ const QUEUES: Readonly<Record<string, QueueHandler>> = {
   'DELETE /ID': (queue) =>
     // `cancellationReason` makes the history record the deletion as a cancellation.
     queue.commitAndRespond(queue.keys.remove(queue.id), { id: queue.id }, 'job', cancellationReason),
-  'POST /ID/retry': retry,
+  'POST /ID/retry': retryJob,
   'POST /ID/finish': finishJob,
   'POST /ID/fail': failJob,
   'POST /ID/progress': setJobProgress,
   'POST /ID/step': storeJobStep,
   'POST /ID/keep-alive': keepJobAlive,
 };
-const SCHEDULES: Readonly<Record<string, QueueHandler>> = {
+const SCHEDULE_HANDLERS: Readonly<Record<string, QueueHandler>> = {
   GET: listSchedules,
   'PUT /ID': putSchedule,
   'DELETE /ID': (queue) =>
@@ -73,8 +76,8 @@ const SCHEDULES: Readonly<Record<string, QueueHandler>> = {
 };
 
 /** Builds the handler that dispatches to one of the two tables above. */
-const routeBy =
-  (handlers: typeof QUEUES) =>
+const dispatcherFor =
+  (handlers: typeof QUEUE_HANDLERS) =>
   async (call: HttpCall): Promise<HttpResponse | void> => {
     const queue = new QueueCall(call);
     const method = call.request.method === 'HEAD' ? 'GET' : call.request.method;
@@ -87,10 +90,10 @@ const routeBy =
     return httpErrorResponse('KVD_NOT_FOUND', `no such path; the routes below a queue name are ${routes}`);
   };
 
-export const queueRoute = routeBy(QUEUES);
-export const scheduleRoute = routeBy(SCHEDULES);
-export const QUEUE_SUBROUTES = Object.keys(QUEUES);
-export const SCHEDULE_SUBROUTES = Object.keys(SCHEDULES);
+export const queueRoute = dispatcherFor(QUEUE_HANDLERS);
+export const scheduleRoute = dispatcherFor(SCHEDULE_HANDLERS);
+export const QUEUE_SUBROUTES = Object.keys(QUEUE_HANDLERS);
+export const SCHEDULE_SUBROUTES = Object.keys(SCHEDULE_HANDLERS);
 
 /** With wait_ms, waits until the job has ended. */
 async function getJob(queue: QueueCall): Promise<HttpResponse> {
@@ -131,11 +134,11 @@ async function* pagesOf(
   jobState: JobState,
   overrides: Partial<JobsRequest> = {},
 ): AsyncGenerator<readonly StoredJob[]> {
-  // `name` is the paging cursor: '' for the first page, null after the last.
-  for (let name: string | null = ''; name !== null; ) {
-    const page: JobsPage = await queue.readJobs({ of: jobState, name, ...overrides });
+  // The cursor is '' for the first page, and null after the last. A request carries it in the field `name`.
+  for (let cursor: string | null = ''; cursor !== null; ) {
+    const page: JobsPage = await queue.readJobs({ of: jobState, name: cursor, ...overrides });
     yield page.jobs;
-    name = page.next;
+    cursor = page.next;
   }
 }
 
@@ -144,15 +147,21 @@ async function addJob(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('id', ...Object.keys(ENQUEUE_PARAMETERS));
   const mutate = prepareMutation(queue.call);
   const options = { ...readJobOptions(query, ENQUEUE_PARAMETERS), id: query.bytes('id')?.toString() };
-  const job = op.enqueue(queue.keys.queue, (await queue.body()) ?? null, options);
-  return mutate({ type: 'txn', compares: [], success: [job], failure: [] }, (result) => {
-    const [first] = result.type === 'txn' ? result.results : [];
-    return jsonResponse(200, first?.type === 'enqueued' ? { id: first.id, added: first.added } : {});
+  const enqueue = op.enqueue(queue.keys.queue, (await queue.body()) ?? null, options);
+  return mutate({ type: 'txn', compares: [], success: [enqueue], failure: [] }, (result) => {
+    const [enqueueResult] = result.type === 'txn' ? result.results : [];
+    return jsonResponse(
+      200,
+      enqueueResult?.type === 'enqueued' ? { id: enqueueResult.id, added: enqueueResult.added } : {},
+    );
   });
 }
 
-function readJobOptions(query: Query, names: Readonly<Record<string, keyof EnqueueOptions>>): EnqueueOptions {
-  const entries = Object.entries(names).flatMap(([name, option]) => {
+function readJobOptions(
+  query: Query,
+  optionByParameter: Readonly<Record<string, keyof EnqueueOptions>>,
+): EnqueueOptions {
+  const entries = Object.entries(optionByParameter).flatMap(([name, option]) => {
     const value = query.bytes(name)?.toString();
     if (value === undefined) return [];
     if (!/^-?\d{1,16}$/.test(value)) throw new KvdError('KVD_BAD_REQUEST', `${name} must be an integer`);
@@ -162,7 +171,7 @@ function readJobOptions(query: Query, names: Readonly<Record<string, keyof Enque
 }
 
 /** Retries a failed job, with its attempts reset. */
-function retry(queue: QueueCall): Promise<HttpResponse> {
+function retryJob(queue: QueueCall): Promise<HttpResponse> {
   queue.query();
   return queue.commitAndRespond(queue.keys.retry(queue.id), { id: queue.id }, 'failed job');
 }
@@ -205,9 +214,9 @@ async function listSchedules(queue: QueueCall): Promise<HttpResponse> {
         values.set(Buffer.from(key).toString('utf8', from.length), Buffer.from(value).toString());
     return values;
   };
-  const [records, data] = await Promise.all([valuesOf('schedule'), valuesOf('scheduled')]);
+  const [scheduleById, jobDataById] = await Promise.all([valuesOf('schedule'), valuesOf('scheduled')]);
   return rawJsonResponse(
-    `[${[...records].map(([id, record]) => scheduleJson(id, record, data.get(id))).join()}]`,
+    `[${[...scheduleById].map(([id, record]) => scheduleJson(id, record, jobDataById.get(id))).join()}]`,
   );
 }
 
@@ -227,11 +236,11 @@ async function putSchedule(queue: QueueCall): Promise<HttpResponse> {
   );
   const key = Buffer.from(keys.keyOf('schedule', id));
   const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0 });
-  const stored = entry === null ? undefined : Buffer.from(entry.value).toString();
+  const storedSchedule = entry === null ? undefined : Buffer.from(entry.value).toString();
   // Rejects an ambiguous time zone abbreviation, unless the stored schedule already uses it.
-  checkUnambiguousZone(timetable as Timetable, stored);
+  checkUnambiguousZone(timetable as Timetable, storedSchedule);
   // The upsert leaves an unchanged schedule alone. A schedule that has ended must be reopened first to start again.
-  const reopen = keys.reopenSchedule(id, stored);
+  const reopen = keys.reopenSchedule(id, storedSchedule);
   if (reopen !== null) await queue.commit(reopen);
   return queue.commitAndRespond(upsert, { id });
 }

@@ -50,8 +50,8 @@ export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
   const ttlMs = query.integer('ttl_ms', LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX) ?? DEFAULT_TTL_MS;
   // This read fails if the cluster version is too old for queues.
   await queue.readJobs();
-  const granted = await queue.mutate({ type: 'lease-grant', ttlMs });
-  const lease = granted.type === 'lease' ? granted.lease : 0;
+  const grantResult = await queue.mutate({ type: 'lease-grant', ttlMs });
+  const lease = grantResult.type === 'lease' ? grantResult.lease : 0;
   for (;;) {
     const job = await nextJob(queue, lease, ttlMs, deadlineMs);
     if (job === undefined) break;
@@ -60,11 +60,12 @@ export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
       await releaseJob(queue, job, { to: 'waiting' });
       break;
     }
-    // A job that was dispatched again after its last allowed attempt lost its worker. It is failed below instead.
-    // countedAttempt() leaves out attempts that ended in a crash that another job may have caused.
+    // If the worker of a job's last allowed attempt died, the cluster dispatches the job once more. Such a job is not
+    // delivered, but moved to 'failed' below. countedAttempt() is the attempt number, not counting crashes that another
+    // job of the same worker may have caused.
     if (countedAttempt(job) <= recordOf(job).attempts) {
-      const stored = await stepsOf(queue, job);
-      const steps = stored.size === 0 ? undefined : new JsonText(joinJsonMembers(stored));
+      const stepResults = await stepsOf(queue, job);
+      const steps = stepResults.size === 0 ? undefined : new JsonText(joinJsonMembers(stepResults));
       return rawJsonResponse(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs, steps }));
     }
     await releaseJob(queue, job, { to: 'failed', value: LAST_WORKER_GONE });
@@ -84,33 +85,36 @@ async function nextJob(
   deadlineMs: number,
 ): Promise<StoredJob | undefined> {
   // Selects this worker's jobs in readJobs(). A worker is named after its lease id, in hex.
-  const worker = { of: 'worker', name: lease.toString(16) } as const;
+  const workerSelector = { of: 'worker', name: lease.toString(16) } as const;
   const setConcurrency = (concurrency: number) => {
     const success = [
-      // `room` is the stored name of a worker's concurrency.
-      op.put(queue.keys.keyOf('worker', worker.name), JSON.stringify({ room: concurrency }), { lease }),
+      // The worker's key stores its concurrency in the field `room`.
+      op.put(queue.keys.keyOf('worker', workerSelector.name), JSON.stringify({ room: concurrency }), {
+        lease,
+      }),
     ];
     return queue.mutate({ type: 'txn', compares: [], success, failure: [] });
   };
-  const renew = () => sendIdempotent(queue.call, { type: 'lease-keep-alive', lease });
-  const registered = await setConcurrency(1);
+  const renewLease = () => sendIdempotent(queue.call, { type: 'lease-keep-alive', lease });
+  const registration = await setConcurrency(1);
   // The read below waits for jobs that were dispatched after this revision.
-  let after = registered.type === 'txn' ? registered.revision - 1 : 0;
+  let afterRevision = registration.type === 'txn' ? registration.revision - 1 : 0;
   while (performance.now() < deadlineMs && !queue.call.response.destroyed) {
     // Wake up in time to renew the lease.
     const timeoutMs = Math.max(1, Math.ceil(Math.min(deadlineMs - performance.now(), ttlMs / 3)));
     // An error only ends the wait, because the concurrency must still be reset to zero below.
     const page = await queue
-      .readJobs({ ...worker, after, timeoutMs, consistency: 'stale' })
+      .readJobs({ ...workerSelector, after: afterRevision, timeoutMs, consistency: 'stale' })
       .catch(() => null);
     // WORKER_GONE: the worker's key no longer exists.
     if (page === null || page.jobs.length > 0 || page.next === WORKER_GONE) break;
-    if (page.next !== null) await renew();
-    after = Math.max(after, page.revision);
+    // In an empty page, a `next` of '' means that the long poll timed out.
+    if (page.next !== null) await renewLease();
+    afterRevision = Math.max(afterRevision, page.revision);
   }
-  await Promise.all([setConcurrency(0), renew()]);
+  await Promise.all([setConcurrency(0), renewLease()]);
   // No more jobs can be dispatched now, so this linearizable read is final.
-  const [job] = (await queue.readJobs(worker)).jobs;
+  const [job] = (await queue.readJobs(workerSelector)).jobs;
   if (job === undefined || job.record.length > 0) return job;
   // The job's record was omitted because it is too large for the response, so read the job by its id.
   return (await queue.readJobs({ name: job.id })).jobs.find(({ claim }) => claim === job.claim);
@@ -138,7 +142,7 @@ interface ClaimedJob {
  * Returns the job that the request's claim refers to. An attempt that has timed out is failed here.
  * @throws KvdError KVD_LOCK_LOST
  */
-async function claimedJob(queue: QueueCall, query = queue.query('claim')): Promise<ClaimedJob> {
+async function requireClaimedJob(queue: QueueCall, query = queue.query('claim')): Promise<ClaimedJob> {
   const claimText = query.bytes('claim')?.toString() ?? '';
   const [, claim, lease] = /^(\d{1,16})\.(\d{1,16})$/.exec(claimText) ?? [];
   if (lease === undefined)
@@ -180,14 +184,14 @@ async function endAttempt(
 /** POST …/ID/finish?claim=C. The body is the result. */
 export async function finishJob(queue: QueueCall): Promise<HttpResponse> {
   const value = await queue.body();
-  const claimed = await claimedJob(queue);
+  const claimed = await requireClaimedJob(queue);
   return endAttempt(queue, claimed, { to: 'done', value, keepMs: recordOf(claimed.job).keepMs ?? 0 });
 }
 
 /** POST …/ID/fail?claim=C. The body is the error. */
 export async function failJob(queue: QueueCall): Promise<HttpResponse> {
   const body = (await queue.body()) ?? 'it failed';
-  const claimed = await claimedJob(queue);
+  const claimed = await requireClaimedJob(queue);
   const error = typeof body === 'string' ? body : body.text;
   const failure = afterFailure(recordOf(claimed.job), countedAttempt(claimed.job), error);
   // If the error text exceeds the token's storage quota, only its beginning is stored.
@@ -196,7 +200,7 @@ export async function failJob(queue: QueueCall): Promise<HttpResponse> {
 
 /** POST …/ID/keep-alive?claim=C: renews the worker's lease, so that it keeps the job. */
 export async function keepJobAlive(queue: QueueCall): Promise<HttpResponse> {
-  const { lease } = await claimedJob(queue);
+  const { lease } = await requireClaimedJob(queue);
   return sendIdempotent(queue.call, { type: 'lease-keep-alive', lease }, (result) =>
     jsonResponse(200, { id: queue.id, ttlMs: result.type === 'lease' ? result.ttlMs : 0 }),
   );
@@ -205,7 +209,7 @@ export async function keepJobAlive(queue: QueueCall): Promise<HttpResponse> {
 /** POST …/ID/progress?claim=C. The body is the progress, which GET …/ID then shows. */
 export async function setJobProgress(queue: QueueCall): Promise<HttpResponse> {
   const json = writeJson((await queue.body()) ?? null, 'progress');
-  return storeProgress(queue, (await claimedJob(queue)).job, json);
+  return storeProgress(queue, (await requireClaimedJob(queue)).job, json);
 }
 
 /**
@@ -218,5 +222,5 @@ export async function storeJobStep(queue: QueueCall): Promise<HttpResponse> {
   if (name === undefined)
     throw new KvdError('KVD_BAD_REQUEST', 'the step name is missing: add it as in &name=charge');
   const result = writeJson((await queue.body()) ?? null, 'result');
-  return storeStep(queue, (await claimedJob(queue, query)).job, name, result);
+  return storeStep(queue, (await requireClaimedJob(queue, query)).job, name, result);
 }
