@@ -42,8 +42,8 @@ export class QueueTimerCommands {
     // `isStrict` is false in clusters older than STRICT_QUEUES_VERSION.
     if (!queues.isStrict) return this.runInOneRevision(command, commandContext);
     // Each run is its own revision, so that a failing run does not block the others.
-    for (const time of command.times) {
-      const run = scheduledRunOf(time, queues, keySpace, commandContext.wallMs);
+    for (const scheduleTime of command.times) {
+      const run = scheduledRunOf(scheduleTime, queues, keySpace, commandContext.wallMs);
       if (run !== null) this.runSchedule(run, commandContext);
       // A point-in-time restore must stop at `lastRevision`. On a running replica it is infinite.
       if (this.model.revision >= commandContext.lastRevision) return DONE;
@@ -60,13 +60,14 @@ export class QueueTimerCommands {
   private runInOneRevision(command: CommandOf<'tend-queues'>, commandContext: CommandContext): CommandResult {
     const { keySpace, queues, clusterMs } = this.model;
     const runs = command.times.flatMap(
-      (time) => scheduledRunOf(time, queues, keySpace, commandContext.wallMs) ?? [],
+      (scheduleTime) => scheduledRunOf(scheduleTime, queues, keySpace, commandContext.wallMs) ?? [],
     );
     const operations = runs.flatMap((run) => [run.advance(), ...(run.job === null ? [] : [run.job])]);
-    const context = this.kv.txnContext(commandContext);
-    const evaluation = this.evaluate(operations, context);
+    const txnContext = this.kv.txnContext(commandContext);
+    const evaluation = this.evaluate(operations, txnContext);
     if (isFailure(evaluation)) return evaluation;
-    context.numbers.commit(clusterMs);
+    // Stores the sequence numbers that were allocated for the new jobs.
+    txnContext.numbers.commit(clusterMs);
     this.commit(evaluation.changes, { due: this.queuesNamedBy(command) }, commandContext);
     return DONE;
   }
@@ -85,8 +86,8 @@ export class QueueTimerCommands {
     skipReason: SkipReason | undefined,
     commandContext: CommandContext,
   ): void {
-    const context = { ...this.kv.txnContext(commandContext), accountFor: () => run.accounts.schedule };
-    const evaluation = this.evaluate([run.advance(skipReason)], context);
+    const txnContext = { ...this.kv.txnContext(commandContext), accountFor: () => run.accounts.schedule };
+    const evaluation = this.evaluate([run.advance(skipReason)], txnContext);
     if (!isFailure(evaluation)) this.commit(evaluation.changes, {}, commandContext);
   }
 
@@ -95,22 +96,23 @@ export class QueueTimerCommands {
     const { auth, clusterMs } = this.model;
     if (isTooLarge(job)) return 'data-too-large';
     const account = payingAccount(run, auth);
-    const advance = run.advance();
-    const isSchedule = (key: Uint8Array): boolean => 'key' in advance && key === advance.key;
-    const context = {
+    const advancePut = run.advance();
+    const isScheduleKey = (key: Uint8Array): boolean => 'key' in advancePut && key === advancePut.key;
+    const txnContext = {
       ...this.kv.txnContext(commandContext),
-      accountFor: (key: Uint8Array) => (isSchedule(key) ? run.accounts.schedule : account),
+      accountFor: (key: Uint8Array) => (isScheduleKey(key) ? run.accounts.schedule : account),
     };
-    const evaluation = this.evaluate([advance, job], context);
-    // The expected failure is that the job gets no sequence number, because too many queues have a counter.
+    const evaluation = this.evaluate([advancePut, job], txnContext);
+    // Each queue numbers its jobs with a counter, and the number of counters is limited. The expected failure is that
+    // this queue cannot get one.
     if (isFailure(evaluation)) return 'too-many-queues';
     const payer = auth.enabled ? auth.principalOfAccount(account) : null;
     if (
       payer !== null &&
-      auth.accounts.checkQuota(payer, evaluation.changes, context.clusterVersion) !== null
+      auth.accounts.checkQuota(payer, evaluation.changes, txnContext.clusterVersion) !== null
     )
       return 'quota-exceeded';
-    context.numbers.commit(clusterMs);
+    txnContext.numbers.commit(clusterMs);
     this.commit(evaluation.changes, { replaced: evaluation.replaced }, commandContext);
     return null;
   }
@@ -119,14 +121,15 @@ export class QueueTimerCommands {
     return command.queues.flatMap((name) => this.model.queues.get(toKeyString(name)) ?? []);
   }
 
+  /** Evaluates the operations as a transaction without conditions. Commits nothing. */
   private evaluate(
     success: readonly TxnOperation[],
-    context: TxnEvaluationContext,
+    txnContext: TxnEvaluationContext,
   ): TxnEvaluation | ErrorResult {
     return runTxn(
       this.model.keySpace,
       { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] },
-      context,
+      txnContext,
     );
   }
 
@@ -139,10 +142,11 @@ export class QueueTimerCommands {
     triggers: DispatchTriggers,
     commandContext: CommandContext,
   ): void {
+    // The revision's metadata in the history: when, by whom and why it was made.
     const note = systemNote(this.model, commandContext, QUEUE_TIMERS_REASON);
     // Schedules delete no ranges, so there are no bulk deletions among the changes.
-    const all = this.committer.withQueueChanges(changes as readonly KeyRecordChange[], note, triggers);
-    if (all.length > 0) this.model.keySpace.commit(all, note);
+    const allChanges = this.committer.withQueueChanges(changes as readonly KeyRecordChange[], note, triggers);
+    if (allChanges.length > 0) this.model.keySpace.commit(allChanges, note);
   }
 }
 

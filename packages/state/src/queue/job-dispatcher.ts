@@ -10,11 +10,12 @@
  *
  * Rule: jobs are dispatched in queue order to workers that are registered and have spare concurrency, and a job is in
  *   only one state at a time.
- * Rule: only the keys and the log entry are read, and the job moves per revision are bounded. The leader detects
- *   any remaining work and proposes a command to continue it (queue-timers.ts).
+ * Rule: only the keys and the log entry are read, and a revision makes a bounded number of job moves (changes of a
+ *   job's state). The leader detects any remaining work and proposes a command to continue it (queue-timers.ts).
  *
  * A queue's keys are below `kvd/queue/NAME/`. `job/ID` holds a job's data, and a state key such as `ready/POSITION` or
  * `running/ID` gives its state. `worker/NAME` is attached to a worker's lease; the worker is lost when that lease ends.
+ * POSITION is the job's place in the queue order. `tries/ID` counts the job's attempts that have ended.
  * `queues.isStrict` is false in clusters older than STRICT_QUEUES_VERSION, which must behave as release 0.4.0 does.
  */
 import { DEFAULT_JOB_ATTEMPTS, CLUSTER_VERSION } from '@kvd/protocol';
@@ -44,10 +45,13 @@ export const MOVES_MAX = 1_024;
  * job above this size is not read, and the default is assumed.
  */
 const READ_JOB_BYTES_MAX = 64 * 1024;
-/** The quota owner used to allocate a new sequence number for a job whose position is occupied. */
+/**
+ * A requeued job needs a new sequence number if its old position is occupied. That number is allocated in the name of
+ * the state machine itself, not of a client.
+ */
 const STATE_MACHINE_OWNER: QuotaOwner = { owner: '', isReplica: true, clusterVersion: CLUSTER_VERSION };
 
-/** The jobs whose ids a transaction has reused. Maps each key `job/ID` to the key under which the new job waits. */
+/** The jobs whose ids a transaction has reused. Maps each key `job/ID` to the new job's state key. */
 export type ReplacedJobs = ReadonlyMap<string, string>;
 
 /** What the dispatcher has to act on besides the changed keys. */
@@ -194,6 +198,7 @@ export class JobDispatcher {
     // A job's claim is the revision that dispatched it. `startedThrough` is the highest claim whose handler the worker
     // has started, or null if the worker does not report that.
     const hasStarted = ({ claim }: RunningJob): boolean => startedThrough === null || claim <= startedThrough;
+    // If several jobs had started, they share the blame for the loss of the worker.
     const isShared = jobs.filter(hasStarted).length > 1;
     for (const job of jobs) {
       if (hasStarted(job)) this.recordCrash(draft, queue, job, { isShared });
@@ -215,8 +220,8 @@ export class JobDispatcher {
     const { tries, crashes } = queue.extras.get(id);
     const value = draft.valueOf(keyIn(queue, `job/${id}`), READ_JOB_BYTES_MAX);
     const attempts = value === null ? DEFAULT_JOB_ATTEMPTS : parseAttempts(value);
-    const record = afterCrash(crashes, { attempt: (tries ?? 0) + 1, attempts, isShared });
-    draft.put(keyIn(queue, `crashes/${id}`), JSON.stringify(record));
+    const crashRecord = afterCrash(crashes, { attempt: (tries ?? 0) + 1, attempts, isShared });
+    draft.put(keyIn(queue, `crashes/${id}`), JSON.stringify(crashRecord));
   }
 
   /** Moves a running job back to the waiting list. */
@@ -261,20 +266,20 @@ export class JobDispatcher {
   addToWaiting(
     draft: RevisionDraft,
     queue: QueueIndex,
-    { id, position: old }: DelayedJob | RunningJob,
+    { id, position: oldPosition }: DelayedJob | RunningJob,
   ): void {
-    const numbers = new SequenceAllocator(this.journals, STATE_MACHINE_OWNER);
-    const position = freePosition(queue, old, numbers);
-    // Without a `rank`, it is an error: no sequence number could be allocated.
+    const sequenceNumbers = new SequenceAllocator(this.journals, STATE_MACHINE_OWNER);
+    const position = freePosition(queue, oldPosition, sequenceNumbers);
+    // `freePosition()` returns a position, which has a `rank`, or an error if no sequence number could be allocated.
     if ('rank' in position) {
       draft.put(keyIn(queue, stateKeyOf({ state: 'waiting', id, position })), Buffer.from(id, 'latin1'));
     }
     // Stores the sequence number, if one was allocated. Queues share the allocator with journals (append-only logs).
     // The argument is a time that only journals use, for their retention.
-    numbers.commit(0);
+    sequenceNumbers.commit(0);
   }
 
-  /** Returns false if the revision may not move another job. */
+  /** Takes one move from the revision's budget. Returns false if the budget is exhausted. */
   private tryConsumeMove(): boolean {
     this.movesLeft -= 1;
     return this.movesLeft >= 0;

@@ -6,9 +6,16 @@
  *     'one'          a job id            reads one job, or waits for its end
  *     a job state    a cursor, or ''     lists the jobs in that state
  *
+ * A long poll is a request that is not answered until there is something to report. For a worker, the request's `after`
+ * is the last revision that it has seen, or 0 for none. For one job, any `after` but 0 means to wait for its end.
+ *
  * A job is stored in several keys below `kvd/queue/NAME/`: `job/ID` has its data and options, `notes/ID` its progress,
- * and a key such as `running/ID` or `done/ID` its state. Its steps are intermediate results that its handler has
- * stored. A running job's claim is the revision at which it was dispatched to its worker.
+ * and a key such as `running/ID` or `done/ID` its state. Clients receive it as a `StoredJob`, with these fields:
+ *
+ *     record    the value of `job/ID`
+ *     notes     JSON with the job's progress and, on request, its steps: intermediate results that its handler has
+ *               stored so that a retry can skip that work (job-notes.ts)
+ *     claim     for a running job, the revision at which it was dispatched to its worker; otherwise 0
  *
  * Rule: a page can be encoded and fits in one message, even if a client wrote malformed values to the queue's keys.
  */
@@ -37,7 +44,7 @@ import { parseJsonFields, asNonNegativeInteger } from './records.js';
 import type { Worker } from './worker-pool.js';
 
 const EMPTY = Buffer.alloc(0);
-const RESULT = ',"result":';
+const RESULT_FIELD_PREFIX = ',"result":';
 /**
  * A job has up to four values: record, notes, error and result. This limit allows any two of them to have the maximum
  * size, and leaves enough space in a message for everything else.
@@ -50,7 +57,7 @@ export function jobsPage(model: StateModel, request: JobsRequest): JobsPage | nu
   const name = toKeyString(request.name);
   let contents: PageContents | null;
   if (request.of === 'worker') contents = pollWorker(model, queue, name, request.after);
-  else if (request.of === 'one') contents = pollJob(model, queue, name, request.after);
+  else if (request.of === 'one') contents = pollJob(model, queue, name, request.after !== 0);
   else contents = listJobs(model, queue, request.of, name, request.limit);
   return contents && { type: 'jobs', ...contents, revision: model.revision };
 }
@@ -58,39 +65,43 @@ export function jobsPage(model: StateModel, request: JobsRequest): JobsPage | nu
 type PageContents = Pick<JobsPage, 'jobs' | 'next'>;
 
 /**
- * A worker's long poll for what has changed since the revision `after`. In the response, `next` is null if the page
- * lists all of the worker's jobs, empty if it lists only the new ones, and WORKER_GONE if the worker is not registered.
+ * A worker's long poll for what has changed since `seenRevision`. In the response, `next` is not a cursor but a signal:
+ *
+ *     null           the page lists all of the worker's jobs
+ *     ''             the page lists only the newly dispatched jobs
+ *     WORKER_GONE    the worker is not registered
  */
 function pollWorker(
   model: StateModel,
   queue: QueueIndex | undefined,
-  name: string,
-  after: number,
+  workerName: string,
+  seenRevision: number,
 ): PageContents | null {
-  const worker = queue?.workers.get(name);
+  const worker = queue?.workers.get(workerName);
   if (queue === undefined || worker?.isRegistered !== true) {
     // This replica may lag and not have the worker's key yet. The worker is known to be gone only if this replica is
     // past the revision that the worker has seen.
-    return after > 0 && model.revision > after ? { jobs: [], next: WORKER_GONE } : null;
+    return seenRevision > 0 && model.revision > seenRevision ? { jobs: [], next: WORKER_GONE } : null;
   }
   // The dispatcher rewrites the worker's key when it takes a job away. The worker then needs the full list of its jobs,
   // to see which one is missing.
-  const mayHaveLostJob = worker.modRevision > after;
-  const jobs = jobsOfWorker(worker, after, mayHaveLostJob, new JobReader(model, queue));
+  const mayHaveLostJob = worker.modRevision > seenRevision;
+  const jobs = jobsOfWorker(worker, seenRevision, mayHaveLostJob, new JobReader(model, queue));
   if (mayHaveLostJob) return { jobs, next: null };
   return jobs.length === 0 ? null : { jobs, next: '' };
 }
 
-/** Reads one job. If `after` is not 0, this is a long poll: it returns null until the job is done or has failed. */
+/** Reads one job. With `waitsForEnd`, this is a long poll: it returns null until the job is done or has failed. */
 function pollJob(
   model: StateModel,
   queue: QueueIndex | undefined,
   id: string,
-  after: number,
+  waitsForEnd: boolean,
 ): PageContents | null {
   const job = queue === undefined ? null : new JobReader(model, queue).read(id, 'with steps');
   if (job === null) return { jobs: [], next: null };
-  return job.endMs > 0 || after === 0 ? { jobs: [job], next: null } : null;
+  const hasEnded = job.endMs > 0;
+  return hasEnded || !waitsForEnd ? { jobs: [job], next: null } : null;
 }
 
 /** Lists the jobs in one state. `next` is the cursor of the next page, or null if this is the last. */
@@ -104,6 +115,7 @@ function listJobs(
   const jobs: StoredJob[] = [];
   if (queue === undefined) return { jobs, next: null };
   const reader = new JobReader(model, queue);
+  // A limit of 0 means that the client set none.
   const jobsMax = Math.min(limit || JOB_PAGE_MAX, JOB_PAGE_MAX);
   let bytes = 0;
   for (const indexed of jobsFrom(queue, state, cursor)) {
@@ -118,19 +130,28 @@ function listJobs(
 }
 
 /**
- * Returns the jobs dispatched to the worker after the revision `after`, in dispatch order. With `listsAll`, its earlier
- * jobs are included too, but without their contents (data, notes and error). New jobs also lose their contents once the
- * page is full, and the worker then requests each of them separately.
+ * Returns the jobs dispatched to the worker after `seenRevision`, in dispatch order. With `includesEarlierJobs`, the
+ * worker's other jobs are listed too, but without their contents (record, notes and error). Once the page is full, new
+ * jobs are also listed without contents, and the worker then requests each of them separately.
  */
-function jobsOfWorker(worker: Worker, after: number, listsAll: boolean, reader: JobReader): StoredJob[] {
-  const assigned = [...worker.jobs.values()].filter(({ claim }) => listsAll || claim > after);
+function jobsOfWorker(
+  worker: Worker,
+  seenRevision: number,
+  includesEarlierJobs: boolean,
+  reader: JobReader,
+): StoredJob[] {
+  const assigned = [...worker.jobs.values()].filter(
+    ({ claim }) => includesEarlierJobs || claim > seenRevision,
+  );
   assigned.sort((a, b) => a.claim - b.claim || byPosition(a, b));
   const jobs: StoredJob[] = [];
   let bytes = 0;
   for (const { id, claim } of assigned.slice(0, WORKER_CONCURRENCY_MAX)) {
-    const complete = claim > after && bytes <= PAGE_BYTES_MAX ? reader.read(id, 'with steps') : null;
-    bytes += complete === null ? 0 : bytesOf(complete);
-    const job = complete !== null && bytes <= PAGE_BYTES_MAX ? complete : reader.read(id, 'no contents');
+    const jobWithContents =
+      claim > seenRevision && bytes <= PAGE_BYTES_MAX ? reader.read(id, 'with steps') : null;
+    bytes += jobWithContents === null ? 0 : bytesOf(jobWithContents);
+    const job =
+      jobWithContents !== null && bytes <= PAGE_BYTES_MAX ? jobWithContents : reader.read(id, 'no contents');
     if (job !== null) jobs.push(job);
   }
   return jobs;
@@ -140,7 +161,8 @@ function bytesOf({ record, notes, error, result }: StoredJob): number {
   return record.length + notes.length + error.length + result.length;
 }
 
-type Contents = 'with steps' | 'without steps' | 'no contents';
+/** How much of a job to read: all its values, all but the results of its steps, or none of them. */
+type JobDetail = 'with steps' | 'without steps' | 'no contents';
 type Outcome = Pick<StoredJob, 'startMs' | 'endMs' | 'result' | 'error'>;
 
 /** Assembles a job, as clients see it, from the queue's in-memory index and the job's keys. */
@@ -151,25 +173,25 @@ class JobReader {
   ) {}
 
   /** Returns null if the job does not exist. */
-  read(id: string, contents: Contents): StoredJob | null {
+  read(id: string, detail: JobDetail): StoredJob | null {
     const { queue } = this;
     const indexed = queue.findJob(id);
     if (indexed === undefined || !isId(id)) return null;
     const { state } = indexed;
-    const valueIn = (key: string): Uint8Array => (contents === 'no contents' ? EMPTY : this.valueOf(key));
+    const readValue = (key: string): Uint8Array => (detail === 'no contents' ? EMPTY : this.valueOf(key));
     const { tries, hasNotes } = queue.extras.get(id);
-    const storedNotes = (): Uint8Array => (hasNotes ? valueIn(`notes/${id}`) : EMPTY);
+    const storedNotes = (): Uint8Array => (hasNotes ? readValue(`notes/${id}`) : EMPTY);
     const hasStarted = state !== 'waiting' && state !== 'delayed';
     const job: StoredJob = {
       id: fromKeyString(id),
       state,
-      record: valueIn(`job/${id}`),
+      record: readValue(`job/${id}`),
       // `tries` counts the earlier attempts, without the one that is running or that ended the job.
       attempt: Math.min((tries ?? 0) + (hasStarted ? 1 : 0), Number.MAX_SAFE_INTEGER),
       claim: indexed.state === 'running' ? indexed.claim : 0,
       notes:
-        contents === 'with steps' && state !== 'done' ? notesForWorker(queue, id, valueIn) : storedNotes(),
-      ...this.outcome(indexed, valueIn),
+        detail === 'with steps' && state !== 'done' ? notesForWorker(queue, id, readValue) : storedNotes(),
+      ...this.outcome(indexed, readValue),
     };
     if (bytesOf(job) <= JOB_BYTES_MAX) return job;
     // Omit the least important fields.
@@ -178,16 +200,17 @@ class JobReader {
   }
 
   /** Returns the job's times, result and error. For a delayed job, `startMs` is when it becomes due. */
-  private outcome(job: IndexedJob, valueIn: (key: string) => Uint8Array): Outcome {
+  private outcome(job: IndexedJob, readValue: (key: string) => Uint8Array): Outcome {
     const { state, id } = job;
+    // `error/ID` holds the error of an earlier attempt. A failed job has its final error in `failed/ID` instead.
     const hasError = state !== 'failed' && this.queue.extras.get(id).hasError;
     const unfinished = {
       startMs: 0,
       endMs: 0,
       result: EMPTY,
-      error: hasError ? valueIn(`error/${id}`) : EMPTY,
+      error: hasError ? readValue(`error/${id}`) : EMPTY,
     };
-    const ended = (start: unknown, end: unknown): Outcome => {
+    const finishedOutcome = (start: unknown, end: unknown): Outcome => {
       return {
         ...unfinished,
         startMs: asNonNegativeInteger(start) ?? 0,
@@ -203,21 +226,22 @@ class JobReader {
       case 'running':
         return { ...unfinished, startMs: job.startMs ?? 0 };
       case 'failed': {
-        const members = jsonMembers(asBuffer(valueIn(stateKeyOf(job))).toString());
+        const members = jsonMembers(asBuffer(readValue(stateKeyOf(job))).toString());
         const error = Buffer.from(members.get('error') ?? 'null');
-        const times = ended(Number(members.get('startMs')), Number(members.get('failedMs')));
-        // Bytes that are not UTF-8 grow when they are decoded.
+        const times = finishedOutcome(Number(members.get('startMs')), Number(members.get('failedMs')));
+        // Decoding replaces each invalid UTF-8 byte with three bytes, so the error may now be too large to send.
         return { ...times, error: error.length <= VALUE_BYTES_MAX ? error : EMPTY };
       }
       case 'done': {
-        const bytes = asBuffer(valueIn(stateKeyOf(job)));
+        const bytes = asBuffer(readValue(stateKeyOf(job)));
         // The value is `{"untilMs":…,"endMs":…,"result":RESULT}`. The result comes last, and is cut out unparsed.
-        const at = bytes.indexOf(RESULT);
-        const head = parseJsonFields(
-          at < 0 ? bytes : Buffer.concat([bytes.subarray(0, at), Buffer.from('}')]),
+        const resultOffset = bytes.indexOf(RESULT_FIELD_PREFIX);
+        const fieldsBeforeResult = parseJsonFields(
+          resultOffset < 0 ? bytes : Buffer.concat([bytes.subarray(0, resultOffset), Buffer.from('}')]),
         );
-        const result = at < 0 ? EMPTY : bytes.subarray(at + RESULT.length, -1);
-        return { ...ended(head['startMs'], head['endMs']), result };
+        const result =
+          resultOffset < 0 ? EMPTY : bytes.subarray(resultOffset + RESULT_FIELD_PREFIX.length, -1);
+        return { ...finishedOutcome(fieldsBeforeResult['startMs'], fieldsBeforeResult['endMs']), result };
       }
     }
   }

@@ -48,11 +48,11 @@ export class QueueTable {
     if (this.versionDependentKeys === null) return;
     const isStrict = clusterVersion >= STRICT_QUEUES_VERSION;
     if (isStrict !== this.isStrict) {
-      const affected = [...new Set([...this.versionDependentKeys].flatMap(withAliased))].sort();
+      const keysToReindex = [...new Set([...this.versionDependentKeys].flatMap(withAliased))].sort();
       // Remove the keys from the index under the old rules, then add them again under the new rules.
-      for (const key of affected) this.update(key, null);
+      for (const key of keysToReindex) this.update(key, null);
       this.isStrict = isStrict;
-      for (const key of affected) {
+      for (const key of keysToReindex) {
         const record = keys.lookup(key);
         if (record !== null) this.update(key, record);
       }
@@ -61,24 +61,24 @@ export class QueueTable {
   }
 
   /**
-   * Indexes the new record of a key, which must include its value. Returns the key's queue, or null if it belongs to
-   * none.
+   * Indexes the new record of a key. The record must include its value, and is null if the key was deleted. Returns the
+   * key's queue, or null if the key belongs to no queue.
    */
   update(key: string, newRecord: KvRecord | null): QueueIndex | null {
     const queueKey = parseQueueKey(key);
     if (queueKey === null) return null;
     const { queue: name, kind } = queueKey;
-    const malformed = newRecord !== null && kind !== 'job' && isMalformed(queueKey, valueOf(newRecord));
+    const isMalformedKey = newRecord !== null && kind !== 'job' && isMalformed(queueKey, valueOf(newRecord));
     const isStrictKind = STRICT_KINDS.has(kind);
-    if (malformed || (isStrictKind && newRecord !== null)) this.versionDependentKeys?.add(key);
+    if (isMalformedKey || (isStrictKind && newRecord !== null)) this.versionDependentKeys?.add(key);
     else this.versionDependentKeys?.delete(key);
     // An alias is skipped rather than indexed as deleted, which would erase the entry of the valid key.
     const isIgnored = this.isStrict ? isAlias(queueKey) : isStrictKind;
-    const record = this.isStrict && malformed ? null : newRecord;
+    const recordToIndex = this.isStrict && isMalformedKey ? null : newRecord;
     const queue = this.queues.get(name) ?? new QueueIndex(name);
-    if (!isIgnored) queue.update(queueKey, record);
+    if (!isIgnored) queue.update(queueKey, recordToIndex);
     if (this.wakeups !== null) this.recordWakeup(queue, queueKey);
-    if (record === null && queue.isEmpty) this.queues.delete(name);
+    if (recordToIndex === null && queue.isEmpty) this.queues.delete(name);
     else this.queues.set(name, queue);
     this.timers.onChanged(queue);
     return queue;
@@ -86,11 +86,11 @@ export class QueueTable {
 
   /**
    * Returns the long polls to wake since the previous call, as keys built by `longPollKeyOf()`, or null if none were
-   * being collected. `isWanted` says whether to collect them from now until the next call.
+   * being collected. `keepsCollecting` says whether to collect wakeups from now until the next call.
    */
-  takeWakeups(isWanted: boolean): Iterable<string> | null {
+  takeWakeups(keepsCollecting: boolean): Iterable<string> | null {
     const collected = this.wakeups;
-    if (!isWanted) this.wakeups = null;
+    if (!keepsCollecting) this.wakeups = null;
     else if (collected === null || collected.size > 0) this.wakeups = new Set();
     return collected;
   }
@@ -119,6 +119,6 @@ export class QueueTable {
 function withAliased(key: string): readonly string[] {
   const queueKey = parseQueueKey(key) as QueueKey;
   if (queueKey.rest !== '') return [key];
-  const bare = prefixOf(queueKey.queue) + queueKey.kind;
-  return [bare, `${bare}/`];
+  const keyWithoutSlash = prefixOf(queueKey.queue) + queueKey.kind;
+  return [keyWithoutSlash, `${keyWithoutSlash}/`];
 }

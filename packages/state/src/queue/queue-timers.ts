@@ -18,7 +18,10 @@ import { isJobOfOldRelease } from './records.js';
 
 // Costs are estimates, in units of one job move.
 
-/** A queue that costs more is heavy. Each round serves one heavy queue, in round-robin order. */
+/**
+ * A queue whose due work costs at most this much is light, and any other is heavy. Each round serves at most one heavy
+ * queue, in round-robin order.
+ */
 const LIGHT_COST_MAX = 64;
 /** The budget for all light queues in a round. */
 const ROUND_COST_MAX = 2_048;
@@ -26,7 +29,7 @@ const ROUND_COST_MAX = 2_048;
 const SCHEDULES_COST_MAX = 1_024;
 const SCHEDULE_COST = 8;
 /** Running a schedule costs SCHEDULE_COST, plus one unit for this many bytes of its stored definition and job data. */
-const BYTES_PER_UNIT = 1_024;
+const BYTES_PER_COST_UNIT = 1_024;
 
 /** Reads the state's keys. `lookup()` returns the whole record. `peek()` is cheaper, but may omit a large value. */
 interface KeyReader {
@@ -59,30 +62,30 @@ export class QueueTimers {
     for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));
     this.changed.clear();
     const served: QueueIndex[] = [];
-    const queues: string[] = [];
+    const queuesWithMoves: string[] = [];
     const schedules: DueSchedule[] = [];
-    let spent = 0;
-    let hasHeavy = false;
+    let lightQueuesCost = 0;
+    let hasServedHeavyQueue = false;
     for (const [queue, dueMs] of this.dueMs) {
       if (dueMs > now.wallMs || !isQueueName(queue.name)) continue;
-      const moves = hasOnlyLegacyDelayedJob(queue, keys) ? 0 : dueMoves(queue, now);
-      const runs = dueRuns(queue, now.wallMs, keys, isWanted);
-      const cost = moves + runs.cost;
+      const moveCount = hasOnlyLegacyDelayedJob(queue, keys) ? 0 : countDueMoves(queue, now);
+      const dueSchedules = findDueSchedules(queue, now.wallMs, keys, isWanted);
+      const cost = moveCount + dueSchedules.cost;
       const isHeavy = cost > LIGHT_COST_MAX;
-      if (cost === 0 || (isHeavy && hasHeavy)) continue;
-      if (isHeavy) hasHeavy = true;
-      else spent += cost;
+      if (cost === 0 || (isHeavy && hasServedHeavyQueue)) continue;
+      if (isHeavy) hasServedHeavyQueue = true;
+      else lightQueuesCost += cost;
       served.push(queue);
-      if (moves > 0) queues.push(fromKeyString(queue.name));
-      schedules.push(...runs.schedules);
-      if (spent >= ROUND_COST_MAX || served.length === QUEUE_TIMERS_PER_COMMAND_MAX) break;
+      if (moveCount > 0) queuesWithMoves.push(fromKeyString(queue.name));
+      schedules.push(...dueSchedules.schedules);
+      if (lightQueuesCost >= ROUND_COST_MAX || served.length === QUEUE_TIMERS_PER_COMMAND_MAX) break;
     }
     // A Map iterates in insertion order, so deleting a queue and adding it again next round puts it last.
     for (const queue of served) {
       this.dueMs.delete(queue);
       this.changed.add(queue);
     }
-    return { queues, schedules };
+    return { queues: queuesWithMoves, schedules };
   }
 }
 
@@ -98,22 +101,22 @@ function earliestWorkMs(queue: QueueIndex): number {
 }
 
 /** Estimates how many jobs can be moved now. Stops counting once the queue is known to be heavy. */
-function dueMoves(queue: QueueIndex, { clusterMs, wallMs }: ClockReading): number {
+function countDueMoves(queue: QueueIndex, { clusterMs, wallMs }: ClockReading): number {
   const { pending, done, workers, rateLimit, recentStarts } = queue;
-  let moves = workers.lost.size;
+  let moveCount = workers.lost.size;
   if (queue.nextAssignment !== undefined && remainingJobStarts(rateLimit, recentStarts, clusterMs) > 0)
-    moves += 1;
+    moveCount += 1;
   for (const jobs of [pending.delayed, done.inOrder]) {
     for (const job of jobs) {
-      if (!isDue(job, wallMs) || moves > LIGHT_COST_MAX) break;
-      moves += 1;
+      if (!isDue(job, wallMs) || moveCount > LIGHT_COST_MAX) break;
+      moveCount += 1;
     }
   }
-  return moves;
+  return moveCount;
 }
 
 /** Returns the due schedules, oldest first, and their cost. A new schedule has the run time 0, and so is due. */
-function dueRuns(
+function findDueSchedules(
   queue: QueueIndex,
   wallMs: number,
   keys: KeyReader,
@@ -137,7 +140,7 @@ function dueRuns(
       return stored === null ? 0 : valueLengthOf(stored);
     };
     // `schedule/ID` holds the timetable and options, and `scheduled/ID` the data of the jobs.
-    const runCost = SCHEDULE_COST + (sizeOf('schedule') + sizeOf('scheduled')) / BYTES_PER_UNIT;
+    const runCost = SCHEDULE_COST + (sizeOf('schedule') + sizeOf('scheduled')) / BYTES_PER_COST_UNIT;
     if (schedules.length > 0 && cost + runCost > SCHEDULES_COST_MAX) break;
     schedules.push(schedule);
     cost += runCost;
@@ -146,8 +149,8 @@ function dueRuns(
 }
 
 /**
- * True if the queue's only work is a delayed job from release 0.3.0 and no newer worker is waiting for it. The job then
- * stays where that release left it, so that an upgrade alone changes no key.
+ * True if the queue's first delayed job was written by release 0.3.0, no registered worker can take a job, and there
+ * are no lost workers or done jobs to clean up. The job then stays delayed, so that an upgrade alone changes no key.
  */
 function hasOnlyLegacyDelayedJob(queue: QueueIndex, keys: KeyReader): boolean {
   const { pending, done, workers } = queue;

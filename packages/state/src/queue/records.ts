@@ -3,7 +3,10 @@
  * these keys, so every function here is total: it never throws, takes linear time and does not recurse.
  *
  * The keys are below `kvd/queue/NAME/` (JOBS.md, "Keys"), and the queue's in-memory index holds the parsed records.
- * POSITION is a job's place in the queue order: its priority and its sequence number.
+ * POSITION is a job's place in the queue order: its priority (`rank`) and its sequence number. In a key
+ * `KIND/REST`, the first segment is called its kind.
+ *
+ *     ready/POSITION, later/TIME-POSITION    the id of a waiting or a delayed job; together, the pending jobs
  *
  *     job/ID         {"data":…,"attempts":3,"backoffMs":1000,"addedMs":…}
  *     running/ID     {"worker":…,"place":SEQUENCE,"order":POSITION,"startMs":…}, `order` only with a priority
@@ -51,8 +54,9 @@ type Fields = Readonly<Record<string, unknown>>;
 /** The part of a key `later/TIME-POSITION` after its kind. */
 const TIME_AND_POSITION = /^(\d{16})-(.+)$/;
 const FIRST_POSITION: QueuePosition = { rank: 0, sequence: 0n };
-/** The fields at the beginning of `done/ID` fit in this many bytes, and each has at most this many digits. */
+/** The three time fields at the beginning of `done/ID` fit in this many bytes. */
 const DONE_HEAD_BYTES = 96;
+/** The maximum number of digits in each of those fields. */
 const TIME_DIGITS_MAX = 16;
 /** Enough for the last field of a job that release 0.3.0 wrote. */
 const OLD_JOB_TAIL_BYTES = 32;
@@ -60,12 +64,12 @@ const OLD_JOB_TAIL_BYTES = 32;
 const JOB_TAIL_BYTES = 128;
 
 /** Parses the part of a key `ready/POSITION` or `later/TIME-POSITION` after its kind. Returns null if it is invalid. */
-export function parsePendingKey(kind: 'ready' | 'later', rest: string): PendingKey | null {
+export function parsePendingKey(kind: 'ready' | 'later', keySuffix: string): PendingKey | null {
   if (kind === 'ready') {
-    const position = parsePosition(rest);
+    const position = parsePosition(keySuffix);
     return position && { state: 'waiting', position };
   }
-  const [, time = '', positionText = ''] = TIME_AND_POSITION.exec(rest) ?? [];
+  const [, time = '', positionText = ''] = TIME_AND_POSITION.exec(keySuffix) ?? [];
   const position = parsePosition(positionText);
   return position && { state: 'delayed', position, dueMs: BigInt(time) };
 }
@@ -95,7 +99,10 @@ export function parseFailed(id: string, value: Uint8Array): FailedJob {
   return { state: 'failed', id, position: positionIn(parseJsonFields(value)) ?? FIRST_POSITION };
 }
 
-/** The inverse of `positionFields()`. Clients of 0.3.0 write only `place`. */
+/**
+ * Reads a job's position from `order` (the whole position) or else from `place` (the sequence number alone). Clients of
+ * release 0.3.0 write only `place`. The inverse of `positionFields()` in queue-position.ts.
+ */
 function positionIn({ order, place }: Fields): QueuePosition | null {
   const position = typeof order === 'string' ? parsePosition(order) : null;
   if (position !== null) return position;
@@ -113,7 +120,7 @@ export function parseDone(id: string, value: Uint8Array): DoneJob | null {
   const keepMs = head.digitsAfter(',"keepMs":', TIME_DIGITS_MAX);
   const endMs = head.digitsAfter(',"endMs":', TIME_DIGITS_MAX);
   if (untilMs === null || keepMs === null || endMs === null) return null;
-  // The job is retained until `untilMs`, but reserves its id only for `keepMs` after it ended.
+  // The job is retained until `untilMs`, but its id rejects duplicates only for `keepMs` after it ended.
   const reusableFromMs = keepMs === '0' ? 0 : Number(endMs) + Number(keepMs);
   return { state: 'done', id, untilMs: Number(untilMs), reusableFromMs };
 }
@@ -177,24 +184,24 @@ export function parseSchedule(value: Uint8Array): ScheduleRecord | null {
   const fields = parseJsonFields(value);
   const timetable = timetableIn(fields);
   if (timetable === null) return null;
-  const integer = (name: string, otherwise = 0): number =>
-    Number.isSafeInteger(fields[name]) ? (fields[name] as number) : otherwise;
+  const integerField = (name: string, fallback = 0): number =>
+    Number.isSafeInteger(fields[name]) ? (fields[name] as number) : fallback;
   return {
     timetable,
     nextMs: fields['nextMs'] === null ? null : (asNonNegativeInteger(fields['nextMs']) ?? 0),
     lastMs: asNonNegativeInteger(fields['lastMs']),
     job: {
-      attempts: integer('attempts', DEFAULT_JOB_ATTEMPTS),
-      backoffMs: integer('backoffMs', DEFAULT_JOB_BACKOFF_MS),
-      priority: integer('priority'),
-      attemptTimeoutMs: integer('attemptTimeoutMs'),
-      keepMs: integer('keepMs'),
+      attempts: integerField('attempts', DEFAULT_JOB_ATTEMPTS),
+      backoffMs: integerField('backoffMs', DEFAULT_JOB_BACKOFF_MS),
+      priority: integerField('priority'),
+      attemptTimeoutMs: integerField('attemptTimeoutMs'),
+      keepMs: integerField('keepMs'),
     },
   };
 }
 
 function timetableIn({ cron, timeZone, everyMs }: Fields): Timetable | null {
   if (typeof cron === 'string') return { cron, ...(typeof timeZone === 'string' && { timeZone }) };
-  const every = asNonNegativeInteger(everyMs) ?? 0;
-  return every > 0 && every <= JOB_DELAY_MS_MAX ? { everyMs: every } : null;
+  const intervalMs = asNonNegativeInteger(everyMs) ?? 0;
+  return intervalMs > 0 && intervalMs <= JOB_DELAY_MS_MAX ? { everyMs: intervalMs } : null;
 }

@@ -37,8 +37,8 @@ export interface ScheduledRun {
   readonly job: Enqueue | null;
   /** The accounts whose storage quotas the keys `schedule/ID` and `scheduled/ID` count against. 0 means none. */
   readonly accounts: { readonly schedule: number; readonly data: number };
-  /** Returns the put that stores the next run time. `skipped` is the reason why the job was not added. */
-  advance(skipped?: SkipReason): TxnOperation;
+  /** Returns the put that stores the next run time. `skipReason` is the reason why the job was not added. */
+  advance(skipReason?: SkipReason): TxnOperation;
 }
 
 /**
@@ -47,44 +47,45 @@ export interface ScheduledRun {
  * is none.
  */
 export function scheduledRunOf(
-  { queue: name, id, atMs, nextMs }: ScheduleTime,
+  { queue: queueName, id, atMs, nextMs }: ScheduleTime,
   table: QueueTable,
   keySpace: KeySpace,
   wallMs: number,
 ): ScheduledRun | null {
-  const queue = table.get(toKeyString(name));
+  const queue = table.get(toKeyString(queueName));
   const schedule = queue?.schedules.get(toKeyString(id));
   if (queue === undefined || schedule?.nextMs !== atMs || atMs > wallMs) return null;
-  const record = keySpace.lookup(`${prefixOf(queue.name)}schedule/${toKeyString(id)}`);
-  const data = keySpace.lookup(`${prefixOf(queue.name)}scheduled/${toKeyString(id)}`);
+  const scheduleRecord = keySpace.lookup(`${prefixOf(queue.name)}schedule/${toKeyString(id)}`);
+  const dataRecord = keySpace.lookup(`${prefixOf(queue.name)}scheduled/${toKeyString(id)}`);
   const addsJob = atMs > 0 && !isCoalescedWhilePaused(queue, id, schedule.lastMs);
   const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs } = schedule.job;
   const job: Enqueue = {
     type: 'enqueue',
-    queue: name,
+    queue: queueName,
     id: scheduledJobId(id, atMs),
-    data: data === null ? Buffer.from('null') : valueOf(data),
+    data: dataRecord === null ? Buffer.from('null') : valueOf(dataRecord),
     delayMs: 0,
     attempts,
     backoffMs,
+    // The job's further options. A `startMs` of 0 lets it start at once.
     terms: { priority, startMs: 0, attemptTimeoutMs, keepMs },
   };
-  const advance = (skipped?: SkipReason): TxnOperation => {
+  const advance = (skipReason?: SkipReason): TxnOperation => {
     // Edit the stored JSON field by field, so that all other fields keep their text.
-    const members = jsonMembers(record === null ? '' : valueOf(record).toString());
-    if (addsJob && skipped === undefined) members.set('lastMs', String(atMs));
-    members.set('nextMs', nextMs === 0 ? 'null' : String(nextMs));
-    if (skipped !== undefined) members.set('skipped', JSON.stringify(skipped));
-    else if (addsJob && table.isStrict) members.delete('skipped');
-    const text = joinJsonMembers(members);
+    const jsonFields = jsonMembers(scheduleRecord === null ? '' : valueOf(scheduleRecord).toString());
+    if (addsJob && skipReason === undefined) jsonFields.set('lastMs', String(atMs));
+    jsonFields.set('nextMs', nextMs === 0 ? 'null' : String(nextMs));
+    if (skipReason !== undefined) jsonFields.set('skipped', JSON.stringify(skipReason));
+    else if (addsJob && table.isStrict) jsonFields.delete('skipped');
+    const text = joinJsonMembers(jsonFields);
     // Clusters older than STRICT_QUEUES_VERSION (`isStrict` is false) may have replicas of release 0.4.0, which parse
     // the record and serialize it again. All replicas must store the same bytes.
     const value = table.isStrict ? text : (canonicalJson(text) as string);
-    return op.put(`kvd/queue/${name}/schedule/${id}`, value, { keepLease: true });
+    return op.put(`kvd/queue/${queueName}/schedule/${id}`, value, { keepLease: true });
   };
   const accounts = {
-    schedule: record === null ? 0 : accountOf(record),
-    data: data === null ? 0 : accountOf(data),
+    schedule: scheduleRecord === null ? 0 : accountOf(scheduleRecord),
+    data: dataRecord === null ? 0 : accountOf(dataRecord),
   };
   return { job: addsJob ? job : null, accounts, advance };
 }
