@@ -49,10 +49,12 @@ type StepResults = ReadonlyMap<string, string>;
 export class JobStore {
   /** The number of writes that have not completed. */
   pendingWrites = 0;
+  /** Resolves when the most recently queued write has settled. */
   private lastWrite: Promise<unknown> = Promise.resolve();
-  private readonly notes: StoredJobState;
+  private readonly deliveredState: StoredJobState;
   /** The number of steps that have keys of their own. */
   private stepKeyCount: number;
+  /** Caches the result of loadSteps(). */
   private earlierSteps: Promise<StepResults> | undefined;
   /** The steps in `notes/ID`. Undefined: not read yet. */
   private inlineSteps: StepResults | undefined;
@@ -61,8 +63,8 @@ export class JobStore {
   private nextProgress: { json: string; readonly written: Promise<void> } | undefined;
 
   /**
-   * `notes` is the JSON of a `StoredJobState`, as delivered with the job. `commit` applies operations if the worker
-   * still holds the job, and throws otherwise.
+   * `notes` is the JSON of a `StoredJobState`, as delivered with the job. `commit` applies operations if the
+   * worker still holds the job, and throws otherwise.
    */
   constructor(
     private readonly context: JobStoreContext,
@@ -70,9 +72,9 @@ export class JobStore {
     notes: Uint8Array,
     private readonly commit: (operations: readonly TxnOperation[]) => Promise<unknown>,
   ) {
-    this.notes = parseNotes(notes);
-    this.stepKeyCount = this.notes.storedSteps;
-    this.storedProgress = this.notes.progress;
+    this.deliveredState = parseNotes(notes);
+    this.stepKeyCount = this.deliveredState.storedSteps;
+    this.storedProgress = this.deliveredState.progress;
   }
 
   /** Whether the job has reached the maximum number of steps. */
@@ -82,18 +84,18 @@ export class JobStore {
 
   /** The steps that earlier attempts have stored. */
   loadSteps(): Promise<StepResults> {
-    this.earlierSteps ??= this.notes.stepsOmitted
+    this.earlierSteps ??= this.deliveredState.stepsOmitted
       ? retryTransient(() => this.scanSteps(), this.context.session.signal)
-      : Promise.resolve(this.notes.steps);
+      : Promise.resolve(this.deliveredState.steps);
     return this.earlierSteps;
   }
 
   /** The steps in `notes/ID`. */
   async loadInlineSteps(): Promise<StepResults> {
-    const read =
+    const inlineSteps =
       this.inlineSteps ?? (await retryTransient(() => this.readInlineSteps(), this.context.session.signal));
     // A write may have completed in the meantime.
-    this.inlineSteps ??= read;
+    this.inlineSteps ??= inlineSteps;
     return this.inlineSteps;
   }
 
@@ -102,12 +104,13 @@ export class JobStore {
    * @throws KvdError KVD_TOO_LARGE: they can never be stored
    */
   saveSteps(steps: StepResults): Promise<void> {
-    return this.enqueue(async () => {
+    return this.serializeWrite(async () => {
       const { keys, clusterVersion } = this.context;
       // A job that has step keys proves that the cluster supports them.
       if (clusterVersion < STRICT_QUEUES_VERSION && this.stepKeyCount === 0)
         return this.writeNotes(this.storedProgress, steps);
       if (this.stepKeyCount + steps.size > JOB_STEPS_MAX) throw tooManySteps();
+      // Step keys are numbered from 1, in the order in which they are stored.
       const puts = [...steps].map(([name, result], i) => {
         const value = `{"name":${JSON.stringify(name)},"result":${result}}`;
         return op.put(keys.step(this.id, this.stepKeyCount + i + 1), checkSize('it takes', value));
@@ -126,7 +129,7 @@ export class JobStore {
     }
     const next = {
       json,
-      written: this.enqueue((): Promise<void> => {
+      written: this.serializeWrite((): Promise<void> => {
         this.nextProgress = undefined;
         return this.writeNotes(next.json, new Map());
       }),
@@ -141,7 +144,7 @@ export class JobStore {
   }
 
   /** Writes are serialized, because each depends on what the previous one stored. */
-  private enqueue(write: () => Promise<void>): Promise<void> {
+  private serializeWrite(write: () => Promise<void>): Promise<void> {
     this.pendingWrites += 1;
     const written = this.lastWrite.then(write).finally(() => {
       this.pendingWrites -= 1;
@@ -164,7 +167,7 @@ export class JobStore {
 
   private async readInlineSteps(): Promise<StepResults> {
     // Without step keys, the replica has delivered `notes/ID` as it is.
-    if (this.notes.storedSteps === 0) return this.notes.steps;
+    if (this.deliveredState.storedSteps === 0) return this.deliveredState.steps;
     const { kv, keys } = this.context;
     const entry = await kv.get(keys.keyOf('notes', this.id), LINEARIZABLE);
     return entry === undefined ? new Map() : parseNotes(entry.value).steps;
@@ -186,7 +189,10 @@ export function tooManySteps(): KvdError {
   return new KvdError('KVD_TOO_LARGE', `a job can have at most ${JOB_STEPS_MAX} steps`);
 }
 
-/** Never throws. Values keep their text: serializing them again would round long numbers, and fail on deep ones. */
+/**
+ * Never throws. The progress and the step results stay JSON text: serializing them again would round long numbers, and
+ * fail on deep ones.
+ */
 function parseNotes(value: Uint8Array): StoredJobState {
   const members = jsonMembers(Buffer.from(value).toString());
   return {

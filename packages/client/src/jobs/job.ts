@@ -82,15 +82,17 @@ export class Job<Data = unknown> {
   isEnded = false;
   /** @internal The transaction that completes, fails or releases the job is in flight. */
   isTransitioning = false;
-  private readonly stopped = new AbortController();
-  /** Ends the wait for the handler. */
-  private interrupt: (reason: unknown) => void = () => undefined;
+  private readonly stopController = new AbortController();
+  /** Rejects the promise of run(), so that the worker stops waiting for the handler. */
+  private rejectRun: (reason: unknown) => void = () => undefined;
   /** The latest transition. Settles when it is known whether the transition was applied. */
   private pendingTransition: Promise<unknown> = Promise.resolve();
+  /** Persists the job's progress and step results. */
   private readonly store: JobStore;
+  /** Created by the first call of step(). */
   private steps: Steps | undefined;
   /** An error that makes any further attempt pointless. */
-  private fatal: KvdError | undefined;
+  private fatalError: KvdError | undefined;
   private hasWarnedOfProgress = false;
 
   /** @internal */
@@ -117,7 +119,7 @@ export class Job<Data = unknown> {
    * has stopped waiting for it.
    */
   get signal(): AbortSignal {
-    return this.stopped.signal;
+    return this.stopController.signal;
   }
 
   /** The data as it was sent: JSON text, whose numbers may exceed the precision of JavaScript. */
@@ -143,12 +145,13 @@ export class Job<Data = unknown> {
     this.steps ??= new Steps(this.store, {
       signal: this.signal,
       failPermanently: (error) => {
-        this.fatal ??= error;
+        this.fatalError ??= error;
         this.stop(error);
       },
     });
-    // The promise of a step has two listeners, and an async stack trace ends at such a promise. Run the step under
-    // `taskName` again, so that the name is still in the traces of calls made inside the step.
+    // An async stack trace ends at a promise with two listeners, and `result` has two: the handler's await, and the
+    // catch() below. Run the step under `taskName` again, so that a worker.close() inside the step still finds that
+    // name in its stack trace.
     const result = this.steps.run(name, () => runNamedTask(this.taskName, task));
     // Prevents an unhandled rejection: a handler that has started several steps may stop awaiting after one fails.
     result.catch(() => undefined);
@@ -202,13 +205,18 @@ export class Job<Data = unknown> {
 
   /** @internal Resolves with what the handler returns. Rejects when the job is stopped, whatever the handler does. */
   async run(handler: (job: this) => unknown): Promise<unknown> {
-    const { attemptTimeoutMs: ms } = this.record;
+    const { attemptTimeoutMs } = this.record;
     const onTimeout = (): void =>
-      this.stop(new KvdError('KVD_TIMEOUT', `the attempt took longer than ${ms} ms`, 'unknown'));
-    const timer = ms === undefined ? undefined : setTimeout(onTimeout, Math.min(ms, TIMER_MS_MAX));
+      this.stop(
+        new KvdError('KVD_TIMEOUT', `the attempt took longer than ${attemptTimeoutMs} ms`, 'unknown'),
+      );
+    const timer =
+      attemptTimeoutMs === undefined
+        ? undefined
+        : setTimeout(onTimeout, Math.min(attemptTimeoutMs, TIMER_MS_MAX));
     try {
       return await new Promise((resolve, reject) => {
-        this.interrupt = reject;
+        this.rejectRun = reject;
         this.callHandler(handler).then(resolve, reject);
       });
     } finally {
@@ -232,7 +240,7 @@ export class Job<Data = unknown> {
 
   /**
    * @internal Completes the job after its handler has returned, retrying until that is confirmed. If the result cannot
-   *   be stored, the callback receives the reason.
+   *   be stored, the job completes without it, and `onResultDropped` receives the reason.
    */
   async complete(returned: unknown, onResultDropped: (reason: unknown) => void): Promise<void> {
     if (await this.waitForTransition()) return;
@@ -258,8 +266,12 @@ export class Job<Data = unknown> {
   async fail(error: unknown): Promise<boolean> {
     if (await this.waitForTransition()) return false;
     // After a fatal error, `attempts: 0` makes afterFailure() fail the job instead of scheduling a retry.
-    const record = this.fatal === undefined ? this.record : { ...this.record, attempts: 0 };
-    const nextState = afterFailure(record, countedAttempt(this.assigned), errorReport(this.fatal ?? error));
+    const record = this.fatalError === undefined ? this.record : { ...this.record, attempts: 0 };
+    const nextState = afterFailure(
+      record,
+      countedAttempt(this.assigned),
+      errorReport(this.fatalError ?? error),
+    );
     // If the error text exceeds the token's quota, only its beginning is stored.
     await failWithinQuota(nextState, (transitionOptions) =>
       retryTransient(() => this.transition(transitionOptions), this.context.session.signal),
@@ -289,8 +301,8 @@ export class Job<Data = unknown> {
 
   /** @internal Signals the handler to stop. */
   stop(reason: KvdError): void {
-    this.stopped.abort(reason);
-    this.interrupt(reason);
+    this.stopController.abort(reason);
+    this.rejectRun(reason);
   }
 
   /** @internal Marks the job as lost: another worker may hold it. */
@@ -311,14 +323,14 @@ export class Job<Data = unknown> {
     operations: readonly TxnOperation[] = [],
   ): Promise<readonly OperationDone[]> {
     this.isTransitioning = true;
-    const committed = this.commit(nextState, operations).finally(() => {
+    const committed = this.commitTransition(nextState, operations).finally(() => {
       this.isTransitioning = false;
     });
     this.pendingTransition = committed;
     return committed;
   }
 
-  private async commit(
+  private async commitTransition(
     nextState: JobTransition,
     operations: readonly TxnOperation[],
   ): Promise<readonly OperationDone[]> {
@@ -335,8 +347,8 @@ export class Job<Data = unknown> {
     });
     // A move with no other operations checks the claim itself, so it can share a transaction with other jobs.
     if (!isLegacyCluster && operations.length === 0) {
-      const done = await completions.add(move);
-      if (done.type !== 'job-moved' || !done.moved) throw this.markLost();
+      const moveResult = await completions.add(move);
+      if (moveResult.type !== 'job-moved' || !moveResult.moved) throw this.markLost();
       this.isEnded = true;
       return [];
     }
@@ -358,13 +370,13 @@ export class Job<Data = unknown> {
   /** Applies the operations if this worker still holds the job. */
   private async commitIfHeld(operations: readonly TxnOperation[]): Promise<TxnResult> {
     const { kv, keys, session } = this.context;
-    const change = keys.ifClaimed(this.id, this.assigned.claim, ...operations);
-    const done = await commitResolvingOutcome(
+    const guardedTxn = keys.ifClaimed(this.id, this.assigned.claim, ...operations);
+    const txnResult = await commitResolvingOutcome(
       kv,
-      () => commit(kv, change),
+      () => commit(kv, guardedTxn),
       () => session.signal,
     );
-    if (done.succeeded) return done;
+    if (txnResult.succeeded) return txnResult;
     throw this.markLost();
   }
 }

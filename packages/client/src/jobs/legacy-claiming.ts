@@ -1,7 +1,7 @@
 /**
- * Client-side job claiming. Normally the cluster dispatches jobs to workers. If a replica is older than kvd 0.4.0 it
- * cannot, so workers move jobs between keys themselves. This works as in 0.3.0 clients, except that it polls instead of
- * watching.
+ * Client-side job claiming. Normally the cluster dispatches jobs to workers. A cluster with a replica older than kvd
+ * 0.4.0 cannot, so workers move jobs between keys themselves. They do so as 0.3.0 clients did, except that they poll
+ * instead of watching.
  *
  * Rule: a transaction moves a job only on the condition that the job is still where it was.
  * Why: the job is never lost, and the client that moves it knows that no other client does.
@@ -38,6 +38,7 @@ export async function claimJobs(
   session: WorkerSession,
   limit: number,
 ): Promise<readonly AssignedJob[]> {
+  // The delayed jobs whose start time has passed.
   const due = { from: keys.keyOf('later'), to: keys.keyOf('later', sortableDigits(Date.now())) };
   const claimed: AssignedJob[] = [];
   // Reads more entries than needed, because other workers may claim some of them first.
@@ -59,11 +60,11 @@ async function claimJob(
 ): Promise<AssignedJob | null> {
   const id = queueEntry.text();
   // `place` is the job's position in the queue: the 16 digits at the end of its `ready` or `later` key.
-  const running = JSON.stringify({ worker: session.name, place: Number(queueEntry.key.slice(-16)) });
+  const runningRecord = JSON.stringify({ worker: session.name, place: Number(queueEntry.key.slice(-16)) });
   const txn = kv
     .txn()
     .if(compare.exists(session.key), compare.modRevision(queueEntry.key, '=', queueEntry.modRevision))
-    .then(op.delete(queueEntry.key), op.put(keys.keyOf('running', id), running));
+    .then(op.delete(queueEntry.key), op.put(keys.keyOf('running', id), runningRecord));
   const { succeeded, revision: claim } = await commitResolvingOutcome(
     kv,
     () => txn.commit(),
@@ -72,6 +73,7 @@ async function claimJob(
   return succeeded ? loadJob(kv, keys, id, claim) : null;
 }
 
+/** Reads a running job's keys. If its `job/ID` was deleted by hand, deletes `running/ID` too and returns null. */
 async function loadJob(
   kv: QueueClient,
   keys: QueueKeys,
@@ -101,14 +103,14 @@ export async function requeueStalledJobs(kv: QueueClient, keys: QueueKeys): Prom
     if (lease !== 0) liveWorkers.add(key);
   for await (const entry of kv.scan({ ...LINEARIZABLE, prefix: keys.keyOf('running') })) {
     // A value that was written by hand must not crash the workers.
-    const name = /"worker":"([^"]*)"/.exec(entry.text())?.[1];
-    const worker = keys.keyOf('worker', name);
-    if (name === undefined || liveWorkers.has(worker)) continue;
+    const workerName = /"worker":"([^"]*)"/.exec(entry.text())?.[1];
+    const workerKey = keys.keyOf('worker', workerName);
+    if (workerName === undefined || liveWorkers.has(workerKey)) continue;
     const job = await loadJob(kv, keys, entry.key.slice(keys.keyOf('running').length), entry.modRevision);
     if (job === null) continue;
     const requeue = keys.ifClaimed(job.id, job.claim, ...transitionOperations(keys, job, { to: 'delayed' }));
     // The added compare checks that the worker's key is still absent, or has no lease.
-    await commit(kv, { ...requeue, compares: [...requeue.compares, compare.lease(worker, '=', 0)] });
+    await commit(kv, { ...requeue, compares: [...requeue.compares, compare.lease(workerKey, '=', 0)] });
   }
 }
 
@@ -138,6 +140,7 @@ export function transitionOperations(
   }
 }
 
+/** Returns the operations that delete the job's record and enqueue it again with the same id and data. */
 export function requeueOperations(
   keys: QueueKeys,
   { id, record }: Pick<AssignedJob, 'id' | 'record'>,

@@ -90,7 +90,7 @@ export interface QueueStatus {
 }
 
 /** The default TTL of a worker's lease. When the lease expires, the worker's jobs go to other workers. */
-const TTL_MS = 10_000;
+const DEFAULT_WORKER_TTL_MS = 10_000;
 /** After a lost response, add() keeps querying for this long whether the job was added. */
 const OUTCOME_TIMEOUT_MS = 10_000;
 /** How long schedule() waits for the leader to compute the next run, and how often it polls. */
@@ -133,10 +133,10 @@ export class Queue<Data = unknown> {
     readonly name: string,
     options: QueueOptions,
   ) {
-    const { keepMs = 0, ...others } = checkObject('options', options);
-    const [unknown] = Object.keys(others);
-    if (unknown !== undefined)
-      throw badRequest(`a queue has no option '${unknown}'; the only option is keepMs`);
+    const { keepMs = 0, ...unknownOptions } = checkObject('options', options);
+    const [unknownOption] = Object.keys(unknownOptions);
+    if (unknownOption !== undefined)
+      throw badRequest(`a queue has no option '${unknownOption}'; the only option is keepMs`);
     this.keys = new QueueKeys(name);
     this.keepMs = keepMs;
     this.addBatcher = new TransactionBatcher(kv, () => AbortSignal.timeout(OUTCOME_TIMEOUT_MS));
@@ -156,29 +156,31 @@ export class Queue<Data = unknown> {
   ): Promise<{ readonly id: string; readonly added: boolean }> {
     this.rejectNamedJob(data, options, extraArguments.length);
     const mutationOptions = { ...checkObject('options', options) };
-    const job: EnqueueOptions = Object.fromEntries(ADD_OPTIONS.map((name) => [name, mutationOptions[name]]));
+    const jobOptions: EnqueueOptions = Object.fromEntries(
+      ADD_OPTIONS.map((name) => [name, mutationOptions[name]]),
+    );
     for (const name of ADD_OPTIONS) delete mutationOptions[name];
-    const enqueue = op.enqueue(this.name, data, { ...job, keepMs: job.keepMs ?? this.keepMs });
+    const enqueue = op.enqueue(this.name, data, { ...jobOptions, keepMs: jobOptions.keepMs ?? this.keepMs });
     // Concurrent adds share one transaction, unless the call has its own timeout, signal, principal or reason.
-    const isPlain = Object.values(mutationOptions).every((value) => value === undefined);
-    const done = isPlain
+    const canBatch = Object.values(mutationOptions).every((value) => value === undefined);
+    const enqueueResult = canBatch
       ? await this.addBatcher.add(enqueue)
       : (await this.kv.txn().then(enqueue).commit(mutationOptions)).results[0];
-    const { id, added } = done as EnqueueDone;
+    const { id, added } = enqueueResult as EnqueueDone;
     return { id, added };
   }
 
   /** Rejects BullMQ-style calls, add(name, data, options), whose second argument would be lost here. */
   private rejectNamedJob(data: unknown, options: object, extraArguments: number): void {
-    const known = [...ADD_OPTIONS, ...MUTATION_OPTIONS];
-    const unknown = Object.keys(options ?? {}).find((name) => !known.includes(name));
-    if (typeof data === 'string' && (extraArguments > 0 || unknown !== undefined))
+    const knownOptions = [...ADD_OPTIONS, ...MUTATION_OPTIONS];
+    const unknownOption = Object.keys(options ?? {}).find((name) => !knownOptions.includes(name));
+    if (typeof data === 'string' && (extraArguments > 0 || unknownOption !== undefined))
       throw badRequest(
         `add('${data}', { … }): a job has no name here, so the data comes first. Write ` +
           `kv.queue('${data}').add({ … }), or queue.add({ name: '${data}', … })`,
       );
-    if (unknown !== undefined)
-      throw badRequest(`add has no option '${unknown}'; expected one of ${ADD_OPTIONS.join(', ')}`);
+    if (unknownOption !== undefined)
+      throw badRequest(`add has no option '${unknownOption}'; expected one of ${ADD_OPTIONS.join(', ')}`);
   }
 
   /**
@@ -189,9 +191,15 @@ export class Queue<Data = unknown> {
    * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid
    */
   work(handler: Handler<Data>, options: WorkOptions<Data> = {}): Worker<Data> {
-    const { concurrency = 1, ttlMs = TTL_MS, onFailed, signal, ...others } = checkObject('options', options);
+    const {
+      concurrency = 1,
+      ttlMs = DEFAULT_WORKER_TTL_MS,
+      onFailed,
+      signal,
+      ...unknownOptions
+    } = checkObject('options', options);
     checkSignal(signal);
-    for (const name of Object.keys(others)) throw badRequest(`work has no option '${name}'`);
+    for (const name of Object.keys(unknownOptions)) throw badRequest(`work has no option '${name}'`);
     if (typeof handler !== 'function') throw badRequest('work: expected a function');
     if (onFailed !== undefined && typeof onFailed !== 'function')
       throw badRequest('onFailed: expected a function');
@@ -220,12 +228,12 @@ export class Queue<Data = unknown> {
   }: { readonly state?: JobState } & ReadOptions = {}): AsyncGenerator<JobView<Data>, void, void> {
     if (state !== undefined && !LISTED_STATES.includes(state))
       throw badRequest(`state: '${state}' is not one of ${LISTED_STATES.join(', ')}`);
-    // For a query by state, `name` is the page cursor: '' for the first page, null after the last.
-    for (const of of state === undefined ? LISTED_STATES : [state])
-      for (let name: string | null = ''; name !== null; ) {
-        const page: JobsPage = await this.queryJobs({ of, name }, options);
+    // In a query by state, the field `name` carries the page cursor: '' for the first page, null after the last.
+    for (const listedState of state === undefined ? LISTED_STATES : [state])
+      for (let cursor: string | null = ''; cursor !== null; ) {
+        const page: JobsPage = await this.queryJobs({ of: listedState, name: cursor }, options);
         for (const job of page.jobs) yield viewOf<Data>(job);
-        name = page.next;
+        cursor = page.next;
       }
   }
 
@@ -274,9 +282,9 @@ export class Queue<Data = unknown> {
     const [paused, limit] = await Promise.all(
       ['paused', 'limit'].map((key) => this.kv.get(this.keys.prefix + key, options)),
     );
-    const members = parseJsonFields(limit);
-    const jobs = integerFieldOrZero(members, 'jobs');
-    const perMs = integerFieldOrZero(members, 'perMs');
+    const limitFields = parseJsonFields(limit);
+    const jobs = integerFieldOrZero(limitFields, 'jobs');
+    const perMs = integerFieldOrZero(limitFields, 'perMs');
     // The cluster ignores a limit that is not valid.
     return { paused: paused !== undefined, limit: jobs > 0 && perMs > 0 ? { jobs, perMs } : null };
   }
@@ -297,13 +305,13 @@ export class Queue<Data = unknown> {
     options: ScheduleOptions = {},
   ): Promise<void> {
     const { kv, keys, keepMs } = this;
-    const declare = keys.schedule(id, timetable, data, { keepMs, ...options }, Date.now());
-    const stored = (await kv.get(keys.keyOf('schedule', id), LINEARIZABLE))?.text();
-    checkUnambiguousZone(timetable, stored);
+    const declareTxn = keys.schedule(id, timetable, data, { keepMs, ...options }, Date.now());
+    const storedSchedule = (await kv.get(keys.keyOf('schedule', id), LINEARIZABLE))?.text();
+    checkUnambiguousZone(timetable, storedSchedule);
     // Declaring an unchanged schedule is a no-op, so a schedule that has ended must be reopened first.
-    const reopen = keys.reopenSchedule(id, stored);
-    if (reopen !== null) await this.checkVersionAndCommit(reopen);
-    await this.checkVersionAndCommit(declare);
+    const reopenTxn = keys.reopenSchedule(id, storedSchedule);
+    if (reopenTxn !== null) await this.checkVersionAndCommit(reopenTxn);
+    await this.checkVersionAndCommit(declareTxn);
     // Waits for the leader to store the next run: `nextMs` is undefined until then, and null if there is none. A
     // schedule that was removed in the meantime counts as 0, which ends the wait.
     for (
@@ -351,12 +359,12 @@ export class Queue<Data = unknown> {
     const revision = await kv.revision(options);
     const count = (range: { prefix?: string; from?: string; to?: string }): Promise<number> =>
       kv.count({ ...options, ...range, revision });
-    // Keys under `later/` sort by start time. Those before `now` are due, and count as waiting.
-    const now = keys.keyOf('later', sortableDigits(Date.now()));
+    // Keys under `later/` sort by start time. Those before `nowKey` are due, and count as waiting.
+    const nowKey = keys.keyOf('later', sortableDigits(Date.now()));
     const [ready, due, delayed, running, failed] = await Promise.all([
       count({ prefix: keys.keyOf('ready') }),
-      count({ from: keys.keyOf('later'), to: now }),
-      count({ prefix: keys.keyOf('later'), from: now }),
+      count({ from: keys.keyOf('later'), to: nowKey }),
+      count({ prefix: keys.keyOf('later'), from: nowKey }),
       count({ prefix: keys.keyOf('running') }),
       count({ prefix: keys.keyOf('failed') }),
     ]);
@@ -370,15 +378,15 @@ export class Queue<Data = unknown> {
     for await (const entry of this.kv.scan({ ...options, prefix })) {
       const id = parseIdFromKey(entry, prefix);
       if (id === null) continue;
-      const stored = await this.kv.get(this.keys.keyOf('job', id), options);
-      if (stored === undefined) continue;
+      const jobEntry = await this.kv.get(this.keys.keyOf('job', id), options);
+      if (jobEntry === undefined) continue;
       const failure = parseJsonFields(entry);
-      const data = jobDataOf(stored.value);
+      const data = jobDataOf(jobEntry.value);
       yield {
         id,
         data: data.parse() as Jsonified<Data>,
         text: () => data.text,
-        attempts: integerFieldOrZero(parseJsonFields(stored), 'attempts'),
+        attempts: integerFieldOrZero(parseJsonFields(jobEntry), 'attempts'),
         error: JSON.parse(failure.get('error') ?? '"its record was edited by hand"') as string,
         failedMs: integerFieldOrZero(failure, 'failedMs'),
       };

@@ -35,15 +35,16 @@ export interface StepHost {
 }
 
 export class Steps {
-  private root = new StepScope();
+  /** Numbers the step calls that the handler makes directly. Calls nested in a step have a scope of their own. */
+  private rootScope = new StepScope();
   /** The copies of stored errors that were thrown to the handler, each with the step call that threw it. */
-  private readonly replayed = new Map<unknown, { readonly id: string; readonly scope: StepScope }>();
+  private readonly replayedErrors = new Map<unknown, { readonly id: string; readonly scope: StepScope }>();
   /** The names that nested steps have used so far. Only legacyResult() needs them. */
   private readonly nestedNames = new Set<string>();
   /** The ids whose errors are not replayed, because the handler let a replayed error escape (restartAfter()). */
-  private readonly notReplayed = new Set<string>();
-  /** What this attempt has stored, by id. */
-  private readonly stored = new Map<string, string>();
+  private readonly idsWithoutErrorReplay = new Set<string>();
+  /** The JSON that this attempt has stored, by step id: results, and lists of errors under errorsId(). */
+  private readonly storedThisAttempt = new Map<string, string>();
 
   constructor(
     private readonly store: JobStore,
@@ -52,10 +53,10 @@ export class Steps {
 
   /** Runs or replays one step call. Resolves with the result, parsed anew from its stored JSON. */
   async run(name: string, task: () => unknown): Promise<unknown> {
-    const scope = this.root.current();
+    const scope = this.rootScope.current();
     const call = scope.allocate(name);
     try {
-      return JSON.parse(await this.resultOf(scope, call.id, name, task));
+      return JSON.parse(await this.replayOrRun(scope, call.id, name, task));
     } catch (error) {
       call.release(error);
       throw error;
@@ -63,31 +64,40 @@ export class Steps {
   }
 
   /**
-   * Called when the handler has thrown `error`. If that is a replayed error, resets the step ids and returns true: the
-   * handler should be restarted from the beginning. A replayed error has lost its class, so a handler that retries only
-   * after an `instanceof` check lets it escape. On restart, the handler gets the step's result without the errors.
+   * Called when the handler has thrown `error`. If that is a replayed error, this method resets the step ids and
+   * returns true: the handler should be restarted from the beginning. A replayed error has lost its class, so a handler
+   * that retries only after an `instanceof` check lets it escape. On restart, the handler gets the step's result
+   * without the errors.
    */
   restartAfter(error: unknown): boolean {
-    const step = this.replayed.get(error);
-    if (step === undefined || step.scope.isTaken(step.id) || this.notReplayed.has(step.id)) return false;
-    this.notReplayed.add(step.id);
-    this.root = new StepScope();
-    this.replayed.clear();
+    const step = this.replayedErrors.get(error);
+    if (step === undefined || step.scope.isTaken(step.id) || this.idsWithoutErrorReplay.has(step.id))
+      return false;
+    this.idsWithoutErrorReplay.add(step.id);
+    this.rootScope = new StepScope();
+    this.replayedErrors.clear();
     this.nestedNames.clear();
     return true;
   }
 
-  private async resultOf(scope: StepScope, id: string, name: string, task: () => unknown): Promise<string> {
-    const earlier = await this.store.loadSteps();
-    const known = this.stored.get(id) ?? earlier.get(id);
-    const legacy = scope === this.root ? undefined : await this.legacyResult(name, earlier);
-    if (known !== undefined) {
-      this.replayError(scope, id, this.stored.get(errorsId(id)) ?? earlier.get(errorsId(id)));
-      return known;
+  /** Returns the step's result as JSON: the stored one if there is one, or else what `task` returns, once stored. */
+  private async replayOrRun(
+    scope: StepScope,
+    id: string,
+    name: string,
+    task: () => unknown,
+  ): Promise<string> {
+    const earlierSteps = await this.store.loadSteps();
+    const storedResult = this.storedThisAttempt.get(id) ?? earlierSteps.get(id);
+    const legacyStoredResult =
+      scope === this.rootScope ? undefined : await this.legacyResult(name, earlierSteps);
+    if (storedResult !== undefined) {
+      this.replayError(scope, id, this.storedThisAttempt.get(errorsId(id)) ?? earlierSteps.get(errorsId(id)));
+      return storedResult;
     }
-    if (legacy !== undefined) return legacy;
+    if (legacyStoredResult !== undefined) return legacyStoredResult;
     this.host.signal.throwIfAborted();
-    if (this.store.isFull) throw this.cannotStore(id, tooManySteps());
+    if (this.store.isFull) throw this.failJobAsUnstorable(id, tooManySteps());
     return this.save(id, await scope.runInside(id, task), scope.errorsOf(id));
   }
 
@@ -97,21 +107,26 @@ export class Steps {
    */
   private async legacyResult(
     name: string,
-    earlier: ReadonlyMap<string, string>,
+    earlierSteps: ReadonlyMap<string, string>,
   ): Promise<string | undefined> {
-    const isFirst = !this.nestedNames.has(name) && !this.root.isTaken(name);
+    const isFirstCallWithName = !this.nestedNames.has(name) && !this.rootScope.isTaken(name);
     this.nestedNames.add(name);
-    return isFirst && earlier.has(name) ? (await this.store.loadInlineSteps()).get(name) : undefined;
+    return isFirstCallWithName && earlierSteps.has(name)
+      ? (await this.store.loadInlineSteps()).get(name)
+      : undefined;
   }
 
-  /** Throws the first stored error of the step that this attempt has not thrown yet, if any. `json` lists them. */
+  /**
+   * Throws the first stored error of the step that this attempt has not thrown yet, if any. `json` is the stored array
+   * of the step's errors.
+   */
   private replayError(scope: StepScope, id: string, json: string | undefined): void {
-    if (json === undefined || this.notReplayed.has(id)) return;
+    if (json === undefined || this.idsWithoutErrorReplay.has(id)) return;
     const errors: unknown = JSON.parse(json);
-    const next: unknown = Array.isArray(errors) ? errors[scope.errorsOf(id).length] : undefined;
-    if (next === undefined) return;
-    const error = Object.assign(new Error(), next);
-    this.replayed.set(error, { id, scope });
+    const nextError: unknown = Array.isArray(errors) ? errors[scope.errorsOf(id).length] : undefined;
+    if (nextError === undefined) return;
+    const error = Object.assign(new Error(), nextError);
+    this.replayedErrors.set(error, { id, scope });
     throw error;
   }
 
@@ -120,7 +135,7 @@ export class Steps {
     try {
       result = writeJson(returned ?? null, 'result');
     } catch (error) {
-      throw this.cannotStore(id, error);
+      throw this.failJobAsUnstorable(id, error);
     }
     const steps = new Map([[id, result]]);
     if (errors.length > 0)
@@ -129,17 +144,17 @@ export class Steps {
       await this.store.saveSteps(steps);
     } catch (error) {
       const isTooLarge = error instanceof KvdError && error.code === 'KVD_TOO_LARGE';
-      throw isTooLarge || isQuotaError(error) ? this.cannotStore(id, error) : error;
+      throw isTooLarge || isQuotaError(error) ? this.failJobAsUnstorable(id, error) : error;
     }
-    for (const [name, json] of steps) this.stored.set(name, json);
+    for (const [name, json] of steps) this.storedThisAttempt.set(name, json);
     return result;
   }
 
   /**
-   * Fails the job permanently: another attempt would only repeat the side effects of the step, and fail in the same
-   * way.
+   * Fails the job permanently because a step's result cannot be stored, and returns the error to throw. Another attempt
+   * would only repeat the side effects of the step, and fail in the same way.
    */
-  private cannotStore(id: string, cause: unknown): KvdError {
+  private failJobAsUnstorable(id: string, cause: unknown): KvdError {
     const code = cause instanceof KvdError ? cause.code : 'KVD_BAD_REQUEST';
     const step = `step '${id.slice(0, NAME_SHOWN_MAX)}'`;
     const message = `the result of ${step} cannot be stored, so the job is not retried: ${errorMessage(cause)}`;

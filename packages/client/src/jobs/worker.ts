@@ -1,8 +1,8 @@
 /**
  * The queue worker. Processes the jobs that the cluster dispatches to it, until it is closed. The worker registers by
  * starting a session: a lease, and a "worker's key" attached to it (worker-session.ts). It then long-polls for its
- * jobs. If the session is lost, it starts a new one. A "legacy cluster" is too old to dispatch jobs, so there the
- * worker polls and claims jobs itself.
+ * jobs. If the session is lost, the worker starts a new one. A "legacy cluster" is too old to dispatch jobs, so there
+ * the worker polls and claims jobs itself.
  *
  * Rule: the cluster reassigns a worker's jobs only when the worker's key is gone, and every operation that ends a job
  *   includes its claim (the revision at which the job was dispatched, which acts as a fencing token).
@@ -94,8 +94,8 @@ const POLLS_PER_VERSION_CHECK = 50;
 /** The timeout of one long poll for jobs. */
 const LONG_POLL_MS = 30_000;
 /**
- * Once no job runs, close() waits for the cluster to end the session. It waits for the rest of its timeout, clamped to
- * these bounds.
+ * Once no job runs, close() waits for the cluster to end the session (to deregister the worker). That wait lasts for
+ * what remains of close()'s timeout, clamped to these bounds.
  */
 const DEREGISTER_MS_MIN = 1_000;
 const DEREGISTER_MS_MAX = 5_000;
@@ -118,12 +118,14 @@ export class Worker<Data = unknown> {
    * listener, a process warning is emitted.
    */
   readonly signal: AbortSignal;
+  /** Aborts `signal`. */
   private readonly failure = new AbortController();
+  /** Fires when close() is called, or the client is closed. */
   private readonly closing = new AbortController();
   /** Fires when close() stops waiting for the cluster. */
   private readonly abandoned = new AbortController();
   /** The jobs that this worker holds, with their claims. */
-  private readonly jobs = new Map<Job<Data>, number>();
+  private readonly claimByJob = new Map<Job<Data>, number>();
   /** One task for each job assigned to this worker that has not yet ended, by task name. */
   private readonly tasks = new Map<string, JobTask<Data>>();
   /**
@@ -131,14 +133,15 @@ export class Worker<Data = unknown> {
    * job.
    */
   private runningHandlers = 0;
-  /** Jobs that wait for a handler to return. */
+  /** A FIFO queue of the jobs that wait for `runningHandlers` to fall below the concurrency. Each entry wakes one. */
   private readonly waitingForHandler: (() => void)[] = [];
   private readonly closedError = new KvdError('KVD_CLOSED', 'the worker is closed', 'unknown');
-  /** The jobs that were running when the last lease expired, and why it did. */
-  private expired: { readonly ids: ReadonlySet<string>; readonly reason: KvdError } | undefined;
+  /** The ids of the jobs that were running when this worker's lease last expired, and the error that reported it. */
+  private lastLeaseExpiry: { readonly ids: ReadonlySet<string>; readonly reason: KvdError } | undefined;
   private hasWarnedOfResult = false;
   private hasWarnedOfQuota = false;
-  private readonly ended: Promise<void>;
+  /** Settles when the main loop, run(), has returned. */
+  private readonly mainLoopDone: Promise<void>;
 
   /** @internal */
   constructor(
@@ -149,7 +152,7 @@ export class Worker<Data = unknown> {
   ) {
     this.signal = this.failure.signal;
     const unregister = queue.resources.add(() => this.shutDown(performance.now(), undefined));
-    this.ended = this.run().finally(unregister);
+    this.mainLoopDone = this.run().finally(unregister);
   }
 
   /**
@@ -165,48 +168,51 @@ export class Worker<Data = unknown> {
     // limit.
     if (typeof options === 'boolean' || typeof options === 'number')
       throw badRequest('close takes its timeout as an option: close({ timeoutMs: 5_000 })');
-    const untilMs = performance.now() + closeTimeoutOf('close', options);
+    const deadlineMs = performance.now() + closeTimeoutOf('close', options);
     this.closing.abort();
-    const caller = this.tasks.size === 0 ? undefined : this.tasks.get((await awaitingTaskName()) ?? '');
-    await this.shutDown(untilMs, caller);
+    const callingTask = this.tasks.size === 0 ? undefined : this.tasks.get((await awaitingTaskName()) ?? '');
+    await this.shutDown(deadlineMs, callingTask);
   }
 
   /**
-   * Waits for the tasks to end, and stops the jobs that still run at `untilMs`. `caller` is the task whose handler or
-   * `onFailed` called close(), if any; it is neither awaited nor stopped.
+   * Waits for the tasks to end, and stops the jobs that still run at `deadlineMs`. `callingTask` is the task whose
+   * handler or `onFailed` called close(), if any; it is neither awaited nor stopped.
    */
-  private async shutDown(untilMs: number, caller: JobTask<Data> | undefined): Promise<void> {
+  private async shutDown(deadlineMs: number, callingTask: JobTask<Data> | undefined): Promise<void> {
     this.closing.abort();
-    if (caller !== undefined) caller.isClosing = true;
-    const others = [...this.tasks.values()].filter((task) => caller === undefined || !task.isClosing);
-    const othersDone = Promise.all(others.map(({ done }) => done));
-    if (!(await settlesWithin(othersDone, untilMs - performance.now())))
-      for (const task of this.tasks.values()) if (task !== caller) task.job?.stop(this.closedError);
+    if (callingTask !== undefined) callingTask.isClosing = true;
+    const otherTasks = [...this.tasks.values()].filter(
+      (task) => callingTask === undefined || !task.isClosing,
+    );
+    const otherTasksDone = Promise.all(otherTasks.map(({ done }) => done));
+    if (!(await settlesWithin(otherTasksDone, deadlineMs - performance.now())))
+      for (const task of this.tasks.values()) if (task !== callingTask) task.job?.stop(this.closedError);
     const deregisterMs = Math.min(
-      Math.max(untilMs - performance.now(), DEREGISTER_MS_MIN),
+      Math.max(deadlineMs - performance.now(), DEREGISTER_MS_MIN),
       DEREGISTER_MS_MAX,
     );
-    if (caller === undefined) {
-      if (!(await settlesWithin(this.ended, deregisterMs))) this.abandoned.abort(this.closedError);
+    if (callingTask === undefined) {
+      if (!(await settlesWithin(this.mainLoopDone, deregisterMs))) this.abandoned.abort(this.closedError);
       return;
     }
-    await settlesWithin(othersDone, deregisterMs);
-    caller.isClosing = false;
+    await settlesWithin(otherTasksDone, deregisterMs);
+    callingTask.isClosing = false;
     // The rest of the shutdown happens after the caller's job.
-    void caller.done.then(() => this.close());
+    void callingTask.done.then(() => this.close());
   }
 
   /** The main loop. Each iteration is one session: register, process jobs, deregister. */
   private async run(): Promise<void> {
-    const closed = this.closing.signal;
+    const closingSignal = this.closing.signal;
     const abandoned = this.abandoned.signal;
-    const onAbandoned = new Promise<void>((resolve) => onAbort(abandoned, resolve));
-    while (!closed.aborted) {
+    const whenAbandoned = new Promise<void>((resolve) => onAbort(abandoned, resolve));
+    while (!closingSignal.aborted) {
       try {
         const isLegacyCluster = await this.isLegacyCluster();
-        if (closed.aborted) return;
+        if (closingSignal.aborted) return;
         const { kv, keys, versionCache } = this.queue;
         const { concurrency, ttlMs } = this.options;
+        // Null: the worker claims its jobs itself, so the cluster must not dispatch any to it.
         const dispatchConcurrency = isLegacyCluster ? null : concurrency;
         // From this cluster version on, an attempt counts only if the worker reported its start (start-reporter.ts).
         const reportsStarts = !isLegacyCluster && versionCache.known >= STRICT_QUEUES_VERSION;
@@ -228,7 +234,7 @@ export class Worker<Data = unknown> {
         onAbort(session.signal, () => this.markAllLost(session.signal.reason as KvdError));
         try {
           await (isLegacyCluster ? this.pollAndClaim(context) : this.receiveJobs(context));
-          await Promise.race([Promise.all([...this.tasks.values()].map(({ done }) => done)), onAbandoned]);
+          await Promise.race([Promise.all([...this.tasks.values()].map(({ done }) => done)), whenAbandoned]);
         } catch (error) {
           await session.end(error);
           throw error;
@@ -236,7 +242,7 @@ export class Worker<Data = unknown> {
         await session.end();
       } catch (error) {
         // Requests aborted by close() are not failures.
-        if (closed.aborted && error instanceof KvdError && error.code === 'KVD_CLOSED') return;
+        if (closingSignal.aborted && error instanceof KvdError && error.code === 'KVD_CLOSED') return;
         if (isQuotaError(error)) {
           await this.waitForQuota(error);
           continue;
@@ -247,7 +253,7 @@ export class Worker<Data = unknown> {
           this.stopPermanently(error);
           return;
         }
-        await pause(RETRY_MS, closed);
+        await pause(RETRY_MS, closingSignal);
       }
     }
   }
@@ -270,12 +276,12 @@ export class Worker<Data = unknown> {
 
   /** Called when the session has ended. Marks all unfinished jobs as lost, and warns if the lease has expired. */
   private markAllLost(reason: KvdError): void {
-    const lost = [...this.jobs.keys()].filter((job) => !job.isEnded);
+    const lost = [...this.claimByJob.keys()].filter((job) => !job.isEnded);
     for (const job of lost) job.markLost(reason);
     if (lost.length === 0 || reason.code !== 'KVD_LEASE_NOT_FOUND') return;
-    this.expired = { ids: new Set(lost.map(({ id }) => id)), reason };
-    const which = `job '${lost[0]?.id}'${lost.length > 1 ? ` and ${lost.length - 1} more` : ''}`;
-    warn(`${which} of queue '${this.queue.keys.queue}' may run again`, reason, 'KVD_LOCK_LOST');
+    this.lastLeaseExpiry = { ids: new Set(lost.map(({ id }) => id)), reason };
+    const lostJobsText = `job '${lost[0]?.id}'${lost.length > 1 ? ` and ${lost.length - 1} more` : ''}`;
+    warn(`${lostJobsText} of queue '${this.queue.keys.queue}' may run again`, reason, 'KVD_LOCK_LOST');
   }
 
   /** Returns whether the cluster is too old to dispatch jobs. Also refreshes the cluster version. */
@@ -300,9 +306,9 @@ export class Worker<Data = unknown> {
     const { queryJobs, versionCache } = this.queue;
     const stopSignal = AbortSignal.any([this.closing.signal, session.signal]);
     // The revision up to which dispatches have been seen. A job with a higher claim is new.
-    let after = session.createRevision - 1;
+    let seenRevision = session.createRevision - 1;
     const longPoll = async (consistency: 'stale' | 'linearizable', signal: AbortSignal): Promise<void> => {
-      const query = { of: 'worker', name: session.name, after } as const;
+      const query = { of: 'worker', name: session.name, after: seenRevision } as const;
       const { jobs, next, revision } = await retryTransient(
         () => queryJobs(query, { consistency, timeoutMs: LONG_POLL_MS, signal }),
         signal,
@@ -312,8 +318,8 @@ export class Worker<Data = unknown> {
       // Here `next` is a status, not a cursor. Null means that the response lists all jobs that the worker still holds,
       // not only the new ones. The cluster sends that full list when the worker may have lost a job.
       if (next === null) this.markUnlistedJobsLost(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
-      for (const job of jobs) if (job.claim > after) this.startTask(context, job);
-      after = Math.max(after, revision);
+      for (const job of jobs) if (job.claim > seenRevision) this.startTask(context, job);
+      seenRevision = Math.max(seenRevision, revision);
     };
     while (!stopSignal.aborted)
       await longPoll('stale', stopSignal).catch((error: unknown) => {
@@ -327,7 +333,7 @@ export class Worker<Data = unknown> {
 
   /** Marks as lost the jobs that the cluster no longer lists for this worker. `held` has "CLAIM ID" for each job. */
   private markUnlistedJobsLost(held: ReadonlySet<string>): void {
-    for (const [job, claim] of this.jobs)
+    for (const [job, claim] of this.claimByJob)
       if (!held.has(`${claim} ${job.id}`) && !job.isTransitioning && !job.isEnded) job.markLost();
   }
 
@@ -336,8 +342,8 @@ export class Worker<Data = unknown> {
     const { kv, keys, session } = context;
     const stopSignal = AbortSignal.any([this.closing.signal, session.signal]);
     for (let poll = 1; !stopSignal.aborted; poll += 1) {
-      const free = this.options.concurrency - this.tasks.size;
-      const jobs = free > 0 ? await claimJobs(kv, keys, session, free) : [];
+      const freeSlots = this.options.concurrency - this.tasks.size;
+      const jobs = freeSlots > 0 ? await claimJobs(kv, keys, session, freeSlots) : [];
       for (const job of jobs) this.startTask(context, job);
       if (jobs.length > 0) continue;
       if (poll % POLLS_PER_VERSION_CHECK === 0 && !(await this.isLegacyCluster())) return;
@@ -352,7 +358,7 @@ export class Worker<Data = unknown> {
     this.tasks.set(name, task);
     task.done = this.processJob(context, assigned, task)
       .catch(async (error: unknown) => {
-        // Otherwise the job would stay assigned to this worker forever.
+        // End the session, so that the cluster reassigns the job. It would otherwise stay with this worker forever.
         if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await context.session.end(error);
       })
       .finally(() => this.tasks.delete(name));
@@ -370,6 +376,7 @@ export class Worker<Data = unknown> {
     return jobs.find((job) => job.claim === claim);
   }
 
+  /** Turns a delivery into a `Job` and runs one attempt, or fails the job at once if it cannot run (readJob()). */
   private async processJob(
     context: WorkerContext,
     delivered: AssignedJob,
@@ -381,21 +388,22 @@ export class Worker<Data = unknown> {
     if (assigned === undefined || context.session.signal.aborted) return;
     const { record, problem } = readJob(
       assigned,
-      this.expired?.ids.has(assigned.id) ? this.expired.reason : undefined,
+      this.lastLeaseExpiry?.ids.has(assigned.id) ? this.lastLeaseExpiry.reason : undefined,
     );
     const job = new Job<Data>(context, assigned, record, task.name);
-    this.jobs.set(job, assigned.claim);
+    this.claimByJob.set(job, assigned.claim);
     task.job = job;
     try {
       await (problem === undefined
-        ? this.attempt(job, context, assigned, task)
+        ? this.runAttempt(job, context, assigned, task)
         : this.fail(job, problem, task));
     } finally {
-      this.jobs.delete(job);
+      this.claimByJob.delete(job);
     }
   }
 
-  private async attempt(
+  /** Runs the handler once, then completes, fails or releases the job according to the outcome. */
+  private async runAttempt(
     job: Job<Data>,
     context: WorkerContext,
     assigned: AssignedJob,
@@ -437,9 +445,9 @@ export class Worker<Data = unknown> {
       return await job.run(() => runNamedTask(task.name, () => handler(job)));
     } finally {
       // A waiting job takes over this handler's place, in which case the count stays the same.
-      const next = this.waitingForHandler.shift();
-      if (next === undefined) this.runningHandlers -= 1;
-      else next();
+      const wakeWaitingJob = this.waitingForHandler.shift();
+      if (wakeWaitingJob === undefined) this.runningHandlers -= 1;
+      else wakeWaitingJob();
     }
   }
 
