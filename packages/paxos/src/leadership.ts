@@ -6,8 +6,9 @@
  * Terms: a slot is a position in the log, and `chosenThrough` is Raft's commit index. A configuration is the list of
  * members; it takes effect `alpha` slots after its own slot. An incarnation is the random id of a replica's data
  * directory. A *round* is one numbered broadcast of heartbeats; the responses confirm reads, and show which earlier
- * messages a member has received. A *notice* tells a follower the new `chosenThrough` between heartbeats. S1, S3 and so
- * on are the safety rules of PROTOCOL.md; each follows the sentence that states it.
+ * messages a member has received. A large promise arrives in *pages*, each requested by another prepare. A *notice*
+ * tells a follower the new `chosenThrough` between heartbeats. S1, S3 and so on are the safety rules of PROTOCOL.md;
+ * each follows the sentence that states it.
  */
 import { compareBallots } from './ballot.js';
 import { isPhase2Quorum } from './configuration.js';
@@ -21,7 +22,7 @@ import type { PromiseSet } from './safe-value.js';
 import { sameValue } from './value.js';
 import type { Ballot, Configuration, Identity, Incarnation, ReplicaId, Slot, Value } from './types.js';
 
-interface InFlight {
+interface InFlightProposal {
   readonly value: Value;
   readonly votes: Map<ReplicaId, Incarnation>;
   /** Ticks for which the accept has seemed lost to some member; see `resend()`. */
@@ -35,7 +36,7 @@ const NOOP: Value = { type: 'noop' };
  * The number of election timeouts after which a leader steps down if no peer can supply a value that is known to be
  * chosen.
  */
-const UNLEARNED_TIMEOUTS = 3;
+const MISSING_CHOSEN_VALUES_TIMEOUTS = 3;
 /**
  * A leader steps down after this many election timeouts without a response from a quorum. The others wait one to two
  * timeouts before they elect a new leader. Stepping down earlier would turn a short stall into an election.
@@ -47,12 +48,12 @@ const RESEND_SLOTS = 32;
 export class Leadership {
   readonly reads = new ReadRounds();
   private nextSlot: Slot;
-  readonly inFlight = new Map<Slot, InFlight>();
+  readonly inFlight = new Map<Slot, InFlightProposal>();
   /**
    * The read barrier. Reads wait until this slot is chosen: the last one that had to be filled after phase 1, with a
    * reported value or a no-op. 0 until the first proposal. (S7)
    */
-  private barrier: Slot = 0;
+  private readBarrier: Slot = 0;
   /** The members that want to be notified at once of the next chosen slot, for instance because they have watches. */
   private readonly noticeSubscribers = new Set<ReplicaId>();
   /** The last slot that was announced to all members as chosen. */
@@ -60,7 +61,7 @@ export class Leadership {
   private ticksSinceHeartbeat = 0;
   private ticksSinceQuorum = 0;
   /** The members that have responded at this ballot since a quorum last did. */
-  private readonly responded = new Map<ReplicaId, Incarnation>();
+  private readonly respondedMembers = new Map<ReplicaId, Incarnation>();
   /** For each member, the ticks for which a large message has been arriving from it without any response in between. */
   private readonly partialFrameTicks = new Map<ReplicaId, number>();
   /** For each member, the first slot of the last prepare sent to it, and the last round that had begun then. */
@@ -68,11 +69,12 @@ export class Leadership {
   /** For each member, the last round that had begun while a large message was in flight to or from it. */
   private readonly lastBackloggedRound = new Map<ReplicaId, number>();
   /** Ticks since a promise reported chosen slots that could not be learned yet. */
-  private ticksUnlearned = 0;
+  private ticksMissingChosenValues = 0;
 
   constructor(
     private readonly context: PaxosContext,
     readonly ballot: Ballot,
+    /** The result of phase 1: who has promised, and which accepted values they reported. */
     readonly promises: PromiseSet,
   ) {
     this.nextSlot = this.chosenThrough + 1;
@@ -90,7 +92,7 @@ export class Leadership {
   /** May a client's value be proposed now? Not before everything that phase 1 found is proposed. */
   get canPropose(): boolean {
     return (
-      this.barrier > 0 &&
+      this.readBarrier > 0 &&
       this.promises.lastReported < this.nextSlot &&
       this.promises.chosenThrough < this.nextSlot &&
       this.nextSlot <= this.chosenThrough + this.context.options.inFlightSlots &&
@@ -105,7 +107,7 @@ export class Leadership {
    */
   get established(): boolean {
     const { chosenThrough, promises } = this;
-    const isPastBarrier = this.context.rules.isPastBarrier(chosenThrough, this.barrier);
+    const isPastBarrier = this.context.rules.isPastBarrier(chosenThrough, this.readBarrier);
     if (!isPastBarrier || promises.chosenThrough > chosenThrough) return false;
     const configuration = this.context.history.at(chosenThrough + 1);
     return (
@@ -143,12 +145,12 @@ export class Leadership {
     if (compareBallots(ballot, this.ballot) !== 0) return;
     this.recordResponse(from);
     for (const slot of slots) {
-      const flight = this.inFlight.get(slot);
-      if (!flight) continue;
-      flight.votes.set(from.replicaId, from.incarnation);
-      const configuration = this.configurationFor(slot, flight.value);
-      if (configuration && isPhase2Quorum(configuration, flight.votes)) {
-        this.context.learner?.learn(slot, flight.value, this.ballot);
+      const proposal = this.inFlight.get(slot);
+      if (!proposal) continue;
+      proposal.votes.set(from.replicaId, from.incarnation);
+      const configuration = this.configurationFor(slot, proposal.value);
+      if (configuration && isPhase2Quorum(configuration, proposal.votes)) {
+        this.context.learner?.learn(slot, proposal.value, this.ballot);
         this.inFlight.delete(slot);
       }
     }
@@ -177,7 +179,7 @@ export class Leadership {
     if (incarnation === undefined || ticks > this.context.options.timing.electionTicks * HOLD_OFF_TIMEOUTS)
       return;
     this.partialFrameTicks.set(peer, ticks);
-    this.responded.set(peer, incarnation);
+    this.respondedMembers.set(peer, incarnation);
   }
 
   /** The member may reconnect with an older release, which does not support notices. */
@@ -198,11 +200,11 @@ export class Leadership {
    *   value was chosen. (S4)
    */
   dropChosenInFlight(): boolean {
-    for (const [slot, flight] of this.inFlight) {
+    for (const [slot, proposal] of this.inFlight) {
       if (slot > this.chosenThrough) break;
       this.inFlight.delete(slot);
       const chosen = this.context.out.chosen.find((entry) => entry.slot === slot);
-      if (!chosen || !sameValue(chosen.value, flight.value)) return false;
+      if (!chosen || !sameValue(chosen.value, proposal.value)) return false;
     }
     return true;
   }
@@ -232,27 +234,28 @@ export class Leadership {
     if (this.ticksSinceQuorum > timing.electionTicks * NO_QUORUM_TIMEOUTS) return false;
     // A promise may have reported chosen slots whose values we cannot fetch, because that member is gone. Then step
     // down: only a new phase 1 can determine those values.
-    this.ticksUnlearned = this.promises.chosenThrough > this.chosenThrough ? this.ticksUnlearned + 1 : 0;
-    if (this.ticksUnlearned > timing.electionTicks * UNLEARNED_TIMEOUTS) return false;
+    this.ticksMissingChosenValues =
+      this.promises.chosenThrough > this.chosenThrough ? this.ticksMissingChosenValues + 1 : 0;
+    if (this.ticksMissingChosenValues > timing.electionTicks * MISSING_CHOSEN_VALUES_TIMEOUTS) return false;
     this.context.election.lead(this.ballot);
     if (this.ticksSinceHeartbeat >= timing.heartbeatTicks) {
       this.beginRound();
-      this.prepareOthers();
+      this.requestMissingPromises();
     }
     this.resend();
     return true;
   }
 
   private recordResponse({ replicaId, incarnation }: Identity): void {
-    this.responded.set(replicaId, incarnation);
+    this.respondedMembers.set(replicaId, incarnation);
     this.partialFrameTicks.delete(replicaId);
   }
 
   /** True if a phase-2 quorum has responded since the last time one did. */
   private hasQuorumResponded(): boolean {
     const configuration = this.context.history.at(this.chosenThrough + 1);
-    if (!configuration || !isPhase2Quorum(configuration, this.responded)) return false;
-    this.responded.clear();
+    if (!configuration || !isPhase2Quorum(configuration, this.respondedMembers)) return false;
+    this.respondedMembers.clear();
     return true;
   }
 
@@ -267,18 +270,19 @@ export class Leadership {
       const slot = this.nextSlot;
       // A late promise reported more chosen slots. They must be learned, not proposed in.
       if (slot <= this.promises.chosenThrough) return;
-      const last = Math.max(this.promises.lastReported, this.latestConfigurationStart - 1);
-      if (slot > last && this.barrier > 0) return;
+      const lastSlotToFill = Math.max(this.promises.lastReported, this.latestConfigurationStart - 1);
+      if (slot > lastSlotToFill && this.readBarrier > 0) return;
       if (!this.mayProposeIn(slot)) return;
-      const found = this.promises.mustPropose(slot);
-      this.barrier = slot;
-      this.proposeIn(slot, found?.value ?? (slot === 1 ? this.initialConfigurationValue() : NOOP));
+      const reportedEntry = this.promises.mustPropose(slot);
+      this.readBarrier = slot;
+      this.proposeIn(slot, reportedEntry?.value ?? (slot === 1 ? this.initialConfigurationValue() : NOOP));
     }
   }
 
   /**
-   * A slot's configuration is known when everything through slot - alpha is, and a quorum of its members has to have
-   * promised (S11). Slot 1 has no configuration; for it, phase 1 waited for every initial member.
+   * A slot's configuration is known once all slots through slot - alpha are known to be chosen, and a quorum of that
+   * configuration's members must have promised (S11). Slot 1 has no configuration, so there phase 1 waited for every
+   * initial member.
    */
   private mayProposeIn(slot: Slot): boolean {
     const { history } = this.context;
@@ -319,7 +323,7 @@ export class Leadership {
   }
 
   private sendAccept(to: readonly ReplicaId[], slot: Slot, value: Value): void {
-    this.context.out.sendNow(to, this.acceptOf(slot, value));
+    this.context.out.sendNow(to, this.acceptMessageFor(slot, value));
   }
 
   /**
@@ -327,7 +331,7 @@ export class Leadership {
    * acceptor respond with its vote.
    */
   private acceptLocally(slot: Slot, value: Value): void {
-    this.context.acceptor?.onAccept(this.self.replicaId, this.acceptOf(slot, value), true);
+    this.context.acceptor?.onAccept(this.self.replicaId, this.acceptMessageFor(slot, value), true);
   }
 
   get hasPendingNotice(): boolean {
@@ -343,10 +347,11 @@ export class Leadership {
     this.context.out.sendNow(to, { type: 'notice', ballot, chosenThrough });
   }
 
-  private acceptOf(slot: Slot, value: Value): Accept {
+  private acceptMessageFor(slot: Slot, value: Value): Accept {
     return { type: 'accept', ballot: this.ballot, slot, value, chosenThrough: this.chosenThrough };
   }
 
+  /** Broadcasts the next heartbeat. Our own acceptor responds to it like any other. */
   beginRound(): void {
     const { acceptor, out, digest } = this.context;
     this.ticksSinceHeartbeat = 0;
@@ -368,16 +373,16 @@ export class Leadership {
    * configuration (S11). The prepare is retransmitted under the same conditions as an accept (see `resend()`), because
    * a promise may be large. When a page arrives, the proposer requests the next one immediately.
    */
-  private prepareOthers(): void {
+  private requestMissingPromises(): void {
     const { round } = this.reads;
     for (const id of this.peers()) {
       if (this.hasPromised(id)) continue;
       const fromSlot = this.promises.nextPageFrom(id);
-      const last = this.lastPrepares.get(id);
-      if (last?.fromSlot === fromSlot && !this.hasReceived(id, last.round)) continue;
+      const lastPrepare = this.lastPrepares.get(id);
+      if (lastPrepare?.fromSlot === fromSlot && !this.hasReceived(id, lastPrepare.round)) continue;
       this.lastPrepares.set(id, { fromSlot, round });
       // A page has arrived since the last prepare, so the proposer has already requested the next one.
-      if (last && last.fromSlot !== fromSlot) continue;
+      if (lastPrepare && lastPrepare.fromSlot !== fromSlot) continue;
       this.context.out.sendNow([id], { type: 'prepare', ballot: this.ballot, fromSlot });
     }
   }
@@ -407,20 +412,22 @@ export class Leadership {
   private resend(): void {
     const resendTicks = this.context.options.timing.heartbeatTicks * 2;
     const members = [this.self.replicaId, ...this.peers()];
-    let count = 0;
-    for (const [slot, flight] of this.inFlight) {
-      const lost = members.filter((id) => !flight.votes.has(id) && this.hasReceived(id, flight.sentInRound));
-      flight.waitedTicks = lost.length === 0 ? 0 : flight.waitedTicks + 1;
-      if (flight.waitedTicks < resendTicks) continue;
-      if (++count > RESEND_SLOTS) break;
-      flight.waitedTicks = 0;
-      flight.sentInRound = this.reads.round;
-      this.sendAccept(
-        lost.filter((id) => id !== this.self.replicaId),
-        slot,
-        flight.value,
+    let dueSlots = 0;
+    for (const [slot, proposal] of this.inFlight) {
+      const missingVoters = members.filter(
+        (id) => !proposal.votes.has(id) && this.hasReceived(id, proposal.sentInRound),
       );
-      if (lost.includes(this.self.replicaId)) this.acceptLocally(slot, flight.value);
+      proposal.waitedTicks = missingVoters.length === 0 ? 0 : proposal.waitedTicks + 1;
+      if (proposal.waitedTicks < resendTicks) continue;
+      if (++dueSlots > RESEND_SLOTS) break;
+      proposal.waitedTicks = 0;
+      proposal.sentInRound = this.reads.round;
+      this.sendAccept(
+        missingVoters.filter((id) => id !== this.self.replicaId),
+        slot,
+        proposal.value,
+      );
+      if (missingVoters.includes(this.self.replicaId)) this.acceptLocally(slot, proposal.value);
     }
   }
 

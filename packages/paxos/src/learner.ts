@@ -59,7 +59,7 @@ export class Learner {
     private readonly out: Outbox,
     private readonly random: () => number,
     /** Replicas that can be queried, whether or not they are known to be ahead. */
-    private readonly others: () => readonly ReplicaId[],
+    private readonly allKnownPeers: () => readonly ReplicaId[],
     private readonly rules: Rules = RULES,
   ) {
     this.chosenThrough = recovered.chosenThrough;
@@ -94,8 +94,8 @@ export class Learner {
    */
   learn(slot: Slot, value: Value, ballot: Ballot | null): void {
     // Before the cluster is bootstrapped, only slot 1 can be learned: it holds the initial configuration.
-    const ahead = this.history.isBootstrapped ? this.history.alpha : 1;
-    if (slot <= this.chosenThrough || slot > this.chosenThrough + ahead) return;
+    const slotsAheadMax = this.history.isBootstrapped ? this.history.alpha : 1;
+    if (slot <= this.chosenThrough || slot > this.chosenThrough + slotsAheadMax) return;
     if (!this.chosenOutOfOrder.has(slot)) this.chosenOutOfOrder.set(slot, { value, ballot });
     this.advance();
   }
@@ -103,14 +103,14 @@ export class Learner {
   /** Handles the response to a fetch. `chosenThrough` is the sender's. */
   onFetchResponse(from: ReplicaId, entries: readonly ChosenEntry[], chosenThrough: Slot): void {
     this.recordPeerProgress(from, chosenThrough);
-    const before = this.chosenThrough;
+    const previousChosenThrough = this.chosenThrough;
     for (const entry of entries) this.learn(entry.slot, entry.value, null);
     if (this.fetching?.from === from) {
       this.fetching.timer.onResponse();
       this.fetching = null;
     }
     // After a page that made no progress, the next fetch waits for a tick.
-    if (this.chosenThrough > before) this.fetchMore();
+    if (this.chosenThrough > previousChosenThrough) this.fetchMore();
   }
 
   /** Records a peer's chosenThrough. No value is treated as chosen because of it. */
@@ -164,12 +164,14 @@ export class Learner {
   /** Requests the next page from one of the peers that are ahead. */
   fetchMore(): void {
     if (this.fetching) return;
-    const ahead = [...this.chosenThroughByPeer]
+    const peersAhead = [...this.chosenThroughByPeer]
       .filter(([, slot]) => slot > this.chosenThrough)
       .map(([id]) => id);
     // If a peer has truncated the next slot, also try replicas that are not known to be ahead.
     const candidates =
-      this.truncationReportedAt === this.chosenThrough ? [...new Set([...ahead, ...this.others()])] : ahead;
+      this.truncationReportedAt === this.chosenThrough
+        ? [...new Set([...peersAhead, ...this.allKnownPeers()])]
+        : peersAhead;
     const from = candidates[Math.floor(this.random() * candidates.length)];
     if (from !== undefined) this.fetchFrom(from);
   }
@@ -217,17 +219,17 @@ export class Learner {
   }
 
   /**
-   * Marks the next slot as chosen with this value. The log must hold the value before chosenThrough covers the slot. It
-   * does if we accepted the value at the ballot at which it was chosen; otherwise the value is written now, no later
-   * than chosenThrough.
+   * Marks the next slot as chosen with this value. The log must hold the value before chosenThrough covers the slot.
+   * The log already holds it if we accepted the value at the ballot at which it was chosen. Otherwise the value is
+   * written now, in the same write as the new chosenThrough or an earlier one.
    */
   private choose(slot: Slot, value: Value, ballot: Ballot | null): void {
-    const held = this.acceptor()?.acceptedAt(slot);
-    const inLog = held !== undefined && ballot !== null && sameBallot(held.ballot, ballot);
+    const acceptedEntry = this.acceptor()?.acceptedAt(slot);
+    const inLog = acceptedEntry !== undefined && ballot !== null && sameBallot(acceptedEntry.ballot, ballot);
     if (!inLog) {
       // The ballot of an entry that is marked `chosen` has no meaning.
-      const at = held?.ballot ?? ballot ?? ZERO;
-      this.out.persistEntry({ slot, ballot: at, value, chosen: true });
+      const storedBallot = acceptedEntry?.ballot ?? ballot ?? ZERO;
+      this.out.persistEntry({ slot, ballot: storedBallot, value, chosen: true });
     }
     this.chosenOutOfOrder.delete(slot);
     this.chosenThrough = slot;

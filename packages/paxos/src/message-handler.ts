@@ -32,9 +32,9 @@ export class MessageHandler {
     private readonly currentProposer: () => Proposer | null,
   ) {}
 
-  /** `ownMarker` is the number of our own last durable write. */
-  onMessage(from: Identity, marker: MarkerNumber, message: Message, ownMarker: MarkerNumber): void {
-    if (from.replicaId !== this.self.replicaId && !this.isCurrent(from, marker, message)) return;
+  /** `senderMarker` came with the message. `ownMarker` is needed only to check a claim that we were rolled back. */
+  onMessage(from: Identity, senderMarker: MarkerNumber, message: Message, ownMarker: MarkerNumber): void {
+    if (from.replicaId !== this.self.replicaId && !this.checkMarker(from, senderMarker, message)) return;
     const { acceptor, learner } = this.context;
     switch (message.type) {
       case 'probe':
@@ -42,7 +42,7 @@ export class MessageHandler {
       case 'probe-answer':
         return this.proposer?.onProbeAnswer(from, message);
       case 'prepare':
-        if (this.refusesNonVoter(from) || !acceptor) return;
+        if (this.rejectIfNonVoter(from) || !acceptor) return;
         acceptor.onPrepare(from.replicaId, message);
         this.proposer?.onHigherBallot(acceptor.promised);
         if (compareBallots(message.ballot, acceptor.promised) === 0)
@@ -68,8 +68,10 @@ export class MessageHandler {
           message.round,
           message.type === 'eager-answer',
         );
+      // The leader announces newly chosen slots between two heartbeats.
       case 'notice':
         return this.onNotice(from, message);
+      // A peer asks for chosen values. The node's host reads them from the log, and responds with `chosen`.
       case 'fetch':
         this.context.out.fetches.push({
           to: from.replicaId,
@@ -92,23 +94,28 @@ export class MessageHandler {
         // `heard` is the highest marker that the peer has seen from us. Ignore it while the acceptor is down: a failed
         // log is being reread, and its last write may be known to others but not yet counted in `ownMarker`.
         if (acceptor && message.incarnation === this.self.incarnation && message.heard > ownMarker)
-          this.rollBack();
+          this.onRollbackDetected();
         return;
     }
   }
 
   /**
-   * Returns false if the marker is lower than one seen before. The message is then ignored, and its sender is notified.
-   * `message` is null for a message that is not for the Paxos core. (S5)
+   * Records the sender's marker. Returns false if the message must be ignored, because it relies on the sender's disk
+   * and the marker is lower than one seen before. The sender is then notified. `message` is null for a message that is
+   * not for the Paxos core. (S5)
    */
-  isCurrent(from: Identity, marker: MarkerNumber, message: Message | null): boolean {
-    const heard = this.rollbackDetector.higherThan(from.incarnation, marker, message);
-    if (heard === null) return true;
-    this.context.out.sendNow([from.replicaId], { type: 'rolled-back', heard, incarnation: from.incarnation });
+  checkMarker(from: Identity, marker: MarkerNumber, message: Message | null): boolean {
+    const higherMarker = this.rollbackDetector.higherThan(from.incarnation, marker, message);
+    if (higherMarker === null) return true;
+    this.context.out.sendNow([from.replicaId], {
+      type: 'rolled-back',
+      heard: higherMarker,
+      incarnation: from.incarnation,
+    });
     return false;
   }
 
-  private rollBack(): void {
+  private onRollbackDetected(): void {
     this.rolledBack = true;
     this.proposer?.abandon();
     this.context.out.dropMessages();
@@ -116,7 +123,7 @@ export class MessageHandler {
 
   private onProbe(from: Identity, probe: Probe): void {
     const { acceptor, election, out } = this.context;
-    if (this.refusesNonVoter(from) || !acceptor) return;
+    if (this.rejectIfNonVoter(from) || !acceptor) return;
     const granted =
       compareBallots(probe.ballot, acceptor.promised) > 0 && election.grantsProbe(from.replicaId);
     const { attempt } = probe;
@@ -185,8 +192,9 @@ export class MessageHandler {
    */
   private onNotice(from: Identity, { ballot, chosenThrough }: Notice): void {
     const { acceptor, learner } = this.context;
-    const isLeading = ballot.counter > 0;
-    if (isLeading && (!acceptor || compareBallots(ballot, acceptor.promised) >= 0)) this.followLeader(ballot);
+    const isSenderLeading = ballot.counter > 0;
+    if (isSenderLeading && (!acceptor || compareBallots(ballot, acceptor.promised) >= 0))
+      this.followLeader(ballot);
     learner?.onLeaderChosenThrough(from.replicaId, ballot, chosenThrough);
   }
 
@@ -195,7 +203,7 @@ export class MessageHandler {
    * is a learner, was removed, or has an incarnation that no configuration lists. Nothing is promised then. The
    * response carries chosenThrough, so that a sender that is behind can fetch the membership change that it missed.
    */
-  private refusesNonVoter(from: Identity): boolean {
+  private rejectIfNonVoter(from: Identity): boolean {
     const { chosenThrough } = this;
     const { history } = this.context;
     if (this.mayVote() && (!history.isBootstrapped || history.isVoterFrom(chosenThrough + 1, from)))

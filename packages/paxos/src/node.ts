@@ -1,14 +1,19 @@
 /**
  * The Multi-Paxos core of one replica: it takes inputs and produces effects. Like etcd's RawNode, it is driven with
- * step() and takeReady(). It connects the roles (acceptor, learner, proposer), and decides the order in which effects
- * are released (ARCHITECTURE.md, "The core").
+ * step() and takeReady(). Its *host*, the code that does the I/O, calls both. The node connects the roles (acceptor,
+ * learner, proposer), and decides the order in which effects are released (ARCHITECTURE.md, "The core").
  *
  * It does no I/O and has no clock or randomness of its own: time advances in ticks, and random numbers are injected. At
  * most one write is in flight at a time.
  *
  * Terms: a slot is a position in the log, and `chosenThrough` is Raft's commit index. A configuration is the list of
  * members, and an incarnation is the random id of a replica's data directory. A role is null while it is down, after a
- * log failure or in chaos testing. S1, S3 and so on are the safety rules of PROTOCOL.md; each follows the sentence that
+ * log failure or in chaos testing.
+ *
+ * A replica numbers its synced log writes 1, 2, 3, and so on. The latest number is its *marker*, which it sends with
+ * every message. A marker that goes down shows peers that the data directory was rolled back to an older copy.
+ *
+ * S1, S3 and so on are the safety rules of PROTOCOL.md; each follows the sentence that
  * states it.
  */
 import { Acceptor } from './acceptor.js';
@@ -37,6 +42,7 @@ import type {
 } from './types.js';
 
 export interface NodeStatus {
+  /** The proposer's phase. `probing` is the pre-vote, and `preparing` is phase 1. */
   readonly phase: 'idle' | 'probing' | 'preparing' | 'leading';
   /** May this incarnation vote? */
   readonly votes: boolean;
@@ -53,23 +59,25 @@ export interface NodeStatus {
 }
 
 export class PaxosNode {
+  /** The configurations chosen so far. */
   readonly history: ConfigurationHistory;
   readonly context: PaxosContext;
+  /** Collects the effects of all roles for the next Ready. */
   private readonly out: Outbox;
   private readonly election: Election;
-  private readonly messages: MessageHandler;
+  private readonly messageHandler: MessageHandler;
   proposer: Proposer | null;
   /** True while the write of a Ready is in flight, or a failed log is being recovered. */
-  private persisting = false;
-  /** The number of our last synced write. Peers use it to detect a data directory that was rolled back. */
-  private marker: MarkerNumber;
+  private isWriteInFlight = false;
+  /** The number of our last synced write. */
+  private ownMarker: MarkerNumber;
   private leaderlessTicks = 0;
 
   constructor(
     private readonly options: NodeOptions,
     recovered: RecoveredLog,
   ) {
-    this.marker = recovered.marker;
+    this.ownMarker = recovered.marker;
     this.out = new Outbox(options.identity.replicaId);
     this.history = new ConfigurationHistory(recovered.configurations);
     this.election = new Election(options.identity, options.timing, options.random);
@@ -87,20 +95,22 @@ export class PaxosNode {
     this.context.acceptor = this.buildAcceptor(recovered);
     this.context.learner = this.buildLearner(recovered);
     this.proposer = new Proposer(this.context);
-    this.messages = new MessageHandler(this.context, () => this.proposer);
+    this.messageHandler = new MessageHandler(this.context, () => this.proposer);
   }
 
   /** True if our data directory was found to be rolled back to an older copy. The node then sends nothing. (S5) */
   get rolledBack(): boolean {
-    return this.messages.rolledBack;
+    return this.messageHandler.rolledBack;
   }
 
+  /** Handles one input (see dispatchInput()). Its effects are collected for takeReady(). */
   step(input: PaxosInput): void {
     if (this.rolledBack && input.type !== 'persisted') {
       if (input.type === 'read') this.out.refusedReads.push(input.token);
       return;
     }
-    this.dispatch(input);
+    // After each input, pump() lets the proposer make whatever progress has become possible.
+    this.dispatchInput(input);
     this.proposer?.pump();
     this.deliverSelfMessages();
   }
@@ -111,9 +121,12 @@ export class PaxosNode {
    */
   private deliverSelfMessages(): void {
     for (;;) {
-      const messages = this.out.takeToSelf(!this.persisting);
+      const messages = this.out.takeToSelf(!this.isWriteInFlight);
       if (messages.length === 0) return;
-      for (const message of messages) this.messages.onMessage(this.self, this.marker, message, this.marker);
+      // We are both the sender and the receiver, so the two markers are the same.
+      const senderMarker = this.ownMarker;
+      for (const message of messages)
+        this.messageHandler.onMessage(this.self, senderMarker, message, this.ownMarker);
       this.proposer?.pump();
     }
   }
@@ -134,8 +147,8 @@ export class PaxosNode {
   takeReady(): Ready | null {
     if (!this.hasReady) return null;
     const { out } = this;
-    const persist = this.persisting ? null : out.takePersist();
-    const sendAfterPersist = this.persisting ? [] : out.afterPersist;
+    const persist = this.isWriteInFlight ? null : out.takePersist();
+    const sendAfterPersist = this.isWriteInFlight ? [] : out.afterPersist;
     const ready: Ready = {
       persist,
       send: out.send,
@@ -144,31 +157,30 @@ export class PaxosNode {
       fetches: out.fetches,
       confirmedReads: out.confirmedReads,
       refusedReads: out.refusedReads,
-      snapshotFrom: this.messages.snapshotFrom,
+      snapshotFrom: this.messageHandler.snapshotFrom,
     };
     out.send = [];
     out.chosen = [];
     out.fetches = [];
-    if (!this.persisting) out.afterPersist = [];
+    if (!this.isWriteInFlight) out.afterPersist = [];
     out.confirmedReads = [];
     out.refusedReads = [];
-    this.messages.snapshotFrom = null;
-    if (persist) this.persisting = true;
+    this.messageHandler.snapshotFrom = null;
+    if (persist) this.isWriteInFlight = true;
     return ready;
   }
 
   /** True if takeReady() would return something. */
   get hasReady(): boolean {
     const { out } = this;
-    const blocked = this.persisting;
     return (
       out.send.length > 0 ||
       out.chosen.length > 0 ||
       out.fetches.length > 0 ||
       out.confirmedReads.length > 0 ||
       out.refusedReads.length > 0 ||
-      this.messages.snapshotFrom !== null ||
-      (!blocked && (out.needsWrite || out.afterPersist.length > 0))
+      this.messageHandler.snapshotFrom !== null ||
+      (!this.isWriteInFlight && (out.needsWrite || out.afterPersist.length > 0))
     );
   }
 
@@ -178,7 +190,7 @@ export class PaxosNode {
 
   /** True if no write is in flight, so a new proposal goes to disk immediately. */
   get isDiskIdle(): boolean {
-    return !this.persisting;
+    return !this.isWriteInFlight;
   }
 
   get isLeading(): boolean {
@@ -243,7 +255,7 @@ export class PaxosNode {
     const latest = this.history.latest?.configuration;
     return {
       phase: this.proposer?.state.phase ?? 'idle',
-      votes: this.messages.mayVote(),
+      votes: this.messageHandler.mayVote(),
       isBootstrapped: this.history.isBootstrapped,
       named: this.history.listsMember(this.options.identity),
       leader: this.election.leader,
@@ -292,14 +304,14 @@ export class PaxosNode {
    *   cast in between would be forgotten.
    */
   onLogFailure(): void {
-    this.persisting = true;
+    this.isWriteInFlight = true;
     this.killRole('acceptor');
     this.killRole('learner');
     this.killRole('proposer');
     this.out.dropAll();
   }
 
-  /** Builds a role from what is on disk, as at the start of a process. */
+  /** Rebuilds a role from `recovered`, the contents of the log on disk, as at the start of a process. */
   restoreRole(role: Role, recovered: RecoveredLog): void {
     const { context } = this;
     if (role === 'acceptor') {
@@ -335,43 +347,54 @@ export class PaxosNode {
     );
   }
 
-  private dispatch(input: PaxosInput): void {
+  private dispatchInput(input: PaxosInput): void {
     const { learner } = this.context;
     switch (input.type) {
       case 'tick':
         return this.onTick();
       case 'message':
-        return this.messages.onMessage(input.from, input.marker, input.message, this.marker);
+        return this.messageHandler.onMessage(input.from, input.marker, input.message, this.ownMarker);
+      // A peer sent a message that is not for the core. Only its marker is checked, to detect a rollback.
       case 'marker-heard':
-        return void this.messages.isCurrent(input.from, input.marker, null);
+        return void this.messageHandler.checkMarker(input.from, input.marker, null);
+      // The write that the last Ready requested is on disk.
       case 'persisted':
-        this.persisting = false;
-        this.marker = input.marker;
+        this.isWriteInFlight = false;
+        this.ownMarker = input.marker;
         return this.out.onPersisted();
+      // A linearizable read (Raft: ReadIndex). `token` is the caller's id for the read.
       case 'read':
         if (this.proposer) this.proposer.onRead(input.token);
         else this.out.refusedReads.push(input.token);
         return;
+      // No proposal is about to carry the new chosenThrough, so send it to the followers that are waiting for it.
       case 'tell-chosen':
         return this.proposer?.leadership?.sendChosenNotice();
+      // Write chosenThrough now, instead of with the next write that is needed anyway.
       case 'persist-chosen-through':
         return this.out.forceChosenThrough();
+      // Make an empty write, to test whether the log accepts writes.
       case 'try-log':
         return this.out.forceEmpty();
+      // The key-value state on disk covers the slots through `through`, so truncate the log.
       case 'cut':
         return this.truncate(input.through);
       case 'snapshot-installed':
         return learner?.onSnapshotInstalled(input.slot, input.configurations);
+      // A large message from the peer is still being received, so its silence is no sign of a failure.
       case 'arriving':
-        return this.messages.onPartialFrame(input.peer);
+        return this.messageHandler.onPartialFrame(input.peer);
+      // A fetch of chosen values could not be sent, because there is no connection to the peer.
       case 'unsent':
         return learner?.onUnsent(input.peer);
       case 'disconnected':
         learner?.onDisconnected(input.peer);
         this.proposer?.leadership?.onDisconnected(input.peer);
         return this.election.disconnected(input.peer);
+      // Leadership transfer. If `to` is null, the most up-to-date voter takes over.
       case 'transfer':
         return this.proposer?.transferTo(input.to);
+      // Start phase 1 at once, without a pre-vote.
       case 'campaign':
         return this.proposer?.startPrepare();
     }
@@ -397,11 +420,11 @@ export class PaxosNode {
     if (peer !== undefined) this.context.learner?.fetchFrom(peer);
   }
 
-  private truncate(upTo: Slot): void {
+  private truncate(requestedThrough: Slot): void {
     // Safe to skip: the truncation is requested again when the acceptor is rebuilt.
     if (this.context.acceptor === null) return;
     // After a crash, the stored key-value state may be ahead of the log's chosenThrough.
-    const through = Math.min(upTo, this.chosenThrough);
+    const through = Math.min(requestedThrough, this.chosenThrough);
     this.history.trim(through);
     this.out.persistConfigurations(this.history.all);
     this.out.persistTruncation(through);

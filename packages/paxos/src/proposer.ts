@@ -25,6 +25,7 @@ export type ProposerState =
       readonly phase: 'probing';
       readonly attempt: number;
       readonly ballot: Ballot;
+      /** The replicas that have granted the pre-vote. */
       readonly granted: Map<ReplicaId, Incarnation>;
       waitedTicks: number;
     }
@@ -40,7 +41,7 @@ export type ProposerState =
 
 export class Proposer {
   state: ProposerState = { phase: 'idle' };
-  private highestSeen: Ballot = ZERO_BALLOT;
+  private highestBallotSeen: Ballot = ZERO_BALLOT;
   private attempts = 0;
   /** The retransmit timer for the prepares of this attempt, whose promises may take a long time to arrive. */
   private retransmitTimer: RetransmitTimer;
@@ -103,16 +104,16 @@ export class Proposer {
     const granted = new Map<ReplicaId, Incarnation>();
     this.state = { phase: 'probing', attempt: this.attempts, ballot, granted, waitedTicks: 0 };
     granted.set(this.self.replicaId, this.self.incarnation);
-    this.context.out.sendNow(this.peers(), { type: 'probe', attempt: this.attempts, ballot });
-    this.finishProbe();
+    this.context.out.sendNow(this.otherVoters(), { type: 'probe', attempt: this.attempts, ballot });
+    this.prepareIfProbeGranted();
   }
 
   onProbeAnswer(from: Identity, answer: ProbeAnswer): void {
-    this.sawBallot(answer.promised);
+    this.recordBallot(answer.promised);
     if (this.state.phase !== 'probing' || answer.attempt !== this.state.attempt) return;
     if (answer.granted) {
       this.state.granted.set(from.replicaId, from.incarnation);
-      this.finishProbe();
+      this.prepareIfProbeGranted();
     } else if (compareBallots(answer.promised, this.state.ballot) >= 0) {
       // Rejected only because the ballot is too low. Each retry uses a higher one, so this terminates.
       this.startProbe();
@@ -135,7 +136,7 @@ export class Proposer {
     this.state = { phase: 'preparing', ballot, fromSlot, promises, onDisk: false };
     this.retransmitTimer = new RetransmitTimer(this.context.options.timing.heartbeatTicks);
     acceptor.onPrepare(this.self.replicaId, { type: 'prepare', ballot, fromSlot });
-    out.sendAfterPersist(this.peers(), { type: 'prepare', ballot, fromSlot });
+    out.sendAfterPersist(this.otherVoters(), { type: 'prepare', ballot, fromSlot });
   }
 
   /** Handles a phase 1b message. */
@@ -144,9 +145,9 @@ export class Proposer {
     if (state.phase === 'idle' || state.phase === 'probing') return;
     const { ballot, promises } = state.phase === 'leading' ? state.leadership : state;
     if (compareBallots(promise.ballot, ballot) !== 0) return;
-    // `next` is the first slot of the next page, or null if the promise is complete. The callback identifies slots for
-    // which a quorum has already promised; a late promise's unchosen entries in those slots are ignored.
-    const next = promises.add(
+    // `nextPageFrom` is the first slot of the next page, or null if the promise is complete. The callback identifies
+    // slots for which a quorum has already promised; a late promise's unchosen entries in those slots are ignored.
+    const nextPageFrom = promises.add(
       from,
       promise,
       (slot) => state.phase === 'leading' && state.leadership.hasPromisesFor(slot),
@@ -157,7 +158,7 @@ export class Proposer {
       if (from.replicaId !== this.self.replicaId) this.retransmitTimer.onResponse();
     }
     if (from.replicaId === this.self.replicaId && state.phase === 'preparing') state.onDisk = true;
-    if (next !== null) this.requestPage(from.replicaId, ballot, next);
+    if (nextPageFrom !== null) this.requestPage(from.replicaId, ballot, nextPageFrom);
   }
 
   /** A large message is being received from a peer. It may be the promise, or a message queued ahead of it. */
@@ -170,7 +171,7 @@ export class Proposer {
 
   /** Makes whatever progress has become possible. Called after every input. */
   pump(): void {
-    if (this.state.phase === 'preparing') this.finishPrepare(this.state);
+    if (this.state.phase === 'preparing') this.leadIfPromised(this.state);
     const leadership = this.leadership;
     if (!leadership) return;
     // False means that another leader's value won a slot that we proposed in.
@@ -180,9 +181,9 @@ export class Proposer {
 
   /** Another replica uses or promised a higher ballot. Ours can get nothing more chosen. */
   onHigherBallot(ballot: Ballot): void {
-    this.sawBallot(ballot);
-    const own = this.ballot;
-    if (own && compareBallots(ballot, own) > 0) this.abandonAndBackOff();
+    this.recordBallot(ballot);
+    const ownBallot = this.ballot;
+    if (ownBallot && compareBallots(ballot, ownBallot) > 0) this.abandonAndBackOff();
   }
 
   /** Starts a linearizable read, or refuses it if we do not lead. `token` is the caller's id for the read. */
@@ -245,8 +246,8 @@ export class Proposer {
     }
   }
 
-  private sawBallot(ballot: Ballot): void {
-    if (compareBallots(ballot, this.highestSeen) > 0) this.highestSeen = ballot;
+  private recordBallot(ballot: Ballot): void {
+    if (compareBallots(ballot, this.highestBallotSeen) > 0) this.highestBallotSeen = ballot;
   }
 
   /** The probe may have been lost, or have arrived while its receiver still had a leader. */
@@ -254,15 +255,15 @@ export class Proposer {
     state.waitedTicks += 1;
     if (state.waitedTicks % this.context.options.timing.heartbeatTicks !== 0) return;
     const { attempt, ballot, granted } = state;
-    const missing = this.peers().filter((id) => !granted.has(id));
+    const missing = this.otherVoters().filter((id) => !granted.has(id));
     this.context.out.sendNow(missing, { type: 'probe', attempt, ballot });
   }
 
-  private finishProbe(): void {
+  private prepareIfProbeGranted(): void {
     if (this.state.phase === 'probing' && this.isPhase1Quorum(this.state.granted)) this.startPrepare();
   }
 
-  private finishPrepare(state: Extract<ProposerState, { phase: 'preparing' }>): void {
+  private leadIfPromised(state: Extract<ProposerState, { phase: 'preparing' }>): void {
     const { learner } = this.context;
     if (!learner || !this.isPhase1Quorum(state.promises.votes())) return;
     // Slots that others know to be chosen are learned before anything is proposed. (S3)
@@ -275,7 +276,7 @@ export class Proposer {
 
   private retransmitPrepare(state: Extract<ProposerState, { phase: 'preparing' }>): void {
     if (!state.onDisk || !this.retransmitTimer.tick()) return;
-    for (const id of this.peers()) {
+    for (const id of this.otherVoters()) {
       if (!state.promises.isComplete(id)) this.requestPage(id, state.ballot, state.promises.nextPageFrom(id));
     }
   }
@@ -302,9 +303,9 @@ export class Proposer {
   /** A ballot above all that we have promised or seen, and above those of the commands that we have applied. */
   private nextBallot(): Ballot {
     const promised = this.context.acceptor?.promised ?? ZERO_BALLOT;
-    const above = compareBallots(promised, this.highestSeen) > 0 ? promised : this.highestSeen;
-    const counter = Math.max(above.counter, this.context.options.appliedCounter?.() ?? 0);
-    return this.context.rules.nextBallot({ ...above, counter }, this.self);
+    const highest = compareBallots(promised, this.highestBallotSeen) > 0 ? promised : this.highestBallotSeen;
+    const counter = Math.max(highest.counter, this.context.options.appliedCounter?.() ?? 0);
+    return this.context.rules.nextBallot({ ...highest, counter }, this.self);
   }
 
   private bestSuccessor(): ReplicaId | null {
@@ -313,8 +314,9 @@ export class Proposer {
     let best: ReplicaId | null = null;
     for (const member of configuration?.members ?? []) {
       if (member.role !== 'voter' || member.replicaId === this.self.replicaId) continue;
-      const known = learner?.peerChosenThrough(member.replicaId) ?? 0;
-      if (best === null || known > (learner?.peerChosenThrough(best) ?? 0)) best = member.replicaId;
+      const memberChosenThrough = learner?.peerChosenThrough(member.replicaId) ?? 0;
+      if (best === null || memberChosenThrough > (learner?.peerChosenThrough(best) ?? 0))
+        best = member.replicaId;
     }
     return best;
   }
@@ -324,7 +326,7 @@ export class Proposer {
     if (leadership) this.context.out.refusedReads.push(...leadership.reads.takeAll());
   }
 
-  private peers(): ReplicaId[] {
+  private otherVoters(): ReplicaId[] {
     const { history, learner, options } = this.context;
     const configuration = history.at((learner?.chosenThrough ?? 0) + 1);
     const ids = configuration

@@ -36,9 +36,9 @@ export class ReadRounds {
     ReplicaId,
     { readonly incarnation: Incarnation; readonly round: number }
   >();
-  private waiting: WaitingRead[] = [];
+  private waitingReads: WaitingRead[] = [];
   /** The tokens of reads that are held back until a new leader knows everything chosen before its ballot. */
-  private held: number[] = [];
+  private heldTokens: number[] = [];
   private hasNewResponse = false;
   private configuration: Configuration | null = null;
 
@@ -48,10 +48,10 @@ export class ReadRounds {
    */
   add(token: number, chosenThrough: Slot, mayServe: boolean): boolean {
     if (!mayServe) {
-      this.held.push(token);
+      this.heldTokens.push(token);
       return false;
     }
-    this.waiting.push({ token, round: this.round + 1, slot: chosenThrough });
+    this.waitingReads.push({ token, round: this.round + 1, slot: chosenThrough });
     return this.confirmed === this.round;
   }
 
@@ -59,9 +59,10 @@ export class ReadRounds {
    * Registers the reads that were held back, now that the leader may serve reads. Returns true if a round should begin.
    */
   release(chosenThrough: Slot): boolean {
-    if (this.held.length === 0) return false;
-    for (const token of this.held) this.waiting.push({ token, round: this.round + 1, slot: chosenThrough });
-    this.held = [];
+    if (this.heldTokens.length === 0) return false;
+    for (const token of this.heldTokens)
+      this.waitingReads.push({ token, round: this.round + 1, slot: chosenThrough });
+    this.heldTokens = [];
     return this.confirmed === this.round;
   }
 
@@ -73,8 +74,8 @@ export class ReadRounds {
   setConfiguration(configuration: Configuration): void {
     if (this.configuration === configuration) return;
     this.configuration = configuration;
-    this.held.push(...this.waiting.map((read) => read.token));
-    this.waiting = [];
+    this.heldTokens.push(...this.waitingReads.map((read) => read.token));
+    this.waitingReads = [];
   }
 
   begin(): number {
@@ -83,8 +84,8 @@ export class ReadRounds {
   }
 
   onResponse(from: Identity, round: number): void {
-    const held = this.responses.get(from.replicaId);
-    if (held && held.incarnation === from.incarnation && held.round >= round) return;
+    const previous = this.responses.get(from.replicaId);
+    if (previous && previous.incarnation === from.incarnation && previous.round >= round) return;
     this.responses.set(from.replicaId, { incarnation: from.incarnation, round });
     this.hasNewResponse = true;
   }
@@ -98,28 +99,33 @@ export class ReadRounds {
   takeConfirmed(configuration: Configuration): ConfirmedRead[] {
     if (!this.hasNewResponse) return [];
     this.hasNewResponse = false;
-    let highest = this.confirmed;
+    let confirmedRound = this.confirmed;
     for (const { round } of this.responses.values()) {
-      if (round > highest && round <= this.round && isPhase2Quorum(configuration, this.votesFor(round)))
-        highest = round;
+      if (
+        round > confirmedRound &&
+        round <= this.round &&
+        isPhase2Quorum(configuration, this.votesFor(round))
+      )
+        confirmedRound = round;
     }
-    this.confirmed = highest;
-    if (this.waiting.length === 0) return [];
-    const ready = this.waiting.filter((read) => read.round <= highest);
-    if (ready.length > 0) this.waiting = this.waiting.filter((read) => read.round > highest);
-    return ready;
+    this.confirmed = confirmedRound;
+    if (this.waitingReads.length === 0) return [];
+    const confirmedReads = this.waitingReads.filter((read) => read.round <= confirmedRound);
+    if (confirmedReads.length > 0)
+      this.waitingReads = this.waitingReads.filter((read) => read.round > confirmedRound);
+    return confirmedReads;
   }
 
   /** True if reads are waiting for a round that has not begun. */
   get wantsRound(): boolean {
-    return this.waiting.some((read) => read.round > this.round) && this.confirmed === this.round;
+    return this.waitingReads.some((read) => read.round > this.round) && this.confirmed === this.round;
   }
 
   /** Called when the leadership ends. Returns all waiting reads, to be refused. */
   takeAll(): number[] {
-    const tokens = [...this.held, ...this.waiting.map((read) => read.token)];
-    this.held = [];
-    this.waiting = [];
+    const tokens = [...this.heldTokens, ...this.waitingReads.map((read) => read.token)];
+    this.heldTokens = [];
+    this.waitingReads = [];
     return tokens;
   }
 

@@ -26,10 +26,10 @@ interface PromiseProgress {
 export class PromiseSet {
   /** The highest chosenThrough reported. In slots through it, a proposer learns and never proposes. (S3) */
   chosenThrough: Slot = 0;
-  private readonly promises = new Map<ReplicaId, PromiseProgress>();
-  private readonly complete = new Map<ReplicaId, Incarnation>();
+  private readonly progressByAcceptor = new Map<ReplicaId, PromiseProgress>();
+  private readonly completePromises = new Map<ReplicaId, Incarnation>();
   /** For each slot, the reported entry that wins so far: one known to be chosen, or else the highest ballot. */
-  private readonly highest = new Map<Slot, LogEntry>();
+  private readonly winningEntries = new Map<Slot, LogEntry>();
 
   constructor(
     private readonly fromSlot: Slot,
@@ -52,43 +52,44 @@ export class PromiseSet {
     page: PromiseMessage,
     hasPromisesFor: (slot: Slot) => boolean = () => false,
   ): Slot | null {
-    let promise = this.promises.get(from.replicaId);
+    let promise = this.progressByAcceptor.get(from.replicaId);
     // The replica has a new data directory, so its earlier pages no longer count.
     if (promise && promise.incarnation !== from.incarnation) promise = undefined;
     if (!promise) {
       promise = { incarnation: from.incarnation, receivedThrough: this.fromSlot - 1 };
-      this.promises.set(from.replicaId, promise);
-      this.complete.delete(from.replicaId);
+      this.progressByAcceptor.set(from.replicaId, promise);
+      this.completePromises.delete(from.replicaId);
     }
     // An earlier page is missing. Ignore this one and request the missing one.
     if (page.fromSlot > promise.receivedThrough + 1) return promise.receivedThrough + 1;
     promise.receivedThrough = Math.max(promise.receivedThrough, page.throughSlot ?? Number.POSITIVE_INFINITY);
     this.chosenThrough = Math.max(this.chosenThrough, page.chosenThrough);
-    for (const entry of page.accepted) if (entry.chosen || !hasPromisesFor(entry.slot)) this.report(entry);
+    for (const entry of page.accepted)
+      if (entry.chosen || !hasPromisesFor(entry.slot)) this.recordReportedEntry(entry);
     if (promise.receivedThrough !== Number.POSITIVE_INFINITY) return promise.receivedThrough + 1;
-    this.complete.set(from.replicaId, from.incarnation);
+    this.completePromises.set(from.replicaId, from.incarnation);
     return null;
   }
 
   /** The replicas whose promise is complete, with their incarnations. */
   votes(): ReadonlyMap<ReplicaId, Incarnation> {
-    return this.complete;
+    return this.completePromises;
   }
 
   isComplete(id: ReplicaId): boolean {
-    return this.complete.has(id);
+    return this.completePromises.has(id);
   }
 
   /** The first slot of the next page to request from the acceptor; the first page if its promise is complete. */
   nextPageFrom(id: ReplicaId): Slot {
-    const receivedThrough = this.promises.get(id)?.receivedThrough ?? this.fromSlot - 1;
+    const receivedThrough = this.progressByAcceptor.get(id)?.receivedThrough ?? this.fromSlot - 1;
     return receivedThrough === Number.POSITIVE_INFINITY ? this.fromSlot : receivedThrough + 1;
   }
 
   /** The highest slot in which any promise reports an entry, or 0 if none does. */
   get lastReported(): Slot {
     let last = 0;
-    for (const slot of this.highest.keys()) last = Math.max(last, slot);
+    for (const slot of this.winningEntries.keys()) last = Math.max(last, slot);
     return last;
   }
 
@@ -101,16 +102,17 @@ export class PromiseSet {
    *   (P2c)
    */
   mustPropose(slot: Slot): LogEntry | undefined {
-    return this.highest.get(slot);
+    return this.winningEntries.get(slot);
   }
 
   /** Drops the reports of slots that were proposed in or are known to be chosen. */
   forgetThrough(slot: Slot): void {
-    for (const reported of this.highest.keys()) if (reported <= slot) this.highest.delete(reported);
+    for (const reportedSlot of this.winningEntries.keys())
+      if (reportedSlot <= slot) this.winningEntries.delete(reportedSlot);
   }
 
-  private report(entry: LogEntry): void {
-    const held = this.highest.get(entry.slot);
-    if (!held || this.rules.outweighs(entry, held)) this.highest.set(entry.slot, entry);
+  private recordReportedEntry(entry: LogEntry): void {
+    const winner = this.winningEntries.get(entry.slot);
+    if (!winner || this.rules.outweighs(entry, winner)) this.winningEntries.set(entry.slot, entry);
   }
 }

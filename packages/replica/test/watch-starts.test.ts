@@ -21,7 +21,7 @@ function beginWith(result: CommandResult): number {
   starts.add({} as Watcher);
   const change = { answered: false } as PendingRequest;
   starts.onMutation(change);
-  answer({ type: 'revision', revision: 14, isRepeated: true });
+  answer({ type: 'revision', revision: 14, wasRetried: true });
   change.onFinished?.({ type: 'result', result });
   return Number(begins[0]);
 }

@@ -17,7 +17,10 @@ import type { TokenUse } from '../api.js';
 import type { PendingRequest } from '../requests/pending-request.js';
 import { operationsOf } from '../requests/client-commands.js';
 
-/** Work is measured in bytes. Each request, and each operation of a transaction, costs this much on top of its size. */
+/**
+ * Work, also called cost, is measured in bytes. Each request, and each operation of a transaction, costs this much on
+ * top of its size.
+ */
 const COMMAND_COST = 128;
 /** A token's share of the work in flight. About 200 small puts, or one large command: a few milliseconds of work. */
 const SHARE_BYTES = 32 * 1024;
@@ -32,7 +35,9 @@ const SLOW_MS = 20;
 /** A token is paused for this multiple of its slot's delay, if another token has sent a request within WINDOW_MS. */
 const PAUSE_FACTOR = 2;
 const PAUSE_MS_MAX = 1_000;
-/** Also the length of the windows over which usage is counted for `busiest()`. */
+/**
+ * Two uses: how recent contention must be for a token to be paused, and the window over which `busiest()` counts usage.
+ */
 const WINDOW_MS = 2_000;
 const BUSIEST_MAX = 5;
 
@@ -49,12 +54,13 @@ export class FairScheduler {
   private lastRequest = { token: NO_TOKEN, atMs: Number.NEGATIVE_INFINITY };
   /** The last time at which a token sent a request soon after another token. */
   private contendedAtMs = Number.NEGATIVE_INFINITY;
-  private readonly costs = new Map<PendingRequest, number>();
+  /** The cost of each command in flight: its size plus COMMAND_COST per operation, but at most SHARE_BYTES. */
+  private readonly costByRequest = new Map<PendingRequest, number>();
   /** The cost of each token's commands that are in flight. */
-  private readonly inFlightCost = new UsageByOwner();
+  private readonly inFlightCostByToken = new UsageByOwner();
   private readonly pausedUntilMs = new Map<TokenId, number>();
   /** The cost of the reads served in this turn of the event loop, by token. */
-  private readCost = new UsageByOwner();
+  private readCostByToken = new UsageByOwner();
   /**
    * The lowest latency of any slot. It stands for the network's round trip: only latency above it counts as a delay
    * that a token has caused.
@@ -103,37 +109,41 @@ export class FairScheduler {
     // and delays no other request.
     const shares = Number.isFinite(this.minLatencyMs) ? 1 + Math.floor(this.minLatencyMs / SLOW_MS) : 1;
     const isWithinShare =
-      this.inFlightCost.get(token) < SHARE_BYTES * shares && !this.pausedUntilMs.has(token);
-    return !this.isActive || isWithinShare || this.recordThrottled(token);
+      this.inFlightCostByToken.get(token) < SHARE_BYTES * shares && !this.pausedUntilMs.has(token);
+    if (!this.isActive || isWithinShare) return true;
+    this.recordThrottled(token);
+    return false;
   };
 
   /** May a read of this token be served in this turn of the event loop? */
-  readonly mayRead = (token: TokenId): boolean =>
-    this.readCost.get(token) < READ_SHARE_BYTES || this.recordThrottled(token);
+  readonly mayRead = (token: TokenId): boolean => {
+    if (this.readCostByToken.get(token) < READ_SHARE_BYTES) return true;
+    this.recordThrottled(token);
+    return false;
+  };
 
   /** Records a read whose response had about this many bytes. */
   onRead(token: TokenId, bytes: number): void {
     if (!this.isActive || token === NO_TOKEN || token === INTERNAL_TOKEN) return;
-    this.readCost.add(token, COMMAND_COST + bytes);
+    this.readCostByToken.add(token, COMMAND_COST + bytes);
   }
 
   onNextTurn(): void {
-    this.readCost = new UsageByOwner();
+    this.readCostByToken = new UsageByOwner();
   }
 
-  /** Always returns false, so that it can end an `allowed || …` expression. */
-  private recordThrottled(token: TokenId): false {
+  /** Notes for `busiest()` that the token was throttled. */
+  private recordThrottled(token: TokenId): void {
     const usage = this.currentWindow.get(token);
     if (usage !== undefined) usage.heldBack = true;
-    return false;
   }
 
   onProposed(pending: PendingRequest, command: Uint8Array): void {
     if (!this.isActive || pending.token === NO_TOKEN || pending.token === INTERNAL_TOKEN) return;
     const operations = command.length < FEW_OPERATIONS_BYTES ? 1 : operationsOf(command).length;
     const cost = Math.min(SHARE_BYTES, command.length + operations * COMMAND_COST);
-    this.costs.set(pending, cost);
-    this.inFlightCost.add(pending.token, cost);
+    this.costByRequest.set(pending, cost);
+    this.inFlightCostByToken.add(pending.token, cost);
   }
 
   /**
@@ -148,18 +158,18 @@ export class FairScheduler {
   ): void {
     const latencyMs = proposedMs === undefined ? 0 : this.exactMs() - proposedMs;
     if (proposedMs !== undefined) this.minLatencyMs = Math.min(this.minLatencyMs, latencyMs);
-    if (this.costs.size === 0) return;
+    if (this.costByRequest.size === 0) return;
     const delayMs = this.nowMs < this.contendedAtMs + WINDOW_MS ? latencyMs - this.minLatencyMs : 0;
     const untilMs = this.nowMs + Math.min(PAUSE_MS_MAX, PAUSE_FACTOR * delayMs);
     for (const pending of requests) {
       if (pending === null) continue;
-      const cost = this.costs.get(pending) ?? 0;
+      const cost = this.costByRequest.get(pending) ?? 0;
       // Pause the token only if this command used a whole share, the slot was slow, and the token has more queued. The
       // share alone is enough to limit smaller commands, and a single large command is not a flood.
       if (cost === SHARE_BYTES && delayMs > SLOW_MS && queuedBytes.get(pending.token) >= FEW_OPERATIONS_BYTES)
         this.pausedUntilMs.set(pending.token, untilMs);
-      this.inFlightCost.add(pending.token, -cost);
-      this.costs.delete(pending);
+      this.inFlightCostByToken.add(pending.token, -cost);
+      this.costByRequest.delete(pending);
     }
   }
 

@@ -3,6 +3,8 @@
  * may send N requests per second, and have N requests unanswered. A token without one is limited only by the replica's
  * total of unanswered requests, part of which is reserved for tokens that have few (`hasCapacityFor()`).
  *
+ * "Token" always means an authentication token, except in `TokenBucket`, the usual rate-limiting algorithm.
+ *
  * A rate of 0 means no limit. Each replica counts on its own. But requests that followers forward are counted again at
  * the leader, so for requests that only the leader serves, such as writes, the limit holds across the cluster.
  */
@@ -34,19 +36,19 @@ class TokenAllowance implements OutstandingCounter {
   private unanswered = 0;
 
   constructor(
-    private readonly total: OutstandingCounter,
+    private readonly totalUnanswered: OutstandingCounter,
     rate: number,
   ) {
     this.requests = new TokenBucket(rate);
   }
 
-  /** The token's unanswered requests. The caller raises and lowers it, and the setter keeps `total` in step. */
+  /** The token's unanswered requests. The caller raises and lowers it, and the setter keeps the total in step. */
   get count(): number {
     return this.unanswered;
   }
 
   set count(count: number) {
-    this.total.count += count - this.unanswered;
+    this.totalUnanswered.count += count - this.unanswered;
     this.unanswered = count;
   }
 
@@ -77,19 +79,19 @@ class TokenAllowance implements OutstandingCounter {
 export class RateLimiter {
   private readonly allowances = new Map<TokenId, TokenAllowance>();
 
-  /** @param total counts the unanswered requests of all tokens */
+  /** @param totalUnanswered counts the unanswered requests of all tokens */
   constructor(
-    private readonly total: OutstandingCounter,
+    private readonly totalUnanswered: OutstandingCounter,
     private readonly rates: () => Pick<AuthState, 'rateOf' | 'rateBytesOf'>,
     private readonly tickMs: number,
   ) {}
 
-  /** Admits or rejects a request. `max` is the limit for all unanswered requests together. */
-  admit(token: TokenId, request: Request, max: number): Admission {
+  /** Admits or rejects a request. `unansweredMax` is the limit for all unanswered requests together. */
+  admit(token: TokenId, request: Request, unansweredMax: number): Admission {
     const rate = token === NO_TOKEN ? 0 : this.rates().rateOf(token);
     const allowance = this.allowanceOf(token, rate);
-    if (!hasCapacityFor(allowance.count, this.total.count, max))
-      return rejected(`too many pending requests (${this.total.count}); try again`);
+    if (!hasCapacityFor(allowance.count, this.totalUnanswered.count, unansweredMax))
+      return rejected(`too many pending requests (${this.totalUnanswered.count}); try again`);
     if (rate > 0 && allowance.count >= rate)
       return rejected(`too many pending requests: this token may have ${rate} at a time`);
     const refusal = rate === 0 ? null : this.charge(token);
@@ -111,7 +113,7 @@ export class RateLimiter {
   private allowanceOf(token: TokenId, rate: number): TokenAllowance {
     let allowance = this.allowances.get(token);
     if (allowance === undefined) {
-      allowance = new TokenAllowance(this.total, rate);
+      allowance = new TokenAllowance(this.totalUnanswered, rate);
       this.allowances.set(token, allowance);
     }
     allowance.requests.rate = rate;

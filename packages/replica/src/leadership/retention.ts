@@ -6,7 +6,7 @@
  * `kvd/`, such as those of queues and locks).
  *
  * Ages and sizes come from history marks: samples that the state machine takes, each with a revision, its time, and
- * running totals of revisions and bytes.
+ * running totals of revisions and bytes. Times are in cluster time, the replicated clock that the leader advances.
  */
 import {
   type ClusterMs,
@@ -46,6 +46,7 @@ export const SYSTEM_KEYSPACE_RANGE = rangeOfKey(Buffer.from('kvd/'));
 
 /** The revisions to compact through; 0 means that nothing is to be compacted. */
 export interface CompactionTargets {
+  /** For all keys. */
   readonly all: Revision;
   /** For system keys. */
   readonly system: Revision;
@@ -121,13 +122,13 @@ function targetByBounds(
   nowMs: ClusterMs,
   { ms, bytes }: HistoryBounds,
 ): Revision {
-  const last = marks.at(-1);
-  if (last === undefined) return 0;
-  const lastExpired = marks.findLastIndex(
-    (mark) => mark.clusterMs <= nowMs - ms && last.revisions - mark.revisions >= DEFAULT_KEEP_REVISIONS,
+  const latestMark = marks.at(-1);
+  if (latestMark === undefined) return 0;
+  const lastExpiredIndex = marks.findLastIndex(
+    (mark) => mark.clusterMs <= nowMs - ms && latestMark.revisions - mark.revisions >= DEFAULT_KEEP_REVISIONS,
   );
-  const firstWithinSize = marks.findIndex((mark) => last.bytes - mark.bytes <= bytes);
-  // An index into `marks`. It stops before the last mark, so that the latest change is always kept.
-  const through = Math.min(Math.max(lastExpired, firstWithinSize), marks.length - 2);
-  return through < SLACK_MARKS ? 0 : (marks[through]?.revision ?? 0);
+  const firstIndexWithinSize = marks.findIndex((mark) => latestMark.bytes - mark.bytes <= bytes);
+  // Stop before the last mark, so that the latest change is always kept.
+  const targetIndex = Math.min(Math.max(lastExpiredIndex, firstIndexWithinSize), marks.length - 2);
+  return targetIndex < SLACK_MARKS ? 0 : (marks[targetIndex]?.revision ?? 0);
 }

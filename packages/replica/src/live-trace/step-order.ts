@@ -21,6 +21,7 @@ export type OrderedStep<S extends ReportedStep> = S & {
 
 interface StepTiming {
   readonly replica: number;
+  /** When the step happened, by the clock of its replica. */
   readonly atMs: number;
   /** When the step was emitted, on the common clock; null while it is waiting. */
   emittedMs: number | null;
@@ -40,11 +41,11 @@ interface QueuedStep<S> {
  * Every step is held for at least this long. Replicas report in batches every 100 ms, so by then most steps that
  * happened at the same moment on other replicas have arrived too.
  */
-const SETTLED_MS = 200;
+const HOLD_MS = 200;
 /** A step waits no longer than this for its causes. */
 export const CAUSE_TIMEOUT_MS = 1_000;
 /** The minimum time between two steps on one replica, or between a cause and its effect. */
-const TICK_MS = 0.001;
+const STEP_GAP_MS = 0.001;
 /** The size limit of each map that is keyed by name. The oldest entries are dropped. */
 const NAMES_MAX = 50_000;
 
@@ -52,13 +53,17 @@ export class StepOrder<S extends ReportedStep> {
   /** By replica, the steps that are not emitted yet, oldest first. */
   readonly #queues = new Map<number, QueuedStep<S>[]>();
   /** By replica, the time of its last emitted step, on the common clock. */
-  readonly #lastMs = new Map<number, number>();
+  readonly #lastEmittedMs = new Map<number, number>();
   /** The steps received so far, by each name that they provide. */
-  readonly #reported = new Map<StepName, StepTiming>();
+  readonly #timingsByName = new Map<StepName, StepTiming>();
   /** Steps that were reported before their causes, by the name of the cause. */
   readonly #earlyEffects = new Map<StepName, StepTiming[]>();
-  /** The names that forwarded requests have at the leader. */
+  /**
+   * For each forwarded request, the leader's name for it. A request name such as `2:7` identifies a request, not a
+   * step.
+   */
   readonly #forwardedAs = new Map<string, string>();
+  /** Estimates from pairs of cause and effect how far to shift each replica's clock to get one common clock. */
   readonly #clocks = new ClockShifts();
 
   get isEmpty(): boolean {
@@ -68,7 +73,7 @@ export class StepOrder<S extends ReportedStep> {
   /** @param steps the steps of each replica, in the order in which they happened there */
   add(steps: readonly S[], nowMs: number): void {
     for (const step of steps) this.#add(step, nowMs);
-    for (const map of [this.#reported, this.#earlyEffects, this.#forwardedAs]) forgetOldest(map);
+    for (const map of [this.#timingsByName, this.#earlyEffects, this.#forwardedAs]) forgetOldest(map);
   }
 
   /**
@@ -92,26 +97,30 @@ export class StepOrder<S extends ReportedStep> {
     // and reuses their names for other requests.
     const handledHere = type === 'read' || type === 'received' ? [request] : (step.requests ?? []);
     for (const name of handledHere) this.#forwardedAs.delete(name);
-    // `decided`: this is the leader's `chosen` step, not that of a follower that was notified. Since release 0.2.0, the
-    // leader's step has `votes`. An older leader is recognized by having proposed in the slot.
-    const decided = type === 'chosen' && (step.votes !== undefined || this.#reported.has(proposalOf(step)));
-    const causes = causesOf(step, decided, this.#forwardedAs.get(request));
-    const names = namesOf(step, decided);
+    // `isLeaderDecision`: this is the leader's `chosen` step, not that of a follower that was notified. Since release
+    // 0.2.0, the leader's step has `votes`. An older leader is recognized by having proposed in the slot.
+    const isLeaderDecision =
+      type === 'chosen' && (step.votes !== undefined || this.#timingsByName.has(proposalOf(step)));
+    const causes = causesOf(step, isLeaderDecision, this.#forwardedAs.get(request));
+    const names = namesOf(step, isLeaderDecision);
     const timing: StepTiming = { replica, atMs: step.at, emittedMs: null };
     for (const name of causes) {
-      const cause = this.#reported.get(name);
+      const cause = this.#timingsByName.get(name);
       if (cause !== undefined) this.#clocks.observe(cause, timing);
       else this.#earlyEffects.set(name, [...(this.#earlyEffects.get(name) ?? []), timing]);
     }
     for (const name of names) {
       // A restarted replica reuses request names. The steps of a slot happen only once, so the first report counts.
-      if (this.#reported.has(name) && step.slot !== undefined) continue;
-      this.#reported.set(name, timing);
+      if (this.#timingsByName.has(name) && step.slot !== undefined) continue;
+      this.#timingsByName.set(name, timing);
       // Steps that were emitted without their cause long ago belong to an earlier request with this name.
-      const isLate = ({ emittedMs }: StepTiming): boolean =>
+      const isFromEarlierRequest = ({ emittedMs }: StepTiming): boolean =>
         emittedMs !== null && Math.abs(step.at - emittedMs) > 2 * CAUSE_TIMEOUT_MS;
       if (step.request !== undefined)
-        this.#earlyEffects.set(name, this.#earlyEffects.get(name)?.filter((each) => !isLate(each)) ?? []);
+        this.#earlyEffects.set(
+          name,
+          this.#earlyEffects.get(name)?.filter((effect) => !isFromEarlierRequest(effect)) ?? [],
+        );
       for (const effect of this.#earlyEffects.get(name) ?? []) this.#clocks.observe(timing, effect);
     }
     const queue = this.#queues.get(replica) ?? [];
@@ -121,7 +130,7 @@ export class StepOrder<S extends ReportedStep> {
 
   /** The earliest step that is not waiting for a cause or, if there is none, a step that has waited too long. */
   #next(nowMs: number): QueuedStep<S> | null {
-    const ready = this.#earliest(nowMs - SETTLED_MS, (head) => this.#areCausesEmitted(head));
+    const ready = this.#earliest(nowMs - HOLD_MS, (head) => this.#areCausesEmitted(head));
     if (ready !== null) return ready;
     const overdue = this.#earliest(nowMs - CAUSE_TIMEOUT_MS, () => true);
     return overdue === null ? null : this.#blockerOf(overdue);
@@ -147,7 +156,7 @@ export class StepOrder<S extends ReportedStep> {
     const seen = new Set([overdue]);
     for (let blocker = overdue; ; ) {
       const cause = blocker.causes
-        .map((name) => this.#reported.get(name))
+        .map((name) => this.#timingsByName.get(name))
         .find((timing) => timing?.emittedMs === null);
       const next = cause === undefined ? undefined : this.#queues.get(cause.replica)?.[0];
       if (next === undefined || seen.has(next)) return blocker;
@@ -162,24 +171,29 @@ export class StepOrder<S extends ReportedStep> {
     const { replica } = timing;
     const isCauseMissing = !this.#areCausesEmitted(queued);
     this.#queues.get(replica)?.shift();
-    const before = causes.map((name) => this.#reported.get(name)?.emittedMs ?? Number.NEGATIVE_INFINITY);
-    const after = names.flatMap((name) => this.#earlyEffects.get(name) ?? []);
-    const earliest = Math.max(this.#lastMs.get(replica) ?? 0, ...before) + TICK_MS;
+    const causeTimesMs = causes.map(
+      (name) => this.#timingsByName.get(name)?.emittedMs ?? Number.NEGATIVE_INFINITY,
+    );
+    const earlyEffects = names.flatMap((name) => this.#earlyEffects.get(name) ?? []);
+    const earliestMs = Math.max(this.#lastEmittedMs.get(replica) ?? 0, ...causeTimesMs) + STEP_GAP_MS;
     // When a step is reported very late, steps that it caused may already have been emitted.
-    const latest = Math.min(...after.map(({ emittedMs }) => emittedMs ?? Number.POSITIVE_INFINITY)) - TICK_MS;
-    const at = rounded(Math.max(earliest, Math.min(latest, timing.atMs + this.#clocks.shiftOf(replica))));
+    const latestMs =
+      Math.min(...earlyEffects.map(({ emittedMs }) => emittedMs ?? Number.POSITIVE_INFINITY)) - STEP_GAP_MS;
+    const at = roundToMicroseconds(
+      Math.max(earliestMs, Math.min(latestMs, timing.atMs + this.#clocks.shiftOf(replica))),
+    );
     timing.emittedMs = at;
-    this.#lastMs.set(replica, at);
+    this.#lastEmittedMs.set(replica, at);
     return isCauseMissing ? { ...step, at, untold: true } : { ...step, at };
   }
 
   /** True if all causes of the step have been emitted. */
   #areCausesEmitted({ causes }: QueuedStep<S>): boolean {
-    return causes.every((name) => typeof this.#reported.get(name)?.emittedMs === 'number');
+    return causes.every((name) => typeof this.#timingsByName.get(name)?.emittedMs === 'number');
   }
 }
 
-function rounded(ms: number): number {
+function roundToMicroseconds(ms: number): number {
   return Math.round(ms * 1000) / 1000;
 }
 

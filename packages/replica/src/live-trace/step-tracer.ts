@@ -32,18 +32,19 @@ interface Proposal {
 }
 
 export class StepTracer {
-  /** The slot and the ballot of this replica's last proposal. A retransmitted `accept` is not a new step. */
-  private ballot: Ballot | null = null;
-  private proposedThrough: Slot = 0;
+  /** The ballot and the slot of this replica's last proposal. A retransmitted `accept` is not a new step. */
+  private lastProposalBallot: Ballot | null = null;
+  private lastProposalSlot: Slot = 0;
   private requestCount = 0;
   /** The requests of batches that have a slot and were not sent yet. */
-  private readonly batches = new Map<Slot, readonly PendingRequest[]>();
+  private readonly requestsBySlot = new Map<Slot, readonly PendingRequest[]>();
+  /** Records which peers have accepted each slot or promised each ballot. */
   private readonly votes = new VoteTracker();
   // The last ballots for which a `promised` and a `probing` (pre-vote) step were recorded, to record each only once.
-  private promised = '';
-  private probed = '';
+  private lastPromisedBallot = '';
+  private lastProbedBallot = '';
   /** The reason for the next campaign, if there is a more specific one than the leader's silence. */
-  private specificReason = '';
+  private nextCampaignReason = '';
   private hadLeader = false;
 
   /** @param recorder if omitted, nothing is ever recorded */
@@ -91,7 +92,7 @@ export class StepTracer {
   /** Called when a batch with these requests was proposed in the slot. */
   onBatch(slot: Slot, requests: readonly PendingRequest[]): void {
     this.recorder?.mark('arrived', slot, undefined, requests[0]?.arrivedMs);
-    if (this.isRecording) this.batches.set(slot, requests);
+    if (this.isRecording) this.requestsBySlot.set(slot, requests);
   }
 
   // Slots
@@ -158,13 +159,18 @@ export class StepTracer {
   }
 
   private onProposal(recorder: Recorder, { ballot, slot, value }: Proposal): void {
-    if (this.ballot !== null && sameBallot(ballot, this.ballot) && slot <= this.proposedThrough) return;
-    this.ballot = ballot;
-    this.proposedThrough = slot;
+    if (
+      this.lastProposalBallot !== null &&
+      sameBallot(ballot, this.lastProposalBallot) &&
+      slot <= this.lastProposalSlot
+    )
+      return;
+    this.lastProposalBallot = ballot;
+    this.lastProposalSlot = slot;
     this.votes.propose(slot, ballot);
     recorder.mark('proposed', slot);
     if (recorder.isRecording) {
-      const requests = this.batches.get(slot);
+      const requests = this.requestsBySlot.get(slot);
       recorder.step({
         type: 'proposed',
         slot,
@@ -175,14 +181,14 @@ export class StepTracer {
         requests: (requests ?? []).flatMap(({ traced }) => (traced === null ? [] : [traced.name])),
       });
     }
-    if (this.batches.size > 0) this.batches.clear();
+    if (this.requestsBySlot.size > 0) this.requestsBySlot.clear();
   }
 
   // Elections. They are recorded even without an observer, so that one who connects later sees how the leader won.
 
   /** Sets the reason for the next campaign. */
   setCampaignReason(reason: string): void {
-    this.specificReason = reason;
+    this.nextCampaignReason = reason;
   }
 
   /** Called when the leader changes. `leader` is 0 if none is known. */
@@ -197,23 +203,23 @@ export class StepTracer {
     else this.recorder?.step({ type: 'following', leader });
     if (leader === 0) return;
     this.hadLeader = true;
-    this.specificReason = '';
+    this.nextCampaignReason = '';
   }
 
   private get campaignReason(): string {
-    if (this.specificReason !== '') return this.specificReason;
+    if (this.nextCampaignReason !== '') return this.nextCampaignReason;
     return this.hadLeader ? 'the leader was silent for too long' : 'it knew of no leader';
   }
 
   private onProbe(ballot: string): void {
-    if (ballot === this.probed) return;
-    this.probed = ballot;
+    if (ballot === this.lastProbedBallot) return;
+    this.lastProbedBallot = ballot;
     this.recorder?.step({ type: 'probing', ballot, why: this.campaignReason });
   }
 
   private onPromise(ballot: string, to: ReplicaId): void {
-    if (ballot === this.promised) return;
-    this.promised = ballot;
+    if (ballot === this.lastPromisedBallot) return;
+    this.lastPromisedBallot = ballot;
     this.recorder?.step({ type: 'promised', ballot, to });
   }
 }

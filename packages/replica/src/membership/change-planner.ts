@@ -6,6 +6,7 @@
  * A member is a voter, a learner (does not vote), or a witness (votes but keeps no key-value state). A learner's
  * `promoteTo` is the role that it will get, and its `replaces` is the member to be removed in the same step. A member
  * that lost its disk returns with a new incarnation (the id of its data directory) and must be readmitted.
+ * A *non-member* is a connected replica that the configuration does not list, or lists with another incarnation.
  *
  * Functions named `why…` return a reason for the operator, or '' if nothing is wrong.
  */
@@ -47,10 +48,10 @@ const refused = (message: string): ChangePlan => ({ type: 'refused', message });
 export function planChange(change: MemberChange, progress: ProgressTracker): ChangePlan {
   const { configuration } = progress.latest;
   const { members } = configuration;
-  if (change.type === 'accept-quorum') return changeQuorum(change.size, progress);
+  if (change.type === 'accept-quorum') return planQuorumChange(change.size, progress);
   const member = members.find(({ replicaId }) => replicaId === change.replicaId);
-  if (change.type === 'add') return add(change, member, progress);
-  if (change.type === 'move-leader') return moveLeader(change.replicaId, member, progress);
+  if (change.type === 'add') return planAdd(change, member, progress);
+  if (change.type === 'move-leader') return planLeadershipTransfer(change.replicaId, member, progress);
   if (member === undefined) {
     const message = `replica ${change.replicaId} is not a member`;
     return change.type === 'remove' ? noChange(message) : refused(message);
@@ -69,7 +70,7 @@ export function planChange(change: MemberChange, progress: ProgressTracker): Cha
         return noChange(`${name} is already a learner`);
       return planSteps(progress, [[`make ${name} a learner`, withMember(members, asLearner(member))]]);
     case 'readmit':
-      return readmit(member, members, progress);
+      return planReadmission(member, members, progress);
   }
 }
 
@@ -91,7 +92,7 @@ function asLearner({ replicaId, incarnation, address }: Member): Member {
 }
 
 /** `member` is the existing member with this id, if any. `replaces` is the id of a member to remove, or 0. */
-function add(
+function planAdd(
   { replicaId, promote: shouldPromote, replaces }: Extract<MemberChange, { type: 'add' }>,
   member: Member | undefined,
   progress: ProgressTracker,
@@ -99,21 +100,22 @@ function add(
   const { members } = progress.latest.configuration;
   const name = `replica ${replicaId}`;
   if (replaces === replicaId) return refused(`${name} cannot replace itself; use readmit instead`);
-  const replaced = members.some((other) => other.replicaId === replaces);
+  const replacesMember = members.some((other) => other.replicaId === replaces);
   if (member !== undefined) {
     if (member.role === 'learner' && shouldPromote) return promote(member, members, progress, replaces);
-    if (replaced)
+    if (replacesMember)
       // The new member was added earlier, so only the removal is left to do.
       return planSteps(progress, [[`remove replica ${replaces}`, withoutRemovedMember(members, replaces)]]);
     return noChange(`${name} is already a ${member.role}`);
   }
-  if (replaces > 0 && !replaced)
+  if (replaces > 0 && !replacesMember)
     return refused(`replica ${replaces}, which it is to replace, is not a member`);
-  const [nonMember, another] = progress.nonMembersWithId(replicaId);
+  const [nonMember, duplicate] = progress.nonMembersWithId(replicaId);
   if (nonMember === undefined)
     return refused(`${name} is not connected: start it with kvd --id ${replicaId} --join, and try again`);
-  if (another !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
+  if (duplicate !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
   const { identity, address, witness } = nonMember;
+  // Whether the replica is a witness is unknown until its first progress report.
   if (witness === null) return { type: 'later', message: `${name} has not reported yet` };
   if (witness && !shouldPromote)
     return refused(`${name} was formatted as a witness, and cannot be a learner`);
@@ -165,14 +167,14 @@ function promote(
   ]);
 }
 
-function readmit(member: Member, members: readonly Member[], progress: ProgressTracker): ChangePlan {
+function planReadmission(member: Member, members: readonly Member[], progress: ProgressTracker): ChangePlan {
   const name = `replica ${member.replicaId}`;
-  const [nonMember, another] = progress.nonMembersWithId(member.replicaId);
+  const [nonMember, duplicate] = progress.nonMembersWithId(member.replicaId);
   if (nonMember === undefined)
     return progress.isReachable(member)
       ? noChange(`${name} is connected, and has not lost its disk`)
       : refused(`${name} is not connected`);
-  if (another !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
+  if (duplicate !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
   const reason = progress.whyNotReadmitted(member, nonMember);
   if (reason !== '') return refused(`${name} cannot be readmitted: ${reason}`);
   const waitReason = progress.whyReadmissionMustWait(nonMember) || progress.whyBehind(nonMember.identity);
@@ -186,15 +188,19 @@ export function readmitted(member: Member, { identity, address }: NonMember): Me
 }
 
 /** Sets the size of the phase 2 quorum, as in Flexible Paxos. 0 means a majority. */
-function changeQuorum(size: number, progress: ProgressTracker): ChangePlan {
+function planQuorumChange(size: number, progress: ProgressTracker): ChangePlan {
   const { configuration } = progress.latest;
-  const what = size === 0 ? 'a majority' : `${size}`;
-  if (configuration.acceptQuorum === size) return noChange(`the accept quorum is already ${what}`);
-  return planSteps(progress, [[`set the accept quorum to ${what}`, configuration.members, size]]);
+  const sizeText = size === 0 ? 'a majority' : `${size}`;
+  if (configuration.acceptQuorum === size) return noChange(`the accept quorum is already ${sizeText}`);
+  return planSteps(progress, [[`set the accept quorum to ${sizeText}`, configuration.members, size]]);
 }
 
 /** Plans a leadership transfer. If `to` is 0, the leader picks its successor. */
-function moveLeader(to: ReplicaId, member: Member | undefined, progress: ProgressTracker): ChangePlan {
+function planLeadershipTransfer(
+  to: ReplicaId,
+  member: Member | undefined,
+  progress: ProgressTracker,
+): ChangePlan {
   if (to === 0) {
     const { successor } = progress;
     return successor === null
@@ -219,14 +225,14 @@ type StepDraft = readonly [what: string, members: readonly Member[], acceptQuoru
  * For steps after the first, that slot is not known yet, so the current configuration's slot stands in.
  */
 function planSteps(progress: ProgressTracker, drafts: readonly StepDraft[]): ChangePlan {
-  const result: MembershipStep[] = [];
-  let before = progress.latest;
+  const plannedSteps: MembershipStep[] = [];
+  let previous = progress.latest;
   for (const [what, members, acceptQuorum] of drafts) {
-    const configuration = nextConfiguration(before, members, acceptQuorum);
-    result.push(assessStep(what, before.configuration, configuration, progress));
-    before = { slot: before.slot, configuration };
+    const configuration = nextConfiguration(previous, members, acceptQuorum);
+    plannedSteps.push(assessStep(what, previous.configuration, configuration, progress));
+    previous = { slot: previous.slot, configuration };
   }
-  return { type: 'steps', steps: result };
+  return { type: 'steps', steps: plannedSteps };
 }
 
 /**

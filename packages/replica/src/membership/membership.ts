@@ -6,7 +6,8 @@
  *
  * The leader makes one change at a time. A change is a new configuration (member list) in the log. It is in force
  * `alpha` slots after its own slot, and done when a phase 1 quorum of its voters has all earlier slots on disk. A
- * leader acts only once it is established: it knows everything that was chosen under older ballots.
+ * witness is a member that votes but keeps no key-value state. A leader acts only once it is established: it knows
+ * everything that was chosen under older ballots.
  *
  * This file decides when a change is advisable. The Paxos core ensures that changes are safe at any time (safety rule
  * S11 of PROTOCOL.md: the voters of a slot are known before anything is proposed in it).
@@ -69,7 +70,7 @@ export class MembershipManager {
   /** The slot of the latest configuration whose change is known to be complete. */
   private doneSlot: Slot = 0;
   /** The incarnations that any configuration has listed since this process started. */
-  private readonly everListed = new Set<string>();
+  private readonly pastAndPresentMembers = new Set<string>();
   /** The last tick at which a change was still in progress. */
   private lastChangingTick = 0;
   /** The requested changes that wait to be executed, oldest first. */
@@ -82,19 +83,19 @@ export class MembershipManager {
    * The last heartbeat round that a quorum had confirmed at the previous check. Removed replicas are dismissed only
    * after a newer round is confirmed, which shows that this replica still leads.
    */
-  private dismissalRound = 0;
+  private lastCheckedRound = 0;
   /** For each member, why an automatic change has to wait. */
-  private notes = new Map<ReplicaId, string>();
+  private waitReasons = new Map<ReplicaId, string>();
   private ticksSinceReport = 0;
   /** Until this tick, reports are broadcast instead of going only to the leader. */
   private broadcastUntilTick = 0;
   /** The reports sent since the last broadcast. */
-  private reportsToLeader = 0;
+  private reportsSinceBroadcast = 0;
   /** The number of our last synced log write when a report was last broadcast. */
-  private lastBroadcastMarker = 0;
+  private writeNumberAtLastBroadcast = 0;
 
   /** True if this replica, in its current incarnation, has ever been a member. */
-  private wasListed: boolean;
+  private wasEverMember: boolean;
   private readonly node: PaxosNode;
   private readonly tracer: Tracer;
 
@@ -106,12 +107,12 @@ export class MembershipManager {
     this.transfer = new LeadershipTransfer(deps);
     // Only members are asked for promises, so a promise on disk proves that this replica was a member.
     const { promised } = deps.ports.log.recovered;
-    this.wasListed =
+    this.wasEverMember =
       this.node.history.listsMember(deps.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
   }
 
   /**
-   * Every voter other than a witness (which votes but keeps no key-value state) has the log through this slot on disk.
+   * Every voter other than a witness has the log through this slot on disk.
    * In a cluster with a witness, no log is truncated above it (rule W1 of MEMBERSHIP.md).
    */
   get heldThrough(): Slot {
@@ -127,10 +128,10 @@ export class MembershipManager {
     const { node, identity } = this.deps;
     this.ticks += 1;
     this.witnessGuard.tick();
-    this.wasListed ||= node.history.all.some(({ configuration }) => memberOf(configuration, identity));
+    this.wasEverMember ||= node.history.all.some(({ configuration }) => memberOf(configuration, identity));
     this.progress.tick();
     for (const { incarnation } of node.history.latest?.configuration.members ?? [])
-      this.everListed.add(incarnation);
+      this.pastAndPresentMembers.add(incarnation);
     if (!this.isDone) this.lastChangingTick = this.ticks;
     this.transfer.tick();
     this.tickAsLeader();
@@ -154,13 +155,14 @@ export class MembershipManager {
     this.witnessGuard.mergeBound({ through: report.heldThrough, slot: report.heldSlot });
     if (this.node.isEstablished) reports.setTargets(this.node.chosenThrough);
     // A witness cannot bring a lagging replica up to date, so it refers that replica to the members that can.
+    // The referral is a `chosen` message with a configuration, from which the receiver learns whom to dial.
     const referral = this.deps.options.witness ? referralFor(report, this.deps) : null;
     if (referral !== null) this.deps.traffic.send(from.replicaId, referral);
   }
 
   /**
-   * Called with the chosen values that a peer sent, after the log has taken those that fit. Returns true if they list
-   * new members to dial.
+   * Called with the chosen values that a peer sent, after the log has taken those that fit. Returns true if they are a
+   * witness's referral (see onReport()) that lists new members to dial.
    */
   onChosen(entries: readonly ChosenEntry[]): boolean {
     const referral = referralIn(entries, this.node.chosenThrough);
@@ -190,15 +192,18 @@ export class MembershipManager {
     const { chosenThrough, history } = this.node;
     const { latest } = history;
     const isListed = latest !== undefined && memberOf(latest.configuration, identity) !== undefined;
-    // Trust our own configuration only once we have every slot before the sender's takes effect. Until then we may
-    // still learn of a later one that lists us again.
+    // Trust our latest configuration only once we know all slots up to where the one in `slot` takes effect. Until then
+    // we may still learn of a later configuration that lists us again.
     const isUpToDate = latest !== undefined && chosenThrough >= slot + latest.configuration.alpha - 1;
-    if (incarnation !== identity.incarnation || !this.wasListed || isListed || !isUpToDate) return;
+    if (incarnation !== identity.incarnation || !this.wasEverMember || isListed || !isUpToDate) return;
     this.tracer.event('warn', 'removed', { slot });
     this.deps.onFailure({ kind: 'removed', slot });
   }
 
-  /** Handles a membership request on the leader. A listing (no `change`) or a dry run (`plan`) is answered at once. */
+  /**
+   * Handles a membership request on the leader. A member list request (no `change`) or a dry run (`plan`) is answered
+   * at once.
+   */
   handleRequest(pending: PendingRequest, query: MembersQuery): void {
     if (query.change === null || query.plan) this.handleQuery(pending, query);
     else this.requestedChanges.push({ pending, query, atTick: this.ticks });
@@ -225,7 +230,7 @@ export class MembershipManager {
 
   /** The note that `kvctl member list` shows for a member that has a problem. */
   noteOn(id: ReplicaId): string {
-    return this.notes.get(id) ?? '';
+    return this.waitReasons.get(id) ?? '';
   }
 
   /** True if the latest change is complete. The removed replicas may then stop. */
@@ -250,13 +255,13 @@ export class MembershipManager {
       if (this.progress.leadingTicks > 0) this.onLeadershipEnded();
       return;
     }
-    const isDue = this.ticks % this.progress.reportTicks === 0;
-    this.progress.tickAsLeader(isDue);
+    const isReportDue = this.ticks % this.progress.reportTicks === 0;
+    this.progress.tickAsLeader(isReportDue);
     this.witnessGuard.update(this.proposed?.configuration ?? null);
-    this.updateDone();
-    if (!isDue) return;
-    if (node.confirmedRound > this.dismissalRound) this.dismissNonMembers();
-    this.dismissalRound = node.confirmedRound;
+    this.checkChangeDone();
+    if (!isReportDue) return;
+    if (node.confirmedRound > this.lastCheckedRound) this.dismissNonMembers();
+    this.lastCheckedRound = node.confirmedRound;
     if (this.proposed !== null || !this.isDone || !node.canPropose) return;
     // Check canPropose again, because the requested change may have been a leadership transfer.
     if (!this.serveRequestedChange() && node.canPropose) this.makeAutomaticChange();
@@ -266,7 +271,7 @@ export class MembershipManager {
   onLeadershipEnded(): void {
     this.progress.onLeadershipEnded();
     this.witnessGuard.endPause();
-    this.notes.clear();
+    this.waitReasons.clear();
     const requests = [
       ...(this.proposed?.request ? [this.proposed.request] : []),
       ...this.requestedChanges.map(({ pending }) => pending),
@@ -276,16 +281,16 @@ export class MembershipManager {
     for (const pending of requests) this.deps.retryRequest(pending, 'no longer the leader');
   }
 
-  private updateDone(): void {
+  private checkChangeDone(): void {
     const { latest } = this.node.history;
     if (!latest || this.isDone || !this.isInForce) return;
-    const through = latest.slot + latest.configuration.alpha - 1;
-    const votes = new Map<ReplicaId, Incarnation>();
+    const lastSlotOfOldVoters = latest.slot + latest.configuration.alpha - 1;
+    const caughtUpVoters = new Map<ReplicaId, Incarnation>();
     for (const member of votersOf(latest.configuration)) {
-      if ((this.progress.durableThrough(member) ?? 0) >= through)
-        votes.set(member.replicaId, member.incarnation);
+      if ((this.progress.durableThrough(member) ?? 0) >= lastSlotOfOldVoters)
+        caughtUpVoters.set(member.replicaId, member.incarnation);
     }
-    if (!isPhase1Quorum(latest.configuration, votes)) return;
+    if (!isPhase1Quorum(latest.configuration, caughtUpVoters)) return;
     this.doneSlot = latest.slot;
     this.tracer.event('info', 'members-change-done', { slot: latest.slot });
   }
@@ -296,7 +301,7 @@ export class MembershipManager {
    */
   isLeaving(incarnation: string): boolean {
     return (
-      this.everListed.has(incarnation) &&
+      this.pastAndPresentMembers.has(incarnation) &&
       this.ticks - this.lastChangingTick < LEAVING_REPORTS * this.progress.reportTicks
     );
   }
@@ -306,12 +311,12 @@ export class MembershipManager {
     const { latest } = this.node.history;
     if (!latest || !this.isDone) return;
     for (const { identity } of this.deps.neighbors.nonMembers(latest.configuration)) {
-      const successor = latest.configuration.members.find(
+      const listedMember = latest.configuration.members.find(
         ({ replicaId }) => replicaId === identity.replicaId,
       );
-      // `successor` is the member with the same id but another incarnation. While that member is unreachable, the
+      // `listedMember` is the member with the same id but another incarnation. While that member is unreachable, the
       // connected replica may be that member with a new disk. It may then be readmitted, so it is not dismissed.
-      if (successor && !this.progress.isReachable(successor)) continue;
+      if (listedMember && !this.progress.isReachable(listedMember)) continue;
       this.deps.traffic.send(identity.replicaId, {
         type: 'dismissed',
         slot: latest.slot,
@@ -323,10 +328,12 @@ export class MembershipManager {
   /** Works on the oldest requested change, which stays queued if it must wait. Returns true if it was proposed. */
   private serveRequestedChange(): boolean {
     this.requestedChanges = this.requestedChanges.filter(({ pending }) => !pending.answered);
-    const first = this.requestedChanges.shift();
-    if (!first || first.query.change === null) return false;
-    const { pending, query } = first;
-    const plan = planChange(first.query.change, this.progress);
+    const oldest = this.requestedChanges.shift();
+    if (!oldest || oldest.query.change === null) return false;
+    const { pending, query } = oldest;
+    // A plan of type `later` cannot be decided yet, `nothing` needs no change, `hand-over` is a leadership transfer,
+    // and `steps` is a sequence of configurations, of which only the first is proposed now.
+    const plan = planChange(oldest.query.change, this.progress);
     const refusal = refusalOf(plan, query.force);
     // A newly elected leader may not have heard from all replicas yet.
     const mustWait = plan.type === 'later' || (refusal !== '' && this.progress.isNewLeader);
@@ -335,16 +342,17 @@ export class MembershipManager {
       // Reject before the timeout: a follower that forwarded the request could only report an unknown outcome.
       const isTimedOut =
         query.change?.type === 'move-leader' &&
-        this.ticks - first.atTick > this.deps.toTicks(pending.request.timeoutMs * TRANSFER_CATCH_UP_FRACTION);
+        this.ticks - oldest.atTick >
+          this.deps.toTicks(pending.request.timeoutMs * TRANSFER_CATCH_UP_FRACTION);
       if (isTimedOut) pending.fail('KVD_MEMBERS_REFUSED', pending.waitReason);
-      else this.requestedChanges.unshift(first);
+      else this.requestedChanges.unshift(oldest);
     } else if (refusal !== '') pending.fail('KVD_MEMBERS_REFUSED', refusal);
     else if (plan.type === 'nothing') this.reply(pending, plan, plan.message);
     else if (plan.type === 'hand-over') this.transferLeadership(pending, plan);
     else if (plan.type === 'steps') {
       const [step] = plan.steps;
       if (step && this.propose(step.configuration, step.what, pending)) return true;
-      if (!pending.answered) this.requestedChanges.unshift(first);
+      if (!pending.answered) this.requestedChanges.unshift(oldest);
     }
     return false;
   }
@@ -365,7 +373,7 @@ export class MembershipManager {
     const { latest } = this.node.history;
     if (!latest) return;
     const { members } = latest.configuration;
-    this.notes.clear();
+    this.waitReasons.clear();
     for (const member of members) {
       if (
         this.readmit(member, members) ||
@@ -389,13 +397,16 @@ export class MembershipManager {
   private raiseClusterVersion(latest: ConfigurationAt): void {
     const { members } = latest.configuration;
     const versions = members.map((member) => this.deps.versions.ofMember(member));
-    const current = clusterVersionOf(latest.configuration);
+    const currentVersion = clusterVersionOf(latest.configuration);
     // Note which members hold the version back. A disconnected member (null) gets no such note.
     for (const [i, { replicaId }] of members.entries())
       if ((versions[i] ?? this.deps.versions.supported) < this.deps.versions.supported)
-        this.postpone(replicaId, `runs an older release: the cluster stays at version ${current}`);
-    const clusterVersion = Math.min(...versions.map((each) => each ?? 0));
-    if (clusterVersion <= current) return;
+        this.recordWaitReason(
+          replicaId,
+          `runs an older release: the cluster stays at version ${currentVersion}`,
+        );
+    const clusterVersion = Math.min(...versions.map((version) => version ?? 0));
+    if (clusterVersion <= currentVersion) return;
     this.propose(
       nextConfiguration(latest, members, undefined, clusterVersion),
       `raise the cluster version to ${clusterVersion}`,
@@ -415,7 +426,10 @@ export class MembershipManager {
       this.progress.whyBehind(nonMember.identity) ||
       (this.deps.options.readmit === 'manual' ? 'it is waiting for kvctl member readmit' : '');
     if (reason !== '')
-      return this.postpone(member.replicaId, `lost its disk and has not been readmitted yet: ${reason}`);
+      return this.recordWaitReason(
+        member.replicaId,
+        `lost its disk and has not been readmitted yet: ${reason}`,
+      );
     return this.proposeAutomatic(
       withMember(members, readmitted(member, nonMember)),
       `readmit replica ${member.replicaId}`,
@@ -430,7 +444,8 @@ export class MembershipManager {
     const reason =
       (cannotVote === '' ? progress.whyBehind(member) : `it ${cannotVote}`) ||
       (isWitness === (member.promoteTo === 'witness') ? '' : 'its directory was formatted for another role');
-    if (reason !== '') return this.postpone(member.replicaId, `will be a ${member.promoteTo}: ${reason}`);
+    if (reason !== '')
+      return this.recordWaitReason(member.replicaId, `will be a ${member.promoteTo}: ${reason}`);
     const next = withPromotion(members, member);
     return this.proposeAutomatic(next, `make replica ${member.replicaId} a ${member.promoteTo}`);
   }
@@ -451,13 +466,13 @@ export class MembershipManager {
     const next = nextConfiguration(latest, members);
     const reason = whyInvalid(next);
     // Id 0: the reason concerns no particular member.
-    if (reason !== '') return this.postpone(0, `${what}: ${reason}`);
+    if (reason !== '') return this.recordWaitReason(0, `${what}: ${reason}`);
     return this.propose(next, what, null);
   }
 
   /** Records why an automatic change has to wait, and logs it occasionally. Returns false: nothing was proposed. */
-  private postpone(id: ReplicaId, reason: string): false {
-    this.notes.set(id, reason);
+  private recordWaitReason(id: ReplicaId, reason: string): false {
+    this.waitReasons.set(id, reason);
     if ((this.ticks / this.progress.reportTicks) % LOG_WAIT_EVERY_REPORTS === 0)
       this.tracer.event('warn', 'member-waits', { member: id, reason });
     return false;
@@ -512,19 +527,24 @@ export class MembershipManager {
       type: 'report',
       durableThrough: deps.durableThrough(),
       heldThrough: node.isEstablished ? this.heldThrough : 0,
+      // The slot of the latest configuration whose voters `heldThrough` takes into account.
       heldSlot: node.history.latest?.slot ?? 0,
       // The latency of a synced write. Null means that this replica cannot write, and so cannot vote.
       slowMs: logDriver.isWritable && !deps.isDiskFull() ? Math.round(deps.slowMs()) : null,
       witness: options.witness ?? false,
+      // The peers that we are connected to.
       hears: neighbors.all.map(({ identity }) => identity),
     };
-    this.reportsToLeader += 1;
-    const isDue = this.reportsToLeader >= BROADCAST_EVERY && logDriver.marker !== this.lastBroadcastMarker;
-    const isBroadcast = isLeader || node.leader === 0 || this.ticks <= this.broadcastUntilTick || isDue;
+    this.reportsSinceBroadcast += 1;
+    // `marker` is the number of our last synced log write.
+    const isBroadcastDue =
+      this.reportsSinceBroadcast >= BROADCAST_EVERY && logDriver.marker !== this.writeNumberAtLastBroadcast;
+    const isBroadcast =
+      isLeader || node.leader === 0 || this.ticks <= this.broadcastUntilTick || isBroadcastDue;
     for (const id of isBroadcast ? neighbors.ids : [node.leader]) deps.traffic.send(id, report);
     if (!isBroadcast) return;
-    this.reportsToLeader = 0;
-    this.lastBroadcastMarker = logDriver.marker;
+    this.reportsSinceBroadcast = 0;
+    this.writeNumberAtLastBroadcast = logDriver.marker;
   }
 
   private handleQuery(pending: PendingRequest, query: MembersQuery): void {

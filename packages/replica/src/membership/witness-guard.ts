@@ -33,7 +33,7 @@ interface HeldBound {
 
 export class WitnessGuard {
   /** The best bound that this replica has computed or received. */
-  private held: HeldBound = { through: 0, slot: 0 };
+  private bound: HeldBound = { through: 0, slot: 0 };
   private ticks = 0;
   private pauseTicks = 0;
   private nextPauseTick = 0;
@@ -46,13 +46,13 @@ export class WitnessGuard {
   /**
    * Through this slot, every data voter of every known configuration has the log on disk. (W1)
    *
-   * A configuration later than `held.slot` may have data voters that the bound did not count. By W3, those have at
+   * A configuration later than `bound.slot` may have data voters that the bound did not count. By W3, those have at
    * least the log through `alpha` slots before that configuration, so the result is capped there.
    */
   get heldThrough(): Slot {
-    let { through } = this.held;
+    let { through } = this.bound;
     for (const { slot, configuration } of this.node.history.all)
-      if (slot > this.held.slot) through = Math.min(through, slot - configuration.alpha);
+      if (slot > this.bound.slot) through = Math.min(through, slot - configuration.alpha);
     return Math.max(0, through);
   }
 
@@ -76,67 +76,74 @@ export class WitnessGuard {
    */
   update(proposed: Configuration | null): void {
     const configurations = [...this.progress.configurations, ...(proposed ? [proposed] : [])];
-    let held = Number.POSITIVE_INFINITY;
+    let lowestDurable = Number.POSITIVE_INFINITY;
     for (const configuration of configurations)
       for (const member of configuration.members)
-        if (member.role === 'voter') held = Math.min(held, this.progress.durableThrough(member) ?? 0);
-    if (held !== Number.POSITIVE_INFINITY)
-      this.mergeBound({ through: held, slot: this.node.history.latest?.slot ?? 0 });
+        if (member.role === 'voter')
+          lowestDurable = Math.min(lowestDurable, this.progress.durableThrough(member) ?? 0);
+    if (lowestDurable !== Number.POSITIVE_INFINITY)
+      this.mergeBound({ through: lowestDurable, slot: this.node.history.latest?.slot ?? 0 });
   }
 
   /**
-   * Adopts `bound`, unless the current one gives a higher `heldThrough`: what was once on disk stays on disk. In a tie,
-   * the bound that counted the later configuration wins.
+   * Adopts `candidate`, unless the current bound gives a higher `heldThrough`: what was once on disk stays on disk. In
+   * a tie, the bound that counted the later configuration wins.
    */
-  mergeBound(bound: HeldBound): void {
-    const before = this.held;
-    const known = this.heldThrough;
-    this.held = bound;
-    if (this.heldThrough < known || (this.heldThrough === known && bound.slot < before.slot))
-      this.held = before;
+  mergeBound(candidate: HeldBound): void {
+    const previousBound = this.bound;
+    const previousHeldThrough = this.heldThrough;
+    this.bound = candidate;
+    if (
+      this.heldThrough < previousHeldThrough ||
+      (this.heldThrough === previousHeldThrough && candidate.slot < previousBound.slot)
+    )
+      this.bound = previousBound;
   }
 
   /**
-   * Why the configuration cannot be proposed now, or null if it can.
+   * Why the configuration cannot be proposed now, or null if it can. If the obstacle is transient, this may also start
+   * a pause of other proposals (`wantsProposalPause`), so that the new voters catch up.
    *
    * Rule: where there is, was or will be a witness, a replica that becomes a data voter must first hold durably what
-   *   may have been truncated or skipped. When the first witness is added, that applies to all data voters. Those that
-   *   already are data voters alongside a witness bound all truncations anyway. (W1, W3)
-   * Why it is enough to hold `through`: without a witness, no replica truncates within alpha slots of what it knows. A
-   *   replica that does not know this configuration yet therefore truncates below `proposed slot - alpha`, and all new
-   *   data voters hold everything through there. With little in flight, a brief pause of other proposals is enough for
-   *   that.
+   *   may have been truncated, or skipped by a witness that fell behind. When the first witness is added, that applies
+   *   to all data voters. Those that already are data voters alongside a witness bound all truncations anyway. (W1, W3)
+   * Why it is enough to hold `requiredThrough`: without a witness, no replica truncates within alpha slots of the last
+   *   slot that it knows to be chosen. A replica that does not know this configuration yet therefore truncates below
+   *   `proposed slot - alpha`, and all new data voters hold everything through there. With little in flight, a brief
+   *   pause of other proposals is enough for that.
    */
   blockerOf(next: Configuration): ProposalBlocker | null {
     const { node, progress } = this;
     if (![next, ...progress.configurations].some(hasWitness)) return null;
-    // Split alpha in two: new data voters may lag `margin` slots behind the last chosen slot, and the proposal may lie
-    // the remaining slots ahead of it. Together, they are then at most alpha slots behind the proposal.
-    const margin = Math.floor(next.alpha / 2);
-    const through = Math.max(node.chosenThrough - margin, this.heldThrough);
+    // Split alpha in two: new data voters may lag `allowedLagSlots` slots behind the last chosen slot, and the proposal
+    // may lie the remaining slots ahead of it. Together, they are then at most alpha slots behind the proposal.
+    const allowedLagSlots = Math.floor(next.alpha / 2);
+    const requiredThrough = Math.max(node.chosenThrough - allowedLagSlots, this.heldThrough);
     const newVoters = next.members.filter(
-      (member) => member.role === 'voter' && !this.boundsTruncation(member),
+      (member) => member.role === 'voter' && !this.isProtectedFromTruncation(member),
     );
     if (newVoters.length === 0) return null;
-    const behind = newVoters.find((member) => (this.progress.durableThrough(member) ?? -1) < through);
-    const hasTooManyInFlight = node.proposedThrough + 1 > node.chosenThrough + next.alpha - margin;
-    if (!behind && !hasTooManyInFlight) return null;
-    const passes = behind === undefined || this.progress.isConnected(behind);
-    if (passes && this.ticks >= this.nextPauseTick) {
+    const laggingVoter = newVoters.find(
+      (member) => (this.progress.durableThrough(member) ?? -1) < requiredThrough,
+    );
+    const hasTooManyInFlight = node.proposedThrough + 1 > node.chosenThrough + next.alpha - allowedLagSlots;
+    if (!laggingVoter && !hasTooManyInFlight) return null;
+    const isTransient = laggingVoter === undefined || this.progress.isConnected(laggingVoter);
+    if (isTransient && this.ticks >= this.nextPauseTick) {
       this.pauseTicks = progress.electionTicks;
       this.nextPauseTick = this.ticks + PAUSE_EVERY_ELECTIONS * progress.electionTicks;
     }
-    const reason = behind
-      ? `replica ${behind.replicaId} may lack values that a witness may discard, and ${passes ? 'is catching up' : 'cannot be reached'}`
+    const reason = laggingVoter
+      ? `replica ${laggingVoter.replicaId} may lack values that a witness may discard, and ${isTransient ? 'is catching up' : 'cannot be reached'}`
       : 'too many slots are in flight';
-    return { reason, passes };
+    return { reason, passes: isTransient };
   }
 
   /**
    * True if W1 already protects the member: it is a data voter alongside a witness in every current or future
    * configuration, so nothing that it lacks is truncated.
    */
-  private boundsTruncation(member: Member): boolean {
+  private isProtectedFromTruncation(member: Member): boolean {
     return this.progress.configurations.every(
       (configuration) => hasWitness(configuration) && memberOf(configuration, member)?.role === 'voter',
     );

@@ -102,13 +102,13 @@ export class Neighbors {
   addressOf(member: Member): string {
     const { replicaId, incarnation, address } = member;
     if (incarnation === this.self.incarnation) return this.options.address;
-    const live = this.find(member) ?? this.withId(replicaId).at(-1);
+    const neighbor = this.find(member) ?? this.withId(replicaId).at(-1);
     const addressAtStartup = this.startupConfiguration?.members.find(
-      (each) => each.replicaId === replicaId,
+      (listed) => listed.replicaId === replicaId,
     )?.address;
-    const contact =
+    const seedPeer =
       addressAtStartup === address ? this.options.seedPeers?.find(({ id }) => id === replicaId) : undefined;
-    return (live ?? contact ?? member).address;
+    return (neighbor ?? seedPeer ?? member).address;
   }
 
   /** Returns true if the configuration is later than the previous referral. */
@@ -142,11 +142,11 @@ export class Neighbors {
       if (addressesById.has(id) || !hasLearnedMembers) add(id, address);
     for (const { identity, address } of this.nonMembers(configuration)) add(identity.replicaId, address);
     addressesById.delete(this.self.replicaId);
-    return [...addressesById].map(([id, known]) => {
-      const override = dialOverrides.find((each) => each.id === id);
+    return [...addressesById].map(([id, addresses]) => {
+      const override = dialOverrides.find((entry) => entry.id === id);
       const [address = '', ...fallbacks] = override
         ? [override.address]
-        : new Set([...known, ...fallbackAddresses]);
+        : new Set([...addresses, ...fallbackAddresses]);
       return { id, address, fallbacks };
     });
   }

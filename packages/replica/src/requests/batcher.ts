@@ -36,7 +36,7 @@ export class Batcher {
   private queuedBytes = 0;
   /** The queued bytes by token. */
   private readonly bytesByToken = new UsageByOwner();
-  private readonly proposed = new Map<Slot, ProposedBatch>();
+  private readonly proposedBySlot = new Map<Slot, ProposedBatch>();
   /** Commands that were proposed in this leadership and are not applied yet. */
   private inFlightCommands = 0;
 
@@ -86,11 +86,12 @@ export class Batcher {
 
   /**
    * The next batch, to be proposed at `ballot`, or null if all queued requests have been answered in the meantime.
-   * `stateMs` is the state machine's cluster time (the clock of leases), from which the batch's timestamp is derived.
+   * `stateClusterMs` is the state machine's cluster time (the clock of leases), from which the batch's timestamp is
+   * derived.
    */
   takeBatch(
     ballot: LeaderBallot,
-    stateMs: number,
+    stateClusterMs: number,
     wallMs: number,
   ): { readonly value: Value; readonly requests: PendingRequest[] } | null {
     const requests: PendingRequest[] = [];
@@ -99,6 +100,7 @@ export class Batcher {
     while (requests.length < this.limits.batchCommands) {
       const pending = this.hasNext ? this.queue.peek() : undefined;
       if (pending === undefined) break;
+      // Only a peek so far: a command that does not fit stays queued for the next batch.
       const command = commandOf(pending);
       if (commands.length > 0 && bytes + command.length > this.limits.batchBytes) break;
       this.queue.take();
@@ -110,7 +112,7 @@ export class Batcher {
       bytes += command.length;
     }
     if (commands.length === 0) return null;
-    const encoded = encodeBatch({ ballot, clusterMs: this.clock.read(stateMs), wallMs, commands });
+    const encoded = encodeBatch({ ballot, clusterMs: this.clock.read(stateClusterMs), wallMs, commands });
     return { value: { type: 'batch', bytes: encoded }, requests };
   }
 
@@ -119,26 +121,26 @@ export class Batcher {
    * longer be chosen there.
    */
   onProposed(slot: Slot, ballot: LeaderBallot, requests: PendingRequest[]): readonly PendingRequest[] {
-    const earlier = this.proposed.get(slot);
-    if (earlier) this.finish(earlier);
+    const earlier = this.proposedBySlot.get(slot);
+    if (earlier) this.endInFlight(earlier);
     for (const pending of requests) pending.mayHaveEffect = true;
     this.inFlightCommands += requests.length;
-    this.proposed.set(slot, { ballot, requests, isInFlight: true, atMs: this.scheduler.exactMs() });
-    return earlier === undefined ? [] : stillWaiting(earlier);
+    this.proposedBySlot.set(slot, { ballot, requests, isInFlight: true, atMs: this.scheduler.exactMs() });
+    return earlier === undefined ? [] : requestsStillWaiting(earlier);
   }
 
   /**
-   * Responds to the requests that were proposed in the slot. Returns them instead if another value was chosen, or if
-   * our batch had no effect because our leadership was superseded.
+   * Responds to the requests that were proposed in the slot. If another value was chosen, or our batch had no effect
+   * because our leadership was superseded, returns those requests instead, to be retried.
    */
   onApplied(entry: ChosenEntry, results: readonly CommandResult[]): readonly PendingRequest[] {
-    const proposed = this.proposed.get(entry.slot);
+    const proposed = this.proposedBySlot.get(entry.slot);
     if (!proposed) return [];
-    this.proposed.delete(entry.slot);
+    this.proposedBySlot.delete(entry.slot);
     // There are no results if the state machine ignored the batch, because it had applied one of a higher ballot.
-    const isDone = results.length > 0 && isProposedAt(proposed.ballot, entry.value);
-    this.finish(proposed, isDone);
-    if (!isDone) return stillWaiting(proposed);
+    const wasApplied = results.length > 0 && isProposedAt(proposed.ballot, entry.value);
+    this.endInFlight(proposed, wasApplied);
+    if (!wasApplied) return requestsStillWaiting(proposed);
     for (const [i, pending] of proposed.requests.entries()) {
       pending?.reply({ type: 'result', result: results[i] as CommandResult });
     }
@@ -148,11 +150,11 @@ export class Batcher {
   /** Called when a snapshot has covered the slots through this one. The outcome of our batches in them is unknown. */
   takeSkipped(slot: Slot): PendingRequest[] {
     const skipped: PendingRequest[] = [];
-    for (const [at, proposed] of this.proposed) {
-      if (at > slot) continue;
-      this.proposed.delete(at);
-      this.finish(proposed);
-      skipped.push(...stillWaiting(proposed));
+    for (const [batchSlot, proposed] of this.proposedBySlot) {
+      if (batchSlot > slot) continue;
+      this.proposedBySlot.delete(batchSlot);
+      this.endInFlight(proposed);
+      skipped.push(...requestsStillWaiting(proposed));
     }
     return skipped;
   }
@@ -166,8 +168,8 @@ export class Batcher {
    */
   takeRetryable(): PendingRequest[] {
     const retryable: PendingRequest[] = [];
-    for (const proposed of this.proposed.values()) {
-      this.finish(proposed);
+    for (const proposed of this.proposedBySlot.values()) {
+      this.endInFlight(proposed);
       for (const [i, pending] of proposed.requests.entries()) {
         if (!pending?.retrySafe) continue;
         proposed.requests[i] = null;
@@ -181,17 +183,21 @@ export class Batcher {
     return retryable.filter((pending) => !pending.answered);
   }
 
-  /** Stops counting the batch as in flight. `isDone` is true if it was chosen and applied. */
-  private finish(proposed: ProposedBatch, isDone = false): void {
+  /** Stops counting the batch as in flight. `wasApplied` is true if it was chosen and applied. */
+  private endInFlight(proposed: ProposedBatch, wasApplied = false): void {
     if (!proposed.isInFlight) return;
     this.inFlightCommands -= proposed.requests.length;
-    this.scheduler.onSlotFinished(proposed.requests, this.bytesByToken, isDone ? proposed.atMs : undefined);
+    this.scheduler.onSlotFinished(
+      proposed.requests,
+      this.bytesByToken,
+      wasApplied ? proposed.atMs : undefined,
+    );
     proposed.isInFlight = false;
   }
 }
 
 /** The requests that still wait for the slot. */
-function stillWaiting({ requests }: ProposedBatch): PendingRequest[] {
+function requestsStillWaiting({ requests }: ProposedBatch): PendingRequest[] {
   return requests.filter((pending) => pending !== null);
 }
 

@@ -46,7 +46,7 @@ export class InternalRequests {
     let pending: PendingRequest | null = null;
     const reply = (_: number, response: Response): void => {
       if (response.type === 'entry')
-        callback({ type: 'revision', revision: response.revision, isRepeated: (pending?.attempts ?? 1) > 1 });
+        callback({ type: 'revision', revision: response.revision, wasRetried: (pending?.attempts ?? 1) > 1 });
       else if (response.type !== 'error')
         throw new Error(`unexpected response to a request for the current revision: ${response.type}`);
       // KVD_LEVEL_TOO_LOW: the cluster version is too old for this request.

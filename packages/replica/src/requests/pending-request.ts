@@ -4,7 +4,7 @@
  * may have taken effect, and from that decides which error the client may be given.
  *
  * Rule: "nothing was done" is reported only if no attempt ever entered a slot or was lost in transit. Otherwise the
- *   outcome of a mutation is unknown, whatever later attempts report. (PROTOCOL, "Exactly once")
+ *   outcome of a mutation is unknown (indeterminate), whatever later attempts report. (PROTOCOL, "Exactly once")
  *
  * This rule is applied here and nowhere else in a replica. The caller supplies the error of its own attempt.
  */
@@ -48,7 +48,7 @@ const RETRY_MS_MAX = IDEMPOTENCY_TTL_MS / 2;
 export class PendingRequest {
   /** True if an attempt had an effect, may have had one, or may yet have one. */
   mayHaveEffect = false;
-  /** What `mayHaveEffect` was when the current attempt began. Only set for requests that change something. */
+  /** What `mayHaveEffect` was when the current attempt began. Only set for mutations (`isChange`). */
   private earlierMayHaveEffect = false;
   answered = false;
   /** The leader's response, held until this replica has applied the slots that it depends on. */
@@ -126,7 +126,7 @@ export class PendingRequest {
    * ticks alone would let a very old request be sent afterward.
    */
   isTimedOut(time: RequestTime): boolean {
-    if (this.isRetry) return this.retryMsLeft(time) <= 0;
+    if (this.isRetry) return this.retryTimeLeftMs(time) <= 0;
     return time.wallMs - this.arrivedWallMs > timeoutOf(this.request);
   }
 
@@ -134,21 +134,21 @@ export class PendingRequest {
   requestToForward(time: RequestTime): Request {
     const { request } = this;
     if (!this.isRetry) return request;
-    return { ...request, timeoutMs: Math.max(1, Math.ceil(this.retryMsLeft(time))) };
+    return { ...request, timeoutMs: Math.max(1, Math.ceil(this.retryTimeLeftMs(time))) };
   }
 
   /** The time for which the request may still be retried, by both ticks and the wall clock. */
-  private retryMsLeft({ nowTick, tickMs, wallMs }: RequestTime): number {
-    const leftMs = (this.deadlineTick - nowTick) * tickMs;
+  private retryTimeLeftMs({ nowTick, tickMs, wallMs }: RequestTime): number {
+    const untilDeadlineMs = (this.deadlineTick - nowTick) * tickMs;
     const timeoutMs = timeoutOf(this.request);
     const ageMs = Math.max(
-      timeoutMs - leftMs,
+      timeoutMs - untilDeadlineMs,
       Number.isNaN(this.arrivedWallMs) ? 0 : wallMs - this.arrivedWallMs,
     );
     return Math.min(timeoutMs, RETRY_MS_MAX) - ageMs;
   }
 
-  /** May the request change anything? */
+  /** True if the request is a mutation: it may change keys or the membership. */
   get isChange(): boolean {
     return isMutation(this.request);
   }
@@ -158,12 +158,12 @@ export class PendingRequest {
    * attempt may have been applied, the client gets KVD_OUTCOME_UNKNOWN instead.
    */
   reply(response: Response): void {
-    this.end(this.responseOf(response));
+    this.end(this.adjustResultForRetries(response));
   }
 
   /** Responds with an error that does not come from the state machine, or with the held response if there is one. */
   fail(code: ErrorCode, message: string): void {
-    this.end(this.heldResponse ?? this.errorOf(code, message));
+    this.end(this.heldResponse ?? this.errorResponseFor(code, message));
   }
 
   /**
@@ -172,22 +172,28 @@ export class PendingRequest {
    */
   holdResponse(response: Response): void {
     this.heldResponse =
-      response.type === 'error' ? this.errorOf(response.code, response.message) : this.responseOf(response);
+      response.type === 'error'
+        ? this.errorResponseFor(response.code, response.message)
+        : this.adjustResultForRetries(response);
   }
 
   sendHeldResponse(): void {
     if (this.heldResponse !== null) this.end(this.heldResponse);
   }
 
-  private responseOf(response: Response): Response {
+  /**
+   * Turns a result that says "nothing was done" into KVD_OUTCOME_UNKNOWN if an earlier attempt may have been applied.
+   */
+  private adjustResultForRetries(response: Response): Response {
     const error = response.type === 'result' ? errorIn(response) : null;
     if (error === null || !this.isOutcomeUnknown(error.code, this.earlierMayHaveEffect)) return response;
     return unknownOutcome(`${error.code}: ${error.message}; an earlier attempt may have been applied`);
   }
 
-  private errorOf(code: ErrorCode, message: string): Response {
-    const mayBeDone = this.mayHaveEffect || this.forwardId > 0;
-    return this.isOutcomeUnknown(code, mayBeDone)
+  /** The response for an error, or KVD_OUTCOME_UNKNOWN if the error would wrongly say that nothing was done. */
+  private errorResponseFor(code: ErrorCode, message: string): Response {
+    const mayHaveBeenApplied = this.mayHaveEffect || this.forwardId > 0;
+    return this.isOutcomeUnknown(code, mayHaveBeenApplied)
       ? unknownOutcome(`${message}; it may have been applied, or may still be`)
       : errorResponse(code, message);
   }
@@ -218,8 +224,12 @@ export class PendingRequest {
   }
 
   /** True if `code` would tell the client that nothing was done, although an attempt may have been applied. */
-  private isOutcomeUnknown(code: ErrorCode, mayBeDone: boolean): boolean {
-    return this.isChange && ERRORS[code].outcome === 'not-done' && outcomeOf(code, mayBeDone) === 'unknown';
+  private isOutcomeUnknown(code: ErrorCode, mayHaveBeenApplied: boolean): boolean {
+    return (
+      this.isChange &&
+      ERRORS[code].outcome === 'not-done' &&
+      outcomeOf(code, mayHaveBeenApplied) === 'unknown'
+    );
   }
 
   private end(response: Response): void {

@@ -11,9 +11,13 @@ import type { ConfirmedRead, Slot } from '@kvd/paxos';
 import type { TokenId } from '@kvd/protocol';
 import type { PendingRequest } from './pending-request.js';
 
+/** The requests that share one read token. */
 interface ReadGroup {
   readonly requests: readonly PendingRequest[];
-  /** When the requests were submitted, all chosen or recovered slots were at or below this one. */
+  /**
+   * The last slot that was taken when the requests were submitted: chosen, reported in phase 1, or proposed by this
+   * leader.
+   */
   readonly claimedThrough: Slot;
 }
 
@@ -39,11 +43,11 @@ export class ReadRoundQueue {
   /** Assigns one read token to the waiting requests and returns it, or returns null if none are waiting. */
   takeReadToken(claimedThrough: Slot): number | null {
     if (this.unsubmitted.length === 0) return null;
-    const token = this.nextReadToken++;
+    const readToken = this.nextReadToken++;
     recordReadPhase(this.unsubmitted, 'asked');
-    this.byReadToken.set(token, { requests: this.unsubmitted, claimedThrough });
+    this.byReadToken.set(readToken, { requests: this.unsubmitted, claimedThrough });
     this.unsubmitted = [];
-    return token;
+    return readToken;
   }
 
   onConfirmed(reads: readonly ConfirmedRead[]): void {
@@ -57,11 +61,11 @@ export class ReadRoundQueue {
   }
 
   /** Removes and returns the requests whose read round failed because this replica no longer leads. */
-  takeRefused(tokens: readonly number[]): PendingRequest[] {
+  takeRefused(readTokens: readonly number[]): PendingRequest[] {
     const refused: PendingRequest[] = [];
-    for (const token of tokens) {
-      refused.push(...(this.byReadToken.get(token)?.requests ?? []));
-      this.byReadToken.delete(token);
+    for (const readToken of readTokens) {
+      refused.push(...(this.byReadToken.get(readToken)?.requests ?? []));
+      this.byReadToken.delete(readToken);
     }
     return refused;
   }
@@ -87,22 +91,22 @@ export class ReadRoundQueue {
     mayProceed: (token: TokenId) => boolean = () => true,
   ): boolean {
     if (this.confirmed.length === 0) return true;
-    const rest: ConfirmedGroup[] = [];
-    let isDrained = true;
+    const remainingGroups: ConfirmedGroup[] = [];
+    let isNoneThrottled = true;
     for (const group of this.confirmed) {
       if (group.slot > appliedThrough) {
-        rest.push(group);
+        remainingGroups.push(group);
         continue;
       }
-      const requests: PendingRequest[] = [];
+      const throttled: PendingRequest[] = [];
       for (const pending of group.requests)
         if (mayProceed(pending.token)) serve(pending, Math.min(group.slot, group.claimedThrough));
-        else requests.push(pending);
-      if (requests.length > 0) rest.push({ ...group, requests });
-      isDrained &&= requests.length === 0;
+        else throttled.push(pending);
+      if (throttled.length > 0) remainingGroups.push({ ...group, requests: throttled });
+      isNoneThrottled &&= throttled.length === 0;
     }
-    this.confirmed = rest;
-    return isDrained;
+    this.confirmed = remainingGroups;
+    return isNoneThrottled;
   }
 }
 

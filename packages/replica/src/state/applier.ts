@@ -2,9 +2,9 @@
  * Applies chosen slots to the state machine, in order and exactly once (safety rule S6 of PROTOCOL.md). Newly chosen
  * slots come from a queue in memory. After a restart, or if the queue was full, they are replayed from the log.
  *
- * It also decides when the state's changes are flushed to disk. A flush first freezes the changes through some slot. It
- * writes them only once the log on disk records that slot as chosen (`driver.chosenThrough`, the durable commit index),
- * so that the state on disk is never ahead of the log.
+ * It also decides when the state's changes are flushed to disk. A flush first freezes the changes through some slot: it
+ * sets them aside, so that applying can continue. It writes them only once the log on disk records that slot as chosen
+ * (`driver.chosenThrough`, the durable commit index), so that the state on disk is never ahead of the log.
  */
 import type { ChosenEntry, LogEntry, Slot } from '@kvd/paxos';
 import { type CommandResult, PAGE_BYTES_MAX } from '@kvd/protocol';
@@ -46,14 +46,14 @@ export class Applier {
   queue: ChosenEntry[] = [];
   private queuedBytes = 0;
   /** True while waiting for a read: of the key ranges that the next entry needs, or of a page of the log. */
-  private busy = false;
+  private isWaitingForRead = false;
   private paused = false;
   /** Incremented on each pause. Completions from an older generation are ignored. */
   private generation = 0;
   /** The current flush: the last slot that it includes, and whether its write has begun. */
-  private flushing: { readonly slot: Slot; writing: boolean } | null = null;
+  private currentFlush: { readonly slot: Slot; hasWriteBegun: boolean } | null = null;
   /** A write of the state is in flight, possibly one from before the last pause. */
-  private writing = false;
+  private isStateWriteInFlight = false;
   /** The ticks for which there have been unflushed changes. */
   private dirtyTicks = 0;
   /** The slot at which apply last threw, or 0 if it never did. */
@@ -73,7 +73,7 @@ export class Applier {
   }
 
   get isFlushing(): boolean {
-    return this.flushing !== null;
+    return this.currentFlush !== null;
   }
 
   push(entries: readonly ChosenEntry[]): void {
@@ -87,7 +87,7 @@ export class Applier {
 
   /** Applies as many slots as possible without waiting, up to `chosenThrough`, the Paxos core's commit index. */
   pump(chosenThrough: Slot): void {
-    while (!this.busy && !this.paused && this.state.appliedThrough < chosenThrough) {
+    while (!this.isWaitingForRead && !this.paused && this.state.appliedThrough < chosenThrough) {
       if (this.mustFlushBeforeRetry) {
         this.flush();
         return;
@@ -114,14 +114,14 @@ export class Applier {
   /** Freezes the state now. It is written when the log's chosenThrough covers it. */
   flush(): void {
     if (
-      this.flushing ||
-      this.writing ||
+      this.currentFlush ||
+      this.isStateWriteInFlight ||
       this.paused ||
       this.state.appliedThrough === this.state.durableThrough
     )
       return;
     this.dirtyTicks = 0;
-    this.flushing = { slot: this.state.freeze(), writing: false };
+    this.currentFlush = { slot: this.state.freeze(), hasWriteBegun: false };
     this.writeFlush();
   }
 
@@ -131,14 +131,14 @@ export class Applier {
   }
 
   /**
-   * Stops applying, because the learner was killed, or the state is distrusted or about to be replaced. Completions in
-   * flight are ignored.
+   * Stops applying, because chaos testing killed the Paxos learner, or the state is distrusted (it failed or diverged)
+   * or about to be replaced. Completions in flight are ignored.
    */
   pause(): void {
     this.paused = true;
     this.generation += 1;
-    this.busy = false;
-    this.flushing = null;
+    this.isWaitingForRead = false;
+    this.currentFlush = null;
   }
 
   /** Resumes from the state's current position. */
@@ -151,11 +151,12 @@ export class Applier {
 
   /** Removes and returns the queued entry for `slot`, or null if it is not queued. Drops all earlier entries. */
   private takeNext(slot: Slot): ChosenEntry | null {
-    let skip = 0;
-    while (skip < this.queue.length && (this.queue[skip] as ChosenEntry).slot < slot) skip += 1;
-    const entry = this.queue[skip];
+    let staleCount = 0;
+    while (staleCount < this.queue.length && (this.queue[staleCount] as ChosenEntry).slot < slot)
+      staleCount += 1;
+    const entry = this.queue[staleCount];
     const found = entry?.slot === slot ? entry : null;
-    for (const removed of this.queue.splice(0, found ? skip + 1 : skip)) {
+    for (const removed of this.queue.splice(0, found ? staleCount + 1 : staleCount)) {
       this.queuedBytes -= removed.value.type === 'batch' ? removed.value.bytes.length : 0;
     }
     return found;
@@ -165,11 +166,11 @@ export class Applier {
   private prepare(entry: ChosenEntry, chosenThrough: Slot): boolean {
     const { generation } = this;
     // Set before the call, because it may complete synchronously.
-    this.busy = true;
-    const ready = this.catchFailure(() =>
+    this.isWaitingForRead = true;
+    const isLoaded = this.catchFailure(() =>
       this.state.prepare(entry.value, (error) => {
         if (generation !== this.generation) return;
-        this.busy = false;
+        this.isWaitingForRead = false;
         if (error) {
           this.fail(error);
           return;
@@ -179,8 +180,8 @@ export class Applier {
         this.handler.onAppliedAsync();
       }),
     );
-    if (ready === true) this.busy = false;
-    return ready === true;
+    if (isLoaded === true) this.isWaitingForRead = false;
+    return isLoaded === true;
   }
 
   private apply(entry: ChosenEntry): void {
@@ -204,6 +205,7 @@ export class Applier {
     return this.state.dirtyKeys >= FLUSH_KEYS || this.state.dirtyBytes >= FLUSH_BYTES;
   }
 
+  /** Refills the queue with a page of entries from the log, starting at `fromSlot`, and continues applying. */
   private replay(fromSlot: Slot, chosenThrough: Slot): void {
     if (fromSlot <= this.driver.truncatedThrough) {
       this.handler.onStateBehindLog();
@@ -216,10 +218,10 @@ export class Applier {
       return;
     }
     const { generation } = this;
-    this.busy = true;
+    this.isWaitingForRead = true;
     this.log.read(fromSlot, through, PAGE_BYTES_MAX, (error, entries) => {
       if (generation !== this.generation) return;
-      this.busy = false;
+      this.isWaitingForRead = false;
       // The log failed, not the state. Both will be reloaded.
       if (error && this.driver.hasFailed) return;
       if (error) {
@@ -236,25 +238,26 @@ export class Applier {
   }
 
   private writeFlush(): void {
-    const { flushing, generation } = this;
-    if (!flushing || flushing.writing) return;
-    if (this.driver.chosenThrough < flushing.slot) {
+    const { currentFlush, generation } = this;
+    if (!currentFlush || currentFlush.hasWriteBegun) return;
+    if (this.driver.chosenThrough < currentFlush.slot) {
       this.handler.persistChosenThrough();
       return;
     }
-    flushing.writing = true;
-    this.writing = true;
+    currentFlush.hasWriteBegun = true;
+    this.isStateWriteInFlight = true;
     const onEnded = this.handler.onFlush?.();
     this.state.writeFrozen((error) => {
       onEnded?.(error);
-      this.writing = false;
+      this.isStateWriteInFlight = false;
       if (generation !== this.generation) return;
-      this.flushing = null;
+      this.currentFlush = null;
       if (error) this.fail(error);
       else if (this.needsFlush) this.flush();
     });
   }
 
+  /** Runs `action`. If it throws, reports a failure of the state and returns null. */
   private catchFailure<T>(action: () => T): T | null {
     try {
       return action();

@@ -6,7 +6,8 @@
  * is then repaired by a reload from disk or by a peer's snapshot (state-trust.ts). Meanwhile the replica serves nothing
  * and does not lead, but it still votes, because its log is independent of the state.
  *
- * A witness is a member that votes but keeps no state. Safety rules of PROTOCOL.md that are cited here:
+ * A witness is a member that votes but keeps no state. A *digest* is a slot together with the hash of the state after
+ * that slot. Safety rules of PROTOCOL.md that are cited here:
  * - S9: the log is truncated only behind the state that is on disk.
  * - S10: a snapshot replaces the state atomically.
  * - S12: replicas that applied the same slots have the same state.
@@ -92,8 +93,8 @@ export class StateManager {
   /** The last peer that was asked for a snapshot and had none. 0 if there is no such peer. */
   private lastPeerWithoutSnapshot: ReplicaId = 0;
   /**
-   * After an aborted transfer, the ticks to wait before requesting a snapshot again for a state that ends before our
-   * log begins. Repairs of a distrusted state have their own interval.
+   * The ticks to wait after an aborted transfer before requesting another snapshot. This applies when the slots that
+   * the state needs next are truncated from our log. Repairs of a distrusted state have their own interval.
    */
   private snapshotBackoffTicks = 0;
   /** True while chaos testing has killed this replica's Paxos learner role, which includes the state. */
@@ -140,9 +141,9 @@ export class StateManager {
         onRefused: (from) => {
           this.lastPeerWithoutSnapshot = from;
         },
-        beforeInstall: (slot) => this.beforeInstall(slot),
-        onInstalled: (slot, configurations) => this.onInstalled(slot, configurations),
-        onAborted: (reason, whileInstalling) => this.onAborted(reason, whileInstalling),
+        beforeInstall: (slot) => this.pauseIfInstallable(slot),
+        onInstalled: (slot, configurations) => this.onSnapshotInstalled(slot, configurations),
+        onAborted: (reason, whileInstalling) => this.onSnapshotAborted(reason, whileInstalling),
       },
       options.witness ?? false,
     );
@@ -207,6 +208,7 @@ export class StateManager {
   onPeerMessage(from: ReplicaId, message: PeerMessage): void {
     switch (message.type) {
       case 'snapshot-fetch':
+        // `headOnly` marks a witness's request, which needs no key-value data.
         if (message.headOnly) this.sendLogBase(from);
         else if (this.trust.isTrusted && !this.options.witness) this.sender.onFetch(from, message);
         // Refuse immediately, so that two replicas that both need repair do not wait for each other.
@@ -218,6 +220,7 @@ export class StateManager {
         // We may be the receiver or the sender of the canceled transfer. Each side ignores ids that are not its own.
         this.receiver.onSenderAborted(from, message.snapshotId);
         return this.sender.onReceiverAborted(from, message.snapshotId);
+      // A heartbeat carries the majority's digest, and both kinds of heartbeat response carry their sender's.
       case 'heartbeat':
         return this.checkDigest(message.digest);
       case 'heartbeat-answer':
@@ -267,14 +270,15 @@ export class StateManager {
    */
   private randomPeerWithState(except?: ReplicaId): ReplicaId | null {
     const members = this.node.history.latest?.configuration.members ?? [];
-    const ids = this.deps.neighbors.ids.filter(
+    const nonWitnesses = this.deps.neighbors.ids.filter(
       (id) => members.find(({ replicaId }) => replicaId === id)?.role !== 'witness',
     );
-    const others = ids.length > 1 ? ids.filter((id) => id !== except) : ids;
-    return others[Math.floor(this.ports.random() * others.length)] ?? null;
+    const candidates = nonWitnesses.length > 1 ? nonWitnesses.filter((id) => id !== except) : nonWitnesses;
+    return candidates[Math.floor(this.ports.random() * candidates.length)] ?? null;
   }
 
-  private beforeInstall(slot: Slot): string {
+  /** Pauses applying and returns '' if the snapshot may be installed. Otherwise returns the reason why not. */
+  private pauseIfInstallable(slot: Slot): string {
     const refusal = this.whyNotInstallable(slot);
     if (refusal === '') this.applier.pause();
     return refusal;
@@ -294,7 +298,7 @@ export class StateManager {
     return slot < this.truncator.truncatedThrough ? 'the log is already truncated beyond the snapshot' : '';
   }
 
-  private onInstalled(slot: Slot, configurations: readonly ConfigurationAt[]): void {
+  private onSnapshotInstalled(slot: Slot, configurations: readonly ConfigurationAt[]): void {
     this.tracer.event('info', 'snapshot-installed', { slot, stateHash: this.ports.state.stateHash });
     this.digests.reset();
     this.node.digest = this.digests.latest;
@@ -304,7 +308,7 @@ export class StateManager {
     this.deps.onProgress();
   }
 
-  private onAborted(reason: string, whileInstalling: boolean): void {
+  private onSnapshotAborted(reason: string, whileInstalling: boolean): void {
     this.tracer.event('warn', 'snapshot-aborted', { reason });
     // Back off, because the next peer may have nothing to offer either.
     this.snapshotBackoffTicks = this.deps.toTicks(this.options.electionTimeoutMs);
@@ -383,11 +387,12 @@ export class StateManager {
   private checkDigest(majorityDigest: Digest): void {
     // A witness has no state that could be wrong.
     if (!this.trust.isTrusted || majorityDigest.slot === 0 || this.options.witness) return;
+    // `split` means that no hash has a majority.
     const comparison = this.digests.compare(majorityDigest);
     if (comparison === 'agrees') return;
     const what = comparison === 'split' ? 'no majority agrees' : 'the majority disagrees';
     const { leader } = this.node;
-    // Repair from the leader's snapshot. If no hash has a majority, or we are the leader, ask any peer (null).
+    // Repair from the leader's snapshot. After a split, or if we are the leader, ask any peer (null).
     const from = comparison === 'split' || leader === this.driver.replicaId ? null : leader;
     this.tracer.event('error', 'state-diverged', { slot: majorityDigest.slot, what });
     const reason = `${what} about the state after slot ${majorityDigest.slot}`;
@@ -446,7 +451,7 @@ export class StateManager {
       // A state ahead of the log means that the last write of a snapshot installation reached the disk, although it
       // reported a failure. Complete that installation. (S10)
       else if (isTrustworthy && appliedThrough > this.node.chosenThrough)
-        this.onInstalled(appliedThrough, configurations);
+        this.onSnapshotInstalled(appliedThrough, configurations);
       else if (isTrustworthy) this.resumeTrusted('reload');
       this.deps.onProgress();
     });
@@ -462,7 +467,7 @@ export class StateManager {
   }
 
   /**
-   * Sets the digest (a slot and the state hash after it) that heartbeats and their responses carry. A follower reports
+   * Sets the digest that heartbeats and their responses carry. A follower reports
    * its own digest. A leader reports the majority's, and also compares its own state with that.
    */
   private updateDigest(): void {

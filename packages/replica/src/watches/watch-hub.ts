@@ -4,13 +4,14 @@
  *
  * The "state" is this replica's key-value state machine, and the "history" is its record of past events on disk. A
  * watcher is one open watch. Its **position** is a revision and an event index within that revision: everything before
- * it was delivered, or is not wanted. `live` is the last revision that the hub has dispatched. A watcher is
+ * it was delivered, or is not wanted. The watchers of one key range form a **group**. `dispatchedThrough` is the last
+ * revision that the hub has dispatched. A watcher is
  *
- *     live     if its position is above `live`. onRevisions() delivers new events to it. Its position may be far
- *              above, because a watch may request future revisions, for instance if it resumes from a replica
- *              that is further ahead.
+ *     live     if its position is above `dispatchedThrough`. onRevisions() delivers new events to it. Its position
+ *              may be far above, because a watch may request future revisions, for instance if it resumes from a
+ *              replica that is further ahead.
  *     behind   otherwise. It catches up from the recent revisions in memory, or from pages of the history, until
- *              its position is above `live`. Nothing is kept in memory for it alone.
+ *              its position is above `dispatchedThrough`. Nothing is kept in memory for it alone.
  *
  * Why nothing is lost or delivered twice:
  *
@@ -93,19 +94,21 @@ export class WatchHub {
   /** Watchers whose read of the history failed temporarily, and is retried at the next tick. */
   private readonly retrying = new Set<Watcher>();
   private readonly ranges = new WatchRanges();
-  private readonly recent = new RecentRevisions();
-  private readonly reads: WatchReads;
+  private readonly recentRevisions = new RecentRevisions();
+  private readonly historyReads: WatchReads;
+  /** Decides which watchers are due for a progress notification. */
   private readonly progress: ProgressSchedule;
+  /** Determines the start revision of watches that were opened without one. */
   private readonly starts: WatchStarts;
   /** Set only during `onStartRevision()`: the changes since the revision at which several watchers start together. */
-  private missed: MissedChanges | null = null;
+  private sharedMissedChanges: MissedChanges | null = null;
   private readonly watchesMax: number;
   private readonly leaderlessTicksMax: number;
   private readonly onStateFailure: (error: Error) => void;
   /** The last revision that was dispatched to the live watchers. */
   private dispatchedThrough: Revision = 0;
-  private count = 0;
-  /** Counts the watches of each token. */
+  private watchCount = 0;
+  /** Counts the watches of each auth token. */
   private readonly watchesByToken = new UsageByOwner();
   private leaderlessTicks = 0;
   private stopped = false;
@@ -139,7 +142,7 @@ export class WatchHub {
         for (const watcher of stalled) this.end(watcher, { code: 'KVD_WATCH_TOO_SLOW', message });
       },
     });
-    this.reads = new WatchReads(state, {
+    this.historyReads = new WatchReads(state, {
       mayRead: (watcher) => this.mayRead(watcher),
       onPage: (watchers, page) => this.onPage(watchers, page),
       onReadFailed: (watchers, error) => this.onReadFailed(watchers, error),
@@ -148,7 +151,7 @@ export class WatchHub {
 
   /** The number of open watches. */
   get size(): number {
-    return this.count;
+    return this.watchCount;
   }
 
   /** Opens a watch. A `fromRevision` of 0 means "from now": the start is then determined later (watch-starts.ts). */
@@ -163,19 +166,19 @@ export class WatchHub {
       });
       return;
     }
-    const refusal = this.refusal(sink, request, fromRevision);
+    const refusal = this.whyRefused(sink, request, fromRevision);
     if (refusal !== null) {
       const resumeRevision = Math.max(fromRevision, this.state.compactRevisionOf(request) + 1);
       sink.notify(watchId, { type: 'ended', ...refusal, resumeRevision });
       return;
     }
-    if (this.count === 0) this.followRevisions();
+    if (this.watchCount === 0) this.startCollectingRevisions();
     const client = this.clients.get(sink) ?? new WatchClient(sink);
     const group = this.ranges.join(request.from, request.to);
     const watcher = new Watcher(client, watchId, group, request.previous, fromRevision);
     this.clients.set(sink, client);
     client.watches.set(watchId, watcher);
-    this.count += 1;
+    this.watchCount += 1;
     this.watchesByToken.add(tokenOf(sink), 1);
     client.addStarting(watcher);
     if (request.fromRevision === 0) this.starts.add(watcher);
@@ -213,22 +216,27 @@ export class WatchHub {
     }
     // Scan the recent revisions once for all these watchers, instead of once for each.
     const isShared =
-      typeof startRevision === 'number' && watchers.length > 1 && this.recent.has(startRevision + 1);
+      typeof startRevision === 'number' && watchers.length > 1 && this.recentRevisions.has(startRevision + 1);
     if (isShared)
-      this.missed = new MissedChanges(startRevision + 1, this.recent.since(startRevision + 1), this.ranges);
-    for (const client of new Set(watchers.map(({ client: each }) => each))) this.startReadyWatchers(client);
-    this.missed = null;
+      this.sharedMissedChanges = new MissedChanges(
+        startRevision + 1,
+        this.recentRevisions.since(startRevision + 1),
+        this.ranges,
+      );
+    for (const client of new Set(watchers.map((watcher) => watcher.client))) this.startReadyWatchers(client);
+    this.sharedMissedChanges = null;
   }
 
   /** Sends `created` for the client's watchers whose start revision is known, and starts delivering to them. */
   private startReadyWatchers(client: WatchClient): void {
     for (const watcher of client.takeReady()) {
+      // `moving` means between two modes: advance() picks the next one.
       watcher.mode = 'moving';
       watcher.notify({ type: 'created', revision: watcher.position.revision - 1 });
       this.progress.add(watcher);
       this.advance(watcher);
     }
-    this.reads.pump();
+    this.historyReads.pump();
   }
 
   /** Ends a watch without a message. */
@@ -254,7 +262,7 @@ export class WatchHub {
 
   /** Called after log slots were applied. Delivers the new revisions to the live watchers. */
   onRevisions(): void {
-    if (this.count === 0) return;
+    if (this.watchCount === 0) return;
     // The changes to deliver, for each group of watchers that watch the same range.
     let changesByGroup = new Map<WatchGroup, PositionedEvent[]>();
     const deliver = (): void => {
@@ -264,8 +272,9 @@ export class WatchHub {
     for (const revision of this.state.takeRevisions()) {
       if (revision.revision <= this.dispatchedThrough) continue;
       if (revision.revision > this.dispatchedThrough + 1) break;
+      // `overflowRange` is set if the revision has too many changes to be delivered at once.
       if (revision.overflowRange === undefined) {
-        this.recent.push(revision);
+        this.recentRevisions.push(revision);
         this.dispatchedThrough = revision.revision;
         this.groupEventsByRange(revision, changesByGroup);
       } else {
@@ -286,23 +295,23 @@ export class WatchHub {
     this.slowClients.tick();
     for (const watcher of this.retrying) this.advance(watcher);
     for (const watcher of this.progress.tick()) this.sendProgress(watcher);
-    this.reads.pump();
+    this.historyReads.pump();
   }
 
   /** Called when the state was replaced by a snapshot, or reloaded from disk. */
   onStateReplaced(): void {
-    if (this.count === 0) return;
+    if (this.watchCount === 0) return;
     const deliveredThrough = this.dispatchedThrough;
     // Drops the pending events. They are in the history, or are repeated when their slots are applied again.
-    this.followRevisions();
-    this.recent.clear();
-    this.reads.abandon();
-    for (const watcher of this.all()) {
+    this.startCollectingRevisions();
+    this.recentRevisions.clear();
+    this.historyReads.abandon();
+    for (const watcher of this.allWatchers()) {
       if (watcher.mode === 'live') watcher.advanceTo(deliveredThrough + 1);
       if (watcher.mode === 'stalled' || watcher.mode === 'starting') continue;
       this.advance(watcher);
     }
-    this.reads.pump();
+    this.historyReads.pump();
   }
 
   /**
@@ -312,26 +321,26 @@ export class WatchHub {
    */
   private endLeaderlessWatches(): void {
     this.leaderlessTicks = 0;
-    const { count } = this;
+    const countBefore = this.watchCount;
     const reason = {
       code: 'KVD_UNAVAILABLE',
       message: 'this replica has had no leader for too long',
     } as const;
     this.endWhere((sink) => (sink.staysWithoutLeader ? null : reason));
-    if (this.count < count)
-      this.tracer.event('warn', 'watches-sent-elsewhere', { watches: count - this.count });
+    if (this.watchCount < countBefore)
+      this.tracer.event('warn', 'watches-sent-elsewhere', { watches: countBefore - this.watchCount });
   }
 
   /** Ends all watches, and sends each the revision from which to resume elsewhere. */
   endAll(code: ErrorCode, message: string): void {
-    for (const watcher of this.all()) this.end(watcher, { code, message });
+    for (const watcher of this.allWatchers()) this.end(watcher, { code, message });
   }
 
   /** Ends the watches for which `reasonFor` returns a reason. */
   endWhere(
     reasonFor: (sink: WatchSink, range: Pick<WatchGroup, 'from' | 'to'>) => WatchEndReason | null,
   ): void {
-    for (const watcher of this.all()) {
+    for (const watcher of this.allWatchers()) {
       const reason = reasonFor(watcher.client.sink, watcher.group);
       if (reason !== null) this.end(watcher, reason);
     }
@@ -348,7 +357,7 @@ export class WatchHub {
   /**
    * Makes the state collect the events of each revision from now on, and discards any that it has already collected.
    */
-  private followRevisions(): void {
+  private startCollectingRevisions(): void {
     this.state.watchRevisions(true);
     this.state.takeRevisions();
     this.dispatchedThrough = this.state.revision;
@@ -360,7 +369,7 @@ export class WatchHub {
    */
   private deliverFromHistory(revision: Revision, { from, to }: Pick<WatchGroup, 'from' | 'to'>): void {
     this.dispatchedThrough = revision;
-    this.recent.clear();
+    this.recentRevisions.clear();
     for (const group of this.ranges.overlapping(from, to)) {
       for (const watcher of group.live) {
         watcher.advanceTo(revision);
@@ -368,7 +377,7 @@ export class WatchHub {
         this.advance(watcher);
       }
     }
-    this.reads.pump();
+    this.historyReads.pump();
   }
 
   /** Adds each event to `changesByGroup`, under every group that watches its key and has live watchers. */
@@ -422,16 +431,16 @@ export class WatchHub {
 
   /**
    * Moves a watcher to its next mode (see `WatcherMode`). This may queue a read of the history, so the caller must call
-   * `reads.pump()` afterwards, which starts queued reads.
+   * `historyReads.pump()` afterwards, which starts queued reads.
    */
   advance(watcher: Watcher): void {
     this.detach(watcher);
     const { position, client } = watcher;
     if (position.revision > this.dispatchedThrough) this.goLive(watcher);
     else if (client.isCongested) this.stall(watcher);
-    else if (this.recent.has(position.revision)) this.catchUp(watcher);
+    else if (this.recentRevisions.has(position.revision)) this.catchUp(watcher);
     else if (position.revision <= this.state.compactRevisionOf(watcher.group)) this.endCompacted(watcher);
-    else this.reads.add(watcher);
+    else this.historyReads.add(watcher);
   }
 
   private goLive(watcher: Watcher): void {
@@ -448,9 +457,9 @@ export class WatchHub {
   private catchUp(watcher: Watcher): void {
     const { group, position } = watcher;
     const changes =
-      this.missed?.from === position.revision
-        ? this.missed.forGroup(group)
-        : changesSince(position, this.recent.since(position.revision), group);
+      this.sharedMissedChanges?.from === position.revision
+        ? this.sharedMissedChanges.forGroup(group)
+        : changesSince(position, this.recentRevisions.since(position.revision), group);
     const chunks = new SharedEventChunks({ revision: this.dispatchedThrough + 1, index: 0 }).chunksFor(
       changes,
       watcher,
@@ -472,7 +481,7 @@ export class WatchHub {
   private detach(watcher: Watcher): void {
     const { mode } = watcher;
     if (mode === 'live') watcher.group.live.delete(watcher);
-    else if (mode === 'waiting') this.reads.remove(watcher);
+    else if (mode === 'waiting') this.historyReads.remove(watcher);
     else if (mode === 'stalled') this.slowClients.remove(watcher);
     else if (mode === 'retrying') this.retrying.delete(watcher);
     watcher.mode = 'moving';
@@ -518,7 +527,7 @@ export class WatchHub {
   private endIfCompacted(watcher: Watcher): void {
     const { revision } = watcher.position;
     const isCompacted = revision <= this.state.compactRevisionOf(watcher.group);
-    if (isCompacted && !this.recent.has(revision)) this.endCompacted(watcher);
+    if (isCompacted && !this.recentRevisions.has(revision)) this.endCompacted(watcher);
   }
 
   private sendProgress(watcher: Watcher): void {
@@ -531,26 +540,26 @@ export class WatchHub {
 
   // Refusing and ending watches
 
-  private refusal(sink: WatchSink, request: WatchRequest, fromRevision: Revision): WatchEndReason | null {
+  private whyRefused(sink: WatchSink, request: WatchRequest, fromRevision: Revision): WatchEndReason | null {
     const { from, to } = request;
     if (this.stopped) return { code: 'KVD_UNAVAILABLE', message: 'this replica is stopping' };
     if (to.length > 0 && Buffer.compare(from, to) >= 0)
       return { code: 'KVD_BAD_REQUEST', message: 'the range to watch is empty' };
     // The limit depends on how many of the watches belong to this client's auth token.
-    if (!hasCapacityFor(this.watchesByToken.get(tokenOf(sink)), this.count, this.watchesMax))
-      return { code: 'KVD_OVERLOADED', message: `too many watches on this replica (${this.count})` };
+    if (!hasCapacityFor(this.watchesByToken.get(tokenOf(sink)), this.watchCount, this.watchesMax))
+      return { code: 'KVD_OVERLOADED', message: `too many watches on this replica (${this.watchCount})` };
     const compactRevision = this.state.compactRevisionOf(request);
-    return fromRevision <= compactRevision ? compacted(fromRevision, compactRevision + 1) : null;
+    return fromRevision <= compactRevision ? compactedReason(fromRevision, compactRevision + 1) : null;
   }
 
   private endCompacted(watcher: Watcher): void {
-    const restart = this.state.compactRevisionOf(watcher.group) + 1;
-    this.end(watcher, compacted(watcher.position.revision, restart), restart);
+    const restartRevision = this.state.compactRevisionOf(watcher.group) + 1;
+    this.end(watcher, compactedReason(watcher.position.revision, restartRevision), restartRevision);
   }
 
-  /** Ends a watch, and tells the client the revision to resume from, which is no lower than `atLeast`. */
-  private end(watcher: Watcher, { code, message }: WatchEndReason, atLeast: Revision = 0): void {
-    const resumeRevision = Math.max(atLeast, this.resumeRevisionOf(watcher));
+  /** Ends a watch, and tells the client the revision to resume from, which is no lower than `resumeRevisionMin`. */
+  private end(watcher: Watcher, { code, message }: WatchEndReason, resumeRevisionMin: Revision = 0): void {
+    const resumeRevision = Math.max(resumeRevisionMin, this.resumeRevisionOf(watcher));
     this.remove(watcher);
     watcher.notify({ type: 'ended', code, message, resumeRevision });
   }
@@ -568,20 +577,23 @@ export class WatchHub {
     if (client.watches.size === 0) this.clients.delete(client.sink);
     this.ranges.leave(group);
     this.progress.remove(watcher);
-    this.count -= 1;
+    this.watchCount -= 1;
     this.watchesByToken.add(tokenOf(client.sink), -1);
-    if (this.count > 0) return;
+    if (this.watchCount > 0) return;
     this.state.watchRevisions(false);
-    this.recent.clear();
+    this.recentRevisions.clear();
   }
 
-  private *all(): Generator<Watcher> {
+  private *allWatchers(): Generator<Watcher> {
     for (const client of this.clients.values()) yield* client.watches.values();
   }
 }
 
-function compacted(revision: Revision, restart: Revision): WatchEndReason {
-  return { code: 'KVD_COMPACTED', message: `revision ${revision} is compacted, restart at ${restart}` };
+function compactedReason(revision: Revision, restartRevision: Revision): WatchEndReason {
+  return {
+    code: 'KVD_COMPACTED',
+    message: `revision ${revision} is compacted, restart at ${restartRevision}`,
+  };
 }
 
 /**

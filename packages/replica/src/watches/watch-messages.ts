@@ -41,38 +41,38 @@ interface DeliveryState {
  * Splits changes into messages.
  * @param changes at least one, in order
  * @param previous the revision of the last event that was delivered before `changes`
- * @param withPrevious whether each event includes the key's old value
+ * @param withOldValue whether each event includes the key's old value
  * @param end the watcher's position after the last message
  */
 export function chunksOf(
   changes: readonly PositionedEvent[],
   previous: Revision,
-  withPrevious: boolean,
+  withOldValue: boolean,
   end: HistoryPosition,
 ): EventChunk[] {
   const chunks: EventChunk[] = [];
   let events: KvEvent[] = [];
   let bytes = 0;
-  let before = previous;
+  let revisionBeforeChunk = previous;
   const finishChunk = (revision: Revision, next: HistoryPosition): void => {
     // `more` tells the client that this revision continues in the next message.
     const more = next.revision === revision;
-    chunks.push({ message: { type: 'events', previous: before, revision, more, events }, next });
-    before = revision;
+    chunks.push({ message: { type: 'events', previous: revisionBeforeChunk, revision, more, events }, next });
+    revisionBeforeChunk = revision;
     events = [];
     bytes = 0;
   };
-  let last: Revision = previous;
+  let lastRevision: Revision = previous;
   for (const change of changes) {
-    const event = withPrevious ? change.event : withoutPrevious(change.event);
+    const event = withOldValue ? change.event : withoutOldValue(change.event);
     const size = eventBytes(event);
     if (events.length > 0 && (bytes + size > PAGE_BYTES_MAX || events.length >= PAGE_ENTRIES_MAX))
-      finishChunk(last, { revision: change.revision, index: change.index });
+      finishChunk(lastRevision, { revision: change.revision, index: change.index });
     events.push(event);
     bytes += size;
-    last = change.revision;
+    lastRevision = change.revision;
   }
-  finishChunk(last, end);
+  finishChunk(lastRevision, end);
   return chunks;
 }
 
@@ -106,7 +106,7 @@ export function keyOf(event: KvEvent): Uint8Array {
   return event.type === 'put' ? event.entry.key : event.key;
 }
 
-function withoutPrevious(event: KvEvent): KvEvent {
+function withoutOldValue(event: KvEvent): KvEvent {
   return event.previous === null ? event : { ...event, previous: null };
 }
 

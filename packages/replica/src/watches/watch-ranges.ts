@@ -20,13 +20,15 @@ type RangeShape =
   | { readonly kind: 'range'; readonly from: string; readonly to: string };
 
 export class WatchRanges {
-  /** All groups, by `rangeKey`. Each group is also in exactly one of `keys`, `prefixes` and `ranges`. */
-  private readonly groups = new Map<string, WatchGroup>();
-  private readonly keys = new Map<string, WatchGroup>();
-  private readonly prefixes = new Map<string, WatchGroup>();
+  /**
+   * All groups, by `rangeKey`. Each group is also in exactly one of the three indexes: by key, by prefix, or general.
+   */
+  private readonly allGroups = new Map<string, WatchGroup>();
+  private readonly groupsByKey = new Map<string, WatchGroup>();
+  private readonly groupsByPrefix = new Map<string, WatchGroup>();
   /** How many prefixes there are of each length. */
-  private readonly prefixLengths = new Map<number, number>();
-  private readonly ranges = new Map<string, GeneralRange>();
+  private readonly prefixCountByLength = new Map<number, number>();
+  private readonly generalRanges = new Map<string, GeneralRange>();
 
   /**
    * Counts one more watcher in the group of this range, and returns the group. The bounds are copied, because they may
@@ -35,11 +37,11 @@ export class WatchRanges {
   join(from: Uint8Array, to: Uint8Array): WatchGroup {
     const fromText = keyStringOf(from);
     // The length shows where `from` ends, so different ranges never get the same map key.
-    const text = `${fromText.length} ${fromText}${keyStringOf(to)}`;
-    let group = this.groups.get(text);
+    const rangeKey = `${fromText.length} ${fromText}${keyStringOf(to)}`;
+    let group = this.allGroups.get(rangeKey);
     if (group === undefined) {
-      group = new WatchGroup(Uint8Array.from(from), Uint8Array.from(to), text);
-      this.groups.set(text, group);
+      group = new WatchGroup(Uint8Array.from(from), Uint8Array.from(to), rangeKey);
+      this.allGroups.set(rangeKey, group);
       this.insert(group, shapeOf(fromText, keyStringOf(to)));
     }
     group.members += 1;
@@ -49,27 +51,28 @@ export class WatchRanges {
   leave(group: WatchGroup): void {
     group.members -= 1;
     if (group.members > 0) return;
-    this.groups.delete(group.rangeKey);
+    this.allGroups.delete(group.rangeKey);
     const shape = shapeOf(keyStringOf(group.from), keyStringOf(group.to));
-    if (shape.kind === 'range') this.ranges.delete(group.rangeKey);
-    else if (shape.kind === 'key') this.keys.delete(shape.text);
+    if (shape.kind === 'range') this.generalRanges.delete(group.rangeKey);
+    else if (shape.kind === 'key') this.groupsByKey.delete(shape.text);
     else {
-      this.prefixes.delete(shape.text);
-      this.countLength(shape.text.length, -1);
+      this.groupsByPrefix.delete(shape.text);
+      this.adjustPrefixCount(shape.text.length, -1);
     }
   }
 
   /** Visits every group whose range contains the key. */
   find(key: Uint8Array, visit: (group: WatchGroup) => void): void {
-    const text = keyStringOf(key);
-    const exact = this.keys.get(text);
+    const keyString = keyStringOf(key);
+    const exact = this.groupsByKey.get(keyString);
     if (exact !== undefined) visit(exact);
-    for (const length of this.prefixLengths.keys()) {
-      const group = length <= text.length ? this.prefixes.get(text.slice(0, length)) : undefined;
+    for (const length of this.prefixCountByLength.keys()) {
+      const group =
+        length <= keyString.length ? this.groupsByPrefix.get(keyString.slice(0, length)) : undefined;
       if (group !== undefined) visit(group);
     }
-    for (const { from, to, group } of this.ranges.values()) {
-      if (text >= from && (to === '' || text < to)) visit(group);
+    for (const { from, to, group } of this.generalRanges.values()) {
+      if (keyString >= from && (to === '' || keyString < to)) visit(group);
     }
   }
 
@@ -78,22 +81,23 @@ export class WatchRanges {
     const beginsBeforeEnd = (group: WatchGroup): boolean => Buffer.compare(group.from, to) < 0;
     const endsAfterStart = (group: WatchGroup): boolean =>
       group.to.length === 0 || Buffer.compare(from, group.to) < 0;
-    return [...this.groups.values()].filter((group) => beginsBeforeEnd(group) && endsAfterStart(group));
+    return [...this.allGroups.values()].filter((group) => beginsBeforeEnd(group) && endsAfterStart(group));
   }
 
   private insert(group: WatchGroup, shape: RangeShape): void {
-    if (shape.kind === 'range') this.ranges.set(group.rangeKey, { from: shape.from, to: shape.to, group });
-    else if (shape.kind === 'key') this.keys.set(shape.text, group);
+    if (shape.kind === 'range')
+      this.generalRanges.set(group.rangeKey, { from: shape.from, to: shape.to, group });
+    else if (shape.kind === 'key') this.groupsByKey.set(shape.text, group);
     else {
-      this.prefixes.set(shape.text, group);
-      this.countLength(shape.text.length, 1);
+      this.groupsByPrefix.set(shape.text, group);
+      this.adjustPrefixCount(shape.text.length, 1);
     }
   }
 
-  private countLength(length: number, by: number): void {
-    const count = (this.prefixLengths.get(length) ?? 0) + by;
-    if (count > 0) this.prefixLengths.set(length, count);
-    else this.prefixLengths.delete(length);
+  private adjustPrefixCount(length: number, delta: number): void {
+    const count = (this.prefixCountByLength.get(length) ?? 0) + delta;
+    if (count > 0) this.prefixCountByLength.set(length, count);
+    else this.prefixCountByLength.delete(length);
   }
 }
 

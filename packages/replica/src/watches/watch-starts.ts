@@ -21,8 +21,8 @@ import type { Watcher } from './watcher.js';
 
 /** The result of requesting the cluster's current revision. */
 export type CurrentRevisionResult =
-  /** The leader responded. `isRepeated` is true if the request had to be retried. */
-  | { readonly type: 'revision'; readonly revision: Revision; readonly isRepeated: boolean }
+  /** The leader responded. `wasRetried` is true if the request had to be retried. */
+  | { readonly type: 'revision'; readonly revision: Revision; readonly wasRetried: boolean }
   /**
    * The leader was not asked, because some member's release does not support the request. The watch starts after the
    * revision that this replica had when the watch arrived.
@@ -37,12 +37,12 @@ export type CurrentRevisionError = Extract<CurrentRevisionResult, { readonly typ
 interface StartGroup {
   readonly watchers: Watcher[];
   /** This replica's revision when the first of the watchers arrived. */
-  readonly openedAt: Revision;
+  readonly revisionAtOpen: Revision;
   /** Writes that arrived after the watchers, and have no response yet. */
-  readonly laterMutations: Set<PendingRequest>;
-  /** The lowest revision that a write from `laterMutations` created. Infinity if none has. */
+  readonly laterWrites: Set<PendingRequest>;
+  /** The lowest revision that a write from `laterWrites` created. Infinity if none has. */
   firstLaterRevision: Revision;
-  /** The leader's response to a retried request, kept until `laterMutations` is empty. Null before the response. */
+  /** The leader's response to a retried request, kept until `laterWrites` is empty. Null before the response. */
   currentRevision: Revision | null;
 }
 
@@ -52,12 +52,12 @@ export class WatchStarts {
   private openGroup: StartGroup | null = null;
 
   constructor(
-    private readonly revision: () => Revision,
-    private readonly requestCurrentRevision: (callback: (now: CurrentRevisionResult) => void) => void,
+    private readonly localRevision: () => Revision,
+    private readonly requestCurrentRevision: (callback: (result: CurrentRevisionResult) => void) => void,
     /** Starts the watches after the revision, or ends them with the error. */
     private readonly onStartRevision: (
       watchers: readonly Watcher[],
-      now: Revision | CurrentRevisionError,
+      startRevision: Revision | CurrentRevisionError,
     ) => void,
   ) {}
 
@@ -66,17 +66,17 @@ export class WatchStarts {
       this.openGroup.watchers.push(watcher);
       return;
     }
-    const openedAt = this.revision();
+    const revisionAtOpen = this.localRevision();
     const group: StartGroup = {
       watchers: [watcher],
-      openedAt,
-      laterMutations: new Set(),
+      revisionAtOpen,
+      laterWrites: new Set(),
       firstLaterRevision: Number.POSITIVE_INFINITY,
       currentRevision: null,
     };
     this.openGroup = group;
     this.groups.add(group);
-    this.requestCurrentRevision((now) => this.onResponse(group, now));
+    this.requestCurrentRevision((result) => this.onResponse(group, result));
   }
 
   /** Closes the open group to new watchers, because its request may already have been sent. */
@@ -90,39 +90,40 @@ export class WatchStarts {
     if (this.groups.size === 0 || pending.answered) return;
     // Only groups without a response are affected. A write that arrives after the response gets a higher revision
     // anyway.
-    for (const group of this.groups) if (group.currentRevision === null) group.laterMutations.add(pending);
-    pending.onFinished = (response) => this.onMutationFinished(pending, response);
+    for (const group of this.groups) if (group.currentRevision === null) group.laterWrites.add(pending);
+    pending.onFinished = (response) => this.onWriteFinished(pending, response);
   }
 
-  private onMutationFinished(pending: PendingRequest, response: Response | null): void {
+  private onWriteFinished(pending: PendingRequest, response: Response | null): void {
     const isUnknown = response?.type === 'error' && response.outcome === 'unknown';
     for (const group of this.groups) {
-      if (!group.laterMutations.delete(pending)) continue;
+      if (!group.laterWrites.delete(pending)) continue;
       // A write with an unknown outcome may have created any revision since the watch arrived.
-      const revision = isUnknown ? group.openedAt + 1 : revisionIn(response);
+      const revision = isUnknown ? group.revisionAtOpen + 1 : revisionIn(response);
       // Ignore a revision from before the watch: a client's retry of an old write returns the original revision.
-      if (revision > group.openedAt) group.firstLaterRevision = Math.min(group.firstLaterRevision, revision);
+      if (revision > group.revisionAtOpen)
+        group.firstLaterRevision = Math.min(group.firstLaterRevision, revision);
       this.startIfReady(group);
     }
   }
 
-  private onResponse(group: StartGroup, now: CurrentRevisionResult): void {
+  private onResponse(group: StartGroup, result: CurrentRevisionResult): void {
     if (this.openGroup === group) this.openGroup = null;
-    if (now.type === 'unknown') return this.resolveGroup(group, now);
-    if (now.type === 'not-asked') return this.resolveGroup(group, group.openedAt);
-    if (!now.isRepeated) return this.resolveGroup(group, now.revision);
-    group.currentRevision = now.revision;
+    if (result.type === 'unknown') return this.resolveGroup(group, result);
+    if (result.type === 'not-asked') return this.resolveGroup(group, group.revisionAtOpen);
+    if (!result.wasRetried) return this.resolveGroup(group, result.revision);
+    group.currentRevision = result.revision;
     this.startIfReady(group);
   }
 
   private startIfReady(group: StartGroup): void {
-    if (group.currentRevision !== null && group.laterMutations.size === 0)
+    if (group.currentRevision !== null && group.laterWrites.size === 0)
       this.resolveGroup(group, Math.min(group.currentRevision, group.firstLaterRevision - 1));
   }
 
-  private resolveGroup(group: StartGroup, now: Revision | CurrentRevisionError): void {
+  private resolveGroup(group: StartGroup, startRevision: Revision | CurrentRevisionError): void {
     this.groups.delete(group);
-    this.onStartRevision(group.watchers, now);
+    this.onStartRevision(group.watchers, startRevision);
   }
 }
 

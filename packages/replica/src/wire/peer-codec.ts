@@ -125,26 +125,29 @@ export interface PeerEnvelope {
 }
 
 /** The type number of a peer-hello. */
-const HELLO = 0;
+const HELLO_TYPE = 0;
 /** A later version may add fields to its hello. */
 const HELLO_FIELDS_MAX = 15;
+/** An estimate of the size of a message without its payload, for sizing buffers. */
 const OVERHEAD_BYTES = 160;
 const DIGEST_HASH_BYTES_MAX = 64;
 
 /**
  * Infrequent messages are declared with `packed()` or `packedVariant()`, which use @msgpack/msgpack and take a pattern:
  * a schema written as an example value. In a pattern, a number is the maximum allowed, `true` means any boolean, `''`
- * any text, and `[item]` a list. This is the pattern of a ballot.
+ * any text, `ID` a 16-byte identifier, `UINT` any safe unsigned integer, and `[item]` a list. This is the pattern of a
+ * ballot.
  */
 const BALLOT = { counter: UINT, replicaId: REPLICA_ID_MAX, incarnation: ID };
+// The codecs of single fields. Each is named like its field, so that the tables below can use shorthand properties.
 const ballot = ballotCodec;
 const slot = uint('slot');
 const round = uint('round');
 const chosenThrough = uint('chosen through');
 const forwardId = uint('forward id');
 /**
- * The topic of an 'owner-message'. Nothing is truncated: `truncatedStr()` is used because it writes the shortest string
- * header, as other MessagePack encoders do.
+ * The topic of an 'owner-message', which the daemon of one replica sends to that of another. Nothing is truncated:
+ * `truncatedStr()` is used because it writes the shortest string header, as other MessagePack encoders do.
  */
 const topic: Codec<string> = codec(
   (out, text) => out.truncatedStr(text, Buffer.byteLength(text)),
@@ -156,8 +159,8 @@ const digestSlot = uint('digest slot');
 const digestHash = str('digest', DIGEST_HASH_BYTES_MAX);
 /** A slot and the hash of the state after it. The last argument of `codec()` is the number of values that it writes. */
 const digest: Codec<Digest> = codec(
-  (out, { slot: at, hash }) => {
-    out.uint(at);
+  (out, { slot: hashedSlot, hash }) => {
+    out.uint(hashedSlot);
     digestHash.write(out, hash);
   },
   (reader) => ({ slot: digestSlot.read(reader), hash: digestHash.read(reader) }),
@@ -166,7 +169,7 @@ const digest: Codec<Digest> = codec(
 const chosenEntry: Codec<ChosenEntry> = record('chosen entry', { slot, value: valueCodec });
 
 /** The forwarding replica has already validated the request, so a bad one is the peer's fault, not the client's. */
-const forwarded: Codec<Request> = codec(
+const forwardedRequest: Codec<Request> = codec(
   (out, request) => requestCodec.write(out, request),
   (reader) => {
     try {
@@ -250,7 +253,7 @@ function heartbeatCodec<M extends EagerAnswer | Heartbeat | HeartbeatAnswer>(typ
  */
 const REPLICA_MESSAGES = {
   /** A request that is forwarded to the leader. The leader forwards it no further. */
-  forward: [15, { forwardId, request: forwarded }],
+  forward: [15, { forwardId, request: forwardedRequest }],
   'forward-reply': [16, { forwardId, response: responseCodec }],
   /** Requests a snapshot (`snapshotId` 0, `sequence` 0), or its next chunk. Retransmitted if there is no response. */
   'snapshot-fetch': [
@@ -291,7 +294,7 @@ const REPLICA_MESSAGES = {
    * Like `forward`, for a client that presented an auth token. Sent only to members that support cluster version 2 or
    * higher.
    */
-  'forward-asked': [22, { forwardId, token: identifier('token id'), request: forwarded }],
+  'forward-asked': [22, { forwardId, token: identifier('token id'), request: forwardedRequest }],
   /**
    * A message from the host (the daemon) of one replica to that of another, sent with sendToHost(). Hosts use it to
    * report their work to each other. The protocol does not depend on it. Sent only to members that support cluster
@@ -362,22 +365,26 @@ const messages = new Union<PeerMessage>(
 );
 
 /** The fields of a peer-hello after its number and the protocol version. */
-const hello = packed<Omit<PeerHello, 'type' | 'protocolVersion'>>('peer-hello', INITIAL_CLUSTER_BYTES_MAX, {
-  clusterId: ID_OR_NONE,
-  replicaId: REPLICA_ID_MAX,
-  incarnation: ID,
-  address: '',
-  founding: '',
-});
+const helloFields = packed<Omit<PeerHello, 'type' | 'protocolVersion'>>(
+  'peer-hello',
+  INITIAL_CLUSTER_BYTES_MAX,
+  {
+    clusterId: ID_OR_NONE,
+    replicaId: REPLICA_ID_MAX,
+    incarnation: ID,
+    address: '',
+    founding: '',
+  },
+);
 
 const writer = new MsgpackWriter();
 
-export function encodePeerHello(ours: PeerHello): Uint8Array {
+export function encodePeerHello(hello: PeerHello): Uint8Array {
   writer.begin();
-  writer.array(2 + hello.width);
-  writer.uint(HELLO);
-  writer.uint(ours.protocolVersion);
-  hello.write(writer, ours);
+  writer.array(2 + helloFields.width);
+  writer.uint(HELLO_TYPE);
+  writer.uint(hello.protocolVersion);
+  helloFields.write(writer, hello);
   return writer.finish();
 }
 
@@ -386,20 +393,20 @@ export function decodePeerHello(bytes: Uint8Array): PeerHello {
   const reader = new MsgpackReader(bytes);
   const length = reader.readArrayHeader(HELLO_FIELDS_MAX, 'peer-hello');
   const type = reader.readUint('type');
-  if (type !== HELLO) reader.refuse(`expected a peer-hello, got a message of type ${type}`);
-  const theirs = readHello(reader, length, hello, 'peer-hello');
+  if (type !== HELLO_TYPE) reader.refuse(`expected a peer-hello, got a message of type ${type}`);
+  const received = readHello(reader, length, helloFields, 'peer-hello');
   reader.end('peer-hello');
-  if (theirs.replicaId === 0) reader.refuse('invalid replica id: must be at least 1');
-  if (Buffer.byteLength(theirs.address) > ADDRESS_BYTES_MAX) reader.refuse('the address is too long');
-  return { type: 'peer-hello', ...theirs };
+  if (received.replicaId === 0) reader.refuse('invalid replica id: must be at least 1');
+  if (Buffer.byteLength(received.address) > ADDRESS_BYTES_MAX) reader.refuse('the address is too long');
+  return { type: 'peer-hello', ...received };
 }
 
 /** Encodes one message. A frame is the concatenation of several. */
 export function encodePeerMessage(marker: number, message: PeerMessage): Uint8Array {
   writer.begin(bytesHint(message));
-  const rest = messages.begin(writer, message);
+  const fieldsCodec = messages.begin(writer, message);
   writer.uint(marker);
-  rest.write(writer, message);
+  fieldsCodec.write(writer, message);
   return writer.finish();
 }
 
@@ -410,9 +417,9 @@ export function encodePeerMessage(marker: number, message: PeerMessage): Uint8Ar
 export function decodePeerFrame(bytes: Uint8Array, onEnvelope: (envelope: PeerEnvelope) => void): void {
   const reader = new MsgpackReader(bytes);
   while (reader.remaining > 0) {
-    const rest = messages.readHead(reader);
+    const fieldsCodec = messages.readHead(reader);
     const marker = reader.readUint('marker');
-    onEnvelope({ marker, message: rest.read(reader) });
+    onEnvelope({ marker, message: fieldsCodec.read(reader) });
   }
 }
 
