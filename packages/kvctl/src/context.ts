@@ -60,7 +60,7 @@ const LOOPBACK_ADDRESS = /^(127\.|localhost:|\[::1\])/;
 /** When the status of all replicas is fetched: how long to wait for the rest after the first one has responded. */
 const STRAGGLERS_MS = 1_000;
 
-/** The options that select a key range. */
+/** The options that select a key range: --prefix, --from and --to. */
 const BOUNDS = ['prefix', 'from', 'to'] as const;
 type Bound = (typeof BOUNDS)[number];
 
@@ -71,7 +71,7 @@ export class Context {
   readonly hasExplicitTimeout: boolean;
   readonly consistency: Consistency;
   readonly encoding: Encoding;
-  /** The author recorded in the history for changes. Empty records none. */
+  /** The author name (--principal) that the history records with each write. If empty, no author is recorded. */
   readonly principal: string;
   /** Options to pass to every write: the --reason to record in the history, if one was given. */
   readonly changeOptions: { readonly reason?: string };
@@ -128,14 +128,14 @@ export class Context {
   /** The message for when nothing listens at the endpoints, with a hint. */
   get noListenerMessage(): string {
     const { endpoints } = this;
-    const other =
+    const selectionHint =
       this.args.endpoints === DEFAULT_ENDPOINT
         ? '; use --endpoints to select another one'
         : '; use --dir to select one';
-    const help = endpoints.every((address) => LOOPBACK_ADDRESS.test(address))
-      ? `: kvctl cluster up starts a cluster on this machine${other}`
+    const startHint = endpoints.every((address) => LOOPBACK_ADDRESS.test(address))
+      ? `: kvctl cluster up starts a cluster on this machine${selectionHint}`
       : '';
-    return `no kvd is running at ${endpoints.join(', ')}${help}`;
+    return `no kvd is running at ${endpoints.join(', ')}${startHint}`;
   }
 
   /**
@@ -159,7 +159,7 @@ export class Context {
   }
 
   /**
-   * Decodes an argument. An omitted one is empty.
+   * Decodes an argument, as typed by the user, according to --hex or --base64. An omitted argument is empty.
    * @throws CliError usage
    */
   bytes(typed = ''): Uint8Array {
@@ -173,7 +173,7 @@ export class Context {
     return bytes;
   }
 
-  /** Decodes those bounds of a range that were given. */
+  /** Decodes --prefix, --from and --to. Options that were not given are left out of the result. */
   range(typed: Readonly<Record<Bound, string | undefined>>): Partial<Record<Bound, Uint8Array>> {
     return Object.fromEntries(
       BOUNDS.filter((name) => typed[name] !== undefined).map((name) => [name, this.bytes(typed[name])]),
@@ -202,7 +202,7 @@ export class Context {
 
   async connect(): Promise<KvdClient> {
     const { tls, timeoutMs, consistency, principal } = this;
-    const limit = defined({ connectTimeoutMs: this.args.timeout });
+    const connectTimeoutOption = defined({ connectTimeoutMs: this.args.timeout });
     // Use the getters `endpoints` and `tls`, because their validation errors name the command-line flag.
     const target = { endpoints: this.endpoints, ...(tls !== null && { tls: this.tlsOptions.tls ?? {} }) };
     const identity = {
@@ -222,7 +222,7 @@ export class Context {
         ...identity,
         timeoutMs,
         consistency,
-        ...limit,
+        ...connectTimeoutOption,
         signal: noListener.signal,
       });
     } catch (error) {

@@ -64,37 +64,41 @@ export async function fetchReplicaReports(
   tls: TlsDialler | null = null,
 ): Promise<ReplicaReport[]> {
   const reports = await fetchEndpointReports(endpoints, timeoutMs, stragglersMs, tls);
-  // The endpoints may span two clusters with the same replica ids, so a replica's "name" is its id plus its cluster id.
-  const nameOf = (report: ReplicaReport, id = report.id): string => `${id} ${textOf(report, 'clusterId')}`;
-  const byName = new Map<string, ReplicaReport>();
-  for (const report of reports) if (report.reachable) byName.set(nameOf(report), report);
-  const reachableAddresses = new Set([...byName.values()].map(({ address }) => address));
+  // The endpoints may span two clusters with the same replica ids, so a replica's identity includes its cluster id.
+  const identityOf = (report: ReplicaReport, id = report.id): string =>
+    `${id} ${textOf(report, 'clusterId')}`;
+  const reportByIdentity = new Map<string, ReplicaReport>();
+  for (const report of reports) if (report.reachable) reportByIdentity.set(identityOf(report), report);
+  const reachableAddresses = new Set([...reportByIdentity.values()].map(({ address }) => address));
   // The members that some response lists, but that have not responded themselves. They are queried next.
-  const missing = new Map<string, { readonly id: number; readonly address: string }>();
+  const membersToQuery = new Map<string, { readonly id: number; readonly address: string }>();
   for (const report of reports) {
     for (const member of membersOf(report)) {
-      const name = nameOf(report, member.id);
-      if (!byName.has(name) && !reachableAddresses.has(member.address)) missing.set(name, member);
+      const identity = identityOf(report, member.id);
+      if (!reportByIdentity.has(identity) && !reachableAddresses.has(member.address))
+        membersToQuery.set(identity, member);
     }
   }
   const memberReports = await Promise.all(
-    [...missing].map(async ([name, { id, address }]) => {
+    [...membersToQuery].map(async ([identity, { id, address }]) => {
       // An endpoint that did not respond is not queried again.
       const earlierReport = reports.find((report) => !report.reachable && report.address === address);
       const report =
         earlierReport ?? (await fetchReport(address, id, Math.min(timeoutMs, stragglersMs), tls));
-      return [name, report.reachable ? report : { ...report, id }] as const;
+      return [identity, report.reachable ? report : { ...report, id }] as const;
     }),
   );
-  for (const [name, report] of memberReports) if (!byName.has(nameOf(report))) byName.set(name, report);
-  const known = new Set([...byName.values()].map((report) => report.address));
-  const unidentified = reports.filter((report) => !report.reachable && !known.has(report.address));
+  for (const [identity, report] of memberReports)
+    if (!reportByIdentity.has(identityOf(report))) reportByIdentity.set(identity, report);
+  const listedAddresses = new Set([...reportByIdentity.values()].map((report) => report.address));
+  const unidentified = reports.filter((report) => !report.reachable && !listedAddresses.has(report.address));
   // List unresponsive endpoints only if no replica responded. Otherwise they are most likely members that are already
   // listed under another address.
-  const all = byName.size > 0 ? [...byName.values()] : unidentified;
-  return all.sort((a, b) => a.id - b.id);
+  const listedReports = reportByIdentity.size > 0 ? [...reportByIdentity.values()] : unidentified;
+  return listedReports.sort((a, b) => a.id - b.id);
 }
 
+/** Queries only the given addresses, in parallel. Their replica ids are not known yet, so each request passes id 0. */
 async function fetchEndpointReports(
   endpoints: readonly string[],
   timeoutMs: number,
@@ -121,25 +125,28 @@ async function fetchEndpointReports(
  */
 export function clustersIn(reports: readonly ReplicaReport[]): ReplicaReport[][] {
   const clusterOf = (report: ReplicaReport): string => textOf(report, 'clusterId');
-  const ids = [...new Set(reports.map(clusterOf))].filter((id) => id !== '');
+  const clusterIds = [...new Set(reports.map(clusterOf))].filter((id) => id !== '');
   const clusterOfMember = ({ id }: ReplicaReport): string | undefined =>
-    ids.find((cluster) =>
+    clusterIds.find((clusterId) =>
       reports.some(
-        (other) => clusterOf(other) === cluster && membersOf(other).some((member) => member.id === id),
+        (other) => clusterOf(other) === clusterId && membersOf(other).some((member) => member.id === id),
       ),
-    ) ?? ids[0];
-  if (ids.length < 2) return [[...reports]];
-  return ids.map((cluster) =>
-    reports.filter((report) => (clusterOf(report) || clusterOfMember(report)) === cluster),
+    ) ?? clusterIds[0];
+  if (clusterIds.length < 2) return [[...reports]];
+  return clusterIds.map((clusterId) =>
+    reports.filter((report) => (clusterOf(report) || clusterOfMember(report)) === clusterId),
   );
 }
 
 /** The error for replicas that belong to several clusters. */
 export function multipleClustersError(clusters: readonly (readonly ReplicaReport[])[]): KvdError {
-  const each = clusters.map((reports) => reports.map(({ address }) => address).join(', '));
+  const addressLists = clusters.map((reports) => reports.map(({ address }) => address).join(', '));
   const help =
     'specify the endpoints of only one. If a replica lost its disk, MEMBERS.md, "Replace a failed disk", says what to do';
-  return new KvdError('KVD_WRONG_CLUSTER', `these are different clusters: ${each.join(' and ')}; ${help}`);
+  return new KvdError(
+    'KVD_WRONG_CLUSTER',
+    `these are different clusters: ${addressLists.join(' and ')}; ${help}`,
+  );
 }
 
 /** @throws KvdError KVD_WRONG_CLUSTER when the endpoints belong to different clusters */
@@ -157,25 +164,26 @@ export async function checkSingleCluster({ endpoints, timeoutMs, tls }: ClusterA
 
 /**
  * Fetches one status. `id` goes into the report if the replica does not respond; 0 means unknown. Parallel requests
- * share a `group`: the first onResponse() starts a timer, and `stop` aborts the remaining requests when it fires.
+ * share a `stragglerControl`: the first onResponse() starts a timer, and `stop` aborts the remaining requests when the
+ * timer fires.
  */
 async function fetchReport(
   address: string,
   id: number,
   timeoutMs: number,
   tls: TlsDialler | null,
-  group?: { readonly onResponse: () => void; readonly stop: AbortSignal },
+  stragglerControl?: { readonly onResponse: () => void; readonly stop: AbortSignal },
 ): Promise<ReplicaReport> {
   const deadlineMs = performance.now() + timeoutMs;
   try {
     const response = await httpCall('GET', address, '/v1/status', timeoutMs, undefined, {
-      stop: group?.stop,
+      stop: stragglerControl?.stop,
       tls,
     });
     const fields = statusIn(response);
-    group?.onResponse();
-    const reason = await fetchNotReadyReason(address, fields, deadlineMs - performance.now(), tls);
-    return { id: fields.id, address, reachable: true, error: '', status: { ...fields, ...reason } };
+    stragglerControl?.onResponse();
+    const reasonField = await fetchNotReadyReason(address, fields, deadlineMs - performance.now(), tls);
+    return { id: fields.id, address, reachable: true, error: '', status: { ...fields, ...reasonField } };
   } catch (error) {
     return {
       id,
@@ -238,14 +246,14 @@ export function leaderOf(reports: readonly ReplicaReport[]): number {
 }
 
 /**
- * Sends a request to the endpoints in turn, and returns the response body as parsed by `read`.
+ * Sends a request to the endpoints in turn, and returns the response body as parsed by `parseBody`.
  * @throws KvdError, CliError unavailable
  */
 export async function requestCluster<T>(
   access: ClusterAccess,
-  read: (body: string) => T,
+  parseBody: (body: string) => T,
   method: Method,
-  target: string,
+  path: string,
   body?: unknown,
   headers: Readonly<Record<string, string>> = {},
 ): Promise<T> {
@@ -254,8 +262,8 @@ export async function requestCluster<T>(
   const failures: string[] = [];
   for (const address of endpoints) {
     try {
-      const response = await httpCall(method, address, target, timeoutMs, body, { headers, tls });
-      if (response.status === 200) return read(response.body);
+      const response = await httpCall(method, address, path, timeoutMs, body, { headers, tls });
+      if (response.status === 200) return parseBody(response.body);
       const error = readErrorJson(parseObject(response.body));
       if (error !== null) throw new KvdError(error.code, error.message);
       failures.push(`${address}: ${notKvdMessage(response)}`);

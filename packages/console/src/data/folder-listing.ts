@@ -4,7 +4,7 @@
  *
  * `FolderList` loads the sorted rows page by page from `GET /v1/folders`, and its owner passes it the changes that a
  * watch reports. The user's token may permit reading only some key ranges of the folder, called spans. They are read
- * one after another.
+ * one after another. `Bytes` is a string with one character per byte, so `<` compares keys in the cluster's order.
  */
 import { signal } from '@preact/signals';
 import { type Bytes, readBytesField, percentEncode } from '../api/bytes.js';
@@ -91,16 +91,16 @@ export class FolderList {
       const lines = await this.#fetchPage(from, from === '' ? firstPageSize : PAGE_SIZE);
       if (from === '') this.rows.length = 0;
       // A line with the field `more` ends an incomplete page. Its field `next` is the first key of the next page.
-      const continuation = lines.find((line) => 'more' in line);
-      if (continuation === undefined) this.#spanIndex += 1;
+      const continuationLine = lines.find((line) => 'more' in line);
+      if (continuationLine === undefined) this.#spanIndex += 1;
       this.#next =
-        continuation === undefined
+        continuationLine === undefined
           ? (this.spans[this.#spanIndex]?.from ?? null)
-          : readBytesField(continuation, 'next');
+          : readBytesField(continuationLine, 'next');
       for (const line of lines) {
         const row = rowOf(line);
         // A subfolder that overlaps several spans is returned once for each span. List it only once.
-        if (line !== continuation && row.name !== this.rows.at(-1)?.name) this.rows.push(row);
+        if (line !== continuationLine && row.name !== this.rows.at(-1)?.name) this.rows.push(row);
       }
       this.isComplete.value = this.#next === null;
       this.problem.value = '';
@@ -112,12 +112,12 @@ export class FolderList {
   }
 
   #fetchPage(from: Bytes, limit: number): Promise<object[]> {
-    const { from: start = '', to = '' } = this.spans[this.#spanIndex] ?? {};
+    const { from: spanStart = '', to: spanEnd = '' } = this.spans[this.#spanIndex] ?? {};
     // Send `to` only if the span ends before the folder does, because a replica of an older release rejects it.
-    const end = to === spanOf(this.prefix).to ? '' : `&to=${percentEncode(to)}`;
-    const at = `&from=${percentEncode(from === '' ? start : from)}${end}`;
+    const toParameter = spanEnd === spanOf(this.prefix).to ? '' : `&to=${percentEncode(spanEnd)}`;
+    const rangeParameters = `&from=${percentEncode(from === '' ? spanStart : from)}${toParameter}`;
 
-    const path = `/v1/folders?prefix=${percentEncode(this.prefix)}&limit=${limit}${at}${revisionParameter(this.revision)}`;
+    const path = `/v1/folders?prefix=${percentEncode(this.prefix)}&limit=${limit}${rangeParameters}${revisionParameter(this.revision)}`;
     return readAllLines<object>(path, { signal: this.#requestAbort.signal });
   }
 
@@ -126,14 +126,14 @@ export class FolderList {
     const slash = key.indexOf('/', this.prefix.length);
     const isFolder = slash >= 0;
     const name = isFolder ? key.slice(0, slash + 1) : key;
-    // This row was not loaded yet, and will come with the next page.
+    // Ignore a row beyond the loaded pages. It will come with a later page.
     if (this.#next !== null && this.#next !== '' && name >= this.#next) return;
     // A subfolder disappears only when its last key is deleted.
     const stillExists = exists || (isFolder && (await hasKeys(name)));
     const index = this.#indexOf(name);
     const isListed = this.rows[index]?.name === name;
-    const rows = stillExists ? [{ name, isFolder, revision, changedAt: Date.now() }] : [];
-    this.rows.splice(index, isListed ? 1 : 0, ...rows);
+    const replacementRows = stillExists ? [{ name, isFolder, revision, changedAt: Date.now() }] : [];
+    this.rows.splice(index, isListed ? 1 : 0, ...replacementRows);
     this.version.value += 1;
   }
 

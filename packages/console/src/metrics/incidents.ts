@@ -14,6 +14,7 @@ export interface Incident {
   readonly what: string;
   /** The affected replica, or 0 for the whole cluster. */
   readonly replica: number;
+  /** When it began, in ms. */
   readonly at: number;
   /** When it ended, or null if it is ongoing. */
   readonly until: number | null;
@@ -32,7 +33,7 @@ interface ReportedIncident extends Incident {
 /** Replicas observe the same incident at slightly different times. */
 const OVERLAP_TOLERANCE_MS = 5_000;
 
-function overlap(a: Incident, b: Incident): boolean {
+function overlapInTime(a: Incident, b: Incident): boolean {
   const end = ({ until }: Incident): number => (until ?? Number.POSITIVE_INFINITY) + OVERLAP_TOLERANCE_MS;
   return a.at <= end(b) && b.at <= end(a);
 }
@@ -41,51 +42,53 @@ function overlap(a: Incident, b: Incident): boolean {
 export function mergeIncidents(
   replicas: readonly { readonly id: number; readonly problems: readonly Incident[] }[],
 ): Incident[] {
-  const all: ReportedIncident[] = replicas.flatMap(({ id, problems }) =>
+  const allReports: ReportedIncident[] = replicas.flatMap(({ id, problems }) =>
     problems.map((incident) => ({ ...incident, reporter: id })),
   );
   const reporters = replicas.map(({ id }) => id);
-  const corroborated = all.flatMap((incident) => {
-    const contradicting = reporters.filter((id) => contradicts(id, incident, all)).length;
-    return corroborate(incident, all, contradicting);
+  const corroborated = allReports.flatMap((incident) => {
+    const contradictingCount = reporters.filter((id) => contradicts(id, incident, allReports)).length;
+    return corroborate(incident, allReports, contradictingCount);
   });
   const merged: Incident[] = [];
   for (const { reporter: _, ...incident } of corroborated.sort((a, b) => a.at - b.at)) {
-    const i = merged.findLastIndex(
-      (each) =>
-        each.what === incident.what &&
-        each.replica === incident.replica &&
-        each.other === incident.other &&
-        overlap(each, incident),
+    const duplicateIndex = merged.findLastIndex(
+      (report) =>
+        report.what === incident.what &&
+        report.replica === incident.replica &&
+        report.other === incident.other &&
+        overlapInTime(report, incident),
     );
-    const known = merged[i];
-    if (known === undefined) merged.push(incident);
-    else merged[i] = mergeReports(known, incident);
+    const duplicate = merged[duplicateIndex];
+    if (duplicate === undefined) merged.push(incident);
+    else merged[duplicateIndex] = mergeReports(duplicate, incident);
   }
   return merged.reverse();
 }
 
 /**
  * Checks one report against the other replicas' reports, because a partitioned replica sees no leader and all its peers
- * as silent. `contradicting` is the number of replicas that were running and did not see the incident. Returns the
+ * as silent. `contradictingCount` is the number of replicas that were running and did not see the incident. Returns the
  * report, nothing if it is rejected, or an `apart` incident if only one link seems to have failed.
  */
 function corroborate(
   incident: ReportedIncident,
-  all: readonly ReportedIncident[],
-  contradicting: number,
+  allReports: readonly ReportedIncident[],
+  contradictingCount: number,
 ): readonly ReportedIncident[] {
   const { what, replica, reporter } = incident;
-  const isSameIncident = (each: ReportedIncident): boolean =>
-    each.what === what && each.replica === replica && overlap(each, incident);
-  const confirming = new Set(all.filter(isSameIncident).map((each) => each.reporter)).size;
-  if (what === 'no-leader') return confirming > contradicting ? [incident] : [];
+  const isSameIncident = (report: ReportedIncident): boolean =>
+    report.what === what && report.replica === replica && overlapInTime(report, incident);
+  const confirmingCount = new Set(allReports.filter(isSameIncident).map((report) => report.reporter)).size;
+  if (what === 'no-leader') return confirmingCount > contradictingCount ? [incident] : [];
   if (what !== 'silent') return [incident];
   const countUnreachableReports = (id: number): number =>
-    all.filter((each) => each.what === 'silent' && each.replica === id && overlap(each, incident)).length;
+    allReports.filter(
+      (report) => report.what === 'silent' && report.replica === id && overlapInTime(report, incident),
+    ).length;
   // If the reporter was reported unreachable more often than the replica that it blames, the reporter was cut off.
   if (countUnreachableReports(reporter) > countUnreachableReports(replica)) return [];
-  if (confirming > contradicting) return [incident];
+  if (confirmingCount > contradictingCount) return [incident];
   return [
     { ...incident, what: 'apart', replica: Math.min(reporter, replica), other: Math.max(reporter, replica) },
   ];
@@ -95,17 +98,21 @@ function corroborate(
  * True if replica `id` was already running and did not observe the incident. A replica cannot contradict an incident
  * about itself. Seeing a new leader counts as having observed that there was no leader.
  */
-function contradicts(id: number, incident: ReportedIncident, all: readonly ReportedIncident[]): boolean {
-  const ownReports = all.filter(({ reporter }) => reporter === id);
+function contradicts(
+  id: number,
+  incident: ReportedIncident,
+  allReports: readonly ReportedIncident[],
+): boolean {
+  const ownReports = allReports.filter(({ reporter }) => reporter === id);
   const wasRunning = ownReports.every(
     ({ what, at }) => what !== 'started' || at + OVERLAP_TOLERANCE_MS < incident.at,
   );
   const wasObserved = ownReports.some(
-    (each) =>
-      overlap(each, incident) &&
-      (each.what === incident.what
-        ? each.replica === incident.replica
-        : incident.what === 'no-leader' && each.what === 'new-leader'),
+    (report) =>
+      overlapInTime(report, incident) &&
+      (report.what === incident.what
+        ? report.replica === incident.replica
+        : incident.what === 'no-leader' && report.what === 'new-leader'),
   );
   return wasRunning && !wasObserved && id !== incident.replica;
 }
@@ -126,33 +133,33 @@ export function describeIncident({
   why = '',
   other,
 }: Incident): string {
-  const lasted =
+  const durationText =
     until === null ? '' : until - at < 1_000 ? formatLatency(until - at) : formatDuration(until - at);
   const because = why === '' ? '' : `, because ${why}`;
-  const state = (subject: string, condition: string): string =>
+  const conditionSentence = (subject: string, condition: string): string =>
     until === null
       ? `${subject} has been ${condition} since then.`
-      : `${subject} was ${condition} for ${lasted}.`;
+      : `${subject} was ${condition} for ${durationText}.`;
   switch (what) {
     case 'no-leader':
       return until === null
         ? 'There has been no leader since then.'
-        : `There was no leader for ${lasted}.${leader === 0 ? '' : ` Then replica ${leader} became the leader${because}.`}`;
+        : `There was no leader for ${durationText}.${leader === 0 ? '' : ` Then replica ${leader} became the leader${because}.`}`;
     case 'apart':
       return until === null
         ? `Replicas ${replica} and ${other} have been unable to reach each other since then.`
-        : `Replicas ${replica} and ${other} could not reach each other for ${lasted}.`;
+        : `Replicas ${replica} and ${other} could not reach each other for ${durationText}.`;
     case 'new-leader':
       return `Replica ${replica} became the leader${because}.`;
     case 'full-disk':
-      return state(`The disk of replica ${replica}`, 'full');
+      return conditionSentence(`The disk of replica ${replica}`, 'full');
     case 'slow-disk':
-      return state(`Replica ${replica}`, 'slow');
+      return conditionSentence(`Replica ${replica}`, 'slow');
     case 'silent':
-      return state(`Replica ${replica}`, 'unreachable');
+      return conditionSentence(`Replica ${replica}`, 'unreachable');
     case 'started':
       return `Replica ${replica} started.`;
     default:
-      return state(`Replica ${replica}`, what);
+      return conditionSentence(`Replica ${replica}`, what);
   }
 }

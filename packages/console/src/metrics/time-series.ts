@@ -53,29 +53,36 @@ export function requestSeriesOf(
   lostRows: ReplicaMetrics['rows'] = [],
 ): RequestSeries {
   const [first] = replicas;
-  const newest = Math.max(...replicas.map(({ rows }) => rows.at(-1)?.at ?? 0));
-  if (first === undefined || newest === 0)
+  const newestMs = Math.max(...replicas.map(({ rows }) => rows.at(-1)?.at ?? 0));
+  if (first === undefined || newestMs === 0)
     return { at: [], changes: [], reads: [], failed: [], p50: [], p99: [] };
   const { spanMs, boundsMs } = first;
   const byTime = new Map<number, ReplicaMetrics['rows'][number][]>();
   for (const row of [...lostRows, ...replicas.flatMap(({ rows }) => rows)])
     byTime.set(row.at, [...(byTime.get(row.at) ?? []), row]);
-  const oldest = Math.min(...byTime.keys());
+  const oldestMs = Math.min(...byTime.keys());
   // The number of samples: enough to cover all rows, but at least SHOWN_MIN_MS and at most an hour.
-  const length = Math.min(HOUR_MS, Math.max(SHOWN_MIN_MS, newest - oldest + spanMs)) / spanMs;
-  const at = Array.from({ length }, (_, i) => newest - (length - 1 - i) * spanMs);
-  const rows = at.map((time) => byTime.get(time) ?? []);
+  const sampleCount = Math.min(HOUR_MS, Math.max(SHOWN_MIN_MS, newestMs - oldestMs + spanMs)) / spanMs;
+  const sampleTimes = Array.from(
+    { length: sampleCount },
+    (_, i) => newestMs - (sampleCount - 1 - i) * spanMs,
+  );
+  const rowsByInterval = sampleTimes.map((time) => byTime.get(time) ?? []);
   const rate = (field: 'changes' | 'reads' | 'failed'): TimeSeries =>
-    rows.map((all) => (all.length === 0 ? null : (sum(all.map((row) => row[field] ?? 0)) * 1_000) / spanMs));
+    rowsByInterval.map((intervalRows) =>
+      intervalRows.length === 0 ? null : (sum(intervalRows.map((row) => row[field] ?? 0)) * 1_000) / spanMs,
+    );
   // The combined histogram of each interval. The extra element is the bucket for latencies above the last bound.
-  const times = rows.map((all) => [...boundsMs, 0].map((_, i) => sum(all.map((row) => row.times[i] ?? 0))));
+  const histograms = rowsByInterval.map((intervalRows) =>
+    [...boundsMs, 0].map((_, i) => sum(intervalRows.map((row) => row.times[i] ?? 0))),
+  );
   return {
-    at,
+    at: sampleTimes,
     changes: rate('changes'),
     reads: rate('reads'),
     failed: rate('failed'),
-    p50: times.map((counts) => percentile(counts, boundsMs, 0.5)),
-    p99: times.map((counts) => percentile(counts, boundsMs, 0.99)),
+    p50: histograms.map((counts) => percentile(counts, boundsMs, 0.5)),
+    p99: histograms.map((counts) => percentile(counts, boundsMs, 0.99)),
   };
 }
 
@@ -88,13 +95,13 @@ export function percentile(
   boundsMs: readonly number[],
   fraction: number,
 ): number | null {
-  let left = sum(counts) * fraction;
-  if (left === 0) return null;
+  let remainingCount = sum(counts) * fraction;
+  if (remainingCount === 0) return null;
   for (const [i, count] of counts.entries()) {
     // Interpolates within the bucket. The last bucket has no upper bound, so it yields its lower bound.
-    const [from = 0, to = from] = [boundsMs[i - 1], boundsMs[i]];
-    if (left <= count) return from + ((to - from) * left) / count;
-    left -= count;
+    const [lowerMs = 0, upperMs = lowerMs] = [boundsMs[i - 1], boundsMs[i]];
+    if (remainingCount <= count) return lowerMs + ((upperMs - lowerMs) * remainingCount) / count;
+    remainingCount -= count;
   }
   return boundsMs.at(-1) ?? null;
 }
@@ -118,11 +125,11 @@ export function forecastDiskFullAt(
       freeBytes.slice(i + 1).map(([laterAt, laterBytes]) => (laterBytes - bytes) / (laterAt - at)),
     )
     .sort((a, b) => a - b);
-  const slope = slopes[slopes.length >> 1] ?? 0;
-  const leftMs = slope < 0 ? -disk.freeBytes / slope : Number.POSITIVE_INFINITY;
-  return leftMs < YEAR_MS ? nowMs + leftMs : null;
+  const medianSlope = slopes[slopes.length >> 1] ?? 0;
+  const untilFullMs = medianSlope < 0 ? -disk.freeBytes / medianSlope : Number.POSITIVE_INFINITY;
+  return untilFullMs < YEAR_MS ? nowMs + untilFullMs : null;
 }
 
 function sum(numbers: readonly number[]): number {
-  return numbers.reduce((total, one) => total + one, 0);
+  return numbers.reduce((total, value) => total + value, 0);
 }

@@ -3,8 +3,9 @@
  * (protocol events, see step.ts) that the replicas reported. The output is the steps of that request, in time order,
  * each with the arrow to draw.
  *
- * Steps refer to a request by an id, called its name. A `forwarded` step gives the request a second name (`as`), which
- * the leader uses. The leader's `proposed` step ties that name to a log slot, and all steps of that slot count too.
+ * Steps refer to a request by its id (`request`). A `forwarded` step gives the request a second id (`as`), which the
+ * leader uses. The leader's `proposed` step ties that id to a log slot, and all steps of that slot count too. A replica
+ * reports `received` when a request arrives, `durable` when a slot is on its disk, and `answered` when it responds.
  */
 import type { Step } from './step.js';
 
@@ -16,12 +17,12 @@ export interface TracedStep {
 }
 
 /** The kinds of requests that change keys, and those that read them. */
-const CHANGES = new Set(['put', 'delete', 'delete-range', 'txn', 'add']);
-const READS = new Set(['get', 'scan']);
+const WRITE_KINDS = new Set(['put', 'delete', 'delete-range', 'txn', 'add']);
+const READ_KINDS = new Set(['get', 'scan']);
 
 /** True if this step starts a client request that is worth following. */
 export function startsClientRequest({ type, from, kind = '' }: Step): boolean {
-  return type === 'received' && from === 'client' && (CHANGES.has(kind) || READS.has(kind));
+  return type === 'received' && from === 'client' && (WRITE_KINDS.has(kind) || READ_KINDS.has(kind));
 }
 
 /**
@@ -33,46 +34,46 @@ export function traceRequest(
   request: string,
   members: readonly number[] = [],
 ): TracedStep[] {
-  const names = new Set([request]);
+  const requestIds = new Set([request]);
   const slots = new Set<number>();
-  // Collect the request's names and slots. Steps can be out of order, so repeat until a pass adds nothing.
-  for (let size = -1; size !== names.size + slots.size; ) {
-    size = names.size + slots.size;
+  // Collect the request's ids and slots. Steps can be out of order, so repeat until a pass adds nothing.
+  for (let previousSize = -1; previousSize !== requestIds.size + slots.size; ) {
+    previousSize = requestIds.size + slots.size;
     for (const step of steps) {
-      if (step.type === 'forwarded' && names.has(step.request ?? '') && step.as !== undefined)
-        names.add(step.as);
+      if (step.type === 'forwarded' && requestIds.has(step.request ?? '') && step.as !== undefined)
+        requestIds.add(step.as);
       if (
         step.type === 'proposed' &&
-        step.requests?.some((name) => names.has(name)) &&
+        step.requests?.some((requestId) => requestIds.has(requestId)) &&
         step.slot !== undefined
       )
         slots.add(step.slot);
     }
   }
   const requestSteps = steps.filter(
-    ({ request: name, slot }) =>
-      (name !== undefined && names.has(name)) || (slot !== undefined && slots.has(slot)),
+    ({ request: requestId, slot }) =>
+      (requestId !== undefined && requestIds.has(requestId)) || (slot !== undefined && slots.has(slot)),
   );
-  const ids = [...new Set([...members, ...requestSteps.map(({ replica = 0 }) => replica)])].sort(
+  const replicaIds = [...new Set([...members, ...requestSteps.map(({ replica = 0 }) => replica)])].sort(
     (a, b) => a - b,
   );
   const leader = requestSteps.find(({ type }) => type === 'proposed' || type === 'read')?.replica ?? 0;
   return requestSteps
     .sort((a, b) => a.at - b.at)
-    .map((step) => ({ step, ...endpointsOf(step, leader, ids) }));
+    .map((step) => ({ step, ...arrowOf(step, leader, replicaIds) }));
 }
 
 /** Infers the message that a step implies. A read in phase `asked` is the leader asking a quorum to confirm it. */
-function endpointsOf(step: Step, leader: number, ids: readonly number[]): Omit<TracedStep, 'step'> {
+function arrowOf(step: Step, leader: number, replicaIds: readonly number[]): Omit<TracedStep, 'step'> {
   const { type, replica = 0, from, to = 0 } = step;
-  const others = ids.filter((id) => id !== replica);
+  const others = replicaIds.filter((id) => id !== replica);
   if (type === 'received' && from === 'client') return { from: 0, to: [replica] };
   if (type === 'forwarded') return { from: replica, to: [to] };
   if (type === 'proposed' || (type === 'read' && step.phase === 'asked'))
     return { from: replica, to: others };
   if (type === 'durable' && replica !== leader && leader !== 0) return { from: replica, to: [leader] };
   if (type !== 'answered') return { from: replica, to: [] };
-  // A request's name begins with the id of the replica that it came from. If that is the responding replica itself, the
+  // A request id begins with the id of the replica that it came from. If that is the responding replica itself, the
   // response goes to the client.
   const origin = Number(step.request?.split(':')[0]);
   return { from: replica, to: [origin === replica ? 0 : origin] };
@@ -83,13 +84,16 @@ function endpointsOf(step: Step, leader: number, ids: readonly number[]): Omit<T
  * `members` has stored and applied it.
  */
 export function isTraceComplete(tracedSteps: readonly TracedStep[], members: readonly number[]): boolean {
-  const requestNames = (type: string, field: 'request' | 'as'): string[] =>
+  const requestIdsOf = (type: string, field: 'request' | 'as'): string[] =>
     tracedSteps.flatMap(({ step }) => (step.type === type && step[field] !== undefined ? [step[field]] : []));
-  const responded = new Set(requestNames('answered', 'request'));
-  const received = [...requestNames('received', 'request'), ...requestNames('forwarded', 'as')];
-  const isChange = tracedSteps.some(({ step }) => step.type === 'proposed');
-  const has = (id: number, type: string): boolean =>
+  const responded = new Set(requestIdsOf('answered', 'request'));
+  const received = [...requestIdsOf('received', 'request'), ...requestIdsOf('forwarded', 'as')];
+  const isWrite = tracedSteps.some(({ step }) => step.type === 'proposed');
+  const hasReported = (id: number, type: string): boolean =>
     tracedSteps.some(({ step }) => step.type === type && step.replica === id);
-  const isResponded = received.length > 0 && received.every((name) => responded.has(name));
-  return isResponded && (!isChange || members.every((id) => has(id, 'durable') && has(id, 'applied')));
+  const isResponded = received.length > 0 && received.every((requestId) => responded.has(requestId));
+  return (
+    isResponded &&
+    (!isWrite || members.every((id) => hasReported(id, 'durable') && hasReported(id, 'applied')))
+  );
 }

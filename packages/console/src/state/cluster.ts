@@ -5,6 +5,9 @@
  * The page talks to one replica at a time, the endpoint. With an admin token, the endpoint streams the state of all
  * replicas and their protocol events (steps) through `GET /v1/live`. With any other token, the page polls the
  * endpoint's status. If the endpoint stops responding or loses its quorum, the page fails over to another replica.
+ *
+ * A replica is *silent* while it sends no reports. A witness is a member that votes but stores no keys. `localCluster`
+ * is set for a test cluster that kvctl runs on one machine, where the console also knows the state of the processes.
  */
 import { type Finding, findings, type ReplicaHealth } from '@kvd/health';
 import { computed, effect, signal } from '@preact/signals';
@@ -74,8 +77,8 @@ export const isStreamingSteps = computed(
 
 /** The cluster's members: the longest list that any replica has reported. */
 export const members = computed<readonly Member[]>(() => {
-  const lists = [...replicas.value.values()].map(({ lastEvent }) => lastEvent.status?.members ?? []);
-  return lists.sort((a, b) => b.length - a.length)[0] ?? [];
+  const memberLists = [...replicas.value.values()].map(({ lastEvent }) => lastEvent.status?.members ?? []);
+  return memberLists.sort((a, b) => b.length - a.length)[0] ?? [];
 });
 
 /** The members that vote, witnesses among them. */
@@ -86,11 +89,11 @@ export const otherMembers = computed(() => members.value.filter(({ id }) => id !
 
 /** The most recent leadership, as reported by the leader itself or by its followers. Null if there is no leader. */
 export const leadership = computed<Leadership | null>(() => {
-  const all = [...replicas.value.values()].filter(({ silent }) => !silent);
-  const reported = all.flatMap(({ lastEvent }) =>
+  const responsive = [...replicas.value.values()].filter(({ silent }) => !silent);
+  const reported = responsive.flatMap(({ lastEvent }) =>
     lastEvent.leadership && lastEvent.leadership.leader > 0 ? [lastEvent.leadership] : [],
   );
-  const selfReported = all.find(
+  const selfReported = responsive.find(
     ({ id, lastEvent }) => lastEvent.status?.role === 'leader' && lastEvent.leadership?.leader === id,
   );
   return selfReported?.lastEvent.leadership ?? reported.sort((a, b) => b.since - a.since)[0] ?? null;
@@ -110,8 +113,8 @@ export const problems = computed<readonly Finding[]>(() => {
         command: `kvctl cluster reconnect ${id}`,
       },
     ];
-  const known = [...replicas.value.values()].map(healthOf);
-  return findings({ replicas: known, nowMs: nowMs.value });
+  const healthReports = [...replicas.value.values()].map(healthOf);
+  return findings({ replicas: healthReports, nowMs: nowMs.value });
 });
 
 effect(() => {
@@ -156,27 +159,27 @@ function healthOf({ id, address, silent, lastEvent }: ObservedReplica): ReplicaH
 }
 
 function onReplicaEvent(event: ReplicaEvent): void {
-  const old = replicas.value.get(event.id);
+  const previous = replicas.value.get(event.id);
   // A silent replica keeps its last status.
-  const lastEvent = event.silent && old !== undefined ? { ...old.lastEvent, silent: true } : event;
+  const lastEvent = event.silent && previous !== undefined ? { ...previous.lastEvent, silent: true } : event;
   const member = members.value.find(({ id }) => id === event.id);
-  const address = event.status?.address ?? old?.address ?? member?.address ?? '';
-  const cpu = [...(old?.cpu ?? []), event.load?.cpu ?? 0].slice(-CPU_SAMPLES_MAX);
-  const all = new Map(replicas.value).set(event.id, {
+  const address = event.status?.address ?? previous?.address ?? member?.address ?? '';
+  const cpu = [...(previous?.cpu ?? []), event.load?.cpu ?? 0].slice(-CPU_SAMPLES_MAX);
+  const updatedReplicas = new Map(replicas.value).set(event.id, {
     id: event.id,
     address,
     silent: event.silent,
-    lastSeenMs: event.silent ? (old?.lastSeenMs ?? 0) : Date.now(),
+    lastSeenMs: event.silent ? (previous?.lastSeenMs ?? 0) : Date.now(),
     lastEvent,
     cpu,
   });
-  if (old !== undefined && old.silent !== event.silent && localCluster.value !== null)
+  if (previous !== undefined && previous.silent !== event.silent && localCluster.value !== null)
     void refreshLocalCluster();
   // The leader's member list is authoritative: forget replicas that are no longer in it.
-  const ids = new Set((event.status?.members ?? []).map(({ id }) => id));
-  if (event.status?.role === 'leader' && ids.size > 0)
-    for (const id of all.keys()) if (!ids.has(id)) all.delete(id);
-  replicas.value = new Map([...all].sort(([a], [b]) => a - b));
+  const memberIds = new Set((event.status?.members ?? []).map(({ id }) => id));
+  if (event.status?.role === 'leader' && memberIds.size > 0)
+    for (const id of updatedReplicas.keys()) if (!memberIds.has(id)) updatedReplicas.delete(id);
+  replicas.value = new Map([...updatedReplicas].sort(([a], [b]) => a - b));
   if (event.id === endpointId.value && event.status !== null) hasNoQuorum.value = !event.status.ready;
   nowMs.value = Date.now();
   isClusterKnown.value ||= members.value.every(({ id }) => replicas.value.has(id));
@@ -187,16 +190,17 @@ export async function followCluster(signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
     const attemptedUrl = endpointUrl.peek();
     try {
+      // `true`: send the token if the full status requires it.
       const status = await readStatus(true, signal);
       applyStatus(status);
       // If the token's permissions could not be read earlier, try again now that a replica responds.
       if (hasSessionError()) await startSession();
       if (status.local === true && isAdmin.value) void refreshLocalCluster();
       if (isAdmin.value) await streamLiveEvents(signal);
-      else await poll(signal);
+      else await pollStatus(signal);
       if (signal.aborted) return;
-      // The replica closed the stream. A different cluster may respond at that address next, so `silent` blocks all
-      // requests but the status until the cluster has been identified again.
+      // The replica closed the stream. A different cluster may respond at that address next, so this value of
+      // `reachability` blocks all requests but the status until the cluster has been identified again.
       reachability.value = 'silent';
     } catch (error) {
       if (signal.aborted) return;
@@ -212,12 +216,12 @@ export async function followCluster(signal: AbortSignal): Promise<void> {
 }
 
 /**
- * Switches to another member that responds, preferring those with data to witnesses, which vote but store no keys. If
- * no member list has been received yet, uses the one that the browser saved earlier. Returns false if none responds.
+ * Switches to another member that responds, preferring those with data to witnesses. If no member list has been
+ * received yet, uses the one that the browser saved earlier. Returns false if no member responds.
  */
 async function failOver(): Promise<boolean> {
-  const known = members.value.length === 0 ? (savedMembership()?.members ?? []) : members.value;
-  const others = known.filter(({ id }) => id !== endpointId.value);
+  const knownMembers = members.value.length === 0 ? (savedMembership()?.members ?? []) : members.value;
+  const others = knownMembers.filter(({ id }) => id !== endpointId.value);
   const clusterId = currentClusterId() || (savedMembership()?.clusterId ?? '');
   const witnesses = others.filter(({ role }) => role === 'witness');
   const dataReplicas = others.filter(({ role }) => role !== 'witness');
@@ -240,13 +244,13 @@ function applyStatus(status: ReplicaStatus): void {
 
 /** Reads the `/v1/live` stream until it ends. Throws if no event arrives for UNREACHABLE_AFTER_MS. */
 async function streamLiveEvents(signal: AbortSignal): Promise<void> {
-  const silence = new AbortController();
-  const startSilenceTimer = (): number => setTimeout(() => silence.abort(), UNREACHABLE_AFTER_MS);
+  const silenceAbort = new AbortController();
+  const startSilenceTimer = (): number => setTimeout(() => silenceAbort.abort(), UNREACHABLE_AFTER_MS);
   let timer = startSilenceTimer();
   try {
     await readServerEvents(
       '/v1/live',
-      AbortSignal.any([signal, silence.signal]),
+      AbortSignal.any([signal, silenceAbort.signal]),
       (type, data) => {
         clearTimeout(timer);
         timer = startSilenceTimer();
@@ -265,7 +269,7 @@ async function streamLiveEvents(signal: AbortSignal): Promise<void> {
  * The substitute for streamLiveEvents() without an admin token. The state of every member is derived from the
  * endpoint's status.
  */
-async function poll(signal: AbortSignal): Promise<void> {
+async function pollStatus(signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
     const status = await readStatus(true, signal);
     onReplicaEvent({ id: status.id, silent: false, status, load: null });

@@ -3,7 +3,8 @@
  * Views use this to decide what to show and offer.
  *
  * A token's permissions are `grants`, each for a key prefix, and `ranges`, each for an arbitrary key range. The access
- * `write` includes reading; `write-only` does not.
+ * `write` includes reading; `write-only` does not. A span (KeySpan) is a plain key range, `from` inclusive and `to`
+ * exclusive; a KeyRange is a span with an access. spanOf(prefix) is the span of all keys with that prefix.
  */
 import { computed, signal } from '@preact/signals';
 import { type Bytes, readBytesField } from '../api/bytes.js';
@@ -42,22 +43,26 @@ export const isAdmin = computed(
 /** The top-level prefixes of the Data view (the key browser): those that the token may read. `''` means all keys. */
 export const readablePrefixes = computed<readonly Bytes[]>(() => {
   if (permissions.value === undefined || isAdmin.value) return [''];
-  const all = (permissions.value.grants ?? []).map((grant) => readBytesField(grant, 'prefix'));
-  const widest = all.filter((one) => !all.some((other) => other !== one && one.startsWith(other)));
-  return [...new Set(widest)].sort();
+  const grantedPrefixes = (permissions.value.grants ?? []).map((grant) => readBytesField(grant, 'prefix'));
+  const outermostPrefixes = grantedPrefixes.filter(
+    (prefix) => !grantedPrefixes.some((other) => other !== prefix && prefix.startsWith(other)),
+  );
+  return [...new Set(outermostPrefixes)].sort();
 });
 
 /** The token's permissions on ranges that are not prefixes. */
-const ranges = computed(() => decodeRanges(permissions.value?.ranges));
+const rangePermissions = computed(() => decodeRanges(permissions.value?.ranges));
 
-const writable = computed<readonly KeySpan[]>(() => [
+const writableSpans = computed<readonly KeySpan[]>(() => [
   ...(permissions.value?.grants ?? [])
     .filter(({ access }) => access === 'write')
     .map((grant) => spanOf(readBytesField(grant, 'prefix'))),
-  ...ranges.value.filter(({ access }) => access !== 'read'),
+  ...rangePermissions.value.filter(({ access }) => access !== 'read'),
 ]);
 
-export const readableRanges = computed(() => ranges.value.filter(({ access }) => access !== 'write-only'));
+export const readableRanges = computed(() =>
+  rangePermissions.value.filter(({ access }) => access !== 'write-only'),
+);
 
 /** Decodes ranges from the JSON form in which the replica reports them. */
 export function decodeRanges(fields: readonly RangeFields[] = []): readonly KeyRange[] {
@@ -90,12 +95,12 @@ export function mayReadKey(key: Bytes): boolean {
 }
 
 export function mayWrite(key: Bytes): boolean {
-  return isAdmin.value || writable.value.some((span) => isInSpan(key, span));
+  return isAdmin.value || writableSpans.value.some((span) => isInSpan(key, span));
 }
 
 /** True if the token may write at least some keys with this prefix. */
 export function mayWriteIn(prefix: Bytes): boolean {
-  return isAdmin.value || spansWithin(prefix, writable.value).length > 0;
+  return isAdmin.value || spansWithin(prefix, writableSpans.value).length > 0;
 }
 
 /** True if this page's permissions could not be read yet. */

@@ -59,6 +59,7 @@ export interface FollowerOptions extends ClusterAccess {
 }
 
 export class ArchiveFollower {
+  /** The package @kvd/recovery, which is loaded on demand and implements the archive's file formats. */
   readonly #recovery: RecoveryModule;
   readonly #directory: ArchiveDirectory;
   readonly #options: FollowerOptions;
@@ -75,11 +76,13 @@ export class ArchiveFollower {
   #lastWaitReason = '';
   /** True if the `following` event has been reported since the last failure. */
   #isFollowing = false;
+  /** The number of gaps since this process started. */
   #gaps = 0;
   /** The time since which no reachable replica has had the next slot, or null if one has it. */
   #truncatedSinceMs: number | null = null;
   /** The time since which the current recovery window has had no base snapshot, and so nothing to restore. */
   #withoutBaseSinceMs = Date.now();
+  /** The run of #maintain() that is in progress, if any. */
   #maintenance: Promise<void> | null = null;
   #lastMaintenanceMs = Number.NEGATIVE_INFINITY;
 
@@ -108,27 +111,28 @@ export class ArchiveFollower {
   ): Promise<ArchiveFollower> {
     await directory.removeUnfinished();
     const clusterId = (await directory.clusterId()) ?? '';
-    const last = clusterId === '' ? undefined : (await recovery.readArchive(directory)).windows.at(-1);
+    const lastWindow = clusterId === '' ? undefined : (await recovery.readArchive(directory)).windows.at(-1);
     return new ArchiveFollower(
       recovery,
       directory,
       options,
       clusterId,
-      last ?? null,
+      lastWindow ?? null,
       await directory.readProgress(),
     );
   }
 
   get metrics(): ArchiveMetrics {
     const { progress } = this.#log;
-    const last = this.#base;
+    const latestBase = this.#base;
     // The newest time that can be restored: the time up to which the log is complete, or else that of the snapshot.
-    const newestMs = last === null ? this.#withoutBaseSinceMs : (progress?.completeMs ?? last.wallMs);
+    const newestMs =
+      latestBase === null ? this.#withoutBaseSinceMs : (progress?.completeMs ?? latestBase.wallMs);
     return {
       behindMs: Math.max(0, Date.now() - newestMs),
       revision: progress?.revision ?? 0,
       gaps: this.#gaps,
-      baseMs: last?.wallMs ?? 0,
+      baseMs: latestBase?.wallMs ?? 0,
     };
   }
 
@@ -141,6 +145,7 @@ export class ArchiveFollower {
     while (!signal.aborted) {
       const selection = await this.#sources.find(this.#log.nextSlot, this.#clusterId);
       if (signal.aborted) break;
+      // `nobody`: no replica can serve as the source of the log right now.
       if (selection.type === 'nobody') await this.#wait(selection.reason);
       else {
         await this.#checkCluster(selection.source);
@@ -177,9 +182,9 @@ export class ArchiveFollower {
   }
 
   /**
-   * Records a gap in the log. `silent` lists the replicas that did not respond and may still have the missing slots.
+   * Records a gap in the log. `unreachable` lists the replicas that did not respond and may still have the slots.
    */
-  async #recordGap(silent: readonly string[]): Promise<void> {
+  async #recordGap(unreachable: readonly string[]): Promise<void> {
     const { nextSlot } = this.#log;
     // Continue from whichever slot the next replica offers.
     this.#log.nextSlot = null;
@@ -187,35 +192,35 @@ export class ArchiveFollower {
     this.#withoutBaseSinceMs = Date.now();
     this.#forgetBase();
     const cause =
-      silent.length === 0
+      unreachable.length === 0
         ? `no replica has slot ${nextSlot} any more`
-        : `the reachable replicas no longer have slot ${nextSlot}, and ${silent.join(', ')} did not respond for ${GAP_TIMEOUT_MS / 1_000} s`;
+        : `the reachable replicas no longer have slot ${nextSlot}, and ${unreachable.join(', ')} did not respond for ${GAP_TIMEOUT_MS / 1_000} s`;
     const message = `GAP: ${cause}. Changes from there to the next base snapshot cannot be restored`;
-    await this.#options.report('gap', { slot: nextSlot, silent }, message);
+    await this.#options.report('gap', { slot: nextSlot, silent: unreachable }, message);
   }
 
   /** Streams the log of a replica until the stream ends or the replica appears to be partitioned. */
   async #follow(source: Source): Promise<void> {
     const { timeoutMs, tls, signal } = this.#options;
     // Aborts the stream at the idle timeout.
-    const silent = new AbortController();
+    const idleAbort = new AbortController();
     const onIdleTimeout = (): void =>
-      silent.abort(new Error(`no contact with the other replicas for ${IDLE_TIMEOUT_MS} ms`));
+      idleAbort.abort(new Error(`no contact with the other replicas for ${IDLE_TIMEOUT_MS} ms`));
     const timer = setTimeout(onIdleTimeout, IDLE_TIMEOUT_MS);
     const { nextSlot } = this.#log;
     // `reader` names this archive. Replicas retain the entries that a named archive has not received yet.
-    const target = `/v1/log?reader=${await this.#directory.name()}${nextSlot === null ? '' : `&from=${nextSlot}`}`;
-    const options = { timeoutMs, tls, signal: AbortSignal.any([signal, silent.signal]) };
+    const path = `/v1/log?reader=${await this.#directory.name()}${nextSlot === null ? '' : `&from=${nextSlot}`}`;
+    const options = { timeoutMs, tls, signal: AbortSignal.any([signal, idleAbort.signal]) };
     const decoder = new this.#recovery.LogDecoder();
     let version = '';
     try {
-      for await (const bytes of fetchBytes(source.address, target, options)) {
+      for await (const bytes of fetchBytes(source.address, path, options)) {
         timer.refresh();
-        for (const read of decoder.push(bytes)) {
-          await this.#log.consume(read);
+        for (const decoded of decoder.push(bytes)) {
+          await this.#log.consume(decoded);
           // `origin` is the stream's header, with the replica's kvd version. `complete` is a heartbeat.
-          if (read.item.type === 'origin') version = read.item.version;
-          if (read.item.type === 'complete') await this.#onComplete(source, version);
+          if (decoded.item.type === 'origin') version = decoded.item.version;
+          if (decoded.item.type === 'complete') await this.#onComplete(source, version);
         }
       }
       throw new Error('the replica closed the log stream');
@@ -227,28 +232,28 @@ export class ArchiveFollower {
       // Flush now: the cluster may be lost, and this process may be next.
       await this.#log.flush().catch(() => undefined);
       const isReleaseTooOld = error instanceof KvdError && error.code === 'KVD_NOT_FOUND';
-      const why = isReleaseTooOld
+      const reason = isReleaseTooOld
         ? RELEASE_TOO_OLD
-        : fsErrorReason(silent.signal.aborted ? silent.signal.reason : error);
-      await this.#wait(why.startsWith(source.address) ? why : `${source.address}: ${why}`);
+        : fsErrorReason(idleAbort.signal.aborted ? idleAbort.signal.reason : error);
+      await this.#wait(reason.startsWith(source.address) ? reason : `${source.address}: ${reason}`);
     } finally {
       clearTimeout(timer);
     }
   }
 
-  /** Handles a heartbeat of the log stream. Starts a base snapshot or archive maintenance if one is due. */
+  /** Handles a heartbeat (`complete`) of the log stream. Starts a base snapshot or maintenance if one is due. */
   async #onComplete(source: Source, version: string): Promise<void> {
     if (!this.#isFollowing) {
       const { address } = source;
       const { revision = 0 } = this.#log.progress ?? {};
-      const from = revision === 0 ? '' : ` from revision ${revision}`;
-      await this.#options.report('following', { address, revision }, `following ${address}${from}`);
+      const fromText = revision === 0 ? '' : ` from revision ${revision}`;
+      await this.#options.report('following', { address, revision }, `following ${address}${fromText}`);
     }
     this.#isFollowing = true;
     this.#lastWaitReason = '';
-    const why = newBaseReason(this.#base, version, this.#log.bytes);
-    if (why !== '' && !this.#isTakingBase && performance.now() >= this.#nextBaseMs)
-      void this.#takeBase(source, why);
+    const baseReason = newBaseReason(this.#base, version, this.#log.bytes);
+    if (baseReason !== '' && !this.#isTakingBase && performance.now() >= this.#nextBaseMs)
+      void this.#takeBase(source, baseReason);
     if (this.#maintenance === null && performance.now() - this.#lastMaintenanceMs >= MAINTENANCE_INTERVAL_MS)
       this.#maintenance = this.#maintain();
   }
@@ -258,14 +263,14 @@ export class ArchiveFollower {
     const { keepMs, report } = this.#options;
     try {
       const { savedThrough } = this.#log;
-      const slot = await this.#recovery.maintainArchive(this.#directory, keepMs);
-      // `slot` is the last slot found on disk, and `savedThrough` the last one that this process wrote.
-      if (slot < savedThrough && this.#base !== null) {
+      const lastSlotOnDisk = await this.#recovery.maintainArchive(this.#directory, keepMs);
+      // `savedThrough` is the last slot that this process wrote.
+      if (lastSlotOnDisk < savedThrough && this.#base !== null) {
         this.#forgetBase();
         await report(
           'missing',
-          { slot },
-          `archive files are missing after slot ${slot}: a new base snapshot is needed`,
+          { slot: lastSlotOnDisk },
+          `archive files are missing after slot ${lastSlotOnDisk}: a new base snapshot is needed`,
         );
       }
     } catch (error) {
@@ -286,7 +291,7 @@ export class ArchiveFollower {
   }
 
   /** Takes a new base snapshot while log streaming continues. */
-  async #takeBase({ address }: Source, why: string): Promise<void> {
+  async #takeBase({ address }: Source, baseReason: string): Promise<void> {
     const { signal, report } = this.#options;
     const [recovery, log] = [this.#recovery, this.#log];
     this.#isTakingBase = true;
@@ -310,8 +315,8 @@ export class ArchiveFollower {
       const { revision, bytes } = this.#base;
       await report(
         'base',
-        { slot, revision, bytes, why },
-        `new base snapshot at revision ${revision}, ${bytes} bytes: ${why}`,
+        { slot, revision, bytes, why: baseReason },
+        `new base snapshot at revision ${revision}, ${bytes} bytes: ${baseReason}`,
       );
     } catch (error) {
       await file?.discard().catch(() => undefined);
@@ -343,9 +348,12 @@ function isDiskError(error: unknown): boolean {
  * Returns the reason that a new base snapshot is needed, or '' if none is. `version` is the replica's version;
  * `logBytes` is the size of the log since the last snapshot.
  */
-function newBaseReason(last: BaseBackup | null, version: string, logBytes: number): string {
-  if (last === null) return 'the archived log starts here';
+function newBaseReason(latestBase: BaseBackup | null, version: string, logBytes: number): string {
+  if (latestBase === null) return 'the archived log starts here';
   // A release with a bug fix may compute a different state from the same log.
-  if (last.version !== version) return `the kvd version changed from ${last.version} to ${version}`;
-  return logBytes > Math.max(LOG_BYTES_MIN, last.bytes) ? 'the log has grown larger than a snapshot' : '';
+  if (latestBase.version !== version)
+    return `the kvd version changed from ${latestBase.version} to ${version}`;
+  return logBytes > Math.max(LOG_BYTES_MIN, latestBase.bytes)
+    ? 'the log has grown larger than a snapshot'
+    : '';
 }

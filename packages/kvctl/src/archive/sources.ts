@@ -24,6 +24,7 @@ export type SourceSelection =
    * may still have it.
    */
   | { readonly type: 'cut'; readonly source: Source; readonly missing: readonly string[] }
+  /** No replica responds, or none of those that do has data. */
   | { readonly type: 'nobody'; readonly reason: string };
 
 /** A replica that failed is ranked last for this long. */
@@ -47,11 +48,11 @@ export class SourceSelector {
   }
 
   /**
-   * Selects a replica, preferring followers to keep load off the leader. `slot` is the first slot needed, or null for
-   * any. `clusterId` is the archive's cluster, or '' for any. A replica of another cluster is returned only if none of
-   * the right cluster is usable, so that the caller can report the mismatch.
+   * Selects a replica, preferring followers to keep load off the leader. `neededSlot` is the first slot to stream, or
+   * null for any. `clusterId` is the archive's cluster, or '' for any. A replica of another cluster is returned only if
+   * none of the right cluster is usable, so that the caller can report the mismatch.
    */
-  async find(slot: number | null, clusterId: string): Promise<SourceSelection> {
+  async find(neededSlot: number | null, clusterId: string): Promise<SourceSelection> {
     const { endpoints, timeoutMs, tls } = this.#options;
     const addresses = [...new Set([...endpoints, ...this.#members])];
     const reports = await fetchReplicaReports(addresses, timeoutMs, Math.min(timeoutMs, 1_000), tls);
@@ -63,18 +64,18 @@ export class SourceSelector {
     );
     const highestChosenSlot = Math.max(0, ...sameCluster.map((report) => numberOf(report, 'chosenThrough')));
     const rankOf = (report: ReplicaReport): number => this.#rank(report, highestChosenSlot);
-    const usable = (sameCluster.length > 0 ? sameCluster : withState).sort((a, b) => rankOf(a) - rankOf(b));
+    const ranked = (sameCluster.length > 0 ? sameCluster : withState).sort((a, b) => rankOf(a) - rankOf(b));
     // A removed or lagging replica may seem to retain the slot only because its log never got that far. So require that
-    // it has the slot, or is as advanced as any replica.
-    const reaches = (report: ReplicaReport): boolean =>
-      slot === null || numberOf(report, 'chosenThrough') >= Math.min(slot, highestChosenSlot);
-    const withSlot = usable.filter(
-      (report) => slot === null || (firstSlotOf(report) <= slot && reaches(report)),
+    // the replica has reached the slot, or is as advanced as any other.
+    const isFarEnough = (report: ReplicaReport): boolean =>
+      neededSlot === null || numberOf(report, 'chosenThrough') >= Math.min(neededSlot, highestChosenSlot);
+    const withNeededSlot = ranked.filter(
+      (report) => neededSlot === null || (firstSlotOf(report) <= neededSlot && isFarEnough(report)),
     );
-    const best = withSlot[0] ?? usable[0];
+    const best = withNeededSlot[0] ?? ranked[0];
     if (best === undefined) return { type: 'nobody', reason: reasonOf(reports) };
     const source = { address: best.address, clusterId: textOf(best, 'clusterId') };
-    if (withSlot.length > 0) return { type: 'source', source };
+    if (withNeededSlot.length > 0) return { type: 'source', source };
     const missing = reports.filter((report) => !report.reachable).map(({ address }) => address);
     return { type: 'cut', source, missing };
   }
@@ -98,10 +99,10 @@ function firstSlotOf(report: ReplicaReport): number {
 }
 
 /** Roles that cannot be a source: a witness votes but stores no keys, and `founding` means still bootstrapping. */
-const WITHOUT_STATE: ReadonlySet<string> = new Set(['witness', 'founding', 'stopped']);
+const ROLES_WITHOUT_STATE: ReadonlySet<string> = new Set(['witness', 'founding', 'stopped']);
 
 function hasState(report: ReplicaReport): boolean {
-  return !WITHOUT_STATE.has(textOf(report, 'role')) && textOf(report, 'clusterId') !== '';
+  return !ROLES_WITHOUT_STATE.has(textOf(report, 'role')) && textOf(report, 'clusterId') !== '';
 }
 
 function reasonOf(reports: readonly ReplicaReport[]): string {

@@ -64,8 +64,10 @@ export function possibleLossText(plan: RecoveryPlan): string[] {
         `Every acknowledged write up to revision ${plan.safeThroughRevision} is kept; the last batch that is known to be chosen is from ${timeOf(plan.knownWallMs) ?? 'an unknown time'}.`,
       );
   }
-  // `acknowledged` means that a client may have been told that the slot's writes succeeded.
-  const dropped = slots.filter(({ kept, value, acknowledged }) => !kept && value !== null && acknowledged);
+  // The slots that are not kept although a client may have been told that their writes succeeded.
+  const dropped = slots.filter(
+    ({ kept, value, acknowledged: mayBeAcknowledged }) => !kept && value !== null && mayBeAcknowledged,
+  );
   if (dropped.length > 0)
     lines.push(
       `NOT KEPT, because an earlier slot is missing: slot ${dropped.map(({ slot }) => slot).join(', ')}; -o json lists its commands.`,
@@ -84,18 +86,20 @@ function salvageHints({ directories, recovered }: RecoveryPlan): string[] {
 /** Describes what was salvaged from a damaged state. */
 function salvagedText(
   { outOfReach }: RecoveryPlan,
-  { directory, keys, keysBefore, lost, lostKeys }: NonNullable<RecoveryPlan['salvaged']>,
+  { directory, keys, keysBefore, lost: lostKeyCount, lostKeys }: NonNullable<RecoveryPlan['salvaged']>,
 ): string[] {
-  const total = keysBefore === null ? '' : ` of ${keysBefore}`;
+  const ofTotalText = keysBefore === null ? '' : ` of ${keysBefore}`;
   const lines = [
-    `SALVAGED: no intact state is left. In the damaged state in ${directory}, ${keys}${total} keys are intact and are kept.`,
+    `SALVAGED: no intact state is left. In the damaged state in ${directory}, ${keys}${ofTotalText} keys are intact and are kept.`,
   ];
-  if (lost > 0) {
+  if (lostKeyCount > 0) {
     const shown = lostKeys.slice(0, LOST_KEYS_SHOWN).map(printable).join(' ');
-    const remainder =
-      lost > LOST_KEYS_SHOWN ? ` … and ${lost - LOST_KEYS_SHOWN} more; -o json lists up to 1000` : '';
+    const omittedText =
+      lostKeyCount > LOST_KEYS_SHOWN
+        ? ` … and ${lostKeyCount - LOST_KEYS_SHOWN} more; -o json lists up to 1000`
+        : '';
     lines.push(
-      `LOST, among the keys whose names are known: ${pluralWithoutCommas(lost, 'key')}: ${shown}${remainder}`,
+      `LOST, among the keys whose names are known: ${pluralWithoutCommas(lostKeyCount, 'key')}: ${shown}${omittedText}`,
     );
   }
   lines.push(
@@ -155,20 +159,20 @@ function damageLines({ directories }: RecoveryPlan): string[] {
 
 function quorumText({ voters }: RecoveryPlan): string[] {
   if (voters === null) return ['no surviving replica knows the membership'];
-  const { members, quorum, lost } = voters;
+  const { members, quorum, lost: lostVoterCount } = voters;
   const lostIds = members.filter(({ survived }) => !survived).map(({ replicaId }) => replicaId);
-  const suffix = lost === 0 ? '' : `: ${lostIds.join(', ')}`;
-  return [`${members.length} voters, ${quorum} must accept; ${lost} lost${suffix}`];
+  const lostIdsText = lostVoterCount === 0 ? '' : `: ${lostIds.join(', ')}`;
+  return [`${members.length} voters, ${quorum} must accept; ${lostVoterCount} lost${lostIdsText}`];
 }
 
 function chosenText({ knownThrough, provenThrough, knownWallMs, startFrom }: RecoveryPlan): string {
   const time = knownWallMs === null ? '' : ` (${timeOf(knownWallMs)})`;
-  const remainder = provenThrough > knownThrough ? `, proven through ${provenThrough}` : '';
-  const suffix =
+  const provenText = provenThrough > knownThrough ? `, proven through ${provenThrough}` : '';
+  const mostRecentText =
     startFrom === null
       ? ''
       : `; replica ${startFrom.replicaId ?? '?'} is the most up to date: ${startFrom.directory}`;
-  return `known chosen through slot ${knownThrough}${time}${remainder}${suffix}`;
+  return `known chosen through slot ${knownThrough}${time}${provenText}${mostRecentText}`;
 }
 
 /** A table of the slots after `knownThrough`. A slot's `verdict` says whether it is, may be, or is not chosen. */
@@ -176,18 +180,36 @@ function slotsTable({ slots }: RecoveryPlan): string[] {
   if (slots.length === 0) return ['no survivor has accepted anything above that slot'];
   const head = ['slot', 'verdict', 'kept', 'another value', 'ballot', 'held by', 'revisions', 'time', 'what'];
   const table = tableOf(head, slots.slice(0, SLOTS_SHOWN).map(slotCells));
-  const remainder = slots.length - SLOTS_SHOWN;
-  return [table.toString(), ...(remainder > 0 ? [`… and ${remainder} more slots; -o json lists all`] : [])];
+  const omittedCount = slots.length - SLOTS_SHOWN;
+  return [
+    table.toString(),
+    ...(omittedCount > 0 ? [`… and ${omittedCount} more slots; -o json lists all`] : []),
+  ];
 }
 
+/**
+ * One row of that table. `kept`: the recovered state includes the slot. `holders`: the voters that have its value.
+ * `otherValuePossible`: a value that no survivor has may have been chosen instead.
+ */
 function slotCells(planned: PlannedSlot): string[] {
-  const { slot, verdict, kept, unseen, acknowledged, ballot, holders, quorum, revisions, value } = planned;
+  const {
+    slot,
+    verdict,
+    kept,
+    unseen: otherValuePossible,
+    acknowledged: mayBeAcknowledged,
+    ballot,
+    holders,
+    quorum,
+    revisions,
+    value,
+  } = planned;
   const contents = value === null ? '' : value.type === 'batch' ? commandsText(value.commands) : value.type;
   return [
     String(slot),
-    acknowledged ? verdict : `${verdict}, never acknowledged`,
+    mayBeAcknowledged ? verdict : `${verdict}, never acknowledged`,
     kept ? 'yes' : 'no',
-    unseen ? 'POSSIBLE' : 'no',
+    otherValuePossible ? 'POSSIBLE' : 'no',
     ballot ?? '-',
     ballot === null ? '-' : `${holders.join(',') || 'no voter'} (quorum ${quorum})`,
     // `revisions` is [before the slot, after the slot]. They are equal if the slot changed no key.
@@ -204,8 +226,8 @@ function commandsText(commands: readonly DescribedCommand[]): string {
     const operation = sequence === 0 ? '' : ` [${operationId(session, sequence)}]`;
     return `${type} ${keys.map(printable).join(' ')}${operation}`;
   });
-  const remainder = commands.length - shown.length;
-  return [...shown, ...(remainder > 0 ? [`… and ${remainder} more`] : [])].join('\n');
+  const omittedCount = commands.length - shown.length;
+  return [...shown, ...(omittedCount > 0 ? [`… and ${omittedCount} more`] : [])].join('\n');
 }
 
 function recoveredText({ recovered, salvaged, nothingLost, skipped }: RecoveryPlan): string[] {
@@ -214,10 +236,10 @@ function recoveredText({ recovered, salvaged, nothingLost, skipped }: RecoveryPl
   const origin = base === null ? 'the logs alone' : `the state of ${base} at slot ${baseSlot}`;
   const from =
     salvaged === null ? `${origin}, and the logs through slot ${slot}` : `the intact part of ${origin}`;
-  const flag = nothingLost ? '' : `${skipOptions(skipped)} --accept-loss`;
+  const lossOptions = nothingLost ? '' : `${skipOptions(skipped)} --accept-loss`;
   return [
     `recovered: ${from}: revision ${revision}, state ${stateHash}, contents ${contentHash}`,
-    `next: kvctl recover apply --data NEW --peers 1=HOST:PORT,…${flag} followed by the same directories`,
+    `next: kvctl recover apply --data NEW --peers 1=HOST:PORT,…${lossOptions} followed by the same directories`,
   ];
 }
 
@@ -271,18 +293,29 @@ function salvagedJson({ salvaged }: RecoveryPlan): JsonFields | null {
 }
 
 function slotJson(planned: PlannedSlot): JsonFields {
-  const { slot, verdict, kept, unseen, acknowledged, ballot, holders, quorum, lost, revisions, value } =
-    planned;
+  const {
+    slot,
+    verdict,
+    kept,
+    unseen: otherValuePossible,
+    acknowledged: mayBeAcknowledged,
+    ballot,
+    holders,
+    quorum,
+    lost: lostVoterCount,
+    revisions,
+    value,
+  } = planned;
   return {
     slot,
     verdict,
     kept,
-    otherPossible: unseen,
-    acknowledgedPossible: acknowledged,
+    otherPossible: otherValuePossible,
+    acknowledgedPossible: mayBeAcknowledged,
     ballot,
     holders,
     quorum,
-    lost,
+    lost: lostVoterCount,
     revisions: revisions && { after: revisions[0], through: revisions[1] },
     value: value?.type ?? null,
     time: timeOf(value?.wallMs),

@@ -1,6 +1,6 @@
 /**
  * The types and helpers with which kvctl's commands are defined, and their registration with yargs. A command is one
- * row of a table. The row's key is its usage string (`words`), such as `queue add <name> <data>`, and the row holds its
+ * row of a table. The row's key is its usage string, such as `queue add <name> <data>`, and the row holds the command's
  * options and handler. Help, parsing, completion and argument types are derived from the row. commands.ts lists all
  * rows. An operand is a positional argument. A group is the commands with one first word, such as `queue`.
  */
@@ -81,61 +81,66 @@ export function lazy<M, F extends keyof M>(load: () => Promise<M>, name: F) {
   };
 }
 
-/** The words of a command without its operands: `queue add`. */
-export const commandName = (words: string): string => words.replace(/ [<[].*/, '');
+/** A usage string without its operands: `queue add`. */
+export const commandName = (usageString: string): string => usageString.replace(/ [<[].*/, '');
 
 /** Called with the row that yargs matched and the parsed arguments. */
 export type RunRow = (row: AnyCommandRow, args: Arguments<GlobalArgs>) => Promise<void>;
 
 /**
- * Registers the rows with yargs. `groups` has the help text of each command group (commands with a common first word).
+ * Registers the rows with yargs. `groupSummaries` has the help text of each command group, by the group's name.
  */
 export function defineRows(
   cli: Argv<GlobalArgs>,
   rows: CommandRows,
-  groups: Readonly<Record<string, string>>,
+  groupSummaries: Readonly<Record<string, string>>,
   run: RunRow,
 ): void {
-  const define = (to: Argv<GlobalArgs>, words: string, row: AnyCommandRow): void => {
-    to.command(
+  const defineCommand = (parser: Argv<GlobalArgs>, usageString: string, row: AnyCommandRow): void => {
+    parser.command(
       // '$0' is yargs' alias for the default command.
-      row.isDefault ? [words, '$0'] : words,
+      row.isDefault ? [usageString, '$0'] : usageString,
       row.summary,
-      (y) => {
+      (builder) => {
         for (const [name, kind] of Object.entries(row.options ?? {})) {
-          if (isOperand(words, name)) y.positional(name, kind.yargs(name) as object);
-          else y.option(name, kind.yargs(`--${name}`));
+          if (isOperand(usageString, name)) builder.positional(name, kind.yargs(name) as object);
+          else builder.option(name, kind.yargs(`--${name}`));
         }
         if (Object.values(row.options ?? {}).some(({ isList }) => isList))
-          y.parserConfiguration({ 'duplicate-arguments-array': true });
-        return y.epilogue(row.epilogue ?? '');
+          builder.parserConfiguration({ 'duplicate-arguments-array': true });
+        return builder.epilogue(row.epilogue ?? '');
       },
       (args) => run(row, args),
     );
   };
   const definedGroups = new Set<string>();
-  for (const [words, row] of Object.entries(rows)) {
-    const [group = ''] = words.split(' ', 1);
-    const summary = groups[group];
+  for (const [usageString, row] of Object.entries(rows)) {
+    const [group = ''] = usageString.split(' ', 1);
+    const groupSummary = groupSummaries[group];
     // A command outside any group is registered directly. A group is registered whole, when its first row is reached.
-    if (summary === undefined) define(cli, words, row);
-    if (summary === undefined || definedGroups.has(group)) continue;
+    if (groupSummary === undefined) defineCommand(cli, usageString, row);
+    if (groupSummary === undefined || definedGroups.has(group)) continue;
     definedGroups.add(group);
-    const members = Object.entries(rows).filter(([each]) => each.startsWith(`${group} `));
-    cli.command(group, summary, (y) => {
-      y.demandCommand(1, `missing subcommand: kvctl ${group} --help lists them`);
+    const groupRows = Object.entries(rows).filter(([memberUsage]) => memberUsage.startsWith(`${group} `));
+    cli.command(group, groupSummary, (builder) => {
+      builder.demandCommand(1, `missing subcommand: kvctl ${group} --help lists them`);
       // An option shared by all subcommands becomes an option of the group.
       for (const [name, kind] of Object.entries(row.options ?? {}))
-        if (members.every(([each, { options }]) => options?.[name] === kind && !isOperand(each, name)))
-          y.option(name, kind.yargs(`--${name}`));
-      for (const [each, member] of members) define(y, each.slice(group.length + 1), member);
+        if (
+          groupRows.every(
+            ([memberUsage, { options }]) => options?.[name] === kind && !isOperand(memberUsage, name),
+          )
+        )
+          builder.option(name, kind.yargs(`--${name}`));
+      for (const [memberUsage, memberRow] of groupRows)
+        defineCommand(builder, memberUsage.slice(group.length + 1), memberRow);
     });
   }
 }
 
 /** True if the usage string contains `name` as `<name>`, `[name]`, `<name..>` or `[name..]`. */
-export const isOperand = (words: string, name: string): boolean =>
-  new RegExp(`[<[]${name}(\\.\\.)?[>\\]]`).test(words);
+export const isOperand = (usageString: string, name: string): boolean =>
+  new RegExp(`[<[]${name}(\\.\\.)?[>\\]]`).test(usageString);
 
 /** The name of an argument as it is typed: keep-lease for keepLease. */
 export const toKebabCase = (name: string): string =>

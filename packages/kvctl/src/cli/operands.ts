@@ -15,9 +15,9 @@ import { commandLength, unknownOption } from './usage-errors.js';
 /** The prefix of escaped words. No process argument can contain this character. */
 const ESCAPE = '\0';
 /** The program to run is packed into one word with this prefix. Its arguments are joined by `ESCAPE`. */
-const PROGRAM = ESCAPE + ESCAPE;
+const PROGRAM_PREFIX = ESCAPE + ESCAPE;
 /** Options common to all commands that take the next word as their value. */
-const WITH_VALUE = [
+const GLOBAL_OPTIONS_WITH_VALUE = [
   '-e',
   '-o',
   '--output',
@@ -28,13 +28,13 @@ const WITH_VALUE = [
 
 /** How many operands a command takes before the program that it runs; undefined when it runs none. */
 function operandsBeforeProgram(command: string): number | undefined {
-  const [words = ''] = commandNamed(command) ?? [];
-  // `words` is the usage string, in which each operand begins with < or [.
-  return words.endsWith(' [program]') ? (words.match(/[<[]/g)?.length ?? 0) - 1 : undefined;
+  const [usageString = ''] = commandNamed(command) ?? [];
+  // In a usage string, such as `lock <name> [program]`, each operand begins with < or [.
+  return usageString.endsWith(' [program]') ? (usageString.match(/[<[]/g)?.length ?? 0) - 1 : undefined;
 }
 
 /** Matches an option of one letter with its value attached, as in -ojson. */
-const ATTACHED = /^(-[eo])([^=\s]\S*)$/;
+const OPTION_WITH_ATTACHED_VALUE = /^(-[eo])([^=\s]\S*)$/;
 /** Matches a word that may be an option. PEM text, '- item' and -1.5 do not match. */
 const OPTION = /^--?[a-z][\w-]*(=|$)/i;
 /** Matches several letters after one dash. yargs would read -hello as five options, beginning with -h. */
@@ -54,9 +54,9 @@ export function isReadOnlyCommand(argv: readonly string[]): boolean {
 export function splitFlags(
   argv: readonly string[],
 ): [own: readonly string[], flags: readonly string[] | undefined] {
-  const end = argv.indexOf('--');
-  const isUp = end >= 0 && commandOf(argv.slice(0, end)).words.join(' ') === 'cluster up';
-  return isUp ? [argv.slice(0, end), argv.slice(end + 1)] : [argv, undefined];
+  const separatorAt = argv.indexOf('--');
+  const isUp = separatorAt >= 0 && commandOf(argv.slice(0, separatorAt)).words.join(' ') === 'cluster up';
+  return isUp ? [argv.slice(0, separatorAt), argv.slice(separatorAt + 1)] : [argv, undefined];
 }
 
 /**
@@ -66,25 +66,28 @@ export function splitFlags(
  * @throws CliError usage for a single-dash word that is not an option
  */
 export function escapeOperands(argv: readonly string[]): string[] {
-  const end = argv.indexOf('--');
-  const before = end < 0 ? argv : argv.slice(0, end);
-  const after = end < 0 ? [] : argv.slice(end + 1);
-  const command = commandOf(before);
+  const separatorAt = argv.indexOf('--');
+  const beforeSeparator = separatorAt < 0 ? argv : argv.slice(0, separatorAt);
+  const afterSeparator = separatorAt < 0 ? [] : argv.slice(separatorAt + 1);
+  const command = commandOf(beforeSeparator);
   const operandCount = operandsBeforeProgram(command.words.join(' '));
-  const isProgram = operandCount !== undefined && after.length > 0;
-  if (operandCount !== undefined && end < 0) rejectMissingSeparator(before, command, operandCount);
+  const isProgram = operandCount !== undefined && afterSeparator.length > 0;
+  if (operandCount !== undefined && separatorAt < 0)
+    rejectMissingSeparator(beforeSeparator, command, operandCount);
   return [
-    ...before.flatMap((word, index) => {
+    ...beforeSeparator.flatMap((word, index) => {
       // yargs would treat a trailing 'help' as a command. Here it is a value.
       if (word === 'help' && index >= command.end) return ESCAPE + word;
       if (!word.startsWith('-')) return word;
-      const [, name, value] = ATTACHED.exec(word) ?? [];
+      const [, name, value] = OPTION_WITH_ATTACHED_VALUE.exec(word) ?? [];
       if (name !== undefined && value !== undefined) return [name, value];
       if (!OPTION.test(word)) return ESCAPE + word;
       if (SEVERAL_LETTERS.test(word)) throw usage(unknownOption(word, command.words.join(' ')));
       return word;
     }),
-    ...(isProgram ? [PROGRAM + after.join(ESCAPE)] : after.map((word) => ESCAPE + word)),
+    ...(isProgram
+      ? [PROGRAM_PREFIX + afterSeparator.join(ESCAPE)]
+      : afterSeparator.map((word) => ESCAPE + word)),
   ];
 }
 
@@ -94,38 +97,48 @@ export function escapeOperands(argv: readonly string[]): string[] {
  */
 function rejectMissingSeparator(
   words: readonly string[],
-  { words: name, end }: CommandWords,
+  { words: commandWords, end }: CommandWords,
   operandCount: number,
 ): void {
-  const options = Object.entries(commandNamed(name.join(' '))?.[1].options ?? {});
+  const options = Object.entries(commandNamed(commandWords.join(' '))?.[1].options ?? {});
   const commandOptions = options.flatMap(([option, kind]) =>
     kind.yargs('').type === 'boolean' ? [] : [`--${option}`],
   );
-  const optionsWithValue = [...WITH_VALUE, ...commandOptions];
+  const optionsWithValue = [...GLOBAL_OPTIONS_WITH_VALUE, ...commandOptions];
   // The positions of the operands: words after the command that are neither an option nor an option's value.
-  const operands = words.flatMap((word, index) =>
+  const operandIndexes = words.flatMap((word, index) =>
     index < end || word.startsWith('-') || optionsWithValue.includes(words[index - 1] ?? '') ? [] : [index],
   );
-  const program = operands[operandCount];
+  const programAt = operandIndexes[operandCount];
   // A misspelled option is not the start of a program. It is reported as an unknown option later.
-  if (program === undefined || words.slice(end, program).some((word) => SEVERAL_LETTERS.test(word))) return;
-  const typed = words.map((word) => (/^[\w./:=,@%+-]+$/.test(word) ? word : `'${word}'`));
-  const corrected = ['kvctl', ...typed.slice(0, program), '--', ...typed.slice(program)].join(' ');
+  if (programAt === undefined || words.slice(end, programAt).some((word) => SEVERAL_LETTERS.test(word)))
+    return;
+  const quotedWords = words.map((word) => (/^[\w./:=,@%+-]+$/.test(word) ? word : `'${word}'`));
+  const corrected = ['kvctl', ...quotedWords.slice(0, programAt), '--', ...quotedWords.slice(programAt)].join(
+    ' ',
+  );
   throw usage(`the program to run must follow --: ${corrected}`);
 }
 
 interface CommandWords {
+  /** The name of the command, such as ['queue', 'add']. */
   readonly words: readonly string[];
+  /** The index in the command line just after that name. */
   readonly end: number;
 }
 
 /** Returns the one or two words that name the command, and the index at which its operands can begin. */
 export function commandOf(words: readonly string[]): CommandWords {
-  const plain = words.flatMap((word, index) =>
-    word.startsWith('-') || WITH_VALUE.includes(words[index - 1] ?? '') ? [] : [{ word, index }],
+  const nonOptions = words.flatMap((word, index) =>
+    word.startsWith('-') || GLOBAL_OPTIONS_WITH_VALUE.includes(words[index - 1] ?? '')
+      ? []
+      : [{ word, index }],
   );
-  const named = plain.slice(0, commandLength(plain.map(({ word }) => word)));
-  return { words: named.map(({ word }) => word), end: (named.at(-1)?.index ?? words.length) + 1 };
+  const commandWords = nonOptions.slice(0, commandLength(nonOptions.map(({ word }) => word)));
+  return {
+    words: commandWords.map(({ word }) => word),
+    end: (commandWords.at(-1)?.index ?? words.length) + 1,
+  };
 }
 
 /**
@@ -134,15 +147,18 @@ export function commandOf(words: readonly string[]): CommandWords {
  */
 export function extractProgram(args: Arguments): void {
   if (operandsBeforeProgram(args._.join(' ')) === undefined) return;
-  const name = POSITIONALS.find((each) => String(args[each]).startsWith(PROGRAM));
-  if (name !== 'program' && typeof args['program'] === 'string')
+  const operandWithProgram = POSITIONALS.find((each) => String(args[each]).startsWith(PROGRAM_PREFIX));
+  if (operandWithProgram !== 'program' && typeof args['program'] === 'string')
     throw usage(
       `unexpected argument '${unescapeMessage(args['program'])}'; the program to run must follow --`,
     );
   // As in `kvctl lock -- make`, where the packed program has landed in the operand called `name`.
-  if (name === 'name') throw usage('the name is missing before --');
-  const words = name === undefined ? [] : String(args[name]).slice(PROGRAM.length).split(ESCAPE);
-  if (name !== undefined) delete args[name];
+  if (operandWithProgram === 'name') throw usage('the name is missing before --');
+  const words =
+    operandWithProgram === undefined
+      ? []
+      : String(args[operandWithProgram]).slice(PROGRAM_PREFIX.length).split(ESCAPE);
+  if (operandWithProgram !== undefined) delete args[operandWithProgram];
   args['program'] = words;
 }
 
@@ -164,10 +180,13 @@ export function unescapeMessage(text: string): string {
   return text.replace(/(^|[\s'"])\0+/g, '$1').replaceAll(ESCAPE, ' ');
 }
 
-/** The first word that looks like an option and is not `known`. */
-export function findUnknown(escapedWords: readonly string[], known: readonly string[]): string | undefined {
+/** The first word that looks like an option and is not in `knownOptions`. */
+export function findUnknown(
+  escapedWords: readonly string[],
+  knownOptions: readonly string[],
+): string | undefined {
   return escapedWords.find((word) => {
-    const [, no = '', name = ''] = /^--?(no-)?([^=]+)/.exec(word) ?? [];
-    return name !== '' && !known.includes(name) && !known.includes(no + name);
+    const [, negation = '', name = ''] = /^--?(no-)?([^=]+)/.exec(word) ?? [];
+    return name !== '' && !knownOptions.includes(name) && !knownOptions.includes(negation + name);
   });
 }

@@ -50,13 +50,14 @@ export async function runCli(
   inherited: readonly string[] = [],
 ): Promise<ExitCode> {
   if (argv[0] === COMPLETE) return complete(argv, contextOf);
+  // In `kvctl cluster up … -- FLAGS`, the words after -- are for the kvd server.
   const [kvctlArgs, kvdFlags] = splitFlags(argv);
-  const words = escapeOperands(kvctlArgs);
+  const escapedWords = escapeOperands(kvctlArgs);
   let exitCode: ExitCode = EXIT.done;
-  const cli = makeCli(words, async (row, args) => {
-    keepLast(args, row);
+  const cli = makeCli(escapedWords, async (row, args) => {
+    keepLastOfRepeatedOptions(args, row);
     extractProgram(args);
-    rejectUnusedOptions(words, args, row);
+    rejectUnusedOptions(escapedWords, args, row);
     unescapeOperands(args);
     const context = contextOf(args);
     try {
@@ -67,15 +68,15 @@ export async function runCli(
   });
   // With a parse callback, yargs hands over the text of --help or --version instead of printing it.
   let help = '';
-  const args = await cli.parseAsync([...inherited, ...words], {}, (_error, _args, output) => {
+  const args = await cli.parseAsync([...inherited, ...escapedWords], {}, (_error, _args, output) => {
     help = output;
   });
   if (help === '') return exitCode;
   // `kvctl put k --help` must fail: a script may have meant --help as the value, and would take exit 0 for success.
-  const refusal = helpAmongOperandsError(args._.map(String));
-  if (refusal !== null) {
+  const helpError = helpAmongOperandsError(args._.map(String));
+  if (helpError !== null) {
     if (args['help'] === true && args.output !== 'json') process.stderr.write(`${help}\n\n`);
-    throw usage(refusal);
+    throw usage(helpError);
   }
   process.stdout.write(`${help}\n`);
   return exitCode;
@@ -98,9 +99,9 @@ async function complete(argv: readonly string[], contextOf: ContextFactory): Pro
  * @throws if the cluster does not respond
  */
 async function keysFor(words: readonly string[], contextOf: ContextFactory): Promise<readonly string[]> {
-  const typed = words.at(-1) ?? '';
-  const { end } = commandOf(words);
-  if (typed.startsWith('-') || !isBeforeKey(words.slice(end - 1, -1))) return [];
+  const lastWord = words.at(-1) ?? '';
+  const { end: firstOperandAt } = commandOf(words);
+  if (lastWord.startsWith('-') || !isBeforeKey(words.slice(firstOperandAt - 1, -1))) return [];
   // Parse only the global options, which give the endpoints and the key encoding.
   const globalArgs = await defineGlobals(yargs(words.slice(0, -1)), GLOBAL_OPTIONS)
     .help(false)
@@ -108,15 +109,15 @@ async function keysFor(words: readonly string[], contextOf: ContextFactory): Pro
     .fail(false)
     .parseAsync();
   const context = contextOf({ ...globalArgs, timeout: COMPLETION_MS, consistency: 'stale' });
-  return context.withClient((client) => completeKeys(client, typed, context.encoding));
+  return context.withClient((client) => completeKeys(client, lastWord, context.encoding));
 }
 
 /** Creates the parser for the escaped `argv` (operands.ts). It calls `run` for the matched command. */
 function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
   /** The command and its operands, once yargs has seen them. Some errors come before that. */
-  let { words } = commandOf(argv);
-  const name = words.join(' ');
-  const cli = defineGlobals(withLazyHelp(withPlainHelp(yargs().locale('en'))), globalOptionsOf(name))
+  let { words: positionalWords } = commandOf(argv);
+  const commandName = positionalWords.join(' ');
+  const cli = defineGlobals(withLazyHelp(withPlainHelp(yargs().locale('en'))), globalOptionsOf(commandName))
     .scriptName('kvctl')
     .usage('$0 COMMAND [OPTIONS]\n\nReads and changes the keys of a kvd cluster, and runs clusters.')
     .parserConfiguration({
@@ -141,25 +142,26 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
         'KVCTL_TOKEN, KVCTL_PRINCIPAL, KVCTL_HISTORY.\n\n' +
         'See docs/KVCTL.md and docs/COMMANDS.md.',
     )
-    .middleware(({ _: typed }) => {
-      if (typed.length > 0) words = typed.map((word) => unescapeMessage(String(word)));
+    // The final `true` runs this middleware before validation, so that the handler in fail() has the words.
+    .middleware(({ _: positionals }) => {
+      if (positionals.length > 0) positionalWords = positionals.map((word) => unescapeMessage(String(word)));
     }, true)
     .fail((message: string | null, error: Error | undefined) => {
       // Errors thrown by a command arrive unchanged; option errors arrive as yargs errors.
       if (error !== undefined && error.name !== 'YError') throw error;
       const yargsMessage = unescapeMessage(message ?? error?.message ?? '');
-      const known: string[] = cli.parsed ? Object.keys(cli.parsed.aliases) : [];
-      const unknown = /^(Unknown argument|Not enough non-option)/.test(yargsMessage)
-        ? findUnknown(argv, known)
+      const knownOptions: string[] = cli.parsed ? Object.keys(cli.parsed.aliases) : [];
+      const unknownWord = /^(Unknown argument|Not enough non-option)/.test(yargsMessage)
+        ? findUnknown(argv, knownOptions)
         : undefined;
       throw usage(
-        unknown === undefined
-          ? usageMessage(yargsMessage, words)
+        unknownWord === undefined
+          ? usageMessage(yargsMessage, positionalWords)
           : unknownOption(
-              unknown,
-              name,
+              unknownWord,
+              commandName,
               // Do not suggest the camelCase aliases that yargs adds.
-              known.filter((each) => !/[A-Z]/.test(each)),
+              knownOptions.filter((option) => !/[A-Z]/.test(option)),
             ),
       );
     });
@@ -171,7 +173,7 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
  * If a command has a repeatable option, yargs turns every repeated option into an array. For the options that are not
  * repeatable, this keeps only the last value.
  */
-function keepLast(args: Arguments, { options = {} }: AnyCommandRow): void {
+function keepLastOfRepeatedOptions(args: Arguments, { options = {} }: AnyCommandRow): void {
   for (const [name, value] of Object.entries(args)) {
     const kind = options[toKebabCase(name)];
     // The result of a custom coerce function is left as it is.

@@ -2,8 +2,9 @@
  * Converts yargs usage errors into kvctl's own messages, and rejects global options that would have no effect. No I/O.
  *
  * An option that changes the meaning of a command, such as --reason, is rejected where it has no effect, because the
- * user would wrongly rely on it. A setting, such as --endpoints, is accepted with any command, because an alias or
- * script may add it everywhere. --output applies to every command, since it also sets the format of errors.
+ * user would wrongly rely on it. An option that only configures the client, such as --endpoints, is accepted even where
+ * it is unused, because an alias or script may add it everywhere. --output applies to every command, since it also sets
+ * the format of errors.
  *
  * An operand is a positional argument. A group is the commands with one first word, such as `member`.
  */
@@ -42,15 +43,15 @@ const COMMAND_SYNONYMS: Readonly<Record<string, string>> = {
 
 const WORD_SHOWN_MAX = 40;
 
-/** The message for an unknown option. `known` lists the valid option names. */
-export function unknownOption(word: string, command: string, known: readonly string[] = []): string {
+/** The message for an unknown option. `knownNames` lists the valid option names. */
+export function unknownOption(word: string, command: string, knownNames: readonly string[] = []): string {
   const shown = word.length > WORD_SHOWN_MAX ? `${word.slice(0, WORD_SHOWN_MAX)}…` : word;
   const [, name = ''] = /^--?([^=]+)/.exec(word) ?? [];
-  const suggestion = name.length > 1 ? closestName(name, known) : undefined;
+  const suggestion = name.length > 1 ? closestName(name, knownNames) : undefined;
   if (suggestion !== undefined) return `unknown option ${shown}; did you mean --${suggestion}?`;
   const isCommand = COMMAND_NAMES.includes(command);
-  const dashes = /^-[a-z]{3,}$/i.test(word) ? '; long options have two dashes' : '';
-  const help = `unknown option ${shown}${dashes}; kvctl ${isCommand ? `${command} ` : ''}--help lists them`;
+  const dashesHint = /^-[a-z]{3,}$/i.test(word) ? '; long options have two dashes' : '';
+  const help = `unknown option ${shown}${dashesHint}; kvctl ${isCommand ? `${command} ` : ''}--help lists them`;
   // Accepting --hex is the sign that a command takes keys or values, which may begin with a dash.
   if (!isCommand || !globalOptionsOf(command).includes('hex')) return help;
   const example = command === 'put' ? 'put k' : command;
@@ -64,10 +65,10 @@ function unknownCommand(words: readonly string[]): string {
   if (isSwapped) return `the command comes first: kvctl ${[second, first, ...words.slice(2)].join(' ')}`;
   const group = first in GROUPS && second !== undefined ? `${first} ` : '';
   const typed = group === '' ? first : `${group}${second}`;
-  const known = COMMAND_NAMES.filter((name) => name.startsWith(group)).map((name) =>
+  const knownNames = COMMAND_NAMES.filter((name) => name.startsWith(group)).map((name) =>
     group === '' ? (name.split(' ')[0] ?? '') : name,
   );
-  const suggestion = closestName(typed, [...new Set(known), ...Object.keys(COMMAND_SYNONYMS)]);
+  const suggestion = closestName(typed, [...new Set(knownNames), ...Object.keys(COMMAND_SYNONYMS)]);
   if (suggestion !== undefined)
     return `unknown command ${typed}; did you mean kvctl ${COMMAND_SYNONYMS[suggestion] ?? suggestion}?`;
   return `unknown command ${typed}; kvctl ${group}--help lists the commands`;
@@ -92,12 +93,12 @@ export function commandLength(words: readonly string[]): number {
 /** Rewrites the yargs error `message`, recognized by its English text. `words` are the command and its operands. */
 export function usageMessage(message: string, words: readonly string[]): string {
   const command = words.slice(0, commandLength(words)).join(' ');
-  const [, count] = /^Not enough non-option arguments: got (\d+)/.exec(message) ?? [];
-  if (count !== undefined) return missingOperand(command, Number(count));
-  const [, missing] = /^Missing required arguments?: (.+)$/m.exec(message) ?? [];
-  if (missing !== undefined) {
+  const [, operandCountText] = /^Not enough non-option arguments: got (\d+)/.exec(message) ?? [];
+  if (operandCountText !== undefined) return missingOperand(command, Number(operandCountText));
+  const [, missingOptions] = /^Missing required arguments?: (.+)$/m.exec(message) ?? [];
+  if (missingOptions !== undefined) {
     // yargs names missing options, but only counts missing operands.
-    const options = missing.split(', ').map((name) => `--${name}`);
+    const options = missingOptions.split(', ').map((name) => `--${name}`);
     return `${options.join(' and ')} must be given`;
   }
   const [, option] = /^Not enough arguments following: (.+)$/.exec(message) ?? [];
@@ -105,23 +106,24 @@ export function usageMessage(message: string, words: readonly string[]): string 
     const typed = option.length === 1 ? `-${option}` : `--${option}`;
     return `${typed} needs a value; one that begins with a dash is written ${typed}=-…`;
   }
-  const [, argument, given, choices] =
+  const [, argument, invalidValue, choices] =
     /^Invalid values:\n +Argument: (.+), Given: "(.*)", Choices: (.+)$/m.exec(message) ?? [];
-  if (argument !== undefined) return `${argument}: '${given}' is not one of ${choices?.replaceAll('"', '')}`;
-  const [, unknown] = /^Unknown (?:commands?|arguments?): (.+)$/s.exec(message) ?? [];
-  if (unknown === undefined) return message;
+  if (argument !== undefined)
+    return `${argument}: '${invalidValue}' is not one of ${choices?.replaceAll('"', '')}`;
+  const [, unknownWords] = /^Unknown (?:commands?|arguments?): (.+)$/s.exec(message) ?? [];
+  if (unknownWords === undefined) return message;
   if (!COMMAND_NAMES.includes(command)) return unknownCommand(words);
-  if (unknown !== words.slice(commandLength(words)).join(', ')) return message;
-  const quotes = command === 'put' ? '; quote a value that contains spaces' : '';
-  return `unexpected argument '${unknown.replaceAll(', ', ' ')}': see kvctl ${command} --help${quotes}`;
+  if (unknownWords !== words.slice(commandLength(words)).join(', ')) return message;
+  const quotingHint = command === 'put' ? '; quote a value that contains spaces' : '';
+  return `unexpected argument '${unknownWords.replaceAll(', ', ' ')}': see kvctl ${command} --help${quotingHint}`;
 }
 
-/** The message for an operand that is missing after `given` others. */
-function missingOperand(command: string, given: number): string {
-  if (command === 'put' && given === 1)
+/** The message for an operand that is missing after `operandCount` others. */
+function missingOperand(command: string, operandCount: number): string {
+  if (command === 'put' && operandCount === 1)
     return 'the value is missing: kvctl put KEY VALUE, where - reads it from stdin';
-  const [words = command] = commandNamed(command) ?? [];
-  return `${words.match(/<[^>]+>/g)?.[given] ?? 'an argument'} is missing: kvctl ${words}; see kvctl ${command} --help`;
+  const [usageString = command] = commandNamed(command) ?? [];
+  return `${usageString.match(/<[^>]+>/g)?.[operandCount] ?? 'an argument'} is missing: kvctl ${usageString}; see kvctl ${command} --help`;
 }
 
 const UNUSED_OPTION_REASONS: Readonly<Record<GlobalOption, string>> = {
@@ -138,20 +140,20 @@ const UNUSED_OPTION_REASONS: Readonly<Record<GlobalOption, string>> = {
 };
 
 /** The global options that a command accepts even if it does not use them. */
-const SETTINGS: readonly GlobalOption[] = ['endpoints', ...TLS_OPTIONS, 'timeout', 'principal'];
+const ACCEPTED_WHEN_UNUSED: readonly GlobalOption[] = ['endpoints', ...TLS_OPTIONS, 'timeout', 'principal'];
 
 /**
  * True when an option is accepted by a command that does not use it. --endpoints is not accepted by `kvctl
  * cluster`, which works on the cluster in --dir.
  */
 export function mayBeUnused(name: GlobalOption, command: string): boolean {
-  return SETTINGS.includes(name) && !(name === 'endpoints' && command.startsWith('cluster'));
+  return ACCEPTED_WHEN_UNUSED.includes(name) && !(name === 'endpoints' && command.startsWith('cluster'));
 }
 
 /** The global options that a command can use. For a group, those of all its commands. For an unknown command, all. */
 export function globalOptionsOf(command: string): readonly GlobalOption[] {
-  const rows = Object.entries(COMMANDS).filter(([words]) =>
-    `${commandName(words)} `.startsWith(`${command} `),
+  const rows = Object.entries(COMMANDS).filter(([usageString]) =>
+    `${commandName(usageString)} `.startsWith(`${command} `),
   );
   return rows.length === 0
     ? GLOBAL_OPTIONS
@@ -175,13 +177,15 @@ export function globalOptionsIn(words: readonly string[]): readonly GlobalOption
  */
 export function rejectUnusedOptions(words: readonly string[], args: Arguments, row: AnyCommandRow): void {
   const command = args._.join(' ');
-  // For some commands the arguments decide which options apply. `form` then names the variant that was typed.
-  const [form, used] = row.form?.(args) ?? ['', row.globalOptions];
-  const unused = globalOptionsIn(words).find((name) => !used.includes(name) && !mayBeUnused(name, command));
-  if (unused === undefined) return;
+  // For some commands the arguments decide which options apply. form() then names the variant that was typed.
+  const [variantName, usedOptions] = row.form?.(args) ?? ['', row.globalOptions];
+  const unusedOption = globalOptionsIn(words).find(
+    (name) => !usedOptions.includes(name) && !mayBeUnused(name, command),
+  );
+  if (unusedOption === undefined) return;
   // Only kvctl cluster refuses --endpoints.
-  const hint = unused === 'endpoints' ? '; use --dir to select the cluster' : '';
+  const hint = unusedOption === 'endpoints' ? '; use --dir to select the cluster' : '';
   throw usage(
-    `--${unused} has no effect: kvctl ${`${command} ${form}`.trim()} ${UNUSED_OPTION_REASONS[unused]}${hint}`,
+    `--${unusedOption} has no effect: kvctl ${`${command} ${variantName}`.trim()} ${UNUSED_OPTION_REASONS[unusedOption]}${hint}`,
   );
 }

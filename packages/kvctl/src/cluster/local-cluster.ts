@@ -5,7 +5,7 @@
  *     DIR/cluster.json     the layout
  *     DIR/replica-N/       data directory of replica N
  *     DIR/replica-N.pid    its pid file, while it runs
- *     DIR/replica-N.cut    the same, while it is partitioned from the others
+ *     DIR/replica-N.cut    a second pid file, which exists while the replica is partitioned from the others
  *     DIR/replica-N.log    its stdout and stderr
  *
  * A local cluster runs on this machine, for `kvctl cluster` and `npm start`. Its layout says which replicas exist, with
@@ -59,18 +59,18 @@ const PORT_FREE_MS = 3_000;
 const CATCH_UP_MS = 5_000;
 const POLL_MS = 50;
 /** The timeout of one status request. */
-const PROBE_MS = 1_000;
+const STATUS_TIMEOUT_MS = 1_000;
 /** How long to wait for a replica to learn that authentication is enabled. The next heartbeat usually tells it. */
 const AUTH_ENABLED_TIMEOUT_MS = 15_000;
 /** kvd exits within 5 s of SIGTERM. This leaves a margin for a busy machine. */
-const STOP_MS = 10_000;
+const STOP_TIMEOUT_MS = 10_000;
 const LOG_TAIL_LINES = 3;
 
 /**
  * The environment variable that marks a replica as managed by kvctl. Its console may then inject faults into this
  * cluster.
  */
-const LOCAL_CLUSTER = 'KVD_LOCAL_CLUSTER';
+const LOCAL_CLUSTER_VARIABLE = 'KVD_LOCAL_CLUSTER';
 
 /** An exit code of kvd. */
 const BAD_USAGE = 2;
@@ -92,7 +92,7 @@ export class LocalCluster {
     public layout: Layout,
   ) {}
 
-  /** The secrets of the cluster, or null if it uses neither TLS nor tokens. */
+  /** The certificates and the admin token of the cluster, or null if it uses neither TLS nor tokens. */
   get secrets(): Secrets | null {
     return this.layout.secure ? new Secrets(this.dir) : null;
   }
@@ -125,8 +125,8 @@ export class LocalCluster {
 
   /** The ids of all replicas, running or not, except those removed from the membership, which would exit at once. */
   get ids(): number[] {
-    const all = [...this.initialMembers, ...this.layout.joined.map(({ id }) => id)];
-    return all.filter((id) => !this.isRemoved(id));
+    const everyId = [...this.initialMembers, ...this.layout.joined.map(({ id }) => id)];
+    return everyId.filter((id) => !this.isRemoved(id));
   }
 
   private get initialMembers(): number[] {
@@ -151,7 +151,7 @@ export class LocalCluster {
     writeLayout(this.dir, layout);
   }
 
-  /** Picks up replicas that another kvctl has added. A damaged file is ignored until the next start. */
+  /** Picks up replicas that another kvctl has added. A damaged cluster.json is ignored until the next start. */
   reload(): void {
     try {
       this.layout = readLayout(this.dir) ?? this.layout;
@@ -161,10 +161,11 @@ export class LocalCluster {
   }
 
   processOf(id: number): ReplicaProcess {
-    const running = readProcessFile(this.pathOf(id, '.pid'));
-    const isPartitioned = running?.state === 'running' && readProcessFile(this.pathOf(id, '.cut')) !== null;
-    const state = isPartitioned ? 'cut-off' : (running?.state ?? 'stopped');
-    return { id, address: this.addressOf(id), pid: running?.pid ?? null, state };
+    const processRecord = readProcessFile(this.pathOf(id, '.pid'));
+    const isPartitioned =
+      processRecord?.state === 'running' && readProcessFile(this.pathOf(id, '.cut')) !== null;
+    const state = isPartitioned ? 'cut-off' : (processRecord?.state ?? 'stopped');
+    return { id, address: this.addressOf(id), pid: processRecord?.pid ?? null, state };
   }
 
   /** Records whether a replica is partitioned from the others. The record is valid only while its process runs. */
@@ -192,7 +193,7 @@ export class LocalCluster {
   }
 
   /** The status of the replicas, as reported by those that are running. */
-  reports(timeoutMs = PROBE_MS): Promise<ReplicaReport[]> {
+  reports(timeoutMs = STATUS_TIMEOUT_MS): Promise<ReplicaReport[]> {
     return fetchReplicaReports(
       this.idsOf('running').map((id) => this.addressOf(id)),
       timeoutMs,
@@ -255,7 +256,7 @@ export class LocalCluster {
         if (performance.now() > catchUpDeadlineMs) return;
         // A joining replica serves no requests until it is a member, and a witness has no state to query.
         const knowsCluster = (role === 'learner' || role === 'witness') && clusterId !== '';
-        if (knowsCluster && this.joinedOf(id) !== undefined) return;
+        if (knowsCluster && this.findJoinedReplica(id) !== undefined) return;
         // Restart the timeout while the replica is starting up or, below, still refuses connections.
         if (!includesStartup && starting === true) deadlineMs = performance.now() + timeoutMs;
         reason = response.status === 200 ? 'the cluster is being bootstrapped' : response.body.trim();
@@ -274,14 +275,14 @@ export class LocalCluster {
     return parseObject((await this.httpGet(id, '/v1/status')).body);
   }
 
-  private httpGet(id: number, target: string): Promise<HttpCallResponse> {
+  private httpGet(id: number, urlPath: string): Promise<HttpCallResponse> {
     // Send no token: a replica that is not yet a member cannot verify one, and reports its role to unauthenticated
     // clients.
-    const how = { tls: this.tls, headers: { authorization: '' } };
-    return httpCall('GET', this.addressOf(id), target, PROBE_MS, undefined, how);
+    const requestOptions = { tls: this.tls, headers: { authorization: '' } };
+    return httpCall('GET', this.addressOf(id), urlPath, STATUS_TIMEOUT_MS, undefined, requestOptions);
   }
 
-  private joinedOf(id: number): JoinedReplica | undefined {
+  private findJoinedReplica(id: number): JoinedReplica | undefined {
     return this.layout.joined.find((joined) => joined.id === id);
   }
 
@@ -292,10 +293,10 @@ export class LocalCluster {
 
   /** Returns false when the replica does not run. */
   trySignal(id: number, name: Signal): boolean {
-    const running = readProcessFile(this.pathOf(id, '.pid'));
-    if (running === null) return false;
+    const processRecord = readProcessFile(this.pathOf(id, '.pid'));
+    if (processRecord === null) return false;
     try {
-      return process.kill(running.pid, name);
+      return process.kill(processRecord.pid, name);
     } catch {
       return false;
     }
@@ -337,7 +338,9 @@ export class LocalCluster {
   private spawn(id: number): void {
     makeDirectory(this.dir);
     const extraFlags =
-      this.joinedOf(id) === undefined ? this.layout.flags : withoutBootstrapOptions(this.layout.flags);
+      this.findJoinedReplica(id) === undefined
+        ? this.layout.flags
+        : withoutBootstrapOptions(this.layout.flags);
     const identityFlags = ['--id', String(id), ...this.peerFlags(id), '--data', this.pathOf(id)];
     const { etcd } = this.layout;
     const etcdFlags = etcd === 0 ? [] : ['--etcd', `${HOST}:${etcd + id - 1}`];
@@ -347,7 +350,7 @@ export class LocalCluster {
       const child = spawn(process.execPath, [kvdBin, ...flags], {
         detached: true,
         // MEMORY_SETTINGS tune malloc. The user's environment overrides them.
-        env: { ...MEMORY_SETTINGS, ...process.env, [LOCAL_CLUSTER]: this.dir },
+        env: { ...MEMORY_SETTINGS, ...process.env, [LOCAL_CLUSTER_VARIABLE]: this.dir },
         stdio: ['ignore', log, log],
       });
       child.unref();
@@ -361,7 +364,7 @@ export class LocalCluster {
 
   /** The flags by which a replica finds its peers. */
   private peerFlags(id: number): string[] {
-    const joined = this.joinedOf(id);
+    const joined = this.findJoinedReplica(id);
     if (joined === undefined) {
       return ['--peers', this.initialMembers.map((peer) => `${peer}=${this.addressOf(peer)}`).join(',')];
     }
@@ -385,7 +388,7 @@ export class LocalCluster {
   }
 
   private async waitForExit(id: number): Promise<boolean> {
-    const hasExited = await pollUntil(STOP_MS, () => this.isStopped(id), POLL_MS / 5);
+    const hasExited = await pollUntil(STOP_TIMEOUT_MS, () => this.isStopped(id), POLL_MS / 5);
     if (hasExited) removeProcessFile(this.pathOf(id, '.pid'));
     return hasExited;
   }
@@ -395,13 +398,13 @@ export class LocalCluster {
     const child = this.children.get(id);
     // Node.js reports the exit code a moment after the process has ended.
     if (child?.exitCode === null && child.signalCode === null)
-      await Promise.race([once(child, 'exit'), sleep(PROBE_MS)]);
+      await Promise.race([once(child, 'exit'), sleep(STATUS_TIMEOUT_MS)]);
     const code = child?.exitCode ?? null;
-    const how =
+    const exitCause =
       child?.signalCode ??
       (code === null ? 'for an unknown reason' : `exit ${code} (${EXIT_MEANINGS[code] ?? 'failed'})`);
     const tail = this.logTail(id);
-    const message = `replica ${id} exited: ${how}${tail && `; the end of ${this.pathOf(id, '.log')}:\n${tail}`}`;
+    const message = `replica ${id} exited: ${exitCause}${tail && `; the end of ${this.pathOf(id, '.log')}:\n${tail}`}`;
     return code === BAD_USAGE ? usage(message) : unavailable(message);
   }
 

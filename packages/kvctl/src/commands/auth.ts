@@ -30,11 +30,13 @@ import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../auth/aut
 const RECOVER_TIMEOUT_MS = 15_000;
 
 /** Defines an option for a rate limit or quota. The value `none` is sent as 0, which removes the limit. */
-const limit = (
+const limitOption = (
   describe: string,
-  reader: (input: string, flag: string) => number,
+  parseLimit: (input: string, flag: string) => number,
 ): OptionKind<number | undefined> =>
-  read(`${describe}; none removes the limit`, (input, flag) => (input === 'none' ? 0 : reader(input, flag)));
+  read(`${describe}; none removes the limit`, (input, flag) =>
+    input === 'none' ? 0 : parseLimit(input, flag),
+  );
 
 const name = text('the name of the token, which the history shows');
 const tokenOptions = {
@@ -52,12 +54,14 @@ const tokenOptions = {
   ),
   admin: flag('grant all permissions'),
   ttl: optionalText('expire the token after this duration, such as 90d'),
-  rate: limit('rate limit in requests per second', (input, flag) =>
+  rate: limitOption('rate limit in requests per second', (input, flag) =>
     parseInteger(flag, input, 1, TOKEN_RATE_MAX),
   ),
-  'rate-bytes': limit('rate limit in bytes written per second, such as 5MB', parseSize),
-  'max-keys': limit('quota on the number of keys', (input, flag) => parseInteger(flag, input, 1, NUMBER_MAX)),
-  'max-bytes': limit('quota on the size of keys and values, such as 1GB', parseSize),
+  'rate-bytes': limitOption('rate limit in bytes written per second, such as 5MB', parseSize),
+  'max-keys': limitOption('quota on the number of keys', (input, flag) =>
+    parseInteger(flag, input, 1, NUMBER_MAX),
+  ),
+  'max-bytes': limitOption('quota on the size of keys and values, such as 1GB', parseSize),
 };
 
 export const AUTH_COMMANDS: CommandRows = {
@@ -116,8 +120,8 @@ export const AUTH_COMMANDS: CommandRows = {
     globalOptions: CONNECTION_OPTIONS,
     options: tokenOptions,
     run: async (context, args) => {
-      const create = { ...permissionFieldsOf(args), ...nameAndLimitFieldsOf(args) };
-      await issueToken(context, args.name, (id) => ({ create: { ...create, id } }));
+      const createFields = { ...permissionFieldsOf(args), ...nameAndLimitFieldsOf(args) };
+      await issueToken(context, args.name, (id) => ({ create: { ...createFields, id } }));
     },
   }),
 
@@ -217,13 +221,17 @@ function nameAndLimitFieldsOf({
 }
 
 /**
- * Generates a token and prints it only after the cluster has stored it. `body` builds the /v1/auth request from the new
- * token's id.
+ * Generates a token and prints it only after the cluster has stored it. `buildRequest` builds the /v1/auth request from
+ * the new token's id.
  */
-async function issueToken(context: Context, name: string, body: (id: string) => unknown): Promise<void> {
+async function issueToken(
+  context: Context,
+  name: string,
+  buildRequest: (id: string) => unknown,
+): Promise<void> {
   const token = newToken();
   try {
-    await changeAuth(context, body(tokenIdOf(token)));
+    await changeAuth(context, buildRequest(tokenIdOf(token)));
   } catch (error) {
     // The cluster may have stored the token although the response was lost, and this process has the only copy of the
     // secret. So try to authenticate with the new token, and print it if the cluster recognizes it.
@@ -240,20 +248,20 @@ async function issueToken(context: Context, name: string, body: (id: string) => 
 function tokenText(token: JsonFields): string {
   const { name, admin, grants, ranges, roles, password, ends, held } = token;
   // In kvd's JSON, bytes that are not UTF-8 are in a field with the suffix Base64, such as `prefixBase64`.
-  const shown = (fields: JsonFields, field: string): string =>
+  const quotedField = (fields: JsonFields, field: string): string =>
     JSON.stringify(fields[field] ?? fields[`${field}Base64`]);
   const rangeText = (range: JsonFields): string =>
     range['to'] === ''
-      ? `from ${shown(range, 'from')} on`
-      : `${shown(range, 'from')} to ${shown(range, 'to')}`;
+      ? `from ${quotedField(range, 'from')} on`
+      : `${quotedField(range, 'from')} to ${quotedField(range, 'to')}`;
   const permissions = [
     ...(admin === true ? ['admin'] : []),
-    ...objectsIn(grants).map((grant) => `${String(grant['access'])} ${shown(grant, 'prefix')}`),
+    ...objectsIn(grants).map((grant) => `${String(grant['access'])} ${quotedField(grant, 'prefix')}`),
     ...objectsIn(ranges).map((range) => `${String(range['access'])} ${rangeText(range)}`),
   ];
   const rolesText = Array.isArray(roles) ? `  roles ${roles.join(', ')}` : '';
   const expiry = typeof ends === 'string' ? `  until ${ends}` : '';
-  return `${String(name)}  ${permissions.join(', ')}${rolesText}${password === true ? '  password' : ''}${expiry}${limitsText(token)}${sharedUsageText(held)}`;
+  return `${String(name)}  ${permissions.join(', ')}${rolesText}${password === true ? '  password' : ''}${expiry}${limitsText(token)}${resourceCountsText(held)}`;
 }
 
 /** Formats the token's usage against its limits. Empty if it has neither keys nor limits. */
@@ -273,8 +281,12 @@ function limitsText(token: JsonFields): string {
  * Formats how many client sessions, leases and HTTP idempotency keys the token has. The cluster limits these for all
  * tokens together. Empty if the token has none, or if the replica is too old to report them.
  */
-function sharedUsageText(held: unknown): string {
-  const { sessions = 0, leases = 0, idempotencyKeys = 0 } = (held ?? {}) as Readonly<Record<string, number>>;
+function resourceCountsText(resourceCounts: unknown): string {
+  const {
+    sessions = 0,
+    leases = 0,
+    idempotencyKeys = 0,
+  } = (resourceCounts ?? {}) as Readonly<Record<string, number>>;
   const counts = { sessions, leases, 'Idempotency-Keys': idempotencyKeys };
   const parts = Object.entries(counts).flatMap(([what, count]) => (count > 0 ? [`${count} ${what}`] : []));
   return parts.length === 0 ? '' : `  holds ${parts.join(', ')}`;

@@ -74,15 +74,15 @@ export const HISTORY_COMMANDS: CommandRows = {
         if (since !== undefined) fromRevision = (await client.revisionAt(since - 1)).revision + 1;
         const query = { ...range, ...defined({ fromRevision, limit, signal: context.stop }) };
         let isEmpty = true;
-        for await (const change of last === undefined
+        for await (const historyRevision of last === undefined
           ? client.history(query)
           : await readLastRevisions(client, query, last)) {
-          const { revision, events } = change;
+          const { revision, events } = historyRevision;
           isEmpty = false;
           const lines = events.map((event) => `\n  ${eventText(event, context.encoding)}`).join('');
           await context.out.result(
-            { revision, ...revisionMetadataFields(change), events: events.map(eventFields) },
-            `${revision}\t${revisionMetadataText(change)}${lines}`,
+            { revision, ...revisionMetadataFields(historyRevision), events: events.map(eventFields) },
+            `${revision}\t${revisionMetadataText(historyRevision)}${lines}`,
           );
         }
         if (isEmpty) await printOldestRetainedRevision(context);
@@ -118,7 +118,7 @@ export const HISTORY_COMMANDS: CommandRows = {
       );
       if (query === undefined || secondQuery !== undefined)
         throw usage('explain takes one of KEY, --slot N, --revision N and --operation ID');
-      checkOperation(operation);
+      validateOperationId(operation);
       const slotReport = await requestCluster(
         context,
         (body) => JSON.parse(body) as SlotReport,
@@ -127,8 +127,8 @@ export const HISTORY_COMMANDS: CommandRows = {
       );
       // A slot of the Paxos log holds a batch of commands. Pick the requested operation, or the last command that
       // changed the key.
-      const requestedChange = slotReport.commands.findLast((change) =>
-        key ? changesKey(change, key) : operation !== undefined && change.operation === operation,
+      const requestedChange = slotReport.commands.findLast((slotCommand) =>
+        key ? changesKey(slotCommand, key) : operation !== undefined && slotCommand.operation === operation,
       );
       await context.out.result(slotReport, timelineText(slotReport, requestedChange ?? null));
     },
@@ -150,7 +150,7 @@ export const HISTORY_COMMANDS: CommandRows = {
     run: async (context, { operation, idempotencyKey }) => {
       if ((operation === undefined) === (idempotencyKey === undefined))
         throw usage('outcome needs an OPERATION, or --idempotency-key K');
-      checkOperation(operation);
+      validateOperationId(operation);
       return context.withClient(async (client) => {
         const outcome = await client.outcome(operation ?? { idempotencyKey: idempotencyKey ?? '' });
         const [exitCode, meaning] = OUTCOMES[outcome.status];
@@ -199,15 +199,15 @@ export const HISTORY_COMMANDS: CommandRows = {
   }),
 };
 
-function checkOperation(id: string | undefined): void {
+function validateOperationId(id: string | undefined): void {
   if (id !== undefined && parseOperationId(id) === null)
     throw usage(`'${id}' is not a valid operation id: expected SESSION.NUMBER`);
 }
 
 /** True if the command names `key`, either in its own fields or in its list `keys`. */
-function changesKey(change: SlotCommand, key: Uint8Array): boolean {
+function changesKey(slotCommand: SlotCommand, key: Uint8Array): boolean {
   const [asText, asBase64] = [Buffer.from(key).toString(), Buffer.from(key).toString('base64')];
-  return [change, ...objectsIn(change.keys)].some(
+  return [slotCommand, ...objectsIn(slotCommand.keys)].some(
     (fields) => fields['key'] === asText || fields['keyBase64'] === asBase64,
   );
 }
@@ -227,31 +227,35 @@ async function readLastRevisions(
   options: HistoryOptions,
   count: number,
 ): Promise<HistoryRevision[]> {
-  const { fromRevision: oldest = 1, signal } = options;
+  const { fromRevision: oldestWanted = 1, signal } = options;
   let found: HistoryRevision[] = [];
-  // The exclusive end of the next chunk. Revisions from `end` on have been read.
-  let end = (await client.revision(defined({ signal }))) + 1;
+  // The exclusive end of the next chunk. Revisions from there on have been read.
+  let chunkEnd = (await client.revision(defined({ signal }))) + 1;
   // Reads one chunk and prepends it to `found`, keeping only the newest `count` revisions.
-  const readChunk = async (from: HistoryOptions): Promise<void> => {
-    const part: HistoryRevision[] = [];
-    for await (const change of client.history(from)) {
-      if (change.revision >= end) break;
-      if (part.push(change) > count) part.shift();
+  const readChunk = async (chunkOptions: HistoryOptions): Promise<void> => {
+    const chunk: HistoryRevision[] = [];
+    for await (const historyRevision of client.history(chunkOptions)) {
+      if (historyRevision.revision >= chunkEnd) break;
+      if (chunk.push(historyRevision) > count) chunk.shift();
     }
-    found = [...part, ...found].slice(-count);
+    found = [...chunk, ...found].slice(-count);
   };
-  for (let step = count * LOOK_BACK; found.length < count && end > oldest; step *= LOOK_BACK) {
-    const start = Math.max(end - step, oldest);
+  for (
+    let chunkLength = count * LOOK_BACK;
+    found.length < count && chunkEnd > oldestWanted;
+    chunkLength *= LOOK_BACK
+  ) {
+    const chunkStart = Math.max(chunkEnd - chunkLength, oldestWanted);
     try {
-      await readChunk({ ...options, fromRevision: start });
+      await readChunk({ ...options, fromRevision: chunkStart });
     } catch (error) {
-      if (!isCompacted(error) || start === options.fromRevision) throw error;
-      // `start` has been compacted, and the user did not ask for it explicitly. Read from the oldest retained revision.
-      const { fromRevision: _, ...all } = options;
-      await readChunk(all);
+      if (!isCompacted(error) || chunkStart === options.fromRevision) throw error;
+      // `chunkStart` has been compacted, and is not a start that the user gave. Read from the oldest retained revision.
+      const { fromRevision: _, ...withoutStart } = options;
+      await readChunk(withoutStart);
       break;
     }
-    end = start;
+    chunkEnd = chunkStart;
   }
   return found;
 }
@@ -267,8 +271,8 @@ async function blameCurrent(context: Context, client: KvdClient, key: Uint8Array
       `no such key: ${context.display(key)} (--all shows who deleted it)`,
     );
   try {
-    for await (const change of client.history({ key, fromRevision: entry.modRevision, limit: 1 })) {
-      await printBlame(context, change, entryFields(entry), entry.value);
+    for await (const historyRevision of client.history({ key, fromRevision: entry.modRevision, limit: 1 })) {
+      await printBlame(context, historyRevision, entryFields(entry), entry.value);
       return EXIT.done;
     }
   } catch (error) {
@@ -282,10 +286,10 @@ async function blameCurrent(context: Context, client: KvdClient, key: Uint8Array
 /** Shows every retained value and deletion, oldest first. */
 async function blameAll(context: Context, client: KvdClient, key: Uint8Array): Promise<ExitCode> {
   let hasHistory = false;
-  for await (const change of client.history({ key })) {
-    for (const event of change.events) {
+  for await (const historyRevision of client.history({ key })) {
+    for (const event of historyRevision.events) {
       hasHistory = true;
-      await printBlame(context, change, eventFields(event), event.value);
+      await printBlame(context, historyRevision, eventFields(event), event.value);
     }
   }
   if (hasHistory) return EXIT.done;
@@ -303,13 +307,13 @@ async function printOldestRetainedRevision(context: Context): Promise<void> {
 
 function printBlame(
   context: Context,
-  change: HistoryRevision,
+  historyRevision: HistoryRevision,
   fields: JsonFields,
   value?: Uint8Array,
 ): Promise<void> {
   return context.out.result(
-    { ...fields, ...revisionMetadataFields(change) },
-    `${change.revision}\t${revisionMetadataText(change)}\n  ${value ? context.display(value) : '(deleted)'}`,
+    { ...fields, ...revisionMetadataFields(historyRevision) },
+    `${historyRevision.revision}\t${revisionMetadataText(historyRevision)}\n  ${value ? context.display(value) : '(deleted)'}`,
   );
 }
 

@@ -59,7 +59,7 @@ export const LOAD_COMMANDS: CommandRows = {
         throw usage(
           `--${toKebabCase(unusedOption)} can only be used with ${file === undefined ? 'a file' : '--from'}`,
         );
-      return file === undefined ? migrateFromEtcd(context, args) : load(context, file, args);
+      return file === undefined ? migrateFromEtcd(context, args) : loadFile(context, file, args);
     },
   }),
 
@@ -69,7 +69,7 @@ export const LOAD_COMMANDS: CommandRows = {
     options: { prefix: optionalText('print keys with this prefix [all keys]') },
     run: async (context, { prefix }) => {
       const range = defined({ prefix: context.bytes(prefix), signal: context.stop });
-      let leased = 0;
+      let leasedCount = 0;
       let isEmpty = true;
       await context.withClient(async (client) => {
         for await (const { keyBytes, value, lease } of client.scan(range)) {
@@ -80,15 +80,15 @@ export const LOAD_COMMANDS: CommandRows = {
             ...bytesField('value', value),
             ...leaseField(lease),
           };
-          if (lease !== 0) leased++;
+          if (lease !== 0) leasedCount++;
           await context.out.write(`${JSON.stringify(line)}\n`);
         }
       });
       // `kvctl dump out.json` treats out.json as a prefix. Say so, or the user would assume that a file was written.
       if (isEmpty && prefix) context.out.log(`kvctl: no key begins with '${prefix}'; a dump goes to stdout`);
-      if (leased > 0)
+      if (leasedCount > 0)
         context.out.log(
-          `kvctl: keys with a lease: ${leased}, marked with "lease"; kvctl load skips them, or attaches them to --lease`,
+          `kvctl: keys with a lease: ${leasedCount}, marked with "lease"; kvctl load skips them, or attaches them to --lease`,
         );
     },
   }),
@@ -98,23 +98,23 @@ export const LOAD_COMMANDS: CommandRows = {
  * A rough minimum of the bytes that one key takes in a file. Used to estimate the revisions that a load creates, one
  * per key.
  */
-const KEY_BYTES_MIN = 20;
+const BYTES_PER_KEY_MIN = 20;
 /** For smaller files, the history check is not worth a request to the cluster. */
-const LARGE_BYTES = 256 * 1024;
+const HISTORY_CHECK_BYTES_MIN = 256 * 1024;
 
 /**
- * Warns if loading a file of `length` bytes may push older revisions out of the cluster's history of changes. The
+ * Warns if loading a file of this size may push older revisions out of the cluster's history of changes. The
  * history is limited by size (`bytesMax`, of which `bytes` are used), or else by `keepRevisions`. 0 means no limit. The
  * check is an estimate, which assumes that the history grows by twice the size of the file.
  */
-async function warnIfHistoryEvicted(context: Context, length: number): Promise<void> {
-  if (length < LARGE_BYTES) return;
+async function warnIfHistoryEvicted(context: Context, fileBytes: number): Promise<void> {
+  if (fileBytes < HISTORY_CHECK_BYTES_MIN) return;
   const { history = {} } = await anyStatus(context);
   const { bytes = 0, bytesMax = 0, keepRevisions = 0 } = history as Record<string, number>;
   const mayEvict =
     bytesMax > 0
-      ? bytes + 2 * length > bytesMax
-      : keepRevisions > 0 && length / KEY_BYTES_MIN > keepRevisions;
+      ? bytes + 2 * fileBytes > bytesMax
+      : keepRevisions > 0 && fileBytes / BYTES_PER_KEY_MIN > keepRevisions;
   const retention =
     bytesMax > 0
       ? `${bytesMax / 2 ** 20} MiB (kvd --history-mib)`
@@ -125,7 +125,7 @@ async function warnIfHistoryEvicted(context: Context, length: number): Promise<v
     );
 }
 
-async function load(
+async function loadFile(
   context: Context,
   file: string,
   { format, under, lease, fromLine }: Args<typeof loadOptions>,
@@ -136,27 +136,26 @@ async function load(
   await checkInput(file);
   const elapsed = stopwatch();
   // The size of stdin is unknown. 0 turns off the warning and the progress bar.
-  const length = file === '-' ? 0 : statSync(file).size;
-  await warnIfHistoryEvicted(context, length);
+  const fileBytes = file === '-' ? 0 : statSync(file).size;
+  await warnIfHistoryEvicted(context, fileBytes);
   const { FileLoad } = await import('../load/file-load.js');
-  const loading = new FileLoad(
+  const fileLoad = new FileLoad(
     file,
     defined({ format, under, lease, fromLine, encoding, note: changeOptions, stop }),
   );
-  let read = 0;
+  let bytesRead = 0;
   try {
     await withProgress('loading', '', (show) =>
-      context.withClient((client) => loading.run(client, (bytes) => show((read += bytes), length))),
+      context.withClient((client) => fileLoad.run(client, (bytes) => show((bytesRead += bytes), fileBytes))),
     );
   } finally {
-    for (const notice of loading.notices()) out.log(`kvctl: ${notice}`);
+    for (const notice of fileLoad.notices()) out.log(`kvctl: ${notice}`);
   }
-  // `skippedCount` counts the entries that were skipped.
-  const { loaded, skippedCount } = loading;
-  const [ms, time] = elapsed();
+  const { loaded, skippedCount } = fileLoad;
+  const [ms, elapsedText] = elapsed();
   await out.result(
     { loaded, ...(skippedCount > 0 && { leftOut: skippedCount }), ms },
-    `loaded ${loaded} entries in ${time}`,
+    `loaded ${loaded} entries in ${elapsedText}`,
   );
 }
 
@@ -192,7 +191,7 @@ async function migrateFromEtcd(
   if (different.count > 0) out.log(`kvctl: different from etcd: ${different.text}; run this again`);
   if (extra.count > 0) out.log(`kvctl: only in kvd: ${extra.text}; --delete removes such keys`);
   const isEqual = different.count + tooLarge.count === 0;
-  const [ms, time] = elapsed();
+  const [ms, elapsedText] = elapsed();
   const verdict = isEqual ? `all ${keys} keys of etcd are in kvd` : `${keys} keys are in etcd`;
   await out.result(
     {
@@ -206,7 +205,7 @@ async function migrateFromEtcd(
       onlyHere: extra.count,
       ms,
     },
-    `migrated ${pluralWithoutCommas(moved, 'key')} and ${pluralWithoutCommas(leases, 'lease')} in ${time}; ${verdict} as of revision ${revision}`,
+    `migrated ${pluralWithoutCommas(moved, 'key')} and ${pluralWithoutCommas(leases, 'lease')} in ${elapsedText}; ${verdict} as of revision ${revision}`,
   );
   return isEqual ? EXIT.done : EXIT.negative;
 }

@@ -23,7 +23,7 @@ const HOLDER_LOOKUP_MS = 1_000;
 
 const DEFAULT_LOCK_TTL = '10';
 const lockName = text('the name of the lock or the election');
-const lockTtl = `release the lock or leadership this many seconds after kvctl dies [${DEFAULT_LOCK_TTL}]`;
+const TTL_HELP = `release the lock or leadership this many seconds after kvctl dies [${DEFAULT_LOCK_TTL}]`;
 
 export const LOCK_COMMANDS: CommandRows = {
   'lock <name> [program]': command({
@@ -32,7 +32,7 @@ export const LOCK_COMMANDS: CommandRows = {
     options: {
       name: lockName,
       program,
-      ttl: parsedOr(lockTtl, DEFAULT_LOCK_TTL, parseTtl),
+      ttl: parsedOr(TTL_HELP, DEFAULT_LOCK_TTL, parseTtl),
       try: flag('exit with 1 when the lock is held, instead of waiting'),
     },
     epilogue: 'Without a program (kvctl lock NAME -- CMD …) it holds the lock until stdin closes.',
@@ -60,7 +60,7 @@ export const LOCK_COMMANDS: CommandRows = {
       name: lockName,
       value: optionalText('the value to publish as leader, such as an address'),
       program,
-      ttl: read(lockTtl, parseTtl),
+      ttl: read(TTL_HELP, parseTtl),
       observe: flag('without VALUE: also print every new leader'),
     },
     epilogue:
@@ -119,7 +119,7 @@ function runWhileHolding(
   acquire: (
     client: KvdClient,
     options: { readonly ttlMs: number },
-  ) => Promise<[held: HeldLock, giveBack: () => Promise<void>]>,
+  ) => Promise<[held: HeldLock, release: () => Promise<void>]>,
 ): Promise<ExitCode> {
   const { out, changeOptions, isShell } = context;
   // `kvctl shell` reads its commands from stdin, so there a lock cannot be held until stdin closes.
@@ -132,7 +132,7 @@ function runWhileHolding(
       ...defined({ timeoutMs: context.args.timeout }),
       signal: stop.signal,
     };
-    const [{ token, key, signal }, release] = await explainTimeout(
+    const [{ token, key, signal: lostSignal }, release] = await explainTimeout(
       client,
       `kvd/${kind}/${name}/`,
       acquire(client, options),
@@ -152,22 +152,22 @@ function runWhileHolding(
         exitCode = await runProgram({
           argv: program,
           env,
-          permit: { signal, ttlMs },
+          permit: { signal: lostSignal, ttlMs },
           stop,
           out,
           ...(isShell && { input: '' }),
         });
       } else {
         await out.result({ [kind]: name, ...fields, token, key }, `token ${token}`);
-        await waitForStdinClose(signal, stop);
+        await waitForStdinClose(lostSignal, stop);
         exitCode = stop.receivedSignal === null ? EXIT.done : stop.exitCode;
       }
       // Losing the lock is an error regardless of the program's result: it may have overlapped with the next holder.
-      signal.throwIfAborted();
+      lostSignal.throwIfAborted();
       return exitCode;
     } finally {
       // If the release fails, the lease expires on its own, so waiters are delayed by at most the TTL.
-      if (!signal.aborted)
+      if (!lostSignal.aborted)
         await release().catch((error: unknown) =>
           out.log(
             `kvctl: ${kind} ${name} could not be released, and stays held until its lease expires: ${describeError(error).message}`,
@@ -178,35 +178,39 @@ function runWhileHolding(
 }
 
 /**
- * Awaits `acquired`. A timeout means either that the lock stayed held or that the cluster is unreachable. To tell
- * which, this looks for a holder under the key prefix `queue`.
+ * Awaits `acquisition`. A timeout means either that the lock stayed held or that the cluster is unreachable. To tell
+ * which, this looks for a holder among the keys under `queuePrefix`.
  *
  * @throws KvdError KVD_CONDITION_FALSE: another client holds the lock
  */
-async function explainTimeout<T>(client: KvdClient, queue: string, acquired: Promise<T>): Promise<T> {
+async function explainTimeout<T>(
+  client: KvdClient,
+  queuePrefix: string,
+  acquisition: Promise<T>,
+): Promise<T> {
   try {
-    return await acquired;
+    return await acquisition;
   } catch (error) {
     if (!(error instanceof KvdError && error.code === 'KVD_TIMEOUT')) throw error;
-    const holder = await lockHolderOf(client, queue).catch(() => undefined);
+    const holder = await lockHolderOf(client, queuePrefix).catch(() => undefined);
     if (holder === undefined) throw error;
     const heldBy = holder.length === 0 ? '' : `: held by ${printable(holder)}`;
     throw new KvdError('KVD_CONDITION_FALSE', `${error.message}${heldBy}`, 'not-done');
   }
 }
 
-/** Returns the value of the first entry in the lock's wait queue, or undefined if the queue is empty. */
-async function lockHolderOf(client: KvdClient, queue: string): Promise<Uint8Array | undefined> {
-  let first: Entry | undefined;
-  for await (const entry of client.scan({ prefix: queue, timeoutMs: HOLDER_LOOKUP_MS })) {
-    const isEarlier = first === undefined || entry.createRevision < first.createRevision;
-    if (isEarlier && isLockQueueKey(entry.keyBytes)) first = entry;
+/** Returns the value of the oldest key in the lock's wait queue, which names the holder. Undefined if there is none. */
+async function lockHolderOf(client: KvdClient, queuePrefix: string): Promise<Uint8Array | undefined> {
+  let oldest: Entry | undefined;
+  for await (const entry of client.scan({ prefix: queuePrefix, timeoutMs: HOLDER_LOOKUP_MS })) {
+    const isEarlier = oldest === undefined || entry.createRevision < oldest.createRevision;
+    if (isEarlier && isLockQueueKey(entry.keyBytes)) oldest = entry;
   }
-  return first?.value;
+  return oldest?.value;
 }
 
 /** Also returns when the lock is lost or kvctl receives a signal. */
-async function waitForStdinClose(lost: AbortSignal, stop: StopHandler): Promise<void> {
+async function waitForStdinClose(lostSignal: AbortSignal, stop: StopHandler): Promise<void> {
   const { stdin } = process;
   const ended = new Promise<void>((resolve) => {
     stdin
@@ -215,7 +219,7 @@ async function waitForStdinClose(lost: AbortSignal, stop: StopHandler): Promise<
       .once('error', () => resolve());
   });
   stdin.resume();
-  await Promise.race([ended, anyAborted(lost, stop.signal)]);
+  await Promise.race([ended, anyAborted(lostSignal, stop.signal)]);
   // An open stdin would keep the process alive.
   stdin.pause();
   stdin.unref?.();

@@ -3,7 +3,7 @@
  * the surviving replicas' data directories. `plan` reports what can be recovered and whether acknowledged writes may be
  * lost. `apply` writes the data directories of a new cluster.
  *
- * It also helps when a command in the log fails to apply and so stops the replicas: --skip leaves that command out.
+ * Recovery also helps when a command in the log fails to apply and so stops the replicas: --skip leaves it out.
  */
 import type { Recovery } from '@kvd/recovery';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -32,7 +32,7 @@ const survivorOptions = {
 };
 
 /** Imported lazily: it renders tables, which other commands need not load. */
-const planTexts = () => import('../backup/recovery-plan.js');
+const importPlanFormatter = () => import('../backup/recovery-plan.js');
 
 export const RECOVER_COMMANDS: CommandRows = {
   'recover plan <directories..>': command({
@@ -42,7 +42,7 @@ export const RECOVER_COMMANDS: CommandRows = {
     epilogue: 'Exits with 1 when an acknowledged write may be lost.',
     run: (context, args) =>
       withRecovery(context, args, async ({ plan }) => {
-        const { planJson, planText } = await planTexts();
+        const { planJson, planText } = await importPlanFormatter();
         await context.out.result(planJson(plan), planText(plan));
         return plan.nothingLost ? EXIT.done : EXIT.negative;
       }),
@@ -65,7 +65,7 @@ export const RECOVER_COMMANDS: CommandRows = {
       withRecovery(context, args, async (recovery, { DEFAULT_REVISION_STEP }) => {
         const { nothingLost, skipped } = recovery.plan;
         const deleteKeys = args.deleteKey.map((key) => parseBytes(key, context.encoding));
-        const lossLines = (await planTexts()).possibleLossText(recovery.plan);
+        const lossLines = (await importPlanFormatter()).possibleLossText(recovery.plan);
         // Possible data loss needs --accept-loss. But if a log command failed to apply and --skip did not name it
         // (`isRequested` is false), go on to bootstrap(), which throws a more useful error.
         if (!nothingLost && !args.acceptLoss && skipped.every(({ isRequested }) => isRequested))
@@ -75,17 +75,17 @@ export const RECOVER_COMMANDS: CommandRows = {
         const { data: directory, peers: members, revisionStep = DEFAULT_REVISION_STEP } = args;
         const {
           clusterId,
-          directories: created,
-          ...rest
+          directories: createdDirectories,
+          ...newState
         } = await recovery.bootstrap({ directory, members, revisionStep, deleteKeys });
         // An incarnation is the identity of a data directory, like a member ID in etcd.
-        const directories = created.map(({ replicaId, incarnation, path }) => ({
+        const directories = createdDirectories.map(({ replicaId, incarnation, path }) => ({
           replica: replicaId,
           incarnation,
           path,
         }));
         const lines = [
-          `new cluster ${clusterId}: ${rest.keys} keys, revision ${rest.revision}, contents ${rest.contentHash}`,
+          `new cluster ${clusterId}: ${newState.keys} keys, revision ${newState.revision}, contents ${newState.contentHash}`,
           ...directories.map(({ replica, path }) => `  replica ${replica}: ${path}`),
           ...lossLines,
           ...deleteKeys.map((key) => `DELETED: the key ${printable(key)}`),
@@ -95,7 +95,7 @@ export const RECOVER_COMMANDS: CommandRows = {
           {
             cluster: clusterId,
             nothingLost,
-            ...rest,
+            ...newState,
             directories,
             skipped: skipped.map(skippedJson),
             deletedKeys: args.deleteKey,
@@ -112,22 +112,22 @@ function withRecovery<T>(
   { directories, scratch, skip }: Args<typeof survivorOptions>,
   work: (recovery: Recovery, recoveryModule: RecoveryModule) => Promise<T>,
 ): Promise<T> {
-  const requests = skip.map(parseSkip);
+  const skipRequests = skip.map(parseSkip);
   requireReplicaPlatform();
   return withRecoveryModule(async (recoveryModule) => {
     const scratchDir = makeScratch(scratch ?? tmpdir());
-    const remove = (): void => rmSync(scratchDir, { recursive: true, force: true });
-    const end = (signal: NodeJS.Signals): void => {
-      remove();
+    const removeScratch = (): void => rmSync(scratchDir, { recursive: true, force: true });
+    const onSignal = (signal: NodeJS.Signals): void => {
+      removeScratch();
       // This handler ran once and is now removed, so raising the signal again ends the process in the default way.
       process.kill(process.pid, signal);
     };
-    process.once('SIGINT', end).once('SIGTERM', end);
+    process.once('SIGINT', onSignal).once('SIGTERM', onSignal);
     try {
       // `onWait` gets the reason while recovery waits for the disk, and null when it continues.
       const recovery = await recoveryModule.openRecovery(directories, {
         scratch: scratchDir,
-        skip: requests,
+        skip: skipRequests,
         onWait: (reason) => {
           if (reason !== null) out.log(`waiting for the disk: ${reason}`);
         },
@@ -138,8 +138,8 @@ function withRecovery<T>(
         await recovery.close();
       }
     } finally {
-      process.off('SIGINT', end).off('SIGTERM', end);
-      remove();
+      process.off('SIGINT', onSignal).off('SIGTERM', onSignal);
+      removeScratch();
     }
   }, 'RECOVER');
 }

@@ -48,11 +48,11 @@ export const RESTORE_COMMANDS: CommandRows = {
         throw usage('restore-keys needs either PREFIX or --key K');
       // In a script, an empty prefix usually comes from an unset variable.
       if (prefix === '') throw usage('the prefix needs at least one byte');
-      const from = key === undefined ? context.bytes(prefix) : context.key(key);
-      const range = key === undefined ? { prefix: from } : { key: from };
+      const keyOrPrefix = key === undefined ? context.bytes(prefix) : context.key(key);
+      const range = key === undefined ? { prefix: keyOrPrefix } : { key: keyOrPrefix };
       const source = await openSource(
         args,
-        key === undefined ? { from, to: prefixEnd(from) } : rangeOfKey(from),
+        key === undefined ? { from: keyOrPrefix, to: prefixEnd(keyOrPrefix) } : rangeOfKey(keyOrPrefix),
       );
       try {
         if (source !== null && args.at !== undefined)
@@ -61,13 +61,14 @@ export const RESTORE_COMMANDS: CommandRows = {
           const revision = source?.revision ?? (await revisionOf(context, client, args)) ?? 0;
           // True if the backup or archive comes from another cluster, whose lease ids refer to different leases.
           const isFromOtherCluster = source !== null && source.clusterId !== (await clusterIdOf(context));
-          let restored = 0;
+          let restoredCount = 0;
           // Called with the keys of each transaction. There are several transactions only with --in-parts.
           const onPart = async (keys: readonly KeyToRestore[]): Promise<void> => {
             if (dryRun)
-              for (const each of keys) await out.result(restoreChangeJson(each), changeText(context, each));
-            else if (restored > 0) out.log(`${restored + keys.length} keys so far`);
-            restored += keys.length;
+              for (const keyToRestore of keys)
+                await out.result(restoreChangeJson(keyToRestore), changeText(context, keyToRestore));
+            else if (restoredCount > 0) out.log(`${restoredCount + keys.length} keys so far`);
+            restoredCount += keys.length;
           };
           const options = {
             ...range,
@@ -77,26 +78,34 @@ export const RESTORE_COMMANDS: CommandRows = {
             ...context.changeOptions,
             ...defined({ ifUnchangedSince, signal: context.stop }),
           };
+          // Without `past`, restoreWith() reads the old entries from the cluster's history.
           const result = await restoreWith(client, options, {
             past: source?.entries,
             isForeign: isFromOtherCluster,
             onPart,
           });
           // Counts of keys: `same` already had the old value, and `withoutLease` lost their lease, which no longer
-          // exists. `since` is the revision that the current keys were compared at.
-          const { put, deleted, same, withoutLease, transactions, ifUnchangedSince: since } = result;
+          // exists.
+          const {
+            put,
+            deleted,
+            same,
+            withoutLease,
+            transactions,
+            ifUnchangedSince: comparedAtRevision,
+          } = result;
           const counts = restoreCountsJson({ put, deleted, same, withoutLease });
-          const lost = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
-          const size = transactions > 1 ? `, in ${transactions} transactions (--in-parts)` : '';
+          const lostLeaseText = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
+          const transactionsText = transactions > 1 ? `, in ${transactions} transactions (--in-parts)` : '';
           if (dryRun)
             await out.result(
-              { ...counts, transactions, ifUnchangedSince: since },
-              `${put} to restore${lost}, ${deleted} to delete, ${same} unchanged${size}; --if-unchanged-since ${since} applies exactly these changes`,
+              { ...counts, transactions, ifUnchangedSince: comparedAtRevision },
+              `${put} to restore${lostLeaseText}, ${deleted} to delete, ${same} unchanged${transactionsText}; --if-unchanged-since ${comparedAtRevision} applies exactly these changes`,
             );
           else
             await out.result(
               { revision: result.revision, ...counts, ...(inParts && { transactions }) },
-              `${put} restored${lost}, ${deleted} deleted, ${same} unchanged, revision ${result.revision}`,
+              `${put} restored${lostLeaseText}, ${deleted} deleted, ${same} unchanged, revision ${result.revision}`,
             );
         });
       } finally {
@@ -113,8 +122,8 @@ async function clusterIdOf(context: Context): Promise<string | undefined> {
 /** Formats one line of a dry run. `past` is the entry to restore, or null if the key did not exist then. */
 function changeText(context: Context, { key, past, lostLease }: KeyToRestore): string {
   if (past === null) return `delete ${context.display(key)}`;
-  const lost = lostLease === 0 ? '' : `\t(without lease ${lostLease}, which no longer exists)`;
-  return `put    ${context.display(key)}\t${context.display(past.value)}${lost}`;
+  const lostLeaseText = lostLease === 0 ? '' : `\t(without lease ${lostLease}, which no longer exists)`;
+  return `put    ${context.display(key)}\t${context.display(past.value)}${lostLeaseText}`;
 }
 
 /** All keys k with from <= k < to. An empty `to` means no upper bound. */
@@ -143,7 +152,7 @@ const PAGE_TIMEOUT_MS = 60_000;
  */
 async function openSource(
   { archive, backup, at: atMs, revision, scratch }: SourceArgs,
-  keys: KeyRangeToRestore,
+  keyRange: KeyRangeToRestore,
 ): Promise<KeyRestoreSource | null> {
   const hasPointInTime = (revision ?? atMs) !== undefined;
   if (archive !== undefined && backup !== undefined)
@@ -154,27 +163,27 @@ async function openSource(
     if (backup === '-') throw usage('--backup needs a file, because it is read twice');
     return withRecoveryModule(async ({ checkBackup, entriesOfBackup }) => {
       const { clusterId, head } = (await checkBackup(await openInput(backup))).header;
-      const entries = entriesOfBackup(await openInput(backup), keys);
+      const entries = entriesOfBackup(await openInput(backup), keyRange);
       return { clusterId, revision: head.revision, entries, close: () => entries.return() };
     });
   }
   if (!hasPointInTime) {
-    const needs =
+    const requirement =
       archive === undefined
         ? 'restore-keys needs --revision N or --at TIME'
         : '--archive needs --at TIME or --revision N';
-    throw usage(`${needs}: the keys are restored to that point`);
+    throw usage(`${requirement}: the keys are restored to that point`);
   }
   if (archive === undefined) return null;
   return withRecoveryModule(async ({ restoreFromArchive: restoreArchive }) => {
-    const found = await restoreArchive(archive, { revision, atMs }, { scratch });
-    const { state, clusterId, changedMs } = found;
+    const restoredArchive = await restoreArchive(archive, { revision, atMs }, { scratch });
+    const { state, clusterId, changedMs } = restoredArchive;
     return {
       clusterId,
       revision: state.revision,
       changedMs,
-      entries: entriesOf(state, keys),
-      close: () => found.close(),
+      entries: entriesOf(state, keyRange),
+      close: () => restoredArchive.close(),
     };
   });
 }
@@ -185,8 +194,20 @@ async function* entriesOf(
   { from, to }: KeyRangeToRestore,
 ): AsyncGenerator<Entry, void, void> {
   // Limit 0 means no limit, and revision 0 means the state's latest revision.
-  const all = { limit: 0, keysOnly: false, countOnly: false, revision: 0, reverse: false } as const;
-  const request = { type: 'scan', timeoutMs: PAGE_TIMEOUT_MS, consistency: 'stale', to, ...all } as const;
+  const scanEverything = {
+    limit: 0,
+    keysOnly: false,
+    countOnly: false,
+    revision: 0,
+    reverse: false,
+  } as const;
+  const request = {
+    type: 'scan',
+    timeoutMs: PAGE_TIMEOUT_MS,
+    consistency: 'stale',
+    to,
+    ...scanEverything,
+  } as const;
   for (let next: Uint8Array | null = from; next !== null; ) {
     const start: Uint8Array = next;
     const page = await new Promise<ScanPage>((resolve, reject) => {

@@ -47,7 +47,7 @@ const OPTIONAL_FIELDS = [
  * stopped by fault injection, `level` is the cluster version, and `exposure` says why unauthenticated clients can use
  * the replica.
  */
-const FIELDS = [
+const REQUIRED_FIELDS = [
   'role',
   'ballot',
   'clusterId',
@@ -80,7 +80,7 @@ const NO_NOTES: LeaderNotes = new Map();
 /** The leader's note for an unreachable member about which it has no other information. */
 const UNREACHABLE_NOTE = 'cannot be reached';
 /** The error for an address with no listener. */
-const REFUSED = 'connection refused';
+const CONNECTION_REFUSED = 'connection refused';
 /** The notes only supplement the replicas' own responses, so they get a shorter timeout. */
 const NOTES_MS_MAX = 1_000;
 
@@ -101,7 +101,7 @@ export async function status(context: Context, signal = context.stop): Promise<E
       'KVD_UNAUTHENTICATED',
       'this cluster requires authentication: use --token-file or KVCTL_TOKEN',
     );
-  if (context.out.format === 'text' && reports.every(({ error }) => error === REFUSED)) {
+  if (context.out.format === 'text' && reports.every(({ error }) => error === CONNECTION_REFUSED)) {
     context.out.negative('KVD_UNAVAILABLE', context.noListenerMessage);
     return EXIT.unavailable;
   }
@@ -110,7 +110,9 @@ export async function status(context: Context, signal = context.stop): Promise<E
   for (const cluster of clusters) await showCluster(context, cluster, signal);
   if (clusters.length > 1) throw multipleClustersError(clusters);
   if (reports.some(isLeader)) return EXIT.done;
-  const hint = reports.every(({ error }) => error === REFUSED) ? `; ${context.noListenerMessage}` : '';
+  const hint = reports.every(({ error }) => error === CONNECTION_REFUSED)
+    ? `; ${context.noListenerMessage}`
+    : '';
   context.out.negative('KVD_UNAVAILABLE', `no leader can be reached${hint}`);
   return EXIT.unavailable;
 }
@@ -153,20 +155,20 @@ async function fetchLeaderNotes(
   }
 }
 
-/** Builds the JSON output for one replica. `all` has the reports of all replicas, from which the lag is computed. */
+/** Builds the JSON output for one replica. Its lag is computed from `allReports`. */
 export function statusLine(
   report: ReplicaReport,
-  all: readonly ReplicaReport[],
+  allReports: readonly ReplicaReport[],
   notes = NO_NOTES,
 ): Record<string, unknown> {
   const { id, address, reachable } = report;
-  const line: Record<string, unknown> = { id, address, role: 'unreachable', reachable };
-  for (const field of FIELDS) line[field] = report.status[field] ?? null;
-  line.note = notes.get(id)?.note ?? '';
+  const fields: Record<string, unknown> = { id, address, role: 'unreachable', reachable };
+  for (const field of REQUIRED_FIELDS) fields[field] = report.status[field] ?? null;
+  fields.note = notes.get(id)?.note ?? '';
   for (const field of OPTIONAL_FIELDS)
-    if (report.status[field] !== undefined) line[field] = report.status[field];
-  if (reachable) return { ...line, lag: lagOf(report, all) };
-  return { ...line, role: 'unreachable', lag: notes.get(id)?.lag ?? null, error: report.error };
+    if (report.status[field] !== undefined) fields[field] = report.status[field];
+  if (reachable) return { ...fields, lag: lagOf(report, allReports) };
+  return { ...fields, role: 'unreachable', lag: notes.get(id)?.lag ?? null, error: report.error };
 }
 
 /** Lists which build each replica runs, one line per build. */
@@ -189,8 +191,8 @@ export function findingsText(
   { directory, states }: ProcessStates = UNKNOWN_PROCESSES,
 ): string {
   // Id 0 means that the replica's id is unknown. Leave such replicas out, because the suggested commands need an id.
-  const known = reports.filter(({ id }) => id !== 0);
-  const replicas = known.map(({ id, address, error, status }) => ({
+  const identifiedReports = reports.filter(({ id }) => id !== 0);
+  const replicas = identifiedReports.map(({ id, address, error, status }) => ({
     id,
     address,
     error,
@@ -201,9 +203,10 @@ export function findingsText(
   return findings({ replicas, nowMs })
     .map(({ severity, sentence, command }) => {
       // A suggested `kvctl cluster …` command may need --dir to address this local cluster.
-      const [, words] = /^kvctl cluster (.+)$/.exec(command) ?? [];
-      const typed = words === undefined || directory === '' ? command : clusterCommand(words, directory);
-      const help = typed === '' ? '' : `\n  ${asTyped(typed)}`;
+      const [, subcommand] = /^kvctl cluster (.+)$/.exec(command) ?? [];
+      const suggestedCommand =
+        subcommand === undefined || directory === '' ? command : clusterCommand(subcommand, directory);
+      const help = suggestedCommand === '' ? '' : `\n  ${asTyped(suggestedCommand)}`;
       return `${severity}: ${sentence}${help}\n`;
     })
     .join('');
@@ -213,10 +216,10 @@ export function findingsText(
 function expiryText(reports: readonly ReplicaReport[]): string {
   const lines = reports.flatMap(({ id, status: { tls } }) => {
     if (typeof tls !== 'object' || tls === null) return [];
-    const day = (name: string): string => String(Reflect.get(tls, name)).slice(0, 10);
+    const dateOf = (name: string): string => String(Reflect.get(tls, name)).slice(0, 10);
     const problem = String(Reflect.get(tls, 'problem') ?? '');
-    const text = `replica ${id}: the certificate expires on ${day('certExpires')}, the CA on ${day('caExpires')}`;
-    return [{ at: day('certExpires'), text: `${text}${problem === '' ? '' : `; ${problem}`}\n` }];
+    const text = `replica ${id}: the certificate expires on ${dateOf('certExpires')}, the CA on ${dateOf('caExpires')}`;
+    return [{ at: dateOf('certExpires'), text: `${text}${problem === '' ? '' : `; ${problem}`}\n` }];
   });
   return lines
     .sort((a, b) => a.at.localeCompare(b.at))
@@ -225,20 +228,20 @@ function expiryText(reports: readonly ReplicaReport[]): string {
 }
 
 /**
- * Formats the replicas as one table. If that is wider than `width`, splits it into a table with the columns up to
- * `note` and a table with the id and the numeric columns.
+ * Formats the replicas as one table. If that table is wider than `width`, splits it into one with the columns up to
+ * `note` and one with the id and the numeric columns.
  */
 export function statusText(reports: readonly ReplicaReport[], notes: LeaderNotes, width: number): string {
   const singleTable = statusTable(reports, notes);
   if (widthOf(singleTable) <= width) return singleTable;
   const rows = reports.map((report) => cellsOf(report, reports, notes));
   const identityCells = rows.map((cells) => cells.slice(0, FIRST_NUMERIC_COLUMN));
-  const numbers = rows.map(([id = '', ...cells]) => [id, ...cells.slice(FIRST_NUMERIC_COLUMN - 1)]);
-  const [first = '', ...others] = COLUMN_NAMES;
+  const numericCells = rows.map(([id = '', ...cells]) => [id, ...cells.slice(FIRST_NUMERIC_COLUMN - 1)]);
+  const [idColumn = '', ...otherColumns] = COLUMN_NAMES;
   return [
     fittedTable(COLUMN_NAMES.slice(0, FIRST_NUMERIC_COLUMN), identityCells, width),
     ...(reports.some((report) => report.reachable)
-      ? [tableOf([first, ...others.slice(FIRST_NUMERIC_COLUMN - 1)], numbers).toString()]
+      ? [tableOf([idColumn, ...otherColumns.slice(FIRST_NUMERIC_COLUMN - 1)], numericCells).toString()]
       : []),
   ].join('\n');
 }
@@ -285,19 +288,23 @@ function cellsOf(report: ReplicaReport, reports: readonly ReplicaReport[], notes
 }
 
 /** The number of slots that the replica has not applied, out of those that any replica knows to be chosen. */
-function lagOf(report: ReplicaReport, all: readonly ReplicaReport[]): number {
-  const highest = Math.max(0, ...all.map((other) => numberOf(other, 'chosenThrough')));
-  return Math.max(0, highest - numberOf(report, 'appliedThrough'));
+function lagOf(report: ReplicaReport, allReports: readonly ReplicaReport[]): number {
+  const highestChosen = Math.max(0, ...allReports.map((other) => numberOf(other, 'chosenThrough')));
+  return Math.max(0, highestChosen - numberOf(report, 'appliedThrough'));
 }
 
 /** Builds the `note` column from the replica's own status and the leader's note about it. */
-function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNotes: LeaderNotes): string {
+function noteOf(
+  report: ReplicaReport,
+  allReports: readonly ReplicaReport[],
+  leaderNotes: LeaderNotes,
+): string {
   const leaderNote = leaderNotes.get(report.id)?.note ?? '';
   if (!report.reachable) {
     const addsInformation = leaderNote !== '' && leaderNote !== UNREACHABLE_NOTE;
     return addsInformation ? `${report.error}; ${leaderNote}` : report.error;
   }
-  const notes: string[] = [];
+  const remarks: string[] = [];
   const { down, ready } = report.status;
   const reason = textOf(report, 'reason');
   // Prefer the leader's note to the replica's own `reason`, because the note may also say what is being done about the
@@ -305,13 +312,13 @@ function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNote
   const isStopped = textOf(report, 'role') === 'stopped' && reason !== '';
   if (report.status.applyFailure !== undefined) return `not ready: ${reason}`;
   const explanation = leaderNote === '' || isStopped ? reason : leaderNote;
-  if (ready === false) notes.push(explanation === '' ? 'not ready' : `not ready: ${explanation}`);
-  else if (explanation !== '') notes.push(explanation);
-  if (Array.isArray(down) && down.length > 0) notes.push(`down: ${down.join(', ')}`);
-  if (report.status.roomLeftBytes !== undefined) notes.push(freeSpaceText(report));
+  if (ready === false) remarks.push(explanation === '' ? 'not ready' : `not ready: ${explanation}`);
+  else if (explanation !== '') remarks.push(explanation);
+  if (Array.isArray(down) && down.length > 0) remarks.push(`down: ${down.join(', ')}`);
+  if (report.status.roomLeftBytes !== undefined) remarks.push(freeSpaceText(report));
   // A few slots are always in flight. With more than that, the replica is catching up.
-  if (lagOf(report, all) > LAG_TOLERANCE_SLOTS) notes.push('catching up');
-  return notes.join('; ');
+  if (lagOf(report, allReports) > LAG_TOLERANCE_SLOTS) remarks.push('catching up');
+  return remarks.join('; ');
 }
 
 /**

@@ -38,17 +38,17 @@ export async function readText(file: string, bytesMax: number): Promise<string> 
 }
 
 /**
- * Streams a text file in chunks. `text` converts them to UTF-8 with LF line endings and no byte-order mark, but does
- * not check that they are valid UTF-8. `onBytes` gets the size of each chunk read, for progress bars.
+ * Streams a text file in chunks. `normalizer` converts them to UTF-8 with LF line endings and no byte-order mark, but
+ * does not check that they are valid UTF-8. `onBytes` gets the size of each chunk read, for progress bars.
  */
 export async function* openText(
   file: string,
   onBytes: (bytes: number) => void = () => undefined,
-  text = new TextNormalizer(),
+  normalizer = new TextNormalizer(),
 ): AsyncGenerator<Buffer> {
   const input = await openInput(file);
   try {
-    yield* convert(input, text, onBytes);
+    yield* convert(input, normalizer, onBytes);
   } catch (error) {
     throw toCliError(file, error);
   }
@@ -57,16 +57,16 @@ export async function* openText(
 /** Passes chunks of text through a TextNormalizer. */
 export async function* convert(
   input: AsyncIterable<Buffer>,
-  text = new TextNormalizer(),
+  normalizer = new TextNormalizer(),
   onBytes: (bytes: number) => void = () => undefined,
 ): AsyncGenerator<Buffer> {
   for await (const chunk of input) {
     onBytes(chunk.length);
-    const plain = text.push(chunk);
-    if (plain.length > 0) yield plain;
+    const normalized = normalizer.push(chunk);
+    if (normalized.length > 0) yield normalized;
   }
-  const rest = text.end();
-  if (rest.length > 0) yield rest;
+  const finalBytes = normalizer.end();
+  if (finalBytes.length > 0) yield finalBytes;
 }
 
 function toCliError(file: string, error: unknown): unknown {
@@ -105,24 +105,24 @@ export async function* readLines(
   lineBytesMax: number,
 ): AsyncGenerator<InputLine> {
   // The pieces of the current line, whose line feed (byte 10) has not been read yet.
-  let rest: Buffer[] = [];
-  let restBytes = 0;
+  let pendingPieces: Buffer[] = [];
+  let pendingBytes = 0;
   let line = 0;
   for await (const chunk of input) {
     let start = 0;
     for (let end = chunk.indexOf(10); end >= 0; end = chunk.indexOf(10, start)) {
-      rest.push(chunk.subarray(start, end));
-      yield { line: ++line, bytes: stripCarriageReturn(Buffer.concat(rest)) };
-      rest = [];
-      restBytes = 0;
+      pendingPieces.push(chunk.subarray(start, end));
+      yield { line: ++line, bytes: stripCarriageReturn(Buffer.concat(pendingPieces)) };
+      pendingPieces = [];
+      pendingBytes = 0;
       start = end + 1;
     }
-    rest.push(chunk.subarray(start));
-    restBytes += chunk.length - start;
-    if (restBytes > lineBytesMax)
+    pendingPieces.push(chunk.subarray(start));
+    pendingBytes += chunk.length - start;
+    if (pendingBytes > lineBytesMax)
       throw refused(`line ${line + 1}: longer than the ${lineBytesMax} bytes allowed`);
   }
-  if (restBytes > 0) yield { line: ++line, bytes: stripCarriageReturn(Buffer.concat(rest)) };
+  if (pendingBytes > 0) yield { line: ++line, bytes: stripCarriageReturn(Buffer.concat(pendingPieces)) };
 }
 
 export function nameOf(file: string): string {

@@ -33,8 +33,8 @@ export function findHeader(text: string, separators = ['\t', ';', ',', '|']): He
   let offset = 0;
   // The split result alternates between rows and line endings.
   for (const [index, row] of text.split(/(\r\n?|\n)/, 2 * HEADER_LINES_MAX).entries()) {
-    const separator = separators.find((each) => {
-      const names = row.split(each).map(columnNameOf);
+    const separator = separators.find((candidate) => {
+      const names = row.split(candidate).map(columnNameOf);
       return (
         names.some((name) => /^key(base64)?$/.test(name)) &&
         names.some((name) => /^value(base64)?$/.test(name))
@@ -50,28 +50,37 @@ export function readTable(text: string, encoding: Encoding, separators?: string[
   const header = findHeader(text, separators);
   if (header === undefined)
     return [{ line: 1, problem: 'no header: there must be a row that names the columns key and value' }];
-  const above = text
+  const linesAboveHeader = text
     .slice(0, header.offset)
     .split(/\r\n?|\n/)
     .slice(0, -1);
   // The first line above the header that has real text. Excel's `sep=;` line, which names the separator, is no title.
-  const title = above.findIndex((row) => /[^\s,;|"]/.test(row) && !row.startsWith('sep='));
+  const titleIndex = linesAboveHeader.findIndex((row) => /[^\s,;|"]/.test(row) && !row.startsWith('sep='));
   const notes =
-    title < 0 ? [] : [{ line: title + 1, note: `ignored the text above the header: ${above[title]}` }];
+    titleIndex < 0
+      ? []
+      : [
+          {
+            line: titleIndex + 1,
+            note: `ignored the text above the header: ${linesAboveHeader[titleIndex]}`,
+          },
+        ];
   const rows = splitRows(text, header);
   if (!Array.isArray(rows)) return [rows];
   // The first row is the header.
-  const [{ cells: head } = { cells: [] }, ...rest] = rows;
+  const [{ cells: headerCells } = { cells: [] }, ...dataRows] = rows;
   const { line, separator } = header;
-  const names = head.map((cell) => cell.text.trim());
+  const names = headerCells.map((cell) => cell.text.trim());
   const columns = names.map((name) => FIELDS.find((field) => field.toLowerCase() === columnNameOf(name)));
   const duplicate = FIELDS.find((name) => columns.indexOf(name) !== columns.lastIndexOf(name));
   if (duplicate !== undefined) return [{ line, problem: `two columns are called ${duplicate}` }];
-  const others = names.filter((name, index) => columns[index] === undefined && name !== '');
-  if (others.length > 0) notes.push({ line, note: `ignored other columns: ${others.join(', ')}` });
+  const ignoredNames = names.filter((name, index) => columns[index] === undefined && name !== '');
+  if (ignoredNames.length > 0)
+    notes.push({ line, note: `ignored other columns: ${ignoredNames.join(', ')}` });
   // If the header has spaces around its names, spaces in the rows may also be only for alignment.
-  if (head.some(({ hasOuterSpaces }) => hasOuterSpaces)) notes.push(...noteOnSpaces(rest, columns));
-  return [...notes, ...rest.flatMap((row) => readRow(row, columns, separator, encoding))];
+  if (headerCells.some(({ hasOuterSpaces }) => hasOuterSpaces))
+    notes.push(...noteOnSpaces(dataRows, columns));
+  return [...notes, ...dataRows.flatMap((row) => readRow(row, columns, separator, encoding))];
 }
 
 /** The field of each column, or undefined for an ignored column. */
@@ -97,25 +106,25 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
   const bytes = Buffer.from(text.slice(offset));
   let cells: Cell[] = [];
   // The offset in `bytes` at which the next cell begins.
-  let start = 0;
+  let cellStart = 0;
   // The line where the next row begins.
   let nextRowLine = line;
   // csv-parse is set to skip empty lines, which is much faster than reading them as rows. It reports only their
-  // running total. skipEmptyLines() advances `start` and `nextRowLine` past the empty lines that are new since its last
-  // call.
-  let skipped = 0;
-  const skipEmptyLines = (total: number): void => {
-    for (; skipped < total; skipped++, nextRowLine++) {
-      while (start < bytes.length && bytes[start] !== CR && bytes[start] !== LF) start++;
-      start += bytes[start] === CR && bytes[start + 1] === LF ? 2 : 1;
+  // running total. skipEmptyLines() advances `cellStart` and `nextRowLine` past the empty lines that are new since its
+  // last call.
+  let skippedLineCount = 0;
+  const skipEmptyLines = (emptyLineCount: number): void => {
+    for (; skippedLineCount < emptyLineCount; skippedLineCount++, nextRowLine++) {
+      while (cellStart < bytes.length && bytes[cellStart] !== CR && bytes[cellStart] !== LF) cellStart++;
+      cellStart += bytes[cellStart] === CR && bytes[cellStart + 1] === LF ? 2 : 1;
     }
   };
   // csv-parse trims either all cells or none, but only whitespace around quotes should go. So let it trim all, and
   // reread each unquoted cell from `bytes` to recover its whitespace.
   const onCell = (trimmed: string, { bytes: cellEnd, quoting, empty_lines }: InfoField): string => {
     skipEmptyLines(empty_lines);
-    const cell = quoting ? trimmed : bytes.toString('utf8', start, cellEnd);
-    start = cellEnd + (bytes[cellEnd] === CR && bytes[cellEnd + 1] === LF ? 2 : 1);
+    const cell = quoting ? trimmed : bytes.toString('utf8', cellStart, cellEnd);
+    cellStart = cellEnd + (bytes[cellEnd] === CR && bytes[cellEnd + 1] === LF ? 2 : 1);
     cells.push({ text: cell, isBlank: trimmed === '', hasOuterSpaces: cell !== trimmed });
     return trimmed;
   };
@@ -164,9 +173,9 @@ function noteOnSpaces(rows: readonly Row[], columns: Columns): LineNote[] {
 
 function readRow({ line, cells }: Row, columns: Columns, separator: string, encoding: Encoding): LoadItem[] {
   // The number of cells, not counting blank ones at the end.
-  const filled = cells.findLastIndex(({ isBlank }) => !isBlank) + 1;
-  if (filled === 0) return [];
-  if (filled > columns.length)
+  const filledCellCount = cells.findLastIndex(({ isBlank }) => !isBlank) + 1;
+  if (filledCellCount === 0) return [];
+  if (filledCellCount > columns.length)
     return [
       {
         line,
@@ -186,9 +195,10 @@ function readRow({ line, cells }: Row, columns: Columns, separator: string, enco
   const problem = typographicQuotes(key.trim());
   if (problem !== '') return [{ line, problem }];
   const entry = readEntry(fields, line, encoding);
-  const number = fields['value']?.trim() ?? '';
-  if (!SCIENTIFIC_NOTATION.test(number)) return [entry, ...noteOnEdgeSpace(key, fields['value'] ?? '', line)];
-  return [entry, { line, note: `${number} looks like a number that a spreadsheet has shortened` }];
+  const trimmedValue = fields['value']?.trim() ?? '';
+  if (!SCIENTIFIC_NOTATION.test(trimmedValue))
+    return [entry, ...noteOnEdgeSpace(key, fields['value'] ?? '', line)];
+  return [entry, { line, note: `${trimmedValue} looks like a number that a spreadsheet has shortened` }];
 }
 
 /** Normalizes a header cell to a column name: without spaces and quotes around it, in lower case. */

@@ -12,7 +12,7 @@ import type { Encoding } from '../io/bytes.js';
 import { firstContentLine, lineEndsIn, type LoadItem, readEntry, typographicQuotes } from './entry.js';
 import { edgeSpace, spaceProblem } from './paste-errors.js';
 
-/** Matches up to the equals sign. The group is the name. */
+/** Matches up to the equals sign, and captures the name. Like the next two patterns, it matches only at `lastIndex`. */
 const NAME = /[ \t]*(?:export[ \t]+)?([^\s=#'"`]+)[ \t]*=/y;
 const OPENING_QUOTE = /[ \t]*['"`]/y;
 const REST_OF_LINE = /[^\r\n]*/y;
@@ -55,37 +55,43 @@ function readStatement(
   line: number,
   encoding: Encoding,
 ): { end: number; items: LoadItem[] } {
-  const row = restOfLine(text, start);
-  const end = start + row.length;
-  if (/^\s*(#|$)/.test(row)) return { end, items: [] };
+  const firstLine = restOfLine(text, start);
+  const end = start + firstLine.length;
+  if (/^\s*(#|$)/.test(firstLine)) return { end, items: [] };
   NAME.lastIndex = start;
   const key = NAME.exec(text)?.[1];
   if (key === undefined) return { end, items: [{ line, problem: 'not NAME=value' }] };
   // An unusual space at either end of the name would become an invisible part of the key.
-  const hidden = edgeSpace(key);
-  if (hidden !== undefined) return { end, items: [{ line, problem: spaceProblem(hidden) }] };
+  const edgeCharacter = edgeSpace(key);
+  if (edgeCharacter !== undefined) return { end, items: [{ line, problem: spaceProblem(edgeCharacter) }] };
   OPENING_QUOTE.lastIndex = NAME.lastIndex;
   if (!OPENING_QUOTE.test(text))
     return { end, items: readUnquoted(key, text.slice(NAME.lastIndex, end), line, encoding) };
-  const opening = OPENING_QUOTE.lastIndex - 1;
-  const closing = closingQuote(text, opening);
-  const rest = closing < 0 ? undefined : restOfLine(text, closing + 1);
-  if (rest === undefined || !AFTER_QUOTE.test(rest))
+  const openingQuoteAt = OPENING_QUOTE.lastIndex - 1;
+  const closingQuoteAt = closingQuote(text, openingQuoteAt);
+  const afterQuote = closingQuoteAt < 0 ? undefined : restOfLine(text, closingQuoteAt + 1);
+  if (afterQuote === undefined || !AFTER_QUOTE.test(afterQuote))
     return { end, items: [{ line, problem: 'a quote is not closed, or something follows it' }] };
-  const value = unquoted(text.slice(opening + 1, closing), text.charAt(opening));
-  return { end: closing + 1 + rest.length, items: [readEntry({ key, value }, line, encoding, key)] };
+  const value = unquoted(text.slice(openingQuoteAt + 1, closingQuoteAt), text.charAt(openingQuoteAt));
+  return {
+    end: closingQuoteAt + 1 + afterQuote.length,
+    items: [readEntry({ key, value }, line, encoding, key)],
+  };
 }
 
-function readUnquoted(key: string, rest: string, line: number, encoding: Encoding): LoadItem[] {
-  const comment = rest.search(/[ \t]#/);
-  const written = comment < 0 ? rest : rest.slice(0, comment);
-  const value = written.trim();
-  const hiding = HIDDEN_SYNTAX.exec(written);
-  const problem = hiding === null ? typographicQuotes(value) : spaceProblem(hiding[1] ?? hiding[2] ?? '');
+function readUnquoted(key: string, afterEquals: string, line: number, encoding: Encoding): LoadItem[] {
+  const commentAt = afterEquals.search(/[ \t]#/);
+  const rawValue = commentAt < 0 ? afterEquals : afterEquals.slice(0, commentAt);
+  const value = rawValue.trim();
+  const hiddenSyntaxMatch = HIDDEN_SYNTAX.exec(rawValue);
+  const problem =
+    hiddenSyntaxMatch === null
+      ? typographicQuotes(value)
+      : spaceProblem(hiddenSyntaxMatch[1] ?? hiddenSyntaxMatch[2] ?? '');
   if (problem !== '') return [{ line, problem }];
   const items = [readEntry({ key, value }, line, encoding, key)];
   // Warn if trim() removed an unusual space from around the value.
-  const space = UNUSUAL_SPACE.exec(written.replace(value, ''))?.[0];
+  const space = UNUSUAL_SPACE.exec(rawValue.replace(value, ''))?.[0];
   if (space !== undefined) items.push({ line, note: `${describeSpace(space)} was read as a space` });
   if (LIKE_PROPERTIES.test(value))
     items.push({ line, note: 'its backslashes are stored; --format properties reads them as Java does' });
@@ -98,26 +104,26 @@ function restOfLine(text: string, at: number): string {
 }
 
 /** Returns -1 when the quote is not closed. A backslash escapes only between double quotes. */
-function closingQuote(text: string, opening: number): number {
-  const quote = text.charAt(opening);
-  if (quote === '`') return text.indexOf(quote, opening + 1);
+function closingQuote(text: string, openingQuoteAt: number): number {
+  const quote = text.charAt(openingQuoteAt);
+  if (quote === '`') return text.indexOf(quote, openingQuoteAt + 1);
   if (quote === "'") {
-    APOSTROPHE_OR_QUOTE.lastIndex = opening + 1;
+    APOSTROPHE_OR_QUOTE.lastIndex = openingQuoteAt + 1;
     for (const match of text.matchAll(APOSTROPHE_OR_QUOTE)) if (match[0] === quote) return match.index;
     return -1;
   }
-  for (let at = opening + 1; at < text.length; at++) {
+  for (let at = openingQuoteAt + 1; at < text.length; at++) {
     if (text[at] === '"') return at;
     if (text[at] === '\\') at++;
   }
   return -1;
 }
 
-function unquoted(written: string, quote: string): string {
-  if (quote === '"') return written.replace(ESCAPE, unescaped);
-  return quote === "'" ? written.replace(APOSTROPHE, "'") : written;
+function unquoted(rawValue: string, quote: string): string {
+  if (quote === '"') return rawValue.replace(ESCAPE, unescaped);
+  return quote === "'" ? rawValue.replace(APOSTROPHE, "'") : rawValue;
 }
 
-function unescaped(_: string, c: string): string {
-  return c === 'n' ? '\n' : c === 'r' ? '\r' : c;
+function unescaped(_: string, character: string): string {
+  return character === 'n' ? '\n' : character === 'r' ? '\r' : character;
 }

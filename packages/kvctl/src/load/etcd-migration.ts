@@ -102,23 +102,24 @@ export class EtcdMigration {
     const { prefix, onPage } = this.options;
     let from: Uint8Array = prefix;
     let limit = FIRST_PAGE_KEYS;
-    let seen = 0;
+    let keysSeen = 0;
     for (;;) {
       const { entries, count, revision } = await this.etcd.range(prefix, from, limit, this.revision);
       if (this.revision === '0') this.revision = revision;
       const last = entries.at(-1);
-      const isEnd = last === undefined || entries.length >= count;
+      const isLastPage = last === undefined || entries.length >= count;
       // Appending a zero byte gives the smallest key after the page. `count` is the number of keys from `from` on.
-      const next = last === undefined ? from : Buffer.concat([last.key, Buffer.of(0)]);
-      yield await this.differencesIn(entries, from, isEnd ? null : next);
-      seen += entries.length;
-      onPage?.(seen, seen + count - entries.length);
-      if (isEnd) break;
-      from = next;
-      const bytes = entries.reduce((sum, { key, value }) => sum + key.length + value.length, 1);
-      limit = Math.max(1, Math.min(PAGE_KEYS_MAX, Math.ceil((entries.length * PAGE_BYTES) / bytes)));
+      const nextFrom = last === undefined ? from : Buffer.concat([last.key, Buffer.of(0)]);
+      yield await this.differencesIn(entries, from, isLastPage ? null : nextFrom);
+      keysSeen += entries.length;
+      onPage?.(keysSeen, keysSeen + count - entries.length);
+      if (isLastPage) break;
+      from = nextFrom;
+      // Size the next page for about PAGE_BYTES. The sum starts at 1, so that it is never a zero divisor.
+      const pageBytes = entries.reduce((sum, { key, value }) => sum + key.length + value.length, 1);
+      limit = Math.max(1, Math.min(PAGE_KEYS_MAX, Math.ceil((entries.length * PAGE_BYTES) / pageBytes)));
     }
-    this.keys = seen;
+    this.keys = keysSeen;
   }
 
   /**
@@ -131,13 +132,13 @@ export class EtcdMigration {
       ...(to === null ? { prefix, from } : { from, to }),
       timeoutMs: requestOptions.timeoutMs,
     };
-    for await (const entry of this.client.scan(range)) kvdEntries.set(idOf(entry.keyBytes), entry);
+    for await (const entry of this.client.scan(range)) kvdEntries.set(keyStringOf(entry.keyBytes), entry);
     const missing = entries.filter((entry) => {
-      const name = idOf(entry.key);
-      const found = kvdEntries.get(name);
-      kvdEntries.delete(name);
-      if (found === undefined || found.lease !== leaseNumber(entry.lease)) return true;
-      return Buffer.compare(found.value, entry.value) !== 0;
+      const keyString = keyStringOf(entry.key);
+      const kvdEntry = kvdEntries.get(keyString);
+      kvdEntries.delete(keyString);
+      if (kvdEntry === undefined || kvdEntry.lease !== leaseNumber(entry.lease)) return true;
+      return Buffer.compare(kvdEntry.value, entry.value) !== 0;
     });
     return { missing, extra: [...kvdEntries.values()] };
   }
@@ -181,19 +182,20 @@ export class EtcdMigration {
 
   /** Grants a lease with the same id and its remaining TTL. Returns false if it has expired in etcd. */
   private migrateLease(id: bigint): Promise<boolean> {
-    const known = this.leaseIsAlive.get(id) ?? this.grant(id);
-    this.leaseIsAlive.set(id, known);
-    return known;
+    const isAlive = this.leaseIsAlive.get(id) ?? this.grant(id);
+    this.leaseIsAlive.set(id, isAlive);
+    return isAlive;
   }
 
   private async grant(id: bigint): Promise<boolean> {
     const lease = await this.etcd.lease(id);
     if (lease === null) return false;
-    const other = this.etcdIdByLeaseNumber.get(leaseNumber(id)) ?? id;
-    if (other !== id) {
-      const both = `${other.toString(16)} and ${id.toString(16)}`;
+    // The etcd lease that already has this lease number in kvd, if there is one.
+    const ownerId = this.etcdIdByLeaseNumber.get(leaseNumber(id)) ?? id;
+    if (ownerId !== id) {
+      const bothIds = `${ownerId.toString(16)} and ${id.toString(16)}`;
       throw refused(
-        `kvd cannot tell the leases ${both} apart: revoke one of them in etcd, then run this again`,
+        `kvd cannot tell the leases ${bothIds} apart: revoke one of them in etcd, then run this again`,
       );
     }
     this.etcdIdByLeaseNumber.set(leaseNumber(id), id);
@@ -202,6 +204,7 @@ export class EtcdMigration {
       this.leases += 1;
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;
+      // "Level" is the cluster version.
       if (error.code === 'KVD_LEVEL_TOO_LOW')
         throw refused(`leases cannot be migrated while a member runs an older version: ${error.message}`);
       // The lease already exists if this run or an earlier one has granted it.
@@ -215,4 +218,4 @@ const isTooLarge = ({ key, value }: EtcdEntry): boolean =>
   key.length > KEY_BYTES_MAX || value.length > VALUE_BYTES_MAX;
 
 /** Converts a key to a string without loss, for use as a Map key. */
-const idOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
+const keyStringOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');

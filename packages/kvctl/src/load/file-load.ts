@@ -38,11 +38,11 @@ export class FileLoad {
   /** Skipped: keys in the wait queue of a lock or an election. A KeySample keeps a count and a few examples. */
   private readonly lockQueueKeys = new KeySample();
   /** Skipped: entries that had a lease, if no new one was given. */
-  private readonly leased = new KeySample();
+  private readonly leasedKeys = new KeySample();
   private readonly notes: string[] = [];
   private noteCount = 0;
   /** The line on which each key was last seen, to report duplicates. */
-  private readonly lines = new Map<string, number>();
+  private readonly lineByKey = new Map<string, number>();
 
   constructor(
     private readonly file: string,
@@ -51,7 +51,7 @@ export class FileLoad {
 
   /** The number of entries that were skipped. */
   get skippedCount(): number {
-    return this.lockQueueKeys.count + this.leased.count;
+    return this.lockQueueKeys.count + this.leasedKeys.count;
   }
 
   /** The command line that produces the same keys again. */
@@ -68,20 +68,20 @@ export class FileLoad {
    */
   async run(client: KvdClient, onBytes?: (bytes: number) => void): Promise<void> {
     const { file, options } = this;
-    const { lease, under = '', encoding = 'text', stop, note } = options;
-    // `name` is the --under prefix. A slash is added unless it is empty or already ends in one.
-    const name = parseBytes(under, encoding);
-    const prefixParts = name.length === 0 || name.at(-1) === SLASH[0] ? [name] : [name, SLASH];
+    const { lease, under = '', encoding = 'text', stop, note: reasonOption } = options;
+    // A slash is added to the --under prefix, unless the prefix is empty or already ends in one.
+    const prefix = parseBytes(under, encoding);
+    const prefixParts = prefix.length === 0 || prefix.at(-1) === SLASH[0] ? [prefix] : [prefix, SLASH];
     const validate = ({ key, value, isLeased }: LoadEntry): void => {
       if (isLockQueueKey(key) || (isLeased && lease === undefined)) return;
-      if (key.length === 0 && name.length === 0)
+      if (key.length === 0 && prefix.length === 0)
         throw new KvdError('KVD_BAD_REQUEST', 'the name is empty, but a key has at least one byte');
       checkKey(Buffer.concat([...prefixParts, key]));
       checkValue(value);
     };
     const puts = new PutWindow(client);
     // The first entry that could not be parsed. The reader yields three kinds of item: bad entries, notes and entries.
-    let bad: PutWindow['failure'] = null;
+    let parseFailure: PutWindow['failure'] = null;
     try {
       // The normalizer converts the file to UTF-8; `true` keeps its line endings.
       for await (const item of readEntries(openText(file, onBytes, new TextNormalizer(true)), {
@@ -91,43 +91,43 @@ export class FileLoad {
       })) {
         stop?.throwIfAborted();
         const { line } = item;
-        if (isBadEntry(item)) bad = { line, error: errorOf(item) };
+        if (isBadEntry(item)) parseFailure = { line, error: errorOf(item) };
         else if ('note' in item) this.note(line, item.note);
         else if (isLockQueueKey(item.key)) this.lockQueueKeys.add(item.key);
-        else if (item.isLeased && lease === undefined) this.leased.add(item.key);
+        else if (item.isLeased && lease === undefined) this.leasedKeys.add(item.key);
         else {
           const key = Buffer.concat([...prefixParts, item.key]);
           this.checkDuplicate(key, line);
-          await puts.put({ ...item, key }, { ...note, ...(item.isLeased && defined({ lease })) });
+          await puts.put({ ...item, key }, { ...reasonOption, ...(item.isLeased && defined({ lease })) });
         }
-        if ((puts.failure ?? bad) !== null) break;
+        if ((puts.failure ?? parseFailure) !== null) break;
       }
     } finally {
       await puts.idle();
       this.loaded = puts.stored;
     }
     // A failed put is always on an earlier line than an entry that could not be parsed.
-    const stopped = puts.failure ?? bad;
-    if (stopped === null) return;
-    const { line, error } = stopped;
-    const stored = this.loaded === 1 ? '1 entry is' : `${this.loaded} entries are`;
+    const firstFailure = puts.failure ?? parseFailure;
+    if (firstFailure === null) return;
+    const { line, error } = firstFailure;
+    const storedText = this.loaded === 1 ? '1 entry is' : `${this.loaded} entries are`;
     const advice =
       this.loaded === 0
         ? 'Nothing is stored.'
-        : `${stored} stored; fix the line, then resume with: ${this.commandLine} --from-line ${line}`;
+        : `${storedText} stored; fix the line, then resume with: ${this.commandLine} --from-line ${line}`;
     if (error instanceof Error) error.message = `${nameOf(file)}: line ${line}: ${error.message}. ${advice}`;
     throw error;
   }
 
   /** Yields notes on how the input was interpreted, what was skipped, and how to load the skipped entries. */
   *notices(): Generator<string> {
-    const { notes, lockQueueKeys, leased } = this;
+    const { notes, lockQueueKeys, leasedKeys } = this;
     yield* notes;
     if (this.noteCount > NOTES_MAX) yield `… and ${this.noteCount - NOTES_MAX} more such lines`;
     if (lockQueueKeys.count > 0)
       yield `skipped, because only the owner of a lock or an election can use them: ${lockQueueKeys.text}`;
-    if (leased.count > 0)
-      yield `skipped, because they had a lease: ${leased.text}; to load them with a new lease: ${this.commandLine} --lease "$(kvctl lease grant SECONDS)"`;
+    if (leasedKeys.count > 0)
+      yield `skipped, because they had a lease: ${leasedKeys.text}; to load them with a new lease: ${this.commandLine} --lease "$(kvctl lease grant SECONDS)"`;
   }
 
   private note(line: number, text: string): void {
@@ -137,11 +137,12 @@ export class FileLoad {
 
   /** Adds a note when the file has the key twice. */
   private checkDuplicate(key: Buffer, line: number): void {
-    const name = key.toString('latin1');
-    const before = this.lines.get(name);
-    if (before !== undefined)
-      this.note(line, `${printable(key)} is a duplicate: this value replaces that of line ${before}`);
-    if (before !== undefined || this.lines.size < KEYS_REMEMBERED_MAX) this.lines.set(name, line);
+    const keyString = key.toString('latin1');
+    const earlierLine = this.lineByKey.get(keyString);
+    if (earlierLine !== undefined)
+      this.note(line, `${printable(key)} is a duplicate: this value replaces that of line ${earlierLine}`);
+    if (earlierLine !== undefined || this.lineByKey.size < KEYS_REMEMBERED_MAX)
+      this.lineByKey.set(keyString, line);
   }
 }
 

@@ -11,7 +11,7 @@ import type { SettingsFlattener } from './settings.js';
 
 const SECTION = /^\[([^[\]]+)\]\s*(?:[;#].*)?$/s;
 /** A name without a value, such as MySQL's skip-networking. */
-const FLAG = /^[\w.-]+$/;
+const VALUELESS_NAME = /^[\w.-]+$/;
 const QUOTED = /^(?:"([^"]*)"|'([^']*)')\s*(?:[;#].*)?$/s;
 /**
  * Matches double quotes inside a value, as in git's --format="%h ; %s". An inch mark, as in 5", does not open a quote.
@@ -40,37 +40,44 @@ interface OpenSetting {
   readonly notes: LineNote[];
 }
 
-/** @throws TextError for a line that is neither a section, a setting, a continuation nor a comment */
+/**
+ * Adds each setting (a name with its value) of `text` to `settings`, which turns it into a key.
+ * @throws TextError for a line that is neither a section, a setting, a continuation nor a comment
+ */
 export function readIni(text: string, settings: SettingsFlattener): void {
   let section: readonly string[] = [];
-  let open: OpenSetting | undefined;
-  let blankRows = 0;
-  for (const [index, row] of text.split('\n').entries()) {
+  let openSetting: OpenSetting | undefined;
+  let blankLineCount = 0;
+  for (const [index, rawLine] of text.split('\n').entries()) {
     const line = index + 1;
-    const content = row.trim();
-    if (content === '') blankRows++;
+    const content = rawLine.trim();
+    if (content === '') blankLineCount++;
     if (/^([;#]|$)/.test(content)) continue;
-    const indent = row.search(/\S/);
+    const indent = rawLine.search(/\S/);
     // The setting that this line might continue: it has a value, and is indented less than this line.
-    const above = open?.delimiter !== undefined && indent > open.indent ? open : undefined;
-    if (above !== undefined && isContinuation(content, above)) {
+    const continuable =
+      openSetting?.delimiter !== undefined && indent > openSetting.indent ? openSetting : undefined;
+    if (continuable !== undefined && isContinuation(content, continuable)) {
       // As in Python's configparser, blank lines inside a value belong to it, and those after it do not.
-      above.rows.push('\n'.repeat(blankRows) + content);
-      above.notes.push({ line, note: `it is indented, so it continues the value of ${nameOf(above)}` });
+      continuable.rows.push('\n'.repeat(blankLineCount) + content);
+      continuable.notes.push({
+        line,
+        note: `it is indented, so it continues the value of ${nameOf(continuable)}`,
+      });
     } else {
-      if (open !== undefined) finish(open, settings);
-      if (above !== undefined)
+      if (openSetting !== undefined) emitSetting(openSetting, settings);
+      if (continuable !== undefined)
         settings.note(
           line,
-          `it is indented, but does not continue the value of ${nameOf(above)}; for that, begin the value on a line of its own`,
+          `it is indented, but does not continue the value of ${nameOf(continuable)}; for that, begin the value on a line of its own`,
         );
       const header = readSection(content);
       section = header ?? section;
-      open = header === undefined ? readSetting(content, line, indent, section) : undefined;
+      openSetting = header === undefined ? readSetting(content, line, indent, section) : undefined;
     }
-    blankRows = 0;
+    blankLineCount = 0;
   }
-  if (open !== undefined) finish(open, settings);
+  if (openSetting !== undefined) emitSetting(openSetting, settings);
 }
 
 /**
@@ -78,16 +85,16 @@ export function readIni(text: string, settings: SettingsFlattener): void {
  * therefore independent only if it looks like a setting or a section, and the value above it looks complete.
  */
 function isContinuation(content: string, { rows, delimiter }: OpenSetting): boolean {
-  const [first = ''] = rows;
+  const [firstValueLine = ''] = rows;
   // A value that already spans lines, or that has not begun yet, is not complete.
-  if (rows.length > 1 || first === '') return true;
+  if (rows.length > 1 || firstValueLine === '') return true;
   if (SECTION.test(content)) return false;
   const start = content.slice(0, LOOKAHEAD_LENGTH);
   const ownDelimiter = LIKE_SPACED_SETTING.test(start) ? '=' : LIKE_SETTING.exec(start)?.[1];
   // Even a line that looks like a setting is a continuation in two cases. Either the value above is itself an
   // assignment, as in tox's `setenv = A=1`, or the line has a colon where the setting above has `=`, which suggests
   // prose.
-  const isAssignment = LIKE_SETTING.test(first.slice(0, LOOKAHEAD_LENGTH));
+  const isAssignment = LIKE_SETTING.test(firstValueLine.slice(0, LOOKAHEAD_LENGTH));
   return ownDelimiter === undefined || isAssignment || (ownDelimiter === ':' && delimiter === '=');
 }
 
@@ -95,49 +102,49 @@ function isContinuation(content: string, { rows, delimiter }: OpenSetting): bool
 function readSection(content: string): string[] | undefined {
   const name = SECTION.exec(content)?.[1]?.trim();
   if (!name) return undefined;
-  const quote = name.search(/\s"/);
-  if (quote < 0 || quote + 2 === name.length || !name.endsWith('"')) return [name];
-  return [name.slice(0, quote).trim(), name.slice(quote + 2, -1)].filter(Boolean);
+  const quoteAt = name.search(/\s"/);
+  if (quoteAt < 0 || quoteAt + 2 === name.length || !name.endsWith('"')) return [name];
+  return [name.slice(0, quoteAt).trim(), name.slice(quoteAt + 2, -1)].filter(Boolean);
 }
 
 function readSetting(content: string, line: number, indent: number, section: readonly string[]): OpenSetting {
-  const at = content.search(/[=:]/);
-  const isFlag = section.length > 0 && FLAG.test(content);
-  if (!isFlag && (at <= 0 || content.startsWith('[')))
+  const delimiterAt = content.search(/[=:]/);
+  const isValueless = section.length > 0 && VALUELESS_NAME.test(content);
+  if (!isValueless && (delimiterAt <= 0 || content.startsWith('[')))
     throw new TextError('not [section], NAME = value or NAME: value', line);
-  const name = isFlag ? content : content.slice(0, at).trim();
-  const written = isFlag ? '' : content.slice(at + 1).trim();
+  const name = isValueless ? content : content.slice(0, delimiterAt).trim();
+  const rawValue = isValueless ? '' : content.slice(delimiterAt + 1).trim();
   // Reject copy-and-paste errors: a zero-width space at the edge of the name, or typographic quotes in the value.
-  const hidden = ZERO_WIDTH_SPACE.exec(edgeSpace(name) ?? '')?.[0];
-  const problem = hidden === undefined ? typographicQuotes(written) : spaceProblem(hidden);
+  const zeroWidthSpace = ZERO_WIDTH_SPACE.exec(edgeSpace(name) ?? '')?.[0];
+  const problem = zeroWidthSpace === undefined ? typographicQuotes(rawValue) : spaceProblem(zeroWidthSpace);
   if (problem !== '') throw new TextError(problem, line);
   const notes: LineNote[] = [];
-  if (isFlag) notes.push({ line, note: `${shortened(name)} has no value, and is stored empty` });
-  const space = UNUSUAL_SPACE.exec(content.slice(name.length, content.length - written.length))?.[0];
+  if (isValueless) notes.push({ line, note: `${shortened(name)} has no value, and is stored empty` });
+  const space = UNUSUAL_SPACE.exec(content.slice(name.length, content.length - rawValue.length))?.[0];
   if (space !== undefined) notes.push({ line, note: `${describeSpace(space)} was read as a space` });
-  const value = withoutComment(written, line, notes);
+  const value = withoutComment(rawValue, line, notes);
   if (value.endsWith('\\'))
     notes.push({ line, note: 'the backslash at its end is stored; only indentation continues a value' });
-  return { line, indent, path: [...section, name], delimiter: content[at], rows: [value], notes };
+  return { line, indent, path: [...section, name], delimiter: content[delimiterAt], rows: [value], notes };
 }
 
-function withoutComment(written: string, line: number, notes: LineNote[]): string {
-  if (QUOTED.test(written)) return written.slice(0, written.indexOf(written.charAt(0), 1) + 1);
+function withoutComment(rawValue: string, line: number, notes: LineNote[]): string {
+  if (QUOTED.test(rawValue)) return rawValue.slice(0, rawValue.indexOf(rawValue.charAt(0), 1) + 1);
   // Mask the quoted parts, keeping their length, so that a ; or # inside quotes is not taken for a comment.
-  const comment = COMMENT.exec(written.replace(QUOTED_PART, (part) => '"'.repeat(part.length)));
-  if (comment === null) return written;
-  const shown = shortened(written.slice(comment.index).trim());
+  const comment = COMMENT.exec(rawValue.replace(QUOTED_PART, (part) => '"'.repeat(part.length)));
+  if (comment === null) return rawValue;
+  const shown = shortened(rawValue.slice(comment.index).trim());
   notes.push({ line, note: `ignored the comment '${shown}'; in quotes it is part of the value` });
-  return written.slice(0, comment.index).trim();
+  return rawValue.slice(0, comment.index).trim();
 }
 
 /** Emits a complete setting and its notes, in line order. A single-line value loses its surrounding quotes. */
-function finish({ line, path, rows, notes }: OpenSetting, settings: SettingsFlattener): void {
+function emitSetting({ line, path, rows, notes }: OpenSetting, settings: SettingsFlattener): void {
   const text = rows.join('\n').trimStart();
   const quoted = rows.length === 1 ? QUOTED.exec(text) : null;
-  for (const each of notes) if (each.line === line) settings.note(line, each.note);
+  for (const lineNote of notes) if (lineNote.line === line) settings.note(line, lineNote.note);
   settings.add({ line, path, text: quoted?.[1] ?? quoted?.[2] ?? text });
-  for (const each of notes) if (each.line > line) settings.note(each.line, each.note);
+  for (const lineNote of notes) if (lineNote.line > line) settings.note(lineNote.line, lineNote.note);
 }
 
 function nameOf({ path }: OpenSetting): string {

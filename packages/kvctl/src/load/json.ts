@@ -59,13 +59,16 @@ export function isEntryLine(text: string): boolean {
 
 /** Identifies the program that wrote an entry by the fields that only it writes. */
 function exportFormatOf(fields: JsonFields): LoadFormat {
-  const has = (...names: string[]): boolean => names.every((name) => name in fields);
-  if (has('key', 'create_revision', 'mod_revision')) return 'etcd';
-  return has('key', 'flags') || has('Key', 'Flags') ? 'consul' : 'json';
+  const hasFields = (...names: string[]): boolean => names.every((name) => name in fields);
+  if (hasFields('key', 'create_revision', 'mod_revision')) return 'etcd';
+  return hasFields('key', 'flags') || hasFields('Key', 'Flags') ? 'consul' : 'json';
 }
 
 /**
- * @param format auto, json, etcd or consul
+ * Parses a whole file. Each top-level JSON value in it is a document.
+ *
+ * @param format `etcd` and `consul` read entries as those programs export them, and `auto` decides that for each entry.
+ *   `json` recognizes neither export, and reads as settings an object or array that has no entry.
  * @throws TextError if the text is not JSON
  */
 export function readJson(text: string, format: LoadFormat, encoding: Encoding): LoadItem[] {
@@ -74,16 +77,16 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
   const settings = new SettingsFlattener(encoding, text.length);
   /** The value of each etcd entry. etcdctl omits empty values; if all are missing, the export had only keys. */
   const etcdValues: unknown[] = [];
-  const sourceOf = ({ start, end }: JsonNode): string => text.slice(start, end);
+  const rawTextOf = ({ start, end }: JsonNode): string => text.slice(start, end);
   const textOf = (node: JsonNode): string | null =>
-    node.type === 'string' ? node.text : sourceOf(node) === 'null' ? null : sourceOf(node);
+    node.type === 'string' ? node.text : rawTextOf(node) === 'null' ? null : rawTextOf(node);
 
-  function addEntry(node: JsonNode, writer = format): void {
+  function addEntry(node: JsonNode, exportFormat = format): void {
     const line = reader.lineAt(node.start);
-    const fields = JSON.parse(sourceOf(node)) as JsonFields;
+    const fields = JSON.parse(rawTextOf(node)) as JsonFields;
     if (node.type !== 'object') return void items.push(entryOf(fields, line, encoding));
     const { key = fields['Key'], value, lease } = fields;
-    switch (writer === 'auto' ? exportFormatOf(fields) : writer) {
+    switch (exportFormat === 'auto' ? exportFormatOf(fields) : exportFormat) {
       case 'etcd':
         etcdValues.push(value);
         items.push(readEntry({ keyBase64: key, valueBase64: value ?? '', lease }, line, 'text'));
@@ -92,20 +95,23 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
         items.push(readEntry({ key, valueBase64: value ?? fields['Value'] ?? '' }, line, 'text'));
         break;
       default: {
-        const valueNode = find(node, /^value$/);
+        const valueNode = findMember(node, /^value$/);
         items.push(readEntry({ ...fields, value: valueNode && textOf(valueNode) }, line, encoding));
       }
     }
   }
 
-  /** `document` identifies the top-level document, to detect conflicts. `start` is the offset that gives the line. */
+  /**
+   * Adds every leaf below `node` as a setting. `document` is the offset of the top-level document, or undefined to skip
+   * the check for conflicts between documents. `start` is the offset whose line is reported for the setting.
+   */
   function addSettings(node: JsonNode, path: Path, document: number | undefined, start = node.start): void {
     if (node.type === 'object' && node.members.length > 0) {
       // As with JSON.parse, the last member with a given name completely replaces earlier ones.
-      const last = new Map(node.members.map((member) => [member.name, member]));
+      const lastMemberByName = new Map(node.members.map((member) => [member.name, member]));
       for (const member of node.members) {
         const { name, value, start: nameAt } = member;
-        if (last.get(name) === member) addSettings(value, [...path, name], document, nameAt);
+        if (lastMemberByName.get(name) === member) addSettings(value, [...path, name], document, nameAt);
         else
           settings.note(
             reader.lineAt(nameAt),
@@ -126,14 +132,14 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
    * json it is read as settings instead, one of which is named "key".
    */
   const isEntry = (node: JsonNode): boolean =>
-    find(node, /^key(Base64)?$/i) !== undefined &&
-    (format !== 'json' || find(node, /^value(Base64)?$/i) !== undefined);
+    findMember(node, /^key(Base64)?$/i) !== undefined &&
+    (format !== 'json' || findMember(node, /^value(Base64)?$/i) !== undefined);
 
   try {
     for (let node = reader.next(); node !== null; node = reader.next()) {
-      const [header, kvs] = [find(node, /^header$/), find(node, /^kvs$/)];
+      const [header, kvs] = [findMember(node, /^header$/), findMember(node, /^kvs$/)];
       // `etcdctl get -w json` prints {"header":…,"kvs":[…]}, and omits "kvs" if it found no keys.
-      const isEtcd = kvs?.type === 'array' ? header?.type === 'object' : find(header, /^cluster_id$/);
+      const isEtcd = kvs?.type === 'array' ? header?.type === 'object' : findMember(header, /^cluster_id$/);
       if (format !== 'json' && isEtcd) {
         if (kvs?.type === 'array') for (const item of kvs.items) addEntry(item, 'etcd');
       } else if (node.type === 'array' && (format !== 'json' || node.items.some(isEntry))) {
@@ -146,17 +152,22 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
   }
   if (etcdValues.length > 0 && etcdValues.every((value) => value === undefined))
     throw new TextError(KEYS_ONLY);
-  const bad = items.find(isBadEntry);
-  if (format === 'auto' && bad !== undefined && items.every(isBadEntry) && isSettings(text, encoding))
+  const firstBadEntry = items.find(isBadEntry);
+  if (
+    format === 'auto' &&
+    firstBadEntry !== undefined &&
+    items.every(isBadEntry) &&
+    loadsAsSettings(text, encoding)
+  )
     throw new TextError(
-      `${bad.problem}; --format json reads it as settings, whose paths become keys`,
-      bad.line,
+      `${firstBadEntry.problem}; --format json reads it as settings, whose paths become keys`,
+      firstBadEntry.line,
     );
   return [...items, ...settings.items].sort((a, b) => a.line - b.line);
 }
 
 /** Whether the text would load without problems under --format json. */
-function isSettings(text: string, encoding: Encoding): boolean {
+function loadsAsSettings(text: string, encoding: Encoding): boolean {
   try {
     return !readJson(text, 'json', encoding).some(isBadEntry);
   } catch (error) {
@@ -170,11 +181,12 @@ function isSettings(text: string, encoding: Encoding): boolean {
  * between documents: a later document that sets the name replaces it entirely, so the two cannot blend.
  */
 function isSinglePair(node: JsonNode): boolean {
-  const [member, other] = node.type === 'object' ? node.members : [];
-  return other === undefined && (member?.value.type === 'string' || member?.value.type === 'plain');
+  const [member, secondMember] = node.type === 'object' ? node.members : [];
+  return secondMember === undefined && (member?.value.type === 'string' || member?.value.type === 'plain');
 }
 
-function find(node: JsonNode | undefined, name: RegExp): JsonNode | undefined {
+/** Returns the value of the last member whose name matches, or undefined if there is none or `node` is no object. */
+function findMember(node: JsonNode | undefined, name: RegExp): JsonNode | undefined {
   return node?.type === 'object'
     ? node.members.findLast((member) => name.test(member.name))?.value
     : undefined;

@@ -24,10 +24,10 @@ export function edgeSpace(text: string): string | undefined {
 
 /** Reports an invisible character at the edge of a key or value, where it is rarely intended. */
 export function noteOnEdgeSpace(key: string, value: string, line: number): LineNote[] {
-  const inKey = edgeSpace(key);
-  const space = inKey ?? edgeSpace(value);
+  const spaceInKey = edgeSpace(key);
+  const space = spaceInKey ?? edgeSpace(value);
   if (space === undefined) return [];
-  const what = `${inKey === undefined ? 'the value of' : 'the key'} ${shortened(key)}`;
+  const what = `${spaceInKey === undefined ? 'the value of' : 'the key'} ${shortened(key)}`;
   return [{ line, note: `${what} begins or ends with ${describeSpace(space)}, which is stored too` }];
 }
 
@@ -44,29 +44,29 @@ export function leadingFence(text: string): BadEntry | undefined {
 }
 
 /**
- * Returns the paste error that caused the parse error `bad`, if there is one. A fence or an unusual space can be
- * legitimate inside a value, so it is reported as the cause only if the parser gets further without it.
+ * Returns the paste error that caused `parseError`, if there is one. A fence or an unusual space can be legitimate
+ * inside a value, so it is reported as the cause only if the parser gets further without it.
  *
- * @param firstProblem parses a repaired text in the same way as the text that produced `bad`
+ * @param firstProblem parses a repaired text in the same way as the original, and returns its first error
  */
 export async function findPasteError(
   text: string,
-  bad: BadEntry,
+  parseError: BadEntry,
   firstProblem: (text: string) => Promise<BadEntry | undefined>,
 ): Promise<BadEntry | undefined> {
   const parsesFurther = async (repaired: string): Promise<boolean> =>
-    ((await firstProblem(repaired))?.line ?? Infinity) > bad.line;
+    ((await firstProblem(repaired))?.line ?? Infinity) > parseError.line;
   const rows = text.split('\n');
   const isFence = (row: string): boolean => CODE_FENCE.test(row);
-  const first = rows.findIndex(isFence);
-  if (first >= 0) {
-    const last = rows.findLastIndex(isFence);
+  const firstFence = rows.findIndex(isFence);
+  if (firstFence >= 0) {
+    const lastFence = rows.findLastIndex(isFence);
     // The repaired text keeps what is between the fences, or all but a lone fence. Blank lines keep the numbering.
-    const isInside = (index: number): boolean =>
-      first === last ? index !== first : index > first && index < last;
-    if (first + 1 === bad.line) return { line: bad.line, problem: CODE_FENCE_PROBLEM };
-    if (await parsesFurther(rows.map((row, index) => (isInside(index) ? row : '')).join('\n')))
-      return attributeTo(first + 1, CODE_FENCE_PROBLEM, bad);
+    const isKept = (index: number): boolean =>
+      firstFence === lastFence ? index !== firstFence : index > firstFence && index < lastFence;
+    if (firstFence + 1 === parseError.line) return { line: parseError.line, problem: CODE_FENCE_PROBLEM };
+    if (await parsesFurther(rows.map((row, index) => (isKept(index) ? row : '')).join('\n')))
+      return attributeTo(firstFence + 1, CODE_FENCE_PROBLEM, parseError);
   }
   if (!UNUSUAL_SPACE.test(text)) return undefined;
   const repaired = text
@@ -75,11 +75,13 @@ export async function findPasteError(
   if (!(await parsesFurther(repaired))) return undefined;
   const hasSpace = (row: string): boolean => UNUSUAL_SPACE.test(row);
   // Blame the last unusual space up to the line of the error, or else the first one in the file.
-  const before = rows.slice(0, bad.line).findLastIndex(hasSpace);
-  const index = before < 0 ? rows.findIndex(hasSpace) : before;
+  const lastSpaceUpToError = rows.slice(0, parseError.line).findLastIndex(hasSpace);
+  const index = lastSpaceUpToError < 0 ? rows.findIndex(hasSpace) : lastSpaceUpToError;
   const problem = spaceProblem(UNUSUAL_SPACE.exec(rows[index] ?? '')?.[0] ?? '');
   // The parser may already have named the character, and more precisely.
-  return /\(U\+[\dA-F]{4}\)/.test(bad.problem) ? bad : attributeTo(index + 1, problem, bad);
+  return /\(U\+[\dA-F]{4}\)/.test(parseError.problem)
+    ? parseError
+    : attributeTo(index + 1, problem, parseError);
 }
 
 /** Reports the cause at `line`, and appends the parser's own error (`symptom`) if that is on another line. */

@@ -17,53 +17,57 @@ const IN_FLIGHT_BYTES_MIN = 64 * 1024;
 const TIMEOUT_CODES: ReadonlySet<string> = new Set(['KVD_OUTCOME_UNKNOWN', 'KVD_TIMEOUT']);
 
 export class PutWindow {
-  /** Puts that were acknowledged. */
+  /** The number of puts that were acknowledged. */
   stored = 0;
   /** The first line that could not be stored. After idle() everything before it is stored. */
   failure: { readonly error: unknown; readonly line: number } | null = null;
   /** The keys of the puts in flight. */
-  private readonly keys = new Set<string>();
-  private bytes = 0;
-  private bytesMax = IN_FLIGHT_BYTES_MAX;
-  /** Puts that timed out are retried sequentially. */
-  private retries: Promise<void> = Promise.resolve();
-  private wake: (() => void) | null = null;
+  private readonly keysInFlight = new Set<string>();
+  private bytesInFlight = 0;
+  /** The limit on `bytesInFlight`. It is halved for each put that has to be retried. */
+  private windowBytes = IN_FLIGHT_BYTES_MAX;
+  /** Puts that timed out are retried one at a time. This resolves when the last one in line has finished. */
+  private retryChain: Promise<void> = Promise.resolve();
+  /** Resolves the promise of nextCompletion(). */
+  private wakeWaiter: (() => void) | null = null;
 
   constructor(private readonly client: KvdClient) {}
 
   /** Waits for room in the window and starts the put. Does not wait for its result. Does nothing after a failure. */
   async put({ key, value, line }: LoadEntry, options: PutOptions): Promise<void> {
-    const name = Buffer.from(key).toString('latin1');
-    const bytes = key.length + value.length;
-    const full = () => this.keys.size >= IN_FLIGHT_MAX || this.bytes + bytes > this.bytesMax;
-    while (this.keys.has(name) || (this.keys.size > 0 && full())) await this.nextCompletion();
+    const keyString = Buffer.from(key).toString('latin1');
+    const entryBytes = key.length + value.length;
+    const isFull = () =>
+      this.keysInFlight.size >= IN_FLIGHT_MAX || this.bytesInFlight + entryBytes > this.windowBytes;
+    while (this.keysInFlight.has(keyString) || (this.keysInFlight.size > 0 && isFull()))
+      await this.nextCompletion();
     if (this.failure !== null) return;
-    this.keys.add(name);
-    this.bytes += bytes;
-    const onEnd = () => {
-      this.keys.delete(name);
-      this.bytes -= bytes;
-      this.wake?.();
+    this.keysInFlight.add(keyString);
+    this.bytesInFlight += entryBytes;
+    const freeWindowSpace = () => {
+      this.keysInFlight.delete(keyString);
+      this.bytesInFlight -= entryBytes;
+      this.wakeWaiter?.();
     };
     this.store(key, value, options).then(
       () => {
         this.stored++;
-        onEnd();
+        freeWindowSpace();
       },
       (error: unknown) => {
         if (this.failure === null || line < this.failure.line) this.failure = { error, line };
-        onEnd();
+        freeWindowSpace();
       },
     );
   }
 
   private async store(key: Uint8Array, value: Uint8Array, options: PutOptions): Promise<void> {
     if (await this.tryPut(key, value, options)) return;
-    this.bytesMax = Math.max(IN_FLIGHT_BYTES_MIN, this.bytesMax / 2);
-    const retry = this.retries.then(async () => {
+    this.windowBytes = Math.max(IN_FLIGHT_BYTES_MIN, this.windowBytes / 2);
+    const retry = this.retryChain.then(async () => {
       while (!(await this.tryPut(key, value, options)));
     });
-    this.retries = retry.catch(() => undefined);
+    this.retryChain = retry.catch(() => undefined);
     await retry;
   }
 
@@ -72,13 +76,13 @@ export class PutWindow {
    * @throws KvdError for any other error, and for a timeout during which no other put succeeded either
    */
   private async tryPut(key: Uint8Array, value: Uint8Array, options: PutOptions): Promise<boolean> {
-    const { stored } = this;
+    const { stored: storedBefore } = this;
     try {
       await this.client.put(key, value, options);
       return true;
     } catch (error) {
       const isTimeout = error instanceof KvdError && TIMEOUT_CODES.has(error.code);
-      if (!isTimeout || this.stored === stored) throw error;
+      if (!isTimeout || this.stored === storedBefore) throw error;
       // The put could still be applied, after a later line with the same key. Querying its outcome prevents that: a put
       // reported as `never` applied cannot be applied afterward. `answered` means applied, but the result is no longer
       // kept.
@@ -88,13 +92,14 @@ export class PutWindow {
     }
   }
 
+  /** Resolves when no put is in flight. */
   async idle(): Promise<void> {
-    while (this.keys.size > 0) await this.nextCompletion();
+    while (this.keysInFlight.size > 0) await this.nextCompletion();
   }
 
   private nextCompletion(): Promise<void> {
     return new Promise((resolve) => {
-      this.wake = resolve;
+      this.wakeWaiter = resolve;
     });
   }
 }

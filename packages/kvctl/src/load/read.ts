@@ -37,22 +37,22 @@ export async function* readEntries(
   const formatByExtension = format === 'auto' ? formatOfName(file) : undefined;
   const chunks = input[Symbol.asyncIterator]();
   let head = Buffer.alloc(0);
-  const mayBeLines = format === 'auto' && (formatByExtension ?? 'json') === 'json';
+  const mayBeJsonLines = format === 'auto' && (formatByExtension ?? 'json') === 'json';
   // Whether the file is JSON Lines. While that is undefined, more of the file is buffered in `head` to decide it.
-  let isLines: boolean | undefined = mayBeLines ? undefined : format === 'jsonl';
-  while (isLines === undefined) {
+  let isJsonLines: boolean | undefined = mayBeJsonLines ? undefined : format === 'jsonl';
+  while (isJsonLines === undefined) {
     const { done, value } = await chunks.next();
     if (done !== true) head = Buffer.concat([head, value as Buffer]);
-    isLines = beginsWithEntry(head, done === true);
+    isJsonLines = beginsWithEntry(head, done === true);
     if (done === true) break;
   }
-  const all = startingWith(head, chunks);
-  if (isLines === true) {
+  const wholeInput = prependHead(head, chunks);
+  if (isJsonLines === true) {
     // convert() normalizes the line endings to LF.
-    yield* readJsonLines(convert(all), encoding, fromLine);
+    yield* readJsonLines(convert(wholeInput), encoding, fromLine);
     return;
   }
-  yield* await readAllChunks(all)
+  yield* await readAllChunks(wholeInput)
     .then((bytes) => readWhole(bytes, formatByExtension, options))
     .catch((error: unknown) => [problemOf(error)]);
 }
@@ -73,32 +73,36 @@ async function readWhole(
   // `rawText` keeps the original line endings, unless the file has no LF at all: classic Mac OS ends lines with CR.
   const rawText = bytes.includes('\n') ? bytes.toString() : text;
   const source: LoadSource = { text, rawText, encoding, isAutoDetected: format === 'auto' };
-  const read = async (from: LoadSource): Promise<LoadItem[]> => {
+  const parseSource = async (candidate: LoadSource): Promise<LoadItem[]> => {
     const items = await (format !== 'auto'
-      ? parseAs(format, from)
+      ? parseAs(format, candidate)
       : formatByExtension
-        ? readByExtension(formatByExtension, from)
-        : readByContent(from));
+        ? readByExtension(formatByExtension, candidate)
+        : readByContent(candidate));
     return items.filter((item) => item.line >= fromLine || (isBadEntry(item) && item.isFatal));
   };
   // A Markdown code fence (```) that was pasted along with the content.
   const fence = leadingFence(text);
   if (fence !== undefined && fence.line >= fromLine) return [fence];
-  const items = await read(source);
-  const bad = items.find(isBadEntry);
-  if (bad !== undefined) {
-    const pasted = await findPasteError(text, bad, async (repaired) =>
-      (await read({ ...source, text: repaired, rawText: repaired })).find(isBadEntry),
+  const items = await parseSource(source);
+  const firstBadEntry = items.find(isBadEntry);
+  if (firstBadEntry !== undefined) {
+    // Check whether a copy-and-paste error, such as a no-break space, is the real cause.
+    const pasteError = await findPasteError(text, firstBadEntry, async (repaired) =>
+      (await parseSource({ ...source, text: repaired, rawText: repaired })).find(isBadEntry),
     );
-    if (pasted !== undefined) return [pasted];
+    if (pasteError !== undefined) return [pasteError];
     return [
       formatByExtension
-        ? { ...bad, problem: bad.problem + (await suggestOtherFormat(formatByExtension, source)) }
-        : bad,
+        ? {
+            ...firstBadEntry,
+            problem: firstBadEntry.problem + (await suggestOtherFormat(formatByExtension, source)),
+          }
+        : firstBadEntry,
     ];
   }
-  const refused = validate && firstRejected(items, validate);
-  if (refused !== undefined) return [refused];
+  const rejectedEntry = validate && firstRejected(items, validate);
+  if (rejectedEntry !== undefined) return [rejectedEntry];
   return isLatin1 ? [{ line: 1, note: 'it is not UTF-8, so it was read as ISO 8859-1' }, ...items] : items;
 }
 
@@ -119,18 +123,19 @@ function firstRejected(
 
 /**
  * True when the first line that is not blank is an entry in the format of `kvctl dump`. Undefined when more input is
- * needed. `isAll` says that `head` is the whole file.
+ * needed. `head` is the part of the file that has been read so far.
  */
-function beginsWithEntry(head: Buffer, isAll: boolean): boolean | undefined {
+function beginsWithEntry(head: Buffer, isWholeFile: boolean): boolean | undefined {
   const text = head.toString('utf8').trimStart().replace(/\r\n?/g, '\n');
-  if (text === '') return isAll || head.length > LINE_BYTES_MAX ? true : undefined;
+  if (text === '') return isWholeFile || head.length > LINE_BYTES_MAX ? true : undefined;
   if (!text.startsWith('{')) return false;
   const end = text.indexOf('\n');
-  if (end < 0 && !isAll && head.length <= LINE_BYTES_MAX) return undefined;
+  if (end < 0 && !isWholeFile && head.length <= LINE_BYTES_MAX) return undefined;
   return isEntryLine(end < 0 ? text : text.slice(0, end));
 }
 
-async function* startingWith(head: Buffer, chunks: AsyncIterator<Buffer>): AsyncGenerator<Buffer> {
+/** Yields the bytes that were read ahead (`head`), and then the remaining chunks. */
+async function* prependHead(head: Buffer, chunks: AsyncIterator<Buffer>): AsyncGenerator<Buffer> {
   try {
     if (head.length > 0) yield head;
     for (let piece = await chunks.next(); piece.done !== true; piece = await chunks.next()) yield piece.value;

@@ -37,7 +37,10 @@ export function tooMany(limit: number, what: string): string {
 const EXPANDED_LENGTH_ALWAYS_ALLOWED = 64 * 1024 * 1024;
 const EXPANSION_FACTOR_MAX = 16;
 
-/** Records which document of a multi-document file first used a name, to detect conflicts between documents. */
+/**
+ * A file may hold several documents, as YAML does with `---`. The owner of a name (one part of a path) is the document
+ * that first used it. Owners form a tree with the shape of the settings, and reveal conflicts between documents.
+ */
 interface NameOwner {
   readonly document: number;
   readonly line: number;
@@ -52,24 +55,24 @@ export class SettingsFlattener {
    * The line of the last entry. It never decreases, even if a YAML merge key has reordered the settings. Otherwise,
    * resuming a load with --from-line would skip entries.
    */
-  private line = 1;
-  private count = 0;
-  private length = 0;
-  private readonly lengthMax: number;
+  private lastLine = 1;
+  private settingCount = 0;
+  private expandedLength = 0;
+  private readonly expandedLengthMax: number;
   /** The flattening rules that a note has already explained to the user. */
-  private readonly explained = new Set<string>();
+  private readonly explainedRules = new Set<string>();
   /**
    * For each key, the line of its setting, and its `shape`: the lengths of the names in its path if one contains a
    * slash, else empty. The shape distinguishes the paths ['a', 'b/c'] and ['a/b', 'c'], which give the same key.
    */
-  private readonly sources = new Map<string, { readonly line: number; readonly shape: string }>();
+  private readonly originByKey = new Map<string, { readonly line: number; readonly shape: string }>();
   private readonly nameOwners = new Map<string | number, NameOwner>();
 
   constructor(
     private readonly encoding: Encoding,
     fileLength: number,
   ) {
-    this.lengthMax = Math.max(EXPANDED_LENGTH_ALWAYS_ALLOWED, EXPANSION_FACTOR_MAX * fileLength);
+    this.expandedLengthMax = Math.max(EXPANDED_LENGTH_ALWAYS_ALLOWED, EXPANSION_FACTOR_MAX * fileLength);
   }
 
   note(line: number, note: string): void {
@@ -82,14 +85,14 @@ export class SettingsFlattener {
    */
   add(setting: Setting, document?: number): void {
     const { path, text: value } = setting;
-    const line = Math.max(this.line, setting.line);
-    this.line = line;
-    if (++this.count > SETTINGS_MAX) throw new TextError(tooMany(SETTINGS_MAX, 'settings'), line);
+    const line = Math.max(this.lastLine, setting.line);
+    this.lastLine = line;
+    if (++this.settingCount > SETTINGS_MAX) throw new TextError(tooMany(SETTINGS_MAX, 'settings'), line);
     const key = path.join('/');
-    this.length += key.length + (value?.length ?? 0);
-    if (this.length > this.lengthMax)
+    this.expandedLength += key.length + (value?.length ?? 0);
+    if (this.expandedLength > this.expandedLengthMax)
       throw new TextError(
-        `its keys and values expand to more than ${Math.floor(this.lengthMax / 2 ** 20)} MiB`,
+        `its keys and values expand to more than ${Math.floor(this.expandedLengthMax / 2 ** 20)} MiB`,
         line,
       );
     if (document !== undefined) this.checkDocumentConflict(setting, document);
@@ -109,8 +112,8 @@ export class SettingsFlattener {
   private explain(key: string, path: Path, line: number): void {
     const isInList = path.some((name) => typeof name === 'number');
     const rule = isInList ? 'list items are numbered' : 'nested names are joined with slashes';
-    if ((!isInList && path.length === 1) || this.explained.has(rule)) return;
-    this.explained.add(rule);
+    if ((!isInList && path.length === 1) || this.explainedRules.has(rule)) return;
+    this.explainedRules.add(rule);
     this.note(line, `${rule}: ${shortened(path.join(' > '))} became the key ${shortened(key)}`);
   }
 
@@ -118,13 +121,13 @@ export class SettingsFlattener {
   private checkCollision(key: string, { path, line }: Setting): void {
     const hasSlash = path.some((name) => typeof name === 'string' && name.includes('/'));
     const shape = hasSlash ? path.map((name) => String(name).length).join() : '';
-    const earlier = this.sources.get(key);
+    const earlier = this.originByKey.get(key);
     if (earlier !== undefined && earlier.shape !== shape)
       throw new TextError(
         `this setting and another one in line ${earlier.line} would both become the key ${shortened(key)}; rename one of them`,
         line,
       );
-    this.sources.set(key, { line, shape });
+    this.originByKey.set(key, { line, shape });
   }
 
   /**

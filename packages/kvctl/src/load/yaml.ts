@@ -20,7 +20,7 @@ import { edgeSpace, spaceProblem } from './paste-errors.js';
 import { DEPTH_MAX, type Path, type SettingsFlattener, TOO_DEEP } from './settings.js';
 import { YamlSyntax } from './yaml-syntax.js';
 
-const NULL = /^(~|null|Null|NULL|)$/;
+const NULL_SPELLING = /^(~|null|Null|NULL|)$/;
 const TAG_PREFIX = 'tag:yaml.org,2002:';
 /** The standard tags. Ignoring them needs no note for the user, because the tagged text is the value. */
 const PLAIN_TAG = /^(!|tag:yaml\.org,2002:(str|int|float|bool|null|timestamp|map|seq|merge))$/;
@@ -40,14 +40,16 @@ type Value =
   | { readonly type: 'scalar'; readonly size: 1; readonly text: string; readonly isNull: boolean }
   | { readonly type: 'mapping' | 'list'; readonly size: number; readonly children: Children };
 
+/** An item of a list or a value of a mapping, with the line on which it is written. */
 interface Child {
   readonly line: number;
   readonly value: Value;
 }
 
+/** By name in a mapping, and by index in a list. */
 type Children = Map<string | number, Child>;
 
-const EMPTY: Value = { type: 'scalar', size: 1, text: '', isNull: true };
+const NULL_VALUE: Value = { type: 'scalar', size: 1, text: '', isNull: true };
 
 /** @throws TextError when the text is not YAML, or cannot be stored as keys and values */
 export function readYaml(text: string, settings: SettingsFlattener): void {
@@ -65,7 +67,8 @@ export function readYaml(text: string, settings: SettingsFlattener): void {
       throw new TextError('the YAML document is a value without a name; write NAME: value', line);
   }
 
-  function add({ line, value }: Child, path: Path, document: number | undefined): void {
+  /** Adds every leaf below a value. `document` is the index of its YAML document, if the file has several. */
+  function addLeaves({ line, value }: Child, path: Path, document: number | undefined): void {
     if (path.length > DEPTH_MAX) throw new TextError(TOO_DEEP, line);
     if (value.type === 'scalar')
       settings.add({ line, path, text: value.isNull ? null : value.text }, document);
@@ -73,16 +76,16 @@ export function readYaml(text: string, settings: SettingsFlattener): void {
     // Values repeated by an alias get the line of the alias.
     else
       for (const [name, child] of value.children)
-        add({ line: Math.max(line, child.line), value: child.value }, [...path, name], document);
+        addLeaves({ line: Math.max(line, child.line), value: child.value }, [...path, name], document);
   }
-  for (const [index, root] of roots.entries()) add(root, [], roots.length > 1 ? index : undefined);
+  for (const [index, root] of roots.entries()) addLeaves(root, [], roots.length > 1 ? index : undefined);
 }
 
 /** Turns syntax trees into values, in time that is linear in the size of the file. */
 class Resolver {
   /** The value of each anchor (&a). Null while the anchored node is being resolved, which detects cycles. */
   private readonly anchors = new Map<string, Value | null>();
-  private repeated = 0;
+  private repeatedValueCount = 0;
 
   constructor(
     private readonly syntax: YamlSyntax,
@@ -95,7 +98,7 @@ class Resolver {
   }
 
   private resolve(node: ParsedNode | null): Value {
-    if (node === null) return EMPTY;
+    if (node === null) return NULL_VALUE;
     if (isAlias(node)) return this.resolveAlias(node);
     const { anchor, tag } = node;
     if (tag !== undefined && !PLAIN_TAG.test(tag))
@@ -128,16 +131,18 @@ class Resolver {
   /** Counts the values that an alias repeats, and throws above the limit (the "billion laughs" attack). */
   private countRepeatedValues(count: number, node: ParsedNode): void {
     const limit = REPEATED_MAX + Math.floor(this.syntax.text.length / 10);
-    this.repeated += count;
-    if (this.repeated > limit)
+    this.repeatedValueCount += count;
+    if (this.repeatedValueCount > limit)
       throw this.error(node, `its aliases and merge keys expand to more than ${limit} values`);
   }
 
   private resolveScalar(node: Scalar.Parsed): Value {
     const text = node.source;
+    // YAML calls an unquoted scalar "plain".
     const isPlain = node.type === 'PLAIN';
     if (isPlain && UNUSUAL_SPACE.test(text)) this.checkSpaces(node);
-    const isNull = node.tag === undefined ? isPlain && NULL.test(text) : node.tag === `${TAG_PREFIX}null`;
+    const isNull =
+      node.tag === undefined ? isPlain && NULL_SPELLING.test(text) : node.tag === `${TAG_PREFIX}null`;
     return { type: 'scalar', size: 1, text, isNull };
   }
 
@@ -148,10 +153,10 @@ class Resolver {
   private checkSpaces(node: Scalar.Parsed): void {
     const { text } = this.syntax;
     const [start, end] = node.range;
-    let before = start;
-    while (text[before - 1] === ' ' || text[before - 1] === '-') before--;
+    let prefixStart = start;
+    while (text[prefixStart - 1] === ' ' || text[prefixStart - 1] === '-') prefixStart--;
     // True if only indentation and list dashes precede the scalar on its line.
-    const beginsLine = before === 0 || text[before - 1] === '\n';
+    const beginsLine = prefixStart === 0 || text[prefixStart - 1] === '\n';
     for (const [index, row] of text.slice(start, end).split('\n').entries()) {
       const content = row.replace(/^[ \t]+/, '');
       // Whether this row starts where YAML could have expected indentation, a dash or a name.
@@ -174,7 +179,7 @@ class Resolver {
     const children: Children = new Map();
     const ownNames = new Set<string | number>();
     /** Names that two merge keys of this mapping give different values. */
-    const conflicting = new Map<string | number, ParsedNode>();
+    const conflictingMergeKeys = new Map<string | number, ParsedNode>();
     for (const { key, value: valueNode } of node.items) {
       const name = this.resolveName(key);
       const line = this.lineOf(key);
@@ -186,15 +191,15 @@ class Resolver {
         children.set(name, { line, value });
         continue;
       }
-      for (const [mergedName, merged] of this.merged(value, key)) {
+      for (const [mergedName, mergedValue] of this.valuesToMerge(value, key)) {
         const earlier = children.get(mergedName)?.value;
-        if (earlier === undefined) children.set(mergedName, { line, value: merged });
-        else if (!isSame(earlier, merged)) conflicting.set(mergedName, key);
+        if (earlier === undefined) children.set(mergedName, { line, value: mergedValue });
+        else if (!isSame(earlier, mergedValue)) conflictingMergeKeys.set(mergedName, key);
       }
     }
     // Some parsers let the first << win, and others the last. So a conflict is an error, unless the mapping sets the
     // name itself.
-    for (const [name, key] of conflicting)
+    for (const [name, key] of conflictingMergeKeys)
       if (!ownNames.has(name))
         throw this.error(
           key,
@@ -218,7 +223,7 @@ class Resolver {
   }
 
   /** What one merge key brings in. In a list of mappings, the first one that has a name wins. */
-  private merged(value: Value, key: ParsedNode): Map<string | number, Value> {
+  private valuesToMerge(value: Value, key: ParsedNode): Map<string | number, Value> {
     const sources = value.type === 'list' ? [...value.children.values()].map((item) => item.value) : [value];
     const values = new Map<string | number, Value>();
     for (const source of sources) {

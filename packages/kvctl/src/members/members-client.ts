@@ -22,6 +22,7 @@ import { type HttpCallResponse, HttpError, httpCall, notKvdMessage } from '../ht
  */
 const ATTEMPT_MS_MIN = 1_000;
 const ATTEMPTS_PER_TIMEOUT = 3;
+/** The pause after each round through all addresses. */
 const PAUSE_MS = 100;
 /**
  * No further attempt starts with less time left than this, because its timeout would mask the error of an earlier one.
@@ -65,32 +66,32 @@ export class MembersClient {
   /** Tries the replicas in turn until one succeeds or the time is up. A null `query` only lists the members. */
   private async exchange(query: MembersQuery | null): Promise<MembersReport> {
     const deadlineMs = performance.now() + this.timeoutMs;
-    let failure: unknown = unavailable('no replica was contacted');
-    let tried = 0;
+    let errorToReport: unknown = unavailable('no replica was contacted');
+    let attemptCount = 0;
     do {
       try {
         const report = await this.attempt(query, deadlineMs - performance.now());
         this.addAddresses(report);
         return report;
       } catch (error) {
-        if (priorityOf(error) >= priorityOf(failure)) failure = error;
+        if (priorityOf(error) >= priorityOf(errorToReport)) errorToReport = error;
         if (error instanceof KvdError && !mayRetry(query, error)) break;
       }
       this.addressIndex = (this.addressIndex + 1) % this.addresses.length;
-      tried += 1;
-      if (tried % this.addresses.length === 0) await sleep(PAUSE_MS);
+      attemptCount += 1;
+      if (attemptCount % this.addresses.length === 0) await sleep(PAUSE_MS);
     } while (deadlineMs - performance.now() > Math.min(REMAINING_MS_MIN, this.timeoutMs / 2));
-    throw failure;
+    throw errorToReport;
   }
 
-  private async attempt(query: MembersQuery | null, leftMs: number): Promise<MembersReport> {
+  private async attempt(query: MembersQuery | null, remainingMs: number): Promise<MembersReport> {
     const address = this.addresses[this.addressIndex] ?? '';
     // A leadership transfer returns only after an election, or after several if the replicas have to retry it.
     const isLeadershipTransfer = query?.change?.type === 'move-leader' && !query.plan;
-    const attemptTimeoutMs = isLeadershipTransfer
-      ? leftMs
+    const attemptMsMax = isLeadershipTransfer
+      ? remainingMs
       : Math.max(ATTEMPT_MS_MIN, this.timeoutMs / ATTEMPTS_PER_TIMEOUT);
-    const attemptMs = Math.ceil(Math.max(1, Math.min(leftMs, attemptTimeoutMs)));
+    const attemptMs = Math.ceil(Math.max(1, Math.min(remainingMs, attemptMsMax)));
     const [method, body] = query === null ? (['GET'] as const) : (['POST', membersQueryJson(query)] as const);
     const responseMarginMs = Math.min(RESPONSE_MS_MAX, attemptMs * RESPONSE_FRACTION);
     const headers = { 'Kvd-Timeout-Ms': String(Math.max(1, Math.floor(attemptMs - responseMarginMs))) };
@@ -98,7 +99,7 @@ export class MembersClient {
       headers,
       tls: this.tls,
     }).catch((error: unknown) => {
-      throw lostConnection(error, address, query !== null && !query.plan);
+      throw connectionErrorOf(error, address, query !== null && !query.plan);
     });
     if (response.status !== 200) throw errorOf(response, address);
     try {
@@ -117,12 +118,12 @@ export class MembersClient {
 
 function mayRetry(query: MembersQuery | null, error: KvdError): boolean {
   // Replica id 0 means that no target was named.
-  const movesToAny = query?.change?.type === 'move-leader' && query.change.replicaId === 0;
-  return ERRORS[error.code].retry && !(movesToAny && error.outcome === 'unknown');
+  const isTransferWithoutTarget = query?.change?.type === 'move-leader' && query.change.replicaId === 0;
+  return ERRORS[error.code].retry && !(isTransferWithoutTarget && error.outcome === 'unknown');
 }
 
-/** A change is known not to have been applied only if no connection was made. */
-function lostConnection(error: unknown, address: string, isChange: boolean): KvdError {
+/** The error for a request without a response. The outcome of a change is indeterminate if a connection was made. */
+function connectionErrorOf(error: unknown, address: string, isChange: boolean): KvdError {
   const message = `${address}: ${error instanceof Error ? error.message : String(error)}`;
   const isRefused = error instanceof HttpError && error.isRefused;
   if (isRefused || !isChange) return new NoResponseError('KVD_UNAVAILABLE', message);
@@ -130,8 +131,8 @@ function lostConnection(error: unknown, address: string, isChange: boolean): Kvd
 }
 
 /**
- * Of all failed attempts, the one with the highest priority is reported. An attempt that may have changed something
- * matters more than a later one that did nothing.
+ * Of all failed attempts, the one with the highest priority is reported. From highest to lowest: the attempt may
+ * have changed something (3), a replica returned an error (2), no replica responded (1), any other error (0).
  */
 function priorityOf(error: unknown): number {
   if (!(error instanceof KvdError)) return 0;

@@ -12,7 +12,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 /** The environment variable that holds the marks of all kvctl ancestors of a process. */
-const VARIABLE = 'KVD_RUN_BY';
+const MARKS_VARIABLE = 'KVD_RUN_BY';
 const POLL_MS_MIN = 20;
 const POLL_MS_MAX = 250;
 
@@ -23,39 +23,45 @@ export class ProcessTree {
   /** Whether to leave daemons running: processes that started their own Unix session (setsid). */
   private sparesDaemons = true;
   /** The processes found by the last scan. */
-  private known = new Set<number>();
+  private knownPids = new Set<number>();
 
   /** `mark` is in the environment of every process of the program. */
   constructor(readonly mark = randomBytes(12).toString('hex')) {}
 
   /** The environment that the program must be started with. */
   get env(): Record<string, string> {
-    const outer = process.env[VARIABLE];
-    return { [VARIABLE]: outer === undefined ? this.mark : `${outer},${this.mark}` };
+    const ancestorMarks = process.env[MARKS_VARIABLE];
+    return { [MARKS_VARIABLE]: ancestorMarks === undefined ? this.mark : `${ancestorMarks},${this.mark}` };
   }
 
   /** Records the pid of the program itself. */
   addProcess(pid: number): void {
-    this.known.add(pid);
+    this.knownPids.add(pid);
   }
 
   /** Forgets the pid of the program after it exits, because the pid may be reused. */
   removeProcess(pid: number): void {
-    this.known.delete(pid);
+    this.knownPids.delete(pid);
   }
 
   /** Sends the signal to every process of the tree, including daemons. */
   signal(name: NodeJS.Signals): void {
-    for (const pid of this.alive(false)) send(pid, name);
+    for (const pid of this.alive(false)) sendSignal(pid, name);
   }
 
-  /** Returns the running processes. `sparesDaemons` excludes those that started their own session. */
+  /**
+   * Scans for the running processes of the tree, remembers them for the next scan, and returns their pids.
+   * `sparesDaemons` leaves those that started their own session out of the result.
+   */
   alive(sparesDaemons: boolean): number[] {
-    const all = process.platform === 'win32' ? stillRunning(this.known) : processes(this.mark);
-    const found = descendants(all, this.known).filter(({ pid }) => pid !== process.pid);
-    this.known = new Set(found.map(({ pid }) => pid));
-    const session = all.find(({ pid }) => pid === process.pid)?.session;
-    return found.filter((each) => !sparesDaemons || each.session === session).map(({ pid }) => pid);
+    const allProcesses =
+      process.platform === 'win32' ? stillRunning(this.knownPids) : listProcesses(this.mark);
+    const found = descendants(allProcesses, this.knownPids).filter(({ pid }) => pid !== process.pid);
+    this.knownPids = new Set(found.map(({ pid }) => pid));
+    const ownSession = allProcesses.find(({ pid }) => pid === process.pid)?.session;
+    return found
+      .filter((candidate) => !sparesDaemons || candidate.session === ownSession)
+      .map(({ pid }) => pid);
   }
 
   /**
@@ -76,15 +82,15 @@ export class ProcessTree {
     const signaled = new Set<number>();
     let pollMs = POLL_MS_MIN;
     for (;;) {
-      const left = this.alive(this.sparesDaemons);
-      if (left.length === 0) return;
+      const remainingPids = this.alive(this.sparesDaemons);
+      if (remainingPids.length === 0) return;
       const isGraceOver = performance.now() >= this.killAtMs;
-      for (const pid of left) {
-        if (isGraceOver) send(pid, 'SIGKILL');
+      for (const pid of remainingPids) {
+        if (isGraceOver) sendSignal(pid, 'SIGKILL');
         else if (!signaled.has(pid)) {
-          send(pid, 'SIGTERM');
+          sendSignal(pid, 'SIGTERM');
           // A stopped process gets SIGTERM only when it continues.
-          send(pid, 'SIGCONT');
+          sendSignal(pid, 'SIGCONT');
         }
         signaled.add(pid);
       }
@@ -94,7 +100,7 @@ export class ProcessTree {
   }
 }
 
-function send(pid: number, signal: NodeJS.Signals): void {
+function sendSignal(pid: number, signal: NodeJS.Signals): void {
   if (process.platform === 'win32' && (signal === 'SIGCONT' || killTree(pid))) return;
   try {
     process.kill(pid, signal);
@@ -133,7 +139,7 @@ interface Process {
 }
 
 /** Returns all running processes, without zombies. */
-function processes(mark: string): Process[] {
+function listProcesses(mark: string): Process[] {
   if (process.platform !== 'linux') return fromPs();
   return readdirSync('/proc')
     .map(Number)
@@ -151,17 +157,20 @@ function processes(mark: string): Process[] {
 }
 
 /**
- * Returns the processes in `known` and all their descendants. Orphans are reparented when their parent exits, so they
- * are found by the mark, which every process inherits in its environment.
+ * Returns the processes in `knownPids` and all their descendants. Orphans are reparented when their parent exits, so
+ * they are found by the mark, which every process inherits in its environment.
  */
-function descendants(all: readonly Process[], known: ReadonlySet<number>): Process[] {
+function descendants(allProcesses: readonly Process[], knownPids: ReadonlySet<number>): Process[] {
   const found = new Map(
-    all.filter(({ pid, isMarked }) => isMarked || known.has(pid)).map((each) => [each.pid, each]),
+    allProcesses
+      .filter(({ pid, isMarked }) => isMarked || knownPids.has(pid))
+      .map((candidate) => [candidate.pid, candidate]),
   );
   // Add the children of the processes found so far, until a pass finds no more.
-  for (let before = -1; found.size > before; ) {
-    before = found.size;
-    for (const each of all) if (found.has(each.parent)) found.set(each.pid, each);
+  for (let previousSize = -1; found.size > previousSize; ) {
+    previousSize = found.size;
+    for (const candidate of allProcesses)
+      if (found.has(candidate.parent)) found.set(candidate.pid, candidate);
   }
   return [...found.values()];
 }

@@ -43,7 +43,7 @@ export class OperationError extends Error {
  */
 type Operand<T> = (word: string, context: { op: string; encoding: Encoding; isNone: boolean }) => T;
 
-/** The typed text, or the bytes that it stands for with --hex or --base64. */
+/** Parses a key or value: the text as the user wrote it, or the bytes that it stands for with --hex or --base64. */
 const bytes: Operand<Bytes> = (word, { encoding }) =>
   encoding === 'text' ? word : parseBytes(word, encoding);
 const bytesOrNone: Operand<Bytes | null> = (word, context) => (context.isNone ? null : bytes(word, context));
@@ -196,21 +196,25 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
       summary: "check that the last GET found this value; NONE: no key ('NONE' in quotes is a value)",
       operands: { value: bytesOrNone },
       run: async ({ value }, { lastGet }) => {
-        const wanted = typedField('value', value ?? 'NONE');
+        const expectedField = operandField('value', value ?? 'NONE');
         if (lastGet.type === 'none')
-          return scriptResult({ ...wanted, ok: false }, lastGet.reason, lastGet.reason);
-        const last = lastGet.value;
+          return scriptResult({ ...expectedField, ok: false }, lastGet.reason, lastGet.reason);
+        const lastValue = lastGet.value;
         const equalsLastGet = (typed: Bytes | null): boolean =>
-          typed === null || last === null ? typed === last : Buffer.from(typed).equals(last);
-        if (equalsLastGet(value)) return scriptResult({ ...wanted, ok: true }, 'as expected');
+          typed === null || lastValue === null ? typed === lastValue : Buffer.from(typed).equals(lastValue);
+        if (equalsLastGet(value)) return scriptResult({ ...expectedField, ok: true }, 'as expected');
         // In quotes, '\n' is a backslash and an n, as in a shell. Give a hint if the user meant a newline.
         const hint =
           typeof value === 'string' && equalsLastGet(value.replaceAll('\\n', '\n'))
             ? `; a newline is written $'\\n'`
             : '';
-        const mismatch = `expected ${quoted(value)}, found ${quoted(last)}${hint}`;
+        const mismatch = `expected ${quoted(value)}, found ${quoted(lastValue)}${hint}`;
         return scriptResult(
-          { ...wanted, ok: false, ...(last === null ? { found: null } : bytesField('found', last)) },
+          {
+            ...expectedField,
+            ok: false,
+            ...(lastValue === null ? { found: null } : bytesField('found', lastValue)),
+          },
           mismatch,
           mismatch,
         );
@@ -246,27 +250,32 @@ export function parseLine(line: string, encoding: Encoding = 'text'): ScriptOper
 }
 
 /**
- * @param typed the same words, including the operation's name, with whether each was quoted
+ * Parses a statement from its words: the name of the operation, and then the operands (its arguments).
+ *
+ * @param parsedWords the same words, including the operation's name, with whether each was quoted
  * @throws OperationError that describes the problem
  */
 export function parseOperation(
   [name = '', ...operandWords]: readonly string[],
   encoding: Encoding = 'text',
-  typed: readonly Word[] = [],
+  parsedWords: readonly Word[] = [],
 ): ScriptOperation {
   const op = name.toUpperCase().replace(/^DEL$/, 'DELETE');
   const row = OPERATIONS.get(op);
   if (row === undefined) throw new OperationError(`unknown operation '${name}'`);
-  const words = row.syntax.split(' ');
-  const isTooFew = operandWords.length < words.filter((word) => !word.startsWith('[')).length;
-  if (isTooFew || operandWords.length > words.length) {
-    const form = op === 'TXN' ? '{"if":[…],"then":[…],"else":[…]}' : row.syntax;
-    throw new OperationError(`too ${isTooFew ? 'few' : 'many'} arguments; usage: ${op} ${form}`);
+  const syntaxWords = row.syntax.split(' ');
+  const isTooFew = operandWords.length < syntaxWords.filter((word) => !word.startsWith('[')).length;
+  if (isTooFew || operandWords.length > syntaxWords.length) {
+    const usageText = op === 'TXN' ? '{"if":[…],"then":[…],"else":[…]}' : row.syntax;
+    throw new OperationError(`too ${isTooFew ? 'few' : 'many'} arguments; usage: ${op} ${usageText}`);
   }
   try {
-    const operands = Object.entries(row.operands).map(([field, read], index) => {
+    const operands = Object.entries(row.operands).map(([field, parseOperand], index) => {
       const word = operandWords[index] ?? '';
-      return [field, read(word, { op, encoding, isNone: word === 'NONE' && !typed[index + 1]?.isQuoted })];
+      return [
+        field,
+        parseOperand(word, { op, encoding, isNone: word === 'NONE' && !parsedWords[index + 1]?.isQuoted }),
+      ];
     });
     return { op, ...Object.fromEntries(operands) };
   } catch (error) {
@@ -278,8 +287,8 @@ export function parseOperation(
 export function leadingFieldsOf({ op, key, prefix }: ScriptOperation): JsonFields {
   return {
     op,
-    ...(key !== undefined && typedField('key', key)),
-    ...(prefix !== undefined && typedField('prefix', prefix)),
+    ...(key !== undefined && operandField('key', key)),
+    ...(prefix !== undefined && operandField('prefix', prefix)),
   };
 }
 
@@ -301,7 +310,7 @@ type LastGet =
 /** Runs one operation at a time, and keeps the state between them: the last GET and the position of WATCH. */
 export class ScriptExecutor {
   lastGet: LastGet = { type: 'none', reason: 'there was no preceding GET' };
-  /** The options of the operation in progress. */
+  /** The client options of the operation in progress: its abort signal. `writeOptions` adds the --reason. */
   readOptions: { readonly signal?: AbortSignal } = {};
   /** WATCH has shown or skipped all revisions up to this one. */
   private watchedThrough: number | undefined;
@@ -325,10 +334,10 @@ export class ScriptExecutor {
   }
 
   /** Runs an operation. Only one may run at a time. @throws KvdError when it fails */
-  async execute(requested: ScriptOperation, signal?: AbortSignal): Promise<ScriptResult> {
+  async execute(statement: ScriptOperation, signal?: AbortSignal): Promise<ScriptResult> {
     this.readOptions = defined({ signal });
-    const result = await (OPERATIONS.get(requested.op) as OperationDefinition).run(requested, this);
-    return { ...result, json: { ...leadingFieldsOf(requested), ...result.json } };
+    const result = await (OPERATIONS.get(statement.op) as OperationDefinition).run(statement, this);
+    return { ...result, json: { ...leadingFieldsOf(statement), ...result.json } };
   }
 
   /**
@@ -340,10 +349,10 @@ export class ScriptExecutor {
     const { timeoutMs } = this.options;
     const timeout = AbortSignal.timeout(timeoutMs);
     const events: WatchEvent[] = [];
-    const after = await this.begin(signal);
+    const startAfterRevision = await this.begin(signal);
     const watch = this.client.watch({
       prefix,
-      fromRevision: after + 1,
+      fromRevision: startAfterRevision + 1,
       signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
     });
     try {
@@ -356,13 +365,13 @@ export class ScriptExecutor {
       );
     }
     if (signal?.aborted) throw new KvdError('KVD_CLOSED', 'the watch was aborted');
-    this.watchedThrough = events.at(-1)?.modRevision ?? after;
+    this.watchedThrough = events.at(-1)?.modRevision ?? startAfterRevision;
     return events;
   }
 }
 
 /** Formats a key or a value as a JSON field: the typed text, or the bytes that it stood for. */
-function typedField(name: string, typed: Bytes): Readonly<Record<string, string>> {
+function operandField(name: string, typed: Bytes): Readonly<Record<string, string>> {
   return typeof typed === 'string' ? { [name]: typed } : bytesField(name, typed);
 }
 

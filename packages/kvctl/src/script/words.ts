@@ -35,7 +35,7 @@ const TYPOGRAPHIC_QUOTE = /[\u2018-\u201f]/;
  * Matches a part of a word. The groups capture, in order: '…', "…", $'…', a character after a backslash, and plain
  * text. Nothing matches at a quote that is not closed.
  */
-const PART =
+const WORD_PART =
   /'([^']*)'|"([^"\\]*(?:\\[^][^"\\]*)*)"|\$'([^'\\]*(?:\\[^][^'\\]*)*)'|\\([^])|([^\s'"\\$]+|\$(?!'))/y;
 
 export interface Word {
@@ -59,17 +59,18 @@ export function readWords(line: string): Word[] {
   const words: Word[] = [];
   let at = 0;
   while (at < line.length) {
-    const c = line.charAt(at);
-    if (/\s/.test(c)) {
+    const character = line.charAt(at);
+    if (/\s/.test(character)) {
       at++;
       continue;
     }
-    if (c === '#') break;
-    if (TYPOGRAPHIC_QUOTE.test(c))
+    if (character === '#') break;
+    if (TYPOGRAPHIC_QUOTE.test(character))
       throw new WordsError(
-        `${c} in column ${at + 1} is a typographic quote: write " instead, or put the whole value between ' and '`,
+        `${character} in column ${at + 1} is a typographic quote: write " instead, or put the whole value between ' and '`,
       );
-    const [text, next] = (c === '{' || c === '[' ? readJson(line, at) : null) ?? readWord(line, at);
+    const [text, next] =
+      (character === '{' || character === '[' ? readJson(line, at) : null) ?? readWord(line, at);
     // Quotes and escapes make a word shorter than what was typed.
     words.push({ text, isQuoted: text.length !== next - at });
     at = next;
@@ -101,20 +102,20 @@ function readWord(line: string, start: number): [text: string, next: number] {
   let word = '';
   let at = start;
   while (/\S/.test(line.charAt(at))) {
-    const c = line.charAt(at);
-    PART.lastIndex = at;
-    const [part, single, double, escaping, ...plain] = PART.exec(line) ?? [];
+    const character = line.charAt(at);
+    WORD_PART.lastIndex = at;
+    const [part, singleQuoted, doubleQuoted, dollarQuoted, ...unquotedParts] = WORD_PART.exec(line) ?? [];
     if (part === undefined) {
-      if (c === '\\') throw new WordsError('a backslash at the end of the line escapes nothing');
-      throw c === '$' ? notClosed("'", at + 1) : notClosed(c, at, c);
+      if (character === '\\') throw new WordsError('a backslash at the end of the line escapes nothing');
+      throw character === '$' ? notClosed("'", at + 1) : notClosed(character, at, character);
     }
     // Between double quotes a backslash escapes only these, as in a shell.
-    const quoted = single ?? double?.replace(/\\(["\\$`])/g, '$1');
+    const quoted = singleQuoted ?? doubleQuoted?.replace(/\\(["\\$`])/g, '$1');
     // Quoted text may span lines only if it is the whole word. Otherwise a closing quote was probably forgotten, and
     // the match has swallowed the next lines up to an unrelated quote.
     if (quoted?.includes('\n') && (at > start || /\S/.test(line.charAt(at + part.length))))
-      throw notClosed(c, at);
-    word += quoted ?? (escaping === undefined ? plain.join('') : unescaped(escaping, at + 2));
+      throw notClosed(character, at);
+    word += quoted ?? (dollarQuoted === undefined ? unquotedParts.join('') : unescaped(dollarQuoted, at + 2));
     at += part.length;
   }
   return [word, at];
@@ -122,14 +123,17 @@ function readWord(line: string, start: number): [text: string, next: number] {
 
 /** Reads what is between $' and '. `start` is its index in the line. */
 function unescaped(text: string, start: number): string {
-  return text.replace(/\\([^])/g, (_, c: string, offset: number) => {
-    const character = ESCAPES[c];
+  return text.replace(/\\([^])/g, (_, escapeLetter: string, offset: number) => {
+    const character = ESCAPES[escapeLetter];
     if (character === undefined)
-      throw new WordsError(`\\${c} in column ${start + offset + 1} is not one of \\n \\r \\t \\\\ \\' \\"`);
+      throw new WordsError(
+        `\\${escapeLetter} in column ${start + offset + 1} is not one of \\n \\r \\t \\\\ \\' \\"`,
+      );
     return character;
   });
 }
 
+/** The error for the `quote` at index `at`. `openQuote` is given if a later line may still close the quote. */
 function notClosed(quote: string, at: number, openQuote?: string): WordsError {
   return new WordsError(`the quote ${quote} in column ${at + 1} is not closed`, openQuote);
 }
