@@ -44,8 +44,8 @@ export async function startReplica(options: ReplicaOptions): Promise<Replica> {
   const hostOptions = cloneOptions(kvdOptions);
   const log = openLog(target);
   try {
-    const first = new ReplicaProcess(hostOptions, process.cwd(), log);
-    return new RunningReplica(hostOptions, log, first, await first.ready);
+    const firstProcess = new ReplicaProcess(hostOptions, process.cwd(), log);
+    return new RunningReplica(hostOptions, log, firstProcess, await firstProcess.ready);
   } catch (error) {
     log.close();
     throw error;
@@ -109,12 +109,17 @@ class RunningReplica implements Replica {
   #crashTimesMs: number[] = [];
   #stopping: Promise<void> | null = null;
 
-  constructor(hostOptions: EmbeddedOptions, log: LogOutput, first: ReplicaProcess, ready: ReadyMessage) {
+  constructor(
+    hostOptions: EmbeddedOptions,
+    log: LogOutput,
+    firstProcess: ReplicaProcess,
+    ready: ReadyMessage,
+  ) {
     this.id = ready.id;
     this.address = ready.address;
     this.#options = withBoundPort(hostOptions, ready.address);
     this.#log = log;
-    this.#process = first;
+    this.#process = firstProcess;
     this.#socketPath = ready.pipe;
     void this.#supervise();
   }
@@ -139,7 +144,7 @@ class RunningReplica implements Replica {
   async status(): Promise<ReplicaReport> {
     // status() takes no options. Reject any that a JavaScript caller passes.
     checkNoOptions('status', arguments[0]);
-    return (await this.#withProcess((process) => process.status())) as ReplicaReport;
+    return (await this.#withProcess((child) => child.status())) as ReplicaReport;
   }
 
   async stop(options: CloseOptions = {}): Promise<void> {
@@ -162,17 +167,17 @@ class RunningReplica implements Replica {
   }
 
   /** Runs an operation on the current process. Waits during a restart, and retries if the process exits meanwhile. */
-  async #withProcess<T>(operation: (process: ReplicaProcess) => Promise<T>): Promise<T> {
+  async #withProcess<T>(operation: (child: ReplicaProcess) => Promise<T>): Promise<T> {
     for (;;) {
       if (this.signal.aborted) throw this.signal.reason;
       if (this.#stopping !== null) throw new KvdError('KVD_CLOSED', 'the replica was stopped');
-      const process = this.#process;
+      const child = this.#process;
       try {
-        await process.ready;
-        return await operation(process);
+        await child.ready;
+        return await operation(child);
       } catch (error) {
         // If the process was replaced, retry on the new one. If the replica has ended, the next iteration throws.
-        if (process === this.#process && !this.#hasEnded) throw error;
+        if (child === this.#process && !this.#hasEnded) throw error;
       }
     }
   }
@@ -226,9 +231,9 @@ class RunningReplica implements Replica {
 /** Replaces port 0 with the port that the first process bound, so that a restarted process uses the same one. */
 function withBoundPort(hostOptions: EmbeddedOptions, address: string | null): EmbeddedOptions {
   const port = /:\d+$/.exec(address ?? '')?.[0] ?? '';
-  const changed = ['listen', 'advertise'].flatMap((name) => {
+  const addressOptions = ['listen', 'advertise'].flatMap((name) => {
     const value = hostOptions[name];
     return typeof value === 'string' ? [[name, value.replace(/:0$/, port)]] : [];
   });
-  return { ...hostOptions, ...Object.fromEntries(changed) };
+  return { ...hostOptions, ...Object.fromEntries(addressOptions) };
 }

@@ -59,7 +59,8 @@ function checkQuorum({
   availableVoters,
   majority,
 }: ClusterHealthContext): Finding[] {
-  // Filters the voters that cannot vote now, or the given `ids`.
+  // Returns those of `ids` whose replica satisfies the predicate. By default, `ids` are the voters that cannot vote
+  // now.
   const idsWhere = (predicate: (replica: ReplicaHealth) => boolean, ids = missingVoters): number[] =>
     ids.filter((id) => replicas.some((each) => each.id === id && predicate(each)));
   const hasLeader = replicas.some((replica) => isLeader(replica) || isConnectedFollower(replica));
@@ -83,15 +84,15 @@ function checkQuorum({
       withFullDisk.length > 0 &&
         `free up space on the full ${withFullDisk.length === 1 ? 'disk' : 'disks'} of ${formatReplicaIds(withFullDisk)}`,
     ].filter(Boolean);
-    const sentence = `Reads and writes are unavailable: only ${availableVoters} of ${voters.length} voting replicas ${unreachable.length < missingVoters.length ? 'can vote' : 'are running'}, and a quorum needs ${majority}. No data is lost as long as their disks are intact: ${remedies.join(', and ')}.`;
-    if (isLocal && unreachable.length > 0) return [alarm(0, sentence, 'kvctl cluster up')];
+    const message = `Reads and writes are unavailable: only ${availableVoters} of ${voters.length} voting replicas ${unreachable.length < missingVoters.length ? 'can vote' : 'are running'}, and a quorum needs ${majority}. No data is lost as long as their disks are intact: ${remedies.join(', and ')}.`;
+    if (isLocal && unreachable.length > 0) return [alarm(0, message, 'kvctl cluster up')];
     // Enough voters are running, so freeing disk space or renewing certificates restores the quorum.
     if (voters.length - unreachable.length >= majority)
-      return [alarm(0, sentence, withBadCertificate.length > 0 ? RENEW_COMMAND : '')];
+      return [alarm(0, message, withBadCertificate.length > 0 ? RENEW_COMMAND : '')];
     return [
       alarm(
         0,
-        `${sentence} If they are permanently lost, recover a new cluster from the remaining data.`,
+        `${message} If they are permanently lost, recover a new cluster from the remaining data.`,
         RECOVER_COMMAND,
       ),
     ];
@@ -127,9 +128,13 @@ function votersIn(replicas: readonly ReplicaHealth[]): number[] {
  * membership, meaning that it runs on a different disk.
  */
 function hasLostDisk({ id, status }: ReplicaHealth): boolean {
-  const ownValue = stringIn(status, 'incarnation');
+  const ownIncarnation = stringIn(status, 'incarnation');
   const member = listIn(status, 'members').find((member) => numberIn(member, 'id') === id);
-  return ownValue !== '' && member !== undefined && ![ownValue, ''].includes(stringIn(member, 'incarnation'));
+  return (
+    ownIncarnation !== '' &&
+    member !== undefined &&
+    ![ownIncarnation, ''].includes(stringIn(member, 'incarnation'))
+  );
 }
 
 function isLeader(replica: ReplicaHealth): boolean {
@@ -151,9 +156,9 @@ function canVote({ error, status }: ReplicaHealth): boolean {
  * addresses of both processes.
  */
 function duplicateIncarnationsIn(replicas: readonly ReplicaHealth[]): ReadonlyMap<number, readonly string[]> {
-  const found = replicas.flatMap(({ status }) => listIn(status, 'twins'));
+  const duplicates = replicas.flatMap(({ status }) => listIn(status, 'twins'));
   return new Map(
-    found.map((duplicate) => [
+    duplicates.map((duplicate) => [
       numberIn(duplicate, 'id'),
       (duplicate.addresses as string[] | undefined) ?? [],
     ]),
@@ -161,21 +166,21 @@ function duplicateIncarnationsIn(replicas: readonly ReplicaHealth[]): ReadonlyMa
 }
 
 function duplicateIncarnationAlarm([id, addresses]: readonly [number, readonly string[]]): Finding {
-  const where = addresses.length > 1 ? `, at ${addresses.join(' and ')}` : '';
+  const addressesText = addresses.length > 1 ? `, at ${addresses.join(' and ')}` : '';
   return alarm(
     id,
-    `Replica ${id} is running twice, on copies of one data directory${where}. Neither process can vote until one of them is stopped. Stop one, and delete its data directory.`,
+    `Replica ${id} is running twice, on copies of one data directory${addressesText}. Neither process can vote until one of them is stopped. Stop one, and delete its data directory.`,
   );
 }
 
 /** Replicas that have applied the log through the same slot (log position) must report the same hash of their data. */
 function checkStateHashes(replicas: readonly ReplicaHealth[]): Finding[] {
-  const seen = new Map<number, { id: number; hash: string }>();
+  const hashByAppliedSlot = new Map<number, { id: number; hash: string }>();
   for (const { id, status } of replicas) {
-    const applied = numberIn(status, 'appliedThrough');
+    const appliedSlot = numberIn(status, 'appliedThrough');
     const hash = stringIn(status, 'stateHash');
-    if (applied === 0 || hash === '') continue;
-    const other = seen.get(applied);
+    if (appliedSlot === 0 || hash === '') continue;
+    const other = hashByAppliedSlot.get(appliedSlot);
     if (other !== undefined && other.hash !== hash)
       return [
         alarm(
@@ -184,7 +189,7 @@ function checkStateHashes(replicas: readonly ReplicaHealth[]): Finding[] {
           'kvctl snapshot save backup.kvd',
         ),
       ];
-    seen.set(applied, { id, hash });
+    hashByAppliedSlot.set(appliedSlot, { id, hash });
   }
   return [];
 }
@@ -198,11 +203,12 @@ function checkClusterVersion(replicas: readonly ReplicaHealth[]): Finding[] {
   if (leader === undefined) return [];
   // In a status, `ownLevel` is the highest cluster version that the replica supports, and `level` the current one.
   const supportedClusterVersionOf = ({ status }: ReplicaHealth): number => numberIn(status, 'ownLevel');
-  const ownValue = supportedClusterVersionOf(leader);
+  const leaderVersionMax = supportedClusterVersionOf(leader);
   // 0 means that the leader's status lacks the field.
-  if (ownValue === 0 || !replicas.some((each) => supportedClusterVersionOf(each) > ownValue)) return [];
-  const sentence = `Replica ${leader.id}, the leader, runs an older release than other replicas. The cluster version stays at ${numberIn(leader.status, 'level')} until it is upgraded, too.`;
-  return [note(leader.id, sentence)];
+  if (leaderVersionMax === 0 || !replicas.some((each) => supportedClusterVersionOf(each) > leaderVersionMax))
+    return [];
+  const message = `Replica ${leader.id}, the leader, runs an older release than other replicas. The cluster version stays at ${numberIn(leader.status, 'level')} until it is upgraded, too.`;
+  return [note(leader.id, message)];
 }
 
 /** Reports the replicas that are exposed to unauthenticated clients, with one finding for each reason. */

@@ -74,15 +74,16 @@ function unreachableFinding(
   replica: ReplicaHealth,
   { isLocal, voters, availableVoters, majority }: ClusterHealthContext,
 ): Finding {
-  const { id, address, error, process = '', note: leaderNote = '' } = replica;
+  // `error` is why the status request failed. `leaderNote` is what the leader reports about this replica.
+  const { id, address, error, process: processState = '', note: leaderNote = '' } = replica;
   // The id is 0 if only the address is known.
   const name = id === 0 ? address : `Replica ${id}`;
   // KVD_UNAVAILABLE: the replica did respond, with the reason why it cannot report its status yet.
-  const [, starting] = /^KVD_UNAVAILABLE: (.*)$/.exec(error) ?? [];
-  if (starting !== undefined) return warning(id, `${name}: ${starting}.`);
+  const [, startupMessage] = /^KVD_UNAVAILABLE: (.*)$/.exec(error) ?? [];
+  if (startupMessage !== undefined) return warning(id, `${name}: ${startupMessage}.`);
   if (hasBadCertificate(replica))
     return alarm(id, `${name} is running at ${address}, but ${error}. Issue it a new one.`, RENEW_COMMAND);
-  const [explanation, command] = LOCAL_PROCESS_ADVICE[process] ?? [];
+  const [explanation, command] = LOCAL_PROCESS_ADVICE[processState] ?? [];
   if (command !== undefined)
     return warning(id, `Replica ${id} ${explanation}.`, `kvctl ${command.replace('ID', String(id))}`);
   const leaderSuffix =
@@ -93,12 +94,12 @@ function unreachableFinding(
       `${name} is not responding (${error}). Restart it.${leaderSuffix}`,
       `kvctl cluster restart ${id}`,
     );
-  const sentence = `${name} is not responding at ${address} (${error}). Restart it on its machine.`;
+  const message = `${name} is not responding at ${address} (${error}). Restart it on its machine.`;
   // Without a majority, do not suggest a replacement: that membership change could not be committed.
-  if (voters.length > 0 && availableVoters < majority) return warning(id, sentence + leaderSuffix);
+  if (voters.length > 0 && availableVoters < majority) return warning(id, message + leaderSuffix);
   return warning(
     id,
-    `${sentence} If the machine is permanently lost, replace it with a new one.${leaderSuffix}`,
+    `${message} If the machine is permanently lost, replace it with a new one.${leaderSuffix}`,
     `kvctl member replace ${id} NEW`,
   );
 }
@@ -140,9 +141,9 @@ function* checkProgress(
 }
 
 function transferProgressText(copying: Readonly<Record<string, unknown>>): string {
-  const done = mebibytes(numberIn(copying, 'bytes'));
-  if (typeof copying.ofBytes !== 'number') return `${done} so far`;
-  return `${done} of about ${mebibytes(copying.ofBytes)}, ${formatDuration(numberIn(copying, 'leftMs'))} left`;
+  const receivedText = mebibytes(numberIn(copying, 'bytes'));
+  if (typeof copying.ofBytes !== 'number') return `${receivedText} so far`;
+  return `${receivedText} of about ${mebibytes(copying.ofBytes)}, ${formatDuration(numberIn(copying, 'leftMs'))} left`;
 }
 
 export function mebibytes(bytes: number): string {
@@ -180,23 +181,23 @@ function* checkDisk(replica: ReplicaHealth, { availableVoters }: ClusterHealthCo
   }
   // `load` has the disk measurements, if the caller fetched them. Free space 0 means unknown.
   if (!load) return;
-  const free = numberIn(load, 'diskFreeBytes');
-  if (free > 0 && free < FREE_BYTES_WARNING && !isDiskFull(replica))
-    yield (free < FREE_BYTES_ALARM ? alarm : warning)(
+  const freeBytes = numberIn(load, 'diskFreeBytes');
+  if (freeBytes > 0 && freeBytes < FREE_BYTES_WARNING && !isDiskFull(replica))
+    yield (freeBytes < FREE_BYTES_ALARM ? alarm : warning)(
       id,
-      `The disk of replica ${id} has ${mebibytes(free)} left. Free up disk space, or retain less history.`,
+      `The disk of replica ${id} has ${mebibytes(freeBytes)} left. Free up disk space, or retain less history.`,
       'kvctl compact --help',
     );
   const syncMs = numberIn(load, 'syncMs');
   if (syncMs <= SLOW_SYNC_MS) return;
-  const slow = `The disk of replica ${id} is slow: a write takes ${Math.round(syncMs)} ms.`;
+  const slowDiskText = `The disk of replica ${id} is slow: a write takes ${Math.round(syncMs)} ms.`;
   if (roleOf(replica) !== 'leader')
-    yield warning(id, `${slow} It is not the leader, so the others do not wait for it.`);
-  else if (availableVoters === 1) yield warning(id, `${slow} All writes wait for it.`);
+    yield warning(id, `${slowDiskText} It is not the leader, so the others do not wait for it.`);
+  else if (availableVoters === 1) yield warning(id, `${slowDiskText} All writes wait for it.`);
   else
     yield warning(
       id,
-      `${slow} It is the leader, so all requests may be delayed. Transfer leadership to another replica.`,
+      `${slowDiskText} It is the leader, so all requests may be delayed. Transfer leadership to another replica.`,
       'kvctl member move-leader',
     );
 }
@@ -208,8 +209,8 @@ function* checkDisk(replica: ReplicaHealth, { availableVoters }: ClusterHealthCo
 function checkClockSkew({ id, status }: ReplicaHealth): Finding[] {
   const offsetMs = numberIn(status, 'clockOffsetMs');
   if (Math.abs(offsetMs) < CLOCK_WARNING_MS) return [];
-  const sentence = `The clock of replica ${id} is ${formatDuration(Math.abs(offsetMs))} ${offsetMs > 0 ? 'ahead of' : 'behind'} those of the others. Times in the history may be wrong, and certificates may appear expired or not yet valid. Correct the clock, and keep it synchronized with NTP.`;
-  return [warning(id, sentence)];
+  const message = `The clock of replica ${id} is ${formatDuration(Math.abs(offsetMs))} ${offsetMs > 0 ? 'ahead of' : 'behind'} those of the others. Times in the history may be wrong, and certificates may appear expired or not yet valid. Correct the clock, and keep it synchronized with NTP.`;
+  return [warning(id, message)];
 }
 
 /** Describes how far back the replica retains old revisions. Empty if its status does not say. */
@@ -219,8 +220,11 @@ export function historySentence(status: ReplicaHealth['status']): string {
   const history = fieldsIn(status, 'history');
   // The system keyspace (`programs` in the status) is the keys below kvd/, which hold queues, journals and locks. Its
   // history may be compacted further than that of other keys.
-  const [ms, systemCompactRevision] = [numberIn(history, 'ms'), numberIn(history, 'programsCompactRevision')];
-  const age = ms > 0 ? `, ${formatDuration(ms)} or more ago` : '';
+  const [historyAgeMs, systemCompactRevision] = [
+    numberIn(history, 'ms'),
+    numberIn(history, 'programsCompactRevision'),
+  ];
+  const age = historyAgeMs > 0 ? `, ${formatDuration(historyAgeMs)} or more ago` : '';
   const systemSentence =
     systemCompactRevision > compactRevision
       ? ` For the system keyspace (kvd/), and for reads of all keys at once, it goes back to revision ${systemCompactRevision + 1}.`

@@ -1,9 +1,9 @@
 /**
  * The archive spool: retains log entries for an archiver that is offline or slow. An archiver (`kvctl archive run`,
- * called a *reader* here) continuously copies the Paxos log to a backup. The entries that it lacks go into separate
- * files (*parts*) next to the log, so that the log can still be truncated: the log is read on every start and must stay
- * small. The entries are chosen and immutable, so data safety does not depend on these files. They are deleted when the
- * archiver is back, or when disk space runs low.
+ * called a *reader* here) continuously copies the Paxos log to a backup. The entries that the reader lacks go into
+ * separate files (*parts*) next to the log, so that the log can still be truncated: the log is read on every start and
+ * must stay small. The entries are chosen and immutable, so data safety does not depend on these files. They are
+ * deleted when the archiver is back, or when disk space runs low.
  *
  * Rule: while spool files exist, the log is not truncated beyond their end (`logNeededFrom`), so there is no gap
  *   between the spool and the log.
@@ -28,7 +28,7 @@ import { type Clock, every, type Timer } from '../time/clock.js';
 import type { LogReaders } from './log-readers.js';
 import { type LogSource, encodeOriginBlock } from './log-source.js';
 
-/** The size limit of the spool. It also never uses more disk space than it leaves free. */
+/** The size limit of the spool. The spool is also deleted if it is larger than the remaining free disk space. */
 const BYTES_MAX = 1024 * 1024 * 1024;
 /** A part is written to disk when it reaches this size, or `snapshotSlots` slots. */
 const PART_BYTES = 4 * 1024 * 1024;
@@ -41,6 +41,7 @@ const READER_LAG_MS_MAX = 45_000;
  * up to ten times `snapshotSlots` for readers, so spooling starts before the entries are gone.
  */
 const READER_LAG_FACTOR = 5;
+/** Spooling does not start with less free disk space than this. */
 const FREE_BYTES_MIN = 256 * 1024 * 1024;
 const POLL_MS = 1_000;
 /** The delay before the next attempt after the disk was full or failed. */
@@ -73,7 +74,7 @@ export class ArchiveSpool {
   /** In ascending order, without gaps. */
   #parts: SpoolPart[] = [];
   /** The next part, being built in memory. Null while the spool is inactive. */
-  #openSegment: SegmentBuilder | null = null;
+  #openPart: SegmentBuilder | null = null;
   /** The next slot to add to that part. */
   #nextSlot: Slot = 0;
   /** Samples of the log position over the last READER_LAG_MS_MAX. */
@@ -95,15 +96,15 @@ export class ArchiveSpool {
 
   /** The first slot that the log must retain. */
   get logNeededFrom(): Slot {
-    if (this.#openSegment === null) return this.#neededFrom;
-    return this.#openSegment.isEmpty ? this.#nextSlot : this.#openSegment.first;
+    if (this.#openPart === null) return this.#readersNeedFrom;
+    return this.#openPart.isEmpty ? this.#nextSlot : this.#openPart.first;
   }
 
   /**
    * The first slot that a reader still needs. Ignores a reader that needs slots that are already gone, since it has to
    * start over from a new snapshot.
    */
-  get #neededFrom(): Slot {
+  get #readersNeedFrom(): Slot {
     const { readers, storedSlots } = this.#ports;
     return readers.firstNeededFrom(Math.min(this.firstSpooledSlot, storedSlots().cutThrough + 1));
   }
@@ -120,12 +121,12 @@ export class ArchiveSpool {
     const part = this.#parts.find(({ first, last }) => first <= slot && slot <= last);
     if (part === undefined) return;
     try {
-      for await (const read of readSegmentBlocks(this.#directory, part)) {
-        const { item } = read;
+      for await (const block of readSegmentBlocks(this.#directory, part)) {
+        const { item } = block;
         if (item.type === 'origin') {
           const origin = { ...item, firstSlot: slot };
           yield { item: origin, bytes: encodeLogItem(origin) };
-        } else if ((item.type === 'entry' || item.type === 'state') && item.slot >= slot) yield read;
+        } else if ((item.type === 'entry' || item.type === 'state') && item.slot >= slot) yield block;
       }
     } catch (error) {
       // A damaged part discards the spool, and the reader has to get these slots elsewhere. Other errors are ignored:
@@ -158,42 +159,44 @@ export class ArchiveSpool {
       // There is no spool, or it cannot be read.
       this.#parts = [];
     }
-    const next = (this.#parts.at(-1)?.last ?? 0) + 1;
+    const nextSlot = (this.#parts.at(-1)?.last ?? 0) + 1;
     const isContiguous = this.#parts.every(
       ({ first }, i) => first === (this.#parts[i - 1]?.last ?? first - 1) + 1,
     );
-    if (this.#parts.length > 0 && isContiguous && next > storedSlots().cutThrough) this.#activate(next);
+    if (this.#parts.length > 0 && isContiguous && nextSlot > storedSlots().cutThrough)
+      this.#activate(nextSlot);
     else await this.#deleteFiles();
   }
 
   async #poll(): Promise<void> {
     const { storedSlots, logEvent, freeBytes, nowMs } = this.#ports;
     this.#samplePosition();
-    const from = this.#neededFrom;
-    const isBehind = this.#isBehind(from);
+    const firstNeededSlot = this.#readersNeedFrom;
+    const isReaderBehind = this.#isReaderBehind(firstNeededSlot);
     const { cutThrough } = storedSlots();
     try {
-      if (this.#openSegment === null) {
-        if (!isBehind || freeBytes() < FREE_BYTES_MIN || nowMs() < this.#retryAtMs) return;
+      if (this.#openPart === null) {
+        if (!isReaderBehind || freeBytes() < FREE_BYTES_MIN || nowMs() < this.#retryAtMs) return;
         await this.#directory.create();
         await this.#directory.initialize(this.#ports.status().clusterId);
-        this.#activate(from);
-        logEvent('log-kept', { from });
+        this.#activate(firstNeededSlot);
+        logEvent('log-kept', { from: firstNeededSlot });
       }
-      if (!isBehind && from > cutThrough) return await this.#deactivate('no reader needs it anymore');
+      if (!isReaderBehind && firstNeededSlot > cutThrough)
+        return await this.#deactivate('no reader needs it anymore');
       if (this.#nextSlot <= cutThrough) return await this.#deactivate('this replica installed a snapshot');
-      await this.#deleteBefore(from);
+      await this.#deleteBefore(firstNeededSlot);
       const bytes = this.#parts.reduce((sum, part) => sum + part.bytes, 0);
       if (bytes > Math.min(BYTES_MAX, freeBytes()))
         return await this.#deactivate(`it exceeds its size limit (${bytes} bytes)`);
-      if (isBehind) await this.#spoolNewEntries();
+      if (isReaderBehind) await this.#spoolNewEntries();
     } catch (error) {
       await this.#deactivate(fsErrorReason(error));
     }
   }
 
   #activate(slot: Slot): void {
-    this.#openSegment = new SegmentBuilder(encodeOriginBlock(this.#ports, slot));
+    this.#openPart = new SegmentBuilder(encodeOriginBlock(this.#ports, slot));
     this.#nextSlot = slot;
   }
 
@@ -204,7 +207,7 @@ export class ArchiveSpool {
   }
 
   async #deleteFiles(): Promise<void> {
-    this.#openSegment = null;
+    this.#openPart = null;
     this.#parts = [];
     await rm(this.#directory.path, { recursive: true, force: true }).catch(() => undefined);
   }
@@ -212,36 +215,36 @@ export class ArchiveSpool {
   /** Copies new log entries to the spool. */
   async #spoolNewEntries(): Promise<void> {
     const { state, log, storedSlots, status, snapshotSlots } = this.#ports;
-    const { slot, revision, stateHash } = state.durable;
-    const through = Math.min(slot, storedSlots().chosenThrough);
-    while (this.#openSegment !== null && this.#nextSlot <= through && !this.#isStopped) {
-      const entries = await readLog(log, this.#nextSlot, through, PAGE_BYTES).catch(() => []);
+    const { slot: durableSlot, revision, stateHash } = state.durable;
+    const lastSpoolableSlot = Math.min(durableSlot, storedSlots().chosenThrough);
+    while (this.#openPart !== null && this.#nextSlot <= lastSpoolableSlot && !this.#isStopped) {
+      const entries = await readLog(log, this.#nextSlot, lastSpoolableSlot, PAGE_BYTES).catch(() => []);
       // The log has failed or is being reloaded.
       if (entries[0]?.slot !== this.#nextSlot) return;
       for (const entry of entries) {
         const item = { type: 'entry', ...entry } as const;
-        this.#openSegment.add({ item, bytes: encodeLogItem(item) });
+        this.#openPart.add({ item, bytes: encodeLogItem(item) });
       }
       this.#nextSlot += entries.length;
       // Record the state hash only when the replica is ready: an untrusted state would look like corruption.
-      if (this.#nextSlot > slot && status().ready) {
-        const item = { type: 'state', slot, revision, stateHash } as const;
-        this.#openSegment.add({ item, bytes: encodeLogItem(item) });
+      if (this.#nextSlot > durableSlot && status().ready) {
+        const item = { type: 'state', slot: durableSlot, revision, stateHash } as const;
+        this.#openPart.add({ item, bytes: encodeLogItem(item) });
       }
-      const { first, last, bytes } = this.#openSegment;
+      const { first, last, bytes } = this.#openPart;
       if (bytes < PART_BYTES && last - first < snapshotSlots) continue;
       // 0: the part does not claim to hold everything chosen up to some time, as an archiver's segments do.
-      const part = await this.#openSegment.write(this.#directory, 0);
-      this.#openSegment = this.#openSegment.next();
+      const part = await this.#openPart.write(this.#directory, 0);
+      this.#openPart = this.#openPart.next();
       this.#parts.push({ ...part, bytes });
     }
   }
 
   async #deleteBefore(slot: Slot): Promise<void> {
-    const read = this.#parts.filter(({ last }) => last < slot);
-    if (read.length === 0) return;
-    this.#parts = this.#parts.slice(read.length);
-    await this.#directory.remove(read.map(({ name }) => name));
+    const unneededParts = this.#parts.filter(({ last }) => last < slot);
+    if (unneededParts.length === 0) return;
+    this.#parts = this.#parts.slice(unneededParts.length);
+    await this.#directory.remove(unneededParts.map(({ name }) => name));
   }
 
   /** Records the current end of the log with a timestamp. */
@@ -252,11 +255,11 @@ export class ArchiveSpool {
     while (atMs - (samples[1]?.atMs ?? atMs) >= READER_LAG_MS_MAX) samples.shift();
   }
 
-  #isBehind(from: Slot): boolean {
+  #isReaderBehind(firstNeededSlot: Slot): boolean {
     const { nowMs, state, snapshotSlots } = this.#ports;
     const [oldest] = this.#positionSamples;
     const lacksOldSlots =
-      oldest !== undefined && nowMs() - oldest.atMs >= READER_LAG_MS_MAX && from <= oldest.slot;
-    return lacksOldSlots || state.durable.slot - from > READER_LAG_FACTOR * snapshotSlots;
+      oldest !== undefined && nowMs() - oldest.atMs >= READER_LAG_MS_MAX && firstNeededSlot <= oldest.slot;
+    return lacksOldSlots || state.durable.slot - firstNeededSlot > READER_LAG_FACTOR * snapshotSlots;
   }
 }

@@ -1,7 +1,7 @@
 /**
  * Authorizes the requests that this process serves by itself: status, metrics, chaos (fault injection), backups and new
- * connections.
- * Everything else is authorized by the state machine (AUTH.md, "Authorization").
+ * connections. Everything else is authorized by the state machine (AUTH.md, "Authorization"). A token is a client's
+ * credential. A "refusal" is the error with which a request is rejected; null means that the request is allowed.
  *
  * Tokens and their permissions are part of the replicated state. This replica's copy may be stale, and a witness (a
  * member that votes but stores no state) has none. So the leader is consulted before a request is rejected, and before
@@ -46,9 +46,7 @@ interface CachedReport {
 
 /** A witness queries the leader at most once per token in this time. */
 const CACHE_TTL_MS = 1_000;
-/**
- * How long to wait for the leader if this replica on its own would reject the request.
- */
+/** How long to wait for the leader if this replica on its own would reject the request. */
 const LEADER_TIMEOUT_MS = 1_000;
 /** How long to wait for the leader if this replica on its own would allow the request. */
 const CONFIRMATION_TIMEOUT_MS = 200;
@@ -69,7 +67,7 @@ const TOO_MANY_QUERIES: Refusal = {
 };
 /** The permissions checked here never concern a session or a lease, so there are no owners to look up. */
 const NO_OWNERS = { sessionOwner: () => undefined, leaseOwner: () => undefined, keysOfLease: () => [] };
-const ANONYMOUS_REPORT: AuthReport = { enabled: true, name: '', admin: false, tokens: [] };
+const INVALID_TOKEN_REPORT: AuthReport = { enabled: true, name: '', admin: false, tokens: [] };
 const AUTH_STATE_UNKNOWN: Refusal = {
   code: 'KVD_UNAVAILABLE',
   message: 'cannot determine whether a token is required: this replica has not reached a leader yet',
@@ -77,8 +75,8 @@ const AUTH_STATE_UNKNOWN: Refusal = {
 
 export class Authorizer {
   readonly #ports: AuthorizerPorts;
-  /** The leader's last response for each token. Used only on a witness, and on a replica that knows nothing yet. */
-  readonly #cache = new Map<TokenId, CachedReport>();
+  /** The leader's last response for each token. Filled only on a witness. */
+  readonly #reportCache = new Map<TokenId, CachedReport>();
   /**
    * Whether the leader reported authentication as enabled, or null before its first response. Used only while
    * `#lacksAuthState` is true.
@@ -94,10 +92,11 @@ export class Authorizer {
   /**
    * The leader's last response for clients without a token, cached separately because there may be any number of them.
    */
-  #anonymous: CachedReport | null = null;
-  /** The in-flight queries about tokens known here to be valid, and about all others. */
+  #anonymousReport: CachedReport | null = null;
+  /** The in-flight queries to the leader about tokens that this replica knows to be valid. */
   readonly #validTokenQueries = new CapacityLimiter(QUERIES_MAX);
-  #otherQueries = 0;
+  /** The number of in-flight queries about all other tokens. */
+  #unverifiedTokenQueries = 0;
 
   constructor(ports: AuthorizerPorts) {
     this.#ports = ports;
@@ -146,20 +145,23 @@ export class Authorizer {
     if (
       fallbackRefusal !== null &&
       token === NO_TOKEN &&
-      isFresh(this.#anonymous) &&
-      this.#anonymous.report.enabled
+      isFresh(this.#anonymousReport) &&
+      this.#anonymousReport.report.enabled
     )
       return fallbackRefusal;
-    if (isFresh(this.#cache.get(token))) return fallbackRefusal;
+    // On a witness, the fallback decision came from this cached report, which is recent enough.
+    if (isFresh(this.#reportCache.get(token))) return fallbackRefusal;
     // Without a leader, decide locally, unless nothing is known yet: a cluster that has just started will have its
     // first leader in a moment.
     if (!this.#ports.hasLeader() && fallbackRefusal !== AUTH_STATE_UNKNOWN) return fallbackRefusal;
     const isValidToken = this.#isValidToken(token);
     const hasCapacity = isValidToken
       ? this.#validTokenQueries.hasCapacity(token)
-      : this.#otherQueries < QUERIES_MAX;
+      : this.#unverifiedTokenQueries < QUERIES_MAX;
     if (!hasCapacity) return fallbackRefusal ?? TOO_MANY_QUERIES;
-    const release = isValidToken ? this.#validTokenQueries.acquire(token) : this.#acquireOtherQuery();
+    const release = isValidToken
+      ? this.#validTokenQueries.acquire(token)
+      : this.#acquireUnverifiedTokenQuery();
     // A mere confirmation gets a short timeout: an admin who turns off fault injection while it is making leaders fail
     // should not have to wait long.
     const timeoutMs =
@@ -169,7 +171,7 @@ export class Authorizer {
           ? FIRST_LEADER_TIMEOUT_MS
           : LEADER_TIMEOUT_MS;
     const response = await withTimeout(timeoutMs, this.#ports.queryLeader(token, timeoutMs)).finally(release);
-    // The cluster version (`LEVEL`) is too old for tokens, so authentication cannot have been enabled.
+    // KVD_LEVEL_TOO_LOW: the cluster version is too old for tokens, so authentication cannot have been enabled.
     if (response?.type === 'error' && response.code === 'KVD_LEVEL_TOO_LOW') return null;
     if (response?.type !== 'auth') return fallback();
     this.#cacheReport(token, response.report);
@@ -179,41 +181,42 @@ export class Authorizer {
   /** Whether the token is valid, as far as this replica knows. */
   #isValidToken(token: TokenId): boolean {
     if (token === NO_TOKEN) return false;
-    if (this.#lacksAuthState) return (this.#cache.get(token)?.report.name ?? '') !== '';
+    if (this.#lacksAuthState) return (this.#reportCache.get(token)?.report.name ?? '') !== '';
     return this.#ports.refusalOf(ANY_TOKEN, token) === null;
   }
 
-  #acquireOtherQuery(): () => void {
-    this.#otherQueries += 1;
-    return () => (this.#otherQueries -= 1);
+  #acquireUnverifiedTokenQuery(): () => void {
+    this.#unverifiedTokenQueries += 1;
+    return () => (this.#unverifiedTokenQueries -= 1);
   }
 
   #cacheReport(token: TokenId, report: AuthReport): void {
-    if (token === NO_TOKEN) this.#anonymous = { report, atMs: performance.now() };
+    if (token === NO_TOKEN) this.#anonymousReport = { report, atMs: performance.now() };
     if (!this.#ports.isWitness) {
       this.#lacksAuthState = false;
       return;
     }
     // Results cached while authentication was disabled must not grant access once it is enabled.
-    if (report.enabled !== this.#isAuthEnabled) this.#cache.clear();
-    if (this.#cache.size >= CACHE_MAX) this.#evict();
-    this.#cache.set(token, { report, atMs: performance.now() });
+    if (report.enabled !== this.#isAuthEnabled) this.#reportCache.clear();
+    if (this.#reportCache.size >= CACHE_MAX) this.#evict();
+    this.#reportCache.set(token, { report, atMs: performance.now() });
     this.#isAuthEnabled = report.enabled;
   }
 
   /** Evicts the invalid tokens from the cache, or all tokens if there are no invalid ones. */
   #evict(): void {
-    for (const [token, { report }] of this.#cache) if (report.name === '') this.#cache.delete(token);
-    if (this.#cache.size >= CACHE_MAX) this.#cache.clear();
+    for (const [token, { report }] of this.#reportCache)
+      if (report.name === '') this.#reportCache.delete(token);
+    if (this.#reportCache.size >= CACHE_MAX) this.#reportCache.clear();
   }
 
   /** Authorizes from the leader's last response. With TLS, nothing is allowed before the first response. */
   #authorizeFromCache(requiredPermissions: readonly RequiredPermission[], token: TokenId): Refusal | null {
-    const cached = this.#cache.get(token);
+    const cached = this.#reportCache.get(token);
     if (cached !== undefined) return authorize(requiredPermissions, cached.report);
     if (this.#isAuthEnabled === null)
       return this.#ports.hasTls || requiresAdmin(requiredPermissions) ? AUTH_STATE_UNKNOWN : null;
-    return this.#isAuthEnabled ? authorize(requiredPermissions, ANONYMOUS_REPORT) : null;
+    return this.#isAuthEnabled ? authorize(requiredPermissions, INVALID_TOKEN_REPORT) : null;
   }
 }
 
@@ -236,6 +239,7 @@ function authorize(
   const { roles = [], ranges = [] } = ownToken?.more ?? {};
   const rights = { admin, grants: ownToken?.rights.grants ?? [] };
   const roleRanges = allRoles.flatMap((role) => (roles.includes(role.name) ? role.ranges : []));
+  // The principal is the authenticated identity with its permissions, or null if the token is invalid.
   const principal =
     name === '' && !admin ? null : principalOf({ name, rights, roles, ranges: [...ranges, ...roleRanges] });
   return refusalOf(requiredPermissions, principal, NO_OWNERS);

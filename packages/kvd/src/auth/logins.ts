@@ -1,8 +1,8 @@
 /**
  * Login with a user name and password. A successful login returns a signed login token that every replica can verify,
- * so nothing is stored for it. Each stored password has a random id, called `login`. The token contains that id, and so
- * becomes invalid when the password changes. Each replica signs with its own key, and publishes the public key in the
- * replicated state.
+ * so nothing is stored for it. Each stored password has a random password id (the field `login`). The token contains
+ * that id, and so becomes invalid when the password changes. Each replica signs with its own key, and publishes the
+ * public key in the replicated state.
  */
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import { KvdError, NO_ORIGIN, type Password, type Response, type TokenId, tokenIdOf } from '@kvd/protocol';
@@ -20,8 +20,11 @@ const LOGIN_TTL_MS = 3_600_000;
 const ID_BYTES = 16;
 const HASH_KEY_BYTES = 32;
 
-/** Limits concurrent queries to the leader, since unauthenticated clients can present any number of login tokens. */
-const QUERIES_MAX = 64;
+/**
+ * Limits concurrent calls of #catchUp(), each a query to the leader, since unauthenticated clients can present any
+ * number of login tokens.
+ */
+const CATCH_UPS_MAX = 64;
 
 /** The parts of the state that logins need. */
 export interface LoginState {
@@ -48,7 +51,7 @@ export class LoginManager {
   readonly #state: () => LoginState | null;
   /** Sends requests with the replica's own permissions. */
   readonly #internalRequester: Pick<Requester, 'request'>;
-  readonly #passwords: PasswordQueue;
+  readonly #passwordQueue: PasswordQueue;
   readonly #verifiedLogins = new Map<string, VerifiedLogin>();
   /**
    * A fast keyed hash (HMAC) of each verified password, by password id, so that a repeated login skips the slow scrypt
@@ -59,19 +62,19 @@ export class LoginManager {
    * In-flight checks by user and password, for deduplication: many clients of one user reconnect at once when a replica
    * stops.
    */
-  readonly #inFlight = new Map<string, Promise<boolean>>();
+  readonly #pendingPasswordChecks = new Map<string, Promise<boolean>>();
   readonly #hmacKey = randomBytes(HASH_KEY_BYTES);
   readonly #signer = new LoginSigner();
-  #queries = 0;
+  #pendingCatchUps = 0;
 
   constructor(
     state: () => LoginState | null,
     internalRequester: Pick<Requester, 'request'>,
-    passwords: PasswordQueue = new PasswordQueue(),
+    passwordQueue: PasswordQueue = new PasswordQueue(),
   ) {
     this.#state = state;
     this.#internalRequester = internalRequester;
-    this.#passwords = passwords;
+    this.#passwordQueue = passwordQueue;
   }
 
   /**
@@ -80,7 +83,7 @@ export class LoginManager {
    */
   idOf(loginToken: string): TokenId | Promise<TokenId> {
     const invalidId = tokenIdOf(loginToken);
-    const check = this.#check(loginToken);
+    const check = this.#checkLoginToken(loginToken);
     if (check.type === 'valid') return check.login;
     if (check.type === 'expired' || this.#state() === null) return invalidId;
     // The local state may not have the signing replica's public key yet.
@@ -92,17 +95,17 @@ export class LoginManager {
    *   in again needlessly.
    */
   async #recheckAfterCatchUp(loginToken: string, invalidId: TokenId): Promise<TokenId> {
-    if (this.#queries >= QUERIES_MAX)
+    if (this.#pendingCatchUps >= CATCH_UPS_MAX)
       throw new KvdError('KVD_OVERLOADED', 'too many authentication checks are in progress; try again');
-    this.#queries += 1;
+    this.#pendingCatchUps += 1;
     try {
       await this.#catchUp();
     } catch {
       throw new KvdError('KVD_UNAVAILABLE', 'cannot verify the login token: no leader responded');
     } finally {
-      this.#queries -= 1;
+      this.#pendingCatchUps -= 1;
     }
-    const check = this.#check(loginToken);
+    const check = this.#checkLoginToken(loginToken);
     return check.type === 'valid' ? check.login : invalidId;
   }
 
@@ -112,37 +115,40 @@ export class LoginManager {
    */
   async logIn(name: string, password: string, client: PasswordClient): Promise<string | null> {
     await this.#catchUp();
-    const stored = this.#requireState().passwordOf(name);
-    if (stored === null || !this.#matchesCachedHash(stored, password)) {
+    const storedPassword = this.#requireState().passwordOf(name);
+    if (storedPassword === null || !this.#matchesCachedHash(storedPassword, password)) {
       // The slow check also runs for an unknown user, so that timing does not reveal which users exist.
-      if (!(await this.#checkDeduplicated(name, password, stored?.hash ?? null, client)) || stored === null)
+      if (
+        !(await this.#checkPasswordDeduplicated(name, password, storedPassword?.hash ?? null, client)) ||
+        storedPassword === null
+      )
         return null;
-      setBounded(this.#verifiedHashes, stored.login, this.#fastHash(password));
+      setBounded(this.#verifiedHashes, storedPassword.login, this.#fastHash(password));
     }
     await this.#publishKey();
-    return this.#signer.sign(stored.login, Date.now() + LOGIN_TTL_MS);
+    return this.#signer.sign(storedPassword.login, Date.now() + LOGIN_TTL_MS);
   }
 
-  #checkDeduplicated(
+  #checkPasswordDeduplicated(
     name: string,
     password: string,
     hash: string | null,
     client: PasswordClient,
   ): Promise<boolean> {
     const deduplicationKey = `${name}\0${hash}\0${this.#fastHash(password).toString('hex')}`;
-    const inFlight = this.#inFlight.get(deduplicationKey);
-    if (inFlight !== undefined) return inFlight;
+    const pendingCheck = this.#pendingPasswordChecks.get(deduplicationKey);
+    if (pendingCheck !== undefined) return pendingCheck;
     // Other clients may be waiting for this check even after this one disconnects.
-    const checking = this.#passwords
+    const newCheck = this.#passwordQueue
       .check(password, hash, { ...client, onDisconnect: () => undefined })
-      .finally(() => this.#inFlight.delete(deduplicationKey));
-    this.#inFlight.set(deduplicationKey, checking);
-    return checking;
+      .finally(() => this.#pendingPasswordChecks.delete(deduplicationKey));
+    this.#pendingPasswordChecks.set(deduplicationKey, newCheck);
+    return newCheck;
   }
 
   /** @throws KvdError KVD_OVERLOADED */
   async newPassword(password: string, client: PasswordClient): Promise<Password> {
-    const hash = await this.#passwords.hash(password, client);
+    const hash = await this.#passwordQueue.hash(password, client);
     const login = randomBytes(ID_BYTES).toString('hex');
     // A user who has just been given a password usually logs in soon, and often on this replica.
     setBounded(this.#verifiedHashes, login, this.#fastHash(password));
@@ -150,23 +156,23 @@ export class LoginManager {
   }
 
   close(): Promise<void> {
-    return this.#passwords.close();
+    return this.#passwordQueue.close();
   }
 
-  #check(loginToken: string): LoginCheck {
+  #checkLoginToken(loginToken: string): LoginCheck {
     const keys = this.#state()?.loginKeys;
     if (keys === undefined) return { type: 'unverified' };
     const nowMs = Date.now();
-    let checked = this.#verifiedLogins.get(loginToken);
-    if (checked?.keys !== keys) {
+    let verified = this.#verifiedLogins.get(loginToken);
+    if (verified?.keys !== keys) {
       const claims = verifyLoginToken(loginToken, keys);
       if (claims === null) return { type: 'unverified' };
-      checked = { expiresAtMs: checked?.expiresAtMs ?? claims.expiresAtMs, login: claims.login, keys };
+      verified = { expiresAtMs: verified?.expiresAtMs ?? claims.expiresAtMs, login: claims.login, keys };
     }
-    if (checked.expiresAtMs <= nowMs) return { type: 'expired' };
-    checked.expiresAtMs = Math.max(checked.expiresAtMs, nowMs + LOGIN_TTL_MS);
-    setBounded(this.#verifiedLogins, loginToken, checked);
-    return { type: 'valid', login: checked.login };
+    if (verified.expiresAtMs <= nowMs) return { type: 'expired' };
+    verified.expiresAtMs = Math.max(verified.expiresAtMs, nowMs + LOGIN_TTL_MS);
+    setBounded(this.#verifiedLogins, loginToken, verified);
+    return { type: 'valid', login: verified.login };
   }
 
   #matchesCachedHash({ login }: Password, password: string): boolean {
@@ -181,19 +187,25 @@ export class LoginManager {
   /** Publishes this replica's public key, so that all replicas can verify what it signs. */
   async #publishKey(): Promise<void> {
     if (this.#signer.isPublishedIn(this.#requireState().loginKeys)) return;
-    // `name` is the idempotency key of the write. NO_ORIGIN: the write has no client session.
-    const name = Buffer.concat([Buffer.from('login key '), randomBytes(ID_BYTES)]);
+    // NO_ORIGIN: the write has no client session.
+    const idempotencyKey = Buffer.concat([Buffer.from('login key '), randomBytes(ID_BYTES)]);
     throwIfError(
       await this.#internalRequester.request(
-        idempotentWrite(name, { type: 'login-key', origin: NO_ORIGIN, key: this.#signer.publicKey }),
+        idempotentWrite(idempotencyKey, {
+          type: 'login-key',
+          origin: NO_ORIGIN,
+          key: this.#signer.publicKey,
+        }),
       ),
     );
     if (!this.#signer.isPublishedIn(this.#requireState().loginKeys))
       throw new KvdError('KVD_UNAVAILABLE', 'the authentication settings have just changed; try again');
   }
 
-  /** Resolves once the local state contains everything that was acknowledged before the call. */
-  // WHO_AM_I is used only because it is a linearizable read.
+  /**
+   * Resolves once the local state contains everything that was acknowledged before the call. Any linearizable read
+   * achieves that, so the response to WHO_AM_I is ignored.
+   */
   async #catchUp(): Promise<void> {
     throwIfError(await this.#internalRequester.request(WHO_AM_I));
   }

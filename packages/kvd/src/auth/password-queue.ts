@@ -31,7 +31,7 @@ type Thread = Pick<Worker, 'on' | 'postMessage' | 'terminate' | 'unref'>;
 
 /** The queue limit. The last request in a full queue waits about six seconds. */
 const QUEUE_LENGTH_MAX = 32;
-/** How long a wrong password is remembered. */
+/** How long a network is "suspect", and shed first, after it has sent a wrong password. */
 const SUSPECT_MS = 10 * 60_000;
 /** The compiled file, even when this module runs from source. */
 const THREAD_URL = new URL('../../dist/auth/password-thread.js', import.meta.url);
@@ -39,10 +39,10 @@ const THREAD_URL = new URL('../../dist/auth/password-thread.js', import.meta.url
 export class PasswordQueue {
   readonly #createThread: () => Thread;
   #thread: Thread | null = null;
-  #running: PasswordJob | null = null;
-  #waiting = 0;
+  #runningJob: PasswordJob | null = null;
+  #waitingCount = 0;
   /** The networks, in round-robin order. */
-  readonly #byNetwork = new Map<string, NetworkQueue>();
+  readonly #queueByNetwork = new Map<string, NetworkQueue>();
   /** When each network last sent a wrong password. Networks that may be guessing passwords are shed first. */
   readonly #lastFailureMs = new Map<string, number>();
 
@@ -83,11 +83,11 @@ export class PasswordQueue {
         job.isWanted = false;
       });
       const network = networkOf(address);
-      const queue: NetworkQueue = this.#byNetwork.get(network) ?? new Map();
-      this.#byNetwork.set(network, queue);
+      const queue: NetworkQueue = this.#queueByNetwork.get(network) ?? new Map();
+      this.#queueByNetwork.set(network, queue);
       queue.set(connection, [...(queue.get(connection) ?? []), job]);
-      this.#waiting += 1;
-      if (this.#waiting > QUEUE_LENGTH_MAX) this.#shedLoad();
+      this.#waitingCount += 1;
+      if (this.#waitingCount > QUEUE_LENGTH_MAX) this.#shedLoad();
       this.#dispatchNext();
     });
   }
@@ -97,18 +97,18 @@ export class PasswordQueue {
       performance.now() - (this.#lastFailureMs.get(network) ?? Number.NEGATIVE_INFINITY) < SUSPECT_MS;
     // The penalty of a full queue length makes a suspect network rank above the others.
     const shedScoreOf = (queue: NetworkQueue, network: string): number =>
-      countOf(queue) + (isSuspect(network) ? QUEUE_LENGTH_MAX : 0);
-    const [network, queue] = maxEntryBy(this.#byNetwork, shedScoreOf);
+      jobCountOf(queue) + (isSuspect(network) ? QUEUE_LENGTH_MAX : 0);
+    const [network, queue] = maxEntryBy(this.#queueByNetwork, shedScoreOf);
     const [connection] = maxEntryBy(queue, ({ length }) => length);
     const job = this.#dequeue(network, queue, connection, 'last');
     job?.reject(new KvdError('KVD_OVERLOADED', 'too many password checks are pending; try again'));
   }
 
   #dispatchNext(): void {
-    if (this.#running !== null) return;
-    const [first] = this.#byNetwork;
-    if (first === undefined) return;
-    const [network, queue] = first;
+    if (this.#runningJob !== null) return;
+    const [nextInTurn] = this.#queueByNetwork;
+    if (nextInTurn === undefined) return;
+    const [network, queue] = nextInTurn;
     const [connection] = [...queue.keys()];
     const job = connection && this.#dequeue(network, queue, connection, 'first');
     if (!job) return;
@@ -119,7 +119,7 @@ export class PasswordQueue {
       this.#dispatchNext();
       return;
     }
-    this.#running = job;
+    this.#runningJob = job;
     this.#thread ??= this.#startThread();
     this.#thread.postMessage(job.task);
   }
@@ -133,15 +133,15 @@ export class PasswordQueue {
   ): PasswordJob | undefined {
     const jobs = queue.get(connection) ?? [];
     const job = which === 'first' ? jobs.shift() : jobs.pop();
-    this.#waiting -= 1;
+    this.#waitingCount -= 1;
     // A Map iterates in insertion order, so deleting and setting a key moves it to the back.
     if (which === 'first' || jobs.length === 0) {
       queue.delete(connection);
       if (jobs.length > 0) queue.set(connection, jobs);
     }
     if (which === 'first' || queue.size === 0) {
-      this.#byNetwork.delete(network);
-      if (queue.size > 0) this.#byNetwork.set(network, queue);
+      this.#queueByNetwork.delete(network);
+      if (queue.size > 0) this.#queueByNetwork.set(network, queue);
     }
     return job;
   }
@@ -158,24 +158,24 @@ export class PasswordQueue {
   }
 
   #finishRunning(settle: (job: PasswordJob) => void): void {
-    const job = this.#running;
-    this.#running = null;
+    const job = this.#runningJob;
+    this.#runningJob = null;
     if (job !== null) settle(job);
     this.#dispatchNext();
   }
 }
 
-function countOf(queue: NetworkQueue): number {
+function jobCountOf(queue: NetworkQueue): number {
   return [...queue.values()].reduce((sum, { length }) => sum + length, 0);
 }
 
-/** The entry with the highest count. Ties go to the latest, because the others have waited longer. */
+/** The entry with the highest score. Ties go to the latest, because the others have waited longer. */
 function maxEntryBy<Key, Value>(
   entries: ReadonlyMap<Key, Value>,
-  count: (value: Value, key: Key) => number,
+  scoreOf: (value: Value, key: Key) => number,
 ): readonly [Key, Value] {
   return [...entries].reduce((best, each) =>
-    count(each[1], each[0]) >= count(best[1], best[0]) ? each : best,
+    scoreOf(each[1], each[0]) >= scoreOf(best[1], best[0]) ? each : best,
   );
 }
 
@@ -184,9 +184,14 @@ export function networkOf(address: string): string {
   const groups = address.split(':');
   // An IPv4 address, possibly mapped into IPv6, is its own network.
   if (groups.length < 3 || address.includes('.')) return address;
+  // Expand `::` to the zero groups that it stands for, and keep the first four 16-bit groups.
   const [head = '', tail = ''] = address.split('::');
-  const before = head === '' ? [] : head.split(':');
-  const after = tail === '' ? [] : tail.split(':');
-  const zeros = address.includes('::') ? Math.max(0, 8 - before.length - after.length) : 0;
-  return [...before, ...Array.from({ length: zeros }, () => '0'), ...after].slice(0, 4).join(':');
+  const leadingGroups = head === '' ? [] : head.split(':');
+  const trailingGroups = tail === '' ? [] : tail.split(':');
+  const omittedGroupCount = address.includes('::')
+    ? Math.max(0, 8 - leadingGroups.length - trailingGroups.length)
+    : 0;
+  return [...leadingGroups, ...Array.from({ length: omittedGroupCount }, () => '0'), ...trailingGroups]
+    .slice(0, 4)
+    .join(':');
 }

@@ -2,6 +2,10 @@
  * The lifecycle of a daemon, the server around one replica (its stores, listeners and background tasks): the order of
  * its startup and of its shutdown. components.ts creates its parts. Several daemons can run in one process: nothing
  * here is global, and nothing exits the process (main.ts does).
+ *
+ * The `mesh` is the set of connections to the other replicas. An archiver (`kvctl archive run`) copies the Paxos log to
+ * a backup, and the spool keeps on disk the truncated entries that an archiver still lacks. `DaemonPorts` are injected
+ * dependencies, not TCP ports.
  */
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
@@ -59,10 +63,10 @@ export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Prom
   await certificates?.loadRevocations();
   // Opening may take long, so a temporary listener responds on the port meanwhile. It is closed even if opening fails.
   const startupListener = new StartupListener(options, certificates, trace, ports.onWait);
-  const opening = openDataDirectory(options, trace, certificates, startupListener);
-  await opening.catch(() => undefined);
+  const openingDirectory = openDataDirectory(options, trace, certificates, startupListener);
+  await openingDirectory.catch(() => undefined);
   await startupListener.close();
-  const directory = await opening;
+  const directory = await openingDirectory;
   const listenAddress =
     options.listen ?? (directory.address === NO_ADDRESS ? null : parseAddress(directory.address));
   if (listenAddress === null && !ports.isEmbedded) {
@@ -220,8 +224,8 @@ class RunningDaemon implements Daemon {
   async #warnIfOnlyLocal(requested: HostPort): Promise<void> {
     const { directory, trace } = this.#context;
     const { id } = this.status();
-    const others = startupPeersOf(directory).filter((peer) => peer.id !== id);
-    const reason = await loopbackOnlyWarning(requested, this.listening, others);
+    const otherPeers = startupPeersOf(directory).filter((peer) => peer.id !== id);
+    const reason = await loopbackOnlyWarning(requested, this.listening, otherPeers);
     if (reason === null || this.#stopping !== null) return;
     warnAndPrint(trace, 'only-local', { reason }, `replica ${id}: ${reason}`);
   }
@@ -230,9 +234,9 @@ class RunningDaemon implements Daemon {
   #exposure(): string {
     const needsToken = this.status().needsToken || this.#components.access.authorizer.isAuthEnabled;
     const tls = this.#context.certificates?.settings ?? null;
-    const bound = [this.listening, ...(this.#etcd === null ? [] : [this.#etcd.listening])];
+    const boundAddresses = [this.listening, ...(this.#etcd === null ? [] : [this.#etcd.listening])];
     return (
-      bound
+      boundAddresses
         .map((listenAddress) => exposureWarningOf(listenAddress, tls, needsToken))
         .find((reason) => reason !== '') ?? ''
     );
@@ -248,7 +252,7 @@ class RunningDaemon implements Daemon {
       failure: this.failure,
       stopping: this.#stopping !== null,
       exposure: this.#exposure(),
-      // Null unless the disk has filled up and the replica has released its ballast file.
+      // Null unless the disk has filled up and the replica has released its reserve (a ballast file).
       roomLeftBytes: diskSpace.freeBytesOnReserve,
       // Reports of two processes that run on copies of the same data directory.
       twins: mesh.duplicateReports,
@@ -279,9 +283,9 @@ class RunningDaemon implements Daemon {
       // Deferred, because this is called from within the replica.
       setImmediate(() => access.authorizer.refreshAuthEnabled());
     }
-    const text = JSON.stringify(welcome);
-    if (text === this.#lastWelcome) return;
-    this.#lastWelcome = text;
+    const welcomeJson = JSON.stringify(welcome);
+    if (welcomeJson === this.#lastWelcome) return;
+    this.#lastWelcome = welcomeJson;
     clients.listener.broadcastWelcome();
   }
 

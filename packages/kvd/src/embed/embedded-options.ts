@@ -1,7 +1,7 @@
 /**
- * Parses the options of an embedded replica: one that a host program runs in its own process with startReplica(). They
- * are the options of kvd (option-table.ts), with camelCase names. Lists may be given as arrays, and `ID=HOST:PORT,…` as
- * an object.
+ * Parses the options of an embedded replica: one that an application (the host program) starts in a child process with
+ * startReplica(). These are the options of kvd (option-table.ts), with camelCase names. Lists may be given as arrays,
+ * and `ID=HOST:PORT,…` as an object.
  */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
@@ -15,7 +15,7 @@ import { type OptionSource, readOptions } from '../options/options.js';
 import { badUsage, type StartError } from '../process/exit-codes.js';
 import type { EmbeddedOptions } from './messages.js';
 
-const BY_CAMEL_CASE: ReadonlyMap<string, OptionName> = new Map(
+const OPTION_BY_CAMEL_CASE_NAME: ReadonlyMap<string, OptionName> = new Map(
   OPTION_NAMES.map((name) => [toCamelCase(name), name]),
 );
 
@@ -29,12 +29,12 @@ export async function readEmbeddedOptions(
 ): Promise<KvdOptions> {
   const options = new Map<string, unknown>();
   for (const [camelCase, value] of Object.entries(hostOptions)) {
-    const name = BY_CAMEL_CASE.get(camelCase);
+    const name = OPTION_BY_CAMEL_CASE_NAME.get(camelCase);
     if (name === undefined) throw unknownOption(camelCase);
     if (value !== undefined) options.set(name, toFlagValue(name, value));
   }
-  const data = options.get('data');
-  if (typeof data === 'string') await waitUntilDiskResponds(expandHome(data), waitOptions);
+  const dataDirectory = options.get('data');
+  if (typeof dataDirectory === 'string') await waitUntilDiskResponds(expandHome(dataDirectory), waitOptions);
   addDerivedOptions(options);
   // `origin` tells the user, in error messages, where a value came from.
   const sourceOf = (name: string): OptionSource | undefined =>
@@ -54,7 +54,7 @@ function toCamelCase(name: string): string {
 }
 
 function unknownOption(name: string): StartError {
-  const suggestion = closestName(toCamelCase(name), [...BY_CAMEL_CASE.keys(), 'log']);
+  const suggestion = closestName(toCamelCase(name), [...OPTION_BY_CAMEL_CASE_NAME.keys(), 'log']);
   const hint = suggestion === undefined ? '' : `; did you mean '${suggestion}'?`;
   return badUsage(`startReplica has no option '${name}'${hint}`);
 }
@@ -76,10 +76,10 @@ function toFlagValue(name: OptionName, value: unknown): unknown {
  * `peers` and `join`, an empty directory bootstraps a single-replica cluster, which opens a port only if one was given.
  */
 function addDerivedOptions(options: Map<string, unknown>): void {
-  const data = options.get('data');
-  if (data === undefined) throw badUsage(`--data is missing: ${OPTION_TABLE.data.allowed}`);
-  if (typeof data !== 'string') return;
-  const storedIdentity = readIdentity(expandHome(data));
+  const dataDirectory = options.get('data');
+  if (dataDirectory === undefined) throw badUsage(`--data is missing: ${OPTION_TABLE.data.allowed}`);
+  if (typeof dataDirectory !== 'string') return;
+  const storedIdentity = readIdentity(expandHome(dataDirectory));
   const isStandalone = !options.has('peers') && !options.has('join');
   if (!options.has('id') && (storedIdentity !== null || isStandalone))
     options.set('id', storedIdentity?.replicaId ?? 1);

@@ -104,9 +104,9 @@ export class EtcdListener {
     const refusalLogLimiter = new LogLimiter(REFUSAL_LOG_INTERVAL_MS);
     const addresses = new EtcdAddresses(replica, address);
     const fullDisks = new FullDiskTracker(replica, ports.isDiskFull);
-    const size = new DirectorySize(ports.dataDirectory);
+    const directorySize = new DirectorySize(ports.dataDirectory);
     // The first read starts measuring the directory, before any client asks for its size.
-    size.read(performance.now());
+    directorySize.read(performance.now());
     const tls = certificates === null ? null : createTlsPort(certificates, trace);
     const scheme = certificates === null ? 'http' : 'https';
     // INTERNAL_TOKEN is the identity of the replica's own requests.
@@ -123,8 +123,8 @@ export class EtcdListener {
       hasTls: certificates !== null,
       // Authentication protects nothing while a member on another machine accepts connections without TLS.
       authIneffectiveReason: async () => {
-        const insecure = await insecureMembers(replica.status().members);
-        return insecure.length === 0 ? null : insecureMembersMessage(insecure);
+        const membersWithoutTls = await insecureMembers(replica.status().members);
+        return membersWithoutTls.length === 0 ? null : insecureMembersMessage(membersWithoutTls);
       },
       certificateIdentityOf: (socket) => ({
         token: certificateTokenOf(socket),
@@ -139,18 +139,24 @@ export class EtcdListener {
       refusalOf: (token) => ports.authorizer.refusalOf(ANY_TOKEN, token),
       adminRefusalOf: (token) => ports.authorizer.refusalOf(ADMIN, token),
       onRefused: (remoteAddress, method, reason, isAuthenticated) => {
-        // Null: skip this line. Otherwise the number of lines that were skipped since the last one.
-        const suppressed = refusalLogLimiter.admit(
+        // The log is rate-limited. admit() returns null if this line must be skipped, or else the number of lines that
+        // were skipped since the last one.
+        const suppressedLines = refusalLogLimiter.admit(
           isAuthenticated ? `${remoteAddress} ${method}` : remoteAddress,
         );
-        if (suppressed === null) return;
+        if (suppressedLines === null) return;
         const methodName = method.slice(0, LOGGED_METHOD_MAX);
-        trace.event('warn', 'request-refused', { remoteAddress, method: methodName, reason, suppressed });
+        trace.event('warn', 'request-refused', {
+          remoteAddress,
+          method: methodName,
+          reason,
+          suppressed: suppressedLines,
+        });
       },
       onAuthenticated: (socket, token) => ports.connections.markAuthenticated(socket, token),
       authChangeCount: () => ports.state?.authState.changeCount ?? 0,
       metrics: ports.metrics,
-      diskBytes: () => size.read(performance.now()),
+      diskBytes: () => directorySize.read(performance.now()),
       diskFreeBytes: () => freeBytes(ports.dataDirectory),
       membersWithFullDisk: () => fullDisks.members(),
       // For etcd's HashKV call.
@@ -220,8 +226,8 @@ function pathOf({ url = '' }: IncomingMessage): string {
 function hashKeys(state: EtcdListenerPorts['state'], query: KeysHashQuery): Promise<KeysHash> {
   return new Promise((resolve, reject) => {
     if (state === null) throw new KvdError('KVD_UNAVAILABLE', 'a witness stores no keys');
-    state.hashKeys(query, (error, found) => {
-      if (error === null) resolve(found);
+    state.hashKeys(query, (error, hash) => {
+      if (error === null) resolve(hash);
       else if (error instanceof KvdError) reject(error);
       else reject(new KvdError('KVD_STORAGE', `this replica could not read its state: ${error.message}`));
     });

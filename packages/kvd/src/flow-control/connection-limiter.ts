@@ -52,29 +52,29 @@ interface TrackedConnection {
 }
 
 export class ConnectionLimiter {
-  readonly #max: number;
+  readonly #connectionsPerPortMax: number;
   readonly #onEvicted: () => void;
   readonly #unauthenticatedMax: number;
   readonly #byEndpoints = new Map<string, TrackedConnection>();
   /** Caches the lookups in #byEndpoints, for the socket objects on which requests arrive. */
   readonly #bySocket = new WeakMap<Socket, TrackedConnection>();
-  readonly #ports = new Map<number, PortUsage>();
+  readonly #usageByPort = new Map<number, PortUsage>();
   /** Oldest first. */
   readonly #unauthenticated = new Set<TrackedConnection>();
   /** For each token with connections, when a sweep last found it valid. Infinity if no sweep has. */
-  #lastValidMs: ReadonlyMap<TokenId, number> = new Map();
+  #lastValidByToken: ReadonlyMap<TokenId, number> = new Map();
   #timer: NodeJS.Timeout | null = null;
 
   /**
-   * @param max the connection limit of each port
+   * @param connectionsPerPortMax the connection limit of each port
    * @param onEvicted called for each evicted connection
    */
   constructor(
-    max: number,
+    connectionsPerPortMax: number,
     onEvicted: () => void = () => undefined,
     unauthenticatedMax = UNAUTHENTICATED_MAX,
   ) {
-    this.#max = max;
+    this.#connectionsPerPortMax = connectionsPerPortMax;
     this.#onEvicted = onEvicted;
     this.#unauthenticatedMax = unauthenticatedMax;
   }
@@ -84,7 +84,7 @@ export class ConnectionLimiter {
    * immediately.
    */
   get acceptedMax(): number {
-    return this.#max + Math.ceil(this.#max / 32);
+    return this.#connectionsPerPortMax + Math.ceil(this.#connectionsPerPortMax / 32);
   }
 
   get unauthenticatedCount(): number {
@@ -123,7 +123,7 @@ export class ConnectionLimiter {
     port.open += 1;
     socket.once('close', () => this.#untrack(connection));
     this.#evictUnauthenticated();
-    if (port.open > this.#max) this.#evictOne(port);
+    if (port.open > this.#connectionsPerPortMax) this.#evictOne(port);
   }
 
   /**
@@ -149,25 +149,25 @@ export class ConnectionLimiter {
    * seen to be valid is spared: it may be so new that this replica has not applied its creation yet.
    */
   closeRevoked(isValid: (token: TokenId) => boolean, nowMs: number): void {
-    const validMs = new Map<TokenId, number>();
+    const lastValidByToken = new Map<TokenId, number>();
     for (const connection of this.#byEndpoints.values()) {
       const { owner } = connection;
       if (owner === null || owner === NO_TOKEN || owner === INTERNAL_TOKEN) continue;
-      if (!validMs.has(owner)) {
-        const lastMs = isValid(owner) ? nowMs : this.#lastValidMs.get(owner);
+      if (!lastValidByToken.has(owner)) {
+        const lastValidAtMs = isValid(owner) ? nowMs : this.#lastValidByToken.get(owner);
         // Infinity (never seen valid) makes the elapsed time below negative, so the connection stays open.
-        validMs.set(owner, lastMs ?? Number.POSITIVE_INFINITY);
+        lastValidByToken.set(owner, lastValidAtMs ?? Number.POSITIVE_INFINITY);
       }
-      if (nowMs - (validMs.get(owner) ?? nowMs) >= REVOKED_GRACE_MS) this.#close(connection);
+      if (nowMs - (lastValidByToken.get(owner) ?? nowMs) >= REVOKED_GRACE_MS) this.#close(connection);
     }
-    this.#lastValidMs = validMs;
+    this.#lastValidByToken = lastValidByToken;
   }
 
-  #portOf(number: number): PortUsage {
+  #portOf(portNumber: number): PortUsage {
     const port =
-      this.#ports.get(number) ??
-      new PortUsage(new CapacityLimiter(Math.floor(this.#max * TOKEN_QUOTA_FRACTION)));
-    this.#ports.set(number, port);
+      this.#usageByPort.get(portNumber) ??
+      new PortUsage(new CapacityLimiter(Math.floor(this.#connectionsPerPortMax * TOKEN_QUOTA_FRACTION)));
+    this.#usageByPort.set(portNumber, port);
     return port;
   }
 
@@ -176,7 +176,7 @@ export class ConnectionLimiter {
    * #unauthenticatedMax, only those that have had AUTH_GRACE_MS to authenticate are.
    */
   #evictUnauthenticated(): void {
-    const hardMax = Math.floor(this.#max / 2);
+    const hardMax = Math.floor(this.#connectionsPerPortMax / 2);
     const graceCutoffMs = performance.now() - AUTH_GRACE_MS;
     for (const oldest of this.#unauthenticated) {
       const count = this.#unauthenticated.size;

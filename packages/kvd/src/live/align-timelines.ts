@@ -33,7 +33,7 @@ interface StageStep extends ReportedStep {
   readonly type: SlotStage;
   readonly replica: number;
   /** The position of the step's slot in the `slots` argument of alignTimelines(). */
-  readonly index: number;
+  readonly slotIndex: number;
 }
 
 /** The number of steps ordered per iteration of the event loop. */
@@ -63,22 +63,24 @@ export async function alignTimelines(
       times: times?.map((row) => row && { ...row }) ?? null,
     }),
   );
-  const leaders = slots.map(({ ballot }, index) => leaderOf(ballot, timelines, index));
-  leaders.forEach((leader, index) => dropStepsWithoutCause(timelines, leader, index));
+  const leaderBySlotIndex = slots.map(({ ballot }, slotIndex) => leaderOf(ballot, timelines, slotIndex));
+  leaderBySlotIndex.forEach((leader, slotIndex) => dropStepsWithoutCause(timelines, leader, slotIndex));
   const steps = timelines.flatMap((timeline) =>
-    slots.flatMap(({ slot }, index) => stepsOf(timeline, slot, leaders[index] ?? 0, index)).sort(byTime),
+    slots
+      .flatMap(({ slot }, slotIndex) => stepsOf(timeline, slot, leaderBySlotIndex[slotIndex] ?? 0, slotIndex))
+      .sort(byTime),
   );
-  const rows = new Map(timelines.map(({ id, times }) => [id, times]));
+  const rowsByReplica = new Map(timelines.map(({ id, times }) => [id, times]));
   // StepOrder emits each step after its causes, with a corrected time. It takes the current time only to give up
   // waiting for a missing cause. Here all steps are added at time 0 and taken at Infinity, so that none waits.
   const order = new StepOrder<StageStep>();
-  for (let from = 0; from < steps.length; from += BATCH_STEPS) {
-    order.add(steps.slice(from, from + BATCH_STEPS), 0);
+  for (let batchStart = 0; batchStart < steps.length; batchStart += BATCH_STEPS) {
+    order.add(steps.slice(batchStart, batchStart + BATCH_STEPS), 0);
     await yieldToOtherStreams();
   }
   while (!order.isEmpty) {
-    for (const { replica, index, type, at } of order.take(Number.POSITIVE_INFINITY, BATCH_STEPS)) {
-      const row = rows.get(replica)?.[index];
+    for (const { replica, slotIndex, type, at } of order.take(Number.POSITIVE_INFINITY, BATCH_STEPS)) {
+      const row = rowsByReplica.get(replica)?.[slotIndex];
       if (row) row[type] = at;
     }
     await yieldToOtherStreams();
@@ -87,10 +89,10 @@ export async function alignTimelines(
 }
 
 /** Returns the replica that proposed the slot's value, or 0 if no replica has a record of that. */
-function leaderOf(ballot: string | null, timelines: readonly ReplicaTimeline[], index: number): number {
+function leaderOf(ballot: string | null, timelines: readonly ReplicaTimeline[], slotIndex: number): number {
   if (ballot !== null) return Number(ballot.split('.')[1]);
   const proposals = timelines.flatMap(({ id, times }) => {
-    const at = times?.[index]?.proposed;
+    const at = times?.[slotIndex]?.proposed;
     return typeof at === 'number' ? [{ id, at }] : [];
   });
   return proposals.sort(byTime)[0]?.id ?? 0;
@@ -100,22 +102,27 @@ function leaderOf(ballot: string | null, timelines: readonly ReplicaTimeline[], 
  * Replicas do not respond at the same moment, so one may report steps whose causes another had not yet recorded.
  * Removes such steps.
  */
-function dropStepsWithoutCause(timelines: readonly ReplicaTimeline[], leader: number, index: number): void {
-  const rowOf = (id: number): Row | null => timelines.find((one) => one.id === id)?.times?.[index] ?? null;
-  const row = rowOf(leader);
+function dropStepsWithoutCause(
+  timelines: readonly ReplicaTimeline[],
+  leader: number,
+  slotIndex: number,
+): void {
+  const rowOf = (id: number): Row | null =>
+    timelines.find((timeline) => timeline.id === id)?.times?.[slotIndex] ?? null;
+  const leaderRow = rowOf(leader);
   // The leader has restarted, so its record is incomplete.
-  if (row === null || row.proposed === null) return;
-  const votes = timelines.find(({ id }) => id === leader)?.votes[index] ?? [];
+  if (leaderRow === null || leaderRow.proposed === null) return;
+  const votes = timelines.find(({ id }) => id === leader)?.votes[slotIndex] ?? [];
   const hasUndurableVote = votes
     .map(rowOf)
     .some((voter) => voter !== null && voter.accepted !== null && voter.durable === null);
   // A voter's report was taken before its vote was on disk, so the leader's `chosen` has no reported cause.
-  if (hasUndurableVote) row.chosen = null;
-  if (row.chosen !== null) return;
+  if (hasUndurableVote) leaderRow.chosen = null;
+  if (leaderRow.chosen !== null) return;
   // If the leader has not seen the slot chosen, no replica may show it as chosen or applied.
   for (const { times } of timelines) {
-    const other = times?.[index];
-    if (other) Object.assign(other, { chosen: null, applied: null });
+    const replicaRow = times?.[slotIndex];
+    if (replicaRow) Object.assign(replicaRow, { chosen: null, applied: null });
   }
 }
 
@@ -124,21 +131,21 @@ function stepsOf(
   { id, times, votes }: ReplicaTimeline,
   slot: number,
   leader: number,
-  index: number,
+  slotIndex: number,
 ): StageStep[] {
-  const row = times?.[index];
+  const row = times?.[slotIndex];
   if (!row) return [];
-  const stageTimes: Partial<Row> = {};
+  const adjustedTimes: Partial<Row> = {};
   return STAGES.flatMap((type): StageStep[] => {
     const reportedMs = row[type];
     if (reportedMs === null) return [];
-    const at = Math.max(reportedMs, stageTimes[PREVIOUS_STAGE[type]] ?? 0);
-    stageTimes[type] = at;
-    const step = { type, at, replica: id, slot, index };
+    const at = Math.max(reportedMs, adjustedTimes[PREVIOUS_STAGE[type]] ?? 0);
+    adjustedTimes[type] = at;
+    const step = { type, at, replica: id, slot, slotIndex };
     // An earlier leader's proposal gets no ballot, so that StepOrder does not treat it as the cause of the other
     // replicas' steps. Those replicas last accepted a different proposal.
     if (type === 'proposed' && id !== leader) return [step];
-    const countedVotes = type === 'chosen' ? votes[index] : null;
+    const countedVotes = type === 'chosen' ? votes[slotIndex] : null;
     // The ballot only links the steps to the leader's proposal, so its counter is a placeholder.
     return [{ ...step, ballot: `0.${leader}`, ...(countedVotes && { votes: countedVotes }) }];
   });

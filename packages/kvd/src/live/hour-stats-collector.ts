@@ -43,13 +43,13 @@ export class HourStatsCollector {
   readonly #sources: HourStatsCollectorSources;
   readonly #stats: HourStats;
   readonly #incidents: IncidentHistory;
+  /** Sends a query to the other replicas, and collects their reports. */
   readonly #scatterGather: ScatterGather<object, HourReport>;
   /** Copies of the rows that the other replicas have sent, by replica id. */
   readonly #peerRows = new Map<number, readonly HourRow[]>();
-  /** The time since the last sample. */
-  #sinceMs = 0;
-  #cached: { readonly atMs: number; readonly response: Promise<object> } | null = null;
-  #slowSamples = 0;
+  #msSinceSample = 0;
+  #cachedResponse: { readonly atMs: number; readonly response: Promise<object> } | null = null;
+  #consecutiveSlowSamples = 0;
 
   constructor(sources: HourStatsCollectorSources) {
     this.#sources = sources;
@@ -60,9 +60,10 @@ export class HourStatsCollector {
 
   /** Called on every tick. */
   sample(intervalMs: number): void {
-    this.#sinceMs += intervalMs;
-    if (this.#sinceMs < SAMPLE_MS) return;
-    this.#slowSamples = this.#sources.replica.slowMs > SLOW_DISK_MS ? this.#slowSamples + 1 : 0;
+    this.#msSinceSample += intervalMs;
+    if (this.#msSinceSample < SAMPLE_MS) return;
+    this.#consecutiveSlowSamples =
+      this.#sources.replica.slowMs > SLOW_DISK_MS ? this.#consecutiveSlowSamples + 1 : 0;
     this.onChange();
   }
 
@@ -71,7 +72,7 @@ export class HourStatsCollector {
    * take less than SAMPLE_MS and would otherwise be missed.
    */
   onChange(): void {
-    this.#sinceMs = 0;
+    this.#msSinceSample = 0;
     const { replica, isDiskFull, nowMs, leadership } = this.#sources;
     const status = replica.status();
     this.#incidents.sample(
@@ -80,12 +81,13 @@ export class HourStatsCollector {
         why: leadership().why,
         disconnected: disconnectedMembersOf(status),
         hasFullDisk: isDiskFull(),
-        hasSlowDisk: this.#slowSamples >= SLOW_SAMPLES,
+        hasSlowDisk: this.#consecutiveSlowSamples >= SLOW_SAMPLES,
       },
       nowMs(),
     );
-    // sample() returns true when a row was just completed. Send that row to the peers, unless it counts no requests.
-    const row = this.#stats.sample() ? this.#stats.json.rows.at(-1) : undefined;
+    const hasCompletedRow = this.#stats.sample();
+    // Send a completed row to the peers, unless it counts no writes (`changes`) and no reads.
+    const row = hasCompletedRow ? this.#stats.json.rows.at(-1) : undefined;
     if (row === undefined || row.changes + row.reads === 0) return;
     for (const { id, connected } of status.members)
       if (connected && id !== status.id) replica.sendToHost(id, ROW_TOPIC, Buffer.from(JSON.stringify(row)));
@@ -101,22 +103,22 @@ export class HourStatsCollector {
   /** The response of GET /v1/hour. Replicas that do not respond in time are omitted. */
   json(): Promise<object> {
     const atMs = this.#sources.nowMs();
-    if (this.#cached === null || Math.abs(atMs - this.#cached.atMs) >= CACHE_MS)
-      this.#cached = { atMs, response: this.#collect() };
-    return this.#cached.response;
+    if (this.#cachedResponse === null || Math.abs(atMs - this.#cachedResponse.atMs) >= CACHE_MS)
+      this.#cachedResponse = { atMs, response: this.#collect() };
+    return this.#cachedResponse.response;
   }
 
   async #collect(): Promise<object> {
-    const all = new Map(await this.#scatterGather.query({}));
-    all.set(this.#sources.replica.status().id, this.#ownReport);
+    const reportById = new Map(await this.#scatterGather.query({}));
+    reportById.set(this.#sources.replica.status().id, this.#ownReport);
     // A replica that died or restarted has lost its rows. Use our copies of the rows that are older than the first row
     // it reports now, or all copies if it reports none.
     const lostRows = [...this.#peerRows].flatMap(([id, rows]) =>
-      rows.filter(({ at }) => at < (all.get(id)?.rows[0]?.at ?? Number.POSITIVE_INFINITY)),
+      rows.filter(({ at }) => at < (reportById.get(id)?.rows[0]?.at ?? Number.POSITIVE_INFINITY)),
     );
     return {
       lostRows,
-      replicas: [...all].sort(([a], [b]) => a - b).map(([id, report]) => ({ ...report, id })),
+      replicas: [...reportById].sort(([a], [b]) => a - b).map(([id, report]) => ({ ...report, id })),
     };
   }
 

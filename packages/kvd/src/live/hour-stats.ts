@@ -1,6 +1,7 @@
 /**
  * Keeps a time series of this replica's last hour for the console's charts: request counts, latencies and disk usage.
- * It uses a small, constant amount of memory, and is lost on restart.
+ * It uses a small, constant amount of memory, and is lost on restart. A "row" is one data point: the requests of one
+ * 15-second interval.
  */
 import type { DiskSpace } from '../storage/disk-space.js';
 import type { RequestCounts } from '../metrics/request-meter.js';
@@ -9,14 +10,15 @@ import type { RequestCounts } from '../metrics/request-meter.js';
  * The interval that one row covers. Rows are aligned to multiples of it, so that rows of several replicas can be
  * summed.
  */
-const SPAN_MS = 15_000;
+const ROW_INTERVAL_MS = 15_000;
 export const ROWS_PER_HOUR = 240;
 /** Disks fill slowly, so free space is sampled once an hour and kept for 14 days. */
-const DISK_SPAN_MS = 3_600_000;
-const DISK_ROWS = 336;
+const DISK_SAMPLE_INTERVAL_MS = 3_600_000;
+const DISK_SAMPLES_MAX = 336;
 
 /** One replica's part of the GET /v1/hour response. */
 export interface HourJson {
+  /** The interval that one row covers. */
   readonly spanMs: number;
   /** The upper bounds of the buckets in `times`, which has one extra bucket for requests above the last bound. */
   readonly boundsMs: readonly number[];
@@ -47,55 +49,61 @@ export interface HourSources {
 export class HourStats {
   readonly #sources: HourSources;
   /**
-   * A ring buffer of rows. Each row holds its row number (its start time divided by SPAN_MS), the counts of writes,
-   * reads and failures, and then the latency buckets.
+   * A ring buffer of rows. Each row holds its row number (its start time divided by ROW_INTERVAL_MS), the counts of
+   * writes, reads and failures, and then the latency buckets.
    */
   readonly #rows: Float64Array;
   /** How many numbers one row takes in `#rows`. */
-  readonly #width: number;
+  readonly #rowWidth: number;
   /** A ring buffer of pairs: time in ms, free bytes. Time 0 marks an unused pair. */
-  readonly #disk = new Float64Array(DISK_ROWS * 2);
+  readonly #diskSamples = new Float64Array(DISK_SAMPLES_MAX * 2);
   /** The running totals when the last row was completed. A row stores the increase since then. */
   #previousCounts: RequestCounts;
   /** The row number of the interval in progress. */
-  #currentRow: number;
+  #currentRowNumber: number;
 
   constructor(sources: HourSources) {
     this.#sources = sources;
     this.#previousCounts = sources.requestCounts();
-    this.#width = 4 + this.#previousCounts.times.length;
-    this.#rows = new Float64Array(ROWS_PER_HOUR * this.#width);
-    this.#currentRow = Math.floor(sources.nowMs() / SPAN_MS);
+    this.#rowWidth = 4 + this.#previousCounts.times.length;
+    this.#rows = new Float64Array(ROWS_PER_HOUR * this.#rowWidth);
+    this.#currentRowNumber = Math.floor(sources.nowMs() / ROW_INTERVAL_MS);
     this.#sampleDisk(sources.nowMs());
   }
 
   /** Called on every tick. Returns true if a row was completed. */
   sample(): boolean {
     const nowMs = this.#sources.nowMs();
-    const row = Math.floor(nowMs / SPAN_MS);
-    if (row === this.#currentRow) return false;
-    this.#write(this.#currentRow);
-    this.#currentRow = row;
+    const rowNumber = Math.floor(nowMs / ROW_INTERVAL_MS);
+    if (rowNumber === this.#currentRowNumber) return false;
+    this.#completeRow(this.#currentRowNumber);
+    this.#currentRowNumber = rowNumber;
     this.#sampleDisk(nowMs);
     return true;
   }
 
   get json(): HourJson {
     const rows: HourRow[] = [];
-    for (let row = this.#currentRow - ROWS_PER_HOUR; row < this.#currentRow; row += 1) {
-      const at = (row % ROWS_PER_HOUR) * this.#width;
-      const [number, changes = 0, reads = 0, failed = 0, ...times] = this.#rows.subarray(
-        at,
-        at + this.#width,
+    for (
+      let rowNumber = this.#currentRowNumber - ROWS_PER_HOUR;
+      rowNumber < this.#currentRowNumber;
+      rowNumber += 1
+    ) {
+      const offset = (rowNumber % ROWS_PER_HOUR) * this.#rowWidth;
+      const [storedRowNumber, changes = 0, reads = 0, failed = 0, ...times] = this.#rows.subarray(
+        offset,
+        offset + this.#rowWidth,
       );
       // Another row number means that this position is unused, or is left over from an earlier hour.
-      if (number === row) rows.push({ at: row * SPAN_MS, changes, reads, failed, times });
+      if (storedRowNumber === rowNumber)
+        rows.push({ at: rowNumber * ROW_INTERVAL_MS, changes, reads, failed, times });
     }
     const freeBytes: [number, number][] = [];
-    for (let at = 0; at < this.#disk.length; at += 2)
-      if (this.#disk[at] !== 0) freeBytes.push([this.#disk[at] ?? 0, this.#disk[at + 1] ?? 0]);
+    for (let offset = 0; offset < this.#diskSamples.length; offset += 2)
+      if (this.#diskSamples[offset] !== 0)
+        freeBytes.push([this.#diskSamples[offset] ?? 0, this.#diskSamples[offset + 1] ?? 0]);
     return {
-      spanMs: SPAN_MS,
+      spanMs: ROW_INTERVAL_MS,
       boundsMs: this.#previousCounts.boundsMs,
       rows,
       disk: this.#sources.disk(),
@@ -103,26 +111,26 @@ export class HourStats {
     };
   }
 
-  #write(row: number): void {
-    const now = this.#sources.requestCounts();
-    const before = this.#previousCounts;
-    const times = now.times.map((count, i) => count - (before.times[i] ?? 0));
+  #completeRow(rowNumber: number): void {
+    const totals = this.#sources.requestCounts();
+    const previousTotals = this.#previousCounts;
+    const times = totals.times.map((count, i) => count - (previousTotals.times[i] ?? 0));
     const fields = [
-      row,
-      now.writes - before.writes,
-      now.reads - before.reads,
-      now.failed - before.failed,
+      rowNumber,
+      totals.writes - previousTotals.writes,
+      totals.reads - previousTotals.reads,
+      totals.failed - previousTotals.failed,
       ...times,
     ];
-    this.#rows.set(fields, (row % ROWS_PER_HOUR) * this.#width);
-    this.#previousCounts = now;
+    this.#rows.set(fields, (rowNumber % ROWS_PER_HOUR) * this.#rowWidth);
+    this.#previousCounts = totals;
   }
 
   /** Records the first sample of each hour. */
   #sampleDisk(nowMs: number): void {
-    const at = (Math.floor(nowMs / DISK_SPAN_MS) % DISK_ROWS) * 2;
-    if (nowMs - (this.#disk[at] ?? 0) < DISK_SPAN_MS) return;
+    const offset = (Math.floor(nowMs / DISK_SAMPLE_INTERVAL_MS) % DISK_SAMPLES_MAX) * 2;
+    if (nowMs - (this.#diskSamples[offset] ?? 0) < DISK_SAMPLE_INTERVAL_MS) return;
     const disk = this.#sources.disk();
-    if (disk !== null) this.#disk.set([nowMs, disk.freeBytes], at);
+    if (disk !== null) this.#diskSamples.set([nowMs, disk.freeBytes], offset);
   }
 }

@@ -29,9 +29,9 @@ interface LiveHubPorts {
 }
 
 /** How long new steps are collected before they are published as one batch. */
-const STEPS_MS = 100;
+const STEP_BATCH_MS = 100;
 /** The interval for publishing the status and renewing the subscriptions. */
-const STATUS_MS = 1_000;
+const STATUS_INTERVAL_MS = 1_000;
 /** How long a replica keeps publishing its steps after one subscribe message. */
 const SUBSCRIPTION_TTL_MS = 3_500;
 /** A replica counts as silent when nothing has come from it for this long. */
@@ -43,51 +43,51 @@ const NEWLINE = 10;
 
 export class LiveHub {
   readonly #ports: LiveHubPorts;
-  readonly #sinks = new Set<LiveSink>();
+  readonly #watcherSinks = new Set<LiveSink>();
   /** When each replica was last heard from, or first subscribed to. */
   readonly #lastSeenMs = new Map<number, number>();
   /** The replicas that have subscribed to our activity, and when each subscription expires. */
-  readonly #subscribers = new Map<number, number>();
+  readonly #peerSubscriptions = new Map<number, number>();
   #stepsTimer: Timer | null = null;
   #statusTimer: Timer | null = null;
   /** statusDigestOf() of the status that was published last. */
-  #lastStatus = '';
+  #lastStatusDigest = '';
 
   constructor(ports: LiveHubPorts) {
     this.#ports = ports;
   }
 
   get watchers(): number {
-    return this.#sinks.size;
+    return this.#watcherSinks.size;
   }
 
   addSink(sink: LiveSink): void {
-    if (this.#sinks.size === 0) this.#lastSeenMs.clear();
-    this.#sinks.add(sink);
-    sink.send('elections', this.#elections);
+    if (this.#watcherSinks.size === 0) this.#lastSeenMs.clear();
+    this.#watcherSinks.add(sink);
+    sink.send('elections', this.#electionsJson);
     this.#publishAndSubscribe();
   }
 
   removeSink(sink: LiveSink): void {
-    this.#sinks.delete(sink);
+    this.#watcherSinks.delete(sink);
   }
 
   /** Handles a message from the daemon of another replica. */
   onHostMessage(from: number, topic: string, body: Uint8Array): void {
     if (topic === SUBSCRIBE_TOPIC) {
-      const isNew = !this.#isWatched;
-      if (!this.#subscribers.has(from))
-        this.#ports.replica.sendToHost(from, 'elections', Buffer.from(this.#elections));
-      this.#subscribers.set(from, this.#ports.nowMs() + SUBSCRIPTION_TTL_MS);
+      const wasUnwatched = !this.#isWatched;
+      if (!this.#peerSubscriptions.has(from))
+        this.#ports.replica.sendToHost(from, 'elections', Buffer.from(this.#electionsJson));
+      this.#peerSubscriptions.set(from, this.#ports.nowMs() + SUBSCRIPTION_TTL_MS);
       // Nobody was watching until now, so the periodic publishing has to be started.
-      if (isNew) this.#publishAndSubscribe();
+      if (wasUnwatched) this.#publishAndSubscribe();
       return;
     }
     // Pass a peer's event on to our watchers. Their stream is line-based, so an event with a newline is dropped.
-    if (!FORWARDED_TOPICS.has(topic) || this.#sinks.size === 0 || body.includes(NEWLINE)) return;
+    if (!FORWARDED_TOPICS.has(topic) || this.#watcherSinks.size === 0 || body.includes(NEWLINE)) return;
     this.#lastSeenMs.set(from, this.#ports.nowMs());
     const json = Buffer.from(body.buffer, body.byteOffset, body.length).toString();
-    for (const sink of this.#sinks) sink.send(topic, json);
+    for (const sink of this.#watcherSinks) sink.send(topic, json);
   }
 
   /** Called when the leader, the members or the readiness have changed. */
@@ -97,7 +97,7 @@ export class LiveHub {
 
   /** Called when the recorder has new steps. They are published in a batch shortly afterward. */
   readonly onSteps = (): void => {
-    this.#stepsTimer ??= this.#ports.clock.after(STEPS_MS, () => {
+    this.#stepsTimer ??= this.#ports.clock.after(STEP_BATCH_MS, () => {
       this.#stepsTimer = null;
       this.#publishSteps();
       this.#publishOwnStatus(false);
@@ -109,15 +109,16 @@ export class LiveHub {
     this.#stepsTimer?.cancel();
     this.#statusTimer?.cancel();
     this.#ports.recorder.isRecording = false;
-    for (const sink of this.#sinks) sink.end('KVD_UNAVAILABLE', 'this replica is stopping');
+    for (const sink of this.#watcherSinks) sink.end('KVD_UNAVAILABLE', 'this replica is stopping');
   }
 
-  get #elections(): string {
+  get #electionsJson(): string {
     return JSON.stringify(this.#ports.recorder.elections);
   }
 
+  /** Whether a watcher is connected here, or another replica has subscribed for its watchers. */
   get #isWatched(): boolean {
-    return this.#sinks.size > 0 || this.#subscribers.size > 0;
+    return this.#watcherSinks.size > 0 || this.#peerSubscriptions.size > 0;
   }
 
   /**
@@ -127,8 +128,8 @@ export class LiveHub {
     const { recorder, clock, nowMs } = this.#ports;
     this.#statusTimer?.cancel();
     this.#statusTimer = null;
-    for (const [id, expiresAtMs] of this.#subscribers)
-      if (expiresAtMs < nowMs()) this.#subscribers.delete(id);
+    for (const [id, expiresAtMs] of this.#peerSubscriptions)
+      if (expiresAtMs < nowMs()) this.#peerSubscriptions.delete(id);
     recorder.isRecording = this.#isWatched;
     if (!this.#isWatched) {
       // Discard the steps that nobody will receive.
@@ -136,8 +137,8 @@ export class LiveHub {
       return;
     }
     this.#publishOwnStatus(true);
-    if (this.#sinks.size > 0) this.#subscribeToPeers();
-    this.#statusTimer = clock.after(STATUS_MS, () => this.#publishAndSubscribe());
+    if (this.#watcherSinks.size > 0) this.#subscribeToPeers();
+    this.#statusTimer = clock.after(STATUS_INTERVAL_MS, () => this.#publishAndSubscribe());
   }
 
   #subscribeToPeers(): void {
@@ -150,8 +151,8 @@ export class LiveHub {
       this.#lastSeenMs.set(id, lastSeenMs);
       if (isSubscribed && nowMs() - lastSeenMs < SILENT_MS) continue;
       // Tell the watchers that this peer is unreachable, or has sent nothing for SILENT_MS.
-      const silent = JSON.stringify({ id, silent: true, status: null, load: null });
-      for (const sink of this.#sinks) sink.send('replica', silent);
+      const silentEvent = JSON.stringify({ id, silent: true, status: null, load: null });
+      for (const sink of this.#watcherSinks) sink.send('replica', silentEvent);
     }
   }
 
@@ -166,17 +167,17 @@ export class LiveHub {
   #publishOwnStatus(force: boolean): void {
     const status = this.#ports.replica.status();
     const digest = statusDigestOf(status);
-    if (!force && digest === this.#lastStatus) return;
-    this.#lastStatus = digest;
+    if (!force && digest === this.#lastStatusDigest) return;
+    this.#lastStatusDigest = digest;
     this.#publish('replica', JSON.stringify({ id: status.id, silent: false, ...this.#ports.describe() }));
   }
 
   #publish(event: string, json: string): void {
     const { replica } = this.#ports;
-    for (const sink of this.#sinks) sink.send(event, json);
-    if (this.#subscribers.size === 0) return;
+    for (const sink of this.#watcherSinks) sink.send(event, json);
+    if (this.#peerSubscriptions.size === 0) return;
     const body = Buffer.from(json);
-    for (const id of this.#subscribers.keys()) replica.sendToHost(id, event, body);
+    for (const id of this.#peerSubscriptions.keys()) replica.sendToHost(id, event, body);
   }
 }
 

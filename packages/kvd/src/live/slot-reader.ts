@@ -39,14 +39,14 @@ export class SlotReader {
   ): Promise<ReadonlyMap<number, JsonFields>> {
     const contents = new Map<number, JsonFields>();
     for (let polls = 0; polls <= POLLS_MAX; ) {
-      const next = fromSlot + contents.size;
-      if (next > throughSlot) break;
+      const nextSlot = fromSlot + contents.size;
+      if (nextSlot > throughSlot) break;
       // Check before reading the log, so that a write that completes in between is found by the next iteration.
-      const isBeingWritten = this.#isBeingWritten(next);
-      for await (const [slot, content] of this.#describe(next, throughSlot, commandsMax))
+      const isBeingWritten = this.#isBeingWritten(nextSlot);
+      for await (const [slot, content] of this.#describe(nextSlot, throughSlot, commandsMax))
         contents.set(slot, content);
       // At least one more slot was read, so go on without waiting.
-      if (contents.size > next - fromSlot) continue;
+      if (contents.size > nextSlot - fromSlot) continue;
       if (!isBeingWritten) break;
       polls += 1;
       await sleep(POLL_MS);
@@ -74,22 +74,22 @@ export class SlotReader {
       const { ballot: batchBallot, commands, wallMs } = decodeBatch(value.bytes);
       const header = { slot, ballot: ballotText(ballot) ?? ballotText(batchBallot), value: value.type };
       const summaries = commands.slice(0, commandsMax).map(commandSummary);
-      const more =
+      const omittedCountField =
         commands.length > summaries.length ? { moreCommands: commands.length - summaries.length } : {};
       const time = new Date(wallMs).toISOString();
-      yield [slot, { ...header, time, commands: summaries, ...more, bytes: value.bytes.length }];
+      yield [slot, { ...header, time, commands: summaries, ...omittedCountField, bytes: value.bytes.length }];
     }
   }
 
   /**
-   * Searches the slots from `newest` back to `oldest` for a client's write. `operation` is the id of the write, made of
-   * its session and sequence number. Returns the slot, or null if the write is not found.
+   * Searches the slots from `newestSlot` back to `oldestSlot` for a client's write. `operation` is the id of the write,
+   * made of its session and sequence number. Returns the slot, or null if the write is not found.
    */
-  async findSlotOf(operation: string, newest: number, oldest: number): Promise<number | null> {
+  async findSlotOf(operation: string, newestSlot: number, oldestSlot: number): Promise<number | null> {
     if (operation === '') return null;
-    for (let through = newest; through >= oldest; through -= PAGE_SLOTS) {
-      const from = Math.max(oldest, through - PAGE_SLOTS + 1);
-      for await (const { slot, value } of this.#entries(from, through)) {
+    for (let pageLastSlot = newestSlot; pageLastSlot >= oldestSlot; pageLastSlot -= PAGE_SLOTS) {
+      const pageFirstSlot = Math.max(oldestSlot, pageLastSlot - PAGE_SLOTS + 1);
+      for await (const { slot, value } of this.#entries(pageFirstSlot, pageLastSlot)) {
         if (value.type !== 'batch') continue;
         const { commands } = decodeBatch(value.bytes);
         if (commands.some((command) => commandSummary(command).operation === operation)) return slot;
@@ -100,10 +100,10 @@ export class SlotReader {
 
   /** Reads one page at a time, so that requests are served in between. */
   async *#entries(fromSlot: number, throughSlot: number): AsyncGenerator<LogEntry> {
-    for (let next = fromSlot; next <= throughSlot; ) {
-      const page = await readLog(this.#log, next, throughSlot, PAGE_BYTES);
+    for (let nextSlot = fromSlot; nextSlot <= throughSlot; ) {
+      const page = await readLog(this.#log, nextSlot, throughSlot, PAGE_BYTES);
       if (page.length === 0) return;
-      next += page.length;
+      nextSlot += page.length;
       for (const entry of page) {
         yield entry;
         await yieldToOtherStreams();

@@ -11,7 +11,7 @@ export type StageTimes = Readonly<Record<SlotStage, number | null>>;
 
 const RING_SLOTS = 16_384;
 /** The number of columns in a row. */
-const WIDTH = 9;
+const ROW_WIDTH = 9;
 /** The column of each stage in a row. Column 0 holds the slot number. A time of 0 means "not reached". */
 const COLUMNS: Readonly<Record<SlotStage, number>> = {
   arrived: 8,
@@ -23,54 +23,55 @@ const COLUMNS: Readonly<Record<SlotStage, number>> = {
 };
 /** The column of the state's revision after the slot, plus one. 0 means unknown. */
 const REVISION_COLUMN = 6;
-/**
- * The column that says whether the live view, which samples under load, shows this slot's events: 0 not decided, 1
- * sampled, 2 not sampled.
- */
+/** The column that says whether the live view (GET /v1/live), which samples under load, shows this slot's events. */
 const SAMPLED_COLUMN = 7;
+/** The values of SAMPLED_COLUMN. */
+const UNDECIDED = 0;
+const SAMPLED = 1;
+const NOT_SAMPLED = 2;
 /** The names of the stages, in the order in which they come. */
 export const STAGES = ['arrived', 'proposed', 'accepted', 'durable', 'chosen', 'applied'] as const;
 
 export class SlotTimes {
-  readonly #rows = new Float64Array(RING_SLOTS * WIDTH);
+  readonly #rows = new Float64Array(RING_SLOTS * ROW_WIDTH);
   /** By row offset: the ids of the voters that this replica, as leader, had counted when the slot was chosen. */
   readonly #votes = new Map<number, readonly number[]>();
 
   /** Records that `slot` reached `stage`. `revision`, given with `applied`, is the store's revision after the slot. */
   mark(stage: SlotStage, slot: number, atMs: number, revision?: number): void {
-    const row = this.#rowFor(slot);
+    const rowOffset = this.#findOrClaimRow(slot);
     // A later leader may propose a chosen slot again. Keep the times from when the slot was first chosen.
-    if (stage === 'accepted' && this.#rows[row + COLUMNS.chosen] !== 0) return;
-    if (stage === 'durable' && this.#rows[row + COLUMNS.durable] !== 0) return;
+    if (stage === 'accepted' && this.#rows[rowOffset + COLUMNS.chosen] !== 0) return;
+    if (stage === 'durable' && this.#rows[rowOffset + COLUMNS.durable] !== 0) return;
     // Accepted again, at a higher ballot: what is on disk is the old value.
-    if (stage === 'accepted') this.#rows[row + COLUMNS.durable] = 0;
-    this.#rows[row + COLUMNS[stage]] = atMs;
-    if (revision !== undefined) this.#rows[row + REVISION_COLUMN] = revision + 1;
+    if (stage === 'accepted') this.#rows[rowOffset + COLUMNS.durable] = 0;
+    this.#rows[rowOffset + COLUMNS[stage]] = atMs;
+    if (revision !== undefined) this.#rows[rowOffset + REVISION_COLUMN] = revision + 1;
   }
 
   /** Returns null if the slot is not in the ring buffer. */
   timesOf(slot: number): StageTimes | null {
-    const row = this.#find(slot);
-    if (row === null) return null;
-    return stageTimes((stage) => this.#rows[row + COLUMNS[stage]] || null);
+    const rowOffset = this.#findRow(slot);
+    if (rowOffset === null) return null;
+    return stageTimes((stage) => this.#rows[rowOffset + COLUMNS[stage]] || null);
   }
 
   /** Records the votes that this replica had counted when the slot was chosen. */
   recordVotes(slot: number, votes: readonly number[]): void {
-    this.#votes.set(this.#rowFor(slot), votes);
+    this.#votes.set(this.#findOrClaimRow(slot), votes);
   }
 
   /** The votes that this replica counted, or null if it counted none or no longer has the record. */
   votesOf(slot: number): readonly number[] | null {
-    const row = this.#find(slot);
-    return row === null ? null : (this.#votes.get(row) ?? null);
+    const rowOffset = this.#findRow(slot);
+    return rowOffset === null ? null : (this.#votes.get(rowOffset) ?? null);
   }
 
   /** The state's revision after the slot, or null if unknown. */
   revisionOf(slot: number): number | null {
-    const row = this.#find(slot);
-    const stored = row === null ? 0 : (this.#rows[row + REVISION_COLUMN] ?? 0);
-    return stored === 0 ? null : stored - 1;
+    const rowOffset = this.#findRow(slot);
+    const revisionPlusOne = rowOffset === null ? 0 : (this.#rows[rowOffset + REVISION_COLUMN] ?? 0);
+    return revisionPlusOne === 0 ? null : revisionPlusOne - 1;
   }
 
   /** The last revision that the slot produced, or null if it produced none or that is unknown. */
@@ -82,46 +83,50 @@ export class SlotTimes {
   /** The highest slot that has reached any stage, or 0 if there is none. */
   get newest(): number {
     let newest = 0;
-    for (let row = 0; row < this.#rows.length; row += WIDTH) newest = Math.max(newest, this.#rows[row] ?? 0);
+    for (let rowOffset = 0; rowOffset < this.#rows.length; rowOffset += ROW_WIDTH)
+      newest = Math.max(newest, this.#rows[rowOffset] ?? 0);
     return newest;
   }
 
   /** The slot that produced a revision, or null if unknown. */
   slotOf(revision: number): number | null {
     // Find the lowest slot that ended at `revision` or later. The column holds revision + 1, hence `>`.
-    let found: number | null = null;
-    for (let row = 0; row < this.#rows.length; row += WIDTH) {
-      const slot = this.#rows[row] ?? 0;
-      if ((this.#rows[row + REVISION_COLUMN] ?? 0) > revision && (found === null || slot < found))
-        found = slot;
+    let candidateSlot: number | null = null;
+    for (let rowOffset = 0; rowOffset < this.#rows.length; rowOffset += ROW_WIDTH) {
+      const slot = this.#rows[rowOffset] ?? 0;
+      if (
+        (this.#rows[rowOffset + REVISION_COLUMN] ?? 0) > revision &&
+        (candidateSlot === null || slot < candidateSlot)
+      )
+        candidateSlot = slot;
     }
     // That slot produced `revision` only if the previous slot is known to have ended at a lower revision.
-    const before = found === null ? null : this.revisionOf(found - 1);
-    return before !== null && before < revision ? found : null;
+    const previousRevision = candidateSlot === null ? null : this.revisionOf(candidateSlot - 1);
+    return previousRevision !== null && previousRevision < revision ? candidateSlot : null;
   }
 
   /** Returns the sampling decision for a slot. `decide` is called only the first time. */
   isSampled(slot: number, decide: () => boolean): boolean {
-    const index = this.#rowFor(slot) + SAMPLED_COLUMN;
-    if (this.#rows[index] === 0) this.#rows[index] = decide() ? 1 : 2;
-    return this.#rows[index] === 1;
+    const index = this.#findOrClaimRow(slot) + SAMPLED_COLUMN;
+    if (this.#rows[index] === UNDECIDED) this.#rows[index] = decide() ? SAMPLED : NOT_SAMPLED;
+    return this.#rows[index] === SAMPLED;
   }
 
   /** Returns the offset of the slot's row in `#rows`, or null if the slot has no row. */
-  #find(slot: number): number | null {
-    const row = (slot % RING_SLOTS) * WIDTH;
-    return slot > 0 && this.#rows[row] === slot ? row : null;
+  #findRow(slot: number): number | null {
+    const rowOffset = (slot % RING_SLOTS) * ROW_WIDTH;
+    return slot > 0 && this.#rows[rowOffset] === slot ? rowOffset : null;
   }
 
   /** Returns the offset of the slot's row. If another slot occupies that row, the row is cleared and reused. */
-  #rowFor(slot: number): number {
-    const row = (slot % RING_SLOTS) * WIDTH;
-    if (this.#rows[row] !== slot) {
-      this.#rows.fill(0, row, row + WIDTH);
-      this.#votes.delete(row);
-      this.#rows[row] = slot;
+  #findOrClaimRow(slot: number): number {
+    const rowOffset = (slot % RING_SLOTS) * ROW_WIDTH;
+    if (this.#rows[rowOffset] !== slot) {
+      this.#rows.fill(0, rowOffset, rowOffset + ROW_WIDTH);
+      this.#votes.delete(rowOffset);
+      this.#rows[rowOffset] = slot;
     }
-    return row;
+    return rowOffset;
   }
 }
 

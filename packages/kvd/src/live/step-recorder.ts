@@ -1,10 +1,10 @@
 /**
  * Records this replica's protocol steps (trace events such as a proposal, a vote or an apply) for the live view (GET
  * /v1/live). Steps are buffered only while a client is watching, and live-hub.ts collects them with drain(). Even
- * without watchers, it records when the latest slots were proposed, chosen, applied and so on (`times`).
+ * without watchers, the recorder notes when the latest slots were proposed, chosen, applied and so on (`times`).
  *
- * Under load it samples only some requests and slots, but it records every step of a sampled one. So if a sampled slot
- * lacks the step `durable`, that slot is really not on disk yet.
+ * Under load the recorder samples only some requests and slots, but it records every step of a sampled one. So if a
+ * sampled slot lacks the step `durable`, that slot is really not on disk yet.
  */
 import type { JsonFields } from '@kvd/protocol';
 import { type Recorder, type SlotStage, type Step, stepJson } from '@kvd/replica';
@@ -52,15 +52,16 @@ export class StepRecorder implements Recorder {
   readonly #onNewSteps: () => void;
   readonly #limits: RecorderLimits;
   #steps: JsonFields[] = [];
-  #elections: JsonFields[] = [];
-  #dropped = 0;
+  #electionSteps: JsonFields[] = [];
+  #lostCount = 0;
+  /** Whether `onNewSteps` has been called since drain(). */
   #hasNotified = false;
   /** The number of requests seen since drain(). */
-  #requests = 0;
+  #requestsSeen = 0;
   /** The number of slots sampled since drain(). */
-  #slots = 0;
+  #slotsSampled = 0;
   /** One slot in this many is reported. A power of two, so that all replicas mostly choose the same slots. */
-  #stride = 1;
+  #samplingStride = 1;
   /** The number of slots seen since drain(), sampled or not. */
   #slotsSeen = 0;
 
@@ -74,9 +75,9 @@ export class StepRecorder implements Recorder {
 
   /** Called once for each request. Only the first requests after each drain() are sampled. */
   shouldSampleRequest(): boolean {
-    this.#requests += 1;
-    if (this.#requests <= this.#limits.requests) return true;
-    this.#countDropped();
+    this.#requestsSeen += 1;
+    if (this.#requestsSeen <= this.#limits.requests) return true;
+    this.#countLost();
     return false;
   }
 
@@ -97,15 +98,15 @@ export class StepRecorder implements Recorder {
     if (step.type === 'leading') this.#setLeader(this.#replicaId, step.why);
     if (step.type === 'following') this.#setLeader(step.leader, '');
     if (ELECTION_STEPS.has(step.type))
-      this.#elections = [
-        ...this.#elections.slice(1 - ELECTION_STEPS_KEPT),
+      this.#electionSteps = [
+        ...this.#electionSteps.slice(1 - ELECTION_STEPS_KEPT),
         stepJson(this.#replicaId, this.#nowMs(), step),
       ];
     if (!this.isRecording) return;
     const isSampledOut =
       'slot' in step && !this.times.isSampled(step.slot, () => this.#shouldSampleSlot(step.slot));
     if (isSampledOut || this.#steps.length >= this.#limits.steps) {
-      this.#countDropped();
+      this.#countLost();
       return;
     }
     this.#steps.push(stepJson(this.#replicaId, this.#nowMs(), step));
@@ -114,33 +115,34 @@ export class StepRecorder implements Recorder {
 
   /** The steps of the latest elections, as this replica took part in them. */
   get elections(): readonly JsonFields[] {
-    return this.#elections;
+    return this.#electionSteps;
   }
 
   /** Returns what has happened since the last call. */
   drain(): RecordedSteps {
-    const drained = { steps: this.#steps, lost: this.#dropped };
+    const drained = { steps: this.#steps, lost: this.#lostCount };
     // Choose the smallest stride at which as many slots as were just seen would stay within the limit.
-    while (this.#slotsSeen > this.#limits.slots * this.#stride) this.#stride *= 2;
-    while (this.#stride > 1 && this.#slotsSeen * 2 <= this.#limits.slots * this.#stride) this.#stride /= 2;
+    while (this.#slotsSeen > this.#limits.slots * this.#samplingStride) this.#samplingStride *= 2;
+    while (this.#samplingStride > 1 && this.#slotsSeen * 2 <= this.#limits.slots * this.#samplingStride)
+      this.#samplingStride /= 2;
     this.#steps = [];
-    this.#dropped = 0;
+    this.#lostCount = 0;
     this.#hasNotified = false;
-    this.#requests = 0;
-    this.#slots = 0;
+    this.#requestsSeen = 0;
+    this.#slotsSampled = 0;
     this.#slotsSeen = 0;
     return drained;
   }
 
   #shouldSampleSlot(slot: number): boolean {
     this.#slotsSeen += 1;
-    if (slot % this.#stride !== 0 || this.#slots >= this.#limits.slots) return false;
-    this.#slots += 1;
+    if (slot % this.#samplingStride !== 0 || this.#slotsSampled >= this.#limits.slots) return false;
+    this.#slotsSampled += 1;
     return true;
   }
 
-  #countDropped(): void {
-    this.#dropped += 1;
+  #countLost(): void {
+    this.#lostCount += 1;
     this.#notify();
   }
 

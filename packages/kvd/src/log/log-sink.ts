@@ -21,9 +21,9 @@ export class LogSink {
   #queue: string[] = [];
   #queuedBytes = 0;
   /** The bytes that are being written, or are to be tried again. */
-  #current: Buffer | null = null;
+  #currentChunk: Buffer | null = null;
   #isWriting = false;
-  #dropped = 0;
+  #droppedLines = 0;
   /** True when the last write ended in the middle of a line. */
   #isMidLine = false;
 
@@ -36,12 +36,12 @@ export class LogSink {
   /** Writes one or more whole lines. */
   write(lines: string): void {
     if (this.#queuedBytes + lines.length > BUFFERED_BYTES_MAX) {
-      this.#dropped += 1;
+      this.#droppedLines += 1;
       return;
     }
     this.#queue.push(lines);
     this.#queuedBytes += lines.length;
-    if (this.#current === null) this.#writeNext();
+    if (this.#currentChunk === null) this.#writeNext();
   }
 
   /**
@@ -50,12 +50,12 @@ export class LogSink {
    */
   flush(): void {
     const deadlineMs = performance.now() + FLUSH_MS;
-    const inProgress = this.#isWriting || this.#current === null ? [] : [this.#current];
-    let rest = Buffer.concat([...inProgress, this.#drainQueue()]);
-    if (!this.#isWriting) this.#current = null;
-    while (rest.length > 0) {
+    const awaitingRetry = this.#isWriting || this.#currentChunk === null ? [] : [this.#currentChunk];
+    let unwritten = Buffer.concat([...awaitingRetry, this.#drainQueue()]);
+    if (!this.#isWriting) this.#currentChunk = null;
+    while (unwritten.length > 0) {
       try {
-        rest = rest.subarray(writeSync(this.#fd, rest));
+        unwritten = unwritten.subarray(writeSync(this.#fd, unwritten));
       } catch (error) {
         if (!wouldBlock(error) || performance.now() > deadlineMs) return;
         // A synchronous sleep, because the event loop will not run again.
@@ -66,7 +66,7 @@ export class LogSink {
 
   #writeNext(): void {
     if (this.#queue.length === 0) return;
-    this.#current = this.#drainQueue();
+    this.#currentChunk = this.#drainQueue();
     this.#writeCurrent();
   }
 
@@ -75,28 +75,28 @@ export class LogSink {
     this.#queue = [];
     this.#queuedBytes = 0;
     // Terminate a partial line whose remainder was dropped.
-    const needsNewline = this.#isMidLine && this.#current === null && lines !== '';
+    const needsNewline = this.#isMidLine && this.#currentChunk === null && lines !== '';
     return Buffer.from(needsNewline ? `\n${lines}` : lines);
   }
 
   readonly #writeCurrent = (): void => {
-    if (this.#current === null) return;
+    if (this.#currentChunk === null) return;
     this.#isWriting = true;
-    write(this.#fd, this.#current, this.#onWritten);
+    write(this.#fd, this.#currentChunk, this.#onWritten);
   };
 
-  readonly #onWritten = (error: Error | null, count: number): void => {
+  readonly #onWritten = (error: Error | null, writtenBytes: number): void => {
     this.#isWriting = false;
     if (error !== null) return this.#onFailed(error);
-    const written = this.#current as Buffer;
-    if (count > 0) this.#isMidLine = written[count - 1] !== NEWLINE;
-    this.#current = count < written.length ? written.subarray(count) : null;
-    if (this.#current !== null) return this.#writeCurrent();
-    const dropped = this.#dropped;
-    this.#dropped = 0;
-    // The callback logs a line, which may itself start the next write. Hence the check of `#current` after it.
+    const chunk = this.#currentChunk as Buffer;
+    if (writtenBytes > 0) this.#isMidLine = chunk[writtenBytes - 1] !== NEWLINE;
+    this.#currentChunk = writtenBytes < chunk.length ? chunk.subarray(writtenBytes) : null;
+    if (this.#currentChunk !== null) return this.#writeCurrent();
+    const dropped = this.#droppedLines;
+    this.#droppedLines = 0;
+    // The callback logs a line, which may itself start the next write. Hence the check of `#currentChunk` after it.
     if (dropped > 0) this.#onRecovered(dropped);
-    if (this.#current === null) this.#writeNext();
+    if (this.#currentChunk === null) this.#writeNext();
   };
 
   #onFailed(error: Error): void {
@@ -105,8 +105,8 @@ export class LogSink {
       return;
     }
     // The disk is full, or the reader is gone. Drop these lines. The next call of write() tries again.
-    for (const byte of this.#current as Buffer) if (byte === NEWLINE) this.#dropped += 1;
-    this.#current = null;
+    for (const byte of this.#currentChunk as Buffer) if (byte === NEWLINE) this.#droppedLines += 1;
+    this.#currentChunk = null;
   }
 }
 

@@ -59,16 +59,20 @@ export interface MetricDescription {
 type Reading = number | boolean | undefined | { readonly [label: string]: Reading };
 
 /**
- * A metric that is read at each scrape. `names` is the metric name followed by its label names, separated by spaces. It
- * is a counter if its name ends with `_total`.
+ * A metric that is read at each scrape. `nameAndLabels` is the metric name followed by its label names, separated by
+ * spaces. It is a counter if its name ends with `_total`.
  */
-type MetricDefinition = readonly [names: string, help: string, read: (status: ReplicaStatus) => Reading];
+type MetricDefinition = readonly [
+  nameAndLabels: string,
+  help: string,
+  read: (status: ReplicaStatus) => Reading,
+];
 
 /** The values of the label of `kvd_role`. `founding` means that the replica is bootstrapping a new cluster. */
 const ROLES = ['leader', 'follower', 'candidate', 'learner', 'witness', 'founding', 'stopped'];
 const MEMBER_ROLES = ['voter', 'learner', 'witness'];
 /** The two stores of a replica: the Paxos log, and the state (the keys that result from applying the log). */
-const PARTS = ['log', 'state'];
+const STORES = ['log', 'state'];
 const BUSIEST_HELP = 'per second by each of the five busiest tokens on this replica';
 const LAG_BUCKETS_SECONDS = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 const WRITE_BUCKETS_SECONDS = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2];
@@ -79,13 +83,17 @@ export class Metrics {
   readonly #registry = new Registry();
   readonly #etcdRegistry = new Registry();
   readonly #status: MetricSources['status'];
-  readonly #lags = this.#histogram('kvd_event_loop_lag_seconds', 'Event loop lag', LAG_BUCKETS_SECONDS);
-  readonly #writes = this.#timings(
+  readonly #loopLagHistogram = this.#histogram(
+    'kvd_event_loop_lag_seconds',
+    'Event loop lag',
+    LAG_BUCKETS_SECONDS,
+  );
+  readonly #observeLogWrite = this.#createLatencyObserver(
     'kvd_log_write_seconds',
     'etcd_disk_wal_fsync_duration_seconds',
     'Latency of synced log writes',
   );
-  readonly #flushes = this.#timings(
+  readonly #observeStateFlush = this.#createLatencyObserver(
     'kvd_state_flush_seconds',
     'etcd_disk_backend_commit_duration_seconds',
     'Latency of synced flushes of the state',
@@ -98,11 +106,11 @@ export class Metrics {
   /** Observes the writes of the stores. */
   readonly storage: Omit<StorageObserver, 'onLogWriteStart'> = {
     onLogWritten: (entries, bytes, seconds) => {
-      this.#writes(seconds);
+      this.#observeLogWrite(seconds);
       this.#counts.entries += entries;
       this.#counts.bytes += bytes;
     },
-    onStateFlushed: this.#flushes,
+    onStateFlushed: this.#observeStateFlush,
     onFailure: (part) => {
       this.#counts.failures[part] += 1;
     },
@@ -221,7 +229,7 @@ export class Metrics {
         [
           'kvd_damage_repaired part',
           'Corrupted parts of the data directory that were quarantined or rebuilt; reported until the file `repairs` in that directory is deleted',
-          () => byName(PARTS, (name) => diskSpace().repairs.filter(({ part }) => part === name).length),
+          () => byName(STORES, (name) => diskSpace().repairs.filter(({ part }) => part === name).length),
         ],
         [
           'kvd_storage_failures_total part',
@@ -380,7 +388,7 @@ export class Metrics {
   }
 
   observeLoopLag(seconds: number): void {
-    this.#lags.observe(seconds);
+    this.#loopLagHistogram.observe(seconds);
   }
 
   /** Renders the metrics page of kvd's own port, or of the etcd API port. */
@@ -406,18 +414,18 @@ export class Metrics {
   }
 
   /** Returns a function that records a duration in both registries. */
-  #timings(name: string, etcdName: string, help: string): (seconds: number) => void {
+  #createLatencyObserver(name: string, etcdName: string, help: string): (seconds: number) => void {
     const kvdHistogram = this.#histogram(name, help, WRITE_BUCKETS_SECONDS);
-    const etcd = this.#histogram(etcdName, help, ETCD_BUCKETS_SECONDS, this.#etcdRegistry);
+    const etcdHistogram = this.#histogram(etcdName, help, ETCD_BUCKETS_SECONDS, this.#etcdRegistry);
     return (seconds) => {
       kvdHistogram.observe(seconds);
-      etcd.observe(seconds);
+      etcdHistogram.observe(seconds);
     };
   }
 
-  #register(registers: Registry[], rows: readonly MetricDefinition[]): void {
-    for (const [names, help, read] of rows) {
-      const [name = '', ...labelNames] = names.split(' ');
+  #register(registers: Registry[], definitions: readonly MetricDefinition[]): void {
+    for (const [nameAndLabels, help, read] of definitions) {
+      const [name = '', ...labelNames] = nameAndLabels.split(' ');
       // Flattens nested readings. collect() resets the metric first, so inc() sets the value, even of a counter.
       const emit = (reading: Reading, labels: readonly string[]): void => {
         if (typeof reading === 'object')

@@ -109,11 +109,11 @@ class RequestHistogram extends Histogram<LabelName> {
         labels,
         value,
       });
-      let total = 0;
+      let cumulativeCount = 0;
       const buckets = [...counts].map((count, i) =>
-        sample('bucket', (total += count), { le: BOUNDS_SECONDS[i] ?? '+Inf' }),
+        sample('bucket', (cumulativeCount += count), { le: BOUNDS_SECONDS[i] ?? '+Inf' }),
       );
-      return [...buckets, sample('sum', sumSeconds), sample('count', total)];
+      return [...buckets, sample('sum', sumSeconds), sample('count', cumulativeCount)];
     });
     return Promise.resolve({ name: NAME, help: HELP, type: 'histogram', values, aggregator: 'sum' });
   }
@@ -155,39 +155,39 @@ export class RequestMeter implements Pick<ReplicaApi, 'request' | 'dropRequests'
   }
 
   request(sink: ReplySink, requestId: number, request: Request): void {
-    let timed = this.#sinks.get(sink);
-    if (timed === undefined) {
-      timed = new TimedSink(sink, this.histogram, this.#clock);
-      this.#sinks.set(sink, timed);
+    let timedSink = this.#sinks.get(sink);
+    if (timedSink === undefined) {
+      timedSink = new TimedSink(sink, this.histogram, this.#clock);
+      this.#sinks.set(sink, timedSink);
     }
-    timed.begin(requestId, TYPES.indexOf(request.type));
-    this.#replica.request(timed, requestId, request);
+    timedSink.begin(requestId, TYPES.indexOf(request.type));
+    this.#replica.request(timedSink, requestId, request);
   }
 
   /** Abandons one request of a client, or all of its requests if `requestId` is omitted. They are not counted. */
   dropRequests(sink: ReplySink, requestId?: number): void {
-    const timed = this.#sinks.get(sink);
-    if (timed === undefined) return;
+    const timedSink = this.#sinks.get(sink);
+    if (timedSink === undefined) return;
     if (requestId === undefined) this.#sinks.delete(sink);
-    else timed.forget(requestId);
-    this.#replica.dropRequests(timed, requestId);
+    else timedSink.forget(requestId);
+    this.#replica.dropRequests(timedSink, requestId);
   }
 }
 
 /** Reads the time only once per turn of the event loop, because one WebSocket frame carries many requests. */
 class CachedClock {
   /** The cached time in microseconds, or 0 if the clock has to be read again. */
-  #now = 0;
+  #nowMicros = 0;
   readonly #invalidate = (): void => {
-    this.#now = 0;
+    this.#nowMicros = 0;
   };
 
   microseconds(): number {
-    if (this.#now === 0) {
-      this.#now = Math.floor(performance.now() * 1_000);
+    if (this.#nowMicros === 0) {
+      this.#nowMicros = Math.floor(performance.now() * 1_000);
       queueMicrotask(this.#invalidate);
     }
-    return this.#now;
+    return this.#nowMicros;
   }
 }
 
@@ -200,9 +200,9 @@ class TimedSink implements ReplySink {
   readonly #histogram: RequestHistogram;
   readonly #clock: CachedClock;
   /** The request id + 1 at each index, or 0 if the entry is free. */
-  #ids = new Float64Array(CAPACITY_MIN);
+  #idsPlusOne = new Float64Array(CAPACITY_MIN);
   /** Two values packed into each number: (arrival time in microseconds) * TYPE_COUNT + (index into TYPES). */
-  #startTimes = new Float64Array(CAPACITY_MIN);
+  #packedStarts = new Float64Array(CAPACITY_MIN);
 
   constructor(sink: ReplySink, histogram: RequestHistogram, clock: CachedClock) {
     this.#sink = sink;
@@ -214,32 +214,32 @@ class TimedSink implements ReplySink {
     return this.#sink.token ?? NO_TOKEN;
   }
 
-  begin(requestId: number, type: number): void {
-    if (this.#ids[requestId & (this.#ids.length - 1)] !== 0) this.#grow(requestId);
-    this.#set(requestId, this.#clock.microseconds() * TYPE_COUNT + type);
+  begin(requestId: number, typeIndex: number): void {
+    if (this.#idsPlusOne[requestId & (this.#idsPlusOne.length - 1)] !== 0) this.#grow(requestId);
+    this.#set(requestId, this.#clock.microseconds() * TYPE_COUNT + typeIndex);
   }
 
   forget(requestId: number): void {
-    const index = requestId & (this.#ids.length - 1);
-    if (this.#ids[index] === requestId + 1) this.#ids[index] = 0;
+    const index = requestId & (this.#idsPlusOne.length - 1);
+    if (this.#idsPlusOne[index] === requestId + 1) this.#idsPlusOne[index] = 0;
   }
 
   reply(requestId: number, response: Response): void {
-    const index = requestId & (this.#ids.length - 1);
-    if (this.#ids[index] === requestId + 1) {
-      this.#ids[index] = 0;
-      const startTime = this.#startTimes[index] ?? 0;
-      const type = startTime % TYPE_COUNT;
-      const seconds = (this.#clock.microseconds() - (startTime - type) / TYPE_COUNT) / 1e6;
-      this.#histogram.record(type, resultOf(response), seconds);
+    const index = requestId & (this.#idsPlusOne.length - 1);
+    if (this.#idsPlusOne[index] === requestId + 1) {
+      this.#idsPlusOne[index] = 0;
+      const packedStart = this.#packedStarts[index] ?? 0;
+      const typeIndex = packedStart % TYPE_COUNT;
+      const seconds = (this.#clock.microseconds() - (packedStart - typeIndex) / TYPE_COUNT) / 1e6;
+      this.#histogram.record(typeIndex, resultOf(response), seconds);
     }
     this.#sink.reply(requestId, response);
   }
 
-  #set(requestId: number, startTime: number): void {
-    const index = requestId & (this.#ids.length - 1);
-    this.#ids[index] = requestId + 1;
-    this.#startTimes[index] = startTime;
+  #set(requestId: number, packedStart: number): void {
+    const index = requestId & (this.#idsPlusOne.length - 1);
+    this.#idsPlusOne[index] = requestId + 1;
+    this.#packedStarts[index] = packedStart;
   }
 
   /**
@@ -247,12 +247,16 @@ class TimedSink implements ReplySink {
    * instead.
    */
   #grow(requestId: number): void {
-    while (this.#ids.length < CAPACITY_MAX && this.#ids[requestId & (this.#ids.length - 1)] !== 0) {
-      const ids = this.#ids;
-      const startTime = this.#startTimes;
-      this.#ids = new Float64Array(ids.length * 2);
-      this.#startTimes = new Float64Array(ids.length * 2);
-      for (const [index, id] of ids.entries()) if (id !== 0) this.#set(id - 1, startTime[index] ?? 0);
+    while (
+      this.#idsPlusOne.length < CAPACITY_MAX &&
+      this.#idsPlusOne[requestId & (this.#idsPlusOne.length - 1)] !== 0
+    ) {
+      const oldIds = this.#idsPlusOne;
+      const oldPackedStarts = this.#packedStarts;
+      this.#idsPlusOne = new Float64Array(oldIds.length * 2);
+      this.#packedStarts = new Float64Array(oldIds.length * 2);
+      for (const [index, idPlusOne] of oldIds.entries())
+        if (idPlusOne !== 0) this.#set(idPlusOne - 1, oldPackedStarts[index] ?? 0);
     }
   }
 }

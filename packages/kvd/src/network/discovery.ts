@@ -55,9 +55,9 @@ export async function findCluster(
   trace: Trace,
   certificates: Certificates | null = null,
 ): Promise<DiscoveredCluster> {
-  const found = await pollUntil(addresses, trace, certificates, (cluster) => cluster);
-  if (found === null) throw new Error('cluster discovery ended without a result');
-  return found;
+  const discovered = await pollUntil(addresses, trace, certificates, (cluster) => cluster);
+  if (discovered === null) throw new Error('cluster discovery ended without a result');
+  return discovered;
 }
 
 /**
@@ -67,22 +67,21 @@ export async function findCluster(
  */
 export async function matchesCurrentMembers(
   peers: readonly InitialMember[],
-  self: number,
+  ownId: number,
   trace: Trace,
   certificates: Certificates | null,
 ): Promise<boolean> {
-  const addresses = peers.filter(({ id }) => id !== self).map(({ address }) => address);
-  const list = initialIdsAndRoles(formatPeers(peers));
+  const addresses = peers.filter(({ id }) => id !== ownId).map(({ address }) => address);
+  const expectedMembers = initialIdsAndRoles(formatPeers(peers));
   // A match counts from any replica. A mismatch counts only from a ready replica, since others may be out of date. Null
   // means "ask again".
-  const decide = ({ members, ready }: DiscoveredCluster): boolean | null =>
-    matchesMembers(
-      list,
-      members.map((member) => ({ ...member, replicaId: member.id })),
-    ) || (ready ? false : null);
-  const matches =
-    addresses.length > 0 && (await pollUntil(addresses, trace, certificates, decide, MEMBERS_TIMEOUT_MS));
-  return matches === true;
+  const decide = ({ members, ready }: DiscoveredCluster): 'match' | 'mismatch' | null => {
+    const reportedMembers = members.map((member) => ({ ...member, replicaId: member.id }));
+    if (matchesMembers(expectedMembers, reportedMembers)) return 'match';
+    return ready ? 'mismatch' : null;
+  };
+  if (addresses.length === 0) return false;
+  return (await pollUntil(addresses, trace, certificates, decide, MEMBERS_TIMEOUT_MS)) === 'match';
 }
 
 /** Polls with exponential backoff until `decide` returns something other than null. Returns null on timeout. */
@@ -93,10 +92,10 @@ async function pollUntil<T>(
   decide: (cluster: DiscoveredCluster) => T | null,
   timeoutMs = Number.POSITIVE_INFINITY,
 ): Promise<T | null> {
-  const logged = new Set<string>();
+  const loggedProblems = new Set<string>();
   const onProblem = (address: string, reason: string): void => {
-    if (logged.has(`${address} ${reason}`)) return;
-    logged.add(`${address} ${reason}`);
+    if (loggedProblems.has(`${address} ${reason}`)) return;
+    loggedProblems.add(`${address} ${reason}`);
     trace.event('warn', 'join-waits', { address, reason });
   };
   const deadlineMs = performance.now() + timeoutMs;

@@ -38,7 +38,7 @@ type OptionValues = { [N in OptionName]?: OptionValue<N> };
 const CONFIG_BYTES_MAX = 1024 * 1024;
 /**
  * The default intervals. A shorter election timeout shortens both, and a shorter heartbeat shortens the tick. The tick
- * is the timer that drives heartbeats and timeouts. It is no shorter by default because each tick wakes up an idle
+ * is the timer that drives heartbeats and timeouts. The default tick is not shorter, because each tick wakes up an idle
  * replica.
  */
 const HEARTBEAT_MS = 100;
@@ -223,9 +223,9 @@ function toOptions(values: OptionValues, bootstrapOptions: KvdOptions['bootstrap
   return options;
 }
 
-/** Returns `ms / parts`, capped at `msMax`, so that a user who shortens one interval need not shorten the others. */
-function fractionOf(ms: number, parts: number, msMax: number): number {
-  return Math.max(1, Math.min(msMax, Math.floor(ms / parts)));
+/** Returns `ms / divisor`, capped at `msMax`, so that a user who shortens one interval need not shorten the others. */
+function fractionOf(ms: number, divisor: number, msMax: number): number {
+  return Math.max(1, Math.min(msMax, Math.floor(ms / divisor)));
 }
 
 function required<N extends OptionName>(values: OptionValues, name: N): NonNullable<OptionValues[N]> {
@@ -257,10 +257,11 @@ export function connectableAddressOf(listen: HostPort | null): string | null {
 /** If the listener binds all interfaces, etcd clients are directed to the host of the replica's own address. */
 function etcdOf(
   { etcd: listen, 'etcd-advertise': advertise }: OptionValues,
-  replica: string | null,
+  replicaAddress: string | null,
 ): EtcdOptions | null {
   if (listen !== undefined) {
-    const host = isWildcard(listen) && replica !== null ? parseAddress(replica).host : listen.host;
+    const host =
+      isWildcard(listen) && replicaAddress !== null ? parseAddress(replicaAddress).host : listen.host;
     return { listen, address: formatAddress(advertise ?? { host, port: listen.port }) };
   }
   if (advertise === undefined) return null;
@@ -276,10 +277,10 @@ function tlsOf(values: OptionValues): TlsSettings | null {
   if (cert !== undefined && key !== undefined && ca !== undefined)
     return { paths: { cert, key, ca, ...(crl !== undefined && { crl }) }, mode, clients };
   const names = [...TLS_FILES, 'tls-crl', 'tls', 'tls-clients'] as const;
-  const first = names.find((name) => values[name] !== undefined);
-  if (first === undefined) return null;
+  const firstGiven = names.find((name) => values[name] !== undefined);
+  if (firstGiven === undefined) return null;
   const missing = TLS_FILES.filter((name) => values[name] === undefined).map((name) => `--${name}`);
-  throw badUsage(`--${first} requires ${missing.join(' and ')}`);
+  throw badUsage(`--${firstGiven} requires ${missing.join(' and ')}`);
 }
 
 /**
@@ -289,5 +290,6 @@ function tlsOf(values: OptionValues): TlsSettings | null {
 function witnessOf({ witness = false, peers, join }: OptionValues, id: number): boolean | null {
   const ownEntry = peers?.find((peer) => peer.id === id);
   if (ownEntry !== undefined) return witness || ownEntry.role === 'witness';
-  return witness || join !== undefined ? witness : null;
+  if (witness) return true;
+  return join === undefined ? null : false;
 }

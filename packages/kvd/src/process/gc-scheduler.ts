@@ -11,10 +11,10 @@ import { type Clock, every, type Timer } from '../time/clock.js';
 
 const CHECK_MS = 1_000;
 /** Collect when the off-heap buffers have grown by this much since the last collection. */
-const GROWTH_BYTES = 128 * MIB;
+const BUFFER_GROWTH_BYTES = 128 * MIB;
 /**
- * While the buffers stay above GROWTH_BYTES, collect again even without growth, because buffers that were live may be
- * garbage now. The wait is from CHECKS_MIN to CHECKS_MAX checks.
+ * While the buffers stay above BUFFER_GROWTH_BYTES, collect again even without growth, because buffers that were live
+ * may be garbage now. The wait is from CHECKS_MIN to CHECKS_MAX checks.
  */
 const CHECKS_MIN = 3;
 const CHECKS_MAX = 600;
@@ -22,7 +22,7 @@ const CHECKS_MAX = 600;
 const HEAP_BYTES_MAX = 128 * MIB;
 /** A replica is idle while it uses less than this fraction of a core. */
 const IDLE_CPU_FRACTION = 0.2;
-/** Collect after this many consecutive idle checks: once early, and once the requests of the burst have timed out. */
+/** Collect after 5 consecutive idle checks, and again after 70, when the requests of a burst have timed out. */
 const IDLE_CHECKS = [5, 70];
 /** When idle, this much growth since the last collection justifies another one. */
 const IDLE_GROWTH_BYTES = 32 * MIB;
@@ -39,45 +39,47 @@ export function scheduleGarbageCollection(clock: Clock): Timer {
   const checkIdle = collectWhenIdle(collect);
   /** The smallest size of the off-heap buffers since the last collection. */
   let baselineBytes = 0;
-  let checks = 0;
+  let checksSinceCollection = 0;
   /** Doubled after a collection that freed little and was not triggered by growth. */
-  let checksUntilDue = CHECKS_MIN;
+  let checksBetweenCollections = CHECKS_MIN;
   return every(clock, CHECK_MS, () => {
     checkIdle();
     const { arrayBuffers, heapUsed } = process.memoryUsage();
     baselineBytes = Math.min(baselineBytes, arrayBuffers);
-    checks += 1;
-    const hasGrown = arrayBuffers - baselineBytes >= GROWTH_BYTES;
-    const isDue = arrayBuffers >= GROWTH_BYTES && checks >= checksUntilDue;
+    checksSinceCollection += 1;
+    const hasGrown = arrayBuffers - baselineBytes >= BUFFER_GROWTH_BYTES;
+    const isDue = arrayBuffers >= BUFFER_GROWTH_BYTES && checksSinceCollection >= checksBetweenCollections;
     if (heapUsed > HEAP_BYTES_MAX || !(hasGrown || isDue)) return;
     collect();
     baselineBytes = process.memoryUsage().arrayBuffers;
     const wasIneffective = !hasGrown && baselineBytes > arrayBuffers / 2;
-    checksUntilDue = wasIneffective ? Math.min(2 * checksUntilDue, CHECKS_MAX) : CHECKS_MIN;
-    checks = 0;
+    checksBetweenCollections = wasIneffective
+      ? Math.min(2 * checksBetweenCollections, CHECKS_MAX)
+      : CHECKS_MIN;
+    checksSinceCollection = 0;
   });
 }
 
 /** Returns a function to call on each check. It collects if the process is idle and its memory has grown. */
 function collectWhenIdle(collect: () => void): () => void {
   let baseline = process.memoryUsage();
-  let cpu = process.cpuUsage();
+  let lastCpuUsage = process.cpuUsage();
   let idleChecks = 0;
   return () => {
-    const { user, system } = process.cpuUsage(cpu);
-    cpu = process.cpuUsage();
+    const { user, system } = process.cpuUsage(lastCpuUsage);
+    lastCpuUsage = process.cpuUsage();
     // CPU times are in microseconds.
     idleChecks = user + system < IDLE_CPU_FRACTION * CHECK_MS * 1_000 ? idleChecks + 1 : 0;
     if (!IDLE_CHECKS.includes(idleChecks)) return;
-    const now = process.memoryUsage();
-    if (usedBytesOf(now) < usedBytesOf(baseline)) baseline = now;
-    const isPauseShort = baseline.heapUsed <= HEAP_BYTES_MAX && now.heapUsed <= IDLE_HEAP_BYTES_MAX;
-    if (!isPauseShort || usedBytesOf(now) - usedBytesOf(baseline) < IDLE_GROWTH_BYTES) return;
+    const usage = process.memoryUsage();
+    if (usedBytesOf(usage) < usedBytesOf(baseline)) baseline = usage;
+    const isPauseShort = baseline.heapUsed <= HEAP_BYTES_MAX && usage.heapUsed <= IDLE_HEAP_BYTES_MAX;
+    if (!isPauseShort || usedBytesOf(usage) - usedBytesOf(baseline) < IDLE_GROWTH_BYTES) return;
     collect();
     // A second collection compacts what the first one left and frees the pages.
     if (process.memoryUsage().heapUsed <= HEAP_BYTES_MAX) collect();
     baseline = process.memoryUsage();
-    cpu = process.cpuUsage();
+    lastCpuUsage = process.cpuUsage();
   };
 }
 

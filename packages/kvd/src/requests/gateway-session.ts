@@ -33,16 +33,16 @@ const UNACKNOWLEDGED_MAX = SESSION_IN_FLIGHT_MAX / 2;
  */
 const OPEN_TIMEOUT_MS = 60_000;
 
-type SendRequest = (request: Request, client?: Socket) => Promise<Response>;
+type SendRequest = (request: Request, clientSocket?: Socket) => Promise<Response>;
 
 export class GatewaySession {
-  readonly #request: SendRequest;
+  readonly #sendRequest: SendRequest;
   readonly #now: () => number;
   #session: Session | null = null;
   #opening: Promise<Response> | null = null;
 
   constructor(request: SendRequest, now: () => number = steadyMs) {
-    this.#request = request;
+    this.#sendRequest = request;
     this.#now = now;
   }
 
@@ -52,30 +52,34 @@ export class GatewaySession {
 
   /**
    * Sends a write. `encode` builds the command from its origin: the session id and sequence number that ensure it is
-   * executed at most once. Never rejects: errors are returned as responses. Gives up shortly after `client`
+   * executed at most once. Never rejects: errors are returned as responses. Gives up shortly after `clientSocket`
    * disconnects.
    */
   async mutate(
     timeoutMs: number,
     encode: (origin: Origin) => Uint8Array,
-    client?: Socket,
+    clientSocket?: Socket,
   ): Promise<Response> {
     const startMs = this.#now();
     // Open a session if there is none, if it has been unused for too long, or if it retains too many results.
-    if (this.#session?.isStale(startMs) !== false || this.#session.retainedResults > UNACKNOWLEDGED_MAX) {
+    if (
+      this.#session === null ||
+      this.#session.isStale(startMs) ||
+      this.#session.retainedResults > UNACKNOWLEDGED_MAX
+    ) {
       this.#session = null;
-      const refusal = await this.#open(timeoutMs, client);
-      if (refusal !== null) return refusal;
+      const openError = await this.#waitForSession(timeoutMs, clientSocket);
+      if (openError !== null) return openError;
     }
     const nowMs = this.#now();
     const remainingMs = Math.max(1, Math.ceil(timeoutMs - Math.max(0, nowMs - startMs)));
     const session = this.#session;
     // The cluster is at its session limit. Send the command without a sequence number, and without retries.
-    if (session === null) return this.#send(remainingMs, encode(NO_ORIGIN), client);
-    // A command that is too large throws here, before it gets a number.
+    if (session === null) return this.#send(remainingMs, encode(NO_ORIGIN), clientSocket);
+    // Encode before allocating the sequence number, so that a command that is too large throws without using one up.
     const command = encode(session.reportOrigin());
     const sequenceNumber = session.nextSequenceNumber();
-    const response = await this.#send(remainingMs, command, client);
+    const response = await this.#send(remainingMs, command, clientSocket);
     // Acknowledges the number whatever the response was, so that the replicas may discard its result.
     sequenceNumber.state = 'known';
     if (errorIn(response)?.code !== 'KVD_SESSION_EXPIRED') {
@@ -86,21 +90,21 @@ export class GatewaySession {
     return errorResponse('KVD_OUTCOME_UNKNOWN', 'the session of this replica has expired');
   }
 
-  #send(timeoutMs: number, command: Uint8Array, client?: Socket): Promise<Response> {
-    return this.#request({ type: 'mutate', timeoutMs, command }, client);
+  #send(timeoutMs: number, command: Uint8Array, clientSocket?: Socket): Promise<Response> {
+    return this.#sendRequest({ type: 'mutate', timeoutMs, command }, clientSocket);
   }
 
   /**
    * Waits for a session. Returns an error response (nothing was executed), or null if a session is open or the cluster
    * is at its session limit.
    */
-  async #open(timeoutMs: number, client?: Socket): Promise<Response | null> {
+  async #waitForSession(timeoutMs: number, clientSocket?: Socket): Promise<Response | null> {
     this.#opening ??= this.#openSession();
     let cleanUp = (): void => undefined;
     const aborted = new Promise<Response>((resolve) => {
       const abort = (): void => resolve(notDone('no leader accepted the request in time'));
       const timer = setTimeout(abort, timeoutMs);
-      const unwatch = onClientDisconnect(client, abort);
+      const unwatch = onClientDisconnect(clientSocket, abort);
       cleanUp = () => {
         clearTimeout(timer);
         unwatch();

@@ -1,9 +1,13 @@
 /**
- * Opens the data directory at startup, and determines this replica's address and peers. There are four sources: the
- * flags; the initial members, stored when --peers bootstrapped the cluster; the latest
- * configuration (membership) in the Paxos log; and the replicas named in --join. Maps errors to exit codes, and warns
- * about everything that was quarantined (moved aside because it is corrupt). The layout of the directory and the
- * detection of corruption are in @kvd/directory.
+ * Opens the data directory at startup, and determines this replica's address and peers. There are four sources:
+ *
+ * - the flags;
+ * - the initial members, stored when --peers bootstrapped ("founded") the cluster;
+ * - the latest configuration (membership) in the Paxos log;
+ * - the replicas named in --join.
+ *
+ * This file also maps errors to exit codes, and warns about everything that was quarantined (moved aside because it is
+ * corrupt). The layout of the directory and the detection of corruption are in @kvd/directory.
  */
 import { isIP } from 'node:net';
 import { openDirectory, type OpenedDirectory } from '@kvd/directory';
@@ -63,30 +67,30 @@ export async function openDataDirectory(
 ): Promise<DataDirectory> {
   const { id: replicaId, peers, join, witness, ephemeral } = options;
   // The initial members for openDirectory(): a list with --peers, '' with --join, and null if neither is given.
-  const initialMembers = peers !== null ? formatPeers(peers) : join !== null ? '' : null;
+  const initialMembersText = peers !== null ? formatPeers(peers) : join !== null ? '' : null;
   const diskWait = { onWait: startupListener.onWait };
   // `reserve` keeps a ballast file that can be deleted to free space when the disk is full.
   const request = { replicaId, reserve: !ephemeral, diskWait, ...(witness !== null && { witness }) };
-  const open = (list: string | null): Promise<OpenedDirectory> =>
-    openDirectory(options.dataDirectory, { ...request, initialCluster: list });
-  const opened = await open(initialMembers)
+  const open = (membersText: string | null): Promise<OpenedDirectory> =>
+    openDirectory(options.dataDirectory, { ...request, initialCluster: membersText });
+  const opened = await open(initialMembersText)
     .catch(async (error: unknown) => {
       // --peers matches neither the stored list nor the log, but the membership may have changed while this replica was
       // offline. If the other replicas confirm --peers, open the directory without a list to compare.
-      const differs = error instanceof DirectoryError && error.kind === 'founding-differs';
-      if (differs && (await matchesCurrentMembers(peers ?? [], replicaId, trace, certificates)))
+      const peersDiffer = error instanceof DirectoryError && error.kind === 'founding-differs';
+      if (peersDiffer && (await matchesCurrentMembers(peers ?? [], replicaId, trace, certificates)))
         return open('');
       throw error;
     })
     .catch((error: unknown) => {
       throw startError(error, options);
     });
-  for (const what of opened.repairNotices)
+  for (const notice of opened.repairNotices)
     warnAndPrint(
       trace,
       'directory-set-aside',
-      { what },
-      `replica ${replicaId}, ${options.dataDirectory}: ${what}`,
+      { what: notice },
+      `replica ${replicaId}, ${options.dataDirectory}: ${notice}`,
     );
   startupListener.step = 'is looking for the cluster to join';
   if (opened.isNew) trace.event('info', 'directory-formatted', { ...opened.identity });
@@ -109,22 +113,27 @@ async function resolveMembership(
   const { id } = options;
   const storedInitialMembers = initialCluster === '' ? null : parsePeers(initialCluster);
   const configuration = opened.log.recovered.configurations.at(-1)?.configuration;
-  const known = (configuration?.members ?? []).map((member) => ({ ...member, id: member.replicaId }));
+  const membersInLog = (configuration?.members ?? []).map((member) => ({ ...member, id: member.replicaId }));
   const initialAddress = storedInitialMembers?.find((each) => each.id === id)?.address;
-  const member = known.find((each) => each.id === id);
-  const address = advertisedAddressOf(options, initialAddress, member?.address);
-  const given = options.peers ?? [];
+  const ownMember = membersInLog.find((each) => each.id === id);
+  const address = advertisedAddressOf(options, initialAddress, ownMember?.address);
+  const peersFromFlag = options.peers ?? [];
   const currentAddress = (each: PeerAddress): string =>
-    each.id === id ? address : (given.find((peer) => peer.id === each.id)?.address ?? each.address);
+    each.id === id ? address : (peersFromFlag.find((peer) => peer.id === each.id)?.address ?? each.address);
   const initialMembers =
     storedInitialMembers?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
   warnAboutIgnoredOptions(options, configuration, trace);
   warnAboutOldAddress(options, address, trace);
   // An incarnation identifies one data directory. If the log lists this one as a member, no discovery is needed.
   const cluster =
-    member?.incarnation === identity.incarnation
+    ownMember?.incarnation === identity.incarnation
       ? null
-      : await clusterToJoin(options, storedInitialMembers !== null || known.length > 0, trace, certificates);
+      : await clusterToJoin(
+          options,
+          storedInitialMembers !== null || membersInLog.length > 0,
+          trace,
+          certificates,
+        );
   if (cluster !== null) {
     opened.setClusterId(cluster.clusterId);
     trace.event('info', 'cluster-found', { ...cluster });
@@ -134,31 +143,33 @@ async function resolveMembership(
       trace.event('warn', 'number-in-use', { ...sameIdMember, reason });
     }
   }
-  const loggedMembers = storedInitialMembers === null ? known : [];
-  const seedPeers = [...given, ...(cluster?.members ?? loggedMembers)]
+  const fallbackPeers = storedInitialMembers === null ? membersInLog : [];
+  const seedPeers = [...peersFromFlag, ...(cluster?.members ?? fallbackPeers)]
     .filter((each) => each.id !== id)
     .map((each) => ({ id: each.id, address: each.address }));
   return { opened, initialMembers, seedPeers, address };
 }
 
 /**
- * Determines this replica's advertised address. `initialAddress` is its address in the initial cluster, and `known` its
- * address in the log.
+ * Determines this replica's advertised address. `initialAddress` is its address in the initial cluster, and
+ * `addressInLog` its address in the log.
  * @throws StartError if no source specifies it
  */
 function advertisedAddressOf(
   { id, address, listen }: KvdOptions,
   initialAddress: string | undefined,
-  known: string | undefined,
+  addressInLog: string | undefined,
 ): string {
   // Precedence: the address from the flags; --listen, unless this is an initial member that has an address; the log;
   // the initial cluster. NO_ADDRESS, the placeholder of a replica without a port, is used only without --listen.
   const hasInitialAddress = initialAddress !== undefined && initialAddress !== NO_ADDRESS;
-  const candidate = [hasInitialAddress ? null : connectableAddressOf(listen), known, initialAddress].find(
-    (each) => each && each !== NO_ADDRESS,
-  );
-  const found = address ?? candidate ?? (listen === null ? initialAddress : undefined);
-  if (found !== undefined) return found;
+  const candidate = [
+    hasInitialAddress ? null : connectableAddressOf(listen),
+    addressInLog,
+    initialAddress,
+  ].find((each) => each && each !== NO_ADDRESS);
+  const advertised = address ?? candidate ?? (listen === null ? initialAddress : undefined);
+  if (advertised !== undefined) return advertised;
   const cause =
     initialAddress === undefined ? 'no known configuration contains it' : 'it has not had a port before';
   throw new StartError(
@@ -174,13 +185,18 @@ function warnAboutIgnoredOptions(
   trace: Trace,
 ): void {
   if (configuration === undefined && options.join === null) return;
-  for (const [option, given] of options.bootstrapOptions) {
-    const value = option === 'alpha' ? configuration?.alpha : configuration?.acceptQuorum;
-    if (value === given) continue;
+  for (const [option, givenValue] of options.bootstrapOptions) {
+    const actualValue = option === 'alpha' ? configuration?.alpha : configuration?.acceptQuorum;
+    if (actualValue === givenValue) continue;
     const actualValueText =
-      value === undefined ? '' : `, and this one has ${value === 0 ? 'a majority' : value}`;
-    const reason = `--${option} ${given} is ignored: it takes effect only when a cluster is founded${actualValueText}`;
-    warnAndPrint(trace, 'option-ignored', { option, given, reason }, `replica ${options.id}: ${reason}`);
+      actualValue === undefined ? '' : `, and this one has ${actualValue === 0 ? 'a majority' : actualValue}`;
+    const reason = `--${option} ${givenValue} is ignored: it takes effect only when a cluster is founded${actualValueText}`;
+    warnAndPrint(
+      trace,
+      'option-ignored',
+      { option, given: givenValue, reason },
+      `replica ${options.id}: ${reason}`,
+    );
   }
 }
 

@@ -60,7 +60,7 @@ export class DirectoryMarkers {
    */
   yieldToCluster({ clusterId, members }: DiscoveredCluster): boolean {
     const { id, address, revision, needsToken, clusterId: ownClusterId } = this.#ports.status();
-    const others = members.filter((member) => member.id !== id).map((member) => member.address);
+    const otherAddresses = members.filter((member) => member.id !== id).map((member) => member.address);
     const problem = `replica ${id} founded cluster ${ownClusterId} on an empty directory, but it is a member of cluster ${clusterId}`;
     // No key was ever written and authentication is off, so nothing is lost by discarding this cluster.
     if (revision === 0 && !needsToken) {
@@ -69,7 +69,7 @@ export class DirectoryMarkers {
       return true;
     }
     const path = this.#ports.dataDirectory;
-    const message = `${problem}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with --join ${others.join()}. To keep using this data instead, delete ${path}/removed and start on an address other than ${address}`;
+    const message = `${problem}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with --join ${otherAddresses.join()}. To keep using this data instead, delete ${path}/removed and start on an address other than ${address}`;
     this.#writeMarker(() => this.#directory.recordRemoval(message));
     this.#ports.shutDown(message, EXIT.removed);
     return false;
@@ -78,13 +78,13 @@ export class DirectoryMarkers {
   /** Handles corruption of the state: marks it to be rebuilt at the next start if that is possible, and shuts down. */
   onStateDamage({ message }: StoreError): void {
     const { id, members, cutThrough } = this.#ports.status();
-    const others = members.some((member) => member.id !== id && member.role !== 'witness');
+    const hasOtherCopy = members.some((member) => member.id !== id && member.role !== 'witness');
     // The state can be copied from another member (a witness has no keys), or be replayed from the log if the log was
     // never truncated (`cutThrough` is the last deleted slot).
-    const canRebuild = others || cutThrough === 0;
+    const canRebuild = hasOtherCopy || cutThrough === 0;
     if (canRebuild) this.#writeMarker(() => this.#directory.markStateCorrupt(message));
-    const next = canRebuild ? 'the next start rebuilds it' : 'no other replica has it';
-    this.#ports.shutDown(`the state is damaged (${message}); ${next}`, EXIT.storage);
+    const consequence = canRebuild ? 'the next start rebuilds it' : 'no other replica has it';
+    this.#ports.shutDown(`the state is damaged (${message}); ${consequence}`, EXIT.storage);
   }
 
   /**

@@ -23,12 +23,12 @@ const RESERVE_CHECK_MS_MAX = 3_600_000;
 const FREE_BYTES_MIN = 96 * 1024 * 1024;
 
 /** Space for one large accepted value, plus the database's own overhead. With less, the disk counts as full. */
-const VOTE_BYTES = 4 * 1024 * 1024;
+const ACCEPT_BYTES = 4 * 1024 * 1024;
 
 export interface StorageGuardPorts {
   readonly replica: Pick<ReplicaApi, 'recoverLog' | 'isDiskFull'>;
   /** Creates or removes the reserve file. Throws if there is no space for it. */
-  readonly setReserve: (held: boolean) => void;
+  readonly setReserve: (isHeld: boolean) => void;
   /** Makes the next start quarantine the whole directory. */
   readonly markLogCorrupt: (reason: string) => void;
   /** Returns the free bytes on the disk of the data directory. */
@@ -44,13 +44,13 @@ export interface StorageGuardPorts {
 export class StorageGuard {
   readonly #ports: StorageGuardPorts;
   /** Recovery attempts since the last successful log write, or 0 if the log is healthy. */
-  #attempts = 0;
+  #recoveryAttempts = 0;
   #retryTimer: { cancel(): void } | null = null;
   #reserveTimer: { cancel(): void } | null = null;
   #reserveCheckMs = RESERVE_CHECK_MS;
   /** Whether the last periodic check allocated the reserve. If space then runs out, the check interval doubles. */
   #wasReserveReallocated = false;
-  #stopped = false;
+  #isStopped = false;
 
   constructor(ports: StorageGuardPorts) {
     this.#ports = ports;
@@ -59,11 +59,11 @@ export class StorageGuard {
 
   /** True from the first log write that fails for lack of space until the next one that succeeds. */
   get isDiskFull(): boolean {
-    return this.#attempts > 0;
+    return this.#recoveryAttempts > 0;
   }
 
   onFailure(failure: Exclude<ReplicaFailure, { kind: 'removed' }>): void {
-    if (this.#stopped) return;
+    if (this.#isStopped) return;
     switch (failure.kind) {
       case 'log':
         this.#onLogFailure(failure.error);
@@ -91,24 +91,24 @@ export class StorageGuard {
 
   /** Called with a store's error before the replica handles it. Releases the reserve if the disk is full. */
   onStoreError(error: Error): void {
-    if (this.#stopped || kindOf(error) !== 'no-space') return;
+    if (this.#isStopped || kindOf(error) !== 'no-space') return;
     if (this.#wasReserveReallocated)
       this.#reserveCheckMs = Math.min(RESERVE_CHECK_MS_MAX, this.#reserveCheckMs * 2);
     this.#wasReserveReallocated = false;
-    this.#setReserve(false);
+    this.#trySetReserve(false);
     this.#checkReserveLater();
   }
 
   /** Called when a write of the log has reached the disk. */
   onLogWritten(): void {
-    if (this.#attempts === 0) return;
-    this.#ports.log('info', 'log-works-again', { attempts: this.#attempts });
-    this.#attempts = 0;
+    if (this.#recoveryAttempts === 0) return;
+    this.#ports.log('info', 'log-works-again', { attempts: this.#recoveryAttempts });
+    this.#recoveryAttempts = 0;
     this.#checkReserveLater();
   }
 
   stop(): void {
-    this.#stopped = true;
+    this.#isStopped = true;
     this.#retryTimer?.cancel();
     this.#reserveTimer?.cancel();
   }
@@ -121,9 +121,9 @@ export class StorageGuard {
       return;
     }
     if (this.#retryTimer !== null) return;
-    const waitMs = Math.min(BACK_OFF_MAX_MS, BACK_OFF_MIN_MS * 2 ** this.#attempts);
-    this.#attempts += 1;
-    this.#ports.log('warn', 'log-out-of-space', { attempt: this.#attempts, waitMs });
+    const waitMs = Math.min(BACK_OFF_MAX_MS, BACK_OFF_MIN_MS * 2 ** this.#recoveryAttempts);
+    this.#recoveryAttempts += 1;
+    this.#ports.log('warn', 'log-out-of-space', { attempt: this.#recoveryAttempts, waitMs });
     this.#retryTimer = this.#ports.clock.after(waitMs, () => {
       this.#retryTimer = null;
       this.#recover();
@@ -132,7 +132,7 @@ export class StorageGuard {
 
   #recover(): void {
     this.#ports.replica.recoverLog((error) => {
-      if (error !== null && !this.#stopped) this.#onLogFailure(error);
+      if (error !== null && !this.#isStopped) this.#onLogFailure(error);
     });
   }
 
@@ -143,13 +143,15 @@ export class StorageGuard {
 
   /** Reallocates the reserve, but never while the log needs the space. Returns true if the reserve was allocated. */
   #allocateReserve(): boolean {
-    if (this.#stopped || this.#attempts > 0) return false;
-    const held = this.#ports.freeBytes() >= FREE_BYTES_MIN && this.#setReserve(true);
-    // The disk is full if the reserve is released and even so less than VOTE_BYTES is free. This is set here because an
-    // idle replica may write nothing for a long time, and would notice a full disk too late.
-    this.#ports.replica.isDiskFull = (this.#ports.freeBytesOnReserve() ?? VOTE_BYTES) < VOTE_BYTES;
-    if (!held) this.#checkReserveLater();
-    return held;
+    if (this.#isStopped || this.#recoveryAttempts > 0) return false;
+    const hasSpace = this.#ports.freeBytes() >= FREE_BYTES_MIN;
+    const isHeld = hasSpace ? this.#trySetReserve(true) : false;
+    // The disk is full if the reserve is released and even so less than ACCEPT_BYTES is free. This is set here because
+    // an idle replica may write nothing for a long time, and would notice a full disk too late.
+    const freeBytesOnReserve = this.#ports.freeBytesOnReserve();
+    this.#ports.replica.isDiskFull = freeBytesOnReserve !== null && freeBytesOnReserve < ACCEPT_BYTES;
+    if (!isHeld) this.#checkReserveLater();
+    return isHeld;
   }
 
   #checkReserveLater(): void {
@@ -160,9 +162,9 @@ export class StorageGuard {
   }
 
   /** Returns false if there is no space for the reserve, or the file system rejects the operation. */
-  #setReserve(held: boolean): boolean {
+  #trySetReserve(isHeld: boolean): boolean {
     try {
-      this.#ports.setReserve(held);
+      this.#ports.setReserve(isHeld);
       return true;
     } catch {
       return false;

@@ -37,15 +37,15 @@ const POLL_MS = 1_000;
 export class Certificates implements PeerTls {
   readonly settings: TlsSettings;
   #credentials: Credentials;
-  #context: SecureContext;
+  #secureContext: SecureContext;
   /** The host that this replica advertises. Empty before startWatching(). */
   #host = '';
   #trace: Trace = { event: () => undefined };
   #timer: NodeJS.Timeout | null = null;
   /** The contents of the files at the last poll, or the error from reading them. */
-  #lastRead: string;
-  /** The value of `#lastRead` when the files were last accepted or rejected. */
-  #evaluated: string;
+  #lastPolledText: string;
+  /** The value of `#lastPolledText` when the files were last accepted or rejected. */
+  #lastEvaluatedText: string;
   /** Why new files are not used, or empty. */
   #filesProblem = '';
   #onRenewed: (pems: Pems) => void = () => undefined;
@@ -54,9 +54,9 @@ export class Certificates implements PeerTls {
   /** Null without --tls-crl. */
   #revocations: Revocations | null = null;
   /** The text of the revocation list that was loaded last. */
-  #crl = '';
+  #crlText = '';
   /** The open connections whose peer presented a certificate. */
-  readonly #certified = new CertifiedConnections((socket, reason) => {
+  readonly #certifiedConnections = new CertifiedConnections((socket, reason) => {
     this.#trace.event('warn', 'tls-connection-ended', { remoteAddress: socket.remoteAddress, reason });
   });
 
@@ -71,8 +71,8 @@ export class Certificates implements PeerTls {
         ca: readPemFile('ca', paths),
       };
       this.#credentials = parseCredentials(pems, paths);
-      this.#context = createSecureContext(pems);
-      this.#lastRead = this.#evaluated = JSON.stringify(pems);
+      this.#secureContext = createSecureContext(pems);
+      this.#lastPolledText = this.#lastEvaluatedText = JSON.stringify(pems);
     } catch (error) {
       throw badUsage(messageOf(error), { cause: error });
     }
@@ -96,12 +96,12 @@ export class Certificates implements PeerTls {
   async #readRevocations(text: string): Promise<void> {
     const { readRevocations } = await import('./revocations.js');
     this.#revocations = readRevocations(text, this.#credentials.authorities);
-    this.#crl = text;
+    this.#crlText = text;
   }
 
   /** Tracks a connection, so that it is closed when its peer's certificate becomes invalid. */
   trackConnection(socket: TLSSocket): void {
-    this.#certified.add(socket);
+    this.#certifiedConnections.add(socket);
   }
 
   /** Returns why a certificate is invalid although its CA is trusted, or null if it is valid. */
@@ -111,7 +111,7 @@ export class Certificates implements PeerTls {
 
   #closeUntrusted(): void {
     const nowMs = Date.now();
-    this.#certified.closeWhere((certificate) => {
+    this.#certifiedConnections.closeWhere((certificate) => {
       if (!isTrusted(certificate, this.#credentials.authorities, nowMs))
         return 'the CA of its certificate is no longer trusted';
       return this.revocationReasonOf(certificate);
@@ -160,7 +160,7 @@ export class Certificates implements PeerTls {
   /** Options for connecting to an address whose replica is not known yet. */
   dialWithHostCheck(): ConnectionOptions {
     // Set explicitly, so that no Node.js environment variable can turn off verification.
-    return { secureContext: this.#context, rejectUnauthorized: true };
+    return { secureContext: this.#secureContext, rejectUnauthorized: true };
   }
 
   /** Returns why the peer's certificate does not prove that it is the replica at `address`, or null if it does. */
@@ -189,14 +189,16 @@ export class Certificates implements PeerTls {
       clients,
       certExpires: new Date(certMs).toISOString(),
       caExpires: new Date(caMs).toISOString(),
-      problem: firstProblem?.reason ?? (this.#filesProblem || this.#crlProblem || this.#staleCrl),
+      problem: firstProblem?.reason ?? (this.#filesProblem || this.#crlProblem || this.#staleCrlWarning),
     };
   }
 
   /** A warning if the revocation list is out of date, or else an empty string. An outdated list is still enforced. */
-  get #staleCrl(): string {
-    const nextMs = this.#revocations?.nextUpdateMs ?? Number.POSITIVE_INFINITY;
-    return nextMs > Date.now() ? '' : `--tls-crl: the next list was due at ${new Date(nextMs).toISOString()}`;
+  get #staleCrlWarning(): string {
+    const nextUpdateMs = this.#revocations?.nextUpdateMs ?? Number.POSITIVE_INFINITY;
+    return nextUpdateMs > Date.now()
+      ? ''
+      : `--tls-crl: the next list was due at ${new Date(nextUpdateMs).toISOString()}`;
   }
 
   #problems(credentials = this.#credentials): readonly CertificateProblem[] {
@@ -204,7 +206,7 @@ export class Certificates implements PeerTls {
   }
 
   async #poll(): Promise<void> {
-    this.#certified.closeExpired(Date.now());
+    this.#certifiedConnections.closeExpired(Date.now());
     await this.#pollRevocations();
     const { paths } = this.settings;
     const contents = await Promise.all(
@@ -212,16 +214,16 @@ export class Certificates implements PeerTls {
         readFile(paths[part], 'latin1').catch((error: unknown) => unreadableFileError(part, paths, error)),
       ),
     );
-    const failed = contents.find((each) => each instanceof Error);
+    const readError = contents.find((each) => each instanceof Error);
     const [cert = '', key = '', ca = ''] = contents.map(String);
-    const text = failed?.message ?? JSON.stringify({ cert, key, ca });
-    const isStable = text === this.#lastRead;
-    this.#lastRead = text;
+    const text = readError?.message ?? JSON.stringify({ cert, key, ca });
+    const isStable = text === this.#lastPolledText;
+    this.#lastPolledText = text;
     // Act only on contents that were read twice in a row, and only once.
-    if (!isStable || text === this.#evaluated) return;
-    this.#evaluated = text;
+    if (!isStable || text === this.#lastEvaluatedText) return;
+    this.#lastEvaluatedText = text;
     try {
-      if (failed !== undefined) throw failed;
+      if (readError !== undefined) throw readError;
       this.#install({ cert, key, ca });
     } catch (error) {
       const reason = messageOf(error);
@@ -239,7 +241,7 @@ export class Certificates implements PeerTls {
     if (crl === undefined) return;
     try {
       const text = await readFile(crl, 'latin1');
-      if (text === this.#crl) return;
+      if (text === this.#crlText) return;
       await this.#readRevocations(text);
       this.#crlProblem = '';
       this.#trace.event('info', 'tls-crl-renewed', {});
@@ -253,14 +255,14 @@ export class Certificates implements PeerTls {
 
   /** Switches to new files. Throws if they are unusable, or have a kind of problem that the current ones do not. */
   #install(pems: Pems): void {
-    const next = parseCredentials(pems, this.settings.paths);
+    const newCredentials = parseCredentials(pems, this.settings.paths);
     const currentKinds = new Set(this.#problems().map(({ kind }) => kind));
-    const newProblem = this.#problems(next).find(({ kind }) => !currentKinds.has(kind));
+    const newProblem = this.#problems(newCredentials).find(({ kind }) => !currentKinds.has(kind));
     if (newProblem !== undefined) throw new Error(newProblem.reason);
-    this.#context = createSecureContext(pems);
+    this.#secureContext = createSecureContext(pems);
     this.#filesProblem = '';
     if (JSON.stringify(pems) === JSON.stringify(this.pems)) return;
-    this.#credentials = next;
+    this.#credentials = newCredentials;
     this.#closeUntrusted();
     this.#onRenewed(pems);
     const { certExpires, caExpires } = this.report();

@@ -63,8 +63,8 @@ export function parseCredentials(pems: Pems, paths: TlsPaths): Credentials {
 
 function readCertificates(part: 'cert' | 'ca', pems: Pems, paths: TlsPaths): X509Certificate[] {
   try {
-    const found = certificatesIn(pems[part]).map((pem) => new X509Certificate(pem));
-    if (found.length > 0) return found;
+    const certificates = certificatesIn(pems[part]).map((pem) => new X509Certificate(pem));
+    if (certificates.length > 0) return certificates;
   } catch {
     // The error below covers that.
   }
@@ -107,8 +107,8 @@ export function replicaCertificateProblemOf(certificate: X509Certificate, host: 
  */
 export function clientNameOf(certificate: X509Certificate): string | null {
   if (isForServers(certificate)) return null;
-  const leaf = parseAltNames(certificate.subjectAltName).find((name) => name.startsWith(CLIENT_URI));
-  return leaf?.slice(CLIENT_URI.length) ?? commonNameIn(certificate.subject);
+  const clientUri = parseAltNames(certificate.subjectAltName).find((name) => name.startsWith(CLIENT_URI));
+  return clientUri?.slice(CLIENT_URI.length) ?? commonNameIn(certificate.subject);
 }
 
 /** When the certificate and the CA that issued it expire, in ms since 1970. */
@@ -137,11 +137,11 @@ export function isTrusted(
 ): boolean {
   const chain: [X509Certificate, ...X509Certificate[]] = [certificate];
   for (
-    let at = certificate.issuerCertificate;
-    at !== undefined && chain.length < CHAIN_LENGTH_MAX;
-    at = at.issuerCertificate
+    let ancestor = certificate.issuerCertificate;
+    ancestor !== undefined && chain.length < CHAIN_LENGTH_MAX;
+    ancestor = ancestor.issuerCertificate
   )
-    chain.push(at);
+    chain.push(ancestor);
   const issuer = issuerOf({ chain, authorities });
   return issuer !== null && Date.parse(issuer.validTo) > nowMs;
 }
@@ -151,14 +151,14 @@ function issuerOf({
   chain,
   authorities,
 }: Pick<Credentials, 'chain' | 'authorities'>): X509Certificate | null {
-  let at: X509Certificate | undefined = chain[0];
-  for (let i = 0; i < CHAIN_LENGTH_MAX && at !== undefined; i++) {
-    const current: X509Certificate = at;
+  let next: X509Certificate | undefined = chain[0];
+  for (let i = 0; i < CHAIN_LENGTH_MAX && next !== undefined; i++) {
+    const current: X509Certificate = next;
     const issuer = authorities.find(
       (ca) => ca.fingerprint256 === current.fingerprint256 || isIssuedBy(current, ca),
     );
     if (issuer !== undefined) return issuer;
-    at = chain.find((other) => other !== current && isIssuedBy(current, other));
+    next = chain.find((other) => other !== current && isIssuedBy(current, other));
   }
   return null;
 }

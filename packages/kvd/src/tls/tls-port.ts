@@ -102,10 +102,10 @@ export class TlsPort {
         'this replica requires a client certificate (--tls-cert, --tls-key)',
       );
     }
-    const revoked = this.#options.certificates.revocationReasonOf(certificate);
-    if (socket.authorized && revoked === null) return null;
+    const revocationReason = this.#options.certificates.revocationReasonOf(certificate);
+    if (socket.authorized && revocationReason === null) return null;
     // The reasons begin with "its certificate". This message goes to the client itself, so it says "your".
-    const message = (revoked ?? describeCertificateError(String(socket.authorizationError))).replace(
+    const message = (revocationReason ?? describeCertificateError(String(socket.authorizationError))).replace(
       /^its/,
       'your',
     );
@@ -119,30 +119,30 @@ export class TlsPort {
 
   #detectProtocol(socket: Socket, serve: (socket: Socket) => void): void {
     const { certificates, handshakeMs, refuse } = this.#options;
-    const name = remoteEndpointOf(socket);
-    this.#pending.set(name, socket);
-    const onError = (): void => void socket.destroy();
-    const timer = setTimeout(onError, handshakeMs);
-    socket.on('error', onError);
+    const endpoint = remoteEndpointOf(socket);
+    this.#pending.set(endpoint, socket);
+    const destroySocket = (): void => void socket.destroy();
+    const timer = setTimeout(destroySocket, handshakeMs);
+    socket.on('error', destroySocket);
     socket.once('close', () => {
       clearTimeout(timer);
-      this.#pending.delete(name);
+      this.#pending.delete(endpoint);
     });
     // The peer closed the connection without sending anything.
-    socket.once('end', onError);
-    socket.once('data', (first: Buffer) => {
+    socket.once('end', destroySocket);
+    socket.once('data', (firstChunk: Buffer) => {
       clearTimeout(timer);
-      socket.off('end', onError);
+      socket.off('end', destroySocket);
       socket.pause();
       // Put the bytes back, for the TLS or HTTP server to read.
-      socket.unshift(first);
-      if (first[0] === TLS_HANDSHAKE_BYTE) {
+      socket.unshift(firstChunk);
+      if (firstChunk[0] === TLS_HANDSHAKE_BYTE) {
         socket.allowHalfOpen = false;
         this.#tls.emit('connection', socket);
         return;
       }
       if (certificates.acceptsPlain) {
-        socket.off('error', onError);
+        socket.off('error', destroySocket);
         this.#plainConnections += 1;
         socket.once('close', () => (this.#plainConnections -= 1));
         serve(socket);
