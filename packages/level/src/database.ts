@@ -71,7 +71,8 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
    * Ensures that a read does not see a later write. `read()` runs an operation that later writes wait for. `write()`
    * waits for earlier reads. `track()` only makes close() wait for the operation.
    */
-  readonly #order = new OperationOrder();
+  readonly #operationOrder = new OperationOrder();
+  /** The connection to the cluster. Null while the database is not open. */
   #remote: Remote | null = null;
 
   /**
@@ -82,7 +83,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
   constructor(options: KvdLevelOptions<K, V>) {
     if (typeof options !== 'object' || options === null || options.endpoints === undefined)
       throw new TypeError('endpoints: expected at least one HOST:PORT');
-    const { endpoints, prefix = '', ...others } = options;
+    const { endpoints, prefix = '', ...levelOptions } = options;
     super(
       {
         encodings: { utf8: true, buffer: true, view: true },
@@ -93,13 +94,13 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
         signals: { iterators: true },
       },
       // abstract-level passes these options on to users' hooks: all options except `endpoints` and `prefix`.
-      others,
+      levelOptions,
     );
     // Pick the options of the kvd client's connect(). The rest belong to abstract-level, or are for hooks.
-    const known = Object.entries(others).filter(([name]) =>
+    const clientOptions = Object.entries(levelOptions).filter(([name]) =>
       (CONNECT_OPTIONS as readonly string[]).includes(name),
     );
-    this.#connectOptions = { name: 'kvd-level', ...Object.fromEntries(known), endpoints };
+    this.#connectOptions = { name: 'kvd-level', ...Object.fromEntries(clientOptions), endpoints };
     if (typeof prefix !== 'string' && !isUint8Array(prefix))
       throw new TypeError('prefix: expected a string or a Uint8Array');
     this.#keyspace = new Keyspace(toBytes(prefix));
@@ -115,15 +116,15 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
   }
 
   async _close(): Promise<void> {
-    await this.#order.idle();
+    await this.#operationOrder.idle();
     await this.#remote?.close();
     this.#remote = null;
   }
 
   async _get(key: Encoded, { valueEncoding, snapshot }: ReadOptions): Promise<Encoded | undefined> {
     const remote = this.#connected();
-    const at = this.#keyspace.toClusterKey(key);
-    const value = await this.#readOne(snapshot, (revision) => remote.get(at, revision));
+    const clusterKey = this.#keyspace.toClusterKey(key);
+    const value = await this.#readOne(snapshot, (revision) => remote.get(clusterKey, revision));
     return value && fromBytes(value, valueEncoding);
   }
 
@@ -138,8 +139,8 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
 
   async _has(key: Encoded, { snapshot }: Pick<ReadOptions, 'snapshot'>): Promise<boolean> {
     const remote = this.#connected();
-    const at = this.#keyspace.toClusterKey(key);
-    return this.#readOne(snapshot, (revision) => remote.has(at, revision));
+    const clusterKey = this.#keyspace.toClusterKey(key);
+    return this.#readOne(snapshot, (revision) => remote.has(clusterKey, revision));
   }
 
   async _hasMany(keys: Encoded[], { snapshot }: Pick<ReadOptions, 'snapshot'>): Promise<boolean[]> {
@@ -172,12 +173,18 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
     const remote = this.#connected();
     const range = this.#keyspace.range(bounds);
     if (isEmpty(range)) return;
-    await this.#order.track(async () => {
+    await this.#operationOrder.track(async () => {
       // Without a limit or snapshot, try one range deletion. It returns false if the range is too large for that.
       const isWholeRange = limit < 0 && !isSnapshotSet(snapshot);
-      if (isWholeRange && (await this.#order.write(() => remote.deleteRange(range)))) return;
-      const at = await this.#revision(snapshot);
-      const entries = remote.scan({ range, at, reverse, keysOnly: true, limit: toLimit(limit) });
+      if (isWholeRange && (await this.#operationOrder.write(() => remote.deleteRange(range)))) return;
+      const revision = await this.#revision(snapshot);
+      const entries = remote.scan({
+        range,
+        at: revision,
+        reverse,
+        keysOnly: true,
+        limit: limitOrInfinity(limit),
+      });
       await clearOneByOne(entries, (writes) => this.#write(writes));
     });
   }
@@ -185,8 +192,8 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
   _iterator(options: EncodedIteratorOptions): KvdIterator<K, V> {
     const { reverse, limit, values, signal, snapshot } = options;
     const range = this.#keyspace.range(options);
-    const order = { reverse, keysOnly: !values, limit: toLimit(limit), signal };
-    const cursor = new Cursor(this.#connected(), this.#revision(snapshot, signal), { range, ...order });
+    const scanOptions = { reverse, keysOnly: !values, limit: limitOrInfinity(limit), signal };
+    const cursor = new Cursor(this.#connected(), this.#revision(snapshot, signal), { range, ...scanOptions });
     // Whether tsc needs this cast depends on the order in which it checks files, so keep it even if it looks redundant.
     return new KvdIterator(this as AbstractLevel<Encoded, K, V>, options, cursor, this.#keyspace);
   }
@@ -202,13 +209,13 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
   async #revision(snapshot: unknown, signal?: AbortSignal): Promise<number> {
     if (isSnapshotSet(snapshot)) return KvdSnapshot.revisionOf(snapshot, this);
     const remote = this.#connected();
-    return this.#order.read(() => remote.revision(signal));
+    return this.#operationOrder.read(() => remote.revision(signal));
   }
 
   /** Runs `read` at the snapshot's revision. Without a snapshot it passes undefined, which reads the latest value. */
   #readOne<T>(snapshot: unknown, read: (revision: number | undefined) => Promise<T>): Promise<T> {
-    if (!isSnapshotSet(snapshot)) return this.#order.read(() => read(undefined));
-    return this.#order.track(async () => read(await KvdSnapshot.revisionOf(snapshot, this)));
+    if (!isSnapshotSet(snapshot)) return this.#operationOrder.read(() => read(undefined));
+    return this.#operationOrder.track(async () => read(await KvdSnapshot.revisionOf(snapshot, this)));
   }
 
   /** Reads all keys at one revision. */
@@ -218,13 +225,13 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
     read: (key: Uint8Array, revision: number) => Promise<T>,
   ): Promise<T[]> {
     const clusterKeys = keys.map((key) => this.#keyspace.toClusterKey(key));
-    return this.#order.track(async () => {
+    return this.#operationOrder.track(async () => {
       const revision = await this.#revision(snapshot);
       const values: T[] = [];
       // Limits how many reads wait in the client at once.
-      for (let at = 0; at < clusterKeys.length; at += READ_CONCURRENCY) {
-        const page = clusterKeys.slice(at, at + READ_CONCURRENCY);
-        values.push(...(await Promise.all(page.map((key) => read(key, revision)))));
+      for (let offset = 0; offset < clusterKeys.length; offset += READ_CONCURRENCY) {
+        const batch = clusterKeys.slice(offset, offset + READ_CONCURRENCY);
+        values.push(...(await Promise.all(batch.map((key) => read(key, revision)))));
       }
       return values;
     });
@@ -232,7 +239,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
 
   #write(writes: readonly Write[]): Promise<void> {
     const remote = this.#connected();
-    return this.#order.write(() => remote.write(writes));
+    return this.#operationOrder.write(() => remote.write(writes));
   }
 
   /** @throws LevelError LEVEL_INVALID_KEY, LEVEL_INVALID_VALUE */
@@ -258,6 +265,6 @@ function isSnapshotSet(snapshot: unknown): boolean {
   return snapshot !== undefined && snapshot !== null;
 }
 
-function toLimit(limit: number): number {
+function limitOrInfinity(limit: number): number {
   return limit < 0 ? Number.POSITIVE_INFINITY : limit;
 }

@@ -150,8 +150,9 @@ const FINAL_FOR_ALL_ATTEMPTS: ReadonlySet<ErrorCode> = new Set(['KVD_FENCED', 'K
  * Returns the outcome of a mutation whose last attempt ended with `code`. `mayBeApplied`: another attempt may have been
  * applied, or may still be.
  *
- * Rule: "nothing was done" applies to one attempt only, unless the state machine records the error. Replicas and
- *   clients both decide this here, each for its own attempts. (PROTOCOL, "Exactly once")
+ * Rule: "nothing was done" applies to one attempt only, unless the state machine records the error. An earlier attempt
+ *   may still take effect, and the outcome is then indeterminate ('unknown'). Replicas and clients both decide this
+ *   here, each for its own attempts. (PROTOCOL, "Exactly once")
  */
 export function outcomeOf(code: ErrorCode, mayBeApplied: boolean): Outcome {
   const { outcome } = ERRORS[code];

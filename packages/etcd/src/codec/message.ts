@@ -1,8 +1,9 @@
 /**
  * A small Protocol Buffers codec for kvd's etcd-compatible API, with messages defined as tables of fields. One table
  * yields a message's TypeScript type, its binary encoding and its JSON form (message-json.ts). Names follow etcd's
- * .proto files. For example, `define({ key: bytes(1), lease: int64(3) })` is `message { bytes key = 1; int64 lease = 3;
- * }`.
+ * .proto files. For example:
+ *
+ *     define({ key: bytes(1), lease: int64(3) })    is    message { bytes key = 1; int64 lease = 3; }
  *
  * Throughout, the type parameter `Read` is the type of a decoded value, and `Written` the type accepted for encoding.
  *
@@ -54,9 +55,9 @@ const WIRE_TYPES: Readonly<Record<FieldKind, number>> = {
   int64: WIRE.varint,
   enum: WIRE.varint,
 };
-const EMPTY = Buffer.alloc(0);
+const EMPTY_BYTES = Buffer.alloc(0);
 /** The shared default of all list fields. Decoding replaces it with a new array at the first element. */
-const NONE: readonly never[] = [];
+const EMPTY_LIST: readonly never[] = [];
 
 const field = <Read, Written = Read>(
   number: number,
@@ -69,7 +70,7 @@ const field = <Read, Written = Read>(
     Written
   >;
 
-export const bytes = (number: number): Field<Buffer, Uint8Array> => field(number, 'bytes', EMPTY);
+export const bytes = (number: number): Field<Buffer, Uint8Array> => field(number, 'bytes', EMPTY_BYTES);
 export const string = (number: number): Field<string> => field(number, 'string', '');
 export const bool = (number: number): Field<boolean> => field(number, 'bool', false);
 /** An integer that is never large, such as a revision, a count or a time. */
@@ -83,7 +84,7 @@ export const enumeration = (number: number, names: readonly string[]): Field<num
 export const int32 = (number: number): Field<number> => field(number, 'enum', 0);
 /** A packed repeated field of integers or enums, encoded as one length-delimited field. */
 export const packed = (number: number, names: readonly string[]): Field<readonly number[]> =>
-  field(number, 'packed', NONE, { names });
+  field(number, 'packed', EMPTY_LIST, { names });
 /** An embedded message. Its type `type` may be given as a function, for mutually recursive message types. */
 export const message = <Read, Written>(
   number: number,
@@ -94,11 +95,11 @@ export const messages = <Read, Written>(
   number: number,
   type: Message<Read, Written>,
 ): Field<readonly Read[], readonly Written[]> =>
-  field(number, 'message', NONE, { messageType: () => type, repeated: true });
+  field(number, 'message', EMPTY_LIST, { messageType: () => type, repeated: true });
 export const strings = (number: number): Field<readonly string[]> =>
-  field(number, 'string', NONE, { repeated: true });
+  field(number, 'string', EMPTY_LIST, { repeated: true });
 export const repeatedBytes = (number: number): Field<readonly Buffer[], readonly Uint8Array[]> =>
-  field(number, 'bytes', NONE, { repeated: true });
+  field(number, 'bytes', EMPTY_LIST, { repeated: true });
 
 export interface NamedField extends AnyField {
   readonly name: string;
@@ -120,10 +121,10 @@ export class Message<Read, Written> {
 
   constructor(fields: FieldTable) {
     this.fields = Object.entries(fields)
-      .map(([name, each]) => ({ ...each, name }))
+      .map(([name, descriptor]) => ({ ...descriptor, name }))
       .sort((a, b) => b.number - a.number);
     const byNumber: (NamedField | undefined)[] = [];
-    for (const each of this.fields) byNumber[each.number] = each;
+    for (const descriptor of this.fields) byNumber[descriptor.number] = descriptor;
     this.#byNumber = Array.from(byNumber);
     this.#defaults = Object.fromEntries(
       Object.entries(fields).map(([name, { defaultValue }]) => [name, defaultValue]),
@@ -131,11 +132,11 @@ export class Message<Read, Written> {
   }
 
   /**
-   * Decodes a message. Its bytes fields are views into `from`, not copies.
+   * Decodes a message. Its bytes fields are views into `encoded`, not copies.
    * @throws ProtoError
    */
-  decode(from: Buffer): Read {
-    return this.readFrom(new ProtoReader(from)) as Read;
+  decode(encoded: Buffer): Read {
+    return this.readFrom(new ProtoReader(encoded)) as Read;
   }
 
   /** Encodes a message. `headRoom` bytes before it are left free for the caller. */
@@ -149,38 +150,39 @@ export class Message<Read, Written> {
     return { ...this.#defaults } as Read;
   }
 
+  /** Reads fields up to the reader's end. `depth` is the number of messages that enclose this one. */
   readFrom(reader: ProtoReader, depth = 0): Values {
     checkDepth(depth);
     const values: Values = { ...this.#defaults };
     while (!reader.isAtEnd) {
       const tag = reader.number();
       // A tag is the field number times 8, plus the wire type.
-      const wire = tag & 7;
+      const wireType = tag & 7;
       const descriptor = this.#byNumber[Math.floor(tag / 8)];
       if (descriptor === undefined) {
-        reader.skip(wire);
+        reader.skip(wireType);
         continue;
       }
-      if (wire !== WIRE_TYPES[descriptor.kind])
+      if (wireType !== WIRE_TYPES[descriptor.kind])
         throw new ProtoError(`${descriptor.name} has the wrong wire type`);
       const value = readValue(reader, descriptor, depth);
       if (!descriptor.repeated) values[descriptor.name] = value;
-      else if (values[descriptor.name] === NONE) values[descriptor.name] = [value];
+      else if (values[descriptor.name] === EMPTY_LIST) values[descriptor.name] = [value];
       else (values[descriptor.name] as unknown[]).push(value);
     }
     return values;
   }
 
   writeTo(writer: ProtoWriter, values: Values): void {
-    for (const each of this.fields) {
-      const value = values[each.name];
+    for (const descriptor of this.fields) {
+      const value = values[descriptor.name];
       if (value === undefined || value === null) continue;
-      if (!each.repeated) {
-        writeField(writer, each, value, false);
+      if (!descriptor.repeated) {
+        writeField(writer, descriptor, value, false);
         continue;
       }
       const list = value as readonly unknown[];
-      for (let i = list.length - 1; i >= 0; i -= 1) writeField(writer, each, list[i], true);
+      for (let i = list.length - 1; i >= 0; i -= 1) writeField(writer, descriptor, list[i], true);
     }
   }
 }
@@ -238,23 +240,23 @@ function writeField(
     }
     case 'string': {
       if (value === '' && !isRepeatedElement) return;
-      const before = writer.length;
+      const lengthBefore = writer.length;
       writer.text(value as string);
-      writer.varint(writer.length - before);
+      writer.varint(writer.length - lengthBefore);
       break;
     }
     case 'message': {
-      const before = writer.length;
+      const lengthBefore = writer.length;
       messageType?.().writeTo(writer, value as Values);
-      writer.varint(writer.length - before);
+      writer.varint(writer.length - lengthBefore);
       break;
     }
     case 'packed': {
       const list = value as readonly number[];
       if (list.length === 0) return;
-      const before = writer.length;
+      const lengthBefore = writer.length;
       for (let i = list.length - 1; i >= 0; i -= 1) writer.varint(list[i] as number);
-      writer.varint(writer.length - before);
+      writer.varint(writer.length - lengthBefore);
       break;
     }
     case 'bool':

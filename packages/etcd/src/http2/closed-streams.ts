@@ -43,11 +43,17 @@ export class ClosedStreams {
   }
 
   /**
-   * True for a stream that the server reset, on which the client may have sent more frames before receiving the reset.
-   * If `isLast` is true, no further frames follow, and this call also forgets the stream.
+   * Accounts for a frame on a closed stream. Returns true if the server reset that stream, so that the client may have
+   * sent the frame before receiving the reset. If `isLast` is true, no further frames follow, and the stream is
+   * forgotten.
    */
-  wasLocallyReset(stream: number, isLast: boolean): boolean {
+  acceptLateFrame(stream: number, isLast: boolean): boolean {
     return isLast ? this.#locallyReset.delete(stream) : this.#locallyReset.has(stream);
+  }
+
+  /** Called when the client has reset the stream too, and so sends nothing more on it. */
+  forgetLocalReset(stream: number): void {
+    this.#locallyReset.delete(stream);
   }
 
   /** True if the client opened streams with higher ids first, so it can never open this one. */

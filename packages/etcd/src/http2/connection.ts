@@ -49,7 +49,7 @@ const WAITING_BYTES_MAX = 16 * 1024 * 1024;
  * The limit on changes of the initial stream window. Clients change it a few times as they estimate the network's
  * bandwidth.
  */
-const RESIZES_MAX = 1_000;
+const INITIAL_WINDOW_CHANGES_MAX = 1_000;
 /** How long a client that violated the protocol has to read the GOAWAY frame that says why. */
 const GOAWAY_GRACE_MS = 1_000;
 
@@ -73,24 +73,27 @@ export class Http2Connection implements StreamTransport {
   /** Streams opened by the chunk that is currently being read. */
   #newStreams: Stream[] = [];
   /**
-   * The header block that was incomplete at the last `closeIfStalled()`. If it still is at the next, it has stalled.
+   * The header block that was incomplete at the last `closeIfStalled()`. If the same block is still incomplete at the
+   * next call, the client has stalled.
    */
-  #slowHeaders: object | null = null;
+  #headersOpenAtLastCheck: object | null = null;
   readonly #inboundFlowControl = new InboundFlowControl((stream, bytes) =>
     this.write(numberFrame(FRAME.window, stream.id, bytes)),
   );
+  /** The connection's send window. It starts at the protocol's default size, as that of a stream does. */
   #sendWindow = STREAM_WINDOW;
   /** The send window that a new stream starts with (the client's SETTINGS_INITIAL_WINDOW_SIZE). */
-  #streamWindow = STREAM_WINDOW;
+  #initialStreamSendWindow = STREAM_WINDOW;
   /** How often the client has changed that setting. */
-  #resizes = 0;
+  #initialWindowChanges = 0;
   /** Bytes received since the last connection-level WINDOW_UPDATE. */
-  #received = 0;
+  #bytesSinceWindowUpdate = 0;
   /** Streams with data that is blocked by the connection's send window, in round-robin order. */
   readonly #blockedStreams = new Set<Stream>();
   /** The total bytes, across all streams, that are waiting for a send window. */
   #waitingBytes = 0;
-  readonly #calls = new CallLimiter(() => this.isWritable);
+  /** Queues complete requests, and dispatches them while few enough are in flight and the client is reading. */
+  readonly #callLimiter = new CallLimiter(() => this.isWritable);
   frameBytesMax = FRAME_BYTES_MAX;
   #pendingWrites: Buffer[] = [];
   #isClosing = false;
@@ -100,7 +103,7 @@ export class Http2Connection implements StreamTransport {
   #streamsMax = UNAUTHENTICATED_STREAMS_MAX;
   #unreadBytesMax = UNAUTHENTICATED_UNREAD_BYTES_MAX;
   /** Running totals for the slow-reader detectors: the payload bytes of DATA frames sent, and all bytes sent. */
-  #dataBytes = 0;
+  #sentPayloadBytes = 0;
   #sentBytes = 0;
   /** The first detects a client that grants no send window, the second a client that does not read its socket. */
   readonly #slowReaderDetectors: readonly [SlowReaderDetector, SlowReaderDetector];
@@ -122,7 +125,7 @@ export class Http2Connection implements StreamTransport {
     socket.once('close', () => this.#onClosed());
     socket.on('drain', () => {
       socket.resume();
-      this.#calls.dispatchWaiting();
+      this.#callLimiter.dispatchWaiting();
     });
   }
 
@@ -146,11 +149,11 @@ export class Http2Connection implements StreamTransport {
    */
   closeIfStalled(): void {
     const { openHeaders } = this.#frames;
-    const areHeadersStalled = openHeaders !== null && openHeaders === this.#slowHeaders;
-    this.#slowHeaders = openHeaders;
+    const areHeadersStalled = openHeaders !== null && openHeaders === this.#headersOpenAtLastCheck;
+    this.#headersOpenAtLastCheck = openHeaders;
     const { writableLength } = this.#socket;
-    const [streamsDetector, socketDetector] = this.#slowReaderDetectors;
-    const isWindowStalled = streamsDetector.isTooSlow(this.#waitingBytes, this.#dataBytes);
+    const [windowDetector, socketDetector] = this.#slowReaderDetectors;
+    const isWindowStalled = windowDetector.isTooSlow(this.#waitingBytes, this.#sentPayloadBytes);
     if (
       socketDetector.isTooSlow(writableLength, this.#sentBytes - writableLength) ||
       isWindowStalled ||
@@ -176,7 +179,7 @@ export class Http2Connection implements StreamTransport {
   consumeWindow(bytes: number): number {
     const taken = Math.min(bytes, this.#sendWindow);
     this.#sendWindow -= taken;
-    this.#dataBytes += taken;
+    this.#sentPayloadBytes += taken;
     return taken;
   }
 
@@ -186,7 +189,7 @@ export class Http2Connection implements StreamTransport {
 
   whenWritable(callback: () => void): void {
     if (this.isWritable || this.#socket.destroyed) callback();
-    else this.#calls.whenWritable(callback);
+    else this.#callLimiter.whenWritable(callback);
   }
 
   markBlocked(stream: Stream): void {
@@ -223,9 +226,9 @@ export class Http2Connection implements StreamTransport {
     // No bytes arrived, but the memory just released may allow a window update that was held back.
     this.#replenishWindow(0);
     this.#blockedStreams.delete(stream);
-    this.#calls.remove(stream);
+    this.#callLimiter.remove(stream);
     stream.close();
-    this.#calls.dispatchWaiting();
+    this.#callLimiter.dispatchWaiting();
     this.#endWhenDone();
   }
 
@@ -239,7 +242,7 @@ export class Http2Connection implements StreamTransport {
     for (const stream of this.#streams.values()) stream.close();
     this.#streams.clear();
     this.#blockedStreams.clear();
-    this.#calls.close();
+    this.#callLimiter.close();
   }
 
   #goAway(code: number): void {
@@ -273,7 +276,7 @@ export class Http2Connection implements StreamTransport {
         return this.#onSettings(flags, payload);
       case FRAME.window:
         // WINDOW_MAX, 2^31 - 1, doubles as the mask that clears the reserved top bit.
-        return this.#onWindow(id, payload.readUInt32BE() & WINDOW_MAX);
+        return this.#onWindowUpdate(id, payload.readUInt32BE() & WINDOW_MAX);
       case FRAME.reset:
         return this.#onReset(id);
       case FRAME.ping:
@@ -289,16 +292,16 @@ export class Http2Connection implements StreamTransport {
     const existing = this.#streams.get(id);
     if (existing !== undefined) return this.#onTrailers(existing, isEndStream, headers);
     if (id <= this.#closedStreams.highestId) {
-      if (this.#closedStreams.wasLocallyReset(id, isEndStream)) return;
+      if (this.#closedStreams.acceptLateFrame(id, isEndStream)) return;
       if (this.#closedStreams.isSkipped(id)) throw new Http2Error(ERROR.protocol, 'stream ids must increase');
       throw new Http2Error(ERROR.streamClosed, 'HEADERS frame on a closed stream');
     }
     // A client that gets GOAWAY sends its latest requests again elsewhere (RFC 9113, 6.8).
     if (this.#isClosing) return;
     this.#closedStreams.open(id);
-    const refusal = this.#refusalCode(headers);
-    if (refusal !== ERROR.none) return this.#reset(id, refusal, isEndStream);
-    const stream = new Stream(id, this.#streamWindow, this);
+    const errorCode = this.#errorCodeForNewStream(headers);
+    if (errorCode !== ERROR.none) return this.#reset(id, errorCode, isEndStream);
+    const stream = new Stream(id, this.#initialStreamSendWindow, this);
     const length = headers.map.get('content-length');
     if (length !== undefined) stream.expectedBytes = Number(length);
     this.#streams.set(id, stream);
@@ -308,7 +311,7 @@ export class Http2Connection implements StreamTransport {
   }
 
   /**
-   * Tells the handlers of new streams if their request did not arrive in one chunk, so that they can limit its time.
+   * Tells the handlers of new streams if their request did not arrive in one chunk, so that they can time it out.
    */
   #notifyIncompleteRequests(): void {
     for (const stream of this.#newStreams)
@@ -316,7 +319,7 @@ export class Http2Connection implements StreamTransport {
     this.#newStreams = [];
   }
 
-  #refusalCode(headers: HeaderFields): number {
+  #errorCodeForNewStream(headers: HeaderFields): number {
     if (!headers.isValidRequest) return ERROR.protocol;
     return this.#streams.size >= this.#streamsMax ? ERROR.refused : ERROR.none;
   }
@@ -334,9 +337,9 @@ export class Http2Connection implements StreamTransport {
     const stream = this.#streams.get(id);
     if (stream === undefined) {
       this.#checkNotIdle(id);
-      // Expected are frames of a stream that was ignored during shutdown, and frames sent before our reset arrived.
+      // Not an error if the stream was ignored during shutdown, or the client had not yet received the server's reset.
       const isExpected =
-        id > this.#closedStreams.highestId || this.#closedStreams.wasLocallyReset(id, isEndStream);
+        id > this.#closedStreams.highestId || this.#closedStreams.acceptLateFrame(id, isEndStream);
       if (!isExpected) this.write(numberFrame(FRAME.reset, id, ERROR.streamClosed));
       return;
     }
@@ -350,8 +353,8 @@ export class Http2Connection implements StreamTransport {
   }
 
   /**
-   * A frame for a stream that has not been opened is a protocol error, unless the server is already ignoring new
-   * streams.
+   * A frame for an idle stream (one that has not been opened) is a protocol error, unless the server is already
+   * ignoring new streams.
    */
   #checkNotIdle(id: number): void {
     if (id % 2 === 0 || (id > this.#closedStreams.highestId && !this.#isClosing))
@@ -369,7 +372,7 @@ export class Http2Connection implements StreamTransport {
     if ((stream.expectedBytes ?? 0) !== 0) return this.#fail(stream, ERROR.protocol, true);
     stream.isRemoteEnded = true;
     this.#inboundFlowControl.finish(stream);
-    this.#calls.add(stream);
+    this.#callLimiter.add(stream);
   }
 
   #fail(stream: Stream, code: number, isEndStream: boolean): void {
@@ -385,10 +388,10 @@ export class Http2Connection implements StreamTransport {
 
   /** Replenishes the connection's receive window for the bytes that have arrived, in batches instead of per frame. */
   #replenishWindow(bytes: number): void {
-    this.#received += bytes;
-    if (this.#received < CONNECTION_WINDOW / 4 || this.#inboundFlowControl.isFull) return;
-    this.write(numberFrame(FRAME.window, 0, this.#received));
-    this.#received = 0;
+    this.#bytesSinceWindowUpdate += bytes;
+    if (this.#bytesSinceWindowUpdate < CONNECTION_WINDOW / 4 || this.#inboundFlowControl.isFull) return;
+    this.write(numberFrame(FRAME.window, 0, this.#bytesSinceWindowUpdate));
+    this.#bytesSinceWindowUpdate = 0;
   }
 
   #onSettings(flags: number, payload: Buffer): void {
@@ -397,28 +400,28 @@ export class Http2Connection implements StreamTransport {
     // The acknowledgment is sent before the data that the new window allows.
     this.write(SETTINGS_ACK);
     for (const [setting, value] of settings) {
-      if (setting === SETTING.initialWindow) this.#resizeStreams(value);
+      if (setting === SETTING.initialWindow) this.#setInitialStreamWindow(value);
       if (setting === SETTING.maxFrame) this.frameBytesMax = value;
     }
   }
 
-  #resizeStreams(window: number): void {
-    if (window === this.#streamWindow) return;
-    this.#resizes += 1;
-    if (this.#resizes > RESIZES_MAX)
+  #setInitialStreamWindow(window: number): void {
+    if (window === this.#initialStreamSendWindow) return;
+    this.#initialWindowChanges += 1;
+    if (this.#initialWindowChanges > INITIAL_WINDOW_CHANGES_MAX)
       throw new Http2Error(ERROR.enhanceYourCalm, 'too many changes of the initial window size');
-    const increment = window - this.#streamWindow;
-    this.#streamWindow = window;
+    const increment = window - this.#initialStreamSendWindow;
+    this.#initialStreamSendWindow = window;
     for (const stream of this.#streams.values()) {
       stream.sendWindow += increment;
       if (stream.sendWindow > WINDOW_MAX)
         throw new Http2Error(ERROR.flowControl, 'stream flow-control window overflow');
       stream.flush();
     }
-    this.#calls.dispatchWaiting();
+    this.#callLimiter.dispatchWaiting();
   }
 
-  #onWindow(id: number, increment: number): void {
+  #onWindowUpdate(id: number, increment: number): void {
     const stream = this.#streams.get(id);
     if (id !== 0 && stream === undefined) return this.#checkNotIdle(id);
     if (increment === 0) throw new Http2Error(ERROR.protocol, 'WINDOW_UPDATE with an increment of 0');
@@ -432,7 +435,7 @@ export class Http2Connection implements StreamTransport {
     stream.sendWindow += increment;
     if (stream.sendWindow > WINDOW_MAX) return this.#fail(stream, ERROR.flowControl, false);
     stream.flush();
-    this.#calls.dispatchWaiting();
+    this.#callLimiter.dispatchWaiting();
   }
 
   /** Serves streams round-robin, so that a long response does not hold up short ones. */
@@ -442,14 +445,13 @@ export class Http2Connection implements StreamTransport {
       this.#blockedStreams.delete(stream);
       stream.flush();
     }
-    this.#calls.dispatchWaiting();
+    this.#callLimiter.dispatchWaiting();
   }
 
   #onReset(id: number): void {
     const stream = this.#streams.get(id);
     if (stream !== undefined) return this.#remove(stream);
     this.#checkNotIdle(id);
-    // Called for its side effect: the client sends nothing more on this stream, so it can be forgotten.
-    this.#closedStreams.wasLocallyReset(id, true);
+    this.#closedStreams.forgetLocalReset(id);
   }
 }

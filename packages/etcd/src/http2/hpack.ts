@@ -9,7 +9,7 @@ export const HEADER_BYTES_MAX = 64 * 1024;
 /** The maximum size of the dynamic table. It is the protocol default, and the server never advertises more. */
 const TABLE_BYTES_MAX = 4_096;
 /** The size overhead of each entry, according to RFC 7541 (4.1). */
-const ENTRY_BYTES = 32;
+const ENTRY_OVERHEAD_BYTES = 32;
 /** The maximum number of cached header blocks, and the maximum size of each. */
 const CACHED_BLOCKS_MAX = 16;
 const CACHED_BLOCK_BYTES_MAX = 512;
@@ -26,127 +26,132 @@ function compressionError(message: string): never {
 
 export class HpackReader {
   /** The dynamic table, newest entry first. */
-  #entries: HeaderEntry[] = [];
-  #bytes = 0;
-  #bytesMax = TABLE_BYTES_MAX;
+  #dynamicTable: HeaderEntry[] = [];
+  #tableBytes = 0;
+  #tableBytesMax = TABLE_BYTES_MAX;
   /** A cache of the blocks decoded since the dynamic table last changed. Clients send the same blocks repeatedly. */
   readonly #cache = new Map<string, HeaderFields>();
+  /** The block that is being decoded, and the position in it. */
   #block: Buffer = Buffer.alloc(0);
-  #at = 0;
+  #offset = 0;
 
   /**
    * Decodes a complete header block. If several headers have the same name, the last one wins.
    * @throws Http2Error
    */
   read(block: Buffer): HeaderFields {
-    const text = block.toString('latin1');
-    const cached = this.#cache.get(text);
+    const cacheKey = block.toString('latin1');
+    const cached = this.#cache.get(cacheKey);
     if (cached !== undefined) return cached;
     this.#block = block;
-    this.#at = 0;
+    this.#offset = 0;
     let changesTable = false;
     const headers = new HeaderFields();
-    let isFirst = true;
-    while (this.#at < block.length) {
-      const first = block[this.#at] as number;
+    let isBeforeFirstField = true;
+    while (this.#offset < block.length) {
+      const firstByte = block[this.#offset] as number;
       // The top bits say what follows (RFC 7541, 6). 1: a table index. 01: a literal to add to the dynamic table. 001:
       // a table size update. 000: a literal not to add. The bits that remain (7, 6, 5 or 4) begin an integer.
-      if (first >= 0x80) {
-        const [name, value] = this.#entryAt(this.#integer(7));
+      if (firstByte >= 0x80) {
+        const [name, value] = this.#entryAt(this.#readInteger(7));
         headers.add(name, value);
-      } else if (first >= 0x40) {
-        const entry = this.#literal(6);
+      } else if (firstByte >= 0x40) {
+        const entry = this.#readLiteral(6);
         this.#add(entry);
         changesTable = true;
         headers.add(entry[0], entry[1]);
-      } else if (first >= 0x20) {
-        if (!isFirst) compressionError('dynamic table size update in the middle of a header block');
-        this.#resize(this.#integer(5));
+      } else if (firstByte >= 0x20) {
+        if (!isBeforeFirstField)
+          compressionError('dynamic table size update in the middle of a header block');
+        this.#resize(this.#readInteger(5));
         changesTable = true;
         continue;
       } else {
-        const [name, value] = this.#literal(4);
+        const [name, value] = this.#readLiteral(4);
         headers.add(name, value);
       }
-      isFirst = false;
+      isBeforeFirstField = false;
       if (headers.bytes > HEADER_BYTES_MAX)
         throw new Http2Error(ERROR.enhanceYourCalm, 'header block is too large');
     }
     if (changesTable || this.#cache.size >= CACHED_BLOCKS_MAX) this.#cache.clear();
-    if (!changesTable && text.length <= CACHED_BLOCK_BYTES_MAX) this.#cache.set(text, headers);
+    if (!changesTable && cacheKey.length <= CACHED_BLOCK_BYTES_MAX) this.#cache.set(cacheKey, headers);
     return headers;
   }
 
-  #literal(prefixBits: number): HeaderEntry {
-    const index = this.#integer(prefixBits);
-    const name = index === 0 ? this.#string() : this.#entryAt(index)[0];
-    return [name, this.#string()];
+  #readLiteral(prefixBits: number): HeaderEntry {
+    const index = this.#readInteger(prefixBits);
+    const name = index === 0 ? this.#readString() : this.#entryAt(index)[0];
+    return [name, this.#readString()];
   }
 
   #entryAt(index: number): HeaderEntry {
     const entry =
-      index <= STATIC_TABLE.length ? STATIC_TABLE[index - 1] : this.#entries[index - STATIC_TABLE.length - 1];
+      index <= STATIC_TABLE.length
+        ? STATIC_TABLE[index - 1]
+        : this.#dynamicTable[index - STATIC_TABLE.length - 1];
     return entry ?? compressionError(`invalid header table index ${index}`);
   }
 
   #add(entry: HeaderEntry): void {
-    this.#entries.unshift(entry);
-    this.#bytes += bytesOf(entry);
+    this.#dynamicTable.unshift(entry);
+    this.#tableBytes += bytesOf(entry);
     this.#evict();
   }
 
   #resize(bytes: number): void {
     if (bytes > TABLE_BYTES_MAX) compressionError('dynamic table size exceeds the limit');
-    this.#bytesMax = bytes;
+    this.#tableBytesMax = bytes;
     this.#evict();
   }
 
   #evict(): void {
-    while (this.#bytes > this.#bytesMax) {
-      const oldest = this.#entries.pop();
+    while (this.#tableBytes > this.#tableBytesMax) {
+      const oldest = this.#dynamicTable.pop();
       if (oldest === undefined) return;
-      this.#bytes -= bytesOf(oldest);
+      this.#tableBytes -= bytesOf(oldest);
     }
   }
 
   /** Reads an integer that starts in the low `prefixBits` bits of the current byte (RFC 7541, 5.1). */
-  #integer(prefixBits: number): number {
+  #readInteger(prefixBits: number): number {
     const max = 2 ** prefixBits - 1;
-    let value = this.#byte() & max;
+    let value = this.#readByte() & max;
     if (value < max) return value;
     for (let scale = 1; scale <= 2 ** 21; scale *= 128) {
-      const byte = this.#byte();
+      const byte = this.#readByte();
       value += (byte & 0x7f) * scale;
       if (byte < 0x80) return value;
     }
     return compressionError('integer overflow in a header block');
   }
 
-  #byte(): number {
-    const byte = this.#block[this.#at];
+  #readByte(): number {
+    const byte = this.#block[this.#offset];
     if (byte === undefined) return compressionError('truncated header block');
-    this.#at += 1;
+    this.#offset += 1;
     return byte;
   }
 
-  #string(): string {
-    const isHuffmanCoded = (this.#block[this.#at] ?? 0) >= 0x80;
-    const length = this.#integer(7);
-    const start = this.#at;
+  #readString(): string {
+    const isHuffmanCoded = (this.#block[this.#offset] ?? 0) >= 0x80;
+    const length = this.#readInteger(7);
+    const start = this.#offset;
     if (length > this.#block.length - start) compressionError('truncated header block');
-    this.#at += length;
+    this.#offset += length;
     return isHuffmanCoded
-      ? decodeHuffman(this.#block, start, this.#at)
-      : this.#block.toString('latin1', start, this.#at);
+      ? decodeHuffman(this.#block, start, this.#offset)
+      : this.#block.toString('latin1', start, this.#offset);
   }
 }
 
 function bytesOf([name, value]: HeaderEntry): number {
-  return name.length + value.length + ENTRY_BYTES;
+  return name.length + value.length + ENTRY_OVERHEAD_BYTES;
 }
 
 /**
- * The Huffman decoding tables. SYMBOLS lists the bytes in code order. For each code length, FIRST_CODES has its first
+ * The Huffman decoding tables. HPACK's code is canonical: the codes of one length are consecutive numbers.
+ * SYMBOLS lists the bytes in code order. For each code length, FIRST_CODES has its first
  * code, and OFFSETS the index in SYMBOLS of its first byte.
  */
 const SYMBOLS: number[] = [];
@@ -188,11 +193,13 @@ function decodeHuffman(block: Buffer, start: number, end: number): string {
 
 /** Encodes headers as literals, which need no table. A zero byte announces each pair of name and value. */
 export function encodeHeaders(headers: readonly HeaderEntry[]): Buffer {
-  const text = (value: string): Buffer => {
+  const encodeString = (value: string): Buffer => {
     const bytes = Buffer.from(value, 'latin1');
     return Buffer.concat([encodeInteger(bytes.length, 7), bytes]);
   };
-  return Buffer.concat(headers.flatMap(([name, value]) => [Buffer.alloc(1), text(name), text(value)]));
+  return Buffer.concat(
+    headers.flatMap(([name, value]) => [Buffer.alloc(1), encodeString(name), encodeString(value)]),
+  );
 }
 
 function encodeInteger(value: number, prefixBits: number): Buffer {

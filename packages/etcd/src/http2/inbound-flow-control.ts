@@ -20,13 +20,13 @@ export class InboundFlowControl {
   /** Streams that have been granted the large window. */
   readonly #largeWindowStreams = new Set<Stream>();
   /** Streams whose message is too long for their window, in FIFO order. */
-  readonly #waiting = new Set<Stream>();
+  readonly #awaitingLargeWindow = new Set<Stream>();
   #bufferedBytes = 0;
   /**
    * The part of `#bufferedBytes` that belongs to completely received requests. Only these bytes can safely hold back
    * the connection window, because they are freed without the client having to send anything more.
    */
-  #completeBytes = 0;
+  #completeRequestBytes = 0;
 
   constructor(sendWindowUpdate: (stream: Stream, bytes: number) => void) {
     this.#sendWindowUpdate = sendWindowUpdate;
@@ -34,7 +34,7 @@ export class InboundFlowControl {
 
   /** While this is true, the connection window is not replenished. */
   get isFull(): boolean {
-    return this.#completeBytes > BUFFERED_BYTES_MAX / 2;
+    return this.#completeRequestBytes > BUFFERED_BYTES_MAX / 2;
   }
 
   /**
@@ -57,8 +57,8 @@ export class InboundFlowControl {
     if (this.#bufferedBytes > BUFFERED_BYTES_MAX) return false;
     if (isLast) return true;
     if (bytes > STREAM_WINDOW / 2 && !this.#largeWindowStreams.has(stream)) {
-      this.#waiting.add(stream);
-      this.#admit();
+      this.#awaitingLargeWindow.add(stream);
+      this.#grantLargeWindows();
     }
     this.#refill(stream);
     return true;
@@ -66,27 +66,27 @@ export class InboundFlowControl {
 
   /** Called when the client sends nothing more on this stream. */
   finish(stream: Stream): void {
-    this.#completeBytes += stream.bufferedInputBytes;
-    this.#waiting.delete(stream);
-    if (this.#largeWindowStreams.delete(stream)) this.#admit();
+    this.#completeRequestBytes += stream.bufferedInputBytes;
+    this.#awaitingLargeWindow.delete(stream);
+    if (this.#largeWindowStreams.delete(stream)) this.#grantLargeWindows();
   }
 
   /** Called when the stream has closed. */
   release(stream: Stream): void {
     this.#bufferedBytes -= stream.bufferedInputBytes;
-    if (stream.isRemoteEnded) this.#completeBytes -= stream.bufferedInputBytes;
+    if (stream.isRemoteEnded) this.#completeRequestBytes -= stream.bufferedInputBytes;
     stream.bufferedInputBytes = 0;
-    this.#waiting.delete(stream);
+    this.#awaitingLargeWindow.delete(stream);
     this.#largeWindowStreams.delete(stream);
-    this.#admit();
+    this.#grantLargeWindows();
   }
 
   /** Grants the large window to waiting streams, as far as the limits allow. */
-  #admit(): void {
-    for (const stream of this.#waiting) {
+  #grantLargeWindows(): void {
+    for (const stream of this.#awaitingLargeWindow) {
       if (this.#largeWindowStreams.size >= LARGE_WINDOWS_MAX || this.#bufferedBytes > BUFFERED_BYTES_MAX / 2)
         return;
-      this.#waiting.delete(stream);
+      this.#awaitingLargeWindow.delete(stream);
       this.#largeWindowStreams.add(stream);
       this.#refill(stream);
     }
@@ -97,9 +97,9 @@ export class InboundFlowControl {
    */
   #refill(stream: Stream): void {
     const window = this.#largeWindowStreams.has(stream) ? LARGE_WINDOW : STREAM_WINDOW;
-    const bytes = window - stream.bufferedInputBytes - stream.receiveWindow;
-    if (bytes < window / 4) return;
-    stream.receiveWindow += bytes;
-    this.#sendWindowUpdate(stream, bytes);
+    const increment = window - stream.bufferedInputBytes - stream.receiveWindow;
+    if (increment < window / 4) return;
+    stream.receiveWindow += increment;
+    this.#sendWindowUpdate(stream, increment);
   }
 }

@@ -70,12 +70,13 @@ export class Stream {
   receiveWindow = STREAM_WINDOW;
   bufferedInputBytes = 0;
   /** Outgoing chunks that wait for a send window. */
-  #waiting: Buffer[] = [];
+  #waitingChunks: Buffer[] = [];
+  /** The size of those chunks, including CHUNK_OVERHEAD_BYTES for each. */
   #waitingBytes = 0;
   /** Null until `end()` is called. Empty if the stream is to end without trailers. */
   #trailers: Buffer | null = null;
   readonly #transport: StreamTransport;
-  readonly #onClosed = new Set<() => void>();
+  readonly #closeCallbacks = new Set<() => void>();
   #onDrained: (() => void) | null = null;
 
   constructor(
@@ -87,10 +88,12 @@ export class Stream {
     this.#transport = transport;
   }
 
+  /** The outgoing bytes that are still unsent: those of this stream, and those in the socket's write buffer. */
   get bufferedBytes(): number {
     return this.#waitingBytes + this.#transport.bufferedBytes;
   }
 
+  /** Like `isDrained`, but considers only the connection as a whole. */
   get isWritable(): boolean {
     return this.#transport.isWritable;
   }
@@ -118,8 +121,8 @@ export class Stream {
   /** Registers a callback for when the stream closes. Returns a function that unregisters it. */
   whenClosed(callback: () => void): () => void {
     if (this.isClosed) callback();
-    else this.#onClosed.add(callback);
-    return () => void this.#onClosed.delete(callback);
+    else this.#closeCallbacks.add(callback);
+    return () => void this.#closeCallbacks.delete(callback);
   }
 
   /** Sends the HPACK-encoded headers `block`. If `isLast` is true, they end the stream. */
@@ -140,23 +143,30 @@ export class Stream {
       return;
     }
     this.#transport.consumeWindow(length);
-    // Three frames in one buffer: HEADERS at offset 0, DATA at `first`, and the trailers at `second`.
-    const first = FRAME_HEADER_BYTES + headers.length;
-    const second = first + FRAME_HEADER_BYTES + length;
-    const bytes = Buffer.allocUnsafe(second + FRAME_HEADER_BYTES + trailers.length);
+    // Three frames in one buffer: HEADERS at offset 0, DATA at `dataOffset`, and the trailers at `trailersOffset`.
+    const dataOffset = FRAME_HEADER_BYTES + headers.length;
+    const trailersOffset = dataOffset + FRAME_HEADER_BYTES + length;
+    const bytes = Buffer.allocUnsafe(trailersOffset + FRAME_HEADER_BYTES + trailers.length);
     writeHeader(bytes, 0, headers.length, FRAME.headers, FLAG.endHeaders, this.id);
     bytes.set(headers, FRAME_HEADER_BYTES);
-    writeHeader(bytes, first, length, FRAME.data, 0, this.id);
-    bytes.set(message, first + FRAME_HEADER_BYTES);
-    writeHeader(bytes, second, trailers.length, FRAME.headers, FLAG.endHeaders | FLAG.endStream, this.id);
-    bytes.set(trailers, second + FRAME_HEADER_BYTES);
+    writeHeader(bytes, dataOffset, length, FRAME.data, 0, this.id);
+    bytes.set(message, dataOffset + FRAME_HEADER_BYTES);
+    writeHeader(
+      bytes,
+      trailersOffset,
+      trailers.length,
+      FRAME.headers,
+      FLAG.endHeaders | FLAG.endStream,
+      this.id,
+    );
+    bytes.set(trailers, trailersOffset + FRAME_HEADER_BYTES);
     this.#transport.write(bytes);
     this.#transport.onStreamEnded(this);
   }
 
   sendData(bytes: Buffer): void {
     if (this.isClosed || this.#trailers !== null) return;
-    this.#waiting.push(bytes);
+    this.#waitingChunks.push(bytes);
     this.#addWaitingBytes(bytes.length + CHUNK_OVERHEAD_BYTES);
     this.flush();
   }
@@ -171,23 +181,25 @@ export class Stream {
   /** Sends what the windows allow. */
   flush(): void {
     const transport = this.#transport;
-    while (this.#waiting.length > 0 && this.sendWindow > 0) {
-      const [first = NOTHING] = this.#waiting;
-      const part = transport.consumeWindow(Math.min(first.length, this.sendWindow, transport.frameBytesMax));
-      if (part === 0 && first.length > 0) return transport.markBlocked(this);
-      const bytes = Buffer.allocUnsafe(FRAME_HEADER_BYTES + part);
-      writeHeader(bytes, 0, part, FRAME.data, 0, this.id);
-      bytes.set(first.subarray(0, part), FRAME_HEADER_BYTES);
+    while (this.#waitingChunks.length > 0 && this.sendWindow > 0) {
+      const [chunk = NOTHING] = this.#waitingChunks;
+      const payloadBytes = transport.consumeWindow(
+        Math.min(chunk.length, this.sendWindow, transport.frameBytesMax),
+      );
+      if (payloadBytes === 0 && chunk.length > 0) return transport.markBlocked(this);
+      const bytes = Buffer.allocUnsafe(FRAME_HEADER_BYTES + payloadBytes);
+      writeHeader(bytes, 0, payloadBytes, FRAME.data, 0, this.id);
+      bytes.set(chunk.subarray(0, payloadBytes), FRAME_HEADER_BYTES);
       transport.write(bytes);
-      this.sendWindow -= part;
-      this.#addWaitingBytes(-part);
-      if (part === first.length) {
-        this.#waiting.shift();
+      this.sendWindow -= payloadBytes;
+      this.#addWaitingBytes(-payloadBytes);
+      if (payloadBytes === chunk.length) {
+        this.#waitingChunks.shift();
         this.#addWaitingBytes(-CHUNK_OVERHEAD_BYTES);
-      } else this.#waiting[0] = first.subarray(part);
+      } else this.#waitingChunks[0] = chunk.subarray(payloadBytes);
     }
     this.#notifyDrained();
-    if (this.#waiting.length > 0 || this.#trailers === null) return;
+    if (this.#waitingChunks.length > 0 || this.#trailers === null) return;
     const trailers = this.#trailers;
     const hasNoTrailers = trailers.length === 0;
     transport.write(
@@ -200,12 +212,13 @@ export class Stream {
   close(): void {
     if (this.isClosed) return;
     this.isClosed = true;
-    this.#waiting = [];
+    this.#waitingChunks = [];
     this.#addWaitingBytes(-this.#waitingBytes);
     this.handler?.onClosed?.();
-    for (const callback of this.#onClosed) callback();
+    for (const callback of this.#closeCallbacks) callback();
   }
 
+  /** Waits for half of the backpressure threshold, so that the handler does not pause again at once. */
   #notifyDrained(): void {
     const callback = this.#onDrained;
     if (callback === null || this.#waitingBytes > UNREAD_BYTES_MAX / 2) return;

@@ -14,6 +14,7 @@ import { isSingleKey, rangeOf } from './ranges.js';
 
 /** The operator for each value of etcd's enum `Compare.result`. */
 const OPERATORS = ['=', '>', '<', '!='] as const satisfies readonly Comparison[];
+/** The values of etcd's enum `Compare.target`. */
 const TARGET = { version: 0, create: 1, mod: 2, value: 3, lease: 4 } as const;
 /** kvd's target for each number in TARGET. Index 3 is only a filler: comparisons of values are handled separately. */
 const KVD_TARGETS = ['version', 'create-revision', 'mod-revision', 'version', 'lease'] as const;
@@ -36,7 +37,8 @@ export function evaluateCompare(compare: Compare, entries: readonly Entry[]): bo
   // The value of an absent key cannot be compared with anything.
   if (entries.length === 0) return compare.target !== TARGET.value && holdsForNumber(compare, 0);
   return entries.every((entry) => {
-    if (compare.target === TARGET.value) return compares(Buffer.compare(entry.value, compare.value), compare);
+    if (compare.target === TARGET.value)
+      return satisfiesOperator(Buffer.compare(entry.value, compare.value), compare);
     return holdsForNumber(compare, numberOf(entry, compare.target));
   });
 }
@@ -56,11 +58,11 @@ function numberOf(entry: Entry, target: number): Int64 {
 
 function holdsForNumber(compare: Compare, number: Int64): boolean {
   const operand = operandOf(compare);
-  return compares(number < operand ? -1 : number > operand ? 1 : 0, compare);
+  return satisfiesOperator(number < operand ? -1 : number > operand ? 1 : 0, compare);
 }
 
 /** Applies the condition's operator. `order` is the sign of the key's actual value minus the operand. */
-function compares(order: number, { result }: Compare): boolean {
+function satisfiesOperator(order: number, { result }: Compare): boolean {
   switch (OPERATORS[result]) {
     case '>':
       return order > 0;
@@ -94,11 +96,11 @@ function keyConditions(compare: Compare): KvdCompare[] {
       { key, target: 'exists', exists: true },
       { key, target: 'value', comparison, value },
     ];
-  const number = numberCondition(compare, comparison);
-  if (number === 'always') return [];
+  const translated = numberCondition(compare, comparison);
+  if (translated === 'always') return [];
   // kvd has no constant false, so use a condition that cannot hold: no version is negative.
-  if (number === 'never') return [{ key, target: 'version', comparison: '<', number: 0 }];
-  return [{ key, target: KVD_TARGETS[compare.target] ?? 'version', ...number }];
+  if (translated === 'never') return [{ key, target: 'version', comparison: '<', number: 0 }];
+  return [{ key, target: KVD_TARGETS[compare.target] ?? 'version', ...translated }];
 }
 
 /**
@@ -113,22 +115,29 @@ function rangeConditions(compare: Compare): RangeCompare[] {
     : [{ ...range, target: 'count', comparison: '>', number: 0 }];
   if (compare.target === TARGET.value)
     return [...nonEmptyCondition, { ...range, target: 'value', comparison, value: compare.value }];
-  const number = numberCondition(compare, comparison);
-  if (number === 'always') return nonEmptyCondition;
-  if (number === 'never')
+  const translated = numberCondition(compare, comparison);
+  if (translated === 'always') return nonEmptyCondition;
+  // A condition that no key satisfies holds only for a range without keys.
+  if (translated === 'never')
     return [...nonEmptyCondition, { ...range, target: 'count', comparison: '=', number: 0 }];
-  return [...nonEmptyCondition, { ...range, target: KVD_TARGETS[compare.target] ?? 'version', ...number }];
+  return [
+    ...nonEmptyCondition,
+    { ...range, target: KVD_TARGETS[compare.target] ?? 'version', ...translated },
+  ];
 }
 
-/** The condition with kvd's number instead of etcd's: 0 for an absent key, and one lower for revisions. */
+/**
+ * Translates the operator and operand of a condition on a version, a revision or a lease. Revisions become one lower,
+ * except 0. Returns 'always' or 'never' if the result is the same for every key, present or absent.
+ */
 function numberCondition(
   compare: Compare,
   comparison: Comparison,
 ): { readonly comparison: Comparison; readonly number: number } | 'always' | 'never' {
   const operand = operandOf(compare);
   const isRevision = compare.target === TARGET.create || compare.target === TARGET.mod;
-  const isUnreachable = isRevision && operand === 1;
-  if (operand < 0 || isUnreachable) {
+  const isEmptyStoreRevision = isRevision && operand === 1;
+  if (operand < 0 || isEmptyStoreRevision) {
     if (comparison === '=') return 'never';
     if (comparison === '!=') return 'always';
     if (operand < 0) return comparison === '>' ? 'always' : 'never';

@@ -33,7 +33,7 @@ const FIRST_CHUNK_KEYS = 10;
 /** @throws StatusError */
 export async function* rangeStream(caller: Caller, request: RangeRequest): AsyncGenerator<Chunk> {
   checkRangeStream(request);
-  // Revision 1 is the empty store, which has no pages. A sort by anything but the key needs all keys first.
+  // etcd's revision 1 is the empty store, which has no pages. A sort by anything but the key needs all keys first.
   const isPaged =
     !request.count_only &&
     !isSingleKey(request) &&
@@ -59,36 +59,45 @@ function checkRangeStream(request: RangeRequest): void {
 async function* streamPages(caller: Caller, request: RangeRequest): AsyncGenerator<Chunk> {
   const fullRange = rangeOf(request);
   const limit = request.limit > 0 ? request.limit : Number.POSITIVE_INFINITY;
-  let chunkKeys = FIRST_CHUNK_KEYS;
-  const first = { ...fullRange, keysOnly: request.keys_only, limit: Math.min(chunkKeys, limit) };
+  let chunkKeysMax = FIRST_CHUNK_KEYS;
+  const firstQuery = { ...fullRange, keysOnly: request.keys_only, limit: Math.min(chunkKeysMax, limit) };
   const { found, header } = await readAsRequested(caller, request, (at, consistency) =>
-    readPage(caller, first, at, consistency),
+    readPage(caller, firstQuery, at, consistency),
   );
   const { revision } = found;
   let page = found;
-  let count = page.entries.length;
-  while (page.next !== null && count < limit) {
+  let keysRead = page.entries.length;
+  while (page.next !== null && keysRead < limit) {
     if (page.entries.length > 0) yield { kvs: page.entries.map((entry) => keyValue(entry)) };
-    chunkKeys = Math.min(2 * chunkKeys, PAGE_ENTRIES_MAX);
-    const next = { ...first, from: page.next, limit: Math.min(chunkKeys, limit - count) };
-    page = await withLargeResponsePermit(caller, () => readPage(caller, next, revision));
-    count += page.entries.length;
+    chunkKeysMax = Math.min(2 * chunkKeysMax, PAGE_ENTRIES_MAX);
+    const nextQuery = { ...firstQuery, from: page.next, limit: Math.min(chunkKeysMax, limit - keysRead) };
+    // The permit is a semaphore that limits how many large responses are assembled in memory at once.
+    page = await withLargeResponsePermit(caller, () => readPage(caller, nextQuery, revision));
+    keysRead += page.entries.length;
   }
-  const last = page.entries.at(-1);
+  const lastEntry = page.entries.at(-1);
   // etcd's `count` covers the whole range, so the keys beyond the limit must be counted too. `rangeOfKey(key).to` is
   // the smallest key after `key`.
-  const total =
-    page.next === null || last === undefined
-      ? count
-      : await countAfterPage(caller, fullRange, revision, { count, restFrom: rangeOfKey(last.key).to });
-  yield { header, kvs: page.entries.map((entry) => keyValue(entry)), more: total > count, count: total };
+  const rangeCount =
+    page.next === null || lastEntry === undefined
+      ? keysRead
+      : await countAfterPage(caller, fullRange, revision, {
+          count: keysRead,
+          restFrom: rangeOfKey(lastEntry.key).to,
+        });
+  yield {
+    header,
+    kvs: page.entries.map((entry) => keyValue(entry)),
+    more: rangeCount > keysRead,
+    count: rangeCount,
+  };
 }
 
 /** Splits a complete response into chunks of about one page. */
-function* split({ kvs: all, ...summary }: Chunk): Generator<Chunk> {
+function* split({ kvs: allKvs, ...summary }: Chunk): Generator<Chunk> {
   let kvs: NonNullable<Chunk['kvs']>[number][] = [];
   let bytes = 0;
-  for (const kv of all ?? []) {
+  for (const kv of allKvs ?? []) {
     const size = (kv.key?.length ?? 0) + (kv.value?.length ?? 0);
     if (kvs.length >= PAGE_ENTRIES_MAX || (kvs.length > 0 && bytes + size > PAGE_BYTES_MAX)) {
       yield { kvs };

@@ -38,6 +38,7 @@ type RangeQuery = KeyRange & Partial<Pick<ScanRequest, 'limit' | 'keysOnly' | 'c
 /** A request without its timeout, which is taken from the caller. */
 type Untimed<R> = R extends Request ? Omit<R, 'timeoutMs'> : never;
 type WithoutConsistency<R> = R extends object ? Omit<R, 'consistency'> : never;
+/** The response or command result with this `type`. */
 export type SuccessOf<Type> = Extract<Response | CommandResult, { type: Type }>;
 
 const SCAN_DEFAULTS = { limit: 0, keysOnly: false, countOnly: false, reverse: false };
@@ -53,7 +54,7 @@ export function successOf<Type>(response: Response, type: Type, userId: TokenId)
   throw new Error(`unexpected response: expected "${String(type)}", got "${result.type}"`);
 }
 
-/** Sends a read. @throws StatusError */
+/** Sends a read. `type` is the type that the response must have. @throws StatusError */
 export async function read<Type extends Response['type']>(
   { replicaClient, userId, timeoutMs }: Caller,
   request: Untimed<Request>,
@@ -140,66 +141,78 @@ export function readRevisionBounds(
 export function readPage(
   caller: Caller,
   query: RangeQuery,
-  at: Revision | null,
+  atRevision: Revision | null,
   consistency?: Consistency,
 ): Promise<SuccessOf<'page'>> {
-  return readAt(caller, { type: 'scan', ...SCAN_DEFAULTS, ...query, revision: at ?? 0 }, 'page', consistency);
+  return readAt(
+    caller,
+    { type: 'scan', ...SCAN_DEFAULTS, ...query, revision: atRevision ?? 0 },
+    'page',
+    consistency,
+  );
 }
 
 /** Reads a range, as `readKey()` reads a key. All pages are read at the same revision. */
 export async function readRange(
   caller: Caller,
   query: RangeQuery,
-  at: Revision | null,
+  atRevision: Revision | null,
   consistency?: Consistency,
 ): Promise<RangeResult> {
-  if (at === 0 || isEmpty(query)) {
+  if (atRevision === 0 || isEmpty(query)) {
     // There can be no entries. One key is read anyway, to get the revision or the error that a scan would have had.
-    const { revision } = await readKey(caller, query.from, at, consistency);
+    const { revision } = await readKey(caller, query.from, atRevision, consistency);
     return { entries: [], count: 0, revision };
   }
   const readAll = async (): Promise<RangeResult> => {
-    const page = await readPage(caller, query, at, consistency);
+    const page = await readPage(caller, query, atRevision, consistency);
     const { revision, entries, count, next } = page;
     // Further pages cannot be read at revision 0, which in a request means the current state.
     if (next === null || revision === 0) return { entries, count, revision };
+    // The permit is a semaphore that limits how many large responses are assembled in memory at once.
     return withLargeResponsePermit(caller, () => readRest(caller, { ...SCAN_DEFAULTS, ...query }, page));
   };
-  return at === null ? retryIfCompacted(caller, readAll) : readAll();
+  return atRevision === null ? retryIfCompacted(caller, readAll) : readAll();
 }
 
 /** Reads the pages after the first. `query` is the query for the first page. */
 async function readRest(
   caller: Caller,
   query: Required<RangeQuery>,
-  first: SuccessOf<'page'>,
+  firstPage: SuccessOf<'page'>,
 ): Promise<RangeResult> {
   const { from, to, countOnly, reverse } = query;
-  const { revision } = first;
+  const { revision } = firstPage;
   const { replicaClient } = caller;
-  const entries: Entry[] = [...first.entries];
+  const entries: Entry[] = [...firstPage.entries];
   // True if the client is paginating. etcd reports the count of the whole range with every page. To avoid counting
   // again each time, the number of remaining keys is cached for the client's next request.
   const isPaginating = query.limit > 0 && !countOnly && !reverse;
-  const cachedTotal = isPaginating ? cachedCount(replicaClient, revision, query) : undefined;
-  let { count } = first;
-  let page = first;
+  const cachedRangeCount = isPaginating ? cachedCount(replicaClient, revision, query) : undefined;
+  let { count } = firstPage;
+  let page = firstPage;
   while (page.next !== null) {
-    if (cachedTotal !== undefined && entries.length >= query.limit) {
-      count = cachedTotal;
+    if (cachedRangeCount !== undefined && entries.length >= query.limit) {
+      count = cachedRangeCount;
       break;
     }
-    const rest = reverse ? { from, to: page.next } : { from: page.next, to };
-    const remaining = query.limit === 0 ? 0 : query.limit - count;
+    const unreadRange = reverse ? { from, to: page.next } : { from: page.next, to };
+    // As in `query`, a limit of 0 means none.
+    const remainingLimit = query.limit === 0 ? 0 : query.limit - count;
     // Once there are enough entries, the others are only counted.
-    const onlyCounts = countOnly || (query.limit > 0 && remaining <= 0);
-    const next = { ...query, ...rest, countOnly: onlyCounts, limit: onlyCounts ? 0 : remaining };
-    page = await readPage(caller, next, revision);
+    const onlyCounts = countOnly || (query.limit > 0 && remainingLimit <= 0);
+    const nextQuery = {
+      ...query,
+      ...unreadRange,
+      countOnly: onlyCounts,
+      limit: onlyCounts ? 0 : remainingLimit,
+    };
+    page = await readPage(caller, nextQuery, revision);
     for (const entry of page.entries) entries.push(entry);
     count += page.count;
   }
   const lastKey = entries.at(-1)?.key;
-  // The next page begins with the first key that may come after this one.
+  // The client's next request will begin at the smallest key after `lastKey`, which is `rangeOfKey(lastKey).to`.
   if (isPaginating && lastKey !== undefined && count > entries.length)
     cacheCount(replicaClient, revision, { from: rangeOfKey(lastKey).to, to }, count - entries.length);
   return { entries, count, revision };
@@ -231,6 +244,7 @@ export async function currentRevision(caller: Caller, consistency?: Consistency)
  * @throws StatusError
  */
 export async function checkReadable(caller: Caller, ranges: readonly KeyRange[]): Promise<void> {
+  // A client without a user gets this far only if authentication is disabled.
   if (caller.userId === NO_TOKEN) return;
   for (const range of ranges) {
     if (isEmpty(range)) continue;

@@ -21,15 +21,16 @@ import { filterAndSort, findRange, keyValue, rangeResponse } from './range.js';
 import { containsKey, isSingleKey, type KeyRange, rangesOverlap, rangeOf } from './ranges.js';
 import { type RangeResult, readKey, readRange } from './reads.js';
 
-/** The branches that were taken, also in nested transactions. */
+/** The branch that a transaction took (`success` if `succeeded`, else `failure`), with its operations as `steps`. */
 export interface TxnPath {
   readonly succeeded: boolean;
   readonly steps: readonly TxnStep[];
 }
 
+/** One operation of a branch that was taken. */
 export interface TxnStep {
   readonly operation: RequestOp;
-  /** Set if the operation is a transaction. */
+  /** If the operation is a nested transaction: the branches that it took. */
   readonly inner?: TxnPath;
 }
 
@@ -51,27 +52,28 @@ export interface TxnOutcome {
 export class TxnResponseBuilder {
   readonly #caller: Caller;
   readonly #outcome: TxnOutcome;
-  /** The ranges changed by the operations before the current one, and by all operations. */
-  readonly #earlierChanges: KeyRange[] = [];
-  readonly #changes: readonly KeyRange[];
+  /** The ranges written by the operations before the current one. This is a prefix of `#allWrites`. */
+  readonly #earlierWrites: KeyRange[] = [];
+  /** The ranges written by all operations, in order. Empty if the transaction changed nothing. */
+  readonly #allWrites: readonly KeyRange[];
   /** The number of deletions handled so far, and thus the next index into `outcome.deleted`. */
-  #deletions = 0;
+  #deletionIndex = 0;
   /** True once an operation has changed something. */
   #hasChanged = false;
 
   constructor(caller: Caller, outcome: TxnOutcome) {
     this.#caller = caller;
     this.#outcome = outcome;
-    this.#changes = outcome.changed ? operationsOf(outcome.path).flatMap(changeOf) : [];
+    this.#allWrites = outcome.changed ? operationsOf(outcome.path).flatMap(rangesWrittenBy) : [];
   }
 
   async build({ succeeded, steps }: TxnPath): Promise<TxnResponseDraft> {
     const responses: DraftOf<typeof ResponseOp>[] = [];
     for (let i = 0; i < steps.length; ) {
-      // Each iteration handles the steps from `i` up to `end`: either a run of single-key steps, concurrently, or one
-      // other step alone, because its result may be large. `next` is the index of the next such step, or -1.
-      const next = steps.findIndex((step, at) => at >= i && !isSingleKeyStep(step));
-      const end = next === i ? i + 1 : next < 0 ? steps.length : next;
+      // Each iteration handles the steps from `i` up to `end`. Consecutive single-key steps run concurrently. Any other
+      // step runs alone, because its result may be large. `nextLargeStep` is the index of the next of those, or -1.
+      const nextLargeStep = steps.findIndex((step, at) => at >= i && !isSingleKeyStep(step));
+      const end = nextLargeStep === i ? i + 1 : nextLargeStep < 0 ? steps.length : nextLargeStep;
       responses.push(...(await Promise.all(steps.slice(i, end).map((step) => this.#buildStep(step)))));
       i = end;
     }
@@ -87,24 +89,26 @@ export class TxnResponseBuilder {
     if (inner !== undefined) return { response_txn: await this.build(inner) };
     if (range !== null) {
       const header = this.#header();
-      return { response_range: { header, ...rangeResponse(await this.#find(range), range) } };
+      return { response_range: { header, ...rangeResponse(await this.#readRangeAtStep(range), range) } };
     }
     if (put !== null) {
-      this.#recordChange(operation);
+      this.#recordWrite(operation);
       this.#hasChanged = true;
       const header = this.#header();
       const { entry } = put.prev_kv
-        ? await readKey(this.#caller, put.key, this.#revisionAt(true))
+        ? await readKey(this.#caller, put.key, this.#revisionBeforeTxn)
         : { entry: null };
       return { response_put: { header, prev_kv: entry && keyValue(entry) } };
     }
-    const deleted = this.#outcome.deleted[this.#deletions] ?? 0;
-    this.#deletions += 1;
-    const prev = deleted > 0 && deletion?.prev_kv ? await this.#previousOf(deletion) : [];
-    this.#recordChange(operation);
+    const deleted = this.#outcome.deleted[this.#deletionIndex] ?? 0;
+    this.#deletionIndex += 1;
+    const deletedEntries = deleted > 0 && deletion?.prev_kv ? await this.#entriesDeletedBy(deletion) : [];
+    this.#recordWrite(operation);
     if (deleted > 0) this.#hasChanged = true;
     const header = this.#header();
-    return { response_delete_range: { header, deleted, prev_kvs: prev.map((entry) => keyValue(entry)) } };
+    return {
+      response_delete_range: { header, deleted, prev_kvs: deletedEntries.map((entry) => keyValue(entry)) },
+    };
   }
 
   /**
@@ -112,48 +116,55 @@ export class TxnResponseBuilder {
    * transaction.
    */
   #header(): { readonly revision: Revision } {
-    return { revision: etcdRevision(this.#revisionAt(!this.#hasChanged)) };
+    return { revision: etcdRevision(this.#hasChanged ? this.#revisionAfterTxn : this.#revisionBeforeTxn) };
   }
 
-  #recordChange(operation: RequestOp): void {
-    if (this.#outcome.changed) this.#earlierChanges.push(...changeOf(operation));
+  #recordWrite(operation: RequestOp): void {
+    if (this.#outcome.changed) this.#earlierWrites.push(...rangesWrittenBy(operation));
   }
 
-  /** The revision before the transaction if `isBefore` is true, else the revision after it. */
-  #revisionAt(isBefore: boolean): Revision {
+  get #revisionBeforeTxn(): Revision {
     const { revision, changed } = this.#outcome;
-    return isBefore && changed ? revision - 1 : revision;
+    return changed ? revision - 1 : revision;
+  }
+
+  get #revisionAfterTxn(): Revision {
+    return this.#outcome.revision;
   }
 
   /** The entries that a deletion removed, without those that an earlier one had removed. */
-  async #previousOf(deletion: DeleteRangeRequest): Promise<readonly Entry[]> {
-    const { entries } = await readRange(this.#caller, rangeOf(deletion), this.#revisionAt(true));
-    return entries.filter((entry) => !this.#isChanged(entry));
+  async #entriesDeletedBy(deletion: DeleteRangeRequest): Promise<readonly Entry[]> {
+    const { entries } = await readRange(this.#caller, rangeOf(deletion), this.#revisionBeforeTxn);
+    return entries.filter((entry) => !this.#wasKeyWritten(entry));
   }
 
   /** True if an operation before the current one has changed this key. */
-  #isChanged({ key }: Entry): boolean {
-    return this.#earlierChanges.some((each) => containsKey(each, key));
+  #wasKeyWritten({ key }: Entry): boolean {
+    return this.#earlierWrites.some((written) => containsKey(written, key));
   }
 
   /** Reads a range as it was between the operations before this one and those after it. */
-  async #find(request: RangeRequest): Promise<RangeResult> {
+  async #readRangeAtStep(request: RangeRequest): Promise<RangeResult> {
     const past = this.#outcome.pastReads.get(request);
     if (past !== undefined) return past;
     const range = rangeOf(request);
-    const isWrittenEarlier = this.#earlierChanges.some((each) => rangesOverlap(each, range));
-    const isWrittenLater = this.#changes
-      .slice(this.#earlierChanges.length)
-      .some((each) => rangesOverlap(each, range));
+    const isWrittenEarlier = this.#earlierWrites.some((written) => rangesOverlap(written, range));
+    const isWrittenLater = this.#allWrites
+      .slice(this.#earlierWrites.length)
+      .some((written) => rangesOverlap(written, range));
     // If no earlier operation wrote to the range, read it before the transaction. If only earlier ones did, read it
     // after. Otherwise merge the two states, key by key.
     if (!isWrittenEarlier || !isWrittenLater)
-      return findRange(this.#caller, request, this.#revisionAt(!isWrittenEarlier));
-    const before = await readRange(this.#caller, range, this.#revisionAt(true));
-    const after = await readRange(this.#caller, range, this.#revisionAt(false));
+      return findRange(
+        this.#caller,
+        request,
+        isWrittenEarlier ? this.#revisionAfterTxn : this.#revisionBeforeTxn,
+      );
+    const before = await readRange(this.#caller, range, this.#revisionBeforeTxn);
+    const after = await readRange(this.#caller, range, this.#revisionAfterTxn);
     const entries = [
-      ...before.entries.filter((entry) => !this.#isChanged(entry)),
-      ...after.entries.filter((entry) => this.#isChanged(entry)),
+      ...before.entries.filter((entry) => !this.#wasKeyWritten(entry)),
+      ...after.entries.filter((entry) => this.#wasKeyWritten(entry)),
     ];
     const sorted = entries.toSorted((a, b) => Buffer.compare(a.key, b.key));
     return {
@@ -175,7 +186,10 @@ export function operationsOf({ steps }: TxnPath): readonly RequestOp[] {
   return steps.flatMap(({ operation, inner }) => (inner === undefined ? [operation] : operationsOf(inner)));
 }
 
-function changeOf({ request_put: put, request_delete_range: deletion }: RequestOp): readonly KeyRange[] {
+function rangesWrittenBy({
+  request_put: put,
+  request_delete_range: deletion,
+}: RequestOp): readonly KeyRange[] {
   if (put !== null) return [rangeOfKey(put.key)];
   return deletion === null ? [] : [rangeOf(deletion)];
 }

@@ -23,6 +23,9 @@ export function mustReadBeforePut({ ports }: Caller, put: PutRequest): boolean {
   return preservesValueOrLease(put) && ports.replica.status().level < ETCD_COMPAT_VERSION;
 }
 
+/** In `deletionIndexes`: the operation is a put. */
+const NOT_A_DELETION = -1;
+
 interface TxnWrites {
   readonly operations: readonly TxnOperation[];
   /** From the results of `operations`: whether anything changed, and how many keys each etcd deletion removed. */
@@ -32,14 +35,15 @@ interface TxnWrites {
   };
 }
 
-/** `preservedValues` holds the values read for puts that keep the key's value or lease. */
+/** Translates one branch. `preservedValues` holds the values that were read for `mustReadBeforePut()` puts. */
 export function writesOf(
   requests: readonly RequestOp[],
   preservedValues?: ReadonlyMap<PutRequest, Uint8Array>,
 ): TxnWrites {
   const operations: TxnOperation[] = [];
-  /** For each operation, the index of the deletion that it belongs to, or -1 for a put. */
+  /** For each operation, the index in `deletedRanges` of the etcd deletion that it belongs to, or NOT_A_DELETION. */
   const deletionIndexes: number[] = [];
+  /** The range of each etcd deletion so far, in order. The next two variables divide them by kind. */
   const deletedRanges: KeyRange[] = [];
   /** The keys of single-key deletions. There are often many, so they are looked up here, not compared pairwise. */
   const deletedKeys = new Set<string>();
@@ -47,23 +51,25 @@ export function writesOf(
   for (const { request_put: put, request_delete_range: deletion } of requests) {
     if (put !== null) {
       operations.push(putOf(put, preservedValues?.get(put)));
-      deletionIndexes.push(-1);
+      deletionIndexes.push(NOT_A_DELETION);
     } else if (deletion !== null) {
       const range = rangeOf(deletion);
-      const isKey = isSingleKey(deletion);
+      const deletesOneKey = isSingleKey(deletion);
       const key = deletion.key.toString('latin1');
       // The earlier deletions that may overlap this one. A key not yet in `deletedKeys` can only overlap a wider range.
-      const earlier = isKey && !deletedKeys.has(key) ? deletedMultiKeyRanges : deletedRanges;
-      const parts = earlier.reduce<readonly KeyRange[]>(
-        (remaining, each) => remaining.flatMap((part) => subtractRange(part, each)),
+      const earlierDeletions = deletesOneKey && !deletedKeys.has(key) ? deletedMultiKeyRanges : deletedRanges;
+      const uncoveredRanges = earlierDeletions.reduce<readonly KeyRange[]>(
+        (remaining, earlierRange) => remaining.flatMap((uncovered) => subtractRange(uncovered, earlierRange)),
         isEmpty(range) ? [] : [range],
       );
-      for (const part of parts) {
-        operations.push(isKey ? { type: 'delete', key: deletion.key } : { type: 'delete-range', ...part });
+      for (const uncovered of uncoveredRanges) {
+        operations.push(
+          deletesOneKey ? { type: 'delete', key: deletion.key } : { type: 'delete-range', ...uncovered },
+        );
         deletionIndexes.push(deletedRanges.length);
       }
       deletedRanges.push(range);
-      if (isKey) deletedKeys.add(key);
+      if (deletesOneKey) deletedKeys.add(key);
       else deletedMultiKeyRanges.push(range);
     }
   }
@@ -74,7 +80,10 @@ export function writesOf(
       for (const [i, result] of results.entries())
         if (result.type === 'deleted')
           deleted[deletionIndexes[i] ?? 0] = (deleted[deletionIndexes[i] ?? 0] ?? 0) + result.deleted;
-      return { changed: deletionIndexes.includes(-1) || deleted.some((count) => count > 0), deleted };
+      return {
+        changed: deletionIndexes.includes(NOT_A_DELETION) || deleted.some((count) => count > 0),
+        deleted,
+      };
     },
   };
 }

@@ -1,7 +1,7 @@
 /**
  * Implements etcd's Txn RPC. The writes of a transaction become one kvd command, an entry in the replicated log. Its
  * reads are performed afterward, at the command's revision or the one before, since kvd can read past revisions. The
- * response can therefore be as large as that of any other read. There are three paths:
+ * response can therefore be as large as that of any other read. There are three strategies:
  *
  * - `readOnly()`: everything is read at one revision, and no command is sent.
  * - `writeDirectly()`: the conditions and the writes of both branches become one command.
@@ -10,8 +10,11 @@
  *   nothing that was read has changed. Otherwise the attempt is repeated. An unreadable past revision is thus detected
  *   before anything is written.
  *
- * In clusters older than version `ETCD_COMPAT_VERSION`, a put with `ignore_value` or `ignore_lease` also takes the
- * optimistic path, and so requires read permission.
+ * In clusters older than version `ETCD_COMPAT_VERSION`, a put with `ignore_value` or `ignore_lease` also uses the
+ * optimistic strategy, and so requires read permission.
+ *
+ * A transaction's `path` lists the branches that it took, including those of nested transactions, with their
+ * operations. `caller` is the context of the client's call.
  */
 import { type Consistency, rangeOfKey } from '@kvd/protocol';
 import type { RequestOp, TxnRequest, TxnResponseDraft } from '../codec/kv-messages.js';
@@ -32,8 +35,8 @@ export async function txn(caller: Caller, request: TxnRequest): Promise<TxnRespo
   // has written, `readAfterChange()` reports every read error as a timeout, which is not retried.
   const attempt = async (): Promise<TxnResponseDraft> => {
     const outcome = isReadOnly(request) ? await readOnly(caller, request) : await write(caller, request);
-    const reading = new TxnResponseBuilder(caller, outcome).build(outcome.path);
-    const responses = await (outcome.changed ? readAfterChange(reading) : reading);
+    const pendingResponses = new TxnResponseBuilder(caller, outcome).build(outcome.path);
+    const responses = await (outcome.changed ? readAfterChange(pendingResponses) : pendingResponses);
     return { ...responses, header: caller.headers.at(outcome.revision) };
   };
   return retryIfCompacted(caller, attempt, (error) => error instanceof RequestedRevisionCompacted);
@@ -41,7 +44,8 @@ export async function txn(caller: Caller, request: TxnRequest): Promise<TxnRespo
 
 function isReadOnly({ success, failure }: TxnRequest): boolean {
   return [...success, ...failure].every(
-    ({ request_range: range, request_txn: inner }) => range !== null || (inner !== null && isReadOnly(inner)),
+    ({ request_range: range, request_txn: nestedTxn }) =>
+      range !== null || (nestedTxn !== null && isReadOnly(nestedTxn)),
   );
 }
 
@@ -64,15 +68,15 @@ async function readOnly(caller: Caller, request: TxnRequest): Promise<TxnOutcome
 async function write(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
   const operations = [...request.success, ...request.failure];
   await checkReadable(caller, rangesReturnedBy(operations));
-  const needsOptimisticPath = ({
-    request_txn: inner,
+  const needsOptimisticWrite = ({
+    request_txn: nestedTxn,
     request_put: put,
     request_range: range,
   }: RequestOp): boolean =>
-    inner !== null ||
+    nestedTxn !== null ||
     (put !== null && mustReadBeforePut(caller, put)) ||
     (range !== null && range.revision !== 0);
-  return operations.some(needsOptimisticPath)
+  return operations.some(needsOptimisticWrite)
     ? writeOptimistically(caller, request)
     : writeDirectly(caller, request);
 }
@@ -105,10 +109,12 @@ async function writeOptimistically(caller: Caller, request: TxnRequest): Promise
     const writes = writesOf(operationsOf(path), evaluator.preservedValues);
     // `historyFrom` makes the command fail if one of the past revisions that were read has been compacted since. The
     // next attempt then fails on reading that revision, and the client gets the error.
-    const revisions = [...evaluator.pastReads.values()].map((found) => found.revision);
-    const preconditions = revisions.length > 0 ? { historyFrom: Math.min(...revisions) + 1 } : undefined;
+    const pastRevisions = [...evaluator.pastReads.values()].map((pastRead) => pastRead.revision);
+    const preconditions =
+      pastRevisions.length > 0 ? { historyFrom: Math.min(...pastRevisions) + 1 } : undefined;
     const { succeeded, revision, results } = await transact(
       caller,
+      // The evaluator's `compares` and `ranges` are the conditions that nothing it read has changed.
       evaluator,
       writes.operations,
       [],
@@ -122,8 +128,8 @@ async function writeOptimistically(caller: Caller, request: TxnRequest): Promise
 /** The ranges whose keys the responses to these operations reveal. */
 function rangesReturnedBy(operations: readonly RequestOp[]): readonly KeyRange[] {
   return operations.flatMap(
-    ({ request_range: range, request_put: put, request_delete_range: deletion, request_txn: inner }) => {
-      if (inner !== null) return rangesReturnedBy([...inner.success, ...inner.failure]);
+    ({ request_range: range, request_put: put, request_delete_range: deletion, request_txn: nestedTxn }) => {
+      if (nestedTxn !== null) return rangesReturnedBy([...nestedTxn.success, ...nestedTxn.failure]);
       if (range !== null) return [rangeOf(range)];
       if (put?.prev_kv === true) return [rangeOfKey(put.key)];
       return deletion?.prev_kv === true ? [rangeOf(deletion)] : [];

@@ -1,6 +1,7 @@
 /**
  * Authenticates calls to kvd's etcd-compatible API, over both gRPC and JSON. `callerOf()` works out which user makes a
- * call, and `refusalOf()` checks that this user is valid. A user id has the type `TokenId`.
+ * call, and `refusalOf()` checks that this user is valid. A refusal is the reason for denying a client access. A user
+ * id has the type `TokenId`, because the rest of kvd calls a user a token. NO_TOKEN is the id of an anonymous client.
  *
  * A header may hold an auth token: either the temporary one from a password login, or a user's secret. Without one, the
  * call is made as the user that the connection's client certificate maps to, if any.
@@ -37,7 +38,7 @@ export function logRefusal(
 export class CallAuthenticator {
   readonly #ports: EtcdPorts;
   readonly #headers: ResponseHeaders;
-  readonly #authenticated = new WeakMap<Socket, TokenId>();
+  readonly #userIdBySocket = new WeakMap<Socket, TokenId>();
 
   constructor(ports: EtcdPorts) {
     this.#ports = ports;
@@ -49,23 +50,23 @@ export class CallAuthenticator {
    * Otherwise returns a promise of the error to send, or of null. Call this before reading the request message, so that
    * unauthenticated clients cannot make this process buffer large messages.
    */
-  refusalOf(socket: Socket, token: TokenId): Promise<StatusError | null> | null {
-    const pendingRefusal = this.#ports.refusalOf(token);
+  refusalOf(socket: Socket, userId: TokenId): Promise<StatusError | null> | null {
+    const pendingRefusal = this.#ports.refusalOf(userId);
     if (pendingRefusal === null) {
-      this.#markAuthenticated(socket, token);
+      this.#markAuthenticated(socket, userId);
       return null;
     }
     return pendingRefusal.then((refusal) => {
-      if (refusal !== null) return statusOf(refusal, token);
-      this.#markAuthenticated(socket, token);
+      if (refusal !== null) return statusOf(refusal, userId);
+      this.#markAuthenticated(socket, userId);
       return null;
     });
   }
 
-  #markAuthenticated(socket: Socket, token: TokenId): void {
-    if (this.#authenticated.get(socket) === token) return;
-    this.#authenticated.set(socket, token);
-    this.#ports.onAuthenticated(socket, token);
+  #markAuthenticated(socket: Socket, userId: TokenId): void {
+    if (this.#userIdBySocket.get(socket) === userId) return;
+    this.#userIdBySocket.set(socket, userId);
+    this.#ports.onAuthenticated(socket, userId);
   }
 
   /**
@@ -74,14 +75,20 @@ export class CallAuthenticator {
    * @throws StatusError when the certificate of the connection is missing or not trusted
    */
   callerOf(socket: Socket, metadata: CallMetadata): Caller | Promise<Caller> {
-    const identity = this.#ports.certificateIdentityOf(socket);
-    if (identity.refusal !== null)
+    const certificate = this.#ports.certificateIdentityOf(socket);
+    if (certificate.refusal !== null)
       // The reason is both the message for the client and the text that `logRefusal()` logs.
-      throw new StatusError(CODE.unauthenticated, identity.refusal, identity.refusal);
-    const login = this.#ports.logins.idOf(bareAuthTokenOf(metadata));
-    if (login instanceof Promise) return login.then((id) => this.#callerWith(id, socket, metadata));
-    const presented = login ?? userIdFromSecret(metadata);
-    return this.#callerWith(presented === NO_TOKEN ? identity.token : presented, socket, metadata);
+      throw new StatusError(CODE.unauthenticated, certificate.refusal, certificate.refusal);
+    const loginUserId = this.#ports.logins.idOf(bareAuthTokenOf(metadata));
+    if (loginUserId instanceof Promise)
+      return loginUserId.then((id) => this.#callerWith(id, socket, metadata));
+    const presentedUserId = loginUserId ?? userIdFromSecret(metadata);
+    // `certificate.token` is the id of the user that the client certificate maps to.
+    return this.#callerWith(
+      presentedUserId === NO_TOKEN ? certificate.token : presentedUserId,
+      socket,
+      metadata,
+    );
   }
 
   #callerWith(userId: TokenId, socket: Socket, metadata: CallMetadata): Caller {

@@ -21,7 +21,7 @@ import { UPLOAD_LIMITS, type UploadLimits, UploadLimiter } from './upload-limite
 
 const METHODS = [KV, LEASES, WATCHES, CLUSTER, MAINTENANCE, AUTH, LOCKS, HEALTH].flat();
 
-/** Matches a first line that is not an HTTP/1.1 request line. */
+/** Matches a first line that begins like an HTTP request line, but does not end with HTTP/1.0 or HTTP/1.1. */
 const INVALID_REQUEST_LINE = /^[A-Z]+ [^\r\n]*(?<! HTTP\/1\.[01])\r?\n/;
 /** The HTTP/2 connection preface begins with this (RFC 9113, 3.4). No HTTP/1.1 request does. */
 const PREFACE = 'PRI';
@@ -49,7 +49,7 @@ export class EtcdServer {
   readonly #grpc: GrpcServer;
   readonly #json: JsonGateway;
   readonly #sockets = new Set<Socket>();
-  readonly #timer: NodeJS.Timeout;
+  readonly #stallCheckTimer: NodeJS.Timeout;
 
   constructor(ports: EtcdPorts, limits: EtcdLimits = LIMITS) {
     const interceptor = new CallInterceptor(ports);
@@ -58,7 +58,7 @@ export class EtcdServer {
     const context = { ports, methods, authenticator: new CallAuthenticator(ports), uploads };
     this.#grpc = new GrpcServer(context, limits);
     this.#json = new JsonGateway(context, () => interceptor.metrics());
-    this.#timer = setInterval(() => {
+    this.#stallCheckTimer = setInterval(() => {
       uploads.expire();
       this.#grpc.closeStalled();
     }, limits.checkIntervalMs).unref();
@@ -82,7 +82,7 @@ export class EtcdServer {
       }, graceMs);
       this.server.close(() => {
         clearTimeout(timer);
-        clearInterval(this.#timer);
+        clearInterval(this.#stallCheckTimer);
         resolve();
       });
       this.#grpc.close();
@@ -96,13 +96,13 @@ export class EtcdServer {
     const timer = setTimeout(onError, FIRST_BYTES_MS);
     socket.on('error', onError);
     socket.once('close', () => clearTimeout(timer));
-    let first = '';
+    let firstBytes = '';
     const onData = (bytes: Buffer): void => {
-      first += bytes.toString('latin1');
-      const kind = detectProtocol(first);
+      firstBytes += bytes.toString('latin1');
+      const kind = detectProtocol(firstBytes);
       // The first bytes may come one by one.
       if (kind === null) return;
-      if (kind === 'json' && INVALID_REQUEST_LINE.test(first)) {
+      if (kind === 'json' && INVALID_REQUEST_LINE.test(firstBytes)) {
         socket.destroy();
         return;
       }
@@ -110,7 +110,7 @@ export class EtcdServer {
       socket.off('data', onData);
       socket.pause();
       // Put the inspected bytes back, so that the chosen server reads the connection from its start.
-      socket.unshift(Buffer.from(first, 'latin1'));
+      socket.unshift(Buffer.from(firstBytes, 'latin1'));
       if (kind === 'grpc') this.#grpc.serve(socket);
       else this.#json.serve(socket, kind === 'websocket');
       socket.resume();
@@ -120,11 +120,11 @@ export class EtcdServer {
 }
 
 /** Detects the protocol of a connection from its first bytes. Returns null if too few have arrived. */
-function detectProtocol(first: string): 'grpc' | 'json' | 'websocket' | null {
-  if (first.startsWith(PREFACE)) return 'grpc';
-  if (PREFACE.startsWith(first) || GET.startsWith(first)) return null;
-  if (!first.startsWith(GET)) return 'json';
-  const end = first.indexOf('\r\n\r\n');
-  if (end < 0) return first.length < HEADER_BYTES_MAX ? null : 'json';
-  return WEBSOCKET.test(first.slice(0, end + 2)) ? 'websocket' : 'json';
+function detectProtocol(firstBytes: string): 'grpc' | 'json' | 'websocket' | null {
+  if (firstBytes.startsWith(PREFACE)) return 'grpc';
+  if (PREFACE.startsWith(firstBytes) || GET.startsWith(firstBytes)) return null;
+  if (!firstBytes.startsWith(GET)) return 'json';
+  const end = firstBytes.indexOf('\r\n\r\n');
+  if (end < 0) return firstBytes.length < HEADER_BYTES_MAX ? null : 'json';
+  return WEBSOCKET.test(firstBytes.slice(0, end + 2)) ? 'websocket' : 'json';
 }

@@ -7,7 +7,8 @@
  * how many bytes the handler still buffers, for flow control.
  *
  * An `Upload` is a request message that is only partly received. It is charged to an `UploadBudget`, a memory limit
- * shared by all connections, which aborts the call if memory runs out or the message takes too long.
+ * shared by all connections, which aborts the call if memory runs out or the message takes too long. A `Caller` is the
+ * context of one call, with the authenticated user.
  */
 import { REQUEST_BYTES_MAX } from '@kvd/protocol';
 import { encodeHeaders } from '../http2/hpack.js';
@@ -49,8 +50,8 @@ type Fail = (error: unknown) => void;
 
 /**
  * A temporary handler that buffers a call until the client's auth token has been checked. If `refusal` resolves to an
- * error, the call fails. Otherwise `begin` creates the real handler, which takes over the stream and the buffered
- * bytes.
+ * error, the call fails. Otherwise `createHandler` creates the real handler, which takes over the stream and the
+ * buffered bytes.
  */
 export class PendingAuthCall implements StreamHandler {
   readonly #stream: Stream;
@@ -64,14 +65,14 @@ export class PendingAuthCall implements StreamHandler {
     budget: UploadBudget,
     refusal: Promise<StatusError | null>,
     fail: Fail,
-    begin: () => Promise<StreamHandler>,
+    createHandler: () => Promise<StreamHandler>,
   ) {
     this.#stream = stream;
     this.#budget = budget;
     this.#upload = budget.begin(fail);
     this.#authChecked = refusal.then(async (error) => {
       if (error !== null) fail(error);
-      else if (!stream.isClosed) this.#delegateTo(await begin());
+      else if (!stream.isClosed) this.#delegateTo(await createHandler());
     });
   }
 
@@ -137,7 +138,7 @@ export class SingleRequestCall implements StreamHandler {
   readonly #caller: Caller;
   readonly #budget: UploadBudget;
   readonly #fail: Fail;
-  readonly #frames: GrpcFrameReader;
+  readonly #messageReader: GrpcFrameReader;
   /** Null as long as the message has come in one piece. */
   #upload: Upload | null = null;
   #message: Buffer | null = null;
@@ -154,7 +155,7 @@ export class SingleRequestCall implements StreamHandler {
     this.#caller = caller;
     this.#budget = budget;
     this.#fail = fail;
-    this.#frames = new GrpcFrameReader(messageBytesMax(method));
+    this.#messageReader = new GrpcFrameReader(messageBytesMax(method));
   }
 
   onIncomplete(): void {
@@ -163,13 +164,13 @@ export class SingleRequestCall implements StreamHandler {
 
   onData(bytes: Buffer, isLast: boolean): number {
     try {
-      const [message] = this.#frames.push(bytes);
+      const [message] = this.#messageReader.push(bytes);
       // Copied, so that the rest of the received bytes is not kept in memory.
       if (message !== undefined) this.#message = isLast ? message : Buffer.from(message);
     } catch (error) {
       this.#fail(error);
     }
-    const bufferedBytes = this.#frames.bufferedBytes + (this.#message?.length ?? 0);
+    const bufferedBytes = this.#messageReader.bufferedBytes + (this.#message?.length ?? 0);
     if (!isLast && !this.#stream.isClosed) {
       this.onIncomplete();
       if (this.#upload !== null) this.#budget.setBuffered(this.#upload, bufferedBytes);
@@ -235,7 +236,7 @@ export class BidiStreamCall implements StreamHandler {
   readonly #stream: Stream;
   readonly #method: StreamMethod;
   readonly #budget: UploadBudget;
-  readonly #frames: GrpcFrameReader;
+  readonly #messageReader: GrpcFrameReader;
   readonly #listener: StreamListener<unknown>;
   /** Data that arrived while the client was leaving its responses unread. */
   readonly #deferredInput = new GrowableBuffer();
@@ -248,7 +249,7 @@ export class BidiStreamCall implements StreamHandler {
     this.#stream = stream;
     this.#method = method;
     this.#budget = budget;
-    this.#frames = new GrpcFrameReader(messageBytesMax(method));
+    this.#messageReader = new GrpcFrameReader(messageBytesMax(method));
     stream.sendHeaders(HEADERS, false);
     this.#listener = method.open(caller, {
       bufferedBytes: () => stream.bufferedBytes,
@@ -261,10 +262,10 @@ export class BidiStreamCall implements StreamHandler {
 
   onData(bytes: Buffer): number {
     if (this.#isFinished) return 0;
-    // True if no earlier input is deferred. New bytes must not overtake deferred ones, and `#resume()` is scheduled
-    // only once. `isDrained` means that the client has read most of its responses.
+    // Backpressure: input is deferred until the client has read most of its responses (`isDrained`). New bytes must
+    // not overtake deferred ones. `#resume()` is scheduled only when the first bytes are deferred.
     const hadNoDeferredInput = this.#deferredInput.length === 0;
-    if (hadNoDeferredInput && this.#stream.isDrained) this.#read(bytes);
+    if (hadNoDeferredInput && this.#stream.isDrained) this.#processInput(bytes);
     else this.#deferredInput.push(bytes);
     if (hadNoDeferredInput && this.#deferredInput.length > 0) this.#stream.whenDrained(() => this.#resume());
     return this.#updateBuffered();
@@ -283,9 +284,9 @@ export class BidiStreamCall implements StreamHandler {
     this.#listener.onClosed?.();
   }
 
-  #read(bytes: Buffer): void {
+  #processInput(bytes: Buffer): void {
     try {
-      const messages = this.#frames.push(bytes);
+      const messages = this.#messageReader.push(bytes);
       if (messages.length > 0) this.#endUpload();
       for (const message of messages) this.#listener.onMessage(this.#method.request.decode(message));
     } catch (error) {
@@ -296,22 +297,23 @@ export class BidiStreamCall implements StreamHandler {
   /** Resumes processing the buffered requests after the client has read its responses. */
   #resume(): void {
     if (this.#isFinished) return;
-    const all = this.#deferredInput.take();
-    let at = 0;
-    for (; at < all.length && this.#stream.isDrained && !this.#isFinished; at += SLICE_BYTES)
-      this.#read(all.subarray(at, at + SLICE_BYTES));
+    const deferred = this.#deferredInput.take();
+    let offset = 0;
+    for (; offset < deferred.length && this.#stream.isDrained && !this.#isFinished; offset += SLICE_BYTES)
+      this.#processInput(deferred.subarray(offset, offset + SLICE_BYTES));
     if (this.#isFinished) return;
-    if (at < all.length) {
-      this.#deferredInput.push(all.subarray(at));
+    if (offset < deferred.length) {
+      this.#deferredInput.push(deferred.subarray(offset));
       this.#stream.whenDrained(() => this.#resume());
     }
     this.#stream.setBufferedInput(this.#updateBuffered());
     if (this.#isRemoteEnded) this.onEnd();
   }
 
+  /** Charges the unprocessed input to the upload budget. Returns its size in bytes. */
   #updateBuffered(): number {
     if (this.#isFinished) return 0;
-    const bytes = this.#frames.bufferedBytes + this.#deferredInput.length;
+    const bytes = this.#messageReader.bufferedBytes + this.#deferredInput.length;
     if (bytes > 0) {
       this.#upload ??= this.#budget.begin((reason) => this.#end(reason));
       this.#budget.setBuffered(this.#upload, bytes);
@@ -328,7 +330,7 @@ export class BidiStreamCall implements StreamHandler {
   /** Ends the call. Anything that the client still sends is discarded. */
   #end(error: StatusError | null): void {
     this.#isFinished = true;
-    this.#frames.clear();
+    this.#messageReader.clear();
     this.#deferredInput.take();
     this.#endUpload();
     this.#stream.end(error === null ? TRAILERS_OK : trailersOf(error));

@@ -67,9 +67,9 @@ export class GrpcServer {
     const { ports, authenticator, uploads } = this.#context;
     const path = headers.get(':path') ?? '';
     const fail = (error: unknown): void => {
-      const refusal = asStatus(error);
-      logRefusal(ports, socket, path, refusal);
-      sendErrorStatus(stream, refusal);
+      const statusError = asStatus(error);
+      logRefusal(ports, socket, path, statusError);
+      sendErrorStatus(stream, statusError);
     };
     try {
       const method = this.#methods.get(path);
@@ -79,7 +79,8 @@ export class GrpcServer {
         return;
       }
       if (method === undefined) throw new StatusError(CODE.unimplemented, `unknown method ${path}`);
-      const resolvedCaller = authenticator.callerOf(socket, {
+      // The context of the call, with its user. It is a promise if the client's auth token has to be looked up first.
+      const callerOrPromise = authenticator.callerOf(socket, {
         token: headers.get('token'),
         authorization: headers.get('authorization'),
         timeoutMs: readTimeout(headers.get('grpc-timeout')),
@@ -91,7 +92,7 @@ export class GrpcServer {
       });
       // The memory budget to which the request is charged while it is only partly received.
       const budget = method.allowsUnauthenticated ? uploads.unauthenticated : uploads.authenticated;
-      const begin = (caller: Caller): StreamHandler => {
+      const createHandler = (caller: Caller): StreamHandler => {
         if (!method.allowsUnauthenticated) connection.markAuthenticated();
         return method.kind === 'stream'
           ? new BidiStreamCall(stream, method, caller, budget)
@@ -99,17 +100,17 @@ export class GrpcServer {
       };
       // Returns null if the call may begin at once. Otherwise returns a promise of the error, or of null if the user
       // is valid after all. PendingAuthCall buffers the request until that promise resolves.
-      const authorize = (caller: Caller) =>
+      const checkUser = (caller: Caller) =>
         method.allowsUnauthenticated ? null : authenticator.refusalOf(socket, caller.userId);
-      const refusal =
-        resolvedCaller instanceof Promise
-          ? resolvedCaller.then(authorize, asStatus)
-          : authorize(resolvedCaller);
+      const pendingRefusal =
+        callerOrPromise instanceof Promise
+          ? callerOrPromise.then(checkUser, asStatus)
+          : checkUser(callerOrPromise);
       stream.handler =
-        refusal === null
-          ? begin(resolvedCaller as Caller)
-          : new PendingAuthCall(stream, uploads.unauthenticated, refusal, fail, async () =>
-              begin(await resolvedCaller),
+        pendingRefusal === null
+          ? createHandler(callerOrPromise as Caller)
+          : new PendingAuthCall(stream, uploads.unauthenticated, pendingRefusal, fail, async () =>
+              createHandler(await callerOrPromise),
             );
     } catch (error) {
       fail(error);

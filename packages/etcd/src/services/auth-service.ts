@@ -9,8 +9,8 @@
  * Each method is declared as `unary(gRPC name, JSON path, request type, response type, handler)`. A change first reads
  * an `AuthReport`, the list of users and roles, to fail with the same error as etcd, and then sends a kvd command.
  *
- * In kvd's commands and reports, `rights` holds a user's own permissions, `more` its roles and range permissions, and
- * `given` is true for a grant and false for a revocation.
+ * In kvd's commands and reports, `rights` holds a user's admin flag, prefix permissions and limits, `more` its roles
+ * and range permissions, and `given` is true for a grant and false for a revocation. `caller` is the call's context.
  */
 import {
   type AuthReport,
@@ -102,21 +102,21 @@ export const AUTH = [
       async (caller, { name, password }) => {
         const { replicaClientOf, logins } = caller.ports;
         const isSecret = password.startsWith(TOKEN_PREFIX);
-        const id = isSecret ? tokenIdOf(password) : caller.userId;
+        const userId = isSecret ? tokenIdOf(password) : caller.userId;
         // If the password is a user's secret, read as that user: `report.name` is then the user's name.
         const report = await readAuthReport(
-          { ...caller, userId: id, replicaClient: replicaClientOf(id) },
+          { ...caller, userId, replicaClient: replicaClientOf(userId) },
           false,
         );
         if (!report.enabled) throw status('authNotEnabled');
         const isOwnSecret = isSecret && name !== '' && report.name === name;
-        const token = isOwnSecret ? password : await logins.logIn(name, password, caller);
+        const authToken = isOwnSecret ? password : await logins.logIn(name, password, caller);
         // The user may have typed a secret as the name, and a secret must not appear in the log.
-        const user = name.startsWith(TOKEN_PREFIX)
+        const nameForLog = name.startsWith(TOKEN_PREFIX)
           ? 'this name'
           : `the name ${JSON.stringify(name.slice(0, 64))}`;
-        if (token === null) throw status('authFailed', `no token has ${user} and this password`);
-        return { token };
+        if (authToken === null) throw status('authFailed', `no token has ${nameForLog} and this password`);
+        return { token: authToken };
       },
     ),
   ),
@@ -126,21 +126,21 @@ export const AUTH = [
     '/v3/auth/user/add',
     define({ name, password: string(2), options: message(3, define({ no_password: bool(1) })) }),
     HeaderOnlyResponse,
-    async (caller, { name, password: text, options }) => {
+    async (caller, { name, password: plaintext, options }) => {
       if (name === '') throw status('userEmpty');
       const isNew: AuthChangeCheck = (report) => (userIn(report, name) ? 'userExists' : null);
       // Checked before the password is hashed, because that takes long.
       await checkAuthChange(caller, isNew);
-      const password = options?.no_password ? null : await caller.ports.logins.newPassword(text, caller);
+      const password = options?.no_password ? null : await caller.ports.logins.newPassword(plaintext, caller);
       // The user has no secret until `kvctl token rotate` creates one. So the user gets the id that a client
       // certificate with this name maps to.
-      const token = certificateIdOf(name);
+      const userId = certificateIdOf(name);
       return changeAuth(
         caller,
         {
           type: 'token-create',
           name,
-          token,
+          token: userId,
           rights: NO_PERMISSIONS,
           more: NO_EXTENDED_PERMISSIONS,
           password,
@@ -150,7 +150,7 @@ export const AUTH = [
     },
   ),
   unary('etcdserverpb.Auth/UserGet', '/v3/auth/user/get', ByName, Roles, async (caller, { name }) => {
-    const user = await findOwnOrAsAdmin(caller, userIn, name);
+    const user = await findUserOrRole(caller, userIn, name);
     if (user === undefined) throw status('userNotFound');
     return { roles: user.more?.roles };
   }),
@@ -179,10 +179,10 @@ export const AUTH = [
     '/v3/auth/user/changepw',
     Login,
     HeaderOnlyResponse,
-    async (caller, { name, password: text }) => {
+    async (caller, { name, password: plaintext }) => {
       const exists: AuthChangeCheck = (report) => missingUserStatus(report, name);
       await checkAuthChange(caller, exists);
-      const password = await caller.ports.logins.newPassword(text, caller);
+      const password = await caller.ports.logins.newPassword(plaintext, caller);
       return changeAuth(caller, { type: 'token-password', name, password }, exists);
     },
   ),
@@ -231,7 +231,7 @@ export const AUTH = [
     ByRole,
     response({ perm: messages(2, Permission) }),
     async (caller, { role: name }) => {
-      const role = await findOwnOrAsAdmin(caller, roleIn, name);
+      const role = await findUserOrRole(caller, roleIn, name);
       if (role === undefined) throw status('roleNotFound');
       return { perm: name === ROOT_ROLE ? [ROOT_PERMISSION] : role.ranges.map(permissionOf) };
     },
@@ -274,14 +274,14 @@ export const AUTH = [
     HeaderOnlyResponse,
     (caller, { role, ...keys }) => {
       const { from, to } = grantRangeOf(keys);
-      const isSame = (other: KeyRange): boolean =>
+      const isSameRange = (other: KeyRange): boolean =>
         Buffer.compare(from, other.from) === 0 && Buffer.compare(to, other.to) === 0;
       return changeAuth(
         caller,
         { type: 'role-grant', role, grant: { access: 'read', from, to }, given: false },
         (report) =>
           missingRoleStatus(report, role) ??
-          (roleIn(report, role)?.ranges.some(isSame) ? null : 'permissionNotGranted'),
+          (roleIn(report, role)?.ranges.some(isSameRange) ? null : 'permissionNotGranted'),
       );
     },
   ),
@@ -293,13 +293,16 @@ export const AUTH = [
  */
 type AuthChangeCheck = (report: AuthReport) => StatusName | null;
 
-/** All users and roles if `list` is true, which only admins may see; else those of the caller. */
-async function readAuthReport(caller: Caller, list: boolean): Promise<AuthReport> {
-  return (await read(caller, { type: 'auth', consistency: 'linearizable', list }, 'auth')).report;
+/** Reads all users and roles if `listsAll` is true, which only admins may do. Otherwise reads the caller's own. */
+async function readAuthReport(caller: Caller, listsAll: boolean): Promise<AuthReport> {
+  return (await read(caller, { type: 'auth', consistency: 'linearizable', list: listsAll }, 'auth')).report;
 }
 
-/** Every user may read their own user record and roles. Only admins may read those of others. */
-async function findOwnOrAsAdmin<Found>(
+/**
+ * Looks for a user or a role among the caller's own, which every user may read, and then in the full list, which only
+ * admins may read.
+ */
+async function findUserOrRole<Found>(
   caller: Caller,
   find: (report: AuthReport, name: string) => Found,
   name: string,
@@ -339,7 +342,7 @@ async function changeAuth(
       const { revision } = await mutateAtRevision(caller, command, { authRevision });
       return { header: caller.headers.at(revision) };
     } catch (error) {
-      // After a timeout the change may have been applied, and the check would trip over its effect.
+      // After a timeout the change may have been applied, and the check would then fail because of that change.
       if (!(error instanceof StatusError) || isStatus(error, 'timedOut')) throw error;
       await checkAuthChange(caller, check);
       if (!concernsRoot || authRevision === authRevisionOf(caller) || performance.now() >= deadlineMs)
@@ -381,8 +384,8 @@ function hasRole(user: ReportedToken | undefined, role: string): boolean {
 function grantRangeOf(keys: Parameters<typeof rangeOf>[0]): KeyRange {
   if (keys.key.length === 0) return { from: SMALLEST_KEY, to: SMALLEST_KEY };
   const { from, to } = rangeOf(keys);
-  const isAll = keys.range_end.length > 0 && SMALLEST_KEY.equals(from);
-  return { from: isAll ? NO_BYTES : from, to };
+  const startsAtSmallestKey = keys.range_end.length > 0 && SMALLEST_KEY.equals(from);
+  return { from: startsAtSmallestKey ? NO_BYTES : from, to };
 }
 
 /** The inverse of `grantRangeOf()`. A range that ends at its first key plus a zero byte holds only that key. */

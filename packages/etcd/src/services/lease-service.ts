@@ -3,7 +3,7 @@
  *
  * In the message definitions, the number in `int64(2)` is the protobuf field number. The last argument of `mutate()`,
  * `sendIdempotent()` and `read()` is the expected type of the result. etcd's lease ids have up to 63 bits and kvd's 53:
- * `leaseNumberOf()` converts to kvd's, and `leaseIdOf()` back.
+ * `leaseNumberOf()` converts to kvd's, and `leaseIdOf()` back. `caller` is the context of the client's call.
  */
 import { type Lease, type LeaseId, LEASE_TTL_MS_MAX, rangeOfKey } from '@kvd/protocol';
 import { bool, define, type Int64, int64, repeatedBytes, messages, safeInteger } from '../codec/message.js';
@@ -15,6 +15,8 @@ import { leaseIdOf, leaseNumberOf } from './id-mapping.js';
 import { stream, unary } from './method.js';
 import { asStatus, isStatus, status, StatusError } from './status.js';
 
+/** For `readLeases()`: as `lease`, selects all leases; as `after`, starts at the first one. */
+const NO_LEASE = 0;
 const SECOND_MS = 1_000;
 /** etcd's minimum lease TTL. */
 const TTL_SECONDS_MIN = 2;
@@ -87,7 +89,7 @@ export const LEASES = [
     response({ ...LEASE, grantedTTL: safeInteger(4), keys: repeatedBytes(5) }),
     async (caller, { ID, keys: wantsKeys }) => {
       // For id 0, kvd would return all leases.
-      const [lease] = ID > 0 ? await readLeases(caller, leaseNumberOf(ID), 0) : [];
+      const [lease] = ID > 0 ? await readLeases(caller, leaseNumberOf(ID), NO_LEASE) : [];
       // TTL -1 is etcd's "no such lease". The full id is compared because two long ids can share one kvd number.
       if (lease === undefined || leaseIdOf(lease) !== ID) return { ID, TTL: -1 };
       const keys = wantsKeys ? lease.keys : [];
@@ -106,11 +108,11 @@ export const LEASES = [
     Empty,
     response({ leases: messages(2, ById) }),
     async (caller) => {
-      const all: Lease[] = [];
+      const leases: Lease[] = [];
       for (;;) {
-        const page = await readLeases(caller, 0, all.at(-1)?.lease ?? 0);
-        if (page.length === 0) return { leases: all.map((lease) => ({ ID: leaseIdOf(lease) })) };
-        all.push(...page);
+        const page = await readLeases(caller, NO_LEASE, leases.at(-1)?.lease ?? NO_LEASE);
+        if (page.length === 0) return { leases: leases.map((lease) => ({ ID: leaseIdOf(lease) })) };
+        leases.push(...page);
       }
     },
   ),
@@ -118,7 +120,7 @@ export const LEASES = [
 
 /**
  * Renews a lease. Returns its new TTL in seconds, or 0 if the lease no longer exists, as etcd does. Any other failure
- * is returned, not thrown, so that the caller can report it in request order.
+ * is returned, not thrown, so that the stream can report it in request order.
  */
 async function renew(caller: Caller, id: Int64): Promise<number | StatusError> {
   try {
@@ -133,7 +135,7 @@ async function renew(caller: Caller, id: Int64): Promise<number | StatusError> {
   }
 }
 
-/** Reads the one lease `lease`. If `lease` is 0, reads a page of all leases, starting after the lease `after`. */
+/** Reads the lease with the id `lease`. With NO_LEASE, reads a page of the leases whose ids are above `after`. */
 async function readLeases(caller: Caller, lease: LeaseId, after: LeaseId): Promise<readonly Lease[]> {
   return (await read(caller, { type: 'leases', consistency: 'linearizable', lease, after }, 'leases')).leases;
 }

@@ -6,8 +6,11 @@
  * puts a key NAME/LEASE, and the key that was created first holds the lock. A contender waits until all keys created
  * before its own are gone.
  *
- * The contenders for one name, ordered by create revision, are called its queue. An election works like a lock whose
- * holder is the leader. In message definitions, the number in `bytes(1)` is the protobuf field number.
+ * An election works like a lock whose holder is the leader. That leader is a client, not the Paxos leader.
+ *
+ * Each method is declared as `unary(gRPC name, JSON path, request type, response type, handler)`. `blocking()` exempts
+ * a method from the connection's limit on concurrent calls. In `bytes(1)`, the number is the protobuf field number.
+ * `caller` is the context of the client's call. The last argument of `mutate()` is the expected type of the result.
  */
 import { type Entry, prefixEnd, rangeOfKey, type Revision, type TxnOperation } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
@@ -32,7 +35,7 @@ import { type ResponseStream, stream, unary, blocking } from './method.js';
 import { asStatus, CODE, status, StatusError } from './status.js';
 
 /** The lease TTL for a contender that specifies no lease, as in etcd. */
-const LEASE_MS = 60_000;
+const DEFAULT_LEASE_TTL_MS = 60_000;
 const SLASH = Buffer.from('/');
 /** The delay before the contenders are read again after the replica has ended a watch. */
 const RETRY_MS = 100;
@@ -53,7 +56,7 @@ export const LOCKS = [
       define(LOCK),
       response({ key: bytes(2) }),
       async (caller, { name, lease }) => {
-        const contender = await joinQueue(caller, name, lease, NO_BYTES);
+        const contender = await addContender(caller, name, lease, NO_BYTES);
         return {
           header: caller.headers.at(await waitUntilHolder(caller, name, contender)),
           key: contender.key,
@@ -78,7 +81,7 @@ export const LOCKS = [
       define({ ...LOCK, value: bytes(3) }),
       response({ leader: message(2, LeaderKey) }),
       async (caller, { name, lease: requestedLease, value }) => {
-        const contender = await joinQueue(caller, name, requestedLease, value);
+        const contender = await addContender(caller, name, requestedLease, value);
         const { key, createRevision, lease, revision } = contender;
         await waitUntilHolder(caller, name, contender);
         return {
@@ -105,9 +108,9 @@ export const LOCKS = [
     LeaderRequest,
     LeaderResponse,
     async (caller, { name }) => {
-      const [[first], revision] = await readContenders(caller, name);
-      if (first === undefined) throw new StatusError(CODE.unknown, 'election: no leader');
-      return { header: caller.headers.at(revision), kv: keyValue(first) };
+      const [[leader], revision] = await readContenders(caller, name);
+      if (leader === undefined) throw new StatusError(CODE.unknown, 'election: no leader');
+      return { header: caller.headers.at(revision), kv: keyValue(leader) };
     },
   ),
   stream(
@@ -128,7 +131,7 @@ export const LOCKS = [
     define({ leader: message(1, LeaderKey) }),
     HeaderOnlyResponse,
     async (caller, { leader }) => ({
-      header: caller.headers.at(await leaveQueue(caller, contenderOf(leader))),
+      header: caller.headers.at(await removeContender(caller, contenderOf(leader))),
     }),
   ),
 ];
@@ -153,10 +156,10 @@ function contendersRangeOf(name: Uint8Array): KeyRange {
 }
 
 /**
- * Puts the contender's key NAME/LEASE, or reuses the key if this lease has joined before. Grants a lease if
+ * Puts the contender's key NAME/LEASE, or reuses the key if this lease is already a contender. Grants a lease if
  * `requestedLease` is 0. The returned `revision` is that of the last transaction that succeeded here.
  */
-async function joinQueue(
+async function addContender(
   caller: Caller,
   name: Uint8Array,
   requestedLease: Int64,
@@ -164,7 +167,7 @@ async function joinQueue(
 ): Promise<Contender & { readonly revision: Revision }> {
   const lease =
     requestedLease === 0
-      ? (await mutate(caller, { type: 'lease-grant', ttlMs: LEASE_MS }, 'lease')).lease
+      ? (await mutate(caller, { type: 'lease-grant', ttlMs: DEFAULT_LEASE_TTL_MS }, 'lease')).lease
       : requestedLease;
   const key = Buffer.concat([name, SLASH, Buffer.from(lease.toString(16))]);
   const {
@@ -198,7 +201,7 @@ function ifKeyUnchanged(
   ]);
 }
 
-/** Updates the value of a contender. Returns the revision, or null if the contender is no longer in the queue. */
+/** Updates the value of a contender. Returns the revision, or null if the contender's key is gone or was recreated. */
 async function proclaim(caller: Caller, contender: Contender, value: Uint8Array): Promise<Revision | null> {
   const { key, createRevision, lease } = contender;
   // An absent key has create revision 0, so the comparison would succeed and the put would create the key.
@@ -212,7 +215,7 @@ async function proclaim(caller: Caller, contender: Contender, value: Uint8Array)
   return result.succeeded ? result.revision : null;
 }
 
-async function leaveQueue(caller: Caller, contender: Contender): Promise<Revision> {
+async function removeContender(caller: Caller, contender: Contender): Promise<Revision> {
   return (await ifKeyUnchanged(caller, contender, { type: 'delete', key: contender.key })).revision;
 }
 
@@ -228,7 +231,7 @@ async function waitUntilHolder(caller: Caller, name: Uint8Array, contender: Cont
     if (ownEntry?.createRevision !== contender.createRevision) throw status('sessionExpired');
     const predecessor = entries.findLast(({ createRevision }) => createRevision < contender.createRevision);
     if (caller.isDisconnected()) {
-      await leaveQueue(caller, contender);
+      await removeContender(caller, contender);
       throw status('canceled');
     }
     if (predecessor === undefined) return revision;
@@ -244,10 +247,10 @@ async function observe(
 ): Promise<void> {
   let lastSentRevision = 0;
   while (!caller.isDisconnected()) {
-    const [[first], revision] = await readContenders(caller, name);
-    if (first !== undefined && first.modRevision !== lastSentRevision)
-      responses.send({ header: caller.headers.at(revision), kv: keyValue(first) });
-    lastSentRevision = first?.modRevision ?? 0;
+    const [[leader], revision] = await readContenders(caller, name);
+    if (leader !== undefined && leader.modRevision !== lastSentRevision)
+      responses.send({ header: caller.headers.at(revision), kv: keyValue(leader) });
+    lastSentRevision = leader?.modRevision ?? 0;
     await nextChange(caller, contendersRangeOf(name), revision);
   }
 }
@@ -268,28 +271,29 @@ function nextChange(
     let isSettled = false;
     // Unregisters the disconnect callback, once there is one.
     let removeDisconnectListener = (): void => undefined;
-    const end = (waitMs: number): void => {
+    const finish = (delayMs: number): void => {
       isSettled = true;
       ports.replica.dropWatches(sink);
       removeDisconnectListener();
-      setTimeout(resolve, waitMs);
+      setTimeout(resolve, delayMs);
     };
     const sink: WatchSink = {
       token: userId,
       // No events are forwarded to the client, so this sink is never a slow reader.
       bufferedBytes: 0,
+      // Keep the watch open even while the cluster has no Paxos leader.
       staysWithoutLeader: true,
       notify: (_, { type }) => {
         // If the replica ended the watch, pause first: a new watch would probably end at once, too.
-        if (type === 'events' || type === 'ended') end(type === 'ended' ? RETRY_MS : 0);
+        if (type === 'events' || type === 'ended') finish(type === 'ended' ? RETRY_MS : 0);
       },
     };
     const request = { ...range, fromRevision: revision + 1, previous: false };
     ports.onWatch(userId, remoteAddress, request);
     ports.replica.watch(sink, WATCH_ID, request);
     // The client may wait a long time and through many changes, so the callback has to be unregistered each time.
-    removeDisconnectListener = onDisconnect(() => end(0));
-    // `end()` may already have run synchronously, before `removeDisconnectListener` was assigned.
+    removeDisconnectListener = onDisconnect(() => finish(0));
+    // `finish()` may already have run synchronously, before `removeDisconnectListener` was assigned.
     if (isSettled) removeDisconnectListener();
   });
 }

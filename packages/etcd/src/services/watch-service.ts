@@ -10,7 +10,7 @@
  * from the revision after the last one that they saw. Losing the leader ends only the streams whose client asked for
  * that with etcd's require-leader option (interceptor.ts).
  */
-import type { TokenId, WatchMessage as KvdMessage, WatchRequest as KvdRequest } from '@kvd/protocol';
+import type { TokenId, WatchMessage as ReplicaMessage, WatchRequest as ReplicaRequest } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
 import type { DraftOf } from '../codec/message.js';
 import { isEmpty, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
@@ -31,11 +31,13 @@ const NO_WATCH = -1;
 const PROGRESS_MS = 10;
 
 class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
+  /** For `WatchSink`: the id of the user whose permissions apply to the watches. */
   readonly token: TokenId;
+  /** For `WatchSink`: the replica keeps the watches open while the cluster has no leader. */
   readonly staysWithoutLeader = true;
   readonly #responses: ResponseStream<Response>;
   readonly #caller: Caller;
-  /** The watches by the ids that the client gave them. */
+  /** The watches by the ids that the client knows (`watch_id`). */
   readonly #watches = new Map<number, EtcdWatch>();
   /** The watches by their ids at the replica. A watch gets a new internal id each time it subscribes again. */
   readonly #byInternalId = new Map<number, EtcdWatch>();
@@ -67,7 +69,7 @@ class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
     this.#caller.ports.replica.dropWatches(this);
   }
 
-  notify(internalId: number, message: KvdMessage): void {
+  notify(internalId: number, message: ReplicaMessage): void {
     const isForbidden = message.type === 'ended' && message.code === 'KVD_FORBIDDEN';
     // Report the denied access. `true`: the client is authenticated, but lacks the permission.
     if (isForbidden)
@@ -78,15 +80,15 @@ class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
   #create(request: WatchCreateRequest): void {
     // An empty key stands for the smallest key, a single zero byte.
     const normalized = request.key.length === 0 ? { ...request, key: SMALLEST_KEY } : request;
-    const refusal = this.#rejectionOf(normalized);
-    if (refusal !== null) {
+    const rejection = this.#rejectionOf(normalized);
+    if (rejection !== null) {
       // etcd rejects a watch with one response that is both `created` and `canceled`.
       this.#respond({
         revision: null,
         watch_id: NO_WATCH,
         created: true,
         canceled: true,
-        cancel_reason: refusal,
+        cancel_reason: rejection,
       });
       return;
     }
@@ -125,7 +127,7 @@ class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
     return this.#nextId - 1;
   }
 
-  #open(watch: EtcdWatch, request: KvdRequest): void {
+  #open(watch: EtcdWatch, request: ReplicaRequest): void {
     if (this.#isClosed) return;
     this.#byInternalId.delete(watch.internalId);
     this.#lastInternalId += 1;
@@ -163,6 +165,7 @@ class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
   #sendProgress(): void {
     const watches = [...this.#watches.values()];
     const isFlushed = watches.every((watch) => watch.isFlushed);
+    // `deliveredThrough()` is the revision up to which the replica has passed all events to this stream.
     const revision = isFlushed ? this.#caller.ports.replica.deliveredThrough(this) : null;
     clearTimeout(this.#progressTimer);
     if (revision !== null && watches.every((watch) => watch.hasStartedBy(revision)))

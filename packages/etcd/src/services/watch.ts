@@ -33,19 +33,23 @@ export interface WatchOwner {
   close(): void;
 }
 
+/** In place of a start revision: the watch starts after the cluster's current revision. */
+const FROM_NOW: Revision = 0;
+
 export class EtcdWatch {
-  /** The internal id of the watch at the replica. */
+  /** The id of the watch's current subscription at the replica. */
   internalId = 0;
+  /** The id by which the client knows the watch (`watch_id`). */
   readonly #id: number;
   readonly #request: WatchCreateRequest;
   readonly #caller: Caller;
-  readonly #owner: WatchOwner;
-  /** The first revision that the latest subscription asked for. 0 means from now on. */
-  #fromRevision: Revision = 0;
+  readonly #stream: WatchOwner;
+  /** The first revision that the latest subscription asked for, or FROM_NOW. */
+  #fromRevision: Revision = FROM_NOW;
   /** True once the `created` response has been sent to the client. */
-  #isCreated = false;
-  /** True while the watch is registered with the replica. */
-  #isOpen = false;
+  #hasSentCreated = false;
+  /** True from the replica's `created` message until its `ended` message. */
+  #isSubscribed = false;
   /** True once the watch has been canceled, by the client or by the server. */
   #isCanceled = false;
   /** The buffered events of a revision that has not arrived completely yet, and that revision. */
@@ -54,16 +58,16 @@ export class EtcdWatch {
   /** True if a fragment has been sent and the last fragment of its revision has not. */
   #isFragmenting = false;
 
-  constructor(id: number, request: WatchCreateRequest, caller: Caller, owner: WatchOwner) {
+  constructor(id: number, request: WatchCreateRequest, caller: Caller, stream: WatchOwner) {
     this.#id = id;
     this.#request = request;
     this.#caller = caller;
-    this.#owner = owner;
+    this.#stream = stream;
   }
 
   /** True if everything that has arrived has been sent. */
   get isFlushed(): boolean {
-    return this.#isOpen && this.#bufferedEvents.length === 0 && !this.#isFragmenting;
+    return this.#isSubscribed && this.#bufferedEvents.length === 0 && !this.#isFragmenting;
   }
 
   /**
@@ -85,7 +89,7 @@ export class EtcdWatch {
   /** Subscribes to the replica's events from `fromRevision` on. 0 means from now on. */
   begin(fromRevision: Revision): void {
     this.#fromRevision = fromRevision;
-    this.#owner.open(fromRevision);
+    this.#stream.open(fromRevision);
   }
 
   /** Begins after the revision that this replica has reached, as etcd always does. */
@@ -102,7 +106,7 @@ export class EtcdWatch {
   onMessage(message: WatchMessage): void {
     switch (message.type) {
       case 'created':
-        this.#isOpen = true;
+        this.#isSubscribed = true;
         return this.#sendCreated(this.#request.start_revision === 0 ? message.revision : null);
       case 'events':
         return this.#onEvents(message);
@@ -118,9 +122,9 @@ export class EtcdWatch {
    * watch begins, because clients resume from there. Null puts the current revision in the header.
    */
   #sendCreated(revision: Revision | null): void {
-    if (this.#isCreated) return;
-    this.#isCreated = true;
-    this.#owner.respond({ revision, watch_id: this.#id, created: true });
+    if (this.#hasSentCreated) return;
+    this.#hasSentCreated = true;
+    this.#stream.respond({ revision, watch_id: this.#id, created: true });
   }
 
   /** A revision is sent in one response, unless the client accepts fragments. */
@@ -133,15 +137,20 @@ export class EtcdWatch {
     if (!more || fragment) this.#flush(more);
   }
 
-  /** Sends the buffered events. `more` marks the response as a fragment: more events of the revision may follow. */
-  #flush(more: boolean): void {
+  /** Sends the buffered events. `isFragment` means that more events of the revision may follow. */
+  #flush(isFragment: boolean): void {
     // Skip empty responses, except the one that ends a series of fragments. The client waits for that last fragment
     // even if the filters removed all its events.
-    if (this.#bufferedEvents.length === 0 && (more || !this.#isFragmenting)) return;
+    if (this.#bufferedEvents.length === 0 && (isFragment || !this.#isFragmenting)) return;
     const events = this.#bufferedEvents;
     this.#bufferedEvents = [];
-    this.#isFragmenting = more;
-    this.#owner.respond({ revision: this.#bufferedRevision, watch_id: this.#id, events, fragment: more });
+    this.#isFragmenting = isFragment;
+    this.#stream.respond({
+      revision: this.#bufferedRevision,
+      watch_id: this.#id,
+      events,
+      fragment: isFragment,
+    });
   }
 
   /**
@@ -154,21 +163,21 @@ export class EtcdWatch {
     } else if (this.#request.progress_notify && !behind) {
       // For a watch that starts in the future, the replica names a revision that it has not reached.
       const appliedRevision = this.#caller.ports.replica.status().revision;
-      if (revision <= appliedRevision) this.#owner.respond({ revision, watch_id: this.#id });
+      if (revision <= appliedRevision) this.#stream.respond({ revision, watch_id: this.#id });
     }
   }
 
   #onEnded(ending: WatchMessageOf<'ended'>): void {
     const { code, resumeRevision } = ending;
     // True if the replica rejected the subscription outright, without ever sending `created`.
-    const wasNeverOpened = !this.#isOpen;
-    this.#isOpen = false;
+    const wasNeverSubscribed = !this.#isSubscribed;
+    this.#isSubscribed = false;
     switch (code) {
       case 'KVD_COMPACTED':
-        // `resumeRevision` is the first revision after the compact revision. So this tests for a watch that starts
-        // exactly at the compact revision, which etcd allows and kvd does not.
-        if (wasNeverOpened && resumeRevision === this.#fromRevision + 1 && !this.#startsAtRevisionOne)
-          return void this.#beginWithCompacted();
+        // etcd allows a watch to start exactly at the compact revision, but kvd's replica does not. In that case the
+        // events of that revision are replayed here. `resumeRevision` is the compact revision plus one.
+        if (wasNeverSubscribed && resumeRevision === this.#fromRevision + 1 && !this.#startsAtRevisionOne)
+          return void this.#beginAtCompactRevision();
         return this.#sendCompacted(resumeRevision - 1);
       case 'KVD_FORBIDDEN':
       case 'KVD_UNAUTHENTICATED':
@@ -177,13 +186,13 @@ export class EtcdWatch {
         return this.#sendCanceled(statusOf(ending, this.#caller.userId).message);
       default:
         // There was no leader to determine the current revision, so start from the local one.
-        if (wasNeverOpened && this.#fromRevision === 0) return this.beginAtLocalRevision();
-        return this.#owner.abortStream();
+        if (wasNeverSubscribed && this.#fromRevision === FROM_NOW) return this.beginAtLocalRevision();
+        return this.#stream.abortStream();
     }
   }
 
   /** Sends the events of the compact revision itself, and goes on with the history after it. */
-  async #beginWithCompacted(): Promise<void> {
+  async #beginAtCompactRevision(): Promise<void> {
     const revision = this.#fromRevision;
     try {
       const events = await replayCompactRevision(this.#caller, this.#request, revision);
@@ -197,7 +206,7 @@ export class EtcdWatch {
       if (isStatus(error, 'compacted')) this.#sendCompacted(revision + 1);
       // `refusal` is set if access was denied.
       else if (error instanceof StatusError && error.refusal !== null) this.#sendCanceled(error.message);
-      else this.#owner.abortStream();
+      else this.#stream.abortStream();
     }
   }
 
@@ -206,20 +215,20 @@ export class EtcdWatch {
     this.#sendCreated(null);
     this.#end();
     const compact_revision = etcdRevision(oldest);
-    this.#owner.respond({ revision: null, watch_id: this.#id, canceled: true, compact_revision });
+    this.#stream.respond({ revision: null, watch_id: this.#id, canceled: true, compact_revision });
   }
 
   #end(): void {
     this.#isCanceled = true;
-    this.#owner.close();
+    this.#stream.close();
   }
 
   #sendCanceled(cancel_reason: string): void {
     this.#end();
     const body = { revision: null, canceled: true, cancel_reason } as const;
-    if (this.#isCreated) this.#owner.respond({ ...body, watch_id: this.#id });
+    if (this.#hasSentCreated) this.#stream.respond({ ...body, watch_id: this.#id });
     // etcd rejects a watch that was never created with a single response, whose watch id is -1.
-    else this.#owner.respond({ ...body, watch_id: -1, created: true });
+    else this.#stream.respond({ ...body, watch_id: -1, created: true });
   }
 }
 

@@ -30,6 +30,7 @@ export interface Principal {
   readonly admin: boolean;
   /** Whether it may take backups. */
   readonly mayTakeBackups: boolean;
+  /** The keys that it may read, and those that it may write. */
   readonly readable: KeyRanges;
   readonly writable: KeyRanges;
   readonly quota: Quota;
@@ -77,6 +78,7 @@ export function principalOf({
   readonly name: string;
   /** Distinguishes the token from earlier tokens with the same name (ownerOf in tokens.ts). Default: 0. */
   readonly identity?: number;
+  /** Its admin flag, and its permissions on key prefixes (`grants`). */
   readonly rights: Pick<TokenPermissions, 'admin' | 'grants'>;
   /** Its range permissions, including those of its roles. */
   readonly ranges?: readonly RangeGrant[];
@@ -85,12 +87,12 @@ export function principalOf({
   readonly quota?: Quota;
 }): Principal {
   const { admin, grants } = rights;
-  const all = [
+  const allGrants = [
     ...grants.map(({ access, prefix }): RangeGrant => ({ access, ...rangeOfPrefix(prefix) })),
     ...ranges,
   ];
-  const rangesWith = (wanted: readonly RangeAccess[]): KeyRanges =>
-    new KeyRanges(all.filter(({ access }) => wanted.includes(access)));
+  const rangesWith = (accessTypes: readonly RangeAccess[]): KeyRanges =>
+    new KeyRanges(allGrants.filter(({ access }) => accessTypes.includes(access)));
   return {
     name,
     owner: ownerOf(name, identity),
@@ -131,6 +133,7 @@ function checkPermission(
   owners: OwnerLookup,
 ): Refusal | null {
   switch (permission.type) {
+    // Any valid token is enough.
     case 'token':
       return null;
     case 'admin':
@@ -139,6 +142,7 @@ function checkPermission(
       return principal.mayTakeBackups
         ? null
         : forbidden(principal, `may not take backups: it needs the role ${BACKUP_ROLE}`);
+    // The token must be allowed to write at least one key, no matter which.
     case 'new-lease':
     case 'some-write':
       return principal.writable.isEmpty ? forbidden(principal, 'may not write anything') : null;
@@ -162,6 +166,7 @@ function checkPermission(
         owners,
       );
     }
+    // A session or a lease may be used only by the token that owns it.
     case 'session': {
       const owner = owners.sessionOwner(permission.session);
       // An unknown session is not a permission problem, so it passes this check.

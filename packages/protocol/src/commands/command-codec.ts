@@ -12,6 +12,9 @@
  * that clusters of older versions still accept it. commands.ts explains each command. Four of them wrap another
  * command: `keyed` adds an idempotency key, `noted` an author and a reason, `asked` the token that submitted it, and
  * `guarded` preconditions.
+ *
+ * A token is kvd's equivalent of an etcd user. A command's `origin` is the client's session and a sequence number,
+ * which identify a retry. The cluster version is the feature level that all members support.
  */
 import { KvdError } from '../errors.js';
 import {
@@ -110,7 +113,7 @@ export interface CommandType {
 type CommandOf<Type> = Extract<Command, { readonly type: Type }>;
 
 /** Defines a command type: an entry of TYPES. `table` is a codec for each field, or one codec for all of them. */
-function type<Type extends Command['type']>(
+function defineType<Type extends Command['type']>(
   name: Type,
   deduplication: CommandType['deduplication'],
   table: Fields<Omit<CommandOf<Type>, 'type'>> | Codec<CommandOf<Type>>,
@@ -124,7 +127,8 @@ function type<Type extends Command['type']>(
 const origin: Codec<Origin> = codec(writeOrigin, readOrigin, 3);
 const session = uint('session');
 const lease = uint('lease');
-const principal = text('principal', PRINCIPAL_BYTES_MAX);
+/** The author of a change, as recorded in the history. */
+const principal = boundedText('principal', PRINCIPAL_BYTES_MAX);
 const idempotencyKey: Codec<Uint8Array> = codec((out, bytes) => {
   checkIdempotencyKey(bytes.length);
   out.bin(bytes);
@@ -160,8 +164,8 @@ const put: Codec<CommandOf<'put'>> = codec(
 
 /** A lease grant with a client-chosen id. `leftMs`, the remaining TTL, is written as 0 when it is absent. */
 const leaseGrantWithId: Codec<CommandOf<'lease-grant'>> = codec(
-  (out, { origin: from, ttlMs: ms, id = 0n, leftMs = 0 }) => {
-    writeOrigin(out, from);
+  (out, { origin: commandOrigin, ttlMs: ms, id = 0n, leftMs = 0 }) => {
+    writeOrigin(out, commandOrigin);
     ttlMs.write(out, ms);
     leaseIdCodec.write(out, id);
     checkRemainingTtl(leftMs, ms);
@@ -187,7 +191,7 @@ const extendedPermissions: Codec<ExtendedPermissions> = {
 };
 const optionalPassword = optional(password);
 /** `token` is the hash of the secret. `rights` holds prefix permissions and limits; `more`, ranges and roles. */
-const createWithRoles: Fields<Omit<CommandOf<'token-create'>, 'type' | 'quota'>> = {
+const tokenCreateWithRolesFields: Fields<Omit<CommandOf<'token-create'>, 'type' | 'quota'>> = {
   origin,
   name: tokenName,
   token,
@@ -195,7 +199,7 @@ const createWithRoles: Fields<Omit<CommandOf<'token-create'>, 'type' | 'quota'>>
   more: extendedPermissions,
   password: { ...optionalPassword, write: (out, stored = null) => optionalPassword.write(out, stored) },
 };
-const updateWithRoles = {
+const tokenUpdateWithRolesFields = {
   origin,
   name: tokenName,
   rights: permissionsUpdateCodec,
@@ -222,89 +226,92 @@ const outcome: Codec<CommandOf<'outcome'>> = codec(
 
 /**
  * Every command type, indexed by its type number. The numbers are stored in the logs of running clusters: add new types
- * only at the end. 0 is unused.
+ * only at the end. 0 is unused. The arguments of `defineType()` are the name, the deduplication, the fields, and the
+ * required cluster version.
  */
 const TYPES: readonly (CommandType | undefined)[] = [
   undefined,
-  type('open-session', 'safe', {}),
-  type('keep-alive', 'safe', { session }),
-  type('close-session', 'safe', { session }),
-  type('put', 'session', put),
-  type('delete', 'session', { origin, key: keyCodec }),
-  type('delete-range', 'session', {
+  defineType('open-session', 'safe', {}),
+  defineType('keep-alive', 'safe', { session }),
+  defineType('close-session', 'safe', { session }),
+  defineType('put', 'session', put),
+  defineType('delete', 'session', { origin, key: keyCodec }),
+  defineType('delete-range', 'session', {
     origin,
     from: boundedBytes('from', KEY_BYTES_MAX),
     to: boundedBytes('to', KEY_BYTES_MAX),
   }),
-  type('keyed', 'safe', { idempotencyKey, command: inner('keyed', 'asked') }),
-  type('open-session', 'safe', { principal }),
-  type('noted', 'inner', {
+  defineType('keyed', 'safe', { idempotencyKey, command: innerCommandExcept('keyed', 'asked') }),
+  defineType('open-session', 'safe', { principal }),
+  defineType('noted', 'inner', {
     principal,
-    reason: text('reason', REASON_BYTES_MAX),
-    command: inner('noted', 'keyed', 'asked'),
+    reason: boundedText('reason', REASON_BYTES_MAX),
+    command: innerCommandExcept('noted', 'keyed', 'asked'),
   }),
-  // The argument of `txn()` is the cluster version whose transaction features this form can encode.
-  type('txn', 'session', txn(0)),
-  type('lease-grant', 'session', { origin, ttlMs }),
-  type('lease-revoke', 'session', { origin, lease }),
-  type('lease-keep-alive', 'safe', { lease }),
-  type('expire-leases', 'safe', { leases: list('leases', EXPIRE_LEASES_MAX, lease) }),
-  type('compact', 'safe', { revision: uint('revision') }),
-  type('set-retention', 'session', {
+  // The argument of `txnCodec()` is the cluster version whose transaction features this form can encode.
+  defineType('txn', 'session', txnCodec(0)),
+  defineType('lease-grant', 'session', { origin, ttlMs }),
+  defineType('lease-revoke', 'session', { origin, lease }),
+  defineType('lease-keep-alive', 'safe', { lease }),
+  defineType('expire-leases', 'safe', { leases: list('leases', EXPIRE_LEASES_MAX, lease) }),
+  defineType('compact', 'safe', { revision: uint('revision') }),
+  defineType('set-retention', 'session', {
     origin,
     keepRevisions: uint('revisions to keep'),
     keepMs: uint('ms to keep'),
   }),
-  type('outcome', 'safe', outcome),
-  type('keyed-outcome', 'safe', { idempotencyKey }),
-  type('txn', 'session', txn(1), 1),
-  type('asked', 'inner', { token, command: commandInsideTokenWrapper() }, TOKENS_VERSION),
-  type(
+  defineType('outcome', 'safe', outcome),
+  defineType('keyed-outcome', 'safe', { idempotencyKey }),
+  defineType('txn', 'session', txnCodec(1), 1),
+  defineType('asked', 'inner', { token, command: commandInsideTokenWrapper() }, TOKENS_VERSION),
+  defineType(
     'token-create',
     'session',
     { origin, name: tokenName, token, rights: tokenPermissionsCodec },
     TOKENS_VERSION,
   ),
-  type('token-rotate', 'session', { origin, name: tokenName, token }, TOKENS_VERSION),
-  type('token-revoke', 'session', { origin, name: tokenName }, TOKENS_VERSION),
-  type('auth-enable', 'session', { origin, name: tokenName, token }, TOKENS_VERSION),
-  type('auth-disable', 'session', { origin }, TOKENS_VERSION),
-  type('txn', 'session', txn(RANGES_VERSION), RANGES_VERSION),
-  type('lease-grant', 'session', leaseGrantWithId, RANGES_VERSION),
-  type('txn', 'session', txn(MANY_RANGES_VERSION), MANY_RANGES_VERSION),
-  type(
+  defineType('token-rotate', 'session', { origin, name: tokenName, token }, TOKENS_VERSION),
+  defineType('token-revoke', 'session', { origin, name: tokenName }, TOKENS_VERSION),
+  defineType('auth-enable', 'session', { origin, name: tokenName, token }, TOKENS_VERSION),
+  defineType('auth-disable', 'session', { origin }, TOKENS_VERSION),
+  defineType('txn', 'session', txnCodec(RANGES_VERSION), RANGES_VERSION),
+  defineType('lease-grant', 'session', leaseGrantWithId, RANGES_VERSION),
+  defineType('txn', 'session', txnCodec(MANY_RANGES_VERSION), MANY_RANGES_VERSION),
+  defineType(
     'token-update',
     'session',
     { origin, name: tokenName, rights: permissionsUpdateCodec },
     TOKEN_IDENTITY_VERSION,
   ),
-  type(
+  defineType(
     'keep-journal',
     'session',
     { origin, journal: journalName, keepEntries: uint('entries to keep'), keepMs: uint('ms to keep') },
     JOURNALS_VERSION,
   ),
-  type('token-create', 'session', createWithRoles, ROLES_VERSION),
-  type('token-update', 'session', updateWithRoles, ROLES_VERSION),
-  type('token-password', 'session', { origin, name: tokenName, password }, ROLES_VERSION),
-  type(
+  defineType('token-create', 'session', tokenCreateWithRolesFields, ROLES_VERSION),
+  defineType('token-update', 'session', tokenUpdateWithRolesFields, ROLES_VERSION),
+  defineType('token-password', 'session', { origin, name: tokenName, password }, ROLES_VERSION),
+  // Here and in `role-grant`, `given` is true for a grant and false for a revocation.
+  defineType(
     'token-role',
     'session',
     { origin, name: tokenName, role: tokenName, given: bool('given') },
     ROLES_VERSION,
   ),
-  type('role-create', 'session', { origin, role: tokenName }, ROLES_VERSION),
-  type('role-delete', 'session', { origin, role: tokenName }, ROLES_VERSION),
-  type(
+  defineType('role-create', 'session', { origin, role: tokenName }, ROLES_VERSION),
+  defineType('role-delete', 'session', { origin, role: tokenName }, ROLES_VERSION),
+  defineType(
     'role-grant',
     'session',
     { origin, role: tokenName, grant: rangeGrant, given: bool('given') },
     ROLES_VERSION,
   ),
-  type('auth-resume', 'session', { origin }, ROLES_VERSION),
-  type('login-key', 'session', { origin, key: bin('login key', LOGIN_KEY_BYTES) }, ROLES_VERSION),
-  type('txn', 'session', txn(JOBS_VERSION), JOBS_VERSION),
-  type(
+  defineType('auth-resume', 'session', { origin }, ROLES_VERSION),
+  defineType('login-key', 'session', { origin, key: bin('login key', LOGIN_KEY_BYTES) }, ROLES_VERSION),
+  defineType('txn', 'session', txnCodec(JOBS_VERSION), JOBS_VERSION),
+  // Runs the timers of job queues.
+  defineType(
     'tend-queues',
     'safe',
     {
@@ -322,19 +329,35 @@ const TYPES: readonly (CommandType | undefined)[] = [
     },
     JOBS_VERSION,
   ),
-  type('compact-programs', 'safe', { revision: uint('revision') }, SYSTEM_HISTORY_VERSION),
-  type('token-create', 'session', { ...createWithRoles, quota: quotaUpdateCodec }, QUOTAS_VERSION),
-  type('token-update', 'session', { ...updateWithRoles, quota: quotaUpdateCodec }, QUOTAS_VERSION),
-  type(
+  // Compacts the history of the system keyspace, the keys below `kvd/`.
+  defineType('compact-programs', 'safe', { revision: uint('revision') }, SYSTEM_HISTORY_VERSION),
+  defineType(
+    'token-create',
+    'session',
+    { ...tokenCreateWithRolesFields, quota: quotaUpdateCodec },
+    QUOTAS_VERSION,
+  ),
+  defineType(
+    'token-update',
+    'session',
+    { ...tokenUpdateWithRolesFields, quota: quotaUpdateCodec },
+    QUOTAS_VERSION,
+  ),
+  defineType(
     'token-limit',
     'session',
     { origin, name: tokenName, limits: limitsUpdate, quota: quotaUpdateCodec },
     QUOTAS_VERSION,
   ),
-  type(
+  defineType(
     'guarded',
     'session',
-    { origin, historyFrom: uint('revision'), authRevision: uint('auth revision'), command: guardable() },
+    {
+      origin,
+      historyFrom: uint('revision'),
+      authRevision: uint('auth revision'),
+      command: guardableCommandCodec(),
+    },
     GUARDS_VERSION,
   ),
 ];
@@ -438,10 +461,10 @@ export function checkLength(length: number): void {
 export function readType(reader: MsgpackReader): CommandType {
   const length = reader.readArrayHeader(ARRAY_LENGTH_MAX, 'command');
   const number = reader.readUint('command type');
-  const found = TYPES[number];
-  if (found === undefined || 1 + found.fields.width !== length)
+  const commandType = TYPES[number];
+  if (commandType === undefined || 1 + commandType.fields.width !== length)
     return reader.refuse(`no command has type ${number} and ${length} fields`);
-  return found;
+  return commandType;
 }
 
 /** The type with this number; undefined: there is none. */
@@ -493,25 +516,25 @@ function payloadBytes(command: Command): number {
   }
 }
 
-function txn(clusterVersion: number): Codec<TxnCommand> {
-  const parts = txnFields(clusterVersion);
+function txnCodec(clusterVersion: number): Codec<TxnCommand> {
+  const partsCodec = txnFields(clusterVersion);
   return codec(
     (out, command) => {
       checkTxn(command, clusterVersion);
       writeOrigin(out, command.origin);
-      parts.write(out, command);
+      partsCodec.write(out, command);
     },
-    (reader) => ({ type: 'txn', origin: readOrigin(reader), ...parts.read(reader) }),
+    (reader) => ({ type: 'txn', origin: readOrigin(reader), ...partsCodec.read(reader) }),
     // The origin takes three values.
-    3 + parts.width,
+    3 + partsCodec.width,
   );
 }
 
-function text(what: string, bytesMax: number): Codec<string> {
+function boundedText(what: string, bytesMax: number): Codec<string> {
   return codec(
-    (out, each) => {
-      checkText(what, each, bytesMax);
-      out.str(each, bytesMax);
+    (out, text) => {
+      checkText(what, text, bytesMax);
+      out.str(text, bytesMax);
     },
     (reader) => reader.readStr(what, bytesMax),
   );
@@ -520,7 +543,7 @@ function text(what: string, bytesMax: number): Codec<string> {
 /**
  * A command nested in another. The types in `forbiddenTypes` are not allowed inside, which bounds the nesting depth.
  */
-function inner(...forbiddenTypes: readonly Command['type'][]): Codec<Uint8Array> {
+function innerCommandExcept(...forbiddenTypes: readonly Command['type'][]): Codec<Uint8Array> {
   return codec(
     (out, bytes) => {
       checkSize('request', bytes, REQUEST_BYTES_MAX - WRAPPER_BYTES_MAX);
@@ -539,7 +562,7 @@ function inner(...forbiddenTypes: readonly Command['type'][]): Codec<Uint8Array>
  * The command inside a guarded command, as a nested array. It must not require a higher cluster version than the guard
  * does.
  */
-function guardable(): Codec<GuardableCommand> {
+function guardableCommandCodec(): Codec<GuardableCommand> {
   const check = ({ name, clusterVersion }: CommandType): void => {
     if (clusterVersion > GUARDS_VERSION || !GUARDABLE_TYPES.some((each) => each === name))
       throw new KvdError('KVD_BAD_REQUEST', `a ${name} command cannot be guarded`);
@@ -551,19 +574,19 @@ function guardable(): Codec<GuardableCommand> {
       writeCommand(out, number, command);
     },
     (reader) => {
-      const found = readType(reader);
-      check(found);
-      return found.fields.read(reader) as GuardableCommand;
+      const commandType = readType(reader);
+      check(commandType);
+      return commandType.fields.read(reader) as GuardableCommand;
     },
   );
 }
 
 /**
- * The command inside an `asked` command. Encoding skips the size check of `inner()`, because a replica wraps commands
- * that a client has already sent, up to nearly the full request size.
+ * The command inside an `asked` command. Encoding skips the size check of `innerCommandExcept()`, because a replica
+ * wraps commands that a client has already sent, up to nearly the full request size.
  */
 function commandInsideTokenWrapper(): Codec<Uint8Array> {
-  return { ...inner('asked'), write: (out, bytes) => out.bin(bytes) };
+  return { ...innerCommandExcept('asked'), write: (out, bytes) => out.bin(bytes) };
 }
 
 /** Reads the bytes of a command inside another, and checks only its type. */

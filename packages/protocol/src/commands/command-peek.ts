@@ -39,6 +39,7 @@ export function peekCommand(bytes: Uint8Array): CommandPeek {
   const reader = new MsgpackReader(bytes, 'request');
   const { name, deduplication } = readType(reader);
   if (name === 'asked') return peekCommand(readInnerOf(name, reader));
+  // The only other type with 'inner' deduplication is `noted`.
   if (deduplication === 'inner') return { ...peekCommand(readInnerOf(name, reader)), type: name };
   if (deduplication === 'session')
     return { type: name, session: reader.readUint('session'), sequence: reader.readUint('sequence') };
@@ -65,18 +66,19 @@ export function isRetrySafe(bytes: Uint8Array): boolean {
 
 /** The cluster version that a command requires (cluster-version.ts); 0 for bytes that are not a command. */
 export function clusterVersionOfCommand(bytes: Uint8Array): number {
-  const plain = plainTypeOf(bytes);
-  return plain === undefined ? nestedClusterVersion(bytes) : plain.clusterVersion;
+  const unwrappedType = typeUnlessWrapper(bytes);
+  return unwrappedType === undefined ? nestedClusterVersion(bytes) : unwrappedType.clusterVersion;
 }
 
 /**
  * Determines the type from the first two bytes. Returns undefined for commands that wrap another, which need further
  * decoding.
  */
-function plainTypeOf(bytes: Uint8Array): CommandType | undefined {
+function typeUnlessWrapper(bytes: Uint8Array): CommandType | undefined {
   const type = typeOfNumber(bytes[1] ?? 0);
-  const isPlain = type !== undefined && type.name !== 'keyed' && type.deduplication !== 'inner';
-  return isPlain && bytes[0] === (FIXARRAY | (1 + type.fields.width)) ? type : undefined;
+  const isUnwrapped = type !== undefined && type.name !== 'keyed' && type.deduplication !== 'inner';
+  // Byte 0 must be the header of an array with the type number and this type's fields (`width` of them).
+  return isUnwrapped && bytes[0] === (FIXARRAY | (1 + type.fields.width)) ? type : undefined;
 }
 
 /** The highest cluster version that the command or any nested command requires; 0 for bytes that are not a command. */

@@ -27,7 +27,7 @@ import {
 import type { CommandResult, OperationOutcome, Revision } from './commands.js';
 
 /** The estimated size of the result of one transaction operation, without the keys and values in it. */
-const PART_BYTES = 48;
+const OPERATION_RESULT_OVERHEAD_BYTES = 48;
 
 const CODE_NUMBERS = new Map(ERROR_CODES.map((code, number) => [code, number]));
 
@@ -47,7 +47,7 @@ export const messageText = message('message', MESSAGE_TEXT_BYTES_MAX);
  * be. `answered`: the client has received the result, which has since been discarded. `forgotten`: the session is gone,
  * so the outcome is unknown. '' marks an unused wire number.
  */
-const status = stringEnum<OperationOutcome['status']>('outcome', [
+const statusCodec = stringEnum<OperationOutcome['status']>('outcome', [
   '',
   'applied',
   'never',
@@ -58,15 +58,15 @@ const status = stringEnum<OperationOutcome['status']>('outcome', [
 /** Two MessagePack values: the status, then the write's result if the status is `applied`, or else nil. */
 const outcome: Codec<OperationOutcome> = codec(
   (out, value) => {
-    status.write(out, value.status);
+    statusCodec.write(out, value.status);
     if (value.status === 'applied') plainResult.write(out, value.result);
     else out.nil();
   },
   (reader) => {
-    const found = status.read(reader);
-    if (found === 'applied') return { status: found, result: plainResult.read(reader) };
-    if (!reader.readNil()) reader.refuse(`an outcome of '${found}' has no result`);
-    return { status: found };
+    const status = statusCodec.read(reader);
+    if (status === 'applied') return { status, result: plainResult.read(reader) };
+    if (!reader.readNil()) reader.refuse(`an outcome of '${status}' has no result`);
+    return { status };
   },
   2,
 );
@@ -123,13 +123,13 @@ export function resultBytesHint(result: CommandResult): number {
     return resultBytesHint(result.outcome.result);
   if (result.type !== 'txn') return 0;
   let bytes = 0;
-  for (const part of result.results) bytes += operationResultBytesHint(part);
+  for (const operationResult of result.results) bytes += operationResultBytesHint(operationResult);
   return bytes;
 }
 
 /** About how many bytes the result of one operation takes. */
-export function operationResultBytesHint(part: TxnOperationResult): number {
-  return PART_BYTES + resultPayloadBytes(part);
+export function operationResultBytesHint(operationResult: TxnOperationResult): number {
+  return OPERATION_RESULT_OVERHEAD_BYTES + resultPayloadBytes(operationResult);
 }
 
 /** The revision that a command created; 0 if it changed nothing, or if its result does not report one. */

@@ -30,7 +30,7 @@ import type { Compare, Comparison, RangeCompare, TxnCommand } from './commands.j
 import { MANY_RANGES_VERSION, RANGES_VERSION } from '../cluster-version.js';
 
 /** The estimated encoded size of a condition or operation, without its keys and values. */
-const PART_BYTES = 48;
+const ITEM_OVERHEAD_BYTES = 48;
 
 /**
  * A transaction as data. If all `compares` and `ranges` hold, `success` is applied; otherwise `failure`.
@@ -39,7 +39,7 @@ const PART_BYTES = 48;
  */
 export type TxnParts = Pick<TxnCommand, 'compares' | 'ranges' | 'success' | 'failure'>;
 
-// In these enums, a word's index is its number on the wire, and '' marks an unused number.
+// In these enums, a string's index is its number on the wire, and '' marks an unused number.
 const target = stringEnum<Compare['target']>('target of a compare', [
   '',
   'exists',
@@ -68,14 +68,14 @@ const compare: Codec<Compare> = codec(writeCompare, readCompare);
 
 /** [from, to, target, comparison, operand]. The operand is bin for 'value', and else a number. */
 const rangeCompare: Codec<RangeCompare> = codec(
-  (out, each) => {
+  (out, condition) => {
     out.array(5);
-    out.bin(each.from);
-    out.bin(each.to);
-    rangeTarget.write(out, each.target);
-    comparison.write(out, each.comparison);
-    if (each.target === 'value') out.bin(each.value);
-    else out.uint(each.number);
+    out.bin(condition.from);
+    out.bin(condition.to);
+    rangeTarget.write(out, condition.target);
+    comparison.write(out, condition.comparison);
+    if (condition.target === 'value') out.bin(condition.value);
+    else out.uint(condition.number);
   },
   (reader) => {
     reader.expectArray(5, 'compare of a range');
@@ -83,10 +83,11 @@ const rangeCompare: Codec<RangeCompare> = codec(
       from: reader.readBin('from', KEY_BYTES_MAX),
       to: reader.readBin('to', RANGE_END_BYTES_MAX),
     };
-    const found = rangeTarget.read(reader);
-    const compared = { ...range, comparison: comparison.read(reader) };
-    if (found === 'value') return { ...compared, target: found, value: valueCodec.read(reader) };
-    return { ...compared, target: found, number: reader.readUint(found) };
+    const decodedTarget = rangeTarget.read(reader);
+    const rangeAndOperator = { ...range, comparison: comparison.read(reader) };
+    if (decodedTarget === 'value')
+      return { ...rangeAndOperator, target: decodedTarget, value: valueCodec.read(reader) };
+    return { ...rangeAndOperator, target: decodedTarget, number: reader.readUint(decodedTarget) };
   },
 );
 
@@ -98,6 +99,7 @@ interface RangeLimits {
   readonly compares: number;
 }
 
+/** The limits in clusters older than MANY_RANGES_VERSION, and those from that version on. */
 const FEW_RANGES: RangeLimits = { deletions: FEW_TXN_RANGES_MAX, compares: FEW_TXN_RANGE_COMPARES_MAX };
 const MANY_RANGES: RangeLimits = { deletions: TXN_RANGES_MAX, compares: TXN_RANGE_COMPARES_MAX };
 
@@ -115,9 +117,10 @@ export function txnFields(clusterVersion: number): Codec<TxnParts> {
   const branch: Codec<readonly TxnOperation[]> = codec(
     (out, each) => operations.write(out, each),
     (reader) => {
-      const found = operations.read(reader);
-      checkDisjoint(found, limits.deletions);
-      return found;
+      const decoded = operations.read(reader);
+      // Rejects a branch that writes a key twice, or has too many range deletions.
+      checkDisjoint(decoded, limits.deletions);
+      return decoded;
     },
   );
   const rangeCompares = list('compares of ranges', limits.compares, rangeCompare);
@@ -137,12 +140,14 @@ export function txnFields(clusterVersion: number): Codec<TxnParts> {
 export function txnBytesHint({ compares, ranges = [], success, failure }: TxnParts): number {
   let bytes = 0;
   for (const { from, to, ...rest } of ranges)
-    bytes += PART_BYTES + from.length + to.length + (rest.target === 'value' ? rest.value.length : 0);
+    bytes +=
+      ITEM_OVERHEAD_BYTES + from.length + to.length + (rest.target === 'value' ? rest.value.length : 0);
   for (const compare of compares) {
-    bytes += PART_BYTES + compare.key.length + (compare.target === 'value' ? compare.value.length : 0);
+    bytes +=
+      ITEM_OVERHEAD_BYTES + compare.key.length + (compare.target === 'value' ? compare.value.length : 0);
   }
   for (const branch of [success, failure])
-    for (const operation of branch) bytes += PART_BYTES + payloadBytes(operation);
+    for (const operation of branch) bytes += ITEM_OVERHEAD_BYTES + payloadBytes(operation);
   return bytes;
 }
 
@@ -189,27 +194,27 @@ export function clusterVersionOfTxn({ ranges = [], success, failure }: TxnParts)
   return clusterVersion;
 }
 
-function writeCompare(out: MsgpackWriter, each: Compare): void {
+function writeCompare(out: MsgpackWriter, condition: Compare): void {
   out.array(4);
-  out.bin(each.key);
-  target.write(out, each.target);
-  comparison.write(out, each.target === 'exists' ? '=' : each.comparison);
-  if (each.target === 'exists') out.bool(each.exists);
-  else if (each.target === 'value') out.bin(each.value);
-  else out.uint(each.number);
+  out.bin(condition.key);
+  target.write(out, condition.target);
+  comparison.write(out, condition.target === 'exists' ? '=' : condition.comparison);
+  if (condition.target === 'exists') out.bool(condition.exists);
+  else if (condition.target === 'value') out.bin(condition.value);
+  else out.uint(condition.number);
 }
 
 function readCompare(reader: MsgpackReader): Compare {
   reader.expectArray(4, 'compare');
-  const found = { key: readKey(reader), target: target.read(reader), comparison: comparison.read(reader) };
-  switch (found.target) {
+  const head = { key: readKey(reader), target: target.read(reader), comparison: comparison.read(reader) };
+  switch (head.target) {
     case 'exists':
-      if (found.comparison !== '=') reader.refuse('whether a key exists can only be compared with =');
-      return { key: found.key, target: found.target, exists: reader.readBool('exists') };
+      if (head.comparison !== '=') reader.refuse('whether a key exists can only be compared with =');
+      return { key: head.key, target: head.target, exists: reader.readBool('exists') };
     case 'value':
-      return { ...found, target: found.target, value: valueCodec.read(reader) };
+      return { ...head, target: head.target, value: valueCodec.read(reader) };
     default:
-      return { ...found, target: found.target, number: reader.readUint(found.target) };
+      return { ...head, target: head.target, number: reader.readUint(head.target) };
   }
 }
 

@@ -66,38 +66,41 @@ function nextDayInYear(fields: CronFields, year: number, from: number): number {
     const start = firstDayOf(year, month);
     const end = firstDayOf(year, month + 1);
     if (end <= from) continue;
-    const length = end - start;
-    const dates = datesOfMonth(fields, start, length);
+    const daysInMonth = end - start;
+    const dateMask = datesOfMonth(fields, start, daysInMonth);
     for (let day = Math.max(start, from); day < end; day++) {
       const date = day - start + 1;
       // Which Monday (or other weekday) of the month this is: bit 0 for the first, bit 1 for the second and so on, plus
       // LAST_OCCURRENCE for the last. `daysOfWeek` has a mask of the same form for each weekday.
-      const occurrence = (1 << Math.floor((date - 1) / 7)) | (date + 7 > length ? LAST_OCCURRENCE : 0);
-      const isDate = (dates & (1 << (date - 1))) !== 0;
-      const isWeekday = ((fields.daysOfWeek[weekdayOf(day)] ?? 0) & occurrence) !== 0;
-      if (fields.needsBothDays ? isDate && isWeekday : isDate || isWeekday) return day;
+      const occurrence = (1 << Math.floor((date - 1) / 7)) | (date + 7 > daysInMonth ? LAST_OCCURRENCE : 0);
+      const matchesDayOfMonth = (dateMask & (1 << (date - 1))) !== 0;
+      const matchesDayOfWeek = ((fields.daysOfWeek[weekdayOf(day)] ?? 0) & occurrence) !== 0;
+      if (
+        fields.needsBothDays ? matchesDayOfMonth && matchesDayOfWeek : matchesDayOfMonth || matchesDayOfWeek
+      )
+        return day;
     }
   }
   return Infinity;
 }
 
 /**
- * The dates that the day-of-month field selects in the month that begins on day `start` and has `length` days, as a
- * mask in which bit 0 is the 1st.
+ * The dates that the day-of-month field selects in the month that begins on day `start` and has `daysInMonth` days,
+ * as a mask in which bit 0 is the 1st.
  */
-function datesOfMonth(fields: CronFields, start: number, length: number): number {
+function datesOfMonth(fields: CronFields, start: number, daysInMonth: number): number {
   // Cron's `W`: the nearest date from Monday to Friday that is in the same month.
   const nearestWeekday = (date: number): number => {
     const weekday = weekdayOf(start + date - 1);
     if (weekday === SATURDAY) return date === 1 ? 3 : date - 1;
-    if (weekday === SUNDAY) return date === length ? date - 2 : date + 1;
+    if (weekday === SUNDAY) return date === daysInMonth ? date - 2 : date + 1;
     return date;
   };
   let mask = 0;
   for (const date of fields.daysOfMonth) mask |= 1 << (date - 1);
-  for (const date of fields.nearestWeekdays) if (date <= length) mask |= 1 << (nearestWeekday(date) - 1);
-  if (fields.hasLastDay) mask |= 1 << (length - 1);
-  if (fields.hasLastWeekday) mask |= 1 << (nearestWeekday(length) - 1);
+  for (const date of fields.nearestWeekdays) if (date <= daysInMonth) mask |= 1 << (nearestWeekday(date) - 1);
+  if (fields.hasLastDay) mask |= 1 << (daysInMonth - 1);
+  if (fields.hasLastWeekday) mask |= 1 << (nearestWeekday(daysInMonth) - 1);
   return mask;
 }
 

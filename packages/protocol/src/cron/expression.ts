@@ -98,8 +98,8 @@ export function quoted(text: string): string {
 }
 
 function parseFields(text: string): CronFields {
-  const written = splitFields(text);
-  const { second, minute, hour, day, month, dayOfWeek, year } = written;
+  const fieldTexts = splitFields(text);
+  const { second, minute, hour, day, month, dayOfWeek, year } = fieldTexts;
   const pattern = readPattern({ second, minute, hour, day, month, dayOfWeek });
   // Vixie cron looks only at the first character, so `*/2` counts as a star and `1-31` does not.
   const hasStar = (field: string): boolean => /^[*?]/.test(field);
@@ -114,6 +114,7 @@ function parseFields(text: string): CronFields {
     months: indexesOf(pattern.month),
     daysOfWeek: pattern.dayOfWeek,
     years: readYears(year),
+    // Croner sets `useAndLogic` if the day-of-week field begins with `+`.
     needsBothDays: hasStar(day) || hasStar(dayOfWeek) || pattern.useAndLogic,
     isFixedTime: ![second, minute, hour].some(hasStar),
   };
@@ -130,8 +131,8 @@ function splitFields(text: string): Readonly<Record<Field, string>> {
       `expected 5 fields (minute, hour, day of month, month, day of week), as in '0 7 * * 1-5', but found ${parts.length}`,
     );
   // Five fields have no seconds. A sixth field adds seconds at the front, and a seventh the year at the end.
-  const all = parts.length === 5 ? ['0', ...parts] : parts;
-  const [second = '', minute = '', hour = '', day = '', month = '', dayOfWeek = '', year = '*'] = all;
+  const withSeconds = parts.length === 5 ? ['0', ...parts] : parts;
+  const [second = '', minute = '', hour = '', day = '', month = '', dayOfWeek = '', year = '*'] = withSeconds;
   // `$` is Vixie's spelling of the last day.
   return { second, minute, hour, day: day === '$' ? 'L' : day, month, dayOfWeek, year };
 }
@@ -141,19 +142,22 @@ function itemsOf(field: Field, text: string): readonly string[] {
   const items = [...new Set(text.split(','))];
   if (items.length > CRON_FIELD_ITEMS_MAX)
     throw fieldError(field, text, `it has ${items.length} items; the limit is ${CRON_FIELD_ITEMS_MAX}`);
-  if (items.some((item) => item.length > ITEM_LENGTH_MAX)) throw fieldError(field, text, expected(field));
+  if (items.some((item) => item.length > ITEM_LENGTH_MAX))
+    throw fieldError(field, text, expectedSyntax(field));
   return items.map((item) => item.replace(/^(\+?\w+)\//, `$1-${FIELDS[field].last}/`));
 }
 
 /** Parses all fields but the year with Croner. An error names the field as the user wrote it. */
-function readPattern(written: Readonly<Record<Exclude<Field, 'year'>, string>>): CronPattern {
-  const lists = Object.entries(written).map(([field, text]) => itemsOf(field as Field, text).join());
+function readPattern(fieldTexts: Readonly<Record<Exclude<Field, 'year'>, string>>): CronPattern {
+  const normalizedFields = Object.entries(fieldTexts).map(([field, text]) =>
+    itemsOf(field as Field, text).join(),
+  );
   try {
-    return new CronPattern(lists.join(' '));
+    return new CronPattern(normalizedFields.join(' '));
   } catch (error) {
-    const { field, message } = error as Error & { readonly field?: keyof typeof written };
+    const { field, message } = error as Error & { readonly field?: keyof typeof fieldTexts };
     if (field === undefined) throw error;
-    throw fieldError(field, written[field], causeOf(field, message));
+    throw fieldError(field, fieldTexts[field], causeOf(field, message));
   }
 }
 
@@ -166,7 +170,7 @@ function causeOf(field: Field, message: string): string {
   if (/nth weekday/.test(message)) return '# must be followed by 1 to 5, or by L';
   if (/L and LW/.test(message)) return 'L and LW cannot be part of a range or a step';
   if (/W is not allowed/.test(message)) return 'W must follow a single day';
-  return expected(field);
+  return expectedSyntax(field);
 }
 
 /** Parses the year field without Croner, which would spend 10,000 steps on each of its items. */
@@ -176,20 +180,20 @@ function readYears(text: string): Uint8Array | null {
   for (const item of itemsOf('year', text)) {
     // `*`, `?`, YEAR or FIRST-LAST, with an optional /STEP. The groups are first, last and step.
     const match = /^(?:[*?]|(\d+)(?:-(\d+))?)(?:\/(\d+))?$/.exec(item);
-    if (match === null) throw fieldError('year', text, expected('year'));
+    if (match === null) throw fieldError('year', text, expectedSyntax('year'));
     const step = Number(match[3] ?? 1);
     // A star with a step selects the multiples of the step.
     const first = Number(match[1] ?? step);
     const last = Number(match[2] ?? match[1] ?? YEAR_MAX);
     if (step < 1 || first < 1 || first > last || last > YEAR_MAX)
-      throw fieldError('year', text, expected('year'));
+      throw fieldError('year', text, expectedSyntax('year'));
     if (step === 1) years.fill(1, first, last + 1);
     else for (let year = first; year <= last; year += step) years[year] = 1;
   }
   return years;
 }
 
-function expected(field: Field): string {
+function expectedSyntax(field: Field): string {
   return `expected *, or values from ${FIELDS[field].values} in a list (a,b), a range (a-b) or steps (*/n, a-b/n)`;
 }
 

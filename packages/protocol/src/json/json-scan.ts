@@ -91,12 +91,12 @@ export function jsonMembers(text: string): Map<string, string> {
   if (text[skipWhitespace(text, 0)] !== '{') return members;
   let name = '';
   // Where the current member's value begins, if it is an array or an object.
-  let opened = 0;
+  let valueStart = 0;
   const isValid = scan(text, (token, start, end, depth) => {
     if (depth !== 1) return;
     if (token === 'name') name = JSON.parse(text.slice(start, end)) as string;
-    else if (token === 'open') opened = start;
-    else members.set(name, text.slice(token === 'close' ? opened : start, end));
+    else if (token === 'open') valueStart = start;
+    else members.set(name, text.slice(token === 'close' ? valueStart : start, end));
   });
   return isValid ? members : new Map();
 }
@@ -163,17 +163,17 @@ type Container =
 /** What `JSON.stringify(JSON.parse(text))` returns, at any depth. Null if the text is not JSON. */
 export function canonicalJson(text: string): string | null {
   const root: Container = { type: 'array', items: '' };
-  const open: Container[] = [root];
+  const openContainers: Container[] = [root];
   const add = (json: string): void => {
-    const parent = open.at(-1) as Container;
+    const parent = openContainers.at(-1) as Container;
     if (parent.type === 'object') parent.members[parent.name] = json;
     else parent.items += parent.items === '' ? json : `,${json}`;
   };
   const isValid = scan(text, (token, start, end) => {
-    const current = open.at(-1) as Container;
+    const current = openContainers.at(-1) as Container;
     switch (token) {
       case 'open':
-        open.push(text[start] === '[' ? { type: 'array', items: '' } : emptyObject());
+        openContainers.push(text[start] === '[' ? { type: 'array', items: '' } : emptyObject());
         return;
       case 'name':
         if (current.type === 'object') current.name = JSON.parse(text.slice(start, end)) as string;
@@ -181,7 +181,7 @@ export function canonicalJson(text: string): string | null {
       case 'scalar':
         return add(JSON.stringify(JSON.parse(text.slice(start, end))));
       case 'close':
-        open.pop();
+        openContainers.pop();
         add(
           current.type === 'array' ? `[${current.items}]` : joinJsonMembers(Object.entries(current.members)),
         );

@@ -52,10 +52,10 @@ export function noteJson(note: RevisionNote): JsonFields {
   };
 }
 
-/** `withKeys`: with the lease's keys. */
+/** A lease with its TTL and remaining time. Its keys are listed only if `withKeys` is true. */
 export function leaseJson({ lease, ttlMs, remainingMs, keys }: Lease, withKeys: boolean): JsonFields {
-  const named = withKeys ? { keys: keys.map((key) => bytesField('key', key)) } : {};
-  return { lease: String(lease), ttlMs, remainingMs, ...named };
+  const keysField = withKeys ? { keys: keys.map((key) => bytesField('key', key)) } : {};
+  return { lease: String(lease), ttlMs, remainingMs, ...keysField };
 }
 
 /** The result of a command that succeeded. The HTTP API and kvctl each format errors themselves. */
@@ -71,6 +71,7 @@ export function resultJson(result: Exclude<CommandResult, { type: 'error' }>): J
     }
     case 'lease':
       return { lease: String(result.lease), ttlMs: result.ttlMs };
+    // The result of a guarded command (one with preconditions) that created no revision.
     case 'applied':
       return { revision: result.revision, ...(result.lease !== 0 && { lease: String(result.lease) }) };
     case 'outcome':

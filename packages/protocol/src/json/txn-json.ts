@@ -153,13 +153,13 @@ function readComparison(fields: JsonObject): Comparison {
 /** Reads an object whose only field names the operation, such as `{ "put": { "key": "a", "value": "1" } }`. */
 function readOperation(json: unknown, path: string): TxnOperation {
   const outer = new JsonObject(json, path);
-  const named = [...OPERATION_READERS].filter(([name]) => outer.has(name));
-  const names = named.map(([name]) => name);
+  const matchingReaders = [...OPERATION_READERS].filter(([name]) => outer.has(name));
+  const names = matchingReaders.map(([name]) => name);
   if (names.length > 1) rejectField(path, `must be a single operation, not ${names.join(' and ')}`);
-  const [found] = named;
-  if (found === undefined)
+  const [reader] = matchingReaders;
+  if (reader === undefined)
     return rejectField(path, `must be one of ${[...OPERATION_READERS.keys()].join(', ')}`);
-  const [name, read] = found;
+  const [name, read] = reader;
   const fields = new JsonObject(outer.take(name), outer.pathOf(name));
   outer.end(name);
   return read(fields);

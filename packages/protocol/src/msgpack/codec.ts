@@ -34,8 +34,8 @@ type FieldsOf<U extends Tagged, Type> = Omit<Extract<U, { readonly type: Type }>
 
 /**
  * The definition of a tagged union. Each `type` maps to [its number on the wire, its fields]. The number never changes.
- * The fields are a table or a handwritten codec; the latter is twice as fast, so puts and gets use one. Further items
- * of the tuple are ignored here.
+ * The fields are a table or a handwritten codec; the latter is twice as fast, so puts and gets use one. A definition
+ * may append its own data to the tuple, as requests.ts does with permissions; the codec ignores it.
  */
 export type Variants<U extends Tagged> = {
   readonly [Type in U['type']]: readonly [
@@ -124,11 +124,11 @@ export function message(what: string, bytesMax: number): Codec<string> {
   );
 }
 
-/** A string enum, encoded as its index in `words`. '' marks an unused index. */
-export function stringEnum<W extends string>(what: string, words: readonly (W | '')[]): Codec<W> {
+/** A string enum, encoded as its index in `enumValues`. '' marks an unused index. */
+export function stringEnum<W extends string>(what: string, enumValues: readonly (W | '')[]): Codec<W> {
   return codec(
-    (out, value) => out.uint(words.indexOf(value)),
-    (reader) => (words[reader.readUint(what)] || reader.refuse(`no such ${what}`)) as W,
+    (out, value) => out.uint(enumValues.indexOf(value)),
+    (reader) => (enumValues[reader.readUint(what)] || reader.refuse(`no such ${what}`)) as W,
   );
 }
 
@@ -223,17 +223,17 @@ export class Union<U extends Tagged> implements Codec<U> {
   private readonly typeName: string;
 
   /**
-   * `what` names the union in error messages. `headers` is the number of extra values between the type number and the
-   * fields. A caller that has such values uses begin() and readHead(), and writes and reads them itself.
+   * `what` names the union in error messages. `extraValueCount` is the number of values between the type number and
+   * the fields. A caller that has such values uses begin() and readHead(), and writes and reads them itself.
    */
   constructor(
     private readonly what: string,
     variants: Variants<U>,
-    headers = 0,
+    extraValueCount = 0,
   ) {
     for (const [type, [number, table]] of Object.entries(variants) as [U['type'], [number, object]][]) {
       const fieldsCodec = typed<U>(type, table);
-      const variant = { number, length: 1 + headers + fieldsCodec.width, fields: fieldsCodec };
+      const variant = { number, length: 1 + extraValueCount + fieldsCodec.width, fields: fieldsCodec };
       this.byType.set(type, variant);
       this.byNumber[number] = variant;
     }
@@ -250,8 +250,8 @@ export class Union<U extends Tagged> implements Codec<U> {
   }
 
   /**
-   * Writes the beginning of an array: its length and the type's number. Headers and fields are to follow.
-   * Returns the codec for the fields.
+   * Writes the beginning of an array: its length and the type's number. The caller then writes any extra values, and
+   * the fields. Returns the codec for the fields.
    */
   begin(out: MsgpackWriter, value: U): Codec<U> {
     const variant = this.byType.get(value.type);

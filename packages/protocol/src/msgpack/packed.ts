@@ -30,23 +30,24 @@ const encoder = new Encoder();
  * items. Encoding truncates text to `textBytesMax`, and lists to ITEMS_MAX. `what` names the value in errors.
  */
 export function packed<T extends object>(what: string, textBytesMax: number, pattern: T): Codec<T> {
+  // The fields are written directly into the enclosing array, so each is one MessagePack value there.
   const width = Object.keys(pattern).length;
   const limits = { maxStrLength: textBytesMax, maxBinLength: ID_BYTES, maxArrayLength: ITEMS_MAX };
-  const rawLimits = { ...limits, rawStrings: true, maxBinLength: ID_BYTES + textBytesMax };
-  const isDecodedTwice = hasText(pattern);
+  const bytesOptions = { ...limits, rawStrings: true, maxBinLength: ID_BYTES + textBytesMax };
+  const mustCheckUtf8 = hasText(pattern);
   return codec(
     (out, value) => {
-      for (const field of toPlain(value, pattern, textBytesMax) as unknown[])
+      for (const field of toWireForm(value, pattern, textBytesMax) as unknown[])
         out.raw(encoder.encodeSharedRef(field));
     },
     (reader) => {
       // Drop the bytes that cannot belong to a valid value before the library parses them.
       const bytes = reader.takeValues(width, what).subarray(0, ITEMS_MAX * (textBytesMax + ITEM_BYTES));
       try {
-        const plain = [...decodeMulti(bytes, limits)];
-        // Decode again with strings left as bytes, so that fromPlain() can check that they are valid UTF-8.
-        const raw = isDecodedTwice ? [...decodeMulti(bytes, rawLimits)] : plain;
-        return fromPlain(plain, raw, pattern) as T;
+        const decoded = [...decodeMulti(bytes, limits)];
+        // Decode again with strings left as bytes, so that fromWireForm() can check that they are valid UTF-8.
+        const decodedAsBytes = mustCheckUtf8 ? [...decodeMulti(bytes, bytesOptions)] : decoded;
+        return fromWireForm(decoded, decodedAsBytes, pattern) as T;
       } catch {
         return reader.refuse(`${what}: a field has another type, or is too long`);
       }
@@ -73,12 +74,12 @@ function hasText(pattern: unknown): boolean {
 }
 
 /** Converts objects to arrays, and identifiers to bytes. */
-function toPlain(value: unknown, pattern: unknown, textBytesMax: number): unknown {
+function toWireForm(value: unknown, pattern: unknown, textBytesMax: number): unknown {
   if (Array.isArray(pattern))
-    return (value as unknown[]).slice(0, ITEMS_MAX).map((item) => toPlain(item, pattern[0], textBytesMax));
+    return (value as unknown[]).slice(0, ITEMS_MAX).map((item) => toWireForm(item, pattern[0], textBytesMax));
   if (pattern instanceof Object)
     return Object.keys(pattern).map((name) =>
-      toPlain(Reflect.get(value as object, name), Reflect.get(pattern, name), textBytesMax),
+      toWireForm(Reflect.get(value as object, name), Reflect.get(pattern, name), textBytesMax),
     );
   if (typeof value !== 'string') return value;
   // The only string patterns other than '' are ID and ID_OR_NONE.
@@ -88,27 +89,29 @@ function toPlain(value: unknown, pattern: unknown, textBytesMax: number): unknow
 }
 
 /**
- * The inverse of toPlain(). `raw` is the same value as `plain` with its strings as bytes. It is needed because the
- * library silently decodes invalid UTF-8 as some other text.
- * @throws Error if `plain` does not match the pattern
+ * The inverse of toWireForm(). `decodedAsBytes` is the same value as `decoded`, with its strings as bytes. It is needed
+ * because the library silently decodes invalid UTF-8 as some other text.
+ * @throws Error if `decoded` does not match the pattern
  */
-function fromPlain(plain: unknown, raw: unknown, pattern: unknown): unknown {
-  if (plain instanceof Uint8Array) {
-    if (pattern === ID_OR_NONE && plain.length === 0) return '';
-    if ((pattern === ID || pattern === ID_OR_NONE) && plain.length === ID_BYTES)
-      return Buffer.from(plain).toString('hex');
-  } else if (Array.isArray(plain) && Array.isArray(raw) && pattern instanceof Object) {
-    if (Array.isArray(pattern)) return plain.map((item, i) => fromPlain(item, raw[i], pattern[0]));
+function fromWireForm(decoded: unknown, decodedAsBytes: unknown, pattern: unknown): unknown {
+  if (decoded instanceof Uint8Array) {
+    if (pattern === ID_OR_NONE && decoded.length === 0) return '';
+    if ((pattern === ID || pattern === ID_OR_NONE) && decoded.length === ID_BYTES)
+      return Buffer.from(decoded).toString('hex');
+  } else if (Array.isArray(decoded) && Array.isArray(decodedAsBytes) && pattern instanceof Object) {
+    if (Array.isArray(pattern))
+      return decoded.map((item, i) => fromWireForm(item, decodedAsBytes[i], pattern[0]));
     const names = Object.keys(pattern);
-    if (plain.length === names.length) {
+    if (decoded.length === names.length) {
       const fields: Record<string, unknown> = {};
       for (const [i, name] of names.entries())
-        fields[name] = fromPlain(plain[i], raw[i], Reflect.get(pattern, name));
+        fields[name] = fromWireForm(decoded[i], decodedAsBytes[i], Reflect.get(pattern, name));
       return fields;
     }
-  } else if (typeof plain === 'number' && typeof pattern === 'number') {
-    if (Number.isInteger(plain) && plain >= 0 && plain <= pattern) return plain;
-  } else if (typeof plain === 'boolean' && typeof pattern === 'boolean') return plain;
-  else if (typeof plain === 'string' && pattern === '' && isUtf8(raw as Uint8Array)) return plain;
+  } else if (typeof decoded === 'number' && typeof pattern === 'number') {
+    if (Number.isInteger(decoded) && decoded >= 0 && decoded <= pattern) return decoded;
+  } else if (typeof decoded === 'boolean' && typeof pattern === 'boolean') return decoded;
+  else if (typeof decoded === 'string' && pattern === '' && isUtf8(decodedAsBytes as Uint8Array))
+    return decoded;
   throw new TypeError('it does not fit');
 }

@@ -96,6 +96,7 @@ export interface EnqueueOptions {
   readonly keepMs?: number | undefined;
 }
 
+/** How the result is encoded, on the wire and as JSON. */
 const result: ResultDescription<EnqueueDone> = {
   type: 'enqueued',
   number: 6,
@@ -137,7 +138,9 @@ const priority: Codec<number> = codec(
 
 function checkPriority(number: number): number {
   if (Number.isInteger(number) && Math.abs(number) <= JOB_PRIORITY_MAX) return number;
-  throw bad(`priority: ${number} is not a whole number from -${JOB_PRIORITY_MAX} to ${JOB_PRIORITY_MAX}`);
+  throw badRequest(
+    `priority: ${number} is not a whole number from -${JOB_PRIORITY_MAX} to ${JOB_PRIORITY_MAX}`,
+  );
 }
 
 /** The fields that both wire formats have, in wire order. */
@@ -159,32 +162,32 @@ const extendedOptionsCodec: Codec<ExtendedJobOptions> = fieldsOf<ExtendedJobOpti
 const EXTENDED_OPTION_NAMES = ['priority', 'startMs', 'attemptTimeoutMs', 'keepMs'] as const;
 const OPTION_NAMES = ['id', 'delayMs', 'attempts', 'backoffMs', ...EXTENDED_OPTION_NAMES] as const;
 
-function buildEnqueue(queue: string, job: unknown, options: EnqueueOptions): Enqueue {
+function buildEnqueue(queue: string, data: unknown, options: EnqueueOptions): Enqueue {
   const unknown = Object.keys(options).find((name) => !(OPTION_NAMES as readonly string[]).includes(name));
   if (unknown !== undefined)
-    throw bad(`enqueue has no option '${unknown}'; valid options: ${OPTION_NAMES.join(', ')}`);
+    throw badRequest(`enqueue has no option '${unknown}'; valid options: ${OPTION_NAMES.join(', ')}`);
   checkName('queue', queue);
-  const json = writeJson(job, 'data');
+  const json = writeJson(data, 'data');
   const {
-    id: name = '',
+    id = '',
     delayMs = 0,
     attempts = DEFAULT_JOB_ATTEMPTS,
     backoffMs = DEFAULT_JOB_BACKOFF_MS,
   } = options;
-  if (options.id !== undefined && name === '') throw bad('a job id must not be empty');
-  checkJobId(name);
+  if (options.id !== undefined && id === '') throw badRequest('a job id must not be empty');
+  checkJobId(id);
   const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = options;
   const hasExtendedOptions = EXTENDED_OPTION_NAMES.some((each) => (options[each] ?? 0) !== 0);
-  const extended = hasExtendedOptions && { terms: { priority, startMs, attemptTimeoutMs, keepMs } };
+  const extendedOptions = hasExtendedOptions && { terms: { priority, startMs, attemptTimeoutMs, keepMs } };
   return {
     type: 'enqueue',
     queue,
     data: Buffer.from(json),
-    id: name,
+    id,
     delayMs,
     attempts,
     backoffMs,
-    ...extended,
+    ...extendedOptions,
   };
 }
 
@@ -205,15 +208,17 @@ export function readName(fields: JsonObject, name: string): string {
 /** Validates a job id. An empty string means no id. */
 export function checkJobId(text: string): void {
   if (typeof text !== 'string' || /\p{Cc}/u.test(text) || !text.isWellFormed())
-    throw bad('the id of a job is text without control characters');
+    throw badRequest('the id of a job is text without control characters');
   checkText('id of a job', text, JOB_ID_BYTES_MAX);
 }
 
-function bad(message: string): KvdError {
+function badRequest(message: string): KvdError {
   return new KvdError('KVD_BAD_REQUEST', message);
 }
 
 export const enqueue = {
+  // The first encoding whose `matches` returns true, or that has no `matches`, is used. `clusterVersion` is the lowest
+  // cluster version (the feature level that all members support) that accepts the encoding.
   encodings: [
     {
       number: 9,
@@ -223,23 +228,24 @@ export const enqueue = {
     },
     { number: 8, clusterVersion: JOURNALS_VERSION, fields: baseFields },
   ],
+  // The state machine chooses the job's keys, so the client needs write permission for the queue's whole prefix.
   requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],
   result,
   json: {
     enqueue: (fields) => {
       const queue = readName(fields, 'queue');
       if (!fields.has('data')) rejectField(fields.pathOf('data'), 'is missing; it can be any JSON value');
-      const job = fields.take('data');
-      const numbers = OPTION_NAMES.filter((name) => name !== 'id' && fields.has(name)).map((name) => [
+      const data = fields.take('data');
+      const numericOptions = OPTION_NAMES.filter((name) => name !== 'id' && fields.has(name)).map((name) => [
         name,
         name === 'priority' ? readPriority(fields) : fields.nonNegativeInteger(name),
       ]);
       const options: EnqueueOptions = {
         id: fields.has('id') ? readName(fields, 'id') : undefined,
-        ...(Object.fromEntries(numbers) as EnqueueOptions),
+        ...(Object.fromEntries(numericOptions) as EnqueueOptions),
       };
       fields.end(`queue, data, ${OPTION_NAMES.join(', ')}`);
-      return buildEnqueue(queue, job, options);
+      return buildEnqueue(queue, data, options);
     },
   },
   build: {

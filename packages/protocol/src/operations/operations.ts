@@ -67,21 +67,23 @@ export type TxnOperationResult = Operations[keyof Operations][1];
 type Description = OperationDescription<TxnOperation, TxnOperationResult>;
 type Result = ResultDescription<TxnOperationResult>;
 
-const ALL = Object.entries(DESCRIPTIONS) as unknown as readonly (readonly [
+const DESCRIPTION_ENTRIES = Object.entries(DESCRIPTIONS) as unknown as readonly (readonly [
   TxnOperation['type'],
   Description,
 ])[];
-const BY_TYPE: ReadonlyMap<string, Description> = new Map(ALL);
-const RESULTS: ReadonlyMap<string, Result> = new Map(ALL.map(([, { result }]) => [result.type, result]));
+const DESCRIPTIONS_BY_TYPE: ReadonlyMap<string, Description> = new Map(DESCRIPTION_ENTRIES);
+const RESULT_DESCRIPTIONS_BY_TYPE: ReadonlyMap<string, Result> = new Map(
+  DESCRIPTION_ENTRIES.map(([, { result }]) => [result.type, result]),
+);
 
 function descriptionOf(operation: TxnOperation): Description {
-  const found = BY_TYPE.get(operation.type);
-  if (found !== undefined) return found;
+  const description = DESCRIPTIONS_BY_TYPE.get(operation.type);
+  if (description !== undefined) return description;
   throw unknownOperationError(operation);
 }
 
-function resultOf({ type }: TxnOperationResult): Result {
-  return RESULTS.get(type) as Result;
+function resultDescriptionOf({ type }: TxnOperationResult): Result {
+  return RESULT_DESCRIPTIONS_BY_TYPE.get(type) as Result;
 }
 
 /** A caller in plain JavaScript may pass an operation type that does not exist. */
@@ -91,16 +93,19 @@ function unknownOperationError({ type }: TxnOperation): KvdError {
 
 /** The codec of one encoding of an operation. */
 interface EncodingCodec {
+  /** The type number on the wire. */
   readonly number: number;
+  /** The lowest cluster version that accepts this encoding. */
   readonly clusterVersion: number;
-  /** How many values its array has. */
+  /** The length of the MessagePack array: the type number and the fields. */
   readonly length: number;
   readonly fields: Codec<TxnOperation>;
+  /** Whether this encoding is for that operation. The first encoding that matches is used. */
   readonly matches: (operation: TxnOperation) => boolean;
 }
 
 const ENCODINGS: ReadonlyMap<string, readonly EncodingCodec[]> = new Map(
-  ALL.map(([type, { encodings }]) => [
+  DESCRIPTION_ENTRIES.map(([type, { encodings }]) => [
     type,
     encodings.map(({ number, clusterVersion, fields, matches = () => true }) => {
       const fieldsCodec = typed<TxnOperation>(type, fields);
@@ -155,7 +160,7 @@ export function operationCodec(clusterVersion: number): Codec<TxnOperation> {
 export const operationResultCodec: Codec<TxnOperationResult> = new Union<TxnOperationResult>(
   'result of an operation',
   Object.fromEntries(
-    [...RESULTS].map(([type, { number, fields }]) => [type, [number, fields]]),
+    [...RESULT_DESCRIPTIONS_BY_TYPE].map(([type, { number, fields }]) => [type, [number, fields]]),
   ) as unknown as Variants<TxnOperationResult>,
 );
 
@@ -166,22 +171,22 @@ export function requiredPermissionsOfOperation(operation: TxnOperation): readonl
 
 /** The JSON form of the result of one operation. */
 export function txnOperationJson(result: TxnOperationResult): JsonFields {
-  return resultOf(result).json(result);
+  return resultDescriptionOf(result).json(result);
 }
 
 /** Did the operation change the state? */
 export function hasChanged(result: TxnOperationResult): boolean {
-  return resultOf(result).hasChanged(result);
+  return resultDescriptionOf(result).hasChanged(result);
 }
 
 /** About how many bytes the keys and values of a result take. */
 export function resultPayloadBytes(result: TxnOperationResult): number {
-  return resultOf(result).bytesHint?.(result) ?? 0;
+  return resultDescriptionOf(result).bytesHint?.(result) ?? 0;
 }
 
 /** The JSON names of operations, each with the function that parses its fields. */
 export const OPERATION_READERS: ReadonlyMap<string, (fields: JsonObject) => TxnOperation> = new Map(
-  ALL.flatMap(([, { json }]) => Object.entries(json)),
+  DESCRIPTION_ENTRIES.flatMap(([, { json }]) => Object.entries(json)),
 );
 
 type Builders = (typeof DESCRIPTIONS)[keyof Operations]['build'];
@@ -201,7 +206,7 @@ type UnionToIntersection<Union> = (Union extends unknown ? (each: Union) => void
  * @namespace
  */
 export const op = Object.fromEntries(
-  ALL.flatMap(([, { build }]) => Object.entries(build)).map(([name, build]) => [
+  DESCRIPTION_ENTRIES.flatMap(([, { build }]) => Object.entries(build)).map(([name, build]) => [
     name,
     (...args: never[]) => {
       try {

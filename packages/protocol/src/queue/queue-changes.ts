@@ -64,6 +64,7 @@ export function cancellationReason(reason = ''): string {
  * obvious ones:
  * - `ready`, `later`: the positions of waiting jobs, and of delayed jobs.
  * - `tries`, `notes`: a job's count of unsuccessful attempts, and its progress.
+ * - `crashes`: the attempts of a job that ended with the loss of its worker.
  * - `started`, `offline`: the latest job that a worker has started, and a marker that its connection has closed.
  * - `schedule`: a schedule's definition, to which the leader adds the time of the next run.
  * - `said`: the same definition exactly as the application declared it, to detect whether it has changed.
@@ -140,6 +141,7 @@ export class QueueKeys {
     return txn([this.has('done', id)], ...this.deletes(id, 'job'));
   }
 
+  /** Moves a failed job back to `waiting`, with all its attempts. */
   retry(id: string): TxnParts {
     return txn([this.has('failed', id)], op.moveJob(this.queue, id, 'waiting'));
   }
@@ -150,6 +152,7 @@ export class QueueKeys {
     return txn([{ key, target: 'mod-revision', comparison: '=', number: claim }], ...operations);
   }
 
+  /** Pauses or resumes the queue. */
   pause(isPaused: boolean): TxnParts {
     const key = `${this.prefix}paused`;
     return txn([], isPaused ? op.put(key, '') : op.delete(key));
@@ -179,25 +182,25 @@ export class QueueKeys {
     options: ScheduleOptions,
     nowMs: number,
   ): TxnParts {
-    const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs, ...others } = options;
-    const [unknown] = Object.keys(others);
-    if (unknown !== undefined)
-      throw new KvdError('KVD_BAD_REQUEST', `the jobs of a schedule have no option '${unknown}'`);
+    const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs, ...unknownOptions } = options;
+    const [unknownOption] = Object.keys(unknownOptions);
+    if (unknownOption !== undefined)
+      throw new KvdError('KVD_BAD_REQUEST', `the jobs of a schedule have no option '${unknownOption}'`);
     // Called only to validate: op.enqueue() throws if the data, the options or either id is not valid for a job.
-    for (const each of [id, scheduledJobId(id, 0)]) op.enqueue(this.queue, data, { ...options, id: each });
+    for (const jobId of [id, scheduledJobId(id, 0)]) op.enqueue(this.queue, data, { ...options, id: jobId });
     const jobOptions = { attempts, backoffMs, priority, attemptTimeoutMs, keepMs: keepMs || undefined };
-    const record = JSON.stringify({ ...checkTimetable(timetable, nowMs), ...jobOptions });
-    const declared = op.put(this.keyOf('said', id), record);
+    const definition = JSON.stringify({ ...checkTimetable(timetable, nowMs), ...jobOptions });
+    const putDeclaration = op.put(this.keyOf('said', id), definition);
     const putData = op.put(this.keyOf('scheduled', id), writeJson(data, 'data'));
     return {
       // If the schedule exists and was declared identically, update only the job data. Otherwise rewrite all three
       // keys, which discards the stored time of the next run.
       compares: [
         this.has('schedule', id),
-        { key: declared.key, target: 'value', comparison: '=', value: declared.value },
+        { key: putDeclaration.key, target: 'value', comparison: '=', value: putDeclaration.value },
       ],
       success: [putData],
-      failure: [putData, declared, op.put(this.keyOf('schedule', id), record)],
+      failure: [putData, putDeclaration, op.put(this.keyOf('schedule', id), definition)],
     };
   }
 

@@ -53,7 +53,8 @@ const WATCH = 3;
 const UNWATCH = 4;
 
 /** The maximum array length of any item. It is generous, because a later protocol version may extend its hello. */
-const HELLO_FIELDS_MAX = 15;
+const ITEM_LENGTH_MAX = 15;
+/** An estimate of an item's size without its keys and values, used only to size the buffer. */
 const OVERHEAD_BYTES = 64;
 
 /** The first item that a client sends on a connection. */
@@ -89,12 +90,12 @@ const welcomeFields = packed<Omit<Welcome, 'type' | 'protocolVersion'>>('welcome
   members: [{ id: REPLICA_ID_MAX, address: '' }],
 });
 const watchRequest = fields(watchFields);
-const nothing = fields({});
+const noFields = fields({});
 
 /** Receives the items of a client's message. */
 export interface ClientFrameHandler {
   onHello(hello: ClientHello): void;
-  /** Byte arrays are views on the received message. The command of a mutate request has been checked. */
+  /** Byte arrays are views on the received message. The command of a `mutate` (write) request is valid. */
   onRequest(requestId: number, request: Request): void;
   /** The request is to be answered with this error, KVD_BAD_REQUEST or KVD_TOO_LARGE. */
   onInvalidRequest(requestId: number, error: KvdError): void;
@@ -128,7 +129,7 @@ export function encodeWatch(watchId: number, request: WatchRequest): Uint8Array 
 }
 
 export function encodeUnwatch(watchId: number): Uint8Array {
-  return encodeItem(UNWATCH, watchId, nothing, {});
+  return encodeItem(UNWATCH, watchId, noFields, {});
 }
 
 export function encodeWatchMessage(watchId: number, message: WatchMessage): Uint8Array {
@@ -146,15 +147,16 @@ export function encodeResponse(requestId: number, response: Response): Uint8Arra
 
 /** Encodes an item: its type number, then `idOrVersion` (an id or the protocol version), then the content. */
 function encodeItem<T>(
-  number: number,
+  typeNumber: number,
   idOrVersion: number,
   content: Codec<T>,
   value: T,
   bytesHint = 0,
 ): Uint8Array {
   writer.begin(bytesHint + OVERHEAD_BYTES);
+  // A codec's `width` is the number of array elements that it writes.
   writer.array(2 + content.width);
-  writer.uint(number);
+  writer.uint(typeNumber);
   writer.uint(idOrVersion);
   content.write(writer, value);
   return writer.finish();
@@ -167,29 +169,30 @@ function encodeItem<T>(
  */
 export function decodeClientFrame(bytes: Uint8Array, handler: ClientFrameHandler): void {
   const reader = new MsgpackReader(bytes);
-  let invalid = 0;
+  let invalidCount = 0;
   while (reader.remaining > 0) {
-    const length = reader.readArrayHeader(HELLO_FIELDS_MAX, 'item');
+    const length = reader.readArrayHeader(ITEM_LENGTH_MAX, 'item');
     const type = reader.readUint('item type');
     if (type === REQUEST && length === 3) {
       const requestId = readId(reader, 'request id');
       const request = readOrSkip(reader, requestCodec);
       if (request instanceof KvdError) {
-        invalid += 1;
+        invalidCount += 1;
         handler.onInvalidRequest(requestId, request);
       } else handler.onRequest(requestId, request);
     } else if (type === WATCH && length === 2 + watchRequest.width) {
       const watchId = readId(reader, 'watch id');
       const request = readOrSkip(reader, watchRequest);
       if (request instanceof KvdError) {
-        invalid += 1;
+        invalidCount += 1;
         handler.onInvalidWatch(watchId, request);
       } else handler.onWatch(watchId, request);
     } else if (type === UNWATCH && length === 2) handler.onUnwatch(readId(reader, 'watch id'));
     else if (type === HELLO)
       handler.onHello({ type: 'client-hello', ...readHello(reader, length, clientHello, 'client-hello') });
     else reader.refuse(`unexpected item from a client: type ${type} with ${length} fields`);
-    if (invalid > INVALID_REQUESTS_PER_FRAME_MAX) reader.refuse('too many invalid requests in one message');
+    if (invalidCount > INVALID_REQUESTS_PER_FRAME_MAX)
+      reader.refuse('too many invalid requests in one message');
   }
 }
 
@@ -201,7 +204,7 @@ export function decodeClientFrame(bytes: Uint8Array, handler: ClientFrameHandler
 export function decodeServerFrame(bytes: Uint8Array, handler: ServerFrameHandler): void {
   const reader = new MsgpackReader(bytes);
   while (reader.remaining > 0) {
-    const length = reader.readArrayHeader(HELLO_FIELDS_MAX, 'item');
+    const length = reader.readArrayHeader(ITEM_LENGTH_MAX, 'item');
     const type = reader.readUint('item type');
     if (type === REQUEST && length === 3) {
       const requestId = reader.readUint('request id');

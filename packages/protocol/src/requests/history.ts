@@ -44,21 +44,25 @@ export type KvEvent =
       readonly previous: Entry | null;
     };
 
-const previous = optional(entryCodec);
+const previousEntryCodec = optional(entryCodec);
 
 /** A handwritten codec, for speed: each event is encoded for every watch that gets it. */
 const put: Codec<Extract<KvEvent, { readonly type: 'put' }>> = codec(
-  (out, change) => {
-    entryCodec.write(out, change.entry);
-    previous.write(out, change.previous);
+  (out, kvEvent) => {
+    entryCodec.write(out, kvEvent.entry);
+    previousEntryCodec.write(out, kvEvent.previous);
   },
-  (reader) => ({ type: 'put', entry: entryCodec.read(reader), previous: previous.read(reader) }),
+  (reader) => ({ type: 'put', entry: entryCodec.read(reader), previous: previousEntryCodec.read(reader) }),
+  // The number of fields that the codec writes.
   2,
 );
 
 const event = new Union<KvEvent>('event', {
   put: [1, put],
-  delete: [2, { key: bin('key', KEY_BYTES_MAX), modRevision: uint('mod revision'), previous }],
+  delete: [
+    2,
+    { key: bin('key', KEY_BYTES_MAX), modRevision: uint('mod revision'), previous: previousEntryCodec },
+  ],
 });
 const events = list('events', PAGE_ENTRIES_MAX, event);
 
@@ -109,8 +113,9 @@ const WATCH_MESSAGES = {
   /** All later messages are about revisions above this one. */
   created: [1, { revision }],
   /**
-   * Events of the revisions above `previous`, up to `revision`. Here `previous` is a revision, not an entry: that of
-   * the last event sent before, or that of `created`. `more`: the next message begins with more events of `revision`.
+   * Events of the revisions above `previous`, up to `revision`. Here `previous` is a revision, not an entry: the
+   * revision of the last event that was sent, or of `created` if there was none. If `more` is true, `revision` is split
+   * across messages, and the next message begins with more of its events.
    */
   events: [2, { previous: uint('previous revision'), revision, more: bool('more'), events }],
   /** All events up to `revision` were sent. `behind`: the client reads more slowly than events come. */
@@ -138,9 +143,12 @@ export function noteBytes({ principal, reason, idempotencyKey }: RevisionNote): 
 }
 
 /** About how many bytes an event takes. */
-export function eventBytes(change: KvEvent): number {
-  const before = change.previous === null ? 0 : entryBytesHint(change.previous);
-  return before + (change.type === 'put' ? entryBytesHint(change.entry) : change.key.length + OVERHEAD_BYTES);
+export function eventBytes(kvEvent: KvEvent): number {
+  const previousBytes = kvEvent.previous === null ? 0 : entryBytesHint(kvEvent.previous);
+  return (
+    previousBytes +
+    (kvEvent.type === 'put' ? entryBytesHint(kvEvent.entry) : kvEvent.key.length + OVERHEAD_BYTES)
+  );
 }
 
 /** About how many bytes a message to a watch takes. */
@@ -148,8 +156,8 @@ export function watchMessageBytesHint(message: WatchMessage): number {
   return OVERHEAD_BYTES + (message.type === 'events' ? eventsBytesHint(message.events) : 0);
 }
 
-function eventsBytesHint(changes: readonly KvEvent[]): number {
+function eventsBytesHint(kvEvents: readonly KvEvent[]): number {
   let bytes = 0;
-  for (const change of changes) bytes += eventBytes(change);
+  for (const kvEvent of kvEvents) bytes += eventBytes(kvEvent);
   return bytes;
 }

@@ -6,6 +6,9 @@
  * Each request is defined once, in REQUESTS: its type number and fields on the wire, the permissions that it requires,
  * and the cluster version that supports it. Its TypeScript type is derived from that. Type numbers never change.
  * responses.ts defines the responses.
+ *
+ * The string passed to a codec, as in `uint('limit')`, names the field in decoding errors. A token is kvd's equivalent
+ * of an etcd user; ANY_TOKEN means that every authenticated client is allowed.
  */
 import { decodeCommand } from '../commands/command-codec.js';
 import { readKey } from '../commands/command-fields.js';
@@ -192,7 +195,7 @@ const REQUESTS = {
       /** Return the last key first. */
       reverse: bool('reverse'),
     },
-    readsRange,
+    rangeReadPermissions,
   ),
   /** Reads one lease with its keys. With `lease` 0, a page of the leases with ids above `after`, without keys. */
   leases: defineRequest(
@@ -206,7 +209,7 @@ const REQUESTS = {
    * and the index of an event in it), or at the oldest retained revision if `start.revision` is 0. `limit` counts
    * revisions.
    */
-  history: defineRequest(5, { ...readFields, from, to, start: positionCodec, limit }, readsRange),
+  history: defineRequest(5, { ...readFields, from, to, start: positionCodec, limit }, rangeReadPermissions),
   members: defineRequest(6, members, () => ADMIN),
   /**
    * Reports whether authentication is enabled and which token came with the request; this requires no permission. With
@@ -222,7 +225,7 @@ const REQUESTS = {
   'history-back': defineRequest(
     8,
     { ...readFields, from, to, before: positionCodec, limit },
-    readsRange,
+    rangeReadPermissions,
     REVERSE_HISTORY_VERSION,
   ),
   /**
@@ -256,13 +259,15 @@ const REQUESTS = {
       /** A job state: list the jobs in that state. `one`: read one job. `worker`: read the jobs that a worker holds. */
       of: stringEnum('kind of jobs', [...JOB_STATES, 'one', 'worker']),
       /**
-       * With a state: the cursor to continue from, or empty. With `one`: the job's id. With `worker`: the worker's id.
+       * - With a job state: the cursor to continue from, or empty for the first page.
+       * - With `one`: the job's id.
+       * - With `worker`: the worker's id.
        */
       name: str('name', 2 * JOB_ID_BYTES_MAX),
       /**
-       * With `worker`: return only jobs that were dispatched after this revision (a job's "claim" is the revision of
-       * its dispatch). This is a long poll: it waits until there is such a job, or until the worker has lost a job.
-       * With `one`: any number but 0 waits until the job has ended.
+       * - With `worker`: return only jobs that were dispatched after this revision (a job's "claim" is the revision of
+       *   its dispatch). This is a long poll: it waits until there is such a job, or until the worker has lost a job.
+       * - With `one`: any number but 0 waits until the job has ended.
        */
       after: uint('claim'),
       limit,
@@ -325,10 +330,10 @@ export function requiredPermissionsOfRequest(request: Request): readonly Require
 export function requiredPermissionsOfWatch(
   watch: Pick<WatchRequest, 'from' | 'to'>,
 ): readonly RequiredPermission[] {
-  return readsRange(watch);
+  return rangeReadPermissions(watch);
 }
 
-function readsRange(keys: {
+function rangeReadPermissions(keys: {
   readonly from: Uint8Array;
   readonly to: Uint8Array;
 }): readonly RequiredPermission[] {
@@ -342,7 +347,7 @@ export function clusterVersionOfRequest(request: Request): number {
   return clusterVersion;
 }
 
-/** May the request change anything? */
+/** Whether the request may change anything. A membership request with `plan` is only a dry run. */
 export function isMutation(request: Request): boolean {
   return (
     request.type === 'mutate' || (request.type === 'members' && request.change !== null && !request.plan)

@@ -4,6 +4,7 @@
  * serves clients and other replicas, except that some newer fields go only to replicas (extensibleRecord()).
  *
  * A journal is an application's append-only log of numbered entries, and a token is a client's auth credential.
+ * The string passed to a codec, as in `uint('count')`, names the field in decoding errors.
  */
 import { entryBytesHint, entryCodec } from '../commands/entry-codec.js';
 import { leaseIdCodec } from '../commands/lease-id.js';
@@ -181,9 +182,9 @@ const storedJob = record('job', {
   attempt: uint('attempt'),
   /** The revision at which the job was dispatched to its worker. 0 if the job is not running. */
   claim: uint('claim'),
-  /** When the attempt began, or the job may begin. 0: that is not known. */
+  /** When the attempt began, or when the job may begin, in ms since 1970. 0 if unknown. */
   startMs: uint('start'),
-  /** 0: it has not ended. */
+  /** When the job ended, in ms since 1970. 0 if it has not ended. */
   endMs: uint('end'),
   /** What the last attempt threw. */
   error: bin('error', VALUE_BYTES_MAX),
@@ -194,13 +195,15 @@ const storedJob = record('job', {
 export type StoredJob = Decoded<typeof storedJob>;
 
 /** Whether more pages follow. */
-const more = bool('more');
+const hasMorePages = bool('more');
 
 /** `revision` is always the one at which the state was read. */
 const RESPONSES = {
   /** The state machine's result for a command. That may also be an error: see errorIn(). */
   result: [1, result],
+  /** The response to a get. Its `entry` is null if the key does not exist. */
   entry: [2, entry],
+  /** One page of a scan. */
   page: [
     3,
     {
@@ -224,7 +227,7 @@ const RESPONSES = {
       outcome: stringEnum<Outcome>('outcome', ['not-done', 'unknown']),
     },
   ],
-  leases: [5, { leases: list('leases', LEASE_PAGE_MAX, lease), more, revision }],
+  leases: [5, { leases: list('leases', LEASE_PAGE_MAX, lease), more: hasMorePages, revision }],
   history: [
     6,
     {
@@ -242,11 +245,16 @@ const RESPONSES = {
   ],
   members: [7, { report: membersReport }],
   auth: [8, { report: authReport }],
-  journals: [9, { journals: list('journals', JOURNAL_PAGE_MAX, journalState), more, revision }],
+  journals: [9, { journals: list('journals', JOURNAL_PAGE_MAX, journalState), more: hasMorePages, revision }],
   /** `last`: the last index assigned, or the one before the first index. */
   journal: [
     10,
-    { entries: list('entries', PAGE_ENTRIES_MAX, journalEntry), last: uint('last number'), more, revision },
+    {
+      entries: list('entries', PAGE_ENTRIES_MAX, journalEntry),
+      last: uint('last number'),
+      more: hasMorePages,
+      revision,
+    },
   ],
   jobs: [
     11,
@@ -289,8 +297,8 @@ export function errorResponse(code: ErrorCode, message: string): Response {
 export function errorIn(
   response: Response,
 ): { readonly code: ErrorCode; readonly message: string; readonly outcome?: Outcome } | null {
-  const outcome = response.type === 'result' ? response.result : response;
-  return outcome.type === 'error' ? outcome : null;
+  const unwrapped = response.type === 'result' ? response.result : response;
+  return unwrapped.type === 'error' ? unwrapped : null;
 }
 
 /** About how many bytes a response takes. */
@@ -320,37 +328,39 @@ function bytesIn(value: unknown): number {
 }
 
 /**
- * A codec for a record that later releases have extended. `first` has the original fields. Each extension is a pair of
- * a marker field and a group of added fields. The encoder writes the groups up to the last one whose marker field is
- * set in the value. It writes none for clients, because those of earlier releases do not support them. The decoder
- * tells from the array's length which groups are present.
+ * A codec for a record that later releases have extended. Each extension is a pair [marker field, added fields]. The
+ * marker field is one of the added fields; if it is set in a value, that value uses the extension.
+ *
+ * The encoder writes the original fields, and then the extensions up to the last one that the value uses. It writes no
+ * extensions for clients, because clients of earlier releases do not support them. The decoder tells from the array's
+ * length which extensions are present.
  */
 function extensibleRecord<T extends object>(
   what: string,
-  first: Partial<Fields<T>>,
-  ...extensions: readonly (readonly [sign: keyof T, fields: Partial<Fields<Required<T>>>])[]
+  originalFields: Partial<Fields<T>>,
+  ...extensions: readonly (readonly [markerField: keyof T, fields: Partial<Fields<Required<T>>>])[]
 ): Codec<T> {
-  const tables = [first, ...extensions.map(([, table]) => table)];
-  // forms[n] encodes the original fields and the first n groups.
-  const forms: readonly Codec<T>[] = tables.map((_, i) =>
+  const tables = [originalFields, ...extensions.map(([, table]) => table)];
+  // layouts[n] encodes the original fields and the first n extensions.
+  const layouts: readonly Codec<T>[] = tables.map((_, i) =>
     fields<T>(Object.assign({}, ...tables.slice(0, i + 1))),
   );
-  const [narrow, widest] = [forms[0], forms.at(-1)] as [Codec<T>, Codec<T>];
+  const [originalLayout, newestLayout] = [layouts[0], layouts.at(-1)] as [Codec<T>, Codec<T>];
   return codec(
     (out, value) => {
-      const groups = out.isForClients
+      const extensionCount = out.isForClients
         ? 0
         : extensions.findLastIndex(([markerField]) => value[markerField] !== undefined) + 1;
-      const form = forms[groups] as Codec<T>;
-      out.array(form.width);
-      form.write(out, value);
+      const layout = layouts[extensionCount] as Codec<T>;
+      out.array(layout.width);
+      layout.write(out, value);
     },
     (reader) => {
-      const length = reader.readArrayHeader(widest.width, what);
-      const form = forms.find(({ width }) => width === length);
-      return form
-        ? form.read(reader)
-        : reader.refuse(`${what}: an array of ${narrow.width} expected, not of ${length}`);
+      const length = reader.readArrayHeader(newestLayout.width, what);
+      const layout = layouts.find(({ width }) => width === length);
+      return layout
+        ? layout.read(reader)
+        : reader.refuse(`${what}: an array of ${originalLayout.width} expected, not of ${length}`);
     },
   );
 }

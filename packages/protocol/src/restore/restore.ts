@@ -1,7 +1,8 @@
 /**
  * Computes the changes that restore a range of keys to their state at a past revision, and packs the changes into
- * transactions. It compares two scans, `past` and `present`: a key that differs is put back, and a key that did not
+ * transactions. It compares two scans, `past` and `present`: a key that differs is rewritten, and a key that did not
  * exist then is deleted. `kvctl restore-keys` and POST /v1/restore both use this, and do the reading and committing.
+ * Each transaction of a restore is called a "part".
  *
  * Rule: for each key that it changes, a transaction is conditional on the modRevision seen in the `present` scan.
  * Why safe: a key that was changed concurrently is not overwritten. Changes to other keys make no difference: the
@@ -53,10 +54,10 @@ export interface RestorePart {
 }
 
 /**
- * The maximum size of the operations. The rest of the request limit is reserved for the enclosing command, with its
- * author and reason.
+ * The maximum size of one part's conditions and operations. The rest of the request limit is reserved for the enclosing
+ * command, with its author and reason.
  */
-const BYTES_MAX = REQUEST_BYTES_MAX - 8 * 1024;
+const PART_BYTES_MAX = REQUEST_BYTES_MAX - 8 * 1024;
 /** Size of a condition and an operation, without key and value. */
 const OVERHEAD_BYTES = 64;
 
@@ -71,22 +72,22 @@ export async function* restoreParts(
   inParts: boolean,
 ): AsyncGenerator<RestorePart, void, void> {
   let keys: KeyToRestore[] = [];
-  let bytes = 0;
+  let partBytes = 0;
   let totalBytes = 0;
   let isTooLarge = false;
-  for await (const each of keysToRestore(source, counts)) {
+  for await (const keyToRestore of keysToRestore(source, counts)) {
     // The key appears twice: in the condition and in the operation.
-    const size = 2 * each.key.length + (each.past?.value.length ?? 0) + OVERHEAD_BYTES;
-    totalBytes += size;
-    if (keys.length >= TXN_OPERATIONS_MAX || bytes + size > BYTES_MAX) {
+    const keyBytes = 2 * keyToRestore.key.length + (keyToRestore.past?.value.length ?? 0) + OVERHEAD_BYTES;
+    totalBytes += keyBytes;
+    if (keys.length >= TXN_OPERATIONS_MAX || partBytes + keyBytes > PART_BYTES_MAX) {
       // If the restore is too large, keep going anyway, so that the error can report the totals.
       if (inParts) yield partOf(keys);
       else isTooLarge = true;
       keys = [];
-      bytes = 0;
+      partBytes = 0;
     }
-    keys.push(each);
-    bytes += size;
+    keys.push(keyToRestore);
+    partBytes += keyBytes;
   }
   if (isTooLarge) throw tooLarge(counts, totalBytes);
   if (keys.length > 0 || !inParts) yield partOf(keys);
@@ -95,7 +96,7 @@ export async function* restoreParts(
 function tooLarge({ put, deleted }: RestoreCounts, bytes: number): KvdError {
   const message =
     `this changes ${put + deleted} keys, with ${bytes} bytes; a transaction is limited to ${TXN_OPERATIONS_MAX} keys ` +
-    `and ${BYTES_MAX} bytes. Nothing was done; restore in parts to use several transactions`;
+    `and ${PART_BYTES_MAX} bytes. Nothing was done; restore in parts to use several transactions`;
   return new KvdError('KVD_TOO_LARGE', message, 'not-done');
 }
 
@@ -120,27 +121,32 @@ async function* keysToRestore(
   { past, present, hasLease }: RestoreSource,
   counts: RestoreCounts,
 ): AsyncGenerator<KeyToRestore, void, void> {
-  const leases = new Map<LeaseId, boolean>();
+  const existsByLease = new Map<LeaseId, boolean>();
   const leaseExists = async (lease: LeaseId): Promise<boolean> => {
-    const known = leases.get(lease) ?? (await hasLease(lease));
-    leases.set(lease, known);
-    return known;
+    const exists = existsByLease.get(lease) ?? (await hasLease(lease));
+    existsByLease.set(lease, exists);
+    return exists;
   };
-  for await (const [before, now] of joinByKey(past, present)) {
-    if (before === null) {
+  for await (const [pastEntry, presentEntry] of joinByKey(past, present)) {
+    if (pastEntry === null) {
       counts.deleted += 1;
-      yield { key: (now as Entry).key, past: null, present: now, lostLease: 0 };
+      yield { key: (presentEntry as Entry).key, past: null, present: presentEntry, lostLease: 0 };
       continue;
     }
-    const isLeaseLost = before.lease !== 0 && !(await leaseExists(before.lease));
-    const wanted = isLeaseLost ? { ...before, lease: 0 } : before;
-    if (now !== null && isSame(wanted, now)) {
+    const isLeaseLost = pastEntry.lease !== 0 && !(await leaseExists(pastEntry.lease));
+    const restoredEntry = isLeaseLost ? { ...pastEntry, lease: 0 } : pastEntry;
+    if (presentEntry !== null && isSame(restoredEntry, presentEntry)) {
       counts.same += 1;
       continue;
     }
     counts.put += 1;
     if (isLeaseLost) counts.withoutLease += 1;
-    yield { key: before.key, past: wanted, present: now, lostLease: isLeaseLost ? before.lease : 0 };
+    yield {
+      key: pastEntry.key,
+      past: restoredEntry,
+      present: presentEntry,
+      lostLease: isLeaseLost ? pastEntry.lease : 0,
+    };
   }
 }
 
@@ -154,24 +160,24 @@ type Pair = readonly [past: Entry, present: Entry | null] | readonly [past: null
 /** A merge join of two sorted lists: yields each key's past and present entry, with null where it has none. */
 async function* joinByKey(
   past: AsyncIterable<Entry>,
-  now: AsyncIterable<Entry>,
+  present: AsyncIterable<Entry>,
 ): AsyncGenerator<Pair, void, void> {
-  const [pastEntries, presentEntries] = [past[Symbol.asyncIterator](), now[Symbol.asyncIterator]()];
+  const [pastEntries, presentEntries] = [past[Symbol.asyncIterator](), present[Symbol.asyncIterator]()];
   try {
-    let before = await pastEntries.next();
-    let present = await presentEntries.next();
-    while (before.done !== true || present.done !== true) {
+    let nextPast = await pastEntries.next();
+    let nextPresent = await presentEntries.next();
+    while (nextPast.done !== true || nextPresent.done !== true) {
       // Negative: the next key is only in the past. Positive: only in the present. 0: in both.
       const order =
-        before.done === true
+        nextPast.done === true
           ? 1
-          : present.done === true
+          : nextPresent.done === true
             ? -1
-            : Buffer.compare(before.value.key, present.value.key);
-      if (order > 0) yield [null, present.value as Entry];
-      else yield [before.value as Entry, order === 0 ? (present.value as Entry) : null];
-      if (order <= 0) before = await pastEntries.next();
-      if (order >= 0) present = await presentEntries.next();
+            : Buffer.compare(nextPast.value.key, nextPresent.value.key);
+      if (order > 0) yield [null, nextPresent.value as Entry];
+      else yield [nextPast.value as Entry, order === 0 ? (nextPresent.value as Entry) : null];
+      if (order <= 0) nextPast = await pastEntries.next();
+      if (order >= 0) nextPresent = await presentEntries.next();
     }
   } finally {
     await pastEntries.return?.();

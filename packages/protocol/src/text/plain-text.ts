@@ -30,8 +30,9 @@ const [CR, LF] = [13, 10];
 export class TextNormalizer {
   /** The first bytes, buffered until there are enough to detect the encoding. */
   private head = Buffer.alloc(0);
-  /** Undefined until the encoding has been detected. Null for UTF-8, which needs no decoding. */
-  private decoder: TextDecoder | null | undefined;
+  private isEncodingKnown = false;
+  /** Set only for UTF-16. UTF-8 needs no decoding. */
+  private decoder: TextDecoder | null = null;
   /** The previous chunk ended with CR. An LF at the start of the next one belongs to the same line end. */
   private endedWithCr = false;
 
@@ -40,21 +41,23 @@ export class TextNormalizer {
 
   /** @throws TextError The bytes are not text */
   push(chunk: Uint8Array): Buffer {
-    if (this.decoder !== undefined) return this.convert(chunk, true);
+    if (this.isEncodingKnown) return this.convert(chunk, true);
     this.head = Buffer.concat([this.head, chunk]);
     return this.head.length < HEAD_BYTES ? Buffer.alloc(0) : this.begin();
   }
 
   /** Call after the last chunk. Returns the output that was still buffered. @throws TextError The bytes are not text */
   end(): Buffer {
-    const rest = this.decoder === undefined ? this.begin() : Buffer.alloc(0);
+    const rest = this.isEncodingKnown ? Buffer.alloc(0) : this.begin();
     return Buffer.concat([rest, this.convert(Buffer.alloc(0), false)]);
   }
 
+  /** Detects the encoding from the buffered first bytes, and converts them. */
   private begin(): Buffer {
-    const { encoding, markBytes } = detect(this.head);
+    const { encoding, bomBytes } = detect(this.head);
     this.decoder = encoding === 'utf-8' ? null : new TextDecoder(encoding, { fatal: true });
-    return this.convert(this.head.subarray(markBytes), true);
+    this.isEncodingKnown = true;
+    return this.convert(this.head.subarray(bomBytes), true);
   }
 
   private convert(chunk: Uint8Array, hasMore: boolean): Buffer {
@@ -87,17 +90,17 @@ export function readPlainText(bytes: Uint8Array): string {
 }
 
 /** Decodes the bytes that TextNormalizer returns. @throws TextError Names the first line that is not UTF-8 */
-export function decodePlain(plain: Buffer): string {
-  if (isUtf8(plain)) return plain.toString('utf8');
+export function decodePlain(normalized: Buffer): string {
+  if (isUtf8(normalized)) return normalized.toString('utf8');
   for (let [line, start] = [1, 0]; ; line++) {
-    const next = plain.indexOf(LF, start);
-    const bytes = plain.subarray(start, next < 0 ? plain.length : next);
+    const lineEnd = normalized.indexOf(LF, start);
+    const bytes = normalized.subarray(start, lineEnd < 0 ? normalized.length : lineEnd);
     if (!isUtf8(bytes)) throw new TextError(describeInvalidUtf8(bytes), line);
-    start = next + 1;
+    start = lineEnd + 1;
   }
 }
 
-/** Explains a line that is not UTF-8. Most such files are in Windows-1252, so the bad byte is shown in that. */
+/** Explains a line that is not UTF-8. Most such files are in Windows-1252, so the byte is shown in that encoding. */
 export function describeInvalidUtf8(line: Uint8Array): string {
   const byte = line[firstInvalidOffset(line)] ?? 0;
   // Not TextDecoder: some versions of Node.js decode Windows-1252 as latin1.
@@ -129,7 +132,7 @@ function isReplacement(bytes: Uint8Array): boolean {
 interface Detected {
   readonly encoding: 'utf-8' | 'utf-16le' | 'utf-16be';
   /** Length of the byte-order mark. */
-  readonly markBytes: number;
+  readonly bomBytes: number;
 }
 
 /**
@@ -138,15 +141,16 @@ interface Detected {
  */
 function detect(head: Uint8Array): Detected {
   const [a = -1, b = -1, c = -1, d = -1] = head;
+  // The magic numbers of gzip and of zip, then the byte-order marks of UTF-32, UTF-8 and UTF-16.
   if (a === 0x1f && b === 0x8b) throw new TextError('it is compressed: unpack it first (gunzip)');
   if (a === 0x50 && b === 0x4b && c === 3 && d === 4)
     throw new TextError('it is a spreadsheet workbook or a zip archive: save it as text (CSV), or unpack it');
   if ((a === 0xff && b === 0xfe && c === 0 && d === 0) || (a === 0 && b === 0 && c === 0xfe && d === 0xff))
     throw new TextError(`it is UTF-32; ${SAVE_AS_UTF8}`);
-  if (a === 0xef && b === 0xbb && c === 0xbf) return { encoding: 'utf-8', markBytes: 3 };
-  if (a === 0xff && b === 0xfe) return { encoding: 'utf-16le', markBytes: 2 };
-  if (a === 0xfe && b === 0xff) return { encoding: 'utf-16be', markBytes: 2 };
-  if (a > 0 && b === 0) return { encoding: 'utf-16le', markBytes: 0 };
-  if (a === 0 && b > 0) return { encoding: 'utf-16be', markBytes: 0 };
-  return { encoding: 'utf-8', markBytes: 0 };
+  if (a === 0xef && b === 0xbb && c === 0xbf) return { encoding: 'utf-8', bomBytes: 3 };
+  if (a === 0xff && b === 0xfe) return { encoding: 'utf-16le', bomBytes: 2 };
+  if (a === 0xfe && b === 0xff) return { encoding: 'utf-16be', bomBytes: 2 };
+  if (a > 0 && b === 0) return { encoding: 'utf-16le', bomBytes: 0 };
+  if (a === 0 && b > 0) return { encoding: 'utf-16be', bomBytes: 0 };
+  return { encoding: 'utf-8', bomBytes: 0 };
 }
