@@ -9,7 +9,10 @@
  *   deleted or repaired), and the directory is formatted again.
  * - If only the state is damaged, the state is dropped, because the log or another replica can rebuild it.
  *
- * The files of a directory are described at `DataDirectoryPart` (directory-disk.ts).
+ * The files and subdirectories of a data directory are its "parts" (`DataDirectoryPart` in directory-disk.ts). Among
+ * them are `acknowledged`, the ack file, which holds the number of the last acknowledged log write, and the marker
+ * files `log-condemned` and `state-condemned`, in which a running replica records corruption for the next startup.
+ * The reserve is a ballast file. `withReserveFallback()` deletes it and tries again if the disk is full.
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
 import { initialIdsAndRoles, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol';
@@ -136,11 +139,11 @@ export async function openOnDisk(
     repairNotices: [],
   };
   const existing = await inspectDirectory(context);
-  if (existing === null) return format(context);
+  if (existing === null) return formatDirectory(context);
   const parts: readonly StorePart[] = isWitness(context) ? ['log'] : ['log', 'state'];
   const { logDamage, stateDamage } = await withReserveFallback(disk, () => disk.verify(parts));
   return logDamage === null
-    ? open(context, existing, stateDamage)
+    ? openVerified(context, existing, stateDamage)
     : quarantineAndFormat(context, 'log-damaged', logDamage);
 }
 
@@ -161,7 +164,10 @@ function isWitness({ witness }: OpenContext): boolean {
   return witness ?? false;
 }
 
-/** The identity of a directory that can be opened; null if it has to be formatted. */
+/**
+ * Returns the identity of a directory that can be opened, or null if the directory has to be formatted. In the latter
+ * case, it first deletes the remains of interrupted formatting, or quarantines the files of a damaged directory.
+ */
 async function inspectDirectory(context: OpenContext): Promise<DirectoryIdentity | null> {
   const { disk } = context;
   if (disk.exists('formatting')) {
@@ -172,19 +178,19 @@ async function inspectDirectory(context: OpenContext): Promise<DirectoryIdentity
     adoptAfterInterruptedFormat(context);
     return null;
   }
-  const used = FORMATTED_PARTS.some((part) => disk.exists(part));
+  const wasUsed = FORMATTED_PARTS.some((part) => disk.exists(part));
   const hasIdentity = disk.exists('identity.json');
   if (!hasIdentity && !disk.exists('acknowledged')) refuseUnknownSubdirectories(disk);
-  if (!hasIdentity && !used) return null;
+  if (!hasIdentity && !wasUsed) return null;
   let reason = 'the identity file is missing';
   try {
     const text = disk.readText('identity.json');
     if (text !== null) {
       const identity = decodeIdentity(text);
       adoptIdentity(context, identity);
-      const corruptionMark = readMarkerFile(disk, 'log-condemned');
-      if (disk.exists('log') && corruptionMark === null) return identity;
-      reason = corruptionMark ?? 'log/ is missing';
+      const markedDamage = readMarkerFile(disk, 'log-condemned');
+      if (disk.exists('log') && markedDamage === null) return identity;
+      reason = markedDamage ?? 'log/ is missing';
     }
   } catch (error) {
     if (!(error instanceof StoreError)) throw error;
@@ -227,11 +233,13 @@ function adoptIdentity(context: OpenContext, identity: DirectoryIdentity): void 
   context.witness ??= identity.witness;
   checkWitnessRole(context, identity);
   refuseIfRemoved(context.disk);
+  // In the identity file, the initial members are named `founding`, and `mayBootstrap` is named `mayFound`.
   context.initialCluster = identity.founding;
   context.clusterId = identity.clusterId;
   context.mayBootstrap &&= identity.mayFound;
 }
 
+/** Moves the log and the state to `set-aside/N-label`. It first makes sure that the disk is not merely unreachable. */
 async function quarantine(context: OpenContext, label: string, reason: string): Promise<void> {
   await context.disk.assertResponsive();
   recordRepair(context.disk, 'log', reason);
@@ -254,14 +262,14 @@ function refuseIfRemoved(disk: DirectoryDisk): void {
 function checkOwner(disk: DirectoryDisk, options: OpenDirectoryOptions, identity: DirectoryIdentity): void {
   // Cluster version 0 uses the oldest format that was ever released.
   if (identity.format < FORMAT_OF_CLUSTER_VERSION_0) {
-    const what = `${disk.name} has format ${identity.format}, which no release of kvd wrote; nothing was changed`;
+    const problem = `${disk.name} has format ${identity.format}, which no release of kvd wrote; nothing was changed`;
     const remedy =
       'start release 0.1.0 (8ece245) on it once to convert formats 2 to 5, or use an empty directory';
-    throw new DirectoryError('older-format', `${what}: ${remedy}`);
+    throw new DirectoryError('older-format', `${problem}: ${remedy}`);
   }
   if (identity.format > FORMAT_VERSION) {
-    const known = `formats ${FORMAT_OF_CLUSTER_VERSION_0} to ${FORMAT_VERSION}`;
-    const message = `${disk.name} has format ${identity.format}, but this release supports ${known}`;
+    const supportedFormats = `formats ${FORMAT_OF_CLUSTER_VERSION_0} to ${FORMAT_VERSION}`;
+    const message = `${disk.name} has format ${identity.format}, but this release supports ${supportedFormats}`;
     throw new DirectoryError('newer-format', message);
   }
   // `level` is the identity file's name for the cluster version, which numbers the features that all members support.
@@ -289,13 +297,13 @@ function checkInitialMembers(
   const members = log?.recovered.configurations.at(-1)?.configuration.members ?? [];
   const requested = initialIdsAndRoles(options.initialCluster);
   if (requested === initialIdsAndRoles(initialCluster) || matchesMembers(requested, members)) return;
-  const written =
+  const recorded =
     initialCluster === ''
       ? `${disk.name} joined an existing cluster`
       : `${disk.name} belongs to a cluster bootstrapped with '${initialCluster}'`;
   const memberIds = members.map(({ replicaId }) => replicaId).join(', ');
-  const known = memberIds === '' ? '' : `, and its known members are ${memberIds}`;
-  const message = `${written}, but the initial members given are '${options.initialCluster}'${known}`;
+  const knownMembers = memberIds === '' ? '' : `, and its known members are ${memberIds}`;
+  const message = `${recorded}, but the initial members given are '${options.initialCluster}'${knownMembers}`;
   throw new DirectoryError('founding-differs', message);
 }
 
@@ -319,7 +327,7 @@ function checkWitnessRole(context: OpenContext, identity: DirectoryIdentity): vo
  * Formats the directory. The `formatting` file exists from before the first part is created until after `identity.json`
  * is written, so interrupted formatting is detected and starts over.
  */
-async function format(context: OpenContext): Promise<OpenedDirectory> {
+async function formatDirectory(context: OpenContext): Promise<OpenedDirectory> {
   const { disk, initialCluster, clusterId } = context;
   if (initialCluster === null) {
     throw new DirectoryError('founding-missing', `${disk.name} is new: the initial members must be given`);
@@ -344,14 +352,14 @@ async function format(context: OpenContext): Promise<OpenedDirectory> {
   // Remove these marker files, because they referred to the old log and state.
   disk.remove(['state-condemned', 'log-condemned']);
   const logStore = await openDatabase(disk, () => disk.openLog(true));
-  const loaded = emptyLog({ replicaId, incarnation });
-  await writeAll(logStore, initialLogOps(loaded.recovered.identity));
+  const loadedLog = emptyLog({ replicaId, incarnation });
+  await writeAll(logStore, initialLogOps(loadedLog.recovered.identity));
   const state = witness ? null : await createState(disk);
-  disk.createAckFile(formatAckFile(loaded.recovered.marker));
+  disk.createAckFile(formatAckFile(loadedLog.recovered.marker));
   if (context.options.reserve !== false) disk.setReserve(true);
   disk.writeText('identity.json', encodeIdentity(identity));
   disk.remove(['formatting']);
-  return assemble(context, identity, { logStore, loaded, state }, true);
+  return assemble(context, identity, { logStore, loaded: loadedLog, state }, true);
 }
 
 async function quarantineAndFormat(
@@ -360,28 +368,28 @@ async function quarantineAndFormat(
   reason: string,
 ): Promise<OpenedDirectory> {
   await quarantine(context, label, reason);
-  return format(context);
+  return formatDirectory(context);
 }
 
 /** Opens a directory whose log was verified. */
-async function open(
+async function openVerified(
   context: OpenContext,
   identity: DirectoryIdentity,
   stateDamage: string | null,
 ): Promise<OpenedDirectory> {
   const { disk } = context;
   const logStore = await openDatabase(disk, () => disk.openLog(false));
-  const loaded = await loadFrom(logStore, loadLog).catch(damageReasonOf);
+  const loadedLog = await loadFrom(logStore, loadLog).catch(damageReasonOf);
   // A string is the description of the damage.
-  if (typeof loaded === 'string') return quarantineAndFormat(context, 'log-damaged', loaded);
+  if (typeof loadedLog === 'string') return quarantineAndFormat(context, 'log-damaged', loadedLog);
   try {
-    checkInitialMembers(context, identity, loaded);
-    const { replicaId, incarnation } = loaded.recovered.identity;
+    checkInitialMembers(context, identity, loadedLog);
+    const { replicaId, incarnation } = loadedLog.recovered.identity;
     if (incarnation === identity.incarnation && replicaId === identity.replicaId) {
       const state = isWitness(context)
         ? null
-        : await openState(disk, context.repairNotices, stateDamage, loaded);
-      return assemble(context, identity, { logStore, loaded, state }, false);
+        : await openState(disk, context.repairNotices, stateDamage, loadedLog);
+      return assemble(context, identity, { logStore, loaded: loadedLog, state }, false);
     }
   } catch (error) {
     await closeStore(logStore);
@@ -402,7 +410,7 @@ interface OpenedStores {
 function assemble(
   context: OpenContext,
   identity: DirectoryIdentity,
-  parts: OpenedStores,
+  stores: OpenedStores,
   isNew: boolean,
 ): OpenedDirectory {
   const { disk, options, repairNotices } = context;
@@ -413,36 +421,37 @@ function assemble(
       (error: unknown) => done(error instanceof Error ? error : damaged(String(error)), undefined),
     );
   };
-  let written = identity;
+  let storedIdentity = identity;
   const updateIdentity = (changes: Partial<DirectoryIdentity>): void => {
-    const next = { ...written, ...changes };
-    disk.writeText('identity.json', encodeIdentity(next));
-    written = next;
+    const updated = { ...storedIdentity, ...changes };
+    disk.writeText('identity.json', encodeIdentity(updated));
+    storedIdentity = updated;
   };
   /**
    * Raises the cluster version in the identity file, and returns the recorded version. The log calls this before it
    * stores anything that needs the new version, so that an older release refuses the directory.
    */
   const recordClusterVersion = (clusterVersion: number): number => {
-    if (clusterVersion > written.level) updateIdentity({ format: FORMAT_VERSION, level: clusterVersion });
-    return written.level;
+    if (clusterVersion > storedIdentity.level)
+      updateIdentity({ format: FORMAT_VERSION, level: clusterVersion });
+    return storedIdentity.level;
   };
   const logDependencies = {
-    store: parts.logStore,
+    store: stores.logStore,
     ackFile: disk.openAckFile(),
     walFile: disk.walFile(),
     verify,
     recordClusterVersion,
   };
-  const log = new OrderedLogStore(logDependencies, parts.loaded);
+  const log = new OrderedLogStore(logDependencies, stores.loaded);
   const state =
-    parts.state === null
+    stores.state === null
       ? new WitnessState(log)
-      : new KvState(parts.state.store, parts.state.loaded, options.state ?? DEFAULT_STATE_OPTIONS);
+      : new KvState(stores.state.store, stores.state.loaded, options.state ?? DEFAULT_STATE_OPTIONS);
   return {
     log,
     state,
-    identity: parts.loaded.recovered.identity,
+    identity: stores.loaded.recovered.identity,
     clusterId: identity.clusterId,
     initialCluster: identity.founding,
     mayBootstrap: identity.mayFound && !disk.exists('set-aside'),
@@ -451,9 +460,9 @@ function assemble(
     repairs: readRepairs(disk),
     recordStateRebuild: (reason) => recordRepair(disk, 'state', reason),
     setClusterId(clusterId) {
-      if (written.clusterId === clusterId) return;
-      if (written.clusterId !== NO_CLUSTER) {
-        const message = `${disk.name} belongs to cluster ${written.clusterId}, not ${clusterId}`;
+      if (storedIdentity.clusterId === clusterId) return;
+      if (storedIdentity.clusterId !== NO_CLUSTER) {
+        const message = `${disk.name} belongs to cluster ${storedIdentity.clusterId}, not ${clusterId}`;
         throw new DirectoryError('foreign', message);
       }
       updateIdentity({ clusterId });

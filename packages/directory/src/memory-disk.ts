@@ -163,6 +163,7 @@ function isDatabase(part: DataDirectoryPart): part is MemoryDatabaseName {
 /** A simulated process that has a MemoryDisk open. Its methods are documented in directory-disk.ts. */
 class MemoryProcess implements DirectoryDisk {
   readonly name = 'the memory disk';
+  /** The stores that this process has opened. They crash with it. */
   private readonly opened: MemoryStore[] = [];
   /** Number of operations that the disk has completed. A check times out if this stops growing. */
   private completedOps = 0;
@@ -228,9 +229,11 @@ class MemoryProcess implements DirectoryDisk {
   openState(createIfMissing: boolean, mayCreate = true): Promise<OrderedStore> {
     return StateStore.open({
       mayCreate,
+      // Build a large batch at once, without yielding to the event loop.
       paced: false,
       // A small limit, so that simulations exercise the deletion of obsolete values.
       outdatedMax: 8,
+      // The allowance for deleted values whose space has not been reclaimed.
       deadBytesMax: 0,
       hasValues: () => this.disk.stores.has('values'),
       openRecords: async () => this.database('state', createIfMissing),
@@ -267,7 +270,7 @@ class MemoryProcess implements DirectoryDisk {
 
   walFile(): WalFile {
     const bytes = WAL_SECTORS * SECTOR_BYTES;
-    let open: MemoryStore | null = null;
+    let walStore: MemoryStore | null = null;
     return {
       bytes,
       read: () => {
@@ -283,14 +286,14 @@ class MemoryProcess implements DirectoryDisk {
         // Prepare the torn write: all sectors reach the disk, but the first is overwritten with 0xff from byte 32 on,
         // so that only its header survives.
         this.tornWrite = sectorOps(Buffer.from(sectors).fill(0xff, 32, SECTOR_BYTES), position);
-        open ??= this.database('ahead', false);
-        open.batch(sectorOps(sectors, position), (error) => {
+        walStore ??= this.database('ahead', false);
+        walStore.batch(sectorOps(sectors, position), (error) => {
           this.tornWrite = [];
           done(error, undefined);
         });
       },
       close: () => {
-        open = null;
+        walStore = null;
       },
     };
   }
@@ -324,23 +327,23 @@ class MemoryProcess implements DirectoryDisk {
     if (this.ports.shouldKillCheck())
       return Promise.resolve({ reports, timedOut: false, reason: 'it was killed' });
     // The stores from this index on are opened by this check, and crash with it on a timeout.
-    const first = this.opened.length;
+    const firstStoreOfCheck = this.opened.length;
     return new Promise((resolve, reject) => {
       let isFinished = false;
-      const end = (timedOut: boolean): void => {
+      const finish = (timedOut: boolean): void => {
         isFinished = true;
         resolve({ reports, timedOut, reason: timedOut ? 'the disk did not respond' : '' });
       };
-      const watch = (completedOps: number): void =>
+      const armWatchdog = (opsWhenArmed: number): void =>
         this.ports.after(inactivityTimeoutMs, () => {
           if (isFinished) return;
-          if (completedOps !== this.completedOps) return watch(this.completedOps);
-          for (const store of this.opened.splice(first)) store.crash();
-          end(true);
+          if (opsWhenArmed !== this.completedOps) return armWatchdog(this.completedOps);
+          for (const store of this.opened.splice(firstStoreOfCheck)) store.crash();
+          finish(true);
         });
-      watch(this.completedOps);
+      armWatchdog(this.completedOps);
       this.checkParts(parts, reports).then(
-        () => end(false),
+        () => finish(false),
         (error: Error) => {
           isFinished = true;
           reject(error);

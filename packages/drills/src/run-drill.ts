@@ -31,7 +31,7 @@ const WARM_UP_MS = 300;
 const CHECK_MS_MAX = 60_000;
 const PROGRESS_MS = 200;
 /** A replica logs this when the state hashes of the others show that its state has diverged. */
-const DIVERGED = '"event":"state-diverged"';
+const DIVERGED_LOG_EVENT = '"event":"state-diverged"';
 
 export interface RunOptions extends DrillContextOptions {
   /** The parent of the drill's scratch directory, which is removed when the drill passes. */
@@ -83,7 +83,7 @@ async function injectFaultsUnderLoad(
   const onAborted = (error: unknown): void =>
     context.check('the drill was done', false, `aborted: ${messageOf(error)}`);
   let loadStartMs = 0;
-  let progress: NodeJS.Timeout | undefined;
+  let progressTimer: NodeJS.Timeout | undefined;
   try {
     cluster.copyTemplate(templateDir);
     context.restart(...context.ids);
@@ -91,7 +91,7 @@ async function injectFaultsUnderLoad(
     context.startMs = performance.now();
     await load.start();
     loadStartMs = context.now;
-    progress = setInterval(() => context.options.progress.progress(load, context.now), PROGRESS_MS);
+    progressTimer = setInterval(() => context.options.progress.progress(load, context.now), PROGRESS_MS);
     await context.sleep(WARM_UP_MS);
     await drill.injectFaults(context);
     // Replicas are connected through proxies, which inject the network faults. Check that each kind of network fault
@@ -111,33 +111,34 @@ async function injectFaultsUnderLoad(
     onAborted(error);
   }
   try {
-    const endedMs = await recover(context);
+    const endedMs = await clearFaultsAndWait(context);
     await drill.verify?.(context).catch(onAborted);
     await load.stop();
     return [loadStartMs, endedMs];
   } finally {
-    clearInterval(progress);
+    clearInterval(progressTimer);
   }
 }
 
 /** Clears all faults and waits until all clients are served. Returns the time at which that happened. */
-async function recover(context: DrillContext): Promise<number> {
+async function clearFaultsAndWait(context: DrillContext): Promise<number> {
   const { cluster, network, load } = context;
   network.heal();
   for (const id of context.ids) cluster.resume(id);
   // Restart every replica that is not running.
   context.restart(...context.others(...cluster.running));
   const healedMs = context.now;
-  const served = await cluster.waitFor(RECOVERY_MS_MAX, () => load.allSucceededSince(healedMs));
+  const wereAllServed = await cluster.waitFor(RECOVERY_MS_MAX, () => load.allSucceededSince(healedMs));
   const tookMs = context.msSince(healedMs);
   context.check(
     'every client was served again',
-    served,
-    served ? `${tookMs} ms after the last fault` : `not within ${tookMs} ms`,
+    wereAllServed,
+    wereAllServed ? `${tookMs} ms after the last fault` : `not within ${tookMs} ms`,
   );
   return context.now;
 }
 
+/** Runs the checks that all drills share, once the load has stopped, and builds the result. */
 async function checkDrill(
   drill: Drill,
   context: DrillContext,
@@ -159,7 +160,9 @@ async function checkDrill(
   for (const unexpectedExit of cluster.unexpectedExits)
     context.check('no replica ended by itself', false, unexpectedExit);
   const history = load.recorder.history();
-  const data = await load.checkData(history.operations);
+  // Transactions and watchers have invariants of their own: the total of some bank accounts, the value of a counter,
+  // and the events that each watcher received. checkHistory() below covers the plain reads and writes.
+  const dataReport = await load.checkData(history.operations);
 
   // A drill without writes would lose nothing and prove nothing.
   const countSucceeded = (op: string): number =>
@@ -167,7 +170,7 @@ async function checkDrill(
   const [puts, gets, transactions] = [
     countSucceeded('put'),
     countSucceeded('get'),
-    data.bank.transfers + data.counter.value,
+    dataReport.bank.transfers + dataReport.counter.value,
   ];
   context.check(
     'there was something to lose',
@@ -175,8 +178,9 @@ async function checkDrill(
     `${puts} puts, ${gets} gets, ${transactions} transactions`,
   );
 
-  const report = checkHistory(history, { timeLimitMs: CHECK_MS_MAX, now: () => performance.now() });
-  const ok = report.verdict === 'ok' && data.findings.length === 0 && checks.every((check) => check.ok);
+  const historyReport = checkHistory(history, { timeLimitMs: CHECK_MS_MAX, now: () => performance.now() });
+  const ok =
+    historyReport.verdict === 'ok' && dataReport.findings.length === 0 && checks.every((check) => check.ok);
   return {
     ...context.setting,
     verdict: ok ? 'passed' : 'failed',
@@ -185,8 +189,8 @@ async function checkDrill(
     longestGap,
     checks,
     history,
-    report,
-    data,
+    report: historyReport,
+    data: dataReport,
     errors: load.errors,
     stateHash,
     scratch: ok ? null : cluster.dir,
@@ -200,25 +204,25 @@ async function checkDrill(
 async function checkConvergence(context: DrillContext): Promise<string | null> {
   const { cluster, ids } = context;
   // The detail text of the check: the distinct state hashes, or else a description of what went wrong.
-  let found = 'not all replicas responded';
+  let detail = 'not all replicas responded';
   let hash: string | null = null;
   await cluster.waitFor(RECOVERY_MS_MAX, async () => {
     const states = await cluster.states();
     if (states.length < ids.length) return false;
-    const goal = Math.max(...states.map((state) => state.chosenThrough));
-    const behind = states.filter((state) => state.appliedThrough !== goal);
-    found = `replicas ${behind.map((state) => state.id).join(', ')} did not catch up with slot ${goal}`;
+    const chosenThrough = Math.max(...states.map((state) => state.chosenThrough));
+    const behind = states.filter((state) => state.appliedThrough !== chosenThrough);
+    detail = `replicas ${behind.map((state) => state.id).join(', ')} did not catch up with slot ${chosenThrough}`;
     if (behind.length > 0) return false;
     const hashes = new Set(states.map((state) => state.stateHash));
-    found = [...hashes].join(', ');
-    hash = hashes.size === 1 ? found : null;
+    detail = [...hashes].join(', ');
+    hash = hashes.size === 1 ? detail : null;
     return true;
   });
   // A replica that detected divergence has replaced its state and is correct at the end, but the drill must still fail.
-  // So the check passes only if `found` is still the one common hash.
-  const diverged = ids.filter((id) => cluster.log(id).includes(DIVERGED));
-  if (diverged.length > 0) found = `the state of replica ${diverged.join(', ')} diverged and was replaced`;
-  context.check('all replicas hold the same', hash === found, found);
+  // So the check passes only if `detail` is still the one common hash.
+  const diverged = ids.filter((id) => cluster.log(id).includes(DIVERGED_LOG_EVENT));
+  if (diverged.length > 0) detail = `the state of replica ${diverged.join(', ')} diverged and was replaced`;
+  context.check('all replicas hold the same', hash === detail, detail);
   return hash;
 }
 

@@ -42,7 +42,7 @@ const REPLICAS_MAX = 9;
 const TIMEOUT_MS = 30_000;
 const POLL_MS = 10;
 /** The maximum number of start attempts: another process may take a port after it was found free. */
-const STARTS_MAX = 5;
+const START_ATTEMPTS_MAX = 5;
 /** A short election timeout: a single replica need not wait for any other before it becomes leader. */
 const SINGLE_REPLICA_FLAGS = ['--election-timeout-ms', '40'];
 
@@ -65,7 +65,7 @@ export async function startCluster(options: ClusterOptions = {}): Promise<TestCl
   const { replicas = 1, flags = [], timeoutMs = TIMEOUT_MS } = options;
   if (!Number.isInteger(replicas) || replicas < 1 || replicas > REPLICAS_MAX)
     throw new RangeError(`replicas: ${replicas} is not a number from 1 to ${REPLICAS_MAX}`);
-  for (let starts = 1; ; starts++) {
+  for (let attempt = 1; ; attempt++) {
     const cluster = await TestCluster.create(replicas, flags);
     try {
       await cluster.start(timeoutMs);
@@ -73,7 +73,7 @@ export async function startCluster(options: ClusterOptions = {}): Promise<TestCl
     } catch (error) {
       const isPortInUse = cluster.exitCodes.includes(EXIT_PORT_IN_USE);
       await cluster.stop();
-      if (!isPortInUse || starts === STARTS_MAX) throw error;
+      if (!isPortInUse || attempt === START_ATTEMPTS_MAX) throw error;
     }
   }
 }
@@ -162,13 +162,15 @@ export class TestCluster {
     let leader = 0;
     await this.#until(TIMEOUT_MS, 'a leader', async () => {
       const running = this.#replicas.filter(({ isRunning }) => isRunning);
-      const all = await Promise.all(running.map(({ port }) => getJson(port, '/v1/status')));
+      const statuses = await Promise.all(running.map(({ port }) => getJson(port, '/v1/status')));
       // A partitioned replica may briefly still consider itself the leader. The others report a higher ballot.
       // A ballot is formatted as ROUND.REPLICA, so parseInt() returns its round.
       const roundOf = (status: Status | null): number => Number.parseInt(String(status?.['ballot']), 10) || 0;
-      const highest = Math.max(...all.map(roundOf));
-      const found = all.find((status) => status?.['role'] === 'leader' && roundOf(status) === highest);
-      leader = Number(found?.['id'] ?? 0);
+      const highestRound = Math.max(...statuses.map(roundOf));
+      const leaderStatus = statuses.find(
+        (status) => status?.['role'] === 'leader' && roundOf(status) === highestRound,
+      );
+      leader = Number(leaderStatus?.['id'] ?? 0);
       return leader !== 0;
     });
     return leader;

@@ -49,20 +49,20 @@ export class Bench {
     this.values = new ValueGenerator(seededRandom(settings.seed + 1), settings.valueBytes);
   }
 
-  /** Stores every key. @throws KvdError of the first put that failed */
+  /** Writes the initial keys, of which there are `keys.loaded`. @throws KvdError of the first put that failed */
   async loadKeys(): Promise<void> {
     const { keys, values, stop, progress } = this;
-    let next = 0;
-    let loaded = 0;
+    let nextKeyIndex = 0;
+    let storedCount = 0;
     const failures: unknown[] = [];
-    progress.begin({ name: 'loading', total: keys.loaded, done: () => loaded });
+    progress.begin({ name: 'loading', total: keys.loaded, done: () => storedCount });
     await this.runWorkers(
       // The + 1 avoids a division by zero when values are empty.
       Math.min(LOADING_IN_FLIGHT_MAX, Math.ceil(LOADING_BYTES_MAX / (values.bytes + 1))),
       async (client) => {
-        while (next < keys.loaded && failures.length === 0 && !stop.aborted)
-          await client.put(keys.name(next++), values.next()).then(
-            () => loaded++,
+        while (nextKeyIndex < keys.loaded && failures.length === 0 && !stop.aborted)
+          await client.put(keys.name(nextKeyIndex++), values.next()).then(
+            () => storedCount++,
             (error) => failures.push(error),
           );
       },
@@ -84,15 +84,15 @@ export class Bench {
     const watchers = new Watchers(meter);
     await watchers.open(clients, keys.prefix, settings.watchers, stop, timeoutMs);
     const operations = makeOperations(workload, keys, values, random, watchers);
-    const next = operationChooser(workload.mix, random);
+    const chooseKind = operationChooser(workload.mix, random);
 
     // The warm-up runs from `beginMs` to `measureMs`, and the measurement from there to `endMs`. `endMs` is Infinity if
     // only the number of operations (`count`) limits the run.
     const beginMs = now() + (rate === null ? 0 : TIMER_STARTUP_MS);
     const measureMs = beginMs + settings.warmUpMs;
     const endMs = measureMs + settings.durationMs;
-    const bounds = { beginMs, measureMs, endMs, count };
-    const pacer = rate === null ? new ClosedLoop(bounds, now) : new OpenLoop(bounds, rate, now);
+    const schedule = { beginMs, measureMs, endMs, count };
+    const pacer = rate === null ? new ClosedLoop(schedule, now) : new OpenLoop(schedule, rate, now);
     const metronome =
       pacer instanceof OpenLoop ? new Metronome(beginMs, pacer.intervalMs, () => pacer.tick()) : null;
     meter.open(measureMs, endMs);
@@ -112,7 +112,7 @@ export class Bench {
         const scheduled = pacer.nextStartMs();
         const startMs = scheduled instanceof Promise ? await scheduled : scheduled;
         if (startMs === null) break;
-        const kind = next();
+        const kind = chooseKind();
         try {
           const result = await operations[kind](client, startMs);
           // The last argument says whether the key was found: an operation resolves with undefined if it was not.
@@ -152,13 +152,14 @@ export class Bench {
   async removeKeys(): Promise<void> {
     const { keys, progress, settings } = this;
     const client = this.clients[0] as KvdClient;
-    let from = 0;
-    progress.begin({ name: 'removing', total: keys.end, done: () => from });
+    let keyIndex = 0;
+    // Keys are numbered from 0. `keys.end` is one more than the highest number in use.
+    progress.begin({ name: 'removing', total: keys.end, done: () => keyIndex });
     try {
-      for (; from < keys.end; from += DELETE_BATCH_KEYS)
+      for (; keyIndex < keys.end; keyIndex += DELETE_BATCH_KEYS)
         await client.deleteRange({
-          from: keys.name(from),
-          to: keys.name(Math.min(keys.end, from + DELETE_BATCH_KEYS)),
+          from: keys.name(keyIndex),
+          to: keys.name(Math.min(keys.end, keyIndex + DELETE_BATCH_KEYS)),
         });
       if (settings.workload.mix.append === undefined) return;
       // The `append` workload writes to a journal (kvd's append-only list of records). The journal is emptied but not

@@ -63,9 +63,9 @@ export const RESOURCE_EXHAUSTION =
   /out of memory|heap limit|allocation failed|bad_alloc|cannot allocate|temporarily unavailable|too many open files|EAGAIN|EMFILE|ENFILE|ENOMEM/i;
 
 /** Children to kill on exit: they may be blocked in a system call that closing stdin does not interrupt. */
-const running = new Set<ChildProcess>();
+const runningChildren = new Set<ChildProcess>();
 process.on('exit', () => {
-  for (const child of running) child.kill('SIGKILL');
+  for (const child of runningChildren) child.kill('SIGKILL');
 });
 
 /** @throws StoreError io: the program cannot be started at all; or the signal's reason, on abort */
@@ -80,23 +80,23 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
     // locked.
     child = spawn(program, args, { env, stdio: 'pipe' });
     // If the spawn failed, there is no pid, and the reason arrives as an 'error' event. Later errors are ignored.
-    const failed = new Promise((_resolve, reject) => child.once('error', reject));
-    if (child.pid === undefined) await failed;
-    failed.catch(() => undefined);
+    const spawnFailure = new Promise((_resolve, reject) => child.once('error', reject));
+    if (child.pid === undefined) await spawnFailure;
+    spawnFailure.catch(() => undefined);
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
     if (RESOURCE_EXHAUSTION.test(reason)) return { type: 'stopped', timedOut: false, reason };
     throw new StoreError('io', `cannot start a child process to read the disk: ${reason}`);
   }
   const kill = (): boolean => child.kill('SIGKILL');
-  running.add(child);
+  runningChildren.add(child);
   signal?.addEventListener('abort', kill);
   // The path that the child last said it was reading.
-  let at = 'the data directory';
+  let currentPath = 'the data directory';
   let isWaitReported = false;
   const slowStepTimer = setTimeout(() => {
     isWaitReported = true;
-    onWait?.(`still reading ${at}`, SLOW_STEP_MS);
+    onWait?.(`still reading ${currentPath}`, SLOW_STEP_MS);
   }, SLOW_STEP_MS);
   let timedOut = false;
   const watchdog = setTimeout(() => {
@@ -109,10 +109,10 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
   });
   child.stdin.on('error', () => undefined);
   createInterface({ input: child.stdout }).on('line', (text) => {
-    const line = parse(text);
+    const line = parseLine(text);
     watchdog.refresh();
     if (typeof line['at'] === 'string') {
-      ({ at } = line);
+      currentPath = line['at'];
       slowStepTimer.refresh();
       if (isWaitReported) onWait?.(null);
       isWaitReported = false;
@@ -120,11 +120,11 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
     onLine(line);
   });
   const [code, killedBy] = await new Promise<[number | null, NodeJS.Signals | null]>((resolve) =>
-    child.once('close', (...how) => resolve(how)),
+    child.once('close', (...exitStatus) => resolve(exitStatus)),
   );
   clearTimeout(slowStepTimer);
   clearTimeout(watchdog);
-  running.delete(child);
+  runningChildren.delete(child);
   signal?.removeEventListener('abort', kill);
   signal?.throwIfAborted();
   if (code === 0) return { type: 'done', timedOut, reason: '' };
@@ -132,16 +132,19 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
     stderr.split('\n').find((line) => /error|assert/i.test(line) || RESOURCE_EXHAUSTION.test(line)) ?? '';
   const isCrash =
     (killedBy === null || CRASH_SIGNALS.includes(killedBy)) && !RESOURCE_EXHAUSTION.test(stderr);
-  const how = timedOut ? `timed out reading ${at}` : `${killedBy ?? `exit code ${code}`}`;
+  const exitDescription = timedOut
+    ? `timed out reading ${currentPath}`
+    : `${killedBy ?? `exit code ${code}`}`;
   return {
     type: isCrash ? 'crashed' : 'stopped',
     timedOut,
-    reason: errorLine === '' ? how : `${how}: ${errorLine.slice(0, REASON_CHARS_MAX)}`,
+    reason:
+      errorLine === '' ? exitDescription : `${exitDescription}: ${errorLine.slice(0, REASON_CHARS_MAX)}`,
   };
 }
 
 /** The last line of a process that ended early may be incomplete. */
-function parse(text: string): Readonly<Record<string, unknown>> {
+function parseLine(text: string): Readonly<Record<string, unknown>> {
   try {
     return Object(JSON.parse(text)) as Record<string, unknown>;
   } catch {

@@ -53,8 +53,8 @@ export async function verifyInChild(
   const { onWait, signal } = waitOptions;
   const verification = new Verification({
     inactivityTimeoutMs: INACTIVITY_TIMEOUT_MS,
-    run: (selectedParts, how, inactivityTimeoutMs) =>
-      runChild(directory, how === 'files' ? how : task, selectedParts, {
+    run: (selectedParts, mode, inactivityTimeoutMs) =>
+      runChild(directory, mode === 'files' ? mode : task, selectedParts, {
         ...waitOptions,
         inactivityTimeoutMs,
         heapMib,
@@ -131,7 +131,7 @@ async function runChild(
 ): Promise<CheckOutcome> {
   const reports: PartCheckReport[] = [];
   const { heapMib = HEAP_MIB_MAX } = options;
-  const { timedOut, reason: how } = await runReaderProcess({
+  const { timedOut, reason: exitReason } = await runReaderProcess({
     ...options,
     args: [`--max-old-space-size=${heapMib}`, VERIFY_MAIN_PATH, directory, task, ...parts],
     onLine: (line) => reports.push(line as PartCheckReport),
@@ -141,5 +141,5 @@ async function runChild(
     if (kind !== undefined && kind !== 'ok' && kind !== 'damaged')
       throw new StoreError(kind, task === 'disk' ? reason : `${part}/: ${reason}`);
   }
-  return { reports, timedOut, reason: how };
+  return { reports, timedOut, reason: exitReason };
 }

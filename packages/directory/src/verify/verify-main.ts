@@ -52,7 +52,7 @@ const PAUSE_FACTOR = 4;
 /**
  * File system errors that indicate damage: a file is missing, is not a regular file, or is shorter than LevelDB expects
  * (reading a mapped table past its end is an invalid argument). All other errors concern the disk or its limits. An
- * exhausted disk quota must not count as damage, or the replica would set its log aside and lose its vote.
+ * exhausted disk quota must not count as damage, or the replica would quarantine its log and lose its vote.
  */
 const DAMAGE_MESSAGES = /no such file|invalid argument|is a directory|not a directory/i;
 
@@ -64,6 +64,7 @@ process.stdin.on('close', onOrphaned).resume();
 // Ctrl-C reaches the whole process group. The parent decides when the child exits.
 process.on('SIGINT', () => {});
 
+/** Prints a verdict, the path that is read next (`at`), or an empty object as a heartbeat for the parent's watchdog. */
 function report(line: PartCheckReport | { readonly at?: string }): void {
   process.stdout.write(`${JSON.stringify(line)}\n`);
 }
@@ -96,9 +97,9 @@ async function verifyPart(part: StorePart): Promise<void> {
  * drops the rest of the file.
  */
 async function checkFiles(part: StorePart, pauseFactor: number): Promise<void> {
-  for (const name of part === 'log' ? [part] : [part, 'values']) {
-    const databasePath = join(directory, name);
-    if (name === 'values' && !existsSync(join(databasePath, 'CURRENT'))) continue;
+  for (const databaseName of part === 'log' ? [part] : [part, 'values']) {
+    const databasePath = join(directory, databaseName);
+    if (databaseName === 'values' && !existsSync(join(databasePath, 'CURRENT'))) continue;
     reportReading(join(databasePath, 'CURRENT'));
     // At startup, the log's tables only have to be readable, and their checksums are skipped. A flipped bit there
     // matters only if it is in a log record, and those have checksums of their own, which are checked next.
@@ -106,10 +107,10 @@ async function checkFiles(part: StorePart, pauseFactor: number): Promise<void> {
     if (!isLogAtStartup)
       await checkTables(databasePath, pauseFactor, (table) => reportReading(join(databasePath, table)));
     // The WAL files of an open database may be created and deleted at any time.
-    const files = task === 'tables' ? [] : liveLevelLogFiles(databasePath);
-    for (const file of [...(isLogAtStartup ? liveTables(databasePath) : []), ...files]) {
+    const walFiles = task === 'tables' ? [] : liveLevelLogFiles(databasePath);
+    for (const file of [...(isLogAtStartup ? liveTables(databasePath) : []), ...walFiles]) {
       reportReading(join(databasePath, file));
-      checkReadable(`${name}/${file}`, join(databasePath, file));
+      checkReadable(`${databaseName}/${file}`, join(databasePath, file));
       // Yield, so that the heartbeat timer can fire.
       await setImmediate();
     }
@@ -159,7 +160,7 @@ async function main(): Promise<void> {
       const isDamage =
         kind === 'damaged' || (kind === 'io' && (DAMAGE_MESSAGES.test(message) || isDecodeError(error)));
       report({ part, kind: isDamage ? 'damaged' : kind, reason: message });
-      // A damaged log is set aside together with the state, so the state need not be checked.
+      // A damaged log is quarantined (moved aside) together with the state, so the state need not be checked.
       if (part === 'log') break;
     }
   }

@@ -2,6 +2,9 @@
  * Drills (fault-injection tests on real processes under load) in which the fault hits client applications. In one,
  * watchers are disconnected, miss changes and resume at another replica. In the other, a lock holder is paused for
  * longer than its lease TTL, as on a machine that is swapping.
+ *
+ * `context.check(name, ok, detail)` records a result for the report, and `context.sleep(a, b)` waits a random time from
+ * a to b ms. `repeatedly()` and `context.repeat()` repeat a round until the drill's time is over.
  */
 import type { HistoryRevision } from '@kvd/client';
 import { type ChildProcess, fork } from 'node:child_process';
@@ -18,12 +21,12 @@ const MISSED_MS_MAX = 20_000;
 
 const HOLDER_SCRIPT = fileURLToPath(new URL('../subprocess/lock-holder.js', import.meta.url));
 /** The name of the lock. */
-const LOCK = 'drill';
+const LOCK_NAME = 'drill';
 /** The key that holders write. */
 const GUARDED_KEY = 'guarded';
 const LOCK_TTL_MS = 1_500;
 /** Writes that must succeed to show that a process has the lock. */
-const WRITES = 3;
+const PROOF_WRITES = 3;
 
 export const APPLICATION_DRILLS: readonly DrillDefinition[] = [
   {
@@ -38,10 +41,10 @@ export const APPLICATION_DRILLS: readonly DrillDefinition[] = [
       for (const watcher of streams) watcher.disconnect();
       await context.kill(victim);
       await context.waitForLeader();
-      const goal = counts.ok + MISSED_OPERATIONS;
+      const okTarget = counts.ok + MISSED_OPERATIONS;
       await context.cluster.expect(
         MISSED_MS_MAX,
-        () => counts.ok >= goal,
+        () => counts.ok >= okTarget,
         () => `the clients did not complete ${MISSED_OPERATIONS} operations within ${MISSED_MS_MAX} ms`,
       );
       context.recordInjection('watchers resume, each at another replica');
@@ -51,10 +54,15 @@ export const APPLICATION_DRILLS: readonly DrillDefinition[] = [
     }),
     async verify(context) {
       const { streams } = context.load;
-      const moved = await context.cluster.waitFor(MISSED_MS_MAX, () =>
+      // `moves` is the number of times that a watcher has reconnected.
+      const haveAllReconnected = await context.cluster.waitFor(MISSED_MS_MAX, () =>
         streams.every(({ moves }) => moves > 0),
       );
-      context.check('every watcher moved', moved, `${streams.map(({ moves }) => moves).join(', ')} times`);
+      context.check(
+        'every watcher moved',
+        haveAllReconnected,
+        `${streams.map(({ moves }) => moves).join(', ')} times`,
+      );
     },
   },
   {
@@ -64,40 +72,40 @@ export const APPLICATION_DRILLS: readonly DrillDefinition[] = [
     replicas: 3,
     async injectFaults(context) {
       let holder = new LockHolderProcess('A', context);
-      let next = new LockHolderProcess('B', context);
+      let contender = new LockHolderProcess('B', context);
       holder.acquire();
       try {
         await context.repeat(async () => {
           await holder.waitForWrites();
-          next.acquire();
+          contender.acquire();
           await context.sleep(100, 400);
           context.recordInjection(`holder ${holder.name}, which has the lock, paused`);
           holder.child.kill('SIGSTOP');
-          await next.waitForWrites();
-          context.recordInjection(`holder ${holder.name} resumed; holder ${next.name} has the lock`);
+          await contender.waitForWrites();
+          context.recordInjection(`holder ${holder.name} resumed; holder ${contender.name} has the lock`);
           holder.child.kill('SIGCONT');
           // The resumed process still tries to write. `accepted` says whether the cluster applied that write.
           const { code, accepted } = await holder.waitForRejection();
           const detail = `${code}; the cluster ${accepted ? 'ACCEPTED' : 'refused'} the write that holder ${holder.name} sent after losing the lock`;
           context.check('the paused holder is refused', code === 'KVD_LOCK_LOST' && !accepted, detail);
-          await next.waitForWrites();
+          await contender.waitForWrites();
           // Completes the previous check's name: the next holder is not refused. Otherwise the wait would have thrown.
-          context.check('the next holder is not', true, `holder ${next.name} keeps writing`);
-          [holder, next] = [next, holder];
+          context.check('the next holder is not', true, `holder ${contender.name} keeps writing`);
+          [holder, contender] = [contender, holder];
         });
       } finally {
-        await Promise.all([holder.kill(), next.kill()]);
+        await Promise.all([holder.kill(), contender.kill()]);
       }
     },
     async verify(context) {
-      const { writes, tokens, wrong } = await checkFencedWrites(
-        context.load.history(),
-        `kvd/lock/${LOCK}/`,
-        GUARDED_KEY,
-      );
+      const {
+        writes,
+        tokens,
+        wrong: violation,
+      } = await checkFencedWrites(context.load.history(), `kvd/lock/${LOCK_NAME}/`, GUARDED_KEY);
       const detail =
-        wrong ?? `${writes} writes with ${tokens} tokens, each by the holder of the lock at that time`;
-      context.check('only the holder of the lock writes', wrong === null && tokens > 1, detail);
+        violation ?? `${writes} writes with ${tokens} tokens, each by the holder of the lock at that time`;
+      context.check('only the holder of the lock writes', violation === null && tokens > 1, detail);
     },
   },
 ];
@@ -116,7 +124,7 @@ class LockHolderProcess {
   ) {
     this.child = fork(
       HOLDER_SCRIPT,
-      [context.cluster.endpoints.join(','), LOCK, GUARDED_KEY, String(LOCK_TTL_MS)],
+      [context.cluster.endpoints.join(','), LOCK_NAME, GUARDED_KEY, String(LOCK_TTL_MS)],
       {
         stdio: 'inherit',
       },
@@ -143,7 +151,7 @@ class LockHolderProcess {
   async waitForWrites(): Promise<void> {
     this.written = 0;
     for (;;) {
-      await this.until('writes', () => this.written >= WRITES || this.rejection !== null);
+      await this.until('writes', () => this.written >= PROOF_WRITES || this.rejection !== null);
       if (this.rejection === null) return;
       this.acquire();
     }
@@ -173,7 +181,7 @@ class LockHolderProcess {
 /**
  * Checks in the history that only the holder of a lock wrote under it. `contenderPrefix` is the prefix of the
  * contenders' keys. The contender with the oldest key holds the lock, and the revision that created that key is its
- * fencing token. `key` is the key that holders write; its values begin with the writer's token.
+ * fencing token. Holders write `guardedKey`, with values that begin with the writer's token.
  *
  * @returns `writes`: the number of writes. `tokens`: the number of distinct fencing tokens among them. `wrong`: a
  * description of the first write by a non-holder, or null
@@ -181,26 +189,26 @@ class LockHolderProcess {
 export async function checkFencedWrites(
   history: AsyncIterable<HistoryRevision>,
   contenderPrefix: string,
-  key: string,
+  guardedKey: string,
 ): Promise<{ readonly writes: number; readonly tokens: number; readonly wrong: string | null }> {
   // Maps the key of each contender to its fencing token.
   const contenders = new Map<string, number>();
   const tokens: number[] = [];
-  let wrong: string | null = null;
+  let violation: string | null = null;
   for await (const { revision, events } of history) {
-    const holder = Math.min(...contenders.values());
+    const holderToken = Math.min(...contenders.values());
     for (const event of events) {
-      const name = event.keyText();
-      if (name.startsWith(contenderPrefix)) {
-        if (event.type === 'put') contenders.set(name, event.createRevision);
-        else contenders.delete(name);
-      } else if (name === key) {
+      const eventKey = event.keyText();
+      if (eventKey.startsWith(contenderPrefix)) {
+        if (event.type === 'put') contenders.set(eventKey, event.createRevision);
+        else contenders.delete(eventKey);
+      } else if (eventKey === guardedKey) {
         const token = Number.parseInt(event.text(), 10);
         tokens.push(token);
-        if (token !== holder)
-          wrong ??= `the write of revision ${revision} carries token ${token}, the holder's was ${holder}`;
+        if (token !== holderToken)
+          violation ??= `the write of revision ${revision} carries token ${token}, the holder's was ${holderToken}`;
       }
     }
   }
-  return { writes: tokens.length, tokens: new Set(tokens).size, wrong };
+  return { writes: tokens.length, tokens: new Set(tokens).size, wrong: violation };
 }

@@ -4,7 +4,10 @@
  * A data directory holds the Paxos log and the state (the key-value data), and has a unique id, its incarnation. A
  * replica that lost its log has forgotten its promises, so it returns with a new incarnation as a non-voting learner.
  * It votes again once it is readmitted by a membership change: automatically or, with `--readmit manual`, by an
- * operator. In this file, `before` is usually the incarnation from before the fault.
+ * operator.
+ *
+ * `context.check(name, ok, detail)` records a result for the report, and `context.sleep(a, b)` waits a random time from
+ * a to b ms. `repeatedly()` repeats a round until the drill's time is over. `mayStall` allows long pauses in service.
  */
 import { spawnSync } from 'node:child_process';
 import {
@@ -44,15 +47,15 @@ export const DISK_DRILLS: readonly DrillDefinition[] = [
     async injectFaults(context) {
       const victim = context.pickOne();
       await context.sleep(300, 600);
-      const before = await wipe(context, victim);
+      const oldIncarnation = await wipe(context, victim);
       await context.waitForLeader();
       context.restart(victim);
-      await checkBecomesLearner(context, victim, before);
+      await checkBecomesLearner(context, victim, oldIncarnation);
       await checkLearnerDoesNotVote(context, victim);
       await waitForReadmitPrompt(context, victim);
       context.recordInjection(`replica ${victim} is readmitted`);
       await changeMembers(context, { type: 'readmit', replicaId: victim });
-      await checkVotesAgain(context, victim, before);
+      await checkVotesAgain(context, victim, oldIncarnation);
       await context.sleepUntilEnd();
     },
   },
@@ -62,10 +65,10 @@ export const DISK_DRILLS: readonly DrillDefinition[] = [
       'kill -9 of a replica, and its data removed, then the same with another one and with the leader: each is readmitted automatically',
     injectFaults: repeatedly(async (context) => {
       const loseDisk = async (id: number): Promise<void> => {
-        const before = await wipe(context, id);
+        const oldIncarnation = await wipe(context, id);
         await context.sleep(50, 300);
         context.restart(id);
-        await checkVotesAgain(context, id, before);
+        await checkVotesAgain(context, id, oldIncarnation);
       };
       for (const victim of context.pick(2, context.others(await context.waitForLeader())))
         await loseDisk(victim);
@@ -78,14 +81,14 @@ export const DISK_DRILLS: readonly DrillDefinition[] = [
       'kill -9 of a replica, and bits flipped in its state, then in its log: it detects both, rebuilds its state, and is readmitted after the loss of its log',
     async injectFaults(context) {
       const victim = context.pickOne();
-      const before = await incarnationOf(context, victim);
+      const oldIncarnation = await incarnationOf(context, victim);
       await context.sleep(300, 600);
       await flipBits(context, victim, 'state');
       await context.waitUntilReady(victim);
       await context.sleep(200, 400);
       const logOffset = context.cluster.log(victim).length;
       await flipBits(context, victim, 'log');
-      await checkVotesAgain(context, victim, before);
+      await checkVotesAgain(context, victim, oldIncarnation);
       // This log event means that the replica has quarantined its damaged directory.
       const wasDetected = context.cluster.log(victim).includes('directory-set-aside', logOffset);
       context.check(
@@ -120,7 +123,7 @@ export const DISK_DRILLS: readonly DrillDefinition[] = [
       // Fill repeatedly: the replica first deletes its reserve (a ballast file), and may free more space. A replica
       // with a full disk reports the role `stopped`.
       await context.until(`replica ${victim} reports that its disk is full`, async () => {
-        fill(filler);
+        fillDisk(filler);
         await writeLarge(context, victim);
         return context.cluster.allSatisfy(({ role }) => role === 'stopped', [victim]);
       });
@@ -145,23 +148,27 @@ async function incarnationOf({ cluster }: DrillContext, id: number): Promise<str
  * had.
  */
 async function wipe(context: DrillContext, id: number): Promise<string> {
-  const before = await incarnationOf(context, id);
+  const oldIncarnation = await incarnationOf(context, id);
   context.recordInjection(`kill -9 of replica ${id}, and its disk wiped`);
   await context.cluster.kill(id);
   rmSync(context.cluster.dataDir(id), { recursive: true, force: true });
-  return before;
+  return oldIncarnation;
 }
 
-async function checkBecomesLearner(context: DrillContext, id: number, before: string): Promise<void> {
+async function checkBecomesLearner(context: DrillContext, id: number, oldIncarnation: string): Promise<void> {
   await context.untilState(id, 'is a learner', (state) => state.role === 'learner');
-  const isNewIncarnation = (await incarnationOf(context, id)) !== before;
+  const isNewIncarnation = (await incarnationOf(context, id)) !== oldIncarnation;
   context.check(
     'it knows that its disk is lost',
     isNewIncarnation,
     `replica ${id} is a learner with a new incarnation`,
   );
-  const goal = Math.max(0, ...(await context.cluster.states()).map((state) => state.chosenThrough));
-  await context.untilState(id, `has learned ${goal} slots`, (state) => state.appliedThrough >= goal);
+  const chosenThrough = Math.max(0, ...(await context.cluster.states()).map((state) => state.chosenThrough));
+  await context.untilState(
+    id,
+    `has learned ${chosenThrough} slots`,
+    (state) => state.appliedThrough >= chosenThrough,
+  );
   const outcome = await staleScan(context.cluster.address(id), SHARED_PREFIX).then(
     () => 'ok',
     () => 'fail',
@@ -180,13 +187,13 @@ async function checkLearnerDoesNotVote(context: DrillContext, learner: number): 
   await context.cluster.kill(...victims);
   // Responses from before the kill may still arrive.
   await context.sleep(IN_FLIGHT_MS);
-  const before = context.load.counts.ok;
+  const okBefore = context.load.counts.ok;
   await context.sleep(1_500);
-  const acknowledged = context.load.counts.ok - before;
+  const okWithoutMajority = context.load.counts.ok - okBefore;
   context.check(
     'the wiped replica does not vote',
-    acknowledged === 0,
-    `${acknowledged} operations succeeded without a majority of voters`,
+    okWithoutMajority === 0,
+    `${okWithoutMajority} operations succeeded without a majority of voters`,
   );
   await context.restartAndWait(...victims);
   await context.waitUntilReady(...context.ids);
@@ -210,17 +217,17 @@ async function waitForReadmitPrompt(context: DrillContext, id: number): Promise<
   );
 }
 
-/** Checks that a replica that lost its disk votes again, with an incarnation other than `before`. */
-async function checkVotesAgain(context: DrillContext, id: number, before: string): Promise<void> {
+/** Checks that a replica that lost its disk votes again, with an incarnation other than `oldIncarnation`. */
+async function checkVotesAgain(context: DrillContext, id: number, oldIncarnation: string): Promise<void> {
   const fromMs = context.now;
   let note = 'no response';
   const isVoter = await context.cluster.waitFor(
     CHANGE_TIMEOUT_MS,
     membersCondition(context, ({ members, done }) => {
-      const found = members.find((member) => member.id === id);
-      note = found?.note ?? note;
+      const wipedMember = members.find((member) => member.id === id);
+      note = wipedMember?.note ?? note;
       // `done` means that the membership change is complete.
-      return found?.role === 'voter' && found.incarnation !== before && done;
+      return wipedMember?.role === 'voter' && wipedMember.incarnation !== oldIncarnation && done;
     }),
   );
   context.check(
@@ -239,27 +246,27 @@ async function flipBits(context: DrillContext, id: number, part: 'state' | 'log'
   const dataDir = context.cluster.dataDir(id);
   const directory = path.join(dataDir, part);
   let file = '';
-  let bytes = 0;
+  let acknowledgedBytes = 0;
   await context.until(`replica ${id} has written to its ${part}`, async () => {
     if (part === 'log') await writeLarge(context, id);
     const files = readdirSync(directory)
       .filter((name) => name.endsWith('.log'))
       .map((name) => path.join(directory, name));
     [file = ''] = files.sort((a, b) => sizeOf(b) - sizeOf(a));
-    bytes = sizeOf(file);
-    return bytes >= FILE_BYTES_MIN;
+    acknowledgedBytes = sizeOf(file);
+    return acknowledgedBytes >= FILE_BYTES_MIN;
   });
   // The file `acknowledged` holds the number of the last acknowledged log write. Writes are sequential, so once that
   // number changes, everything that is in `file` now has been acknowledged.
-  const acknowledged = (): string => readFileSync(path.join(dataDir, 'acknowledged'), 'latin1');
-  const before = acknowledged();
-  await context.until(`replica ${id} has acknowledged it`, () => acknowledged() !== before);
+  const readAckFile = (): string => readFileSync(path.join(dataDir, 'acknowledged'), 'latin1');
+  const ackBefore = readAckFile();
+  await context.until(`replica ${id} has acknowledged it`, () => readAckFile() !== ackBefore);
   context.recordInjection(`kill -9 of replica ${id}, ${FLIPPED_BITS} bits flipped in its ${part}`);
   await context.cluster.kill(id);
   const content = readFileSync(file);
   for (let flipped = 0; flipped < FLIPPED_BITS; flipped++) {
-    const at = Math.floor(bytes * (0.25 + context.random() / 2));
-    content[at] = content.readUInt8(at) ^ (1 << Math.floor(context.random() * 8));
+    const offset = Math.floor(acknowledgedBytes * (0.25 + context.random() / 2));
+    content[offset] = content.readUInt8(offset) ^ (1 << Math.floor(context.random() * 8));
   }
   writeFileSync(file, content);
   context.restart(id);
@@ -285,7 +292,7 @@ function smallDiskPath({ cluster }: DrillContext): string {
 }
 
 /** Makes the file as large as its disk allows. */
-function fill(file: string): void {
+function fillDisk(file: string): void {
   try {
     for (;;) appendFileSync(file, CHUNK);
   } catch (error) {

@@ -3,7 +3,8 @@
  *
  * During the drill, clients transfer money between the accounts of a "bank", so its total must never change. They also
  * increment a counter key ("additions"), and scan all accounts ("audits"); see load/workload.ts. The ledger holds the
- * results that the clients received (ledger.ts). An outcome is unknown if the client got no definite answer.
+ * results that the clients received (ledger.ts). An outcome is unknown (indeterminate) if the client got no definite
+ * answer. An event digest is a compact record of a sequence of watch events, for comparing two such sequences.
  *
  * The checker replays the cluster's own history (`kv.history`): call `replay()` for each revision, then `finish()`, and
  * read `report`. It checks that the bank and the counter always match the ledger, that no operation was applied in two
@@ -120,13 +121,14 @@ export class DataInvariantChecker {
   }
 
   /** Replays the next revision of the history. */
-  replay({ revision, events: reported, operationId, idempotencyKey }: HistoryRevision): void {
+  replay({ revision, events: historyEvents, operationId, idempotencyKey }: HistoryRevision): void {
     if (revision !== this.revision + 1)
       this.addFinding('history', `after revision ${this.revision} the history has ${revision}`);
     this.revision = revision;
     const operation = operationId ?? (idempotencyKey && `'${idempotencyKey}'`);
     if (operation) this.checkAppliedOnce(operation);
-    const events = reported.map(seen);
+    // seen() converts an event to the form in which watchers record it.
+    const events = historyEvents.map(seen);
     for (const event of events) {
       this.digest.add(event);
       this.events.push(`${event.type} ${event.key}`);
@@ -135,11 +137,11 @@ export class DataInvariantChecker {
       events.filter(({ key }) => prefixes.some((prefix) => key.startsWith(prefix)));
     this.checkTransfer(eventsUnder(BANK_PREFIX));
     for (const { balances } of this.audits.get(revision) ?? []) {
-      const wrong = ACCOUNT_KEYS.find((key) => balances.get(key) !== String(this.balances.get(key)));
-      if (wrong !== undefined)
+      const wrongAccount = ACCOUNT_KEYS.find((key) => balances.get(key) !== String(this.balances.get(key)));
+      if (wrongAccount !== undefined)
         this.addFinding(
           'bank',
-          `a scan at revision ${revision} found ${balances.get(wrong)} on ${wrong}, the history says ${this.balances.get(wrong)}`,
+          `a scan at revision ${revision} found ${balances.get(wrongAccount)} on ${wrongAccount}, the history says ${this.balances.get(wrongAccount)}`,
         );
     }
     this.checkCounter(eventsUnder(COUNTER_KEY)[0]?.value);
@@ -162,40 +164,40 @@ export class DataInvariantChecker {
    */
   finish(operations: readonly Operation[]): void {
     const { tallies, audits } = this.ledger;
-    for (const [op, subject, what] of [
+    for (const [op, subject, noun] of [
       ['transfer', 'bank', 'transfer'],
       ['add', 'counter', 'addition'],
     ] as const) {
-      // `done`: the transactions known to be applied, by revision. `open`: how many still have an unknown outcome.
-      const { done, open } = tallies[op];
-      for (const revision of done.keys())
+      // `applied` holds the transactions that are known to be applied, by revision.
+      const { done: applied, open: unresolvedCount } = tallies[op];
+      for (const revision of applied.keys())
         if (revision > this.revision)
-          this.addFinding(subject, `an acknowledged ${what}, revision ${revision}, is lost`);
-      const count = this.unacknowledged[op];
+          this.addFinding(subject, `an acknowledged ${noun}, revision ${revision}, is lost`);
+      const unacknowledgedCount = this.unacknowledged[op];
       this.reportSurplus(
-        count - open,
+        unacknowledgedCount - unresolvedCount,
         subject,
-        `${count} ${what}s were applied without an acknowledgment, but only ${open} have an unknown outcome`,
+        `${unacknowledgedCount} ${noun}s were applied without an acknowledgment, but only ${unresolvedCount} have an unknown outcome`,
       );
     }
     this.compareOperations(operations);
     // A scan of the current state must see everything that was acknowledged before it began, that is, up to revision
-    // `floor`. Scans at a past revision were checked in replay().
-    for (const { revision, balances, floor } of audits) {
-      const until = this.lastRevisionOfBalances.get(balancesText(balances));
-      if (revision > 0 || (until !== undefined && until >= floor)) continue;
+    // `minRevision`. Scans at a past revision were checked in replay().
+    for (const { revision, balances, floor: minRevision } of audits) {
+      const lastValidRevision = this.lastRevisionOfBalances.get(balancesText(balances));
+      if (revision > 0 || (lastValidRevision !== undefined && lastValidRevision >= minRevision)) continue;
       const when =
-        until === undefined
+        lastValidRevision === undefined
           ? 'in a state that never existed'
-          : `in a stale state, last valid at revision ${until}`;
-      this.addFinding('bank', `a scan that began after revision ${floor} found the accounts ${when}`);
+          : `in a stale state, last valid at revision ${lastValidRevision}`;
+      this.addFinding('bank', `a scan that began after revision ${minRevision} found the accounts ${when}`);
     }
     for (const { name, digest, failure } of this.watchers)
-      for (const found of [
+      for (const violation of [
         failure,
         firstDifference(digest, this.digest, this.revision, (index) => this.events[index] ?? ''),
       ])
-        if (found !== null) this.addFinding('watchers', `${name}: ${found}`);
+        if (violation !== null) this.addFinding('watchers', `${name}: ${violation}`);
     this.isChecked = true;
   }
 
@@ -212,7 +214,7 @@ export class DataInvariantChecker {
       refused,
       audits,
     } = this.ledger;
-    const { done, ...unknowns } = add;
+    const { done: appliedAdditions, ...unknownCounts } = add;
     return {
       isChecked,
       revision,
@@ -225,7 +227,7 @@ export class DataInvariantChecker {
         unknownDone: transfer.unknownDone,
         audits: audits.length,
       },
-      counter: { acknowledged: done.size - add.unknownDone, ...unknowns, value },
+      counter: { acknowledged: appliedAdditions.size - add.unknownDone, ...unknownCounts, value },
       watchers: this.watchers.map(({ name, digest, moves }) => ({
         name,
         events: digest.revisions.length,
@@ -243,63 +245,63 @@ export class DataInvariantChecker {
   }
 
   private checkAppliedOnce(operation: string): void {
-    const first = this.operations.get(operation);
-    if (first === undefined) this.operations.set(operation, this.revision);
+    const firstRevision = this.operations.get(operation);
+    if (firstRevision === undefined) this.operations.set(operation, this.revision);
     else
       this.reportSurplus(
         1,
         'history',
-        `operation ${operation} was applied twice, in revisions ${first} and ${this.revision}`,
+        `operation ${operation} was applied twice, in revisions ${firstRevision} and ${this.revision}`,
       );
   }
 
   /** Replays and checks the revision's changes to the accounts. */
   private checkTransfer(events: readonly ObservedEvent[]): void {
     const { revision, balances } = this;
-    const reported = this.ledger.tallies.transfer.done.get(revision);
+    const ledgerTransfer = this.ledger.tallies.transfer.done.get(revision);
     if (events.length === 0) {
-      if (reported !== undefined)
+      if (ledgerTransfer !== undefined)
         this.addFinding('bank', `the transfer that took revision ${revision} is not in the history`);
       return;
     }
-    const changes = new Map(events.map(({ key, value }) => [key, Number(value) - (balances.get(key) ?? 0)]));
+    const deltas = new Map(events.map(({ key, value }) => [key, Number(value) - (balances.get(key) ?? 0)]));
     for (const { key, value } of events) balances.set(key, Number(value));
     const total = totalOf(balances);
     if (total !== BANK_TOTAL)
       this.addFinding('bank', `after revision ${revision} the accounts hold ${total}, not ${BANK_TOTAL}`);
-    if (reported === undefined) {
+    if (ledgerTransfer === undefined) {
       // The transaction that creates the accounts is not in the ledger.
-      const isOpening = [...changes.values()].every((change) => change === INITIAL_BALANCE);
-      if (!isOpening) this.unacknowledged.transfer += 1;
+      const createsAccounts = [...deltas.values()].every((delta) => delta === INITIAL_BALANCE);
+      if (!createsAccounts) this.unacknowledged.transfer += 1;
       return;
     }
-    const { from, to, amount } = reported;
-    if (changes.size === 2 && changes.get(from) === -amount && changes.get(to) === amount) return;
-    const done = [...changes].map((change) => change.join(' ')).join(', ');
+    const { from, to, amount } = ledgerTransfer;
+    if (deltas.size === 2 && deltas.get(from) === -amount && deltas.get(to) === amount) return;
+    const appliedChanges = [...deltas].map((change) => change.join(' ')).join(', ');
     this.addFinding(
       'bank',
-      `the transfer that took revision ${revision} did ${done}; the request was ${from} ${-amount}, ${to} ${amount}`,
+      `the transfer that took revision ${revision} did ${appliedChanges}; the request was ${from} ${-amount}, ${to} ${amount}`,
     );
   }
 
   /** Replays and checks the value that the revision gave the counter, if any. */
   private checkCounter(value: string | undefined): void {
-    const { revision, counter: before } = this;
-    const reported = this.ledger.tallies.add.done.get(revision);
+    const { revision, counter: counterBefore } = this;
+    const ledgerAddition = this.ledger.tallies.add.done.get(revision);
     if (value === undefined) {
-      if (reported !== undefined)
+      if (ledgerAddition !== undefined)
         this.addFinding('counter', `the addition that took revision ${revision} is not in the history`);
       return;
     }
-    if (reported === undefined) this.unacknowledged.add += 1;
-    else if (reported.sum !== undefined && reported.sum !== value)
+    if (ledgerAddition === undefined) this.unacknowledged.add += 1;
+    else if (ledgerAddition.sum !== undefined && ledgerAddition.sum !== value)
       this.addFinding(
         'counter',
-        `an addition returned ${reported.sum}, the history has ${value} at revision ${revision}`,
+        `an addition returned ${ledgerAddition.sum}, the history has ${value} at revision ${revision}`,
       );
     this.counter = Number(value);
-    if (this.counter !== before + 1)
-      this.addFinding('counter', `revision ${revision} took the counter from ${before} to ${value}`);
+    if (this.counter !== counterBefore + 1)
+      this.addFinding('counter', `revision ${revision} took the counter from ${counterBefore} to ${value}`);
   }
 
   /**
@@ -308,24 +310,24 @@ export class DataInvariantChecker {
    */
   private compareOperations(operations: readonly Operation[]): void {
     // Keep the writes that may have created a revision: not those that failed, nor deletes that found no key.
-    const changes = operations
+    const writes = operations
       .filter((each) => each.op === 'put' || each.op === 'delete')
       .filter((each) => each.outcome !== 'fail' && (each.op === 'put' || each.deleted !== 0));
     const revisionCount = this.keyChangesByRevision.size;
     this.reportSurplus(
-      revisionCount - changes.length,
+      revisionCount - writes.length,
       'history',
-      `puts and deletes took ${revisionCount} revisions, but only ${changes.length} can have taken one`,
+      `puts and deletes took ${revisionCount} revisions, but only ${writes.length} can have taken one`,
     );
-    for (const change of changes) {
-      const { op, key, revision } = change;
+    for (const write of writes) {
+      const { op, key, revision } = write;
       if (revision === undefined) continue;
-      const requested = changeText(op, key, op === 'put' ? change.value : '');
-      const found = this.keyChangesByRevision.get(revision) ?? 'nothing';
-      if (found !== requested)
+      const requested = changeText(op, key, op === 'put' ? write.value : '');
+      const inHistory = this.keyChangesByRevision.get(revision) ?? 'nothing';
+      if (inHistory !== requested)
         this.addFinding(
           'history',
-          `'${requested}' took revision ${revision}, where the history has '${found}'`,
+          `'${requested}' took revision ${revision}, where the history has '${inHistory}'`,
         );
     }
   }

@@ -3,8 +3,9 @@
  * accounts, increments of a counter (`add`), and scans of all accounts (audits). invariant-checker.ts later compares
  * them with the cluster's history.
  *
- * A transaction's outcome is unknown if its client got no definite answer. At the end, the ledger asks the cluster for
- * these outcomes (`kv.outcome`). Asking also prevents a transaction that has not been applied from being applied later.
+ * A transaction's outcome is unknown (indeterminate) if its client got no definite answer. At the end, the ledger asks
+ * the cluster for these outcomes (`kv.outcome`). Asking also prevents a transaction that has not been applied from
+ * being applied later.
  */
 import type { Completion } from '@kvd/checker';
 import type { OperationName, OperationOutcome } from '@kvd/client';
@@ -65,16 +66,14 @@ export class Ledger {
   /** The transactions with an unknown outcome that can be queried from the cluster. */
   private readonly unresolved = new Map<OperationName, TxnCall>();
 
-  /**
-   * Records a transaction. `floor` is the value of `highestRevision` when it began, so its revision must be greater.
-   */
-  recordTxn(call: TxnCall, completion: TxnCompletion, floor = 0): void {
+  /** Records a transaction. If it was applied, its revision must be above `highestRevisionAtStart`. */
+  recordTxn(call: TxnCall, completion: TxnCompletion, highestRevisionAtStart = 0): void {
     if (completion.outcome === 'ok') {
       if (!this.recordApplied(call, completion)) return;
       const { revision } = completion;
-      if (revision <= floor)
+      if (revision <= highestRevisionAtStart)
         this.findings.push(
-          `a transaction that began after revision ${floor} was acknowledged took revision ${revision}`,
+          `a transaction that began after revision ${highestRevisionAtStart} was acknowledged took revision ${revision}`,
         );
       this.highestRevision = Math.max(this.highestRevision, revision);
     } else if (completion.outcome === 'fail') this.refused += 1;
@@ -90,23 +89,25 @@ export class Ledger {
    * Records a successful scan of the accounts. Reports a violation if the scan failed with KVD_COMPACTED or
    * KVD_FUTURE_REVISION, because drills never compact and scan only at revisions that exist.
    */
-  recordAudit(revision: number, read: Completion, floor: number): void {
-    if (read.outcome === 'ok')
+  recordAudit(revision: number, scan: Completion, highestRevisionAtStart: number): void {
+    if (scan.outcome === 'ok')
       this.audits.push({
         revision,
-        floor,
-        balances: new Map(read.entries?.map(({ key, value }) => [key, value])),
+        floor: highestRevisionAtStart,
+        balances: new Map(scan.entries?.map(({ key, value }) => [key, value])),
       });
-    else if (/KVD_COMPACTED|KVD_FUTURE_REVISION/.test(read.error ?? ''))
-      this.findings.push(`a scan of the accounts at revision ${revision} was refused: ${read.error}`);
+    else if (/KVD_COMPACTED|KVD_FUTURE_REVISION/.test(scan.error ?? ''))
+      this.findings.push(`a scan of the accounts at revision ${revision} was refused: ${scan.error}`);
   }
 
   /** Resolves the transactions with an unknown outcome. If the query throws, the outcome stays unknown. */
-  async resolveUnknown(queryOutcome: (name: OperationName) => Promise<OperationOutcome>): Promise<void> {
+  async resolveUnknown(
+    queryOutcome: (operationName: OperationName) => Promise<OperationOutcome>,
+  ): Promise<void> {
     await Promise.allSettled(
-      [...this.unresolved].map(async ([name, call]) => {
+      [...this.unresolved].map(async ([operationName, call]) => {
         const tally = this.tallies[call.op];
-        const outcome = await queryOutcome(name);
+        const outcome = await queryOutcome(operationName);
         // `never` means definitely not applied. Any other status but `applied` leaves the outcome unknown.
         if (outcome.status === 'applied' && outcome.result.type === 'txn') {
           if (this.recordApplied(call, outcome.result)) tally.unknownDone += 1;

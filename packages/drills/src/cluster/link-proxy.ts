@@ -30,7 +30,8 @@ export type LinkCondition =
 export const OPEN: LinkCondition = { type: 'open' };
 
 /**
- * Labels for the counters that a proxy keeps of the faults it has injected. A drill fails if its fault had no effect.
+ * A proxy counts the effects of the faults that it injects, so that a drill can fail if its fault had no effect. These
+ * are the counters' labels in reports. A chunk is one read from a socket, or the end of its stream.
  */
 export const EFFECTS = {
   held: 'chunks held',
@@ -102,8 +103,8 @@ class ProxiedConnection {
   ) {
     const upstream = connect({ host: HOST, port: proxy.targetPort, allowHalfOpen: true, noDelay: true });
     this.isAffected = proxy.affectsAll;
-    downstream.once('data', (first: Buffer) => {
-      this.isAffected ||= first.indexOf('GET /peer') === 0;
+    downstream.once('data', (firstBytes: Buffer) => {
+      this.isAffected ||= firstBytes.indexOf('GET /peer') === 0;
     });
     this.pumps = [new Pump(this, downstream, upstream), new Pump(this, upstream, downstream)];
   }
@@ -148,9 +149,9 @@ class Pump {
     if (condition.type === 'held') return;
     const now = performance.now();
     for (let next = this.queue[0]; next !== undefined; next = this.queue[0]) {
-      const leftMs = condition.type === 'open' ? 0 : next.dueMs - now;
-      if (leftMs > 0) {
-        this.timer = setTimeout(() => this.flush(), leftMs);
+      const remainingMs = condition.type === 'open' ? 0 : next.dueMs - now;
+      if (remainingMs > 0) {
+        this.timer = setTimeout(() => this.flush(), remainingMs);
         break;
       }
       this.queue.shift();

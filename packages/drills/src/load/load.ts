@@ -41,7 +41,7 @@ import {
 const THINK_MS = 3;
 /** The pause after a failure, which can be immediate if nothing is listening. */
 const FAILURE_PAUSE_MS = 60;
-const READS: readonly string[] = ['get', 'scan', 'audit'];
+const READ_OPERATIONS: readonly string[] = ['get', 'scan', 'audit'];
 /** Timeout of operations after all faults have been cleared. */
 const FINAL_TIMEOUT_MS = 15_000;
 /** Time for every watcher to see the last revision after all faults have been cleared. */
@@ -57,14 +57,16 @@ export class LoadGenerator {
   readonly successes: number[] = [];
   /** The number of operations that failed or had an unknown outcome, by error code. */
   readonly errors = new Map<string, number>();
-  /** The watchers that can be disconnected and moved to another replica. */
+  /** The HTTP watchers, which a drill can disconnect and move to another replica. */
   streams: readonly StreamWatcher[] = [];
+  /** All watchers: `streams`, and one that uses the client library. */
   private watchers: readonly (StreamWatcher | ClientWatcher)[] = [];
   private readonly ledger = new Ledger();
   private readonly workloads: readonly Workload[];
   /** The time of the last successful write of each client. */
   private readonly lastWrites: number[];
   private readonly connections: KvdClient[] = [];
+  /** One for each client. It resolves when the client has stopped. */
   private loops: readonly Promise<void>[] = [];
   private stopping = false;
 
@@ -92,15 +94,15 @@ export class LoadGenerator {
     const { endpoints } = this;
     // The first connection becomes `checkerClient`.
     await this.connect({ name: 'judge', timeoutMs: FINAL_TIMEOUT_MS });
-    const watcher = new ClientWatcher(await this.connect({ name: 'watcher' }));
+    const libraryWatcher = new ClientWatcher(await this.connect({ name: 'watcher' }));
     this.streams = endpoints.map((_, index) => new StreamWatcher(endpoints, index));
-    this.watchers = [...this.streams, watcher];
+    this.watchers = [...this.streams, libraryWatcher];
     // Turn compaction off (0 means no limit), because the invariant checker needs the whole history at the end.
     await this.checkerClient.setRetention({ keepRevisions: 0, keepMs: 0 });
     await this.checkerClient.transact(
       parseTxnJson(txn(ACCOUNT_KEYS.map((key) => put(key, INITIAL_BALANCE)))),
     );
-    const opening = this.workloads.map(async (workload, index) => {
+    const clientStarters = this.workloads.map(async (workload, index) => {
       const { client: name } = workload;
       // Even clients use the client library. Odd clients use plain HTTP, and are spread over the replicas in turn.
       const client =
@@ -109,7 +111,7 @@ export class LoadGenerator {
           : new PinnedHttpClient(() => endpoints[(index >> 1) % endpoints.length] ?? '', name);
       return () => this.runClient(client, workload, index);
     });
-    this.loops = (await Promise.all(opening)).map((work) => work());
+    this.loops = (await Promise.all(clientStarters)).map((startClient) => startClient());
   }
 
   /**
@@ -135,16 +137,16 @@ export class LoadGenerator {
 
   /** Returns true if every client has completed a write since this time. */
   allSucceededSince(sinceMs: number): boolean {
-    return this.lastWrites.every((last) => last > sinceMs);
+    return this.lastWrites.every((lastWriteMs) => lastWriteMs > sinceMs);
   }
 
   /** The longest time without a success in an interval, and when it began. */
   longestGap(fromMs: number, toMs: number): { readonly ms: number; readonly atMs: number } {
     let longest = { ms: 0, atMs: fromMs };
-    let last = fromMs;
-    for (const at of [...this.successes.filter((time) => time > fromMs && time < toMs), toMs]) {
-      if (at - last > longest.ms) longest = { ms: at - last, atMs: last };
-      last = at;
+    let previousMs = fromMs;
+    for (const successMs of [...this.successes.filter((time) => time > fromMs && time < toMs), toMs]) {
+      if (successMs - previousMs > longest.ms) longest = { ms: successMs - previousMs, atMs: previousMs };
+      previousMs = successMs;
     }
     return longest;
   }
@@ -189,7 +191,7 @@ export class LoadGenerator {
 
   private async runClient(client: DrillClient, workload: Workload, index: number): Promise<void> {
     const random = seededRandom(this.setting.seed * 2_003 + index);
-    const operate = async (call: DrillCall): Promise<Completion> => {
+    const performAndRecord = async (call: DrillCall): Promise<Completion> => {
       const id = this.recorder.invoke(workload.client, call);
       const completion = await client.perform(call);
       this.recorder.complete(id, completion);
@@ -199,12 +201,12 @@ export class LoadGenerator {
       const call = nextDataCall(random, this.ledger.transferRevisions) ?? workload.next();
       // Only plain operations have a `key` or a `prefix`.
       const completion = await ('key' in call || 'prefix' in call
-        ? operate(call)
+        ? performAndRecord(call)
         : this.performBankOrCounterCall(client, call));
       this.counts[completion.outcome] += 1;
       if (completion.outcome === 'ok') {
         this.successes.push(this.now());
-        if (!READS.includes(call.op)) this.lastWrites[index] = this.now();
+        if (!READ_OPERATIONS.includes(call.op)) this.lastWrites[index] = this.now();
         await sleep(Math.random() * THINK_MS * 2);
       } else {
         const code = /KVD_[A-Z_]+/.exec(completion.error ?? '')?.[0] ?? 'no answer';
@@ -218,18 +220,18 @@ export class LoadGenerator {
   private async performBankOrCounterCall(client: DrillClient, call: DataCall): Promise<Completion> {
     const { ledger } = this;
     // This operation must not see or take an older revision than one that is already acknowledged.
-    const floor = ledger.highestRevision;
+    const highestRevisionAtStart = ledger.highestRevision;
     if (call.op === 'audit') {
       const read = await client.perform({ op: 'scan', prefix: BANK_PREFIX }, call.revision);
-      ledger.recordAudit(call.revision, read, floor);
+      ledger.recordAudit(call.revision, read, highestRevisionAtStart);
       return read;
     }
-    const changes =
+    const deltas =
       call.op === 'add' ? { [COUNTER_KEY]: 1 } : { [call.from]: -call.amount, [call.to]: call.amount };
     const operations: object[] = [];
     const compares: object[] = [];
-    // Change each key by an atomic add, or else read it and write it back on condition that it is unchanged.
-    for (const [key, delta] of Object.entries(changes)) {
+    // Change each key by an atomic add, or else by compare-and-swap: read it, and write it if it is unchanged.
+    for (const [key, delta] of Object.entries(deltas)) {
       if (call.op === 'add' || call.how === 'add') {
         operations.push({ add: { key, delta } });
         continue;
@@ -240,7 +242,7 @@ export class LoadGenerator {
       operations.push(put(key, Number(read.value) + delta));
     }
     const completion = await client.transact(txn(operations, compares));
-    ledger.recordTxn(call, completion, floor);
+    ledger.recordTxn(call, completion, highestRevisionAtStart);
     return completion;
   }
 }

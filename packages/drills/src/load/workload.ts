@@ -15,17 +15,17 @@ export type DrillCall = Extract<OperationRequest, { op: 'get' | 'put' | 'delete'
 
 export const SHARED_PREFIX = 'drill/';
 export const WRITE_ONCE_PREFIX = 'once/';
-const KEYS = 16;
-/** The share of each operation. The rest are reads. */
-const PUTS = 0.42;
-const WRITE_ONCE_PUTS = 0.08;
-const DELETES = 0.06;
-const SCANS = 0.04;
+const SHARED_KEY_COUNT = 16;
+/** The share of each operation. The rest are gets. */
+const PUT_SHARE = 0.42;
+const WRITE_ONCE_PUT_SHARE = 0.08;
+const DELETE_SHARE = 0.06;
+const SCAN_SHARE = 0.04;
 /** Limit for the keys that are written once, for all clients together. */
 const WRITE_ONCE_KEYS_MAX = 20_000;
 
 export const SHARED_KEYS: readonly string[] = Array.from(
-  { length: KEYS },
+  { length: SHARED_KEY_COUNT },
   (_, index) => SHARED_PREFIX + index,
 );
 
@@ -45,16 +45,17 @@ export class Workload {
   ) {}
 
   next(): DrillCall {
-    const key = SHARED_PREFIX + Math.floor(this.random() * KEYS);
+    const key = SHARED_PREFIX + Math.floor(this.random() * SHARED_KEY_COUNT);
     const roll = this.random();
-    if (roll < PUTS + WRITE_ONCE_PUTS)
+    if (roll < PUT_SHARE + WRITE_ONCE_PUT_SHARE)
       return {
         op: 'put',
-        key: roll < PUTS ? key : (this.nextWriteOnceKey() ?? key),
+        key: roll < PUT_SHARE ? key : (this.nextWriteOnceKey() ?? key),
         value: `${this.client}.${++this.written}`,
       };
-    if (roll < PUTS + WRITE_ONCE_PUTS + DELETES) return { op: 'delete', key };
-    if (roll < PUTS + WRITE_ONCE_PUTS + DELETES + SCANS) return { op: 'scan', prefix: SHARED_PREFIX };
+    if (roll < PUT_SHARE + WRITE_ONCE_PUT_SHARE + DELETE_SHARE) return { op: 'delete', key };
+    if (roll < PUT_SHARE + WRITE_ONCE_PUT_SHARE + DELETE_SHARE + SCAN_SHARE)
+      return { op: 'scan', prefix: SHARED_PREFIX };
     return { op: 'get', key };
   }
 
@@ -69,12 +70,14 @@ export class Workload {
 export const BANK_PREFIX = 'bank/';
 export const COUNTER_KEY = 'counter';
 export const INITIAL_BALANCE = 100;
-const ACCOUNTS = 20;
-export const BANK_TOTAL = ACCOUNTS * INITIAL_BALANCE;
+const ACCOUNT_COUNT = 20;
+export const BANK_TOTAL = ACCOUNT_COUNT * INITIAL_BALANCE;
 const AMOUNT_MAX = 10;
 
-const account = (index: number): string => BANK_PREFIX + String(index + 1).padStart(2, '0');
-export const ACCOUNT_KEYS: readonly string[] = Array.from({ length: ACCOUNTS }, (_, index) => account(index));
+const accountKey = (index: number): string => BANK_PREFIX + String(index + 1).padStart(2, '0');
+export const ACCOUNT_KEYS: readonly string[] = Array.from({ length: ACCOUNT_COUNT }, (_, index) =>
+  accountKey(index),
+);
 
 export interface Transfer {
   readonly op: 'transfer';
@@ -82,7 +85,7 @@ export interface Transfer {
   readonly to: string;
   readonly amount: number;
   /**
-   * `add`: two atomic adds in one transaction. `compare`: read both balances, and write them if neither has changed.
+   * `add`: two atomic adds in one transaction. `compare`: read both balances, then compare-and-swap them.
    */
   readonly how: 'add' | 'compare';
 }
@@ -95,30 +98,30 @@ export type DataCall = TxnCall | { readonly op: 'audit'; readonly revision: numb
 /** The share of bank and counter operations among all operations. */
 const DATA_SHARE = 0.22;
 /** The share of each kind among the bank and counter operations. The rest are transfers. */
-const AUDITS = 0.25;
-const INCREMENTS = 0.25;
+const AUDIT_SHARE = 0.25;
+const INCREMENT_SHARE = 0.25;
 const HALF = 0.5;
 
 /**
- * Returns a bank or counter operation, or null if the next operation should come from `Workload` instead. `revisions`
- * lists the revisions of past transfers, at which an audit may read.
+ * Returns a bank or counter operation, or null if the next operation should come from `Workload` instead. An audit may
+ * read at any of `transferRevisions`, the revisions of past transfers.
  */
-export function nextDataCall(random: () => number, revisions: readonly number[]): DataCall | null {
+export function nextDataCall(random: () => number, transferRevisions: readonly number[]): DataCall | null {
   if (random() >= DATA_SHARE) return null;
   const randomIntBelow = (count: number): number => Math.floor(random() * count);
   const roll = random();
-  if (roll < AUDITS)
+  if (roll < AUDIT_SHARE)
     return {
       op: 'audit',
-      revision: random() < HALF ? 0 : (revisions[randomIntBelow(revisions.length)] ?? 0),
+      revision: random() < HALF ? 0 : (transferRevisions[randomIntBelow(transferRevisions.length)] ?? 0),
     };
-  if (roll < AUDITS + INCREMENTS) return { op: 'add' };
-  const from = randomIntBelow(ACCOUNTS);
+  if (roll < AUDIT_SHARE + INCREMENT_SHARE) return { op: 'add' };
+  const from = randomIntBelow(ACCOUNT_COUNT);
   return {
     op: 'transfer',
-    from: account(from),
+    from: accountKey(from),
     // Any account other than `from`.
-    to: account((from + 1 + randomIntBelow(ACCOUNTS - 1)) % ACCOUNTS),
+    to: accountKey((from + 1 + randomIntBelow(ACCOUNT_COUNT - 1)) % ACCOUNT_COUNT),
     amount: 1 + randomIntBelow(AMOUNT_MAX),
     how: random() < HALF ? 'add' : 'compare',
   };

@@ -69,16 +69,16 @@ async function readOnce(directory: ArchiveDirectory): Promise<ArchiveReport> {
     files: readonly N[],
     read: (archiveDirectory: ArchiveDirectory, file: N) => Promise<T>,
   ): Promise<T[]> => {
-    const found: T[] = [];
+    const usable: T[] = [];
     for (const file of files) {
       try {
-        found.push(await read(directory, file));
+        usable.push(await read(directory, file));
       } catch (error) {
         if (!(error instanceof ArchiveError || error instanceof BackupError)) throw error;
         damagedFiles.push({ name: file.name, reason: error.message });
       }
     }
-    return found;
+    return usable;
   };
   const bases = await readUsable(names.bases, readBase);
   const segments = await readUsable(names.segments, readSegmentSummary);
@@ -102,8 +102,8 @@ export async function maintainArchive(
   const expired = expiredFilesOf(bases, segments, Math.min(nowMs, newestMs) - keepMs);
   if (expired.length > 0) await directory.remove(expired);
   for (const window of windows) {
-    const group = segmentsToMerge(window).filter(({ name }) => !expired.includes(name));
-    if (group.length > 1) await mergeSegments(directory, group);
+    const mergeable = segmentsToMerge(window).filter(({ name }) => !expired.includes(name));
+    if (mergeable.length > 1) await mergeSegments(directory, mergeable);
   }
   return windows.at(-1)?.lastSlot ?? 0;
 }
@@ -119,14 +119,14 @@ export async function checkArchive(
   const report = await readArchive(directory);
   const { bases, segments } = await directory.list();
   const damagedFiles: DamagedFile[] = [];
-  const all = [
+  const fileChecks = [
     ...bases.map(({ name }) => ({ name, check: () => checkBackup(directory.read(name)) })),
     ...segments.map((segment) => ({
       name: segment.name,
       check: () => readToEnd(readSegment(directory, segment)),
     })),
   ];
-  for (const [i, { name, check }] of all.entries()) {
+  for (const [i, { name, check }] of fileChecks.entries()) {
     try {
       await check();
     } catch (error) {
@@ -135,7 +135,7 @@ export async function checkArchive(
       // An unreadable file counts as damaged, too.
       damagedFiles.push({ name, reason: fsErrorReason(error) });
     }
-    onFile(i + 1, all.length);
+    onFile(i + 1, fileChecks.length);
   }
   return { ...report, damagedFiles };
 }

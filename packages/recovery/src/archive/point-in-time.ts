@@ -61,26 +61,29 @@ export async function restoreFromArchive(
   const directory = new ArchiveDirectory(path);
   if (atMs === undefined)
     return restoreToTarget(directory, await readArchive(directory), { revision }, options);
-  const { report, at } = await retryIfFileRemoved(async () => {
+  const { report, at: lookup } = await retryIfFileRemoved(async () => {
     const report = await readArchive(directory);
     return { report, at: await slotsAt(directory, report.windows, atMs) };
   });
   // If a leader's clock was wrong, several slots may match the time. Restore each candidate. The time is unambiguous
   // only if all of them yield the same revision, and no other candidate lies outside the archive (`mayBeOlder`).
-  const timesByRevision = new Map<Revision, number | null>();
+  const changeTimeByRevision = new Map<Revision, number | null>();
   let restored: RestoredState | undefined;
-  for (const slot of at.slots) {
+  for (const slot of lookup.slots) {
     await restored?.close();
-    restored = await restoreToTarget(directory, report, { slot }, options, at.timeOf);
-    timesByRevision.set(restored.state.revision, restored.changedMs);
+    restored = await restoreToTarget(directory, report, { slot }, options, lookup.timeOf);
+    changeTimeByRevision.set(restored.state.revision, restored.changedMs);
   }
-  if (restored !== undefined && timesByRevision.size === 1 && !at.mayBeOlder) return restored;
+  if (restored !== undefined && changeTimeByRevision.size === 1 && !lookup.mayBeOlder) return restored;
   await restored?.close();
-  const candidates = [...timesByRevision].map(([revision, madeMs]) => ({ revision, madeMs }));
+  const candidates = [...changeTimeByRevision].map(([revision, madeMs]) => ({ revision, madeMs }));
   throw new ArchiveError('ambiguous', ambiguousTimeMessage(atMs, candidates));
 }
 
-/** `timeOf` converts the timestamps of a log entry to a wall-clock time, which it may correct for wrong clocks. */
+/**
+ * Builds the state as of one revision or slot in a new scratch directory. `timeOf` converts the timestamps of a log
+ * entry to a wall-clock time, and may correct for a leader whose clock was wrong.
+ */
 async function restoreToTarget(
   directory: ArchiveDirectory,
   { windows, clusterId }: ArchiveReport,
@@ -118,12 +121,12 @@ async function restoreToTarget(
 /** If a base backup is damaged, falls back to the previous one, which yields the same state with more of the log. */
 async function replayFrom(
   directory: ArchiveDirectory,
-  { base: wanted, window }: RestorePlan,
+  { base: plannedBase, window }: RestorePlan,
   target: RecoveryTarget,
   scratchPath: string,
   onProgress: BackupProgress | undefined,
 ): Promise<ArchiveReplayResult> {
-  const bases = window.bases.filter(({ slot }) => slot <= wanted.slot).reverse();
+  const bases = window.bases.filter(({ slot }) => slot <= plannedBase.slot).reverse();
   for (const [i, base] of bases.entries()) {
     try {
       return await replayArchive(
@@ -143,7 +146,8 @@ async function replayFrom(
 /**
  * Creates a new cluster from the restored state, as `restoreBackup` does from a backup. Its revisions and slots start
  * far above the old cluster's, so that none is used twice.
- * @param revisionStep added to the state's revision. The default yields DEFAULT_REVISION_STEP above the archive's end
+ * @param revisionStep added to the state's revision. By default, the new cluster starts DEFAULT_REVISION_STEP
+ *   revisions above the last revision in the archive
  * @throws BackupError, StoreError
  */
 export async function bootstrapFromRestoredState(

@@ -23,6 +23,7 @@ export interface ArchiveSegment extends SegmentName {
   readonly latestMs: number;
   /** Everything chosen up to this time is in the archive. */
   readonly completeMs: number;
+  /** The revision after the segment's last slot; 0 if unknown. */
   readonly revision: Revision;
   readonly bytes: number;
 }
@@ -79,18 +80,19 @@ export function recoveryWindowsOf(
     .filter((chain) => chain.bases.length > 0)
     .sort((a, b) => a.first - b.first)
     .map((chain, i, { length }) => {
-      const all = [...chain.bases, ...chain.segments];
-      // No segment is written while the log is idle. `progress` then shows that the archive is up to date.
-      const isIdle = progress !== null && i === length - 1 && progress.slot <= chain.last;
+      const files = [...chain.bases, ...chain.segments];
+      // No segment is written while the log is idle, but `progress.completeMs` keeps advancing. It applies to the last
+      // window, provided that this window has every slot that `progress` reports.
+      const progressApplies = progress !== null && i === length - 1 && progress.slot <= chain.last;
       return {
         bases: chain.bases,
         segments: chain.segments,
         lastSlot: chain.last,
-        revision: maxOf(all, 'revision'),
+        revision: maxOf(files, 'revision'),
         mayHaveLaterRevisions: chain.segments.at(-1)?.revision === 0,
         // Later base backups are ignored, because their replica's clock may have been fast.
         completeMs: Math.max(
-          isIdle ? progress.completeMs : 0,
+          progressApplies ? progress.completeMs : 0,
           chain.bases[0]?.wallMs ?? 0,
           chain.segments.at(-1)?.completeMs ?? 0,
         ),
@@ -147,8 +149,8 @@ function rangesText(windows: readonly RecoveryWindow[]): string {
 
 /** The highest value of a field; 0 if there is none. */
 export function maxOf<Name extends string>(
-  all: readonly Readonly<Record<Name, number>>[],
+  items: readonly Readonly<Record<Name, number>>[],
   name: Name,
 ): number {
-  return all.reduce((most, each) => Math.max(most, each[name]), 0);
+  return items.reduce((highest, each) => Math.max(highest, each[name]), 0);
 }

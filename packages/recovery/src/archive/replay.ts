@@ -101,18 +101,23 @@ async function* itemsAfter(
   { base, window }: RestorePlan,
 ): AsyncGenerator<LogItem> {
   let { segments }: { segments: readonly SegmentName[] } = window;
-  let through = base.slot;
-  while (through < window.lastSlot) {
-    const segment = segments.find(({ first, last }) => first <= through + 1 && last > through);
+  let lastYieldedSlot = base.slot;
+  while (lastYieldedSlot < window.lastSlot) {
+    const segment = segments.find(
+      ({ first, last }) => first <= lastYieldedSlot + 1 && last > lastYieldedSlot,
+    );
     if (segment === undefined)
-      throw new ArchiveError('damaged', `the log after slot ${through} was removed during the replay`);
+      throw new ArchiveError(
+        'damaged',
+        `the log after slot ${lastYieldedSlot} was removed during the replay`,
+      );
     try {
       for await (const item of readSegment(directory, segment)) {
         if ((item.type === 'entry' || item.type === 'state') && item.slot <= base.slot) continue;
         // Segments may overlap, for example after a merge. Skip the slots that were already yielded.
-        if (item.type === 'entry' && item.slot <= through) continue;
+        if (item.type === 'entry' && item.slot <= lastYieldedSlot) continue;
         yield item;
-        if (item.type === 'entry') through = item.slot;
+        if (item.type === 'entry') lastYieldedSlot = item.slot;
       }
     } catch (error) {
       // `archive run` (the archiving process) may have merged the segment into a larger file. List the files again.
@@ -122,12 +127,13 @@ async function* itemsAfter(
   }
 }
 
+/** Applies the archived log to `state` up to the target, and verifies the result against the recorded state hashes. */
 class Replay {
   comparedThrough: Slot = 0;
   /** The last entry, up to the target, that raised the revision. */
   private lastChangingEntry: Entry | undefined;
   /** The kvd version of the replica whose state hashes are compared. */
-  private version = '';
+  private replicaVersion = '';
   /**
    * The entry that created the target revision. Its later commands may go past the target. So run() discards its
    * effects, and applies it again only up to the target revision.
@@ -151,9 +157,9 @@ class Replay {
 
   async run(items: AsyncIterable<LogItem>): Promise<void> {
     const { state, target } = this;
-    let hasFailed = false;
+    let hasFailedPastTarget = false;
     for await (const item of items) {
-      if (item.type === 'origin') this.version = item.version;
+      if (item.type === 'origin') this.replicaVersion = item.version;
       else if (item.type === 'state') {
         this.verifyCheckpoint(item);
         if (this.hasReachedTarget) break;
@@ -163,17 +169,17 @@ class Replay {
           this.bytesPastTarget += item.value.type === 'batch' ? item.value.bytes.length : 0;
           if (this.bytesPastTarget > BYTES_PAST_TARGET_MAX) break;
         }
-        hasFailed = !(await this.tryApply(item));
-        if (hasFailed) break;
+        hasFailedPastTarget = !(await this.tryApply(item));
+        if (hasFailedPastTarget) break;
       }
     }
-    const { revision } = target;
-    if (revision !== undefined && state.revision < revision)
+    const { revision: targetRevision } = target;
+    if (targetRevision !== undefined && state.revision < targetRevision)
       throw new ArchiveError('out-of-range', `the archive ends at revision ${state.revision}`);
     // Discard what was applied in memory but not flushed.
-    if (hasFailed || (state.appliedThrough > state.durableThrough && this.hasReachedTarget))
+    if (hasFailedPastTarget || (state.appliedThrough > state.durableThrough && this.hasReachedTarget))
       await asPromise<void>((done) => state.reload(done));
-    if (this.targetEntry !== null) await applyOffline(state, this.targetEntry, revision);
+    if (this.targetEntry !== null) await applyOffline(state, this.targetEntry, targetRevision);
     await this.flush.finish();
   }
 
@@ -198,14 +204,14 @@ class Replay {
 
   private async apply(entry: Entry): Promise<void> {
     const { state, hasReachedTarget } = this;
-    const { revision = Number.POSITIVE_INFINITY } = this.target;
-    const { revision: before } = state;
-    const mayReachTarget = !hasReachedTarget && mayAdvanceBy(entry, revision - before);
+    const { revision: targetRevision = Number.POSITIVE_INFINITY } = this.target;
+    const { revision: revisionBefore } = state;
+    const mayReachTarget = !hasReachedTarget && mayAdvanceBy(entry, targetRevision - revisionBefore);
     // Flush first, so that a reload can return to the state just before this entry.
     if (mayReachTarget) await this.flush.finish();
     await applyOffline(state, entry);
-    if (!hasReachedTarget && state.revision > before) this.lastChangingEntry = entry;
-    if (mayReachTarget && state.revision >= revision) {
+    if (!hasReachedTarget && state.revision > revisionBefore) this.lastChangingEntry = entry;
+    if (mayReachTarget && state.revision >= targetRevision) {
       this.targetEntry = entry;
       this.hasReachedTarget = true;
     } else if (!hasReachedTarget) await this.flush.onApplied(FLUSH_KEYS, FLUSH_BYTES);
@@ -213,8 +219,11 @@ class Replay {
 
   /** True if the state has already reached the target before this entry. */
   private isPastTarget(entry: Entry): boolean {
-    const { revision = Number.POSITIVE_INFINITY, slot = Number.POSITIVE_INFINITY } = this.target;
-    return entry.slot > slot || this.state.revision >= revision;
+    const {
+      revision: targetRevision = Number.POSITIVE_INFINITY,
+      slot: targetSlot = Number.POSITIVE_INFINITY,
+    } = this.target;
+    return entry.slot > targetSlot || this.state.revision >= targetRevision;
   }
 
   private async onTargetReached(): Promise<void> {
@@ -222,18 +231,19 @@ class Replay {
     await this.flush.finish();
   }
 
+  /** Compares the replayed state with a `state` item of the log. @throws ArchiveError differs */
   private verifyCheckpoint({ slot, revision, stateHash }: StateCheckpoint): void {
-    const { state, plan, version } = this;
+    const { state, plan, replicaVersion } = this;
     if (slot !== state.appliedThrough) return;
     if (stateHash === state.stateHash && revision === state.revision) {
       this.comparedThrough = slot;
       return;
     }
     const baseVersionNote =
-      version === plan.base.version ? '' : `, and the base backup was made with ${plan.base.version}`;
+      replicaVersion === plan.base.version ? '' : `, and the base backup was made with ${plan.base.version}`;
     throw new ArchiveError(
       'differs',
-      `after slot ${slot} the state differs from that of the replicas. They ran kvd ${version}${baseVersionNote}: restore with that version`,
+      `after slot ${slot} the state differs from that of the replicas. They ran kvd ${replicaVersion}${baseVersionNote}: restore with that version`,
     );
   }
 }
@@ -247,8 +257,8 @@ function mayAdvanceBy({ value }: Entry, revisions: number): boolean {
 }
 
 /**
- * A command creates at most one revision, except that each expired lease and each run of a job schedule (`times` of
- * `tend-queues`, the command for queue timers) has its own.
+ * The most revisions that a command can create. Usually that is one. But `expire-leases` creates one for each lease,
+ * and `tend-queues` (the command that fires queue timers) one more for each run of a job schedule in its `times`.
  */
 function revisionsMaxOf(decoded: DecodedCommand): number {
   if (decoded.type !== 'plain') return 1;

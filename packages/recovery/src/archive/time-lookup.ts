@@ -37,25 +37,29 @@ export async function slotsAt(
   atMs: number,
 ): Promise<SlotsAt> {
   const segments = windows.flatMap((window) => window.segments);
-  /** The batches of a segment, excluding those that the previous segment also contains. */
-  async function* batches(at: number): AsyncGenerator<SlotStamp> {
-    const { last = 0 } = segments[at - 1] ?? {};
-    for await (const item of readSegment(directory, segments[at] as ArchiveSegment)) {
-      const stamp = item.type === 'entry' && item.slot > last && stampOf(item.value);
+  /** The timestamps of a segment's batches, excluding those that the previous segment also contains. */
+  async function* stampsOfSegment(segmentIndex: number): AsyncGenerator<SlotStamp> {
+    const { last: previousLastSlot = 0 } = segments[segmentIndex - 1] ?? {};
+    for await (const item of readSegment(directory, segments[segmentIndex] as ArchiveSegment)) {
+      const stamp = item.type === 'entry' && item.slot > previousLastSlot && stampOf(item.value);
       if (stamp) yield { slot: item.slot, clusterMs: stamp.clusterMs, wallMs: stamp.wallMs };
     }
   }
-  /** Unreadable slots. They matter only if the recovery target may be among them. */
+  /** The slots above `after`, through `end`, are unreadable. That matters only if the target may be among them. */
   const damagedRanges: { readonly after: Slot; readonly end: Slot; readonly error: ArchiveError }[] = [];
   // The search reads the `first` timestamp of every segment, and `all` timestamps of those near `atMs`. It returns the
   // `stamps` that it read, their corrected `timesMs`, and in `found` the indexes of the candidates (-1: before the
-  // first stamp). Its `undefined` argument means that there is no reading of the client's clock.
-  const { stamps, timesMs, found } = await searchByTime<SlotStamp>(
+  // first stamp). The `undefined` argument means that there is no reading of the client's clock.
+  const {
+    stamps,
+    timesMs,
+    found: candidateIndexes,
+  } = await searchByTime<SlotStamp>(
     {
       count: segments.length,
       first: async (segmentIndex) => {
         try {
-          for await (const stamp of batches(segmentIndex)) return stamp;
+          for await (const stamp of stampsOfSegment(segmentIndex)) return stamp;
         } catch (error) {
           // Ignore a damaged segment here, but rethrow any other error.
           asArchiveError(error);
@@ -63,24 +67,27 @@ export async function slotsAt(
         return undefined;
       },
       all: async (segmentIndex) => {
-        const all: SlotStamp[] = [];
+        const segmentStamps: SlotStamp[] = [];
         const { completeMs, last: end } = segments[segmentIndex] as ArchiveSegment;
         try {
-          for await (const stamp of batches(segmentIndex)) {
+          for await (const stamp of stampsOfSegment(segmentIndex)) {
             // Timestamps advance once per tick, so many batches share one. Keep only the last of those batches.
-            if (all.at(-1)?.wallMs === stamp.wallMs) all.pop();
-            all.push(stamp);
+            if (segmentStamps.at(-1)?.wallMs === stamp.wallMs) segmentStamps.pop();
+            segmentStamps.push(stamp);
           }
         } catch (error) {
           damagedRanges.push({
-            after: all.at(-1)?.slot ?? segments[segmentIndex - 1]?.last ?? 0,
+            after: segmentStamps.at(-1)?.slot ?? segments[segmentIndex - 1]?.last ?? 0,
             end,
             error: asArchiveError(error),
           });
         }
-        const last = all.at(-1);
+        const lastStamp = segmentStamps.at(-1);
         // `other` is the reading of a second clock at the end of the segment, which helps to expose a wrong clock.
-        return { stamps: all, other: last && completeMs > 0 ? { ...last, wallMs: completeMs } : undefined };
+        return {
+          stamps: segmentStamps,
+          other: lastStamp && completeMs > 0 ? { ...lastStamp, wallMs: completeMs } : undefined,
+        };
       },
     },
     undefined,
@@ -90,22 +97,26 @@ export async function slotsAt(
     const index = stamps.findIndex((stamp) => stamp.clusterMs === clusterMs && stamp.wallMs === wallMs);
     return timesMs[index] ?? wallMs;
   };
-  const first = windows[0]?.bases[0];
-  const slots = found.flatMap((index) => {
-    const nextSlot = stamps[index + 1]?.slot ?? Number.POSITIVE_INFINITY;
-    // The last change before the target time may be older than the archive.
-    const isCoveredByBase = first !== undefined && first.wallMs <= atMs && first.slot < nextSlot;
-    const slot = Math.max(stamps[index]?.slot ?? 0, isCoveredByBase ? first.slot : 0);
-    const window = windows.findLast(({ bases }) => (bases[0]?.slot ?? 0) <= slot);
+  const oldestBase = windows[0]?.bases[0];
+  // Each candidate is the last batch before `atMs`. Convert it to a slot that the archive can restore, or drop it.
+  const slots = candidateIndexes.flatMap((index) => {
+    const nextBatchSlot = stamps[index + 1]?.slot ?? Number.POSITIVE_INFINITY;
+    // That batch may be older than the archive. The oldest base backup then has the state as of `atMs`, if it was taken
+    // by that time and precedes the next batch.
+    const isCoveredByBase =
+      oldestBase !== undefined && oldestBase.wallMs <= atMs && oldestBase.slot < nextBatchSlot;
+    const candidateSlot = Math.max(stamps[index]?.slot ?? 0, isCoveredByBase ? oldestBase.slot : 0);
+    const window = windows.findLast(({ bases }) => (bases[0]?.slot ?? 0) <= candidateSlot);
     const { lastSlot = 0, completeMs = 0 } = window ?? {};
     // Drop a candidate that lies outside every window, or if the window ends before `atMs`.
-    if (slot > lastSlot || (nextSlot > lastSlot && atMs > completeMs)) return [];
-    const damage = damagedRanges.find(({ after, end }) => slot < end && after + 1 < nextSlot);
+    if (candidateSlot > lastSlot || (nextBatchSlot > lastSlot && atMs > completeMs)) return [];
+    // If a slot between the candidate and the next known batch is unreadable, it may be the true target.
+    const damage = damagedRanges.find(({ after, end }) => candidateSlot < end && after + 1 < nextBatchSlot);
     if (damage !== undefined) throw damage.error;
-    return [slot];
+    return [candidateSlot];
   });
   if (slots.length === 0) throw notInArchive(windows, timeText(atMs));
-  return { slots, mayBeOlder: slots.length < found.length, timeOf };
+  return { slots, mayBeOlder: slots.length < candidateIndexes.length, timeOf };
 }
 
 function asArchiveError(error: unknown): ArchiveError {

@@ -81,8 +81,11 @@ export interface BackupHeader {
 }
 
 const writer = new MsgpackWriter();
-/** The codec of four header fields. A number in the schema is the field's maximum; 0 is the limit for free text. */
-const origin = packed<Omit<BackupHeader, 'head' | 'version' | 'leader'>>('backup header', 0, {
+/**
+ * Encodes the four consecutive header fields that say where and when the backup was taken. A number in the schema is
+ * the field's maximum. The argument 0 is the length limit for free-text fields, of which there are none.
+ */
+const originFields = packed<Omit<BackupHeader, 'head' | 'version' | 'leader'>>('backup header', 0, {
   clusterId: ID,
   replicaId: REPLICA_ID_MAX,
   wallMs: Number.MAX_SAFE_INTEGER,
@@ -107,7 +110,7 @@ export function encodeBackupHeader(header: BackupHeader, forArchive = false): Ui
     writer.uint(clusterVersion);
     writer.truncatedStr(header.version, VERSION_BYTES_MAX);
   }
-  origin.write(writer, header);
+  originFields.write(writer, header);
   if (format === 2) leaderFields.write(writer, header.leader);
   stateHeadCodec.write(writer, header.head);
   return writer.finish();
@@ -117,10 +120,10 @@ export function encodeBackupHeader(header: BackupHeader, forArchive = false): Ui
 export function decodeBackupHeader(body: Buffer): BackupHeader {
   const reader = new MsgpackReader(body);
   try {
-    const fields = reader.readArrayHeader(HEADER_FIELDS_MAX, 'backup header');
+    const fieldCount = reader.readArrayHeader(HEADER_FIELDS_MAX, 'backup header');
     const format = reader.readUint('format');
     // The block's checksum was valid, so this is not corruption.
-    if ((format !== 1 && format !== 2) || fields !== HEADER_FIELDS[format])
+    if ((format !== 1 && format !== 2) || fieldCount !== HEADER_FIELDS[format])
       throw newerFormatError(`format ${format}, but this release reads formats up to ${BACKUP_FORMAT}`);
     const clusterVersion = format === 1 ? 0 : reader.readUint('level');
     if (clusterVersion > CLUSTER_VERSION)
@@ -128,9 +131,9 @@ export function decodeBackupHeader(body: Buffer): BackupHeader {
         `cluster version ${clusterVersion}, but this release supports only up to ${CLUSTER_VERSION}`,
       );
     const version = format === 1 ? '' : reader.readStr('version', VERSION_BYTES_MAX);
-    const from = origin.read(reader);
+    const origin = originFields.read(reader);
     const leader = format === 1 ? NO_LEADER : leaderFields.read(reader);
-    const header = { version, ...from, leader, head: stateHeadCodec.read(reader) };
+    const header = { version, ...origin, leader, head: stateHeadCodec.read(reader) };
     reader.end('backup header');
     return header;
   } catch (error) {
@@ -146,6 +149,7 @@ export function damagedBackup(message: string): BackupError {
   return new BackupError('damaged', `the backup is damaged: ${message}`);
 }
 
+/** Reports any error from decoding a backup as damage, unless it is a BackupError already. */
 export function asDamage(error: unknown): BackupError {
   if (error instanceof BackupError) return error;
   return damagedBackup(error instanceof Error ? error.message : String(error));

@@ -31,20 +31,20 @@ export type BackupProgress = (keys: number, total: number) => void;
  */
 export async function checkBackup(source: BackupBytes, onProgress?: BackupProgress): Promise<CheckedBackup> {
   const decoder = new BackupDecoder();
-  for await (const _ of chunksOf(source, decoder, onProgress));
+  for await (const _ of decodeRecordBlocks(source, decoder, onProgress));
   return decoder.finish();
 }
 
 /** For each chunk of the source, yields the record blocks that it completes. */
-async function* chunksOf(
+async function* decodeRecordBlocks(
   source: BackupBytes,
   decoder: BackupDecoder,
   onProgress?: BackupProgress,
 ): AsyncGenerator<readonly Buffer[], void> {
   for await (const bytes of source) {
-    const chunks = decoder.push(asBuffer(bytes));
+    const recordBlocks = decoder.push(asBuffer(bytes));
     onProgress?.(decoder.keys, decoder.header?.head.keys ?? 0);
-    yield chunks;
+    yield recordBlocks;
   }
 }
 
@@ -73,19 +73,19 @@ export async function restoreBackup(
 ): Promise<RestoreBackupResult> {
   const decoder = new BackupDecoder();
   // The third argument could adjust the head. Here the backup's own head is used unchanged.
-  const chunks = backupToSnapshot(source, decoder, ({ head }) => head, onProgress);
+  const snapshotChunks = backupToSnapshot(source, decoder, ({ head }) => head, onProgress);
   try {
-    // Read the first chunk now, because the new cluster's settings come from the header. The first call of `next` then
-    // returns that same chunk.
-    let first: Promise<IteratorResult<Uint8Array, null>> | null = chunks.next();
-    await first;
+    // Read the first chunk now, because the new cluster's settings come from the header. `prefetched` holds it until
+    // the first call of `next`.
+    let prefetched: Promise<IteratorResult<Uint8Array, null>> | null = snapshotChunks.next();
+    await prefetched;
     const { configurations, appliedThrough } = (decoder.header as BackupHeader).head;
     const next: SnapshotReader['next'] = (_, done) => {
-      (first ?? chunks.next()).then(
+      (prefetched ?? snapshotChunks.next()).then(
         ({ value }) => done(null, value),
         (error: Error) => done(error, null),
       );
-      first = null;
+      prefetched = null;
     };
     const request = {
       clusterId,
@@ -100,28 +100,29 @@ export async function restoreBackup(
     });
     return { backup: decoder.finish(), cluster };
   } finally {
-    await chunks.return(null);
+    await snapshotChunks.return(null);
   }
 }
 
 /**
  * The settings that a new cluster inherits from the old one's configuration. The quorum size is not inherited:
  * `acceptQuorum: 0` means a majority.
- * @param what 'backup' or 'archive', for the error message
+ * @param sourceKind 'backup' or 'archive', for the error message
  * @throws BackupError bad-request: there is no configuration
  */
 export function inheritedSettingsOf(
   configurations: readonly ConfigurationAt[],
-  what: string,
+  sourceKind: string,
 ): Pick<BootstrapRequest, 'alpha' | 'acceptQuorum' | 'clusterVersion'> {
   const latest = configurations.at(-1)?.configuration;
   if (latest === undefined)
-    throw new BackupError('bad-request', `the ${what} comes from a cluster without members`);
+    throw new BackupError('bad-request', `the ${sourceKind} comes from a cluster without members`);
   return { alpha: latest.alpha, acceptQuorum: 0, clusterVersion: clusterVersionOf(latest) };
 }
 
 /**
  * Converts the backup to snapshot chunks. The end item is yielded only after the whole backup has been verified.
+ * @param headOf builds the snapshot's `head` item from the backup's header
  * @throws BackupError
  */
 export async function* backupToSnapshot(
@@ -131,12 +132,12 @@ export async function* backupToSnapshot(
   onProgress?: BackupProgress,
 ): AsyncGenerator<Uint8Array, null> {
   let hasHead = false;
-  for await (const chunks of chunksOf(source, decoder, onProgress)) {
+  for await (const recordBlocks of decodeRecordBlocks(source, decoder, onProgress)) {
     if (!hasHead && decoder.header !== null) {
       hasHead = true;
       yield encodeItem({ type: 'head', head: headOf(decoder.header) });
     }
-    yield* chunks;
+    yield* recordBlocks;
   }
   yield encodeItem({ type: 'end', records: decoder.finish().records });
   return null;
@@ -152,8 +153,8 @@ export async function* entriesOfBackup(
   /** An empty `to` means no upper bound. */
   { from, to }: { readonly from: Uint8Array; readonly to: Uint8Array },
 ): AsyncGenerator<Entry, void, void> {
-  for await (const chunks of chunksOf(source, new BackupDecoder())) {
-    for (const item of chunks.flatMap(decodeChunk)) {
+  for await (const recordBlocks of decodeRecordBlocks(source, new BackupDecoder())) {
+    for (const item of recordBlocks.flatMap(decodeChunk)) {
       // The first byte of a record's key is its kind. KIND_KEY marks a user's key, as opposed to a lease or a session.
       if (item.type !== 'record' || item.key[0] !== KIND_KEY) continue;
       const key = item.key.subarray(1);

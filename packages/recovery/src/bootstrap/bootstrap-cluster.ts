@@ -1,7 +1,8 @@
 /**
- * Bootstraps a new cluster from a state. A restore takes the state from a backup, a disaster recovery from the
- * survivors of a lost cluster. The data directories of all members are created together, because they contain each
- * other's incarnations (the unique ids of data directories).
+ * Bootstraps a new cluster from a snapshot of the state (the key-value data). A restore takes the snapshot from a
+ * backup. A disaster recovery takes it from the surviving replicas of a cluster that lost its quorum. The data
+ * directories of all members are created together, because they contain each other's incarnations (the unique ids of
+ * data directories).
  *
  * In an ordinary new cluster, the initial members agree on their first configuration in slot 1 (`founding` and
  * `mayFound` in identity.json refer to that step). This cluster skips the step: its first configuration is written
@@ -137,13 +138,14 @@ async function createDirectories(
   try {
     for (const { disk, identity, witness } of replicas) {
       await formatLog(disk, identity, { entries: [], chosenThrough: slot, cutThrough: slot, configurations });
-      // A witness votes but stores no state. For other members, `true` creates the database.
+      // A witness votes but stores no state.
       if (witness) continue;
+      // `true`: create the database.
       const store = await disk.openState(true);
       await asPromise<void>((done) => store.batch(initialStateOps(), done));
       states.push(new KvState(store, freshState()));
     }
-    await install(request, { slot, configurations, revisionStep }, states);
+    await installSnapshot(request, { slot, configurations, revisionStep }, states);
   } finally {
     for (const state of states) await asPromise<void>((done) => state.close(done));
   }
@@ -170,13 +172,14 @@ async function createDirectories(
   return { clusterId, slot, revision, compactRevision, keys, contentHash, stateHash, directories };
 }
 
+/** Creates a member's Paxos log, and makes `firstWrite` to it. */
 async function formatLog(
   disk: FileDisk,
   identity: Identity,
   firstWrite: Parameters<OrderedLogStore['write']>[0],
 ): Promise<void> {
-  const loaded = emptyLog(identity);
-  disk.createAckFile(formatAckFile(loaded.recovered.marker));
+  const initialLog = emptyLog(identity);
+  disk.createAckFile(formatAckFile(initialLog.recovered.marker));
   // Create the reserve file (space held back for a full disk) now, not with the identity. The identities must be
   // written in quick succession: a crash between two of them would leave only some members able to start.
   disk.setReserve(true);
@@ -185,7 +188,7 @@ async function formatLog(
   // Only called when a failed log is reopened, which does not happen here.
   const verify = (done: Done<void>): void =>
     done(damaged('cannot verify a log that is still being created'), undefined);
-  const log = new OrderedLogStore({ store, ackFile: disk.openAckFile(), verify }, loaded);
+  const log = new OrderedLogStore({ store, ackFile: disk.openAckFile(), verify }, initialLog);
   try {
     await asPromise<number>((done) => log.write(firstWrite, done));
   } finally {
@@ -197,7 +200,7 @@ async function formatLog(
  * Reads the snapshot once. Each chunk is written to every member's state before the next chunk is read. Each state
  * verifies the whole snapshot.
  */
-async function install(
+async function installSnapshot(
   { snapshot }: BootstrapRequest,
   conversion: SnapshotConversion,
   states: readonly KvState[],
@@ -207,9 +210,12 @@ async function install(
     const chunk = await asPromise<Uint8Array | null>((done) => snapshot.next(PAGE_BYTES_MAX, done));
     if (chunk === null) break;
     const converted = convertChunk(chunk, conversion);
-    await Promise.all(installers.map((each) => asPromise<void>((done) => each.write(converted, done))));
+    await Promise.all(
+      installers.map((installer) => asPromise<void>((done) => installer.write(converted, done))),
+    );
   }
-  for (const each of installers) await asPromise<void>((done) => each.finish(conversion.slot, done));
+  for (const installer of installers)
+    await asPromise<void>((done) => installer.finish(conversion.slot, done));
 }
 
 function configurationOf(request: BootstrapRequest, incarnations: readonly string[]): Configuration {

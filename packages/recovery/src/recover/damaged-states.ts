@@ -22,11 +22,11 @@ export async function withoutDamagedHistory(
   survivors: readonly Survivor[],
   waitOptions: DiskWaitOptions,
 ): Promise<Survivor[]> {
-  const found: Survivor[] = [];
+  const repaired: Survivor[] = [];
   for (const survivor of survivors) {
     const { copy, stateDamage } = survivor;
     if (stateDamage === null) {
-      found.push(survivor);
+      repaired.push(survivor);
       continue;
     }
     await extractFromCopy(copy, extractedPathOf(copy), waitOptions);
@@ -36,10 +36,11 @@ export async function withoutDamagedHistory(
     const state = isMarkedCorrupt
       ? null
       : await withExtracted(copy, (extracted) => copyWithoutHistory(extracted, stateCopy));
-    if (state === null) found.push(survivor);
-    else found.push({ ...survivor, state, stateCopy, stateDamage: null, repairedStateDamage: stateDamage });
+    if (state === null) repaired.push(survivor);
+    else
+      repaired.push({ ...survivor, state, stateCopy, stateDamage: null, repairedStateDamage: stateDamage });
   }
-  return found;
+  return repaired;
 }
 
 /**
@@ -47,20 +48,20 @@ export async function withoutDamagedHistory(
  * run before, because it extracts the records.
  */
 export async function salvageBestState(survivors: readonly Survivor[]): Promise<RecoveryReplayResult | null> {
-  const found: { readonly base: Survivor; readonly salvaged: SalvagedState }[] = [];
+  const candidates: { readonly base: Survivor; readonly salvaged: SalvagedState }[] = [];
   for (const base of survivors) {
     if (base.stateDamage === null) continue;
     const salvaged = await withExtracted(base.copy, (extracted) =>
       salvageState(extracted, salvagedPathOf(base.copy)),
     );
-    if (salvaged !== null) found.push({ base, salvaged });
+    if (salvaged !== null) candidates.push({ base, salvaged });
   }
   // The loss is the number of lost keys, plus the number of revisions by which another state is ahead of this one. Each
   // revision represents about one write.
-  const newest = Math.max(...found.map(({ salvaged }) => salvaged.head.revision));
+  const newestRevision = Math.max(...candidates.map(({ salvaged }) => salvaged.head.revision));
   const lossOf = ({ head, keysBefore, lost }: SalvagedState): number =>
-    Math.max(lost, (keysBefore ?? 0) - head.keys) + newest - head.revision;
-  const [best] = found.sort((a, b) => lossOf(a.salvaged) - lossOf(b.salvaged));
+    Math.max(lost, (keysBefore ?? 0) - head.keys) + newestRevision - head.revision;
+  const [best] = candidates.sort((a, b) => lossOf(a.salvaged) - lossOf(b.salvaged));
   if (best === undefined) return null;
   const { base, salvaged } = best;
   return {
@@ -73,9 +74,11 @@ export async function salvageBestState(survivors: readonly Survivor[]): Promise<
   };
 }
 
+/** Scratch directories beside a survivor's copy: for its extracted records, and for the state rebuilt from them. */
 const extractedPathOf = (copy: string): string => `${copy}-sifted`;
 const salvagedPathOf = (copy: string): string => `${copy}-salvaged`;
 
+/** Runs `work` with the database of the records that were extracted from the copy's damaged state. */
 async function withExtracted<T>(copy: string, work: (extracted: LevelStore) => Promise<T>): Promise<T> {
   const extracted = await LevelStore.open(extractedPathOf(copy), {
     ...levelDbOptions('state'),

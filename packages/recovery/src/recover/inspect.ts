@@ -41,6 +41,7 @@ export interface Survivor {
   /** Why its log may have lost records; null if it passed verification. */
   readonly logDamage: string | null;
   readonly promised: Ballot;
+  /** According to its log, every slot through this one is chosen. */
   readonly chosenThrough: Slot;
   /** The log is truncated through this slot. Known only for a verified log. */
   readonly truncatedThrough: Slot;
@@ -67,16 +68,18 @@ export async function inspect(
   waitOptions: DiskWaitOptions,
 ): Promise<Survivor> {
   try {
-    const file = readIdentity(copy);
-    const log = await inspectLog(copy, file, waitOptions);
-    const state = await inspectState(copy, waitOptions);
+    const identityFile = readIdentity(copy);
+    const logFields = await inspectLog(copy, identityFile, waitOptions);
+    const stateFields = await inspectState(copy, waitOptions);
     const clusterId =
-      file?.clusterId || clusterOf(log.configurations) || clusterOf(state.state?.configurations ?? []);
+      identityFile?.clusterId ||
+      clusterOf(logFields.configurations) ||
+      clusterOf(stateFields.state?.configurations ?? []);
     return {
       directory,
       copy,
-      ...log,
-      ...state,
+      ...logFields,
+      ...stateFields,
       repairedStateDamage: null,
       stateCopy: copy,
       clusterId,
@@ -117,13 +120,15 @@ export function evidenceOf(survivor: Survivor): SurvivorLog {
   const { logDamage, promised, chosenThrough, truncatedThrough, state } = survivor;
   const intact = logDamage === null;
   const bySlot = new Map<Slot, ConfigurationAt>();
-  for (const at of [...survivor.configurations, ...(state?.configurations ?? [])]) bySlot.set(at.slot, at);
+  for (const configurationAt of [...survivor.configurations, ...(state?.configurations ?? [])])
+    bySlot.set(configurationAt.slot, configurationAt);
   return {
     identity: survivor.identity ?? { replicaId: 0, incarnation: '' },
     intact,
     promised,
-    // Only a verified log or state counts here; a damaged log's word goes into `claimedThrough`. Truncated slots count
-    // as chosen, because entries are removed only after they were applied, even if the state was lost later.
+    // `knownThrough` is the chosen prefix according to a verified log or state. `claimedThrough` is the one that the
+    // log records, even if it is damaged. Truncated slots count as chosen, because entries are removed only after they
+    // were applied, even if the state was lost later.
     knownThrough: Math.max(
       intact ? Math.max(chosenThrough, truncatedThrough) : 0,
       state?.appliedThrough ?? 0,
@@ -151,10 +156,13 @@ function readIdentity(copy: string): DirectoryIdentity | null {
 
 async function inspectLog(
   copy: string,
-  file: DirectoryIdentity | null,
+  identityFile: DirectoryIdentity | null,
   waitOptions: DiskWaitOptions,
 ): Promise<SurvivorLogFields> {
-  const fileIdentity = file === null ? null : { replicaId: file.replicaId, incarnation: file.incarnation };
+  const fileIdentity =
+    identityFile === null
+      ? null
+      : { replicaId: identityFile.replicaId, incarnation: identityFile.incarnation };
   const emptyLog = {
     identity: fileIdentity,
     promised: ZERO_BALLOT,
@@ -167,8 +175,8 @@ async function inspectLog(
     return { ...emptyLog, logDamage: 'the formatting of the directory was interrupted' };
   if (!existsSync(join(copy, 'log'))) return { ...emptyLog, logDamage: 'log/ is missing' };
   // A replica that finds its log or state corrupt writes the reason to `log-condemned` or `state-condemned`.
-  const corruptionMark = readText(copy, 'log-condemned');
-  const damage = corruptionMark ?? (await verifyInChild(copy, ['log'], waitOptions)).logDamage;
+  const markedDamage = readText(copy, 'log-condemned');
+  const damage = markedDamage ?? (await verifyInChild(copy, ['log'], waitOptions)).logDamage;
   if (damage !== null) return { ...emptyLog, logDamage: damage };
   const log = await openLog(copy);
   await closeStore(log);

@@ -10,6 +10,9 @@
  * voter (safety rule S5 of PROTOCOL.md: votes belong to an incarnation). All other voters of the slot count as
  * **lost**.
  *
+ * A learner is a non-voting member. Alpha is the number of slots after which a new configuration takes effect. A value
+ * is **unseen** if it may have been chosen although no survivor holds it.
+ *
  * Let K be the last slot that some survivor knows to be chosen. The rules apply to a slot s above K. Its configuration
  * (safety rule S11: the last one chosen at or below s - alpha) has phase-2 quorums of size q and phase-1 quorums of
  * size p; `lost` is the number of its lost voters.
@@ -117,9 +120,13 @@ export function analyzeLogs(logs: readonly SurvivorLog[]): LogAnalysis {
 }
 
 class SurvivorLogAnalyzer {
+  /** K in the opening comment. */
   private readonly knownThrough: Slot;
+  /** Like `knownThrough`, but also believing damaged logs. */
   private readonly claimedThrough: Slot;
+  /** The survivors' entries above `knownThrough`, by slot. */
   private readonly held = new Map<Slot, HeldEntry[]>();
+  /** The highest slot in `held`; `knownThrough` if there is none. */
   private readonly lastHeld: Slot;
   /** Configurations accepted above knownThrough. */
   private readonly proposed: ConfigurationAt[] = [];
@@ -138,16 +145,17 @@ class SurvivorLogAnalyzer {
   analyze(): LogAnalysis {
     const { knownThrough, configurations } = this;
     const slots = this.verdicts();
-    const through = (isPart: (slot: SlotVerdict) => boolean): Slot => {
-      const end = slots.findIndex((slot) => !isPart(slot));
+    // The last slot of the unbroken run, from knownThrough + 1, of slots that satisfy `isInPrefix`.
+    const endOfPrefix = (isInPrefix: (slot: SlotVerdict) => boolean): Slot => {
+      const end = slots.findIndex((slot) => !isInPrefix(slot));
       return knownThrough + (end < 0 ? slots.length : end);
     };
     return {
       knownThrough,
-      provenThrough: through(({ verdict }) => verdict === 'chosen'),
+      provenThrough: endOfPrefix(({ verdict }) => verdict === 'chosen'),
       slots,
       unseen: this.unseenSlots(slots),
-      keepThrough: through(({ entry }) => entry !== null),
+      keepThrough: endOfPrefix(({ entry }) => entry !== null),
       configurations,
     };
   }
@@ -167,7 +175,8 @@ class SurvivorLogAnalyzer {
    */
   private knownConfigurations(): ConfigurationAt[] {
     const bySlot = new Map<Slot, ConfigurationAt>();
-    for (const { configurations } of this.logs) for (const at of configurations) bySlot.set(at.slot, at);
+    for (const { configurations } of this.logs)
+      for (const configurationAt of configurations) bySlot.set(configurationAt.slot, configurationAt);
     const firstValue = this.entryToKeep(1)?.value;
     if (bySlot.size === 0 && firstValue?.type === 'configuration')
       bySlot.set(1, { slot: 1, configuration: firstValue.configuration });
@@ -176,11 +185,11 @@ class SurvivorLogAnalyzer {
 
   private verdicts(): SlotVerdict[] {
     const slots: SlotVerdict[] = [];
-    let acknowledged = true;
+    let mayBeAcknowledged = true;
     for (let slot = this.knownThrough + 1; slot <= this.lastHeld; slot += 1) {
-      const verdict = this.verdictOf(slot);
-      acknowledged &&= isPossible(verdict);
-      slots.push({ ...verdict, acknowledged });
+      const slotVerdict = this.verdictOf(slot);
+      mayBeAcknowledged &&= mayHaveChosenValue(slotVerdict);
+      slots.push({ ...slotVerdict, acknowledged: mayBeAcknowledged });
     }
     return slots;
   }
@@ -228,16 +237,19 @@ class SurvivorLogAnalyzer {
     return this.lostVoterCount(configuration) + holders.length >= quorum ? 'may-be-chosen' : 'not-chosen';
   }
 
-  /** Applies rules 4 and 6: may a value that no survivor holds be chosen at a ballot above `floor`? */
-  private mayBeUnseen(slot: Slot, floor: Ballot): boolean {
+  /** Applies rules 4 and 6: may a value that no survivor holds be chosen at a ballot above `highestHeldBallot`? */
+  private mayBeUnseen(slot: Slot, highestHeldBallot: Ballot): boolean {
+    // A damaged log says that the slot is chosen, but nobody has the value.
     if (slot <= this.claimedThrough && this.heldIn(slot).length === 0) return true;
     // No configuration is known at all, so nothing can be ruled out.
     if (!this.history.isBootstrapped) return true;
     return this.possibleConfigurations(slot).some((configuration) => {
       const lost = this.lostVoterCount(configuration);
       if (lost < phase2Size(configuration)) return false;
-      const promised = this.logs.filter((log) => log.intact && compareBallots(log.promised, floor) > 0);
-      return lost + votersAmong(configuration, promised).length >= phase1Size(configuration);
+      const promisedHigher = this.logs.filter(
+        (log) => log.intact && compareBallots(log.promised, highestHeldBallot) > 0,
+      );
+      return lost + votersAmong(configuration, promisedHigher).length >= phase1Size(configuration);
     });
   }
 
@@ -247,8 +259,10 @@ class SurvivorLogAnalyzer {
    */
   private possibleConfigurations(slot: Slot): Configuration[] {
     const known = this.history.at(slot);
-    const decidedBy = slot - this.history.alpha;
-    const proposed = this.proposed.filter((at) => at.slot <= decidedBy).map((at) => at.configuration);
+    const lastEffectiveSlot = slot - this.history.alpha;
+    const proposed = this.proposed
+      .filter((configurationAt) => configurationAt.slot <= lastEffectiveSlot)
+      .map((configurationAt) => configurationAt.configuration);
     return known === null ? proposed : [known, ...proposed];
   }
 
@@ -261,13 +275,13 @@ class SurvivorLogAnalyzer {
     // Beyond this slot, the verdicts no longer change.
     const horizon = Math.max(this.lastHeld, this.claimedThrough) + this.history.alpha + 1;
     for (let slot = this.knownThrough + 1; slot <= horizon; slot += 1) {
-      const isClaimed = slot > this.lastHeld && slot <= this.claimedThrough;
-      const verdict = slots[slot - this.knownThrough - 1] ?? this.verdictOf(slot);
-      if (!isPossible(verdict)) return first === null ? null : { first, last };
-      if (!verdict.unseen) continue;
+      const isOnlyClaimed = slot > this.lastHeld && slot <= this.claimedThrough;
+      const slotVerdict = slots[slot - this.knownThrough - 1] ?? this.verdictOf(slot);
+      if (!mayHaveChosenValue(slotVerdict)) return first === null ? null : { first, last };
+      if (!slotVerdict.unseen) continue;
       first ??= slot;
       // Skip ahead: the remaining slots that a damaged log reports as chosen have the same verdict.
-      if (isClaimed) slot = this.claimedThrough;
+      if (isOnlyClaimed) slot = this.claimedThrough;
       last = slot;
     }
     return first === null ? null : { first, last: null };
@@ -286,7 +300,10 @@ class SurvivorLogAnalyzer {
     return this.held.get(slot) ?? [];
   }
 
-  /** Includes voters with damaged logs, because a recorded acceptance remains valid evidence. */
+  /**
+   * The voters that accepted a value in the slot at this ballot. Includes voters with damaged logs, because a recorded
+   * acceptance remains valid evidence.
+   */
   private votersAt(configuration: Configuration, slot: Slot, ballot: Ballot): ReplicaId[] {
     const holders = this.heldIn(slot).filter(
       ({ entry }) => !entry.chosen && sameBallot(entry.ballot, ballot),
@@ -313,7 +330,7 @@ function votersAmong(configuration: Configuration, logs: readonly SurvivorLog[])
   return [...new Set(ids)].sort((a, b) => a - b);
 }
 
-function isPossible({ verdict, unseen }: Pick<SlotVerdict, 'verdict' | 'unseen'>): boolean {
+function mayHaveChosenValue({ verdict, unseen }: Pick<SlotVerdict, 'verdict' | 'unseen'>): boolean {
   return unseen || verdict === 'chosen' || verdict === 'may-be-chosen';
 }
 

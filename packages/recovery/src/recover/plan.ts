@@ -26,6 +26,7 @@ import type { LogAnalysis, SlotVerdict, SlotStatus } from './log-analysis.js';
 import type { RecoveryReplayResult } from './replay.js';
 import type { SkippedCommand } from './skipped-commands.js';
 
+/** What was found in one survivor's data directory. */
 export interface PlannedDirectory {
   readonly directory: string;
   readonly replicaId: ReplicaId | null;
@@ -57,8 +58,10 @@ export interface PlannedDirectory {
   } | null;
 }
 
+/** What is known about one slot above `knownThrough`, and what the recovery does with it. */
 export interface PlannedSlot {
   readonly slot: Slot;
+  /** Whether the slot's value is chosen, may be chosen or cannot be, or no survivor holds one. */
   readonly verdict: SlotStatus;
   /** True if the recovered state includes the slot. */
   readonly kept: boolean;
@@ -70,11 +73,9 @@ export interface PlannedSlot {
   readonly ballot: string | null;
   /** The voters that accepted the value at that ballot. */
   readonly holders: readonly ReplicaId[];
-  /**
-   * The size of a phase-2 quorum, and below, the number of voters without a verified log. Both are 0 if no
-   * configuration is known.
-   */
+  /** The size of a phase-2 quorum; 0 if no configuration is known. */
   readonly quorum: number;
+  /** The number of voters without a verified log; 0 if no configuration is known. */
   readonly lost: number;
   /** The revision before the slot was replayed, and the one after. Null if the slot is not kept. */
   readonly revisions: readonly [after: number, through: number] | null;
@@ -103,6 +104,7 @@ export interface RecoveryPlan {
     }[];
     /** Size of a phase-2 quorum: the replicas that had to accept a write before it was acknowledged. */
     readonly quorum: number;
+    /** The number of voters without a verified log. */
     readonly lost: number;
   } | null;
   readonly knownThrough: Slot;
@@ -128,7 +130,9 @@ export interface RecoveryPlan {
   readonly recovered: {
     /** The directory whose state the replay began with; null if it began at slot 1. */
     readonly base: string | null;
+    /** The last slot that was applied before the replay. */
     readonly baseSlot: Slot;
+    /** The last slot that is applied after the replay. */
     readonly slot: Slot;
     readonly revision: number;
     readonly stateHash: string;
@@ -140,8 +144,9 @@ export interface RecoveryPlan {
     readonly keys: number;
     /** Number of keys before the damage; null if unknown. */
     readonly keysBefore: number | null;
-    /** Number of keys known to be lost, and below, the first of those keys in sort order. More may be missing. */
+    /** Number of keys known to be lost. More may be missing. */
     readonly lost: number;
+    /** The first of those keys, in sort order. */
     readonly lostKeys: readonly Uint8Array[];
   } | null;
 }
@@ -155,9 +160,10 @@ export function describePlan(
 ): RecoveryPlan {
   const { knownThrough, provenThrough, unseen, configurations } = analysis;
   const history = new ConfigurationHistory(configurations);
-  const reached = replayed?.state.appliedThrough ?? 0;
+  const lastRecoveredSlot = replayed?.state.appliedThrough ?? 0;
   const slots = analysis.slots.map((slot) => planSlot(slot, replayed));
-  const outOfReach = reached < knownThrough ? { first: reached + 1, last: knownThrough } : null;
+  const outOfReach =
+    lastRecoveredSlot < knownThrough ? { first: lastRecoveredSlot + 1, last: knownThrough } : null;
   // A slot that may hold an acknowledged write, but is not in the recovered state.
   const isMissing = (slot: PlannedSlot): boolean =>
     slot.acknowledged && !slot.kept && (slot.unseen || slot.verdict !== 'nothing-here');
@@ -190,14 +196,17 @@ export function describePlan(
   };
 }
 
-function planSlot(verdict: SlotVerdict, replayed: RecoveryReplayResult | null): PlannedSlot {
-  const { slot, entry, unseen, acknowledged, holders, quorum, lost } = verdict;
-  const after = replayed?.revisions.get(slot - 1);
-  const through = replayed?.revisions.get(slot);
-  const revisions = after === undefined || through === undefined ? null : ([after, through] as const);
+function planSlot(slotVerdict: SlotVerdict, replayed: RecoveryReplayResult | null): PlannedSlot {
+  const { slot, entry, unseen, acknowledged, holders, quorum, lost } = slotVerdict;
+  const revisionBefore = replayed?.revisions.get(slot - 1);
+  const revisionAfter = replayed?.revisions.get(slot);
+  const revisions =
+    revisionBefore === undefined || revisionAfter === undefined
+      ? null
+      : ([revisionBefore, revisionAfter] as const);
   return {
     slot,
-    verdict: verdict.verdict,
+    verdict: slotVerdict.verdict,
     kept: revisions !== null,
     unseen,
     acknowledged,
@@ -274,13 +283,13 @@ function startFrom(survivors: readonly Survivor[]): RecoveryPlan['startFrom'] {
     const applied = state?.appliedThrough ?? 0;
     return [Math.max(logDamage === null ? chosenThrough : 0, applied), applied];
   };
-  const best = survivors.toSorted((a, b) => {
+  const mostAdvanced = survivors.toSorted((a, b) => {
     const [aKnown, aApplied] = progressOf(a);
     const [bKnown, bApplied] = progressOf(b);
     return bKnown - aKnown || bApplied - aApplied;
   })[0];
-  if (best === undefined || progressOf(best)[0] === 0) return null;
-  return { directory: best.directory, replicaId: best.identity?.replicaId ?? null };
+  if (mostAdvanced === undefined || progressOf(mostAdvanced)[0] === 0) return null;
+  return { directory: mostAdvanced.directory, replicaId: mostAdvanced.identity?.replicaId ?? null };
 }
 
 function recoveredOf(replayed: RecoveryReplayResult | null): RecoveryPlan['recovered'] {

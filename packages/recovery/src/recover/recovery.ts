@@ -100,16 +100,17 @@ async function inspectAll(
   scratchPath: string,
   waitOptions: DiskWaitOptions,
 ): Promise<Survivor[]> {
-  const found: Survivor[] = [];
+  const inspected: Survivor[] = [];
   for (const [index, directory] of directories.entries()) {
     const copy = join(scratchPath, String(index + 1));
     await copyInChild(directory, copy, waitOptions);
-    found.push(await inspect(directory, copy, waitOptions));
+    inspected.push(await inspect(directory, copy, waitOptions));
   }
   // From a damaged log, only the entries above this slot are needed.
-  const knownThrough = Math.max(0, ...found.map((survivor) => evidenceOf(survivor).knownThrough));
+  const knownThrough = Math.max(0, ...inspected.map((survivor) => evidenceOf(survivor).knownThrough));
   const survivors: Survivor[] = [];
-  for (const survivor of found) survivors.push(await withSalvage(survivor, knownThrough + 1, waitOptions));
+  for (const survivor of inspected)
+    survivors.push(await withSalvage(survivor, knownThrough + 1, waitOptions));
   rejectMismatchedSurvivors(survivors);
   return survivors;
 }
@@ -124,13 +125,18 @@ interface AnalyzedSurvivors {
  * which only the history is damaged, and analyzes again.
  */
 async function analyzeAll(
-  found: readonly Survivor[],
+  inspected: readonly Survivor[],
   waitOptions: DiskWaitOptions,
 ): Promise<AnalyzedSurvivors> {
-  const analysis = analyzeLogs(found.map(evidenceOf));
-  const through = lastReachableSlot(baseOf(found, analysis)?.state?.appliedThrough ?? 0, found, analysis);
-  if (through > 0 && through >= analysis.knownThrough) return { survivors: found, analysis };
-  const survivors = await withoutDamagedHistory(found, waitOptions);
+  const analysis = analyzeLogs(inspected.map(evidenceOf));
+  // baseOf() selects the survivor whose state a replay would start from.
+  const reachableSlot = lastReachableSlot(
+    baseOf(inspected, analysis)?.state?.appliedThrough ?? 0,
+    inspected,
+    analysis,
+  );
+  if (reachableSlot > 0 && reachableSlot >= analysis.knownThrough) return { survivors: inspected, analysis };
+  const survivors = await withoutDamagedHistory(inspected, waitOptions);
   return { survivors, analysis: analyzeLogs(survivors.map(evidenceOf)) };
 }
 
@@ -157,25 +163,25 @@ function realPath(directory: string): string {
  */
 function rejectMismatchedSurvivors(survivors: readonly Survivor[]): void {
   const withClusterId = survivors.filter(({ clusterId }) => clusterId !== '');
-  const other = withClusterId.find(({ clusterId }) => clusterId !== withClusterId[0]?.clusterId);
-  if (other !== undefined) {
+  const foreign = withClusterId.find(({ clusterId }) => clusterId !== withClusterId[0]?.clusterId);
+  if (foreign !== undefined) {
     const [first] = withClusterId;
     throw new RecoverError(
       'other-cluster',
-      `${first?.directory} belongs to cluster ${first?.clusterId}, ${other.directory} to ${other.clusterId}`,
+      `${first?.directory} belongs to cluster ${first?.clusterId}, ${foreign.directory} to ${foreign.clusterId}`,
     );
   }
-  const owners = new Map<string, string>();
+  const directoryByIdentity = new Map<string, string>();
   for (const { identity, directory } of survivors) {
     if (identity === null) continue;
-    const name = `replica ${identity.replicaId}, incarnation ${identity.incarnation}`;
-    const owner = owners.get(name);
-    if (owner !== undefined)
+    const identityText = `replica ${identity.replicaId}, incarnation ${identity.incarnation}`;
+    const earlierDirectory = directoryByIdentity.get(identityText);
+    if (earlierDirectory !== undefined)
       throw new RecoverError(
         'twice',
-        `${owner} and ${directory} both belong to ${name}: specify only the newer one`,
+        `${earlierDirectory} and ${directory} both belong to ${identityText}: specify only the newer one`,
       );
-    owners.set(name, directory);
+    directoryByIdentity.set(identityText, directory);
   }
 }
 
@@ -200,11 +206,13 @@ async function bootstrap(
 ): Promise<BootstrappedCluster> {
   if (replayed === null)
     throw new RecoverError('unrecoverable', 'no state was recovered, so no new cluster can be created');
-  const failing = plan.skipped.find(({ isRequested }) => !isRequested);
-  if (failing !== undefined)
+  // The replay leaves out every command that fails to apply, but the operator must have asked for that. `part` is the
+  // command's index in its slot, or 'clock' for the slot's step of the cluster clock.
+  const unapprovedSkip = plan.skipped.find(({ isRequested }) => !isRequested);
+  if (unapprovedSkip !== undefined)
     throw new RecoverError(
       'apply-failed',
-      `${failing.slot}:${failing.part} cannot be applied. kvctl recover plan shows why, and the --skip options that leave it out`,
+      `${unapprovedSkip.slot}:${unapprovedSkip.part} cannot be applied. kvctl recover plan shows why, and the --skip options that leave it out`,
     );
   const { state } = replayed;
   await deleteKeys(state, keys);
@@ -216,7 +224,7 @@ async function bootstrap(
     clusterId: randomBytes(16).toString('hex'),
     members,
     // Sessions and leases are identified by log positions. The lost members may have used positions above the known
-    // slots.
+    // slots, so the new log starts far above them.
     slot: Math.max(state.appliedThrough, plan.knownThrough) + SLOT_STEP,
     snapshot,
     revisionStep,

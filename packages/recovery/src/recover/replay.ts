@@ -18,7 +18,7 @@ import { RecoverError } from './recover-error.js';
 import type { SalvagedState } from './salvage-state.js';
 import type { CommandSkipper } from './skipped-commands.js';
 
-/** Number of changed keys after which the state is flushed. */
+/** Number of changed keys after which the state is flushed (written from memory to disk). */
 const FLUSH_KEYS = 1000;
 /** Number of slots that are searched backwards for a batch with a timestamp. */
 const TIMESTAMP_SEARCH_SLOTS = 64;
@@ -50,13 +50,13 @@ export function lastReachableSlot(
   survivors: readonly Survivor[],
   analysis: LogAnalysis,
 ): Slot {
-  let reach = appliedThrough;
+  let reachedSlot = appliedThrough;
   for (;;) {
-    const next = logFor(survivors, reach + 1);
-    if (next === undefined) break;
-    reach = next.chosenThrough;
+    const continuing = survivorWithChosen(survivors, reachedSlot + 1);
+    if (continuing === undefined) break;
+    reachedSlot = continuing.chosenThrough;
   }
-  return reach < analysis.knownThrough ? reach : Math.max(reach, analysis.keepThrough);
+  return reachedSlot < analysis.knownThrough ? reachedSlot : Math.max(reachedSlot, analysis.keepThrough);
 }
 
 /**
@@ -66,10 +66,11 @@ export function lastReachableSlot(
 export function baseOf(survivors: readonly Survivor[], analysis: LogAnalysis): Survivor | null {
   const slotOf = (survivor: Survivor | null): Slot => survivor?.state?.appliedThrough ?? 0;
   const candidates = [null, ...survivors.filter(({ state }) => state !== null)];
-  const reach = (survivor: Survivor | null): Slot => lastReachableSlot(slotOf(survivor), survivors, analysis);
-  return candidates.reduce((best, next) => {
-    const order = reach(next) - reach(best);
-    return order > 0 || (order === 0 && slotOf(next) > slotOf(best)) ? next : best;
+  const reachableSlotOf = (survivor: Survivor | null): Slot =>
+    lastReachableSlot(slotOf(survivor), survivors, analysis);
+  return candidates.reduce((best, candidate) => {
+    const slotsGained = reachableSlotOf(candidate) - reachableSlotOf(best);
+    return slotsGained > 0 || (slotsGained === 0 && slotOf(candidate) > slotOf(best)) ? candidate : best;
   }, null);
 }
 
@@ -86,8 +87,8 @@ export async function replay(
 ): Promise<RecoveryReplayResult> {
   const base = baseOf(survivors, analysis);
   const baseSlot = base?.state?.appliedThrough ?? 0;
-  const through = lastReachableSlot(baseSlot, survivors, analysis);
-  if (through === 0)
+  const lastSlot = lastReachableSlot(baseSlot, survivors, analysis);
+  if (lastSlot === 0)
     throw new RecoverError(
       'unrecoverable',
       'no survivor has an intact state, or a log that starts at slot 1',
@@ -99,13 +100,13 @@ export async function replay(
   try {
     const revisions = new Map<Slot, number>();
     const recordRevision = (): void => {
-      if (state.appliedThrough >= Math.min(analysis.knownThrough, through))
+      if (state.appliedThrough >= Math.min(analysis.knownThrough, lastSlot))
         revisions.set(state.appliedThrough, state.revision);
     };
     recordRevision();
-    while (state.appliedThrough < through) {
-      const page = await nextEntries(logs, survivors, analysis, state.appliedThrough + 1);
-      for (const entry of page) {
+    while (state.appliedThrough < lastSlot) {
+      const entries = await nextEntries(logs, survivors, analysis, state.appliedThrough + 1);
+      for (const entry of entries) {
         // False: a command failed, and the state is back at its last flush. The outer loop resumes from there, and the
         // skipper then leaves the failing command out.
         if (!(await skipper.apply(state, entry))) break;
@@ -125,20 +126,21 @@ export async function replay(
 }
 
 /** A survivor whose verified log contains the slot and records it as chosen. */
-function logFor(survivors: readonly Survivor[], slot: Slot): Survivor | undefined {
+function survivorWithChosen(survivors: readonly Survivor[], slot: Slot): Survivor | undefined {
   return survivors.find(
     ({ logDamage, truncatedThrough, chosenThrough }) =>
       logDamage === null && truncatedThrough < slot && slot <= chosenThrough,
   );
 }
 
+/** The next entries from `slot` on: from a log that records them as chosen, or else the one that the analysis keeps. */
 async function nextEntries(
   logs: SurvivorLogs,
   survivors: readonly Survivor[],
   analysis: LogAnalysis,
   slot: Slot,
 ): Promise<readonly LogEntry[]> {
-  const survivor = logFor(survivors, slot);
+  const survivor = survivorWithChosen(survivors, slot);
   if (survivor !== undefined) return logs.read(survivor, slot, survivor.chosenThrough);
   const entry = analysis.slots[slot - analysis.knownThrough - 1]?.entry;
   if (!entry) throw damaged(`slot ${slot} is not in any readable log`);
@@ -168,14 +170,14 @@ async function lastWallMs(
   survivors: readonly Survivor[],
   through: Slot,
 ): Promise<number | null> {
-  const survivor = logFor(survivors, through);
+  const survivor = survivorWithChosen(survivors, through);
   if (survivor === undefined) return null;
   let from = Math.max(survivor.truncatedThrough + 1, through - TIMESTAMP_SEARCH_SLOTS + 1);
   let wallMs: number | null = null;
   while (from <= through) {
-    const page = await logs.read(survivor, from, through);
-    for (const { value } of page) if (value.type === 'batch') wallMs = wallMsOf(value.bytes);
-    from += page.length;
+    const entries = await logs.read(survivor, from, through);
+    for (const { value } of entries) if (value.type === 'batch') wallMs = wallMsOf(value.bytes);
+    from += entries.length;
   }
   return wallMs;
 }

@@ -37,19 +37,20 @@ export interface SalvagedLog {
 
 /**
  * The WAL records that are newer than those readable in the database, by key string. They are not written to the
- * database, because a damaged one may reject writes. Each record carries the number of the write (the marker) that
+ * database, because a damaged one may reject writes. Each record carries the number of the write (`marker`) that
  * stored it. If the log's head record is unreadable, the result may also contain older writes, because the WAL file is
  * reused.
  */
 function newerWalRecords(store: OrderedStore, file: WalFile): Map<string, Buffer> {
-  const markerOf = (key: Buffer): number =>
+  const writeNumberOf = (key: Buffer): number =>
     orNull(() => verifyChecksum(key, store.get(key) as Buffer).marker) ?? 0;
   const walRecords = new Map<string, Buffer>();
-  // Each WAL write after the one that stored the head, with its number. An unreadable WAL counts as empty.
-  for (const [number, ops] of orNull(() => decodeWalWrites(file.read() ?? Buffer.of(), markerOf(HEAD_KEY))) ??
-    [])
+  // The WAL writes after the one that stored the head. An unreadable WAL counts as empty.
+  const walWrites = orNull(() => decodeWalWrites(file.read() ?? Buffer.of(), writeNumberOf(HEAD_KEY))) ?? [];
+  // `ops` is null for a write that is incomplete in the file.
+  for (const [writeNumber, ops] of walWrites)
     for (const { key, value } of ops ?? [])
-      if (value !== null && number > markerOf(key)) walRecords.set(keyText(key), value);
+      if (value !== null && writeNumber > writeNumberOf(key)) walRecords.set(keyText(key), value);
   return walRecords;
 }
 
@@ -62,19 +63,22 @@ export function salvageLog(
   done: Done<SalvagedLog>,
 ): void {
   const walRecords = newerWalRecords(store, file);
-  const tryRead = <T>(key: Buffer, read: (record: Buffer) => T): T | null =>
+  const tryRead = <T>(key: Buffer, decode: (record: Buffer) => T): T | null =>
     orNull(() => {
       const record = walRecords.get(keyText(key)) ?? store.get(key);
-      return record === undefined ? null : read(record);
+      return record === undefined ? null : decode(record);
     });
   const head = tryRead<StoredLogHead>(HEAD_KEY, (record) => decodeHeadRecord(record).head);
   const identity = tryRead(IDENTITY_KEY, (record) => decodeIdentityRecord(record).identity);
-  const list = tryRead(CONFIGURATIONS_KEY, (record) => decodeConfigurationsRecord(record).configurations);
-  const found: SalvagedLog = {
+  const configurations = tryRead(
+    CONFIGURATIONS_KEY,
+    (record) => decodeConfigurationsRecord(record).configurations,
+  );
+  const metadata: SalvagedLog = {
     identity,
     promised: head?.promised ?? null,
     chosenThrough: head?.chosenThrough ?? 0,
-    configurations: list ?? [],
+    configurations: configurations ?? [],
   };
   const range = { gte: entryKey(fromSlot), lt: entryKey(Number.MAX_SAFE_INTEGER) };
   const emitEntry = (key: Buffer, record: Buffer): void => {
@@ -97,11 +101,12 @@ export function salvageLog(
     },
     () => {
       emitWalEntriesBefore(range.lt);
-      done(null, found);
+      done(null, metadata);
     },
   );
 }
 
+/** Returns null if `read` throws. */
 function orNull<T>(read: () => T | null): T | null {
   try {
     return read();

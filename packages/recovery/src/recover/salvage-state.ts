@@ -80,9 +80,9 @@ export async function copyWithoutHistory(
 ): Promise<StateHead | null> {
   const head = headOf(extracted);
   if (head === null || !(await hasAllCurrentRecords(extracted, head))) return null;
-  return writeState(directory, async (state) => {
+  return writeState(directory, async (builder) => {
     for await (const pair of scanRange(extracted, currentRecordsRange(head.generation)))
-      await state.add(...stripPrefix(pair));
+      await builder.add(...stripPrefix(pair));
     // Keep `leader`, the highest ballot applied. The log will be replayed on this state, and batches with a lower
     // ballot must still have no effect.
     return { ...withoutHistory(head), leader: head.leader };
@@ -108,30 +108,32 @@ export async function salvageState(
   extracted: OrderedStore,
   directory: string,
 ): Promise<SalvagedState | null> {
-  const before = headOf(extracted);
+  const damagedHead = headOf(extracted);
   const salvager = new StateSalvager(
     extracted,
-    before,
-    before?.generation ?? (await largestGeneration(extracted)),
+    damagedHead,
+    damagedHead?.generation ?? (await largestGeneration(extracted)),
   );
-  const head = await writeState(directory, (state) => salvager.fill(state));
+  const head = await writeState(directory, (builder) => salvager.fill(builder));
   if (head.keys === 0) return null;
   const { lost } = salvager;
   const lostKeys = [...lost].sort().slice(0, LISTED_LOST_KEYS_MAX).map(keyBytes);
   // The surviving head may be from an earlier flush (write of the state to disk). Its key count is then outdated.
-  const isHeadCurrent = before !== null && before.appliedThrough === head.appliedThrough;
-  return { head, keysBefore: isHeadCurrent ? before.keys : null, lost: lost.size, lostKeys };
+  const isHeadCurrent = damagedHead !== null && damagedHead.appliedThrough === head.appliedThrough;
+  return { head, keysBefore: isHeadCurrent ? damagedHead.keys : null, lost: lost.size, lostKeys };
 }
 
 class StateSalvager {
   /** The keys that are known to be lost, as strings with one character per byte. */
   readonly lost = new Set<string>();
+  /** The last change of each key, according to the revision records of the history. */
   private changes: ReadonlyMap<string, Change> = new Map();
   private readonly leases = new LeaseTable();
   private readonly auth = new AuthTable();
   private readonly journals = new JournalTable();
   /** The highest sequence number among the remaining journal and queue entries. */
   private highestNumber = 0;
+  /** The highest revision found so far, which becomes that of the new state. */
   private revision: Revision;
 
   constructor(
@@ -142,52 +144,54 @@ class StateSalvager {
     this.revision = damagedHead?.revision ?? 0;
   }
 
-  async fill(state: StateBuilder): Promise<StateHead> {
+  /** Adds every record that can be kept to the new state, and returns the head for that state. */
+  async fill(builder: StateBuilder): Promise<StateHead> {
     const { damagedHead, generation, leases } = this;
-    const latestMs = await this.keepIdempotency(state);
-    await this.keepPermissions(state);
-    const clusterMs = damagedHead?.clusterMs ?? latestMs;
+    const latestIdempotencyMs = await this.keepIdempotency(builder);
+    await this.keepPermissions(builder);
+    // Cluster time is the replicated clock by which leases expire. Without the head, use the latest known reading.
+    const clusterMs = damagedHead?.clusterMs ?? latestIdempotencyMs;
     for await (const pair of this.recordsOfKind(KIND_JOURNAL)) this.journals.load(...stripPrefix(pair));
     for await (const pair of this.recordsOfKind(KIND_LEASE)) regrantLease(leases, pair, clusterMs);
     this.changes = await lastChanges(this.recordsOfKind(KIND_REVISION));
     await this.markExpectedKeysLost();
-    await this.keepKeys(state);
+    await this.keepKeys(builder);
     const clusterVersion = clusterVersionOf(damagedHead?.configurations.at(-1)?.configuration);
     // Without the head the cluster version is unknown, and the entries may be the only evidence of journals.
-    const isOnlyInKeys = damagedHead === null && this.highestNumber > 0;
-    if (clusterVersion >= JOURNALS_VERSION || this.journals.size > 0 || isOnlyInKeys)
+    const hasJournalEntriesWithoutHead = damagedHead === null && this.highestNumber > 0;
+    if (clusterVersion >= JOURNALS_VERSION || this.journals.size > 0 || hasJournalEntriesWithoutHead)
       this.journals.skipPastLostNumbers(this.highestNumber);
     // Write the records of the rebuilt tables. 0 is the flush number that the records carry.
     for (const table of [leases, this.journals, this.auth])
-      for (const { key, value } of table.takeChanges(0)) if (value !== null) await state.add(key, value);
+      for (const { key, value } of table.takeChanges(0)) if (value !== null) await builder.add(key, value);
     const { revision } = this;
     return {
       ...withoutHistory({ ...(damagedHead ?? emptyHead(generation)), revision }),
       appliedThrough: Math.max(damagedHead?.appliedThrough ?? 0, await lastFlush(this.extracted)),
       clusterMs,
-      // No other replica has this state, so the hash chain starts over.
-      runningHash: state.contentHash(),
+      // No other replica has this state, so the running hash, by which replicas compare states, starts over.
+      runningHash: builder.contentHash(),
     };
   }
 
   /** Keeps the permissions. Without them, any client could read protected keys. */
-  private async keepPermissions(state: StateBuilder): Promise<void> {
+  private async keepPermissions(builder: StateBuilder): Promise<void> {
     const { auth } = this;
     for await (const pair of this.recordsOfKind(KIND_AUTH)) {
       auth.load(...stripPrefix(pair));
       // Quota accounts are not copied: keepKeys() recounts them.
-      if (!AuthTable.isAccountKey(stripPrefix(pair)[0])) await state.add(...stripPrefix(pair));
+      if (!AuthTable.isAccountKey(stripPrefix(pair)[0])) await builder.add(...stripPrefix(pair));
     }
     auth.enableIfTokensExist();
   }
 
   /** Keeps the idempotency keys. Returns the time at which the newest one was stored. */
-  private async keepIdempotency(state: StateBuilder): Promise<ClusterMs> {
+  private async keepIdempotency(builder: StateBuilder): Promise<ClusterMs> {
     const table = new IdempotencyTable();
     for await (const pair of this.recordsOfKind(KIND_IDEMPOTENCY)) {
       if (table.isFull) break;
       table.load(...stripPrefix(pair));
-      await state.add(...stripPrefix(pair));
+      await builder.add(...stripPrefix(pair));
     }
     table.finishLoading();
     return table.latestMs;
@@ -200,15 +204,16 @@ class StateSalvager {
       this.revision = Math.max(this.revision, revision);
       if (!isDelete) lost.add(key);
     }
-    for await (const [markerKey] of scanRange(this.extracted, unreadableRange(this.generation))) {
-      const key = keyText(userKey(unreadableKey(markerKey)));
+    // The extraction left a placeholder for each key whose record is damaged.
+    for await (const [placeholderKey] of scanRange(this.extracted, unreadableRange(this.generation))) {
+      const key = keyText(userKey(unreadableKey(placeholderKey)));
       if (changes.get(key)?.isDelete !== true) lost.add(key);
     }
   }
 
-  private async keepKeys(state: StateBuilder): Promise<void> {
+  private async keepKeys(builder: StateBuilder): Promise<void> {
     const { changes, leases, lost } = this;
-    const count = this.auth.accounts.startRecount();
+    const countAgainstQuota = this.auth.accounts.startRecount();
     for await (const pair of this.recordsOfKind(KIND_KEY)) {
       const key = keyText(userKey(pair[0]));
       const [unprefixedKey, record] = stripPrefix(pair);
@@ -216,25 +221,26 @@ class StateSalvager {
       this.revision = Math.max(this.revision, revision);
       // The history shows a later change, so this record is outdated.
       if (revision < (changes.get(key)?.revision ?? 0)) continue;
-      const lease = leaseOf(record);
+      const leaseId = leaseOf(record);
       // The key has a lease (0 means none), but the lease's record is lost.
-      if (lease !== 0 && leases.get(lease) === undefined) {
+      if (leaseId !== 0 && leases.get(leaseId) === undefined) {
         lost.add(key);
         continue;
       }
-      leases.attach(lease, key);
-      const { number } = sequenceNumberIn(key) ?? { number: 0 };
-      if (number <= SEQUENCE_NUMBER_MAX) this.highestNumber = Math.max(this.highestNumber, number);
+      leases.attach(leaseId, key);
+      const { number: sequenceNumber } = sequenceNumberIn(key) ?? { number: 0 };
+      if (sequenceNumber <= SEQUENCE_NUMBER_MAX)
+        this.highestNumber = Math.max(this.highestNumber, sequenceNumber);
       lost.delete(key);
-      count(key, record);
-      await state.add(unprefixedKey, record);
+      countAgainstQuota(key, record);
+      await builder.add(unprefixedKey, record);
     }
     this.auth.accounts.writeChanged();
   }
 
   private recordsOfKind(kind: number): AsyncGenerator<Pair> {
-    const from = (of: number): Buffer => stateKey(this.generation, Buffer.of(of));
-    return scanRange(this.extracted, { gte: from(kind), lt: from(kind + 1) });
+    const firstKeyOfKind = (kindByte: number): Buffer => stateKey(this.generation, Buffer.of(kindByte));
+    return scanRange(this.extracted, { gte: firstKeyOfKind(kind), lt: firstKeyOfKind(kind + 1) });
   }
 }
 
@@ -274,9 +280,9 @@ async function lastChanges(revisions: AsyncIterable<Pair>): Promise<Map<string, 
  */
 function regrantLease(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
   const [unprefixedKey, record] = stripPrefix(pair);
-  const read = new LeaseTable();
-  read.loadLease(unprefixedKey, record);
-  const lease = read.get(readLease(unprefixedKey, 1));
+  const decoded = new LeaseTable();
+  decoded.loadLease(unprefixedKey, record);
+  const lease = decoded.get(readLease(unprefixedKey, 1));
   if (lease === undefined) return;
   const { id, leaseId, ttlMs, owner } = lease;
   leases.grant(leaseId === undefined ? { id } : { id, leaseId }, { ttlMs, expiresMs: now + ttlMs, owner });
@@ -287,15 +293,16 @@ function regrantLease(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
  * generation is current, but one left by an unfinished snapshot install holds fewer keys.
  */
 async function largestGeneration(extracted: OrderedStore): Promise<number> {
-  const keys = new Map<number, number>();
+  const keyCounts = new Map<number, number>();
   for (const range of generationRanges(0, GENERATION_MAX))
     for await (const [key] of scanRange(extracted, range))
-      if (key[PREFIX_BYTES] === KIND_KEY) keys.set(generationOf(key), (keys.get(generationOf(key)) ?? 0) + 1);
-  const [fullest] = [...keys].sort(([, a], [, b]) => b - a);
+      if (key[PREFIX_BYTES] === KIND_KEY)
+        keyCounts.set(generationOf(key), (keyCounts.get(generationOf(key)) ?? 0) + 1);
+  const [fullest] = [...keyCounts].sort(([, a], [, b]) => b - a);
   return fullest?.[0] ?? 0;
 }
 
-/** The last slot of the latest flush whose marker can be read; 0 if there is none. */
+/** The last slot of the latest flush whose flush record can be read; 0 if there is none. */
 async function lastFlush(extracted: OrderedStore): Promise<Slot> {
   const flushes = { gte: flushKey(0), lt: FLUSHES_END, reverse: true };
   for await (const [key, record] of scanRange(extracted, flushes, 1)) return decodeFlushRecord(key, record);

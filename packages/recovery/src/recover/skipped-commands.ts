@@ -6,7 +6,7 @@
  *
  * A failed slot may leave the state half changed in memory. So the state is reloaded from its last flush to disk, and
  * the caller replays up to that slot again. There the state is flushed, and the slot is retried with more and more of
- * its parts skipped, until it applies.
+ * its parts skipped, until it applies. A part is one command of the batch, or the batch's step of the cluster clock.
  */
 import type { LogEntry, Slot, Value } from '@kvd/paxos';
 import {
@@ -24,8 +24,8 @@ import { applyOffline, describeLoggedCommand, flushOffline, type KvState } from 
 import { RecoverError } from './recover-error.js';
 
 /**
- * A command by its index in the batch, or the step by which the batch advances the cluster clock, by which leases and
- * sessions expire.
+ * A number is the index of a command in its batch. `clock` is the batch's step of the cluster clock: the replicated
+ * clock by which leases and sessions expire.
  */
 export type SlotPart = number | 'clock';
 
@@ -117,29 +117,29 @@ export class CommandSkipper {
    * command. If even the empty prefix fails, the clock step is to blame.
    */
   private async bisect(state: KvState, entry: LogEntry): Promise<SlotPart> {
-    let longestGood = -1;
-    let shortestBad = commandsOf(entry.value).length;
-    while (shortestBad - longestGood > 1) {
-      const length = Math.floor((longestGood + shortestBad) / 2);
-      if ((await this.attempt(state, entry, length)) !== null) shortestBad = length;
+    let longestPassing = -1;
+    let shortestFailing = commandsOf(entry.value).length;
+    while (shortestFailing - longestPassing > 1) {
+      const prefixLength = Math.floor((longestPassing + shortestFailing) / 2);
+      if ((await this.attempt(state, entry, prefixLength)) !== null) shortestFailing = prefixLength;
       else {
-        longestGood = length;
+        longestPassing = prefixLength;
         await reload(state);
       }
     }
-    return shortestBad === 0 ? 'clock' : shortestBad - 1;
+    return shortestFailing === 0 ? 'clock' : shortestFailing - 1;
   }
 
-  /** Applies the first `length` commands, except skipped ones. After an apply failure it reloads the state. */
+  /** Applies the first `prefixLength` commands, except skipped ones. On failure, reloads and returns the error. */
   private async attempt(
     state: KvState,
     { slot, value }: LogEntry,
-    length = Number.POSITIVE_INFINITY,
+    prefixLength = Number.POSITIVE_INFINITY,
   ): Promise<ApplyError | null> {
     const parts = this.parts.get(slot);
     const isOmitted = (part: SlotPart): boolean =>
-      (parts?.has(part) ?? false) || (part !== 'clock' && part >= length);
-    const isUnchanged = parts === undefined && length === Number.POSITIVE_INFINITY;
+      (parts?.has(part) ?? false) || (part !== 'clock' && part >= prefixLength);
+    const isUnchanged = parts === undefined && prefixLength === Number.POSITIVE_INFINITY;
     try {
       await applyOffline(state, { slot, value: isUnchanged ? value : withoutSkipped(value, isOmitted) });
       return null;
@@ -150,15 +150,17 @@ export class CommandSkipper {
     }
   }
 
+  /** @throws RecoverError bad-skip: a part that is to be skipped does not exist in this entry */
   private checkRequests({ slot, value }: LogEntry): void {
     for (const part of this.parts.get(slot)?.keys() ?? []) {
-      const { length } = commandsOf(value);
-      if (length > 0 && (part === 'clock' || part < length)) continue;
-      const has = length === 0 ? 'no commands' : `only the commands 0 to ${length - 1}`;
-      throw new RecoverError('bad-skip', `${slot}:${part} cannot be skipped: slot ${slot} has ${has}`);
+      const { length: commandCount } = commandsOf(value);
+      if (commandCount > 0 && (part === 'clock' || part < commandCount)) continue;
+      const available = commandCount === 0 ? 'no commands' : `only the commands 0 to ${commandCount - 1}`;
+      throw new RecoverError('bad-skip', `${slot}:${part} cannot be skipped: slot ${slot} has ${available}`);
     }
   }
 
+  /** Adds the parts that were skipped in this entry to `skipped`. */
   private record(state: KvState, { slot, value }: LogEntry, afterRevision: number): void {
     const parts = this.parts.get(slot);
     if (parts === undefined) return;
@@ -171,10 +173,10 @@ export class CommandSkipper {
       isRequested: failure === null || this.requests.includes('failing'),
       afterRevision,
     }));
-    const rank = ({ part }: SkippedCommand): number => (part === 'clock' ? -1 : part);
+    const positionOf = ({ part }: SkippedCommand): number => (part === 'clock' ? -1 : part);
     this.skippedBySlot.set(
       slot,
-      skipped.sort((a, b) => rank(a) - rank(b)),
+      skipped.sort((a, b) => positionOf(a) - positionOf(b)),
     );
   }
 

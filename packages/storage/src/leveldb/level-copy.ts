@@ -30,6 +30,7 @@ export function removeCopies(location: string): void {
 }
 
 export class LevelCopy {
+  /** The number of copies that this process has created. It is the N in `copy-N`. */
   private static count = 0;
   private database: Promise<Database> | null = null;
   private readers = 0;
@@ -42,13 +43,13 @@ export class LevelCopy {
   ) {}
 
   /**
-   * Copies the database at `location` as it was before its last `batches` write batches, which must all be in the
-   * newest WAL file. Until the copy is complete, nothing may be written and LevelDB must not switch to a new memtable.
-   * `openAt` opens the copy as a database. `onClosed` is called once the copy has been removed.
+   * Copies the database at `location` as it was before its last `omittedBatches` write batches, which must all be in
+   * the newest WAL file. Until the copy is complete, nothing may be written and LevelDB must not switch to a new
+   * memtable. `openAt` opens the copy as a database. `onClosed` is called once the copy has been removed.
    */
   static async create(
     location: string,
-    batches: number,
+    omittedBatches: number,
     openAt: (copyPath: string) => Promise<Database>,
     onClosed: (copy: LevelCopy) => void,
   ): Promise<LevelCopy> {
@@ -57,7 +58,7 @@ export class LevelCopy {
     try {
       await mkdir(copyPath);
       // Copy the WAL files first: any data that leaves them is then in a table, and the MANIFEST lists that table.
-      await copyLogFiles(location, copyPath, batches);
+      await copyLogFiles(location, copyPath, omittedBatches);
       await linkTables(location, copyPath);
     } catch (error) {
       await rm(copyPath, { recursive: true, force: true });
@@ -103,18 +104,18 @@ export class LevelCopy {
 /**
  * WAL files are copied, not linked, because LevelDB still appends to the newest one and replaces all of them on open.
  */
-async function copyLogFiles(location: string, copyPath: string, batches: number): Promise<void> {
+async function copyLogFiles(location: string, copyPath: string, omittedBatches: number): Promise<void> {
   const names = levelLogFiles(location);
-  const last = names.at(-1);
+  const newestWalName = names.at(-1);
   for (const name of names) {
     const [from, to] = [join(location, name), join(copyPath, name)];
-    if (name !== last) {
+    if (name !== newestWalName) {
       await ignoreMissing(copyFile(from, to, constants.COPYFILE_FICLONE));
       continue;
     }
-    // Cut the last `batches` batches off the newest file.
+    // Truncate the newest file before its last `omittedBatches` batches.
     const bytes = await readFile(from);
-    await writeFile(to, bytes.subarray(0, batchFromEnd(bytes, batches).start));
+    await writeFile(to, bytes.subarray(0, batchFromEnd(bytes, omittedBatches).start));
   }
 }
 
@@ -127,8 +128,10 @@ async function linkTables(location: string, copyPath: string): Promise<void> {
     const names = [...liveTables(copyPath)].filter((name) => !existsSync(join(copyPath, name)));
     try {
       for (let start = 0; start < names.length; start += LINK_CONCURRENCY) {
-        const group = names.slice(start, start + LINK_CONCURRENCY);
-        await Promise.all(group.map((name) => linkOrCopy(join(location, name), join(copyPath, name))));
+        const concurrentNames = names.slice(start, start + LINK_CONCURRENCY);
+        await Promise.all(
+          concurrentNames.map((name) => linkOrCopy(join(location, name), join(copyPath, name))),
+        );
       }
       return;
     } catch (error) {

@@ -14,7 +14,7 @@ import { hasChecksum, LevelByteReader } from './level-format.js';
 import { levelLogFiles } from './level-log-file.js';
 
 /** The valid content of the file CURRENT, which names the MANIFEST in use. */
-const CURRENT = /^MANIFEST-\d{1,20}\n$/;
+const CURRENT_PATTERN = /^MANIFEST-\d{1,20}\n$/;
 const BLOCK_BYTES = 32 * 1024;
 /** The header of a fragment: checksum (4 bytes), length (2) and type (1). */
 const HEADER_BYTES = 7;
@@ -41,7 +41,7 @@ const EDIT_TAG = {
  */
 export function manifestPathOf(directory: string): string {
   const current = readText('CURRENT', join(directory, 'CURRENT'), 'latin1');
-  if (!CURRENT.test(current)) throw damaged('CURRENT does not name a MANIFEST');
+  if (!CURRENT_PATTERN.test(current)) throw damaged('CURRENT does not name a MANIFEST');
   return join(directory, current.trimEnd());
 }
 
@@ -80,9 +80,9 @@ export function liveLevelLogFiles(directory: string): readonly string[] {
 export function readManifest(directory: string): ManifestContents {
   const manifest = manifestPathOf(directory);
   try {
-    const found = { tables: new Map<number, LiveTable>(), firstLogNumber: 0 };
-    for (const record of recordsOf(manifest)) applyVersionEdit(found, new LevelByteReader(record));
-    return { tables: [...found.tables.values()], firstLogNumber: found.firstLogNumber };
+    const contents = { tables: new Map<number, LiveTable>(), firstLogNumber: 0 };
+    for (const record of recordsOf(manifest)) applyVersionEdit(contents, new LevelByteReader(record));
+    return { tables: [...contents.tables.values()], firstLogNumber: contents.firstLogNumber };
   } catch (error) {
     // If another process opened the database in the meantime, it replaced the MANIFEST.
     if (manifestPathOf(directory) === manifest) throw error;
@@ -90,55 +90,55 @@ export function readManifest(directory: string): ManifestContents {
   }
 }
 
-/** Applies one version edit to `found`. Fields that kvd does not need are read and discarded. */
+/** Applies one version edit to `contents`. Fields that kvd does not need are read and discarded. */
 function applyVersionEdit(
-  found: { readonly tables: Map<number, LiveTable>; firstLogNumber: number },
-  record: LevelByteReader,
+  contents: { readonly tables: Map<number, LiveTable>; firstLogNumber: number },
+  edit: LevelByteReader,
 ): void {
-  const { tables } = found;
-  while (!record.isAtEnd) {
-    const kind = record.readVarint();
-    switch (kind) {
+  const { tables } = contents;
+  while (!edit.isAtEnd) {
+    const tag = edit.readVarint();
+    switch (tag) {
       case EDIT_TAG.comparator:
-        skipLengthPrefixed(record);
+        skipLengthPrefixed(edit);
         break;
       case EDIT_TAG.logNumber:
-        found.firstLogNumber = record.readVarint();
+        contents.firstLogNumber = edit.readVarint();
         break;
       case EDIT_TAG.previousLogNumber:
       case EDIT_TAG.nextFileNumber:
       case EDIT_TAG.lastSequence:
-        record.readVarint();
+        edit.readVarint();
         break;
       case EDIT_TAG.compactPointer:
         // Skip the level and the key.
-        record.readVarint();
-        skipLengthPrefixed(record);
+        edit.readVarint();
+        skipLengthPrefixed(edit);
         break;
       // A table that moves to another level is first deleted and then added.
       case EDIT_TAG.deletedTable:
         // Skip the level. The table's number follows.
-        record.readVarint();
-        tables.delete(record.readVarint());
+        edit.readVarint();
+        tables.delete(edit.readVarint());
         break;
       case EDIT_TAG.newTable: {
-        const level = record.readVarint();
-        const number = record.readVarint();
+        const level = edit.readVarint();
+        const number = edit.readVarint();
         // The file size, the smallest key and the largest key follow. Only the smallest key is needed.
-        record.readVarint();
-        const smallest = record.readBytes(record.readVarint());
-        skipLengthPrefixed(record);
+        edit.readVarint();
+        const smallest = edit.readBytes(edit.readVarint());
+        skipLengthPrefixed(edit);
         tables.set(number, { name: `${String(number).padStart(6, '0')}.ldb`, number, level, smallest });
         break;
       }
       default:
-        throw damaged(`the MANIFEST has a version edit with the unknown tag ${kind}`);
+        throw damaged(`the MANIFEST has a version edit with the unknown tag ${tag}`);
     }
   }
 }
 
-function skipLengthPrefixed(record: LevelByteReader): void {
-  record.readBytes(record.readVarint());
+function skipLengthPrefixed(edit: LevelByteReader): void {
+  edit.readBytes(edit.readVarint());
 }
 
 /** Skips a final record that was truncated by a crash, which is not corruption. */

@@ -115,9 +115,9 @@ export class LevelRangeReader implements RangeReader {
   private async readPage(pairsMax: number): Promise<readonly Pair[]> {
     // A page that exceeds the size limit has to be read twice (see `readPageOfPairs()`), so aim at 3/4 of the limit.
     const pairsThatFit = Math.floor((RANGE_PAGE_BYTES * 3) / 4 / Math.max(1, this.pairBytes));
-    const wanted = Math.min(pairsMax, Math.max(1, pairsThatFit));
+    const pairsToRead = Math.min(pairsMax, Math.max(1, pairsThatFit));
     const page = await this.readFromNextRange((source, range) =>
-      readPageOfPairs(source, range, wanted, this.skipsCorruptData),
+      readPageOfPairs(source, range, pairsToRead, this.skipsCorruptData),
     );
     if (page === null) return NO_PAIRS;
     this.pairBytes = page.bytes / page.count;
@@ -177,9 +177,11 @@ export function readInterruptedError(cause: Error): KvdError {
   return new KvdError('KVD_UNAVAILABLE', `the read was interrupted and must be restarted: ${cause.message}`);
 }
 
-/** `next` is the rest of the range; null at its end. */
+/** The result of one iteration over a range. */
 interface Page {
+  /** The number of keys that were read or counted. */
   readonly count: number;
+  /** The rest of the range; null at its end. */
   readonly next: KeyRange | null;
 }
 
@@ -195,17 +197,17 @@ async function readPageOfPairs(
   skipsCorruptData: boolean,
 ): Promise<PageOfPairs> {
   const pairs = await iterate(source, range, { limit: pairsMax, skipsCorruptData });
-  const [last] = pairs.at(-1) ?? [];
+  const [lastKey] = pairs.at(-1) ?? [];
   const bytes = pairs.reduce((sum, [key, value]) => sum + key.length + value.length, 0);
   const hitSizeLimit = bytes > RANGE_PAGE_BYTES;
-  if (last === undefined || (pairs.length < pairsMax && !hitSizeLimit))
+  if (lastKey === undefined || (pairs.length < pairsMax && !hitSizeLimit))
     return { pairs, bytes, count: pairs.length, next: null };
   const { gte, lt, reverse } = range;
   // The iteration stopped early at the size limit, so LevelDB did not report errors. Scan the same keys again, without
   // values, in an iteration that runs to its end.
   if (hitSizeLimit && !skipsCorruptData) {
-    const read = reverse ? { gte: last, lt } : { gte, lt: keyAfter(last) };
-    const keys = await iterate(source, read, {
+    const scannedRange = reverse ? { gte: lastKey, lt } : { gte, lt: keyAfter(lastKey) };
+    const keys = await iterate(source, scannedRange, {
       values: false,
       highWaterMarkBytes: UNBOUNDED,
       limit: pairs.length + 1,
@@ -213,12 +215,12 @@ async function readPageOfPairs(
     if (keys.length !== pairs.length)
       throw damaged(`a scan returned ${pairs.length} records from a range that has ${keys.length}`);
   }
-  return { pairs, bytes, count: pairs.length, next: restOf(range, last) };
+  return { pairs, bytes, count: pairs.length, next: restOf(range, lastKey) };
 }
 
 /** The remainder of the range after the given key. */
-function restOf(range: KeyRange, last: Buffer): KeyRange {
-  return range.reverse ? { ...range, lt: last } : { ...range, gte: keyAfter(last) };
+function restOf(range: KeyRange, lastKey: Buffer): KeyRange {
+  return range.reverse ? { ...range, lt: lastKey } : { ...range, gte: keyAfter(lastKey) };
 }
 
 /**

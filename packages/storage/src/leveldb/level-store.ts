@@ -39,7 +39,9 @@ const POLL_MS_MAX = 16;
 export class LevelStore implements CompactableStore {
   private readonly db: Database;
   private readonly readerBarrier: ReaderBarrier;
+  /** Flushes the drive's own write cache, where LevelDB's sync does not do that (durability.ts). */
   private readonly driveFlusher: DriveFlusher;
+  /** Runs writes, compactions and close() one at a time. Each calls `release` to let the next one start. */
   private readonly writes = new SerialQueue();
   /** The first failure of a write since the database was opened. */
   private failure: Error | null = null;
@@ -158,25 +160,29 @@ export class LevelStore implements CompactableStore {
         return this.defer(() => done(failure, undefined));
       }
       this.readerBarrier.beforeMemtableSwitch(() => {
-        const before = lastLevelLogFile(this.location);
-        const compacted = this.compactionApi.compactRange(gte, lt);
-        settle(compacted, done);
-        void this.waitForMemtableSwitch(before, compacted).then(release);
+        const previousWalFile = lastLevelLogFile(this.location);
+        const compaction = this.compactionApi.compactRange(gte, lt);
+        settle(compaction, done);
+        void this.waitForMemtableSwitch(previousWalFile, compaction).then(release);
       });
     });
   }
 
-  /** Polls until the newest WAL file is no longer `before`, which signals a new memtable, or the compaction ends. */
-  private async waitForMemtableSwitch(before: string | null, compacted: Promise<void>): Promise<void> {
+  /** Polls until the newest WAL file is no longer `previousWalFile` (a new memtable), or the compaction ends. */
+  private async waitForMemtableSwitch(
+    previousWalFile: string | null,
+    compaction: Promise<void>,
+  ): Promise<void> {
     let hasEnded = false;
-    const end = (): void => {
+    const markEnded = (): void => {
       hasEnded = true;
     };
-    compacted.then(end, end);
-    for (let ms = 1; !hasEnded; ms = Math.min(2 * ms, POLL_MS_MAX)) {
-      await setTimeout(ms);
-      const last = lastLevelLogFile(this.location);
-      if (before !== null && last !== null && last !== before) return this.readerBarrier.onMemtableReplaced();
+    compaction.then(markEnded, markEnded);
+    for (let pauseMs = 1; !hasEnded; pauseMs = Math.min(2 * pauseMs, POLL_MS_MAX)) {
+      await setTimeout(pauseMs);
+      const newestWalFile = lastLevelLogFile(this.location);
+      if (previousWalFile !== null && newestWalFile !== null && newestWalFile !== previousWalFile)
+        return this.readerBarrier.onMemtableReplaced();
     }
   }
 
@@ -242,12 +248,12 @@ export class LevelStore implements CompactableStore {
     const { failure } = this;
     // The type of Level's batch lacks the options of LevelDB.
     const options: { sync: boolean } = { sync: true };
-    const written =
+    const batchWritten =
       failure === null
         ? this.driveFlusher.after(batch.write(options))
         : batch.close().then(() => Promise.reject(failure));
     this.readerBarrier.onWriteStart();
-    settle(written, (error) => {
+    settle(batchWritten, (error) => {
       this.readerBarrier.onWriteEnd(bytes);
       this.failure ??= error;
       release();

@@ -25,7 +25,7 @@ import { batchesIn, operationsOf, levelLogFiles } from './level-log-file.js';
 /** LevelDB ignores files with such names. */
 const IN_ORDER_FILE = 'IN-ORDER';
 /** The name of a file that exists while the state still has to be checked; see mustCheckState(). */
-const UNCHECKED = 'UNCHECKED';
+const UNCHECKED_FILE = 'UNCHECKED';
 /** Follows each key in a table: the sequence number, with the operation type in the lowest byte. */
 const TRAILER_BYTES = 8;
 const DELETION = 0n;
@@ -39,13 +39,13 @@ const KEYS_PER_YIELD = 10_000;
  * `markStateChecked` is called, even across a crash.
  */
 export function mustCheckState(directory: string): boolean {
-  const unchecked = join(directory, UNCHECKED);
-  if (!isInOrder(directory) && !existsSync(unchecked)) writeFileSync(unchecked, '');
-  return existsSync(unchecked);
+  const uncheckedPath = join(directory, UNCHECKED_FILE);
+  if (!isInOrder(directory) && !existsSync(uncheckedPath)) writeFileSync(uncheckedPath, '');
+  return existsSync(uncheckedPath);
 }
 
 export function markStateChecked(directory: string): void {
-  rmSync(join(directory, UNCHECKED), { force: true });
+  rmSync(join(directory, UNCHECKED_FILE), { force: true });
 }
 
 /** True if only releases with the workaround have used the database since it was created or scanned. */
@@ -101,54 +101,61 @@ export async function misorderedVersions(directory: string): Promise<readonly St
 
 async function readMisordered(directory: string): Promise<readonly StoreOp[]> {
   const { tables, firstLogNumber } = readManifest(directory);
-  const found = new Map<string, StoreOp>();
-  let keys = 0;
+  const rewrites = new Map<string, StoreOp>();
+  let keyCount = 0;
   for (const versions of versionsByKey(directory, tables)) {
-    keys += 1;
-    if (keys % KEYS_PER_YIELD === 0) await setImmediate();
+    keyCount += 1;
+    if (keyCount % KEYS_PER_YIELD === 0) await setImmediate();
     if (versions.length === 1 || !areMisordered(versions)) continue;
     const { key, trailer, value } = versions.reduce((a, b) => (a.trailer > b.trailer ? a : b));
     const isDeleted = (trailer & 0xffn) === DELETION;
     // Copied, so that they do not retain the buffers of whole tables.
-    found.set(key.toString('latin1'), {
+    rewrites.set(key.toString('latin1'), {
       key: Buffer.from(key),
       value: isDeleted ? null : Buffer.from(value),
     });
   }
   // A key that is in one of LevelDB's log files must not be rewritten. Its version there is newer than any in a table,
   // and goes into the first table that LevelDB searches.
-  if (found.size > 0)
+  if (rewrites.size > 0)
     for (const name of levelLogFiles(directory, firstLogNumber))
       for (const batch of batchesIn(readFileSync(join(directory, name))))
-        for (const { key } of operationsOf(batch)) found.delete(key.toString('latin1'));
-  return [...found.values()];
+        for (const { key } of operationsOf(batch)) rewrites.delete(key.toString('latin1'));
+  return [...rewrites.values()];
 }
 
 /** `versions` are the versions of one key, in the order in which LevelDB searches. */
 function areMisordered(versions: readonly Version[]): boolean {
   return versions.some((version, i) => {
-    const before = versions[i - 1];
-    if (before === undefined) return false;
+    const previous = versions[i - 1];
+    if (previous === undefined) return false;
     const { level } = version.table;
-    const isSplitAcrossTables = level > 0 && before.table.level === level && before.table !== version.table;
-    return isSplitAcrossTables || before.trailer < version.trailer;
+    const isSplitAcrossTables =
+      level > 0 && previous.table.level === level && previous.table !== version.table;
+    return isSplitAcrossTables || previous.trailer < version.trailer;
   });
 }
 
 /** Merges all tables, and yields the versions of one key at a time, in the order in which LevelDB searches. */
 function* versionsByKey(directory: string, tables: readonly LiveTable[]): Generator<readonly Version[]> {
-  const sources = sortedRunsOf(tables).map((source) => versionsIn(directory, source));
-  const heads = sources.map((source) => nextOf(source));
+  const runs = sortedRunsOf(tables).map((tablesOfRun) => versionsIn(directory, tablesOfRun));
+  // A k-way merge. For each sorted run, this holds the next version to consume, or null at the run's end.
+  const nextVersions = runs.map((run) => nextOf(run));
   for (;;) {
-    let first: Version | null = null;
-    for (const head of heads)
-      if (head !== null && (first === null || head.key.compare(first.key) < 0)) first = head;
-    if (first === null) return;
+    let smallest: Version | null = null;
+    for (const version of nextVersions)
+      if (version !== null && (smallest === null || version.key.compare(smallest.key) < 0))
+        smallest = version;
+    if (smallest === null) return;
     const versions: Version[] = [];
-    for (const [i, source] of sources.entries()) {
-      for (let head = heads[i] ?? null; head?.key.equals(first.key); head = heads[i] ?? null) {
-        versions.push(head);
-        heads[i] = nextOf(source);
+    for (const [i, run] of runs.entries()) {
+      for (
+        let version = nextVersions[i] ?? null;
+        version?.key.equals(smallest.key);
+        version = nextVersions[i] ?? null
+      ) {
+        versions.push(version);
+        nextVersions[i] = nextOf(run);
       }
     }
     yield versions;
@@ -186,9 +193,9 @@ function* versionsIn(directory: string, tables: readonly LiveTable[]): Generator
   for (const table of tables) {
     const file = openSync(join(directory, table.name), 'r');
     try {
-      const blocks = new TableFile(file);
-      for (const handle of blockHandlesIn(blocks.block(blocks.footer().index)))
-        for (const { key, value } of entriesIn(blocks.block(handle)))
+      const tableFile = new TableFile(file);
+      for (const handle of blockHandlesIn(tableFile.block(tableFile.footer().index)))
+        for (const { key, value } of entriesIn(tableFile.block(handle)))
           yield { key: userKey(key), trailer: trailerOf(key), value, table };
     } finally {
       closeSync(file);

@@ -164,27 +164,30 @@ export class ReaderBarrier {
 
   /** Groups the readers by how many writes they see, and moves each group to a copy with exactly those writes. */
   private async moveToCopies(stale: readonly LevelRangeReader[]): Promise<void> {
-    const name = lastLevelLogFile(this.location);
-    const written = name === null ? Buffer.alloc(0) : await readFile(join(this.location, name));
-    const byPosition = new Map<number, LevelRangeReader[]>();
+    const walName = lastLevelLogFile(this.location);
+    const walBytes = walName === null ? Buffer.alloc(0) : await readFile(join(this.location, walName));
+    const readersByVisibleWrites = new Map<number, LevelRangeReader[]>();
     for (const reader of stale) {
       const position = this.positions.get(reader);
       if (position === undefined) continue;
-      // `next` is the first write that completed after the reader's creation. If it was in flight at that time, the
-      // snapshot may include it. Reading its keys through the reader tells.
-      const next = batchFromEnd(written, this.completedWrites - position.writes);
-      const writes =
+      // `nextWrite` is the first write that completed after the reader's creation. If that write was in flight at the
+      // time, the snapshot may include it. To find out, read the write's keys through the reader.
+      const nextWrite = batchFromEnd(walBytes, this.completedWrites - position.writes);
+      const visibleWrites =
         position.writes +
-        (position.wasWriteInFlight && (await seesWrite(reader, operationsOf(next))) ? 1 : 0);
-      this.positions.set(reader, { writes, wasWriteInFlight: false });
+        (position.wasWriteInFlight && (await seesWrite(reader, operationsOf(nextWrite))) ? 1 : 0);
+      this.positions.set(reader, { writes: visibleWrites, wasWriteInFlight: false });
       // The reader has seen all writes, so it needs no copy.
-      if (writes === this.completedWrites) continue;
-      byPosition.set(writes, [...(byPosition.get(writes) ?? []), reader]);
+      if (visibleWrites === this.completedWrites) continue;
+      readersByVisibleWrites.set(visibleWrites, [
+        ...(readersByVisibleWrites.get(visibleWrites) ?? []),
+        reader,
+      ]);
     }
-    for (const [writes, readers] of byPosition) {
+    for (const [visibleWrites, readers] of readersByVisibleWrites) {
       const copy = await LevelCopy.create(
         this.location,
-        this.completedWrites - writes,
+        this.completedWrites - visibleWrites,
         this.openCopy,
         (closed) => this.copies.delete(closed),
       );
@@ -200,12 +203,12 @@ export class ReaderBarrier {
 /**
  * True if the reader sees the effects of a write. Also true if the write changed nothing, which makes no difference.
  */
-async function seesWrite(reader: LevelRangeReader, written: readonly StoreOp[]): Promise<boolean> {
-  const last = new Map<string, StoreOp>();
-  for (const op of written) last.set(op.key.toString('latin1'), op);
-  const ops = [...last.values()];
+async function seesWrite(reader: LevelRangeReader, writtenOps: readonly StoreOp[]): Promise<boolean> {
+  const lastOpByKey = new Map<string, StoreOp>();
+  for (const op of writtenOps) lastOpByKey.set(op.key.toString('latin1'), op);
+  const ops = [...lastOpByKey.values()];
   const keys = ops.map(({ key }) => key);
-  const found = await new Promise<readonly (Buffer | undefined)[]>((resolve, reject) => {
+  const visibleValues = await new Promise<readonly (Buffer | undefined)[]>((resolve, reject) => {
     reader.getMany(keys, (error, records) => {
       if (error === null) resolve(records);
       // The reader was closed, so the result does not matter.
@@ -213,7 +216,9 @@ async function seesWrite(reader: LevelRangeReader, written: readonly StoreOp[]):
       else reject(error);
     });
   });
-  return ops.every(({ value }, i) => (value === null ? found[i] === undefined : found[i]?.equals(value)));
+  return ops.every(({ value }, i) =>
+    value === null ? visibleValues[i] === undefined : visibleValues[i]?.equals(value),
+  );
 }
 
 /** The name of the newest WAL file. Null if there is none, or if the directory cannot be read. */
