@@ -1,9 +1,9 @@
 /**
  * The engine of the playground web page: a simulated cluster that a player controls move by move. The replicas run the
  * production code inside kvd's simulator, where a `World` is the whole simulation and a `Host` is one machine. The
- * player tries to get two values chosen in one log slot, or a stale read. Their messages stay in flight until a move
- * decides what happens to them, and virtual time barely advances between moves. The same moves always produce the same
- * run.
+ * player tries to get two values chosen in one log slot, or a stale read. Messages between replicas stay in flight
+ * until a move decides what happens to them, and virtual time barely advances between moves. The same moves always
+ * produce the same run.
  *
  * A move is a sequence of words separated by dots. Shared links contain these words, so they cannot be renamed:
  *     put.1 get.1 stand.1 kill.1 start.1 pause.1 wipe.1   act on a replica (stand: campaign)
@@ -95,15 +95,15 @@ export class Game {
   readonly #clients: ClientRequest[] = [];
   #inFlight: DeliverableMessage[] = [];
   #narration: string[] = [];
-  #puts = 0;
+  #putCount = 0;
   /** The id of the newest in-flight message. */
-  #lastId = 0;
+  #lastMessageId = 0;
   /** The latest put that was acknowledged to its client. */
   #lastAcknowledgedPut = { revision: 0, value: '' };
   #verdict: string | null = null;
   #showsHeartbeats = false;
   /** Set when a host has started asynchronous work, which must finish before the next simulated event. */
-  #isSettling = false;
+  #hasAsyncWork = false;
   /** The steps since the cluster was bootstrapped, and the number of recorded events processed so far. */
   readonly #steps: Step[] = [];
   #stepsSeen = 0;
@@ -118,7 +118,9 @@ export class Game {
         this.#disks.observe(log, host.identity.incarnation);
         wrap(log, 'write', (write) => (batch, done) => {
           // Queue the write if the disk is stalled; otherwise perform it now.
-          if (!this.#stalled.get(host.id)?.push(() => write(batch, done))) write(batch, done);
+          const stalledWrites = this.#stalled.get(host.id);
+          if (stalledWrites === undefined) write(batch, done);
+          else stalledWrites.push(() => write(batch, done));
         });
         bug.log?.(log, host);
       },
@@ -136,7 +138,7 @@ export class Game {
       readMs: 0.01,
     };
     this.world = new World({ ...plan, ...fastTiming, replicas }, { overrides, record: true });
-    wrap(this.world, 'awaitAsyncWork', () => () => (this.#isSettling = true));
+    wrap(this.world, 'awaitAsyncWork', () => () => (this.#hasAsyncWork = true));
   }
 
   /** Starts a cluster with replica 1 as the leader. */
@@ -195,26 +197,27 @@ export class Game {
     if (message !== undefined) return this.#actOnMessage(message, verb);
     if (verb !== 'wait' && verb !== 'next') return undefined;
     // `wait`, or `next` with nothing to deliver: advance time until a replica sends a visible message.
-    const [{ nowMs }, lastId] = [this.world.clock, this.#lastId];
-    await this.#run(WAIT_MS, () => this.#lastId > lastId);
-    return `${Math.round(this.world.clock.nowMs - nowMs)} ms pass.`;
+    const startMs = this.world.clock.nowMs;
+    const lastId = this.#lastMessageId;
+    await this.#run(WAIT_MS, () => this.#lastMessageId > lastId);
+    return `${Math.round(this.world.clock.nowMs - startMs)} ms pass.`;
   }
 
   #actOnMessage(message: DeliverableMessage, verb: string): string | undefined {
-    const what = `“${message.description}” from replica ${message.from}`;
+    const messageText = `“${message.description}” from replica ${message.from}`;
     if (verb === 'hold') {
       message.isHeld = !message.isHeld;
-      return `${what} ${message.isHeld ? 'is held' : 'is released'}.`;
+      return `${messageText} ${message.isHeld ? 'is held' : 'is released'}.`;
     }
     if (verb === 'double') {
-      this.#inFlight.push({ ...message, id: ++this.#lastId });
-      return `${what} is duplicated.`;
+      this.#inFlight.push({ ...message, id: ++this.#lastMessageId });
+      return `${messageText} is duplicated.`;
     }
     if (!['pass', 'next', 'drop'].includes(verb)) return undefined;
     this.#inFlight = this.#inFlight.filter((each) => each !== message);
-    if (verb === 'drop') return `${what} is dropped.`;
+    if (verb === 'drop') return `${messageText} is dropped.`;
     message.deliver();
-    return `Replica ${message.to} receives ${what}.`;
+    return `Replica ${message.to} receives ${messageText}.`;
   }
 
   async #actOnReplica(host: Host, verb: string): Promise<string | undefined> {
@@ -248,13 +251,19 @@ export class Game {
     if (verb === 'stall') {
       const writes = this.#stalled.get(host.id);
       // A toggle. When the disk resumes, its queued writes are performed.
-      if (!this.#stalled.delete(host.id)) this.#stalled.set(host.id, []);
+      if (writes === undefined) this.#stalled.set(host.id, []);
+      else this.#stalled.delete(host.id);
       for (const write of writes ?? []) write();
       return `The disk of replica ${host.id} ${writes ? 'resumes' : 'stalls'}.`;
     }
     if (verb !== 'pause') return undefined;
-    if (this.#paused.delete(host.id)) host.resume();
-    else if (this.#paused.add(host.id)) host.pause();
+    if (this.#paused.has(host.id)) {
+      this.#paused.delete(host.id);
+      host.resume();
+    } else {
+      this.#paused.add(host.id);
+      host.pause();
+    }
     return `${subject} ${this.#paused.has(host.id) ? 'is paused. Incoming messages are queued' : 'resumes'}.`;
   }
 
@@ -280,14 +289,14 @@ export class Game {
       force: true,
       timeoutMs: REQUEST_TIMEOUT_MS,
     } as const;
-    const lastId = this.#lastId;
+    const lastId = this.#lastMessageId;
     let hasResponse = false;
     this.#send(OPERATOR_ID, host.id, request, (response) => {
       hasResponse = true;
       if (response.type === 'error')
         this.#narration.push(`The change of the accept quorum fails: ${response.message}.`);
     });
-    await this.#run(WAIT_MS, () => hasResponse || this.#lastId > lastId);
+    await this.#run(WAIT_MS, () => hasResponse || this.#lastMessageId > lastId);
     return `An operator asks replica ${host.id} to change the accept quorum to ${size}.`;
   }
 
@@ -307,18 +316,19 @@ export class Game {
 
   #sendClientRequest(replica: number, verb: 'put' | 'get'): string {
     const id = this.#clients.length;
-    const round = Math.floor(this.#puts / COLORS.length);
-    const value = verb === 'get' ? '' : `${COLORS[this.#puts++ % COLORS.length]}${round ? round + 1 : ''}`;
+    const round = Math.floor(this.#putCount / COLORS.length);
+    const value =
+      verb === 'get' ? '' : `${COLORS[this.#putCount++ % COLORS.length]}${round ? round + 1 : ''}`;
     const pending: ClientRequest = { replica, verb, value, result: { type: 'pending' } };
     // A linearizable read must see at least the put that was acknowledged before it began.
-    const previous = this.#lastAcknowledgedPut;
+    const precedingPut = this.#lastAcknowledgedPut;
     const onResponse = (response: Response): void => {
       let result: ClientRequest['result'] = { type: 'unknown' };
       if (response.type === 'entry') {
         const read = response.entry === null ? null : Buffer.from(response.entry.value).toString();
         result = { type: 'read', value: read };
-        if (response.revision < previous.revision)
-          this.#verdict ??= `Stale read: a client read ${read ?? 'no value'}, although ${previous.value} was acknowledged before the read began.`;
+        if (response.revision < precedingPut.revision)
+          this.#verdict ??= `Stale read: a client read ${read ?? 'no value'}, although ${precedingPut.value} was acknowledged before the read began.`;
       } else if (response.type === 'result' && response.result.type === 'put') {
         result = { type: 'acknowledged' };
         if (response.result.revision > this.#lastAcknowledgedPut.revision)
@@ -346,14 +356,14 @@ export class Game {
     if (isIntercepted || identity === null || !receiver.isUp) return isIntercepted;
     decodePeerFrame(bytes, ({ message }) => {
       const description = describeMessage(message, this.#showsHeartbeats);
-      const earlier = this.#inFlight.filter((each) => each.from === from && each.to === to);
+      const inFlightOnLink = this.#inFlight.filter((each) => each.from === from && each.to === to);
       // A hidden message must not overtake one that the player can see, so it is dropped instead.
-      isIntercepted = description !== null || earlier.length > 0;
+      isIntercepted = description !== null || inFlightOnLink.length > 0;
       // Retransmissions of a message that is still in flight would only clutter the page.
-      if (description === null || earlier.some((each) => each.description === description)) return;
+      if (description === null || inFlightOnLink.some((each) => each.description === description)) return;
       const deliver = (): void => receiver.deliver(() => receiver.onFrame(identity, bytes));
       this.#inFlight.push({
-        id: ++this.#lastId,
+        id: ++this.#lastMessageId,
         from,
         to,
         type: message.type,
@@ -371,8 +381,8 @@ export class Game {
     const endMs = world.clock.nowMs + ms;
     for (let hasMore = true; hasMore && !isDone(); ) {
       // Let asynchronous work, such as opening a directory, finish before the next event.
-      if (this.#isSettling) await new Promise((resolve) => setImmediate(resolve));
-      this.#isSettling = false;
+      if (this.#hasAsyncWork) await new Promise((resolve) => setImmediate(resolve));
+      this.#hasAsyncWork = false;
       world.network.flush();
       world.guard(() => (hasMore = world.clock.step(endMs)));
     }
@@ -413,17 +423,18 @@ export class Game {
         .filter(({ message = '' }) => !HIDDEN_MESSAGE_TYPES.test(message)),
     );
     this.#stepsSeen = this.#recorded.length;
-    const previous = this.views.at(-1);
-    const last = Math.max(...replicas.map(({ log }) => log.at(-1)?.slot ?? 0), ...this.#applied.keys());
-    const chosen = Array.from({ length: last }, (_, index) => {
+    const previousView = this.views.at(-1);
+    const lastSlot = Math.max(...replicas.map(({ log }) => log.at(-1)?.slot ?? 0), ...this.#applied.keys());
+    const chosen = Array.from({ length: lastSlot }, (_, index) => {
       const slot = index + 1;
       // The values that a quorum has on disk or that a replica applied. More than one is a safety violation.
-      const onQuorum = this.#disks.chosenIn(slot, (voters) =>
+      const valuesOnQuorum = this.#disks.chosenIn(slot, (voters) =>
         isAcceptedBy(this.#configurationOf(slot), voters),
       );
-      const values = [...new Set([...onQuorum, ...(this.#applied.get(slot) ?? [])])];
-      const known = previous === undefined ? values : (previous.chosen[index]?.values ?? []);
-      for (const value of values.filter((each) => !known.includes(each)))
+      const values = [...new Set([...valuesOnQuorum, ...(this.#applied.get(slot) ?? [])])];
+      const previouslyChosen =
+        previousView === undefined ? values : (previousView.chosen[index]?.values ?? []);
+      for (const value of values.filter((each) => !previouslyChosen.includes(each)))
         this.#narration.push(`In slot ${slot}, ${describeValue(value)} is chosen.`);
       if (values.length > 1)
         this.#verdict ??= `Two values are chosen in slot ${slot}: ${values.map(describeValue).join(' and ')}.`;

@@ -2,13 +2,21 @@
  * Planted bugs in membership changes: when a replica starts voting, when it counts as caught up, and what a witness may
  * discard.
  *
- * Each is a deliberate defect that the simulator must detect. `title` describes the defect. `replicas` (the cluster
- * size), `scenario` and `seed` select a run that exposes it (bug.ts). `wrap()` replaces a method: its last argument has
- * the form `(original) => replacement`.
+ * Each is a deliberate defect that the simulator must detect (mutation testing). `title` describes the defect.
+ * `replicas` (the cluster size), `scenario` and `seed` select a run that exposes it (bug.ts). The rest of an entry
+ * plants the defect in every replica:
+ * - `replica` and `state` are hooks that patch the replica and its state machine (the "state").
+ * - `withRules()` replaces decision functions of the Paxos core. For example, `countedBy` returns the configuration by
+ *   which the votes for a slot are counted. `withCore()` replaces the whole core.
+ * - `withHistory()` patches the core's list of configurations. `history.at(slot)` is the one in force in that slot.
+ * - `wrap(object, name, (original) => replacement)` replaces a method, and `overrideProperty()` replaces a property.
  *
  * A new configuration (set of members) takes effect `alpha` slots after the slot in which it is chosen. A witness votes
  * but stores no key-value data, and a data voter does both. An incarnation is the identity of a data directory: a
  * replica that lost its disk has a new one, and votes again only after a new configuration readmits it.
+ *
+ * A witness that lags behind a peer's truncated log needs no snapshot. It "skips" to the peer's truncation point
+ * without receiving the slots in between. That is safe only if every data voter has those slots.
  */
 import { type Configuration, type ConfigurationHistory, phase2Size, type Slot, votersOf } from '@kvd/paxos';
 import type { Replica } from '@kvd/replica';
@@ -17,19 +25,19 @@ import { IncarnationBlindCore, withCore, withHistory, withRules } from './broken
 import type { Bug } from './bug.js';
 import { overrideProperty, wrap } from './patch.js';
 
-/** The configuration before the one that governs the slot, if it is still known. */
+/** The predecessor of the configuration in force in the slot. Falls back to the one in force if none is known. */
 function configurationBefore(history: ConfigurationHistory, slot: Slot): Configuration | null {
   const current = history.at(slot);
   const index = history.all.findIndex(({ configuration }) => configuration === current);
   return history.all[index - 1]?.configuration ?? current;
 }
 
-/** Adds the removed members back to the configuration, without changing the quorum size. */
+/** The slot's configuration plus the voters that it removed, with the size of the accept (phase 2) quorum unchanged. */
 function withRemovedMembers(history: ConfigurationHistory, slot: Slot): Configuration | null {
   const current = history.at(slot);
-  const before = configurationBefore(history, slot);
-  if (current === null || before === null || before === current) return current;
-  const removed = votersOf(before).filter(
+  const previous = configurationBefore(history, slot);
+  if (current === null || previous === null || previous === current) return current;
+  const removed = votersOf(previous).filter(
     ({ replicaId }) => !current.members.some((member) => member.replicaId === replicaId),
   );
   return { ...current, members: [...current.members, ...removed], acceptQuorum: phase2Size(current) };
@@ -43,14 +51,15 @@ function keepRemovedMembers(history: ConfigurationHistory): void {
     (isVoterFrom) => (slot, identity) => isVoterFrom(slot, identity) || history.listsMember(identity),
   );
   wrap(history, 'replicasFrom', (replicasFrom) => (slot) => {
-    const removed = withRemovedMembers(history, slot)?.members.map(({ replicaId }) => replicaId) ?? [];
-    return [...new Set([...replicasFrom(slot), ...removed])];
+    const voterIds = withRemovedMembers(history, slot)?.members.map(({ replicaId }) => replicaId) ?? [];
+    return [...new Set([...replicasFrom(slot), ...voterIds])];
   });
 }
 
 /**
- * Makes a replica forget that its log was truncated by installing a snapshot. It then lets a witness skip to that
- * truncation point, although other data voters may still need the skipped slots.
+ * Makes a replica forget that its log was truncated by installing a snapshot (`installedThrough` is the slot of that
+ * truncation). Unlike an ordinary truncation, this kind does not prove that all data voters have the slots. The replica
+ * now lets a witness skip them anyway.
  */
 function ignoreSnapshotInstalls({ logDriver }: Replica): void {
   overrideProperty(logDriver, 'installedThrough', () => 0);
@@ -76,6 +85,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a replica dials members only at the addresses in the log',
     replicas: 3,
     scenario: 'moved',
+    // The addresses in the log are out of date once the machines have moved.
     replica: ({ neighbors }) =>
       wrap(
         neighbors,
@@ -93,7 +103,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'slow-newcomer',
     replica: ({ membership }) => {
-      // '' means that the replica has caught up.
+      // `whyBehind()` returns the reason why a replica has not caught up. An empty string means that it has.
       membership.progress.whyBehind = () => '';
     },
   },
@@ -117,6 +127,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'witness-holds-the-rest',
     replica: ({ options, stateManager }) => {
+      // `witnessBound()` is the highest slot that may be truncated in a cluster with a witness.
       if (options.witness === true) stateManager.truncator.witnessBound = () => Number.POSITIVE_INFINITY;
     },
   },
@@ -127,10 +138,11 @@ export const MEMBER_BUGS: readonly Bug[] = [
     scenario: 'witness-far-behind',
     replica: ({ logDriver, stateManager }) =>
       // `sendLogBase()` tells a lagging witness to skip to the slot through which the sender's log is truncated.
-      wrap(stateManager, 'sendLogBase', (sendLogBase) => (to) => {
+      wrap(stateManager, 'sendLogBase', (sendLogBase) => (witness) => {
+        // During the call, pretend that the log is truncated through the last chosen slot.
         const { truncatedThrough } = logDriver;
         logDriver.truncatedThrough = logDriver.chosenThrough;
-        sendLogBase(to);
+        sendLogBase(witness);
         logDriver.truncatedThrough = truncatedThrough;
       }),
   },
@@ -149,12 +161,13 @@ export const MEMBER_BUGS: readonly Bug[] = [
     scenario: 'witness-and-snapshots',
     seed: 55,
     state: (state) => {
+      // Correct code sends only what is already on disk. Flushing first can put the snapshot ahead of the sender's log.
       state.openSnapshot = (done) => state.openFlushed('all', done);
     },
     replica: ignoreSnapshotInstalls,
   },
-  // Skips phase 1 with the voters of a new configuration, so their promises and accepted values are unknown. This
-  // breaks safety rule S11 of PROTOCOL.md, on the voters of a slot.
+  // The leader omits phase 1 with the voters of a new configuration, so it does not learn what they have accepted. This
+  // breaks safety rule S11 of PROTOCOL.md: a slot's voters are known before anything is proposed in it.
   {
     name: 'unasked-voters',
     title: 'a leader proposes in the slots of a new configuration without promises from its prepare quorum',
@@ -184,6 +197,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
         (openSnapshot) => (done) =>
           openSnapshot((error, reader) => {
             if (reader instanceof StateSnapshot) {
+              // Keep only the latest configuration, both in the list and in the snapshot's metadata (`head`).
               const configurations = reader.configurations.slice(-1);
               const head = { ...reader.head, configurations };
               overrideProperty(reader, 'configurations', () => configurations);
@@ -198,8 +212,9 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a truncated log keeps only the last truncated configuration, not those of the last alpha slots',
     replicas: 3,
     scenario: 'members-come-and-go',
+    // `trim()` discards the configurations that are no longer needed once the log is truncated through a slot.
     ...withHistory((history) =>
-      wrap(history, 'trim', (trim) => (through) => trim(through + history.alpha - 1)),
+      wrap(history, 'trim', (trim) => (truncatedThrough) => trim(truncatedThrough + history.alpha - 1)),
     ),
   },
 ];

@@ -33,7 +33,9 @@ import type { DirectoryRecord, DirectoryRecords } from './directory-record.js';
 
 /** What this checker reads from the protocol checker (protocol.ts): the disks, the votes, and the chosen values. */
 export interface ProtocolView {
+  /** The chosen configurations, in order. */
   readonly chain: ConfigurationChain;
+  /** What each data directory has on disk. A field named `…Through` is the last slot of a prefix of the log. */
   readonly directories: DirectoryRecords;
   /** Hashes of the chosen values. */
   readonly chosen: ReadonlyMap<Slot, string>;
@@ -52,10 +54,10 @@ export class MembershipChecker {
 
   /**
    * Only a replica that a configuration has named as a data voter may send probes (pre-votes) and prepares, or one that
-   * has no configuration yet. (Safety rule S5 of PROTOCOL.md: votes belong to an incarnation.) `what` is the verb for
+   * has no configuration yet. (Safety rule S5 of PROTOCOL.md: votes belong to an incarnation.) `verb` is used in
    * the failure message.
    */
-  assertMayCampaign(identity: Identity, what: string): void {
+  assertMayCampaign(identity: Identity, verb: string): void {
     const { chain, directories } = this.protocol;
     if (chain.initial === null || directories.recordOf(identity).chosenThrough === 0) return;
     const wasVoter = chain.all.some(({ configuration }) =>
@@ -64,7 +66,7 @@ export class MembershipChecker {
     if (!wasVoter)
       throw safety(
         'S5',
-        `replica ${identity.replicaId} ${what} as ${describeIncarnation(identity)}, which was never a voter`,
+        `replica ${identity.replicaId} ${verb} as ${describeIncarnation(identity)}, which was never a voter`,
       );
   }
 
@@ -77,15 +79,20 @@ export class MembershipChecker {
   /** Called when a configuration is chosen. Each new voter in it must have caught up. */
   onConfigurationChosen(): void {
     const { chain } = this.protocol;
-    const [before, now] = chain.all.slice(-2);
-    if (before === undefined || now === undefined) return;
-    for (const { replicaId, role } of votingMembers(now.configuration))
+    const [previous, latest] = chain.all.slice(-2);
+    if (previous === undefined || latest === undefined) return;
+    for (const { replicaId, role } of votingMembers(latest.configuration))
       if ((role === 'witness') !== this.witnesses.includes(replicaId))
-        throw safety('witness', `slot ${now.slot} makes replica ${replicaId} a ${role}, which it cannot be`);
-    const known = new Set(votingMembers(before.configuration).map(({ incarnation }) => incarnation));
-    for (const member of votingMembers(now.configuration))
-      if (!known.has(member.incarnation)) this.assertCaughtUp(member, now);
-    if (hasWitness(now.configuration)) this.assertHoldsTruncatedSlots(before, now);
+        throw safety(
+          'witness',
+          `slot ${latest.slot} makes replica ${replicaId} a ${role}, which it cannot be`,
+        );
+    const previousVoters = new Set(
+      votingMembers(previous.configuration).map(({ incarnation }) => incarnation),
+    );
+    for (const member of votingMembers(latest.configuration))
+      if (!previousVoters.has(member.incarnation)) this.assertCaughtUp(member, latest);
+    if (hasWitness(latest.configuration)) this.assertHoldsTruncatedSlots(previous, latest);
   }
 
   /**
@@ -95,18 +102,18 @@ export class MembershipChecker {
    */
   onTruncated({ identity, truncatedThrough }: DirectoryRecord, installedThrough: Slot): void {
     const { chain } = this.protocol;
-    const governing = chain.governingFrom(chain.chosenThrough + 1);
-    const first = governing.findIndex(({ configuration }) => hasWitness(configuration));
-    if (first < 0) return;
-    const isWitness = governing.some(({ configuration }) => isWitnessOf(configuration, identity));
+    const currentAndUpcoming = chain.governingFrom(chain.chosenThrough + 1);
+    const firstWithWitness = currentAndUpcoming.findIndex(({ configuration }) => hasWitness(configuration));
+    if (firstWithWitness < 0) return;
+    const isWitness = currentAndUpcoming.some(({ configuration }) => isWitnessOf(configuration, identity));
     if (!isWitness && truncatedThrough <= installedThrough) return;
-    for (const { configuration } of governing.slice(first)) {
+    for (const { configuration } of currentAndUpcoming.slice(firstWithWitness)) {
       for (const voter of dataVoters(configuration)) {
-        const held = this.heldThrough(voter);
-        if (held >= truncatedThrough) continue;
+        const heldThrough = this.heldThrough(voter);
+        if (heldThrough >= truncatedThrough) continue;
         throw safety(
           'W1',
-          `replica ${identity.replicaId} truncated its log through slot ${truncatedThrough}, but replica ${voter.replicaId} holds slots only through ${held}`,
+          `replica ${identity.replicaId} truncated its log through slot ${truncatedThrough}, but replica ${voter.replicaId} holds slots only through ${heldThrough}`,
         );
       }
     }
@@ -174,11 +181,11 @@ export class MembershipChecker {
     { slot, configuration }: ConfigurationAt,
     isAlive: (member: Member) => boolean = () => true,
   ): boolean {
-    const through = slot + configuration.alpha - 1;
-    const informed = votingMembers(configuration).filter(
-      (member) => isAlive(member) && this.knownThrough(member) >= through,
+    const lastSlotBeforeChange = slot + configuration.alpha - 1;
+    const informedVoters = votingMembers(configuration).filter(
+      (member) => isAlive(member) && this.knownThrough(member) >= lastSlotBeforeChange,
     );
-    return configuration.replaces === 0 || informed.length >= quorumsOf(configuration).prepare;
+    return configuration.replaces === 0 || informedVoters.length >= quorumsOf(configuration).prepare;
   }
 
   /**
@@ -188,16 +195,20 @@ export class MembershipChecker {
    */
   private assertCaughtUp(member: Member, { slot, configuration }: ConfigurationAt): void {
     const { directories } = this.protocol;
-    const proposer = this.firstBallotOf(slot);
-    let required = Math.min(directories.recordOf(member).chosenAtFormat, slot - 1);
+    const configurationBallot = this.firstBallotOf(slot);
+    let requiredThrough = Math.min(directories.recordOf(member).chosenAtFormat, slot - 1);
     // Search the last 2 × alpha required slots, and stop requiring from the earliest that has a higher ballot.
-    for (let other = required; other > required - 2 * configuration.alpha && other > 0; other--)
-      if (this.wasChosenAtHigherBallot(other, proposer)) required = other - 1;
-    const held = this.heldThrough(member);
-    if (held >= required) return;
+    for (
+      let earlierSlot = requiredThrough;
+      earlierSlot > requiredThrough - 2 * configuration.alpha && earlierSlot > 0;
+      earlierSlot--
+    )
+      if (this.wasChosenAtHigherBallot(earlierSlot, configurationBallot)) requiredThrough = earlierSlot - 1;
+    const heldThrough = this.heldThrough(member);
+    if (heldThrough >= requiredThrough) return;
     throw safety(
       'caught-up',
-      `slot ${slot} makes replica ${member.replicaId} a ${member.role} as ${describeIncarnation(member)}, which holds slots through ${held}; slots through ${required} were chosen before it joined`,
+      `slot ${slot} makes replica ${member.replicaId} a ${member.role} as ${describeIncarnation(member)}, which holds slots through ${heldThrough}; slots through ${requiredThrough} were chosen before it joined`,
     );
   }
 
@@ -206,20 +217,23 @@ export class MembershipChecker {
    * exempt, because W1 has limited truncation for them. If an exempt member has since lost its state, that is a lost
    * disk, which the disk budget accounts for.
    */
-  private assertHoldsTruncatedSlots(before: ConfigurationAt, { slot, configuration }: ConfigurationAt): void {
+  private assertHoldsTruncatedSlots(
+    previous: ConfigurationAt,
+    { slot, configuration }: ConfigurationAt,
+  ): void {
     const { directories } = this.protocol;
-    const exemptVoters = hasWitness(before.configuration) ? dataVoters(before.configuration) : [];
+    const exemptVoters = hasWitness(previous.configuration) ? dataVoters(previous.configuration) : [];
     const newVoters = dataVoters(configuration).filter(
       ({ incarnation }) => !exemptVoters.some((voter) => voter.incarnation === incarnation),
     );
     for (const witness of configuration.members.filter(({ role }) => role === 'witness')) {
       const { truncatedThrough } = directories.recordOf(witness);
       for (const voter of newVoters) {
-        const held = this.heldThrough(voter);
-        if (held >= truncatedThrough) continue;
+        const heldThrough = this.heldThrough(voter);
+        if (heldThrough >= truncatedThrough) continue;
         throw safety(
           'W3',
-          `slot ${slot} names witness ${witness.replicaId}, truncated through slot ${truncatedThrough}, and replica ${voter.replicaId}, which holds slots through ${held}`,
+          `slot ${slot} names witness ${witness.replicaId}, truncated through slot ${truncatedThrough}, and replica ${voter.replicaId}, which holds slots through ${heldThrough}`,
         );
       }
     }

@@ -3,8 +3,9 @@
  * before. This holds for every read, including stale reads, and for the start revision of a watch. A revision that the
  * replica reported as compacted stays compacted.
  *
- * The guarantee starts over whenever the replica loads its state from disk or from a snapshot. A "load" below is the
- * period between two such events. System keys (those below `kvd/`) have their own compact revision.
+ * The guarantee starts over whenever the replica loads its state from disk or from a snapshot. An epoch is the period
+ * between two such loads. "Progress" is a revision together with a compact revision. System keys (those below `kvd/`)
+ * have their own compact revision.
  *
  * The checker observes requests and responses at the replica, not at the client, because a nearby client's next request
  * may immediately follow the response. It does not distinguish clients, since a client may use several connections.
@@ -50,9 +51,9 @@ export class MonotonicReadChecker {
    * The newest revisions that each replica has reported since it last loaded its state, tracked separately for requests
    * that include system keys and for all others.
    */
-  private readonly byLoad = new Map<string, StateProgress>();
+  private readonly reportedByEpoch = new Map<string, StateProgress>();
   /** Checks that watches "from now" (`fromRevision` 0) start at the right revision. */
-  private readonly starts = new WatchStartChecker();
+  private readonly watchStarts = new WatchStartChecker();
 
   constructor(
     private readonly states: StatesView,
@@ -63,22 +64,22 @@ export class MonotonicReadChecker {
   onRequest(replica: Identity, request: Request): (response: Response) => void {
     // Track commands even while the cluster runs an old release: the same command may be retried after the upgrade.
     const onResult =
-      request.type === 'mutate' ? this.starts.onCommand(replica.replicaId, request.command) : null;
+      request.type === 'mutate' ? this.watchStarts.onCommand(replica.replicaId, request.command) : null;
     if (this.context.runsOldRelease()) return () => undefined;
-    const load = this.loadOf(replica);
+    const epoch = this.epochOf(replica);
     const readsSystemKeys = includesSystemKeys(request);
-    const before = this.reportedIn(load, readsSystemKeys);
+    const reportedBefore = this.reportedIn(epoch, readsSystemKeys);
     const requestedMs = this.context.nowMs();
     return (response) => {
-      if (this.loadOf(replica) === load) checkResponse(replica, request, response, before);
+      if (this.epochOf(replica) === epoch) checkResponse(replica, request, response, reportedBefore);
       // The watch checker assumes that writes take effect in arrival order, which a reordering network breaks.
       if (response.type === 'result' && this.context.isInOrder) onResult?.(response.result);
       const reported = this.progressIn(request, response);
-      this.starts.onRevisionReported(reported.revision);
+      this.watchStarts.onRevisionReported(reported.revision);
       // At its deadline, a write is answered with the leader's result even if this replica has not applied it yet. Such
       // a response says nothing about this replica's state.
-      if (this.loadOf(replica) === load && !this.isAtDeadline(request, requestedMs))
-        this.recordReported(load, reported, readsSystemKeys);
+      if (this.epochOf(replica) === epoch && !this.isAtDeadline(request, requestedMs))
+        this.recordReported(epoch, reported, readsSystemKeys);
     };
   }
 
@@ -88,48 +89,49 @@ export class MonotonicReadChecker {
   onWatch(replica: Identity, request: WatchRequest): (message: WatchMessage) => void {
     if (this.context.runsOldRelease()) return () => undefined;
     const { fromRevision } = request;
-    const load = this.loadOf(replica);
+    const epoch = this.epochOf(replica);
     const readsSystemKeys = includesSystemKeys(request);
-    const before = this.reportedIn(load, readsSystemKeys);
-    const onStart = fromRevision === 0 ? this.starts.onWatch(replica.replicaId) : null;
+    const reportedBefore = this.reportedIn(epoch, readsSystemKeys);
+    const onStart = fromRevision === 0 ? this.watchStarts.onWatch(replica.replicaId) : null;
     return (message) => {
       if (message.type === 'created') {
-        if (this.loadOf(replica) === load) checkWatchStart(replica, fromRevision, message.revision, before);
+        if (this.epochOf(replica) === epoch)
+          checkWatchStart(replica, fromRevision, message.revision, reportedBefore);
         onStart?.(message.revision);
       }
-      const currentLoad = this.loadOf(replica);
+      const currentEpoch = this.epochOf(replica);
       const reported = progressInWatchMessage(
         message,
-        currentLoad === load ? fromRevision : Number.POSITIVE_INFINITY,
+        currentEpoch === epoch ? fromRevision : Number.POSITIVE_INFINITY,
       );
-      this.starts.onRevisionReported(reported.revision);
-      this.recordReported(currentLoad, reported, readsSystemKeys);
+      this.watchStarts.onRevisionReported(reported.revision);
+      this.recordReported(currentEpoch, reported, readsSystemKeys);
     };
   }
 
-  /** Identifies the state that the replica currently has loaded. It changes with every reload or installed snapshot. */
-  private loadOf(replica: Identity): string {
+  /** Identifies the replica's current epoch: its data directory (incarnation), and how often it has loaded a state. */
+  private epochOf(replica: Identity): string {
     return `${replica.incarnation} ${this.states.loadCountOf(replica)}`;
   }
 
-  private reportedIn(load: string, readsSystemKeys: boolean): StateProgress {
-    return this.byLoad.get(`${load} ${readsSystemKeys}`) ?? NO_PROGRESS;
+  private reportedIn(epoch: string, readsSystemKeys: boolean): StateProgress {
+    return this.reportedByEpoch.get(`${epoch} ${readsSystemKeys}`) ?? NO_PROGRESS;
   }
 
   private recordReported(
-    load: string,
+    epoch: string,
     { revision, compactRevision }: StateProgress,
     readsSystemKeys: boolean,
   ): void {
     // Update both records: the one for requests that include system keys (true), and the one for all others.
     for (const forSystemKeys of [true, false]) {
-      const before = this.reportedIn(load, forSystemKeys);
+      const reportedBefore = this.reportedIn(epoch, forSystemKeys);
       // System keys may be compacted further than other keys, but never less far. So a compact revision that was
       // reported for system keys says nothing about the others.
-      const isKnown = forSystemKeys || !readsSystemKeys;
-      this.byLoad.set(`${load} ${forSystemKeys}`, {
-        revision: Math.max(before.revision, revision),
-        compactRevision: Math.max(before.compactRevision, isKnown ? compactRevision : 0),
+      const appliesToRecord = forSystemKeys || !readsSystemKeys;
+      this.reportedByEpoch.set(`${epoch} ${forSystemKeys}`, {
+        revision: Math.max(reportedBefore.revision, revision),
+        compactRevision: Math.max(reportedBefore.compactRevision, appliesToRecord ? compactRevision : 0),
       });
     }
   }
@@ -169,10 +171,12 @@ function progressInError(
 ): StateProgress {
   if (code !== 'KVD_COMPACTED' && code !== 'KVD_FUTURE_REVISION') return NO_PROGRESS;
   const requested = requestedRevision(request);
-  const [mentioned = 0] = (message.match(/\d+/g) ?? []).map(Number).filter((number) => number !== requested);
-  if (code === 'KVD_FUTURE_REVISION') return { revision: mentioned, compactRevision: 0 };
+  const [revisionInMessage = 0] = (message.match(/\d+/g) ?? [])
+    .map(Number)
+    .filter((number) => number !== requested);
+  if (code === 'KVD_FUTURE_REVISION') return { revision: revisionInMessage, compactRevision: 0 };
   // The events of the compact revision are gone, but the keys' values as of that revision remain readable.
-  const compactRevision = request.type === 'history' ? Math.max(0, mentioned - 1) : mentioned;
+  const compactRevision = request.type === 'history' ? Math.max(0, revisionInMessage - 1) : revisionInMessage;
   return { revision: compactRevision, compactRevision };
 }
 
@@ -200,8 +204,8 @@ function checkResponse(
   if (request.type === 'mutate') return;
   const requested = requestedRevision(request);
   const violation = (what: string): Error => {
-    const how = 'consistency' in request ? `${request.consistency} ` : '';
-    return safety('older', `replica ${replicaId} answered a ${how}${request.type} ${what}`);
+    const consistencyText = 'consistency' in request ? `${request.consistency} ` : '';
+    return safety('older', `replica ${replicaId} answered a ${consistencyText}${request.type} ${what}`);
   };
   if (response.type === 'error') {
     if (response.code === 'KVD_FUTURE_REVISION' && requested <= revision)
@@ -214,8 +218,8 @@ function checkResponse(
     throw violation(
       `that ${response.compactRevision} is compacted; it had already reported ${compactRevision} as compacted`,
     );
-  const oldest = request.type === 'history' ? compactRevision + 1 : compactRevision;
-  if (requested > 0 && requested < oldest)
+  const oldestReadable = request.type === 'history' ? compactRevision + 1 : compactRevision;
+  if (requested > 0 && requested < oldestReadable)
     throw violation(`as of revision ${requested}; it had already reported ${compactRevision} as compacted`);
   const readsCurrent = requested === 0 || request.type === 'history';
   if (readsCurrent && 'revision' in response && response.revision < revision)

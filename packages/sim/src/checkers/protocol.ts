@@ -11,7 +11,10 @@
  *
  * A directory is one replica's data directory (directory-record.ts), and its incarnation is an id that changes when the
  * disk is lost. A configuration is a set of members. It is chosen in the log, and takes effect `alpha` slots later.
- * Slot 1 holds the initial configuration.
+ * Slot 1 holds the initial configuration. A failed check throws `safety(rule, message)`.
+ *
+ * A field named `…Through` is the last slot of a prefix of the log: `chosenThrough` is like Raft's commit index. A
+ * directory's `reportedBallot` is the highest ballot that it has sent in a promise or a vote.
  */
 import type {
   Ballot,
@@ -58,7 +61,7 @@ export class ProtocolChecker {
   /** Every proposed configuration, by the hash of its value. */
   private readonly configurations = new Map<string, Configuration>();
   /** For each ballot that was sent in a prepare, the process that sent it. */
-  private readonly prepared = new Map<string, string>();
+  private readonly prepareSenders = new Map<string, string>();
 
   /** `witnesses` are the replicas that vote but keep no state. */
   constructor(witnesses: readonly ReplicaId[] = []) {
@@ -212,8 +215,8 @@ export class ProtocolChecker {
         for (const slot of message.slots) {
           // If a snapshot has since covered the slot, the chosen value is known, and any vote agrees with it.
           if (slot <= directory.chosenThrough) continue;
-          const at = directory.accepted.get(slot);
-          if (at === undefined || isLowerBallot(at, message.ballot))
+          const acceptedBallot = directory.accepted.get(slot);
+          if (acceptedBallot === undefined || isLowerBallot(acceptedBallot, message.ballot))
             throw safety(
               'S1',
               `${who} reported accepting slot ${slot} at ${showBallot(message.ballot)}, but that is not on its disk`,
@@ -221,6 +224,7 @@ export class ProtocolChecker {
         }
         directory.reportedBallot = higherBallot(directory.reportedBallot, message.ballot);
         return;
+      // A probe is Raft's pre-vote.
       case 'probe':
         this.members.assertMayCampaign(identity, 'probes');
         return;
@@ -261,23 +265,24 @@ export class ProtocolChecker {
   }
 
   /**
-   * S9: a state, and a truncated log, must hold every configuration that the slots after `through` may need.
-   * @param what 'log' or 'state', for the failure message
-   * @param known the last slot that the replica knows to be chosen. Configurations after it are not required.
-   * @param held the slots of the configurations that the log or state holds
+   * S9: a state, and a truncated log, must hold every configuration that the slots after `baseSlot` may need.
+   * @param holder 'log' or 'state', for the failure message
+   * @param baseSlot the slot through which the log is truncated, or the state is applied
+   * @param chosenThrough the last slot that the replica knows to be chosen. Configurations after it are not required.
+   * @param heldSlots the slots of the configurations that the log or state holds
    */
   private assertHoldsConfigurations(
-    what: string,
+    holder: string,
     { replicaId }: Identity,
-    through: Slot,
-    known: Slot,
-    held: ReadonlySet<Slot>,
+    baseSlot: Slot,
+    chosenThrough: Slot,
+    heldSlots: ReadonlySet<Slot>,
   ): void {
-    for (const { slot } of this.chain.governingFrom(through + 1, known)) {
-      if (held.has(slot)) continue;
+    for (const { slot } of this.chain.governingFrom(baseSlot + 1, chosenThrough)) {
+      if (heldSlots.has(slot)) continue;
       throw safety(
         'S9',
-        `the ${what} of replica ${replicaId} goes back to slot ${through}, but lacks the configuration of slot ${slot}`,
+        `the ${holder} of replica ${replicaId} goes back to slot ${baseSlot}, but lacks the configuration of slot ${slot}`,
       );
     }
   }
@@ -292,11 +297,11 @@ export class ProtocolChecker {
   }
 
   private recordVote(identity: Identity, slot: Slot, ballot: Ballot, value: Value, hash: string): void {
-    let bySlot = this.proposals.get(slot);
-    if (bySlot === undefined) this.proposals.set(slot, (bySlot = new Map()));
-    const name = ballotKey(ballot);
-    let proposal = bySlot.get(name);
-    if (proposal === undefined) bySlot.set(name, (proposal = { ballot, hash, voters: new Set() }));
+    let byBallot = this.proposals.get(slot);
+    if (byBallot === undefined) this.proposals.set(slot, (byBallot = new Map()));
+    const ballotId = ballotKey(ballot);
+    let proposal = byBallot.get(ballotId);
+    if (proposal === undefined) byBallot.set(ballotId, (proposal = { ballot, hash, voters: new Set() }));
     if (proposal.hash !== hash)
       throw safety(
         'S4',
@@ -304,7 +309,7 @@ export class ProtocolChecker {
       );
     proposal.voters.add(identity.incarnation);
     if (value.type === 'configuration') this.configurations.set(hash, value.configuration);
-    if (!isAcceptedBy(this.governing(slot, value, identity), proposal.voters)) return;
+    if (!isAcceptedBy(this.configurationFor(slot, value, identity), proposal.voters)) return;
     const chosen = this.chosen.get(slot);
     if (chosen !== undefined && chosen !== hash)
       throw safety(
@@ -312,11 +317,11 @@ export class ProtocolChecker {
         `slot ${slot}: ${chosen} was chosen, and now ${hash} at ballot ${showBallot(ballot)}`,
       );
     this.chosen.set(slot, hash);
-    this.advance();
+    this.extendChain();
   }
 
   /** The configuration whose members vote on the slot. Slot 1 is voted on by the members that it names. */
-  private governing(slot: Slot, value: Value, { replicaId }: Identity): Configuration {
+  private configurationFor(slot: Slot, value: Value, { replicaId }: Identity): Configuration {
     const { chain } = this;
     const proposed = value.type === 'configuration' ? value.configuration : null;
     const configuration = slot === 1 ? (chain.initial ?? proposed) : chain.governing(slot);
@@ -329,7 +334,7 @@ export class ProtocolChecker {
   }
 
   /** Extends the chain of configurations over the slots that are now chosen without a gap. */
-  private advance(): void {
+  private extendChain(): void {
     const { chain, chosen } = this;
     for (
       let hash = chosen.get(chain.chosenThrough + 1);
@@ -341,24 +346,24 @@ export class ProtocolChecker {
     }
   }
 
-  private assertPromised({ promised, identity }: DirectoryRecord, ballot: Ballot, what: string): void {
+  private assertPromised({ promised, identity }: DirectoryRecord, ballot: Ballot, verb: string): void {
     if (promised === null || isLowerBallot(promised, ballot))
       throw safety(
         'S1',
-        `replica ${identity.replicaId} ${what} ${showBallot(ballot)}, but its disk holds ${promised ? showBallot(promised) : 'nothing'}`,
+        `replica ${identity.replicaId} ${verb} ${showBallot(ballot)}, but its disk holds ${promised ? showBallot(promised) : 'nothing'}`,
       );
   }
 
   private assertBallotUnused(identity: Identity, processNumber: number, ballot: Ballot): void {
-    const name = ballotKey(ballot);
-    const user = `${identity.incarnation}/${processNumber}`;
-    const other = this.prepared.get(name);
-    if (other !== undefined && other !== user)
+    const ballotId = ballotKey(ballot);
+    const sender = `${identity.incarnation}/${processNumber}`;
+    const previousSender = this.prepareSenders.get(ballotId);
+    if (previousSender !== undefined && previousSender !== sender)
       throw safety(
         'ballot',
         `replica ${identity.replicaId} prepares ${showBallot(ballot)}, which was used before`,
       );
-    this.prepared.set(name, user);
+    this.prepareSenders.set(ballotId, sender);
   }
 
   /** True when an entry with a higher ballot in the same write has already raised the promise. */

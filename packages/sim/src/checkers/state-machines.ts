@@ -52,7 +52,7 @@ type StateMachineView = Pick<
 
 interface AppliedSlot {
   /** The checksum of the slot's results. */
-  readonly results: number;
+  readonly resultsCrc: number;
   /** Null if only diverged replicas have applied the slot. */
   stateHash: string | null;
   readonly revision: number;
@@ -76,15 +76,16 @@ export class StateChecker {
    * Maps the CRC-32 of a command, and then a result of that command as text, to the revisions after the first slot that
    * produced the result.
    */
-  private readonly produced = new Map<number, Map<string, StateProgress>>();
-  private readonly loads = new Map<Incarnation, number>();
+  private readonly progressByCommand = new Map<number, Map<string, StateProgress>>();
+  /** How often each data directory (incarnation) has loaded a state. */
+  private readonly loadCounts = new Map<Incarnation, number>();
   private readonly slots = new Map<Slot, AppliedSlot>();
   /** The replicas whose state was made to diverge and has not been replaced since. */
   private readonly diverged = new Map<Incarnation, ReplicaId>();
   /** The first result of each mutation, by "session/sequence". */
-  private readonly bySession = new Map<string, FirstResult>();
+  private readonly firstResults = new Map<string, FirstResult>();
   /** The highest ballot of the applied batches. */
-  private leader: LeaderBallot = NO_LEADER;
+  private highestBallot: LeaderBallot = NO_LEADER;
   private clusterMs: ClusterMs = 0;
   /** The number of batches that had no effect because their leader had been superseded by a later one. */
   supersededBatches = 0;
@@ -104,12 +105,12 @@ export class StateChecker {
 
   /** The state after the first slot that produced this result for the command, or null if no slot did. */
   progressAfter(command: Uint8Array, result: CommandResult): StateProgress | null {
-    return this.produced.get(crc32(command))?.get(showResult(result)) ?? null;
+    return this.progressByCommand.get(crc32(command))?.get(showResult(result)) ?? null;
   }
 
   /** How many times the replica has loaded a state, from its disk or from a snapshot. */
   loadCountOf({ incarnation }: Identity): number {
-    return this.loads.get(incarnation) ?? 0;
+    return this.loadCounts.get(incarnation) ?? 0;
   }
 
   /** Records that this replica's state hash differs from the others' until its state is replaced. */
@@ -130,50 +131,56 @@ export class StateChecker {
     state: StateMachineView,
   ): void {
     const applied: AppliedSlot = {
-      results: crcOf(results),
+      resultsCrc: crcOf(results),
       stateHash: this.diverged.has(identity.incarnation) ? null : state.stateHash,
       revision: state.revision,
     };
-    const known = this.slots.get(slot);
+    const expected = this.slots.get(slot);
     const who = `replica ${identity.replicaId} in slot ${slot}`;
     // The first replica to apply a slot sets what is expected of the others.
-    if (known === undefined) {
+    if (expected === undefined) {
       this.slots.set(slot, applied);
       this.appliedThrough = Math.max(this.appliedThrough, slot);
       if (value.type === 'configuration') this.reference?.configure(slot, value.configuration);
-      if (value.type === 'batch') this.onCommands(slot, value.bytes, results, state);
+      if (value.type === 'batch') this.checkBatch(slot, value.bytes, results, state);
       return;
     }
-    if (known.results !== applied.results)
+    if (expected.resultsCrc !== applied.resultsCrc)
       throw safety('S6', `${who} produced different results from another replica`);
-    known.stateHash ??= applied.stateHash;
-    if (applied.stateHash !== null && known.stateHash !== applied.stateHash)
-      throw safety('S12', `${who} has state hash ${applied.stateHash}, another replica ${known.stateHash}`);
-    if (known.revision !== applied.revision)
-      throw safety('S12', `${who} is at revision ${applied.revision}, another replica at ${known.revision}`);
+    expected.stateHash ??= applied.stateHash;
+    if (applied.stateHash !== null && expected.stateHash !== applied.stateHash)
+      throw safety(
+        'S12',
+        `${who} has state hash ${applied.stateHash}, another replica ${expected.stateHash}`,
+      );
+    if (expected.revision !== applied.revision)
+      throw safety(
+        'S12',
+        `${who} is at revision ${applied.revision}, another replica at ${expected.revision}`,
+      );
   }
 
   /** Called when a replica has loaded a state from a snapshot or from its disk. */
   onLoaded(identity: Identity, state: StateMachineView): void {
-    this.loads.set(identity.incarnation, this.loadCountOf(identity) + 1);
-    const known = this.slots.get(state.appliedThrough);
-    if (known === undefined || known.stateHash === null) return;
-    if (known.stateHash === state.stateHash) this.diverged.delete(identity.incarnation);
+    this.loadCounts.set(identity.incarnation, this.loadCountOf(identity) + 1);
+    const expected = this.slots.get(state.appliedThrough);
+    if (expected === undefined || expected.stateHash === null) return;
+    if (expected.stateHash === state.stateHash) this.diverged.delete(identity.incarnation);
     else if (!this.diverged.has(identity.incarnation))
       throw safety(
         'S10',
-        `replica ${identity.replicaId} loaded a state through slot ${state.appliedThrough} with hash ${state.stateHash}, not ${known.stateHash}`,
+        `replica ${identity.replicaId} loaded a state through slot ${state.appliedThrough} with hash ${state.stateHash}, not ${expected.stateHash}`,
       );
   }
 
-  private onCommands(
+  private checkBatch(
     slot: Slot,
     bytes: Uint8Array,
     results: readonly CommandResult[],
     state: StateMachineView,
   ): void {
     const batch = decodeBatch(bytes);
-    if (this.isSuperseded(slot, batch, results, state)) return;
+    if (this.recordBatchAndCheckSuperseded(slot, batch, results, state)) return;
     const { commands } = batch;
     const { revision, compactRevision } = state;
     if (results.length !== commands.length)
@@ -190,11 +197,11 @@ export class StateChecker {
       const result = results[i] as CommandResult;
       this.checkExactlyOnce(slot, command, result);
       // In the log, a command may carry the client's auth token. Remove that, to get the bytes that the client sent.
-      const name = crc32(splitToken(command).command);
-      const produced = this.produced.get(name) ?? new Map<string, StateProgress>();
-      const shown = showResult(result);
-      if (!produced.has(shown)) produced.set(shown, { revision, compactRevision });
-      this.produced.set(name, produced);
+      const commandCrc = crc32(splitToken(command).command);
+      const produced = this.progressByCommand.get(commandCrc) ?? new Map<string, StateProgress>();
+      const resultText = showResult(result);
+      if (!produced.has(resultText)) produced.set(resultText, { revision, compactRevision });
+      this.progressByCommand.set(commandCrc, produced);
     }
     if (this.reference !== null) checkAgainstModel(this.reference, slot, batch, results, state);
   }
@@ -204,20 +211,20 @@ export class StateChecker {
    * leader's proposal is chosen late. Such a batch must have no effect, and this throws if it had one. Called once for
    * each slot, in order.
    */
-  private isSuperseded(
+  private recordBatchAndCheckSuperseded(
     slot: Slot,
     { ballot }: Batch,
     results: readonly CommandResult[],
     { clusterMs }: StateMachineView,
   ): boolean {
-    const before = this.clusterMs;
+    const previousClusterMs = this.clusterMs;
     this.clusterMs = clusterMs;
-    if (compareLeaders(ballot, this.leader) >= 0) {
-      this.leader = ballot;
+    if (compareLeaders(ballot, this.highestBallot) >= 0) {
+      this.highestBallot = ballot;
       return false;
     }
     this.supersededBatches += 1;
-    if (results.length === 0 && clusterMs === before) return true;
+    if (results.length === 0 && clusterMs === previousClusterMs) return true;
     const { counter, replicaId } = ballot;
     throw safety(
       'overtaken',
@@ -228,11 +235,12 @@ export class StateChecker {
   /** S8: each sequence number of a session has one effect and one result, however many times it appears in the log. */
   private checkExactlyOnce(slot: Slot, command: Uint8Array, result: CommandResult): void {
     const { session, sequence } = peekCommand(command);
+    // Session or sequence 0 means that the command is not numbered.
     if (session === 0 || sequence === 0 || result.type === 'error' || isSessionKeepAlive(command)) return;
     const name = `${session}/${sequence}`;
-    const first = this.bySession.get(name);
+    const first = this.firstResults.get(name);
     if (first === undefined) {
-      this.bySession.set(name, { slot, result });
+      this.firstResults.set(name, { slot, result });
       return;
     }
     if (crcOf([first.result]) === crcOf([result])) return;
@@ -267,17 +275,18 @@ function checkAgainstModel(
   state: StateMachineView,
 ): void {
   for (const [i, modelResult] of reference.apply(slot, batch).entries()) {
-    const shown = showResult(results[i] as CommandResult);
+    const resultText = showResult(results[i] as CommandResult);
     const expected = showResult(modelResult);
     const { type } = peekCommand(batch.commands[i] as Uint8Array);
-    if (shown !== expected) throw safety('model', `slot ${slot}: a ${type} gave ${shown}, not ${expected}`);
+    if (resultText !== expected)
+      throw safety('model', `slot ${slot}: a ${type} gave ${resultText}, not ${expected}`);
   }
-  const show = (at: number, all: number, system: number): string =>
-    `revision ${at}, compacted ${all}, system keys compacted ${system}`;
-  const shown = show(state.revision, state.compactRevision, state.compactRevisionOf(ALL_BYTES));
+  const show = (revision: number, allCompacted: number, systemCompacted: number): string =>
+    `revision ${revision}, compacted ${allCompacted}, system keys compacted ${systemCompacted}`;
+  const actual = show(state.revision, state.compactRevision, state.compactRevisionOf(ALL_BYTES));
   const { revision, compactRevision } = reference;
   const expected = show(revision, compactRevision, reference.compactRevisionOf(ENTIRE_KEYSPACE));
-  if (shown !== expected) throw safety('model', `slot ${slot} is at ${shown}, not ${expected}`);
+  if (actual !== expected) throw safety('model', `slot ${slot} is at ${actual}, not ${expected}`);
   checkQuotaUsage(reference, slot, state);
 }
 

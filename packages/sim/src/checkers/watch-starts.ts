@@ -4,7 +4,7 @@
  * 1. The watch starts after every revision that any replica had reported when the watch was requested. The client
  * therefore gets no events for what it has already seen.
  *
- * 2. The watch starts before every write (change) that arrived later at the same replica. The client therefore gets
+ * 2. The watch starts before every write that arrived later at the same replica. The client therefore gets
  * events for its subsequent writes.
  */
 import { type CommandResult, type Revision, createdRevisionOf } from '@kvd/protocol';
@@ -16,34 +16,35 @@ interface WatchStart {
   /** Its position in the order in which requests arrived at the replicas. */
   readonly arrivalIndex: number;
   /** The highest revision reported to any client when the watch was requested, or 0 if bound 1 does not apply. */
-  known: Revision;
+  knownRevision: Revision;
   /** The revision after which the watch started, or null if it has not started yet. */
-  after: Revision | null;
+  startedAfter: Revision | null;
 }
 
-interface ObservedChange {
+/** A write that created a revision. */
+interface ObservedWrite {
   readonly arrivalIndex: number;
   readonly revision: Revision;
 }
 
 /** The replicas at which a command arrived, and its position in the order of first arrival. */
 interface CommandArrival {
-  readonly at: Set<ReplicaArrivals>;
+  readonly replicas: Set<ReplicaArrivals>;
   readonly arrivalIndex: number;
 }
 
-/** The changes and watches that were requested at one replica. */
+/** The writes and watches that were requested at one replica. */
 interface ReplicaArrivals {
   readonly replicaId: number;
   /**
-   * True if a retried write arrived here. Its first attempt may have been applied long before, and a replica starts a
-   * watch before such a write, too. Bound 1 is then not checked.
+   * True if a retried write arrived here. The write's first attempt may have been applied long ago. Bound 2 then makes
+   * the replica start the watch at that old revision, so bound 1 is not checked.
    */
   hasRetries: boolean;
-  readonly starts: WatchStart[];
-  readonly changes: ObservedChange[];
+  readonly watches: WatchStart[];
+  readonly writes: ObservedWrite[];
   /** The `arrivalIndex` of each command that has no result yet. */
-  readonly undecided: Set<number>;
+  readonly unanswered: Set<number>;
 }
 
 export class WatchStartChecker {
@@ -64,36 +65,39 @@ export class WatchStartChecker {
     const checksum = crc32(command);
     const arrivals = this.arrivalsAt(replicaId);
     arrivals.hasRetries ||= this.commands.has(checksum);
-    const arrival = this.commands.get(checksum) ?? { at: new Set(), arrivalIndex: this.nextArrivalIndex++ };
+    const arrival = this.commands.get(checksum) ?? {
+      replicas: new Set(),
+      arrivalIndex: this.nextArrivalIndex++,
+    };
     this.commands.set(checksum, arrival);
-    arrival.at.add(arrivals);
-    arrivals.undecided.add(arrival.arrivalIndex);
+    arrival.replicas.add(arrivals);
+    arrivals.unanswered.add(arrival.arrivalIndex);
     return (result) => {
-      arrivals.undecided.delete(arrival.arrivalIndex);
+      arrivals.unanswered.delete(arrival.arrivalIndex);
       const revision = createdRevisionOf(result);
       // Revision 0 means that the command changed nothing. If the same command was also sent to another replica, that
       // replica may have applied it long before.
-      if (revision === 0 || arrival.at.size > 1) return;
+      if (revision === 0 || arrival.replicas.size > 1) return;
       const { arrivalIndex } = arrival;
-      arrivals.changes.push({ arrivalIndex, revision });
-      for (const start of arrivals.starts) checkStart(arrivals, start);
+      arrivals.writes.push({ arrivalIndex, revision });
+      for (const watch of arrivals.watches) checkStart(arrivals, watch);
     };
   }
 
   /** Called when a watch from the current revision is requested. Returns a function that checks where it starts. */
-  onWatch(replicaId: number): (after: Revision) => void {
+  onWatch(replicaId: number): (startedAfter: Revision) => void {
     const arrivals = this.arrivalsAt(replicaId);
-    const start: WatchStart = {
+    const watch: WatchStart = {
       arrivalIndex: this.nextArrivalIndex++,
-      known: this.latestRevision,
-      after: null,
+      knownRevision: this.latestRevision,
+      startedAfter: null,
     };
-    arrivals.starts.push(start);
-    return (after) => {
-      start.after = after;
+    arrivals.watches.push(watch);
+    return (startedAfter) => {
+      watch.startedAfter = startedAfter;
       // A replica that does not know the outcome of a later write starts early, so as not to miss it.
-      if ([...arrivals.undecided].some((index) => index > start.arrivalIndex)) start.known = 0;
-      checkStart(arrivals, start);
+      if ([...arrivals.unanswered].some((index) => index > watch.arrivalIndex)) watch.knownRevision = 0;
+      checkStart(arrivals, watch);
     };
   }
 
@@ -101,9 +105,9 @@ export class WatchStartChecker {
     const arrivals = this.byReplica.get(replicaId) ?? {
       replicaId,
       hasRetries: false,
-      starts: [],
-      changes: [],
-      undecided: new Set(),
+      watches: [],
+      writes: [],
+      unanswered: new Set(),
     };
     this.byReplica.set(replicaId, arrivals);
     return arrivals;
@@ -111,14 +115,18 @@ export class WatchStartChecker {
 }
 
 function checkStart(
-  { replicaId, hasRetries, changes }: ReplicaArrivals,
-  { arrivalIndex, known, after }: WatchStart,
+  { replicaId, hasRetries, writes }: ReplicaArrivals,
+  { arrivalIndex, knownRevision, startedAfter }: WatchStart,
 ): void {
-  if (after === null) return;
+  if (startedAfter === null) return;
   const violation = (what: string): Error =>
-    safety('now', `replica ${replicaId} started a watch for new events after revision ${after}; ${what}`);
-  if (after < known && !hasRetries) throw violation(`revision ${known} was already known`);
-  const missed = changes.find((change) => change.arrivalIndex > arrivalIndex && change.revision <= after);
+    safety(
+      'now',
+      `replica ${replicaId} started a watch for new events after revision ${startedAfter}; ${what}`,
+    );
+  if (startedAfter < knownRevision && !hasRetries)
+    throw violation(`revision ${knownRevision} was already known`);
+  const missed = writes.find((write) => write.arrivalIndex > arrivalIndex && write.revision <= startedAfter);
   if (missed !== undefined)
     throw violation(`the change at revision ${missed.revision} was requested there later`);
 }

@@ -52,8 +52,9 @@ export class FactChecker {
   haveOnDisk(ids: readonly number[], value: string): Fact {
     const slot = this.#slotOf(value);
     const holders = REPLICAS.filter((id) => this.cluster.disk(id).at(slot)?.value === value);
-    const some = ids.length === 1 ? `only replica ${ids[0]} has` : `replicas ${ids.join(' and ')} have`;
-    const who = ids.length === REPLICAS.length ? 'all three replicas have' : some;
+    const someReplicasHave =
+      ids.length === 1 ? `only replica ${ids[0]} has` : `replicas ${ids.join(' and ')} have`;
+    const who = ids.length === REPLICAS.length ? 'all three replicas have' : someReplicasHave;
     return fact(holders.join() === ids.join(), `${who} ${value} on disk, in slot ${slot}`);
   }
 
@@ -94,11 +95,11 @@ export class FactChecker {
 
   /** The client that put `value` was told that the put succeeded (`done`), or got an error (`unknown`). */
   gotResponse(value: string, answer: 'done' | 'unknown'): Fact {
-    const words = {
+    const descriptions = {
       done: `an acknowledgment for ${value}`,
       unknown: `an error: the outcome for ${value} is unknown`,
     };
-    return fact(this.#putOf(value)?.answer === answer, `the client receives ${words[answer]}`);
+    return fact(this.#putOf(value)?.answer === answer, `the client receives ${descriptions[answer]}`);
   }
 
   hasNoResponse(value: string): Fact {
@@ -130,7 +131,7 @@ export class FactChecker {
 
   crashed(id: number): Fact {
     return fact(
-      this.#last({ type: 'stopped', replica: id }) && !this.cluster.host(id).isUp,
+      this.#lastStepWith({ type: 'stopped', replica: id }) && !this.cluster.host(id).isUp,
       `replica ${id} crashes`,
     );
   }
@@ -146,7 +147,7 @@ export class FactChecker {
 
   restarted(id: number): Fact {
     return fact(
-      this.#last({ type: 'started', replica: id }) && this.cluster.host(id).isUp,
+      this.#lastStepWith({ type: 'started', replica: id }) && this.cluster.host(id).isUp,
       `replica ${id} restarts`,
     );
   }
@@ -166,28 +167,32 @@ export class FactChecker {
   }
 
   campaigned(id: number): Fact {
-    const ballot = this.#last({ type: 'preparing', replica: id })?.ballot;
+    const ballot = this.#lastStepWith({ type: 'preparing', replica: id })?.ballot;
     return fact(ballot, `replica ${id} campaigns with ballot ${ballot}`);
   }
 
-  /** Replica `id` promised a ballot of the candidate `to`. */
-  promised(id: number, to: number): Fact {
-    const ballot = this.#last({ type: 'promised', replica: id, to })?.ballot;
+  /** Replica `id` promised a ballot of `candidate`. */
+  promised(id: number, candidate: number): Fact {
+    const ballot = this.#lastStepWith({ type: 'promised', replica: id, to: candidate })?.ballot;
     return fact(ballot, `replica ${id} promises to reject ballots below ${ballot}`);
   }
 
-  /** In its promise to candidate `to`, replica `id` reports an accepted value that it does not know to be chosen. */
-  reported(id: number, to: number, value: string): Fact {
+  /** In its promise to `candidate`, replica `id` reports an accepted value that it does not know to be chosen. */
+  reported(id: number, candidate: number, value: string): Fact {
     const slot = this.#slotOf(value);
-    const has = this.cluster.disk(id).at(slot)?.value === value && this.cluster.knownThrough(id) < slot;
-    const isReported = this.#last({ message: 'promise', from: id, to });
-    return fact(has && isReported, `replica ${id} reports that it has accepted ${value}, in slot ${slot}`);
+    const hasUnconfirmedValue =
+      this.cluster.disk(id).at(slot)?.value === value && this.cluster.knownThrough(id) < slot;
+    const isReported = this.#lastStepWith({ message: 'promise', from: id, to: candidate });
+    return fact(
+      hasUnconfirmedValue && isReported,
+      `replica ${id} reports that it has accepted ${value}, in slot ${slot}`,
+    );
   }
 
   /** The replica gave up and did not campaign again. */
   waited(id: number): Fact {
     return fact(
-      !this.#last({ type: 'preparing', replica: id }) && !this.cluster.leads(id),
+      !this.#lastStepWith({ type: 'preparing', replica: id }) && !this.cluster.leads(id),
       `replica ${id} waits`,
     );
   }
@@ -195,9 +200,9 @@ export class FactChecker {
   /** The replica's disk lacks a promise that the replica made. */
   forgot(id: number, ballot: string): Fact {
     const { promised } = this.cluster.disk(id);
-    const isForgotten = this.cluster.hasRecorded({ type: 'promised', replica: id, ballot });
+    const wasPromised = this.cluster.hasRecorded({ type: 'promised', replica: id, ballot });
     return fact(
-      isForgotten && promised !== ballot,
+      wasPromised && promised !== ballot,
       `the disk of replica ${id} records ballot ${promised}, not ${ballot}`,
     );
   }
@@ -220,26 +225,26 @@ export class FactChecker {
     return fact(isProposed, `replica ${id} proposes ${describeValue(value)} in slot ${slot}`);
   }
 
-  /** Replica `id` wrote the value to disk at ballot `at`. */
-  accepted(id: number, value: string, at: string): Fact {
+  /** Replica `id` wrote the value to disk at this ballot. */
+  accepted(id: number, value: string, acceptedBallot: string): Fact {
     const isAccepted = this.recentSteps.some(
       ({ type, replica, slot = 0, ballot }) =>
         type === 'durable' &&
         replica === id &&
-        ballot === at &&
-        this.cluster.disks.proposedAt(slot, at) === value,
+        ballot === acceptedBallot &&
+        this.cluster.disks.proposedAt(slot, acceptedBallot) === value,
     );
-    return fact(isAccepted, `replica ${id} accepts ${describeValue(value)} at ballot ${at}`);
+    return fact(isAccepted, `replica ${id} accepts ${describeValue(value)} at ballot ${acceptedBallot}`);
   }
 
-  /** Replica `id` sent a rejection (nack) to the proposer `from`. */
-  refused(id: number, from: number): Fact {
-    const isRefused = this.#last({ message: 'nack', from: id, to: from });
-    return fact(isRefused, `replica ${id} rejects the proposal of replica ${from}`);
+  /** Replica `id` sent a rejection (nack) to `proposer`. */
+  refused(id: number, proposer: number): Fact {
+    const isRefused = this.#lastStepWith({ message: 'nack', from: id, to: proposer });
+    return fact(isRefused, `replica ${id} rejects the proposal of replica ${proposer}`);
   }
 
   /** The last of `recentSteps` that has these fields. */
-  #last(fields: Partial<RecordedStep>): RecordedStep | undefined {
+  #lastStepWith(fields: Partial<RecordedStep>): RecordedStep | undefined {
     return lastWith(this.recentSteps, fields);
   }
 

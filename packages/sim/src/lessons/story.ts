@@ -86,9 +86,9 @@ export class Narrator {
   readonly #clusters: LessonCluster[] = [];
   #currentCluster: LessonCluster | null = null;
   /** The number of recorded steps, the time and the number of faults at the previous moment. */
-  #from = 0;
-  #sinceMs = 0;
-  #faults = 0;
+  #previousStepCount = 0;
+  #previousMs = 0;
+  #previousFaultCount = 0;
   #pendingQuestion: QuestionSpec | null = null;
 
   /** @param overrides lets a test plant a bug in all clusters of the lesson */
@@ -109,9 +109,9 @@ export class Narrator {
 
   /** Makes the next moment ignore everything that has happened so far. */
   skip(): void {
-    this.#from = this.#cluster.steps.length;
-    this.#sinceMs = this.#cluster.nowMs;
-    this.#faults = this.#cluster.faults;
+    this.#previousStepCount = this.#cluster.steps.length;
+    this.#previousMs = this.#cluster.nowMs;
+    this.#previousFaultCount = this.#cluster.faults;
   }
 
   /**
@@ -121,8 +121,8 @@ export class Narrator {
    */
   narrate(sentence: (facts: FactChecker) => string, why = '', question: QuestionSpec | null = null): void {
     const cluster = this.#cluster;
-    const since = cluster.steps.slice(this.#from);
-    const facts = new FactChecker(cluster, since);
+    const recentSteps = cluster.steps.slice(this.#previousStepCount);
+    const facts = new FactChecker(cluster, recentSteps);
     if (cluster.hasNoBug && cluster.world.violation !== null) throw cluster.world.violation;
     if (SPECIFIC.test(why))
       throw new FalseClaimError(`a general rule must not mention a specific replica or value: ${why}`);
@@ -134,11 +134,11 @@ export class Narrator {
       sentence: sentence(facts),
       why,
       question: null,
-      isFault: faults > this.#faults,
-      isElection: since.some(({ type }) => type === 'preparing'),
+      isFault: faults > this.#previousFaultCount,
+      isElection: recentSteps.some(({ type }) => type === 'preparing'),
       replicas: REPLICAS.map((id) => replicaViewOf(cluster, id)),
       chosen: slotsOf(cluster).map((slot) => ({ slot, values: cluster.disks.chosenIn(slot) })),
-      messages: messageViews(cluster, this.#sinceMs),
+      messages: messageViews(cluster, this.#previousMs),
       clients: cluster.puts.map(({ value, replica, answer }) => ({ value, replica, answer: answer ?? '' })),
     });
     this.skip();
@@ -157,15 +157,15 @@ export class Narrator {
     const last = this.moments.at(-1);
     if (this.#pendingQuestion === null || last === undefined) return;
     const { text, answers, fails = [] } = this.#pendingQuestion;
-    const right = Object.values(answers).map((fact) => isTrue(() => fact(facts)));
-    if (right.filter(Boolean).length !== 1)
-      throw new FalseClaimError(`“${text}” has ${right.filter(Boolean).length} right answers`);
+    const isCorrect = Object.values(answers).map((fact) => isTrue(() => fact(facts)));
+    if (isCorrect.filter(Boolean).length !== 1)
+      throw new FalseClaimError(`“${text}” has ${isCorrect.filter(Boolean).length} right answers`);
     const question = {
       text,
       answers: Object.keys(answers),
-      right: right.indexOf(true),
+      right: isCorrect.indexOf(true),
       // Insert an empty explanation at the position of the correct answer.
-      fails: fails.toSpliced(right.indexOf(true), 0, ''),
+      fails: fails.toSpliced(isCorrect.indexOf(true), 0, ''),
     };
     this.moments[this.moments.length - 1] = { ...last, question };
   }
@@ -209,14 +209,19 @@ function slotsOf(cluster: LessonCluster): number[] {
 }
 
 function replicaViewOf(cluster: LessonCluster, id: number): ReplicaView {
-  const known = cluster.knownThrough(id);
+  const chosenThrough = cluster.knownThrough(id);
   const disk = cluster.disk(id);
   return {
     id,
     state: stateOf(cluster, id),
     promised: disk.promised,
     cutFrom: REPLICAS.filter((other) => cluster.blockedLinks.has(`${id}-${other}`)),
-    log: disk.entries.map(({ slot, value, ballot }) => ({ slot, value, ballot, isKnown: slot <= known })),
+    log: disk.entries.map(({ slot, value, ballot }) => ({
+      slot,
+      value,
+      ballot,
+      isKnown: slot <= chosenThrough,
+    })),
   };
 }
 

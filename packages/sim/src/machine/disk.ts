@@ -49,7 +49,8 @@ export class VirtualDisk {
   private directory = new MemoryDisk();
   private stuck = false;
   private heldCompletions: (() => void)[] = [];
-  private writes: PendingWrite[] = [];
+  private pendingWrites: PendingWrite[] = [];
+  /** The main write queue, and a second one for runs in which the state has its own. */
   private readonly queues: readonly [WriteQueue, WriteQueue] = [{ lastMs: 0 }, { lastMs: 0 }];
   private writesDone = 0;
   /** Number of the current process. Completions for earlier processes are ignored. */
@@ -96,12 +97,12 @@ export class VirtualDisk {
     return (task, kind) => {
       if (processNumber !== this.processNumber) return;
       if (kind === 'read') {
-        this.completeAt(processNumber, this.clock.nowMs + this.duration(this.times.readMs), task);
+        this.completeAt(processNumber, this.clock.nowMs + this.drawLatencyMs(this.times.readMs), task);
         return;
       }
       const write = { task, queue, isFinished: false };
-      this.writes.push(write);
-      queue.lastMs = Math.max(queue.lastMs, this.clock.nowMs + this.duration(this.times.syncMs));
+      this.pendingWrites.push(write);
+      queue.lastMs = Math.max(queue.lastMs, this.clock.nowMs + this.drawLatencyMs(this.times.syncMs));
       this.completeAt(processNumber, queue.lastMs, () => this.finish(write));
       onWrite();
     };
@@ -115,23 +116,24 @@ export class VirtualDisk {
   crash(writes: WritesAtCrash, ackFileLags: boolean): number {
     let persisted = 0;
     for (const queue of this.queues) {
-      const queued = this.writes.filter((write) => write.queue === queue);
+      const queued = this.pendingWrites.filter((write) => write.queue === queue);
+      // An idle second queue draws no random number.
       if (queued.length === 0 && queue !== this.queues[0]) continue;
-      const through =
+      const persistedCount =
         writes === 'lost' ? 0 : writes === 'all' ? queued.length : this.random.integer(0, queued.length);
-      for (const write of queued.slice(0, through)) this.finish(write);
-      persisted += through;
+      for (const write of queued.slice(0, persistedCount)) this.finish(write);
+      persisted += persistedCount;
     }
     this.processNumber += 1;
-    this.writes = [];
+    this.pendingWrites = [];
     this.heldCompletions = [];
     this.memory.crash();
     // Never revert the ack file while it is the only evidence of a lost tail.
-    const mayLag = ackFileLags && !this.hasLostTail && this.ackFileVersions.length > 0;
-    const older = mayLag ? this.random.pick(this.ackFileVersions) : null;
-    if (older !== null && this.memory.ackFile !== null) {
-      this.memory.ackFile = Buffer.from(older);
-      this.staleAckFile = older;
+    const mayRevertAckFile = ackFileLags && !this.hasLostTail && this.ackFileVersions.length > 0;
+    const olderAckFile = mayRevertAckFile ? this.random.pick(this.ackFileVersions) : null;
+    if (olderAckFile !== null && this.memory.ackFile !== null) {
+      this.memory.ackFile = Buffer.from(olderAckFile);
+      this.staleAckFile = olderAckFile;
     }
     this.saveAckFileVersion();
     return persisted;
@@ -147,7 +149,7 @@ export class VirtualDisk {
   }
 
   failWrites(part: 'log' | 'state', error: 'no-space' | 'io', extent: 'once' | 'always'): void {
-    for (const content of this.contents(part)) {
+    for (const content of this.storesOf(part)) {
       // A disk that stays full still accepts writes to the WAL file, because its space is preallocated.
       if (content === this.memory.wal && error === 'no-space' && extent === 'always') continue;
       content.failWrites(new StoreError(error, `injected: ${error}`), extent);
@@ -155,16 +157,16 @@ export class VirtualDisk {
   }
 
   failReads(part: 'log' | 'state'): void {
-    for (const content of this.contents(part))
+    for (const content of this.storesOf(part))
       content.failReads(new StoreError('io', 'injected: read error'));
   }
 
   healPart(part: 'log' | 'state'): void {
-    for (const content of this.contents(part)) content.heal();
+    for (const content of this.storesOf(part)) content.heal();
   }
 
   /** The databases and files that the part consists of. */
-  private contents(part: 'log' | 'state'): MemoryContent[] {
+  private storesOf(part: 'log' | 'state'): MemoryContent[] {
     const names = part === 'log' ? (['log', 'ahead'] as const) : (['state', 'values'] as const);
     return names.flatMap((name) => this.memory.stores.get(name) ?? []);
   }
@@ -179,8 +181,8 @@ export class VirtualDisk {
   /** Reschedules the writes in flight at the speed of the healed disk. */
   private rescheduleWrites(): void {
     let atMs = this.clock.nowMs;
-    for (const write of this.writes) {
-      atMs += this.duration(this.times.syncMs);
+    for (const write of this.pendingWrites) {
+      atMs += this.drawLatencyMs(this.times.syncMs);
       this.completeAt(this.processNumber, atMs, () => this.finish(write));
     }
     for (const queue of this.queues) queue.lastMs = Math.min(queue.lastMs, atMs);
@@ -196,7 +198,7 @@ export class VirtualDisk {
   /** Removes the last writes, as if they had never been synced. */
   loseTail(part: 'log' | 'state', batches: number): void {
     this.isTampered = true;
-    const contents = this.contents(part);
+    const contents = this.storesOf(part);
     // The log's database and its WAL file lose their last writes independently. Only one of the two is hit here, and
     // the random number `batches` also selects which.
     if (part === 'log') contents[batches % contents.length]?.loseTail(batches);
@@ -208,24 +210,24 @@ export class VirtualDisk {
   flipBit(part: DamagedPart, position: number): boolean {
     this.isTampered = true;
     const { memory } = this;
-    // Derives a second fraction from `position`: `position` selects the record, and `within` the position in it.
-    const within = (position * 7919) % 1;
+    // Derives a second fraction from `position`: `position` selects the record, and this one the place in it.
+    const fractionInRecord = (position * 7919) % 1;
     if (part === 'side') {
       if (memory.ackFile === null) return false;
       // Damages both sectors, because one is a spare. The byte belongs to the checksum at the end of each.
-      for (const at of [ACK_FILE_CRC_OFFSET, ACK_FILE_CRC_OFFSET + ACK_FILE_SECTOR_BYTES])
-        memory.ackFile.writeUInt8(memory.ackFile.readUInt8(at) ^ 1, at);
+      for (const offset of [ACK_FILE_CRC_OFFSET, ACK_FILE_CRC_OFFSET + ACK_FILE_SECTOR_BYTES])
+        memory.ackFile.writeUInt8(memory.ackFile.readUInt8(offset) ^ 1, offset);
       return true;
     }
     if (part === 'identity') {
       const text = memory.texts.get('identity.json');
       if (text === undefined) return false;
-      const at = Math.floor(position * (text.length - 1));
-      const flipped = String.fromCharCode(text.charCodeAt(at) ^ 1);
-      memory.texts.set('identity.json', text.slice(0, at) + flipped + text.slice(at + 1));
+      const offset = Math.floor(position * (text.length - 1));
+      const flipped = String.fromCharCode(text.charCodeAt(offset) ^ 1);
+      memory.texts.set('identity.json', text.slice(0, offset) + flipped + text.slice(offset + 1));
       return true;
     }
-    const records = this.contents(part).flatMap((content) => content.keys().map((key) => ({ content, key })));
+    const records = this.storesOf(part).flatMap((content) => content.keys().map((key) => ({ content, key })));
     const record = records[Math.floor(position * records.length)];
     if (record !== undefined && record.content === memory.wal) {
       // A flipped bit in the WAL's last write looks like a write torn by a crash, which recovery discards. Only a
@@ -233,7 +235,7 @@ export class VirtualDisk {
       if (!this.isAckFileCurrent) return false;
       this.hasLostTail = true;
     }
-    return record?.content.corrupt(record.key, Math.floor(within * 4096)) === true;
+    return record?.content.corrupt(record.key, Math.floor(fractionInRecord * 4096)) === true;
   }
 
   /** Copies the directory as it is now. */
@@ -258,13 +260,13 @@ export class VirtualDisk {
   }
 
   get writesInFlight(): number {
-    return this.writes.length;
+    return this.pendingWrites.length;
   }
 
   private finish(write: PendingWrite): void {
     if (write.isFinished) return;
     write.isFinished = true;
-    this.writes = this.writes.filter((other) => other !== write);
+    this.pendingWrites = this.pendingWrites.filter((other) => other !== write);
     write.task();
     this.writesDone += 1;
     if (this.writesDone % ACK_FILE_VERSION_EVERY === 0) this.saveAckFileVersion();
@@ -283,7 +285,7 @@ export class VirtualDisk {
   }
 
   /** A random latency with this mean: a fixed quarter, plus an exponentially distributed rest. */
-  private duration(meanMs: number): number {
+  private drawLatencyMs(meanMs: number): number {
     return (meanMs / 4 + this.random.exponential((meanMs * 3) / 4)) * this.latencyFactor;
   }
 

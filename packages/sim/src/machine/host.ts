@@ -76,7 +76,8 @@ export class Host implements NetworkNode {
   private readonly random: Random;
   /** The random stream that decides the outcome of directory verifications. */
   private readonly verificationRandom: Random;
-  private readonly inbox = new Inbox((event) => this.run(event));
+  /** Delivers events to the process, and queues them while it is paused. */
+  private readonly inbox = new Inbox((event) => this.runEvent(event));
   private crashTrigger: { ioKind: CrashTrigger['ioKind']; count: number; fire: () => void } | null = null;
   /**
    * True if the process died in the middle of an event. Whatever it does for the rest of that event has no external
@@ -84,16 +85,18 @@ export class Host implements NetworkNode {
    */
   private isDying = false;
   /** The number of asynchronous operations in progress, such as opening the data directory. */
-  private asyncWork = 0;
+  private asyncWorkCount = 0;
   clusterId = '';
   /** The highest cluster version (feature level) that the simulated release supports (WIRE.md). */
   supportedVersion = CLUSTER_VERSION;
   /** The cluster version in force, as last reported by the replica. Peers that do not support it are refused. */
   private clusterVersion = 0;
+  /** The set of peers to which the process opens connections. */
   private readonly dialer: Dialer;
   /** True if it joins an existing cluster instead of bootstrapping one. */
-  private joins: boolean;
+  private isJoining: boolean;
   private candidateAddresses: readonly string[] = [];
+  /** Tracks whether this machine's disk counts as lost. */
   private readonly loss = new DiskLoss();
   private readonly onWrite = (): void => this.advanceCrashTrigger('write');
 
@@ -105,12 +108,12 @@ export class Host implements NetworkNode {
   ) {
     this.address = addressOf(number);
     this.isInstalled = id <= world.plan.replicas && number === id;
-    this.joins = id > world.plan.replicas;
+    this.isJoining = id > world.plan.replicas;
     this.dialer = new Dialer(() => world.machines);
     this.random = world.random.fork(`host ${number}`);
     this.verificationRandom = new Random(world.plan.seed, `checks ${number}`);
     this.disk = new VirtualDisk(world.clock, this.random.fork('disk'), world.plan, (run) => {
-      if (this.asyncWork > 0) world.awaitAsyncWork();
+      if (this.asyncWorkCount > 0) world.awaitAsyncWork();
       this.deliver(run);
     });
     this.clockRate = world.plan.clockRates[id - 1] ?? 1;
@@ -152,7 +155,7 @@ export class Host implements NetworkNode {
 
   /** Makes all later processes start in join mode. */
   enableJoinMode(): void {
-    this.joins = true;
+    this.isJoining = true;
   }
 
   /**
@@ -192,14 +195,14 @@ export class Host implements NetworkNode {
     this.isDying = false;
     world.eventLog.mark(EVENT_KIND.start, id, processNumber);
     world.eventLog.trace(id, () => 'starts');
-    this.asyncWork += 1;
+    this.asyncWorkCount += 1;
     world.awaitAsyncWork();
     const schedule = this.disk.newSchedule(this.onWrite);
     const stateSchedule = world.plan.hasSeparateWriteQueues
       ? this.disk.stateSchedule(this.onWrite)
       : schedule;
     // The list of initial members, with which the replica bootstraps the cluster.
-    const initialCluster = this.joins ? '' : world.initialMembers.list;
+    const initialCluster = this.isJoining ? '' : world.initialMembers.list;
     const settings = {
       replicaId: id,
       initialCluster,
@@ -207,7 +210,7 @@ export class Host implements NetworkNode {
       processNumber,
       supportedVersion,
     };
-    const request = directoryOptions(this.random, settings);
+    const openOptions = directoryOptions(this.random, settings);
     const ports: MemoryProcessPorts = {
       after: (delayMs, task) =>
         world.clock.after(delayMs, () => {
@@ -217,16 +220,16 @@ export class Host implements NetworkNode {
         }),
       shouldKillCheck: () => this.verificationRandom.chance(VERIFICATION_ABORT_PROBABILITY),
     };
-    openMemoryDirectory(this.disk.memory, request, schedule, stateSchedule, ports).then(
+    openMemoryDirectory(this.disk.memory, openOptions, schedule, stateSchedule, ports).then(
       (opened) => {
         if (processNumber !== this.processNumber) return;
-        this.asyncWork -= 1;
+        this.asyncWorkCount -= 1;
         world.guard(() => this.boot(opened));
       },
       (error: unknown) => {
         if (processNumber !== this.processNumber) return;
-        this.asyncWork -= 1;
-        world.guard(() => this.onRefused(error));
+        this.asyncWorkCount -= 1;
+        world.guard(() => this.onStartRefused(error));
       },
     );
   }
@@ -253,12 +256,12 @@ export class Host implements NetworkNode {
       this.crash();
       return;
     }
-    const end = (): void => {
+    const killIfRunning = (): void => {
       if (processNumber === this.processNumber && this.phase === 'up') this.crash();
     };
     // Kill the process if it has not stopped by then.
-    this.world.clock.after(2000, end);
-    replica.stop(() => this.world.clock.after(0, end));
+    this.world.clock.after(2000, killIfRunning);
+    replica.stop(() => this.world.clock.after(0, killIfRunning));
   }
 
   pause(): void {
@@ -268,7 +271,7 @@ export class Host implements NetworkNode {
   resume(): void {
     const { processNumber, inbox } = this;
     if (!inbox.isPaused) return;
-    if (this.asyncWork > 0) this.world.awaitAsyncWork();
+    if (this.asyncWorkCount > 0) this.world.awaitAsyncWork();
     inbox.resume(() => processNumber === this.processNumber);
   }
 
@@ -346,16 +349,16 @@ export class Host implements NetworkNode {
   }
 
   /** Runs one event of the process, then kills the process if its crash trigger fired during the event. */
-  private run(run: () => void): void {
+  private runEvent(task: () => void): void {
     const { processNumber } = this;
-    this.world.guard(run);
+    this.world.guard(task);
     if (this.isDying && processNumber === this.processNumber && this.phase !== 'down')
       this.crashTrigger?.fire();
   }
 
-  private advanceCrashTrigger(what: CrashTrigger['ioKind']): void {
+  private advanceCrashTrigger(ioKind: CrashTrigger['ioKind']): void {
     const { crashTrigger: trigger } = this;
-    if (trigger === null || trigger.ioKind !== what || this.isDying) return;
+    if (trigger === null || trigger.ioKind !== ioKind || this.isDying) return;
     trigger.count -= 1;
     if (trigger.count <= 0) this.isDying = true;
   }
@@ -369,10 +372,10 @@ export class Host implements NetworkNode {
     this.clusterId = opened.clusterId;
     this.phase = 'up';
     if (opened.isNew) this.disk.onFormatted();
-    for (const what of opened.repairNotices) {
-      world.eventLog.trace(id, () => `quarantined: ${what}`);
+    for (const notice of opened.repairNotices) {
+      world.eventLog.trace(id, () => `quarantined: ${notice}`);
       if (!this.disk.isTampered)
-        throw safety('false-alarm', `damage was reported on an intact disk: ${what}`);
+        throw safety('false-alarm', `damage was reported on an intact disk: ${notice}`);
     }
     if (this.supportedVersion < WAL_VERSION && this.disk.memory.wal !== undefined)
       throw safety('older', `replica ${id} has a WAL file, which its release cannot read`);
@@ -390,8 +393,8 @@ export class Host implements NetworkNode {
     this.kvState = kvState;
     this.state = opened.state;
     observeState(this.state, opened.identity, kvState !== null, world);
-    const guard = this.createStorageGuard(opened);
-    const { address, joins, isWitness, supportedVersion } = this;
+    const storageGuard = this.createStorageGuard(opened);
+    const { address, isJoining: joins, isWitness, supportedVersion } = this;
     // Whether this directory may take part in bootstrapping. It may not after a damaged directory was quarantined.
     const { mayBootstrap } = opened;
     const newClusterId = this.random.identifier();
@@ -419,9 +422,9 @@ export class Host implements NetworkNode {
         setPeers: (peers) => {
           if (this.dialer.set(peers)) world.network.redial(this);
         },
-        setCluster: (clusterId, level) => {
+        setCluster: (clusterId, clusterVersion) => {
           this.clusterId = clusterId;
-          this.clusterVersion = level;
+          this.clusterVersion = clusterVersion;
         },
       },
       trace: { event: (level, name, fields) => this.onTrace(level, name, fields) },
@@ -434,7 +437,7 @@ export class Host implements NetworkNode {
       listeners: {
         onCluster: (clusterId) => opened.setClusterId(clusterId),
         onFailure: (failure) => {
-          if (!this.isDying) guard.onFailure(failure);
+          if (!this.isDying) storageGuard.onFailure(failure);
         },
       },
     };
@@ -449,7 +452,7 @@ export class Host implements NetworkNode {
     world.network.onNodeUp(this);
     this.scheduleTick(this.processNumber, this.random.between(0, world.plan.tickMs));
     // Verify the stored state in the background.
-    guard.scrub();
+    storageGuard.scrub();
   }
 
   private storageProcess(): StorageProcess {
@@ -460,7 +463,7 @@ export class Host implements NetworkNode {
       disk: this.disk,
       reloading: (isInProgress) => {
         if (isInProgress) this.world.awaitAsyncWork();
-        if (processNumber === this.processNumber) this.asyncWork += isInProgress ? 1 : -1;
+        if (processNumber === this.processNumber) this.asyncWorkCount += isInProgress ? 1 : -1;
       },
     };
   }
@@ -502,7 +505,7 @@ export class Host implements NetworkNode {
       if (!this.inbox.isPaused && replica !== null) {
         const wallMs = Math.round(1_700_000_000_000 + world.clock.nowMs + this.wallOffsetMs);
         for (let ticks = wasDoubleInterval && isIdle ? 2 : 1; ticks > 0; ticks -= 1)
-          this.run(() => replica.tick(wallMs));
+          this.runEvent(() => replica.tick(wallMs));
       }
       // Like the daemon's ticker (kvd/src/time/ticker.ts), wake an idle replica half as often. If it is still idle
       // then, the loop above gives it two ticks.
@@ -526,6 +529,7 @@ export class Host implements NetworkNode {
     return peer !== undefined && world.network.send(this, peer, bytes, isUrgent);
   }
 
+  /** Creates the component that reacts to storage failures and to the replica's removal, and may end the process. */
   private createStorageGuard(opened: OpenedDirectory): SimStorageGuard {
     const { processNumber, world, id } = this;
     const isAlive = (): boolean => processNumber === this.processNumber && !this.isDying;
@@ -549,7 +553,7 @@ export class Host implements NetworkNode {
   }
 
   /** Called when the data directory cannot be opened, so the process refuses to start. */
-  private onRefused(error: unknown): void {
+  private onStartRefused(error: unknown): void {
     this.world.eventLog.trace(this.id, () => `cannot start: ${String(error)}`);
     if (error instanceof DirectoryError && error.kind === 'removed') this.isRemoved = true;
     else this.world.onRefused(this, error);
@@ -576,7 +580,7 @@ export class Host implements NetworkNode {
     this.kvState = null;
     this.crashTrigger = null;
     this.inbox.clear();
-    this.asyncWork = 0;
+    this.asyncWorkCount = 0;
     this.world.onDown(this);
     // The supervisor starts the process again. start() does nothing while a fault holds it down.
     this.world.clock.after(RESTART_MS, () => this.start());

@@ -42,7 +42,7 @@ interface LinkEnd {
   /** When the last normal frame arrives at this end. */
   lastArrivalMs: number;
   /** When the last urgent frame, which may overtake normal frames, arrives at this end. */
-  lastAheadMs: number;
+  lastUrgentArrivalMs: number;
   /** The bytes that this end has sent and that have not arrived yet. */
   bytesInFlight: number;
 }
@@ -87,8 +87,8 @@ export class Network {
     for (const other of this.nodes) {
       const link: Link = { ends: [newEnd(other), newEnd(node)], up: false, epoch: 0, connecting: false };
       this.links.push(link);
-      this.byPair.set(pair(other.number, node.number), link);
-      this.byPair.set(pair(node.number, other.number), link);
+      this.byPair.set(pairKey(other.number, node.number), link);
+      this.byPair.set(pairKey(node.number, other.number), link);
     }
     this.nodes.push(node);
   }
@@ -100,7 +100,7 @@ export class Network {
   isBacklogged(from: NetworkNode, to: NetworkNode): boolean {
     // Older releases cannot send or receive urgent frames.
     if (Math.min(from.supportedVersion, to.supportedVersion) < PRIORITY_HEARTBEAT_VERSION) return false;
-    const end = this.byPair.get(pair(from.number, to.number))?.ends.find(({ node }) => node === from);
+    const end = this.byPair.get(pairKey(from.number, to.number))?.ends.find(({ node }) => node === from);
     return end !== undefined && end.open && end.bytesInFlight > LONG_BYTES;
   }
 
@@ -108,13 +108,13 @@ export class Network {
    * Returns false if the frame is rejected because there is no connection or it is full. An accepted frame may be lost.
    */
   send(from: NetworkNode, to: NetworkNode, bytes: Uint8Array, isUrgent = false): boolean {
-    const link = this.byPair.get(pair(from.number, to.number));
+    const link = this.byPair.get(pairKey(from.number, to.number));
     if (link === undefined || !from.dials(to)) return false;
     const [end] = endsOf(link, from);
     if (!end.open || end.bytesInFlight > QUEUE_BYTES_MAX) return false;
     end.bytesInFlight += bytes.length;
     if (isUrgent || !this.coalesce) {
-      this.transmit(link, from, bytes, isUrgent ? 'lastAheadMs' : 'lastArrivalMs');
+      this.transmit(link, from, bytes, isUrgent ? 'lastUrgentArrivalMs' : 'lastArrivalMs');
       return true;
     }
     if (end.outbox.length === 0) this.pendingFlushes.push([link, from]);
@@ -182,7 +182,7 @@ export class Network {
    * just goes silent.
    */
   block(from: number, to: number, isDetected: boolean): void {
-    const key = pair(from, to);
+    const key = pairKey(from, to);
     this.blocks.set(key, (this.blocks.get(key) ?? 0) + 1);
     const link = this.byPair.get(key);
     if (!isDetected || link === undefined) return;
@@ -193,7 +193,7 @@ export class Network {
   }
 
   unblock(from: number, to: number): void {
-    const key = pair(from, to);
+    const key = pairKey(from, to);
     const count = (this.blocks.get(key) ?? 0) - 1;
     if (count > 0) this.blocks.set(key, count);
     else this.blocks.delete(key);
@@ -202,15 +202,15 @@ export class Network {
   }
 
   private isBlocked(from: number, to: number): boolean {
-    return this.blocks.has(pair(from, to));
+    return this.blocks.has(pairKey(from, to));
   }
 
-  /** `order` selects the sequence of frames, normal or urgent, behind which this frame arrives. */
+  /** Schedules a frame's arrival. `arrivalField` says whether it queues behind the normal or the urgent frames. */
   private transmit(
     link: Link,
     sender: NetworkNode,
     bytes: Uint8Array,
-    order: 'lastArrivalMs' | 'lastAheadMs' = 'lastArrivalMs',
+    arrivalField: 'lastArrivalMs' | 'lastUrgentArrivalMs' = 'lastArrivalMs',
   ): void {
     const { random, conditions } = this;
     const [from, to] = endsOf(link, sender);
@@ -218,12 +218,12 @@ export class Network {
     // Add the frame to the run's digest, with both machine numbers packed into one.
     this.eventLog.markBytes(EVENT_KIND.send, sender.number * 16 + receiver.number, bytes);
     const { identity } = sender;
-    const lost =
+    const isLost =
       !link.up ||
       identity === null ||
       this.isBlocked(sender.number, receiver.number) ||
       random.chance(conditions.loss);
-    const copies = lost ? 0 : random.chance(conditions.duplication) ? 2 : 1;
+    const copies = isLost ? 0 : random.chance(conditions.duplication) ? 2 : 1;
     if (copies === 0) {
       from.bytesInFlight -= bytes.length;
       this.eventLog.trace(sender.id, () => `a frame to replica ${receiver.id} is lost`);
@@ -237,8 +237,8 @@ export class Network {
       let atMs = this.clock.nowMs + conditions.delayMs + random.exponential(conditions.jitterMs);
       // A reordered frame gets an extra delay. Any other frame arrives no earlier than the frame before it.
       if (random.chance(conditions.reordering)) atMs += random.between(0, 10 * (conditions.jitterMs + 1));
-      else atMs = Math.max(atMs, to[order]);
-      if (copy === 0) to[order] = Math.max(to[order], atMs);
+      else atMs = Math.max(atMs, to[arrivalField]);
+      if (copy === 0) to[arrivalField] = Math.max(to[arrivalField], atMs);
       if (this.hasLateFrames && random.chance(LATE_FRAME_PROBABILITY)) atMs += random.between(0, LATE_MS);
       this.clock.at(atMs, () => {
         if (isDropped()) return;
@@ -331,7 +331,15 @@ function endsOf({ ends: [a, b] }: Link, node: NetworkNode): [LinkEnd, LinkEnd] {
 }
 
 function newEnd(node: NetworkNode): LinkEnd {
-  return { node, open: false, peer: null, outbox: [], lastArrivalMs: 0, lastAheadMs: 0, bytesInFlight: 0 };
+  return {
+    node,
+    open: false,
+    peer: null,
+    outbox: [],
+    lastArrivalMs: 0,
+    lastUrgentArrivalMs: 0,
+    bytesInFlight: 0,
+  };
 }
 
 /** Forgets the frames that this end has queued or in flight, when its connection ends. */
@@ -341,6 +349,6 @@ function dropFrames(end: LinkEnd): void {
 }
 
 /** Packs a directed pair of machine numbers into one map key. */
-function pair(from: number, to: number): number {
+function pairKey(from: number, to: number): number {
   return from * 256 + to;
 }

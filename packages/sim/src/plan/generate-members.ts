@@ -30,25 +30,28 @@ const CHANGE_TYPES: readonly PlannedMemberChange['type'][] = [
   'readmit',
 ];
 
-export function withMembershipChanges(random: Random, drawn: Plan): Plan {
-  if (!random.chance(MEMBERSHIP_PROBABILITY)) return drawn;
-  const plan = withMachines(random, drawn);
+export function withMembershipChanges(random: Random, basePlan: Plan): Plan {
+  if (!random.chance(MEMBERSHIP_PROBABILITY)) return basePlan;
+  const plan = withMachines(random, basePlan);
   const { faults, replicas, spares } = plan;
   // Redirect some faults to a spare machine.
-  const moved = faults.map((fault) =>
+  const redirectedFaults = faults.map((fault) =>
     random.chance(0.25) && 'replica' in fault && fault.replica !== 'leader' && spares > 0
       ? { ...fault, replica: replicas + random.integer(1, spares) }
       : fault,
   );
   return {
     ...plan,
-    faults: sortedByTime([...moved, ...times(random.integer(1, 4), () => drawEpisode(random, plan)).flat()]),
+    faults: sortedByTime([
+      ...redirectedFaults,
+      ...times(random.integer(1, 4), () => drawEpisode(random, plan)).flat(),
+    ]),
   };
 }
 
 /** Adds spare machines, witnesses (members that vote but store no keys), and a phase-2 quorum size (0: a majority). */
-function withMachines(random: Random, drawn: Plan): Plan {
-  const { replicas } = drawn;
+function withMachines(random: Random, basePlan: Plan): Plan {
+  const { replicas } = basePlan;
   const spares = Math.min(REPLICAS_MAX - replicas, replicas <= 3 ? random.pick([1, 2, 2, 3]) : 1);
   // The witnesses alone must not form a quorum.
   const witnessesMax = Math.floor((replicas - 1) / 2);
@@ -56,14 +59,14 @@ function withMachines(random: Random, drawn: Plan): Plan {
     witnessesMax > 0 && random.chance(0.3) ? times(random.integer(1, witnessesMax), (i) => replicas - i) : [];
   if (spares > 1 && random.chance(0.25)) witnesses.push(replicas + spares);
   return {
-    ...drawn,
+    ...basePlan,
     spares,
     witnesses,
     acceptQuorum: witnesses.length === 0 && random.chance(0.2) ? random.integer(1, replicas) : 0,
     readmit: random.chance(0.15) ? 'manual' : 'auto',
-    clockRates: [...drawn.clockRates, ...times(spares, () => 1)],
+    clockRates: [...basePlan.clockRates, ...times(spares, () => 1)],
     // A membership change takes effect after alpha slots, so keep alpha small.
-    alpha: Math.min(drawn.alpha, 32),
+    alpha: Math.min(basePlan.alpha, 32),
   };
 }
 
@@ -84,24 +87,24 @@ function drawEpisode(random: Random, plan: Plan): Fault[] {
 }
 
 function drawChange(random: Random, { electionTimeoutMs, replicas, spares }: Plan): FaultAction {
-  const anyId = (): number => random.integer(1, replicas + spares);
-  const member = (): FaultTarget => (random.chance(0.3) ? 'leader' : anyId());
-  const spare = (): number => replicas + random.integer(1, Math.max(1, spares));
+  const drawAnyId = (): number => random.integer(1, replicas + spares);
+  const drawMember = (): FaultTarget => (random.chance(0.3) ? 'leader' : drawAnyId());
+  const drawSpare = (): number => replicas + random.integer(1, Math.max(1, spares));
   const drawRequest = (type: PlannedMemberChange['type'], joiner: number): PlannedMemberChange => {
     if (type === 'add') return { type, replica: joiner, promote: random.chance(0.8) };
-    if (type === 'replace') return { type, replica: joiner, replaces: member() };
+    if (type === 'replace') return { type, replica: joiner, replaces: drawMember() };
     if (type === 'accept-quorum') return { type, size: random.pick([0, 0, 1, 2, 3, 4]) };
-    return { type, replica: member() };
+    return { type, replica: drawMember() };
   };
   const roll = random.next();
   if (roll < 0.3)
     return {
       kind: 'wipe',
       downMs: random.chance(0.5) ? 1 : electionTimeoutMs * random.between(0.3, 4),
-      replica: member(),
+      replica: drawMember(),
     };
   // `join` starts a spare machine. `return` restarts a removed replica on its old data directory.
-  if (roll < 0.36) return { kind: 'join', replica: spare() };
-  if (roll < 0.42) return { kind: 'return', replica: anyId() };
-  return { kind: 'members', change: drawRequest(random.pick(CHANGE_TYPES), spare()) };
+  if (roll < 0.36) return { kind: 'join', replica: drawSpare() };
+  if (roll < 0.42) return { kind: 'return', replica: drawAnyId() };
+  return { kind: 'members', change: drawRequest(random.pick(CHANGE_TYPES), drawSpare()) };
 }

@@ -3,11 +3,17 @@
  * replicas are compared. It stores tokens and roles in two maps. The permission check itself calls the production
  * functions, so for that check the model verifies only that all replicas apply it identically.
  *
- * A token is a named credential, like an etcd user. A principal is a token's identity with its effective permissions.
- * Cluster time is a clock in the replicated log that only the leader advances.
+ * A token is a named credential, like an etcd user. Its `id` is the hash of its secret. A role is a named list of key
+ * ranges, as in etcd. A principal is a token together with its effective permissions, including those of its roles.
  *
- * The field names follow the commands of @kvd/protocol: `rights` are a token's permissions, `more` its additional key
- * ranges and roles, and `endsMs` its expiry by the wall clock (0: never).
+ * Two field names come from the commands of @kvd/protocol:
+ * - `rights`: the admin flag, permissions on key prefixes (`grants`), a request rate limit (`rate`), and the
+ *   wall-clock time at which the token expires (`endsMs`; 0 means never).
+ * - `more`: permissions on arbitrary key ranges, and roles. The model stores them as `rangesAndRoles`.
+ *
+ * The cluster version is the feature level that all members support. Before version TOKEN_IDENTITY_VERSION, a token
+ * expires by the wall clock. From that version on, its expiry is converted to cluster time: a clock in the replicated
+ * log that only the leader advances.
  */
 import {
   type Principal,
@@ -42,14 +48,16 @@ interface ModelToken extends Token {
    * clusters older than version TOKEN_IDENTITY_VERSION.
    */
   readonly identity: number;
-  /** Its expiry in cluster time, or 0 if it has none. */
-  endsAtMs: number;
-  more: ExtendedPermissions;
+  /** `rights.endsMs` converted to cluster time. 0 if the token never expires, or the expiry is not converted yet. */
+  expiryClusterMs: number;
+  rangesAndRoles: ExtendedPermissions;
+  /** Null if the token has no password. `password.login` is a second id under which the token can be presented. */
   password: Password | null;
   quota: Quota;
 }
 
 export interface AuthCommandContext {
+  /** A number that identifies the command's place in the log. */
   readonly position: number;
   /** The wall-clock time of the command. */
   readonly createdMs: number;
@@ -58,25 +66,34 @@ export interface AuthCommandContext {
   readonly principalName: string;
 }
 
-const ADMIN = { admin: true, grants: [], endsMs: 0, rate: 0 };
+/** The permissions of an admin token that never expires and has no rate limit. */
+const ADMIN_PERMISSIONS = { admin: true, grants: [], endsMs: 0, rate: 0 };
 
 export class AuthModel {
+  /** Whether authentication is enabled. */
   enabled = false;
+  /** The current cluster time. */
   clusterMs = 0;
+  /** Tokens and roles, by name. */
   private readonly tokens = new Map<string, ModelToken>();
   private readonly roles = new Map<string, readonly RangeGrant[]>();
 
+  /** `owners` tells the permission check which token owns a session or a lease. */
   constructor(private readonly owners: OwnerLookup) {}
 
   /**
-   * Null if the token is unknown or has expired. INTERNAL_TOKEN marks kvd's own commands, which have admin permissions.
+   * The principal for the token with this id, or null if the token is unknown or has expired. INTERNAL_TOKEN is the id
+   * that kvd's own commands carry. They have admin permissions.
    */
   principalOfToken(id: TokenId, wallMs: number): Principal | null {
-    if (id === INTERNAL_TOKEN) return principalOf({ name: '', rights: ADMIN });
+    if (id === INTERNAL_TOKEN) return principalOf({ name: '', rights: ADMIN_PERMISSIONS });
     const token = [...this.tokens.values()].find((each) => each.id === id || each.password?.login === id);
     if (token === undefined) return null;
-    const { endsMs } = token.rights;
-    const hasExpired = token.endsAtMs > 0 ? token.endsAtMs <= this.clusterMs : endsMs > 0 && endsMs <= wallMs;
+    const { endsMs: expiryWallMs } = token.rights;
+    const hasExpired =
+      token.expiryClusterMs > 0
+        ? token.expiryClusterMs <= this.clusterMs
+        : expiryWallMs > 0 && expiryWallMs <= wallMs;
     return hasExpired ? null : this.principalFor(token);
   }
 
@@ -87,31 +104,31 @@ export class AuthModel {
   }
 
   private principalFor(token: ModelToken): Principal {
-    const { ranges, roles } = token.more;
-    const all = [...ranges, ...roles.flatMap((role) => this.roles.get(role) ?? [])];
-    return principalOf({ ...token, rights: { ...token.rights, admin: isAdmin(token) }, ranges: all });
+    const { ranges, roles } = token.rangesAndRoles;
+    const allRanges = [...ranges, ...roles.flatMap((role) => this.roles.get(role) ?? [])];
+    return principalOf({ ...token, rights: { ...token.rights, admin: isAdmin(token) }, ranges: allRanges });
   }
 
   /**
    * Converts wall-clock expiries to cluster time. Called once the cluster has reached version TOKEN_IDENTITY_VERSION.
    */
   expireByClusterTime(wallMs: number): void {
-    for (const token of this.tokens.values()) if (token.endsAtMs === 0) this.setExpiry(token, wallMs);
+    for (const token of this.tokens.values()) if (token.expiryClusterMs === 0) this.setExpiry(token, wallMs);
   }
 
   private setExpiry(token: ModelToken, wallMs: number): void {
-    const { endsMs } = token.rights;
+    const { endsMs: expiryWallMs } = token.rights;
     // Keep the remaining lifetime. The result is at least 1, because 0 means no expiry.
-    token.endsAtMs = endsMs === 0 ? 0 : Math.max(1, this.clusterMs + endsMs - wallMs);
+    token.expiryClusterMs = expiryWallMs === 0 ? 0 : Math.max(1, this.clusterMs + expiryWallMs - wallMs);
   }
 
-  /** The owner id under which the named token holds its sessions. */
+  /** The id (name plus `identity`) under which the named token owns sessions. Undefined if there is no such token. */
   ownerNamed(name: string): string | undefined {
     const token = this.tokens.get(name);
     return token && principalOf(token).owner;
   }
 
-  /** Returns null if the command is authorized. */
+  /** The error code with which the command is denied, or null if it is authorized. */
   refusalOf(command: Command, principal: Principal | null, clusterVersion: number): ErrorCode | null {
     return this.enabled
       ? (refusalOf(requiredPermissionsOfCommand(command), principal, this.owners, clusterVersion)?.code ??
@@ -120,9 +137,9 @@ export class AuthModel {
   }
 
   /** Applies a command that manages tokens or roles. Returns its error code, or null on success. */
-  run(command: AuthCommand, call: AuthCommandContext): ErrorCode | null {
-    const { createdMs, principalName: principal, clusterVersion, position } = call;
-    const make = (name: string, id: TokenId, rights: TokenPermissions): ModelToken => {
+  run(command: AuthCommand, context: AuthCommandContext): ErrorCode | null {
+    const { createdMs, principalName, clusterVersion, position } = context;
+    const newToken = (name: string, id: TokenId, rights: TokenPermissions): ModelToken => {
       const identity = clusterVersion >= TOKEN_IDENTITY_VERSION ? position : 0;
       const token = {
         name,
@@ -130,8 +147,8 @@ export class AuthModel {
         rights,
         createdMs,
         identity,
-        endsAtMs: 0,
-        more: NO_EXTENDED_PERMISSIONS,
+        expiryClusterMs: 0,
+        rangesAndRoles: NO_EXTENDED_PERMISSIONS,
         password: null,
         quota: NO_QUOTA,
       };
@@ -141,51 +158,58 @@ export class AuthModel {
     switch (command.type) {
       case 'token-create':
         if (this.tokens.has(command.name)) return 'KVD_CONDITION_FALSE';
-        if (this.lacksRole(command.more)) return 'KVD_NOT_FOUND';
-        return this.put({
-          ...make(command.name, command.token, command.rights),
-          more: command.more ?? NO_EXTENDED_PERMISSIONS,
+        if (this.hasUnknownRole(command.more)) return 'KVD_NOT_FOUND';
+        return this.storeToken({
+          ...newToken(command.name, command.token, command.rights),
+          rangesAndRoles: command.more ?? NO_EXTENDED_PERMISSIONS,
           password: command.password ?? null,
-          quota: withUpdate(NO_QUOTA, command.quota),
+          quota: updatedQuota(NO_QUOTA, command.quota),
         });
+      // Replaces the token's secret. `command.token` is the new id.
       case 'token-rotate': {
         const token = this.tokens.get(command.name);
-        return token === undefined ? 'KVD_NOT_FOUND' : this.put({ ...token, id: command.token, createdMs });
+        return token === undefined
+          ? 'KVD_NOT_FOUND'
+          : this.storeToken({ ...token, id: command.token, createdMs });
       }
       case 'token-update': {
         const token = this.tokens.get(command.name);
         if (token === undefined) return 'KVD_NOT_FOUND';
-        const { more = NO_EXTENDED_PERMISSIONS } = command;
-        if (this.lacksRole(more)) return 'KVD_NOT_FOUND';
+        const { more: rangesAndRoles = NO_EXTENDED_PERMISSIONS } = command;
+        if (this.hasUnknownRole(rangesAndRoles)) return 'KVD_NOT_FOUND';
         const { admin, grants, endsMs, rate } = command.rights;
+        // A null expiry or rate limit leaves that field unchanged.
         const rights = {
           admin,
           grants,
           endsMs: endsMs ?? token.rights.endsMs,
           rate: rate ?? token.rights.rate,
         };
-        if (this.wouldLockOutAdmins(token, { ...token, rights, more })) return 'KVD_CONDITION_FALSE';
+        if (this.wouldLockOutAdmins(token, { ...token, rights, rangesAndRoles }))
+          return 'KVD_CONDITION_FALSE';
         token.rights = rights;
-        token.more = more;
-        token.quota = withUpdate(token.quota, command.quota);
+        token.rangesAndRoles = rangesAndRoles;
+        token.quota = updatedQuota(token.quota, command.quota);
         if (endsMs !== null) this.setExpiry(token, createdMs);
         return null;
       }
+      // Changes only the expiry, the rate limit and the quota.
       case 'token-limit': {
         const token = this.tokens.get(command.name);
         if (token === undefined) return 'KVD_NOT_FOUND';
         const rights = { ...token.rights, ...command.limits };
-        return this.run({ ...command, type: 'token-update', rights, more: token.more }, call);
+        return this.run({ ...command, type: 'token-update', rights, more: token.rangesAndRoles }, context);
       }
       case 'token-revoke':
         return this.revoke(command.name);
       case 'auth-enable': {
-        // This command creates an admin token or replaces its secret. Once authentication is on, no client may send it.
-        if (this.enabled && principal !== '') return 'KVD_CONDITION_FALSE';
-        const before = this.tokens.get(command.name);
-        const created = make(command.name, command.token, ADMIN);
-        const { identity, more, password } = before ?? created;
-        const code = this.put({ ...created, identity, more, password });
+        // Enables authentication, and creates an admin token or replaces that token's secret. Once authentication is
+        // on, only kvd itself may send this command.
+        if (this.enabled && principalName !== '') return 'KVD_CONDITION_FALSE';
+        const existing = this.tokens.get(command.name);
+        const created = newToken(command.name, command.token, ADMIN_PERMISSIONS);
+        const { identity, rangesAndRoles, password } = existing ?? created;
+        const code = this.storeToken({ ...created, identity, rangesAndRoles, password });
         this.enabled ||= code === null;
         return code;
       }
@@ -201,8 +225,9 @@ export class AuthModel {
         const token = this.tokens.get(command.name);
         if (token === undefined) return 'KVD_NOT_FOUND';
         const changed = { ...token, password: command.password };
-        return this.wouldLockOutAdmins(token, changed) ? 'KVD_CONDITION_FALSE' : this.put(changed);
+        return this.wouldLockOutAdmins(token, changed) ? 'KVD_CONDITION_FALSE' : this.storeToken(changed);
       }
+      // Grants a role to a token if `given` is true, and revokes the role otherwise.
       case 'token-role':
         return this.setRole(command.name, command.role, command.given);
       case 'role-create':
@@ -213,43 +238,51 @@ export class AuthModel {
         const { role } = command;
         if (role === ROOT_ROLE && this.enabled) return 'KVD_CONDITION_FALSE';
         if (!this.roles.delete(role)) return 'KVD_NOT_FOUND';
-        for (const token of this.tokens.values()) token.more = withoutRole(token.more, role);
+        for (const token of this.tokens.values())
+          token.rangesAndRoles = withoutRole(token.rangesAndRoles, role);
         return null;
       }
+      // Likewise grants or revokes a role's permission on one key range.
       case 'role-grant': {
         const { role, grant, given: isGranted } = command;
         const ranges = this.roles.get(role);
-        const others = ranges?.filter((each) => rangeText(each) !== rangeText(grant));
-        if (others === undefined || (!isGranted && others.length === ranges?.length)) return 'KVD_NOT_FOUND';
-        this.roles.set(role, isGranted ? [...others, grant] : others);
+        const otherRanges = ranges?.filter((each) => rangeKeyOf(each) !== rangeKeyOf(grant));
+        if (otherRanges === undefined || (!isGranted && otherRanges.length === ranges?.length))
+          return 'KVD_NOT_FOUND';
+        this.roles.set(role, isGranted ? [...otherRanges, grant] : otherRanges);
         return null;
       }
-      // Replicas use login keys to verify the credentials that clients present. The keys play no part in authorizing
-      // commands.
+      // Adds a replica's public key, with which all replicas verify the logins that it issues. The key plays no part
+      // in authorizing commands, so the model only checks who may set it.
       case 'login-key':
-        return this.enabled && principal !== '' ? 'KVD_FORBIDDEN' : null;
+        return this.enabled && principalName !== '' ? 'KVD_FORBIDDEN' : null;
     }
   }
 
-  private lacksRole({ roles }: ExtendedPermissions = NO_EXTENDED_PERMISSIONS): boolean {
+  private hasUnknownRole({ roles }: ExtendedPermissions = NO_EXTENDED_PERMISSIONS): boolean {
     return roles.some((role) => !isBuiltInRole(role) && !this.roles.has(role));
   }
 
   private setRole(name: string, role: string, isGranted: boolean): ErrorCode | null {
     const token = this.tokens.get(name);
-    if (token === undefined || (isGranted && this.lacksRole({ ranges: [], roles: [role] })))
+    if (token === undefined || (isGranted && this.hasUnknownRole({ ranges: [], roles: [role] })))
       return 'KVD_NOT_FOUND';
-    if (!isGranted && !token.more.roles.includes(role)) return 'KVD_NOT_FOUND';
-    const others = withoutRole(token.more, role);
-    const more = isGranted ? { ...others, roles: [...others.roles, role] } : others;
-    if (this.wouldLockOutAdmins(token, { ...token, more })) return 'KVD_CONDITION_FALSE';
-    token.more = more;
+    if (!isGranted && !token.rangesAndRoles.roles.includes(role)) return 'KVD_NOT_FOUND';
+    const withoutThisRole = withoutRole(token.rangesAndRoles, role);
+    const rangesAndRoles = isGranted
+      ? { ...withoutThisRole, roles: [...withoutThisRole.roles, role] }
+      : withoutThisRole;
+    if (this.wouldLockOutAdmins(token, { ...token, rangesAndRoles })) return 'KVD_CONDITION_FALSE';
+    token.rangesAndRoles = rangesAndRoles;
     return null;
   }
 
-  private put(token: ModelToken): ErrorCode | null {
-    const isTaken = [...this.tokens.values()].some(({ id, name }) => id === token.id && name !== token.name);
-    if (isTaken || token.id === INTERNAL_TOKEN) return 'KVD_BAD_REQUEST';
+  /** Stores the token, unless its id is reserved or belongs to another token. */
+  private storeToken(token: ModelToken): ErrorCode | null {
+    const isIdTaken = [...this.tokens.values()].some(
+      ({ id, name }) => id === token.id && name !== token.name,
+    );
+    if (isIdTaken || token.id === INTERNAL_TOKEN) return 'KVD_BAD_REQUEST';
     this.tokens.set(token.name, token);
     return null;
   }
@@ -263,28 +296,31 @@ export class AuthModel {
   }
 
   /**
-   * True if changing `token` to `after` (null: revoking it) would lower the best adminRankOf() among all tokens, while
-   * authentication is enabled.
+   * True if authentication is enabled, and the change would leave no admin token as dependable as `token` is now (see
+   * adminRankOf). `changed` is the token after the change, or null if it is being revoked.
    */
-  private wouldLockOutAdmins(token: ModelToken, after: ModelToken | null): boolean {
-    const others = [...this.tokens.values()].filter(({ name }) => name !== token.name);
-    const left = [...others, ...(after === null ? [] : [after])].map(adminRankOf);
-    return this.enabled && Math.max(0, ...left) < adminRankOf(token);
+  private wouldLockOutAdmins(token: ModelToken, changed: ModelToken | null): boolean {
+    const otherTokens = [...this.tokens.values()].filter(({ name }) => name !== token.name);
+    const remainingRanks = [...otherTokens, ...(changed === null ? [] : [changed])].map(adminRankOf);
+    return this.enabled && Math.max(0, ...remainingRanks) < adminRankOf(token);
   }
 }
 
-function withUpdate(quota: Quota, update: QuotaUpdate | undefined): Quota {
+/** Applies a quota update, in which a null limit means "unchanged". */
+function updatedQuota(quota: Quota, update: QuotaUpdate | undefined): Quota {
   const givenLimits = Object.entries(update ?? {}).filter(([, limit]) => limit !== null);
   return { ...quota, ...Object.fromEntries(givenLimits) };
 }
 
-function isAdmin({ rights, more }: ModelToken): boolean {
-  return rights.admin || more.roles.includes(ROOT_ROLE);
+function isAdmin({ rights, rangesAndRoles }: ModelToken): boolean {
+  return rights.admin || rangesAndRoles.roles.includes(ROOT_ROLE);
 }
 
 /**
- * Ranks an admin token by how reliably it keeps the cluster accessible. 0: not an admin, or an admin that expires; 1:
- * has only a certificate; 2: has a secret or a password.
+ * Ranks a token by how dependably it gives an administrator access to the cluster:
+ * - 0: not an admin, or an admin that expires.
+ * - 1: a permanent admin that can authenticate only with a TLS client certificate.
+ * - 2: a permanent admin with a secret or a password.
  */
 function adminRankOf(token: ModelToken): number {
   if (!isAdmin(token) || token.rights.endsMs !== 0) return 0;
@@ -295,6 +331,6 @@ function withoutRole({ ranges, roles }: ExtendedPermissions, role: string): Exte
   return { ranges, roles: roles.filter((each) => each !== role) };
 }
 
-function rangeText({ from, to }: RangeGrant): string {
+function rangeKeyOf({ from, to }: RangeGrant): string {
   return `${Buffer.from(from).toString('hex')} ${Buffer.from(to).toString('hex')}`;
 }

@@ -27,9 +27,10 @@ import {
 import { digits, putEntry } from './txn-model.js';
 
 export interface ModelTime {
+  /** Cluster time: a clock in the replicated log that only the leader advances. */
   readonly clusterMs: number;
   readonly wallMs: number;
-  /** The cluster version of the slot. */
+  /** The cluster version (feature level) in force in the log slot that is being applied. */
   readonly clusterVersion: number;
 }
 
@@ -56,24 +57,28 @@ export class QueueModel {
     return [...this.changed].map(([key, after]) => ({ key, before: this.versions.get(key), after }));
   }
 
-  /** True if the cluster version has the newer queue features: crash tracking, steps, `offline/` and `started/`. */
-  private get isStrict(): boolean {
+  /** True from STRICT_QUEUES_VERSION on, which added crash tracking, steps, `offline/` and `started/`. */
+  private get hasStrictQueues(): boolean {
     return this.time.clusterVersion >= STRICT_QUEUES_VERSION;
   }
 
   /**
    * Runs the automatic transitions that follow the events (cleanup, timers, requeuing, dispatch), and returns all
-   * events of the revision. `due` lists the queues to process even if unchanged; their due timers are processed too.
-   * `added` maps the key of each new job to the key under which the job waits.
+   * events of the revision. `dueQueues` names the queues to process even if unchanged; their due timers are processed
+   * too. `addedJobs` maps the `job/ID` key of each new job to its `ready/` or `later/` key.
    */
-  settle(due: readonly string[] = [], added: ReadonlyMap<string, string> = new Map()): readonly ModelEvent[] {
+  settle(
+    dueQueues: readonly string[] = [],
+    addedJobs: ReadonlyMap<string, string> = new Map(),
+  ): readonly ModelEvent[] {
     const changed = [...this.changed];
-    const touched = changed.flatMap(([key]) => /^kvd\/queue\/([^/]+)\//.exec(key)?.[1] ?? []);
+    const changedQueues = changed.flatMap(([key]) => /^kvd\/queue\/([^/]+)\//.exec(key)?.[1] ?? []);
     // A new job may reuse an id, so remove what the previous job with that id left behind.
-    if (this.isStrict) for (const [job, waiting] of added) this.deleteJobKeys(job, waiting);
+    if (this.hasStrictQueues)
+      for (const [jobKey, waitingKey] of addedJobs) this.deleteJobKeys(jobKey, waitingKey);
     for (const [key, after] of changed) if (after === null) this.deleteJobKeys(key);
-    for (const queue of due) this.processDueTimers(`kvd/queue/${queue}/`);
-    for (const queue of new Set([...touched, ...due])) {
+    for (const queue of dueQueues) this.processDueTimers(`kvd/queue/${queue}/`);
+    for (const queue of new Set([...changedQueues, ...dueQueues])) {
       this.requeueLostJobs(`kvd/queue/${queue}/`);
       this.dispatch(`kvd/queue/${queue}/`);
     }
@@ -85,65 +90,68 @@ export class QueueModel {
     const [, queue = '', id] = /^(kvd\/queue\/[^/]+\/)job\/(.+)$/.exec(key) ?? [];
     if (id === undefined) return;
     const worker = parseJsonRecord(this.get(`${queue}running/${id}`)?.value)['worker'];
-    if (this.isStrict) this.delete(`${queue}crashes/${id}`);
+    if (this.hasStrictQueues) this.delete(`${queue}crashes/${id}`);
     for (const kind of ['done', 'error', 'notes']) this.delete(`${queue}${kind}/${id}`);
-    const steps = `${queue}step/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
-    if (this.isStrict) for (const step of this.keys(steps)) this.delete(step);
+    const stepPrefix = `${queue}step/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
+    if (this.hasStrictQueues) for (const step of this.keysUnder(stepPrefix)) this.delete(step);
     this.delete(`${queue}tries/${id}`);
-    for (const place of [...this.keys(`${queue}later/`), ...this.keys(`${queue}ready/`)])
-      if (this.get(place)?.value === id && place !== exceptKey) this.delete(place);
+    for (const waitingKey of [...this.keysUnder(`${queue}later/`), ...this.keysUnder(`${queue}ready/`)])
+      if (this.get(waitingKey)?.value === id && waitingKey !== exceptKey) this.delete(waitingKey);
     this.delete(`${queue}running/${id}`);
     this.delete(`${queue}failed/${id}`);
     // If the job was running, rewrite its worker's key unchanged. The new mod revision signals that it lost a job.
-    const own = this.get(`${queue}worker/${String(worker)}`);
-    if (worker !== undefined && own !== null && (own.lease !== 0 || !this.isStrict))
-      this.put(own.key, own.value, own.lease);
+    const workerEntry = this.get(`${queue}worker/${String(worker)}`);
+    if (worker !== undefined && workerEntry !== null && (workerEntry.lease !== 0 || !this.hasStrictQueues))
+      this.put(workerEntry.key, workerEntry.value, workerEntry.lease);
   }
 
   /** Moves due delayed jobs to `ready/`, and deletes finished jobs whose retention has ended. */
   private processDueTimers(queue: string): void {
     const { wallMs } = this.time;
-    for (const key of this.keys(`${queue}later/`)) {
+    for (const key of this.keysUnder(`${queue}later/`)) {
       const [, time, order = ''] = /later\/(\d{16})-(.*)$/.exec(key) ?? [];
       if (time === undefined || Number(time) > wallMs) continue;
       const id = this.get(key)?.value ?? '';
       this.delete(key);
       this.put(`${queue}ready/${order}`, id);
     }
-    const expired = this.keys(`${queue}done/`)
+    const expired = this.keysUnder(`${queue}done/`)
       .map((key) => ({ key, untilMs: Number(parseDoneRecord(this.get(key)?.value)['untilMs']) }))
       .filter(({ untilMs }) => untilMs <= wallMs)
       .sort((a, b) => a.untilMs - b.untilMs || (a.key < b.key ? -1 : 1));
     for (const { key } of expired) {
-      const job = key.replace('/done/', '/job/');
-      this.delete(job);
-      this.deleteJobKeys(job);
+      const jobKey = key.replace('/done/', '/job/');
+      this.delete(jobKey);
+      this.deleteJobKeys(jobKey);
     }
   }
 
   /** Requeues the running jobs of workers whose lease has ended. */
   private requeueLostJobs(queue: string): void {
-    const reported = this.isStrict
-      ? [...this.names(`${queue}offline/`), ...this.names(`${queue}started/`)]
+    const workersWithState = this.hasStrictQueues
+      ? [...this.namesUnder(`${queue}offline/`), ...this.namesUnder(`${queue}started/`)]
       : [];
-    const workers = new Set([...this.running(queue).map(({ worker }) => worker), ...reported]);
+    const workers = new Set([...this.runningJobs(queue).map(({ worker }) => worker), ...workersWithState]);
     for (const name of [...workers].sort()) {
+      // A worker whose key still exists and has a lease is alive.
       if ((this.get(`${queue}worker/${name}`)?.lease ?? 0) !== 0) continue;
-      const lost = this.running(queue).filter(({ worker }) => worker === name);
+      const lostJobs = this.runningJobs(queue).filter(({ worker }) => worker === name);
       // Only a job that the worker had started uses up an attempt. Without a `started/` key, all jobs count as started.
-      const mark = this.isStrict ? this.get(`${queue}started/${name}`) : null;
-      const started = lost.filter(
-        ({ claim }) => mark === null || claim <= nonNegativeInteger(Number(mark.value)),
+      const highestStarted = this.hasStrictQueues ? this.get(`${queue}started/${name}`) : null;
+      const startedJobs = lostJobs.filter(
+        ({ claim }) => highestStarted === null || claim <= nonNegativeInteger(Number(highestStarted.value)),
       );
-      for (const job of lost) {
-        const attempt = this.triesOf(queue, job.id) + 1;
-        const isStarted = started.includes(job);
-        if (isStarted && this.isStrict) this.recordCrash(queue, job.id, attempt, started.length === 1);
+      for (const job of lostJobs) {
+        const attempt = this.attemptsUsed(queue, job.id) + 1;
+        const isStarted = startedJobs.includes(job);
+        if (isStarted && this.hasStrictQueues)
+          this.recordCrash(queue, job.id, attempt, startedJobs.length === 1);
         this.delete(`${queue}running/${job.id}`);
         if (isStarted) this.put(`${queue}tries/${job.id}`, String(attempt));
         this.put(`${queue}ready/${job.order}`, job.id);
       }
-      if (this.isStrict) for (const kind of ['offline', 'started']) this.delete(`${queue}${kind}/${name}`);
+      if (this.hasStrictQueues)
+        for (const kind of ['offline', 'started']) this.delete(`${queue}${kind}/${name}`);
     }
   }
 
@@ -153,14 +161,14 @@ export class QueueModel {
    * jobs ran there too. `isolatedAttempt` is the attempt that must run alone on a worker, or 0 for none.
    */
   private recordCrash(queue: string, id: string, attempt: number, wasAlone: boolean): void {
-    const before = parseJsonRecord(this.get(`${queue}crashes/${id}`)?.value);
+    const previousRecord = parseJsonRecord(this.get(`${queue}crashes/${id}`)?.value);
     // The job's maximum number of attempts. The pattern finds the field after the job's data, which may be any text.
-    const attempts = Number(
+    const attemptsMax = Number(
       /"attempts":(\d+)[^{}]*\}$/.exec(this.get(`${queue}job/${id}`)?.value ?? '')?.[1] ?? 3,
     );
-    const count = nonNegativeInteger(before['count']) + 1;
-    const excused = wasAlone ? 0 : nonNegativeInteger(before['excused']) + 1;
-    const attemptsLeft = attempts - attempt;
+    const count = nonNegativeInteger(previousRecord['count']) + 1;
+    const excused = wasAlone ? 0 : nonNegativeInteger(previousRecord['excused']) + 1;
+    const attemptsLeft = attemptsMax - attempt;
     // Isolate after repeated deaths or for the last attempt, unless the job ran alone and has no attempts left.
     const isIsolated = (count > 1 || attemptsLeft <= 1) && (attemptsLeft > 0 || !wasAlone);
     this.put(
@@ -169,14 +177,14 @@ export class QueueModel {
     );
   }
 
-  private triesOf(queue: string, id: string): number {
+  private attemptsUsed(queue: string, id: string): number {
     return nonNegativeInteger(Number(this.get(`${queue}tries/${id}`)?.value));
   }
 
   /** True if this attempt must run alone on its worker, because the job is suspected of crashing workers. */
   private isIsolated(queue: string, id: string): boolean {
     const { isolatedAttempt } = parseJsonRecord(this.get(`${queue}crashes/${id}`)?.value);
-    return this.isStrict && isolatedAttempt === this.triesOf(queue, id) + 1;
+    return this.hasStrictQueues && isolatedAttempt === this.attemptsUsed(queue, id) + 1;
   }
 
   /** Assigns waiting jobs to the least loaded workers, within their concurrency and the queue's rate limit. */
@@ -188,54 +196,56 @@ export class QueueModel {
     const limit = parseJsonRecord(this.get(`${queue}limit`)?.value);
     const perMs = nonNegativeInteger(limit['perMs']);
     const hasLimit = perMs > 0 && nonNegativeInteger(limit['jobs']) > 0;
-    const jobs = hasLimit ? nonNegativeInteger(limit['jobs']) : Number.POSITIVE_INFINITY;
-    const begun = Object.values(parseJsonRecord(this.get(`${queue}begun`)?.value)).filter(
-      (mark): mark is [number, number] => Array.isArray(mark) && mark.length === 2,
+    const dispatchesPerWindow = hasLimit ? nonNegativeInteger(limit['jobs']) : Number.POSITIVE_INFINITY;
+    const recordedDispatches = Object.values(parseJsonRecord(this.get(`${queue}begun`)?.value)).filter(
+      (pair): pair is [number, number] => Array.isArray(pair) && pair.length === 2,
     );
-    const recentDispatches = begun.filter(([ms]) => ms <= clusterMs && ms > clusterMs - perMs);
-    const allowed = recentDispatches.reduce((left, [, count]) => left - count, jobs);
+    const recentDispatches = recordedDispatches.filter(([ms]) => ms <= clusterMs && ms > clusterMs - perMs);
+    const dispatchesLeft = recentDispatches.reduce((left, [, count]) => left - count, dispatchesPerWindow);
     let dispatched = 0;
-    for (const place of this.keys(`${queue}ready/`).filter((key) => /\d{16}$/.test(key))) {
-      const running = this.running(queue);
-      const [freeWorker] = this.keys(`${queue}worker/`)
+    for (const readyKey of this.keysUnder(`${queue}ready/`).filter((key) => /\d{16}$/.test(key))) {
+      const running = this.runningJobs(queue);
+      const [freeWorker] = this.keysUnder(`${queue}worker/`)
         .map((key) => key.slice(`${queue}worker/`.length))
         .map((name) => ({ name, jobs: running.filter(({ worker }) => worker === name).length }))
-        .filter(({ name, jobs: own }) => own < this.concurrencyOf(queue, name))
+        .filter(({ name, jobs: runningCount }) => runningCount < this.concurrencyOf(queue, name))
         .filter(
           ({ name }) => !running.some(({ worker, id }) => worker === name && this.isIsolated(queue, id)),
         )
         .sort((a, b) => a.jobs - b.jobs || (a.name < b.name ? -1 : 1));
-      if (freeWorker === undefined || dispatched >= allowed) break;
-      const id = this.get(place)?.value ?? '';
+      if (freeWorker === undefined || dispatched >= dispatchesLeft) break;
+      const id = this.get(readyKey)?.value ?? '';
+      // A job that must run alone waits for an idle worker, and holds up the jobs behind it.
       if (freeWorker.jobs > 0 && this.isIsolated(queue, id)) break;
-      const order = place.slice(`${queue}ready/`.length);
-      const own = {
+      const order = readyKey.slice(`${queue}ready/`.length);
+      const assignment = {
         worker: freeWorker.name,
         place: Number(order.slice(-16)),
         ...(order.length > 16 && { order }),
       };
-      this.delete(place);
-      this.put(`${queue}running/${id}`, JSON.stringify({ ...own, startMs: wallMs }));
+      this.delete(readyKey);
+      this.put(`${queue}running/${id}`, JSON.stringify({ ...assignment, startMs: wallMs }));
       dispatched += 1;
     }
     if (!hasLimit || dispatched === 0) return;
     // Record the dispatches. Those in the same sixteenth of the window share one pair, which keeps the list short.
-    const last = recentDispatches.at(-1);
+    const lastPair = recentDispatches.at(-1);
     const bucketMs = perMs / 16;
-    if (last !== undefined && Math.floor(last[0] / bucketMs) === Math.floor(clusterMs / bucketMs))
-      recentDispatches.splice(-1, 1, [clusterMs, last[1] + dispatched]);
+    if (lastPair !== undefined && Math.floor(lastPair[0] / bucketMs) === Math.floor(clusterMs / bucketMs))
+      recentDispatches.splice(-1, 1, [clusterMs, lastPair[1] + dispatched]);
     else recentDispatches.push([clusterMs, dispatched]);
     this.put(`${queue}begun`, JSON.stringify(recentDispatches));
   }
 
   private concurrencyOf(queue: string, worker: string): number {
     const { lease = 0, value = '' } = this.get(`${queue}worker/${worker}`) ?? {};
-    const isOffline = this.isStrict && this.get(`${queue}offline/${worker}`) !== null;
+    const isOffline = this.hasStrictQueues && this.get(`${queue}offline/${worker}`) !== null;
     return lease === 0 || isOffline ? 0 : nonNegativeInteger(parseJsonRecord(value)['room']);
   }
 
-  private running(queue: string) {
-    return this.keys(`${queue}running/`)
+  /** The queue's running jobs. Malformed records are skipped. */
+  private runningJobs(queue: string) {
+    return this.keysUnder(`${queue}running/`)
       .filter((key) => typeof parseJsonRecord(this.get(key)?.value)['worker'] === 'string')
       .map((key) => {
         const { worker, place, order = digits(Number(place)) } = parseJsonRecord(this.get(key)?.value);
@@ -249,11 +259,11 @@ export class QueueModel {
       });
   }
 
-  private names(prefix: string): readonly string[] {
-    return this.keys(prefix).map((key) => key.slice(prefix.length));
+  private namesUnder(prefix: string): readonly string[] {
+    return this.keysUnder(prefix).map((key) => key.slice(prefix.length));
   }
 
-  private keys(prefix: string): readonly string[] {
+  private keysUnder(prefix: string): readonly string[] {
     const keys = new Set([...this.versions.keysIn(QUEUES), ...this.changed.keys()]);
     return [...keys].filter((key) => key.startsWith(prefix) && this.get(key) !== null).sort();
   }

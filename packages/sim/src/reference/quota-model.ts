@@ -62,8 +62,8 @@ export class QuotaModel {
   }
 
   usageOf(token: Principal): TokenStorageUsage {
-    const keys = [...this.charges].filter(([, charge]) => countsFor(token, charge));
-    return sizeOf(keys.map(([key]) => this.versions.get(key)));
+    const ownCharges = [...this.charges].filter(([, charge]) => countsToward(token, charge));
+    return sizeOf(ownCharges.map(([key]) => this.versions.get(key)));
   }
 
   /**
@@ -77,16 +77,20 @@ export class QuotaModel {
     chargeOf = (key: string) => chargeFor(writer, key),
   ): boolean {
     const used = this.usageOf(writer);
-    const replaced = events.filter(({ key }) => countsFor(writer, this.charges.get(key)));
-    const written = events.filter(({ key }) => countsFor(writer, chargeOf(key)));
+    const replaced = events.filter(({ key }) => countsToward(writer, this.charges.get(key)));
+    const written = events.filter(({ key }) => countsToward(writer, chargeOf(key)));
     const removed = sizeOf(replaced.map(({ before }) => before));
     const added = sizeOf(written.map(({ after }) => after));
-    const factor = events.every(({ key, after }) => after === null || isWorkerKey(key, clusterVersion))
+    const quotaMultiplier = events.every(
+      ({ key, after }) => after === null || isWorkerKey(key, clusterVersion),
+    )
       ? 2
       : 1;
     // A `max` of 0 means no limit.
     const isOver = (unit: keyof TokenStorageUsage, max: number): boolean =>
-      max > 0 && added[unit] > removed[unit] && used[unit] - removed[unit] + added[unit] > max * factor;
+      max > 0 &&
+      added[unit] > removed[unit] &&
+      used[unit] - removed[unit] + added[unit] > max * quotaMultiplier;
     return isOver('keys', writer.quota.maxKeys) || isOver('bytes', writer.quota.maxBytes);
   }
 }
@@ -96,8 +100,8 @@ export class QuotaModel {
  * most 512 bytes.
  */
 export function isQuotaExempt(operations: readonly TxnOperation[], clusterVersion: number): boolean {
-  const others = operations.filter((each) => each.type !== 'move-job' || each.value.length > 512);
-  return clusterVersion >= STRICT_QUEUES_VERSION && others.length === 0;
+  const nonExempt = operations.filter((each) => each.type !== 'move-job' || each.value.length > 512);
+  return clusterVersion >= STRICT_QUEUES_VERSION && nonExempt.length === 0;
 }
 
 function chargeFor(writer: Principal | null, key: string): Charge | undefined {
@@ -109,7 +113,7 @@ function chargeFor(writer: Principal | null, key: string): Charge | undefined {
  * True if the charge counts toward this token's usage: the token wrote the key, and may still write somewhere in the
  * permission range that allowed that write.
  */
-function countsFor(token: Principal, charge: Charge | undefined): boolean {
+function countsToward(token: Principal, charge: Charge | undefined): boolean {
   return charge?.owner === token.owner && token.writable.overlaps(charge.range);
 }
 

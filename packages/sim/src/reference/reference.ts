@@ -9,8 +9,11 @@
  *
  * A session numbers a client's writes and keeps their results, so that a retry is applied only once. A command's
  * `origin` is its session and sequence number. Sessions and leases expire by `clusterMs`, a clock in the log that only
- * the leader advances. Each `…_VERSION` constant is the cluster version that introduced a behavior. A note is the audit
- * record of a revision: who made it, when and why.
+ * the leader advances. Each `…_VERSION` constant is the cluster version (feature level) that introduced a behavior. A
+ * note is the audit record of a revision: who made it, when and why. An event is the change of one key.
+ *
+ * An owner id is a token's name plus a number that distinguishes it from earlier tokens of that name. A `Principal` is
+ * a token with its permissions and quota. In commands and notes, the string field `principal` is the author's name.
  */
 import type { Configuration, ConfigurationAt } from '@kvd/paxos';
 import {
@@ -56,11 +59,10 @@ import { type ModelEvent, type ModelRange, MvccModel } from './versions.js';
 
 /** Session activity is recorded only if the last recorded activity is at least this old. */
 const ACTIVITY_GRAIN_MS = 10_000;
-/**
- * The number of key ranges that one slot's commands may read: in clusters older than MANY_RANGES_VERSION, and in
- * others.
- */
-const RANGES_MAX = [16, 1024] as const;
+/** The number of key ranges that one slot's commands may read. */
+const RANGES_MAX = 1024;
+/** The same limit in clusters older than MANY_RANGES_VERSION. */
+const OLD_RANGES_MAX = 16;
 /**
  * A command's position is slot * POSITIONS_PER_SLOT + its index in the batch. Sessions and leases use it as their id.
  */
@@ -75,7 +77,8 @@ interface ModelSession {
   /** The lowest sequence number whose result is still kept. */
   lowestSequence: number;
   /** The session's owner: the owner id of the token that opened it, or else the name that the client gave. */
-  readonly principal: string;
+  readonly owner: string;
+  /** The results of its writes, by sequence number. */
   readonly results: Map<number, CommandResult>;
 }
 
@@ -101,13 +104,15 @@ interface ModelCommandContext {
   /** The cluster version of the slot. */
   readonly clusterVersion: number;
   readonly isAdmin: boolean;
-  readonly principal: string;
+  /** The author and the reason to record in the note. An empty author stands for the session's owner. */
+  readonly author: string;
   readonly reason: string;
   /** True if the command reads more ranges than its slot allows. */
   readonly exceedsRangeLimit: boolean;
 }
 
 export class ReferenceModel {
+  /** The keyspace, with every version of every key. */
   readonly versions = new MvccModel();
   readonly leases = new Map<number, ModelLease>();
   /** The last sequence number of each journal and queue, by key prefix. */
@@ -128,7 +133,7 @@ export class ReferenceModel {
   private readonly quotas = new QuotaModel(this.versions);
   private readonly configurations: ConfigurationAt[] = [];
   private readonly auth = new AuthModel({
-    sessionOwner: (session) => this.sessions.get(session)?.principal,
+    sessionOwner: (session) => this.sessions.get(session)?.owner,
     leaseOwner: (lease) => this.leases.get(lease)?.owner,
     keysOfLease: (lease) => this.keysOf(lease).map((key) => Buffer.from(key, 'latin1')),
   });
@@ -167,8 +172,8 @@ export class ReferenceModel {
   /** The cluster version (`level`) of the configuration in force at this slot. */
   private clusterVersionAt(slot: number): number {
     const [first] = this.configurations;
-    const known = this.configurations.filter((each) => each.slot <= slot - each.configuration.alpha);
-    return (known.at(-1) ?? first)?.configuration.level ?? 0;
+    const inForce = this.configurations.filter((each) => each.slot <= slot - each.configuration.alpha);
+    return (inForce.at(-1) ?? first)?.configuration.level ?? 0;
   }
 
   /** Applies the commands of the next slot and returns their results. For errors, only the code is meaningful. */
@@ -177,14 +182,14 @@ export class ReferenceModel {
     const clusterVersion = this.clusterVersionAt(slot);
     this.clusterVersion = clusterVersion;
     if (clusterVersion >= TOKEN_IDENTITY_VERSION && wallMs > 0) this.auth.expireByClusterTime(wallMs);
-    const rangesMax = RANGES_MAX[clusterVersion >= MANY_RANGES_VERSION ? 1 : 0];
-    let ranges = 0;
+    const rangesMax = clusterVersion >= MANY_RANGES_VERSION ? RANGES_MAX : OLD_RANGES_MAX;
+    let slotRanges = 0;
     return commands.map((bytes, index) => {
       if (clusterVersionOfCommand(bytes) > clusterVersion) return error('KVD_LEVEL_TOO_LOW');
       const { token, command: inner } = splitToken(bytes);
       const command = decodeCommand(inner);
-      const own = rangesIn(command);
-      ranges += own;
+      const commandRanges = countRanges(command);
+      slotRanges += commandRanges;
       const requester = this.auth.principalOfToken(token, wallMs);
       const refusal = this.auth.refusalOf(command, requester, clusterVersion);
       if (refusal !== null) return error(refusal);
@@ -198,9 +203,9 @@ export class ReferenceModel {
         writer: clusterVersion >= QUOTAS_VERSION && token !== INTERNAL_TOKEN ? requester : null,
         clusterVersion,
         isAdmin: requester?.admin ?? false,
-        principal: name,
+        author: name,
         reason: '',
-        exceedsRangeLimit: own > 0 && ranges > rangesMax,
+        exceedsRangeLimit: commandRanges > 0 && slotRanges > rangesMax,
       });
     });
   }
@@ -221,8 +226,8 @@ export class ReferenceModel {
     if (command.type === 'asked') return error('KVD_BAD_REQUEST');
     if (command.type === 'noted') {
       const { reason } = command;
-      const principal = context.tokenName || command.principal;
-      return this.run(decodeCommand(command.command), { ...context, principal, reason });
+      const author = context.tokenName || command.principal;
+      return this.run(decodeCommand(command.command), { ...context, author, reason });
     }
     return this.runUnwrapped(command, context);
   }
@@ -232,10 +237,10 @@ export class ReferenceModel {
     context: ModelCommandContext,
   ): CommandResult {
     const key = this.scopedKey(text(command.idempotencyKey), context);
-    const inner = text(command.command);
+    const encodedCommand = text(command.command);
     const stored = this.idempotentResults.get(key);
     if (stored !== undefined)
-      return stored.command === null || stored.command === inner
+      return stored.command === null || stored.command === encodedCommand
         ? stored.result
         : error('KVD_IDEMPOTENCY_CONFLICT');
     const result = this.run(decodeCommand(command.command), {
@@ -243,19 +248,19 @@ export class ReferenceModel {
       idempotencyKey: command.idempotencyKey,
     });
     if (result.type !== 'error')
-      this.idempotentResults.set(key, { createdMs: this.clusterMs, command: inner, result });
+      this.idempotentResults.set(key, { createdMs: this.clusterMs, command: encodedCommand, result });
     return result;
   }
 
   private runUnwrapped(command: UnwrappedCommand, context: ModelCommandContext): CommandResult {
     switch (command.type) {
       case 'open-session': {
-        const principal = context.owner || (command.principal ?? '');
+        const owner = context.owner || (command.principal ?? '');
         const results = new Map<number, CommandResult>();
         this.sessions.set(context.position, {
           activeMs: this.clusterMs,
           lowestSequence: 1,
-          principal,
+          owner,
           results,
         });
         return { type: 'session', session: context.position };
@@ -312,19 +317,19 @@ export class ReferenceModel {
     if (sequence < session.lowestSequence) return error('KVD_SEQUENCE_FORGOTTEN');
     // The client has received all responses before `lowestUnanswered`, so their results can be dropped.
     session.lowestSequence = Math.max(session.lowestSequence, lowestUnanswered);
-    for (const known of session.results.keys())
-      if (known < session.lowestSequence) session.results.delete(known);
-    const known = session.results.get(sequence);
-    if (known !== undefined) return known;
-    const result = this.mutate(command, context, session.principal);
+    for (const storedSequence of session.results.keys())
+      if (storedSequence < session.lowestSequence) session.results.delete(storedSequence);
+    const storedResult = session.results.get(sequence);
+    if (storedResult !== undefined) return storedResult;
+    const result = this.mutate(command, context, session.owner);
     if (result.type !== 'error' && mayWrite(command)) session.results.set(sequence, result);
     return result;
   }
 
-  private mutate(command: Mutation, context: ModelCommandContext, principal: string): CommandResult {
+  private mutate(command: Mutation, context: ModelCommandContext, sessionOwner: string): CommandResult {
     if (context.exceedsRangeLimit) return error('KVD_OVERLOADED');
     const { versions } = this;
-    const note = noteOf(context, command.origin, principal);
+    const note = noteOf(context, command.origin, sessionOwner);
     switch (command.type) {
       case 'put': {
         const key = text(command.key);
@@ -340,9 +345,9 @@ export class ReferenceModel {
       case 'delete-range':
         return this.delete(versions.keysIn(rangeOf(command)), note);
       case 'txn': {
-        const done = evaluateTxn(versions, command, this.txnContext(context));
-        if (typeof done === 'string') return error(done);
-        const { succeeded, events, results, numbers, added } = done;
+        const txnResult = evaluateTxn(versions, command, this.txnContext(context));
+        if (typeof txnResult === 'string') return error(txnResult);
+        const { succeeded, events, results, numbers, added } = txnResult;
         const isExempt = isQuotaExempt(succeeded ? command.success : command.failure, this.clusterVersion);
         if (!isExempt && this.exceedsQuota(events, context)) return error('KVD_FORBIDDEN');
         for (const [prefix, last] of numbers) this.lastSequenceNumbers.set(prefix, last);
@@ -350,6 +355,7 @@ export class ReferenceModel {
         return { type: 'txn', revision, succeeded, results };
       }
       case 'lease-grant': {
+        // The client may choose the lease's `id`, as in etcd. `leftMs` is the time until the lease first expires.
         const { id, ttlMs, leftMs = ttlMs } = command;
         let lease = id === undefined ? context.position : leaseNumberOf(id);
         if (id !== undefined && this.leases.has(lease)) return error('KVD_LEASE_EXISTS');
@@ -365,7 +371,7 @@ export class ReferenceModel {
         const result =
           inner.type === 'compact'
             ? this.runUnwrapped(inner, context)
-            : this.mutate({ ...inner, origin }, context, principal);
+            : this.mutate({ ...inner, origin }, context, sessionOwner);
         if (result.type === 'error' || result.type === 'txn') return result;
         return {
           type: 'applied',
@@ -376,6 +382,7 @@ export class ReferenceModel {
       case 'lease-revoke':
         if (!this.leases.has(command.lease)) return error('KVD_LEASE_NOT_FOUND');
         return this.endLease(command.lease, note);
+      // The model does not track retention settings.
       case 'set-retention':
       case 'keep-journal':
         return DONE;
@@ -394,13 +401,14 @@ export class ReferenceModel {
       case 'auth-disable':
       case 'login-key': {
         const { position, wallMs: createdMs, tokenName: principalName, clusterVersion } = context;
-        const owner = command.type === 'token-revoke' ? this.auth.ownerNamed(command.name) : undefined;
+        const revokedOwner = command.type === 'token-revoke' ? this.auth.ownerNamed(command.name) : undefined;
         const code = this.auth.run(command, { position, createdMs, principalName, clusterVersion });
         if (code !== null) return error(code);
         if (clusterVersion >= ETCD_COMPAT_VERSION && command.type !== 'login-key') this.authRevision += 1;
-        if (owner !== undefined) this.quotas.forgetOwner(owner);
+        if (revokedOwner !== undefined) this.quotas.forgetOwner(revokedOwner);
         if (clusterVersion >= TOKEN_IDENTITY_VERSION)
-          for (const [id, { principal }] of this.sessions) if (principal === owner) this.sessions.delete(id);
+          for (const [id, session] of this.sessions)
+            if (session.owner === revokedOwner) this.sessions.delete(id);
         return DONE;
       }
     }
@@ -432,19 +440,19 @@ export class ReferenceModel {
     events: readonly ModelEvent[],
     note: RevisionNote,
     writer: Principal | null = null,
-    added?: ModelTxnResult['added'],
+    addedJobs?: ModelTxnResult['added'],
   ): number {
     if (events.length === 0) return this.revision;
     this.quotas.charge(events, writer);
     this.versions.commit(
-      this.clusterVersion < JOBS_VERSION ? events : this.queues(events, note).settle([], added),
+      this.clusterVersion < JOBS_VERSION ? events : this.queueModelFor(events, note).settle([], addedJobs),
       note,
     );
     this.quotas.forgetDeleted();
     return this.revision;
   }
 
-  private queues(events: readonly ModelEvent[], { wallMs }: RevisionNote): QueueModel {
+  private queueModelFor(events: readonly ModelEvent[], { wallMs }: RevisionNote): QueueModel {
     return new QueueModel(this.versions, events, {
       clusterMs: this.clusterMs,
       wallMs,
@@ -458,10 +466,10 @@ export class ReferenceModel {
     context: ModelCommandContext,
   ): CommandResult {
     const { versions } = this;
-    const note = noteOf({ ...context, principal: '', reason: 'time has come for jobs' }, null, '');
-    const commit = (done: ModelTxnResult, due: readonly string[]): void => {
-      for (const [prefix, last] of done.numbers) this.lastSequenceNumbers.set(prefix, last);
-      const events = this.queues(done.events, note).settle(due, done.added);
+    const note = noteOf({ ...context, author: '', reason: 'time has come for jobs' }, null, '');
+    const commit = (txnResult: ModelTxnResult, dueQueues: readonly string[]): void => {
+      for (const [prefix, last] of txnResult.numbers) this.lastSequenceNumbers.set(prefix, last);
+      const events = this.queueModelFor(txnResult.events, note).settle(dueQueues, txnResult.added);
       if (events.length > 0) versions.commit(events, note);
       this.quotas.forgetDeleted();
     };
@@ -471,10 +479,10 @@ export class ReferenceModel {
     const batchedOperations = isStrict
       ? []
       : times.flatMap((time) => scheduleOperations(versions, time, context.wallMs));
-    const done = this.transact(batchedOperations, context);
-    if (typeof done === 'string') return error(done);
-    this.quotas.charge(done.events, context.writer);
-    commit(done, queues);
+    const txnResult = this.transact(batchedOperations, context);
+    if (typeof txnResult === 'string') return error(txnResult);
+    this.quotas.charge(txnResult.events, context.writer);
+    commit(txnResult, queues);
     return DONE;
   }
 
@@ -484,27 +492,30 @@ export class ReferenceModel {
    */
   private runSchedule(time: ScheduleTime, context: ModelCommandContext): ModelTxnResult {
     const { versions, quotas } = this;
-    const [schedule = '', data = ''] = ['schedule', 'scheduled'].map(
+    const [scheduleKey = '', jobDataKey = ''] = ['schedule', 'scheduled'].map(
       (kind) => `kvd/queue/${time.queue}/${kind}/${time.id}`,
     );
-    const charges = [quotas.chargeOf(schedule), quotas.chargeOf(data)].filter((each) => each !== undefined);
+    const charges = [quotas.chargeOf(scheduleKey), quotas.chargeOf(jobDataKey)].filter(
+      (each) => each !== undefined,
+    );
     const tokenOf = ({ owner }: Charge): Principal | null => this.auth.principalNamed(nameOfOwner(owner));
     const hasQuota = (token: Principal | null): boolean =>
       token !== null && token.quota.maxKeys + token.quota.maxBytes > 0;
     // The schedule and its job data may have different writers. Prefer the one that has a quota.
     const charge = charges.find((each) => hasQuota(tokenOf(each))) ?? charges[0];
-    const chargeOf = (key: string): Charge | undefined => (key === schedule ? quotas.chargeOf(key) : charge);
+    const chargeOf = (key: string): Charge | undefined =>
+      key === scheduleKey ? quotas.chargeOf(key) : charge;
     const operations = scheduleOperations(versions, time, context.wallMs);
-    const done = this.transact(operations, context) as ModelTxnResult;
+    const txnResult = this.transact(operations, context) as ModelTxnResult;
     // A single operation only updates the schedule, and adds no job to pay for.
     const payer = charge !== undefined && operations.length > 1 && this.auth.enabled ? tokenOf(charge) : null;
-    if (payer !== null && quotas.exceeds(payer, done.events, this.clusterVersion, chargeOf))
+    if (payer !== null && quotas.exceeds(payer, txnResult.events, this.clusterVersion, chargeOf))
       return this.transact(
         scheduleOperations(versions, time, context.wallMs, 'quota-exceeded'),
         context,
       ) as ModelTxnResult;
-    for (const { key } of done.events) quotas.setCharge(key, chargeOf(key));
-    return done;
+    for (const { key } of txnResult.events) quotas.setCharge(key, chargeOf(key));
+    return txnResult;
   }
 
   private transact(
@@ -529,7 +540,7 @@ export class ReferenceModel {
   private expire(lease: number, context: ModelCommandContext): void {
     const { expiresMs } = this.leases.get(lease) ?? {};
     if (expiresMs === undefined || expiresMs > this.clusterMs) return;
-    this.endLease(lease, noteOf({ ...context, principal: '', reason: `lease ${lease} expired` }, null, ''));
+    this.endLease(lease, noteOf({ ...context, author: '', reason: `lease ${lease} expired` }, null, ''));
     this.onExpired(lease);
   }
 
@@ -550,10 +561,11 @@ export class ReferenceModel {
    */
   private scopedKey(key: string, { owner }: ModelCommandContext): string {
     if (owner === '') return key;
-    const own = `${Buffer.from(owner).toString('latin1')}\0${key}`;
-    return !this.idempotentResults.has(own) && (this.idempotentResults.has(key) || !this.auth.enabled)
+    const namespacedKey = `${Buffer.from(owner).toString('latin1')}\0${key}`;
+    return !this.idempotentResults.has(namespacedKey) &&
+      (this.idempotentResults.has(key) || !this.auth.enabled)
       ? key
-      : own;
+      : namespacedKey;
   }
 
   /**
@@ -564,8 +576,8 @@ export class ReferenceModel {
   private outcome(id: number, sequence: number): CommandResult {
     const session = this.sessions.get(id);
     if (session === undefined) return outcomeResult({ status: 'forgotten' });
-    const known = session.results.get(sequence);
-    if (known !== undefined) return outcomeOfResult(known);
+    const storedResult = session.results.get(sequence);
+    if (storedResult !== undefined) return outcomeOfResult(storedResult);
     if (sequence < session.lowestSequence) return outcomeResult({ status: 'answered' });
     session.results.set(sequence, error('KVD_FENCED'));
     return outcomeResult({ status: 'never' });
@@ -584,9 +596,11 @@ export class ReferenceModel {
   }
 }
 
-function rangesIn(command: Command): number {
-  if (command.type === 'keyed' || command.type === 'noted') return rangesIn(decodeCommand(command.command));
-  if (command.type === 'guarded') return rangesIn(command.command);
+/** The number of key ranges that the command compares or deletes. */
+function countRanges(command: Command): number {
+  if (command.type === 'keyed' || command.type === 'noted')
+    return countRanges(decodeCommand(command.command));
+  if (command.type === 'guarded') return countRanges(command.command);
   if (command.type === 'delete-range') return 1;
   if (command.type !== 'txn') return 0;
   const { ranges = [], success, failure } = command;
@@ -608,13 +622,13 @@ function mayWrite(command: Command): boolean {
   );
 }
 
-function noteOf(context: ModelCommandContext, origin: Origin | null, principal: string): RevisionNote {
+function noteOf(context: ModelCommandContext, origin: Origin | null, sessionOwner: string): RevisionNote {
   return {
     wallMs: context.wallMs,
     session: origin?.session ?? 0,
     sequence: origin?.sequence ?? 0,
     idempotencyKey: context.idempotencyKey,
-    principal: context.principal === '' ? nameOfOwner(principal) : context.principal,
+    principal: context.author === '' ? nameOfOwner(sessionOwner) : context.author,
     reason: context.reason,
   };
 }

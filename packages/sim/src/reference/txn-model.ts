@@ -9,7 +9,7 @@
  * number. queue-model.ts describes all keys.
  *
  * JOBS_VERSION and STRICT_QUEUES_VERSION are cluster versions that changed how queues behave. The model reproduces
- * older clusters too; `isStrict` means that the cluster has reached STRICT_QUEUES_VERSION.
+ * older clusters too; `hasStrictQueues` means that the cluster has reached STRICT_QUEUES_VERSION.
  */
 import {
   type Compare,
@@ -46,7 +46,9 @@ export interface ModelTxnResult {
 
 /** The context that a transaction needs besides the keys. */
 export interface ModelTxnContext {
+  /** True if the lease exists. */
   readonly isLease: (lease: number) => boolean;
+  /** The last sequence number that the journal or queue with this key prefix has used. */
   readonly lastNumber: (prefix: string) => number;
   /** The command's unique position in the log, from which job ids are generated. */
   readonly position: number;
@@ -55,6 +57,7 @@ export interface ModelTxnContext {
   readonly clusterVersion: number;
 }
 
+/** The changes that the selected branch has made so far. `numbers` and `added` are as in `ModelTxnResult`. */
 interface TxnBranchState {
   readonly versions: MvccModel;
   readonly context: ModelTxnContext;
@@ -63,7 +66,7 @@ interface TxnBranchState {
   readonly numbers: Map<string, number>;
   readonly added: Map<string, string>;
   /** The number of job ids generated so far. */
-  ids: number;
+  generatedIdCount: number;
 }
 
 export function evaluateTxn(
@@ -80,11 +83,11 @@ export function evaluateTxn(
     changed: new Map(),
     numbers: new Map(),
     added: new Map(),
-    ids: 0,
+    generatedIdCount: 0,
   };
   const results: TxnOperationResult[] = [];
   for (const operation of succeeded ? success : failure) {
-    const result = run(branch, operation);
+    const result = runOperation(branch, operation);
     if (typeof result === 'string') return result;
     results.push(result);
   }
@@ -100,6 +103,7 @@ export function putEntry(versions: MvccModel, key: string, value: string, lease 
   return { key, value, createRevision, modRevision, version: version + 1, lease };
 }
 
+/** Converts bytes to this model's representation of them: a latin1 string, with one character per byte. */
 export function text(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1');
 }
@@ -114,7 +118,7 @@ export function rangeOf({ from, to }: { readonly from: Uint8Array; readonly to: 
   return { from: text(from), to: text(to) };
 }
 
-function run(branch: TxnBranchState, operation: TxnOperation): TxnOperationResult | ErrorCode {
+function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOperationResult | ErrorCode {
   const { versions, changed, context } = branch;
   // A branch may write each key only once. The keys that it names are all distinct, but one of them may collide with a
   // key generated for a new journal entry.
@@ -139,8 +143,8 @@ function run(branch: TxnBranchState, operation: TxnOperation): TxnOperationResul
     case 'add': {
       const key = text(operation.key);
       const before = versions.get(key);
-      const number = before === null ? 0n : integer(before.value);
-      const sum = number === null ? null : integer(String(number + operation.delta));
+      const number = before === null ? 0n : parseInt64(before.value);
+      const sum = number === null ? null : parseInt64(String(number + operation.delta));
       if (sum === null) return 'KVD_NOT_AN_INTEGER';
       if (isAlreadyWritten) return 'KVD_BAD_REQUEST';
       changed.set(key, putEntry(versions, key, String(sum), before?.lease ?? 0));
@@ -182,27 +186,29 @@ function enqueue(
 ): TxnOperationResult | ErrorCode {
   const { versions, changed, context } = branch;
   const prefix = `kvd/queue/${utf8(queue)}/`;
-  const jobOf = (name: string): string => `${prefix}job/${utf8(name)}`;
-  const first =
+  const jobKeyOf = (name: string): string => `${prefix}job/${utf8(name)}`;
+  const baseId =
     context.clusterVersion < JOBS_VERSION
       ? String(context.position)
       : ['auto', context.wallMs.toString(36), context.position.toString(36)].join('-');
   let name = id;
+  // Generate an id: the base id, then with the suffixes `.2`, `.3` and so on, until one is unused.
   while (name === '') {
-    branch.ids += 1;
-    const generated = branch.ids === 1 ? first : `${first}.${branch.ids}`;
-    if (currentEntry(branch, jobOf(generated)) === null) name = generated;
+    branch.generatedIdCount += 1;
+    const generated = branch.generatedIdCount === 1 ? baseId : `${baseId}.${branch.generatedIdCount}`;
+    if (currentEntry(branch, jobKeyOf(generated)) === null) name = generated;
   }
-  const isStrict = context.clusterVersion >= STRICT_QUEUES_VERSION;
-  if (isStrict && branch.added.has(jobOf(name))) return { type: 'enqueued', id: name, added: false };
+  const hasStrictQueues = context.clusterVersion >= STRICT_QUEUES_VERSION;
+  if (hasStrictQueues && branch.added.has(jobKeyOf(name)))
+    return { type: 'enqueued', id: name, added: false };
   const doneKey = `${prefix}done/${utf8(name)}`;
-  const done = (isStrict ? changed.get(doneKey) : null) ?? versions.get(doneKey);
-  const { keepMs: keptMs, endMs } = parseDoneRecord(done?.value);
+  const doneEntry = (hasStrictQueues ? changed.get(doneKey) : null) ?? versions.get(doneKey);
+  const { keepMs: previousKeepMs, endMs } = parseDoneRecord(doneEntry?.value);
   // The id of a finished job can be reused once the job's `keepMs` has passed.
   const isRetentionExpired =
     context.clusterVersion >= JOBS_VERSION &&
-    (keptMs === 0 || Number(endMs) + Number(keptMs) <= context.wallMs);
-  if (currentEntry(branch, jobOf(name)) !== null && !isRetentionExpired)
+    (previousKeepMs === 0 || Number(endMs) + Number(previousKeepMs) <= context.wallMs);
+  if (currentEntry(branch, jobKeyOf(name)) !== null && !isRetentionExpired)
     return { type: 'enqueued', id: name, added: false };
   const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = terms ?? {};
   // The priority prefix. `+` sorts before the digits and `:` after them, so higher priorities come first in key order.
@@ -219,20 +225,20 @@ function enqueue(
     dueMs === 0
       ? `ready/${priorityPrefix}${digits(number)}`
       : `later/${digits(dueMs)}-${priorityPrefix}${digits(number)}`;
-  const place = keySuffixOf(nextNumber(branch, prefix, keySuffixOf));
-  if (changed.has(prefix + place)) return 'KVD_BAD_REQUEST';
+  const waitingKeySuffix = keySuffixOf(nextNumber(branch, prefix, keySuffixOf));
+  if (changed.has(prefix + waitingKeySuffix)) return 'KVD_BAD_REQUEST';
   const optionalFields = [
     attemptTimeoutMs > 0 ? `,"attemptTimeoutMs":${attemptTimeoutMs}` : '',
     keepMs > 0 ? `,"keepMs":${keepMs}` : '',
     context.clusterVersion >= JOBS_VERSION ? `,"addedMs":${context.wallMs}` : '',
   ].join('');
   const record = `{"data":${text(data)},"attempts":${attempts},"backoffMs":${backoffMs}${optionalFields}}`;
-  changed.delete(jobOf(name));
-  changed.set(jobOf(name), putEntry(versions, jobOf(name), record));
-  changed.set(prefix + place, putEntry(versions, prefix + place, utf8(name)));
-  branch.added.set(jobOf(name), prefix + place);
+  changed.delete(jobKeyOf(name));
+  changed.set(jobKeyOf(name), putEntry(versions, jobKeyOf(name), record));
+  changed.set(prefix + waitingKeySuffix, putEntry(versions, prefix + waitingKeySuffix, utf8(name)));
+  branch.added.set(jobKeyOf(name), prefix + waitingKeySuffix);
   // Delete the keys of the previous job with this id. In newer clusters, queue-model.ts does that.
-  if (isRetentionExpired && !isStrict)
+  if (isRetentionExpired && !hasStrictQueues)
     for (const kind of ['done', 'error', 'notes', 'tries'])
       if (versions.get(`${prefix}${kind}/${utf8(name)}`) !== null)
         changed.set(`${prefix}${kind}/${utf8(name)}`, null);
@@ -250,61 +256,67 @@ function moveJob(
 ): TxnOperationResult | ErrorCode {
   const prefix = `kvd/queue/${utf8(queue)}/`;
   const id = utf8(name);
-  const isStrict = context.clusterVersion >= STRICT_QUEUES_VERSION;
-  if (isStrict && added.has(`${prefix}job/${id}`)) return { type: 'job-moved', moved: false };
+  const hasStrictQueues = context.clusterVersion >= STRICT_QUEUES_VERSION;
+  if (hasStrictQueues && added.has(`${prefix}job/${id}`)) return { type: 'job-moved', moved: false };
   const waitingKeys = ['ready/', 'later/'].flatMap((kind) =>
     versions
       .keysIn({ from: prefix + kind, to: `${prefix + kind}~` })
       .filter((key) => versions.get(key)?.value === id),
   );
   const [running, failed] = ['running', 'failed'].map((kind) => versions.get(`${prefix}${kind}/${id}`));
-  const later = waitingKeys.find((key) => key.includes('/later/'));
-  const isHeld = running !== null && running !== undefined && (claim === 0 || claim === running.modRevision);
-  const mayRequeue = to === 'waiting' && claim === 0 && !running && (later !== undefined || failed !== null);
-  if (!isHeld && !mayRequeue) return { type: 'job-moved', moved: false };
-  const sourceKey = (isHeld ? running?.key : (later ?? failed?.key)) ?? '';
-  const record = parseJsonRecord((running ?? failed)?.value);
+  const delayedKey = waitingKeys.find((key) => key.includes('/later/'));
+  const isClaimValid =
+    running !== null && running !== undefined && (claim === 0 || claim === running.modRevision);
+  const mayRequeue =
+    to === 'waiting' && claim === 0 && !running && (delayedKey !== undefined || failed !== null);
+  if (!isClaimValid && !mayRequeue) return { type: 'job-moved', moved: false };
+  const sourceKey = (isClaimValid ? running?.key : (delayedKey ?? failed?.key)) ?? '';
+  const stateRecord = parseJsonRecord((running ?? failed)?.value);
   // The job keeps its ORDER. In a `later/` key, that follows 17 characters: the 16-digit time and a dash.
   const order = sourceKey.includes('/later/')
     ? sourceKey.slice(`${prefix}later/`.length + 17)
-    : orderIn(record);
+    : orderIn(stateRecord);
+  // Writes a key of this queue, or deletes the key if the value is null.
   const set = (key: string, text: string | null): void => {
     if (text !== null) changed.set(prefix + key, putEntry(versions, prefix + key, text));
     else if (versions.get(prefix + key) !== null) changed.set(prefix + key, null);
   };
   // The keys to delete. A job that finishes without a result and without `keepMs` is deleted entirely.
-  const keys = [
-    sourceKey,
-    ...(to === 'done' && value.length === 0 && keepMs === 0 ? [`${prefix}job/${id}`] : []),
-  ];
-  if (keys.some((key) => changed.has(key))) return 'KVD_BAD_REQUEST';
+  const deletesJob = to === 'done' && value.length === 0 && keepMs === 0;
+  const keysToDelete = [sourceKey, ...(deletesJob ? [`${prefix}job/${id}`] : [])];
+  if (keysToDelete.some((key) => changed.has(key))) return 'KVD_BAD_REQUEST';
   changed.set(sourceKey, null);
   // As stored in JSON: `place` is the sequence number, and `order` is present only if the job has a priority.
-  const place = { place: Number(order.slice(-16)), ...(order.length > 16 && { order }) };
-  const json = text(value);
-  const start = 'startMs' in record ? `,"startMs":${Number(record['startMs'])}` : '';
+  const orderFields = { place: Number(order.slice(-16)), ...(order.length > 16 && { order }) };
+  const valueJson = text(value);
+  const startField = 'startMs' in stateRecord ? `,"startMs":${Number(stateRecord['startMs'])}` : '';
   if (to === 'waiting') {
     if (sourceKey === failed?.key) set(`tries/${id}`, null);
-    if (sourceKey === failed?.key && isStrict) set(`crashes/${id}`, null);
+    if (sourceKey === failed?.key && hasStrictQueues) set(`crashes/${id}`, null);
     set(
-      delayMs === 0 || !isStrict ? `ready/${order}` : `later/${digits(context.wallMs + delayMs)}-${order}`,
+      delayMs === 0 || !hasStrictQueues
+        ? `ready/${order}`
+        : `later/${digits(context.wallMs + delayMs)}-${order}`,
       id,
     );
   } else if (to === 'delayed') {
     set(`tries/${id}`, String(nonNegativeInteger(Number(versions.get(`${prefix}tries/${id}`)?.value)) + 1));
-    set(`error/${id}`, json);
+    set(`error/${id}`, valueJson);
     set(delayMs === 0 ? `ready/${order}` : `later/${digits(context.wallMs + delayMs)}-${order}`, id);
   } else if (to === 'failed')
     set(
       `failed/${id}`,
-      `{"error":${json || 'null'},"failedMs":${context.wallMs},${JSON.stringify(place).slice(1, -1)}${start}}`,
+      `{"error":${valueJson || 'null'},"failedMs":${context.wallMs},${JSON.stringify(orderFields).slice(1, -1)}${startField}}`,
     );
-  else if (keys.length > 1) set(`job/${id}`, null);
+  else if (deletesJob) set(`job/${id}`, null);
   else {
     // The result is kept for at least a minute, even if the id can be reused earlier.
     const untilMs = context.wallMs + Math.max(keepMs, 60_000);
-    const result = json === '' ? '' : `,"result":${json}`;
-    set(`done/${id}`, `{"untilMs":${untilMs},"keepMs":${keepMs},"endMs":${context.wallMs}${start}${result}}`);
+    const resultField = valueJson === '' ? '' : `,"result":${valueJson}`;
+    set(
+      `done/${id}`,
+      `{"untilMs":${untilMs},"keepMs":${keepMs},"endMs":${context.wallMs}${startField}${resultField}}`,
+    );
   }
   return { type: 'job-moved', moved: true };
 }
@@ -330,6 +342,7 @@ function nextNumber(
   return number;
 }
 
+/** Pads a number to 16 digits, so that keys sort in numeric order. */
 export function digits(number: number): string {
   return String(number).padStart(16, '0');
 }
@@ -348,7 +361,7 @@ export function bytesOf(entry: ModelEntry) {
 }
 
 /** Parses a signed 64-bit decimal number as `add` writes it. Returns null for anything else. */
-function integer(value: string): bigint | null {
+function parseInt64(value: string): bigint | null {
   if (!/^(0|-?[1-9]\d{0,18})$/.test(value)) return null;
   const number = BigInt(value);
   return BigInt.asIntN(64, number) === number ? number : null;
@@ -359,15 +372,15 @@ function compareHolds(entry: ModelEntry | null, compare: Compare): boolean {
   if (compare.target === 'value') {
     if (entry === null) return compare.comparison === '!=';
     const wanted = text(compare.value);
-    return ordered(entry.value < wanted ? -1 : entry.value > wanted ? 1 : 0, compare.comparison);
+    return satisfiesComparison(entry.value < wanted ? -1 : entry.value > wanted ? 1 : 0, compare.comparison);
   }
-  const numbers = {
+  const fieldsByTarget = {
     version: entry?.version,
     'create-revision': entry?.createRevision,
     'mod-revision': entry?.modRevision,
     lease: entry?.lease,
   };
-  return ordered((numbers[compare.target] ?? 0) - compare.number, compare.comparison);
+  return satisfiesComparison((fieldsByTarget[compare.target] ?? 0) - compare.number, compare.comparison);
 }
 
 function rangeCompareHolds(versions: MvccModel, compare: RangeCompare): boolean {
@@ -376,12 +389,13 @@ function rangeCompareHolds(versions: MvccModel, compare: RangeCompare): boolean 
   if (compare.target === 'value')
     return keys.every((each) => compareHolds(versions.get(each), { ...compare, key }));
   const { target, comparison, number } = compare;
-  if (target === 'count') return ordered(keys.length - number, comparison);
+  if (target === 'count') return satisfiesComparison(keys.length - number, comparison);
   return keys.every((each) => compareHolds(versions.get(each), { key, target, comparison, number }));
 }
 
-function ordered(order: number, comparison: '=' | '!=' | '<' | '>'): boolean {
-  if (comparison === '=') return order === 0;
-  if (comparison === '!=') return order !== 0;
-  return comparison === '<' ? order < 0 : order > 0;
+/** True if the comparison holds. `difference` is negative, zero or positive, like the result of a sort comparator. */
+function satisfiesComparison(difference: number, comparison: '=' | '!=' | '<' | '>'): boolean {
+  if (comparison === '=') return difference === 0;
+  if (comparison === '!=') return difference !== 0;
+  return comparison === '<' ? difference < 0 : difference > 0;
 }

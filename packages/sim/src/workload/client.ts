@@ -7,7 +7,8 @@
  * late. Requests and responses pass through the real codec.
  *
  * A session numbers a client's mutations, so that the cluster applies a retried mutation only once. A call is one
- * request of the workload, and an attempt is one transmission of that request.
+ * request of the workload, which the Sender tracks as a `SenderOperation`. An attempt is one transmission of that
+ * request. A planned operation is one step of the workload, and may make several calls.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import {
@@ -30,7 +31,7 @@ import {
 } from '@kvd/protocol';
 import {
   KEEP_ALIVE_MS,
-  Operation as Sent,
+  Operation as SenderOperation,
   Sender,
   type SenderHost,
   type SenderLink,
@@ -84,7 +85,7 @@ interface CallOptions {
 /** The probability that a client switches to another replica after a successful response. */
 const SWITCH_PROBABILITY = 0.03;
 /** Limits so high that they never hold back an operation. */
-const BOUNDS = { inFlightMax: 1e6, inFlightBytesMax: 1e12, queueMax: 1e6, queueBytesMax: 1e12 };
+const SENDER_LIMITS = { inFlightMax: 1e6, inFlightBytesMax: 1e12, queueMax: 1e6, queueBytesMax: 1e12 };
 const NOT_LISTENING = errorResponse('KVD_UNAVAILABLE', 'the replica is not listening');
 const SESSION_DEADLINE_MS = 600_000;
 /**
@@ -97,9 +98,10 @@ const INTERNAL_CALL: CallOptions = { accepts: ['KVD_SEQUENCE_FORGOTTEN', 'KVD_FE
 export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
   /** True once the client starts no new operations. */
   isRetired = false;
+  /** The connection on which the Sender sends new attempts, or null while the client is reconnecting. */
   current: SimConnection | null = null;
   private readonly sender: Sender<SimConnection>;
-  private readonly calls = new WeakMap<Sent, CallOptions>();
+  private readonly calls = new WeakMap<SenderOperation, CallOptions>();
   /** The sequence numbers that the workload holds, by session and sequence. */
   private readonly reservations = new Map<string, SequenceNumber>();
   /** The attempts awaiting a response, by the request id in their frame. */
@@ -107,7 +109,8 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     number,
     { connection: SimConnection; onAnswer(response: Response): void }
   >();
-  private lastId = 0;
+  private lastRequestId = 0;
+  /** The number of planned operations in progress. */
   private inFlight = 0;
   /**
    * If false, the client behaves like a machine that is suspended without noticing: its idle session expires, and it
@@ -128,7 +131,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     private readonly random: Random,
   ) {
     this.sender = new Sender(this, {
-      ...BOUNDS,
+      ...SENDER_LIMITS,
       principal: '',
       controlTimeoutMs: SESSION_DEADLINE_MS,
       random: () => random.between(0, 1),
@@ -140,7 +143,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     this.connect(this.random.pick(this.network.replicaIds));
     this.maintainsSession = this.random.chance(0.5);
     if (this.maintainsSession) this.keepAlive();
-    for (let i = 0; i < this.plan.concurrency; i++) this.next();
+    for (let i = 0; i < this.plan.concurrency; i++) this.scheduleNextOperation();
   }
 
   /** Stops starting new operations. Operations in flight run to completion. */
@@ -161,7 +164,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
 
   // Operations
 
-  private next(): void {
+  private scheduleNextOperation(): void {
     const item = this.queue.shift();
     if (item === undefined) return;
     this.clock.at(item.operation.atMs, () => {
@@ -169,7 +172,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
         this.inFlight += 1;
         perform(this, item.index, item.operation, () => {
           this.inFlight -= 1;
-          this.next();
+          this.scheduleNextOperation();
         });
       });
       this.startWaiting();
@@ -191,12 +194,12 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
   reserveSequence(): SequenceReservation {
     const sequenceNumber = this.sender.session?.nextSequenceNumber();
     if (sequenceNumber === undefined) return { origin: NO_ORIGIN, release: () => undefined };
-    const name = operationId(sequenceNumber.session, sequenceNumber.sequence);
-    this.reservations.set(name, sequenceNumber);
+    const reservationKey = operationId(sequenceNumber.session, sequenceNumber.sequence);
+    this.reservations.set(reservationKey, sequenceNumber);
     const release = (): void => {
       // Tells the session that the outcome is no longer awaited, so that the cluster may discard the stored result.
       sequenceNumber.state = 'known';
-      this.reservations.delete(name);
+      this.reservations.delete(reservationKey);
     };
     return { origin: sequenceNumber, release };
   }
@@ -207,14 +210,14 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     accepts: readonly ErrorCode[] = [],
     token?: TokenId,
   ): void {
-    this.begin(request, this.plan.deadlineMs, { accepts, token }, callback);
+    this.beginCall(request, this.plan.deadlineMs, { accepts, token }, callback);
   }
 
   mutate(command: Command, options: Parameters<WorkloadClient['mutate']>[1], callback: CallCallback): void {
     const bytes = encodeCommand(command);
     const { session, sequence } = peekCommand(bytes);
     const sequenceNumber = this.reservations.get(operationId(session, sequence));
-    this.begin(
+    this.beginCall(
       // `repeatable` is the Sender's task for a command that is already encoded, and is resent unchanged.
       { type: 'repeatable', command: bytes },
       options.forMs ?? this.plan.deadlineMs,
@@ -224,9 +227,9 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     );
   }
 
-  private begin(
+  private beginCall(
     task: Task,
-    forMs: number,
+    timeoutMs: number,
     options: CallOptions,
     callback: CallCallback,
     sequenceNumber: SequenceNumber | null = null,
@@ -238,7 +241,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
       else callback(outcome === 'unknown' && task.type === 'repeatable' ? 'unknown' : 'failed', null, 0);
     };
     const onAnswer = (response: Response): void => callback('ok', response, call.lastResponse?.sentMs ?? 0);
-    const operation = new Sent(task, forMs, this.clock.nowMs + forMs, onAnswer, onError);
+    const operation = new SenderOperation(task, timeoutMs, this.clock.nowMs + timeoutMs, onAnswer, onError);
     operation.sequenceNumber = sequenceNumber;
     this.calls.set(operation, call);
     this.sender.begin(operation);
@@ -248,18 +251,20 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
   }
 
   /** Sometimes follows a response with a stale read or a watch, to test monotonic reads (follow-up.ts). */
-  private followUp(answered: Request, answeredBy: ReplicaId): void {
+  private maybeFollowUp(answeredRequest: Request, answeredBy: ReplicaId): void {
     const { random, network, guarantees, plan } = this;
     const { compactRevision } = guarantees.reference;
-    const next = this.isRetired ? null : drawFollowUp(random, answered, plan.attemptMs, compactRevision);
-    if (next?.type === 'watch') {
+    const followUp = this.isRetired
+      ? null
+      : drawFollowUp(random, answeredRequest, plan.attemptMs, compactRevision);
+    if (followUp?.type === 'watch') {
       const at = random.chance(0.5) ? answeredBy : random.pick(network.replicaIds);
-      network.watch(this, at, next.fromRevision, random.fork('watch'));
+      network.watch(this, at, followUp.fromRevision, random.fork('watch'));
     }
     // A `look` is a stale read, which must go to the replica that has just answered.
-    if (next?.type === 'look')
-      this.begin(
-        next.request,
+    if (followUp?.type === 'look')
+      this.beginCall(
+        followUp.request,
         plan.attemptMs,
         { onlyReplica: answeredBy, accepts: EXPECTED_READ_ERRORS },
         () => undefined,
@@ -269,7 +274,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
   // Connections
 
   nextRequestId(): number {
-    return ++this.lastId;
+    return ++this.lastRequestId;
   }
 
   /** Called by the Sender when a replica has completed a request. */
@@ -297,7 +302,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     const connection: SimConnection = {
       to,
       outstanding: new Map(),
-      send: (operation) => this.attempt(connection, operation),
+      send: (operation) => this.sendAttempt(connection, operation),
     };
     this.current = connection;
     this.sender.onLinkReady(connection, resendOutstanding, this.clock.nowMs);
@@ -305,7 +310,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
   }
 
   /** Sends one attempt of a request, checks its response, and drops the connection if the response is late. */
-  private attempt(connection: SimConnection, operation: Sent): void {
+  private sendAttempt(connection: SimConnection, operation: SenderOperation): void {
     const { clock, plan, guarantees } = this;
     const call = this.calls.get(operation) ?? INTERNAL_CALL;
     // `uncertain` means that an earlier attempt may have been applied. `outstanding` counts unanswered attempts.
@@ -336,7 +341,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
       if (error !== null && !isExpected(error.code))
         throw safety('answers', `client ${this.id} got the unexpected error ${error.code}: ${error.message}`);
       call.lastResponse = { response, sentMs };
-      if (call.onlyReplica === undefined) this.followUp(request, to);
+      if (call.onlyReplica === undefined) this.maybeFollowUp(request, to);
       deliver(response);
     };
     const isAwaited = (): boolean => connection.outstanding.has(operation.requestId);

@@ -31,10 +31,10 @@ const EXPECTED_ERRORS = [
 const RETRY_SAFE = { retrySafe: true, accepts: EXPECTED_ERRORS };
 
 export const DATA_OPERATIONS = {
-  txn: (task) => send(task, drawTransaction(task)),
+  txn: (task) => sendTxn(task, drawTransaction(task)),
   add: (task) => {
     const counter = counterAt(task.key);
-    send(task, unconditional(op.add(counter, 1)), (outcome) => {
+    sendTxn(task, unconditional(op.add(counter, 1)), (outcome) => {
       task.caller.guarantees.onIncrement(counter, outcome);
       task.done();
     });
@@ -45,6 +45,7 @@ export const DATA_OPERATIONS = {
     const revision = Math.max(0, caller.guarantees.highestSeenRevision - random.integer(0, 40));
     // Sometimes compact as the etcd API does, in a `guarded` command that fails if the revision is already compacted.
     if (stream('guards').chance(0.3)) {
+      // `authRevision: 0` disables the other precondition, that permissions have not changed.
       const command = { type: 'compact', revision } as const;
       return mutateOnce(
         caller,
@@ -78,9 +79,9 @@ export const DATA_OPERATIONS = {
  * Sends a transaction and records its revision. Sometimes the transaction has an idempotency key, and sometimes it is
  * wrapped in a `noted` command, which adds an author and a reason for the history.
  */
-function send(task: WorkloadTask, parts: TxnParts, then?: CallCallback): void {
+function sendTxn(task: WorkloadTask, parts: TxnParts, then?: CallCallback): void {
   const { caller, index, random } = task;
-  const end = recorded(task, { kind: 'txn', keys: [] }, then);
+  const onDone = recorded(task, { kind: 'txn', keys: [] }, then);
   const isKeyed = random.chance(0.2) && caller.plan.deadlineMs < IDEMPOTENCY_SAFE_MS;
   const commandOf = (origin: Origin): Command => {
     const txn: Command = { type: 'txn', origin, ...parts };
@@ -88,8 +89,8 @@ function send(task: WorkloadTask, parts: TxnParts, then?: CallCallback): void {
       ? { type: 'noted', principal: `p${caller.id}`, reason: `#${index}`, command: encodeCommand(txn) }
       : txn;
   };
-  if (isKeyed) caller.mutate(keyed(`txn-${index}`, commandOf(NO_ORIGIN)), RETRY_SAFE, end);
-  else mutateOnce(caller, commandOf, end, EXPECTED_ERRORS);
+  if (isKeyed) caller.mutate(keyed(`txn-${index}`, commandOf(NO_ORIGIN)), RETRY_SAFE, onDone);
+  else mutateOnce(caller, commandOf, onDone, EXPECTED_ERRORS);
 }
 
 /**
@@ -100,13 +101,13 @@ function send(task: WorkloadTask, parts: TxnParts, then?: CallCallback): void {
 function fencedAdd({ caller, index, key, random, done }: WorkloadTask): void {
   const counter = counterAt(key);
   const { origin, release } = caller.reserveSequence();
-  const numbered: Command = { type: 'txn', origin, ...unconditional(op.add(counter, 1)) };
+  const increment: Command = { type: 'txn', origin, ...unconditional(op.add(counter, 1)) };
   // Session 0 means that the client has no session.
   const isKeyed = origin.session === 0 || random.chance(0.3);
-  const name = `fate-${index}`;
-  const command = isKeyed ? keyed(name, { ...numbered, origin: NO_ORIGIN }) : numbered;
+  const idempotencyKey = `fate-${index}`;
+  const command = isKeyed ? keyed(idempotencyKey, { ...increment, origin: NO_ORIGIN }) : increment;
   const outcomeQuery: Command = isKeyed
-    ? { type: 'keyed-outcome', idempotencyKey: bytes(name) }
+    ? { type: 'keyed-outcome', idempotencyKey: bytes(idempotencyKey) }
     : { type: 'outcome', session: origin.session, sequence: origin.sequence };
   const { guarantees, plan } = caller;
   const finish = (): void => {
@@ -139,25 +140,25 @@ function transfer(task: WorkloadTask): void {
     if (balances === null) return task.done();
     // The first transfer creates the accounts.
     if (balances.length === 0)
-      return send(task, {
+      return sendTxn(task, {
         ...unconditional(...times(ACCOUNTS, (i) => op.put(accountAt(i), String(FUNDS)))),
         compares: [{ key: bytes(accountAt(0)), target: 'exists', exists: false }],
       });
-    const both = random
+    const accounts = random
       .sample([...balances.entries()], 2)
-      .map(([i, balance]) => ({ key: bytes(accountAt(i)), now: balance }));
+      .map(([i, balance]) => ({ key: bytes(accountAt(i)), balance }));
     const amount = random.integer(1, 30);
-    send(task, {
-      compares: both.map(({ key, now: balance }) => ({
+    sendTxn(task, {
+      compares: accounts.map(({ key, balance }) => ({
         key,
         target: 'value',
         comparison: '=',
         value: bytes(String(balance)),
       })),
-      success: both.map(({ key, now: balance }, i) =>
+      success: accounts.map(({ key, balance }, i) =>
         op.put(key, String(i === 0 ? balance - amount : balance + amount)),
       ),
-      failure: both.map(({ key }) => op.get(key)),
+      failure: accounts.map(({ key }) => op.get(key)),
     });
   });
 }

@@ -41,14 +41,14 @@ export const HISTORICAL_READS = {
     const { revision, consistency } = drawReadOptions(task);
     // The range from `k` to `l` holds the basic keys, such as `k0001`. An empty `to` means no upper bound.
     const range = random.pick([ENTIRE_KEYSPACE, { from: 'k', to: 'l' }, { from: keyAt(key), to: '' }]);
-    const shape = {
+    const options = {
       consistency,
       limit: random.pick([0, 1, 2, 3]),
       keysOnly: random.chance(0.2),
       countOnly: random.chance(0.1),
       reverse: random.chance(0.4),
     };
-    scanPages(caller, range, shape, random.chance(0.3) ? 0 : revision, done);
+    scanPages(caller, range, options, random.chance(0.3) ? 0 : revision, done);
   },
   history: (task) => {
     const { caller, random, done } = task;
@@ -68,16 +68,16 @@ export const HISTORICAL_READS = {
   // Reads everything that one replica has, both current and historical.
   audit: ({ caller, done }) => {
     const { reference, highestSeenRevision: highestSeen } = caller.guarantees;
-    const all = ENTIRE_KEYSPACE;
-    const oldest = reference.compactRevisionOf(all);
-    readHistoryPages(caller, all, LOCAL_READ, 0, () =>
-      scanPages(caller, all, LOCAL_READ, oldest, () =>
-        scanPages(caller, all, LOCAL_READ, Math.floor((oldest + highestSeen) / 2), () => {
+    const keyspace = ENTIRE_KEYSPACE;
+    const oldestRevision = reference.compactRevisionOf(keyspace);
+    readHistoryPages(caller, keyspace, LOCAL_READ, 0, () =>
+      scanPages(caller, keyspace, LOCAL_READ, oldestRevision, () =>
+        scanPages(caller, keyspace, LOCAL_READ, Math.floor((oldestRevision + highestSeen) / 2), () => {
           // The system keyspace (`kvd/`) is compacted separately, so the keys after it may retain a longer history.
-          const [, others] = NON_SYSTEM_RANGES;
+          const [, keysAfterSystem] = NON_SYSTEM_RANGES;
           const { compactRevision } = reference;
-          readHistoryPages(caller, others, LOCAL_READ, 0, () =>
-            scanPages(caller, others, LOCAL_READ, compactRevision, done),
+          readHistoryPages(caller, keysAfterSystem, LOCAL_READ, 0, () =>
+            scanPages(caller, keysAfterSystem, LOCAL_READ, compactRevision, done),
           );
         }),
       ),
@@ -92,9 +92,9 @@ function drawReadOptions({ caller, random }: WorkloadTask): {
   readonly timeoutMs: number;
 } {
   const { highestSeenRevision: highestSeen } = caller.guarantees;
-  const near = Math.max(1, highestSeen - random.pick([0, 1, 2, 5, 20, 100]));
+  const recentRevision = Math.max(1, highestSeen - random.pick([0, 1, 2, 5, 20, 100]));
   return {
-    revision: random.chance(0.05) ? highestSeen + 1000 : near,
+    revision: random.chance(0.05) ? highestSeen + 1000 : recentRevision,
     consistency: random.chance(0.3) ? 'stale' : 'linearizable',
     timeoutMs: caller.plan.attemptMs,
   };
@@ -125,19 +125,19 @@ export function readBank(
 function scanPages(
   caller: WorkloadClient,
   range: ModelRange,
-  shape: Partial<ScanRequest>,
+  options: Partial<ScanRequest>,
   revision: number,
   done: () => void,
 ): void {
   caller.read(
-    scanOf(range, revision, caller.plan.attemptMs, shape),
+    scanOf(range, revision, caller.plan.attemptMs, options),
     (_, response) => {
       if (response?.type !== 'page' || response.next === null || caller.isRetired) return done();
       // Each page may come from another replica, which may be behind.
       scanPages(
         caller,
-        { ...range, [shape.reverse ? 'to' : 'from']: text(response.next) },
-        shape,
+        { ...range, [options.reverse ? 'to' : 'from']: text(response.next) },
+        options,
         response.revision,
         done,
       );
@@ -149,18 +149,18 @@ function scanPages(
 function readHistoryPages(
   caller: WorkloadClient,
   range: ModelRange,
-  shape: Pick<HistoryRequest, 'consistency' | 'limit'>,
+  options: Pick<HistoryRequest, 'consistency' | 'limit'>,
   revision: number,
   done: () => void,
 ): void {
-  const page = (start: HistoryRequest['start'], pages: number): void =>
+  const readPage = (start: HistoryRequest['start'], pageNumber: number): void =>
     caller.read(
-      { type: 'history', timeoutMs: caller.plan.attemptMs, ...bytesOf(range), ...shape, start },
+      { type: 'history', timeoutMs: caller.plan.attemptMs, ...bytesOf(range), ...options, start },
       (_, response) =>
-        response?.type !== 'history' || response.next === null || pages > PAGES_MAX
+        response?.type !== 'history' || response.next === null || pageNumber > PAGES_MAX
           ? done()
-          : page(response.next, pages + 1),
+          : readPage(response.next, pageNumber + 1),
       EXPECTED_READ_ERRORS,
     );
-  page({ revision, index: 0 }, 1);
+  readPage({ revision, index: 0 }, 1);
 }

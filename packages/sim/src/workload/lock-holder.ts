@@ -3,13 +3,17 @@
  * carry the key's create revision as a fencing token. At the end it revokes the lease, disappears, or sleeps until the
  * lease has expired and then writes once more, as a paused process would.
  *
- * Each result is reported to the simulator's `guarantees` checker. A transaction succeeds if its compares hold.
+ * `caller` is the simulated client. Each result is reported to its `guarantees` checker. A transaction succeeds if its
+ * compares hold. `mutateOnce()` sends a command at most once, with a session and sequence number (`origin`).
  */
 import { op } from '@kvd/protocol';
 import { runWorker } from './queue-worker.js';
 import { bytes, fencedKeyOf, lockAt } from './keys.js';
 import { mutateOnce, resultOf, type WorkloadTask } from './requests.js';
 import type { TxnParts } from './transactions.js';
+
+/** `indeterminate`: the transaction was rejected with an error, or no response arrived. */
+type TxnOutcome = 'succeeded' | 'compare-failed' | 'indeterminate';
 
 const ACQUIRE_ATTEMPTS = 4;
 const LEASE_NOT_FOUND = ['KVD_LEASE_NOT_FOUND'] as const;
@@ -20,11 +24,11 @@ export function holdLock(task: WorkloadTask): void {
   task.done();
   const beganMs = caller.clock.nowMs;
   // Some clients choose their lease id, so that ids collide. Short and long ids sort differently.
-  const ids = stream('lease-id');
-  const id = ids.chance(0.4) && { id: ids.pick([7n, 2n ** 62n + 1n]) };
+  const leaseIdRandom = stream('lease-id');
+  const chosenId = leaseIdRandom.chance(0.4) && { id: leaseIdRandom.pick([7n, 2n ** 62n + 1n]) };
   mutateOnce(
     caller,
-    (origin) => ({ type: 'lease-grant', origin, ttlMs, ...id }),
+    (origin) => ({ type: 'lease-grant', origin, ttlMs, ...chosenId }),
     (_, response) => {
       const lease = resultOf(response, 'lease')?.lease;
       if (lease === undefined) return;
@@ -32,14 +36,14 @@ export function holdLock(task: WorkloadTask): void {
       // Half of the holders also run a queue worker on the same lease.
       const workerRandom = stream('worker');
       if (workerRandom.chance(0.5)) runWorker(caller, lease, ttlMs * 0.3, workerRandom);
-      holdWith(task, lease, ttlMs);
+      acquireAndHold(task, lease, ttlMs);
     },
     ['KVD_LEASE_EXISTS', 'KVD_LEVEL_TOO_LOW'],
   );
 }
 
 /** Competes for the lock with a granted lease, writes a few times while holding it, and then ends. */
-function holdWith(
+function acquireAndHold(
   { caller, index, random, key: lockIndex }: WorkloadTask,
   lease: number,
   ttlMs: number,
@@ -48,16 +52,16 @@ function holdWith(
   const lock = lockAt(lockIndex);
   const key = bytes(lock);
   /** The fencing token: the create revision of the lock's key, or 0 until this client has acquired the lock. */
-  let token = 0;
+  let fencingToken = 0;
   let isFinished = false;
   const rounds = random.integer(1, 5);
   // Some holders send their keep-alive at the last moment or a little later.
-  const everyMs = ttlMs * random.pick([0.3, 0.5, 0.9, 1, 1.05]);
+  const keepAliveIntervalMs = ttlMs * random.pick([0.3, 0.5, 0.9, 1, 1.05]);
   keepAlive();
   acquire(1);
 
   function keepAlive(): void {
-    clock.after(everyMs, () => {
+    clock.after(keepAliveIntervalMs, () => {
       if (isFinished || caller.isRetired) return;
       caller.mutate(
         { type: 'lease-keep-alive', lease },
@@ -71,50 +75,50 @@ function holdWith(
     });
   }
 
-  function acquire(tries: number): void {
+  function acquire(attempt: number): void {
     const success = [op.put(key, `holder ${index}`, { lease })];
-    send(
+    sendTxn(
       { compares: [{ key, target: 'exists', exists: false }], success, failure: [op.get(key)] },
-      (succeeded, revision) => {
-        if (succeeded) {
-          token = revision;
-          guarantees.onLockAcquired(lock, token);
+      (outcome, revision) => {
+        if (outcome === 'succeeded') {
+          fencingToken = revision;
+          guarantees.onLockAcquired(lock, fencingToken);
           write(1);
-        } else if (succeeded === null || tries >= ACQUIRE_ATTEMPTS) end();
-        else later(0.2, 0.8, () => acquire(tries + 1));
+        } else if (outcome === 'indeterminate' || attempt >= ACQUIRE_ATTEMPTS) finish();
+        else afterTtls(0.2, 0.8, () => acquire(attempt + 1));
       },
     );
   }
 
   /** Writes with its fencing token for as long as the writes are accepted. */
   function write(round: number): void {
-    writeFenced((accepted) => {
-      if (!accepted) isFinished = true;
-      else if (round < rounds) later(0.1, 0.5, () => write(round + 1));
-      else end();
+    writeFenced((outcome) => {
+      if (outcome !== 'succeeded') isFinished = true;
+      else if (round < rounds) afterTtls(0.1, 0.5, () => write(round + 1));
+      else finish();
     });
   }
 
-  function writeFenced(then?: (accepted: boolean | null) => void): void {
-    const success = [op.put(fencedKeyOf(lock), String(token))];
-    send(
+  function writeFenced(then?: (outcome: TxnOutcome) => void): void {
+    const success = [op.put(fencedKeyOf(lock), String(fencingToken))];
+    sendTxn(
       {
-        compares: [{ key, target: 'create-revision', comparison: '=', number: token }],
+        compares: [{ key, target: 'create-revision', comparison: '=', number: fencingToken }],
         success,
         failure: [],
       },
-      (succeeded, revision) => {
-        if (succeeded) guarantees.onFencedWrite(lock, token, revision);
-        then?.(succeeded);
+      (outcome, revision) => {
+        if (outcome === 'succeeded') guarantees.onFencedWrite(lock, fencingToken, revision);
+        then?.(outcome);
       },
     );
   }
 
-  function end(): void {
-    const how = random.pick(['revoke', 'abandon', 'sleep']);
+  function finish(): void {
+    const ending = random.pick(['revoke', 'abandon', 'sleep']);
     isFinished = true;
-    if (how === 'sleep' && token > 0) later(0.9, 2.5, writeFenced);
-    else if (how !== 'abandon')
+    if (ending === 'sleep' && fencingToken > 0) afterTtls(0.9, 2.5, writeFenced);
+    else if (ending !== 'abandon')
       mutateOnce(
         caller,
         (origin) => ({ type: 'lease-revoke', origin, lease }),
@@ -123,22 +127,23 @@ function holdWith(
       );
   }
 
-  /** Waits for `low` to `high` times the lease's TTL. */
-  function later(low: number, high: number, run: () => void): void {
-    clock.after(ttlMs * random.between(low, high), () => {
+  /** Calls `run` after a random delay, given in multiples of the lease's TTL. */
+  function afterTtls(minTtls: number, maxTtls: number, run: () => void): void {
+    clock.after(ttlMs * random.between(minTtls, maxTtls), () => {
       if (!caller.isRetired) run();
     });
   }
 
-  /** Sends a transaction. `succeeded` is null if it was rejected or its outcome is unknown. */
-  function send(parts: TxnParts, then: (succeeded: boolean | null, revision: number) => void): void {
+  /** Sends a transaction. The revision passed to `then` is 0 if the outcome is indeterminate. */
+  function sendTxn(parts: TxnParts, then: (outcome: TxnOutcome, revision: number) => void): void {
     mutateOnce(
       caller,
       (origin) => ({ type: 'txn', origin, ...parts }),
       (_, response) => {
         const { succeeded = null, revision = 0 } = resultOf(response, 'txn') ?? {};
         guarantees.onRevisionSeen(revision);
-        then(succeeded, revision);
+        if (succeeded === null) then('indeterminate', revision);
+        else then(succeeded ? 'succeeded' : 'compare-failed', revision);
       },
       LEASE_NOT_FOUND,
     );

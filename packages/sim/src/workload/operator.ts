@@ -58,8 +58,9 @@ export class Operator {
   readonly responseDelayMs = 0;
   /** The changes that completed (`refused` is empty) or were given up after refusals (`refused` is the last error). */
   readonly finished: { readonly change: MemberChange; readonly refused: string }[] = [];
-  private readonly requested: RequestedChange[] = [];
-  private readonly waiting = new Map<number, RequestedChange>();
+  private readonly requestedChanges: RequestedChange[] = [];
+  /** The changes whose current attempt has no response yet, by request id. */
+  private readonly awaitingResponse = new Map<number, RequestedChange>();
   private nextRequestId = 1;
 
   constructor(
@@ -68,7 +69,7 @@ export class Operator {
   ) {}
 
   get isIdle(): boolean {
-    return this.requested.every(({ isFinished }) => isFinished);
+    return this.requestedChanges.every(({ isFinished }) => isFinished);
   }
 
   request(planned: PlannedMemberChange): void {
@@ -81,7 +82,7 @@ export class Operator {
   readmitLost(): void {
     const { world } = this;
     for (const { replicaId } of world.protocol.chain.members) {
-      const isRequested = this.requested.some(
+      const isRequested = this.requestedChanges.some(
         ({ change, isFinished }) =>
           !isFinished && change.type === 'readmit' && change.replicaId === replicaId,
       );
@@ -133,28 +134,31 @@ export class Operator {
   /** The configurations that may soon follow `latest`: after each pending change alone, and after all of them. */
   possibleConfigurations(latest: Configuration): Configuration[] {
     const { nowMs } = this.world.clock;
-    const open = this.requested.filter(
+    const pendingChanges = this.requestedChanges.filter(
       ({ isFinished, mayApplyUntilMs }) => !isFinished || mayApplyUntilMs > nowMs,
     );
-    const each = open.map(({ change }) => this.configurationAfter(latest, change));
-    return [...each, open.reduce((before, { change }) => this.configurationAfter(before, change), latest)];
+    const afterEachChange = pendingChanges.map(({ change }) => this.configurationAfter(latest, change));
+    return [
+      ...afterEachChange,
+      pendingChanges.reduce((before, { change }) => this.configurationAfter(before, change), latest),
+    ];
   }
 
   onFrame(frame: Uint8Array): void {
     decodeServerFrame(frame, {
       ...IGNORE_SERVER_FRAMES,
       onResponse: (requestId, response) => {
-        const requested = this.waiting.get(requestId);
-        this.waiting.delete(requestId);
+        const requested = this.awaitingResponse.get(requestId);
+        this.awaitingResponse.delete(requestId);
         if (requested !== undefined && !requested.isFinished) this.onResponse(requested, response);
       },
     });
   }
 
-  private begin(change: MemberChange, latestMs: number): void {
+  private begin(change: MemberChange, latestDeadlineMs: number): void {
     const { clock, plan, eventLog } = this.world;
     eventLog.trace('operator', () => `requests ${JSON.stringify(change)}`);
-    const deadlineMs = Math.min(latestMs, clock.nowMs + plan.electionTimeoutMs * 40);
+    const deadlineMs = Math.min(latestDeadlineMs, clock.nowMs + plan.electionTimeoutMs * 40);
     const requested = {
       change,
       deadlineMs,
@@ -163,7 +167,7 @@ export class Operator {
       lastReplica: 0,
       isFinished: false,
     };
-    this.requested.push(requested);
+    this.requestedChanges.push(requested);
     this.attempt(requested);
   }
 
@@ -172,8 +176,9 @@ export class Operator {
     const { clock, plan } = world;
     if (requested.isFinished) return;
     const { change } = requested;
-    const isLate = clock.nowMs > plan.faultsEndMs;
-    const isObsolete = isLate && change.type === 'readmit' && !this.hasNewIncarnation(change.replicaId);
+    const haveFaultsEnded = clock.nowMs > plan.faultsEndMs;
+    const isObsolete =
+      haveFaultsEnded && change.type === 'readmit' && !this.hasNewIncarnation(change.replicaId);
     if (clock.nowMs > requested.deadlineMs || isObsolete) {
       requested.isFinished = true;
       return;
@@ -181,11 +186,13 @@ export class Operator {
     const retry = (): void => {
       clock.after(plan.electionTimeoutMs * random.between(0.3, 1.5), () => this.attempt(requested));
     };
-    const drawn = random.pick(world.hosts);
+    const randomHost = random.pick(world.hosts);
     // Never send to the same replica twice in a row: a joining replica may have no leader for a long time.
     // Ids start at 1, so the index `drawn.id` is the next machine.
     const host =
-      drawn.id === requested.lastReplica ? (world.hosts[drawn.id % world.hosts.length] ?? drawn) : drawn;
+      randomHost.id === requested.lastReplica
+        ? (world.hosts[randomHost.id % world.hosts.length] ?? randomHost)
+        : randomHost;
     // A careful operator checks first, and does not remove a voter right after a disk was lost.
     if (!host.isUp || clock.nowMs < world.budget.lastLossMs + FAILURE_DETECTION_MS) return retry();
     requested.lastReplica = host.id;
@@ -195,10 +202,10 @@ export class Operator {
     const requestId = this.nextRequestId++;
     // A generous bound, because the request may wait in a stalled process long after its timeout.
     requested.mayApplyUntilMs = clock.nowMs + timeoutMs * 4 + FAILURE_DETECTION_MS + longestStallMs(plan) * 2;
-    this.waiting.set(requestId, requested);
+    this.awaitingResponse.set(requestId, requested);
     world.connections.request(this, host.id, encodeRequest(requestId, request));
     clock.after(timeoutMs * 1.5, () => {
-      if (this.waiting.delete(requestId)) retry();
+      if (this.awaitingResponse.delete(requestId)) retry();
     });
   }
 
@@ -273,12 +280,12 @@ export class Operator {
   private pickJoiner(preferred: ReplicaId): Host | null {
     const { world } = this;
     const { chain } = world.protocol;
-    const free = world.hosts.filter((host) => {
+    const candidates = world.hosts.filter((host) => {
       if (chain.members.some(({ replicaId }) => replicaId === host.id)) return false;
       // A removed replica that has not yet learned of its removal may still be needed.
       return !host.isInstalled || host.isRemoved || !chain.everIncluded(host.identity);
     });
-    const host = free.find(({ id }) => id === preferred) ?? free[0];
+    const host = candidates.find(({ id }) => id === preferred) ?? candidates[0];
     return host === undefined ? null : this.start(host);
   }
 

@@ -29,20 +29,24 @@ const EXPECTED_READ_ERRORS = [
 /** Registers a worker that is named after `lease` and ends with it, and polls a few times, `pauseMs` apart. */
 export function runWorker(caller: WorkloadClient, lease: number, pauseMs: number, random: Random): void {
   const name = lease.toString(16);
-  let rounds = random.integer(2, 8);
-  const offline = KEYS.keyOf('offline', name);
-  const limit = op.put(`kvd/queue/${QUEUE}/limit`, `{"jobs":2,"perMs":400}`);
-  const schedule = op.put(`kvd/queue/${QUEUE}/schedule/s`, '{"everyMs":900}', { lease });
-  const worker = op.put(`kvd/queue/${QUEUE}/worker/${name}`, `{"room":${random.integer(1, 3)}}`, { lease });
+  let pollsLeft = random.integer(2, 8);
+  const offlineKey = KEYS.keyOf('offline', name);
+  const putRateLimit = op.put(`kvd/queue/${QUEUE}/limit`, `{"jobs":2,"perMs":400}`);
+  const putSchedule = op.put(`kvd/queue/${QUEUE}/schedule/s`, '{"everyMs":900}', { lease });
+  const registerWorker = op.put(`kvd/queue/${QUEUE}/worker/${name}`, `{"room":${random.integer(1, 3)}}`, {
+    lease,
+  });
   // Version 0.4.0 workers and HTTP workers do not report which jobs they have started.
   const reportsStarts = random.chance(0.6);
-  const startedThrough = (claim: number): TxnOperation => op.put(KEYS.keyOf('started', name), String(claim));
-  const reports = reportsStarts ? [startedThrough(0)] : [];
-  send([worker, ...reports, ...random.pick([[], [], [limit], [schedule]])], () => poll(0));
+  const reportStarted = (claim: number): TxnOperation => op.put(KEYS.keyOf('started', name), String(claim));
+  const initialReports = reportsStarts ? [reportStarted(0)] : [];
+  send([registerWorker, ...initialReports, ...random.pick([[], [], [putRateLimit], [putSchedule]])], () =>
+    poll(0),
+  );
 
   /** Polls for the jobs dispatched to this worker whose claim is higher than `after`. */
   function poll(after: number): void {
-    if (rounds-- === 0 || caller.isRetired) return;
+    if (pollsLeft-- === 0 || caller.isRetired) return;
     caller.read(
       {
         type: 'jobs',
@@ -56,11 +60,11 @@ export function runWorker(caller: WorkloadClient, lease: number, pauseMs: number
       },
       (_, response) => {
         const jobs = response?.type === 'jobs' ? response.jobs : [];
-        const fresh = jobs.filter(({ claim }) => claim > after);
-        if (reportsStarts && fresh.length > 0)
-          send([startedThrough(Math.max(...fresh.map(({ claim }) => claim)))]);
-        if (random.chance(0.1)) send([random.pick([op.put(offline, ''), op.delete(offline)])]);
-        for (const job of fresh) finishJob(job);
+        const newJobs = jobs.filter(({ claim }) => claim > after);
+        if (reportsStarts && newJobs.length > 0)
+          send([reportStarted(Math.max(...newJobs.map(({ claim }) => claim)))]);
+        if (random.chance(0.1)) send([random.pick([op.put(offlineKey, ''), op.delete(offlineKey)])]);
+        for (const job of newJobs) finishJob(job);
         caller.clock.after(pauseMs, () => poll(Math.max(after, ...jobs.map(({ claim }) => claim))));
       },
       EXPECTED_READ_ERRORS,
@@ -69,19 +73,19 @@ export function runWorker(caller: WorkloadClient, lease: number, pauseMs: number
 
   function finishJob({ id, claim }: StoredJob): void {
     // The job's next state. `forgotten` is not a state: the worker abandons the job without reporting anything.
-    const to = random.pick(['done', 'done', 'done', 'delayed', 'failed', 'waiting', 'forgotten']);
+    const nextState = random.pick(['done', 'done', 'done', 'delayed', 'failed', 'waiting', 'forgotten']);
     // Sometimes store a step: an intermediate result of the job.
     if (random.chance(0.3)) send([op.put(KEYS.step(id, random.integer(1, 2)), '{"name":"s","result":1}')]);
-    if (to === 'forgotten') return;
-    const result = to === 'done' && random.chance(0.3) ? claim : undefined;
-    const delayMs = to === 'delayed' || (to === 'waiting' && random.chance(0.5)) ? 300 : 0;
+    if (nextState === 'forgotten') return;
+    const result = nextState === 'done' && random.chance(0.3) ? claim : undefined;
+    const delayMs = nextState === 'delayed' || (nextState === 'waiting' && random.chance(0.5)) ? 300 : 0;
     // Sometimes reuse the finished job's id in the same transaction. The data is unique, because the checker
     // (`checkSequenceNumbers`) would mistake two equal job records for one job that was added twice.
     const reenqueue =
-      to === 'done' && random.chance(0.3)
+      nextState === 'done' && random.chance(0.3)
         ? [op.enqueue(QUEUE, `${id} after ${claim}`, { id, attempts: 2 })]
         : [];
-    send([op.moveJob(QUEUE, id, to, { claim, value: result, delayMs }), ...reenqueue]);
+    send([op.moveJob(QUEUE, id, nextState, { claim, value: result, delayMs }), ...reenqueue]);
   }
 
   function send(operations: readonly TxnOperation[], then: () => void = () => undefined): void {

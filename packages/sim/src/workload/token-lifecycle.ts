@@ -1,7 +1,7 @@
 /**
  * The authorization workload, which runs through a token's lifecycle: an admin creates it, a guest uses it, and the
- * admin revokes it. Each step starts after the previous one was acknowledged, so that step must be in effect on every
- * replica, whichever is the leader.
+ * admin revokes it. Each step starts after the previous one was acknowledged, so the previous step must be in effect,
+ * whichever replica is the leader. `caller` is the simulated client that sends the requests of both admin and guest.
  *
  * The steps, whose callbacks are defined below in reverse order, are: create the token and enable authentication; write
  * a permitted key; fail to write a forbidden key; revoke the token during concurrent writes; fail to write; fail to
@@ -21,24 +21,28 @@ export function performTokenLifecycle(task: WorkloadTask): void {
   const { caller, index, done } = task;
   const name = `guest-${index}`;
   const token = tokenIdOf(name);
-  let sent = 0;
-  /** Sends a command with an idempotency key (`keyed()`): as the admin, or with the guest's token if `by` has it. */
-  const send = (command: Command, end: CallCallback, by: { readonly token?: string } = {}): void =>
+  let commandCount = 0;
+  /** Sends a command with an idempotency key (`keyed()`): as the admin, or with the guest's token if one is passed. */
+  const send = (
+    command: Command,
+    onDone: CallCallback,
+    credentials: { readonly token?: string } = {},
+  ): void =>
     caller.mutate(
-      keyed(`${name}-${sent++}`, command),
-      { retrySafe: true, accepts: EXPECTED_ERRORS, ...by },
-      end,
+      keyed(`${name}-${commandCount++}`, command),
+      { retrySafe: true, accepts: EXPECTED_ERRORS, ...credentials },
+      onDone,
     );
-  const put = (key: string, end: CallCallback): void => {
-    const value = `${name}-${sent}`;
+  const put = (key: string, onDone: CallCallback): void => {
+    const value = `${name}-${commandCount}`;
     send(
       { type: 'put', origin: NO_ORIGIN, key: bytes(key), value: bytes(value) },
-      recorded(task, { kind: 'put', keys: [key], value }, end),
+      recorded(task, { kind: 'put', keys: [key], value }, onDone),
       { token },
     );
   };
   /** Continues if the step was acknowledged. */
-  const then =
+  const ifAcknowledged =
     (next: () => void): CallCallback =>
     (outcome) =>
       outcome === 'ok' ? next() : done();
@@ -60,31 +64,32 @@ export function performTokenLifecycle(task: WorkloadTask): void {
     token: tokenIdOf('root'),
   };
   const revoke: Command = { type: 'token-revoke', origin: NO_ORIGIN, name };
-  const readAfter = (): void =>
+  const readAfterRevocation = (): void =>
     caller.read(
       { type: 'get', timeoutMs: 1_000, consistency: 'linearizable', key: bytes(PREFIX), revision: 0 },
       mustFail('read with a revoked token', done),
       EXPECTED_ERRORS,
       token,
     );
-  const writeAfter = (): void => put(`${PREFIX}b`, mustFail('wrote with a revoked token', readAfter));
+  const writeAfterRevocation = (): void =>
+    put(`${PREFIX}b`, mustFail('wrote with a revoked token', readAfterRevocation));
   /**
    * Revokes the token while writes with it are in flight. Some of the writes follow the revocation in the log, where
    * the reference model checks whether they are authorized.
    */
   const revokeWhileUsed = (): void => {
-    // The writes and the revocation each call `ended()`, so the last of them takes `open` to -1.
-    let open = CONCURRENT_WRITES;
+    // The writes and the revocation. The next step starts when all of them have completed.
+    let pendingCalls = CONCURRENT_WRITES + 1;
     let next = done;
-    const ended = (): void => {
-      open -= 1;
-      if (open < 0) next();
+    const onCallDone = (): void => {
+      pendingCalls -= 1;
+      if (pendingCalls === 0) next();
     };
-    const write = (): void => put(`${PREFIX}c`, ended);
+    const write = (): void => put(`${PREFIX}c`, onCallDone);
     write();
     send(revoke, (outcome) => {
-      if (outcome === 'ok') next = writeAfter;
-      ended();
+      if (outcome === 'ok') next = writeAfterRevocation;
+      onCallDone();
     });
     for (let i = 1; i < CONCURRENT_WRITES; i++) write();
   };
@@ -95,10 +100,10 @@ export function performTokenLifecycle(task: WorkloadTask): void {
   };
   send(
     create,
-    then(() =>
+    ifAcknowledged(() =>
       send(
         enable,
-        then(() => put(`${PREFIX}a`, onFirstWrite)),
+        ifAcknowledged(() => put(`${PREFIX}a`, onFirstWrite)),
       ),
     ),
   );

@@ -26,7 +26,7 @@ export function drawTransaction({ random, stream, key, index }: WorkloadTask): T
     failure: random.chance(0.5) ? drawBranch(random) : [],
     ranges: drawRanges(stream('ranges')),
   };
-  return withEntries(stream('entries'), withManyRanges(stream('many ranges'), parts), index);
+  return withJobsAndJournals(stream('entries'), withManyRanges(stream('many ranges'), parts), index);
 }
 
 function drawCompare(random: Random, index: number): Compare {
@@ -89,12 +89,12 @@ function withManyRanges(random: Random, parts: Required<TxnParts>): TxnParts {
   const deletions = keyRanges.map((keyRange) => op.deleteRange(keyRange));
   // Each range holds at most one key, so "count < 2" always holds, and "count < 1" holds only if the range is empty.
   const number = random.chance(0.8) ? 2 : 1;
-  const counted = keyRanges.map(
+  const countCompares = keyRanges.map(
     (keyRange): RangeCompare => ({ ...keyRange, target: 'count', comparison: '<', number }),
   );
   return {
     ...parts,
-    ranges: random.chance(0.3) ? [...ranges, ...counted] : ranges,
+    ranges: random.chance(0.3) ? [...ranges, ...countCompares] : ranges,
     success: [...success, ...deletions],
     failure: random.chance(0.5) ? [...failure, ...deletions] : failure,
   };
@@ -104,17 +104,17 @@ function withManyRanges(random: Random, parts: Required<TxnParts>): TxnParts {
  * Lets some transactions add jobs to queues and entries to journals (append-only streams), or delete everything under
  * `kvd/`, where both are stored. `index` is the transaction's number, which makes its values unique.
  */
-function withEntries(random: Random, parts: TxnParts, index: number): TxnParts {
+function withJobsAndJournals(random: Random, parts: TxnParts, index: number): TxnParts {
   if (random.chance(0.5)) return parts;
-  const entries = random.chance(0.3)
+  const operations = random.chance(0.3)
     ? [op.deleteRange({ prefix: 'kvd/' })]
-    : times(random.integer(1, 3), (i) => drawEntry(random, `${index}.${i}`));
+    : times(random.integer(1, 3), (i) => drawAppendOrEnqueue(random, `${index}.${i}`));
   // The other operations are often rejected, which would reject these too.
-  if (random.chance(0.5)) return unconditional(...entries);
-  return { ...parts, success: [...parts.success, ...entries], failure: [...parts.failure, ...entries] };
+  if (random.chance(0.5)) return unconditional(...operations);
+  return { ...parts, success: [...parts.success, ...operations], failure: [...parts.failure, ...operations] };
 }
 
-function drawEntry(random: Random, value: string): TxnOperation {
+function drawAppendOrEnqueue(random: Random, value: string): TxnOperation {
   const name = random.pick(['a', 'a', 'b']);
   if (random.chance(0.5)) return op.append(name, value);
   return {

@@ -82,9 +82,9 @@ export class SimWatcher {
   private link: WatchLink | null = null;
   private watchId = 0;
   /** The revision that the next batch must name as its predecessor. Null until the watch is created. */
-  private previous: number | null = null;
+  private previousBatchRevision: number | null = null;
   /** If the last batch ended in the middle of revision `next`, the number of that revision's events received so far. */
-  private partial = 0;
+  private partialEventCount = 0;
   private isStopped = false;
 
   constructor(
@@ -114,7 +114,10 @@ export class SimWatcher {
 
   /** True if it has received every event that the reference model has for it. */
   get hasCaughtUp(): boolean {
-    return this.next === 0 || this.expected(this.world.reference.revision).length <= this.partial;
+    return (
+      this.next === 0 ||
+      this.expectedEventsThrough(this.world.reference.revision).length <= this.partialEventCount
+    );
   }
 
   describe(): string {
@@ -170,8 +173,8 @@ export class SimWatcher {
     if (link === null) return this.connectLater();
     this.link = link;
     this.watchId += 1;
-    this.previous = null;
-    this.partial = 0;
+    this.previousBatchRevision = null;
+    this.partialEventCount = 0;
     link.send(
       encodeWatch(this.watchId, {
         ...bytesOf(this.range),
@@ -189,19 +192,19 @@ export class SimWatcher {
           throw this.violation(
             `requested events from revision ${this.next}, but the watch starts after ${message.revision}`,
           );
-        this.previous = message.revision;
+        this.previousBatchRevision = message.revision;
         return;
       case 'events':
         return this.onEvents(message);
       case 'progress': {
-        // The replica claims to have sent everything through this revision. Any expected event beyond the `partial`
-        // ones already received was skipped.
-        const missed = this.expected(message.revision)[this.partial];
+        // The replica claims to have sent everything through this revision. Any expected event beyond the ones
+        // already received was skipped.
+        const missed = this.expectedEventsThrough(message.revision)[this.partialEventCount];
         if (missed !== undefined)
           throw this.violation(
             `received progress through revision ${message.revision}, but missed ${missed}`,
           );
-        if (message.revision >= this.next) this.partial = 0;
+        if (message.revision >= this.next) this.partialEventCount = 0;
         this.next = Math.max(this.next, message.revision + 1);
         return;
       }
@@ -210,25 +213,33 @@ export class SimWatcher {
     }
   }
 
-  private onEvents({ previous, revision, more, events }: Extract<WatchMessage, { type: 'events' }>): void {
-    if (previous !== this.previous)
-      throw this.violation(`a batch names ${previous} as its predecessor, expected ${this.previous}`);
-    this.previous = revision;
-    const expected = this.expected(revision).slice(this.partial);
+  private onEvents({
+    previous,
+    revision,
+    more: isRevisionIncomplete,
+    events,
+  }: Extract<WatchMessage, { type: 'events' }>): void {
+    if (previous !== this.previousBatchRevision)
+      throw this.violation(
+        `a batch names ${previous} as its predecessor, expected ${this.previousBatchRevision}`,
+      );
+    this.previousBatchRevision = revision;
+    const expected = this.expectedEventsThrough(revision).slice(this.partialEventCount);
     const received = events.map((event) => showEvent(revisionOf(event), event));
     for (const [i, event] of received.entries())
       if (event !== expected[i])
         throw this.violation(`received ${event}, expected ${expected[i] ?? 'nothing'}`);
-    if (!more && received.length < expected.length)
+    if (!isRevisionIncomplete && received.length < expected.length)
       throw this.violation(`missed ${expected[received.length]}`);
-    if (more) {
+    if (isRevisionIncomplete) {
       // The events of the unfinished revision that earlier batches delivered.
-      const before = revision > this.next ? 0 : this.partial;
-      this.partial = before + events.filter((event) => revisionOf(event) === revision).length;
+      const receivedEarlier = revision > this.next ? 0 : this.partialEventCount;
+      this.partialEventCount =
+        receivedEarlier + events.filter((event) => revisionOf(event) === revision).length;
       this.next = revision;
       return;
     }
-    this.partial = 0;
+    this.partialEventCount = 0;
     this.next = revision + 1;
   }
 
@@ -243,7 +254,7 @@ export class SimWatcher {
         );
       this.next = Math.max(this.next, resumeRevision);
     } else if (this.next > 0) {
-      const missed = this.expected(resumeRevision - 1)[this.partial];
+      const missed = this.expectedEventsThrough(resumeRevision - 1)[this.partialEventCount];
       if (missed !== undefined)
         throw this.violation(`must resume at ${resumeRevision}, which skips ${missed}`);
     }
@@ -252,10 +263,10 @@ export class SimWatcher {
     this.connectLater();
   }
 
-  /** The events that the watcher must receive, as text, from revision `next` through `through`. */
-  private expected(through: number): string[] {
+  /** The events that the watcher must receive, as text, from revision `next` through `lastRevision`. */
+  private expectedEventsThrough(lastRevision: number): string[] {
     return this.world.reference.versions
-      .events(this.range, this.next, through)
+      .events(this.range, this.next, lastRevision)
       .flatMap(({ revision, events }) =>
         events.map((event) => showModelEvent(revision, event, this.withPrevious)),
       );
