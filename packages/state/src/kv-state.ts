@@ -63,6 +63,7 @@ export class KvState extends StateQueries implements StateMachine {
   slotApplier: SlotApplier;
   /** Number of the last flush written. */
   private lastFlushNumber: number;
+  /** The highest generation in use on disk or handed to an installer. */
   private lastGeneration: number;
   /** The head that was written last. */
   diskHead: StateHead;
@@ -71,6 +72,7 @@ export class KvState extends StateQueries implements StateMachine {
   private compacted = NOT_COMPACTED;
   /** True if the events of new revisions are collected for watchers. */
   private watched = false;
+  /** The changes that `freeze()` captured, until they are on disk. */
   private frozen: FrozenState | null = null;
   /** The error that prevents flushing until a reload. */
   private flushError: Error | null = null;
@@ -280,10 +282,15 @@ export class KvState extends StateQueries implements StateMachine {
     const failure = this.applyError ?? this.flushError;
     if (failure !== null) throw failure;
     if (frozen === null) return;
-    const flushed = this.diskHead.revision;
+    const flushedRevision = this.diskHead.revision;
     const { keepsHistory = true } = this.options;
     const historyLayer = keepsHistory ? frozen.history : new HistoryLayer();
-    const history = new HistoryRecords(historyLayer, this.lastFlushNumber + 1, flushed, this.model.spans);
+    const history = new HistoryRecords(
+      historyLayer,
+      this.lastFlushNumber + 1,
+      flushedRevision,
+      this.model.spans,
+    );
     const headAfter = (): StateHead => {
       const { retainedHistory, systemHistoryFrom } = this.diskHead;
       const hash = retainedHistory.hash.clone();
@@ -294,7 +301,7 @@ export class KvState extends StateQueries implements StateMachine {
         retainedHistory: { ...retainedHistory, records: retainedHistory.records + history.count, hash },
       };
     };
-    const ops = operationsOf(frozen, history, flushed, this.model.keySpace.writeBack);
+    const ops = operationsOf(frozen, history, flushedRevision, this.model.keySpace.writeBack);
     yield* wait((done) => this.writePages(inPages(ops), headAfter, done));
     this.model.keySpace.writeBack.releaseFrozen();
     this.model.keySpace.history.releaseFrozen();
@@ -317,25 +324,29 @@ export class KvState extends StateQueries implements StateMachine {
     headAfter: () => StateHead,
     done: Done<void>,
   ): void {
-    const number = this.lastFlushNumber + 1;
+    const flushNumber = this.lastFlushNumber + 1;
     let head = this.diskHead;
-    function* all(): Generator<readonly StoreOp[]> {
-      let records = 1;
+    function* pagesWithHead(): Generator<readonly StoreOp[]> {
+      let recordCount = 1;
       for (const page of pages) {
-        records += page.length;
+        recordCount += page.length;
         yield page;
       }
       head = headAfter();
-      const last: StoreOp[] = [
-        { key: STATE_HEAD_KEY, value: encodeStateHeadRecord(number, head) },
-        { key: flushKey(number), value: encodeFlushRecord(number, head.appliedThrough, records) },
+      const finalOps: StoreOp[] = [
+        { key: STATE_HEAD_KEY, value: encodeStateHeadRecord(flushNumber, head) },
+        {
+          key: flushKey(flushNumber),
+          value: encodeFlushRecord(flushNumber, head.appliedThrough, recordCount),
+        },
       ];
-      if (number > MARKERS_RETAINED) last.push({ key: flushKey(number - MARKERS_RETAINED), value: null });
-      yield last;
+      if (flushNumber > MARKERS_RETAINED)
+        finalOps.push({ key: flushKey(flushNumber - MARKERS_RETAINED), value: null });
+      yield finalOps;
     }
-    this.store.batchFromPages(all(), (error) => {
+    this.store.batchFromPages(pagesWithHead(), (error) => {
       if (error === null) {
-        this.lastFlushNumber = number;
+        this.lastFlushNumber = flushNumber;
         this.diskHead = head;
       } else this.flushError = asStoreError(error);
       done(this.flushError, undefined);
@@ -398,10 +409,10 @@ export class KvState extends StateQueries implements StateMachine {
       this.compacted = systemKeysOnly
         ? { ...this.compacted, system: systemCompactedThrough(head) }
         : { ...this.compacted, all: head.compactRevision };
-    const after = { ...head, ...page.head };
-    if (page.ops.length > 0) return yield* wait((done) => this.writeHead(after, page.ops, done));
+    const newHead = { ...head, ...page.head };
+    if (page.ops.length > 0) return yield* wait((done) => this.writeHead(newHead, page.ops, done));
     // The page removed nothing, so its progress needs no write of its own. The next write persists the head.
-    this.diskHead = after;
+    this.diskHead = newHead;
     // Under load the sweep, which deletes unreferenced values (state-store.ts), is deferred to a later round, because
     // it is more efficient in large batches.
     if (this.frozen === null && this.dirtyKeys === 0) this.store.sweep();
@@ -416,6 +427,7 @@ export class KvState extends StateQueries implements StateMachine {
   }
 }
 
+/** No compaction pass has finished yet. -1 differs from every compact revision, so both passes run at least once. */
 const NOT_COMPACTED = { all: -1, system: -1 };
 
 function isCorruption(error: Error | null): boolean {

@@ -1,9 +1,16 @@
 /**
- * Prefetches what a slot needs from disk before it is applied, because apply must not block on I/O: the ranges that are
- * deleted or compared, and the keys of leases that are revoked or expire.
+ * Loads from disk what a log slot needs before it is applied, because apply must not block on I/O. That is the keys in
+ * each range that the slot's commands delete or compare, and the keys of leases that they revoke or expire.
  *
- * For each slot, the caller invokes `prepare()`, waits for it if necessary, and passes the result of `take()` to apply.
- * `prefetch()` is an optimization that reads a command's ranges even earlier, before the command is proposed.
+ * The data can be read at two times:
+ *
+ * - Preparation, on every replica, just before the slot is applied. The caller invokes `prepare()`, waits for it if
+ *   necessary, and passes the result of `take()` to apply.
+ * - Prefetch, on the leader, before a command is proposed. `prefetch()` is only an optimization: it caches the
+ *   command's ranges, so that preparation need not read them and hold up later slots (kv/prefetch.ts).
+ *
+ * A slot's `Value` is what Paxos chose for it, usually a batch of commands. A range group is the ranges that apply
+ * processes together: the compares of a transaction, or the deletions of one of its branches.
  */
 import type { Value } from '@kvd/paxos';
 import { type CommandResult, splitToken } from '@kvd/protocol';
@@ -40,53 +47,65 @@ interface PreparedSlot {
 
 export class SlotPreparer {
   readonly prefetcher = new RangePrefetcher();
-  /** The data prefetched for the next slot to be applied. */
+  /** The data loaded for the next slot to be applied. */
   private prepared: PreparedSlot | null = null;
 
   /**
-   * Returns true if nothing has to be read. Otherwise `done` is called once apply may begin.
+   * Returns true if the slot can be applied at once; `done` is then never called. Returns false if a disk read has
+   * started, and calls `done` once apply may begin.
    * @throws StoreError, ApplyError; the same kinds of error are passed to `done`
    */
   prepare(model: StateModel, value: Value, done: Done<void>): boolean {
     try {
-      return this.begin(model, value, done);
+      return this.startLoading(model, value, done);
     } catch (error) {
       throw preparationError(error, model, value);
     }
   }
 
-  private begin(model: StateModel, value: Value, done: Done<void>): boolean {
+  /** Does the work of `prepare()`, and returns the same. */
+  private startLoading(model: StateModel, value: Value, done: Done<void>): boolean {
     const batch = decodeBatchOf(value);
     const prepared: PreparedSlot = { value, batch, ranges: NO_RANGES };
     this.prepared = prepared;
     const clusterVersion = model.clusterVersionAt(model.appliedThrough + 1);
     // A command that needs a newer cluster version (feature level) than the slot's is a no-op. Older members cannot
     // even decode its ranges, so no replica may count them toward the limit below.
-    const supported = batch.commands.filter((_, index) => requiredVersionAt(batch, index) <= clusterVersion);
-    const groups = supported.map(plainCommandOf).flatMap(rangeGroupsOf);
-    const all = groups.flat();
-    // Only leases with many keys are prefetched. Apply looks up the keys of smaller leases individually.
+    const supportedCommands = batch.commands.filter(
+      (_, index) => requiredVersionAt(batch, index) <= clusterVersion,
+    );
+    const rangeGroups = supportedCommands.map(plainCommandOf).flatMap(rangeGroupsOf);
+    const allRanges = rangeGroups.flat();
+    // Only the keys of large leases are loaded here. Apply looks up the keys of smaller leases individually.
     const endingLeases = largeLeasesOf(batch, model.leases, model.keySpace.bulkDeleteKeysMin);
-    if (all.length === 0 && endingLeases.length === 0) return true;
+    if (allRanges.length === 0 && endingLeases.length === 0) return true;
     const rangesMax = rangesPerSlotMax(clusterVersion);
-    const ranges = all.slice(0, rangesMax);
+    const acceptedRanges = allRanges.slice(0, rangesMax);
     // Apply rejects the commands whose ranges exceed the slot's limit.
-    const refused = new Set(all.slice(rangesMax));
-    // An upper bound on the keys that the batch itself can add to or remove from these ranges.
-    const changes = changesMax(batch, ranges, model.leases);
+    const refused = new Set(allRanges.slice(rangesMax));
+    // An upper bound on the keys that the batch itself can add to or remove from these ranges. Reading an oversized
+    // range stops only this many keys past its limit, where it is certain to be still too large when it is applied.
+    const changedKeysMax = changesMax(batch, acceptedRanges, model.leases);
     // Reuse what `prefetch()` has already read.
-    const prefetched = this.prefetcher.take(ranges, changes);
+    const prefetched = this.prefetcher.take(acceptedRanges, changedKeysMax);
     prepared.ranges = { ...NO_RANGES, disk: prefetched, refused };
-    const missing = groups
+    const groupsToLoad = rangeGroups
       .map((group) => group.filter((range) => !prefetched.has(range) && !refused.has(range)))
       .filter(({ length }) => length > 0);
-    if (missing.length === 0 && endingLeases.length === 0) return true;
+    if (groupsToLoad.length === 0 && endingLeases.length === 0) return true;
     function* load(): Coroutine {
       try {
         // The changes that are still only in memory, newest first. They take precedence over the disk.
         const layers = model.keySpace.writeBack.layers();
-        const disk = new Map([...prefetched, ...(yield* loadRanges(model, layers, missing, changes))]);
-        prepared.ranges = { disk, refused, leases: yield* loadLeasedKeys(model, layers, endingLeases) };
+        const diskContents = new Map([
+          ...prefetched,
+          ...(yield* loadRanges(model, layers, groupsToLoad, changedKeysMax)),
+        ]);
+        prepared.ranges = {
+          disk: diskContents,
+          refused,
+          leases: yield* loadLeasedKeys(model, layers, endingLeases),
+        };
       } catch (error) {
         throw preparationError(error, model, value);
       }
@@ -95,7 +114,7 @@ export class SlotPreparer {
     return false;
   }
 
-  /** Returns the data prefetched for the value that is about to be applied. */
+  /** Returns the decoded batch and the loaded data for the value that is about to be applied, and forgets them. */
   take(value: Value): Omit<PreparedSlot, 'value'> {
     const { prepared } = this;
     this.prepared = null;
@@ -103,22 +122,23 @@ export class SlotPreparer {
   }
 
   /**
-   * Prefetches the ranges of a command before it is proposed. `done` receives the error that the command would
-   * currently get, or null if there is none.
+   * Prefetches the ranges of a command before it is proposed. It then tries the command without committing it (a dry
+   * run). `done` receives the error that the command would currently get, or null if none was found.
    */
   prefetch(
-    commands: CommandDispatcher,
+    dispatcher: CommandDispatcher,
     command: Uint8Array,
     done: (refusal: CommandResult | null) => void,
   ): void {
-    const { model } = commands;
+    const { model } = dispatcher;
     const decoded = decodeSlotCommand(command);
     const owner = model.auth.ownerOf(splitToken(command).token);
     // The result of a retry does not depend on any keys, so nothing has to be read.
-    if (commands.exactlyOnce.hasFixedResult(decoded, owner)) return model.store.defer(() => done(null));
+    if (dispatcher.exactlyOnce.hasFixedResult(decoded, owner)) return model.store.defer(() => done(null));
+    // `disk` holds the on-disk contents of each range. It is null if the state was replaced during the read.
     this.prefetcher.read(model, rangeGroupsOf(plainCommandOf(decoded)), (error, disk) => {
       try {
-        done(error !== null || disk === null ? null : commands.kv.dryRun(decoded, { ...NO_RANGES, disk }));
+        done(error !== null || disk === null ? null : dispatcher.kv.dryRun(decoded, { ...NO_RANGES, disk }));
       } catch {
         // A record is corrupt. Apply will also encounter it and report it.
         done(null);
@@ -126,13 +146,14 @@ export class SlotPreparer {
     });
   }
 
-  /** Called when the state is replaced by another one. */
+  /** Called when the state is replaced, as by a snapshot. */
   clear(): void {
     this.prefetcher.clear();
     this.prepared = null;
   }
 }
 
+/** Attributes an error to the slot as a whole (`index: null`), not to one of its commands. */
 function preparationError(thrown: unknown, model: StateModel, value: Value): Error {
   return asApplyError(thrown, { slot: model.appliedThrough + 1, value, index: null }, model.auth);
 }

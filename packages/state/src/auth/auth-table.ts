@@ -7,8 +7,15 @@
  * The table is part of the replicated state and depends only on the log. It is held in memory, and each flush writes
  * the changed records to disk. The rules are in AUTH.md. The error texts are replicated, so they must never change.
  *
- * Some serialized field names need explaining: `rights` holds a token's basic permissions, `more` its roles and key
- * range permissions, and `endsMs` its expiry time. `given` is true for a grant and false for a revocation.
+ * Some field names are serialized, and so cannot be improved:
+ *
+ *     rights                a token's basic permissions
+ *     more                  its roles and key range permissions
+ *     rights.endsMs         its expiry time by the wall clock, or 0 for never
+ *     endsAtMs              the same time in cluster time, the replicated clock. Takes precedence unless it is 0
+ *     identity              a number that distinguishes it from an earlier token of the same name
+ *     certificatesFromMs    when that earlier token was revoked, or 0. Older client certificates are rejected
+ *     given                 in a command: true to grant a role, and false to revoke it
  */
 import {
   type Principal,
@@ -131,8 +138,10 @@ export class AuthTable extends Table {
   principalOf(id: TokenId, wallMs: number): Principal | null {
     if (id === NO_TOKEN) return null;
     if (id === INTERNAL_TOKEN) return REPLICA_PRINCIPAL;
-    const existing = this.find(id);
-    return existing === undefined || this.hasExpired(existing.token, wallMs) ? null : existing.principal;
+    const tokenEntry = this.find(id);
+    return tokenEntry === undefined || this.hasExpired(tokenEntry.token, wallMs)
+      ? null
+      : tokenEntry.principal;
   }
 
   /** The cluster time of the next token expiry, or null if there is none. */
@@ -146,18 +155,20 @@ export class AuthTable extends Table {
   /** Looks up a token by the id of its secret, its login or its client certificate. */
   private find(presentedId: TokenId): TokenEntry | undefined {
     const id = wireIdOf(presentedId, TOKEN_IDENTITY_VERSION);
-    const existing = this.byId.get(id);
+    const tokenEntry = this.byId.get(id);
     // The id is that of the token's secret or login.
-    if (existing?.token.id === id || existing?.token.password?.login === id) return existing;
+    if (tokenEntry?.token.id === id || tokenEntry?.token.password?.login === id) return tokenEntry;
     // The id is that of a certificate without its date, as an older or lagging member sends it. Such a certificate
     // might predate a revocation, so it is accepted only if the name was never revoked.
-    if (existing !== undefined) return existing.token.certificatesFromMs === 0 ? existing : undefined;
-    // Otherwise the id can only be a certificate's: a hash of the token's name, then the start of its validity.
+    if (tokenEntry !== undefined) return tokenEntry.token.certificatesFromMs === 0 ? tokenEntry : undefined;
+    // Otherwise the id can only be a certificate's: a hash of the token's name (`undated`), followed by the start of
+    // the certificate's validity.
     const { undated, validFromMs } = splitWireId(id);
-    const named = this.byId.get(undated);
+    const certificateOwner = this.byId.get(undated);
     // Certificate dates have a resolution of one second.
-    const isAfterRevocation = named !== undefined && validFromMs + 1_000 > named.token.certificatesFromMs;
-    return isAfterRevocation ? named : undefined;
+    const isAfterRevocation =
+      certificateOwner !== undefined && validFromMs + 1_000 > certificateOwner.token.certificatesFromMs;
+    return isAfterRevocation ? certificateOwner : undefined;
   }
 
   private hasExpired({ rights, endsAtMs }: StoredToken, wallMs: number): boolean {
@@ -197,18 +208,18 @@ export class AuthTable extends Table {
     return this.find(id)?.principal.owner ?? '';
   }
 
-  /** @param list report all tokens, not only the requesting one */
-  report(id: TokenId, wallMs: number, list: boolean): AuthReport {
+  /** @param listsAllTokens report all tokens, not only the requesting one */
+  report(id: TokenId, wallMs: number, listsAllTokens: boolean): AuthReport {
     const { name = '', admin = false } = this.principalOf(id, wallMs) ?? {};
     const requester = this.byName.get(name);
-    const reported = list ? [...this.byName.values()] : requester === undefined ? [] : [requester];
-    const tokens = reported.map(({ principal, token: { password: existing, ...token } }) => ({
+    const reported = listsAllTokens ? [...this.byName.values()] : requester === undefined ? [] : [requester];
+    const tokens = reported.map(({ principal, token: { password, ...token } }) => ({
       ...token,
       used: this.accounts.usedBy(principal),
-      hasPassword: existing !== null,
+      hasPassword: password !== null,
     }));
     tokens.sort((a, b) => (a.name < b.name ? -1 : 1));
-    const roles = this.roles.list(list ? undefined : tokens.flatMap(({ more }) => more.roles));
+    const roles = this.roles.list(listsAllTokens ? undefined : tokens.flatMap(({ more }) => more.roles));
     return { enabled: this.isEnabled, name, admin, tokens, roles };
   }
 
@@ -286,7 +297,7 @@ export class AuthTable extends Table {
   finishLoading(): void {
     sortMap(this.revoked, ([, a], [, b]) => a.position - b.position);
     // Tokens may have been loaded before their roles.
-    for (const existing of this.byName.values()) existing.invalidatePrincipal();
+    for (const tokenEntry of this.byName.values()) tokenEntry.invalidatePrincipal();
   }
 
   /** True if this is the unprefixed key of a quota account. */
@@ -332,8 +343,8 @@ export class AuthTable extends Table {
           return errorResult('KVD_CONDITION_FALSE', 'rights are on already; kvctl token makes more tokens');
         const created = this.newToken(command.name, command.token, ADMIN, context);
         const before = this.byName.get(command.name)?.token ?? created;
-        const { identity, certificatesFromMs, more, password: existing } = before;
-        return this.enable({ ...created, identity, certificatesFromMs, more, password: existing });
+        const { identity, certificatesFromMs, more, password } = before;
+        return this.enable({ ...created, identity, certificatesFromMs, more, password });
       }
       case 'auth-resume':
         // Enables authentication again with the existing tokens. No token is named '', so all of them are checked.
@@ -371,31 +382,31 @@ export class AuthTable extends Table {
     if (result.type === 'error') return result;
     this.write(ROLE_PREFIX + role, this.roles.bodyOf(role));
     // replace() moves a token to the end of the map, so the loop visits it again, this time without the role.
-    for (const existing of this.byName.values()) {
-      if (!existing.token.more.roles.includes(role)) continue;
-      if (command.type === 'role-delete') this.replace(withRole(existing.token, role, false));
-      else existing.invalidatePrincipal();
+    for (const tokenEntry of this.byName.values()) {
+      if (!tokenEntry.token.more.roles.includes(role)) continue;
+      if (command.type === 'role-delete') this.replace(withRole(tokenEntry.token, role, false));
+      else tokenEntry.invalidatePrincipal();
     }
     return result;
   }
 
   private assignRole({ name, role, given }: CommandOf<'token-role'>): CommandResult {
     if (given && !isBuiltInRole(role) && !this.roles.has(role)) return roleNotFound(role);
-    const has = this.byName.get(name)?.token.more.roles.includes(role) ?? false;
-    if (!given && !has && this.byName.has(name))
+    const hasRole = this.byName.get(name)?.token.more.roles.includes(role) ?? false;
+    if (!given && !hasRole && this.byName.has(name))
       return errorResult('KVD_NOT_FOUND', `${name} does not have the role ${role}`);
-    if (given && !has && (this.byName.get(name)?.token.more.roles.length ?? 0) >= TOKEN_ROLES_MAX)
+    if (given && !hasRole && (this.byName.get(name)?.token.more.roles.length ?? 0) >= TOKEN_ROLES_MAX)
       return errorResult('KVD_OVERLOADED', `${name} has ${TOKEN_ROLES_MAX} roles`);
     return this.edit(name, (token) => withRole(token, role, given));
   }
 
   /** Modifies a token, but never demotes the last admin. */
   private edit(name: string, change: (token: StoredToken) => Partial<StoredToken>): CommandResult {
-    const existing = this.byName.get(name);
-    if (existing === undefined) return tokenNotFound(name);
-    const token = { ...existing.token, ...change(existing.token) };
+    const tokenEntry = this.byName.get(name);
+    if (tokenEntry === undefined) return tokenNotFound(name);
+    const token = { ...tokenEntry.token, ...change(tokenEntry.token) };
     // Passing ROLES_VERSION selects the stricter form of the check (last-admin.ts).
-    return this.lastAdminRefusal(existing, token, ROLES_VERSION) ?? this.put(token);
+    return this.lastAdminRefusal(tokenEntry, token, ROLES_VERSION) ?? this.put(token);
   }
 
   private newToken(
@@ -423,17 +434,17 @@ export class AuthTable extends Table {
       );
     if (this.byName.size >= TOKENS_MAX)
       return errorResult('KVD_OVERLOADED', `there are ${TOKENS_MAX} tokens`);
-    const missing = this.missingRole(token.more);
-    if (missing !== undefined) return roleNotFound(missing);
+    const unknownRole = this.missingRole(token.more);
+    if (unknownRole !== undefined) return roleNotFound(unknownRole);
     return this.put(token);
   }
 
   /** Replaces the token's secret. `id` is the id of the new secret. */
   private rotate(name: string, id: TokenId, wallMs: number): CommandResult {
-    const existing = this.byName.get(name);
-    return existing === undefined
+    const tokenEntry = this.byName.get(name);
+    return tokenEntry === undefined
       ? tokenNotFound(name)
-      : this.put({ ...existing.token, id, createdMs: wallMs });
+      : this.put({ ...tokenEntry.token, id, createdMs: wallMs });
   }
 
   private missingRole({ roles }: ExtendedPermissions): string | undefined {
@@ -442,8 +453,8 @@ export class AuthTable extends Table {
 
   /** Replaces the token's permissions. It keeps its secret and everything it owns. */
   private update({ name, rights, more, quota }: CommandOf<'token-update'>, wallMs: number): CommandResult {
-    const missing = this.missingRole(more ?? NO_EXTENDED_PERMISSIONS);
-    if (missing !== undefined) return roleNotFound(missing);
+    const unknownRole = this.missingRole(more ?? NO_EXTENDED_PERMISSIONS);
+    if (unknownRole !== undefined) return roleNotFound(unknownRole);
     return this.edit(name, (before) => ({
       ...this.withLimits(before, rights, quota, wallMs),
       more: copyExtendedPermissions(more),
@@ -469,12 +480,12 @@ export class AuthTable extends Table {
   }
 
   private revoke(name: string, { position, wallMs, clusterVersion }: AuthCommandContext): CommandResult {
-    const existing = this.byName.get(name);
-    if (existing === undefined) return tokenNotFound(name);
-    const refusal = this.lastAdminRefusal(existing, null, clusterVersion);
+    const tokenEntry = this.byName.get(name);
+    if (tokenEntry === undefined) return tokenNotFound(name);
+    const refusal = this.lastAdminRefusal(tokenEntry, null, clusterVersion);
     if (refusal !== null) return refusal;
-    this.remove(existing);
-    this.accounts.close(existing.principal.owner);
+    this.remove(tokenEntry);
+    this.accounts.close(tokenEntry.principal.owner);
     if (clusterVersion >= TOKEN_IDENTITY_VERSION) this.recordRevocation(name, { position, wallMs });
     return DONE;
   }
@@ -547,9 +558,9 @@ export class AuthTable extends Table {
   }
 
   private addToIndex(token: StoredToken): void {
-    const existing = new TokenEntry(token, this.roles);
-    this.byName.set(token.name, existing);
-    for (const id of idsOf(token)) this.byId.set(id, existing);
+    const tokenEntry = new TokenEntry(token, this.roles);
+    this.byName.set(token.name, tokenEntry);
+    for (const id of idsOf(token)) this.byId.set(id, tokenEntry);
   }
 
   private remove({ token }: TokenEntry): void {

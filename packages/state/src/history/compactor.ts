@@ -38,9 +38,10 @@ import {
   type StoredEvent,
 } from './history-records.js';
 
-/** The limits of a page: the number of revision records read, and the number of operations after which it ends. */
-const PAGE_READS = 32;
-const PAGE_RECORDS = 256;
+/** The maximum number of revision records that one page reads. */
+const PAGE_RECORDS_READ_MAX = 32;
+/** A page ends with the revision record that brings it to this many store operations. */
+const PAGE_OPS_MAX = 256;
 
 interface CompactedPage {
   /** Empty if there is nothing to remove here. */
@@ -78,25 +79,25 @@ export function* compactPage(
   systemKeysOnly: boolean,
 ): Coroutine<CompactedPage> {
   const { generation, retainedHistory, systemHistoryFrom, compactRevision } = head;
-  const begin = { revision: retainedHistory.compactedThrough, index: 0 };
+  const oldestRetained = { revision: retainedHistory.compactedThrough, index: 0 };
   const { from, through, isRemoved }: CompactionPass = systemKeysOnly
     ? {
-        from: systemHistoryFrom.revision > begin.revision ? systemHistoryFrom : begin,
+        from: systemHistoryFrom.revision > oldestRetained.revision ? systemHistoryFrom : oldestRetained,
         through: systemCompactedThrough(head),
         isRemoved: isSystemKey,
       }
-    : { from: begin, through: compactRevision, isRemoved: () => true };
-  const pairs = yield* firstPairs(store, PAGE_READS, {
+    : { from: oldestRetained, through: compactRevision, isRemoved: () => true };
+  const pairs = yield* firstPairs(store, PAGE_RECORDS_READ_MAX, {
     gte: stateKey(generation, revisionKey(from.revision, from.index)),
     lt: stateKey(generation, revisionKey(through + 1)),
   });
   const ops: StoreOp[] = [];
   /** Deletions of separately stored values. */
-  const values: StoreOp[] = [];
+  const valueDeletions: StoreOp[] = [];
   const hash = retainedHistory.hash.clone();
   let { compactedThrough, records } = retainedHistory;
-  let next = systemHistoryFrom;
-  let isLast = pairs.length < PAGE_READS;
+  let nextSystemPosition = systemHistoryFrom;
+  let isLast = pairs.length < PAGE_RECORDS_READ_MAX;
   const remove = (diskKey: Buffer, checksummed: Buffer): void => {
     subtractRecordFromHash(hash, checksummed);
     records -= 1;
@@ -110,38 +111,44 @@ export function* compactPage(
     // A stub is a record whose large value is stored under a separate disk key, which must be deleted too.
     if (!isStub(found.record)) return;
     const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), previousRevision));
-    values.push({ key: valueDiskKey, value: null, freedBytes: sizeOf(found.record) });
+    valueDeletions.push({ key: valueDiskKey, value: null, freedBytes: sizeOf(found.record) });
   };
   for (const pair of pairs) {
     const [diskKey, checksummed] = pair;
-    const [unprefixedKey, old] = unwrapHistoryRecord(pair);
-    const parts = decodeRevisions(unprefixedKey, old);
-    const { revision, index, more, events: last } = parts.at(-1) as RevisionPart;
+    const [unprefixedKey, oldBody] = unwrapHistoryRecord(pair);
+    const parts = decodeRevisions(unprefixedKey, oldBody);
+    const { revision, index, more, events: lastPartEvents } = parts.at(-1) as RevisionPart;
     isLast ||= revision > through;
     if (revision > through) break;
     for (const part of parts)
       for (const event of part.events) if (isRemoved(event.key)) removeVersion(event, part.revision);
     // etcd clients may start a watch at the compact revision itself, so keep its events in memory.
     if (!systemKeysOnly && revision === through) compactedRevision.retain(parts.at(-1) as RevisionPart);
-    const rest = parts.flatMap((part) => survivingParts(part, isRemoved));
-    if (rest.length === 0) remove(diskKey, checksummed);
+    const remainingParts = parts.flatMap((part) => survivingParts(part, isRemoved));
+    if (remainingParts.length === 0) remove(diskKey, checksummed);
     else if (parts.some(({ events }) => events.some(({ key }) => isRemoved(key)))) {
-      const body = recordBody(rest.length, Buffer.concat(rest.map((part) => Buffer.from(encodePart(part)))));
+      const body = recordBody(
+        remainingParts.length,
+        Buffer.concat(remainingParts.map((part) => Buffer.from(encodePart(part)))),
+      );
       const value = addChecksum(unprefixedKey, flush, body);
       subtractRecordFromHash(hash, checksummed);
       addRecordToHash(hash, value);
       ops.push({ key: diskKey, value });
     }
+    // Record the progress. If `more` parts follow, this record's last revision is not completely removed yet.
     if (systemKeysOnly)
-      next = more ? { revision, index: index + last.length } : { revision: revision + 1, index: 0 };
+      nextSystemPosition = more
+        ? { revision, index: index + lastPartEvents.length }
+        : { revision: revision + 1, index: 0 };
     else compactedThrough = more ? revision - 1 : revision;
-    if (ops.length < PAGE_RECORDS) continue;
+    if (ops.length < PAGE_OPS_MAX) continue;
     isLast = false;
     break;
   }
   return {
-    ops: [...ops, ...values],
-    head: { retainedHistory: { compactedThrough, records, hash }, systemHistoryFrom: next },
+    ops: [...ops, ...valueDeletions],
+    head: { retainedHistory: { compactedThrough, records, hash }, systemHistoryFrom: nextSystemPosition },
     isLast,
   };
 }
@@ -155,5 +162,5 @@ function survivingParts(part: RevisionPart, isRemoved: (key: string) => boolean)
     if (lastRun !== undefined && lastRun.index + lastRun.events.length === index) lastRun.events.push(event);
     else runs.push({ index, events: [event] });
   }
-  return runs.map((lastRun, i) => ({ ...part, ...lastRun, more: part.more || i < runs.length - 1 }));
+  return runs.map((run, i) => ({ ...part, ...run, more: part.more || i < runs.length - 1 }));
 }

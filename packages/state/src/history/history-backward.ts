@@ -22,8 +22,9 @@ import {
 
 /**
  * A page of the changes before `query.before`. The history is read in parts, each a run of consecutive events of one
- * revision. A position is a revision and the index of an event within it. The base class filters the events by key
- * range and enforces the page limits. Compacted history is omitted without an error.
+ * revision: `part.index` is the index of its first event, and `part.more` says that another part follows. A position
+ * is a revision and the index of an event within it. The base class filters the events by key range and enforces the
+ * page limits. Compacted history is omitted without an error.
  */
 export class BackwardHistoryPage extends HistoryPageBuilder {
   /** Events before this position are still to be read. */
@@ -61,14 +62,14 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
 
   /** Scans up to about this many events sequentially. */
   private *readSequentially(eventsMax: number): Coroutine {
-    let remaining = eventsMax;
+    let eventsLeft = eventsMax;
     // `reachedCompacted` becomes true at compacted history. The callback returns true to continue reading.
     let reachedCompacted = false;
     const reachedStart = yield* readPartsBefore(this.model, this.position, (part) => {
-      if (this.isAfter(part)) return true;
+      if (this.isAlreadyRead(part)) return true;
       reachedCompacted = part.revision <= this.compactRevision;
-      remaining -= part.events.length;
-      return !reachedCompacted && this.addPart(part) && remaining > 0;
+      eventsLeft -= part.events.length;
+      return !reachedCompacted && this.addPart(part) && eventsLeft > 0;
     });
     if (!reachedCompacted && !reachedStart) return;
     // The stored history ended above the compact revision. That is corruption, unless the missing revisions changed
@@ -87,16 +88,18 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
         this.model,
         this.position,
         // Skip parts that were already read, then continue until the revision's first part has been added.
-        (part) => this.isAfter(part) || (part.revision >= revision && this.addPart(part) && part.index > 0),
+        (part) =>
+          this.isAlreadyRead(part) || (part.revision >= revision && this.addPart(part) && part.index > 0),
       );
       if (this.isFull) return;
     }
+    // If the list reaches back to the compacted history, nothing is left. Otherwise the next page continues below it.
     this.isAtEnd = since <= this.compactRevision;
     this.position = { revision: oldest, index: 0 };
   }
 
   /** True if the part contains nothing before the position. */
-  private isAfter({ revision, index }: RevisionPart): boolean {
+  private isAlreadyRead({ revision, index }: RevisionPart): boolean {
     const { position } = this;
     return revision > position.revision || (revision === position.revision && index >= position.index);
   }
@@ -104,11 +107,11 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
   /** @throws StoreError damaged: something between the part and the position is missing */
   private checkContiguous({ revision, index, more, events }: RevisionPart): void {
     const { position } = this;
-    const follows =
+    const isContiguous =
       position.index === 0
         ? revision === position.revision - 1 && !more
         : revision === position.revision && index + events.length >= position.index;
-    if (!follows && !this.model.mayLackSystemEvents(this.nextRevision))
+    if (!isContiguous && !this.model.mayLackSystemEvents(this.nextRevision))
       throw missingHistoryError(this.nextRevision);
   }
 
@@ -124,8 +127,8 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
     this.checkContiguous(part);
     this.isFull = this.isOverLimit(revision);
     if (this.isFull) return false;
-    const isPartial = revision === this.position.revision;
-    const end = isPartial ? Math.min(this.position.index - index, events.length) : events.length;
+    const isInPositionRevision = revision === this.position.revision;
+    const end = isInPositionRevision ? Math.min(this.position.index - index, events.length) : events.length;
     for (let i = end - 1; i >= 0; i -= 1) {
       if (this.addEvent(part, events[i] as StoredEvent)) continue;
       this.position = { revision, index: index + i + 1 };

@@ -1,8 +1,8 @@
 /**
  * Finds the last revision at or before a given time. Each revision has a note with two timestamps: the leader's wall
- * clock, and cluster time, a clock in the log that never jumps. This file divides the retained history into parts of
- * `stride` revisions. time-search.ts reads the first timestamp of every part (`first`), and then all timestamps of the
- * parts near the requested time (`all`). In the result, `madeMs` is when the revision was created.
+ * clock, and cluster time, a clock in the log that never jumps. This file divides the retained history into segments
+ * of `stride` revisions. time-search.ts reads the first timestamp of every segment (`first`), and then all timestamps
+ * of the segments near the requested time (`all`). In the result, `madeMs` is when the revision was created.
  */
 import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
@@ -37,37 +37,36 @@ export async function revisionAt(
   { atMs, nowMs }: Pick<RevisionAtRequest, 'atMs' | 'nowMs'>,
   { clusterMs, wallMs }: ClockReading,
 ): Promise<RevisionAt> {
-  const { store, compactRevision, revision: newest } = model;
+  const { store, compactRevision, revision: newestRevision } = model;
   // `nowMs` is the client's wall clock, or 0 if the client did not send it.
   const now = { clusterMs, wallMs: nowMs || wallMs };
   if (atMs > now.wallMs + CLOCK_SKEW_MAX_MS)
     throw badRequest(`${timeText(atMs)} is in the future: now it is ${timeText(now.wallMs)}`);
-  /** Reads the timestamps from a revision onward, until `take` returns false. */
-  const read = (from: Revision, take: (stamp: RevisionStamp) => boolean): Promise<void> => {
-    const steps = new RevisionPartReader(model, from).read(
+  /** Reads the timestamps from a revision onward, until `visit` returns false. */
+  const readStamps = (from: Revision, visit: (stamp: RevisionStamp) => boolean): Promise<void> => {
+    const coroutine = new RevisionPartReader(model, from).read(
       ({ revision, note }) =>
-        revision < from || take({ revision, clusterMs: note.clusterMs ?? 0, wallMs: note.wallMs }),
+        revision < from || visit({ revision, clusterMs: note.clusterMs ?? 0, wallMs: note.wallMs }),
     );
-    return asPromise((done) => run(store, steps, done));
+    return asPromise((done) => run(store, coroutine, done));
   };
-  const stride = Math.max(SAMPLE_STRIDE_MIN, Math.ceil((newest - compactRevision) / SAMPLES_MAX));
-  // The first revision of a part.
-  const begin = (part: number): Revision => compactRevision + 1 + part * stride;
+  const stride = Math.max(SAMPLE_STRIDE_MIN, Math.ceil((newestRevision - compactRevision) / SAMPLES_MAX));
+  const firstRevisionOf = (segment: number): Revision => compactRevision + 1 + segment * stride;
   const { found, stamps, timesMs } = await searchByTime<RevisionStamp>(
     {
-      count: Math.ceil((newest - compactRevision) / stride),
-      first: async (part) => {
+      count: Math.ceil((newestRevision - compactRevision) / stride),
+      first: async (segment) => {
         let first: RevisionStamp | undefined;
-        await read(begin(part), (stamp) => {
-          if (stamp.revision < begin(part + 1)) first = stamp;
+        await readStamps(firstRevisionOf(segment), (stamp) => {
+          if (stamp.revision < firstRevisionOf(segment + 1)) first = stamp;
           return false;
         });
         return first;
       },
-      all: async (part) => {
+      all: async (segment) => {
         const stamps: RevisionStamp[] = [];
-        await read(begin(part), (stamp) => {
-          if (stamp.revision >= begin(part + 1) || stamp.revision > newest) return false;
+        await readStamps(firstRevisionOf(segment), (stamp) => {
+          if (stamp.revision >= firstRevisionOf(segment + 1) || stamp.revision > newestRevision) return false;
           // Of the revisions that share a timestamp, keep only the last.
           if (stamps.at(-1)?.wallMs === stamp.wallMs) stamps.pop();
           stamps.push(stamp);
@@ -88,9 +87,12 @@ export async function revisionAt(
   if (candidate === undefined) {
     if (compactRevision === 0) return NO_REVISION;
     const [oldest] = stamps;
-    const begins =
+    const oldestHint =
       oldest && `: it begins with revision ${oldest.revision}, made ${timeText(timesMs[0] ?? 0)}`;
-    throw new KvdError('KVD_COMPACTED', `the history does not go back to ${timeText(atMs)}${begins ?? ''}`);
+    throw new KvdError(
+      'KVD_COMPACTED',
+      `the history does not go back to ${timeText(atMs)}${oldestHint ?? ''}`,
+    );
   }
   if (found.length > 1) throw badRequest(ambiguousTimeMessage(atMs, candidates));
   return { type: 'revision-at', ...candidate };

@@ -11,12 +11,12 @@ import { KIND_REVISION, kindRange, stateKey } from '../persistence/state-records
 import { decodeRevisions, unwrapHistoryRecord, revisionKey, type RevisionPart } from './history-records.js';
 
 /** The number of records per forward read from disk. */
-const DISK_PAGE = 128;
+const FORWARD_PAGE_RECORDS = 128;
 /**
  * The maximum number of records per backward read. Each has up to 128 parts, and all are decoded in one event loop
  * turn.
  */
-const BACK_PAGE_MAX = 16;
+const BACKWARD_PAGE_RECORDS_MAX = 16;
 
 /** Returns false to stop. May throw. */
 type PartVisitor = (part: RevisionPart) => boolean;
@@ -33,13 +33,13 @@ export class RevisionPartReader {
   private readonly memory: readonly (() => readonly RevisionPart[])[];
 
   constructor({ store, generation, keySpace }: StateModel, revision: Revision, index = 0) {
-    const split = stateKey(generation, revisionKey(revision, index + 1));
-    const all = kindRange(generation, KIND_REVISION, KIND_REVISION);
+    const afterPositionKey = stateKey(generation, revisionKey(revision, index + 1));
+    const allRevisionRecords = kindRange(generation, KIND_REVISION, KIND_REVISION);
     // A flush may finish in another thread between any two of these lines, moving records from memory to disk. The
     // later part of the history is therefore opened first, and memory last: a record that one reader misses is seen by
     // the next. In the opposite order, both could miss the record at the position itself.
-    this.rest = store.range({ ...all, gte: split });
-    this.first = store.range({ ...all, lt: split, reverse: true });
+    this.rest = store.range({ ...allRevisionRecords, gte: afterPositionKey });
+    this.first = store.range({ ...allRevisionRecords, lt: afterPositionKey, reverse: true });
     this.memory = keySpace.history.revisionsFrom(revision);
   }
 
@@ -49,8 +49,9 @@ export class RevisionPartReader {
       let pairs = yield* nextPairs(this.first, 1);
       do {
         if (!pairs.every((pair) => partsIn(pair).every(visit))) return;
-        pairs = yield* nextPairs(this.rest, DISK_PAGE);
+        pairs = yield* nextPairs(this.rest, FORWARD_PAGE_RECORDS);
       } while (pairs.length > 0);
+      // `every()` serves as a loop that stops when `visit` returns false.
       this.memory.every((parts) => parts().every(visit));
     } finally {
       this.close();
@@ -63,35 +64,42 @@ export class RevisionPartReader {
   }
 }
 
-/** Reads backward from an event. Returns true if it reached the beginning of the history. */
+/**
+ * Passes the parts that begin before a position to `visit`, newest first, until it returns false. Returns true if the
+ * beginning of the stored history was reached.
+ */
 export function* readPartsBefore(
   { store, generation, keySpace }: StateModel,
   before: HistoryPosition,
   visit: PartVisitor,
 ): Coroutine<boolean> {
   const visitAll = (parts: readonly RevisionPart[]): boolean => parts.toReversed().every(visit);
-  const memory = keySpace.history.revisionsBefore(before);
-  const disk = store.range({
+  const unflushedRecords = keySpace.history.revisionsBefore(before);
+  const diskReader = store.range({
     gte: stateKey(generation, revisionKey(0)),
     lt: stateKey(generation, revisionKey(before.revision, before.index)),
     reverse: true,
   });
   try {
-    let pairs = yield* nextPairs(disk, 1);
-    if (!memory.every((parts) => visitAll(parts()))) return false;
-    for (let size = 2; pairs.length > 0; size = Math.min(2 * size, BACK_PAGE_MAX)) {
+    let pairs = yield* nextPairs(diskReader, 1);
+    if (!unflushedRecords.every((parts) => visitAll(parts()))) return false;
+    for (
+      let pageRecords = 2;
+      pairs.length > 0;
+      pageRecords = Math.min(2 * pageRecords, BACKWARD_PAGE_RECORDS_MAX)
+    ) {
       if (!pairs.every((pair) => visitAll(partsIn(pair)))) return false;
-      pairs = yield* nextPairs(disk, size);
+      pairs = yield* nextPairs(diskReader, pageRecords);
     }
     return true;
   } finally {
-    disk.close();
+    diskReader.close();
   }
 }
 
-/** A key that has changed after some revision. */
+/** A key that has changed after the revision `since` of `changedSince()`. */
 export interface ChangedKey {
-  /** The revision of the version that the key had then, or 0 if it did not exist. */
+  /** The revision of the version that the key had at `since`, or 0 if it did not exist. */
   readonly previousRevision: Revision;
   /** The revision that superseded that version. */
   readonly supersededBy: Revision;

@@ -18,6 +18,8 @@
  *
  * Example: a span's wall clock jumps an hour ahead, and the next span's jumps back. One wrong clock explains that.
  *
+ * A change is a write to the store, and is identified by the index of its timestamp in `stamps`.
+ *
  * If several explanations are equally good and lead to different changes, all of those changes are returned.
  */
 
@@ -66,8 +68,8 @@ export class TimeIndex {
    * runs at the correct rate even if it is set wrong, and between spans by cluster time.
    */
   readonly #steadyMs: number[] = [];
-  /** For each span, how many times a different or stepped wall clock has appeared, up to and including that span. */
-  readonly #changes: number[] = [];
+  /** For each span, how often the wall clock was replaced or stepped, up to and including that span. */
+  readonly #clockSwitchCounts: number[] = [];
   /** Caches the results of `#compare()`. */
   readonly #relations = new Map<ClockSpan, Map<ClockSpan, SpanRelation>>();
 
@@ -81,42 +83,42 @@ export class TimeIndex {
     private readonly stamps: readonly ClockStamp[],
     private readonly referenceStamps: readonly ClockStamp[],
   ) {
-    let before: ClockStamp | undefined;
+    let previousStamp: ClockStamp | undefined;
     let steadyMs = 0;
     let driftMs = 0;
     for (const [i, stamp] of [...stamps, ...referenceStamps.slice(-1)].entries()) {
-      const clusterElapsedMs = before === undefined ? 0 : clusterTimeBetween(before, stamp);
-      const wallElapsedMs = stamp.wallMs - (before ?? stamp).wallMs;
-      const last = this.#spans.at(-1);
+      const clusterElapsedMs = previousStamp === undefined ? 0 : clusterTimeBetween(previousStamp, stamp);
+      const wallElapsedMs = stamp.wallMs - (previousStamp ?? stamp).wallMs;
+      const lastSpan = this.#spans.at(-1);
       // The newest reference reading is appended as a span of its own.
       const isReferenceStamp = i === stamps.length;
       // If both clocks advanced by about the same amount, the span continues. Otherwise a new span begins.
       const excessMs = wallElapsedMs - clusterElapsedMs;
       if (
-        last !== undefined &&
+        lastSpan !== undefined &&
         !isReferenceStamp &&
         excessMs >= -CLOCK_TOLERANCE_MS &&
         excessMs <= CLOCK_TOLERANCE_MS + USUAL_DRIFT * clusterElapsedMs
       ) {
         steadyMs += wallElapsedMs;
-        last.end = i + 1;
+        lastSpan.end = i + 1;
       } else {
         steadyMs += clusterElapsedMs;
-        driftMs += before?.clusterMs === 0 ? UNKNOWN_GAP_MAX_MS : OVERLOAD_DRIFT * clusterElapsedMs;
-        const next = { first: i, end: i + 1, offsetMs: stamp.wallMs - steadyMs, driftMs };
-        const isChange =
-          last === undefined || isReferenceStamp || this.#relation(last, next) !== 'same clock';
-        this.#changes.push((this.#changes.at(-1) ?? 0) + Number(isChange));
-        this.#spans.push(next);
+        driftMs += previousStamp?.clusterMs === 0 ? UNKNOWN_GAP_MAX_MS : OVERLOAD_DRIFT * clusterElapsedMs;
+        const newSpan = { first: i, end: i + 1, offsetMs: stamp.wallMs - steadyMs, driftMs };
+        const isClockSwitch =
+          lastSpan === undefined || isReferenceStamp || this.#relation(lastSpan, newSpan) !== 'same clock';
+        this.#clockSwitchCounts.push((this.#clockSwitchCounts.at(-1) ?? 0) + Number(isClockSwitch));
+        this.#spans.push(newSpan);
       }
       this.#steadyMs.push(steadyMs);
-      before = stamp;
+      previousStamp = stamp;
     }
   }
 
   /** The estimated times at which the changes were made. */
   get timesMs(): readonly number[] {
-    return this.#timesBy(this.#explain().correctSpans, false);
+    return this.#timesAssuming(this.#explain().correctSpans, false);
   }
 
   /**
@@ -132,77 +134,83 @@ export class TimeIndex {
       const rival = this.#explain(i);
       if (rival.faults === faults) explanations.push(rival.correctSpans);
     }
-    const last = this.#lastBy(correct, false, atMs);
-    if (this.#mayBeInOutage(last, atMs)) {
+    const lastChange = this.#lastChangeAssuming(correct, false, atMs);
+    if (this.#mayBeInOutage(lastChange, atMs)) {
       // Alternatively, the earlier clock was behind, or the later one was ahead.
-      const isBefore = (i: number): boolean => (this.#spans[i]?.first ?? 0) <= last;
-      explanations.push(correct.filter(isBefore));
-      explanations.push(correct.filter((i) => !isBefore(i)));
+      const startsByLastChange = (i: number): boolean => (this.#spans[i]?.first ?? 0) <= lastChange;
+      explanations.push(correct.filter(startsByLastChange));
+      explanations.push(correct.filter((i) => !startsByLastChange(i)));
     }
-    const found = explanations.flatMap((explanation) => [
-      this.#lastBy(explanation, false, atMs),
-      this.#lastBy(explanation, true, atMs),
+    // Under each explanation, an outage next to a wrong span may have come after that span or before it.
+    const candidates = explanations.flatMap((explanation) => [
+      this.#lastChangeAssuming(explanation, false, atMs),
+      this.#lastChangeAssuming(explanation, true, atMs),
     ]);
-    return [...new Set(found)].sort((one, other) => one - other);
+    return [...new Set(candidates)].sort((one, other) => one - other);
   }
 
-  /** Finds the explanation with the fewest faults. If a span index is given, that span is assumed to be correct. */
+  /** Finds the explanation with the fewest faults. `requiredSpan`, unless -1, is assumed to be correct. */
   #explain(requiredSpan = -1): { readonly faults: number; readonly correctSpans: CorrectSpans } {
     const spans = this.#spans;
     /** The number of faults if the spans `from` to `to` were all wrong. */
     const faultsIfWrong = (from: number, to: number): number => {
       if (from > to) return 0;
       if (requiredSpan >= from && requiredSpan <= to) return Number.POSITIVE_INFINITY;
-      return 1 + (this.#changes[to] ?? 0) - (this.#changes[from] ?? 0);
+      return 1 + (this.#clockSwitchCounts[to] ?? 0) - (this.#clockSwitchCounts[from] ?? 0);
     };
     /**
      * For each span, assuming that it was correct: the fewest faults up to it, and the previous correct span (-1 if
      * there is none). Filled in by dynamic programming.
      */
-    const explanations: { readonly faults: number; readonly before: number }[] = [];
+    const bestUpTo: { readonly faults: number; readonly previousCorrect: number }[] = [];
     for (const [i, span] of spans.entries()) {
-      let best = { faults: faultsIfWrong(0, i - 1), before: -1 };
-      for (let before = 0; before < i; before += 1) {
-        const relation = this.#relation(spans[before] as ClockSpan, span);
+      let best = { faults: faultsIfWrong(0, i - 1), previousCorrect: -1 };
+      for (let previousCorrect = 0; previousCorrect < i; previousCorrect += 1) {
+        const relation = this.#relation(spans[previousCorrect] as ClockSpan, span);
         if (relation === 'contradiction') continue;
         const outages = Number(relation === 'outage');
-        const faults = (explanations[before]?.faults ?? 0) + faultsIfWrong(before + 1, i - 1) + outages;
-        if (faults < best.faults) best = { faults, before };
+        const faults =
+          (bestUpTo[previousCorrect]?.faults ?? 0) + faultsIfWrong(previousCorrect + 1, i - 1) + outages;
+        if (faults < best.faults) best = { faults, previousCorrect };
       }
       // Among equally good explanations, prefer the one in which the most changes have the correct time. The bonus sums
       // to less than one fault, so it only breaks ties, and Math.ceil() removes it below.
-      const changes = Math.min(span.end, this.stamps.length) - span.first;
-      explanations.push({ ...best, faults: best.faults - changes / (this.stamps.length + 1) });
+      const changeCount = Math.min(span.end, this.stamps.length) - span.first;
+      bestUpTo.push({ ...best, faults: best.faults - changeCount / (this.stamps.length + 1) });
     }
-    const totals = explanations.map(({ faults }, i) => faults + faultsIfWrong(i + 1, spans.length - 1));
-    const least = Math.min(...totals);
+    const totalFaults = bestUpTo.map(({ faults }, i) => faults + faultsIfWrong(i + 1, spans.length - 1));
+    const fewestFaults = Math.min(...totalFaults);
     const correct: number[] = [];
-    for (let i = totals.lastIndexOf(least); i >= 0; i = explanations[i]?.before ?? -1) correct.unshift(i);
-    return { faults: Math.ceil(least), correctSpans: correct };
+    for (let i = totalFaults.lastIndexOf(fewestFaults); i >= 0; i = bestUpTo[i]?.previousCorrect ?? -1)
+      correct.unshift(i);
+    return { faults: Math.ceil(fewestFaults), correctSpans: correct };
   }
 
   /** Returns the index of the last change up to `atMs`, assuming that these clocks were correct. */
-  #lastBy(correct: CorrectSpans, isOutageBefore: boolean, atMs: number): number {
-    return this.#timesBy(correct, isOutageBefore).findLastIndex((ms) => ms <= atMs);
+  #lastChangeAssuming(correct: CorrectSpans, isOutageBefore: boolean, atMs: number): number {
+    return this.#timesAssuming(correct, isOutageBefore).findLastIndex((ms) => ms <= atMs);
   }
 
   /**
    * Returns when the changes were made, assuming that these clocks were correct. An outage next to a wrong span may
    * have come before it (`isOutageBefore`) or after it.
    */
-  #timesBy(correct: CorrectSpans, isOutageBefore: boolean): number[] {
+  #timesAssuming(correct: CorrectSpans, isOutageBefore: boolean): number[] {
     return this.#spans.flatMap((span, i) => {
       // The nearest correct spans on either side; both are the span itself if it is correct. Without a long outage
       // between them, their offsets are averaged.
-      const before = this.#spans[correct.findLast((each) => each <= i) ?? correct[0] ?? i] ?? span;
-      const after = this.#spans[correct.find((each) => each >= i) ?? correct.at(-1) ?? i] ?? span;
-      const isShort =
-        after.offsetMs - before.offsetMs <= OUTAGE_MIN_MS || this.#relation(before, after) === 'same clock';
-      const { offsetMs } = isOutageBefore ? after : before;
-      const addMs = isShort ? (before.offsetMs + after.offsetMs) / 2 : offsetMs;
+      const correctBefore = this.#spans[correct.findLast((each) => each <= i) ?? correct[0] ?? i] ?? span;
+      const correctAfter = this.#spans[correct.find((each) => each >= i) ?? correct.at(-1) ?? i] ?? span;
+      const hasNoLongOutage =
+        correctAfter.offsetMs - correctBefore.offsetMs <= OUTAGE_MIN_MS ||
+        this.#relation(correctBefore, correctAfter) === 'same clock';
+      const { offsetMs } = isOutageBefore ? correctAfter : correctBefore;
+      const estimatedOffsetMs = hasNoLongOutage
+        ? (correctBefore.offsetMs + correctAfter.offsetMs) / 2
+        : offsetMs;
       return this.#steadyMs
         .slice(span.first, Math.min(span.end, this.stamps.length))
-        .map((ms) => Math.round(ms + addMs));
+        .map((ms) => Math.round(ms + estimatedOffsetMs));
     });
   }
 
@@ -237,14 +245,17 @@ export class TimeIndex {
    * gives no information.
    */
   #outageBefore(change: ClockStamp | undefined): { readonly minMs: number; readonly maxMs: number } | null {
-    const next = this.referenceStamps.findIndex(({ clusterMs }) => clusterMs >= (change?.clusterMs ?? 0));
-    if (next < 1) return null;
+    const nextReference = this.referenceStamps.findIndex(
+      ({ clusterMs }) => clusterMs >= (change?.clusterMs ?? 0),
+    );
+    if (nextReference < 1) return null;
     // Cluster time stops during an outage, so the wall clock's lead over it grows by the outage's length.
-    const [before = 0, ...after] = this.referenceStamps
-      .slice(next - 1)
+    const [leadBeforeMs = 0, ...leadsAfterMs] = this.referenceStamps
+      .slice(nextReference - 1)
       .map(({ clusterMs, wallMs }) => wallMs - clusterMs);
-    // While an archive is catching up, its times are too early.
-    return { minMs: (after[0] ?? 0) - before, maxMs: Math.max(...after) - before };
+    // A backup archive that is catching up after the outage reports times that are too early. So the first reading
+    // after the outage gives only a lower bound, and the largest later one the upper bound.
+    return { minMs: (leadsAfterMs[0] ?? 0) - leadBeforeMs, maxMs: Math.max(...leadsAfterMs) - leadBeforeMs };
   }
 }
 

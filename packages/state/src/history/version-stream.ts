@@ -2,6 +2,9 @@
  * One half of a range read at a past revision. scan.ts finds the keys that have not changed since that revision. This
  * stream finds the others: keys that were overwritten or deleted later, whose values are in earlier versions.
  *
+ * A version is a key's record from the revision that wrote it until the one that superseded it. `ScanSource`
+ * (scan-stream.ts) documents the members: `end` is the first key that did not fit in the page.
+ *
  * There are two strategies. The first reads the versions of the keys, which is fast if keys have few versions. The
  * second reads the changes since the revision, which is fast if there are few. The stream starts with the first. Once
  * it has read more versions than there are revisions since, it tries the second, once. If there are too many changes,
@@ -44,10 +47,10 @@ const CHANGES_MAX = 4096;
 export class PastVersions implements ScanSource {
   private readonly versions: ScanStream;
   private readonly changes: RevisionPartReader;
-  private readonly readsBeforeFallback: number;
+  private readonly readsBeforeTryingChanges: number;
   private hasTriedChanges = false;
   /** The result of the second strategy, if there were few enough changes. */
-  private fromChanges: ScanItems | null = null;
+  private pageFromChanges: ScanItems | null = null;
 
   constructor(
     private readonly model: StateModel,
@@ -58,25 +61,25 @@ export class PastVersions implements ScanSource {
     const range = keyStringRangeOf(request);
     const { reverse } = request;
     // Versions that are not on disk yet. They form the overlay, which takes precedence over the disk.
-    const memory = new Map<string, KvRecord>();
+    const unflushedVersions = new Map<string, KvRecord>();
     for (const [key, { record }] of keySpace.history.versionsAt(revision, (key) => isInRange(key, range)))
-      memory.set(key, record);
+      unflushedVersions.set(key, record);
     // On disk, versions are partitioned into spans, each sorted by key (version-spans.ts). Merge one reader per span.
     const ranges = spans.rangesOf(generation, range, revision, currentRevision);
     const readers = ranges.map(({ gte, lt }) => store.range({ gte, lt, reverse }));
     const reader = new MergedReader(readers, sortKeyOf, reverse);
     const decode: PairDecoder = (pair) => {
       const [unprefixedKey, body] = unwrapHistoryRecord(pair);
-      const valid = revisionOfVersion(unprefixedKey) <= revision && revision < supersededBy(body);
+      const wasCurrent = revisionOfVersion(unprefixedKey) <= revision && revision < supersededBy(body);
       return {
         key: keyOfVersion(unprefixedKey),
-        record: valid ? decodeVersion(unprefixedKey, body).record : null,
+        record: wasCurrent ? decodeVersion(unprefixedKey, body).record : null,
       };
     };
-    const overlay = [...memory].sort(([a], [b]) => compareKeys(request, a, b));
+    const overlay = [...unflushedVersions].sort(([a], [b]) => compareKeys(request, a, b));
     this.versions = new ScanStream(request, { overlay, reader, rangeEnd: null, decode, generation });
     this.changes = new RevisionPartReader(model, revision + 1);
-    this.readsBeforeFallback = Math.max(READS_MIN, currentRevision - revision);
+    this.readsBeforeTryingChanges = Math.max(READS_MIN, currentRevision - revision);
   }
 
   get lastKey(): string | null {
@@ -84,16 +87,17 @@ export class PastVersions implements ScanSource {
   }
 
   get isDone(): boolean {
-    return this.fromChanges !== null || this.versions.isDone;
+    return this.pageFromChanges !== null || this.versions.isDone;
   }
 
   get end(): string | null {
-    return this.fromChanges === null ? this.versions.end : this.fromChanges.end;
+    return this.pageFromChanges === null ? this.versions.end : this.pageFromChanges.end;
   }
 
   *readNext(): Coroutine {
     yield* this.versions.readNext();
-    if (this.isDone || this.hasTriedChanges || this.versions.recordsRead <= this.readsBeforeFallback) return;
+    if (this.isDone || this.hasTriedChanges || this.versions.recordsRead <= this.readsBeforeTryingChanges)
+      return;
     this.hasTriedChanges = true;
     const changed = yield* changedSince(
       this.changes,
@@ -101,11 +105,11 @@ export class PastVersions implements ScanSource {
       keyStringRangeOf(this.request),
       CHANGES_MAX,
     );
-    this.fromChanges = changed && this.firstPage(changed);
+    this.pageFromChanges = changed && this.buildPageFromChanges(changed);
   }
 
   *finish(end: string | null): Coroutine<readonly ScanItem[]> {
-    return this.fromChanges?.items ?? (yield* this.versions.finish(end));
+    return this.pageFromChanges?.items ?? (yield* this.versions.finish(end));
   }
 
   close(): void {
@@ -114,7 +118,7 @@ export class PastVersions implements ScanSource {
   }
 
   /** Looks up the versions that the changed keys had at the revision, in scan order, until the page is full. */
-  private firstPage(changed: ReadonlyMap<string, ChangedKey>): ScanItems {
+  private buildPageFromChanges(changed: ReadonlyMap<string, ChangedKey>): ScanItems {
     const { request } = this;
     const { keySpace, spans, readFromDisk } = this.model;
     const items: ScanItem[] = [];

@@ -28,7 +28,7 @@ import { scanState } from '../kv/scan.js';
 const SEEK_THRESHOLD_REVISIONS = 256;
 
 interface JournalScanPage extends ScanPage {
-  readonly numbered: readonly { readonly index: number; readonly entry: Entry }[];
+  readonly numberedEntries: readonly { readonly index: number; readonly entry: Entry }[];
 }
 
 export function* journalPage(
@@ -37,31 +37,31 @@ export function* journalPage(
 ): Coroutine<JournalPage> {
   const prefix = journalPrefix(journal);
   const last = model.journals.lastOf(prefix);
-  const { numbered, next, revision } = yield* findEntries(
+  const { numberedEntries, next, revision } = yield* findEntries(
     model,
     prefix,
     Buffer.from(prefix + sortableDigits(from)),
     limit,
   );
   // `from` is 0 to start at the oldest retained entry.
-  if (from > 0 && from <= last && numbered[0]?.index !== from) {
+  if (from > 0 && from <= last && numberedEntries[0]?.index !== from) {
     // The entry is missing. That is an error only if all before it are missing, too: single entries may have
     // been deleted.
-    const [first] = (yield* findEntries(model, prefix, Buffer.from(prefix), 1)).numbered;
+    const [first] = (yield* findEntries(model, prefix, Buffer.from(prefix), 1)).numberedEntries;
     if (first === undefined || first.index >= from) {
       const message = `entry ${from} of journal '${journal}' is no longer retained: the oldest is ${first?.index ?? last + 1}`;
       throw new KvdError('KVD_COMPACTED', message);
     }
   }
   const compactRevision = model.compactRevisionOf({ from: prefix, to: prefix + JOURNAL_END });
-  const revisions = [...new Set(numbered.map(({ entry }) => entry.modRevision))].filter(
+  const revisions = [...new Set(numberedEntries.map(({ entry }) => entry.modRevision))].filter(
     (each) => each > compactRevision,
   );
   const notes = yield* notesOf(
     model,
     revisions.sort((a, b) => a - b),
   );
-  const entries = numbered.map(({ index, entry: { value, modRevision } }) => {
+  const entries = numberedEntries.map(({ index, entry: { value, modRevision } }) => {
     const { wallMs = 0, principal = '' } = notes.get(modRevision) ?? {};
     return { index, value, wallMs, principal };
   });
@@ -73,7 +73,7 @@ export function* journalPage(
  * 10^15 or more, because such keys do not raise `last` (see `numberInKey`). A reader that took such a key for an entry
  * would continue from its huge number, and miss all entries appended later.
  */
-function endOf(last: number): string {
+function scanEndSuffixOf(last: number): string {
   return sortableDigits(Math.max(1e15, last + 1));
 }
 
@@ -88,15 +88,15 @@ function* findEntries(
     const page = yield* scanState(model, {
       ...PLAIN_SCAN,
       from,
-      to: Buffer.from(prefix + endOf(model.journals.lastOf(prefix))),
+      to: Buffer.from(prefix + scanEndSuffixOf(model.journals.lastOf(prefix))),
       limit,
     });
-    const numbered = page.entries.flatMap((entry) => {
+    const numberedEntries = page.entries.flatMap((entry) => {
       const index = journalIndex(prefix, Buffer.from(entry.key).toString('utf8'));
       return index === null ? [] : [{ index, entry }];
     });
     // A client may have written other keys under the prefix.
-    if (numbered.length > 0 || page.next === null) return { ...page, numbered };
+    if (numberedEntries.length > 0 || page.next === null) return { ...page, numberedEntries };
     from = page.next;
   }
 }
@@ -107,20 +107,21 @@ function* notesOf(
   revisions: readonly Revision[],
 ): Coroutine<ReadonlyMap<Revision, RevisionNote>> {
   const notes = new Map<Revision, RevisionNote>();
-  // `wanted` indexes the next revision to find. One reader continues while that revision is near; otherwise the loop
+  // `nextIndex` indexes the next revision to find. One reader continues while that revision is near; otherwise the loop
   // opens a new reader there.
-  let wanted = 0;
-  const next = (): Revision => revisions[wanted] ?? Number.POSITIVE_INFINITY;
-  for (const [at, first] of revisions.entries()) {
-    if (at < wanted) continue;
-    wanted = at;
-    yield* new RevisionPartReader(model, first).read(({ revision, note }) => {
-      while (next() < revision) wanted += 1;
-      if (next() === revision) {
+  let nextIndex = 0;
+  const nextWantedRevision = (): Revision => revisions[nextIndex] ?? Number.POSITIVE_INFINITY;
+  for (const [i, startRevision] of revisions.entries()) {
+    if (i < nextIndex) continue;
+    nextIndex = i;
+    yield* new RevisionPartReader(model, startRevision).read(({ revision, note }) => {
+      while (nextWantedRevision() < revision) nextIndex += 1;
+      if (nextWantedRevision() === revision) {
         notes.set(revision, note);
-        wanted += 1;
+        nextIndex += 1;
       }
-      return next() - Math.max(revision, first) < SEEK_THRESHOLD_REVISIONS;
+      // Keep reading only if the next wanted revision is near.
+      return nextWantedRevision() - Math.max(revision, startRevision) < SEEK_THRESHOLD_REVISIONS;
     });
   }
   return notes;

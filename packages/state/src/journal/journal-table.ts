@@ -10,6 +10,9 @@
  * `beginSlot()`). The number just below that first one is called the floor. If the backup has no journal, there is no
  * known number, but the old cluster may have created a journal after the backup. The floor is then derived from the log
  * slot, because a new cluster's slots are offset by the same amount (SLOT_STEP).
+ *
+ * The number of journals is limited, and the limit is shared among owners (auth tokens). A `QuotaOwner` identifies the
+ * owner on whose behalf a command runs.
  */
 import { crc32 } from 'node:zlib';
 import type { ClusterId, Slot } from '@kvd/paxos';
@@ -177,12 +180,12 @@ export class JournalTable {
     return found.sort().slice(0, max);
   }
 
-  /** True if the quota owner may create a journal. `created` is how many it has already created in the same command. */
-  mayCreate(quotaOwner: QuotaOwner, created = 0): boolean {
+  /** True if the quota owner may create another journal, after creating `createdInCommand` in the current command. */
+  mayCreate(quotaOwner: QuotaOwner, createdInCommand = 0): boolean {
     return isWithinSharedLimit(
       quotaOwner,
-      this.journalsByOwner.get(quotaOwner.owner) + created,
-      this.size + created,
+      this.journalsByOwner.get(quotaOwner.owner) + createdInCommand,
+      this.size + createdInCommand,
       JOURNALS_MAX,
     );
   }
@@ -235,12 +238,19 @@ export class JournalTable {
       if (journal === undefined || keepsAll(journal.retention)) continue;
       const { last, retention, gap, marks } = journal;
       const { keepEntries, keepMs } = retention;
+      // Each limit yields the highest number that it would expire, or 0 for none.
       // Count only the numbers above the last gap, because the number of entries below it is unknown.
-      const byCount = last - Math.max(this.base.floor, gap) > keepEntries ? last - keepEntries : 0;
-      const byAge = lastAllocatedBy(marks, now - keepMs);
+      const expiredByCountThrough =
+        last - Math.max(this.base.floor, gap) > keepEntries ? last - keepEntries : 0;
+      const expiredByAgeThrough = lastAllocatedBy(marks, now - keepMs);
       // A limit of 0 is unset. If both are set, an entry expires only when it is outside both.
-      const through = keepEntries === 0 ? byAge : keepMs === 0 ? byCount : Math.min(byCount, byAge);
-      if (through > 0) yield { prefix, before: through + 1 };
+      const expiredThrough =
+        keepEntries === 0
+          ? expiredByAgeThrough
+          : keepMs === 0
+            ? expiredByCountThrough
+            : Math.min(expiredByCountThrough, expiredByAgeThrough);
+      if (expiredThrough > 0) yield { prefix, before: expiredThrough + 1 };
     }
   }
 

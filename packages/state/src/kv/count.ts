@@ -68,17 +68,17 @@ export function* countPage(
   const reader =
     overlay && store.range(diskRange(generation, { from: range.from, to: overlay.end ?? range.to }));
   try {
-    const changed =
+    const changedSinceRevision =
       revision === model.revision
         ? []
         : yield* changedSince(new RevisionPartReader(model, revision + 1), revision, range, CHANGES_MAX);
-    if (changed === null) return null;
+    if (changedSinceRevision === null) return null;
     if (reader === null) yield* yieldToScheduler(store);
-    const current = overlay && reader && (yield* countCurrent(reader, generation, overlay, pageKeysMax));
-    const next = current?.next ?? null;
-    let count = current?.count ?? keyCount;
+    const currentCount = overlay && reader && (yield* countCurrent(reader, generation, overlay, pageKeysMax));
+    const next = currentCount?.next ?? null;
+    let count = currentCount?.count ?? keyCount;
     // Undo the changes since the revision. A key existed then if `previousRevision > 0`, and does now if `exists`.
-    for (const [key, { previousRevision, exists }] of changed)
+    for (const [key, { previousRevision, exists }] of changedSinceRevision)
       if (next === null || key < next) count += Number(previousRevision > 0) - Number(exists);
     return { count, next };
   } finally {
@@ -94,24 +94,25 @@ function* countCurrent(
   pageKeysMax: number,
 ): Coroutine<CountedPage> {
   let count = 0;
-  let last: Buffer | null;
+  // Null once the reader has no more keys.
+  let lastCountedKey: Buffer | null;
   do {
-    const counted = yield* wait<KeyCount>((done) => reader.count(Math.min(KEYS_PER_STEP, pageKeysMax), done));
-    count += counted.count;
-    ({ last } = counted);
-  } while (last !== null && count < pageKeysMax);
-  const next = last === null ? end : `${keyText(userKey(last))}\0`;
+    const chunk = yield* wait<KeyCount>((done) => reader.count(Math.min(KEYS_PER_STEP, pageKeysMax), done));
+    count += chunk.count;
+    lastCountedKey = chunk.last;
+  } while (lastCountedKey !== null && count < pageKeysMax);
+  const next = lastCountedKey === null ? end : `${keyText(userKey(lastCountedKey))}\0`;
   const prefix = generationPrefix(generation);
   // For each changed key, add 1 if it exists in memory, and subtract 1 if it was counted on disk.
-  const inPage = changed.filter(([key]) => next === null || key < next);
-  for (let at = 0; at < inPage.length; at += LOOKUPS_PER_STEP) {
-    const page = inPage.slice(at, at + LOOKUPS_PER_STEP);
-    const records = yield* getMany(
+  const changesInPage = changed.filter(([key]) => next === null || key < next);
+  for (let start = 0; start < changesInPage.length; start += LOOKUPS_PER_STEP) {
+    const changesToLookUp = changesInPage.slice(start, start + LOOKUPS_PER_STEP);
+    const diskRecords = yield* getMany(
       reader,
-      page.map(([key]) => kvKey(prefix, key)),
+      changesToLookUp.map(([key]) => kvKey(prefix, key)),
     );
-    for (const [i, [, record]] of page.entries())
-      count += Number(record !== null) - Number(records[i] !== undefined);
+    for (const [i, [, record]] of changesToLookUp.entries())
+      count += Number(record !== null) - Number(diskRecords[i] !== undefined);
   }
   return { count, next };
 }

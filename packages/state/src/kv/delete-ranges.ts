@@ -6,7 +6,8 @@
  *
  * The in-memory changes are held in layers, like memtables (write-back.ts). The keys of a range are returned as a
  * `DeleteSet`, a sorted list of keys with their records, even for a compare. A group is the ranges that apply processes
- * together: a transaction's compares, or the deletions of one of its branches.
+ * together: a transaction's compares, or the deletions of one of its branches. A `RangeRead` is one such compare or
+ * deletion. A key is live if it exists once the in-memory changes are taken into account.
  *
  * Replicas flush at different times, so their disks differ. Whether a range exceeds a limit must not depend on that.
  */
@@ -85,6 +86,7 @@ export interface LoadedRange {
 
 /** The prefetched data that apply needs for the ranges of a batch. */
 export interface PreparedRanges {
+  /** The on-disk contents of each range that the batch deletes or compares. */
   readonly disk: ReadonlyMap<RangeRead, LoadedRange>;
   /** Ranges beyond the per-batch limit. Their commands are rejected. */
   readonly refused: ReadonlySet<RangeRead>;
@@ -111,15 +113,15 @@ export class GroupTally {
   /** `changes` is the number of keys that may have been deleted by the time the command is applied. */
   constructor(private readonly changes: number) {}
 
-  /** Adds a range that was read. `hidden` is an upper bound on its on-disk keys that in-memory changes override. */
-  add(range: RangeRead, { length }: DeleteSet, hidden: number): void {
-    const keys = Math.max(0, length - hidden);
-    const remaining = Math.max(0, keys - this.changes);
+  /** Adds a range that was read. In-memory changes override at most `hiddenKeysMax` of its on-disk keys. */
+  add(range: RangeRead, { length }: DeleteSet, hiddenKeysMax: number): void {
+    const visibleKeys = Math.max(0, length - hiddenKeysMax);
+    const keysAtApplyMin = Math.max(0, visibleKeys - this.changes);
     // A key that is deleted in the meantime may appear in many compares, but in only one deletion.
-    if (isCompare(range)) this.compared += remaining;
-    else this.deleted += keys;
+    if (isCompare(range)) this.compared += keysAtApplyMin;
+    else this.deleted += visibleKeys;
     this.exceedsLimit ||=
-      remaining > keysMaxOf(range) ||
+      keysAtApplyMin > keysMaxOf(range) ||
       this.compared > TXN_COMPARED_KEYS_MAX ||
       this.deleted - this.changes > TXN_DELETED_KEYS_MAX;
   }
@@ -127,33 +129,34 @@ export class GroupTally {
 
 /**
  * Reads the on-disk contents of each range. For a range that is too large, it reads only enough to prove that. The
- * layers may hide some keys, and the batch's other commands may remove up to `changes` more, so it reads that many
- * extra keys. Every replica then rejects the same ranges.
+ * layers may hide some keys, and the batch's other commands may remove up to `changedKeysMax` more, so it reads that
+ * many extra keys. Every replica then rejects the same ranges.
  */
 export function* loadRanges(
   model: StateLocation,
   layers: readonly Layer[],
   groups: readonly RangeGroup[],
-  changes: number,
+  changedKeysMax: number,
 ): Coroutine<ReadonlyMap<RangeRead, LoadedRange>> {
-  const disk = new Map<RangeRead, LoadedRange>();
+  const loadedRanges = new Map<RangeRead, LoadedRange>();
   for (const group of groups) {
-    const tally = new GroupTally(changes);
+    const tally = new GroupTally(changedKeysMax);
     for (const read of group)
-      if (!tally.exceedsLimit) disk.set(read, yield* loadRange(model, layers, read, changes, tally));
+      if (!tally.exceedsLimit)
+        loadedRanges.set(read, yield* loadRange(model, layers, read, changedKeysMax, tally));
   }
-  return disk;
+  return loadedRanges;
 }
 
 /** Returns the live keys in the range, or an error if there are too many. `layers` is ordered newest first. */
 export function liveKeysIn(
   read: RangeRead,
   layers: readonly Layer[],
-  disk: DeleteSet,
+  diskKeys: DeleteSet,
 ): DeleteSet | ErrorResult {
   const range = keyStringRangeOf(read);
   const { changed, deleted } = overlayIn(range, layers);
-  const live = disk.without(deleted).with([...changed].sort(([a], [b]) => compareText(a, b)));
+  const live = diskKeys.without(deleted).with([...changed].sort(([a], [b]) => compareText(a, b)));
   if (isCompare(read)) {
     if (live.length <= RANGE_COMPARE_KEYS_MAX) return live;
     const message = `a range that is compared has at most ${RANGE_COMPARE_KEYS_MAX} keys; nothing was changed`;
@@ -211,8 +214,8 @@ export function* loadRange(
   tally: GroupTally,
 ): Coroutine<LoadedRange & { readonly isTruncated: boolean }> {
   const range = keyStringRangeOf(read);
-  const hidden = sizeOfOverlay(overlayIn(range, layers), range);
-  const keysToReadMax = hidden + keysMaxOf(read) + margin;
+  const hiddenKeysMax = sizeOfOverlay(overlayIn(range, layers), range);
+  const keysToReadMax = hiddenKeysMax + keysMaxOf(read) + margin;
   const deleteSet = new DeleteSet();
   let retainedBytes = 0;
   const reader = store.range(diskRange(generation, range));
@@ -229,7 +232,7 @@ export function* loadRange(
   } finally {
     reader.close();
   }
-  tally.add(read, deleteSet, hidden);
+  tally.add(read, deleteSet, hiddenKeysMax);
   return { deleteSet, layers, isTruncated: deleteSet.length >= keysToReadMax };
 }
 

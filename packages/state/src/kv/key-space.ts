@@ -44,8 +44,9 @@ const NO_LEASE = { id: 0 };
 const BULK_DELETE_KEYS_MIN = 256;
 /** If a transaction deletes more than this many ranges, `bulkDeleteKeysMin` is divided by this number. */
 const FEW_RANGES = 8;
-/** The size of the numeric fields in a revision note, and the overhead of a version beyond its key and record. */
+/** The size of the numeric fields in a revision's note. */
 const NOTE_BYTES = 32;
+/** The overhead of an earlier version of a key in the history, beyond its key and record. */
 const VERSION_BYTES = 48;
 /** The size limit for events that are pending delivery to watchers. */
 const PENDING_EVENT_BYTES_MAX = 64 * 1024 * 1024;
@@ -61,6 +62,7 @@ export class KeySpace {
   readonly recentHashes: RecentHashes;
   /** Measure the size of the history, separately for the system keyspace (below `kvd/`) and for all other keys. */
   readonly meters: { readonly user: HistoryMeter; readonly system: HistoryMeter };
+  /** True while new revisions are collected in `pendingRevisions`. */
   private watched = false;
   private pendingRevisions: AppliedRevision[] = [];
   /** Size of the records in all events since the last takeRevisions(). */
@@ -160,10 +162,10 @@ export class KeySpace {
     lease: LeaseId = 0,
   ): KvRecord {
     const { outOfLineBytes } = this.options;
-    const name = lease === 0 ? NO_LEASE : (this.leases.get(lease) ?? { id: lease });
+    const leaseIdentity = lease === 0 ? NO_LEASE : (this.leases.get(lease) ?? { id: lease });
     return putRecord(key, value, before, {
       revision: this.revision + 1,
-      lease: name,
+      lease: leaseIdentity,
       outOfLineBytes,
       account,
     });
@@ -199,12 +201,12 @@ export class KeySpace {
   }
 
   /**
-   * Returns the changes that delete these keys: one per key, or a single bulk deletion if there are very many. `ranges`
-   * is the number of ranges deleted at once, which may each be small but large in total.
+   * Returns the changes that delete these keys: one per key, or a single bulk deletion if there are very many.
+   * `rangeCount` is the number of ranges deleted at once, which may each be small but large in total.
    */
-  deletionsOf(deleteSet: DeleteSet, ranges = 1): readonly (KeyRecordChange | DeleteSet)[] {
+  deletionsOf(deleteSet: DeleteSet, rangeCount = 1): readonly (KeyRecordChange | DeleteSet)[] {
     const bulkDeleteKeysMin =
-      ranges > FEW_RANGES ? this.bulkDeleteKeysMin / FEW_RANGES : this.bulkDeleteKeysMin;
+      rangeCount > FEW_RANGES ? this.bulkDeleteKeysMin / FEW_RANGES : this.bulkDeleteKeysMin;
     if (deleteSet.length >= bulkDeleteKeysMin && deleteSet.hasAllRecords) return [deleteSet];
     return this.singleChangesOf(deleteSet);
   }
@@ -266,9 +268,9 @@ export class KeySpace {
    * Returns the record of an existing key, from one of the layers or from disk.
    * @throws StoreError damaged
    */
-  private recordIn(key: string, layers: readonly Layer[], disk: DeleteSet): KvRecord {
+  private recordIn(key: string, layers: readonly Layer[], diskRecords: DeleteSet): KvRecord {
     const layer = layers.find((each) => each.get(key) !== undefined);
-    const record = layer === undefined ? disk.recordAt(disk.indexOf(key)) : layer.get(key);
+    const record = layer === undefined ? diskRecords.recordAt(diskRecords.indexOf(key)) : layer.get(key);
     if (record) return record;
     throw damaged('a key of a lease is missing');
   }
@@ -346,14 +348,13 @@ export class KeySpace {
   }
 }
 
-/**
- * Estimate the space that a revision, and a change to a key, take in the history. `key` is the key's length. `before`
- * is the size of the replaced record, or null if there was none.
- */
+/** Estimates the space that a revision's note takes in the history. */
 const bytesOfNote = ({ principal, reason, idempotencyKey }: RevisionNote): number =>
   NOTE_BYTES + principal.length + reason.length + idempotencyKey.length;
-const bytesOfChange = (key: number, before: number | null): number =>
-  EVENT_BYTES + key + (before === null ? 0 : VERSION_BYTES + key + before);
+
+/** Estimates the space that a change to a key takes in the history. `oldRecordBytes` is null for a new key. */
+const bytesOfChange = (keyLength: number, oldRecordBytes: number | null): number =>
+  EVENT_BYTES + keyLength + (oldRecordBytes === null ? 0 : VERSION_BYTES + keyLength + oldRecordBytes);
 
 /** Returns the smallest range that covers all changed keys. */
 function boundingRangeOf(

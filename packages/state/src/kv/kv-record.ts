@@ -16,9 +16,9 @@
  * lowest bits first (quota-accounts.ts). It is 0 in all records written before the cluster reached
  * QUOTAS_VERSION. The account says which token's storage quota the key counts against.
  *
- * The check is the CRC-32 of the value, mixed with its length. The hash covers the key, the numbers and the value,
- * wherever the value is stored. It is the record's share of the hash of the whole state, and its on-disk checksum. It
- * detects any burst of up to 32 flipped bits in the key or the value.
+ * The check is a checksum: the CRC-32 of the value, mixed with its length. The hash covers the key, the numbers and
+ * the value, wherever the value is stored. The hash is the record's share of the hash of the whole state, and its
+ * on-disk checksum. It detects any burst of up to 32 flipped bits in the key or the value.
  *
  * Known weakness: it does not detect the same bits being flipped in both, at the same distance from their ends. A
  * single flipped bit can cause that where LevelDB has compressed text that the key and the value share. The checksums
@@ -31,21 +31,21 @@ import { type LeaseIdentity, longLeaseId, readLease, writeLease } from '../lease
 
 const INLINE = 1;
 const OUT_OF_LINE = 2;
-// Byte offsets of the fields.
-const HASH_A = 1;
-const HASH_B = 5;
-const CREATE = 9;
-const MOD = 17;
-const VERSION = 25;
-const LEASE = 33;
-const VALUE = 41;
-/** In a stub, the value's length takes the place of the inline value. */
-const LENGTH = 41;
-/** The offset of the value's own record, if the value is stored separately. */
-const VALUE_RECORD = 45;
-/** Not an offset: the format byte with which the value's own record begins. */
+/** The format byte with which the value's own record begins. */
 const VALUE_FORMAT = 1;
-const CHECK = 46;
+// Byte offsets of the fields.
+const HASH_A_OFFSET = 1;
+const HASH_B_OFFSET = 5;
+const CREATE_REVISION_OFFSET = 9;
+const MOD_REVISION_OFFSET = 17;
+const VERSION_OFFSET = 25;
+const LEASE_OFFSET = 33;
+const INLINE_VALUE_OFFSET = 41;
+/** In a stub, the value's length takes the place of the inline value. */
+const VALUE_LENGTH_OFFSET = 41;
+/** The offset of the value's own record, if the value is stored separately. */
+const VALUE_RECORD_OFFSET = 45;
+const CHECK_OFFSET = 46;
 const STUB_BYTES = 50;
 /** The bits in a number's high word: those that belong to the number, and the spare ones. */
 const HIGH_BITS = 21;
@@ -87,25 +87,30 @@ export function putRecord(
   { revision, lease, outOfLineBytes, account = 0 }: PutOptions,
 ): KvRecord {
   const isOutOfLine = value.length >= outOfLineBytes;
-  const start = isOutOfLine ? STUB_BYTES : VALUE;
+  const start = isOutOfLine ? STUB_BYTES : INLINE_VALUE_OFFSET;
   const record = Buffer.allocUnsafe(start + value.length);
   record.writeUInt8(isOutOfLine ? OUT_OF_LINE : INLINE, 0);
   // The account is split over the spare bits of the next three numbers, 11 bits at a time.
-  writeNumber(record, CREATE, before === null ? revision : numberAt(before, CREATE), account);
-  writeNumber(record, MOD, revision, account >>> SPARE_BITS);
   writeNumber(
     record,
-    VERSION,
-    before === null ? 1 : numberAt(before, VERSION) + 1,
+    CREATE_REVISION_OFFSET,
+    before === null ? revision : numberAt(before, CREATE_REVISION_OFFSET),
+    account,
+  );
+  writeNumber(record, MOD_REVISION_OFFSET, revision, account >>> SPARE_BITS);
+  writeNumber(
+    record,
+    VERSION_OFFSET,
+    before === null ? 1 : numberAt(before, VERSION_OFFSET) + 1,
     account >>> (2 * SPARE_BITS),
   );
-  writeLease(record, lease, LEASE);
+  writeLease(record, lease, LEASE_OFFSET);
   record.set(value, start);
   const crc = crc32(value);
   if (isOutOfLine) {
-    record.writeUInt32BE(value.length, LENGTH);
-    record.writeUInt8(VALUE_FORMAT, VALUE_RECORD);
-    record.writeUInt32BE(mixWithLength(crc, value.length), CHECK);
+    record.writeUInt32BE(value.length, VALUE_LENGTH_OFFSET);
+    record.writeUInt8(VALUE_FORMAT, VALUE_RECORD_OFFSET);
+    record.writeUInt32BE(mixWithLength(crc, value.length), CHECK_OFFSET);
   }
   writeHash(record, crc32(key), crc);
   return record;
@@ -122,46 +127,47 @@ const numberAt = (record: KvRecord, offset: number): number =>
 const spareAt = (record: KvRecord, offset: number): number => record.readUInt32BE(offset) >>> HIGH_BITS;
 
 export const accountOf = (record: KvRecord): number =>
-  (spareAt(record, CREATE) |
-    (spareAt(record, MOD) << SPARE_BITS) |
-    (spareAt(record, VERSION) << (2 * SPARE_BITS))) >>>
+  (spareAt(record, CREATE_REVISION_OFFSET) |
+    (spareAt(record, MOD_REVISION_OFFSET) << SPARE_BITS) |
+    (spareAt(record, VERSION_OFFSET) << (2 * SPARE_BITS))) >>>
   0;
 
 /** `hashA` and `hashB` return the two 32-bit halves of the record's hash. */
-export const hashA = (record: KvRecord): number => record.readUInt32BE(HASH_A);
-export const hashB = (record: KvRecord): number => record.readUInt32BE(HASH_B);
+export const hashA = (record: KvRecord): number => record.readUInt32BE(HASH_A_OFFSET);
+export const hashB = (record: KvRecord): number => record.readUInt32BE(HASH_B_OFFSET);
 
 /** Builds the entry that clients see. With `keysOnly`, the value is omitted. */
 export function entryOf(key: Uint8Array, record: KvRecord, keysOnly = false): Entry {
   const entry = {
     key,
     value: keysOnly ? NO_VALUE : valueOf(record),
-    createRevision: numberAt(record, CREATE),
-    modRevision: numberAt(record, MOD),
-    version: numberAt(record, VERSION),
+    createRevision: numberAt(record, CREATE_REVISION_OFFSET),
+    modRevision: numberAt(record, MOD_REVISION_OFFSET),
+    version: numberAt(record, VERSION_OFFSET),
     lease: leaseOf(record),
   };
-  const leaseId = longLeaseId(record, LEASE);
+  const leaseId = longLeaseId(record, LEASE_OFFSET);
   return leaseId === undefined ? entry : { ...entry, leaseId };
 }
 
-export const modRevisionOf = (record: KvRecord): number => numberAt(record, MOD);
-export const leaseOf = (record: KvRecord): LeaseId => readLease(record, LEASE);
+export const modRevisionOf = (record: KvRecord): number => numberAt(record, MOD_REVISION_OFFSET);
+export const leaseOf = (record: KvRecord): LeaseId => readLease(record, LEASE_OFFSET);
 /** The record must not be a stub. */
 export const valueOf = (record: KvRecord): Buffer =>
-  record.subarray(isOutOfLine(record) ? STUB_BYTES : VALUE);
+  record.subarray(isOutOfLine(record) ? STUB_BYTES : INLINE_VALUE_OFFSET);
 
 /**
  * The offset of the value in a record read from disk, or null if it is stored separately. The record may be corrupt.
  */
-export const valueStart = (record: Buffer): number | null => (isOutOfLine(record) ? null : VALUE);
+export const valueStart = (record: Buffer): number | null =>
+  isOutOfLine(record) ? null : INLINE_VALUE_OFFSET;
 
 /** Size of record and value, wherever the value is stored. The same on all replicas. */
 export function sizeOf(record: KvRecord): number {
-  return isOutOfLine(record) ? VALUE + record.readUInt32BE(LENGTH) : record.length;
+  return isOutOfLine(record) ? INLINE_VALUE_OFFSET + record.readUInt32BE(VALUE_LENGTH_OFFSET) : record.length;
 }
 
-export const valueLengthOf = (record: KvRecord): number => sizeOf(record) - VALUE;
+export const valueLengthOf = (record: KvRecord): number => sizeOf(record) - INLINE_VALUE_OFFSET;
 
 /** True if the value is stored separately on disk. */
 export const isOutOfLine = (record: KvRecord): boolean => record[0] === OUT_OF_LINE;
@@ -174,12 +180,13 @@ export const storedPartOf = (record: KvRecord): KvRecord =>
   isOutOfLine(record) ? record.subarray(0, STUB_BYTES) : record;
 
 /** The value's own record, if the value is stored separately. Shares the bytes. */
-export const valueRecordOf = (record: KvRecord): Buffer => record.subarray(VALUE_RECORD);
+export const valueRecordOf = (record: KvRecord): Buffer => record.subarray(VALUE_RECORD_OFFSET);
 
 /** The check (checksum) as stored in a value's record. */
-export const checkOfValueRecord = (record: Buffer): number => record.readUInt32BE(CHECK - VALUE_RECORD);
+export const checkOfValueRecord = (record: Buffer): number =>
+  record.readUInt32BE(CHECK_OFFSET - VALUE_RECORD_OFFSET);
 /** The check of the value, as stored in its stub. */
-export const checkOfStub = (stub: KvRecord): number => stub.readUInt32BE(CHECK);
+export const checkOfStub = (stub: KvRecord): number => stub.readUInt32BE(CHECK_OFFSET);
 
 /** Mixes a CRC-32 with a length. The same call turns the result back into the CRC-32. */
 const mixWithLength = (crcOrCheck: number, length: number): number =>
@@ -187,7 +194,7 @@ const mixWithLength = (crcOrCheck: number, length: number): number =>
 
 /** Checks the record of a value. @throws StoreError damaged */
 export function checkValueRecord(name: Uint8Array, record: Buffer): void {
-  const start = STUB_BYTES - VALUE_RECORD;
+  const start = STUB_BYTES - VALUE_RECORD_OFFSET;
   const isWellFormed = record.length >= start && record.readUInt8(0) === VALUE_FORMAT;
   const value = record.subarray(start);
   if (!isWellFormed || mixWithLength(crc32(value), value.length) !== checkOfValueRecord(record))
@@ -199,13 +206,13 @@ export function joinRecord(key: Uint8Array, stub: KvRecord, valueRecord: Buffer)
   checkValueRecord(key, valueRecord);
   if (checkOfValueRecord(valueRecord) !== checkOfStub(stub))
     throw damaged(`the value of ${formatKey(key)} belongs to another version`);
-  return Buffer.concat([stub.subarray(0, VALUE_RECORD), valueRecord]);
+  return Buffer.concat([stub.subarray(0, VALUE_RECORD_OFFSET), valueRecord]);
 }
 
 /** Converts a record whose value is stored separately to one with the value inline. */
 export function inlineRecord(record: KvRecord): KvRecord {
   if (!isOutOfLine(record)) return record;
-  const inline = Buffer.concat([record.subarray(0, VALUE), valueOf(record)]);
+  const inline = Buffer.concat([record.subarray(0, INLINE_VALUE_OFFSET), valueOf(record)]);
   inline.writeUInt8(INLINE, 0);
   return inline;
 }
@@ -215,13 +222,13 @@ export function inlineRecord(record: KvRecord): KvRecord {
  * @throws StoreError damaged
  */
 export function checkRecord(key: Uint8Array, record: Buffer): KvRecord {
-  const isRecord = record.length >= VALUE && (record.readUInt8(0) === INLINE || isStub(record));
+  const isRecord = record.length >= INLINE_VALUE_OFFSET && (record.readUInt8(0) === INLINE || isStub(record));
   if (!isRecord) throw damaged(`the record of ${formatKey(key)} has an unknown form`);
 
   const valueCrc = isStub(record)
-    ? mixWithLength(checkOfStub(record), record.readUInt32BE(LENGTH))
-    : crc32(record.subarray(VALUE));
-  record.copy(SCRATCH, 0, 0, VALUE);
+    ? mixWithLength(checkOfStub(record), record.readUInt32BE(VALUE_LENGTH_OFFSET))
+    : crc32(record.subarray(INLINE_VALUE_OFFSET));
+  record.copy(SCRATCH, 0, 0, INLINE_VALUE_OFFSET);
   writeHash(SCRATCH, crc32(key), valueCrc);
   if (hashA(SCRATCH) !== hashA(record) || hashB(SCRATCH) !== hashB(record))
     throw damaged(`the record of ${formatKey(key)} fails its checksum`);
@@ -229,17 +236,17 @@ export function checkRecord(key: Uint8Array, record: Buffer): KvRecord {
 }
 
 /** A reused buffer in which `checkRecord()` recomputes the hash without modifying the record. */
-const SCRATCH = Buffer.alloc(VALUE);
+const SCRATCH = Buffer.alloc(INLINE_VALUE_OFFSET);
 
 /** Hashes the numbers in `record` and the checksums of key and value, and writes the hash into the record. */
 function writeHash(record: Buffer, keyCrc: number, valueCrc: number): void {
   let a = mixA(keyCrc, valueCrc);
   let b = mixB(valueCrc, keyCrc);
-  for (let offset = CREATE; offset < VALUE; offset += 4) {
+  for (let offset = CREATE_REVISION_OFFSET; offset < INLINE_VALUE_OFFSET; offset += 4) {
     const word = record.readUInt32BE(offset);
     a = mixA(a, word);
     b = mixB(b, word);
   }
-  record.writeUInt32BE(a >>> 0, HASH_A);
-  record.writeUInt32BE(b >>> 0, HASH_B);
+  record.writeUInt32BE(a >>> 0, HASH_A_OFFSET);
+  record.writeUInt32BE(b >>> 0, HASH_B_OFFSET);
 }

@@ -24,7 +24,7 @@ const CACHED_KEYS_MAX = 800_000;
 /** Prefetched data is dropped after this many flushes, because its command is no longer expected. */
 const FLUSHES_MAX = 64;
 /** Extra keys to read beyond what a command may delete, because earlier commands may remove some. */
-const MARGIN = 150_000;
+const EXTRA_KEYS_TO_READ = 150_000;
 
 interface PrefetchedRange extends LoadedRange {
   readonly range: KeyStringRange;
@@ -62,45 +62,46 @@ export class RangePrefetcher {
       // `margin` is how many keys to read beyond the limit. One is enough if an oversized range gets the command
       // rejected before it is proposed: that holds for compares, and for a command's only range. Other deletions may be
       // in a branch that is not taken, so their command can still be proposed, and apply needs the full margin.
-      const margin = isSingleRange || group.some(isCompare) ? 1 : MARGIN;
+      const margin = isSingleRange || group.some(isCompare) ? 1 : EXTRA_KEYS_TO_READ;
       const tally = new GroupTally(margin - 1);
       for (const read of group) {
         if (epoch !== this.epoch || tally.exceedsLimit) break;
         const layers = model.keySpace.writeBack.layers();
         this.layers = layers;
-        let found;
+        let loadedRange;
         try {
-          found = yield* loadRange(model, layers, read, margin, tally);
+          loadedRange = yield* loadRange(model, layers, read, margin, tally);
         } finally {
           this.layers = null;
         }
-        loaded.set(read, found);
-        if (epoch === this.epoch && (margin > 1 || !found.isTruncated))
-          this.addToCache({ ...found, range: keyStringRangeOf(read), layers });
+        loaded.set(read, loadedRange);
+        // A read that was cut off with the minimal margin may have too few keys for apply, so it is not cached.
+        if (epoch === this.epoch && (margin > 1 || !loadedRange.isTruncated))
+          this.addToCache({ ...loadedRange, range: keyStringRangeOf(read), layers });
       }
     }
     return epoch === this.epoch ? loaded : null;
   }
 
   /**
-   * Returns the prefetched data for the ranges of a batch. Other commands in the batch may remove up to `changes` keys.
-   * A read that stopped early is sufficient if the range would exceed its key limit regardless.
+   * Returns the prefetched data for the ranges of a batch. Other commands in the batch may remove up to
+   * `changedKeysMax` keys. A read that stopped early is sufficient if the range would exceed its key limit regardless.
    */
-  take(ranges: readonly RangeRead[], changes: number): LoadedRanges {
+  take(ranges: readonly RangeRead[], changedKeysMax: number): LoadedRanges {
     const taken = new Map<RangeRead, PrefetchedRange>();
     if (this.cached.length === 0) return taken;
     const byRange = new Map<string, PrefetchedRange[]>();
     for (const prefetched of this.cached) {
-      const name = cacheKeyOf(prefetched.range);
-      const others = byRange.get(name);
-      if (others === undefined) byRange.set(name, [prefetched]);
-      else others.push(prefetched);
+      const cacheKey = cacheKeyOf(prefetched.range);
+      const sameRange = byRange.get(cacheKey);
+      if (sameRange === undefined) byRange.set(cacheKey, [prefetched]);
+      else sameRange.push(prefetched);
     }
-    for (const command of ranges) {
+    for (const range of ranges) {
       const found = byRange
-        .get(cacheKeyOf(keyStringRangeOf(command)))
-        ?.findLast((prefetched) => isSufficient(prefetched, keysMaxOf(command) + changes));
-      if (found !== undefined) taken.set(command, found);
+        .get(cacheKeyOf(keyStringRangeOf(range)))
+        ?.findLast((prefetched) => isSufficient(prefetched, keysMaxOf(range) + changedKeysMax));
+      if (found !== undefined) taken.set(range, found);
     }
     const used = new Set(taken.values());
     this.cached = this.cached.filter((prefetched) => !used.has(prefetched));

@@ -16,14 +16,14 @@ const COUNT_MAX = 50_000;
 /** A page ends after reading this many records, even if few of them belong in it. */
 const READ_MAX = 50_000;
 /**
- * The number of records per disk read. Each read has a fixed cost regardless of its size, so a single read covers a
- * page of 1,024 entries plus the following key, which shows where the next page begins.
+ * The number of records per disk read (a chunk). Each read has a fixed cost regardless of its size, so a single read
+ * covers a page of 1,024 entries plus the following key, which shows where the next page begins.
  */
-const DISK_PAGE = 1025;
-const DISK_PAGE_MIN = 64;
-/** The read sizes when a filter (`prefilter`) excludes records. They replace READ_MAX and DISK_PAGE. */
+const CHUNK_RECORDS = 1025;
+const CHUNK_RECORDS_MIN = 64;
+/** The read sizes when a filter (`prefilter`) excludes records. They replace READ_MAX and CHUNK_RECORDS. */
 const FILTERED_READ_MAX = 8192;
-const FILTERED_DISK_PAGE = 1024;
+const FILTERED_CHUNK_RECORDS = 1024;
 
 export type ScanItem = readonly [key: string, record: KvRecord];
 
@@ -93,10 +93,12 @@ export class ScanStream implements ScanSource {
 
   *readNext(): Coroutine {
     // Read one key more than fits, to learn where the next page begins.
-    const missing = this.countMax - this.items.length + 1;
+    const itemsNeeded = this.countMax - this.items.length + 1;
     const isFiltered = this.inputs.mayMatch !== undefined;
-    const wanted = isFiltered ? FILTERED_DISK_PAGE : Math.min(DISK_PAGE, Math.max(DISK_PAGE_MIN, missing));
-    this.takeAll(yield* nextPairs(this.inputs.reader, wanted));
+    const chunkSize = isFiltered
+      ? FILTERED_CHUNK_RECORDS
+      : Math.min(CHUNK_RECORDS, Math.max(CHUNK_RECORDS_MIN, itemsNeeded));
+    this.mergeChunk(yield* nextPairs(this.inputs.reader, chunkSize));
   }
 
   *finish(end: string | null): Coroutine<readonly ScanItem[]> {
@@ -111,42 +113,43 @@ export class ScanStream implements ScanSource {
   }
 
   /** Merges a chunk from disk into the page. An empty chunk means that the disk has no more records. */
-  private takeAll(pairs: readonly Pair[]): void {
+  private mergeChunk(pairs: readonly Pair[]): void {
     const { mayMatch } = this.inputs;
     for (const [i, pair] of pairs.entries()) {
       // The last record is always decoded, because it shows how far the stream has advanced.
       if (mayMatch !== undefined && i < pairs.length - 1 && !mayMatch(pair)) {
         this.recordsRead += 1;
         this.excluded += 1;
-      } else if (!this.takeDisk(pair)) return;
+      } else if (!this.mergeDiskPair(pair)) return;
     }
     if (pairs.length > 0) return;
     this.isDone = true;
-    if (this.takeOverlayBefore(null)) this.end = this.inputs.rangeEnd;
+    if (this.addOverlayBefore(null)) this.end = this.inputs.rangeEnd;
   }
 
-  /** Returns false when the page is full. */
-  private takeDisk(pair: Pair): boolean {
+  /** Adds the overlay entries that precede the pair, and then the pair. Returns false if the page is full. */
+  private mergeDiskPair(pair: Pair): boolean {
     const { key, record } = this.inputs.decode(pair);
-    if (!this.takeOverlayBefore(key)) return false;
+    if (!this.addOverlayBefore(key)) return false;
     this.recordsRead += 1;
     // A page ends between two keys, never between two versions of one key. Otherwise the next page would begin where
     // this one did.
     const readMax = this.inputs.mayMatch === undefined ? READ_MAX : FILTERED_READ_MAX;
     if (this.recordsRead > readMax && key !== this.lastKey) return this.stopAt(key);
     this.lastKey = key;
-    return this.takeOrSkip(key, record);
+    return this.addUnlessHidden(key, record);
   }
 
-  private takeOrSkip(key: string, record: KvRecord | null): boolean {
+  /** Adds a disk record, unless it is null or the overlay hides it. Returns false if the page is full. */
+  private addUnlessHidden(key: string, record: KvRecord | null): boolean {
     const overlayEntry = this.inputs.overlay[this.position];
-    // If the overlay has this key, the disk record is outdated. takeOverlayBefore() adds the overlay entry later.
+    // If the overlay has this key, the disk record is outdated. addOverlayBefore() adds the overlay entry later.
     if (overlayEntry?.[0] === key || record === null) return true;
     return this.take(key, record);
   }
 
   /** Adds the overlay entries before `key`, or all remaining ones if it is null. Returns false if the page is full. */
-  private takeOverlayBefore(key: string | null): boolean {
+  private addOverlayBefore(key: string | null): boolean {
     for (;;) {
       const overlayEntry = this.inputs.overlay[this.position];
       if (
@@ -160,6 +163,7 @@ export class ScanStream implements ScanSource {
     }
   }
 
+  /** Adds an item to the page. If it does not fit, ends the page before it and returns false. */
   private take(key: string, record: KvRecord): boolean {
     const bytes = bytesOf(key, record, this.request);
     const isFull = this.items.length > 0 && this.bytes + bytes > PAGE_BYTES_MAX;

@@ -3,6 +3,9 @@
  * current records of keys that have not changed since that revision, and the earlier versions of keys that have. No key
  * appears in both. Each stream reads memory and disk as they were when the page was requested.
  *
+ * A stream is also called a source (`ScanSource`, scan-stream.ts). "First" and "before" refer to the order of the scan,
+ * which may be reversed.
+ *
  * In a request, revision 0 means the current revision. A `prefilter` is a search condition on keys or values that is
  * tested on the raw bytes. It may let through records that do not match.
  */
@@ -66,14 +69,15 @@ export function* findRecords(
   const sources: ScanSource[] = [current];
   try {
     if (revision < model.revision) sources.push(new PastVersions(model, request, revision));
+    // The first key of the next page, or null while no source has filled its page.
     let end: string | null = null;
     for (
-      let next: ScanSource | undefined = furthestBehind(sources, end, request);
-      next !== undefined;
-      next = furthestBehind(sources, end, request)
+      let sourceToRead: ScanSource | undefined = furthestBehind(sources, end, request);
+      sourceToRead !== undefined;
+      sourceToRead = furthestBehind(sources, end, request)
     ) {
-      yield* next.readNext();
-      end = firstEnd(sources, request);
+      yield* sourceToRead.readNext();
+      end = earliestPageEnd(sources, request);
     }
     let items: ScanItem[] = [];
     for (const source of sources) items = items.concat(yield* source.finish(end));
@@ -105,7 +109,7 @@ function furthestBehind(
  * Returns where the page ends: before the first key that did not fit in a source's page. Null while there is no such
  * key.
  */
-function firstEnd(sources: readonly ScanSource[], request: ScanRequest): string | null {
+function earliestPageEnd(sources: readonly ScanSource[], request: ScanRequest): string | null {
   const ends = sources.flatMap(({ isDone, end }) => (isDone && end !== null ? [end] : []));
   return ends.sort((a, b) => compareKeys(request, a, b))[0] ?? null;
 }
@@ -122,17 +126,17 @@ function currentRecordsStream(
   const range = keyStringRangeOf(request);
   const { reverse, prefilter } = request;
   const isOldEnough = (record: ScanItem[1]): boolean => modRevisionOf(record) <= revision;
-  const max = pageCountMax(request);
-  const inMemory = (key: string, record: ScanItem[1]): boolean =>
+  const countMax = pageCountMax(request);
+  const isWantedInMemory = (key: string, record: ScanItem[1]): boolean =>
     isOldEnough(record) && (prefilter === undefined || mayMatchFilter(prefilter, keyBytes(key), 0, record));
   const {
     changed: overlay,
     deleted,
     end: rangeEnd,
-  } = overlayPage(range, keySpace.writeBack.layers(), reverse, max, inMemory);
+  } = overlayPage(range, keySpace.writeBack.layers(), reverse, countMax, isWantedInMemory);
   // If the overlay was cut off at `rangeEnd`, the disk read must stop there too.
-  const read = rangeEnd === null ? {} : reverse ? { from: `${rangeEnd}\0` } : { to: rangeEnd };
-  const reader = store.range({ ...diskRange(generation, { ...range, ...read }), reverse });
+  const truncatedBound = rangeEnd === null ? {} : reverse ? { from: `${rangeEnd}\0` } : { to: rangeEnd };
+  const reader = store.range({ ...diskRange(generation, { ...range, ...truncatedBound }), reverse });
   const decode: PairDecoder = (pair) => {
     const { key: bytes, record } = checkedPair(pair);
     const key = keyText(bytes);
@@ -157,8 +161,8 @@ function mayMatchFilter(
 ): boolean {
   if (inKeys && matches(key, start)) return true;
   // Undefined: values are not searched. Null: the value is stored separately and cannot be tested here, so it passes.
-  const valueAt = inValues ? valueStart(record) : undefined;
-  return valueAt === null || (valueAt !== undefined && matches(record, valueAt));
+  const valueOffset = inValues ? valueStart(record) : undefined;
+  return valueOffset === null || (valueOffset !== undefined && matches(record, valueOffset));
 }
 
 /** Merges the items before `end`, as many as fit into a page. */

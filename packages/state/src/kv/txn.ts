@@ -115,15 +115,17 @@ class TxnBranch {
   /** Indexed by key, in order. A bulk deletion is stored under its first key. */
   readonly changes = new Map<string, KeyRecordChange | DeleteSet>();
   readonly results: TxnOperationResult[] = [];
+  /** See `TxnEvaluation.replaced`. Maps the key `job/ID` to the new job's state key. Allocated on first use. */
   replaced: Map<string, string> | null = null;
   /** The `job/ID` keys of the jobs that this branch has added, or has finished without retaining their id. */
   private jobs: Map<string, 'added' | 'finished'> | null = null;
+  /** The bulk deletions among `changes`. */
   private readonly deleted: DeleteSet[] = [];
   /** For each lease, the number of keys that this branch newly attaches to it. */
   private readonly attached = new Map<LeaseId, number>();
   /** The estimated size of the results so far. */
   private resultBytes = 0;
-  private putBytes = 0;
+  private putValueBytes = 0;
   /** The number of job ids generated. */
   private generatedIds = 0;
 
@@ -216,8 +218,8 @@ class TxnBranch {
     if (refusal !== null) return refusal;
     const value = keeps?.value && before !== null ? valueOf(before) : operation.value;
     // Values that are kept are not in the request, so its size limit has to be enforced here too.
-    this.putBytes += value.length;
-    if (this.putBytes > REQUEST_BYTES_MAX)
+    this.putValueBytes += value.length;
+    if (this.putValueBytes > REQUEST_BYTES_MAX)
       return errorResult('KVD_TOO_LARGE', 'the values that are kept are too large together');
     const lease = keepLease && before !== null ? leaseOf(before) : operation.lease;
     return this.change(key, before, this.recordOfPut(operation.key, value, before, lease));
@@ -236,49 +238,54 @@ class TxnBranch {
     // `terms` holds the job's further options, such as its priority and start time.
     const { queue, data, id, delayMs, terms } = operation;
     const prefix = queuePrefix(queue);
-    const jobs = `${prefix}job/`;
-    const name = id === '' ? this.generateJobId(jobs) : id;
-    const job = keyText(Buffer.from(jobs + name));
+    const jobsPrefix = `${prefix}job/`;
+    const jobId = id === '' ? this.generateJobId(jobsPrefix) : id;
+    const jobKey = keyText(Buffer.from(jobsPrefix + jobId));
     const { wallMs, clusterVersion, queues } = this.context;
     // The queue's in-memory index knows whether a finished job still reserves the id.
     const queueIndex = clusterVersion < JOBS_VERSION ? undefined : queues.get(toKeyString(queue));
-    const isIdReusable = queueIndex?.isIdReusable(toKeyString(name), wallMs) === true;
-    const inBranch = this.jobs?.get(job);
+    const isIdReusable = queueIndex?.isIdReusable(toKeyString(jobId), wallMs) === true;
+    const stateInBranch = this.jobs?.get(jobKey);
+    // The id is free if this branch has finished its job. If the branch has not touched that job, the id is free if it
+    // is unused or no longer reserved.
     const added =
-      inBranch === undefined ? isIdReusable || this.recordOf(job) === null : inBranch === 'finished';
-    this.results.push({ type: 'enqueued', id: name, added });
+      stateInBranch === undefined
+        ? isIdReusable || this.recordOf(jobKey) === null
+        : stateInBranch === 'finished';
+    this.results.push({ type: 'enqueued', id: jobId, added });
     if (!added) return null;
     // The value of `job/ID` is `{"data":DATA,OPTIONS}`. The client's data is copied without being parsed.
-    const rest = `,${jobFields(operation, clusterVersion < JOBS_VERSION ? null : wallMs)}}`;
-    const record = Buffer.concat([Buffer.from('{"data":'), data, Buffer.from(rest)]);
-    const laterMs = delayMs === 0 ? 0 : Math.min(wallMs + delayMs, Number.MAX_SAFE_INTEGER);
+    const optionsJson = `,${jobFields(operation, clusterVersion < JOBS_VERSION ? null : wallMs)}}`;
+    const record = Buffer.concat([Buffer.from('{"data":'), data, Buffer.from(optionsJson)]);
+    const delayEndMs = delayMs === 0 ? 0 : Math.min(wallMs + delayMs, Number.MAX_SAFE_INTEGER);
     const startMs = terms?.startMs ?? 0;
     // The later of the end of the delay and the requested start time, or 0 if the job may start at once.
-    const dueMs = Math.max(laterMs, startMs > wallMs ? startMs : 0);
+    const dueMs = Math.max(delayEndMs, startMs > wallMs ? startMs : 0);
     // Builds `ready/POSITION`, or `later/TIME-POSITION` for a delayed job, from a sequence number.
     const keySuffixOf = (each: number): string => jobPositionKey(jobOrder(each, terms?.priority), dueMs);
-    const number = this.nextSequenceNumber(prefix, keySuffixOf);
-    if (typeof number !== 'number') return number;
+    const sequenceNumber = this.nextSequenceNumber(prefix, keySuffixOf);
+    if (typeof sequenceNumber !== 'number') return sequenceNumber;
     // The branch may have finished a job with the same id. Both steps together count as one change to its key.
-    this.changes.delete(job);
+    this.changes.delete(jobKey);
     const failure =
-      this.write(jobs + name, record) ?? this.write(prefix + keySuffixOf(number), Buffer.from(name));
+      this.write(jobsPrefix + jobId, record) ??
+      this.write(prefix + keySuffixOf(sequenceNumber), Buffer.from(jobId));
     if (failure !== null) return failure;
     // An earlier job with this id may have left keys. In clusters older than STRICT_QUEUES_VERSION (`isStrict` is
     // false) they are deleted here. In newer clusters the job dispatcher deletes them, as told by `replaced`.
     if (!queues.isStrict)
-      return isIdReusable ? this.deleteRetainedKeys(queueIndex as QueueIndex, toKeyString(name)) : null;
-    this.trackJob(job, 'added');
-    if (queueIndex?.hasKeysOf(toKeyString(name)) === true) {
+      return isIdReusable ? this.deleteRetainedKeys(queueIndex as QueueIndex, toKeyString(jobId)) : null;
+    this.trackJob(jobKey, 'added');
+    if (queueIndex?.hasKeysOf(toKeyString(jobId)) === true) {
       this.replaced ??= new Map();
-      this.replaced.set(job, toKeyString(prefix + keySuffixOf(number)));
+      this.replaced.set(jobKey, toKeyString(prefix + keySuffixOf(sequenceNumber)));
     }
     return null;
   }
 
-  private trackJob(key: string, what: 'added' | 'finished'): void {
+  private trackJob(key: string, state: 'added' | 'finished'): void {
     this.jobs ??= new Map();
-    this.jobs.set(key, what);
+    this.jobs.set(key, state);
   }
 
   /** In clusters older than STRICT_QUEUES_VERSION: deletes the keys of a finished job whose id is being reused. */
@@ -292,23 +299,23 @@ class TxnBranch {
 
   /** Completes, fails or requeues a job. If the job's state does not allow the move, the result has `moved: false`. */
   private moveJob(operation: OperationOf<'move-job'>): ErrorResult | null {
-    const { queue: name, to, claim, keepMs } = operation;
+    const { queue: queueName, to, claim, keepMs } = operation;
     const { wallMs, numbers, queues } = this.context;
     const id = toKeyString(operation.id);
-    const queue = queues.get(toKeyString(name));
-    const jobKey = `${prefixOf(toKeyString(name))}job/${id}`;
+    const queue = queues.get(toKeyString(queueName));
+    const jobKey = `${prefixOf(toKeyString(queueName))}job/${id}`;
     // The index still describes the job that had the id before this branch replaced it.
     const job = this.jobs?.get(jobKey) === 'added' ? undefined : queue?.findJob(id);
     // A claim identifies one dispatch of the job to a worker, which must present it. A claim of 0 means that an
     // operator moves the job.
-    const isHeld = job?.state === 'running' && (claim === 0 || claim === job.claim);
+    const mayMoveRunningJob = job?.state === 'running' && (claim === 0 || claim === job.claim);
     const mayRequeue =
       (job?.state === 'failed' || job?.state === 'delayed') && to === 'waiting' && claim === 0;
-    const moved = isHeld || mayRequeue;
+    const moved = mayMoveRunningJob || mayRequeue;
     this.results.push({ type: 'job-moved', moved });
     if (!moved || queue === undefined) return null;
     const position = freePosition(queue, job.position, numbers);
-    // Without a `rank`, it is an error result.
+    // `freePosition()` returns a position, which has a `rank`, or an error result.
     if (!('rank' in position)) return position;
     const prefix = prefixOf(queue.name);
     // The count of ended attempts. The index does not reflect this branch's range deletions yet.
@@ -341,14 +348,14 @@ class TxnBranch {
    * database). The id consists of the time and the command's position in the log, with a counter appended for further
    * jobs of the same command.
    */
-  private generateJobId(jobs: string): string {
+  private generateJobId(jobsPrefix: string): string {
     const { clusterVersion, position, wallMs } = this.context;
-    const first =
+    const baseId =
       clusterVersion < JOBS_VERSION ? `${position}` : `auto-${wallMs.toString(36)}-${position.toString(36)}`;
     for (;;) {
       this.generatedIds += 1;
-      const id = this.generatedIds === 1 ? first : `${first}.${this.generatedIds}`;
-      if (this.recordOf(keyText(Buffer.from(jobs + id))) === null) return id;
+      const id = this.generatedIds === 1 ? baseId : `${baseId}.${this.generatedIds}`;
+      if (this.recordOf(keyText(Buffer.from(jobsPrefix + id))) === null) return id;
     }
   }
 
@@ -368,9 +375,9 @@ class TxnBranch {
     return errorResult('KVD_TOO_LARGE', `a lease has at most ${LEASE_KEYS_MAX} keys`);
   }
 
-  /** Increments the counter stored at the key `bytes`. A missing key counts as 0. */
-  private add(bytes: Uint8Array, delta: bigint): ErrorResult | null {
-    const key = keyText(bytes);
+  /** Increments the counter stored at the key `counterKey`. A missing key counts as 0. */
+  private add(counterKey: Uint8Array, delta: bigint): ErrorResult | null {
+    const key = keyText(counterKey);
     const before = this.keySpace.lookup(key);
     const current = before === null ? 0n : parseInt64(valueOf(before).toString('latin1'));
     if (current === null)
@@ -380,7 +387,7 @@ class TxnBranch {
     const value = Buffer.from(sum.toString(), 'latin1');
     const lease = before === null ? 0 : leaseOf(before);
     this.results.push({ type: 'added', value: sum });
-    return this.change(key, before, this.recordOfPut(bytes, value, before, lease));
+    return this.change(key, before, this.recordOfPut(counterKey, value, before, lease));
   }
 }
 

@@ -5,6 +5,9 @@
  * TTLs run on cluster time, a clock in the log that only the leader advances. A lease does not expire by itself. The
  * leader proposes its expiry, and applying that command checks that it is due, so no replica's local clock decides.
  *
+ * A `LeaseIdentity` is the number that identifies a lease within kvd (`id`). If an etcd client chose an id too large
+ * for a JavaScript number, it also has that full id (`leaseId`, lease-name.ts).
+ *
  * On disk, each lease has one record, and each attached key an empty attachment record. Record keys are handled here
  * without the generation prefix (state-records.ts). The base class `Table` provides `dirty`, the records that the next
  * flush writes (null: deletes), and `hash`, the sum of the hashes of all records, which is the table's part of the
@@ -56,6 +59,7 @@ export interface LeaseState extends LeaseIdentity {
 const LEASE_PREFIX = String.fromCharCode(KIND_LEASE);
 const ATTACHMENT_PREFIX = String.fromCharCode(KIND_LEASE_ATTACHMENT);
 const EMPTY = new Uint8Array(0);
+/** The limit on the keys of all leases that one call of `due()` returns. */
 const DUE_KEYS_MAX = 10_000;
 
 const LEASE = extendedRecord<Pick<LeaseState, 'ttlMs' | 'expiresMs'>, Pick<LeaseState, 'owner'>>(
@@ -116,12 +120,12 @@ export class LeaseTable extends Table {
   }
 
   /** The caller must ensure that the id is unused. */
-  grant(name: LeaseIdentity, fields: Pick<LeaseState, 'ttlMs' | 'expiresMs' | 'owner'>): void {
-    this.queueEndedKeyDeletions(name.id);
+  grant(identity: LeaseIdentity, fields: Pick<LeaseState, 'ttlMs' | 'expiresMs' | 'owner'>): void {
+    this.queueEndedKeyDeletions(identity.id);
     this.leasesByOwner.add(fields.owner, 1);
-    this.isInOrder &&= name.id > this.highestId;
-    this.highestId = Math.max(this.highestId, name.id);
-    this.put({ ...name, ...fields, ...noKeys() });
+    this.isInOrder &&= identity.id > this.highestId;
+    this.highestId = Math.max(this.highestId, identity.id);
+    this.put({ ...identity, ...fields, ...noKeys() });
   }
 
   /**
@@ -198,40 +202,40 @@ export class LeaseTable extends Table {
       (rounds[round] ??= []).push(lease);
       countByOwner.add(lease.owner, 1);
     }
-    const next = rounds.flat().slice(0, max);
+    const candidates = rounds.flat().slice(0, max);
     // Cut the list before the lease that exceeds DUE_KEYS_MAX, but always return at least one lease.
-    let keys = 0;
-    const last = next.findIndex((lease) => (keys += lease.keys.size) > DUE_KEYS_MAX);
-    return next.slice(0, last < 0 ? max : Math.max(1, last)).map(({ id }) => id);
+    let keyCount = 0;
+    const firstExcess = candidates.findIndex((lease) => (keyCount += lease.keys.size) > DUE_KEYS_MAX);
+    return candidates.slice(0, firstExcess < 0 ? max : Math.max(1, firstExcess)).map(({ id }) => id);
   }
 
   /** Returns one lease with its keys or, if `lease` is 0, a page of the leases after the id `after`. */
   page(lease: LeaseId, after: LeaseId, now: ClusterMs, revision: Revision): LeasesPage {
-    const found: LeaseState[] = [];
+    const pageLeases: LeaseState[] = [];
     let more = false;
     if (lease === 0) {
       if (!this.isInOrder) this.sort();
-      for (const each of this.leases.values()) {
-        if (each.id <= after) continue;
-        more = found.length === LEASE_PAGE_MAX;
+      for (const candidate of this.leases.values()) {
+        if (candidate.id <= after) continue;
+        more = pageLeases.length === LEASE_PAGE_MAX;
         if (more) break;
-        found.push(each);
+        pageLeases.push(candidate);
       }
     } else {
-      const one = this.leases.get(lease);
-      if (one !== undefined) found.push(one);
+      const requested = this.leases.get(lease);
+      if (requested !== undefined) pageLeases.push(requested);
     }
     const keys: Uint8Array[] = [];
     if (lease !== 0) {
       let bytes = 0;
-      for (const key of [...(found[0]?.keys ?? [])].sort()) {
+      for (const key of [...(pageLeases[0]?.keys ?? [])].sort()) {
         bytes += key.length;
         more = bytes > PAGE_BYTES_MAX;
         if (more) break;
         keys.push(keyBytes(key));
       }
     }
-    const leases = found.map(({ id, leaseId, ttlMs, expiresMs }) => ({
+    const leases = pageLeases.map(({ id, leaseId, ttlMs, expiresMs }) => ({
       lease: id,
       ttlMs,
       remainingMs: Math.max(0, expiresMs - now),
@@ -255,12 +259,12 @@ export class LeaseTable extends Table {
   loadLease(unprefixedKey: Buffer, checksummed: Buffer): void {
     const { body } = verifyChecksum(unprefixedKey, checksummed);
     const { ttlMs, expiresMs, owner } = decodeRecord(unprefixedKey, body, LEASE);
-    const name = leaseIdentityIn(unprefixedKey);
-    const { id } = name;
+    const identity = leaseIdentityIn(unprefixedKey);
+    const { id } = identity;
     const before = this.leases.get(id);
     if (before !== undefined && before.ttlMs !== 0) throw damaged(`lease ${id} exists twice`);
     const { keys, keysHash } = before ?? noKeys();
-    const lease = { ...name, ttlMs, expiresMs, owner, keys, keysHash };
+    const lease = { ...identity, ttlMs, expiresMs, owner, keys, keysHash };
     this.leases.set(id, lease);
     this.leasesByOwner.add(owner, 1);
     this.hash.add(recordHash(unprefixedKey, encodeAs(LEASE, lease)));
@@ -273,9 +277,15 @@ export class LeaseTable extends Table {
    */
   loadKey(unprefixedKey: Buffer, checksummed: Buffer): void {
     verifyChecksum(unprefixedKey, checksummed);
-    const name = leaseIdentityIn(unprefixedKey);
-    const lease = this.leases.get(name.id) ?? { ...name, ttlMs: 0, expiresMs: 0, owner: '', ...noKeys() };
-    this.leases.set(name.id, lease);
+    const identity = leaseIdentityIn(unprefixedKey);
+    const lease = this.leases.get(identity.id) ?? {
+      ...identity,
+      ttlMs: 0,
+      expiresMs: 0,
+      owner: '',
+      ...noKeys(),
+    };
+    this.leases.set(identity.id, lease);
     this.addKey(lease, keyText(unprefixedKey.subarray(1 + U53_BYTES)));
   }
 

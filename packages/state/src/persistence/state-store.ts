@@ -18,7 +18,7 @@
  *   deleted before anything is written, because the next head may have their revision.
  *
  * If the disk loses synced values: the records hold the key of the last value written (`L`), so a missing tail is
- * detected at startup. Other losses are detected when the value is read, and by the scrub.
+ * detected at startup. Other losses are detected when the value is read, and by the scrub (a full verification).
  *
  * A removed value thus goes through three stages. It is *outdated* once it is marked. It is *dead* once a *sweep* has
  * deleted it from the values database. Its disk space is *reclaimed* when LevelDB is made to compact (reclaimer.ts).
@@ -99,6 +99,7 @@ interface OutdatedValue {
 }
 
 const EMPTY = Buffer.alloc(0);
+/** The number of operations on values per page of a batch. With `paced`, each page has its own event loop turn. */
 const VALUES_PER_TURN = 256;
 /** Outdated values may take up this much space before they are deleted. */
 const OUTDATED_BYTES_MAX = 64 * 1024 * 1024;
@@ -113,11 +114,11 @@ export class StateStore implements OrderedStore {
   /** The key of the last value written. Empty if it was removed, and null if there never was one. */
   private lastValueKey: Buffer | null = null;
   /** True if `lastValueKey` could not be read. The next batch then rewrites it. */
-  private isLastUnknown = false;
+  private isLastValueKeyUnknown = false;
   /** The disk space of values that were swept but not yet reclaimed. */
   private deadBytes = 0;
   /** The highest key that this process has swept. Space is reclaimed up to this key. */
-  private deadThrough: Buffer | null = null;
+  private highestSweptKey: Buffer | null = null;
   private readonly reclaimer: Reclaimer;
   /** False if no record has its value in the values database. */
   private hasValues = false;
@@ -241,26 +242,31 @@ export class StateStore implements OrderedStore {
     this.hasValues = true;
     this.hasOldValues = true;
     this.lastValueKey = null;
-    this.isLastUnknown = true;
+    this.isLastValueKeyUnknown = true;
     yield* eachPair(records.range(OUTDATED_VALUES), ([key, record]) =>
       this.addOutdated({ key: outdatedValueKeyOf(key, record), bytes: outdatedValueBytesOf(key, record) }),
     );
     const headRecord = records.get(STATE_HEAD_KEY);
     const head = headRecord && decodeStateHeadRecord(headRecord).head;
-    const noted = this.outdated.size;
+    const markedCount = this.outdated.size;
     // An interrupted flush may have left values.
-    const unfinished = head === undefined ? values.range() : values.range(valuesBeyond(head));
-    yield* eachPair(unfinished, ([key, { length }]) => this.addOutdated({ key, bytes: length }));
-    this.hasOrphanedValues = this.outdated.size > noted;
-    const last = lastValueOf(records);
+    const orphanedValues = head === undefined ? values.range() : values.range(valuesBeyond(head));
+    yield* eachPair(orphanedValues, ([key, { length }]) => this.addOutdated({ key, bytes: length }));
+    this.hasOrphanedValues = this.outdated.size > markedCount;
+    const lastValueKey = readLastValueKey(records);
     // Each snapshot install writes under a new key prefix (a generation). A value of another generation than the head's
     // is left over from an install, and may be missing.
-    const isCurrentGeneration = last !== null && last.length > 0 && generationOf(last) === head?.generation;
-    if (isCurrentGeneration && !this.outdated.has(keyText(last)) && values.get(last) === undefined)
-      throw damaged(`the value written last, ${formatKey(last)}, is missing`);
-    this.lastValueKey = last;
-    this.isLastUnknown = false;
-    this.hasValues = last !== null || this.outdated.size > 0;
+    const isCurrentGeneration =
+      lastValueKey !== null && lastValueKey.length > 0 && generationOf(lastValueKey) === head?.generation;
+    if (
+      isCurrentGeneration &&
+      !this.outdated.has(keyText(lastValueKey)) &&
+      values.get(lastValueKey) === undefined
+    )
+      throw damaged(`the value written last, ${formatKey(lastValueKey)}, is missing`);
+    this.lastValueKey = lastValueKey;
+    this.isLastValueKeyUnknown = false;
+    this.hasValues = lastValueKey !== null || this.outdated.size > 0;
     this.deadBytes = deadBytesOf(records);
     this.hasOldValues = (yield* firstPairs(records, 1, ALL_VALUES)).length > 0;
   }
@@ -273,7 +279,7 @@ export class StateStore implements OrderedStore {
   /** Writes the values, then the records, one batch at a time. `mustSweep` is set for the empty batch of `sweep()`. */
   private write(batch: PendingBatch, done: Done<void>, mustSweep = false): void {
     this.batches.run((release) => {
-      const end = (error: Error | null): void => {
+      const finish = (error: Error | null): void => {
         this.failure ??= error;
         release();
         done(error, undefined);
@@ -282,7 +288,7 @@ export class StateStore implements OrderedStore {
       const { failure } = this;
       if (failure !== null) {
         records.discard();
-        return this.defer(() => end(failure));
+        return this.defer(() => finish(failure));
       }
       // The last condition: if the batch writes a key that is marked as outdated, sweep first. Otherwise the marker
       // would hide the new value, and a later sweep would delete it.
@@ -296,14 +302,14 @@ export class StateStore implements OrderedStore {
       if (mustSweep && !shouldSweep) {
         // Another batch has deleted the outdated values meanwhile.
         records.discard();
-        return this.defer(() => end(null));
+        return this.defer(() => finish(null));
       }
       this.writeValues(added, shouldSweep, (error) => {
         if (error !== null) {
           records.discard();
-          return end(error);
+          return finish(error);
         }
-        this.writeRecords(batch, shouldSweep, end);
+        this.writeRecords(batch, shouldSweep, finish);
       });
     });
   }
@@ -316,41 +322,47 @@ export class StateStore implements OrderedStore {
     this.values.batchFromPages(inSlices([...swept, ...added]), done);
   }
 
-  private writeRecords(batch: PendingBatch, shouldSweep: boolean, end: (error: Error | null) => void): void {
+  private writeRecords(
+    batch: PendingBatch,
+    shouldSweep: boolean,
+    finish: (error: Error | null) => void,
+  ): void {
     const { added, removed, records } = batch;
-    const markers: StoreOp[] = [];
+    const bookkeepingOps: StoreOp[] = [];
     const swept = shouldSweep ? [...this.outdated.values()] : [];
-    for (const { key } of swept) markers.push({ key: outdatedKey(key), value: null });
-    for (const value of removed) markers.push(outdatedMarkerOf(value));
+    for (const { key } of swept) bookkeepingOps.push({ key: outdatedKey(key), value: null });
+    for (const value of removed) bookkeepingOps.push(outdatedMarkerOf(value));
     const isLastValueSwept =
       shouldSweep && this.lastValueKey !== null && this.outdated.has(keyText(this.lastValueKey));
     // The `L` record remains even when the value is removed: it indicates that this state must not be opened without
     // its values.
-    const last = added.at(-1)?.key ?? (isLastValueSwept || this.isLastUnknown ? EMPTY : this.lastValueKey);
-    if (last !== null && last !== this.lastValueKey)
-      markers.push({ key: LAST_VALUE_KEY, value: addChecksum(LAST_VALUE_KEY, 0, last) });
+    // An empty key says that the last value was removed, or is not known.
+    const newLastValueKey =
+      added.at(-1)?.key ?? (isLastValueSwept || this.isLastValueKeyUnknown ? EMPTY : this.lastValueKey);
+    if (newLastValueKey !== null && newLastValueKey !== this.lastValueKey)
+      bookkeepingOps.push({ key: LAST_VALUE_KEY, value: addChecksum(LAST_VALUE_KEY, 0, newLastValueKey) });
     const sweptBytes = swept.reduce((sum, { bytes }) => sum + bytes, 0);
     if (shouldSweep) {
       const deadBytes = this.deadBytes + sweptBytes;
-      markers.push({
+      bookkeepingOps.push({
         key: DEAD_BYTES_KEY,
         value: addChecksumWithNumber(DEAD_BYTES_KEY, 0, deadBytes, EMPTY),
       });
     }
     try {
-      records.add(markers);
+      records.add(bookkeepingOps);
     } catch (error) {
       records.discard();
-      return this.defer(() => end(asStoreError(error)));
+      return this.defer(() => finish(asStoreError(error)));
     }
     records.write((error) => {
       if (error === null) {
-        this.lastValueKey = last;
-        this.isLastUnknown = false;
+        this.lastValueKey = newLastValueKey;
+        this.isLastValueKeyUnknown = false;
         if (shouldSweep) this.onSwept(swept, sweptBytes);
         for (const value of removed) this.addOutdated(value);
       }
-      end(error);
+      finish(error);
     });
   }
 
@@ -360,18 +372,18 @@ export class StateStore implements OrderedStore {
     this.hasOrphanedValues = false;
     this.deadBytes += sweptBytes;
     for (const { key } of swept)
-      if (this.deadThrough === null || this.deadThrough.compare(key) < 0) this.deadThrough = key;
+      if (this.highestSweptKey === null || this.highestSweptKey.compare(key) < 0) this.highestSweptKey = key;
     this.reclaimSpace();
   }
 
   private reclaimSpace(): void {
-    const { deadBytes, deadThrough } = this;
+    const { deadBytes, highestSweptKey } = this;
     const { deadBytesMax } = this.options;
-    if (deadThrough === null) return;
+    if (highestSweptKey === null) return;
     // The arguments are the range to compact, a test of whether that is worthwhile given the size on disk (`bytes`),
     // and a callback, which gets null if nothing was reclaimed.
     this.reclaimer.reclaim(
-      { ...ALL_VALUES, lt: keyAfter(deadThrough) },
+      { ...ALL_VALUES, lt: keyAfter(highestSweptKey) },
       (bytes) => deadBytes >= deadBytesMax + Math.max(0, bytes - deadBytes) / 2,
       (bytesLeft) => {
         if (bytesLeft === null) return;
@@ -398,23 +410,23 @@ class PendingBatch {
 
   add(ops: readonly StoreOp[]): void {
     if (!ops.some(({ key }) => isValueKey(key))) return this.records.add(ops);
-    const rest: StoreOp[] = [];
+    const recordOps: StoreOp[] = [];
     for (const op of ops) {
       const { key, value, freedBytes } = op;
-      if (!isValueKey(key)) rest.push(op);
+      if (!isValueKey(key)) recordOps.push(op);
       else if (value !== null) this.added.push(op);
       else {
         this.removed.push({ key, bytes: freedBytes ?? 0 });
-        if (this.hasOldValues) rest.push(op);
+        if (this.hasOldValues) recordOps.push(op);
       }
     }
-    this.records.add(rest);
+    this.records.add(recordOps);
   }
 }
 
 function outdatedMarkerOf({ key, bytes }: OutdatedValue): StoreOp {
-  const noted = outdatedKey(key);
-  return { key: noted, value: addChecksumWithNumber(noted, 0, bytes, EMPTY) };
+  const markerKey = outdatedKey(key);
+  return { key: markerKey, value: addChecksumWithNumber(markerKey, 0, bytes, EMPTY) };
 }
 
 async function openValues(databases: StateDatabases, mustExist: boolean): Promise<CompactableStore> {
@@ -423,7 +435,7 @@ async function openValues(databases: StateDatabases, mustExist: boolean): Promis
   return databases.hasValues() ? databases.openValues(false) : new MemoryStore(new MemoryContent());
 }
 
-function lastValueOf(records: OrderedStore): Buffer | null {
+function readLastValueKey(records: OrderedStore): Buffer | null {
   const record = records.get(LAST_VALUE_KEY);
   return record === undefined ? null : verifyChecksum(LAST_VALUE_KEY, record).body;
 }

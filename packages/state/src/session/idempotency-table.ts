@@ -143,11 +143,11 @@ export class IdempotencyTable extends Table {
   }
 
   private add(key: Uint8Array, entry: IdempotencyEntry): void {
-    const text = keyText(key);
-    const before = this.entries.get(text);
-    if (before !== undefined) this.remove(text, before);
-    this.entries.set(text, entry);
-    this.updateUsage(text, entry, 1);
+    const keyString = keyText(key);
+    const before = this.entries.get(keyString);
+    if (before !== undefined) this.remove(keyString, before);
+    this.entries.set(keyString, entry);
+    this.updateUsage(keyString, entry, 1);
     this.rewrite(unprefixedKeyOf(KIND_IDEMPOTENCY, key), null, encodeEntry(entry));
   }
 
@@ -164,12 +164,12 @@ export class IdempotencyTable extends Table {
     this.rewrite(unprefixedKeyOf(KIND_IDEMPOTENCY, keyBytes(key)), encodeEntry(entry), null);
   }
 
-  /** Updates the usage counters for an entry that is added (`keys` is 1) or removed (-1). */
-  private updateUsage(key: string, { largeBytes }: IdempotencyEntry, keys: 1 | -1): void {
+  /** Updates the usage counters for an entry that is added (`sign` is 1) or removed (-1). */
+  private updateUsage(key: string, { largeBytes }: IdempotencyEntry, sign: 1 | -1): void {
     const owner = ownerIn(key);
-    this.keysByOwner.add(owner, keys);
-    this.largeBytes += keys * largeBytes;
-    if (largeBytes > 0) this.largeBytesByOwner.add(owner, keys * largeBytes);
+    this.keysByOwner.add(owner, sign);
+    this.largeBytes += sign * largeBytes;
+    if (largeBytes > 0) this.largeBytesByOwner.add(owner, sign * largeBytes);
   }
 
   /**
@@ -180,15 +180,15 @@ export class IdempotencyTable extends Table {
     const { body } = verifyChecksum(unprefixedKey, checksummed);
     if (this.isFull) throw damaged('too many idempotency keys');
     const entry = decodeBody(unprefixedKey, body, decodeEntry);
-    const text = keyText(unprefixedKey.subarray(1));
-    this.entries.set(text, entry);
-    this.updateUsage(text, entry, 1);
+    const keyString = keyText(unprefixedKey.subarray(1));
+    this.entries.set(keyString, entry);
+    this.updateUsage(keyString, entry, 1);
     this.hash.add(recordHash(unprefixedKey, encodeEntry(entry)));
   }
 
   /** Must be called after the last record has been loaded. Sorts the results by expiry. */
   finishLoading(): void {
-    sortMap(this.entries, ([a, x], [b, y]) => x.createdMs - y.createdMs || compareText(a, b));
+    sortMap(this.entries, ([keyA, a], [keyB, b]) => a.createdMs - b.createdMs || compareText(keyA, keyB));
   }
 }
 
@@ -196,9 +196,11 @@ export class IdempotencyTable extends Table {
  * With authentication, keys are stored as `OWNER\0KEY` (`scopedKey()` in exactly-once.ts). Returns the OWNER part, or
  * an empty string if there is none.
  */
-function ownerIn(text: string): string {
-  const end = text.indexOf('\0');
-  return end > 0 && end <= OWNER_BYTES_MAX ? Buffer.from(text.slice(0, end), 'latin1').toString('utf8') : '';
+function ownerIn(keyString: string): string {
+  const end = keyString.indexOf('\0');
+  return end > 0 && end <= OWNER_BYTES_MAX
+    ? Buffer.from(keyString.slice(0, end), 'latin1').toString('utf8')
+    : '';
 }
 
 function encodeEntry({ createdMs, digest, result }: IdempotencyEntry): Uint8Array {

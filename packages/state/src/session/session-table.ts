@@ -46,6 +46,7 @@ import { blockOf, resultKey, resultsKey, sessionKey, sessionOf } from '../persis
 import { sortMap } from '../apply/table.js';
 import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
 
+const FIRST_SEQUENCE = 1;
 const RESULTS_PER_BLOCK = 256;
 /** The limit on stored results across all sessions. Further commands are rejected as overloaded. */
 const RESULTS_MAX = 2_000_000;
@@ -59,12 +60,12 @@ export interface Session {
   readonly id: SessionId;
   /**
    * Identifies the auth token that opened the session. Without a token, this is the name that the client gave itself,
-   * which is unchecked and may be empty.
+   * which is unchecked and may be empty. The limits call it the session's owner.
    */
   readonly principal: string;
   /** The last recorded activity, in cluster time (the replicated clock). */
   activeMs: ClusterMs;
-  /** Results with lower sequence numbers have been discarded. */
+  /** The lowest sequence number that the client still awaits. The results of lower ones have been discarded. */
   lowest: number;
   readonly results: Map<number, CommandResult>;
   /** Blocks with results that are not on disk yet. */
@@ -75,6 +76,7 @@ export interface Session {
   readonly largeResults: Map<number, { readonly bytes: number; onDisk: boolean }>;
   /** Size of all large results. */
   largeBytes: number;
+  /** True once a flush has taken the session's record, so that removing the session must delete that record. */
   onDisk: boolean;
 }
 
@@ -150,7 +152,7 @@ export class SessionTable {
   }
 
   open(id: SessionId, now: ClusterMs, principal = ''): void {
-    const session = newSession(id, now, 1, principal);
+    const session = newSession(id, now, FIRST_SEQUENCE, principal);
     this.insert(session);
     this.dirty.add(session);
   }
@@ -158,19 +160,20 @@ export class SessionTable {
   /** Records that the session was active, and moves it to the end of the expiry order. */
   touch(session: Session, now: ClusterMs): void {
     if (now - session.activeMs < ACTIVITY_GRANULARITY_MS) return;
-    this.changeMeta(session, now, session.lowest);
+    this.updateMetadata(session, now, session.lowest);
     this.sessions.delete(session.id);
     this.sessions.set(session.id, session);
   }
 
   /** Discards the results below `lowest`. */
   discardResultsBelow(session: Session, lowest: number): void {
-    const before = session.lowest;
-    if (lowest <= before) return;
-    this.changeMeta(session, session.activeMs, lowest);
+    const previousLowest = session.lowest;
+    if (lowest <= previousLowest) return;
+    this.updateMetadata(session, session.activeMs, lowest);
     // Iterate over whichever is smaller: the range of sequence numbers, or the stored results.
-    if (lowest - before <= session.results.size) {
-      for (let sequence = before; sequence < lowest; sequence += 1) this.discardResult(session, sequence);
+    if (lowest - previousLowest <= session.results.size) {
+      for (let sequence = previousLowest; sequence < lowest; sequence += 1)
+        this.discardResult(session, sequence);
     } else {
       for (const sequence of session.results.keys())
         if (sequence < lowest) this.discardResult(session, sequence);
@@ -206,7 +209,7 @@ export class SessionTable {
 
   remove(session: Session): void {
     for (const sequence of session.results.keys()) this.discardResult(session, sequence);
-    this.hash.subtract(metaHash(session));
+    this.hash.subtract(metadataHash(session));
     this.sessions.delete(session.id);
     this.sessionsByOwner.add(session.principal, -1);
     this.dirty.delete(session);
@@ -303,14 +306,14 @@ export class SessionTable {
   private insert(session: Session): void {
     this.sessions.set(session.id, session);
     this.sessionsByOwner.add(session.principal, 1);
-    this.hash.add(metaHash(session));
+    this.hash.add(metadataHash(session));
   }
 
-  private changeMeta(session: Session, activeMs: ClusterMs, lowest: number): void {
-    this.hash.subtract(metaHash(session));
+  private updateMetadata(session: Session, activeMs: ClusterMs, lowest: number): void {
+    this.hash.subtract(metadataHash(session));
     session.activeMs = activeMs;
     session.lowest = lowest;
-    this.hash.add(metaHash(session));
+    this.hash.add(metadataHash(session));
     this.dirty.add(session);
   }
 
@@ -400,15 +403,16 @@ function appendSessionWrites(session: Session, flush: number, ops: StoreOp[]): v
 
 /** Encodes a block as a flat array: offset within the block, result, offset, result, and so on. */
 function encodeBlock(session: Session, block: number): Uint8Array {
-  const first = block * RESULTS_PER_BLOCK;
-  const found: [number, CommandResult][] = [];
+  const firstSequence = block * RESULTS_PER_BLOCK;
+  const resultsByOffset: [number, CommandResult][] = [];
   for (let i = 0; i < RESULTS_PER_BLOCK; i += 1) {
-    const result = session.results.get(first + i);
-    if (result !== undefined && !session.largeResults.has(first + i)) found.push([i, result]);
+    const result = session.results.get(firstSequence + i);
+    if (result !== undefined && !session.largeResults.has(firstSequence + i))
+      resultsByOffset.push([i, result]);
   }
   writer.begin();
-  writer.array(2 * found.length);
-  for (const [i, result] of found) {
+  writer.array(2 * resultsByOffset.length);
+  for (const [i, result] of resultsByOffset) {
     writer.uint(i);
     writer.bin(encodeResult(result));
   }
@@ -419,7 +423,7 @@ function encodeBlock(session: Session, block: number): Uint8Array {
 // valid only until the next call. Their different seeds (`a`, `b`) keep session hashes and result hashes apart.
 const scratch = new Hash64();
 
-function metaHash(session: Session): Hash64 {
+function metadataHash(session: Session): Hash64 {
   scratch.a = 1;
   scratch.b = 1;
   scratch.mix(session.id);

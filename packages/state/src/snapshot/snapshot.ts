@@ -73,6 +73,7 @@ export class StateSnapshot implements SnapshotReader {
   /** The pairs that were read ahead from disk. Those before the index `position` have been sent. */
   private pending: readonly Pair[] = [];
   private position = 0;
+  /** Verifies each record and sums up the hashes, for the final comparison with the head. */
   private readonly records = new StateRecords();
   private recordsSent = 0;
   private stage: 'head' | 'records' | 'finished' = 'head';
@@ -108,7 +109,7 @@ export class StateSnapshot implements SnapshotReader {
     this.stage = 'records';
     let size = 0;
     do {
-      const taken: Pair[] = [];
+      const chunkPairs: Pair[] = [];
       for (; this.position < this.pending.length && size < bytesMax; this.position += 1) {
         const [diskKey, record] = this.pending[this.position] as Pair;
         const unprefixedKey = diskKey.subarray(PREFIX_BYTES);
@@ -117,10 +118,10 @@ export class StateSnapshot implements SnapshotReader {
           RECORD_HEADER_BYTES +
           unprefixedKey.length +
           (this.lacksValue(unprefixedKey, record) ? sizeOf(record) : record.length);
-        taken.push([unprefixedKey, record]);
+        chunkPairs.push([unprefixedKey, record]);
       }
-      this.recordsSent += taken.length;
-      parts.push(encodeRecords(yield* this.withValues(taken)));
+      this.recordsSent += chunkPairs.length;
+      parts.push(encodeRecords(yield* this.withValues(chunkPairs)));
       if (size >= bytesMax) {
         yield* yieldToScheduler(this.store);
         return Buffer.concat(parts);
@@ -140,13 +141,13 @@ export class StateSnapshot implements SnapshotReader {
   }
 
   /** Returns the pairs in the same order, with the missing values inlined in their records. */
-  private *withValues(taken: readonly Pair[]): Coroutine<readonly Pair[]> {
-    const lacking = taken.filter((pair) => this.lacksValue(...pair));
-    if (lacking.length === 0) return taken;
+  private *withValues(chunkPairs: readonly Pair[]): Coroutine<readonly Pair[]> {
+    const stubPairs = chunkPairs.filter((pair) => this.lacksValue(...pair));
+    if (stubPairs.length === 0) return chunkPairs;
     // The first byte of an unprefixed key is the record's kind, and the rest is the user's key.
-    const stubs = lacking.map(([unprefixedKey, record]) => [unprefixedKey.subarray(1), record] as const);
+    const stubs = stubPairs.map(([unprefixedKey, record]) => [unprefixedKey.subarray(1), record] as const);
     const withValues = (yield* loadValues(this.reader, this.head.generation, stubs)).values();
-    return taken.map((pair) =>
+    return chunkPairs.map((pair) =>
       this.lacksValue(...pair) ? [pair[0], inlineRecord(withValues.next().value as KvRecord)] : pair,
     );
   }
@@ -156,29 +157,29 @@ export class StateSnapshot implements SnapshotReader {
 export function decodeChunk(chunk: Uint8Array): SnapshotItem[] {
   const bytes = asBuffer(chunk);
   const items: SnapshotItem[] = [];
-  let at = 0;
-  const take = (length: number): Buffer => {
-    if (at + length > bytes.length) throw damaged('a snapshot chunk is truncated');
-    at += length;
-    return bytes.subarray(at - length, at);
+  let offset = 0;
+  const readBytes = (length: number): Buffer => {
+    if (offset + length > bytes.length) throw damaged('a snapshot chunk is truncated');
+    offset += length;
+    return bytes.subarray(offset - length, offset);
   };
-  while (at < bytes.length) {
-    switch (take(1).readUInt8(0)) {
+  while (offset < bytes.length) {
+    switch (readBytes(1).readUInt8(0)) {
       case HEAD: {
         items.push({
           type: 'head',
-          head: decodeAs(stateHeadCodec, take(take(4).readUInt32BE()), 'snapshot head'),
+          head: decodeAs(stateHeadCodec, readBytes(readBytes(4).readUInt32BE()), 'snapshot head'),
         });
         break;
       }
       case RECORD: {
-        const keyLength = take(2).readUInt16BE();
-        const recordLength = take(4).readUInt32BE();
-        items.push({ type: 'record', key: take(keyLength), record: take(recordLength) });
+        const keyLength = readBytes(2).readUInt16BE();
+        const recordLength = readBytes(4).readUInt32BE();
+        items.push({ type: 'record', key: readBytes(keyLength), record: readBytes(recordLength) });
         break;
       }
       case END:
-        items.push({ type: 'end', records: readU53(take(U53_BYTES), 0) });
+        items.push({ type: 'end', records: readU53(readBytes(U53_BYTES), 0) });
         break;
       default:
         throw damaged('a snapshot chunk has an item of an unknown type');
@@ -213,14 +214,14 @@ function encodeRecords(records: readonly Pair[]): Buffer {
   for (const [unprefixedKey, record] of records)
     size += RECORD_HEADER_BYTES + unprefixedKey.length + record.length;
   const bytes = Buffer.allocUnsafe(size);
-  let at = 0;
+  let offset = 0;
   for (const [unprefixedKey, record] of records) {
-    bytes.writeUInt8(RECORD, at);
-    bytes.writeUInt16BE(unprefixedKey.length, at + 1);
-    bytes.writeUInt32BE(record.length, at + 3);
-    at += RECORD_HEADER_BYTES;
-    at += unprefixedKey.copy(bytes, at);
-    at += record.copy(bytes, at);
+    bytes.writeUInt8(RECORD, offset);
+    bytes.writeUInt16BE(unprefixedKey.length, offset + 1);
+    bytes.writeUInt32BE(record.length, offset + 3);
+    offset += RECORD_HEADER_BYTES;
+    offset += unprefixedKey.copy(bytes, offset);
+    offset += record.copy(bytes, offset);
   }
   return bytes;
 }
