@@ -83,7 +83,7 @@ export class Lease {
    * The most that a keep-alive timer has fired late since the last successful keep-alive. It tells the error message
    * whether to blame a blocked event loop or the cluster.
    */
-  private keepAliveDelayMs = 0;
+  private keepAliveLatenessMs = 0;
 
   /** @internal */
   constructor(
@@ -117,7 +117,7 @@ export class Lease {
     }
     this.heldUntilMs = Math.max(this.heldUntilMs, sentMs + this.ttlMs);
     this.lastError = undefined;
-    if (this.leases.now() < this.heldUntilMs) this.keepAliveDelayMs = 0;
+    if (this.leases.now() < this.heldUntilMs) this.keepAliveLatenessMs = 0;
   }
 
   /**
@@ -176,21 +176,22 @@ export class Lease {
   /** @internal Checks whether the TTL has elapsed. Timers can be late, as after this process was suspended. */
   checkExpiry(): void {
     const nowMs = this.leases.now();
-    this.keepAliveDelayMs = Math.max(
-      this.keepAliveDelayMs,
+    this.keepAliveLatenessMs = Math.max(
+      this.keepAliveLatenessMs,
       nowMs - (this.keepAliveDueMs ?? this.heldUntilMs),
     );
     if (nowMs >= this.heldUntilMs)
       this.markLost(`it was not kept alive in time${this.expiryReason()}`, undefined, this.lastError);
   }
 
+  /** Returns the end of the error message for an expired lease: why its keep-alives did not succeed, if it had any. */
   private expiryReason(): string {
     if (!this.isKeptAlive) return '';
-    if (this.keepAliveDelayMs < Math.max(BLOCKED_MS_MIN, this.ttlMs * BLOCKED_TTL_FRACTION))
+    if (this.keepAliveLatenessMs < Math.max(BLOCKED_MS_MIN, this.ttlMs * BLOCKED_TTL_FRACTION))
       return `, because the cluster confirmed no keep-alive within ttlMs (${this.ttlMs})`;
     return (
       `, because the event loop of this process was blocked, or the process suspended, for at least ` +
-      `${Math.round(this.keepAliveDelayMs)} ms, and ttlMs is ${this.ttlMs}. Raise ttlMs, or move long synchronous work to a worker thread`
+      `${Math.round(this.keepAliveLatenessMs)} ms, and ttlMs is ${this.ttlMs}. Raise ttlMs, or move long synchronous work to a worker thread`
     );
   }
 
@@ -206,9 +207,9 @@ export class Lease {
 
   private scheduleKeepAlive(atMs: number): void {
     this.clearKeepAliveTimer();
-    const inMs = Math.max(0, Math.min(atMs - this.leases.now(), TIMER_MS_MAX));
+    const delayMs = Math.max(0, Math.min(atMs - this.leases.now(), TIMER_MS_MAX));
     this.keepAliveDueMs = Math.max(atMs, this.leases.now());
-    this.keepAliveTimer = setTimeout(() => void this.keepAliveInBackground(), inMs);
+    this.keepAliveTimer = setTimeout(() => void this.keepAliveInBackground(), delayMs);
   }
 
   private async keepAliveInBackground(): Promise<void> {
@@ -304,13 +305,13 @@ export class Leases {
    * snapshot.
    */
   async *list(options?: ReadOptions): AsyncGenerator<LeaseStatus, void, void> {
-    let after = 0;
+    let afterId = 0;
     for (;;) {
-      const page = await this.page(0, after, options);
+      const page = await this.page(0, afterId, options);
       yield* page.leases.map(toStatus);
       const last = page.leases.at(-1);
       if (!page.more || last === undefined) return;
-      after = last.lease;
+      afterId = last.lease;
     }
   }
 

@@ -94,8 +94,8 @@ export class Reads {
     const task = { type: 'get', consistency, key: ownedBytes(key), revision } as const;
     checkKey(task.key);
     // Avoid decoding the key from its bytes again.
-    const text = typeof key === 'string' ? key : undefined;
-    return this.caller.submit(task, (response) => asEntry(response, text), options, GET_OPTIONS);
+    const keyText = typeof key === 'string' ? key : undefined;
+    return this.caller.submit(task, (response) => asEntry(response, keyText), options, GET_OPTIONS);
   }
 
   /** Reads an entry, and the revision at which it was read. */
@@ -150,13 +150,16 @@ export class Reads {
   }
 
   /**
-   * Reads all entries that `selection` selects, and the revision at which they were read. `shared` passes on the
+   * Reads all entries that `selection` selects, and the revision at which they were read. `commonOptions` passes on the
    * application's general options, such as a timeout; a condition or a key range in it is rejected.
    */
-  async all(selection: ScanOptions, shared?: ReadOptions): Promise<{ entries: Entry[]; revision: number }> {
-    checkOptions(shared);
+  async all(
+    selection: ScanOptions,
+    commonOptions?: ReadOptions,
+  ): Promise<{ entries: Entry[]; revision: number }> {
+    checkOptions(commonOptions);
     const found = { entries: [] as Entry[], revision: 0 };
-    for await (const { entries, revision } of this.pages({ ...shared, ...selection })) {
+    for await (const { entries, revision } of this.pages({ ...commonOptions, ...selection })) {
       found.entries.push(...entries);
       found.revision = revision;
     }
@@ -173,7 +176,7 @@ export class Reads {
     const cursor = this.newCursor(options);
     while (remaining > 0 && !isEmptyRange(cursor.range)) {
       const limit = Math.min(remaining, SCAN_PAGE_ENTRIES);
-      const page = await this.page(cursor, options, { limit, keysOnly, countOnly: false, reverse });
+      const page = await this.readPage(cursor, options, { limit, keysOnly, countOnly: false, reverse });
       yield { entries: page.entries.map((entry) => new Entry(entry)), revision: page.revision };
       remaining -= page.entries.length;
       if (page.next === null) return;
@@ -187,7 +190,7 @@ export class Reads {
     while (!isEmptyRange(cursor.range)) {
       // A limit of 0 means no limit.
       const pageOptions = { limit: 0, keysOnly: true, countOnly: true, reverse: false };
-      const page = await this.page(cursor, options, pageOptions);
+      const page = await this.readPage(cursor, options, pageOptions);
       count += page.count;
       if (page.next === null) break;
     }
@@ -210,7 +213,7 @@ export class Reads {
     let count = 0;
     while (!isEmptyRange(cursor.range)) {
       const pageOptions = { limit: keysMax - count, keysOnly: true, countOnly: true, reverse: false };
-      const page = await this.page(cursor, options, pageOptions);
+      const page = await this.readPage(cursor, options, pageOptions);
       count += page.count;
       if (page.next === null) break;
       if (count >= keysMax) return { count, next: cursor.range.from };
@@ -233,17 +236,17 @@ export class Reads {
     /**
      * The revision at which the first page was read. Later ones are left out, or the history might never end.
      */
-    let through = Number.POSITIVE_INFINITY;
-    while (remaining > 0 && start !== null && start.revision <= through) {
+    let lastRevision = Number.POSITIVE_INFINITY;
+    while (remaining > 0 && start !== null && start.revision <= lastRevision) {
       // A limit of 0 means no limit.
       const limit = Number.isFinite(remaining) ? remaining : 0;
       const task = { type: 'history', consistency, ...range, start, limit } as const;
       const page: HistoryPage = await this.caller.submit(task, asHistory, options, HISTORY_OPTIONS);
-      through = Math.min(through, page.revision);
+      lastRevision = Math.min(lastRevision, page.revision);
       start = page.next;
       for (const part of page.revisions) {
-        if (part.revision > through) return;
-        const merged = joined(partial, toHistoryRevision(part));
+        if (part.revision > lastRevision) return;
+        const merged = joinRevisionParts(partial, toHistoryRevision(part));
         partial = null;
         // If the next page starts within this revision, hold the revision back until it is complete.
         if (start?.revision === part.revision) partial = merged;
@@ -266,7 +269,7 @@ export class Reads {
   }
 
   /** Reads the next page, and advances `cursor` past it. */
-  private async page(
+  private async readPage(
     cursor: ScanCursor,
     options: ReadOptions,
     pageOptions: { limit: number; keysOnly: boolean; countOnly: boolean; reverse: boolean },
@@ -279,8 +282,9 @@ export class Reads {
     } catch (error) {
       // A later page of a stale scan may go to a replica that has not reached the first page's revision yet. Retry that
       // case as a linearizable read, which gives the same result because the revision is fixed.
-      const lags = error instanceof KvdError && error.code === 'KVD_FUTURE_REVISION';
-      if (!lags || consistency !== 'stale' || !cursor.isRevisionImplicit || task.revision === 0) throw error;
+      const isReplicaBehind = error instanceof KvdError && error.code === 'KVD_FUTURE_REVISION';
+      if (!isReplicaBehind || consistency !== 'stale' || !cursor.isRevisionImplicit || task.revision === 0)
+        throw error;
       cursor.consistency = 'linearizable';
       page = await this.caller.submit(
         { ...task, consistency: 'linearizable' },
@@ -315,7 +319,7 @@ function asHistory(response: Response): HistoryPage {
 }
 
 /** Joins two parts of a revision. `partial` null: there is no earlier part. */
-function joined(partial: HistoryRevision | null, part: HistoryRevision): HistoryRevision {
+function joinRevisionParts(partial: HistoryRevision | null, part: HistoryRevision): HistoryRevision {
   return partial === null ? part : { ...part, events: [...partial.events, ...part.events] };
 }
 

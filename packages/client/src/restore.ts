@@ -81,21 +81,21 @@ export async function restoreWith(
 ): Promise<RestoreResult> {
   checkOptions(options, ['key', 'prefix', 'revision', 'at', 'dryRun', 'ifUnchangedSince']);
   const dryRun = checkFlag('dryRun', options.dryRun);
-  const shared = { ...commonOptionsOf(options), consistency: 'linearizable' } as const;
-  const range = { ...toKeys('restore', options), ...shared };
+  const requestOptions = { ...commonOptionsOf(options), consistency: 'linearizable' } as const;
+  const range = { ...toKeys('restore', options), ...requestOptions };
   const { at, ifUnchangedSince } = options;
   if ((at === undefined) === (options.revision === undefined))
     throw badRequest('restore needs either revision or at');
   const pastRevision =
     at === undefined
       ? checkRevision('revision', options.revision)
-      : (await kv.revisionAt(at, shared)).revision;
+      : (await kv.revisionAt(at, requestOptions)).revision;
   // A read interprets revision 0 as the current revision.
   if (pastRevision === 0 && past === undefined) throw badRequest('nothing had been stored yet at that point');
   // The revision that counts as the present.
-  const presentRevision = ifUnchangedSince ?? (await kv.revision(shared));
+  const presentRevision = ifUnchangedSince ?? (await kv.revision(requestOptions));
 
-  async function* read(revision: number): AsyncGenerator<WireEntry> {
+  async function* scanAt(revision: number): AsyncGenerator<WireEntry> {
     for await (const { keyBytes, value, createRevision, modRevision, version, lease } of kv.scan({
       ...range,
       revision,
@@ -107,19 +107,21 @@ export async function restoreWith(
       yield* events.map(({ key }) => key);
   }
   const rejectIfChanged = async (): Promise<void> => {
-    const changed = await changedKeysMessage(presentRevision, keysChanged());
-    if (changed !== null) throw new KvdError('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
+    const changedMessage = await changedKeysMessage(presentRevision, keysChanged());
+    if (changedMessage !== null)
+      throw new KvdError('KVD_CONDITION_FALSE', `${changedMessage}; nothing was done`);
   };
   // Whether a restored key can be attached to its former lease.
   const hasLease = async (lease: number): Promise<boolean> =>
-    !isForeign && (await kv.lease.show(lease, shared).catch(ignoreForbiddenError)) !== undefined;
+    !isForeign && (await kv.lease.show(lease, requestOptions).catch(ignoreForbiddenError)) !== undefined;
 
   if (ifUnchangedSince !== undefined && !dryRun) await rejectIfChanged();
   const counts = emptyRestoreCounts();
-  const source = { past: past ?? read(pastRevision), present: read(presentRevision), hasLease };
+  // restoreParts() compares the two scans. It yields one "part" for each transaction, and adds up `counts` as it goes.
+  const source = { past: past ?? scanAt(pastRevision), present: scanAt(presentRevision), hasLease };
   const reason = options.reason ?? restoreReason(pastRevision);
   const changes: RestoreResult['changes'][number][] = [];
-  let [revision, transactions, restored] = [presentRevision, 0, 0];
+  let [revision, transactions, restoredKeyCount] = [presentRevision, 0, 0];
   try {
     for await (const { keys, txn } of restoreParts(
       source,
@@ -127,7 +129,7 @@ export async function restoreWith(
       dryRun || checkFlag('inParts', options.inParts),
     )) {
       if (!dryRun) {
-        const result = await kv.transact(txn, { ...shared, reason });
+        const result = await kv.transact(txn, { ...requestOptions, reason });
         if (!result.succeeded) {
           await rejectIfChanged();
           throw new KvdError(
@@ -136,14 +138,14 @@ export async function restoreWith(
           );
         }
         ({ revision } = result);
-        restored += keys.length;
+        restoredKeyCount += keys.length;
       } else if (onPart === undefined) changes.push(...keys.map(toChange));
       transactions += 1;
       await onPart?.(keys);
     }
   } catch (error) {
-    if (restored > 0 && error instanceof KvdError)
-      error.message += `; ${restored} keys were restored before: run it again for the rest`;
+    if (restoredKeyCount > 0 && error instanceof KvdError)
+      error.message += `; ${restoredKeyCount} keys were restored before: run it again for the rest`;
     throw error;
   }
   return { revision, ...counts, transactions, ifUnchangedSince: presentRevision, changes };

@@ -4,7 +4,8 @@
  * progress.
  *
  * A link is usable once the replica has sent its "welcome": the handshake response, which names the cluster, its
- * members and the leader. A replica may send an updated welcome later.
+ * members and the leader. A replica may send an updated welcome later. "Progress" is a useful response: a result, or
+ * any error except those that say that the replica cannot serve requests (failOverIfUnavailable()).
  *
  * There is at most one link per address. A replaced link stays open until its last response has arrived. This class has
  * no timers: its owner calls tick() periodically. The Sender (core/sender.ts) decides which requests to send or retry
@@ -69,12 +70,12 @@ export class Connector implements SenderHost<Link> {
   clusterId = '';
   readonly endpointList: EndpointList;
   private readonly links = new Map<string, Link>();
-  /** Links that were closed and whose sockets still exist. */
+  /** One promise for each closed link whose socket still exists. It resolves when the socket is gone. */
   private readonly closingLinks = new Set<Promise<void>>();
   private lastRequestId = 0;
   /** The number of failovers since the last useful response. */
   private failovers = 0;
-  private tickedMs = 0;
+  private lastTickMs = 0;
   private closed = false;
 
   constructor(
@@ -98,14 +99,14 @@ export class Connector implements SenderHost<Link> {
 
   /** Must be called when ticks resume after a pause. */
   startTicking(): void {
-    this.tickedMs = this.now();
+    this.lastTickMs = this.now();
   }
 
   /** `needsConnection`: there is something to send, so connect if necessary. */
   tick(needsConnection: boolean): void {
     const nowMs = this.now();
-    const wasStalled = nowMs - this.tickedMs > PROCESS_STALL_MS;
-    this.tickedMs = nowMs;
+    const wasStalled = nowMs - this.lastTickMs > PROCESS_STALL_MS;
+    this.lastTickMs = nowMs;
     for (const link of this.links.values()) {
       // After a stall, silence is no evidence against the replica, because this process was not reading its sockets.
       if (wasStalled) link.recordActivity(nowMs);
@@ -142,10 +143,10 @@ export class Connector implements SenderHost<Link> {
    * while.
    */
   failOverIfUnavailable(link: Link, code: ErrorCode): boolean {
-    const ownFault = code === 'KVD_STORAGE' || code === 'KVD_STATE_DIVERGED';
-    if (!ownFault && code !== 'KVD_UNAVAILABLE') return false;
+    const isLocalFault = code === 'KVD_STORAGE' || code === 'KVD_STATE_DIVERGED';
+    if (!isLocalFault && code !== 'KVD_UNAVAILABLE') return false;
     const nowMs = this.now();
-    if (link === this.current && (ownFault || nowMs - link.lastProgressMs >= UNAVAILABLE_FAILOVER_MS))
+    if (link === this.current && (isLocalFault || nowMs - link.lastProgressMs >= UNAVAILABLE_FAILOVER_MS))
       this.failOver(link, nowMs);
     return true;
   }
@@ -171,15 +172,16 @@ export class Connector implements SenderHost<Link> {
     await Promise.all(this.closingLinks);
   }
 
+  /** Starts connecting to one more address, unless too many attempts are in progress or the latest is too recent. */
   private dialNext(nowMs: number): void {
-    let newestMs = Number.NEGATIVE_INFINITY;
-    let dials = 0;
+    let latestDialMs = Number.NEGATIVE_INFINITY;
+    let dialsInProgress = 0;
     for (const link of this.links.values()) {
       if (link.welcome !== null) continue;
-      dials++;
-      newestMs = Math.max(newestMs, link.openedMs);
+      dialsInProgress++;
+      latestDialMs = Math.max(latestDialMs, link.openedMs);
     }
-    if (dials >= DIALS_MAX || nowMs - newestMs < DIAL_STAGGER_MS) return;
+    if (dialsInProgress >= DIALS_MAX || nowMs - latestDialMs < DIAL_STAGGER_MS) return;
     const address = this.endpointList.pick(nowMs, (a) => this.links.has(a));
     if (address !== null) this.open(address, 'any', nowMs);
   }
@@ -194,6 +196,7 @@ export class Connector implements SenderHost<Link> {
     else if (link.isLeader) this.activate(link, false);
   }
 
+  /** Fails over if requests are outstanding on the link and it has made no progress for too long. */
   private failOverIfStuck(link: Link, nowMs: number): void {
     if (link.outstanding.size === 0) return;
     const timeoutMs = NO_PROGRESS_MS * 2 ** Math.min(this.failovers, NO_PROGRESS_DOUBLINGS_MAX);
@@ -203,11 +206,11 @@ export class Connector implements SenderHost<Link> {
   }
 
   /** Fails over to another replica if there is one, reusing an open link if possible. */
-  private failOver(from: Link, nowMs: number): void {
-    this.endpointList.avoid(from.address, nowMs, AVOID_MS);
+  private failOver(failingLink: Link, nowMs: number): void {
+    this.endpointList.avoid(failingLink.address, nowMs, AVOID_MS);
     // A link that was opened for a failover ('rotate') is still connecting, so do not start another.
     for (const link of this.links.values()) if (link.purpose === 'rotate' && link.welcome === null) return;
-    const address = this.endpointList.pick(nowMs, (a) => a === from.address);
+    const address = this.endpointList.pick(nowMs, (a) => a === failingLink.address);
     if (address === null) return;
     this.failovers++;
     const link = this.links.get(address);
@@ -257,16 +260,16 @@ export class Connector implements SenderHost<Link> {
       this.drop(link, new KvdError('KVD_WRONG_CLUSTER', message), true);
       return;
     }
-    const first = link.welcome === null;
+    const isFirstWelcome = link.welcome === null;
     link.welcome = welcome;
-    if (first) this.endpointList.recordSuccess(link.address, welcome.clusterId === this.clusterId);
+    if (isFirstWelcome) this.endpointList.recordSuccess(link.address, welcome.clusterId === this.clusterId);
     // A replica other than the active one may report an outdated leader.
     if (this.current === null || link === this.current || link.isLeader)
       this.endpointList.updateMembers(welcome);
     // A new link takes over, with all outstanding requests, if there is no active link or it was opened for a failover.
     // A link to the leader takes over from a follower's, but leaves outstanding requests where they are.
-    if (first && this.current === null) this.activate(link, true);
-    else if (first && link.purpose === 'rotate') this.activate(link, true);
+    if (isFirstWelcome && this.current === null) this.activate(link, true);
+    else if (isFirstWelcome && link.purpose === 'rotate') this.activate(link, true);
     else if (link.isLeader && link !== this.current && this.current?.isLeader !== true)
       this.activate(link, false);
     else if (link === this.current) this.followLeader(this.now());
@@ -303,7 +306,7 @@ export class Connector implements SenderHost<Link> {
   }
 
   private closeLink(link: Link): void {
-    const ended = link.close().finally(() => this.closingLinks.delete(ended));
-    this.closingLinks.add(ended);
+    const closed = link.close().finally(() => this.closingLinks.delete(closed));
+    this.closingLinks.add(closed);
   }
 }

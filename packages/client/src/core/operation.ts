@@ -3,8 +3,9 @@
  * its attempts. An attempt is one transmission of the request to a replica; sender.ts makes the attempts. A write that
  * must not be applied twice gets a sequence number in the client's session, by which the cluster recognizes a retry.
  *
- * This file also decides which outcome may be reported when the operation fails. 'not-done' is allowed only if no
- * attempt can have been applied, or can still be. Otherwise the outcome is 'unknown', whatever later attempts return.
+ * This file also decides which outcome may be reported when the operation fails. 'not-done' (definitely not applied) is
+ * allowed only if no attempt can have been applied, or can still be. Otherwise the outcome is 'unknown'
+ * (indeterminate), whatever later attempts return.
  */
 import {
   copyBytes,
@@ -87,6 +88,7 @@ export class Operation {
   outstanding = 0;
   /** An attempt was lost or returned 'unknown', so it may have been applied. */
   uncertain = false;
+  /** True once succeed() or fail() has been called. */
   settled = false;
   /** When to retry the operation; 0 if no retry is scheduled. */
   retryAtMs = 0;
@@ -132,13 +134,13 @@ export class Operation {
    * @throws KvdError KVD_TOO_LARGE: with its sequence number, the command is too large
    */
   request(nowMs: number): Request {
-    const leftMs = Math.max(1, this.deadlineMs - nowMs);
+    const remainingMs = Math.max(1, this.deadlineMs - nowMs);
     const marginMs = Math.min(
-      Math.max(leftMs * RESPONSE_MARGIN_FRACTION, RESPONSE_MARGIN_MS_MIN),
+      Math.max(remainingMs * RESPONSE_MARGIN_FRACTION, RESPONSE_MARGIN_MS_MIN),
       RESPONSE_MARGIN_MS_MAX,
-      leftMs / 2,
+      remainingMs / 2,
     );
-    const timeoutMs = Math.max(1, Math.floor(leftMs - marginMs));
+    const timeoutMs = Math.max(1, Math.floor(remainingMs - marginMs));
     const { task } = this;
     if ('note' in task)
       return {
@@ -151,7 +153,7 @@ export class Operation {
       return { type: 'get', timeoutMs, consistency, key, revision };
     }
     if (isRead(task)) return { ...task, timeoutMs };
-    return { type: 'mutate', timeoutMs, command: (this.command ??= commandOf(task)) };
+    return { type: 'mutate', timeoutMs, command: (this.command ??= encodeIdempotent(task)) };
   }
 
   succeed(response: Response): void {
@@ -181,7 +183,8 @@ export class Operation {
   /** Returns the error to fail with when the last response was `error`, which may apply to only one attempt. */
   finalError(error: KvdError): KvdError {
     if (!this.mayBeApplied || error.outcome === 'unknown') return error;
-    // Some errors are recorded by the state machine, and so hold for all attempts.
+    // Some errors are recorded by the state machine, and so hold for all attempts. The argument `true` tells
+    // outcomeOf() that another attempt may have been applied.
     if (outcomeOf(error.code, true) === 'not-done') return error;
     const code: ErrorCode = ERRORS[error.code].retry ? 'KVD_OUTCOME_UNKNOWN' : error.code;
     return withCause(
@@ -204,15 +207,15 @@ export class Operation {
    * the client's queue.
    */
   timeoutError(neverSentReason: string): KvdError {
-    const last = this.lastError;
-    const after = `after ${this.timeoutMs} ms${last === null ? '' : ` (last: ${last.code} ${last.message})`}`;
+    const { lastError } = this;
+    const afterText = `after ${this.timeoutMs} ms${lastError === null ? '' : ` (last: ${lastError.code} ${lastError.message})`}`;
     if (this.requestId === 0)
-      return new KvdError('KVD_UNAVAILABLE', `never sent, timed out ${after}: ${neverSentReason}`);
-    if (this.mayBeApplied) return new KvdError('KVD_OUTCOME_UNKNOWN', `sent, but no response ${after}`);
-    if (last !== null && this.outstanding === 0) return last;
+      return new KvdError('KVD_UNAVAILABLE', `never sent, timed out ${afterText}: ${neverSentReason}`);
+    if (this.mayBeApplied) return new KvdError('KVD_OUTCOME_UNKNOWN', `sent, but no response ${afterText}`);
+    if (lastError !== null && this.outstanding === 0) return lastError;
     if (this.isMutation || this.task.type === 'repeatable')
-      return new KvdError('KVD_UNAVAILABLE', `nothing was done, timed out ${after}`);
-    return new KvdError('KVD_TIMEOUT', `no response ${after}`);
+      return new KvdError('KVD_UNAVAILABLE', `nothing was done, timed out ${afterText}`);
+    return new KvdError('KVD_TIMEOUT', `no response ${afterText}`);
   }
 }
 
@@ -249,7 +252,7 @@ function encodeSequenced(task: SequencedTask, origin: Origin | null): Uint8Array
   return task.note === null ? command : encodeCommand({ type: 'noted', ...task.note, command });
 }
 
-function commandOf(task: IdempotentTask): Uint8Array {
+function encodeIdempotent(task: IdempotentTask): Uint8Array {
   if (task.type === 'repeatable') return task.command;
   if (task.type !== 'keep-alive') return encodeCommand(task);
   return encodeCommand({ type: 'txn', origin: task.origin, compares: [], success: [], failure: [] });

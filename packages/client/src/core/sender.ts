@@ -11,8 +11,8 @@
  * the `backlog`, and is then "admitted": given a request id and sent on a link (a connection to one replica). The
  * sender also makes "control" requests of its own, to open, keep alive and close the session, and to query outcomes.
  *
- * A failed operation reports the outcome 'not-done' or 'unknown'. An operation that may have been applied never fails
- * with 'not-done' (operation.ts).
+ * A failed operation reports the outcome 'not-done' (definitely not applied) or 'unknown' (indeterminate). An operation
+ * that may have been applied never fails with 'not-done' (operation.ts).
  */
 import {
   type CommandResult,
@@ -55,6 +55,7 @@ export interface SenderHost<L extends SenderLink> {
 export interface SenderOptions extends BacklogBounds {
   /** The default author that the history records for the mutations of the session. */
   readonly principal: string;
+  /** The limits on admitted operations: their number, and their total size. */
   readonly inFlightMax: number;
   readonly inFlightBytesMax: number;
   /** The timeout of one attempt to open a session or keep it alive. */
@@ -86,7 +87,7 @@ export class Sender<L extends SenderLink> {
   /** The last error from an attempt to open a session. */
   private sessionError: KvdError | null = null;
   private readonly backlog: Backlog;
-  /** Operations that are in flight or waiting for a retry, in admission order. */
+  /** Operations that are in flight or waiting for a retry, by request id, in admission order. */
   private readonly admitted = new Map<number, Operation>();
   private admittedBytes = 0;
   /** The links that have become ready and have not been lost. */
@@ -145,6 +146,7 @@ export class Sender<L extends SenderLink> {
       if (operation.settled) continue;
       if (operation.deadlineMs <= nowMs)
         this.fail(operation, operation.timeoutError(this.waitReason(operation, noLinkReason)));
+      // `retryAtMs` is 0 if no retry is scheduled.
       else if (operation.retryAtMs > 0 && operation.retryAtMs <= nowMs) this.send(operation);
       if (!operation.settled) this.options.wakeAt(operation.nextStepMs);
     }
@@ -235,6 +237,7 @@ export class Sender<L extends SenderLink> {
 
   /** Handles an error response: retries the operation, fails it, or asks the cluster for its outcome. */
   private onRefusal(operation: Operation, link: L, error: KvdError): void {
+    // `uncertain`: some attempt may have been applied, whatever later attempts return.
     if (error.outcome === 'unknown') operation.uncertain = true;
     if (operation.isResolvingOutcome) return;
     operation.lastError = error;
@@ -283,10 +286,14 @@ export class Sender<L extends SenderLink> {
   }
 
   /** Sends one of the sender's own control requests, bypassing the queues. */
-  private sendControl(task: Task, timeoutMs: number, then: (result: CommandResult | KvdError) => void): void {
+  private sendControl(
+    task: Task,
+    timeoutMs: number,
+    onDone: (result: CommandResult | KvdError) => void,
+  ): void {
     const onResponse = (response: Response): void =>
-      then(response.type === 'result' ? response.result : unexpectedResponse(response, 'not-done'));
-    const operation = new Operation(task, timeoutMs, this.nowMs + timeoutMs, onResponse, then);
+      onDone(response.type === 'result' ? response.result : unexpectedResponse(response, 'not-done'));
+    const operation = new Operation(task, timeoutMs, this.nowMs + timeoutMs, onResponse, onDone);
     this.admit(operation);
     this.options.wakeAt(operation.deadlineMs);
   }
@@ -331,7 +338,8 @@ export class Sender<L extends SenderLink> {
     const { session } = this;
     if (session === null) return false;
     // Replace a session that has been idle so long that it may have expired, to avoid an error, but only while it has
-    // no mutation in flight. Also replace one in which an unknown outcome "pins" too many results.
+    // no mutation in flight. Also replace one that is "pinned": a mutation with an unknown outcome is never
+    // acknowledged, so the cluster must retain all later results (see SEQUENCES_AFTER_UNKNOWN_MAX).
     const isStale = session.isStale(nowMs) && !session.hasMutationInState('under-way');
     const { retainedResults } = session;
     if (isStale || (retainedResults >= SEQUENCES_AFTER_UNKNOWN_MAX && session.isPinned)) this.session = null;
@@ -374,11 +382,13 @@ export class Sender<L extends SenderLink> {
 
   /**
    * Sends the replicas what a mutation would carry: proof that the client is alive, and an acknowledgment of the
-   * results received. `always`: send it even if there is nothing new to acknowledge.
+   * results received. The acknowledgment is the lowest sequence number still unanswered: the cluster may discard all
+   * results below it. `reportedLowest` is the number that was sent last.
    */
-  private acknowledge(always: boolean): void {
+  private acknowledge(evenIfNothingNew: boolean): void {
     const { session } = this;
-    if (session === null || !(always || session.lowestUnanswered() > session.reportedLowest)) return;
+    if (session === null || !(evenIfNothingNew || session.lowestUnanswered() > session.reportedLowest))
+      return;
     // An empty transaction leaves no result, so the next mutation can reuse its sequence number.
     this.sendControl(
       { type: 'keep-alive', origin: session.reportOrigin() },

@@ -41,7 +41,7 @@ const RETRY_DELAY_MS = 250;
 export async function* readJournal(
   name: string,
   { closedSignal, watch }: Pick<ClientContext, 'closedSignal' | 'watch'>,
-  read: ReadPage,
+  readPage: ReadPage,
   options: JournalReadOptions,
 ): AsyncGenerator<JournalEntry, void, void> {
   const { from, follow = false, ...readOptions } = options;
@@ -54,39 +54,44 @@ export async function* readJournal(
     closedSignal.aborted || (signal?.aborted === true && signal.reason?.name !== 'TimeoutError');
   const prefix = journalPrefix(name);
   /** The index to read next. 0 means the oldest retained entry. */
-  let next = from ?? 0;
+  let nextIndex = from ?? 0;
   /**
    * The last index to yield. Without `follow` it is fixed by the first page, so that writers cannot keep the loop
    * running forever.
    */
-  let end = Number.POSITIVE_INFINITY;
+  let lastIndex = Number.POSITIVE_INFINITY;
   /**
    * Options for reads at the end of the journal. A stale read is enough: the replica that reported a new entry also has
    * it.
    */
-  const atEnd: ReadOptions = { consistency: 'stale', ...readOptions };
+  const tailReadOptions: ReadOptions = { consistency: 'stale', ...readOptions };
   /** The index of the first entry appended since the reader reached the end. */
   let firstNewIndex: number | null = null;
-  let page = await read(next, PAGE_ENTRIES, readOptions);
-  if (!follow) end = page.last;
+  let page = await readPage(nextIndex, PAGE_ENTRIES, readOptions);
+  if (!follow) lastIndex = page.last;
   for (;;) {
     for (const entry of page.entries) {
-      if (entry.index > end) return;
-      next = entry.index + 1;
+      if (entry.index > lastIndex) return;
+      nextIndex = entry.index + 1;
       yield new JournalEntry(entry);
     }
+    // `page.more`: further entries already exist after this page.
     if (!page.more && !follow) return;
     try {
       // At the end: wait for a new entry. `page.last` is the highest index used so far. A restore from a backup leaves
       // a gap in the indexes, which readJournalAcrossGap() tells apart from entries that were trimmed before being
       // read.
       if (!page.more) {
-        next = Math.max(next, page.last + 1);
-        firstNewIndex = await waitForChange(watch, prefix, next, page.revision, signal);
+        nextIndex = Math.max(nextIndex, page.last + 1);
+        firstNewIndex = await waitForChange(watch, prefix, nextIndex, page.revision, signal);
       }
       if (follow && isStopped()) return;
-      const options = page.more ? readOptions : atEnd;
-      page = await readJournalAcrossGap((from) => read(from, PAGE_ENTRIES, options), next, firstNewIndex);
+      const options = page.more ? readOptions : tailReadOptions;
+      page = await readJournalAcrossGap(
+        (from) => readPage(from, PAGE_ENTRIES, options),
+        nextIndex,
+        firstNewIndex,
+      );
     } catch (error) {
       if (follow && isStopped()) return;
       if (!follow || !(error instanceof KvdError && ERRORS[error.code].retry)) throw error;
@@ -99,17 +104,17 @@ export async function* readJournal(
 }
 
 /**
- * Resolves when an entry at or after `next` has changed since the revision, and may resolve earlier. Returns the index
- * of that entry if it is known.
+ * Resolves when an entry at or after `nextIndex` has changed since the revision, and may resolve earlier. Returns the
+ * index of that entry if it is known.
  */
 async function waitForChange(
   watch: ClientContext['watch'],
   prefix: string,
-  next: number,
+  nextIndex: number,
   revision: number,
   signal: AbortSignal | undefined,
 ): Promise<number | null> {
-  const range = { from: prefix + sortableDigits(next), to: prefix + JOURNAL_END };
+  const range = { from: prefix + sortableDigits(nextIndex), to: prefix + JOURNAL_END };
   try {
     const changes = watch({ ...range, fromRevision: revision + 1, ...(signal !== undefined && { signal }) });
     for await (const { key } of changes) return journalIndex(prefix, Buffer.from(key).toString());

@@ -46,8 +46,8 @@ interface CurrentState {
 }
 
 const RETRY_DELAY_MS = 250;
-/** A range of up to this many keys can be read as one page. */
-const FEW_KEYS = 500;
+/** sync() compares the copy with the cluster key by key if the range has at most this many keys, which fit one page. */
+const COMPARED_KEYS_MAX = 500;
 /** How long sync() waits for the watch before it reads the history. */
 const WATCH_WAIT_MS = 100;
 /** How many times the initial scan may fail because its revision was compacted. */
@@ -66,6 +66,7 @@ export class Mirror {
   private readonly lost = new AbortController();
   /** Fires when the mirror has ended, to stop its background work. */
   private readonly stopped = new AbortController();
+  /** The copy itself: the entries, and the revision that they reflect. */
   private readonly cache = new MirrorCache((name, before, entry) => {
     for (const { changes } of this.readers) changes.record(name, before, entry);
     this.callbacks.onChange?.(name, before, entry);
@@ -76,7 +77,7 @@ export class Mirror {
     readonly reader: WatchReader<MirrorChange>;
   }>();
   /** The events of a revision that has only partly arrived. */
-  private partialRevision: readonly WatchEvent[] = [];
+  private partialRevisionEvents: readonly WatchEvent[] = [];
   /** Callbacks to run at the next update. */
   private readonly updateCallbacks: (() => void)[] = [];
   /** The error that reads throw once the mirror has ended. */
@@ -147,20 +148,20 @@ export class Mirror {
         if (this.endError === null) return null;
         return { error: this.endError.code === 'KVD_CLOSED' ? null : this.endError };
       },
-      onReaderLeft: () => void this.readers.delete(each),
+      onReaderLeft: () => void this.readers.delete(changeLoop),
     });
-    const each = { changes, reader };
-    this.readers.add(each);
+    const changeLoop = { changes, reader };
+    this.readers.add(changeLoop);
     return reader;
   }
 
   /** Resolves when the mirror includes every write that was acknowledged before this call. */
   async sync(options: OperationOptions = {}): Promise<void> {
     this.throwIfEnded();
-    const reads = { ...options, consistency: 'linearizable' } as const;
+    const readOptions = { ...options, consistency: 'linearizable' } as const;
     try {
-      const current = await this.readCurrentState(reads);
-      if (!(await this.waitForRevision(current))) await this.catchUp(current.revision, reads);
+      const current = await this.readCurrentState(readOptions);
+      if (!(await this.waitForRevision(current))) await this.catchUp(current.revision, readOptions);
     } catch (error) {
       this.throwIfEnded();
       if (!hasCode(error, 'KVD_COMPACTED')) throw error;
@@ -181,17 +182,21 @@ export class Mirror {
    * Reads from the history the events that the watch has not delivered yet. The watch may lag, for example when it is
    * served by a partitioned replica.
    */
-  private async catchUp(revision: number, reads: OperationOptions): Promise<void> {
+  private async catchUp(revision: number, readOptions: OperationOptions): Promise<void> {
     const { range, cache } = this;
-    const history = this.context.reads.history({ ...range, ...reads, fromRevision: cache.revision + 1 });
-    let last = revision;
+    const history = this.context.reads.history({
+      ...range,
+      ...readOptions,
+      fromRevision: cache.revision + 1,
+    });
+    let lastRevision = revision;
     const events: WatchEvent[] = [];
-    for await (const each of history) {
+    for await (const historyRevision of history) {
       if (cache.revision >= revision) return;
-      for (const event of each.events) events.push(event);
-      last = Math.max(last, each.revision);
+      for (const event of historyRevision.events) events.push(event);
+      lastRevision = Math.max(lastRevision, historyRevision.revision);
     }
-    cache.advance(events, last);
+    cache.advance(events, lastRevision);
     this.notifyUpdate();
   }
 
@@ -199,12 +204,12 @@ export class Mirror {
    * Reads the current revision, and the keys if there are few. It reads the mirror's own range, because the token may
    * have no permission for other keys.
    */
-  private async readCurrentState(reads: OperationOptions): Promise<CurrentState> {
+  private async readCurrentState(readOptions: OperationOptions): Promise<CurrentState> {
     // A result that reaches the limit may be incomplete. For a large range, read one key just to get the revision.
-    const limit = this.cache.size <= FEW_KEYS ? FEW_KEYS + 1 : 1;
+    const limit = this.cache.size <= COMPARED_KEYS_MAX ? COMPARED_KEYS_MAX + 1 : 1;
     const { entries, revision } = await this.context.reads.all(
       { ...this.range, limit, keysOnly: true },
-      reads,
+      readOptions,
     );
     return { revision, keys: entries.length < limit ? entries : null };
   }
@@ -216,11 +221,11 @@ export class Mirror {
    */
   private async waitForRevision({ revision, keys }: CurrentState): Promise<boolean> {
     const { cache } = this;
-    const endMs = performance.now() + WATCH_WAIT_MS;
+    const deadlineMs = performance.now() + WATCH_WAIT_MS;
     while (cache.revision < revision) {
       if (keys !== null && cache.matches(keys)) cache.advance([], revision);
-      else if (keys === null || performance.now() >= endMs || this.endError !== null) return false;
-      else await this.nextUpdate(endMs - performance.now());
+      else if (keys === null || performance.now() >= deadlineMs || this.endError !== null) return false;
+      else await this.nextUpdate(deadlineMs - performance.now());
     }
     return true;
   }
@@ -242,7 +247,7 @@ export class Mirror {
       try {
         const fromRevision = this.cache.revision + 1;
         const watch = this.context.watch({ ...this.range, fromRevision, progress: true, signal });
-        this.partialRevision = [];
+        this.partialRevisionEvents = [];
         for await (const batch of watch.batches()) this.applyBatch(batch);
         // Only the application can end a watch without an error.
         this.fail(new KvdError('KVD_CLOSED', 'the client was closed'));
@@ -255,10 +260,12 @@ export class Mirror {
 
   /** `more` means that the events of `revision` continue in the next batch. They are held back until all are here. */
   private applyBatch({ events, revision, more }: WatchBatch): void {
-    const all = [...this.partialRevision, ...events];
-    this.partialRevision = more ? all.filter((event) => event.modRevision === revision) : [];
-    const complete = more ? all.filter((event) => event.modRevision < revision) : all;
-    this.cache.advance(complete, more ? revision - 1 : revision);
+    const pendingEvents = [...this.partialRevisionEvents, ...events];
+    this.partialRevisionEvents = more ? pendingEvents.filter((event) => event.modRevision === revision) : [];
+    const completeEvents = more
+      ? pendingEvents.filter((event) => event.modRevision < revision)
+      : pendingEvents;
+    this.cache.advance(completeEvents, more ? revision - 1 : revision);
     this.notifyUpdate();
   }
 

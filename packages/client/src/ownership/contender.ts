@@ -74,8 +74,8 @@ export async function contend(
   options: ContendOptions,
 ): Promise<Ownership> {
   const { description } = target;
-  const { ttlMs = DEFAULT_TTL_MS, timeoutMs, signal, tryOnce = false, ...rest } = options;
-  checkOptions(rest);
+  const { ttlMs = DEFAULT_TTL_MS, timeoutMs, signal, tryOnce = false, ...mutationOptions } = options;
+  checkOptions(mutationOptions);
   // The value must be small. A write that is rejected because ownership was lost reads the owner's key, and the cluster
   // keeps that result in case the write is retried.
   const { length } = toBytes(value, 'value');
@@ -88,12 +88,13 @@ export async function contend(
   try {
     for (;;) {
       try {
-        return await enqueueAndWait(context, target, value, { ...rest, ttlMs, tryOnce }, deadline);
+        return await enqueueAndWait(context, target, value, { ...mutationOptions, ttlMs, tryOnce }, deadline);
       } catch (error) {
         if (deadline.signal.aborted) throw deadline.signal.reason;
         if (!isRetryable(error)) throw error;
         // Without an explicit timeout, only the wait in the queue may last forever: a contender that was never in the
         // queue, or that tries only once, gets the error.
+        // (`hasLease` is set once any attempt has been granted a lease, the first step of joining the queue.)
         if (timeoutMs === undefined && (tryOnce || !deadline.hasLease)) throw error;
       }
       await deadline.pause();
@@ -194,11 +195,11 @@ class Contender {
       if (revision === 0) continue;
       // A semaphore ignores keys that were restored without a lease, because nobody would ever release them.
       const queue = queueOf(semaphoreWaiters === undefined ? entries : entries.filter(hasOwner), prefix);
-      const at = queue.findIndex((each) => each.key === key);
-      const ownEntry = queue[at];
+      const position = queue.findIndex((each) => each.key === key);
+      const ownEntry = queue[position];
       if (ownEntry === undefined)
         throw new KvdError('KVD_LOCK_LOST', `${description}: the position in the wait queue was lost`);
-      const blocker = blockerOf(queue, at);
+      const blocker = blockerOf(queue, position);
       if (blocker.type === 'none') {
         // The lease may have expired while this process was suspended.
         this.lease.checkExpiry();
@@ -218,7 +219,7 @@ class Contender {
     const lease = { lease: this.lease.id };
     // A contender for a shared lock writes a second key that marks it as shared.
     const sharedMarker = sharedMarkerOf(key, this.target.capacity);
-    const enter = {
+    const enterTxn = {
       compares: [compare.absent(key)],
       success: [
         op.put(key, value, lease),
@@ -226,7 +227,7 @@ class Contender {
       ],
       failure: [],
     };
-    await this.context.writes.transact(enter, { ...options, signal: this.cancelSignal });
+    await this.context.writes.transact(enterTxn, { ...options, signal: this.cancelSignal });
   }
 
   private readQueue(): Promise<{ entries: Entry[]; revision: number }> {
@@ -251,6 +252,7 @@ class Contender {
   }
 }
 
+/** Stands in for the result of a read that a compaction interrupted. */
 const NOTHING_READ: { readonly entries: Entry[]; readonly revision: number } = { entries: [], revision: 0 };
 
 /**

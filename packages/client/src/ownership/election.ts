@@ -92,9 +92,9 @@ export class Election {
    */
   observe(options: OperationOptions = {}): AsyncIterableIterator<Leader | undefined> {
     // A generator's return() waits for a pending next(), so leaving the loop first aborts that wait.
-    const left = new AbortController();
+    const loopExited = new AbortController();
     const signal =
-      options.signal === undefined ? left.signal : AbortSignal.any([options.signal, left.signal]);
+      options.signal === undefined ? loopExited.signal : AbortSignal.any([options.signal, loopExited.signal]);
     const leaders = this.follow({ ...options, signal });
     return {
       [Symbol.asyncIterator]() {
@@ -102,7 +102,7 @@ export class Election {
       },
       next: () => leaders.next(),
       return: async () => {
-        left.abort();
+        loopExited.abort();
         await leaders.return();
         return { done: true, value: undefined };
       },
@@ -123,22 +123,25 @@ export class Election {
       const current = await this.readCandidates(options, lastYielded === null);
       if (current === null) return;
       const { entries, revision } = current;
-      const known = new Map(entries.map((entry) => [entry.key, candidateOf(entry.key, entry)]));
-      const first = oldestCandidateOf(known, this.prefix);
-      if (lastYielded === null || !isSame(lastYielded, first)) yield toLeader((lastYielded = first));
+      const candidatesByKey = new Map(entries.map((entry) => [entry.key, candidateOf(entry.key, entry)]));
+      const initialLeader = oldestCandidateOf(candidatesByKey, this.prefix);
+      if (lastYielded === null || !isSame(lastYielded, initialLeader))
+        yield toLeader((lastYielded = initialLeader));
       if (this.isEnded(signal)) return;
       const watch = this.context.watch({ prefix: this.prefix, fromRevision: revision + 1, signal });
       try {
         for await (const { events, more } of watch.batches()) {
-          for (const [at, event] of events.entries()) {
+          for (const [index, event] of events.entries()) {
             const key = event.keyText();
-            if (event.type === 'delete') known.delete(key);
-            else known.set(key, candidateOf(key, event));
+            if (event.type === 'delete') candidatesByKey.delete(key);
+            else candidatesByKey.set(key, candidateOf(key, event));
             // A revision is atomic, so look for the leader only after its last event. `more` means that the batch's
             // last revision continues in the next batch.
-            const next = events[at + 1];
-            if (next === undefined ? more : next.modRevision === event.modRevision) continue;
-            const leader = oldestCandidateOf(known, this.prefix);
+            const nextEvent = events[index + 1];
+            const revisionContinues =
+              nextEvent === undefined ? more : nextEvent.modRevision === event.modRevision;
+            if (revisionContinues) continue;
+            const leader = oldestCandidateOf(candidatesByKey, this.prefix);
             if (!isSame(lastYielded, leader)) yield toLeader((lastYielded = leader));
           }
         }

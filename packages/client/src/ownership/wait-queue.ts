@@ -86,12 +86,12 @@ export function queueOf(
 
 /** The number of admitted contenders. They are a prefix of the queue. */
 export function countAdmitted(queue: readonly QueuedContender[]): number {
-  let capacity = SHARED;
-  const at = queue.findIndex((each, i) => {
-    capacity = Math.min(capacity, each.capacity);
-    return i >= capacity;
+  let lowestCapacity = SHARED;
+  const firstBlockedIndex = queue.findIndex((each, i) => {
+    lowestCapacity = Math.min(lowestCapacity, each.capacity);
+    return i >= lowestCapacity;
   });
-  return at < 0 ? queue.length : at;
+  return firstBlockedIndex < 0 ? queue.length : firstBlockedIndex;
 }
 
 /** What a contender has to wait for. */
@@ -103,13 +103,13 @@ export type Blocker =
   /** The contender waits for any holder to leave. */
   | { readonly type: 'any-holder' };
 
-/** Returns what blocks the contender at index `at`. */
-export function blockerOf(queue: readonly QueuedContender[], at: number): Blocker {
-  if (at < countAdmitted(queue)) return { type: 'none' };
-  const before = queue.slice(0, at);
-  const isExclusive = queue[at]?.capacity === 1;
+/** Returns what blocks the contender at index `position`. */
+export function blockerOf(queue: readonly QueuedContender[], position: number): Blocker {
+  if (position < countAdmitted(queue)) return { type: 'none' };
+  const ahead = queue.slice(0, position);
+  const isExclusive = queue[position]?.capacity === 1;
   // An exclusive contender waits for the one directly ahead. Any other waits for the nearest exclusive one ahead.
-  const blocking = isExclusive ? before.at(-1) : before.findLast(({ capacity }) => capacity === 1);
+  const blocking = isExclusive ? ahead.at(-1) : ahead.findLast(({ capacity }) => capacity === 1);
   if (blocking !== undefined) return { type: 'contender', key: blocking.key };
   return { type: isExclusive ? 'none' : 'any-holder' };
 }

@@ -50,7 +50,7 @@ interface PendingRequest {
   readonly resolve: (applyResult: ApplyResult | null) => void;
 }
 
-const TTL_MS = 10_000;
+const DEFAULT_REGISTRATION_TTL_MS = 10_000;
 const RETRY_MS = 100;
 
 /**
@@ -64,25 +64,28 @@ export class Replicated<State extends object, Command, Result> {
    * elsewhere.
    */
   readonly signal: AbortSignal;
-  private readonly lost = new AbortController();
+  private readonly failure = new AbortController();
   private readonly keys: ObjectKeys;
+  /** Supplies the timestamp `wallMs` of the commands that this instance submits. */
   private readonly clock: ClusterClock;
+  /** Why this instance has ended, whether it failed or was closed. Null while it runs. */
   private endError: KvdError | null = null;
   private machine: ObjectStateMachine | null = null;
   /** The index of the last log entry that was applied; -1 until the first snapshot is loaded. */
-  private appliedThrough = -1;
+  private lastAppliedIndex = -1;
+  /** Points to the latest snapshot. Its `through` is the index of the last log entry that the snapshot includes. */
   private manifest: SnapshotManifest | null = null;
   /** True while the state hash in a changed manifest has not been compared with this instance's state. */
   private isManifestNew = false;
   /** Entries that have not been applied yet, by index. */
   private unappliedEntries = new Map<number, Entry>();
   /** The highest log index that was seen deleted. Infinity if the manifest was deleted or moved backward. */
-  private deletedThrough = 0;
+  private highestDeletedIndex = 0;
   /**
    * True at startup and after the mirror has reloaded: entries may have been trimmed unseen, so a snapshot may be
    * needed.
    */
-  private hasGap = true;
+  private mayHaveGap = true;
   private isLoading = false;
   /** The pending requests, by request id. */
   private readonly pendingRequests = new Map<string, PendingRequest>();
@@ -90,6 +93,7 @@ export class Replicated<State extends object, Command, Result> {
   private membership: Membership | null = null;
   /** Mirrors the registrations of all running instances. */
   private instances: Mirror | null = null;
+  /** Mirrors the log's entries and the manifest key. */
   private log: Mirror | null = null;
   private snapshotter: ObjectSnapshotter | null = null;
   private markStarted = (): void => undefined;
@@ -102,7 +106,7 @@ export class Replicated<State extends object, Command, Result> {
     readonly name: string,
     private readonly options: ReplicateOptions<State, Command, Result>,
   ) {
-    this.signal = this.lost.signal;
+    this.signal = this.failure.signal;
     this.keys = new ObjectKeys(name);
     this.clock = new ClusterClock(context, this.keys.joinMarker);
   }
@@ -166,22 +170,23 @@ export class Replicated<State extends object, Command, Result> {
     } as const;
     const { timeoutMs = this.context.timeoutMs, signal } = mutationOptions;
     const limits = { timeoutMs, ...(signal !== undefined && { signal }) };
-    const sinceMs = performance.now();
-    const unknown = (reason: string): KvdError =>
+    const startedMs = performance.now();
+    const outcomeUnknownError = (reason: string): KvdError =>
       new KvdError('KVD_OUTCOME_UNKNOWN', `the result of ${this.description} ${reason}`);
     const resultPromise = new Promise<ApplyResult | null>((resolve) => {
       this.pendingRequests.set(requestId, { id, logIndex: null, resolve });
     });
     const waitForResult = (): Promise<ApplyResult | null> =>
-      withDeadline(resultPromise, limits, unknown, sinceMs);
+      withDeadline(resultPromise, limits, outcomeUnknownError, startedMs);
     try {
       // The write enforces the timeout and the signal itself, and its error says whether anything was sent. So the
       // deadline for the result is checked only after the write has succeeded, or failed with an unknown outcome.
-      const written = this.write(logEntry, mutationOptions).then(waitForResult, (error: KvdError) =>
-        error.outcome === 'unknown' ? waitForResult() : Promise.reject(error),
+      const resultAfterWrite = this.appendCommand(logEntry, mutationOptions).then(
+        waitForResult,
+        (error: KvdError) => (error.outcome === 'unknown' ? waitForResult() : Promise.reject(error)),
       );
-      const applyResult = await Promise.race([resultPromise, written]);
-      if (applyResult === null) throw unknown('is no longer available');
+      const applyResult = await Promise.race([resultPromise, resultAfterWrite]);
+      if (applyResult === null) throw outcomeUnknownError('is no longer available');
       if (applyResult.code !== 'done')
         throw new KvdError(applyResult.code, applyResult.text ?? '', 'not-done');
       if (applyResult.problem !== undefined)
@@ -251,8 +256,9 @@ export class Replicated<State extends object, Command, Result> {
   /** Registers this instance, opens the mirrors, creates the object if it is new, and catches up with the log. */
   private async join(limits: OperationOptions): Promise<void> {
     const { context, keys } = this;
-    const { version, ttlMs = TTL_MS } = this.options;
+    const { version, ttlMs = DEFAULT_REGISTRATION_TTL_MS } = this.options;
     const id = randomBytes(8).toString('hex');
+    // Every join rewrites this key, so that a transaction can check that no instance has joined (snapshotter.ts).
     const extraOperations = [op.put(keys.joinMarker, '')];
     // An instance that was paused rejoins, and resets its clock when it does.
     const onJoined = (revision: number, options: OperationOptions) => this.clock.set(revision, options);
@@ -265,7 +271,7 @@ export class Replicated<State extends object, Command, Result> {
       { prefix: keys.log, ...limits },
       {
         onChange: (_, before, entry) => this.onChange(before, entry),
-        onReplaced: () => (this.hasGap = true),
+        onReplaced: () => (this.mayHaveGap = true),
         onUpdate: () => this.onLogUpdate(),
       },
     );
@@ -312,7 +318,7 @@ export class Replicated<State extends object, Command, Result> {
   /** Resolves when no snapshot load is pending, or when this instance has ended. */
   private async waitForSnapshotLoad(): Promise<void> {
     await this.started;
-    while (this.hasGap && this.endError === null)
+    while (this.mayHaveGap && this.endError === null)
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }
 
@@ -326,14 +332,14 @@ export class Replicated<State extends object, Command, Result> {
       if (entry !== undefined && manifest === null) return this.failAsEdited(`the key ${key} is not valid`);
       if (manifest === null || manifest.through < (this.manifest?.through ?? 0))
         // The object was deleted or restored to an older state. This makes onLogUpdate() end the instance.
-        this.deletedThrough = Number.POSITIVE_INFINITY;
+        this.highestDeletedIndex = Number.POSITIVE_INFINITY;
       this.manifest = manifest ?? this.manifest;
       this.isManifestNew = true;
       return;
     }
     const logIndex = journalIndex(this.keys.log, key);
     if (logIndex === null) return;
-    if (entry === undefined) this.deletedThrough = Math.max(this.deletedThrough, logIndex);
+    if (entry === undefined) this.highestDeletedIndex = Math.max(this.highestDeletedIndex, logIndex);
     else if (before === undefined) this.unappliedEntries.set(logIndex, entry);
   }
 
@@ -342,18 +348,18 @@ export class Replicated<State extends object, Command, Result> {
     const { log, manifest, snapshotter } = this;
     if (this.endError !== null || log === null || snapshotter === null || manifest === null) return;
     if (log.signal.aborted) return this.fail(log.signal.reason as KvdError);
-    if (this.hasGap) {
+    if (this.mayHaveGap) {
       if (this.isLoading) return;
-      if (manifest.through > this.appliedThrough) return void this.load(manifest);
-      this.hasGap = false;
+      if (manifest.through > this.lastAppliedIndex) return void this.loadSnapshot(manifest);
+      this.mayHaveGap = false;
     }
     const entries = [...this.unappliedEntries].sort(([a], [b]) => a - b);
     this.unappliedEntries.clear();
     for (const [logIndex, entry] of entries)
-      if (logIndex > this.appliedThrough) this.applyEntry(logIndex, entry);
+      if (logIndex > this.lastAppliedIndex) this.applyEntry(logIndex, entry);
     if (this.endError !== null) return;
     // Entries are trimmed only once a snapshot includes them, so something else deleted these.
-    if (this.deletedThrough > manifest.through)
+    if (this.highestDeletedIndex > manifest.through)
       return this.fail(
         new KvdError(
           'KVD_STATE_DIVERGED',
@@ -373,11 +379,11 @@ export class Replicated<State extends object, Command, Result> {
     void snapshotter.saveIfDue(manifest);
   }
 
-  /** Applies an entry of the log. */
+  /** Applies an entry of the log: a command, a snapshot marker ('mark', see snapshotter.ts), or a new version. */
   private applyEntry(logIndex: number, entry: Entry): void {
     const { machine, snapshotter } = this;
     if (machine === null || snapshotter === null || this.endError !== null) return;
-    this.appliedThrough = logIndex;
+    this.lastAppliedIndex = logIndex;
     let logEntry: LogEntry;
     try {
       logEntry = parseEntry(entry.text());
@@ -396,7 +402,7 @@ export class Replicated<State extends object, Command, Result> {
   }
 
   /** Loads a snapshot, because log entries have been trimmed. */
-  private async load(manifest: SnapshotManifest): Promise<void> {
+  private async loadSnapshot(manifest: SnapshotManifest): Promise<void> {
     this.isLoading = true;
     try {
       const text = await readSnapshot(this.context, this.keys, manifest, {});
@@ -409,7 +415,8 @@ export class Replicated<State extends object, Command, Result> {
       // The cluster may be unavailable. If that is permanent, the mirror ends.
     }
     this.isLoading = false;
-    if (this.appliedThrough < manifest.through) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    if (this.lastAppliedIndex < manifest.through)
+      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
     this.onLogUpdate();
   }
 
@@ -419,10 +426,10 @@ export class Replicated<State extends object, Command, Result> {
     } catch {
       return this.failAsEdited('its snapshot is not valid');
     }
-    this.appliedThrough = manifest.through;
+    this.lastAppliedIndex = manifest.through;
     this.snapshotter?.onSnapshotLoaded();
     this.checkVersion(this.machine);
-    for (const pendingRequest of this.pendingRequests.keys()) this.resolveFromCache(pendingRequest);
+    for (const requestId of this.pendingRequests.keys()) this.resolveFromCache(requestId);
   }
 
   /** Ends this instance if the version in effect is newer than the application supports. */
@@ -433,6 +440,7 @@ export class Replicated<State extends object, Command, Result> {
     this.fail(new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done'));
   }
 
+  /** Called when instances join or leave. Activates a newer version if all of them now support it. */
   private raiseVersion(): void {
     const { machine, snapshotter, instances } = this;
     if (machine === null || this.endError !== null || instances?.signal.aborted !== false) return;
@@ -441,7 +449,8 @@ export class Replicated<State extends object, Command, Result> {
 
   // Pending requests
 
-  private async write(
+  /** Appends the command to the log, and records its index in the pending request. `call` is the request id. */
+  private async appendCommand(
     logEntry: LogEntry & { readonly call: string },
     options: MutationOptions,
   ): Promise<void> {
@@ -450,7 +459,7 @@ export class Replicated<State extends object, Command, Result> {
     const pendingRequest = this.pendingRequests.get(logEntry.call);
     if (pendingRequest === undefined || result?.type !== 'appended') return;
     pendingRequest.logIndex = result.index;
-    if (pendingRequest.logIndex <= this.appliedThrough) this.resolveFromCache(logEntry.call);
+    if (pendingRequest.logIndex <= this.lastAppliedIndex) this.resolveFromCache(logEntry.call);
   }
 
   /**
@@ -461,7 +470,7 @@ export class Replicated<State extends object, Command, Result> {
     const pendingRequest = this.pendingRequests.get(requestId);
     const applyResult = this.machine?.cachedResult(requestId, pendingRequest?.id);
     if (applyResult !== undefined) pendingRequest?.resolve(applyResult);
-    else if (pendingRequest?.logIndex !== null && (pendingRequest?.logIndex ?? 0) <= this.appliedThrough)
+    else if (pendingRequest?.logIndex !== null && (pendingRequest?.logIndex ?? 0) <= this.lastAppliedIndex)
       pendingRequest?.resolve(null);
   }
 
@@ -475,7 +484,7 @@ export class Replicated<State extends object, Command, Result> {
   private fail(error: KvdError): void {
     if (this.endError !== null) return;
     void this.shutDown(error);
-    this.lost.abort(error);
+    this.failure.abort(error);
   }
 
   /** Ends everything. Never rejects. */

@@ -28,7 +28,7 @@ const CLOCK_STEP_MS_MAX = 60_000;
 
 /**
  * The cache as snapshots store it. `ids`: the results by idempotency key (the option `id` of do()). `latest`: the most
- * recent results by request id.
+ * recent results by request id. In the stored format, `answer` is a result and `call` is a request id.
  */
 export interface ApplyResultCacheJson {
   readonly clockMs: number;
@@ -39,18 +39,21 @@ export interface ApplyResultCacheJson {
 export class ApplyResultCache {
   /** The clock by which ids expire. It follows the commands' timestamps and never goes back. 0 before any command. */
   private clockMs: number;
-  private readonly ids: Map<string, { readonly atMs: number; readonly answer: ApplyResult }>;
-  private readonly latest: Map<string, ApplyResult>;
+  private readonly resultsById: Map<string, { readonly atMs: number; readonly answer: ApplyResult }>;
+  private readonly recentByRequestId: Map<string, ApplyResult>;
 
   constructor(json: ApplyResultCacheJson = { clockMs: 0, ids: [], latest: [] }) {
     this.clockMs = json.clockMs;
-    this.ids = new Map(json.ids.map(([id, atMs, result]) => [id, { atMs, answer: result }]));
-    this.latest = new Map(json.latest);
+    this.resultsById = new Map(json.ids.map(([id, atMs, result]) => [id, { atMs, answer: result }]));
+    this.recentByRequestId = new Map(json.latest);
   }
 
   /** Returns the result of a command, or undefined if it is no longer cached. */
   get(requestId: string, id: string | undefined): ApplyResult | undefined {
-    return this.latest.get(requestId) ?? (id === undefined ? undefined : this.ids.get(id)?.answer);
+    return (
+      this.recentByRequestId.get(requestId) ??
+      (id === undefined ? undefined : this.resultsById.get(id)?.answer)
+    );
   }
 
   /**
@@ -59,30 +62,32 @@ export class ApplyResultCache {
   applyOnce(requestId: string, id: string | undefined, wallMs: number, run: () => ApplyResult): ApplyResult {
     this.clockMs =
       this.clockMs === 0 ? wallMs : this.clockMs + clamp(wallMs - this.clockMs, 0, CLOCK_STEP_MS_MAX);
-    for (const [old, { atMs }] of this.ids) {
+    // The map is in insertion order, so the oldest ids come first.
+    for (const [expiredId, { atMs }] of this.resultsById) {
       if (atMs + KEEP_MS > this.clockMs) break;
-      this.ids.delete(old);
+      this.resultsById.delete(expiredId);
     }
     const result = id === undefined ? run() : this.applyOnceForId(id, run);
-    this.latest.set(requestId, result);
-    const [oldest] = this.latest.keys();
-    if (this.latest.size > RECENT_RESULTS_MAX && oldest !== undefined) this.latest.delete(oldest);
+    this.recentByRequestId.set(requestId, result);
+    const [oldest] = this.recentByRequestId.keys();
+    if (this.recentByRequestId.size > RECENT_RESULTS_MAX && oldest !== undefined)
+      this.recentByRequestId.delete(oldest);
     return result;
   }
 
   toJson(): ApplyResultCacheJson {
-    const ids = [...this.ids].map(([id, { atMs, answer: result }]) => [id, atMs, result] as const);
-    return { clockMs: this.clockMs, ids, latest: [...this.latest] };
+    const ids = [...this.resultsById].map(([id, { atMs, answer: result }]) => [id, atMs, result] as const);
+    return { clockMs: this.clockMs, ids, latest: [...this.recentByRequestId] };
   }
 
   private applyOnceForId(id: string, run: () => ApplyResult): ApplyResult {
-    const cached = this.ids.get(id)?.answer;
+    const cached = this.resultsById.get(id)?.answer;
     if (cached !== undefined) return cached;
     // The text goes into snapshots that instances of other releases load, so it must not change.
-    if (this.ids.size >= IDS_MAX)
+    if (this.resultsById.size >= IDS_MAX)
       return { code: 'KVD_OVERLOADED', text: `${IDS_MAX} ids were given within an hour` };
     const result = run();
-    this.ids.set(id, { atMs: this.clockMs, answer: result });
+    this.resultsById.set(id, { atMs: this.clockMs, answer: result });
     return result;
   }
 }

@@ -1,10 +1,15 @@
 /**
  * Maintains a replicated object: an application-defined state machine, of which each process has an instance that
  * applies a shared log of commands (replicated.ts). Maintenance means taking snapshots, trimming the log, and raising
- * the version of the application's apply() function. To take a snapshot, an instance appends a snapshot marker to the
- * log, and saves its state when it reaches that entry. The other instances remember their own state at the marker. Any
- * instance may safely do all of it at any time; to save work, only the instance that joined first does. Every instance
- * verifies its state against the snapshots.
+ * the version of the application's apply() function. Any instance may safely do this at any time; to save work, only
+ * the instance that joined first does.
+ *
+ * - A snapshot is the serialized state, split over several keys (its parts).
+ * - The manifest is one key that points to the current snapshot. It holds the index of the last log entry that the
+ *   snapshot includes (`through`), and a hash of the state.
+ * - A snapshot marker is a log entry of type 'mark' that names one instance as its `writer`. When the writer applies
+ *   that entry, it saves its state as a snapshot. Every instance remembers its own state at that entry, and later
+ *   compares it with the hash in the manifest, to detect an apply() that is not deterministic.
  *
  * Versions. Rule: a version takes effect at one log entry, which is written only if all running instances support that
  * version.
@@ -29,39 +34,48 @@ import { deleteSnapshots, writeSnapshot } from './snapshots.js';
 
 /**
  * A snapshot is due after this many entries, or once the new entries are as large as the last snapshot and at least
- * BYTES_MIN.
+ * SNAPSHOT_INTERVAL_BYTES_MIN.
  */
 const SNAPSHOT_INTERVAL_ENTRIES = 1_000;
-const BYTES_MIN = 1024 * 1024;
+const SNAPSHOT_INTERVAL_BYTES_MIN = 1024 * 1024;
 /** The number of snapshot markers that are remembered. A marker whose writer died never gets a snapshot. */
-const MARKERS_MAX = 4;
-const TIMEOUT_MS = 60_000;
+const SNAPSHOT_MARKERS_MAX = 4;
+const REQUEST_TIMEOUT_MS = 60_000;
 
+/** An amount of log: a number of entries, and the total size of their values. */
 interface LogUsage {
   readonly entries: number;
   readonly bytes: number;
 }
 
+/** What this instance remembers of the moment when it applied a snapshot marker. */
+interface StateAtMarker {
+  readonly checkpoint: ObjectCheckpoint;
+  readonly appliedUsage: LogUsage;
+}
+
+/** 'unknown': the request failed, so the transaction may or may not have been applied. */
+type TxnOutcome = 'succeeded' | 'compare-failed' | 'unknown';
+
+/** Infinity for an empty list. */
 const lowest = (numbers: readonly number[]): number =>
   numbers.reduce((a, b) => Math.min(a, b), Number.POSITIVE_INFINITY);
 
 export class ObjectSnapshotter {
-  /** For each recent marker, by log index: this instance's state and the value of `total` at that position. */
-  private readonly markers = new Map<
-    number,
-    { readonly checkpoint: ObjectCheckpoint; readonly counted: LogUsage }
-  >();
-  /** Entries that this instance has applied. */
-  private total: LogUsage = { entries: 0, bytes: 0 };
-  /** The part of `total` that the current snapshot includes. */
-  private saved: LogUsage = { entries: 0, bytes: 0 };
+  /** This instance's state at each recent snapshot marker, by log index. */
+  private readonly stateAtMarkers = new Map<number, StateAtMarker>();
+  /** All entries that this instance has applied since it started. */
+  private appliedUsage: LogUsage = { entries: 0, bytes: 0 };
+  /** The part of `appliedUsage` that the current snapshot includes. */
+  private snapshottedUsage: LogUsage = { entries: 0, bytes: 0 };
+  /** True from when this instance appends a snapshot marker until its snapshot is saved or given up. */
   private isSaving = false;
-  private isRaising = false;
+  private isRaisingVersion = false;
 
   constructor(
     private readonly context: ClientContext,
     private readonly keys: ObjectKeys,
-    /** This instance's registration. */
+    /** This instance's registration: its own key in `instances`. */
     private readonly membership: Membership,
     /**
      * A watch-backed cache of all registrations: one leased key per instance, holding the highest version it supports.
@@ -72,28 +86,31 @@ export class ObjectSnapshotter {
   ) {}
 
   /**
-   * The running instances. A key without a lease is no running instance: it is the join marker, or was recreated by a
-   * restore.
+   * The registrations of the running instances. Keys without a lease are skipped: they are `keys.joinMarker` (see
+   * `noInstanceJoined`), or registrations that a restore from backup recreated.
    */
-  private get running(): readonly Entry[] {
+  private get runningInstances(): readonly Entry[] {
     return this.instances.entries().filter(({ lease }) => lease !== 0);
   }
 
   /** True if this instance is the one that joined first. */
   private get isOldestInstance(): boolean {
     if (this.instances.signal.aborted) return false;
-    const first = lowest(this.running.map(({ createRevision }) => createRevision));
-    return this.instances.get(this.keys.instances + this.membership.id)?.createRevision === first;
+    const oldestCreateRevision = lowest(this.runningInstances.map(({ createRevision }) => createRevision));
+    return (
+      this.instances.get(this.keys.instances + this.membership.id)?.createRevision === oldestCreateRevision
+    );
   }
 
   /** The highest version that all instances support. */
   get commonVersion(): number {
-    return lowest(this.running.map((entry) => Number(entry.text())));
+    return lowest(this.runningInstances.map((entry) => Number(entry.text())));
   }
 
   /**
-   * A condition that holds if no instance has joined since `instances` was read. Every join rewrites the key
-   * `joinMarker`.
+   * A transaction compare that holds if no instance has joined since `instances` was read. Every join rewrites the key
+   * `keys.joinMarker` (which is unrelated to snapshot markers), so its mod revision changes. An absent key has mod
+   * revision 0.
    */
   get noInstanceJoined() {
     const { joinMarker } = this.keys;
@@ -102,77 +119,97 @@ export class ObjectSnapshotter {
 
   /** Activates a higher version if all instances support one. Never rejects. */
   async raiseVersion(currentVersion: number): Promise<void> {
-    if (this.isRaising || !this.isOldestInstance) return;
+    if (this.isRaisingVersion || !this.isOldestInstance) return;
     const version = this.commonVersion;
     if (!(version > currentVersion) || !Number.isFinite(version)) return;
-    this.isRaising = true;
+    this.isRaisingVersion = true;
     const success = [this.keys.append({ type: 'version', version })];
-    await this.transact({ compares: [this.noInstanceJoined], success });
-    this.isRaising = false;
+    await this.tryTransact({ compares: [this.noInstanceJoined], success });
+    this.isRaisingVersion = false;
   }
 
   /** Counts an applied entry. */
   countAppliedEntry(bytes: number): void {
-    this.total = { entries: this.total.entries + 1, bytes: this.total.bytes + bytes };
+    this.appliedUsage = { entries: this.appliedUsage.entries + 1, bytes: this.appliedUsage.bytes + bytes };
   }
 
-  /** Begins a snapshot when one is due. */
+  /** Appends a snapshot marker if a snapshot is due. onSnapshotMarker() continues when the marker is applied. */
   async saveIfDue(manifest: SnapshotManifest): Promise<void> {
-    const entries = this.total.entries - this.saved.entries;
-    const bytes = this.total.bytes - this.saved.bytes;
+    const newEntries = this.appliedUsage.entries - this.snapshottedUsage.entries;
+    const newBytes = this.appliedUsage.bytes - this.snapshottedUsage.bytes;
     if (this.isSaving) return;
-    if (entries < SNAPSHOT_INTERVAL_ENTRIES && bytes < Math.max(BYTES_MIN, manifest.bytes)) return;
+    if (
+      newEntries < SNAPSHOT_INTERVAL_ENTRIES &&
+      newBytes < Math.max(SNAPSHOT_INTERVAL_BYTES_MIN, manifest.bytes)
+    )
+      return;
     if (!this.isOldestInstance) return;
     this.isSaving = true;
     const success = [this.keys.append({ type: 'mark', writer: this.membership.id })];
-    if (!(await this.transact({ compares: [], success }))) this.isSaving = false;
+    if ((await this.tryTransact({ compares: [], success })) !== 'succeeded') this.isSaving = false;
   }
 
   /** Handles log entry `logIndex`, which is a snapshot marker. */
   onSnapshotMarker(logIndex: number, writer: string, machine: ObjectStateMachine): void {
     const { checkpoint } = machine;
-    this.markers.set(logIndex, { checkpoint, counted: this.total });
-    const [oldest] = this.markers.keys();
-    if (this.markers.size > MARKERS_MAX && oldest !== undefined) this.markers.delete(oldest);
-    if (writer === this.membership.id) void this.save(logIndex, checkpoint, machine.toText());
+    this.stateAtMarkers.set(logIndex, { checkpoint, appliedUsage: this.appliedUsage });
+    const [oldestLogIndex] = this.stateAtMarkers.keys();
+    if (this.stateAtMarkers.size > SNAPSHOT_MARKERS_MAX && oldestLogIndex !== undefined)
+      this.stateAtMarkers.delete(oldestLogIndex);
+    if (writer === this.membership.id) void this.saveSnapshot(logIndex, checkpoint, machine.toText());
   }
 
   /**
-   * Called when this instance has loaded the current snapshot. It may thereby have skipped a marker of its own, so it
-   * must stop waiting for that marker.
+   * Called when this instance has loaded the current snapshot. Loading skips log entries, perhaps including a snapshot
+   * marker that this instance appended, so the instance must stop waiting for that marker.
    */
   onSnapshotLoaded(): void {
-    this.saved = this.total;
+    this.snapshottedUsage = this.appliedUsage;
     this.isSaving = false;
   }
 
   /** Records a new current snapshot. Returns false if this instance had a different state at that log position. */
   verifyManifest(manifest: SnapshotManifest): boolean {
-    const marker = this.markers.get(manifest.through);
-    for (const logIndex of this.markers.keys())
-      if (logIndex <= manifest.through) this.markers.delete(logIndex);
-    if (marker === undefined) return true;
-    this.saved = marker.counted;
-    return hashOf(marker.checkpoint) === manifest.hash;
+    const stateAtMarker = this.stateAtMarkers.get(manifest.through);
+    for (const logIndex of this.stateAtMarkers.keys())
+      if (logIndex <= manifest.through) this.stateAtMarkers.delete(logIndex);
+    // This instance never applied that marker, or has forgotten it, so there is nothing to compare.
+    if (stateAtMarker === undefined) return true;
+    this.snapshottedUsage = stateAtMarker.appliedUsage;
+    return hashOf(stateAtMarker.checkpoint) === manifest.hash;
   }
 
-  private async save(through: number, checkpoint: ObjectCheckpoint, text: string): Promise<void> {
+  /** Writes the snapshot, points the manifest to it with a compare-and-swap, and trims the log. Never rejects. */
+  private async saveSnapshot(
+    lastIncludedIndex: number,
+    checkpoint: ObjectCheckpoint,
+    serializedState: string,
+  ): Promise<void> {
     const { context, keys, log } = this;
-    const id = keys.newSnapshotId(through);
+    const id = keys.newSnapshotId(lastIncludedIndex);
     try {
-      const before = log.get(keys.manifest);
+      const previousManifest = log.get(keys.manifest);
       // While this instance was partitioned, another instance may have taken a newer snapshot and trimmed the log up to
       // it.
-      if (before === undefined || (JSON.parse(before.text()) as SnapshotManifest).through >= through) return;
-      const size = await writeSnapshot(context, keys, id, text, { timeoutMs: TIMEOUT_MS });
-      const manifest: SnapshotManifest = { id, through, ...size, hash: hashOf(checkpoint) };
-      const isManifestUpdated = await this.transact({
-        compares: [compare.modRevision(keys.manifest, '=', before.modRevision)],
+      if (
+        previousManifest === undefined ||
+        (JSON.parse(previousManifest.text()) as SnapshotManifest).through >= lastIncludedIndex
+      )
+        return;
+      const size = await writeSnapshot(context, keys, id, serializedState, { timeoutMs: REQUEST_TIMEOUT_MS });
+      const manifest: SnapshotManifest = {
+        id,
+        through: lastIncludedIndex,
+        ...size,
+        hash: hashOf(checkpoint),
+      };
+      const outcome = await this.tryTransact({
+        compares: [compare.modRevision(keys.manifest, '=', previousManifest.modRevision)],
         success: [op.put(keys.manifest, JSON.stringify(manifest))],
       });
-      if (isManifestUpdated) await this.trim(id, through);
-      // If the outcome is unknown, the manifest may point to this snapshot.
-      else if (isManifestUpdated === false) await deleteSnapshots(context, keys, { only: id });
+      if (outcome === 'succeeded') await this.trim(id, lastIncludedIndex);
+      // If the outcome is unknown, the manifest may point to this snapshot, so the snapshot must stay.
+      else if (outcome === 'compare-failed') await deleteSnapshots(context, keys, { only: id });
     } catch {
       // The next snapshot deletes what is left of this one.
     } finally {
@@ -180,23 +217,28 @@ export class ObjectSnapshotter {
     }
   }
 
-  private async trim(id: string, through: number): Promise<void> {
+  /** Deletes the snapshots older than snapshot `id`, and the log entries that it includes. */
+  private async trim(id: string, lastIncludedIndex: number): Promise<void> {
     const { context, keys } = this;
     await deleteSnapshots(context, keys, { before: id });
-    const old = { from: keys.log + sortableDigits(0), to: keys.log + sortableDigits(through + 1) };
-    await context.writes.deleteRange(old, { inParts: true, timeoutMs: TIMEOUT_MS });
+    const includedEntries = {
+      from: keys.log + sortableDigits(0),
+      to: keys.log + sortableDigits(lastIncludedIndex + 1),
+    };
+    await context.writes.deleteRange(includedEntries, { inParts: true, timeoutMs: REQUEST_TIMEOUT_MS });
   }
 
   /**
-   * Returns whether the conditions held, or null if the request failed. There is no retry here: the snapshot or version
-   * change is attempted again the next time it is due.
+   * Commits a transaction, and never rejects. There is no retry here: the snapshot or version change is attempted again
+   * the next time it is due.
    */
-  private async transact(parts: Pick<TxnParts, 'compares' | 'success'>): Promise<boolean | null> {
+  private async tryTransact(parts: Pick<TxnParts, 'compares' | 'success'>): Promise<TxnOutcome> {
     try {
-      const options = { timeoutMs: TIMEOUT_MS };
-      return (await this.context.writes.transact({ ...parts, failure: [] }, options)).succeeded;
+      const options = { timeoutMs: REQUEST_TIMEOUT_MS };
+      const { succeeded } = await this.context.writes.transact({ ...parts, failure: [] }, options);
+      return succeeded ? 'succeeded' : 'compare-failed';
     } catch {
-      return null;
+      return 'unknown';
     }
   }
 }

@@ -55,7 +55,7 @@ export interface TracedRequest {
   endpoint: string | undefined;
 }
 
-const requests = tracingChannel<TracedRequest>('kvd:request');
+const requestChannel = tracingChannel<TracedRequest>('kvd:request');
 
 export class Caller {
   /** True while a traced call is starting, so that its nested operations are not traced again. */
@@ -63,7 +63,7 @@ export class Caller {
   /** The number of in-flight mutations that began before finishWrites(). */
   private pendingWrites = 0;
   /** Resolves the promise of finishWrites(). Null until that is called. */
-  private onWritten: (() => void) | null = null;
+  private onWritesFinished: (() => void) | null = null;
 
   constructor(
     readonly driver: SenderDriver,
@@ -103,17 +103,17 @@ export class Caller {
 
   /**
    * Runs the task within the timeout given by the options. Resolves with what `interpret` returns for the response.
-   * `supported` lists the options that the task supports, besides those common to all calls (see checkOptions()).
-   * `name` is used in traces and error messages.
+   * `supportedOptions` lists the options that the task supports, besides those common to all calls (see
+   * checkOptions()). `name` is used in traces and error messages.
    */
   submit<T>(
     task: Task,
     interpret: (response: Response) => T,
     options: OperationOptions | undefined,
-    supported?: readonly string[],
+    supportedOptions?: readonly string[],
     name: string = task.type,
   ): Promise<T> {
-    checkOptions(options, supported);
+    checkOptions(options, supportedOptions);
     const { driver, settings } = this;
     const timeoutMs =
       options?.timeoutMs === undefined ? settings.timeoutMs : checkTimeout('timeoutMs', options.timeoutMs);
@@ -122,37 +122,37 @@ export class Caller {
       // For traces and error messages: the task's key, or the first key of its range.
       'key' in task ? task.key : 'from' in task && typeof task.from === 'object' ? task.from : undefined;
     // Whether finishWrites() must wait for this task. Only mutations have a `note`.
-    const isAwaited = 'note' in task && this.onWritten === null;
+    const blocksFinishWrites = 'note' in task && this.onWritesFinished === null;
     const begin = (resolve: (result: T | Promise<T>) => void): void => {
-      const end = (result: T | Promise<T>): void => {
+      const settle = (result: T | Promise<T>): void => {
         resolve(result);
-        if (isAwaited && --this.pendingWrites === 0) this.onWritten?.();
+        if (blocksFinishWrites && --this.pendingWrites === 0) this.onWritesFinished?.();
       };
       const onError = (error: KvdError): void => {
         if (error.code === 'KVD_CLOSED' && driver.closedSignal.aborted)
           error.message = `the client was closed before ${name}${key ? ` '${utf8(key)}'` : ''} completed`;
-        end(withCallerStack(error));
+        settle(withCallerStack(error));
       };
       const onResponse = (response: Response): void => {
         try {
-          end(interpret(response));
+          settle(interpret(response));
         } catch (error) {
           onError(error as KvdError);
         }
       };
       driver.begin(new Operation(task, timeoutMs, driver.now() + timeoutMs, onResponse, onError), signal);
-      if (isAwaited) this.pendingWrites += 1;
+      if (blocksFinishWrites) this.pendingWrites += 1;
     };
     return this.trace(name, key, () => new Promise<T>(begin));
   }
 
   /** Runs a call, and publishes it on the tracing channel if there are subscribers. */
   trace<T>(operation: string, key: Bytes | undefined, call: () => Promise<T>): Promise<T> {
-    if (this.isTracing || !requests.hasSubscribers) return call();
+    if (this.isTracing || !requestChannel.hasSubscribers) return call();
     const { connector } = this.driver;
-    const text = typeof key === 'object' ? utf8(key) : key;
-    const request: TracedRequest = { operation, key: text, endpoint: connector.current?.address };
-    return requests.tracePromise(async () => {
+    const keyText = typeof key === 'object' ? utf8(key) : key;
+    const request: TracedRequest = { operation, key: keyText, endpoint: connector.current?.address };
+    return requestChannel.tracePromise(async () => {
       try {
         this.isTracing = true;
         const result = new Promise<T>((resolve) => resolve(call()));
@@ -167,7 +167,7 @@ export class Caller {
   /** Resolves when the mutations that are currently in flight have completed. Call it only once. */
   finishWrites(): Promise<void> {
     return new Promise((resolve) => {
-      this.onWritten = resolve;
+      this.onWritesFinished = resolve;
       if (this.pendingWrites === 0) resolve();
     });
   }

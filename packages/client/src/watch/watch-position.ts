@@ -4,7 +4,7 @@
  * again after a failover, for example. A subscription sends a `created` message, then events and progress
  * notifications. No I/O.
  *
- * Why nothing is lost or duplicated: a subscription sends all events of its range from `next` on, in order
+ * Why nothing is lost or duplicated: a subscription sends all events of its range from `resumeRevision` on, in order
  * (WatchMessage). Each message carries the revision of the last event before it. If that is not the last revision
  * received, there is a gap, and the watch resubscribes from its position. A revision can arrive in several parts. The
  * events delivered from an incomplete revision are counted, because the next subscription starts at that revision and
@@ -29,16 +29,19 @@ export class WatchPosition {
   /**
    * The first revision that has not been delivered completely; 0 until the first subscription reports where it starts.
    */
-  private next: Revision;
-  /** How many events of revision `next` have been delivered. */
-  private deliveredOfNext = 0;
+  private resumeRevision: Revision;
+  /** How many events of revision `resumeRevision` have been delivered. */
+  private deliveredAtResumeRevision = 0;
   /**
    * The previous revision that the next message of this subscription must carry; null before the subscription has
    * started.
    */
-  private expectedPrevious: Revision | null = null;
-  /** How many events of revision `next` this subscription will still repeat. */
-  private toSkip = 0;
+  private expectedPreviousRevision: Revision | null = null;
+  /**
+   * How many events of revision `resumeRevision` this subscription will still send, although they were already
+   * delivered.
+   */
+  private duplicatesToSkip = 0;
 
   /**
    * `fromRevision` 0: start after the replica's current revision. If `reportsProgress` is true, progress
@@ -48,20 +51,20 @@ export class WatchPosition {
     fromRevision: Revision,
     private readonly reportsProgress = false,
   ) {
-    this.next = fromRevision;
+    this.resumeRevision = fromRevision;
     this.lastDeliveredRevision = Math.max(0, fromRevision - 1);
   }
 
   /** The revision after which the watch starts. Undefined until a replica has reported it. */
   get startRevision(): Revision | undefined {
-    return this.next === 0 ? undefined : this.lastDeliveredRevision;
+    return this.resumeRevision === 0 ? undefined : this.lastDeliveredRevision;
   }
 
   /** Starts a new subscription. Returns the revision to request. */
   subscribe(): Revision {
-    this.expectedPrevious = null;
-    this.toSkip = this.deliveredOfNext;
-    return this.next;
+    this.expectedPreviousRevision = null;
+    this.duplicatesToSkip = this.deliveredAtResumeRevision;
+    return this.resumeRevision;
   }
 
   /**
@@ -70,12 +73,12 @@ export class WatchPosition {
    */
   accept(message: Exclude<WatchMessage, { type: 'ended' }>): WatchDelivery | null | 'broken' {
     if (message.type === 'created') return this.acceptCreated(message.revision);
-    if (this.expectedPrevious === null) return 'broken';
+    if (this.expectedPreviousRevision === null) return 'broken';
     if (message.type === 'events') return this.acceptEvents(message);
     // A progress notification: everything up to its revision has arrived. The position must advance even without
     // events, or compaction would overtake it.
-    if (message.revision < this.next || this.deliveredOfNext > 0) return null;
-    this.next = message.revision + 1;
+    if (message.revision < this.resumeRevision || this.deliveredAtResumeRevision > 0) return null;
+    this.resumeRevision = message.revision + 1;
     if (!this.reportsProgress) return null;
     const delivery = {
       previousRevision: this.lastDeliveredRevision,
@@ -89,46 +92,56 @@ export class WatchPosition {
 
   /** Handles a subscription's first message, which says that its events start after `revision`. */
   private acceptCreated(revision: Revision): null | 'broken' {
-    if (this.expectedPrevious !== null) return 'broken';
-    if (this.next === 0) {
-      this.next = revision + 1;
+    if (this.expectedPreviousRevision !== null) return 'broken';
+    if (this.resumeRevision === 0) {
+      this.resumeRevision = revision + 1;
       this.lastDeliveredRevision = revision;
     }
-    if (revision !== this.next - 1) return 'broken';
-    this.expectedPrevious = revision;
+    if (revision !== this.resumeRevision - 1) return 'broken';
+    this.expectedPreviousRevision = revision;
     return null;
   }
 
   private acceptEvents(message: Extract<WatchMessage, { type: 'events' }>): WatchDelivery | null | 'broken' {
     const { events, previous, revision, more } = message;
-    if (previous !== this.expectedPrevious || revision < this.next || !isOrdered(events, this.next, revision))
+    if (
+      previous !== this.expectedPreviousRevision ||
+      revision < this.resumeRevision ||
+      !isOrdered(events, this.resumeRevision, revision)
+    )
       return 'broken';
     let skipped = 0;
-    while (this.toSkip > 0 && skipped < events.length && isEventOfRevision(events[skipped], this.next)) {
-      this.toSkip -= 1;
+    while (
+      this.duplicatesToSkip > 0 &&
+      skipped < events.length &&
+      isEventOfRevision(events[skipped], this.resumeRevision)
+    ) {
+      this.duplicatesToSkip -= 1;
       skipped += 1;
     }
-    // If revision `next` is over, all of its repeated events must have been skipped by now.
-    const isNextRevisionComplete = revision > this.next || !more;
-    if (this.toSkip > 0 && isNextRevisionComplete) return 'broken';
-    this.expectedPrevious = revision;
-    const fresh = skipped === 0 ? events : events.slice(skipped);
-    this.advance(fresh, revision, more);
-    if (fresh.length === 0) return null;
-    const delivery = { previousRevision: this.lastDeliveredRevision, revision, more, events: fresh };
+    // If revision `resumeRevision` is over, all of its repeated events must have been skipped by now.
+    const isResumeRevisionComplete = revision > this.resumeRevision || !more;
+    if (this.duplicatesToSkip > 0 && isResumeRevisionComplete) return 'broken';
+    this.expectedPreviousRevision = revision;
+    const newEvents = skipped === 0 ? events : events.slice(skipped);
+    this.advance(newEvents, revision, more);
+    if (newEvents.length === 0) return null;
+    const delivery = { previousRevision: this.lastDeliveredRevision, revision, more, events: newEvents };
     this.lastDeliveredRevision = revision;
     return delivery;
   }
 
-  private advance(fresh: readonly KvEvent[], revision: Revision, more: boolean): void {
+  /** Moves the position past a message. `more`: the events of `revision` continue in the next message. */
+  private advance(newEvents: readonly KvEvent[], revision: Revision, more: boolean): void {
     if (!more) {
-      this.next = revision + 1;
-      this.deliveredOfNext = 0;
+      this.resumeRevision = revision + 1;
+      this.deliveredAtResumeRevision = 0;
       return;
     }
-    if (revision > this.next) this.deliveredOfNext = 0;
-    this.next = revision;
-    for (const event of fresh) if (isEventOfRevision(event, revision)) this.deliveredOfNext += 1;
+    if (revision > this.resumeRevision) this.deliveredAtResumeRevision = 0;
+    this.resumeRevision = revision;
+    for (const event of newEvents)
+      if (isEventOfRevision(event, revision)) this.deliveredAtResumeRevision += 1;
   }
 }
 
@@ -138,11 +151,11 @@ function isEventOfRevision(event: KvEvent | undefined, revision: Revision): bool
 
 /** Whether the revisions of the events are ascending and lie between `first` and `last`. */
 function isOrdered(events: readonly KvEvent[], first: Revision, last: Revision): boolean {
-  let before = first;
+  let previousRevision = first;
   for (const event of events) {
     const revision = revisionOf(event);
-    if (revision < before) return false;
-    before = revision;
+    if (revision < previousRevision) return false;
+    previousRevision = revision;
   }
-  return before <= last;
+  return previousRevision <= last;
 }

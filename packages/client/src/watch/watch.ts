@@ -43,7 +43,7 @@ export interface WatchBounds {
 }
 
 /** The estimated memory overhead of one event or batch, not counting keys and values. */
-const EVENT_BYTES = 200;
+const OVERHEAD_BYTES = 200;
 
 /**
  * A stream of the changes to a key range, starting at a revision. Events are delivered in order and exactly once, even
@@ -67,9 +67,9 @@ export class Watch implements AsyncIterable<WatchEvent> {
   /** Whether the application has accessed `started`. */
   private isStartedAccessed = false;
   private readonly buffered = new Fifo<{ readonly batch: WatchBatch; readonly bytes: number }>();
-  /** `events` and `bytes` are the totals of the batches in `buffered`. */
-  private events = 0;
-  private bytes = 0;
+  /** These two are totals over the batches in `buffered`. */
+  private bufferedEventCount = 0;
+  private bufferedBytes = 0;
   private isEnded = false;
   private error: KvdError | null = null;
   /** The open iterators over this watch. */
@@ -101,16 +101,16 @@ export class Watch implements AsyncIterable<WatchEvent> {
 
   /** Iterates over single events. */
   [Symbol.asyncIterator](): AsyncIterableIterator<WatchEvent> {
-    let rest: readonly WatchEvent[] = [];
-    let at = 0;
-    return this.reader(() => {
-      while (at === rest.length) {
+    let batchEvents: readonly WatchEvent[] = [];
+    let nextIndex = 0;
+    return this.createReader(() => {
+      while (nextIndex === batchEvents.length) {
         const batch = this.takeBatch();
         if (batch === undefined) return undefined;
-        rest = batch.events;
-        at = 0;
+        batchEvents = batch.events;
+        nextIndex = 0;
       }
-      return rest[at++];
+      return batchEvents[nextIndex++];
     });
   }
 
@@ -118,7 +118,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
   batches(): AsyncIterableIterator<WatchBatch> {
     // Throws if a JavaScript caller passes options, which would otherwise be silently ignored.
     checkNoOptions('batches', arguments[0]);
-    return this.reader(() => this.takeBatch());
+    return this.createReader(() => this.takeBatch());
   }
 
   /** Ends the watch. The loop ends after the buffered events. */
@@ -129,7 +129,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
 
   /** @internal Is the buffer full? */
   get isFull(): boolean {
-    return this.events >= this.bounds.events || this.bytes >= this.bounds.bytes;
+    return this.bufferedEventCount >= this.bounds.events || this.bufferedBytes >= this.bounds.bytes;
   }
 
   /** @internal Called when a replica starts serving the watch. Events follow from the revision after `revision`. */
@@ -142,10 +142,10 @@ export class Watch implements AsyncIterable<WatchEvent> {
   push({ previousRevision, revision, more, events }: WatchDelivery): void {
     if (this.isEnded) return;
     const batch = { previousRevision, revision, more, events: events.map((event) => new WatchEvent(event)) };
-    const bytes = batch.events.reduce((sum, event) => sum + bytesOf(event), EVENT_BYTES);
+    const bytes = batch.events.reduce((sum, event) => sum + bytesOf(event), OVERHEAD_BYTES);
     this.buffered.push({ batch, bytes });
-    this.events += batch.events.length;
-    this.bytes += bytes;
+    this.bufferedEventCount += batch.events.length;
+    this.bufferedBytes += bytes;
     this.deliver();
   }
 
@@ -171,15 +171,15 @@ export class Watch implements AsyncIterable<WatchEvent> {
   private takeBatch(): WatchBatch | undefined {
     const next = this.buffered.shift();
     if (next === undefined) return undefined;
-    this.events -= next.batch.events.length;
-    this.bytes -= next.bytes;
-    if (this.events * 2 <= this.bounds.events && this.bytes * 2 <= this.bounds.bytes)
+    this.bufferedEventCount -= next.batch.events.length;
+    this.bufferedBytes -= next.bytes;
+    if (this.bufferedEventCount * 2 <= this.bounds.events && this.bufferedBytes * 2 <= this.bounds.bytes)
       this.callbacks.onDrain();
     return next.batch;
   }
 
   /** Creates an iterator. `take` returns the next buffered item, or undefined if the buffer is empty. */
-  private reader<T>(take: () => T | undefined): WatchReader<T> {
+  private createReader<T>(take: () => T | undefined): WatchReader<T> {
     const reader: WatchReader<T> = new WatchReader({
       take,
       endState: () => (this.isEnded ? { error: this.error } : null),
@@ -199,7 +199,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
 
 /** Estimates the memory of an event, including the key's previous entry if the event carries one. */
 function bytesOf({ key, value, previous }: WatchEvent): number {
-  const before =
-    previous === undefined ? 0 : EVENT_BYTES + previous.keyBytes.length * 2 + previous.value.length;
-  return EVENT_BYTES + key.length + (value?.length ?? 0) + before;
+  const previousBytes =
+    previous === undefined ? 0 : OVERHEAD_BYTES + previous.keyBytes.length * 2 + previous.value.length;
+  return OVERHEAD_BYTES + key.length + (value?.length ?? 0) + previousBytes;
 }
