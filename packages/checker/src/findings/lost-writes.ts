@@ -30,24 +30,24 @@ import { isKnown, type KeyAccess, accessesOf, writes } from '../search/steps.js'
  */
 export function checkLostWrites(history: History): Findings {
   const findings = new Findings();
-  if (history.finals?.length) checkFinals(history, history.finals, findings);
+  if (history.finals?.length) checkAllFinalReads(history, history.finals, findings);
   // A version counts the writes in the history only if all keys start out absent.
   if (initialValueOf(history) === null) checkVersions(history, findings);
   return findings;
 }
 
 /** Checks each final read against the writes to its key, and against the final reads of the other replicas. */
-function checkFinals(history: History, finals: readonly FinalRead[], findings: Findings): void {
+function checkAllFinalReads(history: History, finals: readonly FinalRead[], findings: Findings): void {
   // The writes to each key. `partition()` converts operations to steps, in which a key is an index into `keys`.
-  const changes = new Map<string, KeyAccess[]>();
+  const accessesByKey = new Map<string, KeyAccess[]>();
   for (const { keys, steps } of partition(history).groups) {
     for (const access of steps.flatMap(accessesOf).filter(writes))
-      getOrCreate(changes, at(keys, access.key), () => []).push(access);
+      getOrCreate(accessesByKey, at(keys, access.key), () => []).push(access);
   }
   for (const [key, reads] of groupBy(finals, (read) => read.key)) {
     for (const read of reads) {
-      checkFinal(history, changes.get(key) ?? [], read, findings);
-      checkSum(history, changes.get(key) ?? [], read, findings);
+      checkFinalValue(history, accessesByKey.get(key) ?? [], read, findings);
+      checkSum(history, accessesByKey.get(key) ?? [], read, findings);
     }
     const first = at(reads, 0);
     for (const other of reads) {
@@ -65,22 +65,27 @@ function describeFinalRead({ value, modRevision }: FinalRead): string {
 }
 
 /** Reports the acknowledged writes that one final read shows to be lost, or a final value that nobody wrote. */
-function checkFinal(
+function checkFinalValue(
   history: History,
-  changes: readonly KeyAccess[],
+  keyWrites: readonly KeyAccess[],
   read: FinalRead,
   findings: Findings,
 ): void {
   const { replica, key, value, modRevision } = read;
   // A write is lost if its revision is above the key's final revision. The defaults skip missing revisions.
-  let lost = changes.filter(({ step }) => (step.revision ?? 0) > (modRevision ?? Infinity));
+  let lost = keyWrites.filter(({ step }) => (step.revision ?? 0) > (modRevision ?? Infinity));
   if (lost.length === 0) {
-    // Otherwise go by time: `last` are the writes that may have been the last, and one of them must explain the value.
-    const latestStart = maxOf(changes.filter(isKnown), ({ start }) => start);
-    const last = changes.filter(({ end }) => end >= latestStart);
-    if (last.some(({ sets, appends }) => (appends === undefined ? sets === value : value?.endsWith(appends))))
+    // Otherwise go by time: `possiblyLast` are the writes that may have been the last, and one of them must explain the
+    // value.
+    const latestStart = maxOf(keyWrites.filter(isKnown), ({ start }) => start);
+    const possiblyLast = keyWrites.filter(({ end }) => end >= latestStart);
+    if (
+      possiblyLast.some(({ sets, appends }) =>
+        appends === undefined ? sets === value : value?.endsWith(appends),
+      )
+    )
       return;
-    lost = last.filter(isKnown);
+    lost = possiblyLast.filter(isKnown);
   }
   const description = `replica ${replica} holds ${formatValue(value)}`;
   const revision = modRevision === undefined ? '' : ` of revision ${modRevision}`;
@@ -100,21 +105,21 @@ function checkFinal(
 /** For a key that was only ever incremented, checks that its final value is a possible sum of the increments. */
 function checkSum(
   history: History,
-  changes: readonly KeyAccess[],
+  keyWrites: readonly KeyAccess[],
   read: FinalRead,
   findings: Findings,
 ): void {
   const [initial, finalValue] = [integerOf(initialValueOf(history)), integerOf(read.value)];
-  if (initial === undefined || finalValue === undefined || changes.length === 0) return;
-  if (changes.some(({ adds }) => adds === undefined)) return;
+  if (initial === undefined || finalValue === undefined || keyWrites.length === 0) return;
+  if (keyWrites.some(({ adds }) => adds === undefined)) return;
   // Compute the range of possible sums. Each step adds one of its alternatives: the amount of any branch that it may
   // have taken, or 0 if its outcome is unknown.
   let [lowest, highest] = [initial, initial];
-  for (const [step, accesses] of groupBy(changes, (access) => access.step)) {
-    const sums = accesses.map(({ adds = 0 }) => BigInt(adds));
-    if (!isKnown(step)) sums.push(0n);
-    lowest += sums.reduce((a, b) => (b < a ? b : a));
-    highest += sums.reduce((a, b) => (b > a ? b : a));
+  for (const [step, accesses] of groupBy(keyWrites, (access) => access.step)) {
+    const amounts = accesses.map(({ adds = 0 }) => BigInt(adds));
+    if (!isKnown(step)) amounts.push(0n);
+    lowest += amounts.reduce((a, b) => (b < a ? b : a));
+    highest += amounts.reduce((a, b) => (b > a ? b : a));
   }
   if (lowest <= finalValue && finalValue <= highest) return;
   const range = lowest === highest ? lowest : `from ${lowest} to ${highest}`;
@@ -157,10 +162,10 @@ function checkVersions(history: History, findings: Findings): void {
   };
   for (const { key, version = 0, index, start, end, name } of reads) {
     const { ends, firstDeletion } = getOrCreate(timesByKey, key, () => timesOf(key));
-    const acknowledged = countWhile(ends, (writeEnd) => writeEnd < start);
+    const acknowledgedWrites = countWhile(ends, (writeEnd) => writeEnd < start);
     const mayBeDeleted = firstDeletion < Infinity && firstDeletion <= end;
-    if (version >= acknowledged || findings.keys.has(key) || mayBeDeleted) continue;
-    const explanation = `${name()}: version ${version} of ${formatValue(key)}, but ${acknowledged} writes of it were acknowledged before`;
+    if (version >= acknowledgedWrites || findings.keys.has(key) || mayBeDeleted) continue;
+    const explanation = `${name()}: version ${version} of ${formatValue(key)}, but ${acknowledgedWrites} writes of it were acknowledged before`;
     findings.add('lost-write', key, [index], explanation);
   }
 }

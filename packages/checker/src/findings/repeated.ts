@@ -46,24 +46,25 @@ export function checkRepeated(history: History): Findings {
       if (writer === undefined || reported.has(writer)) continue;
       // The expected revision is the one in the write's response. If there is none, the first read of the value
       // supplies it.
-      const first = writer.revision === undefined ? getOrCreate(firstReads, writer, () => read) : undefined;
-      const revision = writer.revision ?? first?.modRevision ?? modRevision;
+      const firstRead =
+        writer.revision === undefined ? getOrCreate(firstReads, writer, () => read) : undefined;
+      const revision = writer.revision ?? firstRead?.modRevision ?? modRevision;
       // A smaller revision is a different anomaly, not a duplicate. revisions.ts detects it.
       if (modRevision <= revision) continue;
       reported.add(writer);
-      const from = first === undefined ? 'its write returned' : `${first.name()} found`;
+      const revisionSource = firstRead === undefined ? 'its write returned' : `${firstRead.name()} found`;
       tookEffectTwice(
         writer,
-        [first?.index ?? index, index],
-        `${from} revision ${revision}, ${name()} revision ${modRevision}`,
+        [firstRead?.index ?? index, index],
+        `${revisionSource} revision ${revision}, ${name()} revision ${modRevision}`,
       );
     }
   }
 
   /** The version of a key counts the writes since its creation, so it cannot exceed the number of writes started. */
   function checkVersions(): void {
-    const starts = new Map<string, number[]>();
-    const startsOf = (key: string) => {
+    const writeStartsByKey = new Map<string, number[]>();
+    const writeStartsOf = (key: string) => {
       const puts = (writes.get(key) ?? []).filter(({ value }) => value !== null);
       return sortedBy(
         puts.map(({ operation }) => operation.start),
@@ -73,67 +74,71 @@ export function checkRepeated(history: History): Findings {
     const reported = new Set<string>();
     for (const { key, version, index, end, name } of reads) {
       if (version === undefined) continue;
-      const started = countWhile(
-        getOrCreate(starts, key, () => startsOf(key)),
+      const writesStarted = countWhile(
+        getOrCreate(writeStartsByKey, key, () => writeStartsOf(key)),
         (start) => start <= end,
       );
-      if (version <= started || reported.has(key)) continue;
+      if (version <= writesStarted || reported.has(key)) continue;
       reported.add(key);
       report(
         key,
         [index],
-        `${name()}: version ${version} of ${formatValue(key)}, but only ${started} writes of it had begun`,
+        `${name()}: version ${version} of ${formatValue(key)}, but only ${writesStarted} writes of it had begun`,
       );
     }
   }
 
   /**
    * For a key that is only appended to or deleted, looks for a piece that was appended once but occurs twice in the
-   * longest value read. For example, appends of "a;" and "b;" must not produce "a;b;a;". `ofKey` are the key's reads.
+   * longest value read. For example, appends of "a;" and "b;" must not produce "a;b;a;". `keyReads` are the key's
+   * reads.
    */
-  function checkAppends(key: string, ofKey: readonly ObservedRead[]): void {
+  function checkAppends(key: string, keyReads: readonly ObservedRead[]): void {
     // Group the writes by the text appended. Deletions and empty appends are dropped (undefined). Any other kind of
     // write is grouped under '', which disables the check below.
-    const pieces = groupBy(writes.get(key) ?? [], ({ operation, value }) => {
+    const writesByPiece = groupBy(writes.get(key) ?? [], ({ operation, value }) => {
       if (operation.op === 'append') return operation.value || undefined;
       return value === null ? undefined : '';
     });
     // The value can be split into pieces only if they all end with the same separator, which occurs nowhere else in
     // them.
-    const texts = [...pieces.keys()];
-    const end = texts[0]?.at(-1);
-    if (end === undefined || texts.some((text) => text === '' || text.indexOf(end) !== text.length - 1))
+    const texts = [...writesByPiece.keys()];
+    const separator = texts[0]?.at(-1);
+    if (
+      separator === undefined ||
+      texts.some((text) => text === '' || text.indexOf(separator) !== text.length - 1)
+    )
       return;
-    const longest = ofKey.reduce((a, b) => (b.value.length > a.value.length ? b : a));
-    const found = new Set<string>();
+    const longest = keyReads.reduce((a, b) => (b.value.length > a.value.length ? b : a));
+    const seenPieces = new Set<string>();
     // The part after the last separator is empty or incomplete, so it is left out.
-    for (const record of longest.value.split(end).slice(0, -1)) {
-      const writers = pieces.get(record + end);
-      if (writers?.length === 1 && found.has(record)) {
+    for (const piece of longest.value.split(separator).slice(0, -1)) {
+      const writers = writesByPiece.get(piece + separator);
+      if (writers?.length === 1 && seenPieces.has(piece)) {
         tookEffectTwice(at(writers, 0), [longest.index], `${longest.name()} has it more than once`);
       }
-      found.add(record);
+      seenPieces.add(piece);
     }
   }
 
   /**
-   * The store's revision cannot have advanced from `base`, its revision at the start, by more than the number of
-   * mutations that changed something or may have.
+   * The store's revision cannot have advanced from `baseRevision`, its revision at the start, by more than the number
+   * of mutations that changed something or may have.
    */
-  function checkCount(base: number): void {
+  function checkRevisionCount(baseRevision: number): void {
     const mutations: (Operation & ResponseFields)[] = history.operations.filter(
       ({ op }) => op !== 'get' && op !== 'scan',
     );
     const mutationCount = mutations.filter((each) => each.outcome === 'unknown' || hasChanged(each)).length;
-    const highest = Math.max(
+    const highestRevision = Math.max(
       maxOf(mutations, ({ revision = 0 }) => revision),
       maxOf(reads, ({ modRevision = 0 }) => modRevision),
     );
-    if (highest - base <= mutationCount) return;
+    if (highestRevision - baseRevision <= mutationCount) return;
     report(
       null,
       [],
-      `revisions ${base + 1} to ${highest} are ${highest - base} mutations, but only ${mutationCount} can have created a revision`,
+      `revisions ${baseRevision + 1} to ${highestRevision} are ${highestRevision - baseRevision} mutations, but only ${mutationCount} can have created a revision`,
     );
   }
 
@@ -141,7 +146,8 @@ export function checkRepeated(history: History): Findings {
   // The version check needs keys that start out absent, and the append check keys that start out absent or empty.
   // `baseRevision` is set only if the history contains every mutation since that revision.
   if (initialValueOf(history) === null) checkVersions();
-  if (!history.initial) for (const [key, ofKey] of groupBy(reads, ({ key }) => key)) checkAppends(key, ofKey);
-  if (history.baseRevision !== undefined) checkCount(history.baseRevision);
+  if (!history.initial)
+    for (const [key, keyReads] of groupBy(reads, ({ key }) => key)) checkAppends(key, keyReads);
+  if (history.baseRevision !== undefined) checkRevisionCount(history.baseRevision);
   return findings;
 }

@@ -44,11 +44,9 @@ export function checkRevisions(history: History): Findings {
   const { operations } = history;
   const name = (index: number) => nameOperation(history, index);
   // Only reads by clients that report a revision. A negative index marks a read of a replica's state after the run.
-  const reads = observedReadsOf(history).filter(
-    (reading): reading is ObservedRead & { modRevision: number } => {
-      return reading.index >= 0 && reading.modRevision !== undefined;
-    },
-  );
+  const reads = observedReadsOf(history).filter((read): read is ObservedRead & { modRevision: number } => {
+    return read.index >= 0 && read.modRevision !== undefined;
+  });
   const mutationRevisions: ObservedRevision[] = [];
   operations.forEach((operation: Operation & ResponseFields, index) => {
     const { outcome, start, end, revision } = operation;
@@ -62,8 +60,8 @@ export function checkRevisions(history: History): Findings {
 
   /**
    * Checks that revisions never go back in time. It visits the operations in order of their start, and keeps in
-   * `highest`, for each key, the highest revision among the operations that have already ended. A read is compared with
-   * the entry for its key. A mutation is compared with the entry for null, which stands for the whole store.
+   * `highestByKey`, for each key, the highest revision among the operations that have already ended. A read is compared
+   * with the entry for its key. A mutation is compared with the entry for null, which stands for the whole store.
    */
   function checkOrder(): void {
     const readRevisions = reads.map(({ index, start, end, modRevision, key }) => {
@@ -71,34 +69,34 @@ export function checkRevisions(history: History): Findings {
     });
     const observations = sortedBy([...mutationRevisions, ...readRevisions], ({ index }) => index);
     const byEnd = sortedBy(observations, ({ end }) => end);
-    const highest = new Map<string | null, ObservedRevision>();
-    // How many entries of `byEnd` have been merged into `highest`.
-    let ended = 0;
+    const highestByKey = new Map<string | null, ObservedRevision>();
+    // How many entries of `byEnd` have been merged into `highestByKey`.
+    let mergedCount = 0;
     for (const { index, start, revision, key, isCreator } of sortedBy(observations, ({ start }) => start)) {
       for (
-        let completed = byEnd[ended];
+        let completed = byEnd[mergedCount];
         completed !== undefined && completed.end < start;
-        completed = byEnd[++ended]
+        completed = byEnd[++mergedCount]
       ) {
         const written = completed.isCreator ? writesOf(at(operations, completed.index), completed.index) : [];
         // The revision is a lower bound for the whole store, for the key that was read, and for each key written.
         for (const scope of [{ key: null }, completed, ...written]) {
-          if (completed.revision > (highest.get(scope.key)?.revision ?? -Infinity))
-            highest.set(scope.key, completed);
+          if (completed.revision > (highestByKey.get(scope.key)?.revision ?? -Infinity))
+            highestByKey.set(scope.key, completed);
         }
       }
-      const before = highest.get(key);
-      if (before === undefined || revision > before.revision) continue;
+      const highestEarlier = highestByKey.get(key);
+      if (highestEarlier === undefined || revision > highestEarlier.revision) continue;
       // An equal revision is wrong only if this operation claims to have created it. If both operations claim that,
-      // `checkShared()` reports them.
-      if (revision === before.revision && (!isCreator || before.isCreator)) continue;
-      const explanation = `${name(index)} has revision ${revision}, but ${name(before.index)}, which ended before it began, has ${before.revision}`;
-      findings.add('revision-went-back', key, [before.index, index], explanation);
+      // `checkRevisionsUnique()` reports them.
+      if (revision === highestEarlier.revision && (!isCreator || highestEarlier.isCreator)) continue;
+      const explanation = `${name(index)} has revision ${revision}, but ${name(highestEarlier.index)}, which ended before it began, has ${highestEarlier.revision}`;
+      findings.add('revision-went-back', key, [highestEarlier.index, index], explanation);
     }
   }
 
   /** No two mutations may create the same revision. Also fills `operationByRevision`, which `checkReads()` needs. */
-  function checkShared(): void {
+  function checkRevisionsUnique(): void {
     for (const { index, revision, isCreator } of mutationRevisions) {
       const first = isCreator ? getOrCreate(operationByRevision, revision, () => index) : index;
       if (first === index) continue;
@@ -115,14 +113,14 @@ export function checkRevisions(history: History): Findings {
   function checkReads(): void {
     const writerOf = makeSoleWriterLookup(history, writes);
     const firstReads = new Map<string, ObservedRead>();
-    for (const reading of reads) {
-      const { key, value, modRevision, index } = reading;
+    for (const read of reads) {
+      const { key, value, modRevision, index } = read;
       const report = (other: number, what: string) => {
         findings.add('revision-mismatch', key, [other, index], `${name(index)}: ${what}`);
       };
       // `creator` was assigned the revision that the read reports. `writer` is the only write of the value read.
-      const [creator, writer] = [operationByRevision.get(modRevision), writerOf(reading)];
-      if (creator !== undefined && !couldHaveWritten(at(operations, creator), reading)) {
+      const [creator, writer] = [operationByRevision.get(modRevision), writerOf(read)];
+      if (creator !== undefined && !couldHaveWritten(at(operations, creator), read)) {
         report(
           creator,
           `${formatValue(value)} at revision ${modRevision}, which is that of ${name(creator)}`,
@@ -133,7 +131,7 @@ export function checkRevisions(history: History): Findings {
           `${formatValue(value)} at revision ${modRevision}, but ${name(writer.index)} returned revision ${writer.revision}`,
         );
       }
-      const first = getOrCreate(firstReads, `${modRevision} ${key}`, () => reading);
+      const first = getOrCreate(firstReads, `${modRevision} ${key}`, () => read);
       if (first.value === value) continue;
       report(
         first.index,
@@ -146,32 +144,32 @@ export function checkRevisions(history: History): Findings {
    * If a transaction's condition "the key's mod-revision = r" held, no write to the key can have a revision between r
    * and the transaction's own. (r = 0 means that the key was absent, and is not checked.)
    */
-  function checkCompared(): void {
+  function checkModRevisionCompares(): void {
     const revisionOf = ({ revision = 0 }: ObservedWrite) => revision;
-    const byRevision = new Map<string, ObservedWrite[]>();
+    const sortedWritesByKey = new Map<string, ObservedWrite[]>();
     operations.forEach((txn, index) => {
       const txnRevision = assignedRevision(txn);
       if (txn.op !== 'txn' || !txn.succeeded || txnRevision === undefined) return;
       for (const compare of txn.compares) {
         if (compare.target !== 'mod-revision' || compare.comparison !== '=' || compare.number === 0) continue;
-        const ofKey = getOrCreate(byRevision, compare.key, () =>
+        const keyWrites = getOrCreate(sortedWritesByKey, compare.key, () =>
           sortedBy(writes.get(compare.key) ?? [], revisionOf),
         );
         // The first write to the key after the compared revision.
-        const between = ofKey[countWhile(ofKey, (write) => revisionOf(write) <= compare.number)];
-        if (between === undefined || revisionOf(between) >= txnRevision) continue;
+        const nextWrite = keyWrites[countWhile(keyWrites, (write) => revisionOf(write) <= compare.number)];
+        if (nextWrite === undefined || revisionOf(nextWrite) >= txnRevision) continue;
         const explanation =
           `${name(index)} took revision ${txnRevision} and found ${formatValue(compare.key)} at ${compare.number}, ` +
-          `but ${name(between.index)} wrote it at ${between.revision}`;
-        findings.add('revision-mismatch', compare.key, [between.index, index], explanation);
+          `but ${name(nextWrite.index)} wrote it at ${nextWrite.revision}`;
+        findings.add('revision-mismatch', compare.key, [nextWrite.index, index], explanation);
       }
     });
   }
 
   checkOrder();
-  checkShared();
+  checkRevisionsUnique();
   checkReads();
-  checkCompared();
+  checkModRevisionCompares();
   return findings;
 }
 

@@ -28,8 +28,8 @@ interface JepsenEvent {
   readonly error?: string;
 }
 
-const LINE = /jepsen\.util - (\S+)\s+(:\S+)\s+(:\S+)\s+(.*?)\s*$/;
-const TYPES = new Map<unknown, JepsenEvent['type']>([
+const LOG_LINE = /jepsen\.util - (\S+)\s+(:\S+)\s+(:\S+)\s+(.*?)\s*$/;
+const EVENT_TYPES = new Map<unknown, JepsenEvent['type']>([
   [':invoke', 'invoke'],
   [':ok', 'ok'],
   [':fail', 'fail'],
@@ -50,9 +50,9 @@ const REGISTER = 'register';
 
 /** Parses a line of Jepsen's log. Returns undefined for an action of the nemesis, Jepsen's fault injector. */
 export function parseJepsenLine(text: string): JepsenEvent | undefined {
-  const [, process = '', typeName, functionName, argument = ''] = LINE.exec(text) ?? [];
+  const [, process = '', typeName, functionName, argument = ''] = LOG_LINE.exec(text) ?? [];
   if (process === ':nemesis') return undefined;
-  const type = TYPES.get(typeName);
+  const type = EVENT_TYPES.get(typeName);
   const f = FUNCTIONS.get(functionName);
   if (type === undefined || f === undefined || !/^\d+$/.test(process)) {
     throw malformed('expected a line "jepsen.util - PROCESS :TYPE :OPERATION VALUE"');
@@ -72,7 +72,7 @@ export function parseEdnLine(text: string): JepsenEvent | undefined {
   if (!(map instanceof Map)) throw malformed('expected a map {:process …, :type …, :f …, :value …}');
   const process = map.get(':process');
   if (process === ':nemesis') return undefined;
-  const type = TYPES.get(map.get(':type'));
+  const type = EVENT_TYPES.get(map.get(':type'));
   const f = FUNCTIONS.get(map.get(':f'));
   if (!(process instanceof EdnNumber)) throw malformed(':process is not a number');
   if (type === undefined) throw malformed(':type is not one of :invoke :ok :fail :info');
@@ -100,7 +100,7 @@ function textOf(value: Edn = null): Value {
   throw malformed('a key or value is neither a string nor a number nor nil');
 }
 
-/** Pairs the invocation of each operation with its completion. */
+/** Builds a history line by line, pairing the invocation of each operation with its completion. */
 export class EventsReader {
   private readonly operations: Operation[] = [];
   /** The in-flight operation of each process, and its index in `operations`. */
@@ -130,7 +130,7 @@ export class EventsReader {
         end: null,
         outcome: 'unknown',
         line,
-        ...this.callOf(event),
+        ...this.operationFieldsOf(event),
       });
       return;
     }
@@ -146,7 +146,7 @@ export class EventsReader {
       outcome: type,
       line: invocation.line,
       ...(error !== undefined && { error }),
-      ...this.callOf(invocation.event, type === 'ok' ? event : undefined),
+      ...this.operationFieldsOf(invocation.event, type === 'ok' ? event : undefined),
     };
   }
 
@@ -154,7 +154,7 @@ export class EventsReader {
    * Converts an invocation to the request fields of an `Operation`, plus the response fields if `completion` is given.
    * A write of null (absent) becomes a delete.
    */
-  private callOf({ f, key, ...request }: JepsenEvent, completion?: JepsenEvent) {
+  private operationFieldsOf({ f, key, ...request }: JepsenEvent, completion?: JepsenEvent) {
     const value = request.value ?? this.initial;
     if (f === 'get') return { op: f, key, ...(completion && { value: completion.value ?? this.initial }) };
     if (f === 'append') return { op: f, key, value: value ?? '' };

@@ -58,18 +58,18 @@ export class JsonLinesReader {
 
   /** @throws HistoryError, without a line number */
   add(text: string, line: number): void {
-    let from: unknown;
+    let json: unknown;
     try {
-      from = JSON.parse(text);
+      json = JSON.parse(text);
     } catch {
       throw malformed('not JSON');
     }
-    if (!isObject(from)) throw malformed('not a JSON object');
-    if (from['op'] === 'final') this.finals.push({ ...read(from, FINAL_READ_SHAPE), line } as FinalRead);
-    else if (from['op'] !== 'history') this.operations.push(readOperation(from, line));
+    if (!isObject(json)) throw malformed('not a JSON object');
+    if (json['op'] === 'final') this.finals.push({ ...readShape(json, FINAL_READ_SHAPE), line } as FinalRead);
+    else if (json['op'] !== 'history') this.operations.push(readOperation(json, line));
     else {
       const isFirst = this.header === undefined && this.operations.length + this.finals.length === 0;
-      this.header = read(from, { initial: value, baseRevision: count });
+      this.header = readShape(json, { initial: value, baseRevision: count });
       if (!isFirst) throw malformed('the "history" line must come first');
     }
   }
@@ -77,17 +77,17 @@ export class JsonLinesReader {
 
 type Fields = Readonly<Record<string, unknown>>;
 /** Reads one field and validates its type. Returns undefined if the field is to be omitted. */
-type Field = (from: Fields, name: string) => unknown;
+type Field = (json: Fields, name: string) => unknown;
 /** The fields of an object, in the order in which they are read and kept. */
 type Shape = Readonly<Record<string, Field>>;
 
-/** Validates the fields of `from` that `shape` lists, and copies them to `into`. Other fields are ignored. */
-function read(from: Fields, shape: Shape, into: Record<string, unknown> = {}): object {
+/** Validates the fields of `json` that `shape` lists, and copies them to `result`. Other fields are ignored. */
+function readShape(json: Fields, shape: Shape, result: Record<string, unknown> = {}): object {
   for (const name in shape) {
-    const field = shape[name]?.(from, name);
-    if (field !== undefined) into[name] = field;
+    const field = shape[name]?.(json, name);
+    if (field !== undefined) result[name] = field;
   }
-  return into;
+  return result;
 }
 
 function isObject(value: unknown): value is Fields {
@@ -98,14 +98,17 @@ function rejectField(name: string, what: string): never {
   throw malformed(`"${name}" ${what}`);
 }
 
+// The functions and constants from here on build `Field` readers, as in Zod: `text`, `count`, `flag` and so on are
+// the field types that the shapes below are made of.
+
 /** A field that is accepted unchanged if `isValid` returns true. */
 function checked(isValid: (field: unknown) => boolean, problem: string): Field {
-  return (from, name) => (isValid(from[name]) ? from[name] : rejectField(name, problem));
+  return (json, name) => (isValid(json[name]) ? json[name] : rejectField(name, problem));
 }
 
 function required(field: Field): Field {
-  return (from, name) => {
-    const found = field(from, name);
+  return (json, name) => {
+    const found = field(json, name);
     return found === undefined ? rejectField(name, 'is missing') : found;
   };
 }
@@ -119,21 +122,21 @@ function choice(...choices: unknown[]): Field {
  * error messages. `absent` is the default if the field is missing.
  */
 function list(what: string, shapeOf: (each: Fields) => Shape, absent?: readonly never[]): Field {
-  return (from, name) => {
-    const items = from[name];
+  return (json, name) => {
+    const items = json[name];
     if (items === undefined) return absent;
     if (!Array.isArray(items)) rejectField(name, 'is not an array');
     return items.map((each: unknown) => {
       if (!isObject(each)) throw malformed(`${what} is not an object`);
-      return read(each, shapeOf(each));
+      return readShape(each, shapeOf(each));
     });
   };
 }
 
 /** An optional key or value: a string, null (the key does not exist), or bytes in the field `<name>Base64`. */
-const value: Field = (from, name) => {
+const value: Field = (json, name) => {
   const base64Name = `${name}Base64`;
-  const [field, base64] = [from[name], from[base64Name]];
+  const [field, base64] = [json[name], json[base64Name]];
   if (base64 !== undefined) {
     if (typeof base64 !== 'string') rejectField(base64Name, 'is not a string');
     const bytes = Buffer.from(base64, 'base64');
@@ -148,7 +151,7 @@ const value: Field = (from, name) => {
 };
 const valueOrNull = required(value);
 /** A required key or value that must not be null. */
-const text: Field = (from, name) => valueOrNull(from, name) ?? rejectField(name, 'is null');
+const text: Field = (json, name) => valueOrNull(json, name) ?? rejectField(name, 'is null');
 const time = checked(Number.isFinite, 'is not a number');
 const flag = checked(
   (field) => field === undefined || typeof field === 'boolean',
@@ -161,15 +164,15 @@ const count = checked(
 );
 
 /** The name of a client or a replica. */
-const participantName: Field = (from, name) => {
-  const field = from[name];
+const participantName: Field = (json, name) => {
+  const field = json[name];
   const isName = typeof field === 'string' || typeof field === 'number';
   return isName ? String(field) : rejectField(name, 'is neither a string nor a number');
 };
 
 /** An integer of any size: a number, or a string where a number would not be exact. */
-const decimal: Field = (from, name) => {
-  const field = from[name];
+const decimal: Field = (json, name) => {
+  const field = json[name];
   const isInteger = typeof field === 'string' ? integerOf(field) !== undefined : Number.isSafeInteger(field);
   return isInteger ? String(field) : rejectField(name, 'is neither an integer nor a decimal string');
 };
@@ -222,16 +225,16 @@ const OPERATION_SHAPES: Record<OperationRequest['op'], readonly [Shape, Shape]> 
   ],
 };
 
-function readOperation(from: Fields, line: number): Operation {
-  const { op, outcome, error } = from;
+function readOperation(json: Fields, line: number): Operation {
+  const { op, outcome, error } = json;
   if (outcome !== 'ok' && outcome !== 'fail' && outcome !== 'unknown') {
     rejectField('outcome', 'is not one of ok, fail, unknown');
   }
-  const start = time(from, 'start');
-  const end = (from['end'] ?? null) === null ? null : time(from, 'end');
+  const start = time(json, 'start');
+  const end = (json['end'] ?? null) === null ? null : time(json, 'end');
   if (end !== null && Number(end) < Number(start)) rejectField('end', 'is before "start"');
   const common = {
-    client: participantName(from, 'client'),
+    client: participantName(json, 'client'),
     start,
     end,
     outcome,
@@ -242,7 +245,7 @@ function readOperation(from: Fields, line: number): Operation {
   if (typeof op !== 'string' || !Object.hasOwn(OPERATION_SHAPES, op)) {
     rejectField('op', `is ${JSON.stringify(op) ?? 'missing'}, not a known operation`);
   }
-  for (const shape of OPERATION_SHAPES[op as OperationRequest['op']]) read(from, shape, common);
+  for (const shape of OPERATION_SHAPES[op as OperationRequest['op']]) readShape(json, shape, common);
   const operation = common as Operation;
   if (operation.op === 'txn') {
     const { length } = operation.succeeded === false ? operation.failure : operation.success;

@@ -23,9 +23,9 @@ export function explain(
   { steps, last, isLastToBlame }: Counterexample,
 ): string {
   const subject = nameOperation(history, last.operation);
-  const culprits = accessesOf(last);
+  const culpritAccesses = accessesOf(last);
   const others = steps.filter((step) => step !== last).flatMap(accessesOf);
-  const [culprit] = culprits;
+  const [culprit] = culpritAccesses;
   // One sentence can explain only plain reads and writes, and a lone "value is not X" check such as a failed cas (`way`
   // lists the step's checks and writes). It cannot explain increments or other conditions (`inspectsValue`).
   const isSimpleAccess = ({ inspectsValue, way, excludes, adds }: KeyAccess) =>
@@ -37,7 +37,9 @@ export function explain(
   if (!isLastToBlame) return `no order explains all responses, the last of which is to ${subject}`;
   // The keys of which the last step found a specific value.
   const keysRead = distinct(
-    culprits.flatMap(({ key, requires }) => (requires === undefined ? [] : formatValue(at(keys, key)))),
+    culpritAccesses.flatMap(({ key, requires }) =>
+      requires === undefined ? [] : formatValue(at(keys, key)),
+    ),
   );
   if (keysRead.length < 2)
     return `no order explains all responses; without ${subject} the others can be ordered`;
@@ -64,13 +66,15 @@ function explainImpossibleRead(
   if (others.some(({ appends }) => appends !== undefined)) {
     // If nothing overwrites the key, the value must contain every append that ended before the culprit began.
     if (others.some(({ sets }) => sets !== undefined)) return undefined;
-    const missed = others.find(({ appends, end }) => appends && end < start && !value?.includes(appends));
-    return missed && `nothing of ${name(missed)}, which completed before it began`;
+    const missedAppend = others.find(
+      ({ appends, end }) => appends && end < start && !value?.includes(appends),
+    );
+    return missedAppend && `nothing of ${name(missedAppend)}, which completed before it began`;
   }
   // The writes that could have produced the value that the culprit found.
   const sources = others.filter(({ sets }) => sets === value);
   if (sources.length === 0 && value !== initialValueOf(history)) {
-    const failed = history.operations.findIndex((each) => {
+    const failedWriteIndex = history.operations.findIndex((each) => {
       return (
         each.outcome === 'fail' &&
         (each.op === 'put' || each.op === 'cas') &&
@@ -78,12 +82,12 @@ function explainImpossibleRead(
         each.value === value
       );
     });
-    return `${formatValue(value)}, which ${failed < 0 ? 'nobody had begun to write' : `only ${nameOperation(history, failed)} wrote, and that failed`}`;
+    return `${formatValue(value)}, which ${failedWriteIndex < 0 ? 'nobody had begun to write' : `only ${nameOperation(history, failedWriteIndex)} wrote, and that failed`}`;
   }
   // Look for proof of a stale read: an operation that ran entirely after all those writes and before the culprit, and
   // that wrote or found a different value. The `= value` defaults skip accesses that do not write, or do not read.
-  const written = maxOf(sources, ({ end }) => end);
-  const between = others.filter((access) => written < access.start && access.end < start);
+  const lastSourceEnd = maxOf(sources, ({ end }) => end);
+  const between = others.filter((access) => lastSourceEnd < access.start && access.end < start);
   const overwriter = between.find(({ sets = value }) => sets !== value);
   if (overwriter !== undefined)
     return `${formatValue(value)}, although ${name(overwriter)} overwrote that value before it began`;

@@ -29,31 +29,37 @@ export function findInvalidResponses(history: History, partition: Partition): In
   const invalid: InvalidResponse[] = [];
   history.operations.forEach((operation, index) => {
     for (const executed of actionsOf(operation)) {
-      const found = checkScanResult(executed) ?? checkDeletedCount(executed, partition);
-      if (found === undefined) continue;
-      invalid.push({ operation: index, ...found });
+      const defect = checkScanResult(executed) ?? checkDeletedCount(executed, partition);
+      if (defect === undefined) continue;
+      invalid.push({ operation: index, ...defect });
       break;
     }
   });
-  return [...invalid, ...findWrongCounts(history, partition)];
+  return [...invalid, ...findWrongDeletedCounts(history, partition)];
 }
 
 /** Checks that the entries of a scan are sorted in byte order, unique, under the prefix, and within the limit. */
 function checkScanResult({ action, result: { entries = [] } }: ActionWithResult): ResponseDefect | undefined {
   if (action.op !== 'scan') return undefined;
-  let before: string | undefined;
+  let previousKey: string | undefined;
   for (const { key } of entries) {
     if (!hasPrefix(key, action.prefix))
       return { key, problem: `found ${formatValue(key)}, which has another prefix` };
-    const order = before === undefined ? -1 : compareBytes(before, key);
+    const order = previousKey === undefined ? -1 : compareBytes(previousKey, key);
     if (order === 0) return { key, problem: `found ${formatValue(key)} twice` };
     if (order > 0)
-      return { key, problem: `found ${formatValue(key)} after ${formatValue(before ?? null)}, out of order` };
-    before = key;
+      return {
+        key,
+        problem: `found ${formatValue(key)} after ${formatValue(previousKey ?? null)}, out of order`,
+      };
+    previousKey = key;
   }
   const { limit = 0 } = action;
   if (limit === 0 || entries.length <= limit) return undefined;
-  return { key: before ?? '', problem: `found ${entries.length} entries, more than its limit of ${limit}` };
+  return {
+    key: previousKey ?? '',
+    problem: `found ${entries.length} entries, more than its limit of ${limit}`,
+  };
 }
 
 /** Checks that a deletion does not report more deleted keys than its key or prefix can match in this history. */
@@ -79,9 +85,12 @@ function checkDeletedCount(
  * The bounds differ only where another operation was concurrent or has an unknown outcome, or where a transaction or an
  * increment touches a key. (If all keys of a prefix are in one group, the search checks the exact count.)
  */
-function findWrongCounts(history: History, { singleKeyGroups, keysUnder }: Partition): InvalidResponse[] {
+function findWrongDeletedCounts(
+  history: History,
+  { singleKeyGroups, keysUnder }: Partition,
+): InvalidResponse[] {
   // A cache: for each key, the time intervals of its puts and of its deletions.
-  const changes = new Map<string, [IntervalSet, IntervalSet]>();
+  const intervalsByKey = new Map<string, [IntervalSet, IntervalSet]>();
   const existsInitially = initialValueOf(history) !== null;
 
   /**
@@ -92,7 +101,7 @@ function findWrongCounts(history: History, { singleKeyGroups, keysUnder }: Parti
     // The operations on this key. Undefined if a transaction or an increment touches the key.
     const steps = singleKeyGroups.get(key)?.steps;
     if (steps === undefined) return undefined;
-    const [puts, deletions] = getOrCreate(changes, key, (): [IntervalSet, IntervalSet] => {
+    const [puts, deletions] = getOrCreate(intervalsByKey, key, (): [IntervalSet, IntervalSet] => {
       const accesses = steps.flatMap(accessesOf).filter(writes);
       return [
         new IntervalSet(accesses.filter(({ sets }) => sets !== null)),
@@ -100,12 +109,14 @@ function findWrongCounts(history: History, { singleKeyGroups, keysUnder }: Parti
       ];
     });
     // The latest start of a put that ended before the deletion began. -Infinity stands for the key's initial state.
-    const written = puts.lastStartBefore(start) ?? (existsInitially ? -Infinity : undefined);
+    const lastPutStart = puts.lastStartBefore(start) ?? (existsInitially ? -Infinity : undefined);
     // The key existed if the only deletion that can have followed that put is the one being checked.
-    if (written !== undefined && deletions.countBetween(written, end) === 1) return true;
+    if (lastPutStart !== undefined && deletions.countBetween(lastPutStart, end) === 1) return true;
     // Conversely, the key was absent if no put can have followed an earlier deletion, or its initial absence.
-    const deleted = deletions.lastStartBefore(start) ?? (existsInitially ? undefined : -Infinity);
-    return deleted !== undefined && puts.countBetween(deleted, end) === 0 ? false : undefined;
+    const lastDeletionStart = deletions.lastStartBefore(start) ?? (existsInitially ? undefined : -Infinity);
+    return lastDeletionStart !== undefined && puts.countBetween(lastDeletionStart, end) === 0
+      ? false
+      : undefined;
   }
 
   return history.operations.flatMap((operation, index) => {
@@ -113,9 +124,9 @@ function findWrongCounts(history: History, { singleKeyGroups, keysUnder }: Parti
     const { prefix, start, end, deleted = 0 } = operation;
     const keys = keysUnder(prefix);
     if (deleted === 0 || keys.length < 2 || deleted > keys.length) return [];
-    const found = keys.map((key) => existedDuring(key, start, end ?? Infinity));
-    const least = found.filter((existed) => existed === true).length;
-    const most = found.filter((existed) => existed !== false).length;
+    const existence = keys.map((key) => existedDuring(key, start, end ?? Infinity));
+    const least = existence.filter((existed) => existed === true).length;
+    const most = existence.filter((existed) => existed !== false).length;
     if (least <= deleted && deleted <= most) return [];
     const bound = deleted < least ? `at least ${least}` : `at most ${most}`;
     return {

@@ -1,8 +1,8 @@
 /**
- * Checks whether a history of a key-value store is linearizable (Herlihy and Wing, 1990). Each partition is checked
- * independently: a single key, or a group of keys connected by transactions. Cheap partitions are checked first, so
- * that an expensive one cannot hold up the verdict on the rest. Each violation comes with a minimal counterexample: the
- * smallest part of the history that cannot be linearized.
+ * Checks whether a history of a key-value store is linearizable (Herlihy and Wing, 1990). Each partition (a `KeyGroup`,
+ * or "group") is checked independently: a single key, or the keys that transactions connect. Cheap partitions are
+ * checked first, so that an expensive one cannot hold up the verdict on the rest. Each violation comes with a minimal
+ * counterexample: the smallest part of the history that cannot be linearized.
  *
  * A history is the recorded list of client requests, with their start and end times and their responses. This file
  * schedules the searches within the caller's limits; search/search.ts runs them. Search effort is counted in "search
@@ -115,12 +115,12 @@ export function checkLinearizability(history: History, options: CheckOptions = {
   if (options.timeLimitMs !== undefined && options.now === undefined)
     throw new TypeError('the option timeLimitMs requires the option now');
   const untilMs = now() + timeLimitMs;
-  const split = partition(history);
+  const partitioned = partition(history);
   // Responses that are impossible in any order are violations that need no search.
-  const violated = findInvalidResponses(history, split).map((invalid): ViolatedGroup => {
+  const violated = findInvalidResponses(history, partitioned).map((invalid): ViolatedGroup => {
     return { keys: [invalid.key], show: () => invalidResponseViolation(history, invalid) };
   });
-  const keys = new Set([...violated, ...split.groups].flatMap((part) => part.keys)).size;
+  const keys = new Set([...violated, ...partitioned.groups].flatMap((part) => part.keys)).size;
   let stepsUsed = 0;
 
   /**
@@ -134,11 +134,12 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     deadlineMs: number,
   ): SearchVerdict {
     if (now() > deadlineMs) return { answer: 'stopped' };
-    const last = stepsUsed + stepsMax;
+    const stepsUsedMax = stepsUsed + stepsMax;
     return search(
       problem(),
       {
-        spend: () => ++stepsUsed <= last && (stepsUsed % STEPS_PER_CLOCK_CHECK !== 0 || now() <= deadlineMs),
+        spend: () =>
+          ++stepsUsed <= stepsUsedMax && (stepsUsed % STEPS_PER_CLOCK_CHECK !== 0 || now() <= deadlineMs),
       },
       variant,
     );
@@ -150,23 +151,23 @@ export function checkLinearizability(history: History, options: CheckOptions = {
    * a limit is reached, each time with a different heuristic variant. A lucky search ends quickly, so most attempts are
    * short. Some are longer, for groups that are expensive under any variant.
    */
-  function decide(group: KeyGroup, isFirstPass: boolean, deadlineMs: number): boolean {
+  function searchGroup(group: KeyGroup, isFirstPass: boolean, deadlineMs: number): boolean {
     let problem: SearchProblem | undefined;
-    const prepare = () =>
+    const getProblem = () =>
       (problem ??= new SearchProblem(group.steps, group.keys.length, initialValueOf(history)));
-    const shortest = Math.max(
+    const shortestBudget = Math.max(
       isFirstPass ? FIRST_TRY_STEPS : SHORT_TRY_STEPS,
       TRY_STEPS_PER_OPERATION * group.steps.length,
     );
-    const last = stepsUsed + stepLimit;
+    const stepsUsedMax = stepsUsed + stepLimit;
     for (let variant = isFirstPass ? 0 : 1; ; variant++) {
-      // Every second attempt has the shortest length, every fourth has twice that, and so on: `variant & -variant` is
+      // Every second attempt has the shortest budget, every fourth has twice that, and so on: `variant & -variant` is
       // the lowest set bit of `variant`, which gives 1, 2, 1, 4, 1, 2, 1, 8, …
-      const length = shortest * (variant & -variant || 1);
+      const attemptBudget = shortestBudget * (variant & -variant || 1);
       const { answer, notReached } = attempt(
-        prepare,
+        getProblem,
         variant,
-        Math.min(length, last - stepsUsed),
+        Math.min(attemptBudget, stepsUsedMax - stepsUsed),
         deadlineMs,
       );
       if (answer === 'no')
@@ -175,7 +176,7 @@ export function checkLinearizability(history: History, options: CheckOptions = {
           show: (budgetFraction) => minimizeViolation(group, notReached, budgetFraction),
         });
       if (answer !== 'stopped') return true;
-      if (isFirstPass || stepsUsed >= last || now() > deadlineMs) return false;
+      if (isFirstPass || stepsUsed >= stepsUsedMax || now() > deadlineMs) return false;
     }
   }
 
@@ -184,21 +185,21 @@ export function checkLinearizability(history: History, options: CheckOptions = {
    * gets past, if the search determined it.
    */
   function minimizeViolation(
-    { keys: all, steps }: KeyGroup,
+    { keys: groupKeys, steps }: KeyGroup,
     notReached: number | undefined,
     budgetFraction: number,
   ): Violation {
-    const [last, deadlineMs] = [
+    const [stepsUsedMax, deadlineMs] = [
       stepsUsed + MINIMIZE_STEPS * budgetFraction,
       now() + MINIMIZE_MS * budgetFraction,
     ];
-    const isExhausted = () => stepsUsed >= last || now() > deadlineMs;
-    const counterexample = minimize(steps, all.length, notReached, {
+    const isExhausted = () => stepsUsed >= stepsUsedMax || now() > deadlineMs;
+    const counterexample = minimize(steps, groupKeys.length, notReached, {
       isExhausted,
       check: (trial) => {
         if (isExhausted()) return { answer: 'stopped' };
         return attempt(
-          () => new SearchProblem(trial, all.length, initialValueOf(history)),
+          () => new SearchProblem(trial, groupKeys.length, initialValueOf(history)),
           0,
           MINIMIZE_TRIAL_STEPS,
           deadlineMs,
@@ -210,33 +211,37 @@ export function checkLinearizability(history: History, options: CheckOptions = {
       effectOnly,
       last: { operation: culprit },
     } = counterexample;
-    const concerned = keysOf(counterexample.steps)
-      .map((key) => at(all, key))
+    const violationKeys = keysOf(counterexample.steps)
+      .map((key) => at(groupKeys, key))
       .sort(compareBytes);
-    const reach =
+    const furthestPointText =
       notReached === undefined
         ? ''
         : `, but no order gets past the end of ${nameOperation(history, culprit)}`;
     return {
-      key: concerned[0] ?? '',
-      keys: concerned,
+      key: violationKeys[0] ?? '',
+      keys: violationKeys,
       operations: counterexample.steps.map(({ operation }) => operation),
       culprit,
       open: counterexample.steps.filter((step) => !isKnown(step)).map(({ operation }) => operation),
       effectOnly,
       minimal,
-      explanation: minimal ? explain(history, all, counterexample) : NOT_MINIMAL + reach,
+      explanation: minimal ? explain(history, groupKeys, counterexample) : NOT_MINIMAL + furthestPointText,
     };
   }
 
   // First pass: one attempt for each group, smallest group first.
-  const unresolved = sortedBy(split.groups, ({ steps }) => steps.length).filter(
-    (group) => !decide(group, true, untilMs),
-  );
+  const unresolved: KeyGroup[] = [];
+  for (const group of sortedBy(partitioned.groups, ({ steps }) => steps.length)) {
+    const hasVerdict = searchGroup(group, true, untilMs);
+    if (!hasVerdict) unresolved.push(group);
+  }
   // Second pass: each unresolved group gets an equal share of the remaining time.
-  const undecided = unresolved.filter(
-    (group, index) => !decide(group, false, now() + (untilMs - now()) / (unresolved.length - index)),
-  );
+  const undecided: KeyGroup[] = [];
+  for (const [index, group] of unresolved.entries()) {
+    const hasVerdict = searchGroup(group, false, now() + (untilMs - now()) / (unresolved.length - index));
+    if (!hasVerdict) undecided.push(group);
+  }
   const steps = stepsUsed;
   // The violations that are shown share the minimization budget equally.
   const violations = violated.slice(0, violationsMax).map(({ show }, _, { length }) => show(1 / length));

@@ -40,14 +40,14 @@ export interface Partition {
  * @throws HistoryError when there are more than MOVES_MAX moves
  */
 export function partition({ operations }: History): Partition {
-  const names = new Set<string>();
-  for (const operation of operations) for (const key of namedKeys(operation)) names.add(key);
-  const named = [...names];
-  const underPrefix = new Map<string, string[]>();
+  const keySet = new Set<string>();
+  for (const operation of operations) for (const key of namedKeys(operation)) keySet.add(key);
+  const allKeys = [...keySet];
+  const keysByPrefix = new Map<string, string[]>();
   const keysUnder = (prefix: string) =>
-    getOrCreate(underPrefix, prefix, () => named.filter((key) => hasPrefix(key, prefix)));
+    getOrCreate(keysByPrefix, prefix, () => allKeys.filter((key) => hasPrefix(key, prefix)));
   // The keys that an operation connects into one group. An `add` lists its key to keep it out of `singleKeyGroups`.
-  const touchedBy = (operation: Operation) => {
+  const keysConnectedBy = (operation: Operation) => {
     if (operation.op !== 'txn') return operation.op === 'add' ? [operation.key] : [];
     const parts = [...operation.compares, ...operation.success, ...operation.failure];
     return parts.flatMap((part) => ('key' in part ? part.key : keysUnder(part.prefix)));
@@ -63,11 +63,11 @@ export function partition({ operations }: History): Partition {
   const locationOf = (key: string) =>
     keyLocations.get(key) as { readonly group: KeyGroup; readonly index: number };
   // An operation with the outcome 'fail' definitely had no effect, so it is ignored here and below.
-  const connected = connect(operations.filter(({ outcome }) => outcome !== 'fail').map(touchedBy)).map(
-    makeGroup,
-  );
+  const connectedGroups = connect(
+    operations.filter(({ outcome }) => outcome !== 'fail').map(keysConnectedBy),
+  ).map(makeGroup);
   const singleKeyGroups = new Map(
-    named.filter((key) => !keyLocations.has(key)).map((key) => [key, makeGroup([key])]),
+    allKeys.filter((key) => !keyLocations.has(key)).map((key) => [key, makeGroup([key])]),
   );
 
   /** The moves of the branch being built, by group. */
@@ -91,6 +91,7 @@ export function partition({ operations }: History): Partition {
     });
   }
 
+  /** Adds the precondition that one compare holds: as `requires` where that can express it, else as 1 of 1 compares. */
   function addCompare(compare: Compare): void {
     if (compare.target === 'value' && compare.comparison === '=')
       addMove(compare.key, { requires: compare.value });
@@ -137,9 +138,9 @@ export function partition({ operations }: History): Partition {
       case 'add': {
         // The sum determines the previous value, unless that was 0: the key may also have been absent.
         const sum = value === undefined ? undefined : integerOf(value ?? '');
-        const before = sum === undefined ? 0n : sum - BigInt(action.delta);
+        const previousValue = sum === undefined ? 0n : sum - BigInt(action.delta);
         return addMove(action.key, {
-          requires: before === 0n ? undefined : String(before),
+          requires: previousValue === 0n ? undefined : String(previousValue),
           adds: action.delta,
           sets: value,
         });
@@ -153,9 +154,9 @@ export function partition({ operations }: History): Partition {
         for (const entry of entries) addMove(entry.key, { requires: entry.value });
         const found = new Set(entries.map(({ key }) => key));
         // A scan that reached its limit implies nothing about the keys after its last entry.
-        const last = entries.length >= (action.limit || Infinity) ? entries.at(-1)?.key : undefined;
+        const lastScannedKey = entries.length >= (action.limit || Infinity) ? entries.at(-1)?.key : undefined;
         for (const key of keysUnder(action.prefix)) {
-          if (!found.has(key) && (last === undefined || compareBytes(key, last) < 0))
+          if (!found.has(key) && (lastScannedKey === undefined || compareBytes(key, lastScannedKey) < 0))
             addMove(key, { requires: null });
         }
       }
@@ -169,21 +170,22 @@ export function partition({ operations }: History): Partition {
     for (const { succeeded, actions } of branchesOf(operation)) {
       movesByGroup = new Map();
       const compares = operation.op === 'txn' ? operation.compares : [];
-      // Compares do not count toward MOVES_MAX, so cancel in advance what add() is about to count for them.
+      // Compares do not count toward MOVES_MAX, so cancel in advance what addMove() is about to count for them.
       moveCount -= succeeded ? compares.length : 1;
       // The success branch requires all compares to hold, and the failure branch at most all but one. The transaction's
       // keys are all in one group, so its first key serves to identify that group.
       if (succeeded) compares.forEach(addCompare);
       else
-        for (const key of touchedBy(operation).slice(0, 1)) addTally(key, compares, 0, compares.length - 1);
+        for (const key of keysConnectedBy(operation).slice(0, 1))
+          addTally(key, compares, 0, compares.length - 1);
       actions.forEach(addAction);
       for (const [{ steps }, way] of movesByGroup) {
         // With an unknown outcome, a way that writes nothing is equivalent to omitting the operation.
         if (end === Infinity && !way.some(writes)) continue;
         // If the other branch of this transaction has already produced a step, replace it with a step that has both
         // ways.
-        const others = steps.at(-1)?.operation === index ? steps.pop()?.ways : undefined;
-        const ways = others === undefined ? [way] : [...others, way];
+        const otherBranchWays = steps.at(-1)?.operation === index ? steps.pop()?.ways : undefined;
+        const ways = otherBranchWays === undefined ? [way] : [...otherBranchWays, way];
         steps.push({
           start: operation.start,
           end,
@@ -195,7 +197,7 @@ export function partition({ operations }: History): Partition {
     }
   });
   return {
-    groups: [...singleKeyGroups.values(), ...connected.filter(({ steps }) => steps.length > 0)],
+    groups: [...singleKeyGroups.values(), ...connectedGroups.filter(({ steps }) => steps.length > 0)],
     singleKeyGroups,
     keysUnder,
   };

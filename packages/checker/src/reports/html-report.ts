@@ -151,12 +151,12 @@ function operationRow(history: History, violation: Violation, index: number): st
 
 /** Draws the timeline as SVG: a vertical line for each start or end time, and a bar for each operation. */
 function chart({ rows, times }: Timeline, violation: Violation): string {
-  const column = Math.max(COLUMN_MIN, Math.min(COLUMN_WIDTH, CHART_WIDTH / (times.length + 1)));
-  const xOf = (columnIndex: number) => Math.round(LABEL_WIDTH + columnIndex * column);
+  const columnWidth = Math.max(COLUMN_MIN, Math.min(COLUMN_WIDTH, CHART_WIDTH / (times.length + 1)));
+  const xOf = (columnIndex: number) => Math.round(LABEL_WIDTH + columnIndex * columnWidth);
   const width = xOf(times.length + 1);
   const bottom = rows.length * ROW_HEIGHT;
   // Only every n-th column gets a time label, so that a label has room for ten characters.
-  const labelInterval = Math.ceil((10 * CHARACTER_WIDTH) / column);
+  const labelInterval = Math.ceil((10 * CHARACTER_WIDTH) / columnWidth);
   const shapes: string[] = [];
   times.forEach((time, columnIndex) => {
     const x = xOf(columnIndex);
@@ -175,12 +175,12 @@ function chart({ rows, times }: Timeline, violation: Violation): string {
       const [x, y] = [xOf(bar.from), row * ROW_HEIGHT + 5];
       const barWidth = Math.max(6, (isOpen ? width - 4 : xOf(bar.to)) - x);
       // A label may be wider than its bar, up to the next bar.
-      const free = LABEL_WIDTH + (bars[i + 1]?.from ?? times.length + 1) * column - x;
-      const words = describeOperation(bar.operation, { key: violation.keys.length > 1 });
+      const widthToNextBar = LABEL_WIDTH + (bars[i + 1]?.from ?? times.length + 1) * columnWidth - x;
+      const label = describeOperation(bar.operation, { key: violation.keys.length > 1 });
       shapes.push(
         `<g class="bar ${bar.role}${isOpen ? ' open' : ''}"><title>${escapeHtml(tooltipOf(bar, violation))}</title>` +
           `<rect x="${x}" y="${y}" width="${barWidth}" height="${ROW_HEIGHT - 10}" rx="4" />` +
-          `<text x="${x + 5}" y="${y + 16}">${escapeHtml(clip(words, Math.max(barWidth, free) - 10))}</text></g>`,
+          `<text x="${x + 5}" y="${y + 16}">${escapeHtml(clip(label, Math.max(barWidth, widthToNextBar) - 10))}</text></g>`,
       );
     });
   });
@@ -209,9 +209,9 @@ function tooltipOf({ operation, index }: Bar, violation: Violation): string {
 
 /** The beginning of `text` that fits into `width` pixels. */
 function clip(text: string, width: number): string {
-  const most = Math.max(0, Math.floor(width / CHARACTER_WIDTH));
-  if (text.length <= most) return text;
-  return most < 3 ? '' : `${text.slice(0, most - 1)}…`;
+  const charactersMax = Math.max(0, Math.floor(width / CHARACTER_WIDTH));
+  if (text.length <= charactersMax) return text;
+  return charactersMax < 3 ? '' : `${text.slice(0, charactersMax - 1)}…`;
 }
 
 export const REPORT_STYLE = `

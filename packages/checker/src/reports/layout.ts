@@ -32,16 +32,16 @@ export function headingOf({ keys, operations: { length }, minimal }: Violation):
 }
 
 /**
- * Returns notes for an operation whose recorded response the violation ignores. `open` is the note for an operation
+ * Returns notes for an operation whose recorded response the violation ignores. `openNote` is the note for an operation
  * that was acknowledged, but only after the culprit had ended.
  */
 export function notesOn(
   operation: Operation,
   index: number,
   violation: Violation,
-  open = 'had not ended yet',
+  openNote = 'had not ended yet',
 ): string[] {
-  const notes = violation.open.includes(index) && operation.outcome === 'ok' ? [open] : [];
+  const notes = violation.open.includes(index) && operation.outcome === 'ok' ? [openNote] : [];
   if (violation.effectOnly.includes(index)) notes.push('only its effect counts here');
   return notes;
 }
@@ -98,14 +98,14 @@ export function makeTimeline(
   events.forEach(({ index, side }, from) => {
     if (side > 0) return;
     const operation = at(history.operations, index);
-    const last = events.findLastIndex((event) => event.index === index);
+    const endColumn = events.findLastIndex((event) => event.index === index);
     const role =
       index === violation.culprit ? 'culprit' : counterexample.includes(index) ? 'piece' : 'context';
-    const bar: Bar = { operation, index, from, to: last > from ? last : Infinity, role };
+    const bar: Bar = { operation, index, from, to: endColumn > from ? endColumn : Infinity, role };
     const { client } = operation;
-    const free = rows.find((row) => row.client === client && row.bars.every(({ to }) => to < from));
-    if (free === undefined) rows.push({ client, bars: [bar] });
-    else free.bars.push(bar);
+    const freeRow = rows.find((row) => row.client === client && row.bars.every(({ to }) => to < from));
+    if (freeRow === undefined) rows.push({ client, bars: [bar] });
+    else freeRow.bars.push(bar);
   });
   rows.sort((a, b) => a.client.localeCompare(b.client, 'en', { numeric: true }));
   return { rows, times: events.map(({ time }) => time) };
@@ -117,12 +117,12 @@ export function makeTimeline(
  */
 export function contextOf({ operations }: History, violation: Violation, count: number): readonly number[] {
   const startOf = (index: number) => at(operations, index).start;
-  const first = minOf(violation.operations, startOf);
-  const last = at(operations, violation.culprit).end ?? Infinity;
+  const windowStart = minOf(violation.operations, startOf);
+  const windowEnd = at(operations, violation.culprit).end ?? Infinity;
   const [keys, inCounterexample] = [new Set(violation.keys), new Set(violation.operations)];
   const near = operations.flatMap((operation, index) => {
     const isOfKey = operation.op !== 'scan' && namedKeys(operation).some((key) => keys.has(key));
-    const isNear = operation.start <= last && (operation.end ?? Infinity) >= first;
+    const isNear = operation.start <= windowEnd && (operation.end ?? Infinity) >= windowStart;
     return isOfKey && isNear && !inCounterexample.has(index) ? [index] : [];
   });
   // The latest ones are closest to the culprit.

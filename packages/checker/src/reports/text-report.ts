@@ -77,32 +77,34 @@ function operationLine(history: History, violation: Violation, index: number): s
 function drawing(history: History, violation: Violation): string[] {
   const { rows, times } = makeTimeline(history, violation, violation.operations);
   const names = rows.map(({ client }) => printable(client));
-  const width = Math.max(...names.map((name) => name.length), 6);
-  const fitting = Math.floor(DRAWING_WIDTH / times.length);
-  const column = Math.min(COLUMN_WIDTHS.max, Math.max(COLUMN_WIDTHS.min, fitting));
+  const clientNameWidth = Math.max(...names.map((name) => name.length), 6);
+  const fittingWidth = Math.floor(DRAWING_WIDTH / times.length);
+  const columnWidth = Math.min(COLUMN_WIDTHS.max, Math.max(COLUMN_WIDTHS.min, fittingWidth));
   const lines = rows.map(({ bars }, row) => {
     let line = '';
     for (const bar of bars)
-      line = line.padEnd(bar.from * column) + drawBar(bar, column, times.length, violation.keys.length > 1);
-    return `  ${names[row]?.padEnd(width)}  ${line}`;
+      line =
+        line.padEnd(bar.from * columnWidth) +
+        drawBar(bar, columnWidth, times.length, violation.keys.length > 1);
+    return `  ${names[row]?.padEnd(clientNameWidth)}  ${line}`;
   });
   return [...lines, ''];
 }
 
 /**
- * Draws one operation as `|label---|`, or as `|label---..` if it has no end. `column` is the width of a column in
- * characters, and `columns` their number. `key`: whether the label names the key.
+ * Draws one operation as `|label---|`, or as `|label---..` if it has no end. `columnWidth` is in characters.
  */
-function drawBar(bar: Bar, column: number, columns: number, key: boolean): string {
+function drawBar(bar: Bar, columnWidth: number, columnCount: number, showsKey: boolean): string {
   const isOpen = bar.to === Infinity;
-  const labelWidth = ((isOpen ? columns : bar.to + 1) - bar.from) * column - 3;
-  const label = describeOperation(bar.operation, { key });
-  const fitting =
+  // 3 characters are reserved: the left end, and either `..` or the right end and a gap.
+  const labelWidth = ((isOpen ? columnCount : bar.to + 1) - bar.from) * columnWidth - 3;
+  const label = describeOperation(bar.operation, { key: showsKey });
+  const fittedLabel =
     label.length <= labelWidth
       ? label.padEnd(labelWidth, '-')
       : `${label.slice(0, Math.max(0, labelWidth - 1))}…`;
   const [left, right] = bar.role === 'culprit' ? ['[', ']'] : ['|', '|'];
-  return `${left}${fitting}${isOpen ? '..' : right}`;
+  return `${left}${fittedLabel}${isOpen ? '..' : right}`;
 }
 
 function plural(count: number, what: string): string {

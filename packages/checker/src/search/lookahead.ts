@@ -19,10 +19,10 @@ import type { Value } from '../history/operation.js';
 import { at, countWhile, suffixMinima, getOrCreate, sortedBy } from '../lists.js';
 import { changes, isKnown, type Step, type TimeInterval, type KeyAccess } from './steps.js';
 
-/** A step in a search. */
+/** A step with the search's bookkeeping for it. Variables of this type are called `entry`. */
 export interface SearchStep extends TimeInterval {
-  /** What the step requires of each key and writes to it. In a register there is exactly one access. */
   readonly step: Step;
+  /** What the step requires of each key and writes to it. In a register there is exactly one access. */
   readonly accesses: readonly KeyAccess[];
   /** True when it changes nothing. */
   readonly isRead: boolean;
@@ -62,7 +62,7 @@ class ValueUsage {
    */
   remainingReaders = 0;
   remainingKnownReaders = 0;
-  swaps = 0;
+  remainingSwaps = 0;
   /** Counts of the remaining known and open steps that set the value. */
   knownSources = 0;
   openSources = 0;
@@ -84,9 +84,9 @@ interface ValueDemand {
      * The start of the last earlier step that shows a different value. The value must come from a write that ends after
      * this time.
      */
-    readonly departure: number;
+    readonly otherValueStart: number;
     /** The number of known writes of the value that end after that time. */
-    readonly inTime: number;
+    readonly usableKnownWrites: number;
   }[];
   /** The known steps that require the value and set a different one, ordered by end time. */
   readonly swaps: readonly SearchStep[];
@@ -105,8 +105,11 @@ export class Lookahead {
   /** Appending creates values that are not known beforehand, so values cannot be counted. */
   readonly hasAppends: boolean;
   private readonly usages = new Map<Value, ValueUsage>();
-  /** The number of remaining steps that can distinguish values without requiring a specific one. */
-  private observers = 0;
+  /**
+   * The number of remaining steps that can distinguish values without requiring a specific one: appends, and checks
+   * such as "the value is not X".
+   */
+  private remainingObservers = 0;
   /** The required values, sorted. Set only if there are appends and no step excludes a value. */
   private readonly requiredTexts: readonly string[] | undefined;
 
@@ -135,27 +138,27 @@ export class Lookahead {
     }
   }
 
-  /** Adds a step to the counts of remaining steps (`by` is 1), or removes it from them (`by` is -1). */
-  count(entry: SearchStep, by: number): void {
+  /** Adds a step to the counts of remaining steps (`delta` is 1), or removes it from them (`delta` is -1). */
+  count(entry: SearchStep, delta: number): void {
     const { required, written } = entry;
     const { inspectsValue, appends } = accessOf(entry);
-    const byKnown = isKnown(entry) ? by : 0;
-    if (inspectsValue || appends !== undefined) this.observers += by;
+    const knownDelta = isKnown(entry) ? delta : 0;
+    if (inspectsValue || appends !== undefined) this.remainingObservers += delta;
     if (required !== undefined) {
-      required.remainingReaders += by;
-      required.remainingKnownReaders += byKnown;
-      if (written !== undefined) required.swaps += byKnown;
+      required.remainingReaders += delta;
+      required.remainingKnownReaders += knownDelta;
+      if (written !== undefined) required.remainingSwaps += knownDelta;
     }
     if (written !== undefined) {
-      written.knownSources += byKnown;
-      written.openSources += by - byKnown;
+      written.knownSources += knownDelta;
+      written.openSources += delta - knownDelta;
     }
   }
 
   /** True if `other` is best taken just before `entry`, which overwrites it before any step can observe it. */
   hides(entry: SearchStep, other: SearchStep): boolean {
     return (
-      this.observers === 0 &&
+      this.remainingObservers === 0 &&
       (entry.required ?? other.required) === undefined &&
       other.written?.remainingReaders === 0
     );
@@ -166,8 +169,8 @@ export class Lookahead {
    * with a lower result are tried first.
    */
   urgencyOf({ written, rank }: SearchStep, horizon: number): number {
-    const next = written?.readers[countWhile(written.readers, ({ end }) => end < horizon)];
-    return Math.min(rank, next?.rank ?? rank);
+    const nextReader = written?.readers[countWhile(written.readers, ({ end }) => end < horizon)];
+    return Math.min(rank, nextReader?.rank ?? rank);
   }
 
   /**
@@ -189,21 +192,23 @@ export class Lookahead {
     const usage = this.usages.get(value);
     if (usage === undefined || usage.remainingKnownReaders === 0) return false;
     const { knownSources, openSources } = usage;
-    const supply = Number(isCurrent) + knownSources + openSources;
-    if (supply === 0) return true;
+    const availableWrites = Number(isCurrent) + knownSources + openSources;
+    if (availableWrites === 0) return true;
     const { chain, chainSpare, swaps, swapSpare } = (usage.demand ??= this.demandOf(usage));
     // Each swap uses up one write of the value. The swaps that ended before the horizon are already taken.
-    const swap = countWhile(swaps, ({ end }) => end < horizon);
-    if (supply - usage.swaps + (swapSpare[swap] ?? Infinity) < 0) return true;
+    const nextSwapIndex = countWhile(swaps, ({ end }) => end < horizon);
+    if (availableWrites - usage.remainingSwaps + (swapSpare[nextSwapIndex] ?? Infinity) < 0) return true;
     // Each step of the chain that starts after the horizon needs a write of its own.
-    const first = countWhile(chain, ({ start }) => start <= horizon);
-    const link = chain[first];
-    if (link === undefined) return false;
+    const nextChainIndex = countWhile(chain, ({ start }) => start <= horizon);
+    const nextChainStep = chain[nextChainIndex];
+    if (nextChainStep === undefined) return false;
     // If a step that cannot be taken yet must first show a different value, the current value will be overwritten and
     // does not count.
-    const usable =
-      Number(isCurrent && link.departure <= horizon) + openSources + Math.min(knownSources, link.inTime);
-    return usable + first + at(chainSpare, first) < 0;
+    const usableWrites =
+      Number(isCurrent && nextChainStep.otherValueStart <= horizon) +
+      openSources +
+      Math.min(knownSources, nextChainStep.usableKnownWrites);
+    return usableWrites + nextChainIndex + at(chainSpare, nextChainIndex) < 0;
   }
 
   private demandOf({ value, readers, sources }: ValueUsage): ValueDemand {
@@ -212,42 +217,48 @@ export class Lookahead {
       const { requires = value, sets = value } = accessOf(entry);
       return requires !== value || sets !== value;
     };
-    const starts = sortedBy(sources, ({ start }) => start);
-    const tooLateFor = (step: SearchStep) =>
-      starts.length - countWhile(starts, ({ start }) => start <= step.end);
+    const sourcesByStart = sortedBy(sources, ({ start }) => start);
+    const countWritesStartingAfter = (step: SearchStep) =>
+      sourcesByStart.length - countWhile(sourcesByStart, ({ start }) => start <= step.end);
     const chain = [];
     /**
      * The time by which the key must have left the value again: the first end of a step that shows another value after
      * the last step of the chain. Only a reader that starts later needs a new write, and extends the chain.
      */
-    let left = -Infinity;
+    let overwrittenBy = -Infinity;
     for (const step of readers) {
-      if (step.start <= left) continue;
-      left = Infinity;
+      if (step.start <= overwrittenBy) continue;
+      overwrittenBy = Infinity;
       for (
         let i = countWhile(byStart, ({ start }) => start <= step.end);
-        (byStart[i]?.start ?? left) < left;
+        (byStart[i]?.start ?? overwrittenBy) < overwrittenBy;
         i++
       ) {
-        if (showsOther(at(byStart, i))) left = Math.min(left, at(byStart, i).end);
+        if (showsOther(at(byStart, i))) overwrittenBy = Math.min(overwrittenBy, at(byStart, i).end);
       }
-      let departure = -Infinity;
+      let otherValueStart = -Infinity;
       for (
         let i = countWhile(byEnd, ({ end }) => end < step.start) - 1;
-        (byEnd[i]?.end ?? departure) > departure;
+        (byEnd[i]?.end ?? otherValueStart) > otherValueStart;
         i--
       ) {
-        if (showsOther(at(byEnd, i))) departure = Math.max(departure, at(byEnd, i).start);
+        if (showsOther(at(byEnd, i))) otherValueStart = Math.max(otherValueStart, at(byEnd, i).start);
       }
-      const inTime = countWhile(sources, isKnown) - countWhile(sources, ({ end }) => end < departure);
-      chain.push({ start: step.start, departure, inTime, tooLate: tooLateFor(step) });
+      const usableKnownWrites =
+        countWhile(sources, isKnown) - countWhile(sources, ({ end }) => end < otherValueStart);
+      chain.push({
+        start: step.start,
+        otherValueStart,
+        usableKnownWrites,
+        lateWrites: countWritesStartingAfter(step),
+      });
     }
     const swaps = readers.filter(({ written }) => written !== undefined);
     return {
       chain,
       swaps,
-      chainSpare: suffixMinima(chain.map(({ tooLate }, i) => -(i + 1) - tooLate)),
-      swapSpare: suffixMinima(swaps.map((step, i) => swaps.length - 1 - i - tooLateFor(step))),
+      chainSpare: suffixMinima(chain.map(({ lateWrites }, i) => -(i + 1) - lateWrites)),
+      swapSpare: suffixMinima(swaps.map((step, i) => swaps.length - 1 - i - countWritesStartingAfter(step))),
     };
   }
 

@@ -44,16 +44,17 @@ const PREFIX_SEARCH_MAX = 5_000;
 const INITIAL_INTACT_STEPS = 16;
 
 /**
- * `keys` is the number of keys that the steps cover. `notReached` is the earliest end time that no linearization gets
- * past, if the search that found the violation determined it.
+ * `keyCount` is the number of keys that the steps cover. `notReached` is the earliest end time that no linearization
+ * gets past, if the search that found the violation determined it.
  */
 export function minimize(
   steps: readonly Step[],
-  keys: number,
+  keyCount: number,
   notReached: number | undefined,
   trials: TrialRunner,
 ): Counterexample {
   const originals = new Map(steps.map((step) => [step.operation, step]));
+  // The smallest counterexample so far.
   let current = sortedBy(steps, ({ start }) => start);
   let isMinimal = true;
 
@@ -70,9 +71,13 @@ export function minimize(
   /** Drops everything after the first end time that no linearization gets past. */
   function truncateTail(): void {
     const ends = distinct(sortedBy(current.filter(isKnown), ({ end }) => end).map(({ end }) => end));
-    const mayBePassed = (end: number) => trials.check(prefixThrough(current, end)).answer !== 'no';
+    const mayPrefixBeLinearizable = (end: number) =>
+      trials.check(prefixThrough(current, end)).answer !== 'no';
     // Without `notReached`, find that end time by binary search. The last end time is already known to fail.
-    current = prefixThrough(current, notReached ?? at(ends, countWhile(ends.slice(0, -1), mayBePassed)));
+    current = prefixThrough(
+      current,
+      notReached ?? at(ends, countWhile(ends.slice(0, -1), mayPrefixBeLinearizable)),
+    );
   }
 
   /**
@@ -80,31 +85,31 @@ export function minimize(
    * counterexample is checked quickly.
    */
   function dropEarlyPreconditions(): void {
-    for (let intact = INITIAL_INTACT_STEPS; intact < current.length; intact *= 4) {
-      const early = current.length - intact;
+    for (let intactCount = INITIAL_INTACT_STEPS; intactCount < current.length; intactCount *= 4) {
+      const earlyCount = current.length - intactCount;
       const effects = current.map((step, index) =>
-        index < early && isKnown(step) && hasPrecondition(step) ? effectOf(step) : step,
+        index < earlyCount && isKnown(step) && hasPrecondition(step) ? effectOf(step) : step,
       );
-      if (tryCandidate(withoutUnobserved(effects, 0, early))) return;
+      if (tryCandidate(withoutUnobserved(effects, 0, earlyCount))) return;
     }
   }
 
-  function dropKeys(size: number): void {
-    const used = keysOf(current);
-    for (const dropped of chunks(used, size))
-      if (dropped.size < used.length) tryCandidate(withoutKeys(current, dropped));
+  function dropKeys(chunkSize: number): void {
+    const usedKeys = keysOf(current);
+    for (const dropped of chunks(usedKeys, chunkSize))
+      if (dropped.size < usedKeys.length) tryCandidate(withoutKeys(current, dropped));
   }
 
-  function dropPreconditions(size: number): void {
-    for (const unwanted of chunks(current.filter(hasPrecondition), size)) {
+  function dropPreconditions(chunkSize: number): void {
+    for (const unwanted of chunks(current.filter(hasPrecondition), chunkSize)) {
       tryCandidate(current.map((step) => (unwanted.has(step) ? effectOf(step) : step)));
     }
   }
 
-  function dropSteps(size: number): void {
+  function dropSteps(chunkSize: number): void {
     for (let from = 0; from < current.length && !trials.isExhausted(); ) {
-      const smaller = withoutUnobserved(current, from, from + size);
-      if (smaller.length === current.length || !tryCandidate(smaller)) from += size;
+      const smaller = withoutUnobserved(current, from, from + chunkSize);
+      if (smaller.length === current.length || !tryCandidate(smaller)) from += chunkSize;
     }
   }
 
@@ -113,13 +118,13 @@ export function minimize(
    * restored only if `last` remains to blame: without `last`, the other steps can still be linearized.
    */
   function restorePreconditions(last: Step): void {
-    const left = new Set(keysOf(current));
+    const remainingKeys = new Set(keysOf(current));
     for (const step of current.filter(isEffectOnly)) {
       const original = [originalOf(step)];
       // The original moves on the keys that are still in the counterexample. If there are none, `step` stays as it is.
       const [{ ways } = step] = withoutKeys(
         original,
-        new Set(keysOf(original).filter((key) => !left.has(key))),
+        new Set(keysOf(original).filter((key) => !remainingKeys.has(key))),
       );
       const candidate = current.map((each) => (each === step ? { ...step, ways } : each));
       if (isLinearizableWithout(last, candidate)) current = candidate;
@@ -132,7 +137,7 @@ export function minimize(
     return trials.check(candidate.filter((step) => step.operation !== operation)).answer === 'yes';
   };
   const lastToEnd = () => current.filter(isKnown).reduce((last, step) => (step.end > last.end ? step : last));
-  /** Number of things that can be removed. */
+  /** The size of the counterexample: its steps, preconditions and keys. */
   const removableCount = () =>
     current.length + current.filter(hasPrecondition).length + keysOf(current).length;
 
@@ -140,15 +145,15 @@ export function minimize(
   if (notReached !== undefined) dropEarlyPreconditions();
   // Each pass splits the counterexample into `chunkCount` chunks, and tries to remove each chunk.
   for (let chunkCount = 1; ; chunkCount *= 4) {
-    const before = removableCount();
+    const removableBefore = removableCount();
     // Only trials that are inconclusive in the last pass make minimality uncertain.
     isMinimal = true;
-    const chunk = Math.ceil(current.length / chunkCount);
-    dropKeys(Math.ceil(keys / chunkCount));
-    dropPreconditions(chunk);
-    dropSteps(chunk);
+    const chunkSize = Math.ceil(current.length / chunkCount);
+    dropKeys(Math.ceil(keyCount / chunkCount));
+    dropPreconditions(chunkSize);
+    dropSteps(chunkSize);
     truncateTail();
-    if (chunk === 1 && removableCount() === before) break;
+    if (chunkSize === 1 && removableCount() === removableBefore) break;
     isMinimal = false;
     if (trials.isExhausted()) break;
   }

@@ -1,7 +1,8 @@
 /**
- * The input and the bookkeeping of the linearizability search (search.ts) for one group of keys: the group's steps,
- * indexed for the search, and which of them have been taken. A step is one operation, and taking it appends it to the
- * linearization. Steps are taken and undone in stack order.
+ * The input and the bookkeeping of the linearizability search (search.ts) for one group of keys (keys that transactions
+ * connect, and that must be checked together): the group's steps, indexed for the search, and which of them have been
+ * taken. A step is one operation, and taking it appends it to the linearization. Steps are taken and undone in stack
+ * order.
  *
  * Known steps were acknowledged and must appear in the linearization. Open steps have an unknown outcome and may be
  * omitted. There can be thousands of open steps and they never end, so they are indexed by the value they write. Steps
@@ -30,7 +31,7 @@ import { tighten } from './tighten.js';
 export interface Choice {
   readonly entry: SearchStep;
   readonly way: Way;
-  /** Lower is tried earlier. */
+  /** The search order: a choice with a lower number is tried earlier. */
   readonly urgency?: number;
 }
 
@@ -43,6 +44,7 @@ interface OpenWriter {
 export class SearchProblem {
   /** The known steps in order of their starts. */
   readonly known: readonly SearchStep[];
+  /** The open steps that change something, in order of their starts. */
   readonly open: readonly SearchStep[];
   /** The size of a bit mask of in-flight known steps. Steps that do not overlap in time can share a bit. */
   readonly maskBits: number;
@@ -72,10 +74,10 @@ export class SearchProblem {
     // tighten() narrows the steps' time intervals, and returns undefined if that proves a violation.
     const tightened = isRegister ? tighten(steps, initial) : steps;
     const kinds = new Map<string, SearchStep['kind']>();
-    const entries = sortedBy(tightened ?? [], ({ start }) => start).map((step): SearchStep => {
+    const searchSteps = sortedBy(tightened ?? [], ({ start }) => start).map((step): SearchStep => {
       const isRead = !changesAnything(step);
-      const name = isRead ? '' : JSON.stringify(step.ways);
-      const kind = getOrCreate(kinds, name, () => ({ open: [], taken: 0, first: undefined }));
+      const kindKey = isRead ? '' : JSON.stringify(step.ways);
+      const kind = getOrCreate(kinds, kindKey, () => ({ open: [], taken: 0, first: undefined }));
       return {
         step,
         start: step.start,
@@ -89,8 +91,8 @@ export class SearchProblem {
         written: undefined,
       };
     });
-    this.known = entries.filter(isKnown);
-    this.open = entries.filter((entry) => !isKnown(entry) && !entry.isRead);
+    this.known = searchSteps.filter(isKnown);
+    this.open = searchSteps.filter((entry) => !isKnown(entry) && !entry.isRead);
     this.openTaken = new Int32Array(Math.ceil(this.open.length / 32));
     this.open.forEach((entry, bit) => {
       entry.bit = bit;
@@ -108,23 +110,24 @@ export class SearchProblem {
     this.maskBits = assignBits(this.known, byEnd);
     if (tightened === undefined) this.impossibleAt = -Infinity;
     else if (isRegister) this.lookahead = new Lookahead(this.known, byEnd, this.open);
-    else this.impossibleAt = firstUnwritten(entries, initial);
+    else this.impossibleAt = firstUnwrittenReadEnd(searchSteps, initial);
   }
 
   take(entry: SearchStep): void {
     this.trail.push(entry);
-    this.count(entry, 1);
+    this.updateCounts(entry, 1);
   }
 
   /** Backtracks: undoes all but the first `depth` steps. */
   backtrackTo(depth: number): void {
-    while (this.trail.length > depth) this.count(this.trail.pop() as SearchStep, -1);
+    while (this.trail.length > depth) this.updateCounts(this.trail.pop() as SearchStep, -1);
   }
 
-  private count(entry: SearchStep, taken: 1 | -1): void {
-    this.lookahead?.count(entry, -taken);
+  /** Records that a step was taken (`delta` is 1) or undone (`delta` is -1). */
+  private updateCounts(entry: SearchStep, delta: 1 | -1): void {
+    this.lookahead?.count(entry, -delta);
     if (isKnown(entry)) return;
-    entry.kind.taken += taken;
+    entry.kind.taken += delta;
     flip(this.openTaken, entry.bit);
   }
 
@@ -154,32 +157,34 @@ export class SearchProblem {
     const choices: Choice[] = [];
     const visited = new Set<Way>();
     // A work list of unmet preconditions. The loop appends those of open writers that are blocked themselves.
-    const wanted =
+    const unmet =
       this.open.length === 0 ? [] : blocked.flatMap(({ accesses }) => unmetPreconditions(accesses, state));
-    for (const { key, requires } of wanted) {
+    for (const { key, requires } of unmet) {
       const byValue = this.writersByValue.get(key);
+      // The candidates: writers of the required value and writers of a computed value, or all writers of the key if no
+      // specific value is required.
       const openWriters =
         requires === undefined
           ? (byValue?.values() ?? [])
           : [byValue?.get(requires), byValue?.get(undefined)];
-      for (const ofValue of openWriters) {
+      for (const writersOfValue of openWriters) {
         for (const {
           kind,
           access: { way, sets },
-        } of ofValue ?? []) {
+        } of writersOfValue ?? []) {
           const entry = nextOpenStepOf(kind, horizon);
           if (entry === undefined || visited.has(way)) continue;
           // The value that this writer would leave under the key, or undefined if it cannot run now.
-          const left = state.valueAfter(way, key);
-          if (sets === undefined && requires !== undefined && left !== requires) continue;
+          const valueAfter = state.valueAfter(way, key);
+          if (sets === undefined && requires !== undefined && valueAfter !== requires) continue;
           visited.add(way);
-          if (left !== undefined) choices.push({ entry, way });
+          if (valueAfter !== undefined) choices.push({ entry, way });
           else
             for (const access of unmetPreconditions(
               at(kind.open, 0).accesses.filter((each) => each.way === way),
               state,
             ))
-              wanted.push(access);
+              unmet.push(access);
         }
       }
     }
@@ -215,19 +220,19 @@ function unmetPreconditions(accesses: readonly KeyAccess[], state: ModelState): 
 
 /** Assigns distinct bits to concurrent steps. Returns the number of bits used. */
 function assignBits(byStart: readonly SearchStep[], byEnd: readonly SearchStep[]): number {
-  const free: number[] = [];
-  let [maskBits, ended] = [0, 0];
+  const freeBits: number[] = [];
+  let [maskBits, endedCount] = [0, 0];
   for (const entry of byStart) {
-    while (at(byEnd, ended).end < entry.start) free.push(at(byEnd, ended++).bit);
-    entry.bit = free.pop() ?? maskBits++;
+    while (at(byEnd, endedCount).end < entry.start) freeBits.push(at(byEnd, endedCount++).bit);
+    entry.bit = freeBits.pop() ?? maskBits++;
   }
   return maskBits;
 }
 
-/** Returns the earliest end of a step that read a value that was never written. */
-function firstUnwritten(entries: readonly SearchStep[], initial: Value): number {
+/** Returns the earliest end of a step that read a value that was never written, or Infinity if there is none. */
+function firstUnwrittenReadEnd(searchSteps: readonly SearchStep[], initial: Value): number {
   const written = new Map<number, Set<Value | undefined>>();
-  for (const { accesses } of entries) {
+  for (const { accesses } of searchSteps) {
     for (const access of accesses)
       if (changes(access)) getOrCreate(written, access.key, () => new Set()).add(access.sets);
   }
@@ -235,7 +240,7 @@ function firstUnwritten(entries: readonly SearchStep[], initial: Value): number 
     const values = written.get(key);
     return requires !== initial && !values?.has(requires) && !values?.has(undefined);
   };
-  return minOf(entries, ({ accesses, end }) => (accesses.some(isUnwritten) ? end : Infinity));
+  return minOf(searchSteps, ({ accesses, end }) => (accesses.some(isUnwritten) ? end : Infinity));
 }
 
 /** Toggles one bit of a bit set that is stored as 32-bit words. */

@@ -4,7 +4,9 @@
  * ones.
  *
  * A step is one operation: known if it was acknowledged, open if its outcome is unknown. Its ways are its possible
- * executions, each a sequence of elementary checks and writes called moves (steps.ts).
+ * executions, each a sequence of elementary checks and writes called moves (steps.ts). A move's precondition is
+ * `requires` (the value equals this), `excludes` (it differs from this) or `tally` (a number of transaction compares
+ * hold). Its effect is `sets`, `appends` or `adds`. A `KeyAccess` sums up the moves of one way on one key.
  */
 import type { Value } from '../history/operation.js';
 import { countWhile, groupBy, suffixMinima, prefixMaxima, getOrCreate, sortedBy } from '../lists.js';
@@ -35,13 +37,13 @@ export function prefixThrough(steps: readonly Step[], end: number): Step[] {
 }
 
 /** True if the step is a conditional write: it writes only if its precondition holds. */
-export function hasPrecondition({ ways: [way = [], other] }: Step): boolean {
+export function hasPrecondition({ ways: [way = [], secondWay] }: Step): boolean {
   const isConditional = way.some(({ requires, excludes, tally, adds, sets }) => {
     // With `adds`, `sets` is the sum that the client saw, which is a condition on the previous value.
     return requires !== undefined || excludes !== undefined || (tally ?? (adds && sets)) !== undefined;
   });
   // A step with a second way (a transaction whose branch is unknown) is never reduced to its effect.
-  return isConditional && other === undefined && way.some(writes);
+  return isConditional && secondWay === undefined && way.some(writes);
 }
 
 /**
@@ -108,9 +110,9 @@ class KeyObservers {
   private readonly observers: IntervalSet;
   private readonly observesAnyAppend: boolean;
   /** The accesses that set each value, ordered by end time. */
-  private readonly sources: Map<Value, KeyAccess[]>;
+  private readonly sourcesByValue: Map<Value, KeyAccess[]>;
   /** Accesses that definitely set a value. */
-  private readonly setters: IntervalSet;
+  private readonly knownWrites: IntervalSet;
 
   constructor(accesses: readonly KeyAccess[]) {
     for (const [value, group] of groupBy(accesses, (access) => access.requires))
@@ -120,11 +122,13 @@ class KeyObservers {
     );
     this.observesAnyAppend =
       accesses.some(({ inspectsValue }) => inspectsValue) || this.readersByValue.size > SEARCHED_VALUES_MAX;
-    this.sources = groupBy(
+    this.sourcesByValue = groupBy(
       sortedBy(accesses.filter(changes), ({ end }) => end),
       ({ sets }) => sets,
     );
-    this.setters = new IntervalSet(accesses.filter((access) => access.sets !== undefined && isKnown(access)));
+    this.knownWrites = new IntervalSet(
+      accesses.filter((access) => access.sets !== undefined && isKnown(access)),
+    );
   }
 
   /** True if any step could observe that a write took effect. Conservative: returns true when in doubt. */
@@ -141,19 +145,20 @@ class KeyObservers {
       );
     }
     // Steps that start after this time cannot read the written value, because another write has completed since.
-    const hiddenAfter = this.setters.firstEndAfter(end);
+    const overwrittenBy = this.knownWrites.firstEndAfter(end);
     const readers = this.readersByValue.get(sets);
-    if (this.observers.countBetween(start, hiddenAfter) > 0 || readers?.countBetween(start, hiddenAfter))
+    if (this.observers.countBetween(start, overwrittenBy) > 0 || readers?.countBetween(start, overwrittenBy))
       return true;
-    if (!readers?.countAfter(hiddenAfter)) return false;
+    if (!readers?.countAfter(overwrittenBy)) return false;
     // The remaining readers of the value all start after it was overwritten. Keep the write so that the report shows
     // where the value came from, unless another write of the value remains that ends no earlier than this one and
     // starts before the first of those readers ends.
-    const firstEnd = readers.firstEndAfter(hiddenAfter);
-    const other = this.sources.get(sets)?.findLast((each) => {
+    const firstEnd = readers.firstEndAfter(overwrittenBy);
+    // The search runs backward by end time. `each.end < end` only stops it early, and counts as no match below.
+    const otherSource = this.sourcesByValue.get(sets)?.findLast((each) => {
       return each.end < end || (each.step !== step && remaining.has(each.step) && each.start <= firstEnd);
     });
-    return other === undefined || other.end < end;
+    return otherSource === undefined || otherSource.end < end;
   }
 }
 
@@ -166,9 +171,9 @@ export class IntervalSet {
   /** For each index in end order, the latest start up to that index. */
   private readonly lastStarts: readonly number[];
 
-  constructor(spans: readonly TimeInterval[]) {
-    this.byStart = sortedBy(spans, ({ start }) => start);
-    this.byEnd = sortedBy(spans, ({ end }) => end);
+  constructor(intervals: readonly TimeInterval[]) {
+    this.byStart = sortedBy(intervals, ({ start }) => start);
+    this.byEnd = sortedBy(intervals, ({ end }) => end);
     this.firstEnds = suffixMinima(this.byStart.map(({ end }) => end));
     this.lastStarts = prefixMaxima(this.byEnd.map(({ start }) => start));
   }

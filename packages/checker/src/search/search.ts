@@ -1,7 +1,7 @@
 /**
- * Searches for a linearization of the operations on one group of keys: an order that respects real time and satisfies
- * every precondition (such as the value that a get returned). It is a depth-first search following Wing and Gong
- * (Testing and Verifying Concurrent Objects, 1993), with Lowe's memoization of configurations (Testing for
+ * Searches for a linearization of the operations on one group of keys (partition.ts): an order that respects real time
+ * and satisfies every precondition (such as the value that a get returned). It is a depth-first search following Wing
+ * and Gong (Testing and Verifying Concurrent Objects, 1993), with Lowe's memoization of configurations (Testing for
  * Linearizability, 2017).
  *
  * A step is one operation: known if it was acknowledged, open if its outcome is unknown. A way is one possible
@@ -16,10 +16,11 @@
  *   dominated and is dropped.
  * - A register (a single key with simple reads and writes) allows further pruning: see tighten.ts and lookahead.ts.
  *
- * A narrow search takes an open step only where that satisfies the precondition of a blocked step. In a register
- * without appends this loses no linearization: an open step can be postponed to where it is first observed, or be
- * omitted. Elsewhere it is a heuristic, as is taking steps in revision order. These heuristics are nearly always right
- * and leave few choices. But if they find no linearization, that proves nothing, so a full search follows.
+ * A "full" search tries every open step at every point. A "narrow" search takes an open step only where that satisfies
+ * the precondition of a known step that is otherwise blocked. In a register without appends this loses no
+ * linearization: an open step can be postponed to where it is first observed, or be omitted. Elsewhere it is a
+ * heuristic, as is taking steps in revision order. These heuristics are nearly always right and leave few choices. But
+ * if they find no linearization, that proves nothing, so a full search follows.
  *
  * The search has no clock. The caller's budget determines when it stops.
  */
@@ -36,6 +37,7 @@ export interface SearchBudget {
 }
 
 export interface SearchVerdict {
+  /** 'yes': linearizable. 'no': not linearizable. 'stopped': undecided, because the budget or memory ran out. */
   readonly answer: 'yes' | 'no' | 'stopped';
   /**
    * With 'no', the earliest end time that no linearization gets past. Undefined for a register, whose search prunes a
@@ -55,13 +57,13 @@ export function search(problem: SearchProblem, budget: SearchBudget, variant = 0
   const run = (isNarrow: boolean) => new Search(problem, budget, variant, isNarrow).run();
   // Only a register has a lookahead. One search decides it: a narrow one, or a full one if there are appends.
   if (lookahead !== undefined) return { answer: run(!lookahead.hasAppends).answer };
-  const narrow = variant % 2 === 0 ? run(true) : undefined;
-  return narrow === undefined || narrow.answer === 'no' ? run(false) : narrow;
+  const narrowVerdict = variant % 2 === 0 ? run(true) : undefined;
+  return narrowVerdict === undefined || narrowVerdict.answer === 'no' ? run(false) : narrowVerdict;
 }
 
 /** A configuration on the path of the search. */
 interface SearchFrame {
-  /** The number of known steps that have started. */
+  /** The number of known steps that have started. It is also the index of the next one in `problem.known`. */
   readonly started: number;
   /** The known steps that have started but are not taken yet. */
   readonly inFlight: readonly SearchStep[];
@@ -78,7 +80,7 @@ interface SearchFrame {
 
 class Search {
   private readonly state: ModelState;
-  private readonly seen: VisitedSet;
+  private readonly visited: VisitedSet;
   /**
    * The encoded configuration for the visited set: [steps started, state number, mask of in-flight writes, mask of
    * in-flight reads, mask of open steps used]. The first three parts must match exactly. In the last two, a
@@ -97,16 +99,16 @@ class Search {
     this.state = new ModelState(problem.keys, problem.initial);
     this.maskWords = Math.ceil(problem.maskBits / 32);
     this.words = new Int32Array(2 + 2 * this.maskWords + problem.openTaken.length);
-    this.seen = new VisitedSet(2 + this.maskWords);
+    this.visited = new VisitedSet(2 + this.maskWords);
   }
 
   run(): SearchVerdict {
     const { problem, state } = this;
     problem.backtrackTo(0);
-    const first = this.settle([], 0);
-    if (first.inFlight.length === 0) return { answer: 'yes' };
-    const path = [this.addKnownChoices(first)];
-    let notReached = first.horizon;
+    const rootFrame = this.nextFrame([], 0);
+    if (rootFrame.inFlight.length === 0) return { answer: 'yes' };
+    const path = [this.addKnownChoices(rootFrame)];
+    let notReached = rootFrame.horizon;
     for (let frame = path.at(-1); frame !== undefined; frame = path.at(-1)) {
       problem.backtrackTo(frame.depth);
       state.backtrackTo(frame.mark);
@@ -119,18 +121,19 @@ class Search {
       const { entry, way } = choice;
       // A known step of the same kind (identical preconditions and effects) goes before an open one.
       if (!isKnown(entry) && frame.inFlight.some(({ kind }) => kind === entry.kind)) continue;
-      // `before` and `value` matter only in a register, whose single key has index 0.
-      const before = at(state.values, 0);
+      // `valueBefore` and `valueAfter` matter only in a register, whose single key has index 0.
+      const valueBefore = at(state.values, 0);
       if (!state.run(way)) continue;
-      const value = at(state.values, 0);
+      const valueAfter = at(state.values, 0);
       // An open step that changes nothing, or nothing that a step could observe, can be omitted.
-      if (!isKnown(entry) && (state.mark === frame.mark || problem.lookahead?.isDeadEnd(value))) continue;
-      if (!this.budget.spend() || this.seen.isFull || state.isFull) return { answer: 'stopped' };
+      if (!isKnown(entry) && (state.mark === frame.mark || problem.lookahead?.isDeadEnd(valueAfter)))
+        continue;
+      if (!this.budget.spend() || this.visited.isFull || state.isFull) return { answer: 'stopped' };
       const next = this.take(entry, frame);
       if (next.inFlight.length === 0) return { answer: 'yes' };
       notReached = Math.max(notReached, next.horizon);
-      if (problem.lookahead?.isInfeasible(before, value, next)) continue;
-      if (this.isNew(next)) path.push(this.addKnownChoices(next));
+      if (problem.lookahead?.isInfeasible(valueBefore, valueAfter, next)) continue;
+      if (this.markVisited(next)) path.push(this.addKnownChoices(next));
     }
     return { answer: 'no', notReached };
   }
@@ -138,28 +141,28 @@ class Search {
   /** Takes a step whose way has just run. In-flight writes that it overwrites unobserved are taken just before it. */
   private take(entry: SearchStep, { inFlight, started }: SearchFrame): SearchFrame {
     const { problem } = this;
-    const left: SearchStep[] = [];
+    const stillInFlight: SearchStep[] = [];
     for (const other of inFlight) {
       if (other === entry) continue;
       if (problem.lookahead?.hides(entry, other)) problem.take(other);
-      else left.push(other);
+      else stillInFlight.push(other);
     }
     problem.take(entry);
-    return this.settle(left, started);
+    return this.nextFrame(stillInFlight, started);
   }
 
   /**
-   * Builds the next frame from the steps `left` in flight. Takes all known steps without effect whose preconditions
-   * hold, and admits the steps that can now start.
+   * Builds the next frame from the steps that are still in flight. Takes all known steps without effect whose
+   * preconditions hold, and admits the steps that can now start.
    */
-  private settle(left: readonly SearchStep[], started: number): SearchFrame {
+  private nextFrame(stillInFlight: readonly SearchStep[], started: number): SearchFrame {
     const { problem, state } = this;
     const inFlight: SearchStep[] = [];
     let horizon = Infinity;
     for (let i = 0; ; i++) {
-      const entry = i < left.length ? left[i] : problem.known[started];
+      const entry = i < stillInFlight.length ? stillInFlight[i] : problem.known[started];
       if (entry === undefined || entry.start > horizon) break;
-      if (i >= left.length) started++;
+      if (i >= stillInFlight.length) started++;
       if (entry.isRead && state.run(at(entry.step.ways, 0))) problem.take(entry);
       else {
         inFlight.push(entry);
@@ -178,13 +181,13 @@ class Search {
   }
 
   /** Records the configuration. Returns false if an equal or dominating one was visited before. */
-  private isNew({ started, inFlight }: SearchFrame): boolean {
+  private markVisited({ started, inFlight }: SearchFrame): boolean {
     const { words, maskWords } = this;
     words.fill(0).set(this.problem.openTaken, 2 + 2 * maskWords);
     words[0] = started;
     words[1] = this.state.number;
     for (const { isRead, bit } of inFlight) flip(words, 32 * (isRead ? 2 + maskWords : 2) + bit);
-    return this.seen.add(words);
+    return this.visited.add(words);
   }
 
   /**
@@ -196,8 +199,9 @@ class Search {
     const { lookahead } = problem;
     const { inFlight, horizon, choices } = frame;
     // Outside a register, a narrow search takes writes in revision order: only the lowest revision is a choice.
-    const lowest =
+    const lowestRevision =
       this.isNarrow && !lookahead ? minOf(inFlight, ({ step }) => step.revision ?? Infinity) : Infinity;
+    // `rank` is a step's index in order of end times. Find the in-flight step of each kind that ends first.
     for (const entry of inFlight)
       if (entry.rank < (entry.kind.first?.rank ?? Infinity)) entry.kind.first = entry;
     for (const entry of inFlight) {
@@ -208,7 +212,7 @@ class Search {
       }
       if (kind.first !== entry) continue;
       kind.first = undefined;
-      if (!entry.isRead && (step.revision ?? 0) <= lowest)
+      if (!entry.isRead && (step.revision ?? 0) <= lowestRevision)
         this.addChoice(choices, entry, lookahead?.urgencyOf(entry, horizon) ?? rank);
     }
     choices.sort((a, b) => (b.urgency ?? 0) - (a.urgency ?? 0));

@@ -3,10 +3,10 @@
  * key index, with null for an absent key. It executes a way (the checks and writes of one operation, each called a
  * move; see steps.ts) on them, and can undo it.
  *
- * The search must recognize states that it has seen before, so each state has a number.
- * Two states have the same number exactly when all their values are equal. The number is the root of a binary tree over
- * the keys, in which every node interns the pair of its children (hash consing). Changing a key renumbers only its
- * ancestors, so the cost of a change is logarithmic in the number of keys.
+ * The search must recognize states that it has seen before, so each state has a `number`, an integer id. Two states
+ * have the same number exactly when all their values are equal. The number is the root of a binary tree over the keys,
+ * in which every node interns the pair of its children (hash consing). Changing a key renumbers only its ancestors, so
+ * the cost of a change is logarithmic in the number of keys.
  */
 import type { Compare, Value } from '../history/operation.js';
 import { compareBytes, integerOf } from '../history/text.js';
@@ -22,12 +22,15 @@ const RADIX = 2 ** 26;
 export class ModelState {
   readonly values: Value[];
   /** Changed keys and their values before the change. */
-  private readonly undo: { readonly key: number; readonly value: Value }[] = [];
-  /** Node 1 is the root. Nodes 2n and 2n + 1 are below node n. The values are the second half. */
+  private readonly undoLog: { readonly key: number; readonly value: Value }[] = [];
+  /**
+   * The number of each tree node, in heap layout: node 1 is the root, and nodes 2n and 2n + 1 are the children of node
+   * n. The second half of the array holds the leaves, one for each key.
+   */
   private readonly nodes: Int32Array;
   /** The interning table. A key is a value, or a pair of node numbers packed as `left * RADIX + right`. */
   private readonly numbers = new Map<Value | number, number>();
-  private characters = 0;
+  private internedCharacters = 0;
   /** Keys whose nodes have not been renumbered yet. */
   private readonly stale: number[];
 
@@ -58,13 +61,13 @@ export class ModelState {
 
   /** The current position in the undo log, for `backtrackTo()`. It grows with every change. */
   get mark(): number {
-    return this.undo.length;
+    return this.undoLog.length;
   }
 
   backtrackTo(mark: number): void {
-    while (this.undo.length > mark) {
-      const { key, value } = at(this.undo, this.undo.length - 1);
-      this.undo.pop();
+    while (this.undoLog.length > mark) {
+      const { key, value } = at(this.undoLog, this.undoLog.length - 1);
+      this.undoLog.pop();
       this.set(key, value);
     }
   }
@@ -83,7 +86,7 @@ export class ModelState {
 
   /** True when there are too many states, or too much text, to go on. */
   get isFull(): boolean {
-    return this.numbers.size > NUMBERS_MAX || this.characters > CHARACTERS_MAX;
+    return this.numbers.size > NUMBERS_MAX || this.internedCharacters > CHARACTERS_MAX;
   }
 
   /** Checks the preconditions of one move and applies its write. Returns false if a precondition does not hold. */
@@ -93,14 +96,14 @@ export class ModelState {
     if (tally !== undefined) return this.mayHold(tally);
     let newValue = appends === undefined ? sets : (value ?? '') + appends;
     if (adds !== undefined) {
-      const present = integerOf(value);
-      if (present === undefined) return false;
-      newValue = String(present + BigInt(adds));
+      const currentInteger = integerOf(value);
+      if (currentInteger === undefined) return false;
+      newValue = String(currentInteger + BigInt(adds));
       // With `adds`, `sets` is the sum that the client saw.
       if (sets !== undefined && sets !== newValue) return false;
     }
     if (newValue !== undefined && newValue !== value) {
-      this.undo.push({ key, value });
+      this.undoLog.push({ key, value });
       this.set(key, newValue);
     }
     return true;
@@ -111,13 +114,13 @@ export class ModelState {
    * either true or false.
    */
   private mayHold({ compares, least, most }: CompareCount): boolean {
-    let [definite, possible] = [0, 0];
+    let [definitelyTrue, possiblyTrue] = [0, 0];
     for (const { key, compare } of compares) {
       const answer = holds(compare, at(this.values, key));
-      if (answer === true) definite++;
-      if (answer !== false) possible++;
+      if (answer === true) definitelyTrue++;
+      if (answer !== false) possiblyTrue++;
     }
-    return definite <= most && possible >= least;
+    return definitelyTrue <= most && possiblyTrue >= least;
   }
 
   private set(key: number, value: Value): void {
@@ -126,11 +129,11 @@ export class ModelState {
   }
 
   /** Interns a value or a packed pair. A new one gets the next unused number. */
-  private numberOf(thing: Value | number): number {
-    const known = this.numbers.get(thing);
-    if (known !== undefined) return known;
-    if (typeof thing === 'string') this.characters += thing.length;
-    return this.numbers.set(thing, this.numbers.size).size - 1;
+  private numberOf(valueOrPair: Value | number): number {
+    const existingNumber = this.numbers.get(valueOrPair);
+    if (existingNumber !== undefined) return existingNumber;
+    if (typeof valueOrPair === 'string') this.internedCharacters += valueOrPair.length;
+    return this.numbers.set(valueOrPair, this.numbers.size).size - 1;
   }
 }
 
@@ -143,15 +146,17 @@ function holds(compare: Compare, value: Value): boolean | undefined {
   if (compare.target === 'exists') return (value !== null) === compare.exists;
   const { comparison } = compare;
   /** `order` is negative if the key's value or number is less than the operand. */
-  const fits = (order: number) =>
+  const satisfiesComparison = (order: number) =>
     comparison === '<' ? order < 0 : comparison === '>' ? order > 0 : (order === 0) === (comparison === '=');
   if (compare.target === 'value') {
     if (value === null) return comparison === '!=';
-    return fits(
+    return satisfiesComparison(
       comparison.endsWith('=') ? Number(value !== compare.value) : compareBytes(value, compare.value),
     );
   }
-  if (value === null) return fits(-compare.number);
+  // For an absent key, the compared field is 0.
+  if (value === null) return satisfiesComparison(-compare.number);
+  // For an existing key it is at least 1, which decides only comparisons with an operand below 1, and "< 1".
   const isDetermined = compare.number < 1 || (compare.number === 1 && comparison === '<');
-  return isDetermined && compare.target !== 'lease' ? fits(1) : undefined;
+  return isDetermined && compare.target !== 'lease' ? satisfiesComparison(1) : undefined;
 }

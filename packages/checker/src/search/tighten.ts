@@ -1,142 +1,168 @@
 /**
- * Preprocesses the steps (operations, see steps.ts) of a register, which is a single key, to make the linearizability
- * search cheaper. A step "requires" a value if it must have found that value, as a get that returned it. A "source" of
- * a value is a step that sets it. An open step has an unknown outcome, and its end is Infinity.
+ * Simplifies the history of a register (a single key) before the linearizability search, to make the search cheaper.
+ * The simplified history can be linearized exactly when the original one can.
  *
- * Values that no step compares against are indistinguishable, so they are merged into one. And the time intervals of
- * steps are narrowed. If a value has only one source, and other steps (its readers) require it, then:
+ * Terms (steps.ts has the types):
+ * - A step is one operation, with the times of its invocation (`start`) and its response (`end`). It is "known" if it
+ *   was acknowledged. It is "open" if its outcome is indeterminate, and its end is then Infinity.
+ * - In a register, a step consists of one `Move`: a precondition on the key's value, and a write. Both are optional.
+ *   The value must equal `requires` (as for a get that returned it) or differ from `excludes` (as for a failed
+ *   compare-and-swap). The write `sets` a value or `appends` to it.
+ * - A "source" of a value is a step that sets it. A "reader" of a value is a known step that requires it. A "swap" is a
+ *   reader that sets a different value: a successful compare-and-swap.
+ *
+ * There are two simplifications. First, values that no step compares against are indistinguishable, so they are merged
+ * into one. Second, the time interval in which each step can have taken effect is narrowed. If a value has readers and
+ * only one source, then:
  *
  * - The source took effect before each reader, even if its outcome is unknown. So it ends when the first reader ends.
  * - No reader took effect before the source. So no reader starts before the source starts.
- * - At most one reader can set a different value (a swap), and it comes last.
+ * - At most one reader can be a swap, and it comes last.
  * - The value is present from the first end among all these steps until the last start. Any step that shows a different
  *   value comes before or after that interval (the zones of Gibbons and Korach, Testing Shared Memories, 1997).
  *
- * The narrowed steps can be linearized exactly when the original ones can. Most histories write each value once, which
- * leaves little to search.
+ * Most histories write each value once, which leaves little to search.
  */
 import type { Value } from '../history/operation.js';
 import { at, countWhile, minOf, maxOf, getOrCreate, sortedBy } from '../lists.js';
 import { changes, isKnown, makeMove, type Move, type Step } from './steps.js';
 
-/** Bounds the work: narrowing stops after this many visits of a value per step. Stopping early is always sound. */
+/** Narrowing stops after (this many × the number of steps) visits to values. Stopping early is always sound. */
 const VISITS_PER_STEP = 20;
-/** Represents all values that no step compares against. A lone surrogate is never a real value (text.ts). */
+/**
+ * Represents all values that no step compares against. This lone UTF-16 surrogate is never a real value
+ * (history/text.ts).
+ */
 const UNOBSERVED = '\ud800';
 
-/** A step whose times are being narrowed. */
-interface Span {
+/** A step, its only move, and its time interval as narrowed so far. `step` keeps the original times. */
+interface NarrowedStep {
   readonly step: Step;
   readonly move: Move;
   start: number;
   end: number;
 }
 
-interface ValueSpans {
+/** The steps that involve one value. */
+interface StepsOfValue {
   readonly value: Value;
-  readonly sources: Span[];
+  /** Steps that set the value, whether known or open. */
+  readonly sources: NarrowedStep[];
   /** Steps that definitely took effect and require the value. */
-  readonly readers: Span[];
+  readonly readers: NarrowedStep[];
 }
 
-/** Returns the simplified steps, or undefined if they cannot be linearized. */
+/** Returns the simplified steps, or undefined if they cannot be linearized. `initial` is the key's first value. */
 export function tighten(steps: readonly Step[], initial: Value): readonly Step[] | undefined {
-  const spans = steps.map((step) => ({
+  // `ways` lists a step's alternative executions, each a list of moves. A register's step has one way with one move.
+  const narrowedSteps = steps.map((step) => ({
     step,
     move: at(at(step.ways, 0), 0),
     start: step.start,
     end: step.end,
   }));
   // Appends create values that no step names, so sources cannot be counted.
-  if (spans.some(({ move }) => move.appends !== undefined)) return steps;
-  if (!narrowAll(spans, initial)) return undefined;
-  const compared = new Set(
-    spans.map(({ move }) => (move.requires === undefined ? move.excludes : move.requires)),
+  if (narrowedSteps.some(({ move }) => move.appends !== undefined)) return steps;
+  if (!narrowAll(narrowedSteps, initial)) return undefined;
+  const comparedValues = new Set(
+    narrowedSteps.map(({ move }) => (move.requires === undefined ? move.excludes : move.requires)),
   );
-  const hasExclusions = spans.some(({ move }) => move.excludes !== undefined);
-  const simpler: Step[] = [];
-  for (const { step, move, start, end } of spans) {
-    const isUnseen = move.sets !== undefined && !compared.has(move.sets);
+  const hasExclusions = narrowedSteps.some(({ move }) => move.excludes !== undefined);
+  const simplified: Step[] = [];
+  for (const { step, move, start, end } of narrowedSteps) {
+    const setsUnobservedValue = move.sets !== undefined && !comparedValues.has(move.sets);
     // An open write of a value that no step compares against can be omitted, unless some step requires that the key
     // does not have a certain value (`excludes`): the write could explain that.
-    if (isUnseen && end === Infinity && !hasExclusions) continue;
-    const ways = isUnseen ? [[makeMove(0, { ...move, sets: UNOBSERVED })]] : step.ways;
-    simpler.push({ start, end, operation: step.operation, revision: step.revision, ways });
+    if (setsUnobservedValue && end === Infinity && !hasExclusions) continue;
+    // 0 is the index of the register's only key.
+    const ways = setsUnobservedValue ? [[makeMove(0, { ...move, sets: UNOBSERVED })]] : step.ways;
+    simplified.push({ start, end, operation: step.operation, revision: step.revision, ways });
   }
-  return simpler;
+  return simplified;
 }
 
-/** Narrows the spans. Returns false if they cannot be linearized. */
-function narrowAll(spans: readonly Span[], initial: Value): boolean {
-  const byStart = sortedBy(spans, ({ start }) => start);
-  const byEnd = sortedBy(spans.filter(isKnown), ({ end }) => end);
-  const spansByValue = new Map<Value, ValueSpans>();
-  const spansOf = (value: Value) =>
-    getOrCreate(spansByValue, value, (): ValueSpans => ({ value, sources: [], readers: [] }));
-  for (const span of spans) {
-    const { sets, requires } = span.move;
-    if (sets !== undefined && changes(span.move)) spansOf(sets).sources.push(span);
-    if (requires !== undefined && isKnown(span)) spansOf(requires).readers.push(span);
+/** Narrows the intervals in place. Returns false if that proves that the steps cannot be linearized. */
+function narrowAll(narrowedSteps: readonly NarrowedStep[], initial: Value): boolean {
+  const byStart = sortedBy(narrowedSteps, ({ start }) => start);
+  const byEnd = sortedBy(narrowedSteps.filter(isKnown), ({ end }) => end);
+  const stepsByValue = new Map<Value, StepsOfValue>();
+  const stepsOf = (value: Value) =>
+    getOrCreate(stepsByValue, value, (): StepsOfValue => ({ value, sources: [], readers: [] }));
+  for (const narrowed of narrowedSteps) {
+    const { sets, requires } = narrowed.move;
+    if (sets !== undefined && changes(narrowed.move)) stepsOf(sets).sources.push(narrowed);
+    if (requires !== undefined && isKnown(narrowed)) stepsOf(requires).readers.push(narrowed);
   }
-  // A work list of values to visit. clampSpan() adds to it while the loop below iterates.
-  const waiting = new Set(spansByValue.values());
-  let isPossible = true;
+  // A work list of values to visit. clampInterval() adds to it while the loop below iterates.
+  const valuesToVisit = new Set(stepsByValue.values());
+  let mayBeLinearizable = true;
 
-  /** Clamps a span to the interval from `start` to `end`, and queues the affected values for another visit. */
-  function clampSpan(span: Span, start: number, end: number): void {
-    if (start <= span.start && span.end <= end) return;
-    const { requires, sets } = span.move;
+  /**
+   * Intersects a step's interval with the one from `start` to `end`, and queues the affected values for another visit.
+   */
+  function clampInterval(narrowed: NarrowedStep, start: number, end: number): void {
+    if (start <= narrowed.start && narrowed.end <= end) return;
+    const { requires, sets } = narrowed.move;
     // An open step that gets an end has definitely taken effect, so its precondition now counts.
-    const isNowKnown = !isKnown(span) && end < Infinity;
-    if (isNowKnown && requires !== undefined && requires !== sets) spansOf(requires).readers.push(span);
-    span.start = Math.max(span.start, start);
-    span.end = Math.min(span.end, end);
-    for (const value of [requires, sets]) if (value !== undefined) waiting.add(spansOf(value));
-    if (span.start > span.end) isPossible = false;
+    const isNowKnown = !isKnown(narrowed) && end < Infinity;
+    if (isNowKnown && requires !== undefined && requires !== sets) stepsOf(requires).readers.push(narrowed);
+    narrowed.start = Math.max(narrowed.start, start);
+    narrowed.end = Math.min(narrowed.end, end);
+    for (const value of [requires, sets]) if (value !== undefined) valuesToVisit.add(stepsOf(value));
+    if (narrowed.start > narrowed.end) mayBeLinearizable = false;
   }
 
   /** Narrows the steps around a value that has one source. If `source` is undefined, it is the key's initial value. */
-  function narrow({ value, sources: [source], readers }: ValueSpans): void {
+  function narrowAroundValue({ value, sources: [source], readers }: StepsOfValue): void {
     if (source !== undefined) {
-      clampSpan(
+      clampInterval(
         source,
         -Infinity,
         minOf(readers, ({ end }) => end),
       );
-      for (const span of readers) clampSpan(span, source.start, Infinity);
+      for (const narrowed of readers) clampInterval(narrowed, source.start, Infinity);
     }
-    const [swap, second] = readers.filter(({ move }) => changes(move));
-    if (second !== undefined) isPossible = false;
-    const to = maxOf(readers, ({ start }) => start);
+    const [swap, secondSwap] = readers.filter(({ move }) => changes(move));
+    if (secondSwap !== undefined) mayBeLinearizable = false;
+    const presentUntil = maxOf(readers, ({ start }) => start);
     if (swap !== undefined) {
-      clampSpan(swap, to, Infinity);
-      for (const span of readers) clampSpan(span, -Infinity, swap.end);
+      clampInterval(swap, presentUntil, Infinity);
+      for (const narrowed of readers) clampInterval(narrowed, -Infinity, swap.end);
     }
-    // The value is present from `from` to `to`. A step that shows another value is moved out of that interval.
-    const from = source?.end ?? -Infinity;
-    const conflicts = ({ move }: Span, time: number) => from < time && time < to && showsOther(move, value);
-    for (const span of between(byStart, 'start', from, to))
-      if (conflicts(span, span.start)) clampSpan(span, to, Infinity);
-    for (const span of between(byEnd, 'end', from, to))
-      if (conflicts(span, span.end)) clampSpan(span, -Infinity, from);
+    // The value is present from `presentFrom` to `presentUntil`. A step that shows another value is moved out of that
+    // interval.
+    const presentFrom = source?.end ?? -Infinity;
+    const conflicts = ({ move }: NarrowedStep, time: number) =>
+      presentFrom < time && time < presentUntil && showsOtherValue(move, value);
+    for (const narrowed of stepsBetween(byStart, 'start', presentFrom, presentUntil))
+      if (conflicts(narrowed, narrowed.start)) clampInterval(narrowed, presentUntil, Infinity);
+    for (const narrowed of stepsBetween(byEnd, 'end', presentFrom, presentUntil))
+      if (conflicts(narrowed, narrowed.end)) clampInterval(narrowed, -Infinity, presentFrom);
   }
 
-  let visitsLeft = VISITS_PER_STEP * spans.length;
-  for (const valueSpans of waiting) {
-    if (visitsLeft-- === 0 || !isPossible) break;
-    waiting.delete(valueSpans);
-    if (valueSpans.readers.length === 0) continue;
-    const origins = valueSpans.sources.length + Number(valueSpans.value === initial);
-    if (origins === 0) return false;
-    if (origins === 1) narrow(valueSpans);
+  let visitsLeft = VISITS_PER_STEP * narrowedSteps.length;
+  for (const stepsOfValue of valuesToVisit) {
+    if (visitsLeft-- === 0 || !mayBeLinearizable) break;
+    valuesToVisit.delete(stepsOfValue);
+    if (stepsOfValue.readers.length === 0) continue;
+    // The key's initial value counts as one source.
+    const sourceCount = stepsOfValue.sources.length + Number(stepsOfValue.value === initial);
+    if (sourceCount === 0) return false;
+    if (sourceCount === 1) narrowAroundValue(stepsOfValue);
   }
-  return isPossible;
+  return mayBeLinearizable;
 }
 
 /**
- * Given spans sorted by their original start or end, returns those for which that time lies between `from` and `to`.
+ * Given steps sorted by their original start or end (`side`), returns those for which that time lies strictly between
+ * `from` and `to`.
  */
-function between(sorted: readonly Span[], side: 'start' | 'end', from: number, to: number): readonly Span[] {
+function stepsBetween(
+  sorted: readonly NarrowedStep[],
+  side: 'start' | 'end',
+  from: number,
+  to: number,
+): readonly NarrowedStep[] {
   if (from >= to) return [];
   return sorted.slice(
     countWhile(sorted, ({ step }) => step[side] <= from),
@@ -148,7 +174,7 @@ function between(sorted: readonly Span[], side: 'start' | 'end', from: number, t
  * True if the move proves that the key had a value other than `value` just before or after it, and neither requires nor
  * sets `value`.
  */
-function showsOther({ requires, excludes, sets }: Move, value: Value): boolean {
+function showsOtherValue({ requires, excludes, sets }: Move, value: Value): boolean {
   if (requires === value || sets === value) return false;
   return requires !== undefined || sets !== undefined || excludes === value;
 }
