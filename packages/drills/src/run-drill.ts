@@ -70,16 +70,20 @@ export async function runDrill(
   return finished;
 }
 
-/**
- * Injects the faults under load, then clears them. Returns the time at which the load began and the time at which all
- * clients were served again.
- */
+/** Times in ms since the start of the drill. */
+interface LoadPeriod {
+  readonly loadStartMs: number;
+  /** When all clients were served again after the faults were cleared, or the wait for that timed out. */
+  readonly recoveredMs: number;
+}
+
+/** Starts the cluster and the load, injects the faults, clears them, and stops the load. */
 async function injectFaultsUnderLoad(
   drill: Drill,
   context: DrillContext,
   templateDir: string,
-): Promise<[fromMs: number, toMs: number]> {
-  const { cluster, network, load } = context;
+): Promise<LoadPeriod> {
+  const { cluster, load } = context;
   const onAborted = (error: unknown): void =>
     context.check('the drill was done', false, `aborted: ${messageOf(error)}`);
   let loadStartMs = 0;
@@ -94,30 +98,33 @@ async function injectFaultsUnderLoad(
     progressTimer = setInterval(() => context.options.progress.progress(load, context.now), PROGRESS_MS);
     await context.sleep(WARM_UP_MS);
     await drill.injectFaults(context);
-    // Replicas are connected through proxies, which inject the network faults. Check that each kind of network fault
-    // that the drill expects really happened at least once.
-    if (drill.expectedLinkEffects !== undefined) {
-      const detail = drill.expectedLinkEffects
-        .map((effect) => `${network.count(effect)} ${EFFECTS[effect]}`)
-        .join(', ');
-      context.check(
-        'the links did as they were told',
-        drill.expectedLinkEffects.every((effect) => network.count(effect) > 0),
-        detail,
-      );
-    }
+    checkLinkEffects(drill, context);
     context.check('the drill was done', true, `${context.injections.length} injections`);
   } catch (error) {
     onAborted(error);
   }
   try {
-    const endedMs = await clearFaultsAndWait(context);
+    const recoveredMs = await clearFaultsAndWait(context);
     await drill.verify?.(context).catch(onAborted);
     await load.stop();
-    return [loadStartMs, endedMs];
+    return { loadStartMs, recoveredMs };
   } finally {
     clearInterval(progressTimer);
   }
+}
+
+/**
+ * Replicas are connected through proxies, which inject the network faults. Checks that each kind of network fault that
+ * the drill expects really happened at least once.
+ */
+function checkLinkEffects({ expectedLinkEffects }: Drill, context: DrillContext): void {
+  if (expectedLinkEffects === undefined) return;
+  const { network } = context;
+  const detail = expectedLinkEffects
+    .map((effect) => `${network.count(effect)} ${EFFECTS[effect]}`)
+    .join(', ');
+  const didAllHappen = expectedLinkEffects.every((effect) => network.count(effect) > 0);
+  context.check('the links did as they were told', didAllHappen, detail);
 }
 
 /** Clears all faults and waits until all clients are served. Returns the time at which that happened. */
@@ -142,7 +149,7 @@ async function clearFaultsAndWait(context: DrillContext): Promise<number> {
 async function checkDrill(
   drill: Drill,
   context: DrillContext,
-  [loadStartMs, tookMs]: [number, number],
+  { loadStartMs, recoveredMs }: LoadPeriod,
 ): Promise<FinishedDrill> {
   const { cluster, load, injections, checks } = context;
   context.options.progress.phase('comparing states, checking the history');
@@ -151,7 +158,7 @@ async function checkDrill(
     await recordFinalValues(context, id).catch((error) =>
       context.check('every replica can be read', false, `replica ${id}: ${messageOf(error)}`),
     );
-  const longestGap = load.longestGap(loadStartMs, tookMs);
+  const longestGap = load.longestGap(loadStartMs, recoveredMs);
   // `mayStall` marks a drill whose faults are allowed to make the cluster unavailable.
   if (!drill.mayStall) {
     const detail = `longest gap ${Math.round(longestGap.ms)} ms, at most ${GAP_MS_MAX} ms`;
@@ -167,11 +174,9 @@ async function checkDrill(
   // A drill without writes would lose nothing and prove nothing.
   const countSucceeded = (op: string): number =>
     history.operations.filter((each) => each.op === op && each.outcome === 'ok').length;
-  const [puts, gets, transactions] = [
-    countSucceeded('put'),
-    countSucceeded('get'),
-    dataReport.bank.transfers + dataReport.counter.value,
-  ];
+  const puts = countSucceeded('put');
+  const gets = countSucceeded('get');
+  const transactions = dataReport.bank.transfers + dataReport.counter.value;
   context.check(
     'there was something to lose',
     Math.min(puts, gets, transactions) > 0,
@@ -184,7 +189,7 @@ async function checkDrill(
   return {
     ...context.setting,
     verdict: ok ? 'passed' : 'failed',
-    tookMs,
+    tookMs: recoveredMs,
     injections,
     longestGap,
     checks,
@@ -198,8 +203,8 @@ async function checkDrill(
 }
 
 /**
- * The convergence check: waits until all replicas have applied the same slots. Returns their common state hash, or
- * null.
+ * Waits until all replicas have applied the same slots, and checks that their state hashes are equal. Returns the
+ * common hash, or null if there is none.
  */
 async function checkConvergence(context: DrillContext): Promise<string | null> {
   const { cluster, ids } = context;
@@ -219,10 +224,9 @@ async function checkConvergence(context: DrillContext): Promise<string | null> {
     return true;
   });
   // A replica that detected divergence has replaced its state and is correct at the end, but the drill must still fail.
-  // So the check passes only if `detail` is still the one common hash.
   const diverged = ids.filter((id) => cluster.log(id).includes(DIVERGED_LOG_EVENT));
   if (diverged.length > 0) detail = `the state of replica ${diverged.join(', ')} diverged and was replaced`;
-  context.check('all replicas hold the same', hash === detail, detail);
+  context.check('all replicas hold the same', hash !== null && diverged.length === 0, detail);
   return hash;
 }
 

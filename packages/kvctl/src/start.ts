@@ -23,6 +23,7 @@ import { leaderOf } from './replicas.js';
 import { getToken } from './auth/current-token.js';
 import { pollUntil } from './stop.js';
 
+const NO_TIMEOUT = Number.POSITIVE_INFINITY;
 const READY_MS = 60_000;
 /** How long to wait for slow replicas once a majority is ready. */
 const STRAGGLERS_MS = 15_000;
@@ -55,21 +56,27 @@ class ForegroundCluster {
     try {
       await this.start();
       if (!this.stopped) await this.announce();
-      let aliveMs = performance.now();
-      while (!this.stopped && performance.now() - aliveMs < RESTART_MS) {
-        // Reread the cluster's saved layout, which `kvctl cluster` in another terminal may have changed.
-        cluster.reload();
-        this.view.show({ processes: cluster.processes(), reports: await cluster.reports() });
-        if (!cluster.isDown) aliveMs = performance.now();
-        await sleep(STATUS_POLL_MS, undefined, { signal: this.stopping.signal });
-      }
-      if (!this.stopped) this.view.print('no replica is running any more');
+      await this.showStatusWhileRunning();
     } catch (error) {
       if (!this.stopped) throw error;
     } finally {
       await this.stopAll();
     }
     return EXIT.done;
+  }
+
+  /** Prints changes in the replicas' status until a signal arrives or no replica is running. */
+  private async showStatusWhileRunning(): Promise<void> {
+    const { cluster } = this;
+    let lastRunningMs = performance.now();
+    while (!this.stopped && performance.now() - lastRunningMs < RESTART_MS) {
+      // Reread the cluster's saved layout, which `kvctl cluster` in another terminal may have changed.
+      cluster.reload();
+      this.view.show({ processes: cluster.processes(), reports: await cluster.reports() });
+      if (!cluster.isDown) lastRunningMs = performance.now();
+      await sleep(STATUS_POLL_MS, undefined, { signal: this.stopping.signal });
+    }
+    if (!this.stopped) this.view.print('no replica is running any more');
   }
 
   private get stopped(): boolean {
@@ -95,6 +102,7 @@ class ForegroundCluster {
     const ready = new Set<number>();
     const failures: unknown[] = [];
     const { ids } = this.cluster;
+    // The timeout does not include the time in which a replica verifies its disk at startup.
     for (const id of ids)
       this.cluster.waitReady(id, { timeoutMs: READY_MS, includesStartup: false }, this.stopping.signal).then(
         () => ready.add(id),
@@ -104,17 +112,15 @@ class ForegroundCluster {
         },
       );
     const startMs = performance.now();
-    await pollUntil(Number.POSITIVE_INFINITY, () => {
+    await pollUntil(NO_TIMEOUT, () => {
       const isSettled = ready.size + failures.length === ids.length;
-      // Give up if all replicas have failed. On the first start (the sample is not loaded yet), one failure is enough,
-      // because bootstrapping requires all replicas.
-      if (failures.length > 0 && ready.size === 0 && (isSettled || !this.cluster.layout.sampleLoaded))
-        throw failures[0];
-      return (
-        isSettled ||
-        this.stopped ||
-        (ready.size * 2 > ids.length && performance.now() - startMs > STRAGGLERS_MS)
-      );
+      const hasOnlyFailures = failures.length > 0 && ready.size === 0;
+      // Give up if all replicas have failed. On the first start one failure is enough, because bootstrapping requires
+      // all replicas.
+      const isFirstStart = !this.cluster.layout.sampleLoaded;
+      if (hasOnlyFailures && (isSettled || isFirstStart)) throw failures[0];
+      const isMajorityReady = ready.size * 2 > ids.length;
+      return isSettled || this.stopped || (isMajorityReady && performance.now() - startMs > STRAGGLERS_MS);
     });
   }
 
@@ -133,10 +139,10 @@ class ForegroundCluster {
       await client.close();
     }
     let leader = 0;
-    await pollUntil(
-      Number.POSITIVE_INFINITY,
-      async () => (leader = leaderOf(await this.cluster.reports())) !== 0 || this.stopped,
-    );
+    await pollUntil(NO_TIMEOUT, async () => {
+      leader = leaderOf(await this.cluster.reports());
+      return leader !== 0 || this.stopped;
+    });
     const { ids } = this.cluster;
     const address = this.cluster.addressOf(ids[0] ?? 1);
     this.view.print(
@@ -170,7 +176,7 @@ class ForegroundCluster {
 async function main(argv: readonly string[]): Promise<ExitCode> {
   const separator = argv.indexOf('--');
   const startArgs = separator < 0 ? argv : argv.slice(0, separator);
-  const flags = separator < 0 ? undefined : argv.slice(separator + 1);
+  const kvdFlags = separator < 0 ? undefined : argv.slice(separator + 1);
   const args = await yargs()
     .locale('en')
     .scriptName('npm start --')
@@ -221,7 +227,7 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
   const { dir, replicas, port, secure, f: failRate } = args;
   // The replicas get the rate through the environment. A kvd flag would be saved, and apply to later starts too.
   if (failRate !== undefined) process.env.KVD_CHAOS_FAIL_RATE = failRate || '0.25';
-  const cluster = openForStart(dir, { replicas, port, secure, etcd: etcdPortOf(args.etcd), flags });
+  const cluster = openForStart(dir, { replicas, port, secure, etcd: etcdPortOf(args.etcd), flags: kvdFlags });
   const release = lockClusterDirectory(cluster.dir);
   try {
     return await new ForegroundCluster(cluster).run();

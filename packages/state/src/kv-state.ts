@@ -7,10 +7,11 @@
  * midway.
  *
  * A flush has two steps: `freeze()` captures the pending changes, and `writeFrozen()` writes them while later slots are
- * applied. Every write ends with the head, the state's metadata record. The pending changes are those of the keys
- * (`writeBack`), of their history, and of the tables (leases, sessions, tokens and so on). The methods without comments
- * are documented in `StateMachine`. A snapshot is installed under a new key prefix, called a generation
- * (state-records.ts).
+ * applied. The pending changes are those of the keys (`writeBack`), of their history, and of the tables (leases,
+ * sessions, tokens and so on). Every write ends with the head, the state's metadata record.
+ *
+ * The state's data is stored under a key prefix, called its generation (state-records.ts). A snapshot is installed
+ * under a new generation, next to the old state. The methods without comments are documented in `StateMachine`.
  *
  * `epoch` is incremented whenever the whole state is replaced, by a reload or a snapshot. Background work compares it
  * to detect that the state it began with is gone.
@@ -69,7 +70,7 @@ export class KvState extends StateQueries implements StateMachine {
   diskHead: StateHead;
   private compacting = false;
   /** The revisions up to which nothing is left to remove from disk: for all keys, and for the system keyspace. */
-  private compacted = NOT_COMPACTED;
+  private compactedThrough = NOT_COMPACTED;
   /** True if the events of new revisions are collected for watchers. */
   private watched = false;
   /** The changes that `freeze()` captured, until they are on disk. */
@@ -172,7 +173,10 @@ export class KvState extends StateQueries implements StateMachine {
     this.openDurable('all', done);
   }
 
-  /** Flushes the state and opens a reader of it. For a state without a log, as in a recovery. */
+  /**
+   * Flushes the state and opens a reader of it. For a state without a log, as in a recovery. `extent` selects which
+   * records the reader returns.
+   */
   openFlushed(extent: SnapshotExtent, done: Done<SnapshotReader>): void {
     this.runSerially(this.flushedSnapshot(extent), done);
   }
@@ -226,6 +230,7 @@ export class KvState extends StateQueries implements StateMachine {
     this.runSerially(this.reopen(), done);
   }
 
+  /** Closes and opens the database, then loads the state from it. Changes that were not flushed are lost. */
   private *reopen(): Coroutine {
     const { store } = this;
     const failure =
@@ -265,7 +270,7 @@ export class KvState extends StateQueries implements StateMachine {
     this.model.keySpace.watchRevisions(this.watched);
     this.diskHead = loaded.head;
     this.compacting = false;
-    this.compacted = NOT_COMPACTED;
+    this.compactedThrough = NOT_COMPACTED;
     this.lastFlushNumber = loaded.flush;
     this.lastGeneration = Math.max(loaded.lastGeneration, this.lastGeneration);
     this.durableThrough = loaded.head.appliedThrough;
@@ -284,6 +289,7 @@ export class KvState extends StateQueries implements StateMachine {
     if (frozen === null) return;
     const flushedRevision = this.diskHead.revision;
     const { keepsHistory = true } = this.options;
+    // A history layer holds the revisions and superseded versions since the last flush. A new one is empty.
     const historyLayer = keepsHistory ? frozen.history : new HistoryLayer();
     const history = new HistoryRecords(
       historyLayer,
@@ -291,6 +297,8 @@ export class KvState extends StateQueries implements StateMachine {
       flushedRevision,
       this.model.spans,
     );
+    // The head counts and hashes the history records on disk (`retainedHistory`). This flush's records are generated
+    // lazily, so their totals are known only after the last page.
     const headAfter = (): StateHead => {
       const { retainedHistory, systemHistoryFrom } = this.diskHead;
       const hash = retainedHistory.hash.clone();
@@ -382,8 +390,9 @@ export class KvState extends StateQueries implements StateMachine {
    * revisions on disk, not those that have been applied but not yet flushed.
    */
   continueCompaction(): void {
-    const { all, system } = this.compacted;
-    const isDone = all === this.diskHead.compactRevision && system === systemCompactedThrough(this.diskHead);
+    const { allKeys, systemKeys } = this.compactedThrough;
+    const isDone =
+      allKeys === this.diskHead.compactRevision && systemKeys === systemCompactedThrough(this.diskHead);
     if (this.compacting || isDone) return;
     this.compacting = true;
     const { epoch } = this;
@@ -395,6 +404,7 @@ export class KvState extends StateQueries implements StateMachine {
     });
   }
 
+  /** Removes one page of history. `epoch` is the value with which the compaction was queued. */
   private *compactNext(epoch: number): Coroutine {
     if (epoch !== this.epoch) return;
     const failure = this.applyError ?? this.flushError;
@@ -402,13 +412,13 @@ export class KvState extends StateQueries implements StateMachine {
     const head = this.diskHead;
     // Once the pass over all keys is done, compact the system keyspace (the keys below `kvd/`), whose compact revision
     // can be higher.
-    const systemKeysOnly = this.compacted.all === head.compactRevision;
+    const systemKeysOnly = this.compactedThrough.allKeys === head.compactRevision;
     const page = yield* compactPage(this.model, head, this.lastFlushNumber + 1, systemKeysOnly);
     if (epoch !== this.epoch) return;
     if (page.isLast)
-      this.compacted = systemKeysOnly
-        ? { ...this.compacted, system: systemCompactedThrough(head) }
-        : { ...this.compacted, all: head.compactRevision };
+      this.compactedThrough = systemKeysOnly
+        ? { ...this.compactedThrough, systemKeys: systemCompactedThrough(head) }
+        : { ...this.compactedThrough, allKeys: head.compactRevision };
     const newHead = { ...head, ...page.head };
     if (page.ops.length > 0) return yield* wait((done) => this.writeHead(newHead, page.ops, done));
     // The page removed nothing, so its progress needs no write of its own. The next write persists the head.
@@ -428,7 +438,7 @@ export class KvState extends StateQueries implements StateMachine {
 }
 
 /** No compaction pass has finished yet. -1 differs from every compact revision, so both passes run at least once. */
-const NOT_COMPACTED = { all: -1, system: -1 };
+const NOT_COMPACTED = { allKeys: -1, systemKeys: -1 };
 
 function isCorruption(error: Error | null): boolean {
   return error instanceof StoreError && error.kind === 'damaged';

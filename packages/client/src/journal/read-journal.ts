@@ -5,6 +5,8 @@
  * Why no entry is missed or duplicated: each page starts at the index after the last entry returned, and reports the
  * revision at which it was read. At the end of the journal, the reader watches the keys of all later indexes, starting
  * just after that revision. It therefore does not matter which replicas respond, or how far behind they are.
+ *
+ * In a page, `more` says that further entries already exist, and `last` is the highest index used so far.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import {
@@ -75,26 +77,23 @@ export async function* readJournal(
       nextIndex = entry.index + 1;
       yield new JournalEntry(entry);
     }
-    // `page.more`: further entries already exist after this page.
-    if (!page.more && !follow) return;
+    const isAtEnd = !page.more;
+    if (isAtEnd && !follow) return;
     try {
-      // At the end: wait for a new entry. `page.last` is the highest index used so far. A restore from a backup leaves
-      // a gap in the indexes, which readJournalAcrossGap() tells apart from entries that were trimmed before being
-      // read.
-      if (!page.more) {
+      if (isAtEnd) {
         nextIndex = Math.max(nextIndex, page.last + 1);
         firstNewIndex = await waitForChange(watch, prefix, nextIndex, page.revision, signal);
       }
       if (follow && isStopped()) return;
-      const options = page.more ? readOptions : tailReadOptions;
-      page = await readJournalAcrossGap(
-        (from) => readPage(from, PAGE_ENTRIES, options),
-        nextIndex,
-        firstNewIndex,
-      );
+      const pageOptions = isAtEnd ? tailReadOptions : readOptions;
+      const readPageFrom = (index: number) => readPage(index, PAGE_ENTRIES, pageOptions);
+      // `nextIndex` may not exist for two reasons. A restore from a backup makes the indexes jump, which this skips.
+      // Entries that were trimmed before they were read make it throw KVD_COMPACTED.
+      page = await readJournalAcrossGap(readPageFrom, nextIndex, firstNewIndex);
     } catch (error) {
       if (follow && isStopped()) return;
-      if (!follow || !(error instanceof KvdError && ERRORS[error.code].retry)) throw error;
+      const isRetryable = error instanceof KvdError && ERRORS[error.code].retry;
+      if (!follow || !isRetryable) throw error;
       // For instance, the cluster has no quorum. A reader in follow mode waits for it, as a watch does.
       await sleep(RETRY_DELAY_MS, undefined, { signal: closedSignal }).catch(() => undefined);
       // An empty page with `more` makes the next iteration repeat the read.

@@ -13,9 +13,9 @@
  *   of holders exceeds no holder's capacity.
  * No starvation: later contenders wait for earlier ones, and the head of the queue is always admitted.
  *
- * Old clients (commit 293d463) recognize only keys that end in a lease id. They treat each as a contender with capacity
- * 1, and wait for the key directly before their own. A shared contender therefore has such a key, plus a second key
- * that marks it as shared.
+ * The keys after the prefix are `LEASE` for capacity 1, `LEASE-3` for capacity 3, and both `LEASE` and `LEASE-shared`
+ * for a shared contender. It needs the plain key because of old clients (as of commit 293d463), which have only
+ * exclusive locks: they recognize only `LEASE` keys, and wait for the one directly before their own.
  *
  * The tests that catch a violation: wait-queue.test.ts for the rule, including old clients, and ownership.test.ts with
  * processes that are killed and paused.

@@ -78,7 +78,7 @@ export function isKeepAlive(column: Column): boolean {
   return (
     column.type === 'slot' &&
     column.commandSummaries.length > 0 &&
-    column.commandSummaries.every((word) => KEEP_ALIVE_LABELS.has(word))
+    column.commandSummaries.every((summary) => KEEP_ALIVE_LABELS.has(summary))
   );
 }
 
@@ -147,10 +147,13 @@ export class Board {
     const cell = column.cells.get(id);
     if (cell?.applied !== undefined) return false;
     if ((this.rows.get(id)?.appliedThrough ?? 0) > column.slot) return true;
-    // The remaining cases apply only to the ballot's leader, and only if it has not reported the slot as chosen.
-    if (Number(column.ballot.split('.')[1]) !== id || cell?.chosen !== undefined) return false;
-    const isChosen = [...column.cells.values()].some(({ chosen }) => chosen !== undefined);
-    return isChosen || (cell === undefined && column.leader !== id);
+    const isLeaderOfBallot = Number(column.ballot.split('.')[1]) === id;
+    if (!isLeaderOfBallot || cell?.chosen !== undefined) return false;
+    // A follower learns from the leader that a slot is chosen, so the leader must know it too.
+    const isChosenElsewhere = [...column.cells.values()].some(({ chosen }) => chosen !== undefined);
+    // The column has this replica's ballot, but neither its `proposed` step nor any later one has arrived.
+    const hasReportedNothing = cell === undefined && column.leader !== id;
+    return isChosenElsewhere || hasReportedNothing;
   }
 
   #onApplied(replica: number, slot: number): void {
@@ -201,6 +204,7 @@ export class Board {
     if (type === 'promised') column.promises.set(replica, at);
     if (type === 'preparing' && column.phase === 'probing') column.phase = 'preparing';
     if (type === 'leading') {
+      // All earlier elections that are still open have lost.
       for (const other of this.#elections.values())
         if (other.at <= at && other.phase !== 'won') other.phase = 'lost';
       column.phase = 'won';

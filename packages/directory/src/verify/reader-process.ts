@@ -91,18 +91,7 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
   const kill = (): boolean => child.kill('SIGKILL');
   runningChildren.add(child);
   signal?.addEventListener('abort', kill);
-  // The path that the child last said it was reading.
-  let currentPath = 'the data directory';
-  let isWaitReported = false;
-  const slowStepTimer = setTimeout(() => {
-    isWaitReported = true;
-    onWait?.(`still reading ${currentPath}`, SLOW_STEP_MS);
-  }, SLOW_STEP_MS);
-  let timedOut = false;
-  const watchdog = setTimeout(() => {
-    timedOut = true;
-    kill();
-  }, inactivityTimeoutMs);
+  const watchdog = new Watchdog(inactivityTimeoutMs, kill, onWait);
   let stderr = '';
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
     if (stderr.length < STDERR_CHARS_MAX) stderr += text;
@@ -110,23 +99,65 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
   child.stdin.on('error', () => undefined);
   createInterface({ input: child.stdout }).on('line', (text) => {
     const line = parseLine(text);
-    watchdog.refresh();
-    if (typeof line['at'] === 'string') {
-      currentPath = line['at'];
-      slowStepTimer.refresh();
-      if (isWaitReported) onWait?.(null);
-      isWaitReported = false;
-    }
+    watchdog.onLine(line);
     onLine(line);
   });
   const [code, killedBy] = await new Promise<[number | null, NodeJS.Signals | null]>((resolve) =>
     child.once('close', (...exitStatus) => resolve(exitStatus)),
   );
-  clearTimeout(slowStepTimer);
-  clearTimeout(watchdog);
+  watchdog.stop();
   runningChildren.delete(child);
   signal?.removeEventListener('abort', kill);
   signal?.throwIfAborted();
+  return classifyExit(code, killedBy, stderr, watchdog);
+}
+
+/** Follows the child's output. Reports when it is slow at one path, and kills it when it is silent for too long. */
+class Watchdog {
+  /** The path that the child last said it was reading. */
+  currentPath = 'the data directory';
+  timedOut = false;
+  private isWaitReported = false;
+  private readonly slowStepTimer: NodeJS.Timeout;
+  private readonly inactivityTimer: NodeJS.Timeout;
+
+  constructor(
+    inactivityTimeoutMs: number,
+    kill: () => void,
+    private readonly onWait: DiskWaitListener | undefined,
+  ) {
+    this.slowStepTimer = setTimeout(() => {
+      this.isWaitReported = true;
+      onWait?.(`still reading ${this.currentPath}`, SLOW_STEP_MS);
+    }, SLOW_STEP_MS);
+    this.inactivityTimer = setTimeout(() => {
+      this.timedOut = true;
+      kill();
+    }, inactivityTimeoutMs);
+  }
+
+  onLine(line: Readonly<Record<string, unknown>>): void {
+    this.inactivityTimer.refresh();
+    if (typeof line['at'] !== 'string') return;
+    this.currentPath = line['at'];
+    this.slowStepTimer.refresh();
+    if (this.isWaitReported) this.onWait?.(null);
+    this.isWaitReported = false;
+  }
+
+  stop(): void {
+    clearTimeout(this.slowStepTimer);
+    clearTimeout(this.inactivityTimer);
+  }
+}
+
+/** A failure counts as a crash unless the process was killed from outside or ran out of resources. */
+function classifyExit(
+  code: number | null,
+  killedBy: NodeJS.Signals | null,
+  stderr: string,
+  { timedOut, currentPath }: Watchdog,
+): ReaderProcessExit {
   if (code === 0) return { type: 'done', timedOut, reason: '' };
   const errorLine =
     stderr.split('\n').find((line) => /error|assert/i.test(line) || RESOURCE_EXHAUSTION.test(line)) ?? '';

@@ -45,7 +45,7 @@ export const oneOf = <T extends string>(
  */
 export function read<T>(
   describe: string,
-  read: (text: string, name: string) => T,
+  parse: (text: string, name: string) => T,
 ): OptionKind<T | undefined> {
   return {
     yargs: (name) => ({
@@ -53,7 +53,7 @@ export function read<T>(
       describe,
       // The last of several values wins, even in commands whose parser keeps all values.
       coerce: (input: unknown) =>
-        input === undefined ? undefined : read(String(Array.isArray(input) ? input.at(-1) : input), name),
+        input === undefined ? undefined : parse(String(Array.isArray(input) ? input.at(-1) : input), name),
     }),
   };
 }
@@ -62,14 +62,14 @@ export function read<T>(
 export function parsedOr<T>(
   describe: string,
   fallback: string | undefined,
-  reader: (text: string, name: string) => T,
+  parse: (text: string, name: string) => T,
 ): OptionKind<T> {
-  const { yargs } = read(describe, reader);
-  const input = fallback === undefined ? { demandOption: true } : { default: fallback };
-  return { yargs: (name) => ({ ...yargs(name), ...input }) };
+  const { yargs } = read(describe, parse);
+  const whenOmitted = fallback === undefined ? { demandOption: true } : { default: fallback };
+  return { yargs: (name) => ({ ...yargs(name), ...whenOmitted }) };
 }
 
-/** A repeatable option. `words` is the number of words in one value. */
+/** A repeatable option. `words` is the number of command-line arguments that each occurrence takes. */
 export const repeatable = (describe: string, words = 1): OptionKind<readonly string[]> => ({
   yargs: () => ({ type: 'string', array: true, nargs: words, default: [], describe }),
   isList: true,
@@ -165,9 +165,9 @@ const SIZE_UNITS = ['', 'k', 'M', 'G', 'T'];
 
 /** Parses a size in bytes, such as 500, 1.5GB or 64KiB. */
 export function parseSize(input: string, name: string): number {
-  const [, count, unit = '', binary] = /^(\d+(?:\.\d+)?) ?(?:([kmgt])(i)?)?b?$/i.exec(input) ?? [];
+  const [, count, unit = '', binaryMark] = /^(\d+(?:\.\d+)?) ?(?:([kmgt])(i)?)?b?$/i.exec(input) ?? [];
   const power = SIZE_UNITS.findIndex((each) => each.toLowerCase() === unit.toLowerCase());
-  const bytes = Math.round(Number(count) * (binary ? 1024 : 1000) ** power);
+  const bytes = Math.round(Number(count) * (binaryMark ? 1024 : 1000) ** power);
   if (bytes >= 1 && bytes <= NUMBER_MAX) return bytes;
   throw usage(`${name}: expected a size such as 500, 64KiB or 1.5GB, got '${input}'`);
 }

@@ -20,7 +20,7 @@ import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../auth/aut
 import { HOST } from './layout.js';
 
 /** The validity of the replicas' certificate. */
-const DAYS = 365;
+const CERTIFICATE_DAYS = 365;
 const TIMEOUT_MS = 15_000;
 
 export class Secrets {
@@ -56,15 +56,16 @@ export class Secrets {
     makeDirectory(this.#files.dir);
     const nowMs = Date.now();
     const authority = await this.#files.createAuthority(nowMs);
-    const key = this.#files.readKey(HOST) ?? (await this.#files.createKey(HOST, false));
+    const overwrite = false;
+    const key = this.#files.readKey(HOST) ?? (await this.#files.createKey(HOST, overwrite));
     // The first argument of `parseHost()` only names an option for error messages.
     const altNames = [parseHost('--also', 'localhost')];
     const host = parseHost('--hosts', HOST);
     const certificate = await authority.issueForHost(host, altNames, createPublicKey(key), {
       nowMs,
-      days: DAYS,
+      days: CERTIFICATE_DAYS,
     });
-    await this.#files.createCertificate(HOST, certificate, false);
+    await this.#files.createCertificate(HOST, certificate, overwrite);
   }
 
   /** Makes this process authenticate with the admin token, unless it was given another one. */
@@ -81,9 +82,8 @@ export class Secrets {
     if (!existsSync(this.tokenFile)) writeFileSync(this.tokenFile, `${newToken()}\n`, { mode: 0o600 });
     this.useToken();
     const access = { endpoints, timeoutMs: TIMEOUT_MS, tls: this.tls };
-    const { enabled, name } = await fetchAuthStatus(access);
-    // `name` is present if the cluster recognized the token.
-    if (enabled === true && name !== undefined) return;
+    const { enabled, name: recognizedTokenName } = await fetchAuthStatus(access);
+    if (enabled === true && recognizedTokenName !== undefined) return;
     // The cluster stores only the token's hash, which is its id.
     const id = tokenIdOf(readFileSync(this.tokenFile, 'utf8').trim());
     if (enabled === true) await recoverAdmin(dataDirectory, id, TIMEOUT_MS);

@@ -129,13 +129,14 @@ export const ARCHIVE_COMMANDS: CommandRows = {
           // hash. `changedMs` is when the restored revision was created.
           const { clusterId, state, comparedThrough, changedMs } = restored;
           const { appliedThrough: slot, revision: oldRevision } = state;
+          // Writes the data directories of the new cluster, one for each member in --peers, below --data.
           const cluster = await recovery.bootstrapFromRestoredState(
             restored,
             args.data,
             args.peers,
             args.revisionStep,
           );
-          const [ms, time] = elapsed();
+          const [ms, elapsedText] = elapsed();
           const archive = {
             clusterId,
             slot,
@@ -143,13 +144,13 @@ export const ARCHIVE_COMMANDS: CommandRows = {
             changed: timeOf(changedMs),
             comparedThrough,
           };
-          const compared =
+          const verificationText =
             comparedThrough >= slot
               ? "verified against the replicas' state"
               : `verified against the replicas' state up to slot ${comparedThrough} of ${slot}`;
           await printRestored(context, cluster, { archive, ms }, [
             `restored ${cluster.keys} keys as of ${pointInTimeText(oldRevision, changedMs, atMs)}`,
-            `${compared}, in ${time}`,
+            `${verificationText}, in ${elapsedText}`,
             `new cluster ${cluster.clusterId}, revision ${cluster.revision}`,
           ]);
         } finally {
@@ -176,22 +177,7 @@ async function printArchiveReport(
     behindMs: last === undefined ? null : Math.max(0, Date.now() - last.completeMs),
     bytes,
   };
-  const gaps = windows
-    // A gap follows every window but the last. One follows the last, too, if there are later segments that do not
-    // connect to it: they become a window only once they have a base snapshot.
-    .filter(
-      (recoveryWindow) =>
-        recoveryWindow !== last || segments.some(({ first }) => first > recoveryWindow.lastSlot + 1),
-    )
-    .map((before, i) => {
-      const base = windows[i + 1]?.bases[0];
-      return {
-        from: timeOf(before.completeMs),
-        to: timeOf(base?.wallMs),
-        afterRevision: before.revision,
-        beforeRevision: base?.revision ?? null,
-      };
-    });
+  const gaps = gapsOf({ windows, segments });
   const lines = [
     (await import('../io/fitted-table.js')).fieldsTable(fields),
     ...(last === undefined ? ['nothing can be restored until archive run has taken a base snapshot'] : []),
@@ -204,4 +190,25 @@ async function printArchiveReport(
   ];
   await out.result({ ...fields, gaps, damages: damagedFiles }, lines.join('\n'));
   return damagedFiles.length === 0 && last !== undefined && gaps.length === 0 ? EXIT.done : EXIT.negative;
+}
+
+/**
+ * The stretches that cannot be restored. A gap follows every window but the last. One follows the last, too, if there
+ * are later segments that do not connect to it: they become a window only once they have a base snapshot.
+ */
+function gapsOf({ windows, segments }: Pick<ArchiveReport, 'windows' | 'segments'>) {
+  const lastWindow = windows.at(-1);
+  const hasLaterSegments =
+    lastWindow !== undefined && segments.some(({ first: firstSlot }) => firstSlot > lastWindow.lastSlot + 1);
+  const windowsBeforeGaps = hasLaterSegments ? windows : windows.slice(0, -1);
+  return windowsBeforeGaps.map((windowBefore, i) => {
+    // The gap ends at the first base snapshot of the next window, if there is one.
+    const nextBase = windows[i + 1]?.bases[0];
+    return {
+      from: timeOf(windowBefore.completeMs),
+      to: timeOf(nextBase?.wallMs),
+      afterRevision: windowBefore.revision,
+      beforeRevision: nextBase?.revision ?? null,
+    };
+  });
 }

@@ -44,16 +44,9 @@ export const RESTORE_COMMANDS: CommandRows = {
     epilogue: 'Runs as one transaction. Exits with 1 when one of the keys is changed concurrently.',
     run: async (context, { prefix, key, inParts, dryRun, ifUnchangedSince, ...args }) => {
       const { out } = context;
-      if ((key === undefined) === (prefix === undefined))
-        throw usage('restore-keys needs either PREFIX or --key K');
-      // In a script, an empty prefix usually comes from an unset variable.
-      if (prefix === '') throw usage('the prefix needs at least one byte');
-      const keyOrPrefix = key === undefined ? context.bytes(prefix) : context.key(key);
-      const range = key === undefined ? { prefix: keyOrPrefix } : { key: keyOrPrefix };
-      const source = await openSource(
-        args,
-        key === undefined ? { from: keyOrPrefix, to: prefixEnd(keyOrPrefix) } : rangeOfKey(keyOrPrefix),
-      );
+      const { selector, bounds } = selectKeys(context, key, prefix);
+      // Null if the old values come from the cluster's own history.
+      const source = await openSource(args, bounds);
       try {
         if (source !== null && args.at !== undefined)
           out.log(`as of ${pointInTimeText(source.revision, source.changedMs, args.at)}`);
@@ -71,7 +64,7 @@ export const RESTORE_COMMANDS: CommandRows = {
             restoredCount += keys.length;
           };
           const options = {
-            ...range,
+            ...selector,
             revision,
             inParts,
             dryRun,
@@ -84,29 +77,7 @@ export const RESTORE_COMMANDS: CommandRows = {
             isForeign: isFromOtherCluster,
             onPart,
           });
-          // Counts of keys: `same` already had the old value, and `withoutLease` lost their lease, which no longer
-          // exists.
-          const {
-            put,
-            deleted,
-            same,
-            withoutLease,
-            transactions,
-            ifUnchangedSince: comparedAtRevision,
-          } = result;
-          const counts = restoreCountsJson({ put, deleted, same, withoutLease });
-          const lostLeaseText = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
-          const transactionsText = transactions > 1 ? `, in ${transactions} transactions (--in-parts)` : '';
-          if (dryRun)
-            await out.result(
-              { ...counts, transactions, ifUnchangedSince: comparedAtRevision },
-              `${put} to restore${lostLeaseText}, ${deleted} to delete, ${same} unchanged${transactionsText}; --if-unchanged-since ${comparedAtRevision} applies exactly these changes`,
-            );
-          else
-            await out.result(
-              { revision: result.revision, ...counts, ...(inParts && { transactions }) },
-              `${put} restored${lostLeaseText}, ${deleted} deleted, ${same} unchanged, revision ${result.revision}`,
-            );
+          await printResult(context, result, { dryRun, inParts });
         });
       } finally {
         await source?.close();
@@ -114,6 +85,53 @@ export const RESTORE_COMMANDS: CommandRows = {
     },
   }),
 };
+
+/**
+ * Parses --key or PREFIX into the keys to restore, in two forms: `selector` for the client, and `bounds` for reading a
+ * backup or an archive.
+ * @throws CliError usage unless exactly one of them is given
+ */
+function selectKeys(
+  context: Context,
+  key: string | undefined,
+  prefix: string | undefined,
+): { readonly selector: { key: Uint8Array } | { prefix: Uint8Array }; readonly bounds: KeyRangeToRestore } {
+  if ((key === undefined) === (prefix === undefined))
+    throw usage('restore-keys needs either PREFIX or --key K');
+  // In a script, an empty prefix usually comes from an unset variable.
+  if (prefix === '') throw usage('the prefix needs at least one byte');
+  if (key !== undefined) {
+    const keyBytes = context.key(key);
+    return { selector: { key: keyBytes }, bounds: rangeOfKey(keyBytes) };
+  }
+  const prefixBytes = context.bytes(prefix);
+  return { selector: { prefix: prefixBytes }, bounds: { from: prefixBytes, to: prefixEnd(prefixBytes) } };
+}
+
+/**
+ * Prints the summary line. The counts are of keys: `same` already had the old value, and `withoutLease` were restored
+ * without their lease, which no longer exists.
+ */
+async function printResult(
+  { out }: Context,
+  result: Awaited<ReturnType<typeof restoreWith>>,
+  { dryRun, inParts }: { readonly dryRun: boolean; readonly inParts: boolean },
+): Promise<void> {
+  const { put, deleted, same, withoutLease, transactions, ifUnchangedSince: comparedAtRevision } = result;
+  const counts = restoreCountsJson({ put, deleted, same, withoutLease });
+  const lostLeaseText = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
+  const transactionsText = transactions > 1 ? `, in ${transactions} transactions (--in-parts)` : '';
+  if (dryRun)
+    await out.result(
+      { ...counts, transactions, ifUnchangedSince: comparedAtRevision },
+      `${put} to restore${lostLeaseText}, ${deleted} to delete, ${same} unchanged${transactionsText}; --if-unchanged-since ${comparedAtRevision} applies exactly these changes`,
+    );
+  else
+    await out.result(
+      { revision: result.revision, ...counts, ...(inParts && { transactions }) },
+      `${put} restored${lostLeaseText}, ${deleted} deleted, ${same} unchanged, revision ${result.revision}`,
+    );
+}
 
 async function clusterIdOf(context: Context): Promise<string | undefined> {
   return (await context.replicas()).map((report) => textOf(report, 'clusterId')).find(Boolean);
@@ -175,8 +193,8 @@ async function openSource(
     throw usage(`${requirement}: the keys are restored to that point`);
   }
   if (archive === undefined) return null;
-  return withRecoveryModule(async ({ restoreFromArchive: restoreArchive }) => {
-    const restoredArchive = await restoreArchive(archive, { revision, atMs }, { scratch });
+  return withRecoveryModule(async ({ restoreFromArchive }) => {
+    const restoredArchive = await restoreFromArchive(archive, { revision, atMs }, { scratch });
     const { state, clusterId, changedMs } = restoredArchive;
     return {
       clusterId,

@@ -28,6 +28,7 @@ import { ConcurrencyGate } from '../flow-control/concurrency-gate.js';
 import type { ConnectionLimiter } from '../flow-control/connection-limiter.js';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 import { messageOf } from '../log/error-message.js';
+import type { Fields } from '../log/fields.js';
 import { listen } from '../network/listen.js';
 import type { HostPort } from '../options/addresses.js';
 import type { Certificates } from '../tls/certificates.js';
@@ -133,6 +134,7 @@ export class HttpServer {
     this.#server.maxConnections = limits.connections;
     this.#server.on('connection', (socket: Socket) => this.#onConnection(socket));
     this.#server.on('drop', () => this.#onDrop());
+    // Node.js emits 'checkContinue' instead of 'request' for a request with `Expect: 100-continue`.
     this.#server.on('request', (request, response) => void this.#handle(request, response, false));
     this.#server.on('checkContinue', (request, response) => void this.#handle(request, response, true));
     this.#server.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
@@ -284,8 +286,7 @@ export class HttpServer {
     }
     const { remoteAddress = '' } = longest;
     const reason = `${lengthOf(longest)} pipelined requests are pending on one connection`;
-    // At most 1 line per second for this address; '' is the deduplication key.
-    this.#refusalLog.record(remoteAddress, 1, '', { remoteAddress, reason });
+    this.#logOncePerSecond({ remoteAddress, reason });
     longest.destroy();
     return longest === socket;
   }
@@ -336,6 +337,7 @@ export class HttpServer {
     // Until the handler has the socket, nothing else listens for its errors.
     const onError = (): void => void socket.destroy();
     socket.on('error', onError);
+    // Upgrades the connection, unless there is a refusal or the path serves no WebSocket.
     const acceptOrRefuse = (refusal: RawHttpError | null): void => {
       if (refusal !== null || handler === undefined) return sendRawError(socket, refusal ?? NO_WEBSOCKET);
       socket.off('error', onError);
@@ -345,6 +347,7 @@ export class HttpServer {
       handler(request, socket, head);
     };
     const refusal = this.#webSocketRefusalOf(request, path);
+    // Not null if checking the client's token takes time.
     const pendingRefusal = path === '/client' && refusal === null ? this.#authenticateClient(request) : null;
     if (pendingRefusal === null) acceptOrRefuse(refusal);
     else void pendingRefusal.then(acceptOrRefuse);
@@ -365,8 +368,7 @@ export class HttpServer {
   }
 
   /**
-   * Logs a rejected request. RefusalLog.record() takes the client to rate-limit, its lines per second, and a key by
-   * which duplicates are dropped.
+   * Logs a rejected request, with a rate limit for each client.
    * @param isAuthenticated the token is valid but lacks permission
    */
   #logRefusal(request: IncomingMessage, reason: string, isAuthenticated = false): void {
@@ -374,13 +376,22 @@ export class HttpServer {
     const url = (request.url ?? '').slice(0, LOGGED_URL_MAX);
     const remoteAddress = socket.remoteAddress ?? '';
     if (!isAuthenticated) {
-      this.#refusalLog.record(remoteAddress, 1, '', { remoteAddress, method, url, reason });
+      this.#logOncePerSecond({ remoteAddress, method, url, reason });
       return;
     }
     const token = tokenOf(request);
     const tokenName = this.#ports.nameOf?.(token) ?? '';
     const fields = { by: tokenName, remoteAddress, method, url, reason };
-    this.#refusalLog.record(token || remoteAddress, REFUSAL_LINES_MAX, `${remoteAddress} ${url}`, fields);
+    const client = token || remoteAddress;
+    const deduplicationKey = `${remoteAddress} ${url}`;
+    this.#refusalLog.record(client, REFUSAL_LINES_MAX, deduplicationKey, fields);
+  }
+
+  /** Logs a refusal, unless one was logged for the same address within the last second. */
+  #logOncePerSecond(fields: Fields & { readonly remoteAddress: string }): void {
+    const linesMax = 1;
+    const deduplicationKey = '';
+    this.#refusalLog.record(fields.remoteAddress, linesMax, deduplicationKey, fields);
   }
 
   #webSocketRefusalOf(request: IncomingMessage, path: string): RawHttpError | null {

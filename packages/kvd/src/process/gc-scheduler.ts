@@ -14,16 +14,16 @@ const CHECK_MS = 1_000;
 const BUFFER_GROWTH_BYTES = 128 * MIB;
 /**
  * While the buffers stay above BUFFER_GROWTH_BYTES, collect again even without growth, because buffers that were live
- * may be garbage now. The wait is from CHECKS_MIN to CHECKS_MAX checks.
+ * may be garbage now. The wait is from CHECKS_BETWEEN_MIN to CHECKS_BETWEEN_MAX checks.
  */
-const CHECKS_MIN = 3;
-const CHECKS_MAX = 600;
+const CHECKS_BETWEEN_MIN = 3;
+const CHECKS_BETWEEN_MAX = 600;
 /** A collection pauses the process for about 1 ms per MiB of heap. For a larger heap, the decision is left to V8. */
 const HEAP_BYTES_MAX = 128 * MIB;
 /** A replica is idle while it uses less than this fraction of a core. */
 const IDLE_CPU_FRACTION = 0.2;
 /** Collect after 5 consecutive idle checks, and again after 70, when the requests of a burst have timed out. */
-const IDLE_CHECKS = [5, 70];
+const COLLECT_AT_IDLE_CHECKS = [5, 70];
 /** When idle, this much growth since the last collection justifies another one. */
 const IDLE_GROWTH_BYTES = 32 * MIB;
 /**
@@ -37,42 +37,54 @@ export function scheduleGarbageCollection(clock: Clock): Timer {
   setFlagsFromString('--expose-gc');
   const collect = runInNewContext('gc') as () => void;
   const checkIdle = collectWhenIdle(collect);
+  const checkBuffers = collectWhenBuffersAreLarge(collect);
+  return every(clock, CHECK_MS, () => {
+    checkIdle();
+    checkBuffers();
+  });
+}
+
+/** Returns a function to call on each check. It collects if the off-heap buffers have grown, or stay large. */
+function collectWhenBuffersAreLarge(collect: () => void): () => void {
   /** The smallest size of the off-heap buffers since the last collection. */
   let baselineBytes = 0;
   let checksSinceCollection = 0;
   /** Doubled after a collection that freed little and was not triggered by growth. */
-  let checksBetweenCollections = CHECKS_MIN;
-  return every(clock, CHECK_MS, () => {
-    checkIdle();
+  let checksBetweenCollections = CHECKS_BETWEEN_MIN;
+  return () => {
     const { arrayBuffers, heapUsed } = process.memoryUsage();
     baselineBytes = Math.min(baselineBytes, arrayBuffers);
     checksSinceCollection += 1;
     const hasGrown = arrayBuffers - baselineBytes >= BUFFER_GROWTH_BYTES;
-    const isDue = arrayBuffers >= BUFFER_GROWTH_BYTES && checksSinceCollection >= checksBetweenCollections;
-    if (heapUsed > HEAP_BYTES_MAX || !(hasGrown || isDue)) return;
+    const isStillLarge =
+      arrayBuffers >= BUFFER_GROWTH_BYTES && checksSinceCollection >= checksBetweenCollections;
+    if (heapUsed > HEAP_BYTES_MAX || !(hasGrown || isStillLarge)) return;
     collect();
     baselineBytes = process.memoryUsage().arrayBuffers;
     const wasIneffective = !hasGrown && baselineBytes > arrayBuffers / 2;
     checksBetweenCollections = wasIneffective
-      ? Math.min(2 * checksBetweenCollections, CHECKS_MAX)
-      : CHECKS_MIN;
+      ? Math.min(2 * checksBetweenCollections, CHECKS_BETWEEN_MAX)
+      : CHECKS_BETWEEN_MIN;
     checksSinceCollection = 0;
-  });
+  };
 }
 
 /** Returns a function to call on each check. It collects if the process is idle and its memory has grown. */
 function collectWhenIdle(collect: () => void): () => void {
+  /** The lowest memory usage measured since the last collection here. */
   let baseline = process.memoryUsage();
   let lastCpuUsage = process.cpuUsage();
   let idleChecks = 0;
   return () => {
     const { user, system } = process.cpuUsage(lastCpuUsage);
     lastCpuUsage = process.cpuUsage();
-    // CPU times are in microseconds.
-    idleChecks = user + system < IDLE_CPU_FRACTION * CHECK_MS * 1_000 ? idleChecks + 1 : 0;
-    if (!IDLE_CHECKS.includes(idleChecks)) return;
+    const busyMs = (user + system) / 1_000;
+    const isIdle = busyMs < IDLE_CPU_FRACTION * CHECK_MS;
+    idleChecks = isIdle ? idleChecks + 1 : 0;
+    if (!COLLECT_AT_IDLE_CHECKS.includes(idleChecks)) return;
     const usage = process.memoryUsage();
     if (usedBytesOf(usage) < usedBytesOf(baseline)) baseline = usage;
+    // The pause depends on the live part of the heap, which the baseline approximates.
     const isPauseShort = baseline.heapUsed <= HEAP_BYTES_MAX && usage.heapUsed <= IDLE_HEAP_BYTES_MAX;
     if (!isPauseShort || usedBytesOf(usage) - usedBytesOf(baseline) < IDLE_GROWTH_BYTES) return;
     collect();

@@ -6,7 +6,7 @@
 import { boundedBytes } from '../commands/command-fields.js';
 import { JOBS_VERSION } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
-import { rejectField } from '../json/json-object.js';
+import { type JsonObject, rejectField } from '../json/json-object.js';
 import { writeJson } from '../json/json-text.js';
 import { checkName, nameCodec } from '../journal/journals.js';
 import { JOB_DATA_BYTES_MAX, JOB_DELAY_MS_MAX } from '../limits.js';
@@ -44,7 +44,7 @@ export interface MoveJob extends Required<Omit<MoveJobOptions, 'value'>> {
   readonly id: string;
   /** The job's new state. */
   readonly to: JobTarget;
-  /** JSON in UTF-8, or empty. */
+  /** The job's result or error, as JSON in UTF-8. Empty if there is none. */
   readonly value: Uint8Array;
 }
 
@@ -71,6 +71,7 @@ export interface JobMoved {
   readonly moved: boolean;
 }
 
+/** How the result is encoded: `number` is its type number on the wire, and `json` its form in a JSON response. */
 const result: ResultDescription<JobMoved> = {
   type: 'job-moved',
   number: 7,
@@ -91,11 +92,31 @@ function buildMoveJob(queue: string, id: string, to: JobTarget, options?: MoveJo
   return { type: 'move-job', queue, id, to, claim, delayMs, keepMs, value: Buffer.from(json) };
 }
 
+/** Parses the fields of `{ "moveJob": { "queue": "mail", "id": "7", "to": "done" } }` in a JSON transaction. */
+function readMoveJobJson(fields: JsonObject): MoveJob {
+  const queue = readName(fields, 'queue');
+  const id = readName(fields, 'id');
+  const to = fields.take('to') as JobTarget;
+  if (!TARGETS.includes(to))
+    rejectField(fields.pathOf('to'), `must be one of ${TARGETS.slice(1).join(', ')}`);
+  const integerOrZero = (name: string) => (fields.has(name) ? fields.nonNegativeInteger(name) : 0);
+  const options = {
+    claim: integerOrZero('claim'),
+    delayMs: integerOrZero('delayMs'),
+    keepMs: integerOrZero('keepMs'),
+    value: fields.take('value'),
+  };
+  // Rejects any other field. The argument lists the valid ones, for the error message.
+  fields.end('queue, id, to, claim, delayMs, keepMs, value');
+  return buildMoveJob(queue, id, to, options);
+}
+
 export const moveJob = {
   encodings: [
     {
       number: 10,
       clusterVersion: JOBS_VERSION,
+      // The codecs in wire order. Their string arguments name the fields in error messages.
       fields: {
         queue: nameCodec('queue'),
         id: jobId,
@@ -110,17 +131,7 @@ export const moveJob = {
   requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],
   result,
   json: {
-    moveJob: (fields) => {
-      const [queue, id] = [readName(fields, 'queue'), readName(fields, 'id')];
-      const to = fields.take('to') as JobTarget;
-      if (!TARGETS.includes(to))
-        rejectField(fields.pathOf('to'), `must be one of ${TARGETS.slice(1).join(', ')}`);
-      const number = (name: string) => (fields.has(name) ? fields.nonNegativeInteger(name) : 0);
-      const numbers = { claim: number('claim'), delayMs: number('delayMs'), keepMs: number('keepMs') };
-      const value = fields.take('value');
-      fields.end('queue, id, to, claim, delayMs, keepMs, value');
-      return buildMoveJob(queue, id, to, { ...numbers, value });
-    },
+    moveJob: readMoveJobJson,
   },
   build: {
     /** Ends a job or moves it to another state. For applications that process jobs without `queue.work()`. */

@@ -4,9 +4,10 @@
  *     magic (11): "kvd backup\n"
  *     block, block, … (blocks.ts)
  *
- *     kind 1, first        header, MessagePack: [1, cluster id, replica id, wall ms, compact revision, state head]
- *                          format 2, from FORMAT_2_VERSION on and for archives: [2, cluster version, version of kvd,
- *                          cluster id, …, compact revision, leader, state head]
+ *     kind 1, first        header, a MessagePack array that begins with the format:
+ *                          [1, ORIGIN, state head]
+ *                          [2, cluster version, version of kvd, ORIGIN, leader, state head]
+ *                          ORIGIN is four fields: cluster id, replica id, wall ms, compact revision
  *     kind 2, any number   records: a chunk of a snapshot stream (snapshot.ts), split between two of its items
  *     kind 3, last         trailer: records (8) | keys (8) | SHA-256 of everything before this block (32)
  *
@@ -55,6 +56,7 @@ const FORMAT_2_VERSION = 5;
 export const TRAILER_BYTES = 2 * U53_BYTES + SHA256_BYTES;
 /** The length of the header's array, by format. */
 const HEADER_FIELDS = { 1: 6, 2: 10 } as const;
+/** Leaves room for future formats, so that their longer headers are reported as too new, not as damaged. */
 const HEADER_FIELDS_MAX = 24;
 const VERSION_BYTES_MAX = 64;
 
@@ -81,11 +83,10 @@ export interface BackupHeader {
 }
 
 const writer = new MsgpackWriter();
-/**
- * Encodes the four consecutive header fields that say where and when the backup was taken. A number in the schema is
- * the field's maximum. The argument 0 is the length limit for free-text fields, of which there are none.
- */
-const originFields = packed<Omit<BackupHeader, 'head' | 'version' | 'leader'>>('backup header', 0, {
+/** The length limit for a group of fields that has no text. */
+const NO_TEXT = 0;
+/** Encodes ORIGIN, the header fields that say where and when the backup was taken. Each number is a field's maximum. */
+const originFields = packed<Omit<BackupHeader, 'head' | 'version' | 'leader'>>('backup header', NO_TEXT, {
   clusterId: ID,
   replicaId: REPLICA_ID_MAX,
   wallMs: Number.MAX_SAFE_INTEGER,

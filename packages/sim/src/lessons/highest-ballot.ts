@@ -7,10 +7,13 @@
  * explains the wrong answers.
  *
  * `green` is a value that a client puts, and `'empty'` is a no-op. Ballot `1.1` is round 1 of replica 1. Arguments:
- * `disk(replica).at(slot)`, `proposed(leader, value, slot)`, `accepted(acceptor, value, ballot)`, and `(acceptor,
- * candidate)` for promises and reports.
+ * `put(replica, value)`, `proposed(leader, value, slot)`, `accepted(acceptor, value, ballot)`,
+ * `promised(acceptor, candidate)`, `untilPromised(acceptor, candidate)`, `reported(acceptor, candidate, value)`.
  */
 import { type Lesson, sentenceOf } from './story.js';
+
+/** The slot for which the two values compete. */
+const SLOT = 2;
 
 export const HIGHEST_BALLOT: Lesson = {
   name: 'highest-ballot',
@@ -21,7 +24,7 @@ export const HIGHEST_BALLOT: Lesson = {
     const cluster = await narrator.open();
     cluster.partition([1], [2, 3]);
     cluster.put(1, 'green');
-    await cluster.until('green is on its disk', () => cluster.disk(1).at(2) !== undefined);
+    await cluster.until('green is on its disk', () => cluster.disk(1).at(SLOT) !== undefined);
     narrator.narrate(
       (f) =>
         sentenceOf`${f.isPartitioned(1)}. ${f.requested(1, 'green')}, and ${f.haveOnDisk([1], 'green')}.`,
@@ -29,10 +32,11 @@ export const HIGHEST_BALLOT: Lesson = {
     );
 
     await cluster.until('the slot is taken', () =>
-      [2, 3].every((id) => cluster.disk(id).at(2) !== undefined),
+      [2, 3].every((id) => cluster.disk(id).at(SLOT) !== undefined),
     );
     narrator.narrate(
-      (f) => sentenceOf`${f.leads(2)}, and ${f.proposed(2, 'empty', 2)}. ${f.accepted(3, 'empty', '2.2')}.`,
+      (f) =>
+        sentenceOf`${f.leads(2)}, and ${f.proposed(2, 'empty', SLOT)}. ${f.accepted(3, 'empty', '2.2')}.`,
       'No replica in its majority reported a value, so nothing was chosen in that slot, and the new leader could propose anything. A no-op is a value like any other.',
     );
 
@@ -51,8 +55,8 @@ export const HIGHEST_BALLOT: Lesson = {
       {
         text: 'Replica 3 knows of green at 1.1, and of its own no-op at 2.2. Which must it propose in slot 2?',
         answers: {
-          'Green: it was first, and a client is waiting for it.': (f) => f.proposed(3, 'green', 2),
-          'The no-op: it has the higher ballot.': (f) => f.proposed(3, 'empty', 2),
+          'Green: it was first, and a client is waiting for it.': (f) => f.proposed(3, 'green', SLOT),
+          'The no-op: it has the higher ballot.': (f) => f.proposed(3, 'empty', SLOT),
         },
         fails: [
           'If green had been chosen, the leader with ballot 2.2 would have learned of it and proposed it. It proposed something else, so green was not chosen.',
@@ -60,9 +64,9 @@ export const HIGHEST_BALLOT: Lesson = {
       },
     );
 
-    await cluster.until('green is gone', () => cluster.disk(1).at(2)?.value !== 'green');
+    await cluster.until('green is gone', () => cluster.disk(1).at(SLOT)?.value !== 'green');
     narrator.narrate(
-      (f) => sentenceOf`${f.proposed(3, 'empty', 2)}, and ${f.isOnNoDisk('green')}.`,
+      (f) => sentenceOf`${f.proposed(3, 'empty', SLOT)}, and ${f.isOnNoDisk('green')}.`,
       'Each leader adopts any value that may already be chosen. So once a value is chosen, every higher ballot proposes it. A lower ballot may carry a value that was never chosen, but if any value is chosen, the highest ballot that a majority reports carries it.',
     );
   },

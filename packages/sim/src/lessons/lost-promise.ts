@@ -8,11 +8,14 @@
  *
  * `green` is a value that a client puts, and `'empty'` is a no-op. Ballot `2.3` is round 2 of replica 3. Arguments:
  * `promised(acceptor, candidate)`, `refused(acceptor, proposer)`, `accepted(acceptor, value, ballot)`,
- * `untilStored(replica, slot)`, `hasTwoValues(slot)`.
+ * `untilPromised(acceptor, candidate)`.
  */
 import type { ReplicaOverrides } from '../overrides.js';
 import type { LessonCluster, LessonPut } from './stage.js';
 import { type Lesson, sentenceOf, type Narrator } from './story.js';
+
+/** The slot in which replica 1 proposes green. */
+const SLOT = 2;
 
 /** A deliberate bug: replica 2 sends its promise to candidate 3 without writing the promise to disk. */
 const WRITES_NO_PROMISE: ReplicaOverrides = {
@@ -46,7 +49,7 @@ export const LOST_PROMISE: Lesson = {
       'A replica must write a promise to disk before sending it. This run has a planted bug: a replica sends its promise without writing it.',
     );
 
-    await crash(cluster);
+    await crashAndRestartReplica2(cluster);
     narrator.narrate(
       (f) => sentenceOf`${f.leads(3)}. ${f.restarted(2)}. ${f.isCut(2, 3)}, but ${f.canReach(1, 2)}.`,
       'After a crash, a replica knows only what is on its disk.',
@@ -69,16 +72,16 @@ export const LOST_PROMISE: Lesson = {
 
     cluster.partition([1], [2]);
     cluster.heal([2], [3]);
-    await cluster.until('slot 2 has another value', () => cluster.disks.chosenIn(2).length === 2);
+    await cluster.until('slot 2 has another value', () => cluster.disks.chosenIn(SLOT).length === 2);
     narrator.narrate(
-      (f) => sentenceOf`${f.accepted(2, 'empty', '2.3')}. ${f.hasTwoValues(2)}.`,
+      (f) => sentenceOf`${f.accepted(2, 'empty', '2.3')}. ${f.hasTwoValues(SLOT)}.`,
       'The write was acknowledged to the client, but a majority now has a different value in that slot. This violates safety, which is why a promise must be durable before it is sent.',
     );
 
     // Replay the same events on a new cluster, without the bug.
-    const again = await startWithPartitionedLeader(narrator);
-    await again.cluster.untilPromised(2, 3);
-    await crash(again.cluster);
+    const bugFree = await startWithPartitionedLeader(narrator);
+    await bugFree.cluster.untilPromised(2, 3);
+    await crashAndRestartReplica2(bugFree.cluster);
     narrator.narrate(
       (f) => sentenceOf`${f.promised(2, 3)}. ${f.restarted(2)}, and ${f.remembers(2, '2.3')}.`,
       'This is the same run from the beginning, without the bug: the promise was written to disk first.',
@@ -92,7 +95,7 @@ export const LOST_PROMISE: Lesson = {
       },
     );
 
-    await again.cluster.until('replica 1 gives up', () => !again.cluster.leads(1));
+    await bugFree.cluster.until('replica 1 gives up', () => !bugFree.cluster.leads(1));
     narrator.narrate(
       (f) => sentenceOf`${f.refused(2, 1)}. ${f.isNotChosen('green')}, and ${f.hasNoResponse('green')}.`,
       'No client received a false acknowledgment. The client can retry, and the new leader can then store its value.',
@@ -100,6 +103,7 @@ export const LOST_PROMISE: Lesson = {
   },
 };
 
+/** Opens a cluster whose leader, replica 1, is partitioned and has the value green on its own disk only. */
 async function startWithPartitionedLeader(
   narrator: Narrator,
   bug?: ReplicaOverrides,
@@ -107,7 +111,7 @@ async function startWithPartitionedLeader(
   const cluster = await narrator.open(bug);
   cluster.partition([1], [2, 3]);
   const green = cluster.put(1, 'green');
-  await cluster.untilStored(1, 2);
+  await cluster.untilStored(1, SLOT);
   return { cluster, green };
 }
 
@@ -115,7 +119,7 @@ async function startWithPartitionedLeader(
  * Crashes replica 2 as soon as its promise has made replica 3 the leader. After the restart, replica 2 can reach
  * replica 1 but not replica 3.
  */
-async function crash(cluster: LessonCluster): Promise<void> {
+async function crashAndRestartReplica2(cluster: LessonCluster): Promise<void> {
   await cluster.untilElected(3);
   cluster.kill(2);
   cluster.partition([2], [3]);

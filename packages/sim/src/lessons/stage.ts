@@ -57,6 +57,7 @@ export class LessonCluster {
     /** Patches that give the replicas a deliberate bug, or NO_OVERRIDES. */
     readonly bug: ReplicaOverrides,
   ) {
+    // Runs for each replica's log: records its writes for `disks`, and plants the bug.
     const log = (store: LogStore, context: OverrideContext): void => {
       this.disks.observe(store, context.identity.incarnation);
       bug.log?.(store, context);
@@ -94,10 +95,10 @@ export class LessonCluster {
     return this.until(`${put.value} is done`, () => put.answer !== null);
   }
 
-  /** Runs the cluster until `replica` has promised a ballot of replica `to`. */
-  untilPromised(replica: number, to: number): Promise<void> {
+  /** Runs the cluster until `replica` has promised a ballot of `candidate`. */
+  untilPromised(replica: number, candidate: number): Promise<void> {
     return this.until(`replica ${replica} promises`, () =>
-      this.hasRecorded({ type: 'promised', replica, to }),
+      this.hasRecorded({ type: 'promised', replica, to: candidate }),
     );
   }
 
@@ -170,8 +171,8 @@ export class LessonCluster {
 
   /** True if all replicas have applied the same slots, and at least one. */
   get isSettled(): boolean {
-    const known = REPLICAS.map((id) => this.host(id).state?.appliedThrough ?? 0);
-    return Math.min(...known) > 0 && Math.min(...known) === Math.max(...known);
+    const applied = REPLICAS.map((id) => this.host(id).state?.appliedThrough ?? 0);
+    return Math.min(...applied) > 0 && Math.min(...applied) === Math.max(...applied);
   }
 
   /** True if all disks hold the same values. */
@@ -213,16 +214,17 @@ export class LessonCluster {
   /** Cuts every link between `some` and `others`. Messages in flight on those links are lost. */
   partition(some: readonly number[], others: readonly number[]): void {
     this.faults += 1;
-    this.#eachWay(some, others, (from, to) => {
+    this.#forEachLink(some, others, (from, to) => {
       if (this.blockedLinks.has(`${from}-${to}`)) return;
       this.blockedLinks.add(`${from}-${to}`);
-      // `false`: the connection goes silent, and neither replica is notified.
-      this.world.network.block(from, to, false);
+      // The connection just goes silent.
+      const notifiesReplicas = false;
+      this.world.network.block(from, to, notifiesReplicas);
     });
   }
 
   heal(some: readonly number[], others: readonly number[]): void {
-    this.#eachWay(some, others, (from, to) => {
+    this.#forEachLink(some, others, (from, to) => {
       if (this.blockedLinks.delete(`${from}-${to}`)) this.world.network.unblock(from, to);
     });
   }
@@ -231,6 +233,7 @@ export class LessonCluster {
   kill(id: number): void {
     this.faults += 1;
     this.host(id).crash('lost');
+    // A machine stays down while its count of faults is above 0.
     this.host(id).downFaults += 1;
   }
 
@@ -248,12 +251,14 @@ export class LessonCluster {
   /** Kills the replica and erases its disk. */
   wipe(id: number): void {
     const host = this.host(id);
-    host.recordDiskLoss(true);
+    const isUndetectableAtStartup = true;
+    host.recordDiskLoss(isUndetectableAtStartup);
     this.kill(id);
     host.disk.wipe();
   }
 
-  #eachWay(
+  /** Calls `act` for both directions of every link between `some` and `others`. */
+  #forEachLink(
     some: readonly number[],
     others: readonly number[],
     act: (from: number, to: number) => void,
@@ -306,6 +311,7 @@ export function lessonPlan(seed: number): Plan {
     tickMs: 20,
     electionTimeoutMs: 400,
     heartbeatMs: 60,
+    // A new configuration takes effect this many slots after the slot in which it is chosen.
     alpha: 2,
     inFlightSlots: 2,
     batchCommands: 16,

@@ -35,6 +35,8 @@ interface WatcherWorld extends SimCluster {
 const SHORT_WATCH_ELECTION_TIMEOUTS = 3;
 /** Clients' watches are numbered from this id, so that the trace distinguishes them from the plan's watchers. */
 const CLIENT_WATCH_ID_BASE = 100;
+/** A watcher that switches replicas stays disconnected this many times longer than one that lost its connection. */
+const SWITCH_DELAY_FACTOR = 4;
 
 /** Creates the plan's watchers. */
 export function createWatchers(world: WatcherWorld): SimWatcher[] {
@@ -46,6 +48,7 @@ export function createWatchers(world: WatcherWorld): SimWatcher[] {
         ENTIRE_KEYSPACE,
         { from: keyAt(key), to: '' },
         { from: 'k', to: 'l' },
+        // The keys of the accounts in the bank workload.
         BANK,
       ]);
       const random = rangeRandom.fork('dice');
@@ -63,12 +66,12 @@ export function createWatchers(world: WatcherWorld): SimWatcher[] {
 export function startShortWatch(
   world: WatcherWorld,
   client: number,
-  at: ReplicaId,
+  replica: ReplicaId,
   fromRevision: Revision,
   random: Random,
 ): void {
   const watcher = new SimWatcher(CLIENT_WATCH_ID_BASE + client, ENTIRE_KEYSPACE, world, random);
-  watcher.start(fromRevision, at);
+  watcher.start(fromRevision, replica);
   world.clock.after(SHORT_WATCH_ELECTION_TIMEOUTS * world.plan.electionTimeoutMs, () => watcher.end());
 }
 
@@ -114,10 +117,7 @@ export class SimWatcher {
 
   /** True if it has received every event that the reference model has for it. */
   get hasCaughtUp(): boolean {
-    return (
-      this.next === 0 ||
-      this.expectedEventsThrough(this.world.reference.revision).length <= this.partialEventCount
-    );
+    return this.next === 0 || this.firstMissingEvent(this.world.reference.revision) === undefined;
   }
 
   describe(): string {
@@ -128,7 +128,7 @@ export class SimWatcher {
     this.world.clock.after(this.random.exponential(this.switchIntervalMs), () => {
       if (this.isStopped) return;
       this.disconnect();
-      this.connectLater(4);
+      this.connectLater(SWITCH_DELAY_FACTOR);
       this.scheduleSwitch();
     });
   }
@@ -141,35 +141,31 @@ export class SimWatcher {
     link.close();
   }
 
-  private connectLater(factor = 1): void {
-    this.world.clock.after(this.random.exponential(this.reconnectMs * factor), () => this.connect());
+  private connectLater(delayFactor = 1): void {
+    this.world.clock.after(this.random.exponential(this.reconnectMs * delayFactor), () => this.connect());
   }
 
   private connect(to?: ReplicaId): void {
     if (this.isStopped || this.link !== null) return;
     const { world, random } = this;
     const randomReplica = random.pick(world.hosts).id;
-    const link = world.connections.watch(
-      this.id,
-      to ?? randomReplica,
-      // Whether the watcher reads more slowly than events are sent.
-      random.chance(0.2),
-      (frame) => {
-        if (this.link !== link) return;
-        decodeServerFrame(frame, {
-          ...IGNORE_SERVER_FRAMES,
-          onWatchMessage: (watchId, message) => {
-            if (watchId === this.watchId) this.onMessage(message);
-          },
-        });
-      },
-      // Called when the replica goes down.
-      () => {
-        if (this.link !== link) return;
-        this.link = null;
-        this.connectLater();
-      },
-    );
+    const readsSlowly = random.chance(0.2);
+    // Both callbacks ignore a link that the watcher has left since.
+    const onFrame = (frame: Uint8Array): void => {
+      if (this.link !== link) return;
+      decodeServerFrame(frame, {
+        ...IGNORE_SERVER_FRAMES,
+        onWatchMessage: (watchId, message) => {
+          if (watchId === this.watchId) this.onMessage(message);
+        },
+      });
+    };
+    const onReplicaDown = (): void => {
+      if (this.link !== link) return;
+      this.link = null;
+      this.connectLater();
+    };
+    const link = world.connections.watch(this.id, to ?? randomReplica, readsSlowly, onFrame, onReplicaDown);
     if (link === null) return this.connectLater();
     this.link = link;
     this.watchId += 1;
@@ -197,9 +193,8 @@ export class SimWatcher {
       case 'events':
         return this.onEvents(message);
       case 'progress': {
-        // The replica claims to have sent everything through this revision. Any expected event beyond the ones
-        // already received was skipped.
-        const missed = this.expectedEventsThrough(message.revision)[this.partialEventCount];
+        // The replica claims to have sent everything through this revision.
+        const missed = this.firstMissingEvent(message.revision);
         if (missed !== undefined)
           throw this.violation(
             `received progress through revision ${message.revision}, but missed ${missed}`,
@@ -243,6 +238,7 @@ export class SimWatcher {
     this.next = revision + 1;
   }
 
+  /** The replica ended the watch. Checks that resuming at `resumeRevision` skips only compacted events. */
   private onEnded({ code, message, resumeRevision }: Extract<WatchMessage, { type: 'ended' }>): void {
     const compactRevision = this.world.reference.compactRevisionOf(this.range);
     if (code === 'KVD_BAD_REQUEST') throw this.violation(`was ended: ${message}`);
@@ -254,13 +250,18 @@ export class SimWatcher {
         );
       this.next = Math.max(this.next, resumeRevision);
     } else if (this.next > 0) {
-      const missed = this.expectedEventsThrough(resumeRevision - 1)[this.partialEventCount];
+      const missed = this.firstMissingEvent(resumeRevision - 1);
       if (missed !== undefined)
         throw this.violation(`must resume at ${resumeRevision}, which skips ${missed}`);
     }
     this.link?.close();
     this.link = null;
     this.connectLater();
+  }
+
+  /** The first event through `lastRevision` that the watcher has not received, if there is one. */
+  private firstMissingEvent(lastRevision: number): string | undefined {
+    return this.expectedEventsThrough(lastRevision)[this.partialEventCount];
   }
 
   /** The events that the watcher must receive, as text, from revision `next` through `lastRevision`. */

@@ -56,7 +56,9 @@ export const SETTINGS = record<{ enabled: boolean }>('settings of rights', { ena
 export const SETTINGS_KEY = '';
 /** The key prefix for revoked names. Names cannot contain control characters. */
 export const REVOKED_PREFIX = '\x01';
+/** The key prefix for roles. */
 export const ROLE_PREFIX = '\x02';
+/** The keys of two single records, LOGIN_KEYS_RECORD and CHANGE_COUNT. */
 export const LOGIN_KEYS_KEY = '\x03';
 export const CHANGE_COUNT_KEY = '\x04';
 /** The key prefix for quota accounts, which count the keys and bytes that a token stores (quota-accounts.ts). */
@@ -82,37 +84,6 @@ export const REVOCATION = record<Revocation>('revoked name', {
   wallMs: uint('time'),
 });
 
-/**
- * A token's record. Later cluster versions appended two groups of fields. A group is omitted while it holds only
- * defaults, so that earlier releases can read the record.
- *
- * The arguments after the label are: the original fields; the first appended group; its defaults; the test for omitting
- * it; and the same three things for the second group.
- */
-export const TOKEN = extendedRecord<
-  Token,
-  Omit<StoredToken, keyof Token | 'quota'>,
-  Pick<StoredToken, 'quota'>
->(
-  'token',
-  tokenFields,
-  {
-    identity: uint('identity'),
-    endsAtMs: uint('end on the cluster clock'),
-    certificatesFromMs: uint('first certificate'),
-    more: extendedPermissionsCodec,
-    password: optional(password),
-  },
-  () => LEGACY_TOKEN_DEFAULTS,
-  ({ identity, endsAtMs, certificatesFromMs, more, password: storedPassword }) =>
-    identity + endsAtMs + certificatesFromMs + more.ranges.length + more.roles.length === 0 &&
-    storedPassword === null,
-  {
-    added: { quota: quotaCodec },
-    defaults: () => ({ quota: NO_QUOTA }),
-    omitsFields: ({ quota }) => quota.maxKeys + quota.maxBytes + quota.rateBytes === 0,
-  },
-);
 /** The values of the appended fields for a record that lacks them. */
 export const LEGACY_TOKEN_DEFAULTS = {
   identity: 0,
@@ -122,3 +93,36 @@ export const LEGACY_TOKEN_DEFAULTS = {
   password: null,
   quota: NO_QUOTA,
 } as const;
+
+// Later cluster versions appended two groups of fields to a token's record: first the identity fields, then the quota.
+// Trailing groups are omitted while they hold only defaults, so that earlier releases can read the record.
+type IdentityFields = Omit<StoredToken, keyof Token | 'quota'>;
+type QuotaFields = Pick<StoredToken, 'quota'>;
+
+const identityFields = {
+  identity: uint('identity'),
+  endsAtMs: uint('end on the cluster clock'),
+  certificatesFromMs: uint('first certificate'),
+  more: extendedPermissionsCodec,
+  password: optional(password),
+};
+
+function hasDefaultIdentityFields(token: IdentityFields): boolean {
+  const { identity, endsAtMs, certificatesFromMs, more } = token;
+  const areNumbersZero = identity + endsAtMs + certificatesFromMs === 0;
+  return areNumbersZero && more.ranges.length === 0 && more.roles.length === 0 && token.password === null;
+}
+
+function hasNoQuota({ quota }: QuotaFields): boolean {
+  return quota.maxKeys + quota.maxBytes + quota.rateBytes === 0;
+}
+
+/** A token's record: its original fields, followed by the two appended groups. */
+export const TOKEN = extendedRecord<Token, IdentityFields, QuotaFields>(
+  'token',
+  tokenFields,
+  identityFields,
+  () => LEGACY_TOKEN_DEFAULTS,
+  hasDefaultIdentityFields,
+  { added: { quota: quotaCodec }, defaults: () => ({ quota: NO_QUOTA }), omitsFields: hasNoQuota },
+);

@@ -43,12 +43,14 @@ export function* entryAt(model: StateModel, key: Uint8Array, revision: Revision)
 function* recordAt(model: StateModel, key: string, revision: Revision): Coroutine<KvRecord | null> {
   const { store, generation, keySpace, spans } = model;
   const current = keySpace.lookup(key);
-  const known =
+  // The version that was valid at `revision` is the current one, an earlier one in memory, or an earlier one on disk.
+  const recordInMemory =
     current !== null && modRevisionOf(current) <= revision
       ? current
       : keySpace.history.versionAt(key, revision)?.record;
-  if (known !== undefined) return keySpace.withValue(keyBytes(key), known);
-  // The version is on disk, if the key existed. Only the first record of each reader can be that version.
+  if (recordInMemory !== undefined) return keySpace.withValue(keyBytes(key), recordInMemory);
+  // Each reader scans the key's versions downward from `revision`, so only its first record can be that version. If
+  // none is, the key did not exist then.
   const readers = spans
     .rangesAt(generation, key, revision, model.revision)
     .map((ranges) => store.range(...ranges));
@@ -56,6 +58,7 @@ function* recordAt(model: StateModel, key: string, revision: Revision): Coroutin
     for (const reader of readers) {
       const [pair] = yield* nextPairs(reader, 1);
       const version = pair && decodeVersion(...unwrapHistoryRecord(pair));
+      // `superseded` is the revision that overwrote or deleted this version.
       if (version === undefined || revision >= version.superseded) continue;
       const [record = null] = yield* loadValues(reader, generation, [[keyBytes(key), version.record]]);
       return record;
@@ -89,6 +92,9 @@ export function* pageForward(
  * Builds one page. It first scans the next revisions sequentially. If too few of them changed the range to fill the
  * page, it finds the relevant revisions from the versions of the range's keys (changes-of-range.ts), and reads only
  * those revisions.
+ *
+ * From the base class come `this.revision`, the state's revision when the read began and so the last one to read, and
+ * `addEvent()`, which ignores events outside the key range.
  */
 class ForwardHistoryPage extends HistoryPageBuilder {
   constructor(
@@ -117,7 +123,7 @@ class ForwardHistoryPage extends HistoryPageBuilder {
     yield* this.readSequentially(initialScanEvents);
     if (this.isFull || this.isAtEnd) return;
     const changes = yield* findRangeChanges(this.model, this.query, this.revision + 1);
-    // The lookup gave up, or its list does not reach back to the position.
+    // Keep scanning if the range has too many keys to look up, or if the list begins after the position.
     if (changes === null || changes.since > this.position.revision)
       yield* this.readSequentially(FALLBACK_SCAN_EVENTS);
     else yield* this.readChanges(changes.revisions.toReversed());
@@ -139,19 +145,21 @@ class ForwardHistoryPage extends HistoryPageBuilder {
     if (remaining > 0 && !this.isFull && !this.isAtEnd) this.skipTo(this.revision + 1);
   }
 
-  /** Reads only these revisions, which must be ascending. The extra last element moves the position to the end. */
+  /** Reads only these revisions, which must be ascending. */
   private *readChanges(revisions: readonly Revision[]): Coroutine {
-    for (const revision of [
-      ...revisions.filter((each) => each >= this.position.revision),
-      this.revision + 1,
-    ]) {
+    const unread = revisions.filter((each) => each >= this.position.revision);
+    // Once all are read, the position moves past the last revision, which marks the page as the last one.
+    const end = this.revision + 1;
+    for (const revision of [...unread, end]) {
       if (revision > this.position.revision) this.position = { revision, index: 0 };
       if (this.isAtEnd) return;
-      yield* this.parts().read(
-        // Skip earlier revisions, then continue until the revision's last part has been added.
-        (part) => part.revision < revision || (part.revision === revision && this.addPart(part) && part.more),
-      );
+      // The callback returns whether to continue reading.
+      yield* this.parts().read((part) => {
+        if (part.revision < revision) return true;
+        return part.revision === revision && this.addPart(part) && part.more;
+      });
       if (this.isFull) return;
+      // The position has not moved on, so the revision's last part was not found.
       if (this.position.revision === revision) throw missingHistoryError(revision);
     }
   }
@@ -166,16 +174,18 @@ class ForwardHistoryPage extends HistoryPageBuilder {
    */
   private addPart(part: RevisionPart): boolean {
     if (part.revision > this.revision || part.revision < this.position.revision) return true;
-    const from = part.revision === this.position.revision ? Math.max(0, this.position.index - part.index) : 0;
-    if (from >= part.events.length) {
+    const firstUnread =
+      part.revision === this.position.revision ? Math.max(0, this.position.index - part.index) : 0;
+    if (firstUnread >= part.events.length) {
       // These events have already been read. The position is in a later part, or after this revision.
       if (!part.more) this.advance(part);
       return true;
     }
     this.skipTo(part.revision);
     this.isFull = this.isOverLimit(part.revision);
-    for (let i = from; i < part.events.length && !this.isFull; i += 1) {
+    for (let i = firstUnread; i < part.events.length && !this.isFull; i += 1) {
       if (this.addEvent(part, part.events[i] as StoredEvent)) continue;
+      // The event did not fit, so the next page starts with it.
       this.position = { revision: part.revision, index: part.index + i };
       this.isFull = true;
     }
@@ -194,6 +204,7 @@ class ForwardHistoryPage extends HistoryPageBuilder {
     this.position = { revision, index: 0 };
   }
 
+  /** Moves the position to just after this part. */
   private advance(part: RevisionPart): void {
     this.position = part.more
       ? { revision: part.revision, index: part.index + part.events.length }

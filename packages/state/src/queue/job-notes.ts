@@ -27,26 +27,36 @@ export function notesForWorker(
   id: string,
   valueOf: (key: string) => Uint8Array,
 ): Uint8Array {
-  const { hasNotes, steps, crashes } = queue.extras.get(id);
-  const stored = hasNotes ? asBuffer(valueOf(`notes/${id}`)) : Buffer.alloc(0);
-  if (steps === null && crashes === null && !COMPUTED_FIELDS.some((name) => stored.includes(`"${name}"`)))
-    return stored;
-  const members = jsonMembers(stored.toString());
-  for (const name of COMPUTED_FIELDS) members.delete(name);
-  if (crashes !== null) members.set('crashes', JSON.stringify(crashes));
-  if (steps !== null) {
-    members.set('storedSteps', String([...steps.keys()].reduce((a, b) => Math.max(a, b))));
-    if ([...steps.values()].reduce((a, b) => a + b, stored.length) <= VALUE_BYTES_MAX) {
-      const merged = mergedSteps(members.get('steps'), queue.extras.stepKeysOf(id).map(valueOf));
-      const withSteps = encodeIfFits(new Map(members).set('steps', merged));
+  // `stepSizes` maps each step's number to its size in bytes. It and `crashes` are null if the job has no such keys.
+  const { hasNotes, steps: stepSizes, crashes } = queue.extras.get(id);
+  const storedNotes = hasNotes ? asBuffer(valueOf(`notes/${id}`)) : Buffer.alloc(0);
+  const hasNothingToAdd = stepSizes === null && crashes === null;
+  if (hasNothingToAdd && !mayContainComputedFields(storedNotes)) return storedNotes;
+
+  const fields = jsonMembers(storedNotes.toString());
+  for (const name of COMPUTED_FIELDS) fields.delete(name);
+  if (crashes !== null) fields.set('crashes', JSON.stringify(crashes));
+  if (stepSizes !== null) {
+    const highestStepNumber = [...stepSizes.keys()].reduce((a, b) => Math.max(a, b));
+    fields.set('storedSteps', String(highestStepNumber));
+    // Read the steps only if they have a chance to fit.
+    const totalBytes = [...stepSizes.values()].reduce((sum, bytes) => sum + bytes, storedNotes.length);
+    if (totalBytes <= VALUE_BYTES_MAX) {
+      const steps = mergedSteps(fields.get('steps'), queue.extras.stepKeysOf(id).map(valueOf));
+      const withSteps = encodeIfFits(new Map(fields).set('steps', steps));
       if (withSteps !== null) return withSteps;
     }
-    members.set('stepsOmitted', 'true');
+    fields.set('stepsOmitted', 'true');
   }
   // If the result is too large, drop the progress, which a worker can do without. Failing that, send the stored value.
   return (
-    encodeIfFits(members) ?? encodeIfFits([...members].filter(([name]) => name !== 'progress')) ?? stored
+    encodeIfFits(fields) ?? encodeIfFits([...fields].filter(([name]) => name !== 'progress')) ?? storedNotes
   );
+}
+
+/** A quick text search, which saves parsing the notes in the common case. */
+function mayContainComputedFields(storedNotes: Buffer): boolean {
+  return COMPUTED_FIELDS.some((name) => storedNotes.includes(`"${name}"`));
 }
 
 /** Adds the values of the step keys, each `{"name":…,"result":…}`, to the `steps` object found in `notes/ID`. */

@@ -90,10 +90,12 @@ export class ExactlyOnce {
     { idempotencyKey, bytes, inner }: Extract<DecodedCommand, { type: 'keyed' }>,
     context: CommandContext,
   ): CommandResult {
-    // Otherwise an outcome would be stored as a result, whose outcome could be queried in turn, nesting without limit.
+    // Reject an outcome query with a key of its own. Its stored result would contain another result, and querying that
+    // key in turn would nest results without limit. A `plain` command is one that is not wrapped again.
     if (inner.type === 'plain' && OUTCOME_QUERIES.has(inner.command.type))
       return errorResult('KVD_BAD_REQUEST', 'a request about an outcome cannot have an Idempotency-Key');
     const key = this.scopedKey(idempotencyKey, context.quotaOwner.owner);
+    // `bytes` is the encoded command. It is a conflict if the key was used for a different one.
     const stored = this.idempotency.find(key, bytes);
     if (stored === 'conflict') {
       return errorResult('KVD_IDEMPOTENCY_CONFLICT', 'this Idempotency-Key was used for another request');
@@ -112,17 +114,20 @@ export class ExactlyOnce {
   }
 
   /**
-   * Returns the key under which the table stores an Idempotency-Key. While authentication is enabled, that is
-   * `OWNER\0KEY`, so that no client can obtain another's result. But a request may be retried after authentication was
-   * turned on or off, and must not be applied twice. So a form that already has a result is preferred, unless the bare
-   * key spells some token's scoped key.
+   * Returns the key under which the table stores an Idempotency-Key. While authentication is enabled, that is the
+   * scoped key `OWNER\0KEY`, so that no client can obtain another's result. Otherwise it is the bare `KEY`.
+   *
+   * A request may be retried after authentication was turned on or off, and must not be applied twice. So whichever
+   * form already has a result is used. The exception is a bare key that looks like a scoped one: a client that sends
+   * `alice\0k` must not get the result that the token alice stored for `k`.
    */
   private scopedKey(key: Uint8Array, owner: string): Uint8Array {
     if (owner === '') return key;
     const scoped = Buffer.concat([Buffer.from(`${owner}\0`), key]);
     if (this.idempotency.resultOf(scoped) !== undefined) return scoped;
     if (!this.auth.enabled) return key;
-    return this.idempotency.resultOf(key) !== undefined && !this.isTokenScoped(key) ? key : scoped;
+    const wasStoredWithoutAuth = this.idempotency.resultOf(key) !== undefined && !this.isTokenScoped(key);
+    return wasStoredWithoutAuth ? key : scoped;
   }
 
   /** True if the key, in the form that the table stores, is scoped to a token. */

@@ -9,8 +9,9 @@
  * - the replica's identity, and the cluster's configurations (sets of members);
  * - markers: each write stores a numbered commit record that lists what it wrote, so that lost records are detected.
  *
- * A record's "owner" is the marker of the write that last stored it. `series` indexes the markers. Only the oldest
- * marker can be deleted, and only when it owns nothing, so old records are sometimes rewritten just to free it.
+ * A record's "owner" is the marker of the write that last stored it: if write 7 stores slot 3 and write 9 stores it
+ * again, marker 9 owns slot 3. `series` indexes the markers. Only the oldest marker can be deleted, and only when it
+ * owns nothing, so old records are sometimes rewritten just to free it.
  *
  * The log must never acknowledge a write before the sync, never write after an error until it has been reloaded from
  * disk, and never repair what it reads.
@@ -83,6 +84,7 @@ const MARKERS_SLACK = 4096;
 const DEAD_BYTES_MAX = 64 * 1024 * 1024;
 /** Growth of the log, relative to its size after the last compaction, that makes another one worthwhile. */
 const GROWTH_FACTOR = 1.5;
+const PAIRS_PER_READ = 64;
 
 export class OrderedLogStore implements LogStore {
   /** What was loaded from disk at startup or by the last reload. Writes do not update it. */
@@ -149,7 +151,7 @@ export class OrderedLogStore implements LogStore {
       const { ops, head } = this.planWrite(batch);
       const marker = this.series.last;
       const truncates = head.truncatedThrough > this.head.truncatedThrough;
-      const written = (error: Error | null): void => {
+      const onSynced = (error: Error | null): void => {
         if (error !== null) return fail(error);
         try {
           ackFile.write(marker);
@@ -166,8 +168,8 @@ export class OrderedLogStore implements LogStore {
       };
       // A truncation goes straight to the database: its purpose is to free space, and readers do not look for deletions
       // in the WAL.
-      if (truncates) this.wal.checkpoint(marker, ops, clusterVersion, written);
-      else this.wal.write(marker, ops, clusterVersion, written);
+      if (truncates) this.wal.checkpoint(marker, ops, clusterVersion, onSynced);
+      else this.wal.write(marker, ops, clusterVersion, onSynced);
     } catch (error) {
       store.defer(() => fail(error));
     }
@@ -190,6 +192,10 @@ export class OrderedLogStore implements LogStore {
     });
   }
 
+  /**
+   * Merges two sources in slot order: the database, and the WAL, whose entries are not in the database yet and take
+   * precedence. The next slot to take is always `fromSlot + entries.length`.
+   */
   private readNow(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void {
     const { store } = this.dependencies;
     if (fromSlot <= this.truncationFloor || throughSlot < fromSlot) {
@@ -236,18 +242,19 @@ export class OrderedLogStore implements LogStore {
       const failure = missing ? damaged(`slot ${next} is chosen, but missing from the log`) : error;
       done(failure, failure === null ? entries : []);
     };
-    const step = (): void => {
-      reader.next(64, (error, pairs) => {
+    const readNextPage = (): void => {
+      reader.next(PAIRS_PER_READ, (error, pairs) => {
         if (error !== null) return end(error);
         try {
-          if (!takeFromWal() || pairs.length === 0 || !pairs.every(takeStored)) return end(null);
+          const wantsMore = takeFromWal() && pairs.length > 0 && pairs.every(takeStored);
+          if (!wantsMore) return end(null);
         } catch (thrown) {
           return end(asStoreError(thrown));
         }
-        step();
+        readNextPage();
       });
     };
-    step();
+    readNextPage();
   }
 
   /** Reads the log from disk again, as a new process would. This is the only way to resume after a failed write. */
@@ -323,15 +330,17 @@ export class OrderedLogStore implements LogStore {
 
   /** Builds the database operations and the new head for a batch. Also adds the batch's marker to `series`. */
   private planWrite(batch: Persist): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead } {
-    const number = this.series.last + 1;
+    const markerNumber = this.series.last + 1;
+    // `cutThrough` asks to truncate the log through that slot.
     const truncatedThrough = Math.max(batch.cutThrough ?? 0, this.head.truncatedThrough);
     const ops: StoreOp[] = [];
-    const writeIdentity = this.shouldRewrite(this.series.identityOwner, number);
+    const writeIdentity = this.shouldRewrite(this.series.identityOwner, markerNumber);
     const writeConfigurations =
-      batch.configurations !== undefined || this.shouldRewrite(this.series.configurationsOwner, number);
+      batch.configurations !== undefined || this.shouldRewrite(this.series.configurationsOwner, markerNumber);
     this.configurations = batch.configurations ?? this.configurations;
 
-    const records = this.entryRecords(batch, number, truncatedThrough);
+    // The records of this write: entries, then the identity and configurations if needed.
+    const records = this.entryRecords(batch, markerNumber, truncatedThrough);
     let checksum = 0;
     let lastSlot = this.head.lastSlot;
     for (const [slot, op] of records) {
@@ -340,16 +349,22 @@ export class OrderedLogStore implements LogStore {
       ops.push(op);
     }
     if (writeIdentity)
-      ops.push({ key: IDENTITY_KEY, value: encodeIdentityRecord(number, this.recovered.identity) });
+      ops.push({ key: IDENTITY_KEY, value: encodeIdentityRecord(markerNumber, this.recovered.identity) });
     if (writeConfigurations) {
-      ops.push({ key: CONFIGURATIONS_KEY, value: encodeConfigurationsRecord(number, this.configurations) });
+      ops.push({
+        key: CONFIGURATIONS_KEY,
+        value: encodeConfigurationsRecord(markerNumber, this.configurations),
+      });
     }
+
+    // The deletions: truncated entries, then the oldest markers if they no longer own anything.
     this.truncate(truncatedThrough, ops);
     const slots = [...records.keys()];
     this.series.add({ slots, identity: writeIdentity, configurations: writeConfigurations });
-    for (const dropped of this.series.dropUnusedOldest(number))
+    for (const dropped of this.series.dropUnusedOldest(markerNumber))
       ops.push({ key: markerKey(dropped), value: null });
 
+    // Every write ends with the head and its marker. `installedThrough` is the slot of the last installed snapshot.
     const promised = batch.promised ?? this.head.promised;
     const chosenThrough = Math.max(batch.chosenThrough ?? 0, this.head.chosenThrough);
     const oldestMarker = this.series.oldest;
@@ -370,23 +385,27 @@ export class OrderedLogStore implements LogStore {
       configurations: writeConfigurations,
       checksum,
     };
-    ops.push({ key: HEAD_KEY, value: encodeHeadRecord(number, head) });
-    ops.push({ key: markerKey(number), value: encodeMarkerRecord(number, marker) });
+    ops.push({ key: HEAD_KEY, value: encodeHeadRecord(markerNumber, head) });
+    ops.push({ key: markerKey(markerNumber), value: encodeMarkerRecord(markerNumber, marker) });
     return { ops, head };
   }
 
   /** The entries to write, each slot once: those of the batch, and old ones whose marker is to be removed. */
-  private entryRecords(batch: Persist, number: MarkerNumber, truncatedThrough: Slot): Map<Slot, StoreOp> {
+  private entryRecords(
+    batch: Persist,
+    markerNumber: MarkerNumber,
+    truncatedThrough: Slot,
+  ): Map<Slot, StoreOp> {
     const records = new Map<Slot, StoreOp>();
     const add = (entry: LogEntry): void => {
       if (entry.slot <= truncatedThrough) return;
       const key = entryKey(entry.slot);
-      records.set(entry.slot, { key, value: encodeEntryRecord(number, key, entry) });
+      records.set(entry.slot, { key, value: encodeEntryRecord(markerNumber, key, entry) });
     };
     for (const entry of batch.entries) add(entry);
     const { oldest, slotCount } = this.series;
     // If there are too many markers, rewrite the entries that the oldest marker owns, so that it can be deleted.
-    if (number - oldest <= MARKERS_SLACK + 2 * slotCount) return records;
+    if (markerNumber - oldest <= MARKERS_SLACK + 2 * slotCount) return records;
     const record = this.wal.get(markerKey(oldest));
     if (record === undefined) throw damaged(`marker ${oldest} is missing`);
     for (const slot of decodeMarkerRecord(markerKey(oldest), record).slots) {
@@ -410,6 +429,7 @@ export class OrderedLogStore implements LogStore {
     );
   }
 
+  /** Appends to `ops` the deletions of the stored entries through this slot. */
   private truncate(truncatedThrough: Slot, ops: StoreOp[]): void {
     const through = Math.min(truncatedThrough, this.head.lastSlot);
     for (let slot = this.head.truncatedThrough + 1; slot <= through; slot += 1) {
@@ -421,11 +441,11 @@ export class OrderedLogStore implements LogStore {
   }
 
   /**
-   * True if write `number` should rewrite the identity or configurations record, because the record's `owner` is the
-   * oldest marker and cannot be deleted otherwise. An `owner` of 0 means that the record does not exist.
+   * True if write `markerNumber` should rewrite the identity or configurations record, because the record's `owner` is
+   * the oldest marker and cannot be deleted otherwise. An `owner` of 0 means that the record does not exist.
    */
-  private shouldRewrite(owner: MarkerNumber, number: MarkerNumber): boolean {
-    return owner !== 0 && owner === this.series.oldest && number - owner > METADATA_AGE_WRITES_MAX;
+  private shouldRewrite(owner: MarkerNumber, markerNumber: MarkerNumber): boolean {
+    return owner !== 0 && owner === this.series.oldest && markerNumber - owner > METADATA_AGE_WRITES_MAX;
   }
 
   private whenNotWriting(task: () => void): void {

@@ -6,6 +6,7 @@ import type { Argv, Options } from 'yargs';
 import { DEFAULT_ENDPOINT, DEFAULT_TIMEOUT_MS, type GlobalArgs } from '../../context.js';
 import { number } from '../option-kinds.js';
 
+const TIMEOUT_MS_MIN = 1;
 const TIMEOUT_MS_MAX = 3_600_000;
 const GROUP = 'Global options:';
 
@@ -70,7 +71,7 @@ export const globalOptionDefinitions = (): Readonly<
   },
   timeout: number(
     `timeout of an operation in ms, including retries [${DEFAULT_TIMEOUT_MS}; lock and elect: none]`,
-    1,
+    TIMEOUT_MS_MIN,
     TIMEOUT_MS_MAX,
   ).yargs('--timeout'),
   'token-file': stringOption('authenticate with the token in this file [the token in KVCTL_TOKEN]'),
@@ -92,11 +93,13 @@ export const globalOptionDefinitions = (): Readonly<
 
 /** Options that the command does not use are hidden from its help, but still parsed so that they can be rejected. */
 export function defineGlobals(cli: Argv, used: readonly GlobalOption[]): Argv<GlobalArgs> {
+  // -e is the alias of --endpoints.
   if (!used.includes('endpoints')) cli.hide('e');
   cli.group(['help', 'version'], 'Options:');
-  for (const [name, each] of Object.entries(globalOptionDefinitions())) {
-    const hidden = GLOBAL_OPTIONS.some((each) => each === name) && !used.some((each) => each === name);
-    cli.option(name, { ...each, global: true, hidden, group: GROUP });
+  for (const [name, definition] of Object.entries(globalOptionDefinitions())) {
+    const appliesToAllCommands = !GLOBAL_OPTIONS.some((option) => option === name);
+    const isUsed = appliesToAllCommands || used.some((option) => option === name);
+    cli.option(name, { ...definition, global: true, hidden: !isUsed, group: GROUP });
   }
   return cli as unknown as Argv<GlobalArgs>;
 }

@@ -1,4 +1,11 @@
-/** Describes the operations that inject faults: /v1/chaos (admin-routes.ts) and /v1/local (local-routes.ts). */
+/**
+ * The OpenAPI descriptions of the routes that inject faults. /v1/chaos (admin-routes.ts) makes a replica's Paxos roles
+ * fail at random. /v1/local (local-routes.ts) kills or partitions the replicas of a development cluster on this
+ * machine, and runs drills (scripted failure tests).
+ *
+ * The schema builders are `object(required, optional)`, `closedObject(required, optional)`, which forbids other
+ * properties, and `integer(description, minimum)`. `component(name, description, schema)` defines a named schema.
+ */
 import {
   arrayOf,
   boolean,
