@@ -44,6 +44,7 @@ export const benchmark = defineBenchmark({
     const value = randomBytes(VALUE_BYTES);
     const put = await connect(port);
     const operation = (sequence: number): Promise<void> => put(`key${sequence % KEYS}`, value);
+    // closedLoop() keeps `inFlight` operations running for a number of seconds.
     for (const inFlight of IN_FLIGHT) {
       await closedLoop(inFlight, warmUp, operation);
       await report(
@@ -52,6 +53,7 @@ export const benchmark = defineBenchmark({
       );
     }
 
+    // nghttp2-client is the package that provides h2load.
     const [missing] = missingFromPath('h2load', 'nghttp2-client');
     if (missing !== undefined) {
       console.log(`skipping puts over HTTP: ${missing}`);
@@ -61,25 +63,16 @@ export const benchmark = defineBenchmark({
     writeFileSync(valueFile, value);
     // h2load accepts only whole seconds.
     const duration = Math.ceil(seconds);
-    const load = [
-      '--h1',
-      '-c',
-      HTTP_CONNECTIONS,
-      '-t',
-      1,
-      '-D',
-      duration,
-      '--warm-up-time',
-      Math.ceil(warmUp),
-    ];
+    const warmUpSeconds = Math.ceil(warmUp);
+    // HTTP/1.1. -c: connections. -t: threads. -D: duration.
+    const load = ['--h1', '-c', HTTP_CONNECTIONS, '-t', 1, '-D', duration, '--warm-up-time', warmUpSeconds];
+    // -d: the file with the request body.
     const request = ['-d', valueFile, '-H', ':method: PUT', `http://${HOST}:${port}/key`];
+    const timeoutMs = (duration + warmUpSeconds + 60) * 1000;
     await report(`puts over HTTP, ${HTTP_CONNECTIONS} connections`, async () => {
-      const output = await sandbox.run(
-        'h2load',
-        [...load, ...request],
-        (duration + Math.ceil(warmUp) + 60) * 1000,
-      );
-      return Math.round(Number(/status codes: (\d+) 2xx/.exec(output)?.[1]) / duration);
+      const output = await sandbox.run('h2load', [...load, ...request], timeoutMs);
+      const successCount = Number(/status codes: (\d+) 2xx/.exec(output)?.[1]);
+      return Math.round(successCount / duration);
     });
   },
 });

@@ -10,19 +10,17 @@ import { at } from '../lists.js';
 /** How many entries of a scan, and compares or actions of a transaction, are shown. */
 const PARTS_SHOWN = 4;
 const KEYS_SHOWN = 6;
+/** The length at which the keys and values of a scan are cut off. */
+const ENTRY_CHARACTERS_SHOWN = 20;
 
 /** Describes a request and its response, for example `get "a" -> "1"`. With `key: false` it omits the key. */
-export function describeOperation(operation: Operation, { key = true } = {}): string {
+export function describeOperation(operation: Operation, { key: showsKey = true } = {}): string {
+  const call = operation.op === 'txn' ? describeTxn(operation) : describeCall(operation, { showsKey });
   const { outcome } = operation;
-  const unanswered = outcome === 'ok' ? undefined : ` -> ${outcome === 'fail' ? 'failed' : outcome}`;
-  if (operation.op !== 'txn')
-    return (
-      describeCall(operation, key) +
-      (unanswered ?? describeResponse({ action: operation, result: operation }))
-    );
-  return (
-    describeTxn(operation) + (unanswered ?? (operation.succeeded ? ' -> succeeded' : ' -> not succeeded'))
-  );
+  if (outcome !== 'ok') return `${call} -> ${outcome === 'fail' ? 'failed' : outcome}`;
+  if (operation.op === 'txn') return call + (operation.succeeded ? ' -> succeeded' : ' -> not succeeded');
+  // Any other operation has the fields of its request and of its response in one object.
+  return call + describeResponse({ action: operation, result: operation });
 }
 
 /** Lists the keys involved in a linearizability violation, or the first few of them: `Keys "a", "b"`. */
@@ -47,9 +45,11 @@ export function describeTime(time: number | null): string {
   return time === null ? '…' : String(Math.round(time * 1000) / 1000);
 }
 
-function describeCall(call: ActionWithResult['action'], key: boolean): string {
-  const head =
-    call.op + ('prefix' in call ? ` ${formatValue(call.prefix)}*` : key ? ` ${formatValue(call.key)}` : '');
+/** Describes a request without its response: `put "a" "1"`, or `scan "a/"*` for a prefix. */
+function describeCall(call: ActionWithResult['action'], { showsKey = true } = {}): string {
+  let head: string = call.op;
+  if ('prefix' in call) head += ` ${formatValue(call.prefix)}*`;
+  else if (showsKey) head += ` ${formatValue(call.key)}`;
   if (call.op === 'put' || call.op === 'append') return `${head} ${formatValue(call.value)}`;
   if (call.op === 'cas') return `${head} ${formatValue(call.expected)} to ${formatValue(call.value)}`;
   return call.op === 'add' ? `${head} ${call.delta}` : head;
@@ -69,7 +69,8 @@ function describeResponse({
 function describeEntries(entries: readonly EntryRead[]): string {
   return formatList(
     entries,
-    ({ key, value }) => `${formatValue(key, 20)}: ${formatValue(value, 20)}`,
+    ({ key, value }) =>
+      `${formatValue(key, ENTRY_CHARACTERS_SHOWN)}: ${formatValue(value, ENTRY_CHARACTERS_SHOWN)}`,
     'entries',
   );
 }
@@ -79,7 +80,7 @@ function describeTxn(txn: TxnOperation): string {
   const { succeeded, actions } = at(branchesOf(txn), 0);
   const words = formatList(
     actions,
-    (executed) => describeCall(executed.action, true) + describeResponse(executed),
+    (executed) => describeCall(executed.action) + describeResponse(executed),
     'actions',
   );
   if (txn.compares.length === 0) return `txn [${words}]`;

@@ -3,15 +3,14 @@
  * search builds a linearization by "taking" (appending) one step at a time, where a step is one operation. A step is
  * known if it was acknowledged, and open if its outcome is unknown (steps.ts). A step "requires" a value if it must
  * have found that value, as a get that returned it. It "shows" a value if it requires or sets it. A swap requires one
- * value and sets another, as a compare-and-swap does.
+ * value and sets another, as a compare-and-swap does. A step is "remaining" until it is taken.
  *
  * The rules detect dead ends early, which the search would otherwise notice only after trying everything in between. No
  * rule here discards a valid linearization:
  *
  * - A value is not overwritten while a step still has to read it and no remaining step can write it again.
- * - If two steps require a value and a step between them shows a different one, the value must be set again in between.
- *   The same holds for any two steps that require it and set a different one. Enough writes of the value must remain
- *   for that.
+ * - Enough writes of a value must remain. Three reads in a row that return a, b, a need two writes of a. So do two
+ *   swaps from a to another value.
  * - A string that was appended to must be a prefix of what the next read finds.
  * - When an unconditional write is taken, all in-flight writes that no step needs to observe are taken just before it.
  */
@@ -51,11 +50,11 @@ interface SearchPosition {
   readonly horizon: number;
 }
 
-/** Tracks the readers (steps that require it) and the sources (steps that set it) of one value. */
+/** Tracks the steps that require one value (its readers), and the steps that set it (its writers). */
 class ValueUsage {
   /** The known steps that require the value, and all steps that set it, ordered by end time. */
   readonly readers: SearchStep[] = [];
-  readonly sources: SearchStep[] = [];
+  readonly writers: SearchStep[] = [];
   /**
    * Counts of the remaining steps that require the value: all of them, the known ones, and the known ones that set a
    * different value.
@@ -64,8 +63,8 @@ class ValueUsage {
   remainingKnownReaders = 0;
   remainingSwaps = 0;
   /** Counts of the remaining known and open steps that set the value. */
-  knownSources = 0;
-  openSources = 0;
+  remainingKnownWriters = 0;
+  remainingOpenWriters = 0;
   /** Computed lazily. */
   demand: ValueDemand | undefined;
 
@@ -91,14 +90,16 @@ interface ValueDemand {
   /** The known steps that require the value and set a different one, ordered by end time. */
   readonly swaps: readonly SearchStep[];
   /**
-   * Precomputed so that hasTooFewWrites() can check all later steps with one lookup. Each step of `chain` or `swaps`
-   * has an adjustment to the number of writes available to it, and entry i is the lowest adjustment from step i on. For
-   * a step of the chain, the adjustment is minus its 1-based position (the writes needed up to it). For a swap, it is
-   * the number of later swaps (whose writes are not needed yet). In both cases the writes that start after the step has
-   * ended are subtracted.
+   * Lets hasTooFewWrites() check all later steps of the chain with one lookup. The chain's first n steps need n writes,
+   * and cannot use the "late" writes, which start after the nth step has ended. So the balance of the nth step is
+   * `-n - late writes`. Element i is the lowest balance from `chain[i]` on.
    */
-  readonly chainSpare: readonly number[];
-  readonly swapSpare: readonly number[];
+  readonly lowestChainBalance: readonly number[];
+  /**
+   * The same for `swaps`. The balance of a swap is `later swaps - late writes`: hasTooFewWrites() subtracts one write
+   * for every remaining swap, but the later swaps do not need theirs yet.
+   */
+  readonly lowestSwapBalance: readonly number[];
 }
 
 export class Lookahead {
@@ -126,7 +127,7 @@ export class Lookahead {
       if (access.requires !== undefined) entry.required = usageOf(access.requires);
       if (access.sets !== undefined && changes(access)) entry.written = usageOf(access.sets);
       if (isKnown(entry)) entry.required?.readers.push(entry);
-      entry.written?.sources.push(entry);
+      entry.written?.writers.push(entry);
       this.count(entry, 1);
     }
     const accesses = entries.map(accessOf);
@@ -150,8 +151,8 @@ export class Lookahead {
       if (written !== undefined) required.remainingSwaps += knownDelta;
     }
     if (written !== undefined) {
-      written.knownSources += knownDelta;
-      written.openSources += delta - knownDelta;
+      written.remainingKnownWriters += knownDelta;
+      written.remainingOpenWriters += delta - knownDelta;
     }
   }
 
@@ -179,9 +180,10 @@ export class Lookahead {
    */
   isInfeasible(before: Value, value: Value, position: SearchPosition): boolean {
     if (this.hasAppends) return !this.canBeRead(value ?? '', position);
-    return (
-      this.hasTooFewWrites(before, before === value, position) || this.hasTooFewWrites(value, true, position)
-    );
+    const isUnchanged = before === value;
+    if (this.hasTooFewWrites(before, isUnchanged, position)) return true;
+    const isCurrent = true;
+    return this.hasTooFewWrites(value, isCurrent, position);
   }
 
   /**
@@ -191,13 +193,14 @@ export class Lookahead {
   private hasTooFewWrites(value: Value, isCurrent: boolean, { horizon }: SearchPosition): boolean {
     const usage = this.usages.get(value);
     if (usage === undefined || usage.remainingKnownReaders === 0) return false;
-    const { knownSources, openSources } = usage;
-    const availableWrites = Number(isCurrent) + knownSources + openSources;
+    const { remainingKnownWriters, remainingOpenWriters } = usage;
+    const availableWrites = Number(isCurrent) + remainingKnownWriters + remainingOpenWriters;
     if (availableWrites === 0) return true;
-    const { chain, chainSpare, swaps, swapSpare } = (usage.demand ??= this.demandOf(usage));
+    const { chain, lowestChainBalance, swaps, lowestSwapBalance } = (usage.demand ??= this.demandOf(usage));
     // Each swap uses up one write of the value. The swaps that ended before the horizon are already taken.
     const nextSwapIndex = countWhile(swaps, ({ end }) => end < horizon);
-    if (availableWrites - usage.remainingSwaps + (swapSpare[nextSwapIndex] ?? Infinity) < 0) return true;
+    if (availableWrites - usage.remainingSwaps + (lowestSwapBalance[nextSwapIndex] ?? Infinity) < 0)
+      return true;
     // Each step of the chain that starts after the horizon needs a write of its own.
     const nextChainIndex = countWhile(chain, ({ start }) => start <= horizon);
     const nextChainStep = chain[nextChainIndex];
@@ -206,46 +209,25 @@ export class Lookahead {
     // does not count.
     const usableWrites =
       Number(isCurrent && nextChainStep.otherValueStart <= horizon) +
-      openSources +
-      Math.min(knownSources, nextChainStep.usableKnownWrites);
-    return usableWrites + nextChainIndex + at(chainSpare, nextChainIndex) < 0;
+      remainingOpenWriters +
+      Math.min(remainingKnownWriters, nextChainStep.usableKnownWrites);
+    // The balances count from the start of the chain. Add back the steps before `nextChainIndex`, which need no write.
+    return usableWrites + nextChainIndex + at(lowestChainBalance, nextChainIndex) < 0;
   }
 
-  private demandOf({ value, readers, sources }: ValueUsage): ValueDemand {
-    const { byStart, byEnd } = this;
-    const showsOther = (entry: SearchStep) => {
-      const { requires = value, sets = value } = accessOf(entry);
-      return requires !== value || sets !== value;
-    };
-    const sourcesByStart = sortedBy(sources, ({ start }) => start);
+  private demandOf({ value, readers, writers }: ValueUsage): ValueDemand {
+    const writersByStart = sortedBy(writers, ({ start }) => start);
     const countWritesStartingAfter = (step: SearchStep) =>
-      sourcesByStart.length - countWhile(sourcesByStart, ({ start }) => start <= step.end);
+      writersByStart.length - countWhile(writersByStart, ({ start }) => start <= step.end);
     const chain = [];
-    /**
-     * The time by which the key must have left the value again: the first end of a step that shows another value after
-     * the last step of the chain. Only a reader that starts later needs a new write, and extends the chain.
-     */
+    // Only a reader that starts after the value was overwritten needs a new write, and extends the chain.
     let overwrittenBy = -Infinity;
     for (const step of readers) {
       if (step.start <= overwrittenBy) continue;
-      overwrittenBy = Infinity;
-      for (
-        let i = countWhile(byStart, ({ start }) => start <= step.end);
-        (byStart[i]?.start ?? overwrittenBy) < overwrittenBy;
-        i++
-      ) {
-        if (showsOther(at(byStart, i))) overwrittenBy = Math.min(overwrittenBy, at(byStart, i).end);
-      }
-      let otherValueStart = -Infinity;
-      for (
-        let i = countWhile(byEnd, ({ end }) => end < step.start) - 1;
-        (byEnd[i]?.end ?? otherValueStart) > otherValueStart;
-        i--
-      ) {
-        if (showsOther(at(byEnd, i))) otherValueStart = Math.max(otherValueStart, at(byEnd, i).start);
-      }
+      overwrittenBy = this.firstOtherValueEndAfter(step, value);
+      const otherValueStart = this.lastOtherValueStartBefore(step, value);
       const usableKnownWrites =
-        countWhile(sources, isKnown) - countWhile(sources, ({ end }) => end < otherValueStart);
+        countWhile(writers, isKnown) - countWhile(writers, ({ end }) => end < otherValueStart);
       chain.push({
         start: step.start,
         otherValueStart,
@@ -257,15 +239,51 @@ export class Lookahead {
     return {
       chain,
       swaps,
-      chainSpare: suffixMinima(chain.map(({ lateWrites }, i) => -(i + 1) - lateWrites)),
-      swapSpare: suffixMinima(swaps.map((step, i) => swaps.length - 1 - i - countWritesStartingAfter(step))),
+      lowestChainBalance: suffixMinima(chain.map(({ lateWrites }, i) => -(i + 1) - lateWrites)),
+      lowestSwapBalance: suffixMinima(
+        swaps.map((step, i) => swaps.length - 1 - i - countWritesStartingAfter(step)),
+      ),
     };
+  }
+
+  /**
+   * Of the known steps that start after `step` has ended and show a value other than `value`, the earliest end. By then
+   * `value` must have been overwritten. Infinity if there is no such step.
+   */
+  private firstOtherValueEndAfter(step: SearchStep, value: Value): number {
+    const { byStart } = this;
+    let firstEnd = Infinity;
+    for (let i = countWhile(byStart, ({ start }) => start <= step.end); i < byStart.length; i++) {
+      const later = at(byStart, i);
+      if (later.start >= firstEnd) break;
+      if (showsOtherValue(later, value)) firstEnd = Math.min(firstEnd, later.end);
+    }
+    return firstEnd;
+  }
+
+  /**
+   * Of the known steps that end before `step` starts and show a value other than `value`, the latest start. -Infinity
+   * if there is no such step.
+   */
+  private lastOtherValueStartBefore(step: SearchStep, value: Value): number {
+    const { byEnd } = this;
+    let lastStart = -Infinity;
+    for (let i = countWhile(byEnd, ({ end }) => end < step.start) - 1; i >= 0; i--) {
+      const earlier = at(byEnd, i);
+      if (earlier.end <= lastStart) break;
+      if (showsOtherValue(earlier, value)) lastStart = Math.max(lastStart, earlier.start);
+    }
+    return lastStart;
   }
 
   /** With appends, true if no appending to `value` can produce a value that some step requires. */
   isDeadEnd(value: Value): boolean {
-    const [texts, text] = [this.requiredTexts, value ?? ''];
-    return texts !== undefined && !texts[countWhile(texts, (demanded) => demanded < text)]?.startsWith(text);
+    const { requiredTexts } = this;
+    if (requiredTexts === undefined) return false;
+    const text = value ?? '';
+    // The list is sorted. So if any required value begins with `text`, the first one at or after `text` does.
+    const nextRequired = requiredTexts[countWhile(requiredTexts, (required) => required < text)];
+    return !nextRequired?.startsWith(text);
   }
 
   /**
@@ -287,6 +305,12 @@ export class Lookahead {
       ({ written, kind }) => written !== undefined && (kind.open[kind.taken]?.start ?? Infinity) <= read.end,
     );
   }
+}
+
+/** True if the step requires or sets a value other than `value`. */
+function showsOtherValue(entry: SearchStep, value: Value): boolean {
+  const { requires = value, sets = value } = accessOf(entry);
+  return requires !== value || sets !== value;
 }
 
 function accessOf({ accesses }: SearchStep): KeyAccess {

@@ -7,6 +7,9 @@
  * "known" if it was acknowledged (steps.ts). The reductions are: drop the end of the history, drop keys, drop the
  * preconditions of a write, and drop steps that no other step observes. A trial is one search of a reduced candidate;
  * it answers 'yes' (linearizable), 'no', or 'stopped' (out of budget).
+ *
+ * For example, of thousands of steps only three may be left, one after the other: put 1, put 2, and a get that returned
+ * 1. That get is "to blame": without it, the others can be linearized.
  */
 import { at, countWhile, distinct, sortedBy } from '../lists.js';
 import { prefixThrough, effectOf, hasPrecondition, withoutKeys, withoutUnobserved } from './removal.js';
@@ -53,63 +56,124 @@ export function minimize(
   notReached: number | undefined,
   trials: TrialRunner,
 ): Counterexample {
-  const originals = new Map(steps.map((step) => [step.operation, step]));
-  // The smallest counterexample so far.
-  let current = sortedBy(steps, ({ start }) => start);
-  let isMinimal = true;
+  return new Minimizer(steps, keyCount, notReached, trials).run();
+}
+
+class Minimizer {
+  /** The steps before any reduction, by the index of their operation. */
+  private readonly originals: ReadonlyMap<number, Step>;
+  /** The smallest counterexample so far, in start order. */
+  private current: Step[];
+  private isMinimal = true;
+
+  constructor(
+    steps: readonly Step[],
+    private readonly keyCount: number,
+    /** The earliest end time that no linearization of `current` gets past. Undefined if unknown. */
+    private notReached: number | undefined,
+    private readonly trials: TrialRunner,
+  ) {
+    this.originals = new Map(steps.map((step) => [step.operation, step]));
+    this.current = sortedBy(steps, ({ start }) => start);
+  }
+
+  run(): Counterexample {
+    if (this.notReached !== undefined || this.current.length <= PREFIX_SEARCH_MAX) this.truncateTail();
+    if (this.notReached !== undefined) this.dropEarlyPreconditions();
+    this.reduceInPasses();
+    const isLastToBlame = this.isLinearizableWithout(this.lastToEnd(), this.current);
+    if (isLastToBlame) {
+      this.restorePreconditions(this.lastToEnd());
+      // Restoring the preconditions of a step may make a read redundant.
+      this.dropSteps(1);
+    }
+    const effectOnly = this.effectOnlySteps().map(({ operation }) => operation);
+    return {
+      steps: this.current,
+      last: this.lastToEnd(),
+      minimal: this.isMinimal,
+      effectOnly,
+      isLastToBlame,
+    };
+  }
+
+  /**
+   * Each pass splits the counterexample into more chunks than the one before, and tries to remove each chunk. Ends when
+   * a pass with chunks of one step removes nothing, or when the budget is used up.
+   */
+  private reduceInPasses(): void {
+    for (let chunkCount = 1; ; chunkCount *= 4) {
+      const sizeBefore = this.size();
+      // Only trials that are inconclusive in the last pass make minimality uncertain.
+      this.isMinimal = true;
+      const chunkSize = Math.ceil(this.current.length / chunkCount);
+      this.dropKeys(Math.ceil(this.keyCount / chunkCount));
+      this.dropPreconditions(chunkSize);
+      this.dropSteps(chunkSize);
+      this.truncateTail();
+      if (chunkSize === 1 && this.size() === sizeBefore) return;
+      this.isMinimal = false;
+      if (this.trials.isExhausted()) return;
+    }
+  }
 
   /** Adopts the candidate and returns true if it still cannot be linearized. */
-  function tryCandidate(candidate: Step[]): boolean {
-    const verdict = trials.check(candidate);
-    if (verdict.answer === 'stopped') isMinimal = false;
+  private tryCandidate(candidate: Step[]): boolean {
+    const verdict = this.trials.check(candidate);
+    if (verdict.answer === 'stopped') this.isMinimal = false;
     if (verdict.answer !== 'no') return false;
-    current = candidate;
-    notReached = verdict.notReached;
+    this.current = candidate;
+    this.notReached = verdict.notReached;
     return true;
   }
 
   /** Drops everything after the first end time that no linearization gets past. */
-  function truncateTail(): void {
+  private truncateTail(): void {
+    this.current = prefixThrough(this.current, this.notReached ?? this.findFirstFailingEnd());
+  }
+
+  /** Finds by binary search the first end time through which the steps cannot be linearized. */
+  private findFirstFailingEnd(): number {
+    const { current, trials } = this;
     const ends = distinct(sortedBy(current.filter(isKnown), ({ end }) => end).map(({ end }) => end));
     const mayPrefixBeLinearizable = (end: number) =>
       trials.check(prefixThrough(current, end)).answer !== 'no';
-    // Without `notReached`, find that end time by binary search. The last end time is already known to fail.
-    current = prefixThrough(
-      current,
-      notReached ?? at(ends, countWhile(ends.slice(0, -1), mayPrefixBeLinearizable)),
-    );
+    // The last end time is already known to fail.
+    return at(ends, countWhile(ends.slice(0, -1), mayPrefixBeLinearizable));
   }
 
   /**
    * Reduces all but the last few steps to their effects. It starts by keeping few steps intact, because a small
    * counterexample is checked quickly.
    */
-  function dropEarlyPreconditions(): void {
-    for (let intactCount = INITIAL_INTACT_STEPS; intactCount < current.length; intactCount *= 4) {
-      const earlyCount = current.length - intactCount;
-      const effects = current.map((step, index) =>
+  private dropEarlyPreconditions(): void {
+    for (let intactCount = INITIAL_INTACT_STEPS; intactCount < this.current.length; intactCount *= 4) {
+      const earlyCount = this.current.length - intactCount;
+      const effects = this.current.map((step, index) =>
         index < earlyCount && isKnown(step) && hasPrecondition(step) ? effectOf(step) : step,
       );
-      if (tryCandidate(withoutUnobserved(effects, 0, earlyCount))) return;
+      if (this.tryCandidate(withoutUnobserved(effects, 0, earlyCount))) return;
     }
   }
 
-  function dropKeys(chunkSize: number): void {
-    const usedKeys = keysOf(current);
+  private dropKeys(chunkSize: number): void {
+    const usedKeys = keysOf(this.current);
     for (const dropped of chunks(usedKeys, chunkSize))
-      if (dropped.size < usedKeys.length) tryCandidate(withoutKeys(current, dropped));
+      if (dropped.size < usedKeys.length) this.tryCandidate(withoutKeys(this.current, dropped));
   }
 
-  function dropPreconditions(chunkSize: number): void {
-    for (const unwanted of chunks(current.filter(hasPrecondition), chunkSize)) {
-      tryCandidate(current.map((step) => (unwanted.has(step) ? effectOf(step) : step)));
-    }
+  private dropPreconditions(chunkSize: number): void {
+    for (const chunk of chunks(this.current.filter(hasPrecondition), chunkSize))
+      this.tryCandidate(this.current.map((step) => (chunk.has(step) ? effectOf(step) : step)));
   }
 
-  function dropSteps(chunkSize: number): void {
-    for (let from = 0; from < current.length && !trials.isExhausted(); ) {
-      const smaller = withoutUnobserved(current, from, from + chunkSize);
-      if (smaller.length === current.length || !tryCandidate(smaller)) from += chunkSize;
+  private dropSteps(chunkSize: number): void {
+    let from = 0;
+    while (from < this.current.length && !this.trials.isExhausted()) {
+      const candidate = withoutUnobserved(this.current, from, from + chunkSize);
+      const hasShrunk = candidate.length !== this.current.length && this.tryCandidate(candidate);
+      // After a removal, later steps have moved into this chunk, so it is tried again.
+      if (!hasShrunk) from += chunkSize;
     }
   }
 
@@ -117,54 +181,41 @@ export function minimize(
    * Gives steps their original preconditions back, so that the report can show their real responses. A precondition is
    * restored only if `last` remains to blame: without `last`, the other steps can still be linearized.
    */
-  function restorePreconditions(last: Step): void {
-    const remainingKeys = new Set(keysOf(current));
-    for (const step of current.filter(isEffectOnly)) {
-      const original = [originalOf(step)];
-      // The original moves on the keys that are still in the counterexample. If there are none, `step` stays as it is.
-      const [{ ways } = step] = withoutKeys(
-        original,
-        new Set(keysOf(original).filter((key) => !remainingKeys.has(key))),
-      );
-      const candidate = current.map((each) => (each === step ? { ...step, ways } : each));
-      if (isLinearizableWithout(last, candidate)) current = candidate;
+  private restorePreconditions(last: Step): void {
+    const remainingKeys = new Set(keysOf(this.current));
+    for (const step of this.effectOnlySteps()) {
+      const original = this.originalOf(step);
+      const droppedKeys = new Set(keysOf([original]).filter((key) => !remainingKeys.has(key)));
+      // If the original touches none of the remaining keys, `step` stays as it is.
+      const restored = withoutKeys([original], droppedKeys)[0] ?? step;
+      // A step's `ways` hold its preconditions and effects.
+      const candidate = this.current.map((each) => (each === step ? { ...step, ways: restored.ways } : each));
+      if (this.isLinearizableWithout(last, candidate)) this.current = candidate;
     }
   }
 
-  const originalOf = (step: Step) => originals.get(step.operation) ?? step;
-  const isEffectOnly = (step: Step) => hasPrecondition(originalOf(step)) && !hasPrecondition(step);
-  const isLinearizableWithout = ({ operation }: Step, candidate: readonly Step[]) => {
-    return trials.check(candidate.filter((step) => step.operation !== operation)).answer === 'yes';
-  };
-  const lastToEnd = () => current.filter(isKnown).reduce((last, step) => (step.end > last.end ? step : last));
-  /** The size of the counterexample: its steps, preconditions and keys. */
-  const removableCount = () =>
-    current.length + current.filter(hasPrecondition).length + keysOf(current).length;
+  private originalOf(step: Step): Step {
+    return this.originals.get(step.operation) ?? step;
+  }
 
-  if (notReached !== undefined || current.length <= PREFIX_SEARCH_MAX) truncateTail();
-  if (notReached !== undefined) dropEarlyPreconditions();
-  // Each pass splits the counterexample into `chunkCount` chunks, and tries to remove each chunk.
-  for (let chunkCount = 1; ; chunkCount *= 4) {
-    const removableBefore = removableCount();
-    // Only trials that are inconclusive in the last pass make minimality uncertain.
-    isMinimal = true;
-    const chunkSize = Math.ceil(current.length / chunkCount);
-    dropKeys(Math.ceil(keyCount / chunkCount));
-    dropPreconditions(chunkSize);
-    dropSteps(chunkSize);
-    truncateTail();
-    if (chunkSize === 1 && removableCount() === removableBefore) break;
-    isMinimal = false;
-    if (trials.isExhausted()) break;
+  /** The steps whose preconditions were dropped. */
+  private effectOnlySteps(): Step[] {
+    return this.current.filter((step) => hasPrecondition(this.originalOf(step)) && !hasPrecondition(step));
   }
-  const isLastToBlame = isLinearizableWithout(lastToEnd(), current);
-  if (isLastToBlame) {
-    restorePreconditions(lastToEnd());
-    // Restoring the preconditions of a step may make a read redundant.
-    dropSteps(1);
+
+  private isLinearizableWithout({ operation }: Step, steps: readonly Step[]): boolean {
+    return this.trials.check(steps.filter((step) => step.operation !== operation)).answer === 'yes';
   }
-  const effectOnly = current.filter(isEffectOnly).map(({ operation }) => operation);
-  return { steps: current, last: lastToEnd(), minimal: isMinimal, effectOnly, isLastToBlame };
+
+  private lastToEnd(): Step {
+    return this.current.filter(isKnown).reduce((last, step) => (step.end > last.end ? step : last));
+  }
+
+  /** The size of the counterexample: its steps, preconditions and keys. */
+  private size(): number {
+    const { current } = this;
+    return current.length + current.filter(hasPrecondition).length + keysOf(current).length;
+  }
 }
 
 function* chunks<T>(items: readonly T[], size: number): Generator<Set<T>> {

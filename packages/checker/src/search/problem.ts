@@ -11,6 +11,9 @@
  * A way is one possible execution of a step, such as a branch of a transaction (steps.ts). A key access sums up what a
  * way requires of one key and writes to it. The horizon is the earliest end time among the known steps not yet taken:
  * only a step that starts by then can come next.
+ *
+ * In a key access, `requires` is the value that the key must have, and `sets` the value that it gets. A write whose
+ * `sets` is undefined computes its value from the previous one, as an append does. An `entry` is a SearchStep.
  */
 import type { Value } from '../history/operation.js';
 import { at, groupBy, minOf, getOrCreate, sortedBy } from '../lists.js';
@@ -26,6 +29,9 @@ import {
   type Way,
 } from './steps.js';
 import { tighten } from './tighten.js';
+
+/** The index of the only key of a register. */
+const REGISTER_KEY = 0;
 
 /** A step that may come next, in one of its ways. */
 export interface Choice {
@@ -73,24 +79,7 @@ export class SearchProblem {
     const isRegister = keys === 1 && steps.every(isSimple);
     // tighten() narrows the steps' time intervals, and returns undefined if that proves a violation.
     const tightened = isRegister ? tighten(steps, initial) : steps;
-    const kinds = new Map<string, SearchStep['kind']>();
-    const searchSteps = sortedBy(tightened ?? [], ({ start }) => start).map((step): SearchStep => {
-      const isRead = !changesAnything(step);
-      const kindKey = isRead ? '' : JSON.stringify(step.ways);
-      const kind = getOrCreate(kinds, kindKey, () => ({ open: [], taken: 0, first: undefined }));
-      return {
-        step,
-        start: step.start,
-        end: step.end,
-        accesses: accessesOf(step),
-        isRead,
-        kind,
-        rank: Infinity,
-        bit: 0,
-        required: undefined,
-        written: undefined,
-      };
-    });
+    const searchSteps = toSearchSteps(tightened ?? []);
     this.known = searchSteps.filter(isKnown);
     this.open = searchSteps.filter((entry) => !isKnown(entry) && !entry.isRead);
     this.openTaken = new Int32Array(Math.ceil(this.open.length / 32));
@@ -98,6 +87,7 @@ export class SearchProblem {
       entry.bit = bit;
       entry.kind.open.push(entry);
     });
+    // The first open step of each kind stands for all of them.
     this.openWriters = this.open
       .filter((entry) => entry === entry.kind.open[0])
       .flatMap(({ kind, accesses }) => accesses.filter(changes).map((access) => ({ kind, access })));
@@ -133,7 +123,7 @@ export class SearchProblem {
 
   /** In a register, returns the open steps that have started by `horizon` and write `value`. */
   openWritersOf(value: Value, horizon: number): SearchStep[] {
-    const openWriters = this.writersByValue.get(0)?.get(value) ?? [];
+    const openWriters = this.writersByValue.get(REGISTER_KEY)?.get(value) ?? [];
     return openWriters
       .map(({ kind }) => nextOpenStepOf(kind, horizon))
       .filter((entry) => entry !== undefined);
@@ -160,36 +150,59 @@ export class SearchProblem {
     const unmet =
       this.open.length === 0 ? [] : blocked.flatMap(({ accesses }) => unmetPreconditions(accesses, state));
     for (const { key, requires } of unmet) {
-      const byValue = this.writersByValue.get(key);
-      // The candidates: writers of the required value and writers of a computed value, or all writers of the key if no
-      // specific value is required.
-      const openWriters =
-        requires === undefined
-          ? (byValue?.values() ?? [])
-          : [byValue?.get(requires), byValue?.get(undefined)];
-      for (const writersOfValue of openWriters) {
-        for (const {
-          kind,
-          access: { way, sets },
-        } of writersOfValue ?? []) {
+      for (const writers of this.candidateWriters(key, requires)) {
+        for (const { kind, access } of writers ?? []) {
+          const { way } = access;
           const entry = nextOpenStepOf(kind, horizon);
           if (entry === undefined || visited.has(way)) continue;
           // The value that this writer would leave under the key, or undefined if it cannot run now.
           const valueAfter = state.valueAfter(way, key);
-          if (sets === undefined && requires !== undefined && valueAfter !== requires) continue;
+          const isComputed = access.sets === undefined;
+          if (isComputed && requires !== undefined && valueAfter !== requires) continue;
           visited.add(way);
-          if (valueAfter !== undefined) choices.push({ entry, way });
-          else
-            for (const access of unmetPreconditions(
-              at(kind.open, 0).accesses.filter((each) => each.way === way),
-              state,
-            ))
-              unmet.push(access);
+          if (valueAfter !== undefined) {
+            choices.push({ entry, way });
+            continue;
+          }
+          const accessesOfWay = at(kind.open, 0).accesses.filter((each) => each.way === way);
+          for (const precondition of unmetPreconditions(accessesOfWay, state)) unmet.push(precondition);
         }
       }
     }
     return choices;
   }
+
+  /**
+   * The lists of open writers that may give `key` the required value: those that write this value, and those that
+   * compute theirs. If no specific value is required, all writers of the key.
+   */
+  private candidateWriters(key: number, requires: Value | undefined): Iterable<OpenWriter[] | undefined> {
+    const byValue = this.writersByValue.get(key);
+    if (requires === undefined) return byValue?.values() ?? [];
+    return [byValue?.get(requires), byValue?.get(undefined)];
+  }
+}
+
+/** Sorts the steps by start, and gives each its kind. `rank`, `bit`, `required` and `written` are filled in later. */
+function toSearchSteps(steps: readonly Step[]): SearchStep[] {
+  const kinds = new Map<string, SearchStep['kind']>();
+  return sortedBy(steps, ({ start }) => start).map((step): SearchStep => {
+    const isRead = !changesAnything(step);
+    const kindKey = isRead ? '' : JSON.stringify(step.ways);
+    const kind = getOrCreate(kinds, kindKey, () => ({ open: [], taken: 0, first: undefined }));
+    return {
+      step,
+      start: step.start,
+      end: step.end,
+      accesses: accessesOf(step),
+      isRead,
+      kind,
+      rank: Infinity,
+      bit: 0,
+      required: undefined,
+      written: undefined,
+    };
+  });
 }
 
 /** True if the step is a single check or write of one key, with no count of compares (tally) and no addition. */
@@ -206,7 +219,7 @@ function nextOpenStepOf({ open, taken }: SearchStep['kind'], horizon: number): S
 
 /**
  * Returns the key accesses of one way whose required value is not present. If there are none but the way still cannot
- * run, returns those that inspect their key, since they need a different value.
+ * run, returns those that check their key in another way, such as "the value is not X" (`inspectsValue`).
  */
 function unmetPreconditions(accesses: readonly KeyAccess[], state: ModelState): KeyAccess[] {
   const missing = accesses.filter(
@@ -221,7 +234,8 @@ function unmetPreconditions(accesses: readonly KeyAccess[], state: ModelState): 
 /** Assigns distinct bits to concurrent steps. Returns the number of bits used. */
 function assignBits(byStart: readonly SearchStep[], byEnd: readonly SearchStep[]): number {
   const freeBits: number[] = [];
-  let [maskBits, endedCount] = [0, 0];
+  let maskBits = 0;
+  let endedCount = 0;
   for (const entry of byStart) {
     while (at(byEnd, endedCount).end < entry.start) freeBits.push(at(byEnd, endedCount++).bit);
     entry.bit = freeBits.pop() ?? maskBits++;

@@ -39,8 +39,8 @@ export async function waitForFirstConnection(
       throw withCause(new KvdError('KVD_CLOSED', 'aborted while connecting'), signal.reason);
     const nowMs = now();
     // After this process was stalled, the responses that arrived during the stall are still unread.
-    if (nowMs - lastMs > PROCESS_STALL_MS || (!countsLookups && connector.isLookingUp))
-      deadlineMs += nowMs - lastMs;
+    const wasStalled = nowMs - lastMs > PROCESS_STALL_MS;
+    if (wasStalled || (!countsLookups && connector.isLookingUp)) deadlineMs += nowMs - lastMs;
     lastMs = nowMs;
     const failure = failureOf(connector.endpointList.errors(), nowMs >= deadlineMs, timeoutMs, failsFast);
     if (failure !== null) throw failure;
@@ -50,8 +50,8 @@ export async function waitForFirstConnection(
 }
 
 /**
- * The error to fail with; null while another attempt can still succeed. `errors`: the last error of each
- * address.
+ * The error to fail with, or null while another attempt can still succeed. `errors` has the last error of each address,
+ * or undefined if it has not failed yet. The error's outcome `not-done` tells the caller that nothing was applied.
  */
 function failureOf(
   errors: ReadonlyMap<string, Error | undefined>,
@@ -60,25 +60,28 @@ function failureOf(
   failsFast: boolean,
 ): KvdError | null {
   const codes = [...errors.values()].map((e) => (e instanceof KvdError ? e.code : undefined));
-  const refusal = codes.find((code) => PERMANENT_REJECTIONS.includes(code));
-  const isRefused = refusal !== undefined && codes.every((code) => code === refusal);
+  const rejection = codes.find((code) => PERMANENT_REJECTIONS.includes(code));
+  if (rejection !== undefined && codes.every((code) => code === rejection))
+    return new KvdError(rejection, `refused by every endpoint (${reasonsText(errors)})`, 'not-done');
   const haveAllFailed = [...errors.values()].every((error) => error !== undefined);
-  if (!isRefused && !hasTimedOut && !(failsFast && haveAllFailed)) return null;
-  // Groups the addresses by failure reason, so that the message states each reason once.
-  const addresses = new Map<string, string[]>();
-  for (const [address, error] of errors) {
-    const message = error?.message ?? 'no response';
-    const reason = message.startsWith(address) ? message.slice(address.length) : `: ${message}`;
-    addresses.set(reason, [...(addresses.get(reason) ?? []), address]);
-  }
-  const details = [...addresses].map(([reason, sameReason]) => `${sameReason.join(', ')}${reason}`);
-  const text = isRefused
-    ? 'refused by every endpoint'
-    : `no endpoint responded${hasTimedOut ? ` within ${timeoutMs} ms` : ''}`;
+  const givesUp = hasTimedOut || (failsFast && haveAllFailed);
+  if (!givesUp) return null;
+  const text = `no endpoint responded${hasTimedOut ? ` within ${timeoutMs} ms` : ''}`;
   const hint =
-    !isRefused && !failsFast && haveAllFailed
+    !failsFast && haveAllFailed
       ? '; they were retried until the timeout: set failFast to fail immediately'
       : '';
-  const code = isRefused ? refusal : 'KVD_UNAVAILABLE';
-  return new KvdError(code, `${text} (${details.join('; ')})${hint}`, 'not-done');
+  return new KvdError('KVD_UNAVAILABLE', `${text} (${reasonsText(errors)})${hint}`, 'not-done');
+}
+
+/** Lists each reason once, after the addresses that failed for it: `a:1, b:1: no response; c:1: timed out`. */
+function reasonsText(errors: ReadonlyMap<string, Error | undefined>): string {
+  const addressesByReason = new Map<string, string[]>();
+  for (const [address, error] of errors) {
+    const message = error?.message ?? 'no response';
+    // Some messages already begin with the address. `reason` is the text that follows it.
+    const reason = message.startsWith(address) ? message.slice(address.length) : `: ${message}`;
+    addressesByReason.set(reason, [...(addressesByReason.get(reason) ?? []), address]);
+  }
+  return [...addressesByReason].map(([reason, addresses]) => `${addresses.join(', ')}${reason}`).join('; ');
 }

@@ -76,10 +76,11 @@ function reportReading(path: string): void {
 
 async function verifyPart(part: StorePart): Promise<void> {
   const databasePath = join(directory, part);
-  if (task === 'files' || task === 'tables') return checkFiles(part, task === 'tables' ? PAUSE_FACTOR : 0);
+  if (task === 'files' || task === 'tables') return checkFiles(part);
+  // A full check reads every record of the state.
   const isFullCheck =
     part === 'state' && (task === 'records' || mustCheckState(databasePath) || isStateSmall());
-  if (task === 'start') await checkFiles(part, 0);
+  if (task === 'start') await checkFiles(part);
   reportReading(databasePath);
   const store = await (part === 'state'
     ? openStateStore(directory, { createIfMissing: false, mayCreate: false })
@@ -96,9 +97,12 @@ async function verifyPart(part: StorePart): Promise<void> {
  * Reads all files before LevelDB opens the database. On an unreadable page, LevelDB crashes the process or silently
  * drops the rest of the file.
  */
-async function checkFiles(part: StorePart, pauseFactor: number): Promise<void> {
+async function checkFiles(part: StorePart): Promise<void> {
+  const isOpenInReplica = task === 'tables';
+  const pauseFactor = isOpenInReplica ? PAUSE_FACTOR : 0;
   for (const databaseName of part === 'log' ? [part] : [part, 'values']) {
     const databasePath = join(directory, databaseName);
+    // Directories from early releases have no values/. Every LevelDB database has a file CURRENT.
     if (databaseName === 'values' && !existsSync(join(databasePath, 'CURRENT'))) continue;
     reportReading(join(databasePath, 'CURRENT'));
     // At startup, the log's tables only have to be readable, and their checksums are skipped. A flipped bit there
@@ -107,7 +111,7 @@ async function checkFiles(part: StorePart, pauseFactor: number): Promise<void> {
     if (!isLogAtStartup)
       await checkTables(databasePath, pauseFactor, (table) => reportReading(join(databasePath, table)));
     // The WAL files of an open database may be created and deleted at any time.
-    const walFiles = task === 'tables' ? [] : liveLevelLogFiles(databasePath);
+    const walFiles = isOpenInReplica ? [] : liveLevelLogFiles(databasePath);
     for (const file of [...(isLogAtStartup ? liveTables(databasePath) : []), ...walFiles]) {
       reportReading(join(databasePath, file));
       checkReadable(`${databaseName}/${file}`, join(databasePath, file));
@@ -148,8 +152,8 @@ async function main(): Promise<void> {
   for (const part of parts) {
     reportReading(join(directory, part));
     try {
-      // `true`: also try a synced write.
-      if (task === 'disk') probeDisk(directory, true);
+      const triesSyncedWrite = true;
+      if (task === 'disk') probeDisk(directory, triesSyncedWrite);
       else await verifyPart(part);
       report({ part, kind: 'ok' });
     } catch (error) {

@@ -22,7 +22,7 @@ import {
   SHARED_PREFIX,
 } from '../load/workload.js';
 import type { AuditResult, Ledger } from './ledger.js';
-import { firstDifference, type ObservedEvent, seen, EventDigest } from './event-digest.js';
+import { firstDifference, type ObservedEvent, seen as toObservedEvent, EventDigest } from './event-digest.js';
 
 /** The most findings of each kind that are kept. */
 const FINDINGS_MAX = 20;
@@ -127,8 +127,7 @@ export class DataInvariantChecker {
     this.revision = revision;
     const operation = operationId ?? (idempotencyKey && `'${idempotencyKey}'`);
     if (operation) this.checkAppliedOnce(operation);
-    // seen() converts an event to the form in which watchers record it.
-    const events = historyEvents.map(seen);
+    const events = historyEvents.map(toObservedEvent);
     for (const event of events) {
       this.digest.add(event);
       this.events.push(`${event.type} ${event.key}`);
@@ -136,14 +135,7 @@ export class DataInvariantChecker {
     const eventsUnder = (...prefixes: string[]): ObservedEvent[] =>
       events.filter(({ key }) => prefixes.some((prefix) => key.startsWith(prefix)));
     this.checkTransfer(eventsUnder(BANK_PREFIX));
-    for (const { balances } of this.audits.get(revision) ?? []) {
-      const wrongAccount = ACCOUNT_KEYS.find((key) => balances.get(key) !== String(this.balances.get(key)));
-      if (wrongAccount !== undefined)
-        this.addFinding(
-          'bank',
-          `a scan at revision ${revision} found ${balances.get(wrongAccount)} on ${wrongAccount}, the history says ${this.balances.get(wrongAccount)}`,
-        );
-    }
+    this.checkAuditsAt(revision);
     this.checkCounter(eventsUnder(COUNTER_KEY)[0]?.value);
     const keyChanges = eventsUnder(SHARED_PREFIX, WRITE_ONCE_PREFIX).map(({ type, key, value }) =>
       changeText(type, key, value),
@@ -163,10 +155,19 @@ export class DataInvariantChecker {
    * Runs the final checks after the last revision. `operations` are the clients' plain gets, puts, deletes and scans.
    */
   finish(operations: readonly Operation[]): void {
-    const { tallies, audits } = this.ledger;
-    for (const [op, subject, noun] of [
-      ['transfer', 'bank', 'transfer'],
-      ['add', 'counter', 'addition'],
+    this.compareTransactionCounts();
+    this.compareOperations(operations);
+    this.checkCurrentAudits();
+    this.checkWatchers();
+    this.isChecked = true;
+  }
+
+  /** Checks that no acknowledged transfer or addition is lost, and that no more were applied than can be explained. */
+  private compareTransactionCounts(): void {
+    const { tallies } = this.ledger;
+    for (const { op, subject, noun } of [
+      { op: 'transfer', subject: 'bank', noun: 'transfer' },
+      { op: 'add', subject: 'counter', noun: 'addition' },
     ] as const) {
       // `applied` holds the transactions that are known to be applied, by revision.
       const { done: applied, open: unresolvedCount } = tallies[op];
@@ -180,25 +181,34 @@ export class DataInvariantChecker {
         `${unacknowledgedCount} ${noun}s were applied without an acknowledgment, but only ${unresolvedCount} have an unknown outcome`,
       );
     }
-    this.compareOperations(operations);
-    // A scan of the current state must see everything that was acknowledged before it began, that is, up to revision
-    // `minRevision`. Scans at a past revision were checked in replay().
-    for (const { revision, balances, floor: minRevision } of audits) {
+  }
+
+  /**
+   * An audit of the current state must see everything that was acknowledged before it began, that is, up to revision
+   * `minRevision`.
+   */
+  private checkCurrentAudits(): void {
+    for (const { revision, balances, floor: minRevision } of this.ledger.audits) {
+      // Audits at a past revision were checked during the replay.
+      if (revision > 0) continue;
       const lastValidRevision = this.lastRevisionOfBalances.get(balancesText(balances));
-      if (revision > 0 || (lastValidRevision !== undefined && lastValidRevision >= minRevision)) continue;
+      if (lastValidRevision !== undefined && lastValidRevision >= minRevision) continue;
       const when =
         lastValidRevision === undefined
           ? 'in a state that never existed'
           : `in a stale state, last valid at revision ${lastValidRevision}`;
       this.addFinding('bank', `a scan that began after revision ${minRevision} found the accounts ${when}`);
     }
-    for (const { name, digest, failure } of this.watchers)
-      for (const violation of [
-        failure,
-        firstDifference(digest, this.digest, this.revision, (index) => this.events[index] ?? ''),
-      ])
+  }
+
+  /** Checks that every watcher received exactly the events of the history. */
+  private checkWatchers(): void {
+    const describeEvent = (index: number): string => this.events[index] ?? '';
+    for (const { name, digest, failure } of this.watchers) {
+      const difference = firstDifference(digest, this.digest, this.revision, describeEvent);
+      for (const violation of [failure, difference])
         if (violation !== null) this.addFinding('watchers', `${name}: ${violation}`);
-    this.isChecked = true;
+    }
   }
 
   addFinding(subject: DataFinding['subject'], text: string): void {
@@ -253,6 +263,18 @@ export class DataInvariantChecker {
         'history',
         `operation ${operation} was applied twice, in revisions ${firstRevision} and ${this.revision}`,
       );
+  }
+
+  /** Compares the audits that read at this revision, which has just been replayed, with the replayed balances. */
+  private checkAuditsAt(revision: number): void {
+    for (const { balances } of this.audits.get(revision) ?? []) {
+      const wrongAccount = ACCOUNT_KEYS.find((key) => balances.get(key) !== String(this.balances.get(key)));
+      if (wrongAccount !== undefined)
+        this.addFinding(
+          'bank',
+          `a scan at revision ${revision} found ${balances.get(wrongAccount)} on ${wrongAccount}, the history says ${this.balances.get(wrongAccount)}`,
+        );
+    }
   }
 
   /** Replays and checks the revision's changes to the accounts. */

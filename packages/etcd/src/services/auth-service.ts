@@ -54,6 +54,7 @@ const ACCESS: readonly RangeAccess[] = ['read', 'write-only', 'write'];
 /** Read and write access to all keys. A `range_end` of one zero byte means no upper bound. */
 const ROOT_PERMISSION = { permType: ACCESS.indexOf('write'), key: NO_BYTES, range_end: SMALLEST_KEY };
 
+// Protobuf messages that several methods share. `string(1)` declares a string with the field number 1.
 const name = string(1);
 const ByName = define({ name });
 const ByRole = define({ role: string(1) });
@@ -65,7 +66,7 @@ const Permission = define({ permType: enumeration(1, ['READ', 'WRITE', 'READWRIT
 export const AUTH = [
   unary('etcdserverpb.Auth/AuthEnable', '/v3/auth/enable', Empty, HeaderOnlyResponse, async (caller) => {
     const { ports } = caller;
-    const { enabled } = await readAuthReport(caller, true);
+    const { enabled } = await readFullReport(caller);
     const reason = enabled ? null : await ports.authIneffectiveReason();
     if (reason !== null) throw new StatusError(CODE.failedPrecondition, reason);
     // `auth-resume` enables authentication with the existing users. The root user must then be able to log in.
@@ -88,7 +89,7 @@ export const AUTH = [
       response({ enabled: bool(2), authRevision: safeInteger(3) }),
       async (caller) => {
         // After this linearizable read, the local state has caught up with the leader's.
-        const { enabled } = await readAuthReport(caller, false);
+        const { enabled } = await readOwnReport(caller);
         return { enabled, authRevision: authRevisionOf(caller) };
       },
     ),
@@ -104,10 +105,7 @@ export const AUTH = [
         const isSecret = password.startsWith(TOKEN_PREFIX);
         const userId = isSecret ? tokenIdOf(password) : caller.userId;
         // If the password is a user's secret, read as that user: `report.name` is then the user's name.
-        const report = await readAuthReport(
-          { ...caller, userId, replicaClient: replicaClientOf(userId) },
-          false,
-        );
+        const report = await readOwnReport({ ...caller, userId, replicaClient: replicaClientOf(userId) });
         if (!report.enabled) throw status('authNotEnabled');
         const isOwnSecret = isSecret && name !== '' && report.name === name;
         const authToken = isOwnSecret ? password : await logins.logIn(name, password, caller);
@@ -160,7 +158,7 @@ export const AUTH = [
     Empty,
     response({ users: strings(2) }),
     async (caller) => {
-      const { tokens } = await readAuthReport(caller, true);
+      const { tokens } = await readFullReport(caller);
       return { users: tokens.map(({ name }) => name) };
     },
   ),
@@ -237,7 +235,7 @@ export const AUTH = [
     },
   ),
   unary('etcdserverpb.Auth/RoleList', '/v3/auth/role/list', Empty, Roles, async (caller) => {
-    const { roles } = await readAuthReport(caller, true);
+    const { roles } = await readFullReport(caller);
     return { roles: roles?.map(({ name }) => name) };
   }),
   unary(
@@ -293,9 +291,14 @@ export const AUTH = [
  */
 type AuthChangeCheck = (report: AuthReport) => StatusName | null;
 
-/** Reads all users and roles if `listsAll` is true, which only admins may do. Otherwise reads the caller's own. */
-async function readAuthReport(caller: Caller, listsAll: boolean): Promise<AuthReport> {
-  return (await read(caller, { type: 'auth', consistency: 'linearizable', list: listsAll }, 'auth')).report;
+/** Reads all users and roles, which only admins may do. */
+async function readFullReport(caller: Caller): Promise<AuthReport> {
+  return (await read(caller, { type: 'auth', consistency: 'linearizable', list: true }, 'auth')).report;
+}
+
+/** Reads the caller's own user and roles, and whether authentication is enabled. */
+async function readOwnReport(caller: Caller): Promise<AuthReport> {
+  return (await read(caller, { type: 'auth', consistency: 'linearizable', list: false }, 'auth')).report;
 }
 
 /**
@@ -307,12 +310,12 @@ async function findUserOrRole<Found>(
   find: (report: AuthReport, name: string) => Found,
   name: string,
 ): Promise<Found> {
-  return find(await readAuthReport(caller, false), name) ?? find(await readAuthReport(caller, true), name);
+  return find(await readOwnReport(caller), name) ?? find(await readFullReport(caller), name);
 }
 
 /** @throws StatusError */
 async function checkAuthChange(caller: Caller, check: AuthChangeCheck): Promise<void> {
-  const refusal = check(await readAuthReport(caller, true));
+  const refusal = check(await readFullReport(caller));
   if (refusal !== null) throw status(refusal);
 }
 
@@ -345,8 +348,8 @@ async function changeAuth(
       // After a timeout the change may have been applied, and the check would then fail because of that change.
       if (!(error instanceof StatusError) || isStatus(error, 'timedOut')) throw error;
       await checkAuthChange(caller, check);
-      if (!concernsRoot || authRevision === authRevisionOf(caller) || performance.now() >= deadlineMs)
-        throw error;
+      const isAuthRevisionStale = concernsRoot && authRevision !== authRevisionOf(caller);
+      if (!isAuthRevisionStale || performance.now() >= deadlineMs) throw error;
     }
   }
 }

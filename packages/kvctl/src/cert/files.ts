@@ -23,10 +23,10 @@ export class CertificateFiles {
 
   /** Creates a CA. Reuses the key if a crash left one behind. */
   async createAuthority(nowMs: number): Promise<CertificateAuthority> {
-    // `false`, here and below: do not overwrite an existing file.
-    const key = this.readKey(CA) ?? (await this.createKey(CA, false));
+    const overwrite = false;
+    const key = this.readKey(CA) ?? (await this.createKey(CA, overwrite));
     const authority = await (await loadAuthority()).CertificateAuthority.create(key, nowMs);
-    await this.createCertificate(CA, authority.certificate, false);
+    await this.createCertificate(CA, authority.certificate, overwrite);
     return authority;
   }
 
@@ -113,7 +113,8 @@ export class CertificateFiles {
     // If the file contains no certificate, replace all of it.
     const [old = text] = certificatesIn(text);
     const renewed = text.replace(old, () => certificate.toString().trimEnd());
-    await this.#write(file, renewed, true, CERTIFICATE_MODE);
+    const overwrite = true;
+    await this.#write(file, renewed, overwrite, CERTIFICATE_MODE);
   }
 
   async #write(file: string, text: string, overwrite: boolean, mode: number): Promise<void> {

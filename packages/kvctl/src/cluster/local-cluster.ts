@@ -58,6 +58,8 @@ const PORT_FREE_MS = 3_000;
 /** How long a responding replica is given to catch up and to regain its vote. */
 const CATCH_UP_MS = 5_000;
 const POLL_MS = 50;
+/** For checks that send no request: whether a port is free, or a process has exited. */
+const FAST_POLL_MS = 10;
 /** The timeout of one status request. */
 const STATUS_TIMEOUT_MS = 1_000;
 /** How long to wait for a replica to learn that authentication is enabled. The next heartbeat usually tells it. */
@@ -241,6 +243,9 @@ export class LocalCluster {
     let deadlineMs = performance.now() + timeoutMs;
     let reason = 'no response yet';
     let catchUpDeadlineMs = Number.POSITIVE_INFINITY;
+    const onStillStarting = (): void => {
+      if (!includesStartup) deadlineMs = performance.now() + timeoutMs;
+    };
     while (!signal?.aborted) {
       if (this.isStopped(id)) throw await this.exitError(id);
       try {
@@ -248,22 +253,22 @@ export class LocalCluster {
         const { role, clusterId, starting, ready } = await this.status(id);
         // The role `founding` means that the replica is still bootstrapping. Until it has the initial membership, the
         // cluster cannot tolerate the loss of any member, so keep waiting.
-        if (response.status === 200 && role !== 'founding') return;
+        const isBootstrapped = role !== 'founding';
+        if (response.status === 200 && isBootstrapped) return;
         // The status says `ready`, but /readyz fails: the replica is lagging or has no vote. Wait only for a limited
         // time, because with --readmit manual, a replica that lost its disk regains its vote only through an operator.
-        if (ready === true && role !== 'founding')
+        if (ready === true && isBootstrapped)
           catchUpDeadlineMs = Math.min(catchUpDeadlineMs, performance.now() + CATCH_UP_MS);
         if (performance.now() > catchUpDeadlineMs) return;
         // A joining replica serves no requests until it is a member, and a witness has no state to query.
         const knowsCluster = (role === 'learner' || role === 'witness') && clusterId !== '';
         if (knowsCluster && this.findJoinedReplica(id) !== undefined) return;
-        // Restart the timeout while the replica is starting up or, below, still refuses connections.
-        if (!includesStartup && starting === true) deadlineMs = performance.now() + timeoutMs;
+        if (starting === true) onStillStarting();
         reason = response.status === 200 ? 'the cluster is being bootstrapped' : response.body.trim();
       } catch (error) {
         reason = error instanceof Error ? error.message : String(error);
-        if (!includesStartup && error instanceof HttpError && error.isRefused)
-          deadlineMs = performance.now() + timeoutMs;
+        // A refused connection means that the replica does not listen yet.
+        if (error instanceof HttpError && error.isRefused) onStillStarting();
       }
       if (performance.now() > deadlineMs)
         throw unavailable(`replica ${id} is running, but is not ready: ${reason}`);
@@ -342,8 +347,9 @@ export class LocalCluster {
         ? this.layout.flags
         : withoutBootstrapOptions(this.layout.flags);
     const identityFlags = ['--id', String(id), ...this.peerFlags(id), '--data', this.pathOf(id)];
-    const { etcd } = this.layout;
-    const etcdFlags = etcd === 0 ? [] : ['--etcd', `${HOST}:${etcd + id - 1}`];
+    // Port 0 means that the cluster has no etcd API.
+    const { etcd: firstEtcdPort } = this.layout;
+    const etcdFlags = firstEtcdPort === 0 ? [] : ['--etcd', `${HOST}:${firstEtcdPort + id - 1}`];
     const flags = [...identityFlags, ...(this.secrets?.kvdFlags ?? []), ...etcdFlags, ...extraFlags];
     const log = openSync(this.pathOf(id, '.log'), 'a');
     try {
@@ -383,12 +389,12 @@ export class LocalCluster {
         `replica ${id}: port ${port} cannot be used: ${error.message}; choose another with --port`,
       );
     };
-    if (!(await pollUntil(PORT_FREE_MS, async () => !(await isInUse()), POLL_MS / 5)))
+    if (!(await pollUntil(PORT_FREE_MS, async () => !(await isInUse()), FAST_POLL_MS)))
       throw refused(`replica ${id}: port ${port} is in use by another program; choose another with --port`);
   }
 
   private async waitForExit(id: number): Promise<boolean> {
-    const hasExited = await pollUntil(STOP_TIMEOUT_MS, () => this.isStopped(id), POLL_MS / 5);
+    const hasExited = await pollUntil(STOP_TIMEOUT_MS, () => this.isStopped(id), FAST_POLL_MS);
     if (hasExited) removeProcessFile(this.pathOf(id, '.pid'));
     return hasExited;
   }

@@ -8,15 +8,18 @@ import type { Context } from '../context.js';
 import type { ExitCode } from '../errors.js';
 import { printable } from '../io/bytes.js';
 
-const leaseId = parsedOr('the lease id that lease grant printed', undefined, parseLeaseId);
+/** An argument without a default is required. */
+const NO_DEFAULT = undefined;
+const leaseId = parsedOr('the lease id that lease grant printed', NO_DEFAULT, parseLeaseId);
 const NOT_FOUND_HELP = 'Exits with 1 when the lease has expired or was revoked.';
 
 export const LEASE_COMMANDS: CommandRows = {
   'lease grant <seconds>': command({
     summary: 'grant a lease and print its id',
     globalOptions: CONNECTION_OPTIONS,
-    options: { seconds: parsedOr('the time to live (TTL) in seconds', undefined, parseTtl) },
+    options: { seconds: parsedOr('the time to live (TTL) in seconds', NO_DEFAULT, parseTtl) },
     epilogue: 'kvctl put --lease attaches keys, which are deleted when the lease expires.',
+    // parseTtl() has converted the seconds to ms.
     run: (context, { seconds: ttlMs }) =>
       context.withClient(async (client) => {
         // The lease outlives this process, and nothing renews it unless the user runs `kvctl lease keep-alive`.
@@ -62,7 +65,8 @@ export const LEASE_COMMANDS: CommandRows = {
     run: (context, { lease }) =>
       context.withClient(async (client) => {
         const status = await client.lease.show(lease);
-        return status === undefined ? reportLeaseNotFound(context, lease) : printLease(context, status, true);
+        if (status === undefined) return reportLeaseNotFound(context, lease);
+        return printLease(context, status, { withKeys: true });
       }),
   }),
 
@@ -71,7 +75,8 @@ export const LEASE_COMMANDS: CommandRows = {
     globalOptions: READ_OPTIONS,
     run: (context) =>
       context.withClient(async (client) => {
-        for await (const status of client.lease.list()) await printLease(context, status, false);
+        for await (const status of client.lease.list())
+          await printLease(context, status, { withKeys: false });
       }),
   }),
 };
@@ -83,7 +88,7 @@ function reportLeaseNotFound({ out }: Context, id: number): ExitCode {
 function printLease(
   { out }: Context,
   { id, ttlMs, remainingMs, keys }: LeaseStatus,
-  withKeys: boolean,
+  { withKeys }: { readonly withKeys: boolean },
 ): Promise<void> {
   const lines = [
     `${id}\t${remainingMs / 1_000} s left of ${ttlMs / 1_000} s`,

@@ -68,35 +68,32 @@ export class FileLoad {
    */
   async run(client: KvdClient, onBytes?: (bytes: number) => void): Promise<void> {
     const { file, options } = this;
-    const { lease, under = '', encoding = 'text', stop, note: reasonOption } = options;
-    // A slash is added to the --under prefix, unless the prefix is empty or already ends in one.
-    const prefix = parseBytes(under, encoding);
-    const prefixParts = prefix.length === 0 || prefix.at(-1) === SLASH[0] ? [prefix] : [prefix, SLASH];
+    const { lease, stop, note: reasonOption } = options;
+    const prefix = this.keyPrefix();
     const validate = ({ key, value, isLeased }: LoadEntry): void => {
-      if (isLockQueueKey(key) || (isLeased && lease === undefined)) return;
+      const willBeSkipped = isLockQueueKey(key) || (isLeased && lease === undefined);
+      if (willBeSkipped) return;
       if (key.length === 0 && prefix.length === 0)
         throw new KvdError('KVD_BAD_REQUEST', 'the name is empty, but a key has at least one byte');
-      checkKey(Buffer.concat([...prefixParts, key]));
+      checkKey(Buffer.concat([prefix, key]));
       checkValue(value);
     };
+    // Keeps several puts in flight, and remembers the first that failed.
     const puts = new PutWindow(client);
     // The first entry that could not be parsed. The reader yields three kinds of item: bad entries, notes and entries.
     let parseFailure: PutWindow['failure'] = null;
     try {
-      // The normalizer converts the file to UTF-8; `true` keeps its line endings.
-      for await (const item of readEntries(openText(file, onBytes, new TextNormalizer(true)), {
-        ...options,
-        file,
-        validate,
-      })) {
+      const keepsLineEnds = true;
+      const utf8Text = openText(file, onBytes, new TextNormalizer(keepsLineEnds));
+      for await (const item of readEntries(utf8Text, { ...options, file, validate })) {
         stop?.throwIfAborted();
         const { line } = item;
         if (isBadEntry(item)) parseFailure = { line, error: errorOf(item) };
-        else if ('note' in item) this.note(line, item.note);
+        else if ('note' in item) this.addNote(line, item.note);
         else if (isLockQueueKey(item.key)) this.lockQueueKeys.add(item.key);
         else if (item.isLeased && lease === undefined) this.leasedKeys.add(item.key);
         else {
-          const key = Buffer.concat([...prefixParts, item.key]);
+          const key = Buffer.concat([prefix, item.key]);
           this.checkDuplicate(key, line);
           await puts.put({ ...item, key }, { ...reasonOption, ...(item.isLeased && defined({ lease })) });
         }
@@ -108,14 +105,25 @@ export class FileLoad {
     }
     // A failed put is always on an earlier line than an entry that could not be parsed.
     const firstFailure = puts.failure ?? parseFailure;
-    if (firstFailure === null) return;
-    const { line, error } = firstFailure;
+    if (firstFailure !== null) this.throwWithAdvice(firstFailure);
+  }
+
+  /** The --under prefix, with a slash added unless it is empty or already ends in one. */
+  private keyPrefix(): Uint8Array {
+    const { under = '', encoding = 'text' } = this.options;
+    const prefix = parseBytes(under, encoding);
+    return prefix.length === 0 || prefix.at(-1) === SLASH[0] ? prefix : Buffer.concat([prefix, SLASH]);
+  }
+
+  /** Throws the error, after adding the line number and how to resume the load to its message. */
+  private throwWithAdvice({ line, error }: NonNullable<PutWindow['failure']>): never {
     const storedText = this.loaded === 1 ? '1 entry is' : `${this.loaded} entries are`;
     const advice =
       this.loaded === 0
         ? 'Nothing is stored.'
         : `${storedText} stored; fix the line, then resume with: ${this.commandLine} --from-line ${line}`;
-    if (error instanceof Error) error.message = `${nameOf(file)}: line ${line}: ${error.message}. ${advice}`;
+    if (error instanceof Error)
+      error.message = `${nameOf(this.file)}: line ${line}: ${error.message}. ${advice}`;
     throw error;
   }
 
@@ -130,7 +138,7 @@ export class FileLoad {
       yield `skipped, because they had a lease: ${leasedKeys.text}; to load them with a new lease: ${this.commandLine} --lease "$(kvctl lease grant SECONDS)"`;
   }
 
-  private note(line: number, text: string): void {
+  private addNote(line: number, text: string): void {
     if (++this.noteCount <= NOTES_MAX)
       this.notes.push(`${nameOf(this.file)}: line ${line}: ${terminalSafe(text)}`);
   }
@@ -140,7 +148,7 @@ export class FileLoad {
     const keyString = key.toString('latin1');
     const earlierLine = this.lineByKey.get(keyString);
     if (earlierLine !== undefined)
-      this.note(line, `${printable(key)} is a duplicate: this value replaces that of line ${earlierLine}`);
+      this.addNote(line, `${printable(key)} is a duplicate: this value replaces that of line ${earlierLine}`);
     if (earlierLine !== undefined || this.lineByKey.size < KEYS_REMEMBERED_MAX)
       this.lineByKey.set(keyString, line);
   }

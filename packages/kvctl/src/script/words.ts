@@ -69,8 +69,8 @@ export function readWords(line: string): Word[] {
       throw new WordsError(
         `${character} in column ${at + 1} is a typographic quote: write " instead, or put the whole value between ' and '`,
       );
-    const [text, next] =
-      (character === '{' || character === '[' ? readJson(line, at) : null) ?? readWord(line, at);
+    const json = character === '{' || character === '[' ? readJson(line, at) : null;
+    const [text, next] = json ?? readWord(line, at);
     // Quotes and escapes make a word shorter than what was typed.
     words.push({ text, isQuoted: text.length !== next - at });
     at = next;
@@ -89,7 +89,7 @@ function readJson(line: string, start: number): [text: string, next: number] | n
     if (end === line.length || /\s/.test(line.charAt(end))) return [line.slice(start, end), end];
   } catch (error) {
     if (!(error instanceof JsonError)) throw error;
-    ({ why: reason } = error);
+    reason = error.why;
   }
   const [word = ''] = /^\S+/.exec(line.slice(start)) ?? [];
   if (!/["'\u2018-\u201f]/.test(word)) return null;
@@ -98,24 +98,28 @@ function readJson(line: string, start: number): [text: string, next: number] | n
   );
 }
 
+/** Returns the word at `start` without its quotes, and the index after it. `a'b c'd` is one word of three parts. */
 function readWord(line: string, start: number): [text: string, next: number] {
   let word = '';
   let at = start;
   while (/\S/.test(line.charAt(at))) {
     const character = line.charAt(at);
     WORD_PART.lastIndex = at;
-    const [part, singleQuoted, doubleQuoted, dollarQuoted, ...unquotedParts] = WORD_PART.exec(line) ?? [];
+    const [part, singleQuoted, doubleQuoted, dollarQuoted, escapedCharacter, plainText] =
+      WORD_PART.exec(line) ?? [];
     if (part === undefined) {
       if (character === '\\') throw new WordsError('a backslash at the end of the line escapes nothing');
-      throw character === '$' ? notClosed("'", at + 1) : notClosed(character, at, character);
+      if (character === '$') throw notClosed("'", at + 1);
+      throw notClosed(character, at, { mayCloseLater: true });
     }
     // Between double quotes a backslash escapes only these, as in a shell.
     const quoted = singleQuoted ?? doubleQuoted?.replace(/\\(["\\$`])/g, '$1');
     // Quoted text may span lines only if it is the whole word. Otherwise a closing quote was probably forgotten, and
     // the match has swallowed the next lines up to an unrelated quote.
-    if (quoted?.includes('\n') && (at > start || /\S/.test(line.charAt(at + part.length))))
-      throw notClosed(character, at);
-    word += quoted ?? (dollarQuoted === undefined ? unquotedParts.join('') : unescaped(dollarQuoted, at + 2));
+    const isWholeWord = at === start && !/\S/.test(line.charAt(at + part.length));
+    if (quoted?.includes('\n') && !isWholeWord) throw notClosed(character, at);
+    if (dollarQuoted !== undefined) word += unescaped(dollarQuoted, at + "$'".length);
+    else word += quoted ?? escapedCharacter ?? plainText ?? '';
     at += part.length;
   }
   return [word, at];
@@ -133,7 +137,8 @@ function unescaped(text: string, start: number): string {
   });
 }
 
-/** The error for the `quote` at index `at`. `openQuote` is given if a later line may still close the quote. */
-function notClosed(quote: string, at: number, openQuote?: string): WordsError {
+/** The error for the `quote` at index `at`. `mayCloseLater`: a later line may still close it. */
+function notClosed(quote: string, at: number, { mayCloseLater = false } = {}): WordsError {
+  const openQuote = mayCloseLater ? quote : undefined;
   return new WordsError(`the quote ${quote} in column ${at + 1} is not closed`, openQuote);
 }

@@ -55,7 +55,8 @@ const statusCodec = stringEnum<OperationOutcome['status']>('outcome', [
   'forgotten',
 ]);
 
-/** Two MessagePack values: the status, then the write's result if the status is `applied`, or else nil. */
+/** An outcome is two MessagePack values: the status, then the write's result if it is `applied`, or else nil. */
+const OUTCOME_WIDTH = 2;
 const outcome: Codec<OperationOutcome> = codec(
   (out, value) => {
     statusCodec.write(out, value.status);
@@ -68,7 +69,7 @@ const outcome: Codec<OperationOutcome> = codec(
     if (!reader.readNil()) reader.refuse(`an outcome of '${status}' has no result`);
     return { status };
   },
-  2,
+  OUTCOME_WIDTH,
 );
 
 const revision = uint('revision');

@@ -13,8 +13,9 @@ import { encodeLogItem, LOG_MAGIC, type LogEnd } from './log-format.js';
 import { readSegmentBlocks } from './segments.js';
 import { type BaseBackup, maxOf, type ArchiveSegment, type RecoveryWindow } from './recovery-windows.js';
 
-/** Minimum number of consecutive segments that are merged into one. */
+/** How many consecutive segments are merged into one. */
 const MERGED_SEGMENTS_MIN = 64;
+const MERGED_SEGMENTS_MAX = 2 * MERGED_SEGMENTS_MIN;
 const MERGED_BYTES_MAX = 64 * 1024 * 1024;
 /** Larger files are left as they are. */
 const SMALL_SEGMENT_BYTES_MAX = 16 * 1024 * 1024;
@@ -50,34 +51,36 @@ export function expiredFilesOf(
 }
 
 /** Consecutive segments that should be merged; empty if there are too few. A pure function. */
-export function segmentsToMerge({ segments, bases }: RecoveryWindow): readonly ArchiveSegment[] {
+export function segmentsToMerge(window: RecoveryWindow): readonly ArchiveSegment[] {
   for (const tierMs of MERGE_TIERS_MS) {
-    let candidates: ArchiveSegment[] = [];
-    let candidateBytes = 0;
-    // A segment covers the time from the end of the previous segment to its own `completeMs`.
-    let previousEndMs = bases[0]?.wallMs ?? 0;
-    for (const segment of segments) {
-      const isSmall = segment.bytes < SMALL_SEGMENT_BYTES_MAX && segment.completeMs - previousEndMs < tierMs;
-      previousEndMs = segment.completeMs;
-      // A segment that is not small, or does not fit, ends the run. Merge the run if it is long enough, or start over.
-      if (
-        candidates.length >= MERGED_SEGMENTS_MIN &&
-        (!isSmall || candidateBytes + segment.bytes > MERGED_BYTES_MAX)
-      )
-        return candidates;
-      if (!isSmall || candidateBytes + segment.bytes > MERGED_BYTES_MAX) {
-        candidates = [];
-        candidateBytes = 0;
-      }
-      if (isSmall) {
-        candidates.push(segment);
-        candidateBytes += segment.bytes;
-      }
-      if (candidates.length >= 2 * MERGED_SEGMENTS_MIN) return candidates;
-    }
-    if (candidates.length >= MERGED_SEGMENTS_MIN) return candidates;
+    const run = firstMergeableRun(window, tierMs);
+    if (run.length > 0) return run;
   }
   return [];
+}
+
+/** The first long enough run of consecutive small segments that each cover less than `tierMs`. Empty if none. */
+function firstMergeableRun({ segments, bases }: RecoveryWindow, tierMs: number): readonly ArchiveSegment[] {
+  let run: ArchiveSegment[] = [];
+  let runBytes = 0;
+  // A segment covers the time from the end of the previous segment to its own `completeMs`.
+  let previousEndMs = bases[0]?.wallMs ?? 0;
+  for (const segment of segments) {
+    const isSmall = segment.bytes < SMALL_SEGMENT_BYTES_MAX && segment.completeMs - previousEndMs < tierMs;
+    previousEndMs = segment.completeMs;
+    const endsRun = !isSmall || runBytes + segment.bytes > MERGED_BYTES_MAX;
+    if (endsRun) {
+      if (run.length >= MERGED_SEGMENTS_MIN) return run;
+      run = [];
+      runBytes = 0;
+    }
+    if (isSmall) {
+      run.push(segment);
+      runBytes += segment.bytes;
+    }
+    if (run.length >= MERGED_SEGMENTS_MAX) return run;
+  }
+  return run.length >= MERGED_SEGMENTS_MIN ? run : [];
 }
 
 /**

@@ -5,10 +5,12 @@
  * hold. `shape` overrides settings of the plan, `faults` generates its faults and membership changes, and `expect` is
  * an extra check at the end. Faults end at `faultsEndMs`. scenario.ts and plan/plan.ts describe all fields and faults.
  *
- * The initial members have the ids `random.ids`. Spares are machines that may join later;
- * `random.spare` is the id of the first. A replica that loses its disk votes again only after the cluster has
- * readmitted it. The fault constructors are `add(atMs, joiner)`, `replace(atMs, leaver, joiner)`,
- * `wipe(replica, downMs, atMs)` and `crash(replica, downMs, writes, trigger, atMs)`.
+ * The initial members have the ids `random.ids`. Spares are machines that may join later; `random.spare` is the id of
+ * the first. A replica that loses its disk votes again only after the cluster has readmitted it.
+ *
+ * The faults are `add(atMs, joiner)`, `replace(atMs, leaver, joiner)`, and `wipe(replica, downMs, atMs)`, the loss of a
+ * disk. `atMs` is when a fault happens, `forMs` how long it lasts, and `downMs` how long the process stays down.
+ * `random.electionTimeouts(1, 8)` is a duration of 1 to 8 election timeouts.
  */
 import { liveness, safety } from '../checkers/violation.js';
 import { memberChange, crash, isolate, type FaultRandom, wipe } from '../plan/fault-random.js';
@@ -27,6 +29,9 @@ import {
   type Scenario,
   combine,
 } from './scenario.js';
+
+/** The `downMs` of a replica that restarts at once. */
+const INSTANT_RESTART_MS = 1;
 
 /** Fails unless a change of each of these types was completed, if the plan requests one. */
 function expectCompleted(...types: readonly PlannedMemberChange['type'][]): (run: EndedRun) => void {
@@ -53,13 +58,11 @@ function atThreeTimes(draw: TimedFaultGenerator): FaultGenerator {
 
 /** The leader dies soon after `atMs`, in the middle of its work. */
 function crashOfLeader(random: FaultRandom, atMs: number): Fault {
-  return crash(
-    'leader',
-    random.electionTimeouts(0.2, 4),
-    random.writes(),
-    random.crashTrigger(30),
-    atMs + random.electionTimeouts(0, 1),
-  );
+  const downMs = random.electionTimeouts(0.2, 4);
+  const writesReachingDisk = random.writes();
+  // Delays the crash until the leader's Nth send or disk write, with N at most 30.
+  const trigger = random.crashTrigger(30);
+  return crash('leader', downMs, writesReachingDisk, trigger, atMs + random.electionTimeouts(0, 1));
 }
 
 export const MEMBERS: readonly Scenario[] = [
@@ -68,7 +71,7 @@ export const MEMBERS: readonly Scenario[] = [
     title: 'members join and leave under load, with crashes and elections in between',
     shape: ({ alpha }) => ({ spares: 2, inFlightSlots: 8, alpha: Math.max(8, Math.min(alpha, 32)) }),
     faults: combine(
-      // In any order, one at a time or several at once.
+      // Ten changes, alternately adding and removing a machine. Some follow each other so fast that they overlap.
       (random, { replicas, spares, faultsEndMs }) => {
         let atMs = 1500;
         return times(10, (i) => {
@@ -79,6 +82,7 @@ export const MEMBERS: readonly Scenario[] = [
             : memberChange(atMs, { type: 'remove', replica: random.pick(['leader', replica]) });
         });
       },
+      // Up to four forced elections or crashes of the leader.
       (random, { faultsEndMs }) =>
         times(random.integer(0, 4), () => {
           const atMs = random.between(2000, faultsEndMs - 2000);
@@ -104,7 +108,7 @@ export const MEMBERS: readonly Scenario[] = [
       let atMs = 2000;
       return times(12, () => {
         atMs += random.electionTimeouts(0.2, 5);
-        return wipe(replica, 1, Math.min(atMs, faultsEndMs - 1000));
+        return wipe(replica, INSTANT_RESTART_MS, Math.min(atMs, faultsEndMs - 1000));
       });
     },
     expect: expectReadmitted,
@@ -116,7 +120,7 @@ export const MEMBERS: readonly Scenario[] = [
       const replica = random.initialMember();
       const forMs = random.electionTimeouts(3, 6);
       return [
-        wipe(replica, 1, atMs),
+        wipe(replica, INSTANT_RESTART_MS, atMs),
         { kind: 'stuck-disk', replica, forMs, atMs: atMs + random.between(60, 250) },
         { kind: 'slow-disk', replica, factor: random.pick([10, 50]), forMs, atMs: atMs + forMs },
       ];
@@ -129,10 +133,10 @@ export const MEMBERS: readonly Scenario[] = [
     replicasMin: 4,
     shape: withSpares(1),
     faults: (random, plan) => {
-      const dies = random.chance(0.5);
+      const leaderDies = random.chance(0.5);
       return atThreeTimes((_, atMs) => [
         memberChange(atMs, { type: 'remove', replica: 'leader' }),
-        ...(dies ? [crashOfLeader(random, atMs)] : []),
+        ...(leaderDies ? [crashOfLeader(random, atMs)] : []),
         add(atMs + 3000, random.spare),
       ])(random, plan);
     },
@@ -166,7 +170,9 @@ export const MEMBERS: readonly Scenario[] = [
             kind: 'crash',
             replica: random.spare,
             downMs: random.electionTimeouts(0, 2),
+            // How many of the writes in flight reach the disk.
             writes: random.writes(),
+            // Whether the file that records the last acknowledged log write reverts, as in a power failure.
             revertsAckFile: random.chance(0.3),
             // A `trigger` delays the crash until the Nth write or send.
             trigger: random.chance(0.7) ? random.crashTrigger(8, ['write', 'send']) : null,
@@ -182,15 +188,16 @@ export const MEMBERS: readonly Scenario[] = [
     title: 'the accept quorum changes again and again while leaders are cut off, die and lose disks',
     // The accept quorum is the Phase 2 quorum size of Flexible Paxos. 0 means a majority.
     shape: ({ seed, replicas }) => ({ acceptQuorum: seed % (replicas + 1), inFlightSlots: 8 }),
+    // Six rounds, 3 s apart.
     faults: every(3000, 6, (random, atMs) => {
-      const later = (): number => atMs + random.electionTimeouts(-1, 4);
+      const aroundTheChange = (): number => atMs + random.electionTimeouts(-1, 4);
       const forMs = random.electionTimeouts(0.5, 4);
       const isDetected = random.chance(0.5);
       return [
         memberChange(atMs, { type: 'accept-quorum', size: random.integer(0, random.plan.replicas) }),
-        isolate('leader', forMs, later(), isDetected),
-        { ...crashOfLeader(random, atMs), atMs: later() },
-        wipe('leader', random.electionTimeouts(0, 2), later() + 800),
+        isolate('leader', forMs, aroundTheChange(), isDetected),
+        { ...crashOfLeader(random, atMs), atMs: aroundTheChange() },
+        wipe('leader', random.electionTimeouts(0, 2), aroundTheChange() + 800),
       ];
     }),
   },
@@ -202,8 +209,8 @@ export const MEMBERS: readonly Scenario[] = [
     faults: (random, { replicas }) =>
       random.ids.slice(0, 4).flatMap((oldMember) => {
         const atMs = 1000 + oldMember * 3800;
-        const dies = { ...crashOfLeader(random, atMs), atMs: atMs + random.electionTimeouts(0, 5) };
-        return [replace(atMs, oldMember, replicas + oldMember), ...(random.chance(0.6) ? [dies] : [])];
+        const leaderCrash = { ...crashOfLeader(random, atMs), atMs: atMs + random.electionTimeouts(0, 5) };
+        return [replace(atMs, oldMember, replicas + oldMember), ...(random.chance(0.6) ? [leaderCrash] : [])];
       }),
     expect: expectCompleted('replace'),
   },
@@ -253,17 +260,15 @@ export const MEMBERS: readonly Scenario[] = [
       const afterMs = random.chance(0.3)
         ? random.electionTimeouts(0, 3)
         : random.electionTimeouts(6, 9) + 1500;
+      const downMs = random.electionTimeouts(2, 6);
+      const crashAtMs = atMs + afterMs + random.electionTimeouts(-0.5, 0.5);
+      const writesReachingDisk = 'some';
+      const noTrigger = null;
       return [
         // A `twin` is a second process with the same replica id. The replica gets an empty disk, and `afterMs` later
-        // the twin starts with the old disk.
+        // the twin starts with the old disk. At about that time, the replica itself crashes.
         { kind: 'twin', replica, disk: 'old', afterMs, forMs: 6000, atMs },
-        crash(
-          replica,
-          random.electionTimeouts(2, 6),
-          'some',
-          null,
-          atMs + afterMs + random.electionTimeouts(-0.5, 0.5),
-        ),
+        crash(replica, downMs, writesReachingDisk, noTrigger, crashAtMs),
       ];
     },
     expect: expectReadmitted,
@@ -299,7 +304,7 @@ export const MEMBERS: readonly Scenario[] = [
       const atMs = random.between(17_000, 21_000);
       return lost.map((replica) => wipe(replica, random.between(1, 2000), atMs + random.between(0, 5)));
     },
-    // The cluster must make some progress before the disks are lost.
+    // Moves the client operations earlier, so that the cluster makes some progress before the disks are lost.
     retime: (atMs) => atMs * 0.6,
     expect: ({ protocol }) => {
       // Only the initial configuration may have been chosen.

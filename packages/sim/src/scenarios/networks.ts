@@ -5,8 +5,9 @@
  * hold. `shape` overrides settings of the plan, `faults` generates its faults, and `expect` is an extra check at the
  * end. scenario.ts and plan/plan.ts describe all fields and faults.
  *
- * `isolate(replica, forMs, atMs, isDetected)` cuts a replica off. If `isDetected` is false, its connections go silent
- * instead of breaking.
+ * In a fault, `atMs` is when it happens, `forMs` how long it lasts, and `downMs` how long a crashed process stays down.
+ * If a partition's `isDetected` is false, connections go silent instead of breaking. `random.electionTimeouts(1, 8)` is
+ * a duration of 1 to 8 election timeouts, and `atRandomTimes(3, 8, fault)` injects a fault 3 to 8 times.
  */
 import { liveness } from '../checkers/violation.js';
 import { crash, isolate } from '../plan/fault-random.js';
@@ -44,8 +45,13 @@ export const NETWORKS: readonly Scenario[] = [
     title:
       'the leader is partitioned: it serves no linearizable read, and the others elect a leader within 2 s',
     shape: defaultTiming,
-    // `spacedOut()` replaces the start time 0.
-    faults: spacedOut((random) => isolate('leader', 3000, 0, random.chance(0.5))),
+    faults: spacedOut((random) => {
+      const forMs = 3000;
+      // A placeholder: spacedOut() chooses the time.
+      const atMs = 0;
+      const isDetected = random.chance(0.5);
+      return isolate('leader', forMs, atMs, isDetected);
+    }),
     expect: expectFailover,
   },
   {
@@ -84,6 +90,7 @@ export const NETWORKS: readonly Scenario[] = [
   {
     name: 'two-candidates',
     title: 'several replicas start elections at once: no livelock',
+    // Eight rounds, about 2 s apart. In each, two or more replicas campaign within 5 ms.
     faults: (random, { replicas }) =>
       times(8, (i) => 1500 + i * 2000 + random.between(0, 500)).flatMap((atMs) =>
         random
@@ -116,17 +123,16 @@ export const NETWORKS: readonly Scenario[] = [
       ...clientsWith(plan, { concurrency: 4, stickiness: 0.2 }),
     }),
     faults: atTimes([2000, 7000, 12_000, 17_000], (random, atMs) => {
-      const successorMs = random.electionTimeouts(1.1, 2.4);
+      const failoverMs = random.electionTimeouts(1.1, 2.4);
+      const partitionMs = failoverMs + random.electionTimeouts(0, 1);
+      const isDetected = false;
+      const downMs = random.electionTimeouts(3, 6);
+      const writesReachingDisk = random.lossyWrites();
+      const afterFewSends = { ioKind: 'send', count: random.integer(4, 24) } as const;
       return [
-        isolate('leader', successorMs + random.electionTimeouts(0, 1), atMs, false),
-        // By now `leader` is the successor. It dies after a few sends.
-        crash(
-          'leader',
-          random.electionTimeouts(3, 6),
-          random.lossyWrites(),
-          { ioKind: 'send', count: random.integer(4, 24) },
-          atMs + successorMs,
-        ),
+        isolate('leader', partitionMs, atMs, isDetected),
+        // By this time, `leader` is the successor.
+        crash('leader', downMs, writesReachingDisk, afterFewSends, atMs + failoverMs),
       ];
     }),
   },

@@ -1,8 +1,8 @@
 /**
  * Finds the last revision at or before a given time. Each revision has a note with two timestamps: the leader's wall
- * clock, and cluster time, a clock in the log that never jumps. This file divides the retained history into segments
- * of `stride` revisions. time-search.ts reads the first timestamp of every segment (`first`), and then all timestamps
- * of the segments near the requested time (`all`). In the result, `madeMs` is when the revision was created.
+ * clock, and cluster time, a clock in the log that never jumps. This file divides the retained history into segments of
+ * equal length. time-search.ts reads the first stamp (pair of timestamps) of every segment, and then all stamps of the
+ * segments near the requested time. In the result, `madeMs` is when the revision was created.
  */
 import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
@@ -12,11 +12,9 @@ import type { ClockStamp } from './time-index.js';
 import { searchByTime, timeText, ambiguousTimeMessage } from './time-search.js';
 import { RevisionPartReader } from './revision-parts.js';
 
-/**
- * The first pass samples the revisions: at most `SAMPLES_MAX` samples, at least `SAMPLE_STRIDE_MIN` revisions apart.
- */
-const SAMPLES_MAX = 128;
-const SAMPLE_STRIDE_MIN = 512;
+/** The history is divided into at most this many segments, each of at least this many revisions. */
+const SEGMENTS_MAX = 128;
+const SEGMENT_REVISIONS_MIN = 512;
 /** How far ahead the client's clock may be. */
 const CLOCK_SKEW_MAX_MS = 60_000;
 
@@ -28,7 +26,7 @@ interface RevisionStamp extends ClockStamp {
 }
 
 /**
- * @param now the current clock readings, used if the client did not send its own time
+ * The last parameter is this replica's clocks. Its wall clock is used only if the client did not send its own time.
  * @throws KvdError KVD_COMPACTED: the history does not reach back that far. KVD_BAD_REQUEST: the time is ambiguous
  *   between several revisions, or is in the future
  */
@@ -37,47 +35,12 @@ export async function revisionAt(
   { atMs, nowMs }: Pick<RevisionAtRequest, 'atMs' | 'nowMs'>,
   { clusterMs, wallMs }: ClockReading,
 ): Promise<RevisionAt> {
-  const { store, compactRevision, revision: newestRevision } = model;
+  const { compactRevision } = model;
   // `nowMs` is the client's wall clock, or 0 if the client did not send it.
   const now = { clusterMs, wallMs: nowMs || wallMs };
   if (atMs > now.wallMs + CLOCK_SKEW_MAX_MS)
     throw badRequest(`${timeText(atMs)} is in the future: now it is ${timeText(now.wallMs)}`);
-  /** Reads the timestamps from a revision onward, until `visit` returns false. */
-  const readStamps = (from: Revision, visit: (stamp: RevisionStamp) => boolean): Promise<void> => {
-    const coroutine = new RevisionPartReader(model, from).read(
-      ({ revision, note }) =>
-        revision < from || visit({ revision, clusterMs: note.clusterMs ?? 0, wallMs: note.wallMs }),
-    );
-    return asPromise((done) => run(store, coroutine, done));
-  };
-  const stride = Math.max(SAMPLE_STRIDE_MIN, Math.ceil((newestRevision - compactRevision) / SAMPLES_MAX));
-  const firstRevisionOf = (segment: number): Revision => compactRevision + 1 + segment * stride;
-  const { found, stamps, timesMs } = await searchByTime<RevisionStamp>(
-    {
-      count: Math.ceil((newestRevision - compactRevision) / stride),
-      first: async (segment) => {
-        let first: RevisionStamp | undefined;
-        await readStamps(firstRevisionOf(segment), (stamp) => {
-          if (stamp.revision < firstRevisionOf(segment + 1)) first = stamp;
-          return false;
-        });
-        return first;
-      },
-      all: async (segment) => {
-        const stamps: RevisionStamp[] = [];
-        await readStamps(firstRevisionOf(segment), (stamp) => {
-          if (stamp.revision >= firstRevisionOf(segment + 1) || stamp.revision > newestRevision) return false;
-          // Of the revisions that share a timestamp, keep only the last.
-          if (stamps.at(-1)?.wallMs === stamp.wallMs) stamps.pop();
-          stamps.push(stamp);
-          return true;
-        });
-        return { stamps };
-      },
-    },
-    now,
-    atMs,
-  );
+  const { found, stamps, timesMs } = await searchByTime(segmentsOf(model), now, atMs);
   // `found` holds indexes into `stamps`: several if the time is ambiguous, and -1 if it precedes all of them.
   const candidates = found.flatMap((index) => {
     const { revision } = stamps[index] ?? {};
@@ -96,6 +59,47 @@ export async function revisionAt(
   }
   if (found.length > 1) throw badRequest(ambiguousTimeMessage(atMs, candidates));
   return { type: 'revision-at', ...candidate };
+}
+
+/** The retained history as numbered segments, with functions that read the `first` stamp of one, or `all` of them. */
+function segmentsOf(model: StateModel) {
+  const { store, compactRevision, revision: newestRevision } = model;
+  const retainedRevisions = newestRevision - compactRevision;
+  const segmentRevisions = Math.max(SEGMENT_REVISIONS_MIN, Math.ceil(retainedRevisions / SEGMENTS_MAX));
+  const firstRevisionOf = (segment: number): Revision => compactRevision + 1 + segment * segmentRevisions;
+
+  /** Reads the stamps from a revision onward, until `visit` returns false. */
+  function readStamps(from: Revision, visit: (stamp: RevisionStamp) => boolean): Promise<void> {
+    const coroutine = new RevisionPartReader(model, from).read(({ revision, note }) => {
+      // The reader may start before the requested revision.
+      if (revision < from) return true;
+      return visit({ revision, clusterMs: note.clusterMs ?? 0, wallMs: note.wallMs });
+    });
+    return asPromise((done) => run(store, coroutine, done));
+  }
+
+  async function first(segment: number): Promise<RevisionStamp | undefined> {
+    let firstStamp: RevisionStamp | undefined;
+    await readStamps(firstRevisionOf(segment), (stamp) => {
+      if (stamp.revision < firstRevisionOf(segment + 1)) firstStamp = stamp;
+      return false;
+    });
+    return firstStamp;
+  }
+
+  async function all(segment: number): Promise<{ readonly stamps: readonly RevisionStamp[] }> {
+    const stamps: RevisionStamp[] = [];
+    await readStamps(firstRevisionOf(segment), (stamp) => {
+      if (stamp.revision >= firstRevisionOf(segment + 1) || stamp.revision > newestRevision) return false;
+      // Of the revisions that share a timestamp, keep only the last.
+      if (stamps.at(-1)?.wallMs === stamp.wallMs) stamps.pop();
+      stamps.push(stamp);
+      return true;
+    });
+    return { stamps };
+  }
+
+  return { count: Math.ceil(retainedRevisions / segmentRevisions), first, all };
 }
 
 const badRequest = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);

@@ -2,13 +2,20 @@
  * One half of a range read at a past revision. scan.ts finds the keys that have not changed since that revision. This
  * stream finds the others: keys that were overwritten or deleted later, whose values are in earlier versions.
  *
- * A version is a key's record from the revision that wrote it until the one that superseded it. `ScanSource`
- * (scan-stream.ts) documents the members: `end` is the first key that did not fit in the page.
+ * A version is a key's record from the revision that wrote it until the one that superseded it. If a key was put at
+ * revisions 5 and 9, a read at revision 7 needs the version that was written at 5 and superseded at 9.
  *
- * There are two strategies. The first reads the versions of the keys, which is fast if keys have few versions. The
- * second reads the changes since the revision, which is fast if there are few. The stream starts with the first. Once
- * it has read more versions than there are revisions since, it tries the second, once. If there are too many changes,
- * it continues with the first.
+ * scan.ts calls `readNext()` until the stream `isDone`, and then gets the page from `finish()`. `lastKey` is the last
+ * key read, and `end` the first key that did not fit in the page.
+ *
+ * There are two ways to find the versions:
+ *
+ * 1. Scan all stored versions of the keys in the range. This is fast if the keys have few versions.
+ * 2. Read all changes since the revision, and look up the version that each key's first change replaced. This is fast
+ *    if there are few changes.
+ *
+ * The stream starts with the scan. Once it has read more versions than there are revisions since, it tries the changes,
+ * once. If there are too many, it continues the scan.
  */
 import { PAGE_BYTES_MAX, type Revision, type ScanRequest } from '@kvd/protocol';
 import { keyBytes, MergedReader, type Pair, type Coroutine } from '@kvd/storage';
@@ -36,12 +43,9 @@ import {
   bytesOf,
 } from '../kv/scan-stream.js';
 
-/** The minimum number of earlier versions to read before trying the second strategy. */
+/** The minimum number of earlier versions to read before trying the changes. */
 const READS_MIN = 1024;
-/**
- * The second strategy is abandoned beyond this many changes, because their versions are looked up in one event loop
- * turn.
- */
+/** The most changes that are read. Their versions are all looked up in one event loop turn. */
 const CHANGES_MAX = 4096;
 
 export class PastVersions implements ScanSource {
@@ -49,7 +53,7 @@ export class PastVersions implements ScanSource {
   private readonly changes: RevisionPartReader;
   private readonly readsBeforeTryingChanges: number;
   private hasTriedChanges = false;
-  /** The result of the second strategy, if there were few enough changes. */
+  /** The page that was built from the changes. Null while the scan is in use. */
   private pageFromChanges: ScanItems | null = null;
 
   constructor(
@@ -68,12 +72,14 @@ export class PastVersions implements ScanSource {
     const ranges = spans.rangesOf(generation, range, revision, currentRevision);
     const readers = ranges.map(({ gte, lt }) => store.range({ gte, lt, reverse }));
     const reader = new MergedReader(readers, sortKeyOf, reverse);
+    // The scan skips a version whose record is decoded as null.
     const decode: PairDecoder = (pair) => {
       const [unprefixedKey, body] = unwrapHistoryRecord(pair);
-      const wasCurrent = revisionOfVersion(unprefixedKey) <= revision && revision < supersededBy(body);
+      const wasCurrentAtRevision =
+        revisionOfVersion(unprefixedKey) <= revision && revision < supersededBy(body);
       return {
         key: keyOfVersion(unprefixedKey),
-        record: wasCurrent ? decodeVersion(unprefixedKey, body).record : null,
+        record: wasCurrentAtRevision ? decodeVersion(unprefixedKey, body).record : null,
       };
     };
     const overlay = [...unflushedVersions].sort(([a], [b]) => compareKeys(request, a, b));
@@ -123,9 +129,8 @@ export class PastVersions implements ScanSource {
     const { keySpace, spans, readFromDisk } = this.model;
     const items: ScanItem[] = [];
     let bytes = 0;
-    for (const [key, { previousRevision, supersededBy }] of [...changed].sort(([a], [b]) =>
-      compareKeys(request, a, b),
-    )) {
+    const inScanOrder = [...changed].sort(([a], [b]) => compareKeys(request, a, b));
+    for (const [key, { previousRevision, supersededBy }] of inScanOrder) {
       // The key did not exist at the revision.
       if (previousRevision === 0) continue;
       if (items.length >= pageCountMax(request) || bytes > PAGE_BYTES_MAX) return { items, end: key };

@@ -44,23 +44,20 @@ export function* journalPage(
     limit,
   );
   // `from` is 0 to start at the oldest retained entry.
-  if (from > 0 && from <= last && numberedEntries[0]?.index !== from) {
-    // The entry is missing. That is an error only if all before it are missing, too: single entries may have
-    // been deleted.
-    const [first] = (yield* findEntries(model, prefix, Buffer.from(prefix), 1)).numberedEntries;
-    if (first === undefined || first.index >= from) {
-      const message = `entry ${from} of journal '${journal}' is no longer retained: the oldest is ${first?.index ?? last + 1}`;
+  const isFromMissing = from > 0 && from <= last && numberedEntries[0]?.index !== from;
+  if (isFromMissing) {
+    // That is an error only if all entries before it are missing, too: single entries may have been deleted.
+    const [oldest] = (yield* findEntries(model, prefix, Buffer.from(prefix), 1)).numberedEntries;
+    if (oldest === undefined || oldest.index >= from) {
+      const message = `entry ${from} of journal '${journal}' is no longer retained: the oldest is ${oldest?.index ?? last + 1}`;
       throw new KvdError('KVD_COMPACTED', message);
     }
   }
   const compactRevision = model.compactRevisionOf({ from: prefix, to: prefix + JOURNAL_END });
-  const revisions = [...new Set(numberedEntries.map(({ entry }) => entry.modRevision))].filter(
-    (each) => each > compactRevision,
-  );
-  const notes = yield* notesOf(
-    model,
-    revisions.sort((a, b) => a - b),
-  );
+  const retainedRevisions = [...new Set(numberedEntries.map(({ entry }) => entry.modRevision))]
+    .filter((modRevision) => modRevision > compactRevision)
+    .sort((a, b) => a - b);
+  const notes = yield* notesOf(model, retainedRevisions);
   const entries = numberedEntries.map(({ index, entry: { value, modRevision } }) => {
     const { wallMs = 0, principal = '' } = notes.get(modRevision) ?? {};
     return { index, value, wallMs, principal };
@@ -77,14 +74,14 @@ function scanEndSuffixOf(last: number): string {
   return sortableDigits(Math.max(1e15, last + 1));
 }
 
-/** Finds entries, starting at a key. */
+/** Returns the first page from `firstKey` on that contains a journal entry, or else the last page. */
 function* findEntries(
   model: StateModel,
   prefix: string,
-  first: Uint8Array,
+  firstKey: Uint8Array,
   limit: number,
 ): Coroutine<JournalScanPage> {
-  for (let from = first; ; ) {
+  for (let from = firstKey; ; ) {
     const page = yield* scanState(model, {
       ...PLAIN_SCAN,
       from,
@@ -101,17 +98,20 @@ function* findEntries(
   }
 }
 
-/** Finds the author and time of these revisions, which must be in ascending order. */
+/**
+ * Finds the author and time of these revisions, which must be in ascending order. One sequential read of the history
+ * serves revisions that are close together: for 10, 12 and 5000, one read finds 10 and 12, and a second starts at 5000.
+ */
 function* notesOf(
   model: StateModel,
   revisions: readonly Revision[],
 ): Coroutine<ReadonlyMap<Revision, RevisionNote>> {
   const notes = new Map<Revision, RevisionNote>();
-  // `nextIndex` indexes the next revision to find. One reader continues while that revision is near; otherwise the loop
-  // opens a new reader there.
+  // The index in `revisions` of the next one to find.
   let nextIndex = 0;
   const nextWantedRevision = (): Revision => revisions[nextIndex] ?? Number.POSITIVE_INFINITY;
   for (const [i, startRevision] of revisions.entries()) {
+    // An earlier read has already passed this revision.
     if (i < nextIndex) continue;
     nextIndex = i;
     yield* new RevisionPartReader(model, startRevision).read(({ revision, note }) => {

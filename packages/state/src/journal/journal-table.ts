@@ -5,11 +5,14 @@
  * reused. The table is part of the replicated state and depends only on the log. It is held in memory, and each flush
  * writes the changed records to disk. A journal is identified by its key prefix, such as `kvd/journal/orders/`.
  *
- * **A new cluster** restored from a backup, or recovered from the remains of a lost cluster, may be missing numbers
- * that the old cluster allocated. Its first number is therefore RESTORE_STEP above all known numbers (see
- * `beginSlot()`). The number just below that first one is called the floor. If the backup has no journal, there is no
- * known number, but the old cluster may have created a journal after the backup. The floor is then derived from the log
- * slot, because a new cluster's slots are offset by the same amount (SLOT_STEP).
+ * **The floor** is the number just below the first one that this cluster allocates. It is 0, except in a cluster that
+ * was restored from a backup or recovered from the remains of a lost cluster. The old cluster may have allocated more
+ * numbers after the backup, and they must not be reused (`beginSlot()`):
+ *
+ * - If the backup has journals, the floor is RESTORE_STEP above their highest number. After a backup whose highest
+ *   number is 42, numbering continues at 1,000,000,043.
+ * - If it has none, the old cluster may still have created one later. The floor is then derived from the log slot,
+ *   because a new cluster's slots are offset by the same amount (SLOT_STEP).
  *
  * The number of journals is limited, and the limit is shared among owners (auth tokens). A `QuotaOwner` identifies the
  * owner on whose behalf a command runs.
@@ -66,7 +69,8 @@ interface StoredJournal {
   readonly retention: JournalRetention;
   /**
    * The end of the last jump in the numbering, caused by a client that wrote an entry directly with a higher number, or
-   * 0 if there was none. Entries above it are contiguous. The number of entries below it is unknown.
+   * 0 if there was none. If entry 100 is written after entry 7, it is 99. Entries above it are contiguous. The number
+   * of entries below it is unknown.
    */
   readonly gap: number;
   /** Samples of when numbers were allocated (time-marks.ts). Empty unless `retention.keepMs` is greater than 0. */
@@ -85,7 +89,7 @@ interface Journal extends Omit<StoredJournal, 'last'> {
  * A journal's record: the original fields, those added later, their defaults, and the test for omitting the added
  * fields. The strings are labels for decoding errors.
  */
-const JOURNAL = extendedRecord<
+const JOURNAL_CODEC = extendedRecord<
   Pick<StoredJournal, 'last' | 'owner'>,
   Pick<StoredJournal, 'retention' | 'gap' | 'marks'>
 >(
@@ -113,7 +117,7 @@ interface SequenceBase {
   readonly floor: number;
 }
 
-const SEQUENCE_BASE = record<SequenceBase>('home of the journals', {
+const SEQUENCE_BASE_CODEC = record<SequenceBase>('home of the journals', {
   cluster: str('cluster', CLUSTER_ID_BYTES),
   floor: uint('floor'),
 });
@@ -135,7 +139,7 @@ export class JournalTable {
   private base: SequenceBase = { cluster: '', floor: 0 };
   /** True once `base` is stored and hashed. Until then, `beginSlot()` recomputes it. */
   private hasBase = false;
-  /** The prefixes of journals to write in the next flush. */
+  /** The prefixes of the journals to write in the next flush, and SEQUENCE_BASE_KEY if `base` has changed. */
   private readonly dirty = new Set<string>();
 
   get size(): number {
@@ -151,9 +155,9 @@ export class JournalTable {
     // This runs for every slot, not only the first: a restarted replica must start numbering where the others do.
     if (!this.hasBase && this.size === 0) this.base = { cluster, floor: floorAt(slot) };
     else if (cluster !== this.base.cluster) {
-      // The state was restored into a new cluster. Journals with a gap are left out of highest(), so each of them is
-      // advanced separately.
-      this.setBase({ cluster, floor: this.highest() + RESTORE_STEP });
+      // The state was restored into a new cluster. Journals with a gap are left out of highestAllocated(), so each
+      // of them is advanced separately.
+      this.setBase({ cluster, floor: this.highestAllocated() + RESTORE_STEP });
       for (const journal of this.journals.values()) {
         const last = journal.last + RESTORE_STEP;
         if (journal.gap > 0) this.put({ ...journal, last, gap: last });
@@ -236,22 +240,22 @@ export class JournalTable {
     for (const prefix of prefixes) {
       const journal = this.journals.get(prefix);
       if (journal === undefined || keepsAll(journal.retention)) continue;
-      const { last, retention, gap, marks } = journal;
-      const { keepEntries, keepMs } = retention;
-      // Each limit yields the highest number that it would expire, or 0 for none.
-      // Count only the numbers above the last gap, because the number of entries below it is unknown.
-      const expiredByCountThrough =
-        last - Math.max(this.base.floor, gap) > keepEntries ? last - keepEntries : 0;
-      const expiredByAgeThrough = lastAllocatedBy(marks, now - keepMs);
-      // A limit of 0 is unset. If both are set, an entry expires only when it is outside both.
-      const expiredThrough =
-        keepEntries === 0
-          ? expiredByAgeThrough
-          : keepMs === 0
-            ? expiredByCountThrough
-            : Math.min(expiredByCountThrough, expiredByAgeThrough);
+      const expiredThrough = this.lastExpiredNumber(journal, now);
       if (expiredThrough > 0) yield { prefix, before: expiredThrough + 1 };
     }
+  }
+
+  /** The highest number that falls outside the journal's retention policy, or 0 if none does. */
+  private lastExpiredNumber({ last, retention, gap, marks }: Journal, now: ClusterMs): number {
+    const { keepEntries, keepMs } = retention;
+    // Count only the numbers above the last gap, because the number of entries below it is unknown.
+    const contiguousCount = last - Math.max(this.base.floor, gap);
+    const lastExpiredByCount = contiguousCount > keepEntries ? last - keepEntries : 0;
+    const lastExpiredByAge = lastAllocatedBy(marks, now - keepMs);
+    // A limit of 0 is unset. If both are set, an entry expires only when it is outside both.
+    if (keepEntries === 0) return lastExpiredByAge;
+    if (keepMs === 0) return lastExpiredByCount;
+    return Math.min(lastExpiredByCount, lastExpiredByAge);
   }
 
   /**
@@ -273,7 +277,7 @@ export class JournalTable {
         value: addChecksum(
           key,
           flush,
-          journal ? encodeAs(JOURNAL, journal) : encodeAs(SEQUENCE_BASE, this.base),
+          journal ? encodeAs(JOURNAL_CODEC, journal) : encodeAs(SEQUENCE_BASE_CODEC, this.base),
         ),
       };
     });
@@ -284,20 +288,23 @@ export class JournalTable {
   /** Loads one record. @throws StoreError damaged */
   load(unprefixedKey: Buffer, checksummed: Buffer): void {
     const { body } = verifyChecksum(unprefixedKey, checksummed);
+    // The key is the byte KIND_JOURNAL, followed by the journal's prefix.
     const prefix = unprefixedKey.toString('utf8', 1);
     if (prefix === SEQUENCE_BASE_KEY) {
-      this.base = decodeRecord(unprefixedKey, body, SEQUENCE_BASE);
+      this.base = decodeRecord(unprefixedKey, body, SEQUENCE_BASE_CODEC);
       this.hasBase = true;
       this.hash.add(hashOfBase(this.base));
-    } else this.insert(asJournal(prefix, decodeRecord(unprefixedKey, body, JOURNAL)));
+    } else this.insert(asJournal(prefix, decodeRecord(unprefixedKey, body, JOURNAL_CODEC)));
   }
 
+  /** Stores a new or changed journal in memory, and marks it for the next flush. */
   private put(journal: Journal): void {
     if (!this.hasBase) this.setBase(this.base);
     this.insert(journal);
     this.dirty.add(journal.prefix);
   }
 
+  /** Stores a journal in memory only, and updates the hash and the indexes. */
   private insert(journal: Journal): void {
     const { prefix, owner, retention } = journal;
     const before = this.journals.get(prefix);
@@ -321,7 +328,7 @@ export class JournalTable {
    * The highest number that the state machine itself allocated. Numbers in keys that clients wrote directly may be far
    * higher, and affect only their own journal.
    */
-  private highest(): number {
+  private highestAllocated(): number {
     let highest = this.base.floor;
     for (const { last, gap } of this.journals.values()) if (gap === 0) highest = Math.max(highest, last);
     return highest;

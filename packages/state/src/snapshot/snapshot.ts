@@ -11,10 +11,9 @@
  * state's metadata record) holds the content hash of the whole state. Keys are sent without their generation prefix
  * (state-records.ts).
  *
- * A snapshot of only the current state (the extent `present`) is used for backups. It has no history, and all values
- * are inline in their records.
- *
- * Otherwise a large value is out of line: it is stored under its own key, and the record without it is called a stub.
+ * On disk, a large value is stored out of line: under its own key, while its record, called a stub, has only the
+ * metadata. A snapshot for a replica (the extent `all`) keeps that form, and includes the history. A snapshot for a
+ * backup (the extent `present`) has only the current state, with all values inlined in their records.
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import { decodeAs, encodeAs, PAGE_BYTES_MAX } from '@kvd/protocol';
@@ -74,7 +73,7 @@ export class StateSnapshot implements SnapshotReader {
   private pending: readonly Pair[] = [];
   private position = 0;
   /** Verifies each record and sums up the hashes, for the final comparison with the head. */
-  private readonly records = new StateRecords();
+  private readonly verifier = new StateRecords();
   private recordsSent = 0;
   private stage: 'head' | 'records' | 'finished' = 'head';
 
@@ -103,6 +102,7 @@ export class StateSnapshot implements SnapshotReader {
     this.reader.close();
   }
 
+  /** Builds the next chunk, of about `bytesMax` bytes. Returns null after the last one. */
   private *chunk(bytesMax: number): Coroutine<Buffer | null> {
     if (this.stage === 'finished') return null;
     const parts = this.stage === 'head' ? [encodeHead(this.head)] : [];
@@ -113,11 +113,8 @@ export class StateSnapshot implements SnapshotReader {
       for (; this.position < this.pending.length && size < bytesMax; this.position += 1) {
         const [diskKey, record] = this.pending[this.position] as Pair;
         const unprefixedKey = diskKey.subarray(PREFIX_BYTES);
-        this.records.add(unprefixedKey, record);
-        size +=
-          RECORD_HEADER_BYTES +
-          unprefixedKey.length +
-          (this.lacksValue(unprefixedKey, record) ? sizeOf(record) : record.length);
+        this.verifier.add(unprefixedKey, record);
+        size += this.itemBytes(unprefixedKey, record);
         chunkPairs.push([unprefixedKey, record]);
       }
       this.recordsSent += chunkPairs.length;
@@ -129,10 +126,17 @@ export class StateSnapshot implements SnapshotReader {
       this.pending = yield* nextPairs(this.reader, READ_AHEAD_PAIRS);
       this.position = 0;
     } while (this.pending.length > 0);
-    if (this.extent === 'all') this.records.check(this.head);
-    else this.records.checkCurrent(this.head);
+    // All records have been read. Compare them with the head before the end marker is sent.
+    if (this.extent === 'all') this.verifier.check(this.head);
+    else this.verifier.checkCurrent(this.head);
     this.close();
     return Buffer.concat([...parts, encodeEnd(this.recordsSent)]);
+  }
+
+  /** The size that a record adds to a chunk, including a value that is still to be inlined. */
+  private itemBytes(unprefixedKey: Buffer, record: Buffer): number {
+    const recordBytes = this.lacksValue(unprefixedKey, record) ? sizeOf(record) : record.length;
+    return RECORD_HEADER_BYTES + unprefixedKey.length + recordBytes;
   }
 
   /** True for a stub whose value must be fetched and inlined, as a snapshot of the extent `present` requires. */
@@ -146,9 +150,11 @@ export class StateSnapshot implements SnapshotReader {
     if (stubPairs.length === 0) return chunkPairs;
     // The first byte of an unprefixed key is the record's kind, and the rest is the user's key.
     const stubs = stubPairs.map(([unprefixedKey, record]) => [unprefixedKey.subarray(1), record] as const);
-    const withValues = (yield* loadValues(this.reader, this.head.generation, stubs)).values();
+    // One record for each stub, in the same order.
+    const loadedRecords = yield* loadValues(this.reader, this.head.generation, stubs);
+    let loadedIndex = 0;
     return chunkPairs.map((pair) =>
-      this.lacksValue(...pair) ? [pair[0], inlineRecord(withValues.next().value as KvRecord)] : pair,
+      this.lacksValue(...pair) ? [pair[0], inlineRecord(loadedRecords[loadedIndex++] as KvRecord)] : pair,
     );
   }
 }
@@ -166,10 +172,8 @@ export function decodeChunk(chunk: Uint8Array): SnapshotItem[] {
   while (offset < bytes.length) {
     switch (readBytes(1).readUInt8(0)) {
       case HEAD: {
-        items.push({
-          type: 'head',
-          head: decodeAs(stateHeadCodec, readBytes(readBytes(4).readUInt32BE()), 'snapshot head'),
-        });
+        const headLength = readBytes(4).readUInt32BE();
+        items.push({ type: 'head', head: decodeAs(stateHeadCodec, readBytes(headLength), 'snapshot head') });
         break;
       }
       case RECORD: {

@@ -2,10 +2,10 @@
  * POST /v1/restore restores the keys of a range to their state at a revision (restore.ts in @kvd/protocol). With `plan`
  * it is a dry run that only shows what would change.
  *
- * A restore scans the range twice: at the target revision (the past), and at a base revision (the
- * present, or `ifUnchangedSince`). restoreParts() turns the differences into transactions of puts and deletes. A
- * transaction fails if one of its keys has changed after the base revision. There is a single transaction, unless the
- * request sets `parts`, which allows several.
+ * A restore scans the range twice: at the target revision (`past`), and at a base revision (`present`), which is the
+ * current one unless `ifUnchangedSince` is given. restoreParts() turns the differences into transactions of puts and
+ * deletes. A transaction fails if one of its keys has changed after the base revision. There is a single transaction,
+ * unless the request sets `parts`, which allows several.
  */
 import {
   changedKeysMessage,
@@ -50,7 +50,7 @@ export async function restore(call: HttpCall): Promise<HttpResponse | void> {
   const params = await readParams(call);
   const { scanBoth, baseRevision } = await openSource(call, params);
   return params.plan
-    ? sendJsonLines(call, baseRevision, () => linesOf(scanBoth(), baseRevision))
+    ? sendJsonLines(call, baseRevision, () => planLines(scanBoth(), baseRevision))
     : applyRestore(call, params, baseRevision, scanBoth());
 }
 
@@ -96,6 +96,7 @@ async function openSource(
 ): Promise<{ readonly scanBoth: () => RestoreSource; readonly baseRevision: Revision }> {
   const scanAt = (at: Revision): ScanRequest => scanOf(call, { ...range, revision: at });
   const targetPage = await firstPage(call, scanAt(revision));
+  // If `ifUnchangedSince` was not given, it is 0, which scans at the current revision.
   const basePage = await firstPage(call, scanAt(ifUnchangedSince));
   // Whether a lease of the past still exists, so that a restored key can be attached to it.
   const hasLease = async (lease: number): Promise<boolean> => {
@@ -148,11 +149,12 @@ async function* keysChangedAfter(
 }
 
 /** Yields one line per key that would change, followed by a line with the totals. */
-async function* linesOf(source: RestoreSource, baseRevision: Revision): AsyncGenerator<Iterable<object>> {
+async function* planLines(source: RestoreSource, baseRevision: Revision): AsyncGenerator<Iterable<object>> {
   const counts = emptyRestoreCounts();
   let transactions = 0;
-  // `true`: a dry run may always plan several transactions.
-  for await (const { keys } of restoreParts(source, counts, true)) {
+  // A dry run may always plan several transactions.
+  const allowsSeveral = true;
+  for await (const { keys } of restoreParts(source, counts, allowsSeveral)) {
     transactions += 1;
     yield keys.map(restoreChangeJson);
   }
@@ -169,23 +171,14 @@ async function applyRestore(
   if (idempotencyKeyOf(call.request) !== undefined && (parts || ifUnchangedSince === 0))
     throw badRequest('an Idempotency-Key requires ifUnchangedSince, and cannot be combined with parts');
   const mutate = prepareMutation(call, (clientReason) => clientReason || restoreReason(targetRevision));
-  // The error response that names the keys changed after `baseRevision`, or null if there are none.
-  const conflictResponse = async (): Promise<HttpResponse | null> => {
-    const conflictMessage = await changedKeysMessage(
-      baseRevision,
-      keysChangedAfter(call, range, baseRevision),
-    );
-    return conflictMessage === null
-      ? null
-      : httpErrorResponse('KVD_CONDITION_FALSE', `${conflictMessage}; nothing was done`);
-  };
-  const earlyConflict = ifUnchangedSince === 0 ? null : await conflictResponse();
+  const earlyConflict = ifUnchangedSince === 0 ? null : await conflictResponse(call, range, baseRevision);
   if (earlyConflict !== null) return earlyConflict;
   const counts = emptyRestoreCounts();
   let transactions = 0;
   let latestRevision = baseRevision;
   let hasConflict = false;
-  const render = (result: SuccessResult): HttpResponse => {
+  // mutate() calls this with the result of each transaction. It also updates the two variables above.
+  const onResult = (result: SuccessResult): HttpResponse => {
     if (result.type !== 'txn' || !result.succeeded) {
       hasConflict = true;
       return httpErrorResponse('KVD_CONDITION_FALSE', CONFLICT_MESSAGE);
@@ -194,8 +187,9 @@ async function applyRestore(
     return OK;
   };
   for await (const { txn } of restoreParts(source, counts, parts)) {
-    let response = await mutate({ type: 'txn', ...txn }, render);
-    if (hasConflict) response = (await conflictResponse()) ?? response;
+    let response = await mutate({ type: 'txn', ...txn }, onResult);
+    // Prefer an error that names the conflicting keys to the general CONFLICT_MESSAGE.
+    if (hasConflict) response = (await conflictResponse(call, range, baseRevision)) ?? response;
     if (response.status !== 200)
       return transactions === 0 ? response : partialFailureResponse(response, transactions);
     transactions += 1;
@@ -207,8 +201,20 @@ async function applyRestore(
   });
 }
 
+/** The error response that names the keys changed after `baseRevision`, or null if there are none. */
+async function conflictResponse(
+  call: HttpCall,
+  range: KeyRange,
+  baseRevision: Revision,
+): Promise<HttpResponse | null> {
+  const conflictMessage = await changedKeysMessage(baseRevision, keysChangedAfter(call, range, baseRevision));
+  if (conflictMessage === null) return null;
+  return httpErrorResponse('KVD_CONDITION_FALSE', `${conflictMessage}; nothing was done`);
+}
+
 const CONFLICT_MESSAGE = 'one of the keys was changed since the plan was made; this transaction did nothing';
 
+/** Adds to an error response that earlier transactions of this restore were applied. */
 function partialFailureResponse(response: HttpResponse, transactions: number): HttpResponse {
   // The code may be any error code; the cast only satisfies the compiler.
   const { code, message } = JSON.parse(response.body.toString()) as { code: 'KVD_INTERNAL'; message: string };

@@ -4,10 +4,11 @@
  *
  * A schedule adds a job to its queue repeatedly, by cron expression or interval, like a BullMQ job scheduler. Queues
  * and schedules are stored as ordinary keys. Methods such as `queue.keys.retry(id)` only build a transaction on those
- * keys, which the handler then commits. A bare `queue.query()` rejects any query parameter.
+ * keys, which the handler then commits.
  *
  * Each handler receives a QueueCall, named `queue`: the HTTP request, with the queue and the job or schedule id that
- * its path names.
+ * its path names. `queue.commitAndRespond(transaction, json, resourceName)` commits and responds with `json`. If a
+ * resource name such as 'job' is given and the transaction's conditions fail, it responds 404 "there is no job …".
  */
 import {
   checkUnambiguousZone,
@@ -95,6 +96,11 @@ export const scheduleRoute = dispatcherFor(SCHEDULE_HANDLERS);
 export const QUEUE_SUBROUTES = Object.keys(QUEUE_HANDLERS);
 export const SCHEDULE_SUBROUTES = Object.keys(SCHEDULE_HANDLERS);
 
+function rejectQueryParameters(queue: QueueCall): void {
+  // query() rejects every parameter that is not listed.
+  queue.query();
+}
+
 /** With wait_ms, waits until the job has ended. */
 async function getJob(queue: QueueCall): Promise<HttpResponse> {
   const waitMs = queue.query('wait_ms').integer('wait_ms', 1, TIMEOUT_MS_MAX);
@@ -112,7 +118,8 @@ async function listJobs(queue: QueueCall): Promise<void> {
   const state = query.name('state') as JobState | undefined;
   if (state !== undefined && !LISTED_STATES.includes(state))
     throw new KvdError('KVD_BAD_REQUEST', `state must be one of ${LISTED_STATES.join(', ')}`);
-  const [maxJobs, consistency] = [query.limit() || Number.POSITIVE_INFINITY, query.consistency()];
+  const maxJobs = query.limit() || Number.POSITIVE_INFINITY;
+  const consistency = query.consistency();
   // This read only provides the revision for the response header, and fails before the response has begun.
   const { revision } = await queue.readJobs({ consistency });
   await sendJsonLines(queue.call, revision, async function* lines() {
@@ -172,12 +179,12 @@ function readJobOptions(
 
 /** Retries a failed job, with its attempts reset. */
 function retryJob(queue: QueueCall): Promise<HttpResponse> {
-  queue.query();
+  rejectQueryParameters(queue);
   return queue.commitAndRespond(queue.keys.retry(queue.id), { id: queue.id }, 'failed job');
 }
 
 async function retryAll(queue: QueueCall): Promise<HttpResponse> {
-  queue.query();
+  rejectQueryParameters(queue);
   let retried = 0;
   for await (const jobs of pagesOf(queue, 'failed')) {
     const results = await Promise.all(jobs.map(({ id }) => queue.commit(queue.keys.retry(id))));
@@ -187,7 +194,7 @@ async function retryAll(queue: QueueCall): Promise<HttpResponse> {
 }
 
 function setPaused(queue: QueueCall, paused: boolean): Promise<HttpResponse> {
-  queue.query();
+  rejectQueryParameters(queue);
   return queue.commitAndRespond(queue.keys.pause(paused), { paused });
 }
 
@@ -196,8 +203,8 @@ function setRateLimit(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('jobs', 'per_ms');
   const [jobs, perMs] = ['jobs', 'per_ms'].map((name) => query.integer(name, 1, Number.MAX_SAFE_INTEGER));
   const rateLimit = jobs && perMs ? { jobs, perMs } : null;
-  if (rateLimit === null && (jobs ?? perMs))
-    throw new KvdError('KVD_BAD_REQUEST', 'jobs and per_ms must be specified together');
+  const isOnlyOneGiven = rateLimit === null && (jobs ?? perMs) !== undefined;
+  if (isOnlyOneGiven) throw new KvdError('KVD_BAD_REQUEST', 'jobs and per_ms must be specified together');
   return queue.commitAndRespond(queue.keys.limit(rateLimit), { limit: rateLimit });
 }
 
@@ -215,9 +222,8 @@ async function listSchedules(queue: QueueCall): Promise<HttpResponse> {
     return values;
   };
   const [scheduleById, jobDataById] = await Promise.all([valuesOf('schedule'), valuesOf('scheduled')]);
-  return rawJsonResponse(
-    `[${[...scheduleById].map(([id, record]) => scheduleJson(id, record, jobDataById.get(id))).join()}]`,
-  );
+  const schedules = [...scheduleById].map(([id, record]) => scheduleJson(id, record, jobDataById.get(id)));
+  return rawJsonResponse(`[${schedules.join()}]`);
 }
 
 /** ?cron=…[&time_zone=…] or ?every_ms=N. The body is the data of the scheduled jobs. */
