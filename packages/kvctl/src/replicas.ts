@@ -28,6 +28,11 @@ export interface ClusterAccess {
 /** How long to wait for an endpoint once another one has reported its cluster id. */
 const OTHER_ENDPOINTS_TIMEOUT_MS = 300;
 
+/** How long anyStatus() waits for the other replicas once one has responded. */
+const ANY_STATUS_STRAGGLERS_MS = 100;
+/** The replica id in the report of an address that nothing identifies. */
+const UNKNOWN_ID = 0;
+
 /** The status of a replica, or why there is none. */
 export interface ReplicaReport {
   /** 0 if the address did not respond and no other replica identifies it. */
@@ -46,10 +51,8 @@ export async function anyStatus({
   timeoutMs,
   tls,
 }: ClusterAccess): Promise<ReplicaReport['status']> {
-  // Once one replica has responded, wait only 100 ms for the others.
-  const reports = (await fetchReplicaReports(endpoints, timeoutMs, 100, tls)).filter(
-    ({ reachable }) => reachable,
-  );
+  const allReports = await fetchReplicaReports(endpoints, timeoutMs, ANY_STATUS_STRAGGLERS_MS, tls);
+  const reports = allReports.filter(({ reachable }) => reachable);
   return (reports.find(({ status }) => status.role === 'leader') ?? reports[0])?.status ?? {};
 }
 
@@ -63,42 +66,57 @@ export async function fetchReplicaReports(
   stragglersMs = timeoutMs,
   tls: TlsDialler | null = null,
 ): Promise<ReplicaReport[]> {
-  const reports = await fetchEndpointReports(endpoints, timeoutMs, stragglersMs, tls);
-  // The endpoints may span two clusters with the same replica ids, so a replica's identity includes its cluster id.
-  const identityOf = (report: ReplicaReport, id = report.id): string =>
-    `${id} ${textOf(report, 'clusterId')}`;
+  // First round: the given endpoints.
+  const endpointReports = await fetchEndpointReports(endpoints, timeoutMs, stragglersMs, tls);
   const reportByIdentity = new Map<string, ReplicaReport>();
-  for (const report of reports) if (report.reachable) reportByIdentity.set(identityOf(report), report);
-  const reachableAddresses = new Set([...reportByIdentity.values()].map(({ address }) => address));
-  // The members that some response lists, but that have not responded themselves. They are queried next.
-  const membersToQuery = new Map<string, { readonly id: number; readonly address: string }>();
-  for (const report of reports) {
-    for (const member of membersOf(report)) {
-      const identity = identityOf(report, member.id);
-      if (!reportByIdentity.has(identity) && !reachableAddresses.has(member.address))
-        membersToQuery.set(identity, member);
-    }
-  }
+  for (const report of endpointReports)
+    if (report.reachable) reportByIdentity.set(identityOf(report), report);
+  // Second round: the other members that those responses list.
   const memberReports = await Promise.all(
-    [...membersToQuery].map(async ([identity, { id, address }]) => {
+    [...membersWithoutReport(endpointReports, reportByIdentity)].map(async ([identity, { id, address }]) => {
       // An endpoint that did not respond is not queried again.
-      const earlierReport = reports.find((report) => !report.reachable && report.address === address);
+      const earlierFailure = endpointReports.find(
+        (report) => !report.reachable && report.address === address,
+      );
       const report =
-        earlierReport ?? (await fetchReport(address, id, Math.min(timeoutMs, stragglersMs), tls));
+        earlierFailure ?? (await fetchReport(address, id, Math.min(timeoutMs, stragglersMs), tls));
       return [identity, report.reachable ? report : { ...report, id }] as const;
     }),
   );
   for (const [identity, report] of memberReports)
     if (!reportByIdentity.has(identityOf(report))) reportByIdentity.set(identity, report);
-  const listedAddresses = new Set([...reportByIdentity.values()].map((report) => report.address));
-  const unidentified = reports.filter((report) => !report.reachable && !listedAddresses.has(report.address));
   // List unresponsive endpoints only if no replica responded. Otherwise they are most likely members that are already
   // listed under another address.
-  const listedReports = reportByIdentity.size > 0 ? [...reportByIdentity.values()] : unidentified;
+  const listedReports = reportByIdentity.size > 0 ? [...reportByIdentity.values()] : endpointReports;
   return listedReports.sort((a, b) => a.id - b.id);
 }
 
-/** Queries only the given addresses, in parallel. Their replica ids are not known yet, so each request passes id 0. */
+/**
+ * Identifies the replica `id` in the cluster of `report`, as "REPLICA_ID CLUSTER_ID". The id alone is not enough,
+ * because the endpoints may span two clusters with the same replica ids.
+ */
+function identityOf(report: ReplicaReport, id = report.id): string {
+  return `${id} ${textOf(report, 'clusterId')}`;
+}
+
+/** The members that some report lists, but that have not responded themselves, by identityOf(). */
+function membersWithoutReport(
+  reports: readonly ReplicaReport[],
+  reachableByIdentity: ReadonlyMap<string, ReplicaReport>,
+): Map<string, { readonly id: number; readonly address: string }> {
+  const reachableAddresses = new Set([...reachableByIdentity.values()].map(({ address }) => address));
+  const members = new Map<string, { readonly id: number; readonly address: string }>();
+  for (const report of reports) {
+    for (const member of membersOf(report)) {
+      const identity = identityOf(report, member.id);
+      if (!reachableByIdentity.has(identity) && !reachableAddresses.has(member.address))
+        members.set(identity, member);
+    }
+  }
+  return members;
+}
+
+/** Queries only the given addresses, in parallel. */
 async function fetchEndpointReports(
   endpoints: readonly string[],
   timeoutMs: number,
@@ -112,7 +130,7 @@ async function fetchEndpointReports(
   };
   const reports = await Promise.all(
     [...new Set(endpoints)].map((address) =>
-      fetchReport(address, 0, timeoutMs, tls, { onResponse, stop: stragglers.signal }),
+      fetchReport(address, UNKNOWN_ID, timeoutMs, tls, { onResponse, stop: stragglers.signal }),
     ),
   );
   clearTimeout(timer);
@@ -163,7 +181,7 @@ export async function checkSingleCluster({ endpoints, timeoutMs, tls }: ClusterA
 }
 
 /**
- * Fetches one status. `id` goes into the report if the replica does not respond; 0 means unknown. Parallel requests
+ * Fetches one status. `id` goes into the report if the replica does not respond. Parallel requests
  * share a `stragglerControl`: the first onResponse() starts a timer, and `stop` aborts the remaining requests when the
  * timer fires.
  */

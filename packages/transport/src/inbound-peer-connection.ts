@@ -62,6 +62,8 @@ const HELLO_BYTES_MAX = INITIAL_CLUSTER_BYTES_MAX + 1024;
 const DEAD_MS = 1_000;
 /** The timeout for the response to a ping. */
 const PING_TIMEOUT_MS = 1_000;
+/** For checkPeerHello(): the peer dialed us, so we expect no particular replica id from it. */
+const ANY_REPLICA_ID = null;
 
 export class InboundPeerConnection {
   /** Null until the handshake is done. */
@@ -119,9 +121,9 @@ export class InboundPeerConnection {
   }
 
   /**
-   * True if bytes have arrived on this connection recently. The mesh calls it for every urgent message that the peer
-   * sends over the other connection, and drops the message if the answer is false. Otherwise those messages would make
-   * the peer look healthy although this connection, which carries its normal traffic, is dead.
+   * True if bytes have arrived on this connection recently. The peer's normal messages arrive here, but its urgent ones
+   * arrive on our outbound connection. The mesh drops those while this returns false. Otherwise they would make the
+   * peer look healthy although none of its normal messages get through.
    */
   isAlive(): boolean {
     const nowMs = performance.now();
@@ -161,7 +163,8 @@ export class InboundPeerConnection {
 
   /** Checks the peer's hello again after this replica's cluster id or cluster version has changed. */
   recheck(): void {
-    const refusal = this.handshake === null ? null : checkPeerHello(this.host.hello(), this.handshake, null);
+    const refusal =
+      this.handshake === null ? null : checkPeerHello(this.host.hello(), this.handshake, ANY_REPLICA_ID);
     if (refusal !== null) this.refuse(refusal.code, refusal.reason);
   }
 
@@ -208,23 +211,19 @@ export class InboundPeerConnection {
     const ours = this.host.hello();
     const peer = { replicaId: theirs.replicaId, incarnation: theirs.incarnation };
     // The certificate is checked first, because the later refusals reveal which cluster this is, and who its members
-    // are. The null passed to checkPeerHello() means that the peer dialed us, so no particular id is expected.
-    const isForOtherReplica = this.dialedId !== 0 && this.dialedId !== ours.replicaId;
+    // are.
     const refusal =
-      checkCertificate(this.host.tls, this.socket, theirs) ??
-      checkPeerHello(ours, theirs, null) ??
-      (isForOtherReplica ? null : this.host.admit(peer));
-    // A peer that meant to reach another replica is not refused over its identity. It gets our hello below.
-    if (refusal !== null && !(isForOtherReplica && refusal.code === CLOSE.wrongIdentity)) {
-      this.refuse(refusal.code, refusal.reason);
-      if (refusal.code === CLOSE.wrongCluster && this.dialedId === ours.replicaId)
-        this.host.onForeignCluster(theirs);
+      checkCertificate(this.host.tls, this.socket, theirs) ?? checkPeerHello(ours, theirs, ANY_REPLICA_ID);
+    const isMisdialed = this.dialedId !== 0 && this.dialedId !== ours.replicaId;
+    if (isMisdialed) {
+      this.answerMisdialed(ours, refusal);
       return;
     }
-    if (isForOtherReplica) {
-      // The peer reached a different replica than it intended, possibly itself. It sees that in our hello, and closes.
-      // The connection is not registered, so that it does not replace one that the peer may already have to us.
-      this.ws.send(encodePeerHello(ours));
+    const finalRefusal = refusal ?? this.host.admit(peer);
+    if (finalRefusal !== null) {
+      this.refuse(finalRefusal.code, finalRefusal.reason);
+      if (finalRefusal.code === CLOSE.wrongCluster && this.dialedId === ours.replicaId)
+        this.host.onForeignCluster(theirs);
       return;
     }
     clearTimeout(this.deadline);
@@ -233,6 +232,16 @@ export class InboundPeerConnection {
     this.ws.send(encodePeerHello(ours));
     this.host.onAuthenticated(this.socket);
     this.host.onEstablished(this, peer, theirs);
+  }
+
+  /**
+   * Answers a peer that meant to reach another replica, and reached this one (which may be itself). It is not refused
+   * over its identity: it gets our hello, sees its mistake there, and closes. The connection is not registered, so that
+   * it does not replace one that the peer may already have to us.
+   */
+  private answerMisdialed(ours: PeerHandshake, refusal: HandshakeRefusal | null): void {
+    if (refusal === null || refusal.code === CLOSE.wrongIdentity) this.ws.send(encodePeerHello(ours));
+    else this.refuse(refusal.code, refusal.reason);
   }
 
   private refuse(code: CloseCode, reason: string): void {

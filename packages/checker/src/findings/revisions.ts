@@ -27,13 +27,16 @@ import { integerOf, formatValue } from '../history/text.js';
 import { nameOperation } from '../history/describe.js';
 import { at, countWhile, getOrCreate, sortedBy } from '../lists.js';
 
+/** Used in place of a key for what concerns all keys. */
+const WHOLE_STORE = null;
+
 /** A revision reported in the response to an operation. */
 interface ObservedRevision {
   readonly index: number;
   readonly start: number;
   readonly end: number;
   readonly revision: number;
-  /** The key that was read. Null for a mutation, whose revision applies to the whole store. */
+  /** The key that was read. WHOLE_STORE for a mutation. */
   readonly key: string | null;
   /** True if the operation created this revision, so no earlier operation can have it. */
   readonly isCreator: boolean;
@@ -42,7 +45,8 @@ interface ObservedRevision {
 export function checkRevisions(history: History): Findings {
   const findings = new Findings();
   const { operations } = history;
-  const name = (index: number) => nameOperation(history, index);
+  /** How a finding's explanation refers to an operation. */
+  const labelOf = (index: number) => nameOperation(history, index);
   // Only reads by clients that report a revision. A negative index marks a read of a replica's state after the run.
   const reads = observedReadsOf(history).filter((read): read is ObservedRead & { modRevision: number } => {
     return read.index >= 0 && read.modRevision !== undefined;
@@ -51,7 +55,14 @@ export function checkRevisions(history: History): Findings {
   operations.forEach((operation: Operation & ResponseFields, index) => {
     const { outcome, start, end, revision } = operation;
     if (outcome !== 'ok' || end === null || revision === undefined) return;
-    mutationRevisions.push({ index, start, end, revision, key: null, isCreator: hasChanged(operation) });
+    mutationRevisions.push({
+      index,
+      start,
+      end,
+      revision,
+      key: WHOLE_STORE,
+      isCreator: hasChanged(operation),
+    });
   });
   if (mutationRevisions.length + reads.length === 0) return findings;
   const writes = writesByKey(history);
@@ -61,7 +72,7 @@ export function checkRevisions(history: History): Findings {
   /**
    * Checks that revisions never go back in time. It visits the operations in order of their start, and keeps in
    * `highestByKey`, for each key, the highest revision among the operations that have already ended. A read is compared
-   * with the entry for its key. A mutation is compared with the entry for null, which stands for the whole store.
+   * with the entry for its key. A mutation is compared with the entry for WHOLE_STORE.
    */
   function checkOrder(): void {
     const readRevisions = reads.map(({ index, start, end, modRevision, key }) => {
@@ -70,29 +81,28 @@ export function checkRevisions(history: History): Findings {
     const observations = sortedBy([...mutationRevisions, ...readRevisions], ({ index }) => index);
     const byEnd = sortedBy(observations, ({ end }) => end);
     const highestByKey = new Map<string | null, ObservedRevision>();
-    // How many entries of `byEnd` have been merged into `highestByKey`.
-    let mergedCount = 0;
+    // The index in `byEnd` of the next operation to end.
+    let endedCount = 0;
     for (const { index, start, revision, key, isCreator } of sortedBy(observations, ({ start }) => start)) {
-      for (
-        let completed = byEnd[mergedCount];
-        completed !== undefined && completed.end < start;
-        completed = byEnd[++mergedCount]
-      ) {
-        const written = completed.isCreator ? writesOf(at(operations, completed.index), completed.index) : [];
-        // The revision is a lower bound for the whole store, for the key that was read, and for each key written.
-        for (const scope of [{ key: null }, completed, ...written]) {
-          if (completed.revision > (highestByKey.get(scope.key)?.revision ?? -Infinity))
-            highestByKey.set(scope.key, completed);
-        }
+      while (endedCount < byEnd.length && at(byEnd, endedCount).end < start) {
+        recordEnded(at(byEnd, endedCount), highestByKey);
+        endedCount += 1;
       }
       const highestEarlier = highestByKey.get(key);
       if (highestEarlier === undefined || revision > highestEarlier.revision) continue;
       // An equal revision is wrong only if this operation claims to have created it. If both operations claim that,
       // `checkRevisionsUnique()` reports them.
       if (revision === highestEarlier.revision && (!isCreator || highestEarlier.isCreator)) continue;
-      const explanation = `${name(index)} has revision ${revision}, but ${name(highestEarlier.index)}, which ended before it began, has ${highestEarlier.revision}`;
+      const explanation = `${labelOf(index)} has revision ${revision}, but ${labelOf(highestEarlier.index)}, which ended before it began, has ${highestEarlier.revision}`;
       findings.add('revision-went-back', key, [highestEarlier.index, index], explanation);
     }
+  }
+
+  /** Makes an ended operation's revision a lower bound for the whole store, the key it read, and the keys it wrote. */
+  function recordEnded(ended: ObservedRevision, highestByKey: Map<string | null, ObservedRevision>): void {
+    const endedWrites = ended.isCreator ? writesOf(at(operations, ended.index), ended.index) : [];
+    for (const key of [WHOLE_STORE, ended.key, ...endedWrites.map((write) => write.key)])
+      if (ended.revision > (highestByKey.get(key)?.revision ?? -Infinity)) highestByKey.set(key, ended);
   }
 
   /** No two mutations may create the same revision. Also fills `operationByRevision`, which `checkReads()` needs. */
@@ -102,9 +112,9 @@ export function checkRevisions(history: History): Findings {
       if (first === index) continue;
       findings.add(
         'revision-shared',
-        null,
+        WHOLE_STORE,
         [first, index],
-        `${name(first)} and ${name(index)} both took revision ${revision}`,
+        `${labelOf(first)} and ${labelOf(index)} both took revision ${revision}`,
       );
     }
   }
@@ -116,21 +126,23 @@ export function checkRevisions(history: History): Findings {
     for (const read of reads) {
       const { key, value, modRevision, index } = read;
       const report = (other: number, what: string) => {
-        findings.add('revision-mismatch', key, [other, index], `${name(index)}: ${what}`);
+        findings.add('revision-mismatch', key, [other, index], `${labelOf(index)}: ${what}`);
       };
       // `creator` was assigned the revision that the read reports. `writer` is the only write of the value read.
-      const [creator, writer] = [operationByRevision.get(modRevision), writerOf(read)];
+      const creator = operationByRevision.get(modRevision);
+      const writer = writerOf(read);
       if (creator !== undefined && !couldHaveWritten(at(operations, creator), read)) {
         report(
           creator,
-          `${formatValue(value)} at revision ${modRevision}, which is that of ${name(creator)}`,
+          `${formatValue(value)} at revision ${modRevision}, which is that of ${labelOf(creator)}`,
         );
       } else if (writer?.revision !== undefined && writer.revision !== modRevision) {
         report(
           writer.index,
-          `${formatValue(value)} at revision ${modRevision}, but ${name(writer.index)} returned revision ${writer.revision}`,
+          `${formatValue(value)} at revision ${modRevision}, but ${labelOf(writer.index)} returned revision ${writer.revision}`,
         );
       }
+      // All reads of one key at one revision must return the same value.
       const first = getOrCreate(firstReads, `${modRevision} ${key}`, () => read);
       if (first.value === value) continue;
       report(
@@ -159,8 +171,8 @@ export function checkRevisions(history: History): Findings {
         const nextWrite = keyWrites[countWhile(keyWrites, (write) => revisionOf(write) <= compare.number)];
         if (nextWrite === undefined || revisionOf(nextWrite) >= txnRevision) continue;
         const explanation =
-          `${name(index)} took revision ${txnRevision} and found ${formatValue(compare.key)} at ${compare.number}, ` +
-          `but ${name(nextWrite.index)} wrote it at ${nextWrite.revision}`;
+          `${labelOf(index)} took revision ${txnRevision} and found ${formatValue(compare.key)} at ${compare.number}, ` +
+          `but ${labelOf(nextWrite.index)} wrote it at ${nextWrite.revision}`;
         findings.add('revision-mismatch', compare.key, [nextWrite.index, index], explanation);
       }
     });

@@ -21,6 +21,9 @@
  * - The value is present from the first end among all these steps until the last start. Any step that shows a different
  *   value comes before or after that interval (the zones of Gibbons and Korach, Testing Shared Memories, 1997).
  *
+ * For example, put(A) runs from time 0 to 10, and gets that return A run from 2 to 3 and from 8 to 9. The put must have
+ * taken effect by 3, and A was present from 3 to 8. So a put(B) that runs from 5 to 12 took effect at 8 or later.
+ *
  * Most histories write each value once, which leaves little to search.
  */
 import type { Value } from '../history/operation.js';
@@ -34,6 +37,8 @@ const VISITS_PER_STEP = 20;
  * (history/text.ts).
  */
 const UNOBSERVED = '\ud800';
+/** Moves refer to keys by index, and a register has only one. */
+const ONLY_KEY_INDEX = 0;
 
 /** A step, its only move, and its time interval as narrowed so far. `step` keeps the original times. */
 interface NarrowedStep {
@@ -74,8 +79,9 @@ export function tighten(steps: readonly Step[], initial: Value): readonly Step[]
     // An open write of a value that no step compares against can be omitted, unless some step requires that the key
     // does not have a certain value (`excludes`): the write could explain that.
     if (setsUnobservedValue && end === Infinity && !hasExclusions) continue;
-    // 0 is the index of the register's only key.
-    const ways = setsUnobservedValue ? [[makeMove(0, { ...move, sets: UNOBSERVED })]] : step.ways;
+    const ways = setsUnobservedValue
+      ? [[makeMove(ONLY_KEY_INDEX, { ...move, sets: UNOBSERVED })]]
+      : step.ways;
     simplified.push({ start, end, operation: step.operation, revision: step.revision, ways });
   }
   return simplified;
@@ -112,32 +118,44 @@ function narrowAll(narrowedSteps: readonly NarrowedStep[], initial: Value): bool
     if (narrowed.start > narrowed.end) mayBeLinearizable = false;
   }
 
+  function mustEndBy(narrowed: NarrowedStep, time: number): void {
+    clampInterval(narrowed, -Infinity, time);
+  }
+
+  function mustStartFrom(narrowed: NarrowedStep, time: number): void {
+    clampInterval(narrowed, time, Infinity);
+  }
+
   /** Narrows the steps around a value that has one source. If `source` is undefined, it is the key's initial value. */
   function narrowAroundValue({ value, sources: [source], readers }: StepsOfValue): void {
+    // The source comes before every reader.
     if (source !== undefined) {
-      clampInterval(
-        source,
-        -Infinity,
-        minOf(readers, ({ end }) => end),
-      );
-      for (const narrowed of readers) clampInterval(narrowed, source.start, Infinity);
+      const firstReaderEnd = minOf(readers, ({ end }) => end);
+      mustEndBy(source, firstReaderEnd);
+      for (const reader of readers) mustStartFrom(reader, source.start);
     }
+    // A swap replaces the value, so there can be only one, and it comes after every other reader.
     const [swap, secondSwap] = readers.filter(({ move }) => changes(move));
     if (secondSwap !== undefined) mayBeLinearizable = false;
-    const presentUntil = maxOf(readers, ({ start }) => start);
+    const lastReaderStart = maxOf(readers, ({ start }) => start);
     if (swap !== undefined) {
-      clampInterval(swap, presentUntil, Infinity);
-      for (const narrowed of readers) clampInterval(narrowed, -Infinity, swap.end);
+      mustStartFrom(swap, lastReaderStart);
+      for (const reader of readers) mustEndBy(reader, swap.end);
     }
-    // The value is present from `presentFrom` to `presentUntil`. A step that shows another value is moved out of that
-    // interval.
-    const presentFrom = source?.end ?? -Infinity;
+    excludeOtherValues(value, source?.end ?? -Infinity, lastReaderStart);
+  }
+
+  /**
+   * The key holds `value` from `presentFrom` to `presentUntil`, so no step that shows another value took effect then.
+   * If such a step starts in that interval, it took effect after it. If it ends there, it took effect before it.
+   */
+  function excludeOtherValues(value: Value, presentFrom: number, presentUntil: number): void {
     const conflicts = ({ move }: NarrowedStep, time: number) =>
       presentFrom < time && time < presentUntil && showsOtherValue(move, value);
     for (const narrowed of stepsBetween(byStart, 'start', presentFrom, presentUntil))
-      if (conflicts(narrowed, narrowed.start)) clampInterval(narrowed, presentUntil, Infinity);
+      if (conflicts(narrowed, narrowed.start)) mustStartFrom(narrowed, presentUntil);
     for (const narrowed of stepsBetween(byEnd, 'end', presentFrom, presentUntil))
-      if (conflicts(narrowed, narrowed.end)) clampInterval(narrowed, -Infinity, presentFrom);
+      if (conflicts(narrowed, narrowed.end)) mustEndBy(narrowed, presentFrom);
   }
 
   let visitsLeft = VISITS_PER_STEP * narrowedSteps.length;

@@ -1,9 +1,11 @@
 /**
- * Caches the results of commands in a replicated object (an application-defined state machine; replicated.ts). Every
- * command has a random request id, unique to one do() call, and may have an `id`, the application's idempotency key.
- * Results by `id` deduplicate retried commands. Results by request id serve a process that was paused and skipped its
- * own command by loading a snapshot. The cache is part of the replicated state: it depends only on the order of the
- * commands.
+ * Caches the results of commands in a replicated object (an application-defined state machine; replicated.ts). The
+ * cache is part of the replicated state: it depends only on the order of the commands. It has two indexes:
+ *
+ * - By idempotency key, which the application may pass as the option `id` of do(). A command with a known key is a
+ *   retry, and gets the cached result instead of running again.
+ * - By request id, which is random and unique to one do() call. A process that was paused may catch up by loading a
+ *   snapshot that already includes its own command. It then finds the command's result here.
  */
 
 /** `text` is the result as JSON (null for undefined), or the message with which the command was rejected. */
@@ -14,11 +16,11 @@ export interface ApplyResult {
   readonly problem?: string;
 }
 
-/** How long the result for a command id is kept. */
+/** How long the result for an idempotency key is kept. */
 const KEEP_MS = 3_600_000;
-/** The maximum number of ids kept at a time. */
+/** The maximum number of idempotency keys kept at a time. */
 const IDS_MAX = 100_000;
-/** The number of most recent results that are kept, whether or not the command has an id. */
+/** The number of most recent results that are kept, whether or not the command has an idempotency key. */
 const RECENT_RESULTS_MAX = 1_024;
 /**
  * A command advances the clock by at most this much, so that results do not all expire at once after a replica with a
@@ -37,37 +39,42 @@ export interface ApplyResultCacheJson {
 }
 
 export class ApplyResultCache {
-  /** The clock by which ids expire. It follows the commands' timestamps and never goes back. 0 before any command. */
+  /** The clock by which results expire. It follows the commands' timestamps and never goes back. Initially 0. */
   private clockMs: number;
-  private readonly resultsById: Map<string, { readonly atMs: number; readonly answer: ApplyResult }>;
+  private readonly resultsByIdempotencyKey: Map<
+    string,
+    { readonly atMs: number; readonly answer: ApplyResult }
+  >;
   private readonly recentByRequestId: Map<string, ApplyResult>;
 
   constructor(json: ApplyResultCacheJson = { clockMs: 0, ids: [], latest: [] }) {
     this.clockMs = json.clockMs;
-    this.resultsById = new Map(json.ids.map(([id, atMs, result]) => [id, { atMs, answer: result }]));
+    this.resultsByIdempotencyKey = new Map(
+      json.ids.map(([id, atMs, result]) => [id, { atMs, answer: result }]),
+    );
     this.recentByRequestId = new Map(json.latest);
   }
 
   /** Returns the result of a command, or undefined if it is no longer cached. */
-  get(requestId: string, id: string | undefined): ApplyResult | undefined {
+  get(requestId: string, idempotencyKey: string | undefined): ApplyResult | undefined {
     return (
       this.recentByRequestId.get(requestId) ??
-      (id === undefined ? undefined : this.resultsById.get(id)?.answer)
+      (idempotencyKey === undefined ? undefined : this.resultsByIdempotencyKey.get(idempotencyKey)?.answer)
     );
   }
 
   /**
-   * Returns the cached result for the id, or else the result of `run`. `wallMs`: when the caller submitted the command.
+   * Returns the cached result for the idempotency key, or else the result of `run`.
+   * @param wallMs when the caller submitted the command
    */
-  applyOnce(requestId: string, id: string | undefined, wallMs: number, run: () => ApplyResult): ApplyResult {
-    this.clockMs =
-      this.clockMs === 0 ? wallMs : this.clockMs + clamp(wallMs - this.clockMs, 0, CLOCK_STEP_MS_MAX);
-    // The map is in insertion order, so the oldest ids come first.
-    for (const [expiredId, { atMs }] of this.resultsById) {
-      if (atMs + KEEP_MS > this.clockMs) break;
-      this.resultsById.delete(expiredId);
-    }
-    const result = id === undefined ? run() : this.applyOnceForId(id, run);
+  applyOnce(
+    requestId: string,
+    idempotencyKey: string | undefined,
+    wallMs: number,
+    run: () => ApplyResult,
+  ): ApplyResult {
+    this.advanceClock(wallMs);
+    const result = idempotencyKey === undefined ? run() : this.applyOnceForKey(idempotencyKey, run);
     this.recentByRequestId.set(requestId, result);
     const [oldest] = this.recentByRequestId.keys();
     if (this.recentByRequestId.size > RECENT_RESULTS_MAX && oldest !== undefined)
@@ -76,18 +83,31 @@ export class ApplyResultCache {
   }
 
   toJson(): ApplyResultCacheJson {
-    const ids = [...this.resultsById].map(([id, { atMs, answer: result }]) => [id, atMs, result] as const);
+    const ids = [...this.resultsByIdempotencyKey].map(
+      ([id, { atMs, answer: result }]) => [id, atMs, result] as const,
+    );
     return { clockMs: this.clockMs, ids, latest: [...this.recentByRequestId] };
   }
 
-  private applyOnceForId(id: string, run: () => ApplyResult): ApplyResult {
-    const cached = this.resultsById.get(id)?.answer;
+  /** Moves the clock toward `wallMs`, and deletes the results that have expired. */
+  private advanceClock(wallMs: number): void {
+    this.clockMs =
+      this.clockMs === 0 ? wallMs : this.clockMs + clamp(wallMs - this.clockMs, 0, CLOCK_STEP_MS_MAX);
+    // The map is in insertion order, so the oldest keys come first.
+    for (const [key, { atMs }] of this.resultsByIdempotencyKey) {
+      if (atMs + KEEP_MS > this.clockMs) break;
+      this.resultsByIdempotencyKey.delete(key);
+    }
+  }
+
+  private applyOnceForKey(idempotencyKey: string, run: () => ApplyResult): ApplyResult {
+    const cached = this.resultsByIdempotencyKey.get(idempotencyKey)?.answer;
     if (cached !== undefined) return cached;
     // The text goes into snapshots that instances of other releases load, so it must not change.
-    if (this.resultsById.size >= IDS_MAX)
+    if (this.resultsByIdempotencyKey.size >= IDS_MAX)
       return { code: 'KVD_OVERLOADED', text: `${IDS_MAX} ids were given within an hour` };
     const result = run();
-    this.resultsById.set(id, { atMs: this.clockMs, answer: result });
+    this.resultsByIdempotencyKey.set(idempotencyKey, { atMs: this.clockMs, answer: result });
     return result;
   }
 }

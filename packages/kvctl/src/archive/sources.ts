@@ -27,6 +27,8 @@ export type SourceSelection =
   /** No replica responds, or none of those that do has data. */
   | { readonly type: 'nobody'; readonly reason: string };
 
+/** How long to wait for the other replicas once one has responded. */
+const STRAGGLERS_MS_MAX = 1_000;
 /** A replica that failed is ranked last for this long. */
 const FAILURE_PENALTY_MS = 30_000;
 /** A replica counts as lagging only if it is more than this many slots behind the most advanced one. */
@@ -55,7 +57,8 @@ export class SourceSelector {
   async find(neededSlot: number | null, clusterId: string): Promise<SourceSelection> {
     const { endpoints, timeoutMs, tls } = this.#options;
     const addresses = [...new Set([...endpoints, ...this.#members])];
-    const reports = await fetchReplicaReports(addresses, timeoutMs, Math.min(timeoutMs, 1_000), tls);
+    const stragglersMs = Math.min(timeoutMs, STRAGGLERS_MS_MAX);
+    const reports = await fetchReplicaReports(addresses, timeoutMs, stragglersMs, tls);
     const reachable = reports.filter((report) => report.reachable);
     if (reachable.length > 0) this.#members = reports.map(({ address }) => address);
     const withState = reachable.filter(hasState);
@@ -64,20 +67,17 @@ export class SourceSelector {
     );
     const highestChosenSlot = Math.max(0, ...sameCluster.map((report) => numberOf(report, 'chosenThrough')));
     const rankOf = (report: ReplicaReport): number => this.#rank(report, highestChosenSlot);
-    const ranked = (sameCluster.length > 0 ? sameCluster : withState).sort((a, b) => rankOf(a) - rankOf(b));
-    // A removed or lagging replica may seem to retain the slot only because its log never got that far. So require that
-    // the replica has reached the slot, or is as advanced as any other.
-    const isFarEnough = (report: ReplicaReport): boolean =>
-      neededSlot === null || numberOf(report, 'chosenThrough') >= Math.min(neededSlot, highestChosenSlot);
-    const withNeededSlot = ranked.filter(
-      (report) => neededSlot === null || (firstSlotOf(report) <= neededSlot && isFarEnough(report)),
-    );
-    const best = withNeededSlot[0] ?? ranked[0];
+    const candidates = sameCluster.length > 0 ? sameCluster : withState;
+    const ranked = candidates.sort((a, b) => rankOf(a) - rankOf(b));
+    const [best] = ranked;
     if (best === undefined) return { type: 'nobody', reason: reasonOf(reports) };
-    const source = { address: best.address, clusterId: textOf(best, 'clusterId') };
-    if (withNeededSlot.length > 0) return { type: 'source', source };
+    const bestWithSlot =
+      neededSlot === null
+        ? best
+        : ranked.find((report) => canStreamFrom(report, neededSlot, highestChosenSlot));
+    if (bestWithSlot !== undefined) return { type: 'source', source: sourceOf(bestWithSlot) };
     const missing = reports.filter((report) => !report.reachable).map(({ address }) => address);
-    return { type: 'cut', source, missing };
+    return { type: 'cut', source: sourceOf(best), missing };
   }
 
   /** Lower is better. In order of importance: no recent failure, ready and not lagging, not the leader. */
@@ -88,6 +88,18 @@ export class SourceSelector {
     const isReady = report.status['ready'] === true && !isBehind;
     return (hasFailedRecently ? 4 : 0) + (isReady ? 0 : 2) + (textOf(report, 'role') === 'leader' ? 1 : 0);
   }
+}
+
+function sourceOf(report: ReplicaReport): Source {
+  return { address: report.address, clusterId: textOf(report, 'clusterId') };
+}
+
+/** True if the replica can stream its log from `slot` on. */
+function canStreamFrom(report: ReplicaReport, slot: number, highestChosenSlot: number): boolean {
+  // A removed or lagging replica may seem to retain the slot only because its log never got that far. So require that
+  // the replica has reached the slot, or is as advanced as any other.
+  const isFarEnough = numberOf(report, 'chosenThrough') >= Math.min(slot, highestChosenSlot);
+  return isFarEnough && firstSlotOf(report) <= slot;
 }
 
 /**

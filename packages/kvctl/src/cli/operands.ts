@@ -5,6 +5,8 @@
  *
  * Some commands run a child program, as in `kvctl lock NAME -- make -j4`. All words after the -- are packed into one
  * escaped word, which yargs sees as the single operand `[program]`.
+ *
+ * commandNamed() returns a command's entry in the command table: a pair of its usage string and its definition.
  */
 import type { Arguments } from 'yargs';
 import { usage } from '../errors.js';
@@ -26,11 +28,16 @@ const GLOBAL_OPTIONS_WITH_VALUE = [
   ...VALUE_OPTIONS.map((name) => `--${name}`),
 ];
 
+/** The operands to which yargs may have assigned the packed program. */
+const POSITIONALS = ['key', 'name', 'value', 'program'];
+
 /** How many operands a command takes before the program that it runs; undefined when it runs none. */
 function operandsBeforeProgram(command: string): number | undefined {
   const [usageString = ''] = commandNamed(command) ?? [];
+  if (!usageString.endsWith(' [program]')) return undefined;
   // In a usage string, such as `lock <name> [program]`, each operand begins with < or [.
-  return usageString.endsWith(' [program]') ? (usageString.match(/[<[]/g)?.length ?? 0) - 1 : undefined;
+  const operandCountWithProgram = usageString.match(/[<[]/g)?.length ?? 0;
+  return operandCountWithProgram - 1;
 }
 
 /** Matches an option of one letter with its value attached, as in -ojson. */
@@ -42,7 +49,8 @@ const SEVERAL_LETTERS = /^-[^-=][^=]/;
 
 /** True for a command that changes nothing, even when it fails. */
 export function isReadOnlyCommand(argv: readonly string[]): boolean {
-  const { globalOptions = [] } = commandNamed(commandOf(argv).words.join(' '))?.[1] ?? {};
+  const [, definition] = commandNamed(commandOf(argv).words.join(' ')) ?? [];
+  const globalOptions = definition?.globalOptions ?? [];
   // Commands that read accept --consistency. Commands that write accept --principal, the author of the change.
   return globalOptions.includes('consistency') && !globalOptions.includes('principal');
 }
@@ -71,28 +79,29 @@ export function escapeOperands(argv: readonly string[]): string[] {
   const afterSeparator = separatorAt < 0 ? [] : argv.slice(separatorAt + 1);
   const command = commandOf(beforeSeparator);
   const operandCount = operandsBeforeProgram(command.words.join(' '));
-  const isProgram = operandCount !== undefined && afterSeparator.length > 0;
-  if (operandCount !== undefined && separatorAt < 0)
-    rejectMissingSeparator(beforeSeparator, command, operandCount);
-  return [
-    ...beforeSeparator.flatMap((word, index) => {
-      // yargs would treat a trailing 'help' as a command. Here it is a value.
-      if (word === 'help' && index >= command.end) return ESCAPE + word;
-      if (!word.startsWith('-')) return word;
-      const [, name, value] = OPTION_WITH_ATTACHED_VALUE.exec(word) ?? [];
-      if (name !== undefined && value !== undefined) return [name, value];
-      if (!OPTION.test(word)) return ESCAPE + word;
-      if (SEVERAL_LETTERS.test(word)) throw usage(unknownOption(word, command.words.join(' ')));
-      return word;
-    }),
-    ...(isProgram
-      ? [PROGRAM_PREFIX + afterSeparator.join(ESCAPE)]
-      : afterSeparator.map((word) => ESCAPE + word)),
-  ];
+  const runsProgram = operandCount !== undefined;
+  if (runsProgram && separatorAt < 0) rejectMissingSeparator(beforeSeparator, command, operandCount);
+  const escapedBefore = beforeSeparator.flatMap((word, index) => escapeUnlessOption(word, index, command));
+  if (runsProgram && afterSeparator.length > 0)
+    return [...escapedBefore, PROGRAM_PREFIX + afterSeparator.join(ESCAPE)];
+  return [...escapedBefore, ...afterSeparator.map((word) => ESCAPE + word)];
+}
+
+/** Prepares the word at `index`, which comes before any --, for yargs. Also splits -ojson into -o and json. */
+function escapeUnlessOption(word: string, index: number, command: CommandWords): string | string[] {
+  // yargs would treat a trailing 'help' as a command. Here it is a value.
+  if (word === 'help' && index >= command.end) return ESCAPE + word;
+  if (!word.startsWith('-')) return word;
+  const [, name, value] = OPTION_WITH_ATTACHED_VALUE.exec(word) ?? [];
+  if (name !== undefined && value !== undefined) return [name, value];
+  if (!OPTION.test(word)) return ESCAPE + word;
+  if (SEVERAL_LETTERS.test(word)) throw usage(unknownOption(word, command.words.join(' ')));
+  return word;
 }
 
 /**
- * Explains that -- is missing before a program. Otherwise the error would be about an option of that program.
+ * Throws if the command has more than `operandCount` operands, as in `kvctl lock NAME make -j4`. The error says that --
+ * is missing before `make`. Otherwise yargs would complain about -j4.
  * @throws CliError usage
  */
 function rejectMissingSeparator(
@@ -100,15 +109,12 @@ function rejectMissingSeparator(
   { words: commandWords, end }: CommandWords,
   operandCount: number,
 ): void {
-  const options = Object.entries(commandNamed(commandWords.join(' '))?.[1].options ?? {});
-  const commandOptions = options.flatMap(([option, kind]) =>
-    kind.yargs('').type === 'boolean' ? [] : [`--${option}`],
-  );
-  const optionsWithValue = [...GLOBAL_OPTIONS_WITH_VALUE, ...commandOptions];
-  // The positions of the operands: words after the command that are neither an option nor an option's value.
-  const operandIndexes = words.flatMap((word, index) =>
-    index < end || word.startsWith('-') || optionsWithValue.includes(words[index - 1] ?? '') ? [] : [index],
-  );
+  const optionsWithValue = optionsWithValueOf(commandWords.join(' '));
+  const operandIndexes = words.flatMap((word, index) => {
+    const isOptionValue = optionsWithValue.includes(words[index - 1] ?? '');
+    const isOperand = index >= end && !word.startsWith('-') && !isOptionValue;
+    return isOperand ? [index] : [];
+  });
   const programAt = operandIndexes[operandCount];
   // A misspelled option is not the start of a program. It is reported as an unknown option later.
   if (programAt === undefined || words.slice(end, programAt).some((word) => SEVERAL_LETTERS.test(word)))
@@ -118,6 +124,16 @@ function rejectMissingSeparator(
     ' ',
   );
   throw usage(`the program to run must follow --: ${corrected}`);
+}
+
+/** The options of a command, global ones included, that take the next word as their value: all but the boolean ones. */
+function optionsWithValueOf(command: string): string[] {
+  const [, definition] = commandNamed(command) ?? [];
+  // `kind.yargs()` returns the option's yargs definition. Its argument matters only for error messages.
+  const ownOptions = Object.entries(definition?.options ?? {})
+    .filter(([, kind]) => kind.yargs('').type !== 'boolean')
+    .map(([option]) => `--${option}`);
+  return [...GLOBAL_OPTIONS_WITH_VALUE, ...ownOptions];
 }
 
 interface CommandWords {
@@ -162,9 +178,6 @@ export function extractProgram(args: Arguments): void {
   args['program'] = words;
 }
 
-/** The operands to which yargs may have assigned the packed program. */
-const POSITIONALS = ['key', 'name', 'value', 'program'];
-
 /** Restores the arguments as they were typed. */
 export function unescapeOperands(args: Arguments): void {
   for (const [name, value] of Object.entries(args)) args[name] = unescaped(value);
@@ -175,7 +188,7 @@ function unescaped(value: unknown): unknown {
   return typeof value === 'string' && value.startsWith(ESCAPE) ? value.slice(ESCAPE.length) : value;
 }
 
-/** Restores escaped words in a message. */
+/** Restores escaped words in a message: drops the prefix of each, and puts spaces between a program's arguments. */
 export function unescapeMessage(text: string): string {
   return text.replace(/(^|[\s'"])\0+/g, '$1').replaceAll(ESCAPE, ' ');
 }

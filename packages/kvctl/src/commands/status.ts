@@ -83,6 +83,8 @@ const UNREACHABLE_NOTE = 'cannot be reached';
 const CONNECTION_REFUSED = 'connection refused';
 /** The notes only supplement the replicas' own responses, so they get a shorter timeout. */
 const NOTES_MS_MAX = 1_000;
+/** A few slots are always in flight. A replica that lags by more than this is shown as catching up. */
+const LAG_TOLERANCE_SLOTS = 100;
 
 /**
  * Shows all replicas. Exits with 3 if no leader responds, and with 4 if the replicas belong to several clusters. Prints
@@ -101,7 +103,9 @@ export async function status(context: Context, signal = context.stop): Promise<E
       'KVD_UNAUTHENTICATED',
       'this cluster requires authentication: use --token-file or KVCTL_TOKEN',
     );
-  if (context.out.format === 'text' && reports.every(({ error }) => error === CONNECTION_REFUSED)) {
+  const isNothingListening = reports.every(({ error }) => error === CONNECTION_REFUSED);
+  if (context.out.format === 'text' && isNothingListening) {
+    // negative() prints an error on stderr.
     context.out.negative('KVD_UNAVAILABLE', context.noListenerMessage);
     return EXIT.unavailable;
   }
@@ -110,9 +114,7 @@ export async function status(context: Context, signal = context.stop): Promise<E
   for (const cluster of clusters) await showCluster(context, cluster, signal);
   if (clusters.length > 1) throw multipleClustersError(clusters);
   if (reports.some(isLeader)) return EXIT.done;
-  const hint = reports.every(({ error }) => error === CONNECTION_REFUSED)
-    ? `; ${context.noListenerMessage}`
-    : '';
+  const hint = isNothingListening ? `; ${context.noListenerMessage}` : '';
   context.out.negative('KVD_UNAVAILABLE', `no leader can be reached${hint}`);
   return EXIT.unavailable;
 }
@@ -133,12 +135,20 @@ async function showCluster(
       : await unlessAborted(fetchLeaderNotes(leader.address, timeoutMs, tls), signal);
   // For a cluster started by `kvctl cluster up`, this tells whether an unreachable replica is stopped or paused.
   const processes = await unlessAborted(fetchProcessStates(reports, timeoutMs, tls), signal);
+  // Says how much history of past revisions is retained. May be empty.
   const historyText = historySentence(leader?.status ?? {});
-  if (out.format === 'text')
-    await out.write(
-      `${statusText(reports, notes, out.columns)}\n${versionText(reports)}${historyText && `${historyText}\n`}${findingsText(reports, notes, Date.now(), processes)}${expiryText(reports)}`,
-    );
-  else for (const report of reports) await out.result(statusLine(report, reports, notes));
+  if (out.format !== 'text') {
+    for (const report of reports) await out.result(statusLine(report, reports, notes));
+    return;
+  }
+  const sections = [
+    `${statusText(reports, notes, out.columns)}\n`,
+    versionText(reports),
+    historyText && `${historyText}\n`,
+    findingsText(reports, notes, Date.now(), processes),
+    expiryText(reports),
+  ];
+  await out.write(sections.join(''));
 }
 
 async function fetchLeaderNotes(
@@ -235,15 +245,18 @@ export function statusText(reports: readonly ReplicaReport[], notes: LeaderNotes
   const singleTable = statusTable(reports, notes);
   if (widthOf(singleTable) <= width) return singleTable;
   const rows = reports.map((report) => cellsOf(report, reports, notes));
-  const identityCells = rows.map((cells) => cells.slice(0, FIRST_NUMERIC_COLUMN));
-  const numericCells = rows.map(([id = '', ...cells]) => [id, ...cells.slice(FIRST_NUMERIC_COLUMN - 1)]);
-  const [idColumn = '', ...otherColumns] = COLUMN_NAMES;
-  return [
-    fittedTable(COLUMN_NAMES.slice(0, FIRST_NUMERIC_COLUMN), identityCells, width),
-    ...(reports.some((report) => report.reachable)
-      ? [tableOf([idColumn, ...otherColumns.slice(FIRST_NUMERIC_COLUMN - 1)], numericCells).toString()]
-      : []),
-  ].join('\n');
+  const firstTable = fittedTable(leadingColumns(COLUMN_NAMES), rows.map(leadingColumns), width);
+  if (!reports.some((report) => report.reachable)) return firstTable;
+  const secondTable = tableOf(idAndNumericColumns(COLUMN_NAMES), rows.map(idAndNumericColumns)).toString();
+  return `${firstTable}\n${secondTable}`;
+}
+
+function leadingColumns(row: readonly string[]): string[] {
+  return row.slice(0, FIRST_NUMERIC_COLUMN);
+}
+
+function idAndNumericColumns(row: readonly string[]): string[] {
+  return [row[0] ?? '', ...row.slice(FIRST_NUMERIC_COLUMN)];
 }
 
 const COLUMN_NAMES = [
@@ -307,16 +320,15 @@ function noteOf(
   const remarks: string[] = [];
   const { down, ready } = report.status;
   const reason = textOf(report, 'reason');
+  if (report.status.applyFailure !== undefined) return `not ready: ${reason}`;
   // Prefer the leader's note to the replica's own `reason`, because the note may also say what is being done about the
   // problem. The exception is a replica that has stopped itself, which knows best why.
   const isStopped = textOf(report, 'role') === 'stopped' && reason !== '';
-  if (report.status.applyFailure !== undefined) return `not ready: ${reason}`;
   const explanation = leaderNote === '' || isStopped ? reason : leaderNote;
   if (ready === false) remarks.push(explanation === '' ? 'not ready' : `not ready: ${explanation}`);
   else if (explanation !== '') remarks.push(explanation);
   if (Array.isArray(down) && down.length > 0) remarks.push(`down: ${down.join(', ')}`);
   if (report.status.roomLeftBytes !== undefined) remarks.push(freeSpaceText(report));
-  // A few slots are always in flight. With more than that, the replica is catching up.
   if (lagOf(report, allReports) > LAG_TOLERANCE_SLOTS) remarks.push('catching up');
   return remarks.join('; ');
 }
@@ -331,5 +343,3 @@ function freeSpaceText(report: ReplicaReport): string {
     ? `${freeSpace}: its disk is full`
     : `${freeSpace}: it is using its disk reserve`;
 }
-
-const LAG_TOLERANCE_SLOTS = 100;

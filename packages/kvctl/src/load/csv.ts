@@ -50,25 +50,11 @@ export function readTable(text: string, encoding: Encoding, separators?: string[
   const header = findHeader(text, separators);
   if (header === undefined)
     return [{ line: 1, problem: 'no header: there must be a row that names the columns key and value' }];
-  const linesAboveHeader = text
-    .slice(0, header.offset)
-    .split(/\r\n?|\n/)
-    .slice(0, -1);
-  // The first line above the header that has real text. Excel's `sep=;` line, which names the separator, is no title.
-  const titleIndex = linesAboveHeader.findIndex((row) => /[^\s,;|"]/.test(row) && !row.startsWith('sep='));
-  const notes =
-    titleIndex < 0
-      ? []
-      : [
-          {
-            line: titleIndex + 1,
-            note: `ignored the text above the header: ${linesAboveHeader[titleIndex]}`,
-          },
-        ];
+  const notes = noteOnTitle(text.slice(0, header.offset));
   const rows = splitRows(text, header);
   if (!Array.isArray(rows)) return [rows];
-  // The first row is the header.
-  const [{ cells: headerCells } = { cells: [] }, ...dataRows] = rows;
+  const [headerRow, ...dataRows] = rows;
+  const headerCells = headerRow?.cells ?? [];
   const { line, separator } = header;
   const names = headerCells.map((cell) => cell.text.trim());
   const columns = names.map((name) => FIELDS.find((field) => field.toLowerCase() === columnNameOf(name)));
@@ -81,6 +67,15 @@ export function readTable(text: string, encoding: Encoding, separators?: string[
   if (headerCells.some(({ hasOuterSpaces }) => hasOuterSpaces))
     notes.push(...noteOnSpaces(dataRows, columns));
   return [...notes, ...dataRows.flatMap((row) => readRow(row, columns, separator, encoding))];
+}
+
+/** Warns that the text above the header is ignored, and quotes its first line that has more than separators. */
+function noteOnTitle(textAboveHeader: string): LineNote[] {
+  const lines = textAboveHeader.split(/\r\n?|\n/).slice(0, -1);
+  // Excel's `sep=;` line, which names the separator, is no title.
+  const titleIndex = lines.findIndex((row) => /[^\s,;|"]/.test(row) && !row.startsWith('sep='));
+  if (titleIndex < 0) return [];
+  return [{ line: titleIndex + 1, note: `ignored the text above the header: ${lines[titleIndex]}` }];
 }
 
 /** The field of each column, or undefined for an ignored column. */
@@ -100,7 +95,15 @@ interface Cell {
   readonly hasOuterSpaces: boolean;
 }
 
-/** Returns the rows from the header on, or the parse error. */
+/** The length of the separator or line ending at `offset`: 2 for CRLF, otherwise 1. */
+function delimiterLengthAt(bytes: Buffer, offset: number): number {
+  return bytes[offset] === CR && bytes[offset + 1] === LF ? 2 : 1;
+}
+
+/**
+ * Returns the rows from the header on, or the parse error. csv-parse finds the cells, and calls onCell() for each and
+ * onRowEnd() after each row. These callbacks build the rows, and track each cell's offset and each row's line number.
+ */
 function splitRows(text: string, { line, offset, separator }: Header): Row[] | LoadItem {
   const rows: Row[] = [];
   const bytes = Buffer.from(text.slice(offset));
@@ -113,23 +116,23 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
   // running total. skipEmptyLines() advances `cellStart` and `nextRowLine` past the empty lines that are new since its
   // last call.
   let skippedLineCount = 0;
-  const skipEmptyLines = (emptyLineCount: number): void => {
-    for (; skippedLineCount < emptyLineCount; skippedLineCount++, nextRowLine++) {
+  const skipEmptyLines = (emptyLinesSoFar: number): void => {
+    for (; skippedLineCount < emptyLinesSoFar; skippedLineCount++, nextRowLine++) {
       while (cellStart < bytes.length && bytes[cellStart] !== CR && bytes[cellStart] !== LF) cellStart++;
-      cellStart += bytes[cellStart] === CR && bytes[cellStart + 1] === LF ? 2 : 1;
+      cellStart += delimiterLengthAt(bytes, cellStart);
     }
   };
   // csv-parse trims either all cells or none, but only whitespace around quotes should go. So let it trim all, and
   // reread each unquoted cell from `bytes` to recover its whitespace.
-  const onCell = (trimmed: string, { bytes: cellEnd, quoting, empty_lines }: InfoField): string => {
+  const onCell = (trimmed: string, { bytes: cellEnd, quoting: isQuoted, empty_lines }: InfoField): string => {
     skipEmptyLines(empty_lines);
-    const cell = quoting ? trimmed : bytes.toString('utf8', cellStart, cellEnd);
-    cellStart = cellEnd + (bytes[cellEnd] === CR && bytes[cellEnd + 1] === LF ? 2 : 1);
+    const cell = isQuoted ? trimmed : bytes.toString('utf8', cellStart, cellEnd);
+    cellStart = cellEnd + delimiterLengthAt(bytes, cellEnd);
     cells.push({ text: cell, isBlank: trimmed === '', hasOuterSpaces: cell !== trimmed });
     return trimmed;
   };
   // Collects a row. Returning null keeps csv-parse from collecting it too. Quoted cells may span several lines.
-  const onRecord = (): null => {
+  const onRowEnd = (): null => {
     rows.push({ line: nextRowLine, cells });
     nextRowLine += 1 + cells.reduce((sum, cell) => sum + lineEndsIn(cell.text), 0);
     cells = [];
@@ -144,7 +147,7 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
       cast: onCell,
       relax_quotes: true,
       relax_column_count: true,
-      on_record: onRecord,
+      on_record: onRowEnd,
     });
     return rows;
   } catch (error) {
@@ -192,6 +195,7 @@ function readRow({ line, cells }: Row, columns: Columns, separator: string, enco
   // With both value columns, use valueBase64 unless it is blank.
   if (value !== undefined && valueBase64 !== undefined)
     delete fields[valueBase64.trim() === '' ? 'valueBase64' : 'value'];
+  // Curly quotes around the key are an error. '' means that it has none.
   const problem = typographicQuotes(key.trim());
   if (problem !== '') return [{ line, problem }];
   const entry = readEntry(fields, line, encoding);

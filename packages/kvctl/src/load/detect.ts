@@ -52,32 +52,43 @@ export async function readByContent(source: LoadSource): Promise<LoadItem[]> {
   const { text } = source;
   if (isJson(text)) return parseAs('auto', source);
   if (await isCsv(text)) return parseAs('csv', source);
-  let likely = [...FORMAT_DETECTORS].filter(([, matches]) => matches(text)).map(([format]) => format);
+  let candidates = [...FORMAT_DETECTORS].filter(([, matches]) => matches(text)).map(([format]) => format);
   if (isEnv(text)) {
     const items = await parseAs('env', source);
     if (!items.some(isBadEntry)) return [...(await noteOnToml(items, source)), ...items];
     // It begins with NAME=value but is not a valid .env file. Only TOML and INI have such lines too.
-    likely = likely.filter((format) => format === 'toml' || format === 'ini');
-    if (likely.length === 0) return items;
+    candidates = candidates.filter((format) => format === 'toml' || format === 'ini');
+    if (candidates.length === 0) return items;
   }
-  const attempts: { format: LoadFormat; items: LoadItem[] }[] = [];
-  for (const format of likely) attempts.push({ format, items: await parseAs(format, source) });
+  return readIfUnambiguous(candidates, source);
+}
+
+/** The result of parsing the text in one format. */
+interface ParseAttempt {
+  readonly format: LoadFormat;
+  readonly items: LoadItem[];
+}
+
+/** Parses the text in each format. Returns a fatal error if none succeeds, or if two yield different entries. */
+async function readIfUnambiguous(formats: readonly LoadFormat[], source: LoadSource): Promise<LoadItem[]> {
+  const attempts: ParseAttempt[] = [];
+  for (const format of formats) attempts.push({ format, items: await parseAs(format, source) });
   const [first, ...others] = attempts.filter(({ items }) => !items.some(isBadEntry));
-  if (first === undefined) {
-    // No format parsed the text. Report the error on the latest line: the format that got furthest is the likeliest.
-    const [{ line, problem } = { line: 1, problem: UNKNOWN_FORMAT_MESSAGE }] = attempts
-      .flatMap(({ items }) => items.filter(isBadEntry))
-      .sort((a, b) => b.line - a.line);
-    // Suggest no other format for what looks like YAML: invalid YAML often parses as INI, which would lose its nesting.
-    const advice = likely.includes('yaml')
-      ? ''
-      : await suggestFirstValidFormat(FORMAT_DETECTORS.keys(), source);
-    return [{ line, problem: problem + advice, isFatal: true }];
-  }
+  if (first === undefined) return [await likeliestError(attempts, source)];
   const other = others.find(({ items }) => !haveSameEntries(items, first.items));
   if (other === undefined) return [{ line: 1, note: `read as ${first.format}` }, ...first.items];
   const problem = `--format ${first.format} and --format ${other.format} read different entries from it; specify one of them`;
   return [{ line: 1, problem, isFatal: true }];
+}
+
+/** When all attempts failed: returns the error on the latest line, since the format that got furthest is likeliest. */
+async function likeliestError(attempts: readonly ParseAttempt[], source: LoadSource): Promise<LoadItem> {
+  const errors = attempts.flatMap(({ items }) => items.filter(isBadEntry)).sort((a, b) => b.line - a.line);
+  const { line, problem } = errors[0] ?? { line: 1, problem: UNKNOWN_FORMAT_MESSAGE };
+  // Suggest no other format for what looks like YAML: invalid YAML often parses as INI, which would lose its nesting.
+  const looksLikeYaml = attempts.some(({ format }) => format === 'yaml');
+  const advice = looksLikeYaml ? '' : await suggestFirstValidFormat(FORMAT_DETECTORS.keys(), source);
+  return { line, problem: problem + advice, isFatal: true };
 }
 
 /**
@@ -120,8 +131,10 @@ async function noteOnToml(asEnv: readonly LoadItem[], source: LoadSource): Promi
 }
 
 function isJson(text: string): boolean {
+  if (!LIKE_JSON.test(text)) return false;
   // An INI file that begins with [section] looks like a JSON array. Treat it as INI if it also has = or : somewhere.
-  return LIKE_JSON.test(text) && !(SECTION.exec(text.trimStart())?.index === 0 && /[=:]/.test(text));
+  const isIni = SECTION.exec(text.trimStart())?.index === 0 && /[=:]/.test(text);
+  return !isIni;
 }
 
 /** True if the text begins like `kvctl dump` output: one JSON object per line, each with a key and a value. */

@@ -23,7 +23,7 @@ import { YamlSyntax } from './yaml-syntax.js';
 const NULL_SPELLING = /^(~|null|Null|NULL|)$/;
 const TAG_PREFIX = 'tag:yaml.org,2002:';
 /** The standard tags. Ignoring them needs no note for the user, because the tagged text is the value. */
-const PLAIN_TAG = /^(!|tag:yaml\.org,2002:(str|int|float|bool|null|timestamp|map|seq|merge))$/;
+const STANDARD_TAG = /^(!|tag:yaml\.org,2002:(str|int|float|bool|null|timestamp|map|seq|merge))$/;
 /** How many values aliases and merge keys may repeat, in addition to one for every ten characters of the file. */
 const REPEATED_MAX = 200_000;
 /**
@@ -57,6 +57,7 @@ export function readYaml(text: string, settings: SettingsFlattener): void {
   const resolver = new Resolver(syntax, settings);
   const roots: Child[] = [];
   for (const { contents, warnings, range } of syntax.documents()) {
+    // An unknown tag gets its note in Resolver.resolve().
     for (const { code, message, pos } of warnings)
       if (code !== 'TAG_RESOLVE_FAILED')
         settings.note(syntax.lineAt(pos[0]), `ignored: ${shortened(message)}`);
@@ -101,7 +102,7 @@ class Resolver {
     if (node === null) return NULL_VALUE;
     if (isAlias(node)) return this.resolveAlias(node);
     const { anchor, tag } = node;
-    if (tag !== undefined && !PLAIN_TAG.test(tag))
+    if (tag !== undefined && !STANDARD_TAG.test(tag))
       this.settings.note(
         this.lineOf(node),
         `ignored the tag ${shortened(tag.replace(TAG_PREFIX, '!!'))}: its value is stored as it is written`,
@@ -147,22 +148,20 @@ class Resolver {
   }
 
   /**
-   * YAML treats a no-break space as an ordinary character, so one used in place of a space silently changes the
-   * structure.
+   * Throws if an unusual space stands where YAML needs an ordinary one. YAML treats a no-break space as a letter, so
+   * with one after the colon, `port: 80` would silently become a single text instead of a name and a value.
    */
   private checkSpaces(node: Scalar.Parsed): void {
     const { text } = this.syntax;
     const [start, end] = node.range;
-    let prefixStart = start;
-    while (text[prefixStart - 1] === ' ' || text[prefixStart - 1] === '-') prefixStart--;
-    // True if only indentation and list dashes precede the scalar on its line.
-    const beginsLine = prefixStart === 0 || text[prefixStart - 1] === '\n';
+    const scalarBeginsLine = beginsLine(text, start);
     for (const [index, row] of text.slice(start, end).split('\n').entries()) {
       const content = row.replace(/^[ \t]+/, '');
+      const beginsWithUnusualSpace = edgeSpace(content.slice(0, 1)) !== undefined;
       // Whether this row starts where YAML could have expected indentation, a dash or a name.
-      const isStructural = beginsLine || index > 0 || edgeSpace(content.slice(0, 1)) !== undefined;
-      const space = ((isStructural ? HIDDEN_SYNTAX.exec(content) : null) ??
-        HIDDEN_COMMENT.exec(content))?.[1];
+      const isStructural = scalarBeginsLine || index > 0 || beginsWithUnusualSpace;
+      const hiddenSyntax = isStructural ? HIDDEN_SYNTAX.exec(content) : null;
+      const [, space] = hiddenSyntax ?? HIDDEN_COMMENT.exec(content) ?? [];
       if (space !== undefined)
         throw new TextError(`${spaceProblem(space)}, or put the text in quotes`, this.lineOf(node) + index);
     }
@@ -241,6 +240,13 @@ class Resolver {
   private error(node: ParsedNode, why: string): TextError {
     return new TextError(why, this.lineOf(node));
   }
+}
+
+/** True if only indentation and list dashes precede `offset` on its line. */
+function beginsLine(text: string, offset: number): boolean {
+  let prefixStart = offset;
+  while (text[prefixStart - 1] === ' ' || text[prefixStart - 1] === '-') prefixStart--;
+  return prefixStart === 0 || text[prefixStart - 1] === '\n';
 }
 
 function collection(type: 'mapping' | 'list', children: Children): Value {

@@ -29,6 +29,9 @@ const TYPES = [
 ] as const satisfies Request['type'][];
 /** The values of the label `result`. `refused` means that the request definitely had no effect. */
 const RESULTS = ['ok', 'refused', 'unknown'] as const;
+const OK_INDEX = RESULTS.indexOf('ok');
+const REFUSED_INDEX = RESULTS.indexOf('refused');
+const UNKNOWN_INDEX = RESULTS.indexOf('unknown');
 /** Upper bounds of the buckets, in seconds. */
 const BOUNDS_SECONDS = [
   0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1, 2, 4, 8, 16,
@@ -215,29 +218,35 @@ class TimedSink implements ReplySink {
   }
 
   begin(requestId: number, typeIndex: number): void {
-    if (this.#idsPlusOne[requestId & (this.#idsPlusOne.length - 1)] !== 0) this.#grow(requestId);
+    if (this.#idsPlusOne[this.#indexOf(requestId)] !== 0) this.#grow(requestId);
     this.#set(requestId, this.#clock.microseconds() * TYPE_COUNT + typeIndex);
   }
 
   forget(requestId: number): void {
-    const index = requestId & (this.#idsPlusOne.length - 1);
+    const index = this.#indexOf(requestId);
     if (this.#idsPlusOne[index] === requestId + 1) this.#idsPlusOne[index] = 0;
   }
 
   reply(requestId: number, response: Response): void {
-    const index = requestId & (this.#idsPlusOne.length - 1);
+    const index = this.#indexOf(requestId);
     if (this.#idsPlusOne[index] === requestId + 1) {
       this.#idsPlusOne[index] = 0;
       const packedStart = this.#packedStarts[index] ?? 0;
       const typeIndex = packedStart % TYPE_COUNT;
-      const seconds = (this.#clock.microseconds() - (packedStart - typeIndex) / TYPE_COUNT) / 1e6;
+      const arrivalMicros = (packedStart - typeIndex) / TYPE_COUNT;
+      const seconds = (this.#clock.microseconds() - arrivalMicros) / 1e6;
       this.#histogram.record(typeIndex, resultOf(response), seconds);
     }
     this.#sink.reply(requestId, response);
   }
 
+  /** The request's position in the table: its id modulo the table's length. */
+  #indexOf(requestId: number): number {
+    return requestId & (this.#idsPlusOne.length - 1);
+  }
+
   #set(requestId: number, packedStart: number): void {
-    const index = requestId & (this.#idsPlusOne.length - 1);
+    const index = this.#indexOf(requestId);
     this.#idsPlusOne[index] = requestId + 1;
     this.#packedStarts[index] = packedStart;
   }
@@ -247,10 +256,7 @@ class TimedSink implements ReplySink {
    * instead.
    */
   #grow(requestId: number): void {
-    while (
-      this.#idsPlusOne.length < CAPACITY_MAX &&
-      this.#idsPlusOne[requestId & (this.#idsPlusOne.length - 1)] !== 0
-    ) {
+    while (this.#idsPlusOne.length < CAPACITY_MAX && this.#idsPlusOne[this.#indexOf(requestId)] !== 0) {
       const oldIds = this.#idsPlusOne;
       const oldPackedStarts = this.#packedStarts;
       this.#idsPlusOne = new Float64Array(oldIds.length * 2);
@@ -261,8 +267,8 @@ class TimedSink implements ReplySink {
   }
 }
 
-/** Returns the index into RESULTS: 0 ok, 1 refused, 2 unknown. A write whose result is an error counts as refused. */
+/** Returns the index into RESULTS. A write whose result is an error counts as refused. */
 function resultOf(response: Response): number {
-  if (response.type === 'error') return response.outcome === 'unknown' ? 2 : 1;
-  return response.type === 'result' && response.result.type === 'error' ? 1 : 0;
+  if (response.type === 'error') return response.outcome === 'unknown' ? UNKNOWN_INDEX : REFUSED_INDEX;
+  return response.type === 'result' && response.result.type === 'error' ? REFUSED_INDEX : OK_INDEX;
 }

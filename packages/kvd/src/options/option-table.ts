@@ -63,13 +63,18 @@ export interface OptionSpec<T = unknown> {
 const LOG_LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
 export const PAXOS_ROLES: readonly PaxosRole[] = ['acceptor', 'learner', 'proposer'];
 
-/** An integer option from `min` to `max`. Without `defaultValue`, `defaultDescription` is shown in --help. */
+/** An option has either a fixed default, or a description of its default for --help, or neither. */
+type Default<T> = Pick<OptionSpec<T>, 'defaultValue' | 'defaultDescription'>;
+
+/** An integer option from `min` to `max`. */
 function integer(
   describe: string,
-  min: number,
-  max: number,
-  defaultValue?: number,
-  defaultDescription?: string,
+  {
+    min,
+    max,
+    defaultValue,
+    defaultDescription,
+  }: { readonly min: number; readonly max: number } & Default<number>,
 ): OptionSpec<number> {
   return {
     describe,
@@ -103,8 +108,7 @@ function parsed<T>(
   describe: string,
   allowed: string,
   parse: (text: string) => T,
-  defaultValue?: T,
-  defaultDescription?: string,
+  { defaultValue, defaultDescription }: Default<T> = {},
 ): OptionSpec<T> {
   return {
     describe,
@@ -124,8 +128,7 @@ const advertised = (describe: string, defaultDescription: string): OptionSpec<Ho
     describe,
     'HOST:PORT',
     reachable(parseAddress, (address) => [formatAddress(address)]),
-    undefined,
-    defaultDescription,
+    { defaultDescription },
   );
 
 /** An option that may be given several times, or once with a list. */
@@ -152,15 +155,14 @@ function parseLogLevel(text: string): (typeof LOG_LEVELS)[number] {
 function choiceOption<const Word extends string>(
   describe: string,
   words: readonly [Word, Word],
-  defaultValue?: NoInfer<Word>,
-  defaultDescription?: string,
+  defaults: Default<NoInfer<Word>>,
 ): OptionSpec<Word> {
   const parse = (text: string): Word => {
     const word = words.find((known) => known === text);
     if (word === undefined) throw new Error(`"${text}" is not allowed`);
     return word;
   };
-  return parsed(describe, words.join(' or '), parse, defaultValue, defaultDescription);
+  return parsed(describe, words.join(' or '), parse, defaults);
 }
 
 /** @throws Error for an unknown role, or one that is given twice */
@@ -182,11 +184,12 @@ function parsePath(text: string): string {
 export const CHAOS_MS_MAX = 3_600_000;
 
 /**
- * The options by flag name. The numbers passed to integer() are the minimum, the maximum and the default. In the help
- * texts, to "found" a cluster is to bootstrap it, and a slot is a position in the Paxos log.
+ * The options by flag name. The first argument of each helper is the help text. There, to "found" a cluster is to
+ * bootstrap it, and a slot is a position in the Paxos log. The second argument of parsed() and list() describes the
+ * allowed values.
  */
 export const OPTION_TABLE = {
-  id: integer('set the id of this replica, unique in the cluster', 1, REPLICA_ID_MAX),
+  id: integer('set the id of this replica, unique in the cluster', { min: 1, max: REPLICA_ID_MAX }),
   data: parsed('store the data in this directory', 'the path of a directory', parsePath),
   peers: parsed(
     'bootstrap a cluster with these members, ID=HOST:PORT,…, with /witness after the address of a witness; later starts use only the addresses',
@@ -198,7 +201,9 @@ export const OPTION_TABLE = {
     'a list HOST:PORT,…',
     reachable(parseAddresses, (addresses) => addresses),
   ),
-  listen: parsed('bind to this HOST:PORT', 'HOST:PORT', parseAddress, undefined, 'the advertised address'),
+  listen: parsed('bind to this HOST:PORT', 'HOST:PORT', parseAddress, {
+    defaultDescription: 'the advertised address',
+  }),
   advertise: advertised(
     'advertise this HOST:PORT to peers and clients',
     'its entry in --peers, else --listen',
@@ -229,14 +234,12 @@ export const OPTION_TABLE = {
   tls: choiceOption(
     'require TLS, or also accept connections without it while a cluster is migrated to TLS',
     ['require', 'accept'],
-    undefined,
-    'require, with a certificate',
+    { defaultDescription: 'require, with a certificate' },
   ),
   'tls-clients': choiceOption(
     'set whether clients must present a certificate issued by the CA (mutual TLS): optional or required',
     ['optional', 'required'],
-    undefined,
-    'optional',
+    { defaultDescription: 'optional' },
   ),
   witness: booleanOption(
     'vote, but store no keys and never lead; takes effect only when the data directory is created',
@@ -244,80 +247,70 @@ export const OPTION_TABLE = {
   readmit: choiceOption(
     'set how a member that lost its disk gets its vote back: auto, or manual (with kvctl member readmit)',
     ['auto', 'manual'],
-    'auto',
+    { defaultValue: 'auto' },
   ),
-  'history-days': integer(
-    'retain the history for this many days, unless overridden by kvctl compact',
-    1,
-    36_500,
-    DEFAULT_HISTORY_MS / DAY_MS,
-  ),
+  'history-days': integer('retain the history for this many days, unless overridden by kvctl compact', {
+    min: 1,
+    max: 36_500,
+    defaultValue: DEFAULT_HISTORY_MS / DAY_MS,
+  }),
   'history-mib': integer(
     'retain at most this many MiB of history, and as many again for the system keyspace (kvd/)',
-    1,
-    1_048_576,
-    DEFAULT_HISTORY_BYTES / MIB,
+    { min: 1, max: 1_048_576, defaultValue: DEFAULT_HISTORY_BYTES / MIB },
   ),
   'log-level': parsed(
     `log at this level: ${LOG_LEVELS.join(', ')}`,
     `one of ${LOG_LEVELS.join(', ')}`,
     parseLogLevel,
-    'info',
+    { defaultValue: 'info' },
   ),
   ephemeral: booleanOption('for tests: reserve no disk space; when stdin closes, exit and delete the data'),
   'log-reads': booleanOption('log which client reads which keys (audit log; event: read)'),
-  'tick-ms': integer(
-    'check timeouts and send due heartbeats at this interval in ms',
-    1,
-    1_000,
-    undefined,
-    'half of --heartbeat-ms, at most 50',
-  ),
-  'heartbeat-ms': integer(
-    'send heartbeats at this interval in ms while leader',
-    1,
-    60_000,
-    undefined,
-    'a quarter of --election-timeout-ms, at most 100',
-  ),
-  'election-timeout-ms': integer(
-    'elect a new leader when the leader is silent for this many ms',
-    10,
-    600_000,
-    400,
-  ),
+  'tick-ms': integer('check timeouts and send due heartbeats at this interval in ms', {
+    min: 1,
+    max: 1_000,
+    defaultDescription: 'half of --heartbeat-ms, at most 50',
+  }),
+  'heartbeat-ms': integer('send heartbeats at this interval in ms while leader', {
+    min: 1,
+    max: 60_000,
+    defaultDescription: 'a quarter of --election-timeout-ms, at most 100',
+  }),
+  'election-timeout-ms': integer('elect a new leader when the leader is silent for this many ms', {
+    min: 10,
+    max: 600_000,
+    defaultValue: 400,
+  }),
   'slow-leader-ms': integer(
     'transfer leadership after being much slower than the other replicas for this many ms; 0 disables this',
-    0,
-    600_000,
-    5_000,
+    { min: 0, max: 600_000, defaultValue: 5_000 },
   ),
   'accept-quorum': integer(
     'commit a write once this many replicas have accepted it; takes effect only when the cluster is founded',
-    1,
-    MEMBERS_MAX,
-    undefined,
-    'a majority',
+    { min: 1, max: MEMBERS_MAX, defaultDescription: 'a majority' },
   ),
   alpha: integer(
     'delay membership changes by this many slots; takes effect only when the cluster is founded',
-    1,
-    ALPHA_MAX,
-    256,
+    { min: 1, max: ALPHA_MAX, defaultValue: 256 },
   ),
-  'in-flight-slots': integer('propose at most this many log slots at the same time', 1, ALPHA_MAX, 8),
-  'batch-bytes': integer(
-    'put at most this many bytes of commands into a slot',
-    1_024,
-    REQUEST_BYTES_MAX,
-    1_048_576,
-  ),
-  'batch-commands': integer('put at most this many commands into a slot', 1, BATCH_COMMANDS_MAX, 4_096),
+  'in-flight-slots': integer('propose at most this many log slots at the same time', {
+    min: 1,
+    max: ALPHA_MAX,
+    defaultValue: 8,
+  }),
+  'batch-bytes': integer('put at most this many bytes of commands into a slot', {
+    min: 1_024,
+    max: REQUEST_BYTES_MAX,
+    defaultValue: 1_048_576,
+  }),
+  'batch-commands': integer('put at most this many commands into a slot', {
+    min: 1,
+    max: BATCH_COMMANDS_MAX,
+    defaultValue: 4_096,
+  }),
   'snapshot-slots': integer(
     'keep this many applied slots in the log; a replica that is further behind gets a snapshot',
-    1,
-    10_000_000,
-    10_000,
+    { min: 1, max: 10_000_000, defaultValue: 10_000 },
   ),
   'chaos-fail-rate': {
     describe: 'make a Paxos role fail with this probability in each interval',
@@ -326,21 +319,27 @@ export const OPTION_TABLE = {
     schema: v.pipe(v.number(), v.minValue(0), v.maxValue(1)),
     defaultValue: 0,
   } satisfies OptionSpec<number>,
-  'chaos-interval-ms': integer('set the fault injection interval in ms', 10, CHAOS_MS_MAX, 1_000),
-  'chaos-down-ms': integer('keep a failed role down for this many ms', 1, CHAOS_MS_MAX, 1_000),
+  'chaos-interval-ms': integer('set the fault injection interval in ms', {
+    min: 10,
+    max: CHAOS_MS_MAX,
+    defaultValue: 1_000,
+  }),
+  'chaos-down-ms': integer('keep a failed role down for this many ms', {
+    min: 1,
+    max: CHAOS_MS_MAX,
+    defaultValue: 1_000,
+  }),
   'chaos-roles': parsed<readonly PaxosRole[]>(
     `choose which Paxos roles fail: a list of ${PAXOS_ROLES.join(', ')}`,
     `a list of ${PAXOS_ROLES.join(', ')}`,
     parseRoles,
-    ['acceptor'],
+    { defaultValue: ['acceptor'] },
   ),
-  'chaos-seed': integer(
-    'seed the random failures, to make them reproducible',
-    0,
-    2 ** 32 - 1,
-    undefined,
-    'random',
-  ),
+  'chaos-seed': integer('seed the random failures, to make them reproducible', {
+    min: 0,
+    max: 2 ** 32 - 1,
+    defaultDescription: 'random',
+  }),
 } as const;
 
 export type OptionName = keyof typeof OPTION_TABLE;

@@ -67,7 +67,8 @@ export async function openDataDirectory(
 ): Promise<DataDirectory> {
   const { id: replicaId, peers, join, witness, ephemeral } = options;
   // The initial members for openDirectory(): a list with --peers, '' with --join, and null if neither is given.
-  const initialMembersText = peers !== null ? formatPeers(peers) : join !== null ? '' : null;
+  const textWithoutPeers = join !== null ? '' : null;
+  const initialMembersText = peers !== null ? formatPeers(peers) : textWithoutPeers;
   const diskWait = { onWait: startupListener.onWait };
   // `reserve` keeps a ballast file that can be deleted to free space when the disk is full.
   const request = { replicaId, reserve: !ephemeral, diskWait, ...(witness !== null && { witness }) };
@@ -125,29 +126,31 @@ async function resolveMembership(
   warnAboutIgnoredOptions(options, configuration, trace);
   warnAboutOldAddress(options, address, trace);
   // An incarnation identifies one data directory. If the log lists this one as a member, no discovery is needed.
-  const cluster =
-    ownMember?.incarnation === identity.incarnation
-      ? null
-      : await clusterToJoin(
-          options,
-          storedInitialMembers !== null || membersInLog.length > 0,
-          trace,
-          certificates,
-        );
-  if (cluster !== null) {
-    opened.setClusterId(cluster.clusterId);
-    trace.event('info', 'cluster-found', { ...cluster });
-    const sameIdMember = cluster.members.find((each) => each.id === id);
-    if (sameIdMember?.connected && sameIdMember.incarnation !== identity.incarnation) {
-      const reason = 'another running process is already a member with the id of this replica';
-      trace.event('warn', 'number-in-use', { ...sameIdMember, reason });
-    }
-  }
+  const isMember = ownMember?.incarnation === identity.incarnation;
+  const knowsPeers = storedInitialMembers !== null || membersInLog.length > 0;
+  const cluster = isMember ? null : await clusterToJoin(options, knowsPeers, trace, certificates);
+  if (cluster !== null) adoptCluster(opened, cluster, id, trace);
   const fallbackPeers = storedInitialMembers === null ? membersInLog : [];
   const seedPeers = [...peersFromFlag, ...(cluster?.members ?? fallbackPeers)]
     .filter((each) => each.id !== id)
     .map((each) => ({ id: each.id, address: each.address }));
   return { opened, initialMembers, seedPeers, address };
+}
+
+/** Stores the id of the discovered cluster, and warns if another of its running members has this replica's id. */
+function adoptCluster(
+  opened: OpenedDirectory,
+  cluster: DiscoveredCluster,
+  replicaId: number,
+  trace: Trace,
+): void {
+  opened.setClusterId(cluster.clusterId);
+  trace.event('info', 'cluster-found', { ...cluster });
+  const sameIdMember = cluster.members.find((each) => each.id === replicaId);
+  if (sameIdMember?.connected && sameIdMember.incarnation !== opened.identity.incarnation) {
+    const reason = 'another running process is already a member with the id of this replica';
+    trace.event('warn', 'number-in-use', { ...sameIdMember, reason });
+  }
 }
 
 /**
@@ -160,22 +163,28 @@ function advertisedAddressOf(
   initialAddress: string | undefined,
   addressInLog: string | undefined,
 ): string {
-  // Precedence: the address from the flags; --listen, unless this is an initial member that has an address; the log;
-  // the initial cluster. NO_ADDRESS, the placeholder of a replica without a port, is used only without --listen.
+  // 1. The address that the flags give for this replica, such as --advertise.
+  if (address !== null) return address;
+  // 2. The --listen address, unless this replica already had an address as an initial member.
   const hasInitialAddress = initialAddress !== undefined && initialAddress !== NO_ADDRESS;
-  const candidate = [
-    hasInitialAddress ? null : connectableAddressOf(listen),
-    addressInLog,
-    initialAddress,
-  ].find((each) => each && each !== NO_ADDRESS);
-  const advertised = address ?? candidate ?? (listen === null ? initialAddress : undefined);
-  if (advertised !== undefined) return advertised;
+  const listenAddress = hasInitialAddress ? null : connectableAddressOf(listen);
+  if (isRealAddress(listenAddress)) return listenAddress;
+  // 3. A stored address, the more recent one first.
+  const storedAddress = [addressInLog, initialAddress].find(isRealAddress);
+  if (storedAddress !== undefined) return storedAddress;
+  // 4. A replica that had no port, and still has none, keeps its placeholder.
+  if (listen === null && initialAddress !== undefined) return initialAddress;
   const cause =
     initialAddress === undefined ? 'no known configuration contains it' : 'it has not had a port before';
   throw new StartError(
     EXIT.badUsage,
     `the address of replica ${id} is not known, because ${cause}: specify --advertise`,
   );
+}
+
+/** False for a missing address, and for NO_ADDRESS, the placeholder of a replica without a port. */
+function isRealAddress(address: string | null | undefined): address is string {
+  return Boolean(address) && address !== NO_ADDRESS;
 }
 
 /** Warns about options that take effect only when a cluster is bootstrapped, if the cluster has different values. */

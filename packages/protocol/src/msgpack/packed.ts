@@ -31,9 +31,9 @@ const encoder = new Encoder();
  */
 export function packed<T extends object>(what: string, textBytesMax: number, pattern: T): Codec<T> {
   // The fields are written directly into the enclosing array, so each is one MessagePack value there.
-  const width = Object.keys(pattern).length;
+  const fieldCount = Object.keys(pattern).length;
   const limits = { maxStrLength: textBytesMax, maxBinLength: ID_BYTES, maxArrayLength: ITEMS_MAX };
-  const bytesOptions = { ...limits, rawStrings: true, maxBinLength: ID_BYTES + textBytesMax };
+  const limitsWithStringsAsBytes = { ...limits, rawStrings: true, maxBinLength: ID_BYTES + textBytesMax };
   const mustCheckUtf8 = hasText(pattern);
   return codec(
     (out, value) => {
@@ -42,17 +42,17 @@ export function packed<T extends object>(what: string, textBytesMax: number, pat
     },
     (reader) => {
       // Drop the bytes that cannot belong to a valid value before the library parses them.
-      const bytes = reader.takeValues(width, what).subarray(0, ITEMS_MAX * (textBytesMax + ITEM_BYTES));
+      const bytes = reader.takeValues(fieldCount, what).subarray(0, ITEMS_MAX * (textBytesMax + ITEM_BYTES));
       try {
         const decoded = [...decodeMulti(bytes, limits)];
         // Decode again with strings left as bytes, so that fromWireForm() can check that they are valid UTF-8.
-        const decodedAsBytes = mustCheckUtf8 ? [...decodeMulti(bytes, bytesOptions)] : decoded;
+        const decodedAsBytes = mustCheckUtf8 ? [...decodeMulti(bytes, limitsWithStringsAsBytes)] : decoded;
         return fromWireForm(decoded, decodedAsBytes, pattern) as T;
       } catch {
         return reader.refuse(`${what}: a field has another type, or is too long`);
       }
     },
-    width,
+    fieldCount,
   );
 }
 
@@ -61,7 +61,8 @@ export function packedVariant<const Type extends string, T extends object>(
   type: Type,
   pattern: T,
 ): Codec<{ readonly type: Type } & Readonly<T>> {
-  const fields = packed(type, 0, pattern);
+  const textBytesMax = 0;
+  const fields = packed(type, textBytesMax, pattern);
   return codec<{ readonly type: Type } & Readonly<T>>(
     (out, value) => fields.write(out, value),
     (reader) => ({ type, ...fields.read(reader) }),
@@ -84,6 +85,7 @@ function toWireForm(value: unknown, pattern: unknown, textBytesMax: number): unk
   if (typeof value !== 'string') return value;
   // The only string patterns other than '' are ID and ID_OR_NONE.
   if (pattern !== '') return Buffer.from(value, 'hex');
+  // Truncate the text. encodeInto() never splits a character.
   const truncated = Buffer.alloc(textBytesMax);
   return truncated.toString('utf8', 0, new TextEncoder().encodeInto(value, truncated).written);
 }
@@ -94,24 +96,35 @@ function toWireForm(value: unknown, pattern: unknown, textBytesMax: number): unk
  * @throws Error if `decoded` does not match the pattern
  */
 function fromWireForm(decoded: unknown, decodedAsBytes: unknown, pattern: unknown): unknown {
+  // An identifier.
   if (decoded instanceof Uint8Array) {
     if (pattern === ID_OR_NONE && decoded.length === 0) return '';
     if ((pattern === ID || pattern === ID_OR_NONE) && decoded.length === ID_BYTES)
       return Buffer.from(decoded).toString('hex');
-  } else if (Array.isArray(decoded) && Array.isArray(decodedAsBytes) && pattern instanceof Object) {
+    return throwMismatch();
+  }
+  // A list, or an object that was encoded as an array of its fields.
+  if (Array.isArray(decoded) && Array.isArray(decodedAsBytes) && pattern instanceof Object) {
     if (Array.isArray(pattern))
       return decoded.map((item, i) => fromWireForm(item, decodedAsBytes[i], pattern[0]));
     const names = Object.keys(pattern);
-    if (decoded.length === names.length) {
-      const fields: Record<string, unknown> = {};
-      for (const [i, name] of names.entries())
-        fields[name] = fromWireForm(decoded[i], decodedAsBytes[i], Reflect.get(pattern, name));
-      return fields;
-    }
-  } else if (typeof decoded === 'number' && typeof pattern === 'number') {
-    if (Number.isInteger(decoded) && decoded >= 0 && decoded <= pattern) return decoded;
-  } else if (typeof decoded === 'boolean' && typeof pattern === 'boolean') return decoded;
-  else if (typeof decoded === 'string' && pattern === '' && isUtf8(decodedAsBytes as Uint8Array))
-    return decoded;
+    if (decoded.length !== names.length) return throwMismatch();
+    const fields: Record<string, unknown> = {};
+    for (const [i, name] of names.entries())
+      fields[name] = fromWireForm(decoded[i], decodedAsBytes[i], Reflect.get(pattern, name));
+    return fields;
+  }
+  return matchesScalar(decoded, decodedAsBytes, pattern) ? decoded : throwMismatch();
+}
+
+/** True if `decoded` is a number, a boolean or a text that the pattern allows. */
+function matchesScalar(decoded: unknown, decodedAsBytes: unknown, pattern: unknown): boolean {
+  if (typeof pattern === 'number')
+    return typeof decoded === 'number' && Number.isInteger(decoded) && decoded >= 0 && decoded <= pattern;
+  if (typeof pattern === 'boolean') return typeof decoded === 'boolean';
+  return pattern === '' && typeof decoded === 'string' && isUtf8(decodedAsBytes as Uint8Array);
+}
+
+function throwMismatch(): never {
   throw new TypeError('it does not fit');
 }

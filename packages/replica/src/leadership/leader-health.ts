@@ -34,16 +34,20 @@ const SLOWER_BY_MS = 50;
 const LAG_SLOTS_MAX = 1024;
 /** The initial hold time, as a multiple of `thresholdMs`: one minute by default. */
 const HOLD_FACTOR = 12;
-/** Leadership that stayed away for longer than this many hold times does not count as flapping. */
+/** Becoming leader again within this many hold times counts as flapping. */
 const FLAPPING_HOLDS = 4;
+/** The longest hold time, as a multiple of `thresholdMs`. */
 const HOLD_FACTOR_MAX = 64 * HOLD_FACTOR;
 
 export class LeaderHealth {
+  /** The current hold time. */
   private holdMs: number;
-  private slowForMs = 0;
+  /** How long this replica has been a slow leader without interruption. */
+  private slowDurationMs = 0;
   /** Time since this replica last acquired or transferred leadership. */
-  private sinceChangeMs = 0;
+  private sinceLeadershipChangeMs = 0;
   private isLeading = false;
+  /** True if this replica has asked for a transfer since it last became leader. */
   private hasTransferred = false;
 
   /** @param thresholdMs how long a leader must be slow; 0 disables transfers for slowness */
@@ -54,54 +58,55 @@ export class LeaderHealth {
   /**
    * Called regularly, whether or not this replica leads.
    *
-   * @param dtMs time since the last call
-   * @param ownSlowMs this replica's latency for a synced write, or null if it does not lead
+   * @param elapsedMs time since the last call
+   * @param ownLatencyMs this replica's latency for a synced write, or null if it does not lead
    * @param peers the other voters
    * @returns the replica to transfer leadership to now, or null
    */
-  tick(dtMs: number, ownSlowMs: number | null, peers: readonly PeerHealth[]): ReplicaId | null {
-    this.sinceChangeMs += dtMs;
-    if (ownSlowMs === null) {
+  tick(elapsedMs: number, ownLatencyMs: number | null, peers: readonly PeerHealth[]): ReplicaId | null {
+    this.sinceLeadershipChangeMs += elapsedMs;
+    if (ownLatencyMs === null) {
       this.isLeading = false;
-      this.slowForMs = 0;
+      this.slowDurationMs = 0;
       return null;
     }
-    if (!this.isLeading) this.onLeading();
-    this.slowForMs = this.isSlow(ownSlowMs, peers) ? this.slowForMs + dtMs : 0;
+    if (!this.isLeading) this.onBecameLeader();
+    this.slowDurationMs = this.isSlow(ownLatencyMs, peers) ? this.slowDurationMs + elapsedMs : 0;
     // A single write that takes as long as the whole threshold counts as a hung disk.
-    const isHung = ownSlowMs >= this.thresholdMs;
-    if (this.thresholdMs === 0 || this.slowForMs < this.thresholdMs) return null;
-    if (this.sinceChangeMs < this.holdMs && !isHung) return null;
+    const isHung = ownLatencyMs >= this.thresholdMs;
+    if (this.thresholdMs === 0 || this.slowDurationMs < this.thresholdMs) return null;
+    if (this.sinceLeadershipChangeMs < this.holdMs && !isHung) return null;
     const target = fastest(peers);
-    if (target === null || !isMuchSlower(ownSlowMs, target.slowMs)) return null;
+    if (target === null || !isMuchSlower(ownLatencyMs, target.slowMs)) return null;
     this.hasTransferred = true;
-    this.sinceChangeMs = 0;
-    this.slowForMs = 0;
+    this.sinceLeadershipChangeMs = 0;
+    this.slowDurationMs = 0;
     return target.id;
   }
 
-  private onLeading(): void {
-    const isFlapping = this.sinceChangeMs < FLAPPING_HOLDS * this.holdMs;
+  /** Doubles the hold time if leadership came back soon after a transfer, and resets it after a long gap. */
+  private onBecameLeader(): void {
+    const isFlapping = this.sinceLeadershipChangeMs < FLAPPING_HOLDS * this.holdMs;
     if (!isFlapping) this.holdMs = HOLD_FACTOR * this.thresholdMs;
     else if (this.hasTransferred) this.holdMs = Math.min(2 * this.holdMs, HOLD_FACTOR_MAX * this.thresholdMs);
     this.isLeading = true;
     this.hasTransferred = false;
-    this.sinceChangeMs = 0;
+    this.sinceLeadershipChangeMs = 0;
   }
 
   /**
    * Compares with the median peer, or with the slower of the two middle ones if their number is even. If half of the
    * peers are as slow as the leader, another leader would have to wait for one of them.
    */
-  private isSlow(ownSlowMs: number, peers: readonly PeerHealth[]): boolean {
+  private isSlow(ownLatencyMs: number, peers: readonly PeerHealth[]): boolean {
     const latencies = peers.flatMap(({ slowMs }) => (slowMs === null ? [] : [slowMs])).sort((a, b) => a - b);
     const median = latencies[Math.floor(latencies.length / 2)];
-    return median !== undefined && isMuchSlower(ownSlowMs, median);
+    return median !== undefined && isMuchSlower(ownLatencyMs, median);
   }
 }
 
-function isMuchSlower(slowMs: number, thanMs: number): boolean {
-  return slowMs > SLOWER_FACTOR * thanMs && slowMs > thanMs + SLOWER_BY_MS;
+function isMuchSlower(latencyMs: number, otherLatencyMs: number): boolean {
+  return latencyMs > SLOWER_FACTOR * otherLatencyMs && latencyMs > otherLatencyMs + SLOWER_BY_MS;
 }
 
 /** The fastest peer that has caught up. Ties go to the one with less lag. */

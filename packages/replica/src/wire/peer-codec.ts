@@ -105,7 +105,7 @@ export interface ProgressReport {
    * 0 unless the sender is a leader that has learned everything chosen under older ballots.
    */
   readonly heldThrough: Slot;
-  /** The slot of the latest configuration that heldThrough takes into account. */
+  /** Which voters `heldThrough` covers: the slot of the latest configuration (membership) taken into account. */
   readonly heldSlot: Slot;
   /**
    * The current latency of a synced write in ms, including its waiting time. Null if the log accepts no writes, so the
@@ -131,6 +131,11 @@ const HELLO_FIELDS_MAX = 15;
 /** An estimate of the size of a message without its payload, for sizing buffers. */
 const OVERHEAD_BYTES = 160;
 const DIGEST_HASH_BYTES_MAX = 64;
+const TOPIC_BYTES_MAX = 64;
+/** The text limit to pass to `packed()` for fields that contain no text. */
+const NO_TEXT_BYTES = 0;
+/** Every message has one value between its type number and its fields: the marker. */
+const MARKER_VALUE_COUNT = 1;
 
 /**
  * Infrequent messages are declared with `packed()` or `packedVariant()`, which use @msgpack/msgpack and take a pattern:
@@ -151,7 +156,7 @@ const forwardId = uint('forward id');
  */
 const topic: Codec<string> = codec(
   (out, text) => out.truncatedStr(text, Buffer.byteLength(text)),
-  (reader) => reader.readStr('topic', 64),
+  (reader) => reader.readStr('topic', TOPIC_BYTES_MAX),
 );
 const snapshotId = uint('snapshot id');
 const sequence = uint('sequence');
@@ -189,12 +194,12 @@ const NOT_WRITABLE_MS = 2 ** 32 - 1;
 
 const reportFields = packed<Omit<ProgressReport, 'type' | 'slowMs'> & { readonly slowMs: number }>(
   'report',
-  0,
+  NO_TEXT_BYTES,
   {
-    durableThrough: Number.MAX_SAFE_INTEGER,
-    heldThrough: Number.MAX_SAFE_INTEGER,
-    heldSlot: Number.MAX_SAFE_INTEGER,
-    slowMs: Number.MAX_SAFE_INTEGER,
+    durableThrough: UINT,
+    heldThrough: UINT,
+    heldSlot: UINT,
+    slowMs: UINT,
     witness: true,
     hears: [{ replicaId: REPLICA_ID_MAX, incarnation: ID }],
   },
@@ -224,6 +229,7 @@ const accept: Codec<Accept> = codec(
     value: valueCodec.read(reader),
     chosenThrough: chosenThrough.read(reader),
   }),
+  // The number of values written.
   4,
 );
 
@@ -244,6 +250,7 @@ function heartbeatCodec<M extends EagerAnswer | Heartbeat | HeartbeatAnswer>(typ
         chosenThrough: chosenThrough.read(reader),
         digest: digest.read(reader),
       }) as M,
+    // The number of values written, of which the digest has two.
     5,
   );
 }
@@ -255,7 +262,7 @@ const REPLICA_MESSAGES = {
   /** A request that is forwarded to the leader. The leader forwards it no further. */
   forward: [15, { forwardId, request: forwardedRequest }],
   'forward-reply': [16, { forwardId, response: responseCodec }],
-  /** Requests a snapshot (`snapshotId` 0, `sequence` 0), or its next chunk. Retransmitted if there is no response. */
+  /** Requests a snapshot (`snapshotId` 0, `sequence` 0), or its next chunk. Resent if there is no response. */
   'snapshot-fetch': [
     17,
     packedVariant('snapshot-fetch', {
@@ -325,7 +332,7 @@ const REPLICA_MESSAGES = {
 export type PeerMessage = Message | OneOf<typeof REPLICA_MESSAGES>;
 export type MessageOf<Type extends keyof typeof REPLICA_MESSAGES> = OneOf<typeof REPLICA_MESSAGES, Type>;
 
-/** All messages, as `name: [type number, fields]`. The final argument 1 reserves one value for the marker. */
+/** All messages, as `name: [type number, fields]`. */
 const messages = new Union<PeerMessage>(
   'message',
   {
@@ -345,9 +352,11 @@ const messages = new Union<PeerMessage>(
     ],
     accept: [5, accept],
     accepted: [6, { ballot, slots: list('slots', ALPHA_MAX, slot) }],
+    // Rejects the ballot `refused`, because the sender has promised a higher one.
     nack: [7, packedVariant('nack', { refused: BALLOT, promised: BALLOT })],
     heartbeat: [8, heartbeatCodec('heartbeat')],
     'heartbeat-answer': [9, heartbeatCodec('heartbeat-answer')],
+    // Log catch-up: a lagging replica sends `fetch`, and gets the values in `chosen`.
     fetch: [10, packedVariant('fetch', { fromSlot: UINT, throughSlot: UINT })],
     chosen: [11, { entries: list('chosen entries', PAGE_ENTRIES_MAX, chosenEntry), chosenThrough }],
     // The response to a fetch of slots that the sender has truncated.
@@ -358,10 +367,11 @@ const messages = new Union<PeerMessage>(
     'rolled-back': [14, packedVariant('rolled-back', { heard: UINT, incarnation: ID })],
     // A heartbeat response that asks for a `notice` as soon as the next slot is chosen.
     'eager-answer': [24, heartbeatCodec('eager-answer')],
+    // The leader's commit index, sent without waiting for the next heartbeat.
     notice: [25, { ballot, chosenThrough }],
     ...REPLICA_MESSAGES,
   },
-  1,
+  MARKER_VALUE_COUNT,
 );
 
 /** The fields of a peer-hello after its number and the protocol version. */

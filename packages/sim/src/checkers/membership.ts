@@ -9,6 +9,11 @@
  * - W1: no replica truncates log slots that a data voter lacks.
  * - W2: a lagging witness skips only slots that the data voters hold.
  * - W3: a new data voter holds every slot that a witness may have truncated.
+ *
+ * Three methods say how much of the log a directory has. Each returns a slot, at least as high as the one before:
+ * - knownThrough(): it has the values, and has recorded that they are chosen.
+ * - contentThrough(): it has the chosen values, whether or not it knows that they are chosen.
+ * - heldThrough(): it has them, or had them before a fault damaged its state.
  */
 import type {
   Ballot,
@@ -163,8 +168,9 @@ export class MembershipChecker {
   }
 
   /**
-   * True if the membership change is complete, which means that `isKnownToQuorum()` is or was true for the disks alive
-   * at the time of a call. The initial configuration (`replaces` is 0) is always complete.
+   * True if the membership change is complete: a quorum of intact disks knows it (`isKnownToQuorum()`). Once a call has
+   * found that, the change stays complete even if those disks are lost later. The initial configuration (`replaces` is
+   * 0) is always complete.
    */
   isComplete(entry: ConfigurationAt, isAlive: (member: Member) => boolean): boolean {
     if (entry.configuration.replaces === 0 || this.completed.has(entry.slot)) return true;
@@ -190,26 +196,32 @@ export class MembershipChecker {
 
   /**
    * Checks that a new voter holds everything that was known to be chosen when its directory was formatted, because the
-   * disk it replaces may have voted for those values. Slots chosen at a higher ballot than the configuration's are
-   * excluded, since its proposer could not have known about them.
+   * disk it replaces may have voted for those values. `promotion` is the configuration that makes it a voter.
    */
-  private assertCaughtUp(member: Member, { slot, configuration }: ConfigurationAt): void {
-    const { directories } = this.protocol;
-    const configurationBallot = this.firstBallotOf(slot);
-    let requiredThrough = Math.min(directories.recordOf(member).chosenAtFormat, slot - 1);
-    // Search the last 2 × alpha required slots, and stop requiring from the earliest that has a higher ballot.
-    for (
-      let earlierSlot = requiredThrough;
-      earlierSlot > requiredThrough - 2 * configuration.alpha && earlierSlot > 0;
-      earlierSlot--
-    )
-      if (this.wasChosenAtHigherBallot(earlierSlot, configurationBallot)) requiredThrough = earlierSlot - 1;
+  private assertCaughtUp(member: Member, promotion: ConfigurationAt): void {
+    const { slot } = promotion;
+    const requiredThrough = this.lastSlotRequiredOf(member, promotion);
     const heldThrough = this.heldThrough(member);
     if (heldThrough >= requiredThrough) return;
     throw safety(
       'caught-up',
       `slot ${slot} makes replica ${member.replicaId} a ${member.role} as ${describeIncarnation(member)}, which holds slots through ${heldThrough}; slots through ${requiredThrough} were chosen before it joined`,
     );
+  }
+
+  /**
+   * The last slot that a new voter must hold: normally the last one known to be chosen when its directory was
+   * formatted. But the leader that proposed the configuration could not have known about a slot chosen at a higher
+   * ballot than its own. If there are such slots among the last 2 × alpha, the requirement ends before the earliest.
+   */
+  private lastSlotRequiredOf(member: Member, { slot, configuration }: ConfigurationAt): Slot {
+    const configurationBallot = this.firstBallotOf(slot);
+    const searchDistance = 2 * configuration.alpha;
+    let requiredThrough = Math.min(this.protocol.directories.recordOf(member).chosenAtFormat, slot - 1);
+    // Each such slot lowers `requiredThrough`, and so also extends the search.
+    for (let earlier = requiredThrough; earlier > Math.max(0, requiredThrough - searchDistance); earlier--)
+      if (this.wasChosenAtHigherBallot(earlier, configurationBallot)) requiredThrough = earlier - 1;
+    return requiredThrough;
   }
 
   /**

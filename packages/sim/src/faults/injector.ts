@@ -4,7 +4,7 @@
  * and no further fault starts.
  *
  * The cluster must be able to recover, so a fault is skipped if it would destroy more disks at once than the membership
- * tolerates (`DiskBudget`).
+ * tolerates. `budget.tryCharge(host)` decides that: it returns whether the host's disk may be lost now.
  *
  * In `host.crash(writes, ackFileLags)`, `writes` says which unfinished writes still reach the disk. If `ackFileLags` is
  * true, the ack file reverts to an older version, as in a power failure. That file records the number of the last
@@ -22,6 +22,20 @@ import type { DiskBudget } from './disk-budget.js';
 interface InjectorWorld extends SimCluster {
   readonly budget: DiskBudget;
   readonly operator: Operator;
+}
+
+/** Values for the `ackFileLags` parameter of `host.crash()`. */
+const ACK_FILE_REVERTS = true;
+const ACK_FILE_INTACT = false;
+/** For `host.recordDiskLoss()`: no startup check can detect the loss. */
+const UNDETECTABLE = true;
+
+interface PartitionOptions {
+  /** If true, only the traffic from the isolated machines is blocked, and not the traffic to them. */
+  readonly oneWay: boolean;
+  /** If true, the connections break after a timeout. Otherwise they just go silent. */
+  readonly isDetected: boolean;
+  readonly forMs: number;
 }
 
 export class FaultInjector {
@@ -65,20 +79,17 @@ export class FaultInjector {
       }
       case 'crash-all':
         for (const each of world.hosts) {
-          each.crash(fault.writes, true);
+          each.crash(fault.writes, ACK_FILE_REVERTS);
           this.keepDown(each, fault.downMs);
         }
         return;
       case 'stop':
         host.stop();
         return this.keepDown(host, fault.downMs);
-      case 'partition':
-        return this.partition(
-          fault.isolated.map((target) => findTarget(world, target)),
-          fault.oneWay,
-          fault.isDetected,
-          fault.forMs,
-        );
+      case 'partition': {
+        const isolated = fault.isolated.map((target) => findTarget(world, target));
+        return this.partition(isolated, fault);
+      }
       case 'flap':
         return this.flap(host, fault.periodMs, world.clock.nowMs + fault.forMs);
       case 'slow-disk':
@@ -149,7 +160,7 @@ export class FaultInjector {
     const { hosts } = this.world;
     const addresses = hosts.map(({ address }) => address);
     for (const [i, host] of hosts.entries()) {
-      host.crash('some', true);
+      host.crash('some', ACK_FILE_REVERTS);
       host.move(addresses[(i + 1) % hosts.length] ?? '', addresses);
       this.keepDown(host, downMs);
     }
@@ -162,11 +173,11 @@ export class FaultInjector {
     // With an outdated ack file, the replica could not detect that its last writes are missing.
     if (fault.kind === 'lose-tail' && !disk.isAckFileCurrent) return;
     if (!world.budget.tryCharge(host)) return;
-    // Bookkeeping for the budget. The argument says that no startup check can detect the loss.
-    host.recordDiskLoss(fault.kind === 'wipe');
+    const isUndetectable = fault.kind === 'wipe';
+    host.recordDiskLoss(isUndetectable);
     const keepsRunning =
       fault.kind === 'flip-bit' && fault.keepsRunning && (fault.part === 'log' || fault.part === 'state');
-    if (!keepsRunning) host.crash('some', false);
+    if (!keepsRunning) host.crash('some', ACK_FILE_INTACT);
     switch (fault.kind) {
       case 'wipe':
         disk.wipe();
@@ -174,6 +185,7 @@ export class FaultInjector {
         if (!world.budget.isClusterKnownElsewhere(host)) host.enableJoinMode();
         break;
       case 'lose-tail':
+        // The last write batches vanish from the disk.
         disk.loseTail(fault.part, fault.batches);
         break;
       case 'flip-bit':
@@ -189,8 +201,8 @@ export class FaultInjector {
     const copy = host.disk.copy();
     world.clock.after(ageMs, () => {
       if (!world.budget.tryCharge(host)) return;
-      host.recordDiskLoss(true);
-      host.crash('all', false);
+      host.recordDiskLoss(UNDETECTABLE);
+      host.crash('all', ACK_FILE_INTACT);
       host.disk.memory = copy;
       if (host.identity !== null) {
         // Tell the invariant checkers that this directory has lost its later promises and writes.
@@ -225,9 +237,9 @@ export class FaultInjector {
     const duplicate = world.addDuplicate(host);
     if (disk === 'old') {
       if (!world.budget.tryCharge(host)) return;
-      host.crash('all', false);
+      host.crash('all', ACK_FILE_INTACT);
       duplicate.disk.memory = host.disk.copy();
-      host.recordDiskLoss(true);
+      host.recordDiskLoss(UNDETECTABLE);
       host.disk.wipe();
       this.keepDown(host, 1);
     }
@@ -238,11 +250,8 @@ export class FaultInjector {
     });
   }
 
-  /**
-   * Blocks traffic from `isolated` to all other machines, and back unless `oneWay`. If `isDetected`, the connections
-   * break after a timeout; otherwise they just go silent.
-   */
-  private partition(isolated: readonly Host[], oneWay: boolean, isDetected: boolean, forMs: number): void {
+  /** Blocks the traffic between `isolated` and all other machines. */
+  private partition(isolated: readonly Host[], { oneWay, isDetected, forMs }: PartitionOptions): void {
     const { network, machines } = this.world;
     const pairs: [number, number][] = [];
     for (const a of isolated) {
@@ -262,7 +271,7 @@ export class FaultInjector {
   private flap(host: Host, periodMs: number, untilMs: number): void {
     const { clock, plan } = this.world;
     if (clock.nowMs >= Math.min(untilMs, plan.faultsEndMs)) return;
-    this.partition([host], false, true, periodMs / 2);
+    this.partition([host], { oneWay: false, isDetected: true, forMs: periodMs / 2 });
     clock.after(periodMs, () => this.flap(host, periodMs, untilMs));
   }
 

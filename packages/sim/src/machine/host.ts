@@ -6,6 +6,7 @@
  * `world` is the rest of the simulation. `world.plan` holds the run's settings. `world.protocol`, `world.states` and
  * `world.rollbacks` are invariant checkers, which this class informs of what the process does. `world.overrides` are
  * patches with which a test plants a deliberate bug. `world.guard()` turns an exception into a failed run.
+ * `world.awaitAsyncWork()` makes the simulator let pending promises run before its next event.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { CLUSTER_VERSION, type TokenId } from '@kvd/protocol';
@@ -41,8 +42,15 @@ import { SimStorageGuard } from './storage-guard.js';
 import type { MachineContext } from './machine-context.js';
 
 const RESTART_MS = 400;
+/** A process that has not finished a graceful stop after this long is killed. */
+const STOP_TIMEOUT_MS = 2000;
+/** The wall-clock time at the start of a run, in ms since 1970. */
+const WALL_CLOCK_START_MS = 1_700_000_000_000;
 /** The probability that a directory verification is aborted for a reason unrelated to the disk. */
 const VERIFICATION_ABORT_PROBABILITY = 0.1;
+/** Values for the boolean parameters of send() and recordDiskLoss(). */
+const URGENT = true;
+const UNDETECTABLE = true;
 
 export type HostPhase = 'down' | 'opening' | 'up';
 
@@ -141,7 +149,7 @@ export class Host implements NetworkNode {
     this.crash();
     this.disk.wipe();
     this.enableJoinMode();
-    this.recordDiskLoss(true);
+    this.recordDiskLoss(UNDETECTABLE);
   }
 
   /**
@@ -190,13 +198,19 @@ export class Host implements NetworkNode {
     this.processNumber += 1;
     // Until its planned upgrade time, the machine runs the release that predates cluster versions (version 0).
     this.supportedVersion = world.clock.nowMs < (world.plan.upgradedMs?.[id - 1] ?? 0) ? 0 : CLUSTER_VERSION;
-    const { processNumber, supportedVersion } = this;
     this.phase = 'opening';
     this.isDying = false;
-    world.eventLog.mark(EVENT_KIND.start, id, processNumber);
+    world.eventLog.mark(EVENT_KIND.start, id, this.processNumber);
     world.eventLog.trace(id, () => 'starts');
+    this.openDirectoryAndBoot();
+  }
+
+  /** Opens the data directory asynchronously, and then boots the replica, unless the process has ended meanwhile. */
+  private openDirectoryAndBoot(): void {
+    const { world, id, processNumber, supportedVersion } = this;
     this.asyncWorkCount += 1;
     world.awaitAsyncWork();
+    // A schedule is the function through which a store submits its reads and writes to the simulated disk.
     const schedule = this.disk.newSchedule(this.onWrite);
     const stateSchedule = world.plan.hasSeparateWriteQueues
       ? this.disk.stateSchedule(this.onWrite)
@@ -259,8 +273,7 @@ export class Host implements NetworkNode {
     const killIfRunning = (): void => {
       if (processNumber === this.processNumber && this.phase === 'up') this.crash();
     };
-    // Kill the process if it has not stopped by then.
-    this.world.clock.after(2000, killIfRunning);
+    this.world.clock.after(STOP_TIMEOUT_MS, killIfRunning);
     replica.stop(() => this.world.clock.after(0, killIfRunning));
   }
 
@@ -304,11 +317,10 @@ export class Host implements NetworkNode {
 
   onFrame(from: Identity, bytes: Uint8Array): void {
     const { replica, world } = this;
-    if (
-      replica === null ||
-      (this.supportedVersion < CLUSTER_VERSION && requiredVersionOfFrame(bytes) > this.supportedVersion)
-    )
-      return;
+    if (replica === null) return;
+    const isTooNewForThisRelease =
+      this.supportedVersion < CLUSTER_VERSION && requiredVersionOfFrame(bytes) > this.supportedVersion;
+    if (isTooNewForThisRelease) return;
     world.eventLog.recording?.onArrival(this.number, bytes);
     world.eventLog.trace(this.id, () => `receives from ${from.replicaId}: ${describeFrame(bytes)}`);
     world.rollbacks.onFrame(this, from, bytes);
@@ -372,6 +384,40 @@ export class Host implements NetworkNode {
     this.clusterId = opened.clusterId;
     this.phase = 'up';
     if (opened.isNew) this.disk.onFormatted();
+    this.checkOpenedDirectory(opened);
+    const context = this.overrideContext();
+    const { overrides } = world;
+    const kvState = opened.state instanceof KvState ? opened.state : null;
+    if (kvState !== null) overrides.state?.(kvState, context);
+    this.kvState = kvState;
+    this.state = opened.state;
+    observeState(this.state, opened.identity, kvState !== null, world);
+    const storageGuard = this.createStorageGuard(opened);
+    const options = this.createReplicaOptions(opened);
+    this.dialer.set(options.initialMembers ?? options.seedPeers ?? []);
+    observeLog(opened.log, opened.identity, this.storageProcess(), world);
+    // A planted bug that few runs expose names a `seed` known to expose it. Such a bug runs with the write-ahead log
+    // (WAL) disabled, as at cluster version 0, so that the seed does not depend on the timing of WAL checkpoints.
+    if ('seed' in overrides) writeAsAtClusterVersion(opened.log, 0);
+    overrides.log?.(opened.log, context);
+    const ports = this.createReplicaPorts(opened, storageGuard);
+    this.replica = new Replica(options, ports);
+    overrides.replica?.(this.replica, context);
+    this.replica.start();
+    world.eventLog.trace(
+      id,
+      () =>
+        `is up: ${opened.isNew ? 'a new directory' : 'its existing directory'}, incarnation ${opened.identity.incarnation.slice(0, 8)}`,
+    );
+    world.network.onNodeUp(this);
+    this.scheduleTick(this.processNumber, this.random.between(0, world.plan.tickMs));
+    // Verify the stored state in the background.
+    storageGuard.scrub();
+  }
+
+  /** Fails the run if an intact disk was reported as damaged, and shows the recovered log to the invariant checkers. */
+  private checkOpenedDirectory(opened: OpenedDirectory): void {
+    const { world, id } = this;
     for (const notice of opened.repairNotices) {
       world.eventLog.trace(id, () => `quarantined: ${notice}`);
       if (!this.disk.isTampered)
@@ -386,38 +432,34 @@ export class Host implements NetworkNode {
       recovered.marker,
       world.machines.filter((host) => host.isUp),
     );
-    const context = this.overrideContext();
-    const { overrides } = world;
-    const kvState = opened.state instanceof KvState ? opened.state : null;
-    if (kvState !== null) overrides.state?.(kvState, context);
-    this.kvState = kvState;
-    this.state = opened.state;
-    observeState(this.state, opened.identity, kvState !== null, world);
-    const storageGuard = this.createStorageGuard(opened);
+  }
+
+  private createReplicaOptions(opened: OpenedDirectory): ReplicaOptions {
+    const { world, id } = this;
     const { address, isJoining: joins, isWitness, supportedVersion } = this;
     // Whether this directory may take part in bootstrapping. It may not after a damaged directory was quarantined.
     const { mayBootstrap } = opened;
     const newClusterId = this.random.identifier();
-    const options: ReplicaOptions = {
+    return {
       ...replicaOptions(world, { address, joins, isWitness, supportedVersion, mayBootstrap, newClusterId }),
       // After the machines have changed addresses, exercise both ways to find peers: replicas with even ids are given
       // each peer's address, the others only a list of addresses to try.
       ...(this.candidateAddresses.length > 0 &&
         (id % 2 === 0 ? { seedPeers: world.seedPeers } : { fallbackAddresses: this.candidateAddresses })),
     };
-    this.dialer.set(options.initialMembers ?? options.seedPeers ?? []);
-    observeLog(opened.log, opened.identity, this.storageProcess(), world);
-    // Only a rare planted bug has a `seed`: the one known to expose it. Such a bug runs with the write-ahead log (WAL)
-    // disabled, as at cluster version 0, so that the seed does not depend on the timing of WAL checkpoints.
-    if ('seed' in overrides) writeAsAtClusterVersion(opened.log, 0);
-    overrides.log?.(opened.log, context);
-    const ports: ReplicaPorts = {
+  }
+
+  /** Connects the replica to its stores, and to the simulated network, clock and randomness. */
+  private createReplicaPorts(opened: OpenedDirectory, storageGuard: SimStorageGuard): ReplicaPorts {
+    const { world, id } = this;
+    const { overrides } = world;
+    return {
       log: opened.log,
-      state: this.state,
+      state: opened.state,
       transport: {
         send: (to, bytes) => this.send(to, bytes),
         isBacklogged: (to) => this.isBacklogged(to),
-        sendPriority: (to, bytes) => this.isBacklogged(to) && this.send(to, bytes, true),
+        sendPriority: (to, bytes) => this.isBacklogged(to) && this.send(to, bytes, URGENT),
         peersWithPartialFrames: () => world.network.peersWithPartialFrames(this),
         setPeers: (peers) => {
           if (this.dialer.set(peers)) world.network.redial(this);
@@ -441,20 +483,9 @@ export class Host implements NetworkNode {
         },
       },
     };
-    this.replica = new Replica(options, ports);
-    overrides.replica?.(this.replica, context);
-    this.replica.start();
-    world.eventLog.trace(
-      id,
-      () =>
-        `is up: ${opened.isNew ? 'a new directory' : 'its existing directory'}, incarnation ${opened.identity.incarnation.slice(0, 8)}`,
-    );
-    world.network.onNodeUp(this);
-    this.scheduleTick(this.processNumber, this.random.between(0, world.plan.tickMs));
-    // Verify the stored state in the background.
-    storageGuard.scrub();
   }
 
+  /** The view of this process that observeLog() needs. */
   private storageProcess(): StorageProcess {
     const { processNumber } = this;
     return {
@@ -503,7 +534,7 @@ export class Host implements NetworkNode {
       const { replica } = this;
       const isIdle = replica?.isIdle ?? false;
       if (!this.inbox.isPaused && replica !== null) {
-        const wallMs = Math.round(1_700_000_000_000 + world.clock.nowMs + this.wallOffsetMs);
+        const wallMs = Math.round(WALL_CLOCK_START_MS + world.clock.nowMs + this.wallOffsetMs);
         for (let ticks = wasDoubleInterval && isIdle ? 2 : 1; ticks > 0; ticks -= 1)
           this.runEvent(() => replica.tick(wallMs));
       }

@@ -4,7 +4,9 @@
  * lease has expired and then writes once more, as a paused process would.
  *
  * `caller` is the simulated client. Each result is reported to its `guarantees` checker. A transaction succeeds if its
- * compares hold. `mutateOnce()` sends a command at most once, with a session and sequence number (`origin`).
+ * compares hold. `mutateOnce()` sends a command so that it is applied at most once, with a session and sequence number
+ * (`origin`). Its last argument, like `accepts`, lists the errors that are legitimate responses. One of them gives the
+ * outcome `refused`. `stream(name)` creates a separate random number generator.
  */
 import { op } from '@kvd/protocol';
 import { runWorker } from './queue-worker.js';
@@ -16,6 +18,8 @@ import type { TxnParts } from './transactions.js';
 type TxnOutcome = 'succeeded' | 'compare-failed' | 'indeterminate';
 
 const ACQUIRE_ATTEMPTS = 4;
+/** KVD_LEVEL_TOO_LOW: the cluster version is too low for the request. */
+const GRANT_ERRORS = ['KVD_LEASE_EXISTS', 'KVD_LEVEL_TOO_LOW'] as const;
 const LEASE_NOT_FOUND = ['KVD_LEASE_NOT_FOUND'] as const;
 
 export function holdLock(task: WorkloadTask): void {
@@ -25,10 +29,10 @@ export function holdLock(task: WorkloadTask): void {
   const beganMs = caller.clock.nowMs;
   // Some clients choose their lease id, so that ids collide. Short and long ids sort differently.
   const leaseIdRandom = stream('lease-id');
-  const chosenId = leaseIdRandom.chance(0.4) && { id: leaseIdRandom.pick([7n, 2n ** 62n + 1n]) };
+  const idField = leaseIdRandom.chance(0.4) ? { id: leaseIdRandom.pick([7n, 2n ** 62n + 1n]) } : {};
   mutateOnce(
     caller,
-    (origin) => ({ type: 'lease-grant', origin, ttlMs, ...chosenId }),
+    (origin) => ({ type: 'lease-grant', origin, ttlMs, ...idField }),
     (_, response) => {
       const lease = resultOf(response, 'lease')?.lease;
       if (lease === undefined) return;
@@ -38,7 +42,7 @@ export function holdLock(task: WorkloadTask): void {
       if (workerRandom.chance(0.5)) runWorker(caller, lease, ttlMs * 0.3, workerRandom);
       acquireAndHold(task, lease, ttlMs);
     },
-    ['KVD_LEASE_EXISTS', 'KVD_LEVEL_TOO_LOW'],
+    GRANT_ERRORS,
   );
 }
 
@@ -53,8 +57,8 @@ function acquireAndHold(
   const key = bytes(lock);
   /** The fencing token: the create revision of the lock's key, or 0 until this client has acquired the lock. */
   let fencingToken = 0;
-  let isFinished = false;
-  const rounds = random.integer(1, 5);
+  let hasStoppedKeepAlives = false;
+  const writeCount = random.integer(1, 5);
   // Some holders send their keep-alive at the last moment or a little later.
   const keepAliveIntervalMs = ttlMs * random.pick([0.3, 0.5, 0.9, 1, 1.05]);
   keepAlive();
@@ -62,13 +66,13 @@ function acquireAndHold(
 
   function keepAlive(): void {
     clock.after(keepAliveIntervalMs, () => {
-      if (isFinished || caller.isRetired) return;
+      if (hasStoppedKeepAlives || caller.isRetired) return;
       caller.mutate(
         { type: 'lease-keep-alive', lease },
         { retrySafe: true, forMs: ttlMs, accepts: LEASE_NOT_FOUND },
         (outcome, _, sentMs) => {
           if (outcome === 'ok') guarantees.onLeaseKeptAlive(lease, sentMs);
-          if (outcome === 'refused') isFinished = true;
+          if (outcome === 'refused') hasStoppedKeepAlives = true;
         },
       );
       keepAlive();
@@ -85,16 +89,17 @@ function acquireAndHold(
           guarantees.onLockAcquired(lock, fencingToken);
           write(1);
         } else if (outcome === 'indeterminate' || attempt >= ACQUIRE_ATTEMPTS) finish();
-        else afterTtls(0.2, 0.8, () => acquire(attempt + 1));
+        else afterRandomTtls({ min: 0.2, max: 0.8 }, () => acquire(attempt + 1));
       },
     );
   }
 
   /** Writes with its fencing token for as long as the writes are accepted. */
-  function write(round: number): void {
+  function write(writeNumber: number): void {
     writeFenced((outcome) => {
-      if (outcome !== 'succeeded') isFinished = true;
-      else if (round < rounds) afterTtls(0.1, 0.5, () => write(round + 1));
+      if (outcome !== 'succeeded') hasStoppedKeepAlives = true;
+      else if (writeNumber < writeCount)
+        afterRandomTtls({ min: 0.1, max: 0.5 }, () => write(writeNumber + 1));
       else finish();
     });
   }
@@ -114,10 +119,11 @@ function acquireAndHold(
     );
   }
 
+  /** Stops renewing the lease. Then revokes it, lets it expire, or writes once more when it has probably expired. */
   function finish(): void {
     const ending = random.pick(['revoke', 'abandon', 'sleep']);
-    isFinished = true;
-    if (ending === 'sleep' && fencingToken > 0) afterTtls(0.9, 2.5, writeFenced);
+    hasStoppedKeepAlives = true;
+    if (ending === 'sleep' && fencingToken > 0) afterRandomTtls({ min: 0.9, max: 2.5 }, writeFenced);
     else if (ending !== 'abandon')
       mutateOnce(
         caller,
@@ -128,8 +134,8 @@ function acquireAndHold(
   }
 
   /** Calls `run` after a random delay, given in multiples of the lease's TTL. */
-  function afterTtls(minTtls: number, maxTtls: number, run: () => void): void {
-    clock.after(ttlMs * random.between(minTtls, maxTtls), () => {
+  function afterRandomTtls({ min, max }: { min: number; max: number }, run: () => void): void {
+    clock.after(ttlMs * random.between(min, max), () => {
       if (!caller.isRetired) run();
     });
   }
@@ -140,10 +146,11 @@ function acquireAndHold(
       caller,
       (origin) => ({ type: 'txn', origin, ...parts }),
       (_, response) => {
-        const { succeeded = null, revision = 0 } = resultOf(response, 'txn') ?? {};
+        const result = resultOf(response, 'txn');
+        const revision = result?.revision ?? 0;
         guarantees.onRevisionSeen(revision);
-        if (succeeded === null) then('indeterminate', revision);
-        else then(succeeded ? 'succeeded' : 'compare-failed', revision);
+        if (result === null) then('indeterminate', revision);
+        else then(result.succeeded ? 'succeeded' : 'compare-failed', revision);
       },
       LEASE_NOT_FOUND,
     );

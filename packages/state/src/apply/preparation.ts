@@ -42,6 +42,10 @@ import { RangePrefetcher } from '../kv/prefetch.js';
 interface PreparedSlot {
   readonly value: Value;
   readonly batch: DecodedBatch;
+  /**
+   * `disk`: the on-disk contents of each range. `refused`: the ranges beyond the slot's limit, which are not read.
+   * `leases`: the keys of the large leases that the slot ends.
+   */
   ranges: PreparedRanges;
 }
 
@@ -69,12 +73,7 @@ export class SlotPreparer {
     const prepared: PreparedSlot = { value, batch, ranges: NO_RANGES };
     this.prepared = prepared;
     const clusterVersion = model.clusterVersionAt(model.appliedThrough + 1);
-    // A command that needs a newer cluster version (feature level) than the slot's is a no-op. Older members cannot
-    // even decode its ranges, so no replica may count them toward the limit below.
-    const supportedCommands = batch.commands.filter(
-      (_, index) => requiredVersionAt(batch, index) <= clusterVersion,
-    );
-    const rangeGroups = supportedCommands.map(plainCommandOf).flatMap(rangeGroupsOf);
+    const rangeGroups = supportedRangeGroupsOf(batch, clusterVersion);
     const allRanges = rangeGroups.flat();
     // Only the keys of large leases are loaded here. Apply looks up the keys of smaller leases individually.
     const endingLeases = largeLeasesOf(batch, model.leases, model.keySpace.bulkDeleteKeysMin);
@@ -83,8 +82,8 @@ export class SlotPreparer {
     const acceptedRanges = allRanges.slice(0, rangesMax);
     // Apply rejects the commands whose ranges exceed the slot's limit.
     const refused = new Set(allRanges.slice(rangesMax));
-    // An upper bound on the keys that the batch itself can add to or remove from these ranges. Reading an oversized
-    // range stops only this many keys past its limit, where it is certain to be still too large when it is applied.
+    // Apply rejects a range that has too many keys, so reading it can stop early. But earlier commands of the batch may
+    // shrink it first: if they change at most 10 keys, the read must go 10 keys past the limit to be sure.
     const changedKeysMax = changesMax(batch, acceptedRanges, model.leases);
     // Reuse what `prefetch()` has already read.
     const prefetched = this.prefetcher.take(acceptedRanges, changedKeysMax);
@@ -132,6 +131,7 @@ export class SlotPreparer {
   ): void {
     const { model } = dispatcher;
     const decoded = decodeSlotCommand(command);
+    // The name under which the command's auth token owns sessions and idempotency keys.
     const owner = model.auth.ownerOf(splitToken(command).token);
     // The result of a retry does not depend on any keys, so nothing has to be read.
     if (dispatcher.exactlyOnce.hasFixedResult(decoded, owner)) return model.store.defer(() => done(null));
@@ -151,6 +151,18 @@ export class SlotPreparer {
     this.prefetcher.clear();
     this.prepared = null;
   }
+}
+
+/**
+ * The range groups of the batch's commands. A command that needs a newer cluster version (feature level) is a no-op,
+ * and is left out. Members that run an older release cannot even decode its ranges, so no replica may count them toward
+ * the slot's limit on ranges.
+ */
+function supportedRangeGroupsOf(batch: DecodedBatch, clusterVersion: number) {
+  return batch.commands
+    .filter((_, index) => requiredVersionAt(batch, index) <= clusterVersion)
+    .map(plainCommandOf)
+    .flatMap(rangeGroupsOf);
 }
 
 /** Attributes an error to the slot as a whole (`index: null`), not to one of its commands. */

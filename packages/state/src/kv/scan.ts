@@ -3,8 +3,11 @@
  * current records of keys that have not changed since that revision, and the earlier versions of keys that have. No key
  * appears in both. Each stream reads memory and disk as they were when the page was requested.
  *
- * A stream is also called a source (`ScanSource`, scan-stream.ts). "First" and "before" refer to the order of the scan,
- * which may be reversed.
+ * A stream is also called a source (`ScanSource`, scan-stream.ts). Each source collects up to a page of items, which
+ * are [key, record] pairs. Its `lastKey` is the last key that it has read, and its `end` the first key that did not
+ * fit. The merged page stops at the earliest `end`, because beyond it some keys of that source would be missing.
+ * "First" and "before" refer to the order of the scan, which may be reversed. `${key}\0` is the smallest key above
+ * `key`.
  *
  * In a request, revision 0 means the current revision. A `prefilter` is a search condition on keys or values that is
  * tested on the raw bytes. It may let through records that do not match.
@@ -21,7 +24,7 @@ import { keyBytes, keyText, type Pair, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { isDeletedIn } from './delete-set.js';
 import { diskRange, keyStringRangeOf } from './key-range.js';
-import { entryOf, modRevisionOf, valueStart } from './kv-record.js';
+import { entryOf, type KvRecord, modRevisionOf, valueStart } from './kv-record.js';
 import { overlayPage } from '../persistence/overlay.js';
 import { checkedPair } from '../persistence/state-loader.js';
 import { USER_KEY_OFFSET } from '../persistence/state-records.js';
@@ -70,18 +73,16 @@ export function* findRecords(
   try {
     if (revision < model.revision) sources.push(new PastVersions(model, request, revision));
     // The first key of the next page, or null while no source has filled its page.
-    let end: string | null = null;
-    for (
-      let sourceToRead: ScanSource | undefined = furthestBehind(sources, end, request);
-      sourceToRead !== undefined;
-      sourceToRead = furthestBehind(sources, end, request)
-    ) {
+    let pageEnd: string | null = null;
+    let sourceToRead = furthestBehind(sources, pageEnd, request);
+    while (sourceToRead !== undefined) {
       yield* sourceToRead.readNext();
-      end = earliestPageEnd(sources, request);
+      pageEnd = earliestPageEnd(sources, request);
+      sourceToRead = furthestBehind(sources, pageEnd, request);
     }
     let items: ScanItem[] = [];
-    for (const source of sources) items = items.concat(yield* source.finish(end));
-    return { items, end, excluded: request.prefilter === undefined ? 0 : current.excluded };
+    for (const source of sources) items = items.concat(yield* source.finish(pageEnd));
+    return { items, end: pageEnd, excluded: request.prefilter === undefined ? 0 : current.excluded };
   } finally {
     for (const source of sources) source.close();
   }
@@ -98,8 +99,9 @@ function furthestBehind(
   const isNeeded = ({ isDone, lastKey }: ScanSource): boolean =>
     !isDone && (end === null || lastKey === null || compareKeys(request, lastKey, end) < 0);
   const compare = (a: ScanSource, b: ScanSource): number => {
-    if (a.lastKey === null || b.lastKey === null)
-      return a.lastKey === b.lastKey ? 0 : a.lastKey === null ? -1 : 1;
+    // A source that has read nothing yet comes first.
+    if (a.lastKey === null) return b.lastKey === null ? 0 : -1;
+    if (b.lastKey === null) return 1;
     return compareKeys(request, a.lastKey, b.lastKey);
   };
   return sources.filter(isNeeded).sort(compare)[0];
@@ -125,9 +127,9 @@ function currentRecordsStream(
 ): ScanStream {
   const range = keyStringRangeOf(request);
   const { reverse, prefilter } = request;
-  const isOldEnough = (record: ScanItem[1]): boolean => modRevisionOf(record) <= revision;
+  const isOldEnough = (record: KvRecord): boolean => modRevisionOf(record) <= revision;
   const countMax = pageCountMax(request);
-  const isWantedInMemory = (key: string, record: ScanItem[1]): boolean =>
+  const isWantedInMemory = (key: string, record: KvRecord): boolean =>
     isOldEnough(record) && (prefilter === undefined || mayMatchFilter(prefilter, keyBytes(key), 0, record));
   const {
     changed: overlay,
@@ -151,18 +153,19 @@ function currentRecordsStream(
 
 /**
  * Matches the filter against a record before it is decoded. Only a match is decoded and checked for corruption. The
- * user key begins at `start`.
+ * user's key begins at `keyOffset` in `key`: keys on disk have a prefix, and keys in memory have none.
  */
 function mayMatchFilter(
   { inKeys, inValues, matches }: ScanPrefilter,
   key: Buffer,
-  start: number,
+  keyOffset: number,
   record: Buffer,
 ): boolean {
-  if (inKeys && matches(key, start)) return true;
-  // Undefined: values are not searched. Null: the value is stored separately and cannot be tested here, so it passes.
-  const valueOffset = inValues ? valueStart(record) : undefined;
-  return valueOffset === null || (valueOffset !== undefined && matches(record, valueOffset));
+  if (inKeys && matches(key, keyOffset)) return true;
+  if (!inValues) return false;
+  const valueOffset = valueStart(record);
+  // Null: the value is stored separately and cannot be tested here, so it passes.
+  return valueOffset === null || matches(record, valueOffset);
 }
 
 /** Merges the items before `end`, as many as fit into a page. */

@@ -109,7 +109,10 @@ function splitWords(text: Uint8Array): Uint8Array[] {
   return words;
 }
 
-/** Yields the hits. Unless the end was reached, the last line has the key to continue from. */
+/**
+ * Yields the response lines, page by page. The search stops at the end of the range, at the limit on hits, or at
+ * KEYS_MAX or BYTES_MAX. Unless the end was reached, the last line has the key to continue from.
+ */
 async function* linesOf(
   call: HttpCall,
   params: SearchParams,
@@ -118,20 +121,15 @@ async function* linesOf(
   const { scan, limit } = params;
   let page = initialPage;
   let { from } = scan;
-  let remaining = limit;
+  let hitsLeft = limit;
   let keysExamined = 0;
   let bytesRead = 0;
   for (;;) {
-    const hits: object[] = [];
-    for (const [i, entry] of page.entries.entries()) {
-      bytesRead += entry.key.length + entry.value.length;
-      const hit = hitLineOf(entry, params);
-      if (hit === null) continue;
-      hits.push(hit);
-      remaining -= 1;
-      if (remaining > 0) continue;
-      // The limit is reached. The client continues at the next hit in this page, or else at the next page.
-      const nextHit = page.entries.slice(i + 1).find((each) => hitLineOf(each, params) !== null);
+    const { hits, unexamined } = findHits(page.entries, params, hitsLeft);
+    hitsLeft -= hits.length;
+    if (hitsLeft === 0) {
+      // The client continues at the next hit in this page, or else at the next page.
+      const nextHit = unexamined.find((entry) => hitLineOf(entry, params) !== null);
       const next = nextHit?.key ?? page.next;
       if (next === null) return yield hits;
       // If the search stops inside the page, count only the keys before that point as examined.
@@ -139,8 +137,9 @@ async function* linesOf(
       const { count } = nextHit === undefined ? page : await readNextPage(call, countRequest);
       return yield [...hits, continuationLine(next, keysExamined + count)];
     }
-    keysExamined += page.count;
     if (page.next === null) return yield hits;
+    keysExamined += page.count;
+    for (const { key, value } of page.entries) bytesRead += key.length + value.length;
     if (keysExamined >= KEYS_MAX || bytesRead >= BYTES_MAX)
       return yield [...hits, continuationLine(page.next, keysExamined)];
     yield hits;
@@ -149,6 +148,21 @@ async function* linesOf(
     from = page.next;
     page = await readNextPage(call, { ...scan, from, revision: page.revision });
   }
+}
+
+/** Returns the lines of the first `hitsMax` hits. If there are that many, `unexamined` has the entries after them. */
+function findHits(
+  entries: readonly Entry[],
+  params: SearchParams,
+  hitsMax: number,
+): { readonly hits: readonly object[]; readonly unexamined: readonly Entry[] } {
+  const hits: object[] = [];
+  for (const [i, entry] of entries.entries()) {
+    const hit = hitLineOf(entry, params);
+    if (hit !== null) hits.push(hit);
+    if (hits.length === hitsMax) return { hits, unexamined: entries.slice(i + 1) };
+  }
+  return { hits, unexamined: [] };
 }
 
 /** `keys` is the number of keys examined. */
@@ -170,8 +184,8 @@ function hitLineOf(entry: Entry, { scope, matchers, showsValues }: SearchParams)
   if (!isHit) return null;
   const excerptMatch =
     valueMatches.find((match) => match !== null) ?? (showsValues ? { start: 0, end: 0 } : null);
-  // `true` omits the value.
-  const line = entryJson(entry, true);
+  const omitsValue = true;
+  const line = entryJson(entry, omitsValue);
   return excerptMatch === null
     ? line
     : { ...line, ...bytesField('excerpt', excerptOf(entry.value, excerptMatch)) };
