@@ -107,6 +107,7 @@ export class DuplicateIncarnationDetector {
     for (const { handshake } of [older, newer])
       if (handshake !== null) duplicate.addresses.add(handshake.address);
     const reason = reasonOf(duplicate);
+    // `peer-twins` is the released name of the log event for a duplicate incarnation.
     this.host.log('error', 'peer-twins', incarnation, {
       peer: id,
       addresses: [...duplicate.addresses],
@@ -119,6 +120,7 @@ export class DuplicateIncarnationDetector {
     for (const timer of this.timers) clearTimeout(timer);
   }
 
+  /** Decides about a muted connection after `aloneMs`, if it is still open then. */
   private scheduleReadmission(
     inbound: InboundPeerConnection,
     peer: Identity,
@@ -127,17 +129,30 @@ export class DuplicateIncarnationDetector {
     const { aloneMs } = this.host;
     const timer = setTimeout(() => {
       this.timers.delete(timer);
-      if (!inbound.isOpen) return;
-      const sinceMs = performance.now() - duplicate.seenMs;
-      // Only a leader declares the peer's directory lost (see the rule above).
-      const isLost = this.host.isLeading();
-      const hasWaitedEnough = sinceMs >= (isLost ? aloneMs : NON_LEADER_WAIT_FACTOR * aloneMs);
-      if (hasWaitedEnough && !isLost) this.duplicates.delete(peer.incarnation);
-      if (hasWaitedEnough) this.host.readmit(inbound, peer, isLost);
-      // The process will redial. The reason explains why it has to wait.
-      else inbound.close(CLOSE.duplicateIncarnation, reasonOf(duplicate));
+      if (inbound.isOpen) this.readmitOrClose(inbound, peer, duplicate);
     }, aloneMs);
     this.timers.add(timer);
+  }
+
+  /** Applies the rule at the top of this file to the muted connection of the remaining process. */
+  private readmitOrClose(
+    inbound: InboundPeerConnection,
+    peer: Identity,
+    duplicate: DuplicateIncarnation,
+  ): void {
+    const { aloneMs } = this.host;
+    const sinceBothSeenMs = performance.now() - duplicate.seenMs;
+    const isLeader = this.host.isLeading();
+    const requiredWaitMs = isLeader ? aloneMs : NON_LEADER_WAIT_FACTOR * aloneMs;
+    if (sinceBothSeenMs < requiredWaitMs) {
+      // The process will redial. The reason explains why it has to wait.
+      inbound.close(CLOSE.duplicateIncarnation, reasonOf(duplicate));
+      return;
+    }
+    // The leader declares the peer's directory lost. Any other replica trusts the process, and forgets the duplicate.
+    const isDirectoryLost = isLeader;
+    if (!isDirectoryLost) this.duplicates.delete(peer.incarnation);
+    this.host.readmit(inbound, peer, isDirectoryLost);
   }
 }
 

@@ -8,8 +8,8 @@
  *
  * On a slow network, megabytes are buffered in the sockets of both ends, and the next message waits behind them for
  * seconds. So the link tracks how much has arrived. It sends pings that carry the count of bytes sent so far, and the
- * peer's pong proves that it has read those bytes. While the link is backlogged, urgent messages travel backward over
- * the connection that the peer has opened (`PeerMesh.sendPriority()`).
+ * peer's pong proves that it has read those bytes. While the link is backlogged, urgent messages bypass it: they are
+ * sent on the other connection, the one that the peer has opened (`PeerMesh.sendPriority()`).
  */
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
@@ -48,7 +48,7 @@ import type { PeerHost } from './peer-host.js';
 export interface PeerLinkHost extends PeerHost {
   readonly random: () => number;
   /**
-   * The peer has sent an urgent message backward over this link.
+   * The peer has sent an urgent message on this connection, because its own link to this replica is backlogged.
    *
    * @throws KvdError KVD_BAD_FRAME: the bytes are not valid
    */
@@ -152,18 +152,20 @@ export class PeerLink {
     const { state } = this;
     const index = this.addresses.indexOf(address);
     if (state.phase === 'up') {
-      // Reconnect if the peer has moved (same incarnation, that is, data directory, at a new address) or was replaced
-      // (new incarnation at the same address). Keep the link if nothing changed, or if both changed: that is a second
-      // process with the same id.
-      const isSame = state.peer.incarnation === peer.incarnation;
-      if (isSame === (address === state.peer.address)) return;
+      // An incarnation is the id of the peer's data directory.
+      const isSameIncarnation = state.peer.incarnation === peer.incarnation;
+      const isSameAddress = state.peer.address === address;
+      const hasMoved = isSameIncarnation && !isSameAddress;
+      const hasNewDirectory = !isSameIncarnation && isSameAddress;
+      // Keep the link if nothing changed, or if both changed: that is a second process with the same id.
+      if (!hasMoved && !hasNewDirectory) return;
       state.ws.terminate();
       if (index >= 0) this.addressIndex = index;
       return;
     }
-    // Keep an attempt in progress if it already dials that address, or if the address is not in our list (-1).
-    if (state.phase === 'closed' || (state.phase === 'dialling' && [this.addressIndex, -1].includes(index)))
-      return;
+    if (state.phase === 'closed') return;
+    // Keep an attempt in progress if it already dials that address, or if the address is not in our list.
+    if (state.phase === 'dialling' && (index === this.addressIndex || index < 0)) return;
     this.clearTimer(state);
     this.addressIndex = Math.max(0, index);
     this.state = this.dial();
@@ -199,6 +201,7 @@ export class PeerLink {
     if (state.phase === 'up' || state.phase === 'dialling') state.ws.close(CLOSE.stopping, 'stopping');
   }
 
+  /** Starts a connection attempt, and returns the link's next state. */
   private dial(): LinkState {
     const { limits } = this.host;
     const tls = this.triesPlaintext ? null : this.host.tls;
@@ -226,6 +229,12 @@ export class PeerLink {
       this.advanceAddress();
       return this.scheduleRedial();
     }
+    this.handleEventsOf(ws, tls);
+    return { phase: 'dialling', ws, deadline };
+  }
+
+  /** Installs the event handlers of a new connection. `tls` is null if it uses plaintext. */
+  private handleEventsOf(ws: WebSocket, tls: PeerTls | null): void {
     let socket: Duplex | null = null;
     let liveness: CheckedConnection | null = null;
     let supportedVersion = 0;
@@ -262,7 +271,6 @@ export class PeerLink {
       if (code === CLOSE.unauthenticated) this.fallBackToPlaintext(ws, tls);
       this.onClose(ws, code, reason.toString());
     });
-    return { phase: 'dialling', ws, deadline };
   }
 
   /**
@@ -303,15 +311,21 @@ export class PeerLink {
     const { tls } = this.host;
     const refusal =
       checkPeerHello(this.host.hello(), peer, this.peerId) ?? checkCertificate(tls, socket, peer);
-    if (refusal !== null) {
-      if (refusal.code === CLOSE.unauthenticated) this.fallBackToPlaintext(ws, tls);
-      const isOtherReplica = refusal.code === CLOSE.wrongIdentity;
-      if (isOtherReplica) this.host.onUnexpectedReplica(peer, this.address);
-      // The peer is expected at the first address. Finding another replica at a fallback address is not logged.
-      this.refuse(ws, refusal.code, refusal.reason, isOtherReplica && this.addressIndex > 0);
+    if (refusal === null) {
+      this.onHandshakeAccepted(ws, peer);
       return;
     }
-    this.clearTimer(state);
+    if (refusal.code === CLOSE.unauthenticated) this.fallBackToPlaintext(ws, tls);
+    const isOtherReplica = refusal.code === CLOSE.wrongIdentity;
+    if (isOtherReplica) this.host.onUnexpectedReplica(peer, this.address);
+    // The peer should be at the first address. Another replica at a fallback address is no surprise, and is not logged.
+    const isExpected = isOtherReplica && this.addressIndex > 0;
+    this.refuse(ws, refusal.code, refusal.reason, isExpected);
+  }
+
+  /** Brings the link up. */
+  private onHandshakeAccepted(ws: WebSocket, peer: PeerHandshake): void {
+    this.clearTimer(this.state);
     // The failure count is reset only after the link has stayed up for a while, so that the backoff also grows for a
     // peer that closes every connection immediately.
     const stable = setTimeout(() => (this.failures = 0), this.host.limits.stableMs);

@@ -49,14 +49,19 @@ function checkAllFinalReads(history: History, finals: readonly FinalRead[], find
       checkFinalValue(history, accessesByKey.get(key) ?? [], read, findings);
       checkSum(history, accessesByKey.get(key) ?? [], read, findings);
     }
-    const first = at(reads, 0);
-    for (const other of reads) {
-      // Values must be equal. Revisions are compared only if both reads report one.
-      const { modRevision = first.modRevision } = other;
-      if (first.value === other.value && (first.modRevision ?? modRevision) === modRevision) continue;
-      const explanation = `in the end replica ${first.replica} holds ${describeFinalRead(first)} under ${formatValue(key)}, but replica ${other.replica} ${describeFinalRead(other)}`;
-      findings.add('replicas-differ', key, [], explanation);
-    }
+    checkReplicasAgree(key, reads, findings);
+  }
+}
+
+/** Checks that the final reads of one key have the same value, and the same revision wherever they report one. */
+function checkReplicasAgree(key: string, reads: readonly FinalRead[], findings: Findings): void {
+  const first = at(reads, 0);
+  for (const other of reads) {
+    const haveRevisions = first.modRevision !== undefined && other.modRevision !== undefined;
+    const revisionsDiffer = haveRevisions && first.modRevision !== other.modRevision;
+    if (first.value === other.value && !revisionsDiffer) continue;
+    const explanation = `in the end replica ${first.replica} holds ${describeFinalRead(first)} under ${formatValue(key)}, but replica ${other.replica} ${describeFinalRead(other)}`;
+    findings.add('replicas-differ', key, [], explanation);
   }
 }
 
@@ -75,16 +80,10 @@ function checkFinalValue(
   // A write is lost if its revision is above the key's final revision. The defaults skip missing revisions.
   let lost = keyWrites.filter(({ step }) => (step.revision ?? 0) > (modRevision ?? Infinity));
   if (lost.length === 0) {
-    // Otherwise go by time: `possiblyLast` are the writes that may have been the last, and one of them must explain the
-    // value.
-    const latestStart = maxOf(keyWrites.filter(isKnown), ({ start }) => start);
-    const possiblyLast = keyWrites.filter(({ end }) => end >= latestStart);
-    if (
-      possiblyLast.some(({ sets, appends }) =>
-        appends === undefined ? sets === value : value?.endsWith(appends),
-      )
-    )
-      return;
+    // Otherwise go by time: one of the writes that may have been the last must explain the value.
+    const latestAcknowledgedStart = maxOf(keyWrites.filter(isKnown), ({ start }) => start);
+    const possiblyLast = keyWrites.filter(({ end }) => end >= latestAcknowledgedStart);
+    if (possiblyLast.some((write) => mayHaveProduced(write, value))) return;
     lost = possiblyLast.filter(isKnown);
   }
   const description = `replica ${replica} holds ${formatValue(value)}`;
@@ -100,6 +99,11 @@ function checkFinalValue(
     [],
     `${description} under ${formatValue(key)} in the end, which nobody wrote`,
   );
+}
+
+/** True if the key can hold `value` right after this write. An increment counts as appending '', so any text fits. */
+function mayHaveProduced({ sets, appends }: KeyAccess, value: FinalRead['value']): boolean {
+  return appends === undefined ? sets === value : (value?.endsWith(appends) ?? false);
 }
 
 /** For a key that was only ever incremented, checks that its final value is a possible sum of the increments. */
@@ -135,16 +139,33 @@ function checkSum(
 function checkVersions(history: History, findings: Findings): void {
   const reads = observedReadsOf(history).filter(({ version }) => version !== undefined);
   if (reads.length === 0) return;
+  const writeTimesOf = writeTimesByKey(history);
+  for (const { key, version = 0, index, start, end, name } of reads) {
+    const { acknowledgedEnds, firstDeletionStart } = writeTimesOf(key);
+    const acknowledgedWrites = countWhile(acknowledgedEnds, (writeEnd) => writeEnd < start);
+    const mayBeDeleted = firstDeletionStart < Infinity && firstDeletionStart <= end;
+    if (version >= acknowledgedWrites || findings.keys.has(key) || mayBeDeleted) continue;
+    const explanation = `${name()}: version ${version} of ${formatValue(key)}, but ${acknowledgedWrites} writes of it were acknowledged before`;
+    findings.add('lost-write', key, [index], explanation);
+  }
+}
+
+interface WriteTimes {
+  /** When each acknowledged write of the key ended, in ascending order. */
+  readonly acknowledgedEnds: readonly number[];
+  /** The earliest start of an operation that may have deleted the key, or Infinity if there is none. */
+  readonly firstDeletionStart: number;
+}
+
+/** Returns a function that gives the WriteTimes of a key, and computes them only once for each key. */
+function writeTimesByKey(history: History): (key: string) => WriteTimes {
   const prefixDeletions = history.operations.flatMap((operation) => {
     return actionsOf(operation)
       .filter(mayChange)
       .flatMap(({ action }) => ('prefix' in action ? { prefix: action.prefix, operation } : []));
   });
   const byKey = writesByKey(history);
-  // For each key: the sorted end times of its acknowledged writes, and the earliest start of an operation that may have
-  // deleted it (Infinity if there is none).
-  const timesByKey = new Map<string, { ends: number[]; firstDeletion: number }>();
-  const timesOf = (key: string) => {
+  const compute = (key: string): WriteTimes => {
     const keyWrites = byKey.get(key) ?? [];
     // A transaction counts once, even if it writes the key several times. A null value is a deletion.
     const writers = distinct(
@@ -156,16 +177,10 @@ function checkVersions(history: History, findings: Findings): void {
       ...prefixDeletions.filter(({ prefix }) => hasPrefix(key, prefix)),
     ];
     return {
-      ends: sortedBy(ends, Number),
-      firstDeletion: minOf(deletions, ({ operation }) => operation.start),
+      acknowledgedEnds: sortedBy(ends, Number),
+      firstDeletionStart: minOf(deletions, ({ operation }) => operation.start),
     };
   };
-  for (const { key, version = 0, index, start, end, name } of reads) {
-    const { ends, firstDeletion } = getOrCreate(timesByKey, key, () => timesOf(key));
-    const acknowledgedWrites = countWhile(ends, (writeEnd) => writeEnd < start);
-    const mayBeDeleted = firstDeletion < Infinity && firstDeletion <= end;
-    if (version >= acknowledgedWrites || findings.keys.has(key) || mayBeDeleted) continue;
-    const explanation = `${name()}: version ${version} of ${formatValue(key)}, but ${acknowledgedWrites} writes of it were acknowledged before`;
-    findings.add('lost-write', key, [index], explanation);
-  }
+  const cache = new Map<string, WriteTimes>();
+  return (key) => getOrCreate(cache, key, () => compute(key));
 }

@@ -117,16 +117,20 @@ export class Election {
   ): AsyncGenerator<Leader | undefined, void, void> {
     const { signal } = options;
     this.context.closedSignal.throwIfAborted();
-    // Null: nothing was yielded yet. Undefined: "no leader" was yielded last.
-    let lastYielded: Candidate | undefined | null = null;
+    let isFirstRead = true;
+    // The leader that was yielded last; undefined for "no leader".
+    let lastYielded: Candidate | undefined;
     for (;;) {
-      const current = await this.readCandidates(options, lastYielded === null);
+      const current = await this.readCandidates(options, isFirstRead);
       if (current === null) return;
       const { entries, revision } = current;
       const candidatesByKey = new Map(entries.map((entry) => [entry.key, candidateOf(entry.key, entry)]));
       const initialLeader = oldestCandidateOf(candidatesByKey, this.prefix);
-      if (lastYielded === null || !isSame(lastYielded, initialLeader))
-        yield toLeader((lastYielded = initialLeader));
+      if (isFirstRead || !isSame(lastYielded, initialLeader)) {
+        lastYielded = initialLeader;
+        yield toLeader(initialLeader);
+      }
+      isFirstRead = false;
       if (this.isEnded(signal)) return;
       const watch = this.context.watch({ prefix: this.prefix, fromRevision: revision + 1, signal });
       try {
@@ -135,14 +139,12 @@ export class Election {
             const key = event.keyText();
             if (event.type === 'delete') candidatesByKey.delete(key);
             else candidatesByKey.set(key, candidateOf(key, event));
-            // A revision is atomic, so look for the leader only after its last event. `more` means that the batch's
-            // last revision continues in the next batch.
-            const nextEvent = events[index + 1];
-            const revisionContinues =
-              nextEvent === undefined ? more : nextEvent.modRevision === event.modRevision;
-            if (revisionContinues) continue;
+            // A revision is atomic, so look for the leader only after its last event.
+            if (!isLastOfRevision(events, index, more)) continue;
             const leader = oldestCandidateOf(candidatesByKey, this.prefix);
-            if (!isSame(lastYielded, leader)) yield toLeader((lastYielded = leader));
+            if (isSame(lastYielded, leader)) continue;
+            lastYielded = leader;
+            yield toLeader(leader);
           }
         }
         return;
@@ -210,6 +212,17 @@ function oldestCandidateOf(
   prefix: string,
 ): Candidate | undefined {
   return contenders([...candidates.values()], prefix)[0];
+}
+
+/** True if `events[index]` ends its revision. `more` means that the batch's last revision continues in the next one. */
+function isLastOfRevision(
+  events: readonly { readonly modRevision: number }[],
+  index: number,
+  more: boolean,
+): boolean {
+  const nextEvent = events[index + 1];
+  if (nextEvent === undefined) return !more;
+  return nextEvent.modRevision !== events[index]?.modRevision;
 }
 
 function isSame(a: Candidate | undefined, b: Candidate | undefined): boolean {

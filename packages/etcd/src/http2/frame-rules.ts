@@ -10,12 +10,14 @@ export const FRAME_BYTES_MAX = 16_384;
 /** The highest value to which SETTINGS_MAX_FRAME_SIZE may raise the maximum frame size. */
 const FRAME_BYTES_LIMIT = 2 ** 24 - 1;
 const PRIORITY_BYTES = 5;
+/** One setting is a 2-byte id followed by a 4-byte value. */
+const SETTING_BYTES = 6;
 
 /** Frames that belong to the connection. They are on stream 0, and all others are not. */
 const CONNECTION_FRAMES: ReadonlySet<number> = new Set([FRAME.settings, FRAME.ping, FRAME.goAway]);
 const CONNECTION_OR_STREAM_FRAMES: ReadonlySet<number> = new Set([FRAME.window]);
 /** The payload lengths of the frame types that have a fixed length. */
-const SIZES: ReadonlyMap<number, number> = new Map([
+const FIXED_LENGTHS: ReadonlyMap<number, number> = new Map([
   [FRAME.priority, PRIORITY_BYTES],
   [FRAME.reset, 4],
   [FRAME.ping, 8],
@@ -27,12 +29,18 @@ export function checkFrame(type: number, flags: number, stream: number, payload:
   // Unknown frame types are ignored.
   if (type > FRAME.continuation) return;
   if (type === FRAME.push) throw new Http2Error(ERROR.protocol, 'PUSH_PROMISE frame from a client');
-  if ((stream === 0) !== CONNECTION_FRAMES.has(type) && !CONNECTION_OR_STREAM_FRAMES.has(type))
+  if (!isAllowedOnStream(type, stream))
     throw new Http2Error(ERROR.protocol, `a frame of type ${type} is not allowed on stream ${stream}`);
-  const isAck = type === FRAME.settings && (flags & FLAG.ack) !== 0;
-  if (payload.length !== (isAck ? 0 : (SIZES.get(type) ?? payload.length)))
+  const isSettingsAck = type === FRAME.settings && (flags & FLAG.ack) !== 0;
+  const requiredLength = isSettingsAck ? 0 : FIXED_LENGTHS.get(type);
+  if (requiredLength !== undefined && payload.length !== requiredLength)
     throw new Http2Error(ERROR.frameSize, `a frame of type ${type} has an invalid length`);
   if (type === FRAME.priority) checkPriority(stream, payload);
+}
+
+function isAllowedOnStream(type: number, stream: number): boolean {
+  if (CONNECTION_OR_STREAM_FRAMES.has(type)) return true;
+  return CONNECTION_FRAMES.has(type) ? stream === 0 : stream !== 0;
 }
 
 /** Returns the headers of a frame without padding and priority. @throws Http2Error */
@@ -47,8 +55,8 @@ export function headersIn(flags: number, stream: number, payload: Buffer): Buffe
 
 /** Priorities are not used, but must be valid. */
 function checkPriority(stream: number, payload: Buffer): void {
-  if ((payload.readUInt32BE() & WINDOW_MAX) === stream)
-    throw new Http2Error(ERROR.protocol, 'a stream depends on itself');
+  const parentStream = payload.readUInt32BE() & WINDOW_MAX;
+  if (parentStream === stream) throw new Http2Error(ERROR.protocol, 'a stream depends on itself');
 }
 
 /** @throws Http2Error */
@@ -61,10 +69,10 @@ export function withoutPadding(flags: number, payload: Buffer): Buffer {
 
 /** Returns each setting with its value. @throws Http2Error */
 export function settingsIn(payload: Buffer): readonly (readonly [number, number])[] {
-  if (payload.length % 6 !== 0)
+  if (payload.length % SETTING_BYTES !== 0)
     throw new Http2Error(ERROR.frameSize, 'SETTINGS length must be a multiple of 6');
   const settings: (readonly [number, number])[] = [];
-  for (let at = 0; at < payload.length; at += 6) {
+  for (let at = 0; at < payload.length; at += SETTING_BYTES) {
     const setting = payload.readUInt16BE(at);
     const value = payload.readUInt32BE(at + 2);
     if (setting === SETTING.push && value > 1)

@@ -69,13 +69,11 @@ export class TxnResponseBuilder {
 
   async build({ succeeded, steps }: TxnPath): Promise<TxnResponseDraft> {
     const responses: DraftOf<typeof ResponseOp>[] = [];
-    for (let i = 0; i < steps.length; ) {
-      // Each iteration handles the steps from `i` up to `end`. Consecutive single-key steps run concurrently. Any other
-      // step runs alone, because its result may be large. `nextLargeStep` is the index of the next of those, or -1.
-      const nextLargeStep = steps.findIndex((step, at) => at >= i && !isSingleKeyStep(step));
-      const end = nextLargeStep === i ? i + 1 : nextLargeStep < 0 ? steps.length : nextLargeStep;
-      responses.push(...(await Promise.all(steps.slice(i, end).map((step) => this.#buildStep(step)))));
-      i = end;
+    let start = 0;
+    while (start < steps.length) {
+      const group = concurrentStepsFrom(steps, start);
+      responses.push(...(await Promise.all(group.map((step) => this.#buildStep(step)))));
+      start += group.length;
     }
     return { header: {}, succeeded, responses };
   }
@@ -100,6 +98,7 @@ export class TxnResponseBuilder {
         : { entry: null };
       return { response_put: { header, prev_kv: entry && keyValue(entry) } };
     }
+    // The remaining kind of operation is a deletion.
     const deleted = this.#outcome.deleted[this.#deletionIndex] ?? 0;
     this.#deletionIndex += 1;
     const deletedEntries = deleted > 0 && deletion?.prev_kv ? await this.#entriesDeletedBy(deletion) : [];
@@ -175,6 +174,18 @@ export class TxnResponseBuilder {
   }
 }
 
+/**
+ * The steps from `start` on that may be built concurrently: all consecutive single-key steps. Any other step is built
+ * alone, because its result may be large.
+ */
+function concurrentStepsFrom(steps: readonly TxnStep[], start: number): readonly TxnStep[] {
+  const firstLargeStep = steps.findIndex((step, index) => index >= start && !isSingleKeyStep(step));
+  if (firstLargeStep < 0) return steps.slice(start);
+  if (firstLargeStep === start) return steps.slice(start, start + 1);
+  return steps.slice(start, firstLargeStep);
+}
+
+/** True if the step's response holds at most one key. */
 function isSingleKeyStep({ operation, inner }: TxnStep): boolean {
   const { request_range: range, request_delete_range: deletion } = operation;
   if (inner !== undefined || deletion?.prev_kv === true) return false;

@@ -5,7 +5,7 @@
  * cut out of later ones: after deleting [b, c), a deletion of [a, d) becomes two operations, [a, b) and [c, d).
  */
 import { ETCD_COMPAT_VERSION, type TxnOperation, type TxnOperationResult } from '@kvd/protocol';
-import type { PutRequest, RequestOp } from '../codec/kv-messages.js';
+import type { DeleteRangeRequest, PutRequest, RequestOp } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { leaseNumberOf } from '../services/id-mapping.js';
 import { isEmpty, isSingleKey, type KeyRange, rangeOf, subtractRange } from './ranges.js';
@@ -15,8 +15,8 @@ export function preservesValueOrLease(put: PutRequest): boolean {
 }
 
 /**
- * True if the put has `ignore_value` or `ignore_lease`, and the cluster is too old to apply those flags itself. The key
- * must then be read first.
+ * True if the put has `ignore_value` or `ignore_lease`, and the cluster version is too low to support those flags. The
+ * key must then be read first.
  */
 export function mustReadBeforePut({ ports }: Caller, put: PutRequest): boolean {
   // `level` is the cluster version.
@@ -41,57 +41,73 @@ export function writesOf(
   preservedValues?: ReadonlyMap<PutRequest, Uint8Array>,
 ): TxnWrites {
   const operations: TxnOperation[] = [];
-  /** For each operation, the index in `deletedRanges` of the etcd deletion that it belongs to, or NOT_A_DELETION. */
+  /** For each operation: which etcd deletion it belongs to (0 for the first), or NOT_A_DELETION. */
   const deletionIndexes: number[] = [];
-  /** The range of each etcd deletion so far, in order. The next two variables divide them by kind. */
-  const deletedRanges: KeyRange[] = [];
-  /** The keys of single-key deletions. There are often many, so they are looked up here, not compared pairwise. */
-  const deletedKeys = new Set<string>();
-  const deletedMultiKeyRanges: KeyRange[] = [];
+  const deletions = new DisjointDeletions();
   for (const { request_put: put, request_delete_range: deletion } of requests) {
     if (put !== null) {
       operations.push(putOf(put, preservedValues?.get(put)));
       deletionIndexes.push(NOT_A_DELETION);
     } else if (deletion !== null) {
-      const range = rangeOf(deletion);
-      const deletesOneKey = isSingleKey(deletion);
-      const key = deletion.key.toString('latin1');
-      // The earlier deletions that may overlap this one. A key not yet in `deletedKeys` can only overlap a wider range.
-      const earlierDeletions = deletesOneKey && !deletedKeys.has(key) ? deletedMultiKeyRanges : deletedRanges;
-      const uncoveredRanges = earlierDeletions.reduce<readonly KeyRange[]>(
-        (remaining, earlierRange) => remaining.flatMap((uncovered) => subtractRange(uncovered, earlierRange)),
-        isEmpty(range) ? [] : [range],
-      );
-      for (const uncovered of uncoveredRanges) {
-        operations.push(
-          deletesOneKey ? { type: 'delete', key: deletion.key } : { type: 'delete-range', ...uncovered },
-        );
-        deletionIndexes.push(deletedRanges.length);
+      const deletionIndex = deletions.count;
+      for (const operation of deletions.add(deletion)) {
+        operations.push(operation);
+        deletionIndexes.push(deletionIndex);
       }
-      deletedRanges.push(range);
-      if (deletesOneKey) deletedKeys.add(key);
-      else deletedMultiKeyRanges.push(range);
     }
   }
   return {
     operations,
     outcomeOf: (results) => {
-      const deleted = deletedRanges.map(() => 0);
-      for (const [i, result] of results.entries())
-        if (result.type === 'deleted')
-          deleted[deletionIndexes[i] ?? 0] = (deleted[deletionIndexes[i] ?? 0] ?? 0) + result.deleted;
-      return {
-        changed: deletionIndexes.includes(NOT_A_DELETION) || deleted.some((count) => count > 0),
-        deleted,
-      };
+      const deleted = new Array<number>(deletions.count).fill(0);
+      for (const [i, result] of results.entries()) {
+        if (result.type !== 'deleted') continue;
+        const deletionIndex = deletionIndexes[i] ?? 0;
+        deleted[deletionIndex] = (deleted[deletionIndex] ?? 0) + result.deleted;
+      }
+      const hasPut = deletionIndexes.includes(NOT_A_DELETION);
+      return { changed: hasPut || deleted.some((count) => count > 0), deleted };
     },
   };
+}
+
+/** Translates the deletions of one branch, in order, into operations that do not overlap. */
+class DisjointDeletions {
+  /** The range of each etcd deletion so far. */
+  readonly #ranges: KeyRange[] = [];
+  /** The keys of single-key deletions. There are often many, so they are looked up here, not compared pairwise. */
+  readonly #singleKeys = new Set<string>();
+  /** The ranges of all other deletions. */
+  readonly #multiKeyRanges: KeyRange[] = [];
+
+  get count(): number {
+    return this.#ranges.length;
+  }
+
+  /** Returns the operations that delete what no earlier deletion covers. There may be none. */
+  add(deletion: DeleteRangeRequest): TxnOperation[] {
+    const range = rangeOf(deletion);
+    const deletesOneKey = isSingleKey(deletion);
+    const key = deletion.key.toString('latin1');
+    // A single key that was not deleted by itself before can only overlap a wider range.
+    const mayOverlap = deletesOneKey && !this.#singleKeys.has(key) ? this.#multiKeyRanges : this.#ranges;
+    let uncovered: readonly KeyRange[] = isEmpty(range) ? [] : [range];
+    for (const earlier of mayOverlap) uncovered = uncovered.flatMap((part) => subtractRange(part, earlier));
+
+    this.#ranges.push(range);
+    if (deletesOneKey) this.#singleKeys.add(key);
+    else this.#multiKeyRanges.push(range);
+    return uncovered.map((part) =>
+      deletesOneKey ? { type: 'delete', key: deletion.key } : { type: 'delete-range', ...part },
+    );
+  }
 }
 
 function putOf(put: PutRequest, preservedValue: Uint8Array | undefined): TxnOperation {
   const { key, value, ignore_value: keepsValue, ignore_lease: keepsLease } = put;
   const operation = { type: 'put', key, value, lease: leaseNumberOf(put.lease) } as const;
-  // In an old cluster the key was read first, and its value is written again. A newer one applies `keeps` itself.
+  // Below ETCD_COMPAT_VERSION the key was read first, and its value is written again. From that version on, the state
+  // machine keeps the value or the lease itself, as the field `keeps` tells it to.
   if (preservedValue !== undefined)
     return {
       ...operation,

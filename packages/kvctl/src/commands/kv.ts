@@ -2,9 +2,12 @@
  * The key-value commands: `kvctl put`, `get`, `del`, `scan`, `search` and `txn`. Revisions, leases and transactions
  * work as in etcd. `context.key()` and `context.bytes()` decode an argument according to --hex or --base64, and
  * `context.changeOptions` carries the --reason that the history records with a write.
+ *
+ * `text()`, `number()`, `flag()` and the like declare an option from its help text (option-kinds.ts). The second
+ * argument of `number()` is the lowest valid value, and that of `read()` is the option's parser.
  */
 import { type Entry, KvdError } from '@kvd/client';
-import { JsonObject, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { type JsonFields, JsonObject, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import { KEY_WRITE_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
 import {
@@ -202,41 +205,16 @@ export const KEY_COMMANDS: CommandRows = {
     // The search runs on the replica, which sends only the matches.
     run: async (
       context,
-      { keys, values, prefix, ignoreCase, limit = Number.POSITIVE_INFINITY, text: typed },
+      { keys, values, prefix, ignoreCase, limit = Number.POSITIVE_INFINITY, text: searchText },
     ) => {
       if (keys && values)
         throw usage('--keys and --values are mutually exclusive; without them both are searched');
-      const wanted = context.bytes(typed);
+      const wanted = context.bytes(searchText);
       if (wanted.length === 0) throw usage('search needs a text of at least one byte');
       const scope = `in=${keys ? 'keys' : values ? 'values' : 'both'}&prefix=${percentEncode(context.bytes(prefix))}`;
       const baseUrl = `/v1/search?text=${percentEncode(wanted)}&${scope}&ignore_case=${ignoreCase}&consistency=${context.consistency}`;
-      let found = 0;
-      // The key at which the next page starts. Null after the last page.
-      let from: Uint8Array | null = new Uint8Array(0);
-      while (from !== null && found < limit && !context.stop?.aborted) {
-        const target: string = `${baseUrl}&limit=${Math.min(limit - found, PAGE_HITS)}&from=${percentEncode(from)}`;
-        const lines = await requestCluster(
-          context,
-          (body) => body.split('\n').filter(Boolean).map(parseObject),
-          'GET',
-          target,
-        );
-        from = null;
-        // Each JSON line is a match, except a line with `more`, whose field `next` is where the next page starts.
-        for (const line of lines) {
-          const fields = new JsonObject(line, 'the response', '');
-          if (line['more'] === true) from = fields.bytes('next');
-          else {
-            found++;
-            const excerpt =
-              'excerpt' in line || 'excerptBase64' in line
-                ? `\t${context.display(fields.bytes('excerpt'))}`
-                : '';
-            await context.out.result(line, `${context.display(fields.bytes('key'))}${excerpt}`);
-          }
-        }
-      }
-      if (found > 0) return EXIT.done;
+      const matchCount = await printMatches(context, baseUrl, limit);
+      if (matchCount > 0) return EXIT.done;
       context.out.log(`kvctl: no match for ${context.display(wanted)}`);
       return EXIT.negative;
     },
@@ -261,6 +239,32 @@ export const KEY_COMMANDS: CommandRows = {
     },
   }),
 };
+
+/** Requests the search `baseUrl` page by page, and prints up to `limit` matches. Returns how many it printed. */
+async function printMatches(context: Context, baseUrl: string, limit: number): Promise<number> {
+  const parseJsonLines = (body: string): JsonFields[] => body.split('\n').filter(Boolean).map(parseObject);
+  let found = 0;
+  // The key at which the next page starts. Null after the last page.
+  let from: Uint8Array | null = new Uint8Array(0);
+  while (from !== null && found < limit && !context.stop?.aborted) {
+    const pageUrl: string = `${baseUrl}&limit=${Math.min(limit - found, PAGE_HITS)}&from=${percentEncode(from)}`;
+    const lines = await requestCluster(context, parseJsonLines, 'GET', pageUrl);
+    from = null;
+    for (const line of lines) {
+      const fields = new JsonObject(line, 'the response', '');
+      // Each line is a match, except a line with `more`, whose field `next` is where the next page starts.
+      if (line['more'] === true) {
+        from = fields.bytes('next');
+        continue;
+      }
+      found++;
+      const hasExcerpt = 'excerpt' in line || 'excerptBase64' in line;
+      const excerpt = hasExcerpt ? `\t${context.display(fields.bytes('excerpt'))}` : '';
+      await context.out.result(line, `${context.display(fields.bytes('key'))}${excerpt}`);
+    }
+  }
+  return found;
+}
 
 /** Reads a value from stdin, either raw or decoded from hex or base64, which tools wrap into lines. */
 export async function readValue(encoding: Encoding): Promise<Uint8Array> {

@@ -1,8 +1,11 @@
 /**
  * Flattens a configuration file into keys and values for `kvctl load`. The parsers (YAML, JSON, TOML and others) add
- * one *setting* for each leaf value, and its path becomes the key: {db: {hosts: [a]}} sets `db/hosts/0`. It refuses a
- * file in which two settings would overwrite or extend each other by accident, and one that expands beyond the limits.
- * No I/O.
+ * one *setting* for each leaf value, and its path becomes the key: {db: {hosts: [a]}} sets `db/hosts/0`. No I/O.
+ *
+ * A file is refused if
+ * - two different paths give the same key, as {a: {b: 1}, 'a/b': 2} does
+ * - two of its documents (YAML separates them with `---`) set the same value or list
+ * - it has too many settings, or expands to too many bytes.
  */
 import { TextError } from '@kvd/protocol';
 import type { Encoding } from '../io/bytes.js';
@@ -38,15 +41,18 @@ const EXPANDED_LENGTH_ALWAYS_ALLOWED = 64 * 1024 * 1024;
 const EXPANSION_FACTOR_MAX = 16;
 
 /**
- * A file may hold several documents, as YAML does with `---`. The owner of a name (one part of a path) is the document
- * that first used it. Owners form a tree with the shape of the settings, and reveal conflicts between documents.
+ * Records which document of the file first used a path. These records form a tree with the shape of the settings: after
+ * {db: {port: 1}}, the root has a node `db`, whose child is `port`. Lists and values are leaves.
  */
-interface NameOwner {
+interface PathOwner {
   readonly document: number;
   readonly line: number;
-  /** Only for a mapping, which other documents may add names to. */
-  readonly children: Map<string | number, NameOwner> | undefined;
+  /** By name. Undefined unless the path leads to a mapping. */
+  readonly children: Map<string | number, PathOwner> | undefined;
 }
+
+/** The name under which a document that is itself a list is recorded, whatever the index of its item. */
+const TOP_LEVEL_LIST = 0;
 
 export class SettingsFlattener {
   /** The result: the entries, problems, and notes for the user, each with its line. */
@@ -61,12 +67,9 @@ export class SettingsFlattener {
   private readonly expandedLengthMax: number;
   /** The flattening rules that a note has already explained to the user. */
   private readonly explainedRules = new Set<string>();
-  /**
-   * For each key, the line of its setting, and its `shape`: the lengths of the names in its path if one contains a
-   * slash, else empty. The shape distinguishes the paths ['a', 'b/c'] and ['a/b', 'c'], which give the same key.
-   */
-  private readonly originByKey = new Map<string, { readonly line: number; readonly shape: string }>();
-  private readonly nameOwners = new Map<string | number, NameOwner>();
+  /** For each key, the line of its setting, and the lengths of the names in its path (see checkKeyCollision()). */
+  private readonly originByKey = new Map<string, { readonly line: number; readonly nameLengths: string }>();
+  private readonly topLevelOwners = new Map<string | number, PathOwner>();
 
   constructor(
     private readonly encoding: Encoding,
@@ -100,7 +103,7 @@ export class SettingsFlattener {
       if (key !== '') this.note(line, `skipped ${shortened(key)}: it is null or empty`);
       return;
     }
-    this.checkCollision(key, setting);
+    this.checkKeyCollision(key, setting);
     this.explain(key, path, line);
     this.items.push(
       readEntry({ key, value }, line, this.encoding, key),
@@ -117,29 +120,34 @@ export class SettingsFlattener {
     this.note(line, `${rule}: ${shortened(path.join(' > '))} became the key ${shortened(key)}`);
   }
 
-  /** Two different paths give the same key only if a name contains a slash. */
-  private checkCollision(key: string, { path, line }: Setting): void {
+  /**
+   * Rejects two different paths that give the same key, such as ['a', 'b/c'] and ['a/b', 'c']. The lengths of their
+   * names tell them apart: '1,3' and '3,1'. Only one path without a slash can give a key, so it is recorded as ''.
+   */
+  private checkKeyCollision(key: string, { path, line }: Setting): void {
     const hasSlash = path.some((name) => typeof name === 'string' && name.includes('/'));
-    const shape = hasSlash ? path.map((name) => String(name).length).join() : '';
+    const nameLengths = hasSlash ? path.map((name) => String(name).length).join() : '';
     const earlier = this.originByKey.get(key);
-    if (earlier !== undefined && earlier.shape !== shape)
+    if (earlier !== undefined && earlier.nameLengths !== nameLengths)
       throw new TextError(
         `this setting and another one in line ${earlier.line} would both become the key ${shortened(key)}; rename one of them`,
         line,
       );
-    this.originByKey.set(key, { line, shape });
+    this.originByKey.set(key, { line, nameLengths });
   }
 
   /**
-   * Rejects a setting that another document of the file has already set. Documents may share mappings. If they shared a
-   * value or a list, the result would be a blend of them.
+   * Rejects a setting whose value or list another document of the file has already set. Documents may share a mapping:
+   * one may set `db/host`, and another `db/port`. They may not share a list: `hosts: [a, b]` followed by `hosts: [c]`
+   * would overwrite only `hosts/0`, and leave [c, b], which neither document says.
    */
   private checkDocumentConflict({ path, line }: Setting, document: number): void {
-    let owners = this.nameOwners;
+    // Descend through the mappings of the path. The first value or list must belong to this document.
+    let owners = this.topLevelOwners;
     for (const [index, name] of path.entries()) {
       const isMapping = typeof name === 'string' && typeof path[index + 1] === 'string';
-      // Only a top-level list reaches this point with an index. All its indexes count as 0, so it has one owner.
-      const ownedName = typeof name === 'number' ? 0 : name;
+      // The descent stops at a nested list, so a number here is an index of a top-level list.
+      const ownedName = typeof name === 'number' ? TOP_LEVEL_LIST : name;
       const owner = owners.get(ownedName) ?? { document, line, children: isMapping ? new Map() : undefined };
       owners.set(ownedName, owner);
       if (isMapping && owner.children !== undefined) {
@@ -147,7 +155,8 @@ export class SettingsFlattener {
         continue;
       }
       if (owner.document === document) return;
-      const what = ownedName === 0 ? 'are lists' : `set ${shortened(path.slice(0, index + 1).join('/'))}`;
+      const what =
+        ownedName === TOP_LEVEL_LIST ? 'are lists' : `set ${shortened(path.slice(0, index + 1).join('/'))}`;
       throw new TextError(
         `the file has several documents, and both this one and the one at line ${owner.line} ${what}; load each document by itself, with its own --under`,
         line,

@@ -57,8 +57,42 @@ export function recoveryWindowsOf(
   segments: readonly ArchiveSegment[],
   progress: ArchiveProgress | null = null,
 ): RecoveryWindow[] {
-  // A chain is a run of segments without gaps. Each chain that has a base backup becomes a window.
-  const chains: { first: Slot; last: Slot; segments: ArchiveSegment[]; bases: BaseBackup[] }[] = [];
+  return chainsOf(bases, segments)
+    .filter((chain) => chain.bases.length > 0)
+    .sort((a, b) => a.first - b.first)
+    .map((chain, index, allChains) => {
+      const isLastWindow = index === allChains.length - 1;
+      const files = [...chain.bases, ...chain.segments];
+      // No segment is written while the log is idle, but `progress.completeMs` keeps advancing. It applies to the last
+      // window, provided that this window has every slot that `progress` reports.
+      const progressApplies = progress !== null && isLastWindow && progress.slot <= chain.last;
+      return {
+        bases: chain.bases,
+        segments: chain.segments,
+        lastSlot: chain.last,
+        revision: maxOf(files, 'revision'),
+        mayHaveLaterRevisions: chain.segments.at(-1)?.revision === 0,
+        // Later base backups are ignored, because their replica's clock may have been fast.
+        completeMs: Math.max(
+          progressApplies ? progress.completeMs : 0,
+          chain.bases[0]?.wallMs ?? 0,
+          chain.segments.at(-1)?.completeMs ?? 0,
+        ),
+      };
+    });
+}
+
+/** A run of segments without gaps, covering the slots `first` to `last`. It is a window if it has a base backup. */
+interface Chain {
+  readonly first: Slot;
+  last: Slot;
+  readonly segments: ArchiveSegment[];
+  readonly bases: BaseBackup[];
+}
+
+/** Joins the segments into chains, and assigns each base backup to the chain that contains or continues it. */
+function chainsOf(bases: readonly BaseBackup[], segments: readonly ArchiveSegment[]): Chain[] {
+  const chains: Chain[] = [];
   const ordered = [...segments].sort((a, b) => a.first - b.first || b.last - a.last);
   for (const segment of ordered) {
     const chain = chains.at(-1);
@@ -76,28 +110,7 @@ export function recoveryWindowsOf(
     // No segment adjoins this backup, so it forms a window with an empty range of slots.
     else chains.push({ first: base.slot + 1, last: base.slot, segments: [], bases: [base] });
   }
-  return chains
-    .filter((chain) => chain.bases.length > 0)
-    .sort((a, b) => a.first - b.first)
-    .map((chain, i, { length }) => {
-      const files = [...chain.bases, ...chain.segments];
-      // No segment is written while the log is idle, but `progress.completeMs` keeps advancing. It applies to the last
-      // window, provided that this window has every slot that `progress` reports.
-      const progressApplies = progress !== null && i === length - 1 && progress.slot <= chain.last;
-      return {
-        bases: chain.bases,
-        segments: chain.segments,
-        lastSlot: chain.last,
-        revision: maxOf(files, 'revision'),
-        mayHaveLaterRevisions: chain.segments.at(-1)?.revision === 0,
-        // Later base backups are ignored, because their replica's clock may have been fast.
-        completeMs: Math.max(
-          progressApplies ? progress.completeMs : 0,
-          chain.bases[0]?.wallMs ?? 0,
-          chain.segments.at(-1)?.completeMs ?? 0,
-        ),
-      };
-    });
+  return chains;
 }
 
 export interface RestorePlan {
@@ -109,24 +122,31 @@ export interface RestorePlan {
  * Finds the recovery window that contains the target, and the base backup to start from.
  * @throws ArchiveError out-of-range
  */
-export function planRestore(
-  windows: readonly RecoveryWindow[],
-  { revision, slot }: RecoveryTarget,
-): RestorePlan {
-  const window =
-    revision === undefined
-      ? windows.findLast(({ bases }) => slot === undefined || (bases[0]?.slot ?? 0) <= slot)
-      : windows.findLast(({ bases }) => (bases[0]?.revision ?? 0) <= revision);
-  if (
-    window === undefined ||
-    (revision !== undefined && revision > window.revision && !window.mayHaveLaterRevisions)
-  )
-    throw notInArchive(windows, `revision ${revision ?? 0}`);
-  const { bases } = window;
+export function planRestore(windows: readonly RecoveryWindow[], target: RecoveryTarget): RestorePlan {
+  const window = windows.findLast((each) => startsAtOrBefore(each, target));
+  if (window === undefined || endsBefore(window, target))
+    throw notInArchive(windows, `revision ${target.revision ?? 0}`);
   // Start from the latest backup strictly before the target, or else from the window's first backup.
-  const isBefore = (base: BaseBackup): boolean =>
-    revision === undefined ? slot === undefined || base.slot < slot : base.revision < revision;
-  return { window, base: bases.findLast(isBefore) ?? (bases[0] as BaseBackup) };
+  const base = window.bases.findLast((each) => isBefore(each, target)) ?? (window.bases[0] as BaseBackup);
+  return { window, base };
+}
+
+function startsAtOrBefore(
+  { bases: [firstBase] }: RecoveryWindow,
+  { revision, slot }: RecoveryTarget,
+): boolean {
+  if (revision !== undefined) return (firstBase?.revision ?? 0) <= revision;
+  return slot === undefined || (firstBase?.slot ?? 0) <= slot;
+}
+
+/** True if the target is a revision that is known to lie beyond the window. */
+function endsBefore(window: RecoveryWindow, { revision }: RecoveryTarget): boolean {
+  return revision !== undefined && revision > window.revision && !window.mayHaveLaterRevisions;
+}
+
+function isBefore(base: BaseBackup, { revision, slot }: RecoveryTarget): boolean {
+  if (revision !== undefined) return base.revision < revision;
+  return slot === undefined || base.slot < slot;
 }
 
 export function notInArchive(windows: readonly RecoveryWindow[], what: string): ArchiveError {

@@ -72,36 +72,44 @@ export async function restoreBackup(
   { clusterId, members, revisionStep, onProgress }: RestoreBackupOptions,
 ): Promise<RestoreBackupResult> {
   const decoder = new BackupDecoder();
-  // The third argument could adjust the head. Here the backup's own head is used unchanged.
-  const snapshotChunks = backupToSnapshot(source, decoder, ({ head }) => head, onProgress);
+  const unchangedHead = (header: BackupHeader): StateHead => header.head;
+  const snapshotChunks = backupToSnapshot(source, decoder, unchangedHead, onProgress);
   try {
-    // Read the first chunk now, because the new cluster's settings come from the header. `prefetched` holds it until
-    // the first call of `next`.
-    let prefetched: Promise<IteratorResult<Uint8Array, null>> | null = snapshotChunks.next();
-    await prefetched;
+    // The new cluster's settings come from the header, which the decoder has once the first chunk has been produced.
+    const firstChunk = snapshotChunks.next();
+    await firstChunk;
     const { configurations, appliedThrough } = (decoder.header as BackupHeader).head;
-    const next: SnapshotReader['next'] = (_, done) => {
-      (prefetched ?? snapshotChunks.next()).then(
-        ({ value }) => done(null, value),
-        (error: Error) => done(error, null),
-      );
-      prefetched = null;
-    };
-    const request = {
+    const cluster = await bootstrapCluster(directory, {
       clusterId,
       members,
       revisionStep,
       slot: appliedThrough + SLOT_STEP,
       ...inheritedSettingsOf(configurations, 'backup'),
-    };
-    const cluster = await bootstrapCluster(directory, {
-      ...request,
-      snapshot: { next, close: () => undefined },
+      snapshot: snapshotReaderOf(firstChunk, snapshotChunks),
     });
     return { backup: decoder.finish(), cluster };
   } finally {
     await snapshotChunks.return(null);
   }
+}
+
+/** Adapts a generator, whose first chunk was already taken, to a SnapshotReader. Does not close the generator. */
+function snapshotReaderOf(
+  firstChunk: Promise<IteratorResult<Uint8Array, null>>,
+  laterChunks: AsyncGenerator<Uint8Array, null>,
+): Pick<SnapshotReader, 'next' | 'close'> {
+  let isFirstCall = true;
+  return {
+    next: (_, done) => {
+      const chunk = isFirstCall ? firstChunk : laterChunks.next();
+      isFirstCall = false;
+      chunk.then(
+        ({ value }) => done(null, value),
+        (error: Error) => done(error, null),
+      );
+    },
+    close: () => undefined,
+  };
 }
 
 /**

@@ -30,6 +30,7 @@ interface EntryRange {
 
 export class JournalTrimmer {
   private sinceLastPassMs = 0;
+  /** True while a pass is in progress, that is, while a deletion is in flight. */
   private isBusy = false;
   /** The cluster time (the clock in the log) at which the current pass over all journals began. */
   private nowMs: ClusterMs = 0;
@@ -44,7 +45,7 @@ export class JournalTrimmer {
     private readonly propose: (command: Uint8Array, done: (response: Response) => void) => void,
   ) {}
 
-  /** Called on every tick of a leader. `nowMs` is the time that its next batch would carry. */
+  /** Called on every tick of a leader, with the current cluster time. Starts a pass over all journals if one is due. */
   tick(nowMs: ClusterMs): void {
     this.sinceLastPassMs += this.tickMs;
     if (this.sinceLastPassMs < TRIM_EVERY_MS || this.isBusy) return;
@@ -77,15 +78,22 @@ export class JournalTrimmer {
     });
   }
 
-  /** Null if the pass is finished. `countMax` applies only to the current journal; the next one starts unlimited. */
+  /**
+   * Returns the entries to delete next, or null if the pass is finished. `countMax` applies only to the current
+   * journal; the next one starts unlimited.
+   */
   private nextRange(countMax: number): EntryRange | null {
-    for (let count = countMax; ; count = Number.POSITIVE_INFINITY) {
+    let limit = countMax;
+    for (;;) {
       const prefix = this.remainingPrefixes.at(-1);
       if (prefix === undefined) return null;
       const first = this.firstEntryOf(prefix);
-      const [{ before } = { before: 0 }] = this.state.expiredJournalEntries(this.nowMs, [prefix]);
-      if (first < before) return { prefix, first, to: Math.min(before, first + count) };
+      const [expired] = this.state.expiredJournalEntries(this.nowMs, [prefix]);
+      const expiredBelow = expired?.before ?? 0;
+      if (first < expiredBelow) return { prefix, first, to: Math.min(expiredBelow, first + limit) };
+      // This journal is done.
       this.remainingPrefixes.pop();
+      limit = Number.POSITIVE_INFINITY;
     }
   }
 

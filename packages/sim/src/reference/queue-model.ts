@@ -34,8 +34,22 @@ export interface ModelTime {
   readonly clusterVersion: number;
 }
 
+/** An entry of a queue's key `begun`, which lists its recent dispatches for the rate limit. */
+type DispatchCount = [clusterMs: number, count: number];
+
+/** A queue's rate limit, as of the current cluster time. */
+interface RateWindow {
+  /** The length of the sliding window. */
+  readonly perMs: number;
+  /** The dispatches within the window, oldest first. */
+  readonly recentDispatches: readonly DispatchCount[];
+  readonly dispatchesLeft: number;
+}
+
 /** The range of all queue keys: `0` is the character after `/`. */
 const QUEUES = { from: 'kvd/queue/', to: 'kvd/queue0' };
+/** The length of the sequence number at the end of ORDER. */
+const SEQUENCE_DIGITS = 16;
 
 /**
  * Computes one revision. It starts from the stored keys (`versions`) plus the changes that a command made (`events`),
@@ -144,8 +158,8 @@ export class QueueModel {
       for (const job of lostJobs) {
         const attempt = this.attemptsUsed(queue, job.id) + 1;
         const isStarted = startedJobs.includes(job);
-        if (isStarted && this.hasStrictQueues)
-          this.recordCrash(queue, job.id, attempt, startedJobs.length === 1);
+        const wasAlone = startedJobs.length === 1;
+        if (isStarted && this.hasStrictQueues) this.recordCrash(queue, job.id, attempt, wasAlone);
         this.delete(`${queue}running/${job.id}`);
         if (isStarted) this.put(`${queue}tries/${job.id}`, String(attempt));
         this.put(`${queue}ready/${job.order}`, job.id);
@@ -190,51 +204,63 @@ export class QueueModel {
   /** Assigns waiting jobs to the least loaded workers, within their concurrency and the queue's rate limit. */
   private dispatch(queue: string): void {
     if (this.get(`${queue}paused`) !== null) return;
-    const { clusterMs, wallMs } = this.time;
-    // The rate limit allows `jobs` dispatches in `perMs`. The key `begun` lists recent dispatches as [time, count]
-    // pairs.
-    const limit = parseJsonRecord(this.get(`${queue}limit`)?.value);
-    const perMs = nonNegativeInteger(limit['perMs']);
-    const hasLimit = perMs > 0 && nonNegativeInteger(limit['jobs']) > 0;
-    const dispatchesPerWindow = hasLimit ? nonNegativeInteger(limit['jobs']) : Number.POSITIVE_INFINITY;
-    const recordedDispatches = Object.values(parseJsonRecord(this.get(`${queue}begun`)?.value)).filter(
-      (pair): pair is [number, number] => Array.isArray(pair) && pair.length === 2,
-    );
-    const recentDispatches = recordedDispatches.filter(([ms]) => ms <= clusterMs && ms > clusterMs - perMs);
-    const dispatchesLeft = recentDispatches.reduce((left, [, count]) => left - count, dispatchesPerWindow);
+    const rateWindow = this.rateWindowOf(queue);
+    const dispatchesLeft = rateWindow?.dispatchesLeft ?? Number.POSITIVE_INFINITY;
     let dispatched = 0;
     for (const readyKey of this.keysUnder(`${queue}ready/`).filter((key) => /\d{16}$/.test(key))) {
-      const running = this.runningJobs(queue);
-      const [freeWorker] = this.keysUnder(`${queue}worker/`)
-        .map((key) => key.slice(`${queue}worker/`.length))
-        .map((name) => ({ name, jobs: running.filter(({ worker }) => worker === name).length }))
-        .filter(({ name, jobs: runningCount }) => runningCount < this.concurrencyOf(queue, name))
-        .filter(
-          ({ name }) => !running.some(({ worker, id }) => worker === name && this.isIsolated(queue, id)),
-        )
-        .sort((a, b) => a.jobs - b.jobs || (a.name < b.name ? -1 : 1));
-      if (freeWorker === undefined || dispatched >= dispatchesLeft) break;
+      const worker = this.leastLoadedFreeWorker(queue);
+      if (worker === undefined || dispatched >= dispatchesLeft) break;
       const id = this.get(readyKey)?.value ?? '';
       // A job that must run alone waits for an idle worker, and holds up the jobs behind it.
-      if (freeWorker.jobs > 0 && this.isIsolated(queue, id)) break;
+      if (worker.runningCount > 0 && this.isIsolated(queue, id)) break;
       const order = readyKey.slice(`${queue}ready/`.length);
       const assignment = {
-        worker: freeWorker.name,
-        place: Number(order.slice(-16)),
-        ...(order.length > 16 && { order }),
+        worker: worker.name,
+        place: Number(order.slice(-SEQUENCE_DIGITS)),
+        // `order` is stored only if it has a priority prefix.
+        ...(order.length > SEQUENCE_DIGITS && { order }),
       };
       this.delete(readyKey);
-      this.put(`${queue}running/${id}`, JSON.stringify({ ...assignment, startMs: wallMs }));
+      this.put(`${queue}running/${id}`, JSON.stringify({ ...assignment, startMs: this.time.wallMs }));
       dispatched += 1;
     }
-    if (!hasLimit || dispatched === 0) return;
-    // Record the dispatches. Those in the same sixteenth of the window share one pair, which keeps the list short.
-    const lastPair = recentDispatches.at(-1);
-    const bucketMs = perMs / 16;
-    if (lastPair !== undefined && Math.floor(lastPair[0] / bucketMs) === Math.floor(clusterMs / bucketMs))
-      recentDispatches.splice(-1, 1, [clusterMs, lastPair[1] + dispatched]);
-    else recentDispatches.push([clusterMs, dispatched]);
-    this.put(`${queue}begun`, JSON.stringify(recentDispatches));
+    if (rateWindow !== null && dispatched > 0) this.recordDispatches(queue, rateWindow, dispatched);
+  }
+
+  /** Skips workers that are at their concurrency, or run a job that must run alone. Ties go to the lowest name. */
+  private leastLoadedFreeWorker(queue: string): { name: string; runningCount: number } | undefined {
+    const running = this.runningJobs(queue);
+    return this.namesUnder(`${queue}worker/`)
+      .map((name) => ({ name, runningCount: running.filter(({ worker }) => worker === name).length }))
+      .filter(({ name, runningCount }) => runningCount < this.concurrencyOf(queue, name))
+      .filter(({ name }) => !running.some(({ worker, id }) => worker === name && this.isIsolated(queue, id)))
+      .sort((a, b) => a.runningCount - b.runningCount || (a.name < b.name ? -1 : 1))[0];
+  }
+
+  /** The key `limit` allows `jobs` dispatches in any `perMs`. Returns null if the queue has no rate limit. */
+  private rateWindowOf(queue: string): RateWindow | null {
+    const { clusterMs } = this.time;
+    const limit = parseJsonRecord(this.get(`${queue}limit`)?.value);
+    const perMs = nonNegativeInteger(limit['perMs']);
+    const dispatchesPerWindow = nonNegativeInteger(limit['jobs']);
+    if (perMs === 0 || dispatchesPerWindow === 0) return null;
+    const recentDispatches = Object.values(parseJsonRecord(this.get(`${queue}begun`)?.value))
+      .filter((pair): pair is DispatchCount => Array.isArray(pair) && pair.length === 2)
+      .filter(([ms]) => ms <= clusterMs && ms > clusterMs - perMs);
+    const dispatchesLeft = recentDispatches.reduce((left, [, count]) => left - count, dispatchesPerWindow);
+    return { perMs, recentDispatches, dispatchesLeft };
+  }
+
+  /** Adds to the key `begun`. Dispatches in the same sixteenth of the window share an entry, to keep the list short. */
+  private recordDispatches(queue: string, { perMs, recentDispatches }: RateWindow, count: number): void {
+    const { clusterMs } = this.time;
+    const bucketOf = (ms: number): number => Math.floor(ms / (perMs / 16));
+    const last = recentDispatches.at(-1);
+    const updated =
+      last !== undefined && bucketOf(last[0]) === bucketOf(clusterMs)
+        ? [...recentDispatches.slice(0, -1), [clusterMs, last[1] + count]]
+        : [...recentDispatches, [clusterMs, count]];
+    this.put(`${queue}begun`, JSON.stringify(updated));
   }
 
   private concurrencyOf(queue: string, worker: string): number {

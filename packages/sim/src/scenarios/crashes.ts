@@ -5,8 +5,11 @@
  * hold. `shape` overrides settings of the plan, `faults` generates its faults, and `expect` is an extra check at the
  * end. scenario.ts and plan/plan.ts describe all fields and faults.
  *
- * In `crashes(writes, during)`, `writes` says how many of a dying process's unfinished writes reach the disk: none
- * (`lost`), `some` or `all`. `during` makes it die in the middle of a `write` or a `send`; null means at any moment.
+ * The fault generators:
+ * - `crashes(writes, during)`: 4 to 10 crashes. `writes` says how many of a dying process's unfinished writes reach the
+ *   disk: none (`lost`), `some` or `all`. `during` makes it die in the middle of a `write` or a `send`.
+ * - `atRandomTimes(min, max, fault)`: between `min` and `max` faults.
+ * - `every(periodMs, count, fault)`: `count` faults at regular intervals.
  */
 import { CLUSTER_VERSION } from '@kvd/protocol';
 import { liveness } from '../checkers/violation.js';
@@ -24,6 +27,13 @@ import {
   shortLogs,
   combine,
 } from './scenario.js';
+
+/** For `crashes()`: the crash does not wait for a write or a send. */
+const AT_ANY_MOMENT = null;
+/** A downtime so short that the process is back before its peers time out. */
+const INSTANT_RESTART_MS = 1;
+/** How long the follower of `far-behind` is partitioned. */
+const FAR_BEHIND_PARTITION_MS = 3500;
 
 export const CRASHES: readonly Scenario[] = [
   {
@@ -51,8 +61,9 @@ export const CRASHES: readonly Scenario[] = [
   {
     name: 'torn-tail',
     title: 'processes die during a write, which may or may not be on disk; the ack file may be stale',
+    // The ack file records the last log write that was acknowledged.
     replicasMin: 1,
-    faults: crashes('some', null),
+    faults: crashes('some', AT_ANY_MOMENT),
   },
   {
     name: 'crash-under-load',
@@ -61,7 +72,7 @@ export const CRASHES: readonly Scenario[] = [
     shape: () => ({ syncMs: 8, networkConditions: GOOD_NETWORK, alpha: 2, snapshotSlots: 4 }),
     faults: combine(
       crashes('some', 'write'),
-      atRandomTimes(1, 4, () => ({ kind: 'crash-all', downMs: 1, writes: 'some' })),
+      atRandomTimes(1, 4, () => ({ kind: 'crash-all', downMs: INSTANT_RESTART_MS, writes: 'some' })),
     ),
   },
   {
@@ -71,7 +82,6 @@ export const CRASHES: readonly Scenario[] = [
     shape: ({ networkConditions }) => ({
       networkConditions: { ...networkConditions, delayMs: 5, jitterMs: 20 },
     }),
-    // 8 rounds, 2,200 ms apart.
     faults: every(2200, 8, (random, atMs) => rapidRestarts(random, atMs + random.between(0, 1000))),
   },
   {
@@ -82,7 +92,7 @@ export const CRASHES: readonly Scenario[] = [
     faults: every(1100, 16, (random, atMs, i) => ({
       kind: 'stop',
       replica: (i % random.plan.replicas) + 1,
-      downMs: random.pick([1, random.plan.electionTimeoutMs]),
+      downMs: random.pick([INSTANT_RESTART_MS, random.plan.electionTimeoutMs]),
       atMs: atMs + random.between(0, 500),
     })),
   },
@@ -98,10 +108,10 @@ export const CRASHES: readonly Scenario[] = [
         upgradedMs.map((atMs, i) => ({
           kind: 'stop',
           replica: i + 1,
-          downMs: random.pick([1, electionTimeoutMs]),
+          downMs: random.pick([INSTANT_RESTART_MS, electionTimeoutMs]),
           atMs,
         })),
-      crashes('some', null),
+      crashes('some', AT_ANY_MOMENT),
     ),
     expect: ({ initialHosts }) => {
       // The status field `level` is the cluster version.
@@ -115,19 +125,15 @@ export const CRASHES: readonly Scenario[] = [
     title: 'a follower is too far behind for the log and needs a snapshot, with crashes at every step',
     shape: shortLogs,
     faults: atTimes([2000, 7000, 12_000], (random, atMs) => {
-      const replica = random.initialMember();
-      const target = random.chance(0.7) ? replica : 'leader';
+      const follower = random.initialMember();
+      const crashed = random.chance(0.7) ? follower : 'leader';
+      // The crash comes within 8 writes or sends, just after the partition heals. That is during the snapshot transfer.
+      const survivingWrites = random.writes();
+      const trigger = random.crashTrigger(8, ['write', 'send']);
+      const crashAtMs = atMs + FAR_BEHIND_PARTITION_MS + random.between(0, 400);
       return [
-        // Cut the follower off for 3.5 s. Just after it returns, crash it or the leader for 1 ms, within the next 8
-        // writes or sends, which is during the snapshot transfer.
-        isolate(replica, 3500, atMs),
-        crash(
-          target,
-          1,
-          random.writes(),
-          random.crashTrigger(8, ['write', 'send']),
-          atMs + 3500 + random.between(0, 400),
-        ),
+        isolate(follower, FAR_BEHIND_PARTITION_MS, atMs),
+        crash(crashed, INSTANT_RESTART_MS, survivingWrites, trigger, crashAtMs),
       ];
     }),
   },

@@ -28,7 +28,10 @@ const EXPECTED_ERRORS = [
   'KVD_FENCED',
   'KVD_LEVEL_TOO_LOW',
 ] as const;
+/** The options of a command that may be retried. `accepts` lists the errors that are not violations. */
 const RETRY_SAFE = { retrySafe: true, accepts: EXPECTED_ERRORS };
+/** As the revision of a read: the current one. */
+const CURRENT_REVISION = 0;
 
 export const DATA_OPERATIONS = {
   txn: (task) => sendTxn(task, drawTransaction(task)),
@@ -41,27 +44,7 @@ export const DATA_OPERATIONS = {
   },
   'fenced-add': fencedAdd,
   transfer,
-  compact: ({ caller, random, stream, done }) => {
-    const revision = Math.max(0, caller.guarantees.highestSeenRevision - random.integer(0, 40));
-    // Sometimes compact as the etcd API does, in a `guarded` command that fails if the revision is already compacted.
-    if (stream('guards').chance(0.3)) {
-      // `authRevision: 0` disables the other precondition, that permissions have not changed.
-      const command = { type: 'compact', revision } as const;
-      return mutateOnce(
-        caller,
-        (origin) => ({ type: 'guarded', origin, historyFrom: revision, authRevision: 0, command }),
-        done,
-        ['KVD_COMPACTED', 'KVD_FUTURE_REVISION', 'KVD_LEVEL_TOO_LOW'],
-      );
-    }
-    // `compact-programs` compacts only the system keyspace (the keys below `kvd/`).
-    const type = stream('programs').pick(['compact', 'compact-programs']);
-    caller.mutate(
-      { type, revision },
-      { retrySafe: true, accepts: ['KVD_FUTURE_REVISION', 'KVD_LEVEL_TOO_LOW'] },
-      done,
-    );
-  },
+  compact,
   'set-retention': ({ caller, random, done }) =>
     mutateOnce(
       caller,
@@ -75,12 +58,39 @@ export const DATA_OPERATIONS = {
     ),
 } satisfies Performers;
 
+/** Compacts the history up to a recent revision. `stream(name)` is a random stream that is independent of `random`. */
+function compact({ caller, random, stream, done }: WorkloadTask): void {
+  const revision = Math.max(0, caller.guarantees.highestSeenRevision - random.integer(0, 40));
+  // Sometimes compact as the etcd API does, in a `guarded` command that fails if the revision is already compacted.
+  if (stream('guards').chance(0.3)) {
+    const command = { type: 'compact', revision } as const;
+    // `authRevision: 0` disables the other precondition, that permissions have not changed.
+    const preconditions = { historyFrom: revision, authRevision: 0 };
+    const expectedErrors = ['KVD_COMPACTED', 'KVD_FUTURE_REVISION', 'KVD_LEVEL_TOO_LOW'] as const;
+    mutateOnce(
+      caller,
+      (origin) => ({ type: 'guarded', origin, ...preconditions, command }),
+      done,
+      expectedErrors,
+    );
+    return;
+  }
+  // `compact-programs` compacts only the system keyspace (the keys below `kvd/`).
+  const type = stream('programs').pick(['compact', 'compact-programs']);
+  caller.mutate(
+    { type, revision },
+    { retrySafe: true, accepts: ['KVD_FUTURE_REVISION', 'KVD_LEVEL_TOO_LOW'] },
+    done,
+  );
+}
+
 /**
  * Sends a transaction and records its revision. Sometimes the transaction has an idempotency key, and sometimes it is
  * wrapped in a `noted` command, which adds an author and a reason for the history.
  */
 function sendTxn(task: WorkloadTask, parts: TxnParts, then?: CallCallback): void {
   const { caller, index, random } = task;
+  // recorded() enters the call, and later its result, in the history that is checked for linearizability.
   const onDone = recorded(task, { kind: 'txn', keys: [] }, then);
   const isKeyed = random.chance(0.2) && caller.plan.deadlineMs < IDEMPOTENCY_SAFE_MS;
   const commandOf = (origin: Origin): Command => {
@@ -114,29 +124,30 @@ function fencedAdd({ caller, index, key, random, done }: WorkloadTask): void {
     release();
     done();
   };
-  const onOutcome: CallCallback = (_, response) => {
+
+  const onQueryAnswered: CallCallback = (_, response) => {
     const status = resultOf(response, 'outcome')?.outcome.status;
     if (status !== 'applied' && status !== 'never') return finish();
     guarantees.onOutcomeReported(command, `increment #${index} of ${counter}`, status);
     guarantees.onIncrementResolved(counter, status === 'applied');
-    if (random.chance(0.4) || plan.deadlineMs >= IDEMPOTENCY_SAFE_MS) return finish();
-    caller.mutate(command, RETRY_SAFE, finish);
+    const skipsDuplicate = random.chance(0.4) || plan.deadlineMs >= IDEMPOTENCY_SAFE_MS;
+    if (skipsDuplicate) finish();
+    else caller.mutate(command, RETRY_SAFE, finish);
   };
-  caller.mutate(
-    command,
-    { ...RETRY_SAFE, forMs: plan.attemptMs * random.pick([0.02, 0.2, 0.6]) },
-    (outcome) => {
-      guarantees.onIncrement(counter, outcome);
-      if (outcome === 'unknown') caller.mutate(outcomeQuery, { retrySafe: true }, onOutcome);
-      else finish();
-    },
-  );
+  const onIncrementEnded: CallCallback = (outcome) => {
+    guarantees.onIncrement(counter, outcome);
+    if (outcome === 'unknown') caller.mutate(outcomeQuery, { retrySafe: true }, onQueryAnswered);
+    else finish();
+  };
+  // The timeout is a fraction of what one attempt is normally given, so the outcome is often unknown.
+  const timeoutMs = plan.attemptMs * random.pick([0.02, 0.2, 0.6]);
+  caller.mutate(command, { ...RETRY_SAFE, forMs: timeoutMs }, onIncrementEnded);
 }
 
 /** Reads the balances of the bank at one revision, and moves money unless they have changed since. */
 function transfer(task: WorkloadTask): void {
   const { caller, random } = task;
-  readBank(caller, 0, (balances) => {
+  readBank(caller, CURRENT_REVISION, (balances) => {
     if (balances === null) return task.done();
     // The first transfer creates the accounts.
     if (balances.length === 0)

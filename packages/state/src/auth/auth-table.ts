@@ -4,6 +4,9 @@
  * signed by a replica), or with a TLS client certificate for its name. Requests carry a `TokenId`, the id of whichever
  * credential was presented. A principal is a token with its effective permissions, including those of its roles.
  *
+ * Sessions, leases and quota accounts belong to an *owner*: a string made of a token's name and its `identity` (below),
+ * so that a new token does not inherit what a revoked token of the same name owned.
+ *
  * The table is part of the replicated state and depends only on the log. It is held in memory, and each flush writes
  * the changed records to disk. The rules are in AUTH.md. The error texts are replicated, so they must never change.
  *
@@ -152,23 +155,30 @@ export class AuthTable extends Table {
     return next;
   }
 
-  /** Looks up a token by the id of its secret, its login or its client certificate. */
+  /**
+   * Looks up a token by the id of its secret, its login or its client certificate. A certificate's id is a hash of the
+   * token's name, normally followed by the date from which the certificate is valid. The date shows whether the
+   * certificate was issued for an earlier token of the same name, which has been revoked.
+   */
   private find(presentedId: TokenId): TokenEntry | undefined {
     const id = wireIdOf(presentedId, TOKEN_IDENTITY_VERSION);
     const tokenEntry = this.byId.get(id);
-    // The id is that of the token's secret or login.
-    if (tokenEntry?.token.id === id || tokenEntry?.token.password?.login === id) return tokenEntry;
-    // The id is that of a certificate without its date, as an older or lagging member sends it. Such a certificate
-    // might predate a revocation, so it is accepted only if the name was never revoked.
-    if (tokenEntry !== undefined) return tokenEntry.token.certificatesFromMs === 0 ? tokenEntry : undefined;
-    // Otherwise the id can only be a certificate's: a hash of the token's name (`undated`), followed by the start of
-    // the certificate's validity.
+    if (tokenEntry === undefined) return this.findByDatedCertificate(id);
+    const { token } = tokenEntry;
+    if (token.id === id || token.password?.login === id) return tokenEntry;
+    // The id is that of a certificate without its date, as sent by a member that runs an older release or lags behind.
+    // Such a certificate might predate a revocation, so it is accepted only if the name was never revoked.
+    return token.certificatesFromMs === 0 ? tokenEntry : undefined;
+  }
+
+  /** Finds the token that a certificate names, unless the certificate is older than the name's last revocation. */
+  private findByDatedCertificate(id: TokenId): TokenEntry | undefined {
+    // `byId` lists every token under its certificate id with the date set to 0, which is `undated`.
     const { undated, validFromMs } = splitWireId(id);
-    const certificateOwner = this.byId.get(undated);
+    const tokenEntry = this.byId.get(undated);
+    if (tokenEntry === undefined) return undefined;
     // Certificate dates have a resolution of one second.
-    const isAfterRevocation =
-      certificateOwner !== undefined && validFromMs + 1_000 > certificateOwner.token.certificatesFromMs;
-    return isAfterRevocation ? certificateOwner : undefined;
+    return validFromMs + 1_000 > tokenEntry.token.certificatesFromMs ? tokenEntry : undefined;
   }
 
   private hasExpired({ rights, endsAtMs }: StoredToken, wallMs: number): boolean {
@@ -176,9 +186,7 @@ export class AuthTable extends Table {
     return rights.endsMs !== 0 && wallMs >= rights.endsMs;
   }
 
-  /**
-   * Returns the name under which the token owns sessions and leases, or an empty string if the token does not exist.
-   */
+  /** Returns the owner string of the named token, or an empty string if the token does not exist. */
   ownerOfName(name: string): string {
     return this.byName.get(name)?.principal.owner ?? '';
   }
@@ -203,7 +211,7 @@ export class AuthTable extends Table {
     return this.find(id)?.token.name ?? '';
   }
 
-  /** Returns the name under which the token owns sessions and leases, even if it has expired. */
+  /** Returns the owner string of the token, even an expired one, or an empty string if no token has this id. */
   ownerOf(id: TokenId): string {
     return this.find(id)?.principal.owner ?? '';
   }
@@ -336,16 +344,8 @@ export class AuthTable extends Table {
         return this.assignRole(command);
       case 'token-revoke':
         return this.revoke(command.name, context);
-      case 'auth-enable': {
-        // Enabling again would invalidate the first admin's token. Only the operator of a replica's machine may do
-        // that, and such a request has no token name.
-        if (this.isEnabled && context.requesterName !== '')
-          return errorResult('KVD_CONDITION_FALSE', 'rights are on already; kvctl token makes more tokens');
-        const created = this.newToken(command.name, command.token, ADMIN, context);
-        const before = this.byName.get(command.name)?.token ?? created;
-        const { identity, certificatesFromMs, more, password } = before;
-        return this.enable({ ...created, identity, certificatesFromMs, more, password });
-      }
+      case 'auth-enable':
+        return this.enableWithAdmin(command, context);
       case 'auth-resume':
         // Enables authentication again with the existing tokens. No token is named '', so all of them are checked.
         if (!hasPermanentAdmin(this.tokensExcept('')))
@@ -360,17 +360,19 @@ export class AuthTable extends Table {
       case 'role-grant':
         return this.changeRole(command);
       case 'login-key':
-        // An admin who registered a key could log in as any user, even after losing admin permissions.
-        if (this.isEnabled && context.requesterName !== '')
-          return errorResult('KVD_FORBIDDEN', 'only replicas sign logins');
-        if (command.key.length !== LOGIN_KEY_BYTES)
-          return errorResult('KVD_BAD_REQUEST', `a login key has ${LOGIN_KEY_BYTES} bytes`);
-        // Keep only the newest LOGIN_KEYS_MAX keys.
-        this.setLoginKeys(
-          Buffer.concat([this.loginKeyBytes, command.key]).subarray(-LOGIN_KEYS_MAX * LOGIN_KEY_BYTES),
-        );
-        return DONE;
+        return this.addLoginKey(command.key, context);
     }
+  }
+
+  /** Registers the public key with which a replica signs logins. Only the newest LOGIN_KEYS_MAX keys are kept. */
+  private addLoginKey(key: Uint8Array, { requesterName }: AuthCommandContext): CommandResult {
+    // An admin who registered a key could log in as any user, even after losing admin permissions.
+    if (this.isEnabled && requesterName !== '')
+      return errorResult('KVD_FORBIDDEN', 'only replicas sign logins');
+    if (key.length !== LOGIN_KEY_BYTES)
+      return errorResult('KVD_BAD_REQUEST', `a login key has ${LOGIN_KEY_BYTES} bytes`);
+    this.setLoginKeys(Buffer.concat([this.loginKeyBytes, key]).subarray(-LOGIN_KEYS_MAX * LOGIN_KEY_BYTES));
+    return DONE;
   }
 
   private changeRole(command: CommandOf<'role-create' | 'role-delete' | 'role-grant'>): CommandResult {
@@ -516,8 +518,19 @@ export class AuthTable extends Table {
     this.write(REVOKED_PREFIX + oldest, null);
   }
 
-  private enable(token: StoredToken): CommandResult {
-    const result = this.put(token);
+  /**
+   * Enables authentication, and makes the named token a permanent admin with a new secret. If that token exists, it
+   * keeps its identity, roles, key ranges and password.
+   */
+  private enableWithAdmin(command: CommandOf<'auth-enable'>, context: AuthCommandContext): CommandResult {
+    // Enabling again would invalidate the first admin's token. Only the operator of a replica's machine may do that,
+    // and such a request has no token name.
+    if (this.isEnabled && context.requesterName !== '')
+      return errorResult('KVD_CONDITION_FALSE', 'rights are on already; kvctl token makes more tokens');
+    const created = this.newToken(command.name, command.token, ADMIN, context);
+    const before = this.byName.get(command.name)?.token ?? created;
+    const { identity, certificatesFromMs, more, password } = before;
+    const result = this.put({ ...created, identity, certificatesFromMs, more, password });
     if (result.type !== 'error') this.setEnabled(true);
     return result;
   }
@@ -532,6 +545,7 @@ export class AuthTable extends Table {
     return DONE;
   }
 
+  /** Stores a token in place of any other of the same name, without the checks of `put()`. */
   private replace(token: StoredToken): void {
     const before = this.byName.get(token.name);
     if (before !== undefined) this.remove(before);
@@ -544,7 +558,7 @@ export class AuthTable extends Table {
     this.write(LOGIN_KEYS_KEY, keys.length === 0 ? null : encodeAs(LOGIN_KEYS_RECORD, { keys }));
   }
 
-  /** Writes a record, or deletes it if the body is null. */
+  /** Writes a record, or deletes it if the body is null. Open watches are then authorized again. */
   private write(name: string, body: Uint8Array | null): void {
     this.store(name, body);
     this.version += 1;

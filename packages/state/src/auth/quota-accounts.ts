@@ -2,7 +2,11 @@
  * Storage quotas: tracks the keys and bytes that each token uses, and enforces its quota (AUTH.md, "Quotas"). A token
  * (kvd's user account) has one quota account, a counter of keys and bytes, for each of its writable key ranges that it
  * has written to. A key's record holds the account number of its last writer. A token's usage is the sum of the
- * accounts whose ranges it may still write to. A `Principal` is a token with its current permissions.
+ * accounts whose ranges it may still write to. A `Principal` is a token with its current permissions, and an
+ * `owner` is the string that identifies a token.
+ *
+ * For example, a token that has written below `a/` and `b/` has two accounts. If it loses its permission on `b/`, only
+ * the account for `a/` stays *active*: the keys that the token can no longer delete do not count against its quota.
  *
  * Rule: an account holds the totals of the live records that refer to it. An account number is never reused.
  * Why it holds: every change to a key goes through `count()` with the old and the new record (key-space.ts), and the
@@ -42,6 +46,7 @@ type Account = Omit<Decoded<typeof ACCOUNT>, keyof TokenStorageUsage> & { keys: 
 const LAST_ACCOUNT_NUMBER = uint('last account');
 /** Queue workers may use this multiple of a quota, because they have to write in order to drain a queue. */
 const WORKER_QUOTA_FACTOR = 2;
+const QUOTA_UNITS = ['keys', 'bytes'] as const;
 
 export class QuotaAccounts {
   private readonly byNumber = new Map<number, Account>();
@@ -128,23 +133,13 @@ export class QuotaAccounts {
     if (maxKeys === 0 && maxBytes === 0) return null;
     const growth = this.growthOf(principal, changes);
     const used = this.usedBy(principal);
-    const isWorkerWrite = changes.every(
-      (change) =>
-        change instanceof DeleteSet ||
-        change.after === null ||
-        isWorkerWrittenKey(change.key, clusterVersion),
-    );
-    for (const [unit, max] of [
-      ['keys', maxKeys],
-      ['bytes', maxBytes],
-    ] as const) {
+    const quotaFactor = isWorkerWrite(changes, clusterVersion) ? WORKER_QUOTA_FACTOR : 1;
+    for (const unit of QUOTA_UNITS) {
+      // A limit of 0 means unlimited.
+      const max = unit === 'keys' ? maxKeys : maxBytes;
       const increase = growth[unit];
-      if (
-        max === 0 ||
-        increase <= 0 ||
-        used[unit] + increase <= max * (isWorkerWrite ? WORKER_QUOTA_FACTOR : 1)
-      )
-        continue;
+      const exceedsQuota = max !== 0 && increase > 0 && used[unit] + increase > max * quotaFactor;
+      if (!exceedsQuota) continue;
       return errorResult(
         'KVD_FORBIDDEN',
         `${QUOTA_EXCEEDED}: the token ${principal.name} has ${used[unit]} ${unit}, this adds ${increase}, and --max-${unit} is ${max}. ` +
@@ -154,6 +149,7 @@ export class QuotaAccounts {
     return null;
   }
 
+  /** What the changes would add to the token's usage; negative if they reduce it. A DeleteSet is a bulk deletion. */
   private growthOf(
     principal: Principal,
     changes: readonly (KeyRecordChange | DeleteSet)[],
@@ -230,6 +226,14 @@ export class QuotaAccounts {
     this.activeAccounts.set(principal, accounts);
     return accounts;
   }
+}
+
+/** True if every change is a deletion, or writes a key that queue workers write while they process jobs. */
+function isWorkerWrite(changes: readonly (KeyRecordChange | DeleteSet)[], clusterVersion: number): boolean {
+  return changes.every(
+    (change) =>
+      change instanceof DeleteSet || change.after === null || isWorkerWrittenKey(change.key, clusterVersion),
+  );
 }
 
 function add(sums: { keys: number; bytes: number }, key: string, kvRecord: KvRecord, sign: 1 | -1): void {

@@ -60,30 +60,45 @@ export function* countPage(
 ): Coroutine<CountedPage | null> {
   const { store, generation, keySpace } = model;
   const { keyCount } = keySpace;
-  // The overlay holds the unflushed changes in the range (arguments: forward, no limit, no filter). The whole keyspace
-  // needs neither overlay nor reader, because its count is `keyCount`.
-  const overlay = isWholeKeyspace(range)
-    ? null
-    : overlayPage(range, keySpace.writeBack.layers(), false, Number.POSITIVE_INFINITY, () => true);
+  // The count of the whole keyspace is `keyCount`. Any other range needs its unflushed changes (the overlay), and a
+  // reader for its keys on disk.
+  const overlay = isWholeKeyspace(range) ? null : unflushedChangesIn(range, keySpace.writeBack.layers());
   const reader =
-    overlay && store.range(diskRange(generation, { from: range.from, to: overlay.end ?? range.to }));
+    overlay === null
+      ? null
+      : store.range(diskRange(generation, { from: range.from, to: overlay.end ?? range.to }));
   try {
     const changedSinceRevision =
       revision === model.revision
         ? []
         : yield* changedSince(new RevisionPartReader(model, revision + 1), revision, range, CHANGES_MAX);
     if (changedSinceRevision === null) return null;
-    if (reader === null) yield* yieldToScheduler(store);
-    const currentCount = overlay && reader && (yield* countCurrent(reader, generation, overlay, pageKeysMax));
-    const next = currentCount?.next ?? null;
-    let count = currentCount?.count ?? keyCount;
-    // Undo the changes since the revision. A key existed then if `previousRevision > 0`, and does now if `exists`.
-    for (const [key, { previousRevision, exists }] of changedSinceRevision)
-      if (next === null || key < next) count += Number(previousRevision > 0) - Number(exists);
+
+    // Count the keys that exist now.
+    let count = keyCount;
+    let next: string | null = null;
+    if (overlay === null || reader === null) yield* yieldToScheduler(store);
+    else ({ count, next } = yield* countCurrent(reader, generation, overlay, pageKeysMax));
+
+    // Undo the changes since the revision, for the keys of this page.
+    for (const [key, { previousRevision, exists: existsNow }] of changedSinceRevision) {
+      if (next !== null && key >= next) continue;
+      const existedThen = previousRevision > 0;
+      if (existedThen) count += 1;
+      if (existsNow) count -= 1;
+    }
     return { count, next };
   } finally {
     reader?.close();
   }
+}
+
+/** The first page of the in-memory changes in a range, in key order. If there are more, its `end` is the next key. */
+function unflushedChangesIn(range: KeyStringRange, layers: readonly Layer[]): OverlayPage {
+  const reverse = false;
+  const keysMax = Number.POSITIVE_INFINITY;
+  const acceptAll = (): boolean => true;
+  return overlayPage(range, layers, reverse, keysMax, acceptAll);
 }
 
 /** Counts the reader's keys, and adjusts the count for the in-memory changes to them. */
@@ -101,6 +116,7 @@ function* countCurrent(
     count += chunk.count;
     lastCountedKey = chunk.last;
   } while (lastCountedKey !== null && count < pageKeysMax);
+  // A key followed by a zero byte is the smallest key after it.
   const next = lastCountedKey === null ? end : `${keyText(userKey(lastCountedKey))}\0`;
   const prefix = generationPrefix(generation);
   // For each changed key, add 1 if it exists in memory, and subtract 1 if it was counted on disk.

@@ -9,6 +9,10 @@
  *
  * A group is the ranges that apply processes together: a transaction's compares, or the deletions of one branch. The
  * keys read are held in a `DeleteSet`, even for a compare.
+ *
+ * A range may hold only so many keys (`keysMaxOf()`), so reading a larger one stops early. It stops a *margin* of keys
+ * past that limit, because other commands may delete keys before this one is applied. For example, 100,010 keys exceed
+ * the limit of 100,000 now, but not once 20 of them are gone.
  */
 import type { Done } from '@kvd/replica';
 import { runInSerialQueue, SerialQueue, type Coroutine } from '@kvd/storage';
@@ -23,13 +27,16 @@ import type { StateModel } from '../apply/state-model.js';
 const CACHED_KEYS_MAX = 800_000;
 /** Prefetched data is dropped after this many flushes, because its command is no longer expected. */
 const FLUSHES_MAX = 64;
-/** Extra keys to read beyond what a command may delete, because earlier commands may remove some. */
-const EXTRA_KEYS_TO_READ = 150_000;
+/** Just enough to show that a range exceeds its limit now. */
+const MINIMAL_MARGIN = 1;
+/** Allows for the keys that earlier commands may delete. */
+const FULL_MARGIN = 150_000;
 
 interface PrefetchedRange extends LoadedRange {
   readonly range: KeyStringRange;
   /** True if the disk has more keys in the range. */
   readonly isTruncated: boolean;
+  /** The changes made since the read, newest first. `onFreeze()` adds each new layer. */
   readonly layers: Layer[];
 }
 
@@ -57,13 +64,11 @@ export class RangePrefetcher {
     epoch: number,
   ): Coroutine<LoadedRanges | null> {
     const loaded = new Map<RangeRead, LoadedRange>();
-    const isSingleRange = groups.length === 1 && groups[0]?.length === 1;
     for (const group of groups) {
-      // `margin` is how many keys to read beyond the limit. One is enough if an oversized range gets the command
-      // rejected before it is proposed: that holds for compares, and for a command's only range. Other deletions may be
-      // in a branch that is not taken, so their command can still be proposed, and apply needs the full margin.
-      const margin = isSingleRange || group.some(isCompare) ? 1 : EXTRA_KEYS_TO_READ;
-      const tally = new GroupTally(margin - 1);
+      const margin = marginFor(group, groups);
+      // The tally reports when the group exceeds a limit even if this many of its keys are deleted first.
+      const deletedMeanwhileMax = margin - MINIMAL_MARGIN;
+      const tally = new GroupTally(deletedMeanwhileMax);
       for (const read of group) {
         if (epoch !== this.epoch || tally.exceedsLimit) break;
         const layers = model.keySpace.writeBack.layers();
@@ -76,7 +81,8 @@ export class RangePrefetcher {
         }
         loaded.set(read, loadedRange);
         // A read that was cut off with the minimal margin may have too few keys for apply, so it is not cached.
-        if (epoch === this.epoch && (margin > 1 || !loadedRange.isTruncated))
+        const isUsableByApply = margin === FULL_MARGIN || !loadedRange.isTruncated;
+        if (epoch === this.epoch && isUsableByApply)
           this.addToCache({ ...loadedRange, range: keyStringRangeOf(read), layers });
       }
     }
@@ -84,8 +90,8 @@ export class RangePrefetcher {
   }
 
   /**
-   * Returns the prefetched data for the ranges of a batch. Other commands in the batch may remove up to
-   * `changedKeysMax` keys. A read that stopped early is sufficient if the range would exceed its key limit regardless.
+   * Takes the prefetched data for the ranges of a batch out of the cache. Other commands in the batch may remove up to
+   * `changedKeysMax` keys. A read that stopped early is used only if it exceeds the key limit even without that many.
    */
   take(ranges: readonly RangeRead[], changedKeysMax: number): LoadedRanges {
     const taken = new Map<RangeRead, PrefetchedRange>();
@@ -128,6 +134,16 @@ export class RangePrefetcher {
     while (this.cached.length > 1 && keys > CACHED_KEYS_MAX)
       keys -= this.cached.shift()?.deleteSet.length ?? 0;
   }
+}
+
+/**
+ * The minimal margin is enough if an oversized range gets the command rejected before it is proposed. That holds for
+ * compares, and for a command's only range. Other deletions may be in a branch that is not taken, so their command can
+ * still be proposed, and apply needs the full margin.
+ */
+function marginFor(group: RangeGroup, allGroups: readonly RangeGroup[]): number {
+  const isOnlyRange = allGroups.length === 1 && group.length === 1;
+  return isOnlyRange || group.some(isCompare) ? MINIMAL_MARGIN : FULL_MARGIN;
 }
 
 function cacheKeyOf({ from, to }: KeyStringRange): string {

@@ -73,6 +73,7 @@ import { MARKS_MAX } from '../history/history-meter.js';
 export const STATE_HEAD_KEY = Buffer.from('H');
 export const LAST_VALUE_KEY = Buffer.from('L');
 export const DEAD_BYTES_KEY = Buffer.from('R');
+// The first byte of the other disk keys in the table above, each also as its ASCII code.
 const RECORDS = 'G';
 const RECORDS_BYTE = 0x47;
 const VALUES = 'V';
@@ -194,6 +195,7 @@ export function generationPrefix(generation: number): Buffer {
   return prefixOf(RECORDS, generation);
 }
 
+/** `letter` is RECORDS or VALUES. */
 function prefixOf(letter: string, generation: number): Buffer {
   const prefix = Buffer.alloc(PREFIX_BYTES);
   prefix.write(letter, 0, 'latin1');
@@ -375,7 +377,7 @@ export const leaderFields: Codec<LeaderBallot> = fields<LeaderBallot>({
   replicaId: uint('leader'),
 });
 
-const marks = list(
+const HISTORY_SIZE_SAMPLES = list(
   'marks',
   MARKS_MAX,
   record<HistoryMark>('mark', {
@@ -386,10 +388,10 @@ const marks = list(
   }),
 );
 
-// `extendedRecord()` takes a name, the original fields, the fields that were added later, their defaults, and a test
-// for when to omit them. The last argument does the same for a second group of added fields.
+/** The head's schema was extended twice. Fields that were added are left out while they have their default values. */
 export const stateHeadCodec: Codec<StateHead> = extendedRecord(
   'state head',
+  // The original fields.
   {
     generation: uint('generation', GENERATION_MAX),
     appliedThrough: uint('appliedThrough'),
@@ -407,15 +409,18 @@ export const stateHeadCodec: Codec<StateHead> = extendedRecord(
       hash: HASH,
     }),
   },
-  // Absent in a state that has never had a leader, and in older data directories (identity-file.ts).
+  // The first extension: its field, its default, and when it is left out. It is absent in a state that has never had a
+  // leader, and in older data directories (identity-file.ts).
   { leader: leaderFields },
   () => ({ leader: NO_LEADER }),
   ({ leader }) => leader.counter === 0,
+  // The second extension.
   {
     added: {
+      // "Programs" is the released name of the system keyspace, the keys below `kvd/`.
       systemCompactRevision: uint('compact revision of programs'),
       systemHistoryFrom: positionCodec,
-      marks: record<HistoryMarks>('marks', { user: marks, system: marks }),
+      marks: record<HistoryMarks>('marks', { user: HISTORY_SIZE_SAMPLES, system: HISTORY_SIZE_SAMPLES }),
     },
     // Absent in clusters older than SYSTEM_HISTORY_VERSION.
     defaults: () => NO_HISTORY_METRICS,

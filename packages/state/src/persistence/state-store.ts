@@ -2,7 +2,12 @@
  * Presents the state machine's two LevelDB databases as one store with atomic batches (key-value separation). One holds
  * the records, and the other the large values, which are stored apart from their records (kv-record.ts).
  * A flush writes the state's recent changes as one batch, including the head: the metadata record with the state's
- * revision. `O` and `L` below are key prefixes in the records database (state-records.ts).
+ * revision. The key of a value begins with the revision that wrote it (state-records.ts).
+ *
+ * A removed value goes through three stages:
+ * 1. *outdated*: a marker (key prefix `O`) among the records says that no record refers to it any more.
+ * 2. *dead*: a *sweep*, a bulk deletion of all outdated values, has deleted it from the values database.
+ * 3. *reclaimed*: LevelDB was made to compact, and its disk space is free again (reclaimer.ts).
  *
  * Why two: LevelDB writes its memtable out as one table. If that held both records and values, it would overlap with
  *   every other table, and the next compaction would rewrite all of them. Values alone arrive in key order, so their
@@ -17,11 +22,8 @@
  *   kind. Outdated values are deleted before a value is written under their key. The values of an interrupted flush are
  *   deleted before anything is written, because the next head may have their revision.
  *
- * If the disk loses synced values: the records hold the key of the last value written (`L`), so a missing tail is
- * detected at startup. Other losses are detected when the value is read, and by the scrub (a full verification).
- *
- * A removed value thus goes through three stages. It is *outdated* once it is marked. It is *dead* once a *sweep* has
- * deleted it from the values database. Its disk space is *reclaimed* when LevelDB is made to compact (reclaimer.ts).
+ * If the disk loses synced values: the records hold the key of the last value written (in the record `L`), so a missing
+ * tail is detected at startup. Other losses are detected when the value is read, and by a scrub (a full verification).
  */
 import type { Done } from '@kvd/replica';
 import {
@@ -122,7 +124,7 @@ export class StateStore implements OrderedStore {
   private readonly reclaimer: Reclaimer;
   /** False if no record has its value in the values database. */
   private hasValues = false;
-  /** True if there may be values among the records, as in older directories (identity-file.ts). */
+  /** True if the records database may hold values too, as in data directories of early releases (identity-file.ts). */
   private hasOldValues = false;
   /** The first failure of a write since the databases were opened. */
   private failure: Error | null = null;
@@ -159,17 +161,20 @@ export class StateStore implements OrderedStore {
   /** Value ranges must come after record ranges, and cannot be read in reverse. */
   range(...ranges: readonly KeyRange[]): RangeReader {
     const valueRanges = ranges.filter(({ gte }) => isValueKey(gte));
-    if (valueRanges.length === 0) {
-      // The values reader has no range: it serves only `getMany()`, to fetch the values of stubs. Both readers are
-      // created in the same event loop turn, so every stub that the records reader returns has its value.
-      const values = this.hasValues ? this.values.range() : null;
-      const hasOnlyKeyRecords = ranges.every(({ gte }) => isKeyRecord(gte));
-      return new StateReader(this.records.range(...ranges), values, this.hasOldValues, hasOnlyKeyRecords);
-    }
+    if (valueRanges.length === 0) return this.recordsOnlyReader(ranges);
     if (valueRanges.some(({ reverse }) => reverse)) throw new Error('cannot read values in reverse');
     const recordRanges = ranges.filter((range) => this.hasOldValues || !isValueKey(range.gte));
+    // The `O` markers are read too, so that the reader can leave out the outdated values.
     const records = this.records.range(...recordRanges, OUTDATED_VALUES);
     return new StateReader(records, this.values.range(...valueRanges), this.hasOldValues);
+  }
+
+  private recordsOnlyReader(ranges: readonly KeyRange[]): RangeReader {
+    // The values reader has no range: it serves only `getMany()`, to fetch the values of stubs. Both readers are
+    // created in the same event loop turn, so every stub that the records reader returns has its value.
+    const values = this.hasValues ? this.values.range() : null;
+    const hasOnlyKeyRecords = ranges.every(({ gte }) => isKeyRecord(gte));
+    return new StateReader(this.records.range(...ranges), values, this.hasOldValues, hasOnlyKeyRecords);
   }
 
   batch(ops: readonly StoreOp[], done: Done<void>): void {
@@ -199,8 +204,9 @@ export class StateStore implements OrderedStore {
       // The store is closed. The next start deletes them.
       return;
     }
+    const isOnlyForSweep = true;
     // A failure is reported to the next write.
-    this.write(batch, () => {}, true);
+    this.write(batch, () => {}, isOnlyForSweep);
   }
 
   defer(task: () => void): void {
@@ -254,16 +260,7 @@ export class StateStore implements OrderedStore {
     yield* eachPair(orphanedValues, ([key, { length }]) => this.addOutdated({ key, bytes: length }));
     this.hasOrphanedValues = this.outdated.size > markedCount;
     const lastValueKey = readLastValueKey(records);
-    // Each snapshot install writes under a new key prefix (a generation). A value of another generation than the head's
-    // is left over from an install, and may be missing.
-    const isCurrentGeneration =
-      lastValueKey !== null && lastValueKey.length > 0 && generationOf(lastValueKey) === head?.generation;
-    if (
-      isCurrentGeneration &&
-      !this.outdated.has(keyText(lastValueKey)) &&
-      values.get(lastValueKey) === undefined
-    )
-      throw damaged(`the value written last, ${formatKey(lastValueKey)}, is missing`);
+    this.checkLastValueExists(lastValueKey, head?.generation);
     this.lastValueKey = lastValueKey;
     this.isLastValueKeyUnknown = false;
     this.hasValues = lastValueKey !== null || this.outdated.size > 0;
@@ -271,13 +268,23 @@ export class StateStore implements OrderedStore {
     this.hasOldValues = (yield* firstPairs(records, 1, ALL_VALUES)).length > 0;
   }
 
+  /** @throws StoreError damaged: the values database has lost its last write */
+  private checkLastValueExists(key: Buffer | null, headGeneration: number | undefined): void {
+    if (key === null || key.length === 0) return;
+    // Each snapshot install writes under a new key prefix (a generation). A value of another generation than the head's
+    // is left over from an install, and may be missing.
+    if (generationOf(key) !== headGeneration) return;
+    if (!this.outdated.has(keyText(key)) && this.values.get(key) === undefined)
+      throw damaged(`the value written last, ${formatKey(key)}, is missing`);
+  }
+
   private addOutdated(value: OutdatedValue): void {
     this.outdated.set(keyText(value.key), value);
     this.outdatedBytes += value.bytes;
   }
 
-  /** Writes the values, then the records, one batch at a time. `mustSweep` is set for the empty batch of `sweep()`. */
-  private write(batch: PendingBatch, done: Done<void>, mustSweep = false): void {
+  /** Writes the values, then the records, one batch at a time. `isOnlyForSweep` marks the empty batch of `sweep()`. */
+  private write(batch: PendingBatch, done: Done<void>, isOnlyForSweep = false): void {
     this.batches.run((release) => {
       const finish = (error: Error | null): void => {
         this.failure ??= error;
@@ -290,16 +297,8 @@ export class StateStore implements OrderedStore {
         records.discard();
         return this.defer(() => finish(failure));
       }
-      // The last condition: if the batch writes a key that is marked as outdated, sweep first. Otherwise the marker
-      // would hide the new value, and a later sweep would delete it.
-      const shouldSweep =
-        this.outdated.size > 0 &&
-        (mustSweep ||
-          this.hasOrphanedValues ||
-          this.outdated.size > this.options.outdatedMax ||
-          this.outdatedBytes > OUTDATED_BYTES_MAX ||
-          added.some(({ key }) => this.outdated.has(keyText(key))));
-      if (mustSweep && !shouldSweep) {
+      const shouldSweep = this.outdated.size > 0 && (isOnlyForSweep || this.isSweepDueBefore(added));
+      if (isOnlyForSweep && !shouldSweep) {
         // Another batch has deleted the outdated values meanwhile.
         records.discard();
         return this.defer(() => finish(null));
@@ -314,6 +313,14 @@ export class StateStore implements OrderedStore {
     });
   }
 
+  /** True if the outdated values are to be deleted before the values `added` are written. */
+  private isSweepDueBefore(added: readonly StoreOp[]): boolean {
+    if (this.hasOrphanedValues) return true;
+    if (this.outdated.size > this.options.outdatedMax || this.outdatedBytes > OUTDATED_BYTES_MAX) return true;
+    // If a new value has the key of an outdated one, the marker would hide it, and a later sweep would delete it.
+    return added.some(({ key }) => this.outdated.has(keyText(key)));
+  }
+
   writeValues(added: readonly StoreOp[], shouldSweep: boolean, done: (error: Error | null) => void): void {
     if (added.length === 0 && !shouldSweep) return done(null);
     // The values are on disk before the callback, so records may refer to them from now on.
@@ -322,6 +329,7 @@ export class StateStore implements OrderedStore {
     this.values.batchFromPages(inSlices([...swept, ...added]), done);
   }
 
+  /** Writes the batch's records together with the bookkeeping: the `O` markers, `L`, and the count of dead bytes. */
   private writeRecords(
     batch: PendingBatch,
     shouldSweep: boolean,
@@ -332,13 +340,7 @@ export class StateStore implements OrderedStore {
     const swept = shouldSweep ? [...this.outdated.values()] : [];
     for (const { key } of swept) bookkeepingOps.push({ key: outdatedKey(key), value: null });
     for (const value of removed) bookkeepingOps.push(outdatedMarkerOf(value));
-    const isLastValueSwept =
-      shouldSweep && this.lastValueKey !== null && this.outdated.has(keyText(this.lastValueKey));
-    // The `L` record remains even when the value is removed: it indicates that this state must not be opened without
-    // its values.
-    // An empty key says that the last value was removed, or is not known.
-    const newLastValueKey =
-      added.at(-1)?.key ?? (isLastValueSwept || this.isLastValueKeyUnknown ? EMPTY : this.lastValueKey);
+    const newLastValueKey = this.lastValueKeyAfter(added, shouldSweep);
     if (newLastValueKey !== null && newLastValueKey !== this.lastValueKey)
       bookkeepingOps.push({ key: LAST_VALUE_KEY, value: addChecksum(LAST_VALUE_KEY, 0, newLastValueKey) });
     const sweptBytes = swept.reduce((sum, { bytes }) => sum + bytes, 0);
@@ -366,6 +368,18 @@ export class StateStore implements OrderedStore {
     });
   }
 
+  /**
+   * What the `L` record must hold after a batch. It becomes empty if the last value was removed or is not known. It is
+   * never deleted, because its existence shows that this state must not be opened without its values database.
+   */
+  private lastValueKeyAfter(added: readonly StoreOp[], shouldSweep: boolean): Buffer | null {
+    const lastAdded = added.at(-1);
+    if (lastAdded !== undefined) return lastAdded.key;
+    const isLastValueSwept =
+      shouldSweep && this.lastValueKey !== null && this.outdated.has(keyText(this.lastValueKey));
+    return isLastValueSwept || this.isLastValueKeyUnknown ? EMPTY : this.lastValueKey;
+  }
+
   private onSwept(swept: readonly OutdatedValue[], sweptBytes: number): void {
     this.outdated = new Map();
     this.outdatedBytes = 0;
@@ -380,18 +394,18 @@ export class StateStore implements OrderedStore {
     const { deadBytes, highestSweptKey } = this;
     const { deadBytesMax } = this.options;
     if (highestSweptKey === null) return;
-    // The arguments are the range to compact, a test of whether that is worthwhile given the size on disk (`bytes`),
-    // and a callback, which gets null if nothing was reclaimed.
-    this.reclaimer.reclaim(
-      { ...ALL_VALUES, lt: keyAfter(highestSweptKey) },
-      (bytes) => deadBytes >= deadBytesMax + Math.max(0, bytes - deadBytes) / 2,
-      (bytesLeft) => {
-        if (bytesLeft === null) return;
-        this.deadBytes -= deadBytes;
-        // More were deleted in the meantime.
-        if (this.deadBytes > 0) this.reclaimSpace();
-      },
-    );
+    const sweptRange = { ...ALL_VALUES, lt: keyAfter(highestSweptKey) };
+    const isWorthCompacting = (databaseBytes: number): boolean => {
+      const liveBytes = Math.max(0, databaseBytes - deadBytes);
+      return deadBytes >= deadBytesMax + liveBytes / 2;
+    };
+    this.reclaimer.reclaim(sweptRange, isWorthCompacting, (bytesLeft) => {
+      // Null: the compaction did not run, or did not finish.
+      if (bytesLeft === null) return;
+      this.deadBytes -= deadBytes;
+      // More values were swept in the meantime.
+      if (this.deadBytes > 0) this.reclaimSpace();
+    });
   }
 }
 

@@ -10,6 +10,7 @@ import { U53_BYTES, writeU53 } from './bytes.js';
 
 export const BLOCK_HEADER_BYTES = 9;
 export const SHA256_BYTES = 32;
+const LENGTH_OFFSET = 1;
 const CRC_OFFSET = 5;
 /** Larger than any valid body: the contents of one log slot, or one batch of a backup's records. */
 const BODY_BYTES_MAX = 16 * 1024 * 1024;
@@ -17,7 +18,7 @@ const BODY_BYTES_MAX = 16 * 1024 * 1024;
 export function encodeBlockFrame(kind: number, body: Uint8Array): Buffer {
   const bytes = Buffer.allocUnsafe(BLOCK_HEADER_BYTES + body.length);
   bytes.writeUInt8(kind, 0);
-  bytes.writeUInt32BE(body.length, 1);
+  bytes.writeUInt32BE(body.length, LENGTH_OFFSET);
   bytes.set(body, BLOCK_HEADER_BYTES);
   bytes.writeUInt32BE(crcOf(bytes, body), CRC_OFFSET);
   return bytes;
@@ -53,7 +54,7 @@ export class BlockReader {
   /** Number of buffered bytes that do not yet form a complete block. */
   pendingBytes = 0;
   #pending: Buffer[] = [];
-  /** Number of bytes that must be buffered before parsing can continue. */
+  /** Number of bytes that must be buffered before parsing can continue: the magic bytes, a header, or a whole block. */
   #wanted: number;
 
   constructor(private readonly file: BlockFile) {
@@ -68,19 +69,27 @@ export class BlockReader {
     while (this.pendingBytes >= this.#wanted) {
       const buffered =
         this.#pending.length === 1 ? (this.#pending[0] as Buffer) : Buffer.concat(this.#pending);
-      // The first pass consumes the magic bytes. Each later pass consumes a block, whose header gives its length.
-      const length = this.hasMagic ? buffered.readUInt32BE(1) : 0;
+      if (!this.hasMagic) {
+        if (!this.#takeWanted(buffered).equals(file.magic)) throw file.wrongFormatError();
+        this.hasMagic = true;
+        continue;
+      }
+      // At least a block's header is buffered. It says how long the whole block is.
+      const length = buffered.readUInt32BE(LENGTH_OFFSET);
       if (length > BODY_BYTES_MAX) throw file.damagedError(`a block has the invalid length ${length}`);
-      if (this.hasMagic) this.#wanted = BLOCK_HEADER_BYTES + length;
+      this.#wanted = BLOCK_HEADER_BYTES + length;
       if (buffered.length < this.#wanted) return;
-      const blockBytes = buffered.subarray(0, this.#wanted);
-      this.pendingBytes -= blockBytes.length;
-      this.#pending = this.pendingBytes === 0 ? [] : [buffered.subarray(blockBytes.length)];
-      this.#wanted = BLOCK_HEADER_BYTES;
-      if (this.hasMagic) yield decodeBlock(blockBytes, file);
-      else if (!blockBytes.equals(file.magic)) throw file.wrongFormatError();
-      this.hasMagic = true;
+      yield decodeBlock(this.#takeWanted(buffered), file);
     }
+  }
+
+  /** Consumes and returns the first `#wanted` of the buffered bytes. The header of a block is expected next. */
+  #takeWanted(buffered: Buffer): Buffer {
+    const taken = buffered.subarray(0, this.#wanted);
+    this.pendingBytes -= taken.length;
+    this.#pending = this.pendingBytes === 0 ? [] : [buffered.subarray(taken.length)];
+    this.#wanted = BLOCK_HEADER_BYTES;
+    return taken;
   }
 }
 

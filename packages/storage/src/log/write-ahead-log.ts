@@ -43,7 +43,9 @@ export class WriteAheadLog {
   position: number | null = null;
 
   constructor(
+    /** The log's database. */
     private readonly store: OrderedStore,
+    /** If undefined, every write is a checkpoint. */
     readonly file: WalFile | undefined,
   ) {}
 
@@ -54,8 +56,8 @@ export class WriteAheadLog {
   }
 
   /**
-   * Writes to the WAL file if the write fits, and otherwise makes a checkpoint. Only one write may be in flight, and
-   * none may follow a failed write.
+   * Writes to the WAL file if the write fits, and otherwise makes a checkpoint. `number` is the write's sequence number
+   * (its marker). Only one write may be in flight, and none may follow a failed write.
    */
   write(number: MarkerNumber, ops: readonly StoreOp[], clusterVersion: number, done: Done<void>): void {
     const { file, position } = this;
@@ -112,18 +114,25 @@ export class WriteAheadLog {
     else done(null, undefined);
   }
 
+  /**
+   * The operations of the writes that are in the WAL file but not in the database, in order.
+   * @throws StoreError damaged: the file is missing or has the wrong size, or there is a gap in the writes
+   */
   opsToReplay(): readonly StoreOp[] {
     const bytes = this.file?.read() ?? null;
-    if (this.store.get(WAL_KEY) !== undefined && bytes?.length !== this.file?.bytes)
+    const mustHaveFile = this.store.get(WAL_KEY) !== undefined;
+    if (mustHaveFile && bytes?.length !== this.file?.bytes)
       throw damaged(`the WAL file ${bytes === null ? 'is missing' : `has ${bytes.length} bytes`}`);
     if (bytes === null) return [];
-    // The number of the last write that the database has.
+    // The number of the last complete write. It starts as the last one in the database, which the head record names.
     let last = readHead(this.store).marker;
     return decodeWalWrites(bytes, last).flatMap(([number, ops]) => {
       if (number !== last + 1)
         throw damaged(`write ${last + 1} is missing: the WAL file continues with write ${number}`);
-      if (ops !== null) last = number;
-      return ops ?? [];
+      // An incomplete (torn) write is skipped. If another write follows it, the check above reports the gap.
+      if (ops === null) return [];
+      last = number;
+      return ops;
     });
   }
 }
