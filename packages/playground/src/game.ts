@@ -50,6 +50,7 @@ const START_MS = 50;
 const WAIT_MS = 1_500;
 /** The sequence diagram shows at most this many steps (a replica's action or message). */
 const STEPS_MAX = 300;
+/** The routine messages that the diagram leaves out: heartbeats and their responses, status reports and pre-votes. */
 const HIDDEN_MESSAGE_TYPES = /heartbeat|answer|report|probe/;
 /** All puts write the same key, with these values in turn: blue, green, orange, blue2, green2, and so on. */
 const COLORS = ['blue', 'green', 'orange'];
@@ -248,14 +249,7 @@ export class Game {
       host.deliver(() => host.replica?.campaign());
       return `${subject} campaigns.`;
     }
-    if (verb === 'stall') {
-      const writes = this.#stalled.get(host.id);
-      // A toggle. When the disk resumes, its queued writes are performed.
-      if (writes === undefined) this.#stalled.set(host.id, []);
-      else this.#stalled.delete(host.id);
-      for (const write of writes ?? []) write();
-      return `The disk of replica ${host.id} ${writes ? 'resumes' : 'stalls'}.`;
-    }
+    if (verb === 'stall') return this.#toggleDiskStall(host);
     if (verb !== 'pause') return undefined;
     if (this.#paused.has(host.id)) {
       this.#paused.delete(host.id);
@@ -265,6 +259,15 @@ export class Game {
       host.pause();
     }
     return `${subject} ${this.#paused.has(host.id) ? 'is paused. Incoming messages are queued' : 'resumes'}.`;
+  }
+
+  /** Stalls the disk, or resumes it and performs its queued writes. */
+  #toggleDiskStall({ id }: Host): string {
+    const queuedWrites = this.#stalled.get(id);
+    if (queuedWrites === undefined) this.#stalled.set(id, []);
+    else this.#stalled.delete(id);
+    for (const write of queuedWrites ?? []) write();
+    return `The disk of replica ${id} ${queuedWrites ? 'resumes' : 'stalls'}.`;
   }
 
   #toggleLink(a: number, b: number): string | undefined {
@@ -300,25 +303,31 @@ export class Game {
     return `An operator asks replica ${host.id} to change the accept quorum to ${size}.`;
   }
 
-  #send(id: number, replica: number, request: Request, onResponse: (response: Response) => void): void {
+  #send(clientId: number, replica: number, request: Request, onResponse: (response: Response) => void): void {
     const handlers = {
       onResponse: (_: number, response: Response) => onResponse(response),
       onWelcome: () => undefined,
       onWatchMessage: () => undefined,
     };
     const client = {
-      id,
+      id: clientId,
       responseDelayMs: 0,
       onFrame: (frame: Uint8Array) => decodeServerFrame(frame, handlers),
     };
     this.world.connections.request(client, replica, encodeRequest(1, request));
   }
 
+  /** See COLORS. */
+  #nextPutValue(): string {
+    const color = COLORS[this.#putCount % COLORS.length];
+    const round = Math.floor(this.#putCount / COLORS.length) + 1;
+    this.#putCount += 1;
+    return `${color}${round > 1 ? round : ''}`;
+  }
+
   #sendClientRequest(replica: number, verb: 'put' | 'get'): string {
     const id = this.#clients.length;
-    const round = Math.floor(this.#putCount / COLORS.length);
-    const value =
-      verb === 'get' ? '' : `${COLORS[this.#putCount++ % COLORS.length]}${round ? round + 1 : ''}`;
+    const value = verb === 'put' ? this.#nextPutValue() : '';
     const pending: ClientRequest = { replica, verb, value, result: { type: 'pending' } };
     // A linearizable read must see at least the put that was acknowledged before it began.
     const precedingPut = this.#lastAcknowledgedPut;
@@ -396,48 +405,62 @@ export class Game {
     return configuration;
   }
 
-  #captureView(): GameSnapshot {
-    const { hosts } = this.world;
-    const replicas = hosts.map((host) => {
-      const { id, identity, replica } = host;
-      // Disks are identified by incarnation (the id of a data directory). An empty id stands for a wiped disk.
-      const disk = this.#disks.diskOf(host.isDiskLost && !host.isUp ? '' : (identity?.incarnation ?? ''));
-      const { role, leader, chosenThrough } = replica?.status() ?? {
-        role: 'down',
-        leader: 0,
-        chosenThrough: disk.chosenThrough,
-      };
-      const state = this.#paused.has(id)
-        ? 'is paused'
-        : (STATES[role] ?? (leader === 0 ? 'waits' : 'follows'));
-      const cutFrom = hosts
-        .map((other) => other.id)
-        .filter((other) => this.#cutLinks.has(networkLinkKeyOf(id, other)));
-      // `isKnown`: this replica knows that the slot is chosen.
-      const log = disk.entries.map((entry) => ({ ...entry, isKnown: entry.slot <= chosenThrough }));
-      return { id, state, promised: disk.promised, cutFrom, log };
-    });
-    this.#steps.push(
-      ...this.#recorded
-        .slice(this.#stepsSeen)
-        .filter(({ message = '' }) => !HIDDEN_MESSAGE_TYPES.test(message)),
-    );
+  /** Describes one replica and its disk. */
+  #viewOfReplica(host: Host): GameSnapshot['replicas'][number] {
+    const { id, identity, replica } = host;
+    // Disks are identified by incarnation (the id of a data directory). An empty id stands for a wiped disk.
+    const isWiped = host.isDiskLost && !host.isUp;
+    const disk = this.#disks.diskOf(isWiped ? '' : (identity?.incarnation ?? ''));
+    const { role, leader, chosenThrough } = replica?.status() ?? {
+      role: 'down',
+      leader: 0,
+      chosenThrough: disk.chosenThrough,
+    };
+    const state = this.#paused.has(id) ? 'is paused' : (STATES[role] ?? (leader === 0 ? 'waits' : 'follows'));
+    const cutFrom = this.world.hosts
+      .map((other) => other.id)
+      .filter((other) => this.#cutLinks.has(networkLinkKeyOf(id, other)));
+    // `isKnown`: this replica knows that the slot is chosen.
+    const log = disk.entries.map((entry) => ({ ...entry, isKnown: entry.slot <= chosenThrough }));
+    return { id, state, promised: disk.promised, cutFrom, log };
+  }
+
+  /** Adds the events that were recorded since the last view to the sequence diagram. */
+  #collectNewSteps(): void {
+    const newSteps = this.#recorded.slice(this.#stepsSeen);
+    this.#steps.push(...newSteps.filter(({ message = '' }) => !HIDDEN_MESSAGE_TYPES.test(message)));
     this.#stepsSeen = this.#recorded.length;
+  }
+
+  /** The values that a quorum has on disk or that a replica applied. More than one is a safety violation. */
+  #valuesChosenIn(slot: number): string[] {
+    const valuesOnQuorum = this.#disks.chosenIn(slot, (voters) =>
+      isAcceptedBy(this.#configurationOf(slot), voters),
+    );
+    return [...new Set([...valuesOnQuorum, ...(this.#applied.get(slot) ?? [])])];
+  }
+
+  /** Narrates the slot's values that were chosen since the last view, and records a violation if there are several. */
+  #reportChosen(slot: number, values: readonly string[]): void {
     const previousView = this.views.at(-1);
+    // The first view narrates nothing.
+    const previouslyChosen =
+      previousView === undefined ? values : (previousView.chosen[slot - 1]?.values ?? []);
+    for (const value of values.filter((each) => !previouslyChosen.includes(each)))
+      this.#narration.push(`In slot ${slot}, ${describeValue(value)} is chosen.`);
+    if (values.length > 1)
+      this.#verdict ??= `Two values are chosen in slot ${slot}: ${values.map(describeValue).join(' and ')}.`;
+  }
+
+  /** Builds the view of the current situation, and appends it to `views`. */
+  #captureView(): GameSnapshot {
+    const replicas = this.world.hosts.map((host) => this.#viewOfReplica(host));
+    this.#collectNewSteps();
     const lastSlot = Math.max(...replicas.map(({ log }) => log.at(-1)?.slot ?? 0), ...this.#applied.keys());
     const chosen = Array.from({ length: lastSlot }, (_, index) => {
       const slot = index + 1;
-      // The values that a quorum has on disk or that a replica applied. More than one is a safety violation.
-      const valuesOnQuorum = this.#disks.chosenIn(slot, (voters) =>
-        isAcceptedBy(this.#configurationOf(slot), voters),
-      );
-      const values = [...new Set([...valuesOnQuorum, ...(this.#applied.get(slot) ?? [])])];
-      const previouslyChosen =
-        previousView === undefined ? values : (previousView.chosen[index]?.values ?? []);
-      for (const value of values.filter((each) => !previouslyChosen.includes(each)))
-        this.#narration.push(`In slot ${slot}, ${describeValue(value)} is chosen.`);
-      if (values.length > 1)
-        this.#verdict ??= `Two values are chosen in slot ${slot}: ${values.map(describeValue).join(' and ')}.`;
+      const values = this.#valuesChosenIn(slot);
+      this.#reportChosen(slot, values);
       return { slot, values };
     });
     const view: GameSnapshot = {

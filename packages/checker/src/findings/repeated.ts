@@ -23,6 +23,9 @@ import { formatValue } from '../history/text.js';
 import { nameOperation } from '../history/describe.js';
 import { at, countWhile, distinct, groupBy, maxOf, getOrCreate, sortedBy } from '../lists.js';
 
+/** Among the writes of a key, grouped by the text that they append: the group of puts and other overwrites. */
+const NOT_AN_APPEND = '';
+
 export function checkRepeated(history: History): Findings {
   const findings = new Findings();
   const reads = observedReadsOf(history);
@@ -44,19 +47,19 @@ export function checkRepeated(history: History): Findings {
       if (modRevision === undefined) continue;
       const writer = writerOf(read);
       if (writer === undefined || reported.has(writer)) continue;
-      // The expected revision is the one in the write's response. If there is none, the first read of the value
-      // supplies it.
+      // The expected revision is the one in the write's response. If the response had none, the first read of the
+      // value supplies it.
       const firstRead =
         writer.revision === undefined ? getOrCreate(firstReads, writer, () => read) : undefined;
-      const revision = writer.revision ?? firstRead?.modRevision ?? modRevision;
+      const expectedRevision = writer.revision ?? firstRead?.modRevision ?? modRevision;
       // A smaller revision is a different anomaly, not a duplicate. revisions.ts detects it.
-      if (modRevision <= revision) continue;
+      if (modRevision <= expectedRevision) continue;
       reported.add(writer);
       const revisionSource = firstRead === undefined ? 'its write returned' : `${firstRead.name()} found`;
       tookEffectTwice(
         writer,
         [firstRead?.index ?? index, index],
-        `${revisionSource} revision ${revision}, ${name()} revision ${modRevision}`,
+        `${revisionSource} revision ${expectedRevision}, ${name()} revision ${modRevision}`,
       );
     }
   }
@@ -94,21 +97,14 @@ export function checkRepeated(history: History): Findings {
    * reads.
    */
   function checkAppends(key: string, keyReads: readonly ObservedRead[]): void {
-    // Group the writes by the text appended. Deletions and empty appends are dropped (undefined). Any other kind of
-    // write is grouped under '', which disables the check below.
+    // Deletions (`value` is null) and empty appends add no text, so they are left out of the groups (undefined).
     const writesByPiece = groupBy(writes.get(key) ?? [], ({ operation, value }) => {
       if (operation.op === 'append') return operation.value || undefined;
-      return value === null ? undefined : '';
+      return value === null ? undefined : NOT_AN_APPEND;
     });
-    // The value can be split into pieces only if they all end with the same separator, which occurs nowhere else in
-    // them.
-    const texts = [...writesByPiece.keys()];
-    const separator = texts[0]?.at(-1);
-    if (
-      separator === undefined ||
-      texts.some((text) => text === '' || text.indexOf(separator) !== text.length - 1)
-    )
-      return;
+    if (writesByPiece.has(NOT_AN_APPEND)) return;
+    const separator = commonSeparatorOf([...writesByPiece.keys()]);
+    if (separator === undefined) return;
     const longest = keyReads.reduce((a, b) => (b.value.length > a.value.length ? b : a));
     const seenPieces = new Set<string>();
     // The part after the last separator is empty or incomplete, so it is left out.
@@ -143,11 +139,22 @@ export function checkRepeated(history: History): Findings {
   }
 
   checkRevisionsOfValues();
-  // The version check needs keys that start out absent, and the append check keys that start out absent or empty.
-  // `baseRevision` is set only if the history contains every mutation since that revision.
-  if (initialValueOf(history) === null) checkVersions();
-  if (!history.initial)
+  const doKeysStartAbsent = initialValueOf(history) === null;
+  if (doKeysStartAbsent) checkVersions();
+  const doKeysStartAbsentOrEmpty = !history.initial;
+  if (doKeysStartAbsentOrEmpty)
     for (const [key, keyReads] of groupBy(reads, ({ key }) => key)) checkAppends(key, keyReads);
+  // `baseRevision` is set only if the history contains every mutation since that revision.
   if (history.baseRevision !== undefined) checkRevisionCount(history.baseRevision);
   return findings;
+}
+
+/**
+ * Returns the character that ends every piece and occurs nowhere else in them, such as ";" for "a;" and "b;". Returns
+ * undefined if there is none, in which case a value cannot be split back into its pieces.
+ */
+function commonSeparatorOf(pieces: readonly string[]): string | undefined {
+  const separator = pieces[0]?.at(-1);
+  if (separator === undefined) return undefined;
+  return pieces.every((piece) => piece.indexOf(separator) === piece.length - 1) ? separator : undefined;
 }

@@ -1,8 +1,11 @@
 /**
- * The data model of the linearizability search. A step is one operation's atomic preconditions and effects on a group
- * of keys. It is known if the operation was acknowledged, and open if its outcome is unknown. A step has one or more
- * ways (alternative executions, such as the branches of a transaction), each a sequence of moves (elementary checks and
- * writes). For example, a successful compare-and-swap from "a" to "b" has one way with the single move
+ * The data model of the linearizability search. It has three levels:
+ * - A *step* is one operation of the history: its atomic preconditions and effects on a group of keys. It is *known* if
+ *   the operation was acknowledged, and *open* if its outcome is unknown.
+ * - A *way* is one possible execution of a step. An open transaction may have taken either branch, so it has several.
+ * - A *move* is one elementary check or write within a way.
+ *
+ * For example, a successful compare-and-swap from "a" to "b" has one way with the single move
  * `{ requires: 'a', sets: 'b' }`. The value null means that the key is absent.
  *
  * Keys are identified by their index in the group. Most groups have one key, and most steps one move. partition.ts
@@ -79,7 +82,7 @@ export function changesAnything({ ways }: Step): boolean {
 }
 
 export function keysOfMove({ key, tally }: Move): readonly number[] {
-  return tally?.compares.map((placed) => placed.key) ?? [key];
+  return tally?.compares.map((each) => each.key) ?? [key];
 }
 
 export function keysOf(steps: readonly Step[]): number[] {
@@ -88,8 +91,10 @@ export function keysOf(steps: readonly Step[]): number[] {
 
 /**
  * The net access of one way of a step to one key, summarized as a single move: what it requires before the way runs,
- * and what it leaves afterward. A value that depends on the previous one is represented as appending ''. `adds` is set
- * if the way writes the key only by additions.
+ * and what it leaves afterward. For example, "read 'a', write 'b', write 'c'" becomes `{ requires: 'a', sets: 'c' }`.
+ *
+ * If the last write has no `sets`, the value left depends on the previous one. `appends` is then always defined, as ''
+ * if that write appends no text. `adds` is set if the way writes the key only by additions.
  */
 export interface KeyAccess extends Move, TimeInterval {
   readonly step: Step;
@@ -125,18 +130,18 @@ function emptyAccess(step: Step, way: Way, key: number): KeyAccess {
 /** Merges the next move of a way into the net access to its key. */
 function mergeMove(access: KeyAccess, move: Move): void {
   const { requires, excludes, tally, sets, appends, adds } = move;
-  const isUnwritten = !writes(access);
-  if (isUnwritten && access.requires === undefined) access.requires = requires;
-  if (isUnwritten && excludes !== undefined) access.excludes = excludes;
+  const isBeforeFirstWrite = !writes(access);
+  if (isBeforeFirstWrite && access.requires === undefined) access.requires = requires;
+  if (isBeforeFirstWrite && excludes !== undefined) access.excludes = excludes;
   // `access.requires` can express only one required value, checked before the way's first write to the key. Any other
   // check, and any addition, counts as inspecting the value.
-  access.inspectsValue ||=
-    requires === undefined
-      ? excludes !== undefined || (tally ?? adds) !== undefined
-      : !isUnwritten || requires !== access.requires;
+  if (requires === undefined)
+    access.inspectsValue ||= excludes !== undefined || tally !== undefined || adds !== undefined;
+  else access.inspectsValue ||= !isBeforeFirstWrite || requires !== access.requires;
   if (!writes(move)) return;
   // Consecutive additions are summed. Any other write clears `adds`.
-  access.adds = isUnwritten ? adds : adds && access.adds && String(BigInt(access.adds) + BigInt(adds));
+  if (isBeforeFirstWrite) access.adds = adds;
+  else access.adds = adds && access.adds && String(BigInt(access.adds) + BigInt(adds));
   access.sets = sets;
   access.appends = sets === undefined ? (appends ?? '') : undefined;
 }

@@ -112,10 +112,10 @@ export class Connector implements SenderHost<Link> {
       if (wasStalled) link.recordActivity(nowMs);
       else if (!link.checkLiveness(nowMs, () => this.nextRequestId())) {
         this.endpointList.avoid(link.address, nowMs, AVOID_MS * 2);
-        this.drop(link, new KvdError('KVD_UNAVAILABLE', `${link.address} does not respond`), true);
+        this.drop(link, new KvdError('KVD_UNAVAILABLE', `${link.address} does not respond`), 'failed');
       } else if (link !== this.current && link.welcome !== null && link.outstanding.size === 0) {
         // No longer the active link, and its last response has arrived.
-        this.drop(link, new KvdError('KVD_CLOSED', 'replaced'), false);
+        this.drop(link, new KvdError('KVD_CLOSED', 'replaced'), 'unneeded');
       }
     }
     if (this.current !== null) {
@@ -133,7 +133,7 @@ export class Connector implements SenderHost<Link> {
     if (code !== 'KVD_UNAUTHENTICATED') return false;
     const token = this.currentToken();
     if (token === link.token || token instanceof KvdError) return false;
-    this.drop(link, new KvdError(code, 'its token is out of date'), false);
+    this.drop(link, new KvdError(code, 'its token is out of date'), 'unneeded');
     return true;
   }
 
@@ -168,7 +168,7 @@ export class Connector implements SenderHost<Link> {
   /** Resolves when no socket is left. */
   async close(): Promise<void> {
     this.closed = true;
-    for (const link of this.links.values()) this.drop(link, new KvdError('KVD_CLOSED', 'closed'), false);
+    for (const link of this.links.values()) this.drop(link, new KvdError('KVD_CLOSED', 'closed'), 'unneeded');
     await Promise.all(this.closingLinks);
   }
 
@@ -182,7 +182,8 @@ export class Connector implements SenderHost<Link> {
       latestDialMs = Math.max(latestDialMs, link.openedMs);
     }
     if (dialsInProgress >= DIALS_MAX || nowMs - latestDialMs < DIAL_STAGGER_MS) return;
-    const address = this.endpointList.pick(nowMs, (a) => this.links.has(a));
+    const isExcluded = (candidate: string): boolean => this.links.has(candidate);
+    const address = this.endpointList.pick(nowMs, isExcluded);
     if (address !== null) this.open(address, 'any', nowMs);
   }
 
@@ -193,7 +194,7 @@ export class Connector implements SenderHost<Link> {
     if (this.current.address === address || !this.endpointList.mayTry(address, nowMs)) return;
     const link = this.links.get(address);
     if (link === undefined) this.open(address, 'leader', nowMs);
-    else if (link.isLeader) this.activate(link, false);
+    else if (link.isLeader) this.activate(link, { resendOutstanding: false });
   }
 
   /** Fails over if requests are outstanding on the link and it has made no progress for too long. */
@@ -210,14 +211,16 @@ export class Connector implements SenderHost<Link> {
     this.endpointList.avoid(failingLink.address, nowMs, AVOID_MS);
     // A link that was opened for a failover ('rotate') is still connecting, so do not start another.
     for (const link of this.links.values()) if (link.purpose === 'rotate' && link.welcome === null) return;
-    const address = this.endpointList.pick(nowMs, (a) => a === failingLink.address);
+    const isExcluded = (candidate: string): boolean => candidate === failingLink.address;
+    const address = this.endpointList.pick(nowMs, isExcluded);
     if (address === null) return;
     this.failovers++;
     const link = this.links.get(address);
     if (link === undefined) this.open(address, 'rotate', nowMs);
-    else if (link.welcome !== null) this.activate(link, true);
+    else if (link.welcome !== null) this.activate(link, { resendOutstanding: true });
   }
 
+  /** Dials a replica. `purpose` is to reach 'any' replica, to reach the 'leader', or to fail over ('rotate'). */
   private open(address: string, purpose: Link['purpose'], nowMs: number): void {
     if (this.closed) return;
     const { name, handshakeTimeoutMs, openSocket } = this.options;
@@ -232,7 +235,7 @@ export class Connector implements SenderHost<Link> {
         onResponse: (requestId, response) => this.host.onResponse(link, requestId, response),
         onWatchMessage: (watchId, message) => this.host.onWatchMessage(link, watchId, message),
         onTransferProgress: () => link.onTransferProgress(this.now()),
-        onClosed: (error) => this.drop(link, error, true),
+        onClosed: (error) => this.drop(link, error, 'failed'),
       }),
     );
   }
@@ -257,7 +260,7 @@ export class Connector implements SenderHost<Link> {
     // The link was opened before the client learned its cluster id.
     if (welcome.clusterId !== '' && welcome.clusterId !== this.clusterId) {
       const message = `${link.address} belongs to cluster ${welcome.clusterId}, not ${this.clusterId}`;
-      this.drop(link, new KvdError('KVD_WRONG_CLUSTER', message), true);
+      this.drop(link, new KvdError('KVD_WRONG_CLUSTER', message), 'failed');
       return;
     }
     const isFirstWelcome = link.welcome === null;
@@ -268,33 +271,34 @@ export class Connector implements SenderHost<Link> {
       this.endpointList.updateMembers(welcome);
     // A new link takes over, with all outstanding requests, if there is no active link or it was opened for a failover.
     // A link to the leader takes over from a follower's, but leaves outstanding requests where they are.
-    if (isFirstWelcome && this.current === null) this.activate(link, true);
-    else if (isFirstWelcome && link.purpose === 'rotate') this.activate(link, true);
-    else if (link.isLeader && link !== this.current && this.current?.isLeader !== true)
-      this.activate(link, false);
+    const isReplacement = isFirstWelcome && (this.current === null || link.purpose === 'rotate');
+    const isNewLeaderLink = link.isLeader && link !== this.current && this.current?.isLeader !== true;
+    if (isReplacement) this.activate(link, { resendOutstanding: true });
+    else if (isNewLeaderLink) this.activate(link, { resendOutstanding: false });
     else if (link === this.current) this.followLeader(this.now());
   }
 
-  private activate(link: Link, resendOutstanding: boolean): void {
+  /** Makes `link` the active link. See `ConnectorHost.linkReady()` for `resendOutstanding`. */
+  private activate(link: Link, { resendOutstanding }: { readonly resendOutstanding: boolean }): void {
     link.lastProgressMs = this.now();
     this.current = link;
     this.host.linkReady(link, resendOutstanding);
     this.followLeader(this.now());
   }
 
-  /** Closes a link. `failed`: the link broke or was refused, as opposed to being closed on purpose. */
-  private drop(link: Link, error: KvdError, failed: boolean): void {
+  /** Closes a link. It has 'failed' if it broke or was refused, and is 'unneeded' if it is closed on purpose. */
+  private drop(link: Link, error: KvdError, why: 'failed' | 'unneeded'): void {
     if (this.links.get(link.address) !== link) return;
     this.links.delete(link.address);
     if (this.current === link) this.current = null;
     this.closeLink(link);
     this.host.linkLost(link);
-    if (failed) this.onFailed(link.address, error);
+    if (why === 'failed') this.onFailed(link.address, error);
     // If the active link was dropped, fall back to any other link that has completed its handshake.
     if (this.current !== null || this.closed) return;
     for (const other of this.links.values()) {
       if (other.welcome === null) continue;
-      this.activate(other, false);
+      this.activate(other, { resendOutstanding: false });
       return;
     }
   }

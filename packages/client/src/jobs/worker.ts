@@ -70,7 +70,7 @@ interface JobTask<Data> {
   done: Promise<void>;
   job?: Job<Data>;
   /** True while this task's handler or `onFailed` awaits close(). If close() waited for the task, it would deadlock. */
-  isClosing?: boolean;
+  isAwaitingClose?: boolean;
 }
 
 /** What a worker gets from the queue that created it. */
@@ -180,23 +180,26 @@ export class Worker<Data = unknown> {
    */
   private async shutDown(deadlineMs: number, callingTask: JobTask<Data> | undefined): Promise<void> {
     this.closing.abort();
-    if (callingTask !== undefined) callingTask.isClosing = true;
+    if (callingTask !== undefined) callingTask.isAwaitingClose = true;
+    // A task that calls close() waits for no task that is also inside close(), since they would wait for each other.
     const otherTasks = [...this.tasks.values()].filter(
-      (task) => callingTask === undefined || !task.isClosing,
+      (task) => callingTask === undefined || !task.isAwaitingClose,
     );
     const otherTasksDone = Promise.all(otherTasks.map(({ done }) => done));
-    if (!(await settlesWithin(otherTasksDone, deadlineMs - performance.now())))
+    const haveEndedInTime = await settlesWithin(otherTasksDone, deadlineMs - performance.now());
+    if (!haveEndedInTime)
       for (const task of this.tasks.values()) if (task !== callingTask) task.job?.stop(this.closedError);
     const deregisterMs = Math.min(
       Math.max(deadlineMs - performance.now(), DEREGISTER_MS_MIN),
       DEREGISTER_MS_MAX,
     );
     if (callingTask === undefined) {
-      if (!(await settlesWithin(this.mainLoopDone, deregisterMs))) this.abandoned.abort(this.closedError);
+      const hasDeregistered = await settlesWithin(this.mainLoopDone, deregisterMs);
+      if (!hasDeregistered) this.abandoned.abort(this.closedError);
       return;
     }
     await settlesWithin(otherTasksDone, deregisterMs);
-    callingTask.isClosing = false;
+    callingTask.isAwaitingClose = false;
     // The rest of the shutdown happens after the caller's job.
     void callingTask.done.then(() => this.close());
   }
@@ -204,37 +207,18 @@ export class Worker<Data = unknown> {
   /** The main loop. Each iteration is one session: register, process jobs, deregister. */
   private async run(): Promise<void> {
     const closingSignal = this.closing.signal;
-    const abandoned = this.abandoned.signal;
-    const whenAbandoned = new Promise<void>((resolve) => onAbort(abandoned, resolve));
+    const whenAbandoned = new Promise<void>((resolve) => onAbort(this.abandoned.signal, resolve));
     while (!closingSignal.aborted) {
       try {
         const isLegacyCluster = await this.isLegacyCluster();
         if (closingSignal.aborted) return;
-        const { kv, keys, versionCache } = this.queue;
-        const { concurrency, ttlMs } = this.options;
-        // Null: the worker claims its jobs itself, so the cluster must not dispatch any to it.
-        const dispatchConcurrency = isLegacyCluster ? null : concurrency;
-        // From this cluster version on, an attempt counts only if the worker reported its start (start-reporter.ts).
-        const reportsStarts = !isLegacyCluster && versionCache.known >= STRICT_QUEUES_VERSION;
-        const session = await WorkerSession.begin(
-          kv,
-          keys,
-          { ttlMs, concurrency: dispatchConcurrency, reportsStarts },
-          abandoned,
-        );
-        const context: WorkerContext = {
-          ...this.queue,
-          session,
-          isLegacyCluster,
-          completions: new TransactionBatcher(kv, () => session.signal),
-          get clusterVersion(): number {
-            return versionCache.known;
-          },
-        };
+        const session = await this.beginSession(isLegacyCluster);
+        const context = this.contextOf(session, isLegacyCluster);
         onAbort(session.signal, () => this.markAllLost(session.signal.reason as KvdError));
         try {
           await (isLegacyCluster ? this.pollAndClaim(context) : this.receiveJobs(context));
-          await Promise.race([Promise.all([...this.tasks.values()].map(({ done }) => done)), whenAbandoned]);
+          const tasksDone = Promise.all([...this.tasks.values()].map(({ done }) => done));
+          await Promise.race([tasksDone, whenAbandoned]);
         } catch (error) {
           await session.end(error);
           throw error;
@@ -247,15 +231,41 @@ export class Worker<Data = unknown> {
           await this.waitForQuota(error);
           continue;
         }
-        const isFatal =
-          !isTransientError(error) && !(error instanceof KvdError && SESSION_RESTART_CODES.has(error.code));
-        if (isFatal) {
+        if (isFatal(error)) {
           this.stopPermanently(error);
           return;
         }
         await pause(RETRY_MS, closingSignal);
       }
     }
+  }
+
+  /** Registers this worker with the cluster. */
+  private beginSession(isLegacyCluster: boolean): Promise<WorkerSession> {
+    const { kv, keys, versionCache } = this.queue;
+    const { concurrency, ttlMs } = this.options;
+    const sessionOptions = {
+      ttlMs,
+      // Null: the worker claims its jobs itself, so the cluster must not dispatch any to it.
+      concurrency: isLegacyCluster ? null : concurrency,
+      // From this cluster version on, an attempt counts only if the worker reported its start (start-reporter.ts).
+      reportsStarts: !isLegacyCluster && versionCache.known >= STRICT_QUEUES_VERSION,
+    };
+    return WorkerSession.begin(kv, keys, sessionOptions, this.abandoned.signal);
+  }
+
+  /** Builds the context that all jobs of one session share. */
+  private contextOf(session: WorkerSession, isLegacyCluster: boolean): WorkerContext {
+    const { kv, versionCache } = this.queue;
+    return {
+      ...this.queue,
+      session,
+      isLegacyCluster,
+      completions: new TransactionBatcher(kv, () => session.signal),
+      get clusterVersion(): number {
+        return versionCache.known;
+      },
+    };
   }
 
   /** Waits before retrying. Quota usage falls when results expire or jobs are dropped. */
@@ -386,10 +396,9 @@ export class Worker<Data = unknown> {
     const assigned =
       delivered.record.length > 0 ? delivered : await this.fetchJob(delivered, context.session);
     if (assigned === undefined || context.session.signal.aborted) return;
-    const { record, problem } = readJob(
-      assigned,
-      this.lastLeaseExpiry?.ids.has(assigned.id) ? this.lastLeaseExpiry.reason : undefined,
-    );
+    const { lastLeaseExpiry } = this;
+    const earlierLoss = lastLeaseExpiry?.ids.has(assigned.id) ? lastLeaseExpiry.reason : undefined;
+    const { record, problem } = readJob(assigned, earlierLoss);
     const job = new Job<Data>(context, assigned, record, task.name);
     this.claimByJob.set(job, assigned.claim);
     task.job = job;
@@ -463,6 +472,12 @@ export class Worker<Data = unknown> {
       warn(`onFailed has failed for job '${job.id}'`, thrown);
     }
   }
+}
+
+/** True if the worker cannot recover from this error by starting a new session. */
+function isFatal(error: unknown): boolean {
+  if (isTransientError(error)) return false;
+  return !(error instanceof KvdError && SESSION_RESTART_CODES.has(error.code));
 }
 
 /**

@@ -92,10 +92,11 @@ export async function contend(
       } catch (error) {
         if (deadline.signal.aborted) throw deadline.signal.reason;
         if (!isRetryable(error)) throw error;
-        // Without an explicit timeout, only the wait in the queue may last forever: a contender that was never in the
-        // queue, or that tries only once, gets the error.
-        // (`hasLease` is set once any attempt has been granted a lease, the first step of joining the queue.)
-        if (timeoutMs === undefined && (tryOnce || !deadline.hasLease)) throw error;
+        // With a timeout, every attempt is retried until then. Without one, the retries could last forever, which is
+        // acceptable only for a contender that wants to wait and has reached the cluster at least once. (`hasLease` is
+        // set once any attempt has been granted a lease, the first step of joining the queue.)
+        const mayRetryForever = !tryOnce && deadline.hasLease;
+        if (timeoutMs === undefined && !mayRetryForever) throw error;
       }
       await deadline.pause();
     }
@@ -119,6 +120,7 @@ async function enqueueAndWait(
   let ownership: Ownership | null = null;
   let unregister = (): void => undefined;
   try {
+    // Closing the client releases the ownership, or gives up the lease if the contender is still waiting.
     if (target.isReleasedOnClose)
       unregister = context.resources.add(async () => ownership?.releaseOnClose() ?? abandonLease(lease));
     ownership = await new Contender(context, target, lease, cancelSignal).waitUntilAdmitted(value, options);
@@ -126,9 +128,9 @@ async function enqueueAndWait(
     return ownership;
   } catch (error) {
     unregister();
-    const { aborted: isLost, reason } = lease.signal;
-    if (isLost) {
-      // The contender's key may still exist in the cluster and block the next contender.
+    const { aborted: isLeaseLost, reason } = lease.signal;
+    if (isLeaseLost) {
+      // The contender's key may still exist in the cluster and block the next contender, so revoke the lease anyway.
       void abandonLease(lease, ttlMs);
       throw isClientUnusable(reason)
         ? reason
@@ -190,15 +192,17 @@ class Contender {
     const { prefix, description, semaphoreWaiters } = this.target;
     await this.enterQueue(value, options);
     for (;;) {
-      const { entries, revision } = await this.readQueue().catch(ignoreCompactedError);
-      // Revision 0 is NOTHING_READ: a compaction interrupted the read, so repeat it.
-      if (revision === 0) continue;
+      const listing = await this.readQueue().catch(ignoreCompactedError);
+      // A compaction interrupted the read, so repeat it.
+      if (listing.revision === NOTHING_READ.revision) continue;
+      const { entries, revision } = listing;
       // A semaphore ignores keys that were restored without a lease, because nobody would ever release them.
       const queue = queueOf(semaphoreWaiters === undefined ? entries : entries.filter(hasOwner), prefix);
       const position = queue.findIndex((each) => each.key === key);
       const ownEntry = queue[position];
       if (ownEntry === undefined)
         throw new KvdError('KVD_LOCK_LOST', `${description}: the position in the wait queue was lost`);
+      // What this contender waits for: nothing, any holder of a semaphore, or the deletion of one key before its own.
       const blocker = blockerOf(queue, position);
       if (blocker.type === 'none') {
         // The lease may have expired while this process was suspended.

@@ -23,6 +23,8 @@ export interface FolderRow {
   readonly changedAt: number;
 }
 
+/** In place of the first key of a page: start at the beginning of the folder. */
+const FROM_START: Bytes = '';
 const FIRST_PAGE_SIZE = 200;
 const PAGE_SIZE = 1_000;
 /** The maximum number of rows that reload() requests at once. */
@@ -35,8 +37,8 @@ export class FolderList {
   /** The error message of the last request, or an empty string. */
   readonly problem = signal('');
   readonly isComplete = signal(false);
-  /** The first key of the next page. Empty if nothing has been read yet, null if everything has been loaded. */
-  #next: Bytes | null = '';
+  /** The first key of the next page. FROM_START if nothing has been read yet, null if everything has been loaded. */
+  #next: Bytes | null = FROM_START;
   /** The index of the span being read. */
   #spanIndex = 0;
   #loading: Promise<void> | null = null;
@@ -75,33 +77,21 @@ export class FolderList {
     await this.#loading;
     this.#requestAbort = new AbortController();
     if (this.#closeAbort.signal.aborted) return;
-    this.#next = '';
+    this.#next = FROM_START;
     await this.loadMore();
   }
 
   /**
-   * Loads the page that begins at `from`. An empty `from` starts over and replaces all rows. Returns false if the
+   * Loads the page that begins at `from`. FROM_START starts over and replaces all rows. Returns false if the
    * request failed or was aborted.
    */
   async #load(from: Bytes): Promise<boolean> {
     try {
-      // The size of the first page. On a reload, it covers the rows that were already loaded.
-      const firstPageSize = Math.min(Math.max(FIRST_PAGE_SIZE, this.rows.length), RELOADED_MAX);
-      if (from === '') this.#spanIndex = 0;
-      const lines = await this.#fetchPage(from, from === '' ? firstPageSize : PAGE_SIZE);
-      if (from === '') this.rows.length = 0;
-      // A line with the field `more` ends an incomplete page. Its field `next` is the first key of the next page.
-      const continuationLine = lines.find((line) => 'more' in line);
-      if (continuationLine === undefined) this.#spanIndex += 1;
-      this.#next =
-        continuationLine === undefined
-          ? (this.spans[this.#spanIndex]?.from ?? null)
-          : readBytesField(continuationLine, 'next');
-      for (const line of lines) {
-        const row = rowOf(line);
-        // A subfolder that overlaps several spans is returned once for each span. List it only once.
-        if (line !== continuationLine && row.name !== this.rows.at(-1)?.name) this.rows.push(row);
-      }
+      const isFirstPage = from === FROM_START;
+      if (isFirstPage) this.#spanIndex = 0;
+      const lines = await this.#fetchPage(from, isFirstPage ? this.#firstPageSize() : PAGE_SIZE);
+      if (isFirstPage) this.rows.length = 0;
+      this.#appendPage(lines);
       this.isComplete.value = this.#next === null;
       this.problem.value = '';
       return true;
@@ -111,11 +101,31 @@ export class FolderList {
     }
   }
 
+  /** On a reload, the first page covers the rows that were already loaded, up to RELOADED_MAX. */
+  #firstPageSize(): number {
+    return Math.min(Math.max(FIRST_PAGE_SIZE, this.rows.length), RELOADED_MAX);
+  }
+
+  /** Adds the rows in a response, one per JSON line, and records where the next page begins. */
+  #appendPage(lines: readonly object[]): void {
+    // A line with the field `more` is not a row. It says that the span continues, at the key in its field `next`.
+    const continuationLine = lines.find((line) => 'more' in line);
+    if (continuationLine === undefined) {
+      this.#spanIndex += 1;
+      this.#next = this.spans[this.#spanIndex]?.from ?? null;
+    } else this.#next = readBytesField(continuationLine, 'next');
+    for (const line of lines) {
+      const row = rowOf(line);
+      // A subfolder that overlaps several spans is returned once for each span. List it only once.
+      if (line !== continuationLine && row.name !== this.rows.at(-1)?.name) this.rows.push(row);
+    }
+  }
+
   #fetchPage(from: Bytes, limit: number): Promise<object[]> {
     const { from: spanStart = '', to: spanEnd = '' } = this.spans[this.#spanIndex] ?? {};
     // Send `to` only if the span ends before the folder does, because a replica of an older release rejects it.
     const toParameter = spanEnd === spanOf(this.prefix).to ? '' : `&to=${percentEncode(spanEnd)}`;
-    const rangeParameters = `&from=${percentEncode(from === '' ? spanStart : from)}${toParameter}`;
+    const rangeParameters = `&from=${percentEncode(from === FROM_START ? spanStart : from)}${toParameter}`;
 
     const path = `/v1/folders?prefix=${percentEncode(this.prefix)}&limit=${limit}${rangeParameters}${revisionParameter(this.revision)}`;
     return readAllLines<object>(path, { signal: this.#requestAbort.signal });
@@ -127,7 +137,7 @@ export class FolderList {
     const isFolder = slash >= 0;
     const name = isFolder ? key.slice(0, slash + 1) : key;
     // Ignore a row beyond the loaded pages. It will come with a later page.
-    if (this.#next !== null && this.#next !== '' && name >= this.#next) return;
+    if (this.#next !== null && this.#next !== FROM_START && name >= this.#next) return;
     // A subfolder disappears only when its last key is deleted.
     const stillExists = exists || (isFolder && (await hasKeys(name)));
     const index = this.#indexOf(name);

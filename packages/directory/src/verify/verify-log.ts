@@ -16,8 +16,10 @@ import {
   forEachPair,
   loadLog,
   lostTailError,
+  type LoadedLog,
   type LogMarker,
   type OrderedStore,
+  type Pair,
   storedCrc,
 } from '@kvd/storage';
 
@@ -47,47 +49,57 @@ export function verifyLog(
       foundChecksum: 0,
     });
   };
-  loadLog(
-    store,
-    (error, loaded) => {
-      if (error !== null || loaded === null) return done(error, null);
-      // `series` is the index of all markers, which knows the owner of each slot.
-      const { series, recovered } = loaded;
-      const lost = lostTailError(loaded, acknowledged);
-      if (lost !== null) return done(lost, null);
-      let found = 0;
-      // The log is truncated through the slot `cutThrough`.
-      const range = { gte: entryKey(recovered.cutThrough + 1), lt: entryKey(Number.MAX_SAFE_INTEGER) };
-      forEachPair(
-        store.range(range),
-        (pair) => {
-          const { slot } = checkedEntry(series, pair);
-          const tally = tallies.get(series.ownerOf(slot) ?? 0);
-          if (tally !== undefined) {
-            tally.foundCount += 1;
-            // A marker's checksum is the sum of its entries' CRCs, modulo 2^32.
-            tally.foundChecksum = (tally.foundChecksum + storedCrc(pair[1])) >>> 0;
-          }
-          found += 1;
-        },
-        (failure) => {
-          if (failure !== null) return done(failure, null);
-          if (found !== series.slotCount) {
-            return done(
-              damaged(`the markers list ${series.slotCount} entries, but ${found} were found`),
-              null,
-            );
-          }
-          for (const [number, tally] of tallies) {
-            // The sum can be compared only if none of the marker's entries has been replaced or deleted since.
-            if (tally.foundCount === tally.expectedCount && tally.foundChecksum !== tally.expectedChecksum) {
-              return done(damaged(`the entries of marker ${number} fail their checksum`), null);
-            }
-          }
-          done(null, recovered);
-        },
-      );
-    },
-    onMarker,
-  );
+  const onLoaded: Done<LoadedLog | null> = (error, loaded) => {
+    if (error !== null || loaded === null) return done(error, null);
+    const lostTail = lostTailError(loaded, acknowledged);
+    if (lostTail !== null) return done(lostTail, null);
+    verifyEntries(store, loaded, tallies, done);
+  };
+  loadLog(store, onLoaded, onMarker);
+}
+
+/**
+ * Reads every entry of the log, adds it to the tally of the marker that owns it, and then compares the totals with the
+ * markers. `series` is the index of all markers, which knows the owner of each slot.
+ */
+function verifyEntries(
+  store: OrderedStore,
+  { series, recovered }: LoadedLog,
+  tallies: ReadonlyMap<MarkerNumber, Tally>,
+  done: Done<RecoveredLog | null>,
+): void {
+  let entryCount = 0;
+  const onEntry = (pair: Pair): void => {
+    // Throws if the entry is damaged.
+    const { slot } = checkedEntry(series, pair);
+    const tally = tallies.get(series.ownerOf(slot) ?? 0);
+    if (tally !== undefined) {
+      const [, storedEntry] = pair;
+      tally.foundCount += 1;
+      // A marker's checksum is the sum of its entries' CRCs, modulo 2^32.
+      tally.foundChecksum = (tally.foundChecksum + storedCrc(storedEntry)) >>> 0;
+    }
+    entryCount += 1;
+  };
+  // `cutThrough` is the last slot that was truncated from the log.
+  const allEntries = { gte: entryKey(recovered.cutThrough + 1), lt: entryKey(Number.MAX_SAFE_INTEGER) };
+  forEachPair(store.range(allEntries), onEntry, (readError) => {
+    const error = readError ?? countError(series.slotCount, entryCount) ?? checksumError(tallies);
+    done(error, error === null ? recovered : null);
+  });
+}
+
+function countError(listedCount: number, foundCount: number): Error | null {
+  if (foundCount === listedCount) return null;
+  return damaged(`the markers list ${listedCount} entries, but ${foundCount} were found`);
+}
+
+function checksumError(tallies: ReadonlyMap<MarkerNumber, Tally>): Error | null {
+  for (const [number, tally] of tallies) {
+    // The sum can be compared only if none of the marker's entries has been replaced or deleted since.
+    const hasAllEntries = tally.foundCount === tally.expectedCount;
+    if (hasAllEntries && tally.foundChecksum !== tally.expectedChecksum)
+      return damaged(`the entries of marker ${number} fail their checksum`);
+  }
+  return null;
 }

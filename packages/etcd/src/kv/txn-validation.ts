@@ -23,6 +23,7 @@ interface WriteSet {
 export function checkTxn(txn: TxnRequest): void {
   checkOperations(txn, OPERATIONS_MAX);
   if (countOperations(txn) > ALL_OPERATIONS_MAX) throw status('tooManyOps');
+  // Called only because they throw if a branch changes a key twice.
   checkedWriteSetOf(txn.success);
   checkedWriteSetOf(txn.failure);
 }
@@ -35,16 +36,21 @@ export function checkPut(request: PutRequest): void {
   if (request.key.length > KEY_BYTES_MAX || request.value.length > VALUE_BYTES_MAX) throw status('tooLarge');
 }
 
+/**
+ * Checks each condition and operation, recursively. `max` limits the length of each of the three lists. A nested
+ * transaction may use only what its parent's longest list leaves of that limit.
+ */
 function checkOperations({ compare, success, failure }: TxnRequest, max: number): void {
-  const count = Math.max(compare.length, success.length, failure.length);
-  if (count > max) throw status('tooManyOps');
+  const longestListLength = Math.max(compare.length, success.length, failure.length);
+  if (longestListLength > max) throw status('tooManyOps');
   // rangeOf() is called only because it throws if the key is missing or too long.
   for (const each of compare) rangeOf(each);
   for (const each of [...success, ...failure]) {
     if (each.request_range !== null) checkRange(each.request_range);
     else if (each.request_put !== null) checkPut(each.request_put);
     else if (each.request_delete_range !== null) rangeOf(each.request_delete_range);
-    else if (each.request_txn !== null) checkOperations(each.request_txn, max - count);
+    else if (each.request_txn !== null) checkOperations(each.request_txn, max - longestListLength);
+    // The operation is empty. etcd rejects that with this error.
     else throw status('keyNotFound');
   }
 }
@@ -61,26 +67,25 @@ function countOperations({ success, failure }: TxnRequest): number {
  * @throws StatusError if a key could be put twice, or both put and deleted
  */
 function checkedWriteSetOf(operations: readonly RequestOp[]): WriteSet {
-  const ownDeletes = operations.flatMap(({ request_delete_range: each }) =>
-    each === null ? [] : [rangeOf(each)],
+  const deletes = operations.flatMap(({ request_delete_range: deletion }) =>
+    deletion === null ? [] : [rangeOf(deletion)],
   );
-  const deletes = [...ownDeletes];
   const puts = new Set<string>();
-  const add = (key: string, allowed?: ReadonlySet<string>): void => {
-    const bytes = Buffer.from(key, 'latin1');
-    if ((puts.has(key) && !allowed?.has(key)) || deletes.some((range) => containsKey(range, bytes)))
-      throw status('duplicateKey');
+  const addPut = (key: string, putsOfOtherBranch?: ReadonlySet<string>): void => {
+    const isPutTwice = puts.has(key) && !putsOfOtherBranch?.has(key);
+    const keyBytes = Buffer.from(key, 'latin1');
+    if (isPutTwice || deletes.some((range) => containsKey(range, keyBytes))) throw status('duplicateKey');
     puts.add(key);
   };
   for (const { request_txn: txn } of operations) {
     if (txn === null) continue;
     const success = checkedWriteSetOf(txn.success);
     const failure = checkedWriteSetOf(txn.failure);
-    for (const key of success.puts) add(key);
+    for (const key of success.puts) addPut(key);
     // Only one of the two branches is executed, so a key that `success` puts may be put by `failure` too.
-    for (const key of failure.puts) add(key, success.puts);
+    for (const key of failure.puts) addPut(key, success.puts);
     deletes.push(...success.deletes, ...failure.deletes);
   }
-  for (const { request_put: put } of operations) if (put !== null) add(put.key.toString('latin1'));
+  for (const { request_put: put } of operations) if (put !== null) addPut(put.key.toString('latin1'));
   return { puts, deletes };
 }

@@ -12,6 +12,10 @@ import type { OptionKind } from './option-kinds.js';
 
 export type { OptionKind };
 
+/**
+ * A command's options and operands, by name. An `OptionKind<T>` declares one of them, with a parsed value of type T.
+ * Its method `yargs()` returns the declaration in the form that yargs takes.
+ */
 type OptionKinds = Readonly<Record<string, OptionKind<unknown>>>;
 
 /** Converts a kebab-case string type to camel case. */
@@ -36,8 +40,8 @@ interface CommandRow<K extends OptionKinds, A = Args<K>> {
   /** The global options, such as --endpoints, that can have an effect on this command. */
   readonly globalOptions: readonly GlobalOption[];
   /**
-   * For a command whose arguments decide which global options have an effect. Returns the words that name the typed
-   * variant in an error message, and the global options that this variant uses.
+   * For a command with several variants, where the arguments decide which global options have an effect. Given the
+   * arguments, returns a pair: the variant's name for error messages, and the global options that it uses.
    */
   readonly form?: (args: A) => readonly [string, readonly GlobalOption[]];
   /** The options, and the operands that appear in the usage string. */
@@ -96,46 +100,57 @@ export function defineRows(
   groupSummaries: Readonly<Record<string, string>>,
   run: RunRow,
 ): void {
-  const defineCommand = (parser: Argv<GlobalArgs>, usageString: string, row: AnyCommandRow): void => {
-    parser.command(
-      // '$0' is yargs' alias for the default command.
-      row.isDefault ? [usageString, '$0'] : usageString,
-      row.summary,
-      (builder) => {
-        for (const [name, kind] of Object.entries(row.options ?? {})) {
-          if (isOperand(usageString, name)) builder.positional(name, kind.yargs(name) as object);
-          else builder.option(name, kind.yargs(`--${name}`));
-        }
-        if (Object.values(row.options ?? {}).some(({ isList }) => isList))
-          builder.parserConfiguration({ 'duplicate-arguments-array': true });
-        return builder.epilogue(row.epilogue ?? '');
-      },
-      (args) => run(row, args),
-    );
-  };
   const definedGroups = new Set<string>();
   for (const [usageString, row] of Object.entries(rows)) {
     const [group = ''] = usageString.split(' ', 1);
     const groupSummary = groupSummaries[group];
     // A command outside any group is registered directly. A group is registered whole, when its first row is reached.
-    if (groupSummary === undefined) defineCommand(cli, usageString, row);
-    if (groupSummary === undefined || definedGroups.has(group)) continue;
-    definedGroups.add(group);
-    const groupRows = Object.entries(rows).filter(([memberUsage]) => memberUsage.startsWith(`${group} `));
-    cli.command(group, groupSummary, (builder) => {
-      builder.demandCommand(1, `missing subcommand: kvctl ${group} --help lists them`);
-      // An option shared by all subcommands becomes an option of the group.
-      for (const [name, kind] of Object.entries(row.options ?? {}))
-        if (
-          groupRows.every(
-            ([memberUsage, { options }]) => options?.[name] === kind && !isOperand(memberUsage, name),
-          )
-        )
-          builder.option(name, kind.yargs(`--${name}`));
-      for (const [memberUsage, memberRow] of groupRows)
-        defineCommand(builder, memberUsage.slice(group.length + 1), memberRow);
-    });
+    if (groupSummary === undefined) defineCommand(cli, usageString, row, run);
+    else if (!definedGroups.has(group)) {
+      definedGroups.add(group);
+      const groupRows = Object.entries(rows).filter(([usage]) => usage.startsWith(`${group} `));
+      cli.command(group, groupSummary, (builder) => {
+        builder.demandCommand(1, `missing subcommand: kvctl ${group} --help lists them`);
+        // An option shared by all subcommands becomes an option of the group.
+        for (const [name, kind] of Object.entries(row.options ?? {}))
+          if (isOptionOfAll(groupRows, name, kind)) builder.option(name, kind.yargs(`--${name}`));
+        for (const [usage, groupRow] of groupRows) {
+          const usageWithoutGroup = usage.slice(group.length + 1);
+          defineCommand(builder, usageWithoutGroup, groupRow, run);
+        }
+      });
+    }
   }
+}
+
+/** Registers one command, with its operands and options. */
+function defineCommand(parser: Argv<GlobalArgs>, usageString: string, row: AnyCommandRow, run: RunRow): void {
+  parser.command(
+    // '$0' is yargs' alias for the default command.
+    row.isDefault ? [usageString, '$0'] : usageString,
+    row.summary,
+    (builder) => {
+      for (const [name, kind] of Object.entries(row.options ?? {})) {
+        if (isOperand(usageString, name)) builder.positional(name, kind.yargs(name) as object);
+        else builder.option(name, kind.yargs(`--${name}`));
+      }
+      if (Object.values(row.options ?? {}).some(({ isList }) => isList))
+        builder.parserConfiguration({ 'duplicate-arguments-array': true });
+      return builder.epilogue(row.epilogue ?? '');
+    },
+    (args) => run(row, args),
+  );
+}
+
+/** True if every row has this very option under `name`, and none takes it as an operand. */
+function isOptionOfAll(
+  rows: readonly (readonly [usageString: string, row: AnyCommandRow])[],
+  name: string,
+  kind: OptionKind<unknown>,
+): boolean {
+  return rows.every(
+    ([usageString, { options }]) => options?.[name] === kind && !isOperand(usageString, name),
+  );
 }
 
 /** True if the usage string contains `name` as `<name>`, `[name]`, `<name..>` or `[name..]`. */

@@ -3,6 +3,8 @@
  * so nothing is stored for it. Each stored password has a random password id (the field `login`). The token contains
  * that id, and so becomes invalid when the password changes. Each replica signs with its own key, and publishes the
  * public key in the replicated state.
+ *
+ * Permissions are looked up by a `TokenId`. For a user who has logged in, the password id serves as that id.
  */
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import { KvdError, NO_ORIGIN, type Password, type Response, type TokenId, tokenIdOf } from '@kvd/protocol';
@@ -33,7 +35,9 @@ export interface LoginState {
   passwordOf(name: string): Password | null;
 }
 
+/** A login token whose signature has been verified. */
 interface VerifiedLogin {
+  /** The password id in the token. */
   readonly login: TokenId;
   /** `loginKeys` at the time of the check. When they change, the signature is verified again. */
   readonly keys: Uint8Array;
@@ -52,6 +56,7 @@ export class LoginManager {
   /** Sends requests with the replica's own permissions. */
   readonly #internalRequester: Pick<Requester, 'request'>;
   readonly #passwordQueue: PasswordQueue;
+  /** By login token. This and `#verifiedHashes` are caches, whose size `setBounded()` limits. */
   readonly #verifiedLogins = new Map<string, VerifiedLogin>();
   /**
    * A fast keyed hash (HMAC) of each verified password, by password id, so that a repeated login skips the slow scrypt
@@ -118,17 +123,16 @@ export class LoginManager {
     const storedPassword = this.#requireState().passwordOf(name);
     if (storedPassword === null || !this.#matchesCachedHash(storedPassword, password)) {
       // The slow check also runs for an unknown user, so that timing does not reveal which users exist.
-      if (
-        !(await this.#checkPasswordDeduplicated(name, password, storedPassword?.hash ?? null, client)) ||
-        storedPassword === null
-      )
-        return null;
+      const storedHash = storedPassword?.hash ?? null;
+      const isCorrect = await this.#checkPasswordDeduplicated(name, password, storedHash, client);
+      if (!isCorrect || storedPassword === null) return null;
       setBounded(this.#verifiedHashes, storedPassword.login, this.#fastHash(password));
     }
     await this.#publishKey();
     return this.#signer.sign(storedPassword.login, Date.now() + LOGIN_TTL_MS);
   }
 
+  /** Runs the slow check, or joins an identical one that is in progress. `hash` is null for an unknown user. */
   #checkPasswordDeduplicated(
     name: string,
     password: string,
@@ -146,7 +150,10 @@ export class LoginManager {
     return newCheck;
   }
 
-  /** @throws KvdError KVD_OVERLOADED */
+  /**
+   * Returns what is stored for a new password: its slow hash, and a new password id (`login`).
+   * @throws KvdError KVD_OVERLOADED
+   */
   async newPassword(password: string, client: PasswordClient): Promise<Password> {
     const hash = await this.#passwordQueue.hash(password, client);
     const login = randomBytes(ID_BYTES).toString('hex');
@@ -159,11 +166,13 @@ export class LoginManager {
     return this.#passwordQueue.close();
   }
 
+  /** Checks the token's signature and expiry against the local state. A valid token's lifetime is extended. */
   #checkLoginToken(loginToken: string): LoginCheck {
     const keys = this.#state()?.loginKeys;
     if (keys === undefined) return { type: 'unverified' };
     const nowMs = Date.now();
     let verified = this.#verifiedLogins.get(loginToken);
+    // Verify the signature if the token is new to this replica, or if the public keys have changed since.
     if (verified?.keys !== keys) {
       const claims = verifyLoginToken(loginToken, keys);
       if (claims === null) return { type: 'unverified' };

@@ -312,6 +312,7 @@ export function listEndpoints(): Endpoint[] {
   return Object.entries(ROUTES).flatMap(([routePath, route]) => {
     const basePath = routePath.endsWith('/') ? `${routePath}*` : routePath;
     return (route.subroutes ?? methodsOf(route)).map((subroute) => {
+      // Either a method alone, such as `GET`, or a method and the rest of the path, such as `POST /ID/retry`.
       const [method = '', subpath = ''] = subroute.split(' ');
       const path = basePath + subpath.replace('/ID', '/*');
       return { method, path, access: accessOf(requiredPermissionsOfRoute(method, path)) };
@@ -363,26 +364,24 @@ export async function route(
   expectsContinue: boolean,
   admit: (token: TokenId) => Promise<void> | undefined,
 ): Promise<void> {
-  const pathAndQuery = originForm(request.url ?? '');
-  const queryStart = pathAndQuery.indexOf('?');
-  const path = queryStart < 0 ? pathAndQuery : pathAndQuery.slice(0, queryStart);
-  const rawQuery = queryStart < 0 ? '' : pathAndQuery.slice(queryStart + 1);
+  const { path, rawQuery } = splitTarget(request.url ?? '');
   const method = request.method === 'HEAD' ? 'GET' : (request.method ?? '');
   // The web console's static files need no token.
   const consoleFile = method === 'GET' ? await pageResponse(path, request.headers) : null;
   if (consoleFile !== null) return sendResponse(request, response, consoleFile);
+
   const token = tokenOf(request);
   const requiredPermissions = requiredPermissionsOfRoute(method, path);
   const refusal = await targets.authorizer.refusalOf(requiredPermissions, token);
   if (refusal !== null) {
-    // /v1/status and /metrics have a reduced response for clients without a token. Prometheus gets it even with a bad
-    // token, because it would otherwise report the replica as down.
-    const isScrape = path === '/metrics' && 'x-prometheus-scrape-timeout-seconds' in request.headers;
     const reducedResponse =
-      method === 'GET' && (token === NO_TOKEN || isScrape) ? anonymousResponse(targets, path, request) : null;
+      method === 'GET' && isAnonymous(request, path, token)
+        ? anonymousResponse(targets, path, request)
+        : null;
     if (reducedResponse === null) throw new KvdError(refusal.code, refusal.message);
     return sendResponse(request, response, reducedResponse);
   }
+
   const [matchedRoute, pathKey] = findRoute(path);
   // The replica rate-limits the requests that reach it. Those that the daemon answers itself are charged here.
   const rateLimitMessage =
@@ -391,15 +390,16 @@ export async function route(
   if (requiredPermissions.length > 0) await admit(token);
 
   // ?key= is for keys that a path cannot express: every URL library treats the key `..` as the parent directory.
-  const { rawKey, rest: remainingQuery } =
+  // So `/v1/kv?key=K` is served like `/v1/kv/K`.
+  const { rawKey: queryKey, rest: remainingQuery } =
     path === '/v1/kv' ? splitKey(rawQuery) : { rawKey: undefined, rest: rawQuery };
-  const selectedRoute = rawKey === undefined ? matchedRoute : ROUTES['/v1/kv/'];
+  const selectedRoute = queryKey === undefined ? matchedRoute : ROUTES['/v1/kv/'];
   const call = new HttpCall(
     request,
     response,
     expectsContinue,
     targets.requesters.forToken(token),
-    rawKey ?? pathKey,
+    queryKey ?? pathKey,
     remainingQuery,
   );
   if (selectedRoute === undefined || selectedRoute.isAvailable?.(call, targets) === false)
@@ -412,22 +412,35 @@ export async function route(
     const httpResponse = await handler(call, targets);
     if (httpResponse !== undefined) call.send(httpResponse);
   } catch (error) {
-    // For a malformed write, prefer a permission error to the validation error (see `writePermissions`).
-    const { writePermissions = NO_PERMISSIONS } = selectedRoute;
-    if (method === 'GET' || !(error instanceof KvdError && VALIDATION_ERROR_CODES.includes(error.code)))
-      throw error;
-    const writeRefusal = await targets.authorizer.refusalOf(
-      typeof writePermissions === 'function' ? writePermissions(call.rawKey) : writePermissions,
-      token,
-    );
+    const isMalformedWrite =
+      method !== 'GET' && error instanceof KvdError && VALIDATION_ERROR_CODES.includes(error.code);
+    if (!isMalformedWrite) throw error;
+    // Prefer a permission error to the validation error (see `Route.writePermissions`).
+    const writeRefusal = await targets.authorizer.refusalOf(writePermissionsOf(selectedRoute, call), token);
     throw writeRefusal?.code === 'KVD_FORBIDDEN'
       ? new KvdError(writeRefusal.code, writeRefusal.message)
       : error;
   }
 }
 
+function writePermissionsOf(
+  { writePermissions = NO_PERMISSIONS }: Route,
+  call: HttpCall,
+): readonly RequiredPermission[] {
+  return typeof writePermissions === 'function' ? writePermissions(call.rawKey) : writePermissions;
+}
+
 const VALIDATION_ERROR_CODES: readonly ErrorCode[] = ['KVD_BAD_REQUEST', 'KVD_TOO_LARGE'];
 const METHODS = ['GET', 'PUT', 'POST', 'DELETE'];
+
+/**
+ * True if a client that was denied is to be treated as one without a token. That includes Prometheus with a bad token,
+ * because it would otherwise report the replica as down.
+ */
+function isAnonymous(request: IncomingMessage, path: string, token: TokenId): boolean {
+  const isPrometheusScrape = path === '/metrics' && 'x-prometheus-scrape-timeout-seconds' in request.headers;
+  return token === NO_TOKEN || isPrometheusScrape;
+}
 
 /** The reduced response for a client without a token, or null if the path has none. */
 function anonymousResponse(
@@ -441,11 +454,14 @@ function anonymousResponse(
 }
 
 /**
- * Returns the path and query. Proxies, and clients that treat this server as one, send the absolute URL. (RFC 9112,
- * 3.2.2)
+ * Splits a request target into its path and its query. Proxies, and clients that treat this server as one, send the
+ * absolute URL, whose scheme and host are dropped. (RFC 9112, 3.2.2)
  */
-function originForm(target: string): string {
-  return target.replace(/^https?:\/\/[^/?]*/i, '');
+function splitTarget(target: string): { readonly path: string; readonly rawQuery: string } {
+  const pathAndQuery = target.replace(/^https?:\/\/[^/?]*/i, '');
+  const queryStart = pathAndQuery.indexOf('?');
+  if (queryStart < 0) return { path: pathAndQuery, rawQuery: '' };
+  return { path: pathAndQuery.slice(0, queryStart), rawQuery: pathAndQuery.slice(queryStart + 1) };
 }
 
 function notAllowed(method: string, route: Route): HttpResponse {

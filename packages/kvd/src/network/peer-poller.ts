@@ -70,11 +70,9 @@ export class PeerPoller {
   /** How far this clock is ahead of the cluster's median clock, or null if no peer has responded. */
   get clockOffsetMs(): number | null {
     if (this.#samples.size === 0) return null;
-    // The 0 stands for this replica's own clock. `medians` is the middle value, or the two middle values.
-    const sorted = [0, ...[...this.#samples.values()].map(({ offsetMs }) => offsetMs)].sort((a, b) => a - b);
-    const middle = sorted.length / 2;
-    const medians = sorted.slice(Math.ceil(middle) - 1, Math.floor(middle) + 1);
-    return Math.round(medians.reduce((sum, each) => sum + each, 0) / medians.length);
+    const peerOffsetsMs = [...this.#samples.values()].map(({ offsetMs }) => offsetMs);
+    // This replica's own clock counts too, with an offset of 0.
+    return Math.round(medianOf([0, ...peerOffsetsMs]));
   }
 
   /** Returns 0 if unknown. */
@@ -84,25 +82,28 @@ export class PeerPoller {
 
   /** Handles a message from the daemon of another replica. */
   onHostMessage(from: number, topic: string, body: Uint8Array): void {
+    if (topic === REQUEST_TOPIC) this.#onRequest(from, parseBody(body) as PollRequest);
+    else if (topic === RESPONSE_TOPIC) this.#onResponse(from, parseBody(body) as PollResponse);
+  }
+
+  #onRequest(from: number, { askedMs }: PollRequest): void {
     const { nowMs, stateBytes, readers, sendToHost } = this.#ports;
-    if (topic === REQUEST_TOPIC) {
-      const { askedMs } = JSON.parse(Buffer.from(body).toString()) as PollRequest;
-      const sample = { wallMs: nowMs(), stateBytes: stateBytes(), readers: readers.report() };
-      const response: PollResponse = { askedMs, ...sample };
-      sendToHost(from, RESPONSE_TOPIC, Buffer.from(JSON.stringify(response)));
-    } else if (topic === RESPONSE_TOPIC) {
-      const {
-        askedMs,
-        wallMs,
-        stateBytes: bytes,
-        readers: reportedReaders,
-      } = JSON.parse(Buffer.from(body).toString()) as PollResponse;
-      const now = nowMs();
-      readers.merge(reportedReaders);
-      // As in NTP, assume that the peer read its clock halfway through the round trip.
-      if (now - askedMs <= ROUND_TRIP_MS_MAX)
-        this.#samples.set(from, { stateBytes: bytes, offsetMs: (askedMs + now) / 2 - wallMs });
-    }
+    const response: PollResponse = {
+      askedMs,
+      wallMs: nowMs(),
+      stateBytes: stateBytes(),
+      readers: readers.report(),
+    };
+    sendToHost(from, RESPONSE_TOPIC, Buffer.from(JSON.stringify(response)));
+  }
+
+  #onResponse(from: number, { askedMs, wallMs: peerWallMs, stateBytes, readers }: PollResponse): void {
+    const receivedMs = this.#ports.nowMs();
+    this.#ports.readers.merge(readers);
+    // As in NTP, assume that the peer read its clock halfway through the round trip.
+    const halfwayMs = (askedMs + receivedMs) / 2;
+    if (receivedMs - askedMs <= ROUND_TRIP_MS_MAX)
+      this.#samples.set(from, { stateBytes, offsetMs: halfwayMs - peerWallMs });
   }
 
   #poll(): void {
@@ -111,4 +112,16 @@ export class PeerPoller {
     const request: PollRequest = { askedMs: this.#ports.nowMs() };
     for (const id of peers) this.#ports.sendToHost(id, REQUEST_TOPIC, Buffer.from(JSON.stringify(request)));
   }
+}
+
+function parseBody(body: Uint8Array): unknown {
+  return JSON.parse(Buffer.from(body).toString());
+}
+
+/** The middle value, or the mean of the two middle values. */
+function medianOf(values: readonly number[]): number {
+  const sorted = [...values].sort((a, b) => a - b);
+  const middle = sorted.length / 2;
+  const middleValues = sorted.slice(Math.ceil(middle) - 1, Math.floor(middle) + 1);
+  return middleValues.reduce((sum, each) => sum + each, 0) / middleValues.length;
 }

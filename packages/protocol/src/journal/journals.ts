@@ -75,8 +75,8 @@ export function journalIndex(prefix: string, key: string): number | null {
 
 /**
  * The key of a journal entry: `kvd/journal/NAME/INDEX` or `kvd/object/NAME/log/INDEX`. Groups: prefix, journal name,
- * `object/NAME`, index. Here and in QUEUE_POSITION, the first of the 16 digits must be 0: the state machine cannot have
- * assigned a number so high that it leaves no room for further numbers.
+ * `object/NAME`, index. Here and in QUEUE_POSITION, the first of the 16 digits must be 0. A higher number was not
+ * assigned by the state machine, and counting on from it could exceed 2^53 - 1.
  */
 const ENTRY = /^(kvd\/(?:journal\/([^/]+)|(object\/[^/]+)\/log)\/)0(\d{15})$/;
 /**
@@ -94,12 +94,17 @@ export function numberInKey(
   key: string,
   clusterVersion: number,
 ): { readonly prefix: string; readonly number: number } | null {
-  const [, entryPrefix = '', journal, object, entry] = ENTRY.exec(key) ?? [];
-  if (entry !== undefined)
-    return isName('journal', journal ?? object ?? '') ? { prefix: entryPrefix, number: Number(entry) } : null;
-  const [, prefix = '', queue = '', priority, sequence] = QUEUE_POSITION.exec(key) ?? [];
-  const isKnown = sequence !== undefined && (priority === undefined || clusterVersion >= JOBS_VERSION);
-  return isKnown && isName('queue', queue) ? { prefix, number: Number(sequence) } : null;
+  const [, entryPrefix = '', plainJournal, objectJournal, entryIndex] = ENTRY.exec(key) ?? [];
+  if (entryIndex !== undefined) {
+    const journal = plainJournal ?? objectJournal ?? '';
+    return isName('journal', journal) ? { prefix: entryPrefix, number: Number(entryIndex) } : null;
+  }
+  const [, queuePrefix = '', queue = '', priority, jobNumber] = QUEUE_POSITION.exec(key) ?? [];
+  if (jobNumber === undefined) return null;
+  const isFormSupported = priority === undefined || clusterVersion >= JOBS_VERSION;
+  return isFormSupported && isName('queue', queue)
+    ? { prefix: queuePrefix, number: Number(jobNumber) }
+    : null;
 }
 
 /** Whether this is a valid journal or queue name. Keys written by hand may contain any name. */

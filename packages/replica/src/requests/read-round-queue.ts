@@ -15,8 +15,8 @@ import type { PendingRequest } from './pending-request.js';
 interface ReadGroup {
   readonly requests: readonly PendingRequest[];
   /**
-   * The last slot that was taken when the requests were submitted: chosen, reported in phase 1, or proposed by this
-   * leader.
+   * The end of the leader's log when the requests were submitted: the last slot that was chosen, reported in phase 1,
+   * or proposed by this leader. Writes that arrive later are proposed above it.
    */
   readonly claimedThrough: Slot;
 }
@@ -27,6 +27,8 @@ interface ConfirmedGroup extends ReadGroup {
 }
 
 export class ReadRoundQueue {
+  // A request moves through these three in order: it waits to be submitted to the Paxos core, then for its read round
+  // to be confirmed, and then for the state to reach its read index.
   private unsubmitted: PendingRequest[] = [];
   private readonly byReadToken = new Map<number, ReadGroup>();
   private confirmed: ConfirmedGroup[] = [];
@@ -51,9 +53,9 @@ export class ReadRoundQueue {
   }
 
   onConfirmed(reads: readonly ConfirmedRead[]): void {
-    for (const { token, slot } of reads) {
-      const group = this.byReadToken.get(token);
-      this.byReadToken.delete(token);
+    for (const { token: readToken, slot } of reads) {
+      const group = this.byReadToken.get(readToken);
+      this.byReadToken.delete(readToken);
       if (!group) continue;
       recordReadPhase(group.requests, 'confirmed');
       this.confirmed.push({ slot, ...group });
@@ -83,7 +85,10 @@ export class ReadRoundQueue {
   /**
    * Calls `serve` for each confirmed request whose read index is applied. The `slot` passed to `serve` is the request's
    * place in the log: writes acknowledged before the request arrived are at or below it, and writes that arrived later
-   * are above it. Returns false if some requests must wait only because `mayProceed` throttles their auth token.
+   * are above it.
+   *
+   * `mayProceed` says whether requests with this auth token may be served now. The others are throttled, and stay
+   * queued. Returns true if no request was throttled.
    */
   pump(
     appliedThrough: Slot,
@@ -92,21 +97,25 @@ export class ReadRoundQueue {
   ): boolean {
     if (this.confirmed.length === 0) return true;
     const remainingGroups: ConfirmedGroup[] = [];
-    let isNoneThrottled = true;
+    let isAnyThrottled = false;
     for (const group of this.confirmed) {
       if (group.slot > appliedThrough) {
         remainingGroups.push(group);
         continue;
       }
       const throttled: PendingRequest[] = [];
-      for (const pending of group.requests)
-        if (mayProceed(pending.token)) serve(pending, Math.min(group.slot, group.claimedThrough));
+      const placeInLog = Math.min(group.slot, group.claimedThrough);
+      for (const pending of group.requests) {
+        if (mayProceed(pending.token)) serve(pending, placeInLog);
         else throttled.push(pending);
-      if (throttled.length > 0) remainingGroups.push({ ...group, requests: throttled });
-      isNoneThrottled &&= throttled.length === 0;
+      }
+      if (throttled.length > 0) {
+        remainingGroups.push({ ...group, requests: throttled });
+        isAnyThrottled = true;
+      }
     }
     this.confirmed = remainingGroups;
-    return isNoneThrottled;
+    return !isAnyThrottled;
   }
 }
 

@@ -73,8 +73,8 @@ export class StateChecker {
   /** The highest slot that any replica has applied. */
   appliedThrough: Slot = 0;
   /**
-   * Maps the CRC-32 of a command, and then a result of that command as text, to the revisions after the first slot that
-   * produced the result.
+   * Every result that the log has produced, looked up as `progressByCommand.get(crc32(command)).get(resultText)`. The
+   * value is the state's progress after the first slot that produced that result for that command.
    */
   private readonly progressByCommand = new Map<number, Map<string, StateProgress>>();
   /** How often each data directory (incarnation) has loaded a state. */
@@ -182,7 +182,6 @@ export class StateChecker {
     const batch = decodeBatch(bytes);
     if (this.recordBatchAndCheckSuperseded(slot, batch, results, state)) return;
     const { commands } = batch;
-    const { revision, compactRevision } = state;
     if (results.length !== commands.length)
       throw safety(
         'S6',
@@ -196,14 +195,23 @@ export class StateChecker {
     for (const [i, command] of commands.entries()) {
       const result = results[i] as CommandResult;
       this.checkExactlyOnce(slot, command, result);
-      // In the log, a command may carry the client's auth token. Remove that, to get the bytes that the client sent.
-      const commandCrc = crc32(splitToken(command).command);
-      const produced = this.progressByCommand.get(commandCrc) ?? new Map<string, StateProgress>();
-      const resultText = showResult(result);
-      if (!produced.has(resultText)) produced.set(resultText, { revision, compactRevision });
-      this.progressByCommand.set(commandCrc, produced);
+      this.recordResult(command, result, state);
     }
     if (this.reference !== null) checkAgainstModel(this.reference, slot, batch, results, state);
+  }
+
+  /** Remembers that the log produced this result, for `progressAfter()`. */
+  private recordResult(
+    loggedCommand: Uint8Array,
+    result: CommandResult,
+    { revision, compactRevision }: StateProgress,
+  ): void {
+    // In the log, a command may carry the client's auth token. Remove that, to get the bytes that the client sent.
+    const commandCrc = crc32(splitToken(loggedCommand).command);
+    const progressByResult = this.progressByCommand.get(commandCrc) ?? new Map<string, StateProgress>();
+    const resultText = showResult(result);
+    if (!progressByResult.has(resultText)) progressByResult.set(resultText, { revision, compactRevision });
+    this.progressByCommand.set(commandCrc, progressByResult);
   }
 
   /**
@@ -226,6 +234,7 @@ export class StateChecker {
     this.supersededBatches += 1;
     if (results.length === 0 && clusterMs === previousClusterMs) return true;
     const { counter, replicaId } = ballot;
+    // 'overtaken' is the name of this invariant in reports: a superseded batch has no effect.
     throw safety(
       'overtaken',
       `slot ${slot} had an effect, although its ballot ${counter}.${replicaId} was superseded`,
@@ -237,10 +246,10 @@ export class StateChecker {
     const { session, sequence } = peekCommand(command);
     // Session or sequence 0 means that the command is not numbered.
     if (session === 0 || sequence === 0 || result.type === 'error' || isSessionKeepAlive(command)) return;
-    const name = `${session}/${sequence}`;
-    const first = this.firstResults.get(name);
+    const mutationId = `${session}/${sequence}`;
+    const first = this.firstResults.get(mutationId);
     if (first === undefined) {
-      this.firstResults.set(name, { slot, result });
+      this.firstResults.set(mutationId, { slot, result });
       return;
     }
     if (crcOf([first.result]) === crcOf([result])) return;
@@ -293,8 +302,10 @@ function checkAgainstModel(
 /** Compares each token's quota usage with the reference model. */
 function checkQuotaUsage(reference: ReferenceModel, slot: Slot, state: StateMachineView): void {
   const show = (used: TokenStorageUsage | null): string => `${used?.keys} keys and ${used?.bytes} bytes`;
-  // `true` lists all auth tokens. The wall-clock time (0) does not matter for their usage.
-  for (const { name, used } of state.authReport(INTERNAL_TOKEN, 0, true).tokens) {
+  // The wall-clock time does not matter for the usage.
+  const wallMs = 0;
+  const listsAllTokens = true;
+  for (const { name, used } of state.authReport(INTERNAL_TOKEN, wallMs, listsAllTokens).tokens) {
     const expected = show(reference.usageOf(name));
     if (used !== undefined && show(used) !== expected)
       throw safety('quota', `after slot ${slot} the token ${name} uses ${show(used)}, not ${expected}`);

@@ -2,6 +2,9 @@
  * Simulated connections from clients to replicas, carrying real wire frames with random delays. Each request travels
  * independently. A watcher (a client that holds watches) has a lasting connection whose frames stay in order. When a
  * process dies, the frames in flight to it are lost: the machine's `processNumber` has changed by the time they arrive.
+ *
+ * A `Host` is a replica's machine, and `host.deliver(task)` hands an event to its process. `world.guard(task)` runs
+ * code that may detect a violation, and records what it throws.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import {
@@ -25,6 +28,7 @@ import type { Random } from '../run/random.js';
  * factor, so that a run reaches the limit without a million events.
  */
 const SLOW_WEIGHT = 30_000;
+/** The mean additional delay of each frame to a slow watcher. */
 const SLOW_MS = 150;
 
 /** A handler that ignores every frame; callers override the methods they need. An invalid frame is a bug. */
@@ -62,9 +66,23 @@ export interface WatchLink {
   close(): void;
 }
 
+/** An open connection of a watcher, which must be told when the replica goes down. */
 interface OpenLink {
   readonly hostId: ReplicaId;
   onLost(): void;
+}
+
+/** One direction of a watcher's connection. Its frames arrive in the order in which they were sent. */
+class OrderedChannel {
+  private lastArrivalMs = 0;
+
+  constructor(private readonly clock: SimCluster['clock']) {}
+
+  /** Calls `onArrival` after `delayMs`, but not before everything that was sent earlier. */
+  after(delayMs: number, onArrival: () => void): void {
+    this.lastArrivalMs = Math.max(this.lastArrivalMs, this.clock.nowMs + delayMs);
+    this.clock.at(this.lastArrivalMs, onArrival);
+  }
 }
 
 export class Connections {
@@ -83,15 +101,14 @@ export class Connections {
     const { world } = this;
     const host = this.listeningHost(to);
     if (host === null) return false;
-    // Add the frame to the run's digest. Sender and receiver are packed into one number: sender * 16 + receiver.
-    world.eventLog.markBytes(EVENT_KIND.client, client.id * 16 + to, frame);
+    this.addToDigest(client.id, to, frame);
     const { processNumber, identity } = host;
     // Set when the request arrives: checks that the response does not go back in time (monotonic reads).
-    let check: (response: Response) => void = () => undefined;
+    let checkResponse: (response: Response) => void = () => undefined;
     const sink = host.sink((requestId, response) => {
-      world.guard(() => check(response));
+      world.guard(() => checkResponse(response));
       const responseFrame = encodeResponse(requestId, response);
-      world.eventLog.markBytes(EVENT_KIND.client, to * 16 + client.id, responseFrame);
+      this.addToDigest(to, client.id, responseFrame);
       world.eventLog.trace(to, () => `responds to client ${client.id} ${describeResponse(response)}`);
       world.clock.after(this.delay(this.random) + client.responseDelayMs, () =>
         world.guard(() => client.onFrame(responseFrame)),
@@ -103,7 +120,7 @@ export class Connections {
         decodeClientFrame(frame, {
           ...IGNORE_CLIENT_FRAMES,
           onRequest: (requestId, request) => {
-            if (identity !== null) check = world.monotonicReads.onRequest(identity, request);
+            if (identity !== null) checkResponse = world.monotonicReads.onRequest(identity, request);
             host.replica?.request(sink, requestId, request);
           },
         }),
@@ -113,13 +130,13 @@ export class Connections {
   }
 
   /**
-   * Opens a watcher's connection. Returns null if the replica is not listening. A `slow` watcher reads more slowly than
-   * events are sent. `onLost` is called when the replica goes down.
+   * Opens a watcher's connection. Returns null if the replica is not listening. With `isSlow`, the watcher reads more
+   * slowly than events are sent. `onLost` is called when the replica goes down.
    */
   watch(
-    id: number,
+    watcherId: number,
     to: ReplicaId,
-    slow: boolean,
+    isSlow: boolean,
     onFrame: (frame: Uint8Array) => void,
     onLost: () => void,
   ): WatchLink | null {
@@ -128,16 +145,12 @@ export class Connections {
     if (host === null) return null;
     const { clock, eventLog } = world;
     const { processNumber, identity } = host;
-    let check: (message: WatchMessage) => void = () => undefined;
+    // Set when a watch request arrives: checks that the watch's messages do not go back in time (monotonic reads).
+    let checkMessage: (message: WatchMessage) => void = () => undefined;
     const open: OpenLink = { hostId: to, onLost };
     this.watching.add(open);
-    // The arrival time of the last frame in each direction: `up` to the replica, `down` to the watcher.
-    const arrivesMs = { up: 0, down: 0 };
-    /** Runs `run` after everything sent earlier in the same direction. */
-    const inOrder = (direction: 'up' | 'down', delayMs: number, run: () => void): void => {
-      arrivesMs[direction] = Math.max(arrivesMs[direction], clock.nowMs + delayMs);
-      clock.at(arrivesMs[direction], run);
-    };
+    const toReplica = new OrderedChannel(clock);
+    const toWatcher = new OrderedChannel(clock);
     let unreadBytes = 0;
     const sink: WatchSink = {
       token: this.token,
@@ -146,30 +159,30 @@ export class Connections {
       },
       notify: (watchId, message) => {
         if (host.processNumber !== processNumber) return;
-        world.guard(() => check(message));
+        world.guard(() => checkMessage(message));
         const frame = encodeWatchMessage(watchId, message);
-        eventLog.markBytes(EVENT_KIND.client, to * 16 + id, frame);
-        eventLog.trace(to, () => `notifies watcher ${id} ${describeWatchMessage(message)}`);
-        const bytes = slow ? frame.length * SLOW_WEIGHT : frame.length;
+        this.addToDigest(to, watcherId, frame);
+        eventLog.trace(to, () => `notifies watcher ${watcherId} ${describeWatchMessage(message)}`);
+        const bytes = isSlow ? frame.length * SLOW_WEIGHT : frame.length;
         unreadBytes += bytes;
-        const delayMs = this.delay(watchRandom) + (slow ? watchRandom.exponential(SLOW_MS) : 0);
-        inOrder('down', delayMs, () => {
+        const delayMs = this.delay(watchRandom) + (isSlow ? watchRandom.exponential(SLOW_MS) : 0);
+        toWatcher.after(delayMs, () => {
           unreadBytes -= bytes;
           world.guard(() => onFrame(frame));
         });
       },
     };
-    const deliver = (run: () => void): void =>
-      inOrder('up', this.delay(watchRandom), () => {
+    const deliverToReplica = (run: () => void): void =>
+      toReplica.after(this.delay(watchRandom), () => {
         if (host.processNumber === processNumber) host.deliver(run);
       });
     return {
       send: (frame) =>
-        deliver(() =>
+        deliverToReplica(() =>
           decodeClientFrame(frame, {
             ...IGNORE_CLIENT_FRAMES,
             onWatch: (watchId, request) => {
-              if (identity !== null) check = world.monotonicReads.onWatch(identity, request);
+              if (identity !== null) checkMessage = world.monotonicReads.onWatch(identity, request);
               host.replica?.watch(sink, watchId, request);
             },
             onUnwatch: (watchId) => host.replica?.unwatch(sink, watchId),
@@ -177,7 +190,7 @@ export class Connections {
         ),
       close: () => {
         this.watching.delete(open);
-        deliver(() => host.replica?.dropWatches(sink));
+        deliverToReplica(() => host.replica?.dropWatches(sink));
       },
     };
   }
@@ -189,6 +202,11 @@ export class Connections {
       this.watching.delete(open);
       this.world.clock.after(this.watchRandom.between(1, 5), () => open.onLost());
     }
+  }
+
+  /** Adds a frame to the run's digest, the hash of all its events. The two ids are packed into one number. */
+  private addToDigest(senderId: number, receiverId: number, frame: Uint8Array): void {
+    this.world.eventLog.markBytes(EVENT_KIND.client, senderId * 16 + receiverId, frame);
   }
 
   private listeningHost(to: ReplicaId): Host | null {

@@ -8,6 +8,9 @@
  * Real connections keep frames in order and lose none while they are open. This network is deliberately worse. Urgent
  * frames (heartbeats that must not wait behind a long frame) are ordered separately, as if they used another
  * connection.
+ *
+ * A `NetworkNode` is a machine. `node.deliver(task)` hands an event to the machine's process, and `processNumber`
+ * changes when that process restarts.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { PRIORITY_HEARTBEAT_VERSION } from '@kvd/protocol';
@@ -47,8 +50,12 @@ interface LinkEnd {
   bytesInFlight: number;
 }
 
+/** The field of the receiving end that keeps a frame in order: behind the normal frames, or behind the urgent ones. */
+type ArrivalField = 'lastArrivalMs' | 'lastUrgentArrivalMs';
+
 interface Link {
   readonly ends: readonly [LinkEnd, LinkEnd];
+  /** True while the connection exists. Its ends learn of a change only later (`LinkEnd.open`). */
   up: boolean;
   /** The number of the current connection. Frames and notifications from earlier connections are ignored. */
   epoch: number;
@@ -167,11 +174,11 @@ export class Network {
         this.connect(link);
         continue;
       }
-      const [, end] = endsOf(link, node);
+      const [, peerEnd] = endsOf(link, node);
       const { epoch } = link;
       this.clock.after(this.random.between(0, RESET_MS), () =>
-        end.node.deliver(() => {
-          if (link.epoch === epoch && end.open) this.notifyOfDialer(end, node);
+        peerEnd.node.deliver(() => {
+          if (link.epoch === epoch && peerEnd.open) this.notifyOfDialer(peerEnd, node);
         }),
       );
     }
@@ -205,16 +212,16 @@ export class Network {
     return this.blocks.has(pairKey(from, to));
   }
 
-  /** Schedules a frame's arrival. `arrivalField` says whether it queues behind the normal or the urgent frames. */
+  /** Decides whether a frame is lost, delivered or delivered twice, and schedules the arrival of each copy. */
   private transmit(
     link: Link,
     sender: NetworkNode,
     bytes: Uint8Array,
-    arrivalField: 'lastArrivalMs' | 'lastUrgentArrivalMs' = 'lastArrivalMs',
+    arrivalField: ArrivalField = 'lastArrivalMs',
   ): void {
     const { random, conditions } = this;
-    const [from, to] = endsOf(link, sender);
-    const receiver = to.node;
+    const [senderEnd, receiverEnd] = endsOf(link, sender);
+    const receiver = receiverEnd.node;
     // Add the frame to the run's digest, with both machine numbers packed into one.
     this.eventLog.markBytes(EVENT_KIND.send, sender.number * 16 + receiver.number, bytes);
     const { identity } = sender;
@@ -223,26 +230,22 @@ export class Network {
       identity === null ||
       this.isBlocked(sender.number, receiver.number) ||
       random.chance(conditions.loss);
-    const copies = isLost ? 0 : random.chance(conditions.duplication) ? 2 : 1;
-    if (copies === 0) {
-      from.bytesInFlight -= bytes.length;
+    if (isLost) {
+      senderEnd.bytesInFlight -= bytes.length;
       this.eventLog.trace(sender.id, () => `a frame to replica ${receiver.id} is lost`);
       return;
     }
+    const copies = random.chance(conditions.duplication) ? 2 : 1;
     const { epoch } = link;
     const { processNumber } = receiver;
+    // A frame is dropped when its connection ends. With `hasLateFrames`, it still reaches the same receiving process.
     const isDropped = (): boolean =>
       link.epoch !== epoch && !(this.hasLateFrames && receiver.processNumber === processNumber);
     for (let copy = 0; copy < copies; copy++) {
-      let atMs = this.clock.nowMs + conditions.delayMs + random.exponential(conditions.jitterMs);
-      // A reordered frame gets an extra delay. Any other frame arrives no earlier than the frame before it.
-      if (random.chance(conditions.reordering)) atMs += random.between(0, 10 * (conditions.jitterMs + 1));
-      else atMs = Math.max(atMs, to[arrivalField]);
-      if (copy === 0) to[arrivalField] = Math.max(to[arrivalField], atMs);
-      if (this.hasLateFrames && random.chance(LATE_FRAME_PROBABILITY)) atMs += random.between(0, LATE_MS);
-      this.clock.at(atMs, () => {
+      const isOriginal = copy === 0;
+      this.clock.at(this.drawArrivalMs(receiverEnd, arrivalField, isOriginal), () => {
         if (isDropped()) return;
-        if (copy === 0 && link.epoch === epoch) from.bytesInFlight -= bytes.length;
+        if (isOriginal && link.epoch === epoch) senderEnd.bytesInFlight -= bytes.length;
         if (this.isBlocked(sender.number, receiver.number)) return;
         receiver.deliver(() => {
           if (isDropped()) return;
@@ -253,6 +256,20 @@ export class Network {
     }
   }
 
+  /** Picks the time at which a frame arrives. Later frames queue behind an original, but not behind a duplicate. */
+  private drawArrivalMs(receiverEnd: LinkEnd, arrivalField: ArrivalField, isOriginal: boolean): number {
+    const { random, conditions } = this;
+    const previousArrivalMs = receiverEnd[arrivalField];
+    let atMs = this.clock.nowMs + conditions.delayMs + random.exponential(conditions.jitterMs);
+    // A reordered frame gets an extra delay. Any other frame arrives no earlier than the frame before it.
+    if (random.chance(conditions.reordering)) atMs += random.between(0, 10 * (conditions.jitterMs + 1));
+    else atMs = Math.max(atMs, previousArrivalMs);
+    if (isOriginal) receiverEnd[arrivalField] = Math.max(previousArrivalMs, atMs);
+    if (this.hasLateFrames && random.chance(LATE_FRAME_PROBABILITY)) atMs += random.between(0, LATE_MS);
+    return atMs;
+  }
+
+  /** Establishes the link's connection after a short delay, if both machines are then up, reachable and willing. */
   private connect(link: Link): void {
     if (link.up || link.connecting) return;
     link.connecting = true;

@@ -4,6 +4,9 @@
  * The basic operations on keys and ranges are implemented here. `recorded()` enters each in the history that is checked
  * for linearizability. No value is written twice, so a read identifies the write that it saw. `keyed-put` is a put with
  * an idempotency key instead of a session's sequence number (`origin`).
+ *
+ * `caller` is the simulated client. A task names its key by an index (`task.key`), which `keyAt()` turns into the key.
+ * A range consists of `task.span` consecutive keys from there.
  */
 import { NO_ORIGIN } from '@kvd/protocol';
 import type { PlannedOperation, OperationKind } from '../plan/plan.js';
@@ -19,6 +22,9 @@ import { keyed, mutateOnce, recorded, scanOf, type WorkloadTask } from './reques
 import { performTokenLifecycle } from './token-lifecycle.js';
 import { performTenant } from './tenant.js';
 
+/** In place of a revision: read the current state. */
+const CURRENT_REVISION = 0;
+
 const PERFORMERS: Record<OperationKind, (task: WorkloadTask) => void> = {
   put,
   'keyed-put': put,
@@ -30,13 +36,13 @@ const PERFORMERS: Record<OperationKind, (task: WorkloadTask) => void> = {
       timeoutMs: caller.plan.attemptMs,
       consistency: 'linearizable',
       key: bytes(key),
-      revision: 0,
+      revision: CURRENT_REVISION,
     } as const;
     caller.read(request, recorded(task, { kind: 'get', keys: [key] }));
   },
   scan: (task) =>
     task.caller.read(
-      scanOf(rangeOf(task), 0, task.caller.plan.attemptMs),
+      scanOf(rangeOf(task), CURRENT_REVISION, task.caller.plan.attemptMs),
       recorded(task, { kind: 'scan', keys: keysOf(task) }),
     ),
   delete: (task) => {
@@ -53,6 +59,8 @@ const PERFORMERS: Record<OperationKind, (task: WorkloadTask) => void> = {
       (origin) => ({ type: 'delete-range', origin, ...bytesOf(rangeOf(task)) }),
       recorded(task, { kind: 'delete-range', keys: keysOf(task) }),
     ),
+  // Workloads of many requests: hold a lock; create, use and revoke an auth token; write under a storage quota; write
+  // malformed values to a job queue.
   hold: holdLock,
   rights: performTokenLifecycle,
   tenant: performTenant,
@@ -63,7 +71,7 @@ const PERFORMERS: Record<OperationKind, (task: WorkloadTask) => void> = {
   ...HISTORICAL_READS,
 };
 
-/** Calls `done` when the client may begin its next operation. */
+/** Performs the operation at `index` in the run's plan. Calls `done` when the client may begin its next one. */
 export function perform(
   caller: WorkloadClient,
   index: number,
@@ -71,18 +79,20 @@ export function perform(
   done: () => void,
 ): void {
   const { kind, seed = 0 } = operation;
-  const stream = (name: string): Random => new Random(seed, name);
-  PERFORMERS[kind]({ ...operation, caller, index, random: stream(kind), stream, done });
+  // Each name gives an independent stream of random numbers from the operation's seed.
+  const randomStream = (name: string): Random => new Random(seed, name);
+  PERFORMERS[kind]({ ...operation, caller, index, random: randomStream(kind), stream: randomStream, done });
 }
 
 function put(task: WorkloadTask): void {
   const { caller, index, kind, valueBytes } = task;
   const key = keyAt(task.key);
+  // The client id and the operation's index make the value unique. The dots are padding.
   const value = `${caller.id}.${index}${'.'.repeat(valueBytes)}`;
   const command = { type: 'put', origin: NO_ORIGIN, key: bytes(key), value: bytes(value) } as const;
-  const end = recorded(task, { kind: 'put', keys: [key], value });
-  if (kind === 'put') mutateOnce(caller, (origin) => ({ ...command, origin }), end);
-  else caller.mutate(keyed(`once-${index}`, command), { retrySafe: true }, end);
+  const onCompleted = recorded(task, { kind: 'put', keys: [key], value });
+  if (kind === 'put') mutateOnce(caller, (origin) => ({ ...command, origin }), onCompleted);
+  else caller.mutate(keyed(`once-${index}`, command), { retrySafe: true }, onCompleted);
 }
 
 function rangeOf({ key, span }: WorkloadTask): ModelRange {

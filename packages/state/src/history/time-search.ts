@@ -25,40 +25,57 @@ interface PartStamps<S extends ClockStamp> {
 interface TimeSearchResult<S extends ClockStamp> {
   /** In ascending order. Far from the requested time, most are omitted. */
   readonly stamps: readonly S[];
-  /** When these changes were made. */
+  /** For each element of `stamps`, when its change was made, corrected for wrong wall clocks. */
   readonly timesMs: readonly number[];
-  /** The index of the last change up to the requested time (-1 if there is none), or several if that is ambiguous. */
+  /**
+   * The index in `stamps` of the last change up to the requested time, or -1 if there is none. Holds several indexes if
+   * the answer is ambiguous.
+   */
   readonly found: readonly number[];
 }
 
-/** @param now the client's current clock reading. If undefined, that of the last part is used */
+/**
+ * Finds the last change up to the wall-clock time `atMs`.
+ * @param now the client's current clock reading. If undefined, only the parts' own readings (`other`) are used
+ */
 export async function searchByTime<S extends ClockStamp>(
   parts: StampedParts<S>,
   now: ClockStamp | undefined,
   atMs: number,
 ): Promise<TimeSearchResult<S>> {
-  const read = new Map<number, PartStamps<S>>();
-  const firsts: (readonly S[])[] = [];
+  // For each part, its first timestamp, or an empty list if it has none.
+  const firstStampByPart: (readonly S[])[] = [];
   for (let part = 0; part < parts.count; part += 1) {
     const first = await parts.first(part);
-    firsts.push(first === undefined ? [] : [first]);
+    firstStampByPart.push(first === undefined ? [] : [first]);
   }
   // Read the last part in full, then each part that the answer falls in, until the answer needs no unread part.
-  let wanted = parts.count === 0 ? [] : [parts.count - 1];
+  const loadedParts = new Map<number, PartStamps<S>>();
+  let partsToLoad = parts.count === 0 ? [] : [parts.count - 1];
   for (;;) {
-    for (const part of wanted) if (!read.has(part)) read.set(part, await parts.all(part));
-    const known = firsts.map((first, part) => read.get(part)?.stamps ?? first);
-    const others = [...read].sort(([a], [b]) => a - b).flatMap(([, { other }]) => other ?? []);
-    const stamps = known.flat();
-    const timeIndex = new TimeIndex(stamps, now === undefined ? others : [...others, now]);
+    for (const part of partsToLoad) if (!loadedParts.has(part)) loadedParts.set(part, await parts.all(part));
+    const stampsByPart = firstStampByPart.map((first, part) => loadedParts.get(part)?.stamps ?? first);
+    const stamps = stampsByPart.flat();
+    const timeIndex = new TimeIndex(stamps, independentReadings(loadedParts, now));
     const found = timeIndex.changesAt(atMs);
-    const partOf = known.flatMap((each, part) => each.map(() => part));
-    // Also read the following part, which shows how long the pause after the change lasted.
-    wanted = found
-      .flatMap((index) => [partOf[index] ?? 0, (partOf[index] ?? 0) + 1])
-      .filter((part) => part < parts.count && !read.has(part));
-    if (wanted.length === 0) return { stamps, timesMs: timeIndex.timesMs, found };
+    const partByStampIndex = stampsByPart.flatMap((partStamps, part) => partStamps.map(() => part));
+    partsToLoad = found
+      .map((stampIndex) => partByStampIndex[stampIndex] ?? 0)
+      // Also read the following part, which shows how long the pause after the change lasted.
+      .flatMap((part) => [part, part + 1])
+      .filter((part) => part < parts.count && !loadedParts.has(part));
+    if (partsToLoad.length === 0) return { stamps, timesMs: timeIndex.timesMs, found };
   }
+}
+
+/** The readings of clocks other than the leader's, oldest first: those of the loaded parts, then the client's. */
+function independentReadings(
+  loadedParts: ReadonlyMap<number, PartStamps<ClockStamp>>,
+  now: ClockStamp | undefined,
+): ClockStamp[] {
+  const partsInOrder = [...loadedParts].sort(([a], [b]) => a - b);
+  const readings = partsInOrder.flatMap(([, { other }]) => other ?? []);
+  return now === undefined ? readings : [...readings, now];
 }
 
 /**

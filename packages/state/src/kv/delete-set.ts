@@ -3,9 +3,15 @@
  * lease produces one. The records are kept because they become history. There may be a hundred thousand keys, so they
  * are stored in a few long arrays and an arena instead of one object each. The hash, the size and the number of leased
  * keys are accumulated as keys are added, so that the deletion itself is fast (key-space.ts).
+ *
+ * A record is a key's stored form, as bytes: its revisions, lease, hash and value (kv-record.ts). The arena is a byte
+ * store into which the records are copied.
  */
 import { ByteArena, Hash64, lowerBoundIn } from '@kvd/storage';
 import { hashA, hashB, type KvRecord, leaseOf, modRevisionOf, sizeOf } from './kv-record.js';
+
+/** In place of an offset: the key's record was not copied into the arena. */
+const NOT_RETAINED = -1;
 
 export class DeleteSet {
   readonly keys: string[] = [];
@@ -43,8 +49,8 @@ export class DeleteSet {
    * (kv-record.ts). Returns null if it was not retained, or if `i` is -1.
    */
   recordAt(i: number): KvRecord | null {
-    const index = this.offsets[i] ?? NOT_RETAINED;
-    return index === NOT_RETAINED ? null : this.arena.view(index, this.lengths[i] as number);
+    const offset = this.offsets[i] ?? NOT_RETAINED;
+    return offset === NOT_RETAINED ? null : this.arena.view(offset, this.lengths[i] as number);
   }
 
   /** The modRevision of a key's record. Valid only if `hasAllRecords` is true. */
@@ -68,43 +74,46 @@ export class DeleteSet {
   /** A copy without the keys of all `others`. */
   without(others: readonly DeleteSet[]): DeleteSet {
     if (others.length === 0) return this;
-    const removed = new Uint8Array(this.length);
-    for (const other of others) this.markShared(removed, other);
-    const result = this.emptyCopy();
+    const isRemoved = new Uint8Array(this.length);
+    for (const other of others) this.markKeysAlsoIn(other, isRemoved);
+    const result = this.copyOfTotals();
     for (let i = 0; i < this.length; i += 1)
-      if (removed[i] === 1) result.subtractFromTotals(this, i);
-      else result.copy(this, i, i + 1);
+      if (isRemoved[i] === 1) result.subtractFromTotals(this, i);
+      else result.appendKeysOf(this, i, i + 1);
     return result;
   }
 
-  /** Sets `removed` to 1 for the keys that `other` has too. */
-  private markShared(removed: Uint8Array, other: DeleteSet): void {
-    let at = other.lowerBound(this.keys[0] ?? '');
-    let i = this.lowerBound(other.keys[at] ?? '');
-    while (i < this.length && at < other.length) {
-      const [key, next] = [this.keys[i] as string, other.keys[at] as string];
-      if (key === next) removed[i] = 1;
-      if (key <= next) i += 1;
-      if (next <= key) at += 1;
+  /** Sets `marks[i]` to 1 if `other` also has this set's key `i`. Walks both sorted lists of keys side by side. */
+  private markKeysAlsoIn(other: DeleteSet, marks: Uint8Array): void {
+    let otherIndex = other.lowerBound(this.keys[0] ?? '');
+    let ownIndex = this.lowerBound(other.keys[otherIndex] ?? '');
+    while (ownIndex < this.length && otherIndex < other.length) {
+      const ownKey = this.keys[ownIndex] as string;
+      const otherKey = other.keys[otherIndex] as string;
+      if (ownKey === otherKey) marks[ownIndex] = 1;
+      if (ownKey <= otherKey) ownIndex += 1;
+      if (otherKey <= ownKey) otherIndex += 1;
     }
   }
 
-  /** A copy with these changes, which must be in key order. Null removes a key. */
+  /** A copy with these changes, which must be in key order. A record adds or replaces a key, and null removes it. */
   with(changes: readonly (readonly [key: string, record: KvRecord | null])[]): DeleteSet {
     if (changes.length === 0) return this;
-    const result = this.emptyCopy();
-    let from = 0;
+    const result = this.copyOfTotals();
+    // The first of this set's keys that has been neither copied nor skipped yet.
+    let nextIndex = 0;
     for (const [key, record] of changes) {
-      const index = this.lowerBound(key);
-      result.copy(this, from, index);
-      from = index;
-      if (this.keys[index] === key) {
-        result.subtractFromTotals(this, index);
-        from += 1;
+      const changedIndex = this.lowerBound(key);
+      result.appendKeysOf(this, nextIndex, changedIndex);
+      nextIndex = changedIndex;
+      if (this.keys[changedIndex] === key) {
+        // Skip the key's old record.
+        result.subtractFromTotals(this, changedIndex);
+        nextIndex += 1;
       }
       if (record !== null) result.add(key, record);
     }
-    result.copy(this, from, this.length);
+    result.appendKeysOf(this, nextIndex, this.length);
     return result;
   }
 
@@ -112,7 +121,7 @@ export class DeleteSet {
    * Returns a copy with no keys, but with this set's totals (`hash`, `bytes`, `leasedCount`). The caller then copies
    * the keys that stay, and subtracts the others from the totals.
    */
-  private emptyCopy(): DeleteSet {
+  private copyOfTotals(): DeleteSet {
     const result = new DeleteSet(this.arena);
     result.hasAllRecords = this.hasAllRecords;
     result.hash.add(this.hash);
@@ -121,8 +130,8 @@ export class DeleteSet {
     return result;
   }
 
-  /** Appends keys that the totals already include. */
-  private copy(other: DeleteSet, from: number, to: number): void {
+  /** Appends the keys of `other` from index `from` up to, but excluding, `to`. The totals already include them. */
+  private appendKeysOf(other: DeleteSet, from: number, to: number): void {
     for (let i = from; i < to; i += 1) {
       this.keys.push(other.keys[i] as string);
       this.offsets.push(other.offsets[i] as number);
@@ -130,6 +139,7 @@ export class DeleteSet {
     }
   }
 
+  /** Subtracts key `i` of `other` from this set's totals. */
   private subtractFromTotals(other: DeleteSet, i: number): void {
     const record = other.recordAt(i);
     // Without the record, `hash` and `leasedCount` cannot be corrected. They are unused unless `hasAllRecords`.
@@ -143,8 +153,6 @@ export class DeleteSet {
     if (leaseOf(record) !== 0) this.leasedCount += sign;
   }
 }
-
-const NOT_RETAINED = -1;
 
 /** True if the key is in any of the delete sets. */
 export function isDeletedIn(deleted: readonly DeleteSet[], key: string): boolean {

@@ -63,25 +63,46 @@ export function overlayPage(
 ): OverlayPage {
   const changed: [string, KvRecord | null][] = [];
   const deleted = layers.flatMap((layer) => layer.deleted);
-  const cursors = layers.map((layer) => {
+  const cursors = layers.map((layer): LayerCursor => {
     const keys = layer.keysIn(range, reverse);
     return { keys, key: nextOf(keys) };
   });
-  let found = 0;
+  let visibleCount = 0;
   for (;;) {
-    let next: string | null = null;
-    for (const { key } of cursors)
-      if (key !== null && (next === null || (reverse ? key > next : key < next))) next = key;
-    if (next === null || found >= max || changed.length >= OVERLAY_MAX)
-      return { changed, deleted, end: next };
-    for (const cursor of cursors) if (cursor.key === next) cursor.key = nextOf(cursor.keys);
-    // The newest layer that knows the key decides. Undefined means that a layer has no change for it.
-    let record: KvRecord | null | undefined;
-    for (const layer of layers) if (record === undefined) record = layer.get(next);
-    const visible = record && wanted(next, record) ? record : null;
-    changed.push([next, visible]);
-    if (visible !== null) found += 1;
+    const key = firstKeyOf(cursors, reverse);
+    if (key === null || visibleCount >= max || changed.length >= OVERLAY_MAX)
+      return { changed, deleted, end: key };
+    for (const cursor of cursors) if (cursor.key === key) cursor.key = nextOf(cursor.keys);
+    const record = newestRecordOf(key, layers);
+    const visibleRecord = record && wanted(key, record) ? record : null;
+    changed.push([key, visibleRecord]);
+    if (visibleRecord !== null) visibleCount += 1;
   }
+}
+
+/** A position in the sorted keys of one layer. */
+interface LayerCursor {
+  /** The current key, or null if the layer has no more. */
+  key: string | null;
+  /** The keys after it. */
+  readonly keys: Generator<string>;
+}
+
+/** Of the cursors' current keys, the one that comes first in scan order. Null if all cursors are at their end. */
+function firstKeyOf(cursors: readonly LayerCursor[], reverse: boolean): string | null {
+  let first: string | null = null;
+  for (const { key } of cursors)
+    if (key !== null && (first === null || (reverse ? key > first : key < first))) first = key;
+  return first;
+}
+
+/** The key's record in the newest layer that has a change for it. Null if that change is a deletion. */
+function newestRecordOf(key: string, layers: readonly Layer[]): KvRecord | null {
+  for (const layer of layers) {
+    const record = layer.get(key);
+    if (record !== undefined) return record;
+  }
+  return null;
 }
 
 function nextOf(keys: Generator<string>): string | null {
@@ -92,10 +113,10 @@ function nextOf(keys: Generator<string>): string | null {
 /** Returns an upper bound on the number of on-disk keys in the range that the overlay hides. */
 export function sizeOfOverlay({ changed, deleted }: Overlay, { from, to }: KeyStringRange): number {
   let size = changed.size;
-  for (const deleteSet of deleted)
-    size += Math.max(
-      0,
-      (to === '' ? deleteSet.length : deleteSet.lowerBound(to)) - deleteSet.lowerBound(from),
-    );
+  for (const deleteSet of deleted) {
+    const startIndex = deleteSet.lowerBound(from);
+    const endIndex = to === '' ? deleteSet.length : deleteSet.lowerBound(to);
+    size += Math.max(0, endIndex - startIndex);
+  }
   return size;
 }

@@ -4,6 +4,9 @@
  * timers, and notes which waiting clients (long polls) to wake. It is not persisted: load-queues.ts rebuilds it from
  * the keys.
  *
+ * For example, in `kvd/queue/mail/running/42`, KIND is `running` and REST is the job id `42`. Keys are held as strings
+ * with one character per byte, which `fromKeyString()` decodes as UTF-8.
+ *
  * A client can write anything to these keys (malformed-records.ts). A key is *malformed* if no kvd client would have
  * written it. An *alias* is a key with a missing or superfluous slash, such as `paused/` for `paused`.
  */
@@ -48,7 +51,7 @@ export class QueueTable {
     if (this.versionDependentKeys === null) return;
     const isStrict = clusterVersion >= STRICT_QUEUES_VERSION;
     if (isStrict !== this.isStrict) {
-      const keysToReindex = [...new Set([...this.versionDependentKeys].flatMap(withAliased))].sort();
+      const keysToReindex = [...new Set([...this.versionDependentKeys].flatMap(withAliases))].sort();
       // Remove the keys from the index under the old rules, then add them again under the new rules.
       for (const key of keysToReindex) this.update(key, null);
       this.isStrict = isStrict;
@@ -69,14 +72,18 @@ export class QueueTable {
     if (queueKey === null) return null;
     const { queue: name, kind } = queueKey;
     const isMalformedKey = newRecord !== null && kind !== 'job' && isMalformed(queueKey, valueOf(newRecord));
-    const isStrictKind = STRICT_KINDS.has(kind);
-    if (isMalformedKey || (isStrictKind && newRecord !== null)) this.versionDependentKeys?.add(key);
+    const isNewerKind = STRICT_KINDS.has(kind);
+    const isVersionDependent = isMalformedKey || (isNewerKind && newRecord !== null);
+    if (isVersionDependent) this.versionDependentKeys?.add(key);
     else this.versionDependentKeys?.delete(key);
-    // An alias is skipped rather than indexed as deleted, which would erase the entry of the valid key.
-    const isIgnored = this.isStrict ? isAlias(queueKey) : isStrictKind;
+
+    // The strict rules ignore aliases, and index any other malformed key as deleted. (Indexing an alias as deleted
+    // would erase the entry of the valid key.) The old rules ignore only the kinds that release 0.4.0 does not know.
+    const isIgnored = this.isStrict ? isAlias(queueKey) : isNewerKind;
     const recordToIndex = this.isStrict && isMalformedKey ? null : newRecord;
     const queue = this.queues.get(name) ?? new QueueIndex(name);
     if (!isIgnored) queue.update(queueKey, recordToIndex);
+
     if (this.wakeups !== null) this.recordWakeup(queue, queueKey);
     if (recordToIndex === null && queue.isEmpty) this.queues.delete(name);
     else this.queues.set(name, queue);
@@ -102,8 +109,10 @@ export class QueueTable {
 
   /** Notes the long poll that a changed key concerns: a worker's poll for jobs, or a wait for one job (`of: 'one'`). */
   private recordWakeup(queue: QueueIndex, { kind, rest }: QueueKey): void {
-    const isWorkerKey = kind === 'worker' || kind === 'offline';
-    const worker = isWorkerKey ? rest : kind === 'running' ? queue.running.get(rest)?.worker : undefined;
+    // REST is a worker's name in `worker/` and `offline/`, and a job's id in `running/` and JOB_END_KINDS.
+    let worker: string | undefined;
+    if (kind === 'worker' || kind === 'offline') worker = rest;
+    else if (kind === 'running') worker = queue.running.get(rest)?.worker;
     if (worker !== undefined)
       this.wakeups?.add(
         longPollKeyOf({ of: 'worker', queue: fromKeyString(queue.name), name: fromKeyString(worker) }),
@@ -116,7 +125,7 @@ export class QueueTable {
 }
 
 /** Returns the key together with any key that shares its entry in the index, as `paused` and `paused/` do. */
-function withAliased(key: string): readonly string[] {
+function withAliases(key: string): readonly string[] {
   const queueKey = parseQueueKey(key) as QueueKey;
   if (queueKey.rest !== '') return [key];
   const keyWithoutSlash = prefixOf(queueKey.queue) + queueKey.kind;

@@ -138,28 +138,36 @@ function areMisordered(versions: readonly Version[]): boolean {
 
 /** Merges all tables, and yields the versions of one key at a time, in the order in which LevelDB searches. */
 function* versionsByKey(directory: string, tables: readonly LiveTable[]): Generator<readonly Version[]> {
-  const runs = sortedRunsOf(tables).map((tablesOfRun) => versionsIn(directory, tablesOfRun));
-  // A k-way merge. For each sorted run, this holds the next version to consume, or null at the run's end.
-  const nextVersions = runs.map((run) => nextOf(run));
-  for (;;) {
-    let smallest: Version | null = null;
-    for (const version of nextVersions)
-      if (version !== null && (smallest === null || version.key.compare(smallest.key) < 0))
-        smallest = version;
-    if (smallest === null) return;
+  // A k-way merge, with one cursor for each sorted run.
+  const cursors = sortedRunsOf(tables).map((tablesOfRun): RunCursor => {
+    const remaining = versionsIn(directory, tablesOfRun);
+    return { current: nextOf(remaining), remaining };
+  });
+  for (let key = smallestKeyOf(cursors); key !== null; key = smallestKeyOf(cursors)) {
     const versions: Version[] = [];
-    for (const [i, run] of runs.entries()) {
-      for (
-        let version = nextVersions[i] ?? null;
-        version?.key.equals(smallest.key);
-        version = nextVersions[i] ?? null
-      ) {
-        versions.push(version);
-        nextVersions[i] = nextOf(run);
+    for (const cursor of cursors) {
+      while (cursor.current?.key.equals(key)) {
+        versions.push(cursor.current);
+        cursor.current = nextOf(cursor.remaining);
       }
     }
     yield versions;
   }
+}
+
+/** A position in a sorted run (see `sortedRunsOf()`). */
+interface RunCursor {
+  /** The next version to consume, or null at the end of the run. */
+  current: Version | null;
+  readonly remaining: Generator<Version>;
+}
+
+/** The smallest key that a cursor is at, or null if all runs have ended. */
+function smallestKeyOf(cursors: readonly RunCursor[]): Buffer | null {
+  let smallest: Buffer | null = null;
+  for (const { current } of cursors)
+    if (current !== null && (smallest === null || current.key.compare(smallest) < 0)) smallest = current.key;
+  return smallest;
 }
 
 function nextOf(versions: Generator<Version>): Version | null {
@@ -203,5 +211,6 @@ function* versionsIn(directory: string, tables: readonly LiveTable[]): Generator
   }
 }
 
+/** A key in a table is the user's key followed by the trailer. */
 const userKey = (key: Buffer): Buffer => key.subarray(0, key.length - TRAILER_BYTES);
 const trailerOf = (key: Buffer): bigint => key.readBigUInt64LE(key.length - TRAILER_BYTES);

@@ -14,12 +14,17 @@ import { prepareMutation, sendIdempotent } from '../mutations.js';
 import { leaseOf } from '../query.js';
 import { type HttpResponse, jsonResponse } from '../respond.js';
 
+/** The values of the second argument of `leaseJson()`. */
+const WITH_KEYS = true;
+const WITHOUT_KEYS = false;
+
 /** POST /v1/leases {"ttlMs":N}, with "lease":"ID" to choose the id. */
 export async function grantLease(call: HttpCall): Promise<HttpResponse> {
   const mutate = prepareMutation(call);
   const fields = await call.fields();
   const ttlMs = fields.nonNegativeInteger('ttlMs');
   const id = fields.has('lease') ? readLeaseId(fields) : undefined;
+  // Rejects any other field of the body. The argument lists the valid ones, for the error message.
   fields.end('ttlMs, lease');
   return mutate({ type: 'lease-grant', ttlMs, ...(id !== undefined && { id }) });
 }
@@ -34,35 +39,34 @@ function readLeaseId(fields: JsonObject): bigint {
 
 /** GET /v1/leases: one line per lease, without its keys. */
 export async function listLeases(call: HttpCall): Promise<void> {
-  const first = await readLeases(call, 0, 0);
+  const firstPage = await readLeases(call, { after: 0 });
   async function* lines(): AsyncGenerator<readonly object[]> {
-    for (let page = first; ; ) {
-      // `false`: without the keys.
-      yield page.leases.map((lease) => leaseJson(lease, false));
+    for (let page = firstPage; ; ) {
+      yield page.leases.map((lease) => leaseJson(lease, WITHOUT_KEYS));
       const last = page.leases.at(-1);
       if (!page.more || last === undefined) return;
-      page = await readLeases(call, 0, last.lease);
+      page = await readLeases(call, { after: last.lease });
     }
   }
-  if (call.request.httpVersionMinor > 0) return sendJsonLines(call, first.revision, lines);
+  if (call.request.httpVersionMinor > 0) return sendJsonLines(call, firstPage.revision, lines);
   // An HTTP/1.0 client needs the response length first. The lines are buffered, because generating them again would
   // show smaller remaining TTLs.
   const pages: (readonly object[])[] = [];
   for await (const page of lines()) pages.push(page);
-  return sendJsonLines(call, first.revision, () => pages);
+  return sendJsonLines(call, firstPage.revision, () => pages);
 }
 
 /** GET /v1/leases/ID: one lease with its keys. */
 export async function showLease(call: HttpCall): Promise<HttpResponse> {
   const id = leaseOf(call.rawKey);
-  const { leases, more } = await readLeases(call, id, 0);
+  const { leases, more } = await readLeases(call, { lease: id });
   const [lease] = leases;
   if (lease === undefined) {
     const message = `lease ${id} has expired, was revoked or never existed`;
     throw new KvdError('KVD_LEASE_NOT_FOUND', message);
   }
-  // `true`: with the keys. `more` means that the lease has more keys than are listed.
-  return jsonResponse(200, { ...leaseJson(lease, true), ...(more ? { more } : {}) });
+  // `more` means that the lease has more keys than are listed.
+  return jsonResponse(200, { ...leaseJson(lease, WITH_KEYS), ...(more ? { more } : {}) });
 }
 
 /** DELETE /v1/leases/ID: revokes the lease and deletes its keys. */
@@ -76,8 +80,11 @@ export function keepLeaseAlive(call: HttpCall): Promise<HttpResponse> {
   return sendIdempotent(call, { type: 'lease-keep-alive', lease: leaseOf(call.rawKey) });
 }
 
-/** Reads the one lease `lease`, or if that is 0, a page of the leases with ids above `after`. */
-function readLeases(call: HttpCall, lease: LeaseId, after: LeaseId): Promise<LeasesPage> {
+/** Reads either the one lease with the id `lease`, or a page of the leases with ids above `after`. */
+function readLeases(
+  call: HttpCall,
+  { lease = 0, after = 0 }: { readonly lease?: LeaseId; readonly after?: LeaseId },
+): Promise<LeasesPage> {
   return call.read('leases', {
     type: 'leases',
     consistency: call.query('consistency').consistency(),

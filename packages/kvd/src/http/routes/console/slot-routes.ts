@@ -43,38 +43,59 @@ export class SlotRoutes {
     await sendJsonLines(call, null, () => [lines]);
   }
 
+  /** Returns the lines of the slots that the query selects. */
   async #find(call: HttpCall, query: Query): Promise<readonly JsonFields[]> {
-    const { times, collector, reader, status } = this.sources;
+    const { times, status } = this.sources;
     const newestSlot = Math.max(times.newest, status().chosenThrough);
+
     const requestedSlot = query.integer('slot');
     if (requestedSlot !== undefined) return this.#describe(requestedSlot, requestedSlot);
+
     const operation = query.text('operation');
-    if (operation !== undefined) {
-      if (parseOperationId(operation) === null)
-        throw badRequest('operation must be the id of an operation, SESSION.NUMBER');
-      // Search the whole log, which has been truncated up to and including `cutThrough`.
-      const slot = await reader.findSlotOf(operation, newestSlot, status().cutThrough + 1);
-      if (slot === null)
-        throw new KvdError(
-          'KVD_NOT_FOUND',
-          `operation ${operation} is not in the log, or was truncated from it`,
-        );
-      return this.#describe(slot, slot);
-    }
+    if (operation !== undefined) return this.#findByOperation(operation, newestSlot);
+
     const key = query.bytes('key');
-    const changeRevision =
-      key === undefined ? query.integer('revision') : await lastChangeRevision(call, key);
-    if (changeRevision === undefined) {
-      const slotCount = query.integer('last', 1, SLOT_COUNT_MAX) ?? DEFAULT_SLOT_COUNT;
-      return this.#describe(Math.max(1, newestSlot - slotCount + 1), newestSlot);
-    }
-    // Ask the replicas which slot created the revision. If none remembers, get the operation id from the history and
-    // search the log for it. If that fails too, respond with what the history knows.
-    const recordedSlot = await collector.slotOf(changeRevision);
-    if (recordedSlot !== null) return this.#describe(recordedSlot, recordedSlot, changeRevision);
-    const historyEntry = await historyOf(call, changeRevision);
-    const slotInLog = await reader.findSlotOf(historyEntry.operation, newestSlot, status().cutThrough + 1);
-    return slotInLog === null ? [historyEntry.line] : this.#describe(slotInLog, slotInLog, changeRevision);
+    const revision = key === undefined ? query.integer('revision') : await lastChangeRevision(call, key);
+    if (revision !== undefined) return this.#findByRevision(call, revision, newestSlot);
+
+    const slotCount = query.integer('last', 1, SLOT_COUNT_MAX) ?? DEFAULT_SLOT_COUNT;
+    return this.#describe(Math.max(1, newestSlot - slotCount + 1), newestSlot);
+  }
+
+  async #findByOperation(operation: string, newestSlot: number): Promise<readonly JsonFields[]> {
+    if (parseOperationId(operation) === null)
+      throw badRequest('operation must be the id of an operation, SESSION.NUMBER');
+    const slot = await this.#searchLog(operation, newestSlot);
+    if (slot === null)
+      throw new KvdError(
+        'KVD_NOT_FOUND',
+        `operation ${operation} is not in the log, or was truncated from it`,
+      );
+    return this.#describe(slot, slot);
+  }
+
+  /**
+   * Asks the replicas which slot created the revision. If none remembers, gets the operation id from the history and
+   * searches the log for it. If that fails too, responds with what the history knows.
+   */
+  async #findByRevision(
+    call: HttpCall,
+    revision: number,
+    newestSlot: number,
+  ): Promise<readonly JsonFields[]> {
+    const recordedSlot = await this.sources.collector.slotOf(revision);
+    if (recordedSlot !== null) return this.#describe(recordedSlot, recordedSlot, revision);
+    const historyEntry = await historyOf(call, revision);
+    const slotInLog = await this.#searchLog(historyEntry.operation, newestSlot);
+    return slotInLog === null ? [historyEntry.line] : this.#describe(slotInLog, slotInLog, revision);
+  }
+
+  /** Searches the whole log for the slot of an operation. Returns null if it is not there. */
+  #searchLog(operation: string, newestSlot: number): Promise<number | null> {
+    const { reader, status } = this.sources;
+    // `cutThrough` is the last slot that was truncated from the log.
+    const oldestSlot = status().cutThrough + 1;
+    return reader.findSlotOf(operation, newestSlot, oldestSlot);
   }
 
   /**
