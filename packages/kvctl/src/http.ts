@@ -67,7 +67,8 @@ export async function httpCall(
     signal,
   });
   // For a host name, the timer first limits the DNS lookup, and is restarted with `timeoutMs` once that is done.
-  let timer = abortIn(isIP(splitAddress(address).host) === 0 ? LOOKUP_MS_MAX : timeoutMs);
+  const isHostName = isIP(splitAddress(address).host) === 0;
+  let timer = abortIn(isHostName ? LOOKUP_MS_MAX : timeoutMs);
   request.on('socket', (socket) =>
     socket.once('lookup', () => {
       clearTimeout(timer);
@@ -79,15 +80,12 @@ export async function httpCall(
     return { status: response.statusCode ?? 0, body: await bodyOf(response) };
   } catch (thrown) {
     const error = thrown as NodeJS.ErrnoException;
-    if (!signal.aborted)
-      throw new HttpError(
-        describeWrongEndpoint(error) ?? connectionErrorText(error, address),
-        error.code === 'ECONNREFUSED',
-      );
-    throw new HttpError(
-      `did not respond within ${timedOut.signal.aborted ? timeoutMs : Math.round(performance.now() - startMs)} ms`,
-      false,
-    );
+    if (!signal.aborted) {
+      const isRefused = error.code === 'ECONNREFUSED';
+      throw new HttpError(describeWrongEndpoint(error) ?? connectionErrorText(error, address), isRefused);
+    }
+    const waitedMs = timedOut.signal.aborted ? timeoutMs : Math.round(performance.now() - startMs);
+    throw new HttpError(`did not respond within ${waitedMs} ms`, false);
   } finally {
     clearTimeout(timer);
   }

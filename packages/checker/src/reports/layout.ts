@@ -1,7 +1,8 @@
 /**
  * Code shared by the checker's text and HTML reports: labels, and the timeline layout of a violation. A violation (or
  * counterexample) is a small set of operations that cannot be linearized. Its culprit is the operation whose response
- * is impossible.
+ * is impossible. `violation.open` lists the operations that had not ended when the culprit did, and `effectOnly` those
+ * whose responses play no part in the proof.
  *
  * In a timeline, each operation is a bar. Each client has as many rows as it has overlapping operations. Each start and
  * each end has a column. Columns are in time order but not to scale, so that both bursts and pauses are readable.
@@ -87,28 +88,47 @@ export function makeTimeline(
   counterexample: readonly number[],
   context: readonly number[] = [],
 ): Timeline {
-  // One event, and so one column, for each start (`side` 0) and each end (`side` 1).
-  const events = [...counterexample, ...context].flatMap((index) => {
-    const { start, end, outcome } = at(history.operations, index);
-    const isOpen = violation.open.includes(index) || outcome === 'unknown' || end === null;
-    return (isOpen ? [start] : [start, end]).map((time, side) => ({ time, side, index }));
-  });
-  events.sort((a, b) => a.time - b.time || a.side - b.side || a.index - b.index);
+  const columns = columnsOf(history, violation, [...counterexample, ...context]);
+  const roleOf = (index: number): Bar['role'] => {
+    if (index === violation.culprit) return 'culprit';
+    return counterexample.includes(index) ? 'piece' : 'context';
+  };
   const rows: Row[] = [];
-  events.forEach(({ index, side }, from) => {
-    if (side > 0) return;
+  for (const [from, { index, isEnd }] of columns.entries()) {
+    if (isEnd) continue;
     const operation = at(history.operations, index);
-    const endColumn = events.findLastIndex((event) => event.index === index);
-    const role =
-      index === violation.culprit ? 'culprit' : counterexample.includes(index) ? 'piece' : 'context';
-    const bar: Bar = { operation, index, from, to: endColumn > from ? endColumn : Infinity, role };
-    const { client } = operation;
-    const freeRow = rows.find((row) => row.client === client && row.bars.every(({ to }) => to < from));
-    if (freeRow === undefined) rows.push({ client, bars: [bar] });
-    else freeRow.bars.push(bar);
-  });
+    const lastColumn = columns.findLastIndex((column) => column.index === index);
+    const to = lastColumn > from ? lastColumn : Infinity;
+    addToFreeRow(rows, { operation, index, from, to, role: roleOf(index) });
+  }
   rows.sort((a, b) => a.client.localeCompare(b.client, 'en', { numeric: true }));
-  return { rows, times: events.map(({ time }) => time) };
+  return { rows, times: columns.map(({ time }) => time) };
+}
+
+/** The start or the end of the operation with this index in the history. */
+interface Column {
+  readonly time: number;
+  readonly isEnd: boolean;
+  readonly index: number;
+}
+
+/** Returns the starts and ends of these operations in time order. At equal times, starts come first. */
+function columnsOf(history: History, violation: Violation, indices: readonly number[]): Column[] {
+  const columns = indices.flatMap((index): Column[] => {
+    const { start, end, outcome } = at(history.operations, index);
+    const startColumn = { time: start, isEnd: false, index };
+    const isOpen = violation.open.includes(index) || outcome === 'unknown' || end === null;
+    return isOpen ? [startColumn] : [startColumn, { time: end, isEnd: true, index }];
+  });
+  return columns.sort((a, b) => a.time - b.time || Number(a.isEnd) - Number(b.isEnd) || a.index - b.index);
+}
+
+/** Adds the bar to the first row of its client in which all bars have ended, or else to a new row. */
+function addToFreeRow(rows: Row[], bar: Bar): void {
+  const { client } = bar.operation;
+  const freeRow = rows.find((row) => row.client === client && row.bars.every(({ to }) => to < bar.from));
+  if (freeRow === undefined) rows.push({ client, bars: [bar] });
+  else freeRow.bars.push(bar);
 }
 
 /**

@@ -1,21 +1,24 @@
 /**
- * Reductions for shrinking a counterexample: what can be removed from steps that cannot be linearized so that the rest
- * is still a proof. Every reduction is sound: if the remaining steps cannot be linearized, neither could the original
- * ones.
+ * Shrinks a counterexample: a list of steps that the checker has found not to be linearizable. Each function here
+ * removes steps, or parts of steps, so that the report shows only what matters. Every such reduction is sound: if the
+ * remaining steps cannot be linearized, neither could the original ones.
  *
  * A step is one operation: known if it was acknowledged, open if its outcome is unknown. Its ways are its possible
  * executions, each a sequence of elementary checks and writes called moves (steps.ts). A move's precondition is
  * `requires` (the value equals this), `excludes` (it differs from this) or `tally` (a number of transaction compares
  * hold). Its effect is `sets`, `appends` or `adds`. A `KeyAccess` sums up the moves of one way on one key.
+ *
+ * For example, a compare-and-swap from "a" to "b" has one way with the one move `{ requires: 'a', sets: 'b' }`.
  */
 import type { Value } from '../history/operation.js';
-import { countWhile, groupBy, suffixMinima, prefixMaxima, getOrCreate, sortedBy } from '../lists.js';
+import { at, countWhile, groupBy, suffixMinima, prefixMaxima, getOrCreate, sortedBy } from '../lists.js';
 import {
   changes,
   changesAnything,
   isKnown,
   keysOfMove,
   makeMove,
+  type Move,
   type Step,
   type TimeInterval,
   type KeyAccess,
@@ -37,13 +40,17 @@ export function prefixThrough(steps: readonly Step[], end: number): Step[] {
 }
 
 /** True if the step is a conditional write: it writes only if its precondition holds. */
-export function hasPrecondition({ ways: [way = [], secondWay] }: Step): boolean {
-  const isConditional = way.some(({ requires, excludes, tally, adds, sets }) => {
-    // With `adds`, `sets` is the sum that the client saw, which is a condition on the previous value.
-    return requires !== undefined || excludes !== undefined || (tally ?? (adds && sets)) !== undefined;
-  });
-  // A step with a second way (a transaction whose branch is unknown) is never reduced to its effect.
-  return isConditional && secondWay === undefined && way.some(writes);
+export function hasPrecondition({ ways }: Step): boolean {
+  // A step with several ways (a transaction whose branch is unknown) is never reduced to its effect.
+  if (ways.length > 1) return false;
+  const [way = []] = ways;
+  return way.some(isConditional) && way.some(writes);
+}
+
+function isConditional({ requires, excludes, tally, adds, sets }: Move): boolean {
+  // With `adds`, `sets` is the sum that the client saw, which is a condition on the previous value.
+  const checksSum = (adds && sets) !== undefined;
+  return requires !== undefined || excludes !== undefined || tally !== undefined || checksSum;
 }
 
 /**
@@ -86,15 +93,10 @@ export function withoutUnobserved(steps: readonly Step[], from: number, to: numb
   );
   const byKey = groupBy([...remaining].flatMap(accessesOf), ({ key }) => key);
   const observersByKey = new Map<number, KeyObservers>();
-  const isObserved = (access: KeyAccess) => {
-    return (
-      changes(access) &&
-      getOrCreate(observersByKey, access.key, () => new KeyObservers(byKey.get(access.key) ?? [])).mayObserve(
-        access,
-        remaining,
-      )
-    );
-  };
+  const observersOf = (key: number): KeyObservers =>
+    getOrCreate(observersByKey, key, () => new KeyObservers(byKey.get(key) ?? []));
+  const isObserved = (access: KeyAccess): boolean =>
+    changes(access) && observersOf(access.key).mayObserve(access, remaining);
   // Iterate in start order: the removal of a step relies on steps that start after it ended, and those are still
   // present.
   for (const step of steps.slice(from, to))
@@ -106,8 +108,9 @@ export function withoutUnobserved(steps: readonly Step[], from: number, to: numb
 class KeyObservers {
   /** The accesses that require each value. */
   private readonly readersByValue = new Map<Value, IntervalSet>();
-  /** Accesses that can distinguish values without requiring a specific one. */
+  /** Accesses that can distinguish values without requiring a specific one, such as a compare with `!=`. */
   private readonly observers: IntervalSet;
+  /** True if every append must be assumed to be observed: a value is inspected, or too many values are read. */
   private readonly observesAnyAppend: boolean;
   /** The accesses that set each value, ordered by end time. */
   private readonly sourcesByValue: Map<Value, KeyAccess[]>;
@@ -132,33 +135,46 @@ class KeyObservers {
   }
 
   /** True if any step could observe that a write took effect. Conservative: returns true when in doubt. */
-  mayObserve({ step, start, end, sets, appends = '' }: KeyAccess, remaining: ReadonlySet<Step>): boolean {
-    // No `sets`: the new value depends on the previous one. `appends` is then the appended text, or '' for any other
-    // computed value, such as a sum.
-    if (sets === undefined) {
-      // Every later step sees the appended string unless the value was overwritten, in which case the append can be
-      // omitted.
-      return (
-        appends === '' ||
-        this.observesAnyAppend ||
-        [...this.readersByValue.keys()].some((value) => value?.includes(appends))
-      );
-    }
+  mayObserve(write: KeyAccess, remaining: ReadonlySet<Step>): boolean {
+    const { start, end, sets, appends = '' } = write;
+    if (sets === undefined) return this.mayObserveComputedValue(appends);
     // Steps that start after this time cannot read the written value, because another write has completed since.
     const overwrittenBy = this.knownWrites.firstEndAfter(end);
+    if (this.observers.countBetween(start, overwrittenBy) > 0) return true;
     const readers = this.readersByValue.get(sets);
-    if (this.observers.countBetween(start, overwrittenBy) > 0 || readers?.countBetween(start, overwrittenBy))
-      return true;
-    if (!readers?.countAfter(overwrittenBy)) return false;
+    if (readers === undefined) return false;
+    if (readers.countBetween(start, overwrittenBy) !== 0) return true;
+    if (readers.countAfter(overwrittenBy) === 0) return false;
     // The remaining readers of the value all start after it was overwritten. Keep the write so that the report shows
-    // where the value came from, unless another write of the value remains that ends no earlier than this one and
-    // starts before the first of those readers ends.
-    const firstEnd = readers.firstEndAfter(overwrittenBy);
-    // The search runs backward by end time. `each.end < end` only stops it early, and counts as no match below.
-    const otherSource = this.sourcesByValue.get(sets)?.findLast((each) => {
-      return each.end < end || (each.step !== step && remaining.has(each.step) && each.start <= firstEnd);
-    });
-    return otherSource === undefined || otherSource.end < end;
+    // where the value came from, unless another write can show that.
+    return !this.hasLaterSource(write, sets, readers.firstEndAfter(overwrittenBy), remaining);
+  }
+
+  /**
+   * Like mayObserve(), for a write whose result depends on the previous value. `appended` is the appended text, or ''
+   * for any other computed value, such as a sum.
+   */
+  private mayObserveComputedValue(appended: string): boolean {
+    if (appended === '' || this.observesAnyAppend) return true;
+    // Every later read contains the appended text until the value is overwritten. If none does, the append can go.
+    return [...this.readersByValue.keys()].some((value) => value?.includes(appended));
+  }
+
+  /** True if another remaining step writes `value`, ends no earlier than `write`, and starts by `startsBy`. */
+  private hasLaterSource(
+    write: KeyAccess,
+    value: Value,
+    startsBy: number,
+    remaining: ReadonlySet<Step>,
+  ): boolean {
+    const sources = this.sourcesByValue.get(value) ?? [];
+    // The sources are ordered by end time, so search backward until they end too early.
+    for (let i = sources.length - 1; i >= 0; i--) {
+      const { step, start, end } = at(sources, i);
+      if (end < write.end) return false;
+      if (step !== write.step && remaining.has(step) && start <= startsBy) return true;
+    }
+    return false;
   }
 }
 

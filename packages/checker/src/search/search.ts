@@ -7,6 +7,8 @@
  * A step is one operation: known if it was acknowledged, open if its outcome is unknown. A way is one possible
  * execution of a step (steps.ts). Taking a step appends it to the linearization, which is allowed if no remaining step
  * ended before it started. A configuration is a node of the search: the steps taken so far, and the resulting values.
+ * A register is a group of one key with simple reads and writes. `state` holds the current values.
+ *
  * These rules prune the search without losing a linearization:
  *
  * - A known step without effect is taken as soon as its precondition holds. Taking it early blocks no other step.
@@ -14,7 +16,7 @@
  *   before an open one. Any two of them can be swapped in a linearization.
  * - If two configurations differ only in that one has used fewer open steps or satisfied more reads, the other is
  *   dominated and is dropped.
- * - A register (a single key with simple reads and writes) allows further pruning: see tighten.ts and lookahead.ts.
+ * - A register allows further pruning: see tighten.ts, and lookahead.ts for `problem.lookahead`.
  *
  * A "full" search tries every open step at every point. A "narrow" search takes an open step only where that satisfies
  * the precondition of a known step that is otherwise blocked. In a register without appends this loses no
@@ -52,13 +54,16 @@ export interface SearchVerdict {
  */
 export function search(problem: SearchProblem, budget: SearchBudget, variant = 0): SearchVerdict {
   const { impossibleAt, lookahead } = problem;
+  // A violation may be evident without a search, such as a read of a value that was never written.
   if (impossibleAt < Infinity)
     return { answer: 'no', notReached: Number.isFinite(impossibleAt) ? impossibleAt : undefined };
-  const run = (isNarrow: boolean) => new Search(problem, budget, variant, isNarrow).run();
+  const runNarrow = () => new Search(problem, budget, variant, { isNarrow: true }).run();
+  const runFull = () => new Search(problem, budget, variant, { isNarrow: false }).run();
   // Only a register has a lookahead. One search decides it: a narrow one, or a full one if there are appends.
-  if (lookahead !== undefined) return { answer: run(!lookahead.hasAppends).answer };
-  const narrowVerdict = variant % 2 === 0 ? run(true) : undefined;
-  return narrowVerdict === undefined || narrowVerdict.answer === 'no' ? run(false) : narrowVerdict;
+  if (lookahead !== undefined) return { answer: (lookahead.hasAppends ? runFull() : runNarrow()).answer };
+  if (variant % 2 !== 0) return runFull();
+  const narrowVerdict = runNarrow();
+  return narrowVerdict.answer === 'no' ? runFull() : narrowVerdict;
 }
 
 /** A configuration on the path of the search. */
@@ -78,7 +83,11 @@ interface SearchFrame {
   hasOpenChoices: boolean;
 }
 
+/** The number of words before the masks in an encoded configuration: the steps started, and the state number. */
+const HEADER_WORDS = 2;
+
 class Search {
+  private readonly isNarrow: boolean;
   private readonly state: ModelState;
   private readonly visited: VisitedSet;
   /**
@@ -94,12 +103,13 @@ class Search {
     private readonly problem: SearchProblem,
     private readonly budget: SearchBudget,
     private readonly variant: number,
-    private readonly isNarrow: boolean,
+    { isNarrow }: { readonly isNarrow: boolean },
   ) {
+    this.isNarrow = isNarrow;
     this.state = new ModelState(problem.keys, problem.initial);
     this.maskWords = Math.ceil(problem.maskBits / 32);
-    this.words = new Int32Array(2 + 2 * this.maskWords + problem.openTaken.length);
-    this.visited = new VisitedSet(2 + this.maskWords);
+    this.words = new Int32Array(HEADER_WORDS + 2 * this.maskWords + problem.openTaken.length);
+    this.visited = new VisitedSet(HEADER_WORDS + this.maskWords);
   }
 
   run(): SearchVerdict {
@@ -118,18 +128,18 @@ class Search {
         else this.addOpenChoices(frame);
         continue;
       }
-      const { entry, way } = choice;
+      const { entry: searchStep, way } = choice;
       // A known step of the same kind (identical preconditions and effects) goes before an open one.
-      if (!isKnown(entry) && frame.inFlight.some(({ kind }) => kind === entry.kind)) continue;
+      if (!isKnown(searchStep) && frame.inFlight.some(({ kind }) => kind === searchStep.kind)) continue;
       // `valueBefore` and `valueAfter` matter only in a register, whose single key has index 0.
       const valueBefore = at(state.values, 0);
       if (!state.run(way)) continue;
       const valueAfter = at(state.values, 0);
       // An open step that changes nothing, or nothing that a step could observe, can be omitted.
-      if (!isKnown(entry) && (state.mark === frame.mark || problem.lookahead?.isDeadEnd(valueAfter)))
+      if (!isKnown(searchStep) && (state.mark === frame.mark || problem.lookahead?.isDeadEnd(valueAfter)))
         continue;
       if (!this.budget.spend() || this.visited.isFull || state.isFull) return { answer: 'stopped' };
-      const next = this.take(entry, frame);
+      const next = this.take(searchStep, frame);
       if (next.inFlight.length === 0) return { answer: 'yes' };
       notReached = Math.max(notReached, next.horizon);
       if (problem.lookahead?.isInfeasible(valueBefore, valueAfter, next)) continue;
@@ -139,15 +149,15 @@ class Search {
   }
 
   /** Takes a step whose way has just run. In-flight writes that it overwrites unobserved are taken just before it. */
-  private take(entry: SearchStep, { inFlight, started }: SearchFrame): SearchFrame {
+  private take(searchStep: SearchStep, { inFlight, started }: SearchFrame): SearchFrame {
     const { problem } = this;
     const stillInFlight: SearchStep[] = [];
     for (const other of inFlight) {
-      if (other === entry) continue;
-      if (problem.lookahead?.hides(entry, other)) problem.take(other);
+      if (other === searchStep) continue;
+      if (problem.lookahead?.hides(searchStep, other)) problem.take(other);
       else stillInFlight.push(other);
     }
-    problem.take(entry);
+    problem.take(searchStep);
     return this.nextFrame(stillInFlight, started);
   }
 
@@ -160,13 +170,15 @@ class Search {
     const inFlight: SearchStep[] = [];
     let horizon = Infinity;
     for (let i = 0; ; i++) {
-      const entry = i < stillInFlight.length ? stillInFlight[i] : problem.known[started];
-      if (entry === undefined || entry.start > horizon) break;
-      if (i >= stillInFlight.length) started++;
-      if (entry.isRead && state.run(at(entry.step.ways, 0))) problem.take(entry);
+      // First go through the steps that are already in flight, and then through those that have not started yet.
+      const isNewlyStarted = i >= stillInFlight.length;
+      const searchStep = isNewlyStarted ? problem.known[started] : stillInFlight[i];
+      if (searchStep === undefined || searchStep.start > horizon) break;
+      if (isNewlyStarted) started++;
+      if (searchStep.isRead && state.run(at(searchStep.step.ways, 0))) problem.take(searchStep);
       else {
-        inFlight.push(entry);
-        horizon = Math.min(horizon, entry.end);
+        inFlight.push(searchStep);
+        horizon = Math.min(horizon, searchStep.end);
       }
     }
     return {
@@ -183,10 +195,14 @@ class Search {
   /** Records the configuration. Returns false if an equal or dominating one was visited before. */
   private markVisited({ started, inFlight }: SearchFrame): boolean {
     const { words, maskWords } = this;
-    words.fill(0).set(this.problem.openTaken, 2 + 2 * maskWords);
+    // The offsets of the three masks in `words`.
+    const writesOffset = HEADER_WORDS;
+    const readsOffset = writesOffset + maskWords;
+    const openOffset = readsOffset + maskWords;
+    words.fill(0).set(this.problem.openTaken, openOffset);
     words[0] = started;
     words[1] = this.state.number;
-    for (const { isRead, bit } of inFlight) flip(words, 32 * (isRead ? 2 + maskWords : 2) + bit);
+    for (const { isRead, bit } of inFlight) flip(words, 32 * (isRead ? readsOffset : writesOffset) + bit);
     return this.visited.add(words);
   }
 
@@ -201,20 +217,21 @@ class Search {
     // Outside a register, a narrow search takes writes in revision order: only the lowest revision is a choice.
     const lowestRevision =
       this.isNarrow && !lookahead ? minOf(inFlight, ({ step }) => step.revision ?? Infinity) : Infinity;
-    // `rank` is a step's index in order of end times. Find the in-flight step of each kind that ends first.
-    for (const entry of inFlight)
-      if (entry.rank < (entry.kind.first?.rank ?? Infinity)) entry.kind.first = entry;
-    for (const entry of inFlight) {
-      const { kind, step, rank, end, required } = entry;
+    markFirstOfEachKind(inFlight);
+    for (const searchStep of inFlight) {
+      const { kind, step, rank, end, required } = searchStep;
+      // `required` is set only in a register. `rank + 0.5` puts the open writers right after this step in the order.
       if (end === horizon && required !== undefined) {
         for (const open of problem.openWritersOf(required.value, horizon))
           this.addChoice(choices, open, rank + 0.5);
       }
-      if (kind.first !== entry) continue;
+      if (kind.first !== searchStep) continue;
+      // Clear the mark for the next call.
       kind.first = undefined;
-      if (!entry.isRead && (step.revision ?? 0) <= lowestRevision)
-        this.addChoice(choices, entry, lookahead?.urgencyOf(entry, horizon) ?? rank);
+      if (!searchStep.isRead && (step.revision ?? 0) <= lowestRevision)
+        this.addChoice(choices, searchStep, lookahead?.urgencyOf(searchStep, horizon) ?? rank);
     }
+    // A lower `urgency` is tried earlier, and choices are popped from the end.
     choices.sort((a, b) => (b.urgency ?? 0) - (a.urgency ?? 0));
     return frame;
   }
@@ -223,12 +240,10 @@ class Search {
    * Adds a step that has one way as a choice, with the rank at which it is needed. The rank is a heuristic that only
    * determines what is tried first, so each variant perturbs it by different small amounts.
    */
-  private addChoice(choices: Choice[], entry: SearchStep, rank: number): void {
+  private addChoice(choices: Choice[], searchStep: SearchStep, rank: number): void {
     const { variant } = this;
-    // Adds a hash from 0 to 7. It is always 0 for variant 0.
-    const urgency =
-      rank + (Math.imul(Math.imul(entry.bit + 32 * rank, 0x9e3779b1) ^ variant, variant) >>> 29);
-    choices.push({ entry, way: at(entry.step.ways, 0), urgency });
+    const urgency = rank + perturbationOf(searchStep, rank, variant);
+    choices.push({ entry: searchStep, way: at(searchStep.step.ways, 0), urgency });
   }
 
   private addOpenChoices(frame: SearchFrame): void {
@@ -238,4 +253,18 @@ class Search {
       : this.problem.allOpenChoices(horizon);
     frame.hasOpenChoices = true;
   }
+}
+
+/**
+ * Points `kind.first` of each kind (steps with identical preconditions and effects) to its in-flight step that ends
+ * first. `rank` is a step's index in order of end times.
+ */
+function markFirstOfEachKind(inFlight: readonly SearchStep[]): void {
+  for (const searchStep of inFlight)
+    if (searchStep.rank < (searchStep.kind.first?.rank ?? Infinity)) searchStep.kind.first = searchStep;
+}
+
+/** A hash from 0 to 7 of the step, its rank and the variant. It is always 0 for variant 0. */
+function perturbationOf({ bit }: SearchStep, rank: number, variant: number): number {
+  return Math.imul(Math.imul(bit + 32 * rank, 0x9e3779b1) ^ variant, variant) >>> 29;
 }

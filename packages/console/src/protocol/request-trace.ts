@@ -16,6 +16,11 @@ export interface TracedStep {
   readonly to: readonly number[];
 }
 
+/** Stands for the client at either end of an arrow. Replica ids start at 1. */
+const CLIENT = 0;
+/** The leader's id when no step shows which replica leads. */
+const UNKNOWN_LEADER = 0;
+
 /** The kinds of requests that change keys, and those that read them. */
 const WRITE_KINDS = new Set(['put', 'delete', 'delete-range', 'txn', 'add']);
 const READ_KINDS = new Set(['get', 'scan']);
@@ -34,22 +39,7 @@ export function traceRequest(
   request: string,
   members: readonly number[] = [],
 ): TracedStep[] {
-  const requestIds = new Set([request]);
-  const slots = new Set<number>();
-  // Collect the request's ids and slots. Steps can be out of order, so repeat until a pass adds nothing.
-  for (let previousSize = -1; previousSize !== requestIds.size + slots.size; ) {
-    previousSize = requestIds.size + slots.size;
-    for (const step of steps) {
-      if (step.type === 'forwarded' && requestIds.has(step.request ?? '') && step.as !== undefined)
-        requestIds.add(step.as);
-      if (
-        step.type === 'proposed' &&
-        step.requests?.some((requestId) => requestIds.has(requestId)) &&
-        step.slot !== undefined
-      )
-        slots.add(step.slot);
-    }
-  }
+  const { requestIds, slots } = idsAndSlotsOf(request, steps);
   const requestSteps = steps.filter(
     ({ request: requestId, slot }) =>
       (requestId !== undefined && requestIds.has(requestId)) || (slot !== undefined && slots.has(slot)),
@@ -57,26 +47,50 @@ export function traceRequest(
   const replicaIds = [...new Set([...members, ...requestSteps.map(({ replica = 0 }) => replica)])].sort(
     (a, b) => a - b,
   );
-  const leader = requestSteps.find(({ type }) => type === 'proposed' || type === 'read')?.replica ?? 0;
+  const leader =
+    requestSteps.find(({ type }) => type === 'proposed' || type === 'read')?.replica ?? UNKNOWN_LEADER;
   return requestSteps
     .sort((a, b) => a.at - b.at)
     .map((step) => ({ step, ...arrowOf(step, leader, replicaIds) }));
+}
+
+/** Collects all ids under which the request is known, and the slots in which it was proposed. */
+function idsAndSlotsOf(
+  request: string,
+  steps: readonly Step[],
+): { requestIds: Set<string>; slots: Set<number> } {
+  const requestIds = new Set([request]);
+  const slots = new Set<number>();
+  const foundCount = (): number => requestIds.size + slots.size;
+  // Steps can be out of order, so repeat until a pass adds nothing.
+  let countBeforePass: number;
+  do {
+    countBeforePass = foundCount();
+    for (const { type, request: requestId = '', as: idAtLeader, requests: proposedIds, slot } of steps) {
+      if (type === 'forwarded' && idAtLeader !== undefined && requestIds.has(requestId))
+        requestIds.add(idAtLeader);
+      if (type === 'proposed' && slot !== undefined && proposedIds?.some((id) => requestIds.has(id)))
+        slots.add(slot);
+    }
+  } while (foundCount() > countBeforePass);
+  return { requestIds, slots };
 }
 
 /** Infers the message that a step implies. A read in phase `asked` is the leader asking a quorum to confirm it. */
 function arrowOf(step: Step, leader: number, replicaIds: readonly number[]): Omit<TracedStep, 'step'> {
   const { type, replica = 0, from, to = 0 } = step;
   const others = replicaIds.filter((id) => id !== replica);
-  if (type === 'received' && from === 'client') return { from: 0, to: [replica] };
+  if (type === 'received' && from === 'client') return { from: CLIENT, to: [replica] };
   if (type === 'forwarded') return { from: replica, to: [to] };
   if (type === 'proposed' || (type === 'read' && step.phase === 'asked'))
     return { from: replica, to: others };
-  if (type === 'durable' && replica !== leader && leader !== 0) return { from: replica, to: [leader] };
+  if (type === 'durable' && replica !== leader && leader !== UNKNOWN_LEADER)
+    return { from: replica, to: [leader] };
   if (type !== 'answered') return { from: replica, to: [] };
   // A request id begins with the id of the replica that it came from. If that is the responding replica itself, the
   // response goes to the client.
   const origin = Number(step.request?.split(':')[0]);
-  return { from: replica, to: [origin === replica ? 0 : origin] };
+  return { from: replica, to: [origin === replica ? CLIENT : origin] };
 }
 
 /**
@@ -87,6 +101,7 @@ export function isTraceComplete(tracedSteps: readonly TracedStep[], members: rea
   const requestIdsOf = (type: string, field: 'request' | 'as'): string[] =>
     tracedSteps.flatMap(({ step }) => (step.type === type && step[field] !== undefined ? [step[field]] : []));
   const responded = new Set(requestIdsOf('answered', 'request'));
+  // A forwarded request needs two responses: one under its original id, and one under its id at the leader.
   const received = [...requestIdsOf('received', 'request'), ...requestIdsOf('forwarded', 'as')];
   const isWrite = tracedSteps.some(({ step }) => step.type === 'proposed');
   const hasReported = (id: number, type: string): boolean =>

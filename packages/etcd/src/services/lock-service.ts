@@ -57,10 +57,8 @@ export const LOCKS = [
       response({ key: bytes(2) }),
       async (caller, { name, lease }) => {
         const contender = await addContender(caller, name, lease, NO_BYTES);
-        return {
-          header: caller.headers.at(await waitUntilHolder(caller, name, contender)),
-          key: contender.key,
-        };
+        const revision = await waitUntilHolder(caller, name, contender);
+        return { header: caller.headers.at(revision), key: contender.key };
       },
     ),
   ),
@@ -108,7 +106,8 @@ export const LOCKS = [
     LeaderRequest,
     LeaderResponse,
     async (caller, { name }) => {
-      const [[leader], revision] = await readContenders(caller, name);
+      const { contenders, revision } = await readContenders(caller, name);
+      const [leader] = contenders;
       if (leader === undefined) throw new StatusError(CODE.unknown, 'election: no leader');
       return { header: caller.headers.at(revision), kv: keyValue(leader) };
     },
@@ -170,16 +169,11 @@ async function addContender(
       ? (await mutate(caller, { type: 'lease-grant', ttlMs: DEFAULT_LEASE_TTL_MS }, 'lease')).lease
       : requestedLease;
   const key = Buffer.concat([name, SLASH, Buffer.from(lease.toString(16))]);
-  const {
-    results: [result],
-    revision,
-  } = await transact(
-    caller,
-    { compares: [{ key, target: 'exists', exists: false }] },
-    [{ type: 'put', key, value, lease: leaseNumberOf(lease) }],
-    [{ type: 'get', key }],
-  );
-  // The transaction put the key if it was absent, and otherwise read it.
+  const ifAbsent = { compares: [{ key, target: 'exists', exists: false }] } as const;
+  const thenPut = [{ type: 'put', key, value, lease: leaseNumberOf(lease) }] as const;
+  const elseGet = [{ type: 'get', key }] as const;
+  const { results, revision } = await transact(caller, ifAbsent, thenPut, elseGet);
+  const [result] = results;
   const existing = result?.type === 'entry' ? result.entry : null;
   const contender = { key, createRevision: existing?.createRevision ?? revision, lease, revision };
   if (existing === null || Buffer.compare(existing.value, value) === 0) return contender;
@@ -193,12 +187,11 @@ async function addContender(
  */
 function ifKeyUnchanged(
   caller: Caller,
-  { key, createRevision: number }: Contender,
+  { key, createRevision }: Contender,
   operation: TxnOperation,
 ): ReturnType<typeof transact> {
-  return transact(caller, { compares: [{ key, target: 'create-revision', comparison: '=', number }] }, [
-    operation,
-  ]);
+  const isUnchanged = { key, target: 'create-revision', comparison: '=', number: createRevision } as const;
+  return transact(caller, { compares: [isUnchanged] }, [operation]);
 }
 
 /** Updates the value of a contender. Returns the revision, or null if the contender's key is gone or was recreated. */
@@ -225,11 +218,13 @@ async function removeContender(caller: Caller, contender: Contender): Promise<Re
  */
 async function waitUntilHolder(caller: Caller, name: Uint8Array, contender: Contender): Promise<Revision> {
   for (;;) {
-    const [entries, revision] = await readContenders(caller, name);
-    const ownEntry = entries.find(({ key }) => contender.key.equals(key));
+    const { contenders, revision } = await readContenders(caller, name);
+    const ownEntry = contenders.find(({ key }) => contender.key.equals(key));
     // The key is gone, usually because its lease has expired.
     if (ownEntry?.createRevision !== contender.createRevision) throw status('sessionExpired');
-    const predecessor = entries.findLast(({ createRevision }) => createRevision < contender.createRevision);
+    const predecessor = contenders.findLast(
+      ({ createRevision }) => createRevision < contender.createRevision,
+    );
     if (caller.isDisconnected()) {
       await removeContender(caller, contender);
       throw status('canceled');
@@ -247,7 +242,8 @@ async function observe(
 ): Promise<void> {
   let lastSentRevision = 0;
   while (!caller.isDisconnected()) {
-    const [[leader], revision] = await readContenders(caller, name);
+    const { contenders, revision } = await readContenders(caller, name);
+    const [leader] = contenders;
     if (leader !== undefined && leader.modRevision !== lastSentRevision)
       responses.send({ header: caller.headers.at(revision), kv: keyValue(leader) });
     lastSentRevision = leader?.modRevision ?? 0;
@@ -256,9 +252,13 @@ async function observe(
 }
 
 /** All contenders, the holder first, and the revision that was read. */
-async function readContenders(caller: Caller, name: Uint8Array): Promise<[readonly Entry[], Revision]> {
-  const { entries, revision } = await readRange(caller, contendersRangeOf(name), null);
-  return [entries.toSorted((a, b) => a.createRevision - b.createRevision), revision];
+async function readContenders(
+  caller: Caller,
+  name: Uint8Array,
+): Promise<{ readonly contenders: readonly Entry[]; readonly revision: Revision }> {
+  const atCurrentRevision = null;
+  const { entries, revision } = await readRange(caller, contendersRangeOf(name), atCurrentRevision);
+  return { contenders: entries.toSorted((a, b) => a.createRevision - b.createRevision), revision };
 }
 
 /** Waits until something changes in the range after a revision, the watch ends, or the client is gone. */

@@ -5,6 +5,10 @@
  * `kvctl log` and `blame` show what was done to keys, by whom and why. `explain` shows when each replica accepted and
  * applied a change. `outcome` tells whether a write whose response was lost was applied. `compact` deletes old history,
  * or sets how much is retained.
+ *
+ * Each command is keyed by its usage string. Brackets at the end of an option's help text give its default, and
+ * `number(help, min, max)` declares a numeric option. `context.out.result(json, text)` prints one of the two forms,
+ * depending on --output. `defined()` drops the fields of an object that are undefined.
  */
 import { type HistoryOptions, type HistoryRevision, type KvdClient, KvdError } from '@kvd/client';
 import { historySentence } from '@kvd/health';
@@ -73,19 +77,9 @@ export const HISTORY_COMMANDS: CommandRows = {
         // Start at the first revision created at or after `since` (in ms): the one after the last earlier revision.
         if (since !== undefined) fromRevision = (await client.revisionAt(since - 1)).revision + 1;
         const query = { ...range, ...defined({ fromRevision, limit, signal: context.stop }) };
-        let isEmpty = true;
-        for await (const historyRevision of last === undefined
-          ? client.history(query)
-          : await readLastRevisions(client, query, last)) {
-          const { revision, events } = historyRevision;
-          isEmpty = false;
-          const lines = events.map((event) => `\n  ${eventText(event, context.encoding)}`).join('');
-          await context.out.result(
-            { revision, ...revisionMetadataFields(historyRevision), events: events.map(eventFields) },
-            `${revision}\t${revisionMetadataText(historyRevision)}${lines}`,
-          );
-        }
-        if (isEmpty) await printOldestRetainedRevision(context);
+        const revisions =
+          last === undefined ? client.history(query) : await readLastRevisions(client, query, last);
+        await printRevisions(context, revisions);
       });
     },
   }),
@@ -113,17 +107,18 @@ export const HISTORY_COMMANDS: CommandRows = {
     run: async (context, { slot, revision, operation, ...args }) => {
       const key = args.key === undefined ? undefined : context.key(args.key);
       // Exactly one of the four selectors must be given. Its [name, value] pair becomes the URL query.
-      const [query, secondQuery] = Object.entries(
+      const selectors = Object.entries(
         defined({ key: key && percentEncode(key), slot, revision, operation }),
       );
-      if (query === undefined || secondQuery !== undefined)
+      const [selector] = selectors;
+      if (selector === undefined || selectors.length > 1)
         throw usage('explain takes one of KEY, --slot N, --revision N and --operation ID');
       validateOperationId(operation);
       const slotReport = await requestCluster(
         context,
         (body) => JSON.parse(body) as SlotReport,
         'GET',
-        `/v1/slots?${query.join('=')}`,
+        `/v1/slots?${selector.join('=')}`,
       );
       // A slot of the Paxos log holds a batch of commands. Pick the requested operation, or the last command that
       // changed the key.
@@ -148,8 +143,8 @@ export const HISTORY_COMMANDS: CommandRows = {
     },
     epilogue: 'Exits with 0 if it was applied, and with 1 if not; in that case it never will be.',
     run: async (context, { operation, idempotencyKey }) => {
-      if ((operation === undefined) === (idempotencyKey === undefined))
-        throw usage('outcome needs an OPERATION, or --idempotency-key K');
+      const hasExactlyOne = (operation === undefined) !== (idempotencyKey === undefined);
+      if (!hasExactlyOne) throw usage('outcome needs an OPERATION, or --idempotency-key K');
       validateOperationId(operation);
       return context.withClient(async (client) => {
         const outcome = await client.outcome(operation ?? { idempotencyKey: idempotencyKey ?? '' });
@@ -174,11 +169,8 @@ export const HISTORY_COMMANDS: CommandRows = {
     run: async (context, { revision, keepRevisions, keepMs, keepHours, keepDefault }) => {
       if (keepMs !== undefined && keepHours !== undefined)
         throw usage('--keep-ms and --keep-hours are mutually exclusive');
-      const modes = [
-        revision !== undefined,
-        (keepRevisions ?? keepMs ?? keepHours) !== undefined,
-        keepDefault,
-      ];
+      const hasRetentionBound = (keepRevisions ?? keepMs ?? keepHours) !== undefined;
+      const modes = [revision !== undefined, hasRetentionBound, keepDefault];
       if (modes.filter(Boolean).length !== 1)
         throw usage(
           'compact needs a REVISION, or --keep-revisions N, --keep-ms MS, --keep-hours H, or --keep-default',
@@ -198,6 +190,24 @@ export const HISTORY_COMMANDS: CommandRows = {
     },
   }),
 };
+
+/** Prints the output of `kvctl log`: each revision with its time, author and reason, and then its changes. */
+async function printRevisions(
+  context: Context,
+  revisions: AsyncIterable<HistoryRevision> | Iterable<HistoryRevision>,
+): Promise<void> {
+  let isEmpty = true;
+  for await (const historyRevision of revisions) {
+    const { revision, events } = historyRevision;
+    isEmpty = false;
+    const lines = events.map((event) => `\n  ${eventText(event, context.encoding)}`).join('');
+    await context.out.result(
+      { revision, ...revisionMetadataFields(historyRevision), events: events.map(eventFields) },
+      `${revision}\t${revisionMetadataText(historyRevision)}${lines}`,
+    );
+  }
+  if (isEmpty) await printOldestRetainedRevision(context);
+}
 
 function validateOperationId(id: string | undefined): void {
   if (id !== undefined && parseOperationId(id) === null)
@@ -236,15 +246,13 @@ async function readLastRevisions(
     const chunk: HistoryRevision[] = [];
     for await (const historyRevision of client.history(chunkOptions)) {
       if (historyRevision.revision >= chunkEnd) break;
-      if (chunk.push(historyRevision) > count) chunk.shift();
+      chunk.push(historyRevision);
+      if (chunk.length > count) chunk.shift();
     }
     found = [...chunk, ...found].slice(-count);
   };
-  for (
-    let chunkLength = count * LOOK_BACK;
-    found.length < count && chunkEnd > oldestWanted;
-    chunkLength *= LOOK_BACK
-  ) {
+  let chunkLength = count * LOOK_BACK;
+  while (found.length < count && chunkEnd > oldestWanted) {
     const chunkStart = Math.max(chunkEnd - chunkLength, oldestWanted);
     try {
       await readChunk({ ...options, fromRevision: chunkStart });
@@ -256,6 +264,7 @@ async function readLastRevisions(
       break;
     }
     chunkEnd = chunkStart;
+    chunkLength *= LOOK_BACK;
   }
   return found;
 }

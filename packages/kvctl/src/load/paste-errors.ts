@@ -56,29 +56,51 @@ export async function findPasteError(
 ): Promise<BadEntry | undefined> {
   const parsesFurther = async (repaired: string): Promise<boolean> =>
     ((await firstProblem(repaired))?.line ?? Infinity) > parseError.line;
+  return (
+    (await blameCodeFence(text, parseError, parsesFurther)) ??
+    blameUnusualSpace(text, parseError, parsesFurther)
+  );
+}
+
+/** Resolves with true if the repaired text has no error, or has its first error on a later line than the original. */
+type ParsesFurther = (repaired: string) => Promise<boolean>;
+
+async function blameCodeFence(
+  text: string,
+  parseError: BadEntry,
+  parsesFurther: ParsesFurther,
+): Promise<BadEntry | undefined> {
   const rows = text.split('\n');
   const isFence = (row: string): boolean => CODE_FENCE.test(row);
   const firstFence = rows.findIndex(isFence);
-  if (firstFence >= 0) {
-    const lastFence = rows.findLastIndex(isFence);
-    // The repaired text keeps what is between the fences, or all but a lone fence. Blank lines keep the numbering.
-    const isKept = (index: number): boolean =>
-      firstFence === lastFence ? index !== firstFence : index > firstFence && index < lastFence;
-    if (firstFence + 1 === parseError.line) return { line: parseError.line, problem: CODE_FENCE_PROBLEM };
-    if (await parsesFurther(rows.map((row, index) => (isKept(index) ? row : '')).join('\n')))
-      return attributeTo(firstFence + 1, CODE_FENCE_PROBLEM, parseError);
-  }
+  if (firstFence < 0) return undefined;
+  const fenceLine = firstFence + 1;
+  if (fenceLine === parseError.line) return { line: fenceLine, problem: CODE_FENCE_PROBLEM };
+  const lastFence = rows.findLastIndex(isFence);
+  // The repaired text keeps what is between the fences, or all but a lone fence. Blank lines keep the numbering.
+  const isKept = (index: number): boolean =>
+    firstFence === lastFence ? index !== firstFence : index > firstFence && index < lastFence;
+  const repaired = rows.map((row, index) => (isKept(index) ? row : '')).join('\n');
+  return (await parsesFurther(repaired)) ? attributeTo(fenceLine, CODE_FENCE_PROBLEM, parseError) : undefined;
+}
+
+async function blameUnusualSpace(
+  text: string,
+  parseError: BadEntry,
+  parsesFurther: ParsesFurther,
+): Promise<BadEntry | undefined> {
   if (!UNUSUAL_SPACE.test(text)) return undefined;
   const repaired = text
     .replace(new RegExp(ZERO_WIDTH_SPACE, 'g'), '')
     .replace(new RegExp(UNUSUAL_SPACE, 'g'), ' ');
   if (!(await parsesFurther(repaired))) return undefined;
+  const rows = text.split('\n');
   const hasSpace = (row: string): boolean => UNUSUAL_SPACE.test(row);
   // Blame the last unusual space up to the line of the error, or else the first one in the file.
   const lastSpaceUpToError = rows.slice(0, parseError.line).findLastIndex(hasSpace);
   const index = lastSpaceUpToError < 0 ? rows.findIndex(hasSpace) : lastSpaceUpToError;
   const problem = spaceProblem(UNUSUAL_SPACE.exec(rows[index] ?? '')?.[0] ?? '');
-  // The parser may already have named the character, and more precisely.
+  // The parser may already have named the character, as in "(U+00A0)", and more precisely.
   return /\(U\+[\dA-F]{4}\)/.test(parseError.problem)
     ? parseError
     : attributeTo(index + 1, problem, parseError);

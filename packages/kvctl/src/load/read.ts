@@ -36,18 +36,12 @@ export async function* readEntries(
   const { format = 'auto', file = '', encoding = 'text', fromLine = 1 } = options;
   const formatByExtension = format === 'auto' ? formatOfName(file) : undefined;
   const chunks = input[Symbol.asyncIterator]();
-  let head = Buffer.alloc(0);
   const mayBeJsonLines = format === 'auto' && (formatByExtension ?? 'json') === 'json';
-  // Whether the file is JSON Lines. While that is undefined, more of the file is buffered in `head` to decide it.
-  let isJsonLines: boolean | undefined = mayBeJsonLines ? undefined : format === 'jsonl';
-  while (isJsonLines === undefined) {
-    const { done, value } = await chunks.next();
-    if (done !== true) head = Buffer.concat([head, value as Buffer]);
-    isJsonLines = beginsWithEntry(head, done === true);
-    if (done === true) break;
-  }
+  const { head, isJsonLines } = mayBeJsonLines
+    ? await detectJsonLines(chunks)
+    : { head: Buffer.alloc(0), isJsonLines: format === 'jsonl' };
   const wholeInput = prependHead(head, chunks);
-  if (isJsonLines === true) {
+  if (isJsonLines) {
     // convert() normalizes the line endings to LF.
     yield* readJsonLines(convert(wholeInput), encoding, fromLine);
     return;
@@ -55,6 +49,20 @@ export async function* readEntries(
   yield* await readAllChunks(wholeInput)
     .then((bytes) => readWhole(bytes, formatByExtension, options))
     .catch((error: unknown) => [problemOf(error)]);
+}
+
+/** Reads just enough of the file to decide whether it is JSON Lines. `head` is the part that was read. */
+async function detectJsonLines(
+  chunks: AsyncIterator<Buffer>,
+): Promise<{ head: Buffer; isJsonLines: boolean }> {
+  let head = Buffer.alloc(0);
+  for (;;) {
+    const { done, value } = await chunks.next();
+    const isWholeFile = done === true;
+    if (!isWholeFile) head = Buffer.concat([head, value as Buffer]);
+    const verdict = beginsWithEntry(head, isWholeFile);
+    if (verdict !== undefined || isWholeFile) return { head, isJsonLines: verdict === true };
+  }
 }
 
 /**
@@ -74,11 +82,8 @@ async function readWhole(
   const rawText = bytes.includes('\n') ? bytes.toString() : text;
   const source: LoadSource = { text, rawText, encoding, isAutoDetected: format === 'auto' };
   const parseSource = async (candidate: LoadSource): Promise<LoadItem[]> => {
-    const items = await (format !== 'auto'
-      ? parseAs(format, candidate)
-      : formatByExtension
-        ? readByExtension(formatByExtension, candidate)
-        : readByContent(candidate));
+    const items = await parseInFormat(format, formatByExtension, candidate);
+    // --from-line skips the earlier items, except for a problem that makes the whole file unreadable.
     return items.filter((item) => item.line >= fromLine || (isBadEntry(item) && item.isFatal));
   };
   // A Markdown code fence (```) that was pasted along with the content.
@@ -92,18 +97,23 @@ async function readWhole(
       (await parseSource({ ...source, text: repaired, rawText: repaired })).find(isBadEntry),
     );
     if (pasteError !== undefined) return [pasteError];
-    return [
-      formatByExtension
-        ? {
-            ...firstBadEntry,
-            problem: firstBadEntry.problem + (await suggestOtherFormat(formatByExtension, source)),
-          }
-        : firstBadEntry,
-    ];
+    if (!formatByExtension) return [firstBadEntry];
+    const suggestion = await suggestOtherFormat(formatByExtension, source);
+    return [{ ...firstBadEntry, problem: firstBadEntry.problem + suggestion }];
   }
   const rejectedEntry = validate && firstRejected(items, validate);
   if (rejectedEntry !== undefined) return [rejectedEntry];
   return isLatin1 ? [{ line: 1, note: 'it is not UTF-8, so it was read as ISO 8859-1' }, ...items] : items;
+}
+
+/** Parses in the format that --format gives, else in that of the extension, else in the one the content suggests. */
+async function parseInFormat(
+  format: LoadFormat,
+  formatByExtension: LoadFormat | undefined,
+  source: LoadSource,
+): Promise<LoadItem[]> {
+  if (format !== 'auto') return parseAs(format, source);
+  return formatByExtension ? readByExtension(formatByExtension, source) : readByContent(source);
 }
 
 function firstRejected(

@@ -123,7 +123,8 @@ export class Authorizer {
   ): Promise<Refusal | null> | null {
     if (requiredPermissions.length === 0) return null;
     const { refusalOf: authorizeLocally } = this.#ports;
-    // A stuck cluster has no leader to consult. The local state then applies, as it would after a restart.
+    // A cluster that is stuck on a log entry that it cannot apply has no leader to consult. The local state then
+    // applies, as it would after a restart.
     if (this.#lacksAuthState && this.#ports.isStuck?.() !== true)
       return this.#checkWithLeader(requiredPermissions, token, () =>
         this.#authorizeFromCache(requiredPermissions, token),
@@ -141,19 +142,7 @@ export class Authorizer {
     fallback: () => Refusal | null,
   ): Promise<Refusal | null> {
     const fallbackRefusal = fallback();
-    // Both this replica and, recently, the leader have rejected clients without a token, so do not query it again yet.
-    if (
-      fallbackRefusal !== null &&
-      token === NO_TOKEN &&
-      isFresh(this.#anonymousReport) &&
-      this.#anonymousReport.report.enabled
-    )
-      return fallbackRefusal;
-    // On a witness, the fallback decision came from this cached report, which is recent enough.
-    if (isFresh(this.#reportCache.get(token))) return fallbackRefusal;
-    // Without a leader, decide locally, unless nothing is known yet: a cluster that has just started will have its
-    // first leader in a moment.
-    if (!this.#ports.hasLeader() && fallbackRefusal !== AUTH_STATE_UNKNOWN) return fallbackRefusal;
+    if (!this.#shouldAskLeader(token, fallbackRefusal)) return fallbackRefusal;
     const isValidToken = this.#isValidToken(token);
     const hasCapacity = isValidToken
       ? this.#validTokenQueries.hasCapacity(token)
@@ -162,20 +151,26 @@ export class Authorizer {
     const release = isValidToken
       ? this.#validTokenQueries.acquire(token)
       : this.#acquireUnverifiedTokenQuery();
-    // A mere confirmation gets a short timeout: an admin who turns off fault injection while it is making leaders fail
-    // should not have to wait long.
-    const timeoutMs =
-      fallbackRefusal === null
-        ? CONFIRMATION_TIMEOUT_MS
-        : fallbackRefusal === AUTH_STATE_UNKNOWN
-          ? FIRST_LEADER_TIMEOUT_MS
-          : LEADER_TIMEOUT_MS;
+    const timeoutMs = leaderTimeoutMsFor(fallbackRefusal);
     const response = await withTimeout(timeoutMs, this.#ports.queryLeader(token, timeoutMs)).finally(release);
     // KVD_LEVEL_TOO_LOW: the cluster version is too old for tokens, so authentication cannot have been enabled.
     if (response?.type === 'error' && response.code === 'KVD_LEVEL_TOO_LOW') return null;
     if (response?.type !== 'auth') return fallback();
     this.#cacheReport(token, response.report);
     return authorize(requiredPermissions, response.report);
+  }
+
+  /** False if the local decision (`fallbackRefusal`) is to be used without a query to the leader. */
+  #shouldAskLeader(token: TokenId, fallbackRefusal: Refusal | null): boolean {
+    // Both this replica and, recently, the leader have rejected clients without a token, so do not query it again yet.
+    const isAnonymousRefusal = token === NO_TOKEN && fallbackRefusal !== null;
+    if (isAnonymousRefusal && isFresh(this.#anonymousReport) && this.#anonymousReport.report.enabled)
+      return false;
+    // On a witness, the local decision came from this cached report, which is recent enough.
+    if (isFresh(this.#reportCache.get(token))) return false;
+    // Without a leader, decide locally, unless nothing is known yet: a cluster that has just started will have its
+    // first leader in a moment.
+    return this.#ports.hasLeader() || fallbackRefusal === AUTH_STATE_UNKNOWN;
   }
 
   /** Whether the token is valid, as far as this replica knows. */
@@ -218,6 +213,14 @@ export class Authorizer {
       return this.#ports.hasTls || requiresAdmin(requiredPermissions) ? AUTH_STATE_UNKNOWN : null;
     return this.#isAuthEnabled ? authorize(requiredPermissions, INVALID_TOKEN_REPORT) : null;
   }
+}
+
+/** How long to wait for the leader, given what this replica would decide on its own. */
+function leaderTimeoutMsFor(localRefusal: Refusal | null): number {
+  // A mere confirmation gets a short timeout: an admin who turns off fault injection while it is making leaders fail
+  // should not have to wait long.
+  if (localRefusal === null) return CONFIRMATION_TIMEOUT_MS;
+  return localRefusal === AUTH_STATE_UNKNOWN ? FIRST_LEADER_TIMEOUT_MS : LEADER_TIMEOUT_MS;
 }
 
 function isFresh(cached: CachedReport | null | undefined): cached is CachedReport {

@@ -72,8 +72,8 @@ function toFlagValue(name: OptionName, value: unknown): unknown {
 }
 
 /**
- * Adds derived options: the id from an existing data directory, and the advertised address from `listen`. Without
- * `peers` and `join`, an empty directory bootstraps a single-replica cluster, which opens a port only if one was given.
+ * Adds the options that follow from others. The id comes from an existing data directory. A replica without `peers` and
+ * `join` is standalone: a cluster of one, whose id defaults to 1.
  */
 function addDerivedOptions(options: Map<string, unknown>): void {
   const dataDirectory = options.get('data');
@@ -83,16 +83,28 @@ function addDerivedOptions(options: Map<string, unknown>): void {
   const isStandalone = !options.has('peers') && !options.has('join');
   if (!options.has('id') && (storedIdentity !== null || isStandalone))
     options.set('id', storedIdentity?.replicaId ?? 1);
-  const [listen, advertise] = [options.get('listen'), options.get('advertise')];
-  if (!isStandalone || !isStringOrUndefined(listen) || !isStringOrUndefined(advertise)) return;
+  if (isStandalone) addStandaloneOptions(options, { isNewDirectory: storedIdentity === null });
+}
+
+/**
+ * Derives `advertise` from `listen`. For a new directory, also sets `peers` so that it bootstraps a single-replica
+ * cluster, which opens a port only if one was given.
+ */
+function addStandaloneOptions(
+  options: Map<string, unknown>,
+  { isNewDirectory }: { isNewDirectory: boolean },
+): void {
+  const listen = options.get('listen');
+  const advertise = options.get('advertise');
+  if (!isStringOrUndefined(listen) || !isStringOrUndefined(advertise)) return;
   const address = advertise ?? (listen === undefined || isWildcardAddress(listen) ? undefined : listen);
   if (address !== undefined) options.set('advertise', address);
-  if (storedIdentity !== null) return;
+  if (!isNewDirectory) return;
   if (listen !== undefined && address === undefined)
     throw badUsage(
       `--listen ${listen} is not an address that others can connect to: specify --advertise too`,
     );
-  // A new directory: this replica is the only initial member. NO_ADDRESS stands for a replica without a port.
+  // This replica is the only initial member. NO_ADDRESS stands for a replica without a port.
   options.set('peers', `${String(options.get('id'))}=${address ?? NO_ADDRESS}`);
 }
 

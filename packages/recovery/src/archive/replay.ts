@@ -139,6 +139,7 @@ class Replay {
    * effects, and applies it again only up to the target revision.
    */
   private targetEntry: Entry | null = null;
+  /** Once true, entries are applied only in memory, to reach the next state hash. */
   private hasReachedTarget = false;
   private bytesPastTarget = 0;
   private readonly flush: BackgroundFlush;
@@ -157,7 +158,24 @@ class Replay {
 
   async run(items: AsyncIterable<LogItem>): Promise<void> {
     const { state, target } = this;
-    let hasFailedPastTarget = false;
+    const { hasFailedPastTarget } = await this.replayItems(items);
+    const { revision: targetRevision } = target;
+    if (targetRevision !== undefined && state.revision < targetRevision)
+      throw new ArchiveError('out-of-range', `the archive ends at revision ${state.revision}`);
+    // Nothing was flushed from `targetEntry` on, or past the target. So a reload discards exactly those entries.
+    const hasEntriesToDiscard = this.hasReachedTarget && state.appliedThrough > state.durableThrough;
+    if (hasFailedPastTarget || hasEntriesToDiscard) await asPromise<void>((done) => state.reload(done));
+    if (this.targetEntry !== null) await applyOffline(state, this.targetEntry, targetRevision);
+    await this.flush.finish();
+  }
+
+  /**
+   * Applies entries up to the target, and then on to the next state hash. Past the target, it also stops after
+   * BYTES_PAST_TARGET_MAX, or at an entry that cannot be applied.
+   */
+  private async replayItems(
+    items: AsyncIterable<LogItem>,
+  ): Promise<{ readonly hasFailedPastTarget: boolean }> {
     for await (const item of items) {
       if (item.type === 'origin') this.replicaVersion = item.version;
       else if (item.type === 'state') {
@@ -169,18 +187,11 @@ class Replay {
           this.bytesPastTarget += item.value.type === 'batch' ? item.value.bytes.length : 0;
           if (this.bytesPastTarget > BYTES_PAST_TARGET_MAX) break;
         }
-        hasFailedPastTarget = !(await this.tryApply(item));
-        if (hasFailedPastTarget) break;
+        const isApplied = await this.tryApply(item);
+        if (!isApplied) return { hasFailedPastTarget: true };
       }
     }
-    const { revision: targetRevision } = target;
-    if (targetRevision !== undefined && state.revision < targetRevision)
-      throw new ArchiveError('out-of-range', `the archive ends at revision ${state.revision}`);
-    // Discard what was applied in memory but not flushed.
-    if (hasFailedPastTarget || (state.appliedThrough > state.durableThrough && this.hasReachedTarget))
-      await asPromise<void>((done) => state.reload(done));
-    if (this.targetEntry !== null) await applyOffline(state, this.targetEntry, targetRevision);
-    await this.flush.finish();
+    return { hasFailedPastTarget: false };
   }
 
   /**

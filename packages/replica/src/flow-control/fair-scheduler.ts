@@ -32,12 +32,14 @@ const FEW_OPERATIONS_BYTES = 512;
 const CONTENTION_MS = 10_000;
 /** A slot is slow if it takes this much longer than the fastest one. */
 const SLOW_MS = 20;
-/** A token is paused for this multiple of its slot's delay, if another token has sent a request within WINDOW_MS. */
+/** A token that has slowed down a slot is paused for this multiple of the delay. */
 const PAUSE_FACTOR = 2;
 const PAUSE_MS_MAX = 1_000;
-/**
- * Two uses: how recent contention must be for a token to be paused, and the window over which `busiest()` counts usage.
- */
+/** A token is paused only if tokens have contended within this time. */
+const RECENT_CONTENTION_MS = 2_000;
+/** A token with fewer bytes than this queued in the batcher is never paused. */
+const BACKLOG_BYTES_MIN = 512;
+/** The period over which `busiest()` counts usage. */
 const WINDOW_MS = 2_000;
 const BUSIEST_MAX = 5;
 
@@ -48,11 +50,15 @@ interface TokenUsage {
   heldBack: boolean;
 }
 
+function isExempt(token: TokenId): boolean {
+  return token === NO_TOKEN || token === INTERNAL_TOKEN;
+}
+
 export class FairScheduler {
   private nowMs = 0;
   /** The token that sent the latest request, and when. */
   private lastRequest = { token: NO_TOKEN, atMs: Number.NEGATIVE_INFINITY };
-  /** The last time at which a token sent a request soon after another token. */
+  /** When tokens last contended: one sent a request within CONTENTION_MS of a request from another. */
   private contendedAtMs = Number.NEGATIVE_INFINITY;
   /** The cost of each command in flight: its size plus COMMAND_COST per operation, but at most SHARE_BYTES. */
   private readonly costByRequest = new Map<PendingRequest, number>();
@@ -93,7 +99,7 @@ export class FairScheduler {
 
   /** Records a request from a client or another replica. */
   onRequest({ token, request }: PendingRequest): void {
-    if (token === NO_TOKEN || token === INTERNAL_TOKEN) return;
+    if (isExempt(token)) return;
     if (token !== this.lastRequest.token && this.nowMs < this.lastRequest.atMs + CONTENTION_MS)
       this.contendedAtMs = this.nowMs;
     this.lastRequest = { token, atMs: this.nowMs };
@@ -124,10 +130,11 @@ export class FairScheduler {
 
   /** Records a read whose response had about this many bytes. */
   onRead(token: TokenId, bytes: number): void {
-    if (!this.isActive || token === NO_TOKEN || token === INTERNAL_TOKEN) return;
+    if (!this.isActive || isExempt(token)) return;
     this.readCostByToken.add(token, COMMAND_COST + bytes);
   }
 
+  /** Called when a new turn of the event loop begins, in which every token has its full share of reads again. */
   onNextTurn(): void {
     this.readCostByToken = new UsageByOwner();
   }
@@ -138,8 +145,9 @@ export class FairScheduler {
     if (usage !== undefined) usage.heldBack = true;
   }
 
+  /** Counts a command against its token's share, until onSlotFinished(). */
   onProposed(pending: PendingRequest, command: Uint8Array): void {
-    if (!this.isActive || pending.token === NO_TOKEN || pending.token === INTERNAL_TOKEN) return;
+    if (!this.isActive || isExempt(pending.token)) return;
     const operations = command.length < FEW_OPERATIONS_BYTES ? 1 : operationsOf(command).length;
     const cost = Math.min(SHARE_BYTES, command.length + operations * COMMAND_COST);
     this.costByRequest.set(pending, cost);
@@ -159,14 +167,15 @@ export class FairScheduler {
     const latencyMs = proposedMs === undefined ? 0 : this.exactMs() - proposedMs;
     if (proposedMs !== undefined) this.minLatencyMs = Math.min(this.minLatencyMs, latencyMs);
     if (this.costByRequest.size === 0) return;
-    const delayMs = this.nowMs < this.contendedAtMs + WINDOW_MS ? latencyMs - this.minLatencyMs : 0;
+    const isRecentlyContended = this.nowMs < this.contendedAtMs + RECENT_CONTENTION_MS;
+    const delayMs = isRecentlyContended ? latencyMs - this.minLatencyMs : 0;
     const untilMs = this.nowMs + Math.min(PAUSE_MS_MAX, PAUSE_FACTOR * delayMs);
     for (const pending of requests) {
       if (pending === null) continue;
       const cost = this.costByRequest.get(pending) ?? 0;
       // Pause the token only if this command used a whole share, the slot was slow, and the token has more queued. The
       // share alone is enough to limit smaller commands, and a single large command is not a flood.
-      if (cost === SHARE_BYTES && delayMs > SLOW_MS && queuedBytes.get(pending.token) >= FEW_OPERATIONS_BYTES)
+      if (cost === SHARE_BYTES && delayMs > SLOW_MS && queuedBytes.get(pending.token) >= BACKLOG_BYTES_MIN)
         this.pausedUntilMs.set(pending.token, untilMs);
       this.inFlightCostByToken.add(pending.token, -cost);
       this.costByRequest.delete(pending);

@@ -1,7 +1,10 @@
 /**
  * Protects values that only a witness may still have (MEMBERSHIP.md, "Witnesses"). A witness votes but keeps no state,
- * so what it truncates from its log is gone. A data voter is a voter that is not a witness. In a cluster with a
- * witness, this class enforces two rules of that document.
+ * so what it truncates from its log is gone. A data voter is a voter that is not a witness.
+ *
+ * Example: A and B are data voters, and W is a witness. While B is down, A and W choose slot 10. If W truncated that
+ * slot and A then lost its disk, no replica would have the value. In a cluster with a witness, this class therefore
+ * enforces two rules of that document.
  *
  * W1: no replica truncates a slot that some data voter lacks. The leader computes this bound, `heldThrough`, and sends
  * it to the others in its progress reports.
@@ -35,7 +38,9 @@ export class WitnessGuard {
   /** The best bound that this replica has computed or received. */
   private bound: HeldBound = { through: 0, slot: 0 };
   private ticks = 0;
+  /** The remaining ticks of the current pause of proposals. */
   private pauseTicks = 0;
+  /** The value of `ticks` from which another pause may begin. */
   private nextPauseTick = 0;
 
   constructor(
@@ -92,6 +97,7 @@ export class WitnessGuard {
   mergeBound(candidate: HeldBound): void {
     const previousBound = this.bound;
     const previousHeldThrough = this.heldThrough;
+    // `heldThrough` is computed from `this.bound`, so try the candidate, and go back if it is worse.
     this.bound = candidate;
     if (
       this.heldThrough < previousHeldThrough ||
@@ -104,9 +110,10 @@ export class WitnessGuard {
    * Why the configuration cannot be proposed now, or null if it can. If the obstacle is transient, this may also start
    * a pause of other proposals (`wantsProposalPause`), so that the new voters catch up.
    *
-   * Rule: where there is, was or will be a witness, a replica that becomes a data voter must first hold durably what
-   *   may have been truncated, or skipped by a witness that fell behind. When the first witness is added, that applies
-   *   to all data voters. Those that already are data voters alongside a witness bound all truncations anyway. (W1, W3)
+   * Rule: where there is, was or will be a witness, a replica that becomes a data voter must first have on disk every
+   *   slot that may have been truncated, or skipped by a witness that fell behind. When the first witness is added,
+   *   that applies to all data voters. A replica that is already a data voter alongside a witness is exempt, because no
+   *   slot that it lacks is truncated. (W1, W3)
    * Why it is enough to hold `requiredThrough`: without a witness, no replica truncates within alpha slots of the last
    *   slot that it knows to be chosen. A replica that does not know this configuration yet therefore truncates below
    *   `proposed slot - alpha`, and all new data voters hold everything through there. With little in flight, a brief
@@ -126,17 +133,23 @@ export class WitnessGuard {
     const laggingVoter = newVoters.find(
       (member) => (this.progress.durableThrough(member) ?? -1) < requiredThrough,
     );
-    const hasTooManyInFlight = node.proposedThrough + 1 > node.chosenThrough + next.alpha - allowedLagSlots;
+    const proposalSlot = node.proposedThrough + 1;
+    const hasTooManyInFlight = proposalSlot > node.chosenThrough + next.alpha - allowedLagSlots;
     if (!laggingVoter && !hasTooManyInFlight) return null;
     const isTransient = laggingVoter === undefined || this.progress.isConnected(laggingVoter);
-    if (isTransient && this.ticks >= this.nextPauseTick) {
-      this.pauseTicks = progress.electionTicks;
-      this.nextPauseTick = this.ticks + PAUSE_EVERY_ELECTIONS * progress.electionTicks;
-    }
+    if (isTransient) this.pauseIfAllowed();
     const reason = laggingVoter
       ? `replica ${laggingVoter.replicaId} may lack values that a witness may discard, and ${isTransient ? 'is catching up' : 'cannot be reached'}`
       : 'too many slots are in flight';
     return { reason, passes: isTransient };
+  }
+
+  /** Starts a pause of other proposals, unless the last one began too recently. */
+  private pauseIfAllowed(): void {
+    if (this.ticks < this.nextPauseTick) return;
+    const { electionTicks } = this.progress;
+    this.pauseTicks = electionTicks;
+    this.nextPauseTick = this.ticks + PAUSE_EVERY_ELECTIONS * electionTicks;
   }
 
   /**

@@ -78,7 +78,8 @@ export function parseOptions(args: readonly string[]): SimOptions {
     throw new UsageError('use either --seed or --seeds, not both');
   if (!help && !list && seed === undefined && seeds === undefined)
     throw new UsageError('--seed N or --seeds COUNT is required');
-  if (seeds !== undefined && (trace || (faults ?? operations ?? traceFile) !== null))
+  const hasSingleRunOption = trace || traceFile !== null || faults !== undefined || operations !== undefined;
+  if (seeds !== undefined && hasSingleRunOption)
     throw new UsageError('--trace, --trace-file, --faults and --operations work with --seed only');
   return {
     seed: parseInteger('--seed', seed, 0, SEED_MAX) ?? parseInteger('--from', values.from, 0, SEED_MAX) ?? 1,

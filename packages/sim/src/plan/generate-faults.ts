@@ -38,66 +38,98 @@ const FAULT_KINDS = [
   'storm',
 ] as const;
 
+type FaultKind = (typeof FAULT_KINDS)[number];
+type NetworkFaultKind = 'partition' | 'flap' | 'storm';
+type ProcessFaultKind = 'pause' | 'clock-jump' | 'crash' | 'crash-all' | 'stop' | 'kill-role' | 'campaign';
+type DiskFaultKind = Exclude<FaultKind, NetworkFaultKind | ProcessFaultKind>;
+
+/** The downtime of a process that restarts at once. */
+const IMMEDIATE_RESTART_MS = 1;
+/** For `isolate()`: the partition is not detected, because connections go silent instead of breaking. */
+const UNDETECTED = false;
+
 export function drawFaults(random: FaultRandom): Fault[] {
   if (random.chance(0.03)) return [];
-  const { faultsEndMs, electionTimeoutMs } = random.plan;
   // Each run uses a random subset of the kinds, so that some runs concentrate on a few of them.
   const kinds = random.sample(FAULT_KINDS, random.pick([1, 2, 3, 5, FAULT_KINDS.length]));
-  const episodes = times(random.pick([1, 3, 5, 8]), () => {
-    const beginMs = random.between(200, faultsEndMs - 500);
-    if (random.chance(0.25))
-      return random
-        .pick(RECIPES)(random, beginMs)
-        .filter(({ atMs }) => atMs < faultsEndMs);
-    return times(random.pick([1, 1, 2, 3, 4]), () => {
-      const atMs = beginMs + random.exponential(electionTimeoutMs / 3);
-      return atMs < faultsEndMs ? [{ ...drawFault(random, random.pick(kinds)), atMs }] : [];
-    }).flat();
-  });
+  const episodes = times(random.pick([1, 3, 5, 8]), () => drawEpisode(random, kinds));
   return sortedByTime(episodes.flat());
 }
 
+/** Draws either a recipe, or one to four independent faults of these kinds that follow each other closely. */
+function drawEpisode(random: FaultRandom, kinds: readonly FaultKind[]): Fault[] {
+  const { faultsEndMs, electionTimeoutMs } = random.plan;
+  const beginMs = random.between(200, faultsEndMs - 500);
+  if (random.chance(0.25)) {
+    const recipe = random.pick(RECIPES);
+    return recipe(random, beginMs).filter(({ atMs }) => atMs < faultsEndMs);
+  }
+  return times(random.pick([1, 1, 2, 3, 4]), () => {
+    const atMs = beginMs + random.exponential(electionTimeoutMs / 3);
+    return atMs < faultsEndMs ? [{ ...drawFault(random, random.pick(kinds)), atMs }] : [];
+  }).flat();
+}
+
 export function drawNetworkConditions(random: Random): NetworkConditions {
-  const bad = random.chance(0.5);
+  const isUnreliable = random.chance(0.5);
   return {
-    loss: bad ? random.pick([0, 0.01, 0.05, 0.15]) : 0,
-    duplication: bad ? random.pick([0, 0.02, 0.2]) : 0,
-    reordering: bad ? random.pick([0, 0.05, 0.3]) : 0,
+    loss: isUnreliable ? random.pick([0, 0.01, 0.05, 0.15]) : 0,
+    duplication: isUnreliable ? random.pick([0, 0.02, 0.2]) : 0,
+    reordering: isUnreliable ? random.pick([0, 0.05, 0.3]) : 0,
     delayMs: random.pick([0.2, 1, 5]),
     jitterMs: random.pick([0.2, 2, 20]),
   };
 }
 
-function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): FaultAction {
-  const { replicas, electionTimeoutMs } = random.plan;
-  const drawMs = (): number => electionTimeoutMs * random.pick([0.1, 0.7, 1.5, 4]) * random.between(0.6, 1.5);
-
-  // Networks
-  if (kind === 'partition' || kind === 'flap' || kind === 'storm') {
-    const forMs = drawMs();
-    // A storm temporarily replaces the network conditions with worse ones.
-    if (kind === 'storm')
-      return { kind, conditions: { ...drawNetworkConditions(random), loss: random.pick([0.1, 0.4]) }, forMs };
-    if (kind === 'flap')
-      return {
-        kind,
-        replica: random.anyReplica(),
-        periodMs: electionTimeoutMs * random.pick([0.1, 0.5, 1.5]),
-        forMs: forMs * 2,
-      };
-    const isSingle = random.chance(0.6);
-    const size = random.integer(1, Math.max(1, Math.floor(replicas / 2)));
-    const isolated = isSingle ? [random.anyReplica()] : random.sample(random.ids, size);
-    return { kind, isolated, oneWay: random.chance(0.35), isDetected: random.chance(0.5), forMs };
+function drawFault(random: FaultRandom, kind: FaultKind): FaultAction {
+  switch (kind) {
+    case 'partition':
+    case 'flap':
+    case 'storm':
+      return drawNetworkFault(random, kind);
+    case 'pause':
+    case 'clock-jump':
+    case 'crash':
+    case 'crash-all':
+    case 'stop':
+    case 'kill-role':
+    case 'campaign':
+      return drawProcessFault(random, kind);
+    default:
+      return drawDiskFault(random, kind);
   }
+}
 
-  // Processes
+/** Draws how long a fault lasts: from a small fraction of an election timeout to several of them. */
+function drawDurationMs(random: FaultRandom): number {
+  return random.plan.electionTimeoutMs * random.pick([0.1, 0.7, 1.5, 4]) * random.between(0.6, 1.5);
+}
+
+function drawNetworkFault(random: FaultRandom, kind: NetworkFaultKind): FaultAction {
+  const { replicas, electionTimeoutMs } = random.plan;
+  const forMs = drawDurationMs(random);
+  // A storm temporarily replaces the network conditions with worse ones.
+  if (kind === 'storm')
+    return { kind, conditions: { ...drawNetworkConditions(random), loss: random.pick([0.1, 0.4]) }, forMs };
+  if (kind === 'flap')
+    return {
+      kind,
+      replica: random.anyReplica(),
+      periodMs: electionTimeoutMs * random.pick([0.1, 0.5, 1.5]),
+      forMs: forMs * 2,
+    };
+  const isSingle = random.chance(0.6);
+  const size = random.integer(1, Math.max(1, Math.floor(replicas / 2)));
+  const isolated = isSingle ? [random.anyReplica()] : random.sample(random.ids, size);
+  return { kind, isolated, oneWay: random.chance(0.35), isDetected: random.chance(0.5), forMs };
+}
+
+function drawProcessFault(random: FaultRandom, kind: ProcessFaultKind): FaultAction {
   const replica = random.anyReplica();
-  // 1 ms is an immediate restart.
-  const drawDownMs = (): number => (random.chance(0.3) ? 1 : drawMs());
+  const drawDownMs = (): number => (random.chance(0.3) ? IMMEDIATE_RESTART_MS : drawDurationMs(random));
   switch (kind) {
     case 'pause':
-      return { kind, replica, forMs: drawMs() };
+      return { kind, replica, forMs: drawDurationMs(random) };
     case 'clock-jump':
       return { kind, replica, byMs: random.pick([-3_600_000, 3_600_000, 86_400_000]) };
     case 'crash':
@@ -121,12 +153,14 @@ function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): Fau
       // The result is unused, but removing this draw would change the plans of existing seeds.
       drawDownMs();
       return { kind, replica };
-    default:
   }
+}
 
-  // Disks
-  const forMs = drawMs();
-  const downMs = random.chance(0.3) ? 1 : forMs;
+function drawDiskFault(random: FaultRandom, kind: DiskFaultKind): FaultAction {
+  const replica = random.anyReplica();
+  const forMs = drawDurationMs(random);
+  const downMs = random.chance(0.3) ? IMMEDIATE_RESTART_MS : forMs;
+  // The Paxos log, or the state machine's database.
   const part = random.part();
   switch (kind) {
     case 'slow-disk':
@@ -173,7 +207,7 @@ export type FaultRecipe = (random: FaultRandom, atMs: number) => Fault[];
 export const pausedLeader: FaultRecipe = (random, atMs) => {
   const forMs = random.electionTimeouts(1.5, 4);
   return [
-    isolate('leader', forMs + random.electionTimeouts(0.3, 2), atMs, false),
+    isolate('leader', forMs + random.electionTimeouts(0.3, 2), atMs, UNDETECTED),
     { kind: 'pause', replica: 'leader', forMs, atMs: atMs + 1 },
   ];
 };
@@ -184,29 +218,26 @@ export const pausedLeader: FaultRecipe = (random, atMs) => {
  */
 const twoLeaders: FaultRecipe = (random, atMs) => {
   const forMs = random.electionTimeouts(1.5, 3.5);
+  const downMs = random.electionTimeouts(1, 6);
+  const survivingWrites = random.lossyWrites();
+  // The successor crashes at one of its next 20 sends or disk writes, shortly before the partition heals.
+  const trigger = random.crashTrigger(20);
+  const crashMs = atMs + forMs * random.between(0.9, 1);
   return [
-    isolate('leader', forMs, atMs, false),
-    crash(
-      'leader',
-      random.electionTimeouts(1, 6),
-      random.lossyWrites(),
-      random.crashTrigger(20),
-      atMs + forMs * random.between(0.9, 1),
-    ),
+    isolate('leader', forMs, atMs, UNDETECTED),
+    crash('leader', downMs, survivingWrites, trigger, crashMs),
   ];
 };
 
 /** A leader dies between sending accepts to one replica and to another. Soon after, the next leader dies too. (S3) */
 export const partialBroadcast: FaultRecipe = (random, atMs) => {
-  const crashOf = (laterMs: number): Fault =>
-    crash(
-      'leader',
-      random.electionTimeouts(0.2, 5),
-      random.lossyWrites(),
-      { ioKind: 'send', count: random.integer(1, 9) },
-      atMs + laterMs,
-    );
-  return [crashOf(0), crashOf(random.electionTimeouts(1.2, 3))];
+  const leaderCrashAt = (crashMs: number): Fault => {
+    const downMs = random.electionTimeouts(0.2, 5);
+    const survivingWrites = random.lossyWrites();
+    const trigger = { ioKind: 'send', count: random.integer(1, 9) } as const;
+    return crash('leader', downMs, survivingWrites, trigger, crashMs);
+  };
+  return [leaderCrashAt(atMs), leaderCrashAt(atMs + random.electionTimeouts(1.2, 3))];
 };
 
 /** Replicas restart repeatedly, too quickly for their peers to notice. */
@@ -214,7 +245,7 @@ export const rapidRestarts: FaultRecipe = (random, atMs) =>
   times(random.integer(2, 5), (i) => ({
     kind: 'crash',
     replica: random.initialMember(),
-    downMs: 1,
+    downMs: IMMEDIATE_RESTART_MS,
     writes: random.lossyWrites(),
     revertsAckFile: random.chance(0.3),
     trigger: null,
@@ -229,17 +260,14 @@ export const laggingFollowerReturns: FaultRecipe = (random, atMs) => {
   const replica = random.initialMember();
   const forMs = random.electionTimeouts(4, 10);
   const crashOf = (target: FaultTarget): Fault => {
-    const diesMs = atMs + forMs + random.electionTimeouts(0, 1);
-    const downMs = random.pick([1, random.plan.electionTimeoutMs]);
-    return crash(
-      target,
-      downMs,
-      random.lossyWrites(),
-      random.chance(0.5) ? { ioKind: 'write', count: random.integer(1, 6) } : null,
-      diesMs,
-    );
+    const crashMs = atMs + forMs + random.electionTimeouts(0, 1);
+    const downMs = random.pick([IMMEDIATE_RESTART_MS, random.plan.electionTimeoutMs]);
+    const survivingWrites = random.lossyWrites();
+    const trigger = random.chance(0.5) ? ({ ioKind: 'write', count: random.integer(1, 6) } as const) : null;
+    return crash(target, downMs, survivingWrites, trigger, crashMs);
   };
-  return [isolate(replica, forMs, atMs, random.chance(0.5)), crashOf(replica), crashOf('leader')];
+  const isDetected = random.chance(0.5);
+  return [isolate(replica, forMs, atMs, isDetected), crashOf(replica), crashOf('leader')];
 };
 
 const RECIPES = [pausedLeader, twoLeaders, partialBroadcast, rapidRestarts, laggingFollowerReturns];

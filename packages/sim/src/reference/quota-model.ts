@@ -15,7 +15,10 @@ import {
 } from '@kvd/protocol';
 import type { ModelEntry, ModelEvent, MvccModel } from './versions.js';
 
-/** The token that wrote a key last, and the range of its permissions that allowed the write. */
+/**
+ * Who pays for a key: the token that wrote it last (`owner`), and the key range for which that token had write
+ * permission, such as all keys under `app/`.
+ */
 export interface Charge {
   readonly owner: string;
   readonly range: KeyRange;
@@ -81,11 +84,10 @@ export class QuotaModel {
     const written = events.filter(({ key }) => countsToward(writer, chargeOf(key)));
     const removed = sizeOf(replaced.map(({ before }) => before));
     const added = sizeOf(written.map(({ after }) => after));
-    const quotaMultiplier = events.every(
+    const writesOnlyWorkerKeys = events.every(
       ({ key, after }) => after === null || isWorkerKey(key, clusterVersion),
-    )
-      ? 2
-      : 1;
+    );
+    const quotaMultiplier = writesOnlyWorkerKeys ? 2 : 1;
     // A `max` of 0 means no limit.
     const isOver = (unit: keyof TokenStorageUsage, max: number): boolean =>
       max > 0 &&

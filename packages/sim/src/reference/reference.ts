@@ -70,6 +70,8 @@ const POSITIONS_PER_SLOT = 2 ** 16;
 const DONE: CommandResult = { type: 'done' };
 
 type Mutation = Extract<Command, { readonly origin: Origin }>;
+type CommandOf<Type extends Command['type']> = Extract<Command, { type: Type }>;
+type AuthCommand = Parameters<AuthModel['run']>[0];
 type UnwrappedCommand = Exclude<Command, { type: 'keyed' | 'noted' | 'asked' }>;
 
 interface ModelSession {
@@ -232,10 +234,7 @@ export class ReferenceModel {
     return this.runUnwrapped(command, context);
   }
 
-  private runKeyed(
-    command: Extract<Command, { type: 'keyed' }>,
-    context: ModelCommandContext,
-  ): CommandResult {
+  private runKeyed(command: CommandOf<'keyed'>, context: ModelCommandContext): CommandResult {
     const key = this.scopedKey(text(command.idempotencyKey), context);
     const encodedCommand = text(command.command);
     const stored = this.idempotentResults.get(key);
@@ -307,6 +306,7 @@ export class ReferenceModel {
     }
   }
 
+  /** Applies a write at most once: a retry within its session gets the stored result. */
   private runMutation(command: Mutation, context: ModelCommandContext): CommandResult {
     const { session: id, sequence, lowestUnanswered } = command.origin;
     // Session 0 means no session, so retries are not detected.
@@ -326,6 +326,7 @@ export class ReferenceModel {
     return result;
   }
 
+  /** Applies a write. `sessionOwner` is its author if the command names none, and is empty without a session. */
   private mutate(command: Mutation, context: ModelCommandContext, sessionOwner: string): CommandResult {
     if (context.exceedsRangeLimit) return error('KVD_OVERLOADED');
     const { versions } = this;
@@ -344,41 +345,12 @@ export class ReferenceModel {
       }
       case 'delete-range':
         return this.delete(versions.keysIn(rangeOf(command)), note);
-      case 'txn': {
-        const txnResult = evaluateTxn(versions, command, this.txnContext(context));
-        if (typeof txnResult === 'string') return error(txnResult);
-        const { succeeded, events, results, numbers, added } = txnResult;
-        const isExempt = isQuotaExempt(succeeded ? command.success : command.failure, this.clusterVersion);
-        if (!isExempt && this.exceedsQuota(events, context)) return error('KVD_FORBIDDEN');
-        for (const [prefix, last] of numbers) this.lastSequenceNumbers.set(prefix, last);
-        const revision = this.commit(events, note, context.writer, added);
-        return { type: 'txn', revision, succeeded, results };
-      }
-      case 'lease-grant': {
-        // The client may choose the lease's `id`, as in etcd. `leftMs` is the time until the lease first expires.
-        const { id, ttlMs, leftMs = ttlMs } = command;
-        let lease = id === undefined ? context.position : leaseNumberOf(id);
-        if (id !== undefined && this.leases.has(lease)) return error('KVD_LEASE_EXISTS');
-        while (this.leases.has(lease)) lease += 1;
-        this.leases.set(lease, { ttlMs, expiresMs: this.clusterMs + leftMs, owner: context.owner });
-        return { type: 'lease', lease, ttlMs };
-      }
-      case 'guarded': {
-        const { origin, historyFrom, authRevision, command: inner } = command;
-        // Preconditions, each disabled by 0: revision `historyFrom` is not compacted, and permissions have not changed.
-        if (historyFrom !== 0 && this.compactRevision >= historyFrom) return error('KVD_COMPACTED');
-        if (authRevision !== 0 && this.authRevision !== authRevision) return error('KVD_CONDITION_FALSE');
-        const result =
-          inner.type === 'compact'
-            ? this.runUnwrapped(inner, context)
-            : this.mutate({ ...inner, origin }, context, sessionOwner);
-        if (result.type === 'error' || result.type === 'txn') return result;
-        return {
-          type: 'applied',
-          revision: this.revision,
-          lease: result.type === 'lease' ? result.lease : 0,
-        };
-      }
+      case 'txn':
+        return this.runTxn(command, context, note);
+      case 'lease-grant':
+        return this.grantLease(command, context);
+      case 'guarded':
+        return this.runGuarded(command, context, sessionOwner);
       case 'lease-revoke':
         if (!this.leases.has(command.lease)) return error('KVD_LEASE_NOT_FOUND');
         return this.endLease(command.lease, note);
@@ -399,19 +371,64 @@ export class ReferenceModel {
       case 'auth-enable':
       case 'auth-resume':
       case 'auth-disable':
-      case 'login-key': {
-        const { position, wallMs: createdMs, tokenName: principalName, clusterVersion } = context;
-        const revokedOwner = command.type === 'token-revoke' ? this.auth.ownerNamed(command.name) : undefined;
-        const code = this.auth.run(command, { position, createdMs, principalName, clusterVersion });
-        if (code !== null) return error(code);
-        if (clusterVersion >= ETCD_COMPAT_VERSION && command.type !== 'login-key') this.authRevision += 1;
-        if (revokedOwner !== undefined) this.quotas.forgetOwner(revokedOwner);
-        if (clusterVersion >= TOKEN_IDENTITY_VERSION)
-          for (const [id, session] of this.sessions)
-            if (session.owner === revokedOwner) this.sessions.delete(id);
-        return DONE;
-      }
+      case 'login-key':
+        return this.runAuthCommand(command, context);
     }
+  }
+
+  private runTxn(command: CommandOf<'txn'>, context: ModelCommandContext, note: RevisionNote): CommandResult {
+    const txnResult = evaluateTxn(this.versions, command, this.txnContext(context));
+    if (typeof txnResult === 'string') return error(txnResult);
+    const { succeeded, events, results, numbers: sequenceNumbers, added: addedJobs } = txnResult;
+    const isExempt = isQuotaExempt(succeeded ? command.success : command.failure, this.clusterVersion);
+    if (!isExempt && this.exceedsQuota(events, context)) return error('KVD_FORBIDDEN');
+    for (const [prefix, last] of sequenceNumbers) this.lastSequenceNumbers.set(prefix, last);
+    const revision = this.commit(events, note, context.writer, addedJobs);
+    return { type: 'txn', revision, succeeded, results };
+  }
+
+  private grantLease(command: CommandOf<'lease-grant'>, context: ModelCommandContext): CommandResult {
+    // The client may choose the lease's `id`, as in etcd. `leftMs` is the time until the lease first expires.
+    const { id, ttlMs, leftMs = ttlMs } = command;
+    let lease = id === undefined ? context.position : leaseNumberOf(id);
+    if (id !== undefined && this.leases.has(lease)) return error('KVD_LEASE_EXISTS');
+    while (this.leases.has(lease)) lease += 1;
+    this.leases.set(lease, { ttlMs, expiresMs: this.clusterMs + leftMs, owner: context.owner });
+    return { type: 'lease', lease, ttlMs };
+  }
+
+  private runGuarded(
+    command: CommandOf<'guarded'>,
+    context: ModelCommandContext,
+    sessionOwner: string,
+  ): CommandResult {
+    const { origin, historyFrom, authRevision, command: inner } = command;
+    // Preconditions, each disabled by 0: revision `historyFrom` is not compacted, and permissions have not changed.
+    if (historyFrom !== 0 && this.compactRevision >= historyFrom) return error('KVD_COMPACTED');
+    if (authRevision !== 0 && this.authRevision !== authRevision) return error('KVD_CONDITION_FALSE');
+    const result =
+      inner.type === 'compact'
+        ? this.runUnwrapped(inner, context)
+        : this.mutate({ ...inner, origin }, context, sessionOwner);
+    if (result.type === 'error' || result.type === 'txn') return result;
+    return {
+      type: 'applied',
+      revision: this.revision,
+      lease: result.type === 'lease' ? result.lease : 0,
+    };
+  }
+
+  /** Changes tokens, roles or the authentication settings. A revoked token loses its quota charges and sessions. */
+  private runAuthCommand(command: AuthCommand, context: ModelCommandContext): CommandResult {
+    const { position, wallMs: createdMs, tokenName: principalName, clusterVersion } = context;
+    const revokedOwner = command.type === 'token-revoke' ? this.auth.ownerNamed(command.name) : undefined;
+    const code = this.auth.run(command, { position, createdMs, principalName, clusterVersion });
+    if (code !== null) return error(code);
+    if (clusterVersion >= ETCD_COMPAT_VERSION && command.type !== 'login-key') this.authRevision += 1;
+    if (revokedOwner !== undefined) this.quotas.forgetOwner(revokedOwner);
+    if (clusterVersion >= TOKEN_IDENTITY_VERSION)
+      for (const [id, session] of this.sessions) if (session.owner === revokedOwner) this.sessions.delete(id);
+    return DONE;
   }
 
   private txnContext({ position, wallMs, clusterVersion }: ModelCommandContext): ModelTxnContext {
@@ -434,7 +451,7 @@ export class ReferenceModel {
 
   /**
    * Stores the events as a new revision, together with the changes that job queues make in response. Returns the
-   * resulting revision. `added` lists the jobs that the command added.
+   * resulting revision. `addedJobs` lists the jobs that the command added.
    */
   private commit(
     events: readonly ModelEvent[],
@@ -462,11 +479,12 @@ export class ReferenceModel {
 
   /** Fires the due schedules (`times`), then processes the timers of `queues`. */
   private runQueueTimers(
-    { queues, times }: Extract<UnwrappedCommand, { type: 'tend-queues' }>,
+    { queues, times }: CommandOf<'tend-queues'>,
     context: ModelCommandContext,
   ): CommandResult {
     const { versions } = this;
-    const note = noteOf({ ...context, author: '', reason: 'time has come for jobs' }, null, '');
+    const note = systemNoteOf(context, 'time has come for jobs');
+    // `settle()` adds the job moves that follow from the events, and fires the timers of `dueQueues`.
     const commit = (txnResult: ModelTxnResult, dueQueues: readonly string[]): void => {
       for (const [prefix, last] of txnResult.numbers) this.lastSequenceNumbers.set(prefix, last);
       const events = this.queueModelFor(txnResult.events, note).settle(dueQueues, txnResult.added);
@@ -540,7 +558,7 @@ export class ReferenceModel {
   private expire(lease: number, context: ModelCommandContext): void {
     const { expiresMs } = this.leases.get(lease) ?? {};
     if (expiresMs === undefined || expiresMs > this.clusterMs) return;
-    this.endLease(lease, noteOf({ ...context, author: '', reason: `lease ${lease} expired` }, null, ''));
+    this.endLease(lease, systemNoteOf(context, `lease ${lease} expired`));
     this.onExpired(lease);
   }
 
@@ -562,10 +580,9 @@ export class ReferenceModel {
   private scopedKey(key: string, { owner }: ModelCommandContext): string {
     if (owner === '') return key;
     const namespacedKey = `${Buffer.from(owner).toString('latin1')}\0${key}`;
-    return !this.idempotentResults.has(namespacedKey) &&
-      (this.idempotentResults.has(key) || !this.auth.enabled)
-      ? key
-      : namespacedKey;
+    if (this.idempotentResults.has(namespacedKey)) return namespacedKey;
+    if (this.idempotentResults.has(key)) return key;
+    return this.auth.enabled ? namespacedKey : key;
   }
 
   /**
@@ -631,6 +648,11 @@ function noteOf(context: ModelCommandContext, origin: Origin | null, sessionOwne
     principal: context.author === '' ? nameOfOwner(sessionOwner) : context.author,
     reason: context.reason,
   };
+}
+
+/** The note of a revision that kvd makes on its own. It has no author and no session. */
+function systemNoteOf(context: ModelCommandContext, reason: string): RevisionNote {
+  return noteOf({ ...context, author: '', reason }, null, '');
 }
 
 function error(code: ErrorCode): CommandResult {

@@ -2,12 +2,13 @@
  * A simulated world: clock, network, machines, clients and invariant checkers, built from a plan and run to completion.
  * The same plan produces the same run, event by event. The first violation ends the run; nothing is retried.
  *
- * A plan (plan/plan.ts) lists the faults and client operations of one run. After `faultsEndMs`, the cluster must
- * recover.
+ * A plan (plan/plan.ts) lists the faults and client operations of one run. The run has these phases:
+ * 1. The initial members bootstrap the cluster. Spare machines may join later.
+ * 2. Until `faultsEndMs`, faults are injected while the clients work. After that, the cluster must recover.
+ * 3. At `faultsEndMs + graceMs`, the liveness probe sends a write and a read to every member.
+ * 4. By `endMs`, every request must have been answered and every member must have caught up.
  *
- * The cluster is bootstrapped by its initial members; spare machines may join later. At
- * `faultsEndMs + graceMs`, the liveness probe sends a write and a read to every member. By `endMs`, every request must
- * have been answered and every member must have caught up.
+ * A `Host` is a simulated machine. Components receive the world itself, and reach each other through its fields.
  */
 import {
   NO_TOKEN,
@@ -80,6 +81,16 @@ export function simulate(plan: Plan, options: RunOptions = {}): Promise<RunOutco
   return new World(plan, options).run();
 }
 
+/** True if the network never reorders frames, and never delivers one after its connection has ended. */
+function deliversInOrder(plan: Plan): boolean {
+  const allConditions = [
+    plan.networkConditions,
+    // A `storm` fault temporarily replaces the network conditions with its own.
+    ...plan.faults.flatMap((fault) => (fault.kind === 'storm' ? fault.conditions : [])),
+  ];
+  return !plan.lateFrames && allConditions.every(({ reordering }) => reordering === 0);
+}
+
 export class World {
   readonly overrides: ReplicaOverrides;
   readonly clock = new VirtualClock();
@@ -90,11 +101,15 @@ export class World {
   readonly hosts: readonly Host[];
   /** All of `hosts`, followed by the machines added with `addDuplicate()`. */
   readonly machines: Host[];
+  /** Checks the safety rules of Paxos, and knows the chosen configurations (`protocol.chain`). */
   readonly protocol: ProtocolChecker;
+  /** Checks the replicas' state machines against each other and against `reference`. */
   readonly states: StateChecker;
   readonly monotonicReads: MonotonicReadChecker;
   readonly rollbacks: RollbackChecker;
+  /** Records the clients' operations for the linearizability check. */
   readonly history: HistoryChecker;
+  /** A simple model of the state machine, which gives the expected result of each command. */
   readonly reference: ReferenceModel;
   readonly guarantees: GuaranteeChecker;
   /** The list of initial members, with which they bootstrap the cluster. */
@@ -133,15 +148,10 @@ export class World {
     this.reference = new ReferenceModel((lease) => this.guarantees.onLeaseExpired(lease));
     this.states = new StateChecker(() => clock.nowMs, fastestClockRate, this.reference);
     const time = { nowMs: () => clock.nowMs, fastestClockRate, tickMs: plan.tickMs };
-    const allConditions = [
-      plan.networkConditions,
-      // A `storm` fault temporarily replaces the network conditions with its own.
-      ...plan.faults.flatMap((fault) => (fault.kind === 'storm' ? fault.conditions : [])),
-    ];
     this.monotonicReads = new MonotonicReadChecker(this.states, {
       ...time,
       runsOldRelease: () => this.lowestClusterVersion < CHOSEN_NOTIFICATION_VERSION,
-      isInOrder: !plan.lateFrames && allConditions.every(({ reordering }) => reordering === 0),
+      isInOrder: deliversInOrder(plan),
     });
     this.guarantees = new GuaranteeChecker(this.reference, this.states, {
       ...time,
@@ -152,23 +162,8 @@ export class World {
     this.scenario = scenarioNamed(plan.scenario);
     this.hosts = times(plan.replicas + plan.spares, (i) => new Host(i + 1, this));
     this.machines = [...this.hosts];
-    this.network = new Network(
-      this.hosts,
-      plan.networkConditions,
-      clock,
-      this.random.fork('network'),
-      this.eventLog,
-      // Whether frames sent in the same event loop turn are transmitted together.
-      this.random.chance(0.7),
-      plan.lateFrames,
-    );
-    this.connections = new Connections(
-      this,
-      this.random.fork('connections'),
-      this.random.fork('watches'),
-      // The token that clients present by default: one with admin permissions, or none.
-      plan.authEnabled === true ? INTERNAL_TOKEN : NO_TOKEN,
-    );
+    this.network = this.createNetwork();
+    this.connections = this.createConnections();
     this.clients = this.createClients();
     this.watchers = createWatchers(this);
     this.faults = new FaultInjector(this);
@@ -180,6 +175,7 @@ export class World {
     for (const host of this.hosts) clock.after(this.random.between(0, 100), () => host.start());
     for (const client of this.clients) client.start();
     this.faults.schedule();
+    // These two start the simulated operator's periodic repairs of the membership.
     if (plan.readmit === 'manual') this.operator.readmitLost();
     this.operator.reinstallRemoved();
     clock.at(plan.faultsEndMs + plan.graceMs, () => this.probe());
@@ -207,6 +203,7 @@ export class World {
     return this.hosts.slice(0, this.plan.replicas);
   }
 
+  /** True in a scenario from which the cluster is not expected to recover. */
   get isUnrecoverable(): boolean {
     return this.scenario?.isUnrecoverable === true;
   }
@@ -292,8 +289,8 @@ export class World {
   private probe(): void {
     const { convergence, clock, plan } = this;
     const { nowMs: atMs } = clock;
-    const waitUntilMs =
-      plan.faultsEndMs + plan.graceMs + PROBE_WAIT_FRACTION * (plan.endMs - plan.faultsEndMs - plan.graceMs);
+    const remainingMs = plan.endMs - plan.faultsEndMs - plan.graceMs;
+    const waitUntilMs = plan.faultsEndMs + plan.graceMs + PROBE_WAIT_FRACTION * remainingMs;
     // `pendingChange` describes the membership change in progress, and is empty if there is none.
     if (convergence.pendingChange !== '' && atMs < waitUntilMs) {
       clock.after(PROBE_POLL_MS, () => this.probe());
@@ -331,6 +328,29 @@ export class World {
     return this.convergence.members.every(
       (host) => host.isUp && (host.state?.appliedThrough ?? 0) >= through && through > 0,
     );
+  }
+
+  private createNetwork(): Network {
+    const { hosts, plan, clock, eventLog } = this;
+    const networkRandom = this.random.fork('network');
+    // Whether frames sent in the same event loop turn are transmitted together.
+    const coalescesFrames = this.random.chance(0.7);
+    return new Network(
+      hosts,
+      plan.networkConditions,
+      clock,
+      networkRandom,
+      eventLog,
+      coalescesFrames,
+      plan.lateFrames,
+    );
+  }
+
+  /** Creates the connections between clients and replicas. */
+  private createConnections(): Connections {
+    // The token that clients present by default: one with admin permissions, or none.
+    const defaultToken = this.plan.authEnabled === true ? INTERNAL_TOKEN : NO_TOKEN;
+    return new Connections(this, this.random.fork('connections'), this.random.fork('watches'), defaultToken);
   }
 
   private createClients(): SimClient[] {

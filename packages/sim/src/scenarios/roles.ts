@@ -11,7 +11,10 @@ import { memberChange, crash, isolate, type FaultRandom } from '../plan/fault-ra
 import type { Fault, FaultTarget } from '../plan/plan.js';
 import { add, every, type Scenario } from './scenario.js';
 
-/** Generates a disk-full write error that ends before anything times out. */
+/**
+ * Generates a disk-full write error that ends before anything times out. It hits one of `parts`: the Paxos log, or the
+ * state machine's database.
+ */
 function noSpace(
   random: FaultRandom,
   replica: number,
@@ -29,6 +32,25 @@ function noSpace(
   };
 }
 
+/** Generates a crash of the leader, 0.2 to 1.5 seconds after `roundMs`. */
+function leaderCrashAfter(random: FaultRandom, roundMs: number): Fault {
+  const downMs = random.electionTimeouts(0.5, 3);
+  const survivingWrites = random.writes();
+  const noTrigger = null;
+  const atMs = roundMs + random.between(200, 1500);
+  return crash('leader', downMs, survivingWrites, noTrigger, atMs);
+}
+
+/** The membership changes of `members-and-roles`, one for each round, repeated in this order. */
+const MEMBER_CHANGES = ['add', 'remove', 'move-leader', 'demote', 'promote'] as const;
+
+/** The spare joins and leaves. Then `initialMember` is made leader, demoted and promoted. */
+function memberChangeOf(round: number, spare: number, initialMember: number, atMs: number): Fault {
+  const type = MEMBER_CHANGES[round % MEMBER_CHANGES.length] ?? 'add';
+  if (type === 'add') return add(atMs, spare);
+  return memberChange(atMs, { type, replica: type === 'remove' ? spare : initialMember });
+}
+
 export const ROLE_KILLS: readonly Scenario[] = [
   {
     name: 'roles-on-a-full-disk',
@@ -38,13 +60,7 @@ export const ROLE_KILLS: readonly Scenario[] = [
       return [
         { kind: 'kill-role', replica, downMs: random.electionTimeouts(0.1, 3), role: random.role(), atMs },
         noSpace(random, replica, ['log'], atMs + random.between(-200, 500)),
-        crash(
-          'leader',
-          random.electionTimeouts(0.5, 3),
-          random.writes(),
-          null,
-          atMs + random.between(200, 1500),
-        ),
+        leaderCrashAfter(random, atMs),
       ];
     }),
   },
@@ -54,6 +70,7 @@ export const ROLE_KILLS: readonly Scenario[] = [
       'roles are killed, states fail, leaders stop and messages are duplicated during snapshot transfers',
     shape: ({ networkConditions }) => ({
       // Logs are truncated so early that the isolated replica needs a snapshot when it returns at `backMs`.
+      // `alpha` is the delay of a membership change in slots. At least that many slots stay in the log.
       alpha: 2,
       inFlightSlots: 2,
       snapshotSlots: 1,
@@ -63,8 +80,10 @@ export const ROLE_KILLS: readonly Scenario[] = [
       const replica = random.initialMember();
       const backMs = atMs + 1200;
       const laterMs = backMs + random.between(0, 600);
+      // Whether the partition breaks the connections, or only silences them.
+      const isDetected = random.chance(0.5);
       return [
-        isolate(replica, backMs - atMs, atMs, random.chance(0.5)),
+        isolate(replica, backMs - atMs, atMs, isDetected),
         { kind: 'slow-disk', replica, factor: random.pick([10, 50, 300]), forMs: 600, atMs: backMs },
         {
           kind: 'kill-role',
@@ -83,10 +102,8 @@ export const ROLE_KILLS: readonly Scenario[] = [
     name: 'members-and-roles',
     title: 'members change while roles are killed, leadership moves and disks are full',
     shape: ({ seed }) => ({ spares: 1, alpha: seed % 3 === 0 ? 8 : 2, inFlightSlots: 2, snapshotSlots: 4 }),
-    faults: every(2600, 8, (random, atMs, i) => {
+    faults: every(2600, 8, (random, atMs, round) => {
       const initialMember = random.initialMember();
-      // Each round requests the next of these changes. Null stands for adding the spare.
-      const type = ([null, 'remove', 'move-leader', 'demote', 'promote'] as const)[i % 5];
       const kill = (replica: FaultTarget): Fault => ({
         kind: 'kill-role',
         replica,
@@ -95,10 +112,7 @@ export const ROLE_KILLS: readonly Scenario[] = [
         atMs: atMs + random.between(0, 1500),
       });
       return [
-        // The spare joins and leaves. Then an initial member is made leader, demoted and promoted.
-        type
-          ? memberChange(atMs, { type, replica: type === 'remove' ? random.spare : initialMember })
-          : add(atMs, random.spare),
+        memberChangeOf(round, random.spare, initialMember, atMs),
         kill(random.initialMember()),
         kill('leader'),
         noSpace(random, random.initialMember(), ['log', 'state'], atMs + random.between(0, 1000)),

@@ -100,8 +100,9 @@ export class Operator {
     const { protocol, hosts, clock, plan } = this.world;
     for (const { replicaId, incarnation, role } of protocol.chain.members) {
       const host = hosts[replicaId - 1];
-      if (host?.isRemoved !== true || role !== 'learner' || host.identity?.incarnation !== incarnation)
-        continue;
+      if (host?.isRemoved !== true) continue;
+      const isListedAsLearner = role === 'learner' && host.identity?.incarnation === incarnation;
+      if (!isListedAsLearner) continue;
       // Its old directory cannot be opened any more, so nothing is lost with it.
       host.replaceDisk();
       host.install();
@@ -171,6 +172,7 @@ export class Operator {
     this.attempt(requested);
   }
 
+  /** Sends the change to some replica, or tries again later, unless the change is overdue or no longer needed. */
   private attempt(requested: RequestedChange): void {
     const { world, random } = this;
     const { clock, plan } = world;
@@ -186,15 +188,25 @@ export class Operator {
     const retry = (): void => {
       clock.after(plan.electionTimeoutMs * random.between(0.3, 1.5), () => this.attempt(requested));
     };
-    const randomHost = random.pick(world.hosts);
-    // Never send to the same replica twice in a row: a joining replica may have no leader for a long time.
-    // Ids start at 1, so the index `drawn.id` is the next machine.
-    const host =
-      randomHost.id === requested.lastReplica
-        ? (world.hosts[randomHost.id % world.hosts.length] ?? randomHost)
-        : randomHost;
+    const host = this.pickReceiver(requested.lastReplica);
     // A careful operator checks first, and does not remove a voter right after a disk was lost.
     if (!host.isUp || clock.nowMs < world.budget.lastLossMs + FAILURE_DETECTION_MS) return retry();
+    this.send(requested, host, retry);
+  }
+
+  /** Picks a random machine, but never the same twice in a row: a joining replica may have no leader for long. */
+  private pickReceiver(lastReplica: ReplicaId): Host {
+    const { hosts } = this.world;
+    const host = this.random.pick(hosts);
+    if (host.id !== lastReplica) return host;
+    // Ids start at 1, so the machine at index `host.id` is the next one.
+    return hosts[host.id % hosts.length] ?? host;
+  }
+
+  /** Sends the change to `host`, and calls `onTimeout` if no response arrives. */
+  private send(requested: RequestedChange, host: Host, onTimeout: () => void): void {
+    const { clock, plan, connections } = this.world;
+    const { change } = requested;
     requested.lastReplica = host.id;
     const timeoutMs = plan.electionTimeoutMs * 4;
     // `plan: true` would be a dry run.
@@ -203,9 +215,9 @@ export class Operator {
     // A generous bound, because the request may wait in a stalled process long after its timeout.
     requested.mayApplyUntilMs = clock.nowMs + timeoutMs * 4 + FAILURE_DETECTION_MS + longestStallMs(plan) * 2;
     this.awaitingResponse.set(requestId, requested);
-    world.connections.request(this, host.id, encodeRequest(requestId, request));
+    connections.request(this, host.id, encodeRequest(requestId, request));
     clock.after(timeoutMs * 1.5, () => {
-      if (this.awaitingResponse.delete(requestId)) retry();
+      if (this.awaitingResponse.delete(requestId)) onTimeout();
     });
   }
 
@@ -258,8 +270,7 @@ export class Operator {
       );
   }
 
-  // Choosing a change that makes sense now
-
+  /** Adapts a planned change to the current membership. Returns null if it needs a machine and none can join. */
   private changeFor(planned: PlannedMemberChange): MemberChange | null {
     if (planned.type === 'accept-quorum') return planned;
     if (planned.type === 'add') {
@@ -277,6 +288,7 @@ export class Operator {
     return { type: planned.type, replicaId: id };
   }
 
+  /** Picks a machine that is not a member, and starts it if necessary. Returns null if none can join now. */
   private pickJoiner(preferred: ReplicaId): Host | null {
     const { world } = this;
     const { chain } = world.protocol;

@@ -14,6 +14,9 @@
  * A revision's events are stored in one or more parts, each a run of consecutive events. `index` is the position of a
  * part's first event in its revision, and `more` says that another part follows. The head is the state's metadata
  * record. It holds the count and hash of the history records on disk, so each page also returns its updated fields.
+ *
+ * A disk key is a prefix for the `generation` (one copy of the state) followed by the `unprefixedKey`. `checksummed` is
+ * a record's value as it is stored, with its checksum.
  */
 import { type HistoryPosition, isSystemKey, type Revision } from '@kvd/protocol';
 import {
@@ -22,6 +25,7 @@ import {
   keyBytes,
   addChecksum,
   type Coroutine,
+  type Pair,
   type StoreOp,
   subtractRecordFromHash,
 } from '@kvd/storage';
@@ -73,84 +77,129 @@ export const systemCompactedThrough = (
  * @throws StoreError damaged
  */
 export function* compactPage(
-  { store, spans, readFromDisk, compactedRevision }: StateModel,
+  model: StateModel,
   head: StateHead,
   flush: number,
   systemKeysOnly: boolean,
 ): Coroutine<CompactedPage> {
-  const { generation, retainedHistory, systemHistoryFrom, compactRevision } = head;
-  const oldestRetained = { revision: retainedHistory.compactedThrough, index: 0 };
-  const { from, through, isRemoved }: CompactionPass = systemKeysOnly
-    ? {
-        from: systemHistoryFrom.revision > oldestRetained.revision ? systemHistoryFrom : oldestRetained,
-        through: systemCompactedThrough(head),
-        isRemoved: isSystemKey,
-      }
-    : { from: oldestRetained, through: compactRevision, isRemoved: () => true };
-  const pairs = yield* firstPairs(store, PAGE_RECORDS_READ_MAX, {
+  const { generation, retainedHistory } = head;
+  const { from, through, isRemoved } = passOf(head, systemKeysOnly);
+  const pairs = yield* firstPairs(model.store, PAGE_RECORDS_READ_MAX, {
     gte: stateKey(generation, revisionKey(from.revision, from.index)),
     lt: stateKey(generation, revisionKey(through + 1)),
   });
-  const ops: StoreOp[] = [];
-  /** Deletions of separately stored values. */
-  const valueDeletions: StoreOp[] = [];
-  const hash = retainedHistory.hash.clone();
-  let { compactedThrough, records } = retainedHistory;
-  let nextSystemPosition = systemHistoryFrom;
+  const page = new PageBuilder(model, head, flush, isRemoved);
+  let { compactedThrough } = retainedHistory;
+  let { systemHistoryFrom } = head;
   let isLast = pairs.length < PAGE_RECORDS_READ_MAX;
-  const remove = (diskKey: Buffer, checksummed: Buffer): void => {
-    subtractRecordFromHash(hash, checksummed);
-    records -= 1;
-    ops.push({ key: diskKey, value: null });
-  };
-  const removeVersion = ({ key, previousRevision }: StoredEvent, superseded: Revision): void => {
-    // If the key did not exist, the event superseded no version.
-    if (previousRevision === 0) return;
-    const found = spans.find(readFromDisk, key, previousRevision, superseded);
-    remove(stateKey(generation, found.unprefixedKey), found.checksummed);
-    // A stub is a record whose large value is stored under a separate disk key, which must be deleted too.
-    if (!isStub(found.record)) return;
-    const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), previousRevision));
-    valueDeletions.push({ key: valueDiskKey, value: null, freedBytes: sizeOf(found.record) });
-  };
   for (const pair of pairs) {
-    const [diskKey, checksummed] = pair;
-    const [unprefixedKey, oldBody] = unwrapHistoryRecord(pair);
-    const parts = decodeRevisions(unprefixedKey, oldBody);
-    const { revision, index, more, events: lastPartEvents } = parts.at(-1) as RevisionPart;
-    isLast ||= revision > through;
-    if (revision > through) break;
-    for (const part of parts)
-      for (const event of part.events) if (isRemoved(event.key)) removeVersion(event, part.revision);
-    // etcd clients may start a watch at the compact revision itself, so keep its events in memory.
-    if (!systemKeysOnly && revision === through) compactedRevision.retain(parts.at(-1) as RevisionPart);
-    const remainingParts = parts.flatMap((part) => survivingParts(part, isRemoved));
-    if (remainingParts.length === 0) remove(diskKey, checksummed);
-    else if (parts.some(({ events }) => events.some(({ key }) => isRemoved(key)))) {
-      const body = recordBody(
-        remainingParts.length,
-        Buffer.concat(remainingParts.map((part) => Buffer.from(encodePart(part)))),
-      );
-      const value = addChecksum(unprefixedKey, flush, body);
-      subtractRecordFromHash(hash, checksummed);
-      addRecordToHash(hash, value);
-      ops.push({ key: diskKey, value });
+    const [unprefixedKey, body] = unwrapHistoryRecord(pair);
+    const parts = decodeRevisions(unprefixedKey, body);
+    const lastPart = parts.at(-1) as RevisionPart;
+    const { revision, more } = lastPart;
+    if (revision > through) {
+      isLast = true;
+      break;
     }
+    page.removeSupersededVersions(parts);
+    // etcd clients may start a watch at the compact revision itself, so keep its events in memory.
+    if (!systemKeysOnly && revision === through) model.compactedRevision.retain(lastPart);
+    page.removeEvents(pair, unprefixedKey, parts);
     // Record the progress. If `more` parts follow, this record's last revision is not completely removed yet.
-    if (systemKeysOnly)
-      nextSystemPosition = more
-        ? { revision, index: index + lastPartEvents.length }
-        : { revision: revision + 1, index: 0 };
+    if (systemKeysOnly) systemHistoryFrom = positionAfter(lastPart);
     else compactedThrough = more ? revision - 1 : revision;
-    if (ops.length < PAGE_OPS_MAX) continue;
-    isLast = false;
-    break;
+    if (page.ops.length >= PAGE_OPS_MAX) {
+      isLast = false;
+      break;
+    }
   }
+  const { ops, valueDeletions, records, hash } = page;
   return {
     ops: [...ops, ...valueDeletions],
-    head: { retainedHistory: { compactedThrough, records, hash }, systemHistoryFrom: nextSystemPosition },
+    head: { retainedHistory: { compactedThrough, records, hash }, systemHistoryFrom },
     isLast,
   };
+}
+
+/** A pass starts at the oldest retained revision. One over system keys resumes where it stopped, if that is later. */
+function passOf(head: StateHead, systemKeysOnly: boolean): CompactionPass {
+  const { retainedHistory, systemHistoryFrom, compactRevision } = head;
+  const oldestRetained = { revision: retainedHistory.compactedThrough, index: 0 };
+  if (!systemKeysOnly) return { from: oldestRetained, through: compactRevision, isRemoved: () => true };
+  return {
+    from: systemHistoryFrom.revision > oldestRetained.revision ? systemHistoryFrom : oldestRetained,
+    through: systemCompactedThrough(head),
+    isRemoved: isSystemKey,
+  };
+}
+
+/** The position of the first event after this part. */
+function positionAfter({ revision, index, more, events }: RevisionPart): HistoryPosition {
+  return more ? { revision, index: index + events.length } : { revision: revision + 1, index: 0 };
+}
+
+/** Collects the store operations of one page, and keeps the count and hash of the history records up to date. */
+class PageBuilder {
+  readonly ops: StoreOp[] = [];
+  /** Deletions of separately stored values. They do not count toward PAGE_OPS_MAX. */
+  readonly valueDeletions: StoreOp[] = [];
+  /** The hash and the number of the history records that remain on disk after this page. */
+  readonly hash: StateHead['retainedHistory']['hash'];
+  records: number;
+  private readonly generation: number;
+
+  constructor(
+    private readonly model: StateModel,
+    { generation, retainedHistory }: StateHead,
+    private readonly flush: number,
+    private readonly isRemoved: CompactionPass['isRemoved'],
+  ) {
+    this.generation = generation;
+    this.hash = retainedHistory.hash.clone();
+    this.records = retainedHistory.records;
+  }
+
+  /** Removes the earlier versions of keys that the removed events of these parts overwrote or deleted. */
+  removeSupersededVersions(parts: readonly RevisionPart[]): void {
+    for (const { revision, events } of parts)
+      for (const event of events) if (this.isRemoved(event.key)) this.removeVersion(event, revision);
+  }
+
+  /** Deletes the revision record that holds `parts`, or rewrites it if only some of its events are removed. */
+  removeEvents([diskKey, checksummed]: Pair, unprefixedKey: Buffer, parts: readonly RevisionPart[]): void {
+    const { isRemoved } = this;
+    const remainingParts = parts.flatMap((part) => survivingParts(part, isRemoved));
+    if (remainingParts.length === 0) {
+      this.deleteRecord(diskKey, checksummed);
+      return;
+    }
+    const hasRemovedEvent = parts.some(({ events }) => events.some(({ key }) => isRemoved(key)));
+    if (!hasRemovedEvent) return;
+    const encodedParts = Buffer.concat(remainingParts.map((part) => Buffer.from(encodePart(part))));
+    const value = addChecksum(unprefixedKey, this.flush, recordBody(remainingParts.length, encodedParts));
+    subtractRecordFromHash(this.hash, checksummed);
+    addRecordToHash(this.hash, value);
+    this.ops.push({ key: diskKey, value });
+  }
+
+  private removeVersion({ key, previousRevision }: StoredEvent, supersededAt: Revision): void {
+    // If the key did not exist, the event superseded no version.
+    if (previousRevision === 0) return;
+    const { generation, model } = this;
+    // `spans` is the index that locates earlier versions on disk.
+    const version = model.spans.find(model.readFromDisk, key, previousRevision, supersededAt);
+    this.deleteRecord(stateKey(generation, version.unprefixedKey), version.checksummed);
+    // A stub is a record whose large value is stored under a separate disk key, which must be deleted too.
+    if (!isStub(version.record)) return;
+    const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), previousRevision));
+    this.valueDeletions.push({ key: valueDiskKey, value: null, freedBytes: sizeOf(version.record) });
+  }
+
+  private deleteRecord(diskKey: Buffer, checksummed: Buffer): void {
+    subtractRecordFromHash(this.hash, checksummed);
+    this.records -= 1;
+    this.ops.push({ key: diskKey, value: null });
+  }
 }
 
 /** Returns what remains of a part: one part for each contiguous run of surviving events. */

@@ -16,7 +16,11 @@
  * for a few seconds is thus detected from what came before and after it. The times of a wrong span are derived from its
  * neighbors.
  *
- * Example: a span's wall clock jumps an hour ahead, and the next span's jumps back. One wrong clock explains that.
+ * Example: by the wall clock, three spans are at 13:00, 14:01 and 13:02, but by cluster time they are a minute apart.
+ * One fault explains that: the second span's clock was an hour ahead. Its changes are then dated 13:01.
+ *
+ * **Steady time** is the estimated real time since the first change. It never jumps with the wall clock. A span's
+ * **offset** is its wall clock minus steady time, so two spans on the same clock have about the same offset.
  *
  * A change is a write to the store, and is identified by the index of its timestamp in `stamps`.
  *
@@ -44,10 +48,7 @@ interface ClockSpan {
   /** The span covers the timestamps from `first` to `end` - 1. */
   readonly first: number;
   end: number;
-  /**
-   * How far the span's wall clock is ahead of the steady time, which is the estimated real time since the first
-   * timestamp (`#steadyMs`).
-   */
+  /** The span's wall clock minus the steady time. */
   readonly offsetMs: number;
   /** The maximum accumulated drift: how far the steady time may lag behind real time at this span. */
   readonly driftMs: number;
@@ -60,6 +61,9 @@ type CorrectSpans = readonly number[];
  * or they cannot both be correct.
  */
 type SpanRelation = 'same clock' | 'outage' | 'contradiction';
+
+/** Where an outage next to a span with a wrong clock is assumed to lie: before that span, or after it. */
+type OutagePosition = 'before' | 'after';
 
 export class TimeIndex {
   readonly #spans: ClockSpan[] = [];
@@ -92,33 +96,31 @@ export class TimeIndex {
       const lastSpan = this.#spans.at(-1);
       // The newest reference reading is appended as a span of its own.
       const isReferenceStamp = i === stamps.length;
-      // If both clocks advanced by about the same amount, the span continues. Otherwise a new span begins.
-      const excessMs = wallElapsedMs - clusterElapsedMs;
-      if (
-        lastSpan !== undefined &&
-        !isReferenceStamp &&
-        excessMs >= -CLOCK_TOLERANCE_MS &&
-        excessMs <= CLOCK_TOLERANCE_MS + USUAL_DRIFT * clusterElapsedMs
-      ) {
+      if (lastSpan !== undefined && !isReferenceStamp && advancedEqually(wallElapsedMs, clusterElapsedMs)) {
         steadyMs += wallElapsedMs;
         lastSpan.end = i + 1;
       } else {
         steadyMs += clusterElapsedMs;
-        driftMs += previousStamp?.clusterMs === 0 ? UNKNOWN_GAP_MAX_MS : OVERLOAD_DRIFT * clusterElapsedMs;
-        const newSpan = { first: i, end: i + 1, offsetMs: stamp.wallMs - steadyMs, driftMs };
-        const isClockSwitch =
-          lastSpan === undefined || isReferenceStamp || this.#relation(lastSpan, newSpan) !== 'same clock';
-        this.#clockSwitchCounts.push((this.#clockSwitchCounts.at(-1) ?? 0) + Number(isClockSwitch));
-        this.#spans.push(newSpan);
+        const isClusterTimeUnknown = previousStamp?.clusterMs === 0;
+        driftMs += isClusterTimeUnknown ? UNKNOWN_GAP_MAX_MS : OVERLOAD_DRIFT * clusterElapsedMs;
+        this.#addSpan({ first: i, end: i + 1, offsetMs: stamp.wallMs - steadyMs, driftMs }, isReferenceStamp);
       }
       this.#steadyMs.push(steadyMs);
       previousStamp = stamp;
     }
   }
 
+  #addSpan(span: ClockSpan, isReferenceSpan: boolean): void {
+    const lastSpan = this.#spans.at(-1);
+    const isClockSwitch =
+      lastSpan === undefined || isReferenceSpan || this.#relation(lastSpan, span) !== 'same clock';
+    this.#clockSwitchCounts.push((this.#clockSwitchCounts.at(-1) ?? 0) + Number(isClockSwitch));
+    this.#spans.push(span);
+  }
+
   /** The estimated times at which the changes were made. */
   get timesMs(): readonly number[] {
-    return this.#timesAssuming(this.#explain().correctSpans, false);
+    return this.#timesAssuming(this.#explain().correctSpans, 'after');
   }
 
   /**
@@ -126,33 +128,39 @@ export class TimeIndex {
    * that the time precedes the first change.
    */
   changesAt(atMs: number): readonly number[] {
-    // Collect the best explanation, and each equally good one in which a span that it rejects was correct.
     const { faults, correctSpans: correct } = this.#explain();
-    const explanations = [correct];
-    for (const [i, { first }] of this.#spans.entries()) {
-      if (correct.includes(i) || first === this.stamps.length) continue;
-      const rival = this.#explain(i);
-      if (rival.faults === faults) explanations.push(rival.correctSpans);
-    }
-    const lastChange = this.#lastChangeAssuming(correct, false, atMs);
+    const explanations = [correct, ...this.#rivalsOf(correct, faults)];
+    const lastChange = this.#lastChangeAssuming(correct, 'after', atMs);
     if (this.#mayBeInOutage(lastChange, atMs)) {
-      // Alternatively, the earlier clock was behind, or the later one was ahead.
+      // There may have been no outage: either the clocks after the gap were ahead, or those before it were behind.
       const startsByLastChange = (i: number): boolean => (this.#spans[i]?.first ?? 0) <= lastChange;
       explanations.push(correct.filter(startsByLastChange));
       explanations.push(correct.filter((i) => !startsByLastChange(i)));
     }
     // Under each explanation, an outage next to a wrong span may have come after that span or before it.
     const candidates = explanations.flatMap((explanation) => [
-      this.#lastChangeAssuming(explanation, false, atMs),
-      this.#lastChangeAssuming(explanation, true, atMs),
+      this.#lastChangeAssuming(explanation, 'after', atMs),
+      this.#lastChangeAssuming(explanation, 'before', atMs),
     ]);
     return [...new Set(candidates)].sort((one, other) => one - other);
+  }
+
+  /** The other explanations with this many faults: each assumes that a span missing from `best` was correct. */
+  #rivalsOf(best: CorrectSpans, faults: number): CorrectSpans[] {
+    const rivals: CorrectSpans[] = [];
+    for (const [i, { first }] of this.#spans.entries()) {
+      const isReferenceSpan = first === this.stamps.length;
+      if (best.includes(i) || isReferenceSpan) continue;
+      const rival = this.#explain(i);
+      if (rival.faults === faults) rivals.push(rival.correctSpans);
+    }
+    return rivals;
   }
 
   /** Finds the explanation with the fewest faults. `requiredSpan`, unless -1, is assumed to be correct. */
   #explain(requiredSpan = -1): { readonly faults: number; readonly correctSpans: CorrectSpans } {
     const spans = this.#spans;
-    /** The number of faults if the spans `from` to `to` were all wrong. */
+    /** The number of faults if the spans `from` to `to` were all wrong: one for each clock that they used. */
     const faultsIfWrong = (from: number, to: number): number => {
       if (from > to) return 0;
       if (requiredSpan >= from && requiredSpan <= to) return Number.POSITIVE_INFINITY;
@@ -178,6 +186,7 @@ export class TimeIndex {
       const changeCount = Math.min(span.end, this.stamps.length) - span.first;
       bestUpTo.push({ ...best, faults: best.faults - changeCount / (this.stamps.length + 1) });
     }
+    // Choose the last correct span, and follow `previousCorrect` back from it.
     const totalFaults = bestUpTo.map(({ faults }, i) => faults + faultsIfWrong(i + 1, spans.length - 1));
     const fewestFaults = Math.min(...totalFaults);
     const correct: number[] = [];
@@ -187,15 +196,12 @@ export class TimeIndex {
   }
 
   /** Returns the index of the last change up to `atMs`, assuming that these clocks were correct. */
-  #lastChangeAssuming(correct: CorrectSpans, isOutageBefore: boolean, atMs: number): number {
-    return this.#timesAssuming(correct, isOutageBefore).findLastIndex((ms) => ms <= atMs);
+  #lastChangeAssuming(correct: CorrectSpans, outage: OutagePosition, atMs: number): number {
+    return this.#timesAssuming(correct, outage).findLastIndex((ms) => ms <= atMs);
   }
 
-  /**
-   * Returns when the changes were made, assuming that these clocks were correct. An outage next to a wrong span may
-   * have come before it (`isOutageBefore`) or after it.
-   */
-  #timesAssuming(correct: CorrectSpans, isOutageBefore: boolean): number[] {
+  /** Returns when the changes were made, assuming that these clocks were correct. */
+  #timesAssuming(correct: CorrectSpans, outage: OutagePosition): number[] {
     return this.#spans.flatMap((span, i) => {
       // The nearest correct spans on either side; both are the span itself if it is correct. Without a long outage
       // between them, their offsets are averaged.
@@ -204,7 +210,7 @@ export class TimeIndex {
       const hasNoLongOutage =
         correctAfter.offsetMs - correctBefore.offsetMs <= OUTAGE_MIN_MS ||
         this.#relation(correctBefore, correctAfter) === 'same clock';
-      const { offsetMs } = isOutageBefore ? correctAfter : correctBefore;
+      const { offsetMs } = outage === 'before' ? correctAfter : correctBefore;
       const estimatedOffsetMs = hasNoLongOutage
         ? (correctBefore.offsetMs + correctAfter.offsetMs) / 2
         : offsetMs;
@@ -259,7 +265,16 @@ export class TimeIndex {
   }
 }
 
-/** Returns the cluster time elapsed between two timestamps. */
+/** True if both clocks advanced by about the same amount, so that a span continues. */
+function advancedEqually(wallElapsedMs: number, clusterElapsedMs: number): boolean {
+  const excessMs = wallElapsedMs - clusterElapsedMs;
+  return excessMs >= -CLOCK_TOLERANCE_MS && excessMs <= CLOCK_TOLERANCE_MS + USUAL_DRIFT * clusterElapsedMs;
+}
+
+/**
+ * Returns the cluster time elapsed between two timestamps. Where cluster time is unknown, the wall clock stands in for
+ * it, unless it went backward or jumped far ahead.
+ */
 function clusterTimeBetween(before: ClockStamp, after: ClockStamp): number {
   const wallElapsedMs = after.wallMs - before.wallMs;
   if (before.clusterMs === 0) return wallElapsedMs > UNKNOWN_GAP_MAX_MS ? 0 : Math.max(0, wallElapsedMs);

@@ -9,7 +9,9 @@ import type { DeleteSet } from '../kv/delete-set.js';
 /** All queues are below this prefix. */
 export const QUEUES_PREFIX = 'kvd/queue/';
 
-/** The key `kvd/queue/QUEUE/KIND/REST`. */
+/**
+ * The key `kvd/queue/QUEUE/KIND/REST`. `kvd/queue/mail/job/42` has the queue `mail`, the kind `job` and the rest `42`.
+ */
 export interface QueueKey {
   readonly queue: string;
   readonly kind: string;
@@ -21,15 +23,15 @@ export interface QueueKey {
 /** Returns null if the key does not belong to a queue. */
 export function parseQueueKey(key: string): QueueKey | null {
   if (!key.startsWith(QUEUES_PREFIX)) return null;
-  const name = key.indexOf('/', QUEUES_PREFIX.length);
-  if (name < 0) return null;
-  const slash = key.indexOf('/', name + 1);
-  const end = slash < 0 ? key.length : slash;
+  const queueEnd = key.indexOf('/', QUEUES_PREFIX.length);
+  if (queueEnd < 0) return null;
+  const slashAfterKind = key.indexOf('/', queueEnd + 1);
+  const kindEnd = slashAfterKind < 0 ? key.length : slashAfterKind;
   return {
-    queue: key.slice(QUEUES_PREFIX.length, name),
-    kind: key.slice(name + 1, end),
-    rest: key.slice(end + 1),
-    hasRest: slash >= 0,
+    queue: key.slice(QUEUES_PREFIX.length, queueEnd),
+    kind: key.slice(queueEnd + 1, kindEnd),
+    rest: key.slice(kindEnd + 1),
+    hasRest: slashAfterKind >= 0,
   };
 }
 
@@ -43,6 +45,7 @@ export function keyIn(queue: { readonly name: string }, relativeKey: string): st
   return prefixOf(queue.name) + relativeKey;
 }
 
+/** True if any key of this sorted set of deleted keys is under QUEUES_PREFIX. */
 export function containsQueueKeys(deleted: DeleteSet): boolean {
   return deleted.keys[deleted.lowerBound(QUEUES_PREFIX)]?.startsWith(QUEUES_PREFIX) === true;
 }

@@ -73,7 +73,8 @@ async function* folderLines(
   let lines: object[] = [];
   for (;;) {
     let linesInPage = 0;
-    let hasFolder = false;
+    // True if a subfolder reaches to the end of the range, so that nothing can follow it.
+    let isRangeExhausted = false;
     for (const entry of page.entries) {
       if (Buffer.compare(entry.key, subfolderEnd) < 0) continue;
       if (remaining === 0) {
@@ -83,27 +84,33 @@ async function* folderLines(
       remaining -= 1;
       linesInPage += 1;
       const folder = folderOf(entry, prefixLength, delimiter);
-      if (folder === null)
-        // `true` omits the value. With ?details, values are read only to report their size and format.
-        lines.push({ ...entryJson(entry, true), ...(!scan.keysOnly && detailsOf(entry.value)) });
+      if (folder === null) lines.push(keyLine(entry, scan));
       else {
         lines.push(bytesField('folder', folder));
         subfolderEnd = prefixEnd(folder);
-        hasFolder = true;
-        if (isPastEndOfRange(subfolderEnd, scan)) break;
+        isRangeExhausted = isPastEndOfRange(subfolderEnd, scan);
+        if (isRangeExhausted) break;
       }
     }
-    const isLastPage = page.next === null || (hasFolder && isPastEndOfRange(subfolderEnd, scan));
-    if (isLastPage || lines.length >= CHUNK_LINES) {
+    if (page.next === null || isRangeExhausted) {
+      yield lines;
+      return;
+    }
+    if (lines.length >= CHUNK_LINES) {
       yield lines;
       lines = [];
     }
-    if (page.next === null || isLastPage) return;
     pageSize = linesInPage > 1 ? Math.min(pageSize * 2, PAGE_KEYS_MAX) : PAGE_KEYS_MIN;
     // `page.next` is where the scan would continue. Jump past the subfolder if that is further.
     const from = Buffer.compare(page.next, subfolderEnd) < 0 ? subfolderEnd : page.next;
     page = await readNextPage(call, { ...scan, from, limit: pageSize, revision: page.revision });
   }
+}
+
+/** The line for a key. It never has the value: with ?details, values are read only to report their size and format. */
+function keyLine(entry: Entry, { keysOnly }: ScanRequest): object {
+  const omitsValue = true;
+  return { ...entryJson(entry, omitsValue), ...(!keysOnly && detailsOf(entry.value)) };
 }
 
 /**
