@@ -77,7 +77,7 @@ export async function restoreWith(
     readonly transact: Transact;
   },
   options: RestoreOptions,
-  { past, isForeign = false, onPart }: RestoreOverrides = {},
+  { past: suppliedEntries, isForeign: isFromOtherCluster = false, onPart }: RestoreOverrides = {},
 ): Promise<RestoreResult> {
   checkOptions(options, ['key', 'prefix', 'revision', 'at', 'dryRun', 'ifUnchangedSince']);
   const dryRun = checkFlag('dryRun', options.dryRun);
@@ -91,8 +91,9 @@ export async function restoreWith(
       ? checkRevision('revision', options.revision)
       : (await kv.revisionAt(at, requestOptions)).revision;
   // A read interprets revision 0 as the current revision.
-  if (pastRevision === 0 && past === undefined) throw badRequest('nothing had been stored yet at that point');
-  // The revision that counts as the present.
+  if (pastRevision === 0 && suppliedEntries === undefined)
+    throw badRequest('nothing had been stored yet at that point');
+  // The past is compared with this revision. If a key changes after it, the transaction that restores that key fails.
   const presentRevision = ifUnchangedSince ?? (await kv.revision(requestOptions));
 
   async function* scanAt(revision: number): AsyncGenerator<WireEntry> {
@@ -102,44 +103,52 @@ export async function restoreWith(
     }))
       yield { key: keyBytes, value, createRevision, modRevision, version, lease };
   }
-  async function* keysChanged(): AsyncGenerator<Uint8Array> {
+  async function* keysChangedAfterPresent(): AsyncGenerator<Uint8Array> {
     for await (const { events } of kv.history({ ...range, fromRevision: presentRevision + 1 }))
       yield* events.map(({ key }) => key);
   }
   const rejectIfChanged = async (): Promise<void> => {
-    const changedMessage = await changedKeysMessage(presentRevision, keysChanged());
+    const changedMessage = await changedKeysMessage(presentRevision, keysChangedAfterPresent());
     if (changedMessage !== null)
       throw new KvdError('KVD_CONDITION_FALSE', `${changedMessage}; nothing was done`);
   };
+  // A transaction's condition failed. Names the changed keys, if the history shows them.
+  const rejectConflict = async (): Promise<never> => {
+    await rejectIfChanged();
+    throw new KvdError(
+      'KVD_CONDITION_FALSE',
+      'one of the keys was changed concurrently, so nothing was done',
+    );
+  };
   // Whether a restored key can be attached to its former lease.
   const hasLease = async (lease: number): Promise<boolean> =>
-    !isForeign && (await kv.lease.show(lease, requestOptions).catch(ignoreForbiddenError)) !== undefined;
+    !isFromOtherCluster &&
+    (await kv.lease.show(lease, requestOptions).catch(ignoreForbiddenError)) !== undefined;
 
   if (ifUnchangedSince !== undefined && !dryRun) await rejectIfChanged();
   const counts = emptyRestoreCounts();
   // restoreParts() compares the two scans. It yields one "part" for each transaction, and adds up `counts` as it goes.
-  const source = { past: past ?? scanAt(pastRevision), present: scanAt(presentRevision), hasLease };
+  const source = {
+    past: suppliedEntries ?? scanAt(pastRevision),
+    present: scanAt(presentRevision),
+    hasLease,
+  };
   const reason = options.reason ?? restoreReason(pastRevision);
   const changes: RestoreResult['changes'][number][] = [];
-  let [revision, transactions, restoredKeyCount] = [presentRevision, 0, 0];
+  let revision = presentRevision;
+  let transactions = 0;
+  let restoredKeyCount = 0;
   try {
-    for await (const { keys, txn } of restoreParts(
-      source,
-      counts,
-      dryRun || checkFlag('inParts', options.inParts),
-    )) {
-      if (!dryRun) {
+    const allowsSeveralTransactions = dryRun || checkFlag('inParts', options.inParts);
+    for await (const { keys, txn } of restoreParts(source, counts, allowsSeveralTransactions)) {
+      if (dryRun) {
+        if (onPart === undefined) changes.push(...keys.map(toChange));
+      } else {
         const result = await kv.transact(txn, { ...requestOptions, reason });
-        if (!result.succeeded) {
-          await rejectIfChanged();
-          throw new KvdError(
-            'KVD_CONDITION_FALSE',
-            'one of the keys was changed concurrently, so nothing was done',
-          );
-        }
-        ({ revision } = result);
+        if (!result.succeeded) await rejectConflict();
+        revision = result.revision;
         restoredKeyCount += keys.length;
-      } else if (onPart === undefined) changes.push(...keys.map(toChange));
+      }
       transactions += 1;
       await onPart?.(keys);
     }

@@ -39,11 +39,13 @@ export type MemoryDatabaseName = StorePart | 'values';
 
 /** Kept small, so that simulations exercise many WAL checkpoints. */
 const WAL_SECTORS = 16;
+/** The name of the WAL file among the disk's stores. */
+const WAL = 'ahead';
 
 /** A disk with one data directory. Tests damage it through its public fields. */
 export class MemoryDisk {
-  /** The content of each database. `ahead` is the WAL file, modeled as a database with one record per sector. */
-  readonly stores = new Map<MemoryDatabaseName | 'ahead', MemoryContent>();
+  /** The content of each database. The WAL file is modeled as a database with one record per sector. */
+  readonly stores = new Map<MemoryDatabaseName | typeof WAL, MemoryContent>();
   /** The small text files, such as identity.json. */
   readonly texts = new Map<DataDirectoryPart, string>();
   /** The file that holds the number of the last acknowledged log write (ack-file.ts); null if there is none. */
@@ -57,7 +59,7 @@ export class MemoryDisk {
   }
 
   get wal(): MemoryContent | undefined {
-    return this.stores.get('ahead');
+    return this.stores.get(WAL);
   }
 
   /** The state without the values that are stored separately. */
@@ -182,6 +184,7 @@ class MemoryProcess implements DirectoryDisk {
     if (this.tornWrite.length > 0) this.disk.wal?.apply(this.tornWrite);
   }
 
+  /** The part `acknowledged` is the ack file, and `set-aside` is the directory of quarantined data. */
   exists(part: DataDirectoryPart): boolean {
     if (isDatabase(part)) return this.disk.stores.has(part);
     if (part === 'acknowledged') return this.disk.ackFile !== null;
@@ -204,7 +207,7 @@ class MemoryProcess implements DirectoryDisk {
   remove(parts: readonly DataDirectoryPart[]): void {
     for (const part of parts) {
       // The WAL file is in the log's directory.
-      if (part === 'log') this.disk.stores.delete('ahead');
+      if (part === 'log') this.disk.stores.delete(WAL);
       if (isDatabase(part)) this.disk.stores.delete(part);
       else if (part === 'acknowledged') this.disk.ackFile = null;
       else this.disk.texts.delete(part);
@@ -222,7 +225,7 @@ class MemoryProcess implements DirectoryDisk {
   }
 
   async openLog(createIfMissing: boolean): Promise<MemoryStore> {
-    return this.database('log', createIfMissing);
+    return this.database('log', { createIfMissing });
   }
 
   /** `mayCreate` allows creating the `values` database if it is missing. */
@@ -236,19 +239,22 @@ class MemoryProcess implements DirectoryDisk {
       // The allowance for deleted values whose space has not been reclaimed.
       deadBytesMax: 0,
       hasValues: () => this.disk.stores.has('values'),
-      openRecords: async () => this.database('state', createIfMissing),
-      openValues: async (create) => this.database('values', create),
+      openRecords: async () => this.database('state', { createIfMissing }),
+      openValues: async (create) => this.database('values', { createIfMissing: create }),
     });
   }
 
-  private database(name: MemoryDatabaseName | 'ahead', createIfMissing: boolean): MemoryStore {
+  private database(
+    name: MemoryDatabaseName | typeof WAL,
+    { createIfMissing }: { createIfMissing: boolean },
+  ): MemoryStore {
     let content = this.disk.stores.get(name);
     if (content === undefined) {
       if (!createIfMissing) throw new StoreError('damaged', `${name} does not exist`);
       content = new MemoryContent();
       this.disk.stores.set(name, content);
     }
-    const schedule = this.schedules[name === 'log' || name === 'ahead' ? 'log' : 'state'];
+    const schedule = this.schedules[name === 'log' || name === WAL ? 'log' : 'state'];
     const store = new MemoryStore(content, (task, kind) =>
       schedule(() => {
         this.completedOps += 1;
@@ -280,13 +286,13 @@ class MemoryProcess implements DirectoryDisk {
       create: () => {
         const content = new MemoryContent();
         content.apply(sectorOps(Buffer.alloc(bytes), 0));
-        this.disk.stores.set('ahead', content);
+        this.disk.stores.set(WAL, content);
       },
       write: (sectors, position, done) => {
         // Prepare the torn write: all sectors reach the disk, but the first is overwritten with 0xff from byte 32 on,
         // so that only its header survives.
         this.tornWrite = sectorOps(Buffer.from(sectors).fill(0xff, 32, SECTOR_BYTES), position);
-        walStore ??= this.database('ahead', false);
+        walStore ??= this.database(WAL, { createIfMissing: false });
         walStore.batch(sectorOps(sectors, position), (error) => {
           this.tornWrite = [];
           done(error, undefined);
@@ -315,6 +321,7 @@ class MemoryProcess implements DirectoryDisk {
     return 0;
   }
 
+  /** A real directory holds back a reserve file of disk space for when the disk is full. This disk needs none. */
   setReserve(): void {}
 
   hasReserve(): boolean {
@@ -366,10 +373,15 @@ class MemoryProcess implements DirectoryDisk {
     if (!this.disk.stores.has(part)) return `${part} is missing`;
     // As on a real disk, a read that fails does not prove damage.
     try {
-      const store = part === 'log' ? this.database('log', false) : await this.openState(false, false);
+      const createIfMissing = false;
+      const mayCreateValues = false;
+      const store =
+        part === 'log'
+          ? this.database('log', { createIfMissing })
+          : await this.openState(createIfMissing, mayCreateValues);
       await asPromise<void>((done) => {
-        // `true`: check every record.
-        if (part === 'state') verifyStatePart(store, true, done);
+        const checksEveryRecord = true;
+        if (part === 'state') verifyStatePart(store, checksEveryRecord, done);
         else verifyLogPart(store, { read: () => this.openAckFile().read() }, this.walFile(), done);
       });
       return null;

@@ -67,6 +67,9 @@ import type { Retention } from './persistence/state-records.js';
 
 const STATE_REPLACED_MESSAGE = 'the state was replaced during the read, which must begin again';
 
+/** See `failIfReplaced()`. */
+const OPENS_SEVERAL_ITERATORS = true;
+
 export abstract class StateQueries {
   /** Incremented when the whole state is replaced. This invalidates any read or install that began earlier. */
   protected epoch = 0;
@@ -129,6 +132,7 @@ export abstract class StateQueries {
     return this.model.contentHash().toString();
   }
 
+  /** The applied configurations (member lists) that still govern later slots. */
   get configurations(): readonly ConfigurationAt[] {
     return this.model.configurations;
   }
@@ -148,7 +152,7 @@ export abstract class StateQueries {
 
   /** Hashes all keys with their values. */
   hashKeys(query: KeysHashQuery, done: Done<KeysHash>): void {
-    run(this.store, hashKeys(this.model, query), this.failIfReplaced(done, true));
+    run(this.store, hashKeys(this.model, query), this.failIfReplaced(done, OPENS_SEVERAL_ITERATORS));
   }
 
   /**
@@ -169,7 +173,7 @@ export abstract class StateQueries {
 
   /** Finds the revision that was current at a given time. */
   revisionAt(request: RevisionAtRequest, now: ClockReading, done: Done<RevisionAt>): void {
-    const end = this.failIfReplaced(done, true);
+    const end = this.failIfReplaced(done, OPENS_SEVERAL_ITERATORS);
     revisionAt(this.model, request, now).then(
       (found) => end(null, found),
       (error: Error) => end(error, NO_REVISION),
@@ -194,8 +198,8 @@ export abstract class StateQueries {
   }
 
   /**
-   * Returns the long polls for jobs that need waking since the previous call, or null if none were being collected.
-   * `isWanted` says whether to collect them until the next call.
+   * Returns the workers and jobs that have changed since the previous call, so that the long polls that wait for them
+   * can be retried. Null if changes were not being collected. `isWanted` says whether to collect them from now on.
    */
   takeJobChanges(isWanted: boolean): Iterable<string> | null {
     return this.model.queues.takeWakeups(isWanted);
@@ -254,6 +258,7 @@ export abstract class StateQueries {
     return this.model.leases.due(nowMs, max);
   }
 
+  /** Runs a read that is written as a coroutine: a generator that yields whenever it waits for the disk. */
   private read<T>(steps: Coroutine<T>, done: Done<T>): void {
     run(this.store, steps, this.failIfReplaced(done));
   }
@@ -261,12 +266,12 @@ export abstract class StateQueries {
   /**
    * Wraps `done` to report KVD_UNAVAILABLE if the whole state was replaced during the read, as by a snapshot. A storage
    * error then means only that the old records were removed, not that the disk is corrupt. A read that opens several
-   * disk iterators over time (`opensReaders`) may have seen part of each state, so it fails even without an error.
+   * disk iterators over time may have seen part of each state, so it fails even without an error.
    */
-  private failIfReplaced<T>(done: Done<T>, opensReaders = false): Done<T> {
+  private failIfReplaced<T>(done: Done<T>, opensSeveralIterators = false): Done<T> {
     const { epoch } = this;
     return (error, result) => {
-      const isReplaced = epoch !== this.epoch && (opensReaders || error instanceof StoreError);
+      const isReplaced = epoch !== this.epoch && (opensSeveralIterators || error instanceof StoreError);
       done(isReplaced ? new KvdError('KVD_UNAVAILABLE', STATE_REPLACED_MESSAGE) : error, result);
     };
   }

@@ -69,8 +69,11 @@ export function withFile<T>(path: string, flags: string, task: (file: number) =>
 export function readFully(file: number, buffer: Buffer, position: number): number {
   let length = 0;
   // A read that hits an unreadable page returns only the bytes before it, so keep reading until a read returns 0.
-  for (let read = 1; read > 0 && length < buffer.length; length += read)
-    read = readSync(file, buffer, length, buffer.length - length, position + length);
+  while (length < buffer.length) {
+    const bytesRead = readSync(file, buffer, length, buffer.length - length, position + length);
+    if (bytesRead === 0) break;
+    length += bytesRead;
+  }
   return length;
 }
 
@@ -82,8 +85,10 @@ export function checkReadable(name: string, path: string): void {
   const file = withReadRetries(name, () => openSync(path, 'r'));
   const chunk = Buffer.allocUnsafeSlow(CHUNK_BYTES);
   try {
-    for (let position = 0, read = chunk.length; read === chunk.length; position += read)
-      read = withReadRetries(name, () => readFully(file, chunk, position));
+    for (let position = 0; ; position += chunk.length) {
+      const bytesRead = withReadRetries(name, () => readFully(file, chunk, position));
+      if (bytesRead < chunk.length) return;
+    }
   } finally {
     closeSync(file);
   }

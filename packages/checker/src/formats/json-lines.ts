@@ -66,12 +66,14 @@ export class JsonLinesReader {
     }
     if (!isObject(json)) throw malformed('not a JSON object');
     if (json['op'] === 'final') this.finals.push({ ...readShape(json, FINAL_READ_SHAPE), line } as FinalRead);
-    else if (json['op'] !== 'history') this.operations.push(readOperation(json, line));
-    else {
-      const isFirst = this.header === undefined && this.operations.length + this.finals.length === 0;
-      this.header = readShape(json, { initial: value, baseRevision: count });
-      if (!isFirst) throw malformed('the "history" line must come first');
-    }
+    else if (json['op'] === 'history') this.readHeader(json);
+    else this.operations.push(readOperation(json, line));
+  }
+
+  private readHeader(json: Fields): void {
+    const isFirst = this.header === undefined && this.operations.length + this.finals.length === 0;
+    this.header = readShape(json, HEADER_SHAPE);
+    if (!isFirst) throw malformed('the "history" line must come first');
   }
 }
 
@@ -177,8 +179,10 @@ const decimal: Field = (json, name) => {
   return isInteger ? String(field) : rejectField(name, 'is neither an integer nor a decimal string');
 };
 
+const HEADER_SHAPE = { initial: value, baseRevision: count };
 /** The fields that describe an entry that was read. */
 const READ_RESULT_SHAPE = { value, modRevision: count, version: count };
+// In these two shapes, `value` is overridden to make it required.
 const FINAL_READ_SHAPE = { replica: participantName, key: text, ...READ_RESULT_SHAPE, value: valueOrNull };
 const entries = list('an entry', () => ({ ...READ_RESULT_SHAPE, key: text, value: text }));
 
@@ -195,16 +199,18 @@ const compares = list(
 );
 
 const actionOp = choice('get', 'put', 'delete', 'add', 'scan', 'delete-prefix');
-/** One branch of a transaction. Each action has the request fields (element 0 in `OPERATION_SHAPES`) of its `op`. */
-const actions = list(
-  'an action',
-  (action) => ({ op: actionOp, ...OPERATION_SHAPES[actionOp(action, 'op') as OperationRequest['op']][0] }),
-  [],
-);
+/** An action in a transaction has the same request fields as a standalone operation with its `op`. */
+function actionShapeOf(action: Fields): Shape {
+  const op = actionOp(action, 'op') as OperationRequest['op'];
+  const [requestShape] = OPERATION_SHAPES[op];
+  return { op: actionOp, ...requestShape };
+}
+/** One branch of a transaction. */
+const actions = list('an action', actionShapeOf, []);
 const results = list('a result', () => ({ ...READ_RESULT_SHAPE, entries, deleted: count }));
 
 /** The request fields and response fields of each kind of operation. */
-const OPERATION_SHAPES: Record<OperationRequest['op'], readonly [Shape, Shape]> = {
+const OPERATION_SHAPES: Record<OperationRequest['op'], readonly [request: Shape, response: Shape]> = {
   get: [{ key: text }, READ_RESULT_SHAPE],
   put: [{ key: text, value: text }, { revision: count }],
   append: [{ key: text, value: text }, { revision: count }],
@@ -245,6 +251,7 @@ function readOperation(json: Fields, line: number): Operation {
   if (typeof op !== 'string' || !Object.hasOwn(OPERATION_SHAPES, op)) {
     rejectField('op', `is ${JSON.stringify(op) ?? 'missing'}, not a known operation`);
   }
+  // Adds the request fields and the response fields to `common`.
   for (const shape of OPERATION_SHAPES[op as OperationRequest['op']]) readShape(json, shape, common);
   const operation = common as Operation;
   if (operation.op === 'txn') {

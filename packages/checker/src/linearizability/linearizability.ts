@@ -6,8 +6,8 @@
  *
  * A history is the recorded list of client requests, with their start and end times and their responses. This file
  * schedules the searches within the caller's limits; search/search.ts runs them. Search effort is counted in "search
- * steps", one for each configuration (node of the search tree) visited. `KeyGroup.steps` is something else: the
- * operations of a partition.
+ * steps", one for each configuration (node of the search tree) visited. The `steps` of a group or of a counterexample
+ * are something else: its operations. Local variables call them `operations`.
  *
  * The caller passes the clock as `now`; `stepLimit` works without a clock.
  */
@@ -82,6 +82,8 @@ const SHORT_TRY_STEPS = 20_000;
  * partition.
  */
 const TRY_STEPS_PER_OPERATION = 4;
+/** The search's usual order of trying its choices. Restarts use the variants 1, 2, 3, … */
+const DEFAULT_VARIANT = 0;
 const VIOLATIONS_MAX = 5;
 /** The total budget for minimizing the counterexamples of all violations. */
 const MINIMIZE_MS = 5_000;
@@ -93,12 +95,12 @@ const STEPS_PER_CLOCK_CHECK = 16;
 const NOT_MINIMAL = 'no order explains all responses; minimizing the counterexample exceeded its budget';
 
 /**
- * A partition that cannot be linearized. `show` computes its counterexample, using the given fraction of the
- * minimization budget.
+ * A partition that cannot be linearized. `counterexample()` computes the violation to report, using the given fraction
+ * of the minimization budget.
  */
 interface ViolatedGroup {
   readonly keys: readonly string[];
-  readonly show: (budgetFraction: number) => Violation;
+  readonly counterexample: (budgetFraction: number) => Violation;
 }
 
 /**
@@ -118,9 +120,9 @@ export function checkLinearizability(history: History, options: CheckOptions = {
   const partitioned = partition(history);
   // Responses that are impossible in any order are violations that need no search.
   const violated = findInvalidResponses(history, partitioned).map((invalid): ViolatedGroup => {
-    return { keys: [invalid.key], show: () => invalidResponseViolation(history, invalid) };
+    return { keys: [invalid.key], counterexample: () => invalidResponseViolation(history, invalid) };
   });
-  const keys = new Set([...violated, ...partitioned.groups].flatMap((part) => part.keys)).size;
+  const keyCount = new Set([...violated, ...partitioned.groups].flatMap((part) => part.keys)).size;
   let stepsUsed = 0;
 
   /**
@@ -135,23 +137,23 @@ export function checkLinearizability(history: History, options: CheckOptions = {
   ): SearchVerdict {
     if (now() > deadlineMs) return { answer: 'stopped' };
     const stepsUsedMax = stepsUsed + stepsMax;
-    return search(
-      problem(),
-      {
-        spend: () =>
-          ++stepsUsed <= stepsUsedMax && (stepsUsed % STEPS_PER_CLOCK_CHECK !== 0 || now() <= deadlineMs),
-      },
-      variant,
-    );
+    // The search calls this for each step, and stops when it returns false.
+    const spend = (): boolean => {
+      stepsUsed += 1;
+      if (stepsUsed > stepsUsedMax) return false;
+      return stepsUsed % STEPS_PER_CLOCK_CHECK !== 0 || now() <= deadlineMs;
+    };
+    return search(problem(), { spend }, variant);
   }
 
   /**
    * Searches a group, and records it in `violated` if it cannot be linearized. Returns true if an attempt reached a
-   * verdict. In the first pass (`isFirstPass`) there is a single attempt. In the second pass the search restarts until
+   * verdict. In the first pass there is a single attempt. In the second pass the search restarts until
    * a limit is reached, each time with a different heuristic variant. A lucky search ends quickly, so most attempts are
    * short. Some are longer, for groups that are expensive under any variant.
    */
-  function searchGroup(group: KeyGroup, isFirstPass: boolean, deadlineMs: number): boolean {
+  function searchGroup(group: KeyGroup, pass: 'first' | 'second', deadlineMs: number): boolean {
+    const isFirstPass = pass === 'first';
     let problem: SearchProblem | undefined;
     const getProblem = () =>
       (problem ??= new SearchProblem(group.steps, group.keys.length, initialValueOf(history)));
@@ -160,11 +162,9 @@ export function checkLinearizability(history: History, options: CheckOptions = {
       TRY_STEPS_PER_OPERATION * group.steps.length,
     );
     const stepsUsedMax = stepsUsed + stepLimit;
-    for (let variant = isFirstPass ? 0 : 1; ; variant++) {
-      // Every second attempt has the shortest budget, every fourth has twice that, and so on: `variant & -variant` is
-      // the lowest set bit of `variant`, which gives 1, 2, 1, 4, 1, 2, 1, 8, …
-      const attemptBudget = shortestBudget * (variant & -variant || 1);
-      const { answer, notReached } = attempt(
+    for (let variant = isFirstPass ? DEFAULT_VARIANT : 1; ; variant++) {
+      const attemptBudget = shortestBudget * budgetFactorOf(variant);
+      const { answer, notReached: stuckAtTime } = attempt(
         getProblem,
         variant,
         Math.min(attemptBudget, stepsUsedMax - stepsUsed),
@@ -173,7 +173,7 @@ export function checkLinearizability(history: History, options: CheckOptions = {
       if (answer === 'no')
         violated.push({
           keys: group.keys,
-          show: (budgetFraction) => minimizeViolation(group, notReached, budgetFraction),
+          counterexample: (budgetFraction) => minimizeViolation(group, stuckAtTime, budgetFraction),
         });
       if (answer !== 'stopped') return true;
       if (isFirstPass || stepsUsed >= stepsUsedMax || now() > deadlineMs) return false;
@@ -181,41 +181,36 @@ export function checkLinearizability(history: History, options: CheckOptions = {
   }
 
   /**
-   * Shrinks a violated group to a counterexample. `notReached` is the earliest end time of an operation that no order
+   * Shrinks a violated group to a counterexample. `stuckAtTime` is the earliest end time of an operation that no order
    * gets past, if the search determined it.
    */
   function minimizeViolation(
-    { keys: groupKeys, steps }: KeyGroup,
-    notReached: number | undefined,
+    { keys: groupKeys, steps: operations }: KeyGroup,
+    stuckAtTime: number | undefined,
     budgetFraction: number,
   ): Violation {
-    const [stepsUsedMax, deadlineMs] = [
-      stepsUsed + MINIMIZE_STEPS * budgetFraction,
-      now() + MINIMIZE_MS * budgetFraction,
-    ];
+    const stepsUsedMax = stepsUsed + MINIMIZE_STEPS * budgetFraction;
+    const deadlineMs = now() + MINIMIZE_MS * budgetFraction;
     const isExhausted = () => stepsUsed >= stepsUsedMax || now() > deadlineMs;
-    const counterexample = minimize(steps, groupKeys.length, notReached, {
+    const counterexample = minimize(operations, groupKeys.length, stuckAtTime, {
       isExhausted,
       check: (trial) => {
         if (isExhausted()) return { answer: 'stopped' };
         return attempt(
           () => new SearchProblem(trial, groupKeys.length, initialValueOf(history)),
-          0,
+          DEFAULT_VARIANT,
           MINIMIZE_TRIAL_STEPS,
           deadlineMs,
         );
       },
     });
-    const {
-      minimal,
-      effectOnly,
-      last: { operation: culprit },
-    } = counterexample;
+    const { minimal, effectOnly } = counterexample;
+    const culprit = counterexample.last.operation;
     const violationKeys = keysOf(counterexample.steps)
       .map((key) => at(groupKeys, key))
       .sort(compareBytes);
     const furthestPointText =
-      notReached === undefined
+      stuckAtTime === undefined
         ? ''
         : `, but no order gets past the end of ${nameOperation(history, culprit)}`;
     return {
@@ -232,28 +227,39 @@ export function checkLinearizability(history: History, options: CheckOptions = {
 
   // First pass: one attempt for each group, smallest group first.
   const unresolved: KeyGroup[] = [];
-  for (const group of sortedBy(partitioned.groups, ({ steps }) => steps.length)) {
-    const hasVerdict = searchGroup(group, true, untilMs);
+  for (const group of sortedBy(partitioned.groups, ({ steps: operations }) => operations.length)) {
+    const hasVerdict = searchGroup(group, 'first', untilMs);
     if (!hasVerdict) unresolved.push(group);
   }
   // Second pass: each unresolved group gets an equal share of the remaining time.
   const undecided: KeyGroup[] = [];
   for (const [index, group] of unresolved.entries()) {
-    const hasVerdict = searchGroup(group, false, now() + (untilMs - now()) / (unresolved.length - index));
+    const groupsLeft = unresolved.length - index;
+    const hasVerdict = searchGroup(group, 'second', now() + (untilMs - now()) / groupsLeft);
     if (!hasVerdict) undecided.push(group);
   }
-  const steps = stepsUsed;
+  // The reported effort does not include minimization.
+  const searchSteps = stepsUsed;
   // The violations that are shown share the minimization budget equally.
-  const violations = violated.slice(0, violationsMax).map(({ show }, _, { length }) => show(1 / length));
+  const shown = violated.slice(0, violationsMax);
+  const violations = shown.map(({ counterexample }) => counterexample(1 / shown.length));
   return {
     verdict: violated.length > 0 ? 'violated' : undecided.length > 0 ? 'undecided' : 'linearizable',
-    keys,
-    steps,
+    keys: keyCount,
+    steps: searchSteps,
     violations,
     violationsHidden: violated.length - violations.length,
     violatedKeys: distinct(violated.flatMap((part) => part.keys)),
     undecidedKeys: undecided.flatMap((group) => group.keys),
   };
+}
+
+/**
+ * Every second restart has the shortest budget, every fourth has twice that, and so on: 1, 2, 1, 4, 1, 2, 1, 8, … for
+ * the variants from 1 on. That is the lowest set bit of `variant`. The first pass (variant 0) has the factor 1.
+ */
+function budgetFactorOf(variant: number): number {
+  return variant === 0 ? 1 : variant & -variant;
 }
 
 function invalidResponseViolation(history: History, { key, operation, problem }: InvalidResponse): Violation {

@@ -7,10 +7,13 @@
  * A scan is a read of every key under its prefix, including absent ones, and a prefix deletion is a deletion of each.
  * Neither connects keys: they are atomic only within each group.
  *
- * A step is what one operation checks and writes in one group, and is the input of the linearizability search. A move
- * is one check or write of one key: a get that returned "a" becomes `{ requires: 'a' }`, and a put of "b" becomes
- * `{ sets: 'b' }`. The value null means that the key is absent. A way is a list of moves. A step has one way, except
- * that a transaction with an unknown outcome can have one for each branch (search/steps.ts).
+ * The input of the linearizability search has three levels (search/steps.ts):
+ *
+ * - A move is one check or write of one key. A get that returned "a" becomes `{ requires: 'a' }`, and a put of "b"
+ *   becomes `{ sets: 'b' }`. `{ excludes: 'a' }` requires any other value. Null means that the key is absent.
+ * - A way is a list of moves: one possible execution of an operation.
+ * - A step is what one operation does in one group. It has one way, except that a transaction with an unknown outcome
+ *   can have one for each branch.
  */
 import { branchesOf, namedKeys, assignedRevision, type ActionWithResult } from '../history/actions.js';
 import { checkSize, type Compare, type History, type Operation } from '../history/operation.js';
@@ -20,6 +23,12 @@ import { makeMove, type Move, type Step, writes } from '../search/steps.js';
 
 /** The maximum number of moves, not counting compares. One scan can expand into many moves. */
 const MOVES_MAX = 5_000_000;
+
+/** A key's group, and its index in the group. Moves refer to keys by that index. */
+interface KeyLocation {
+  readonly group: KeyGroup;
+  readonly index: number;
+}
 
 export interface KeyGroup {
   readonly keys: readonly string[];
@@ -53,15 +62,13 @@ export function partition({ operations }: History): Partition {
     return parts.flatMap((part) => ('key' in part ? part.key : keysUnder(part.prefix)));
   };
 
-  // For each key, its group and its index in the group. Moves refer to keys by that index.
-  const keyLocations = new Map<string, { readonly group: KeyGroup; readonly index: number }>();
+  const keyLocations = new Map<string, KeyLocation>();
   const makeGroup = (keys: readonly string[]) => {
     const group: KeyGroup = { keys, steps: [] };
     keys.forEach((key, index) => keyLocations.set(key, { group, index }));
     return group;
   };
-  const locationOf = (key: string) =>
-    keyLocations.get(key) as { readonly group: KeyGroup; readonly index: number };
+  const locationOf = (key: string) => keyLocations.get(key) as KeyLocation;
   // An operation with the outcome 'fail' definitely had no effect, so it is ignored here and below.
   const connectedGroups = connect(
     operations.filter(({ outcome }) => outcome !== 'fail').map(keysConnectedBy),
@@ -70,6 +77,26 @@ export function partition({ operations }: History): Partition {
     allKeys.filter((key) => !keyLocations.has(key)).map((key) => [key, makeGroup([key])]),
   );
 
+  addSteps(operations, { locationOf, keysUnder, keysConnectedBy });
+  return {
+    groups: [...singleKeyGroups.values(), ...connectedGroups.filter(({ steps }) => steps.length > 0)],
+    singleKeyGroups,
+    keysUnder,
+  };
+}
+
+/** What addSteps() needs to know about the keys of the history. */
+interface KeyLookup {
+  readonly locationOf: (key: string) => KeyLocation;
+  readonly keysUnder: (prefix: string) => readonly string[];
+  readonly keysConnectedBy: (operation: Operation) => readonly string[];
+}
+
+/** Converts each operation into steps, and appends them to the groups whose keys it touches. */
+function addSteps(
+  operations: readonly Operation[],
+  { locationOf, keysUnder, keysConnectedBy }: KeyLookup,
+): void {
   /** The moves of the branch being built, by group. */
   let movesByGroup = new Map<KeyGroup, Move[]>();
   let moveCount = 0;
@@ -81,7 +108,11 @@ export function partition({ operations }: History): Partition {
   }
 
   /** Adds the precondition, in the group of `key`, that between `least` and `most` of the compares hold. */
-  function addTally(key: string, compares: readonly Compare[], least: number, most: number): void {
+  function requireCompareCount(
+    key: string,
+    compares: readonly Compare[],
+    { least, most }: { least: number; most: number },
+  ): void {
     addMove(key, {
       tally: {
         compares: compares.map((compare) => ({ key: locationOf(compare.key).index, compare })),
@@ -96,25 +127,29 @@ export function partition({ operations }: History): Partition {
     if (compare.target === 'value' && compare.comparison === '=')
       addMove(compare.key, { requires: compare.value });
     else if (compare.target === 'exists' && !compare.exists) addMove(compare.key, { requires: null });
-    else addTally(compare.key, [compare], 1, 1);
+    else requireCompareCount(compare.key, [compare], { least: 1, most: 1 });
   }
 
   /** `deleted` is the number of deleted keys that the response reported, or undefined if that is unknown. */
   function addDeletion(keys: readonly string[], deleted: number | undefined): void {
-    const isCounted = deleted !== undefined && deleted > 0;
-    // The count does not identify which of several keys existed. If the keys span several groups, invalid-responses.ts
-    // checks it.
-    if (isCounted && keys.length > 1 && distinct(keys.map((key) => locationOf(key).group)).length === 1) {
-      addTally(
-        at(keys, 0),
-        keys.map((key) => ({ key, target: 'exists', exists: true })),
-        deleted,
-        deleted,
-      );
+    const hasDeletedKeys = deleted !== undefined && deleted > 0;
+    // The count does not identify which of several keys existed, so require that exactly that many of them exist. If
+    // the keys span several groups, invalid-responses.ts checks the count.
+    if (
+      hasDeletedKeys &&
+      keys.length > 1 &&
+      distinct(keys.map((key) => locationOf(key).group)).length === 1
+    ) {
+      const existsCompares = keys.map((key): Compare => ({ key, target: 'exists', exists: true }));
+      requireCompareCount(at(keys, 0), existsCompares, { least: deleted, most: deleted });
     }
-    // A single key that was reported as deleted must have existed: its value was not null. Undefined checks nothing.
-    const excludes = isCounted && keys.length === 1 ? null : undefined;
-    for (const key of keys) addMove(key, deleted === 0 ? { requires: null } : { excludes, sets: null });
+    for (const key of keys) {
+      // Nothing was deleted, so the key was absent.
+      if (deleted === 0) addMove(key, { requires: null });
+      // The only key was deleted, so it was not absent.
+      else if (hasDeletedKeys && keys.length === 1) addMove(key, { excludes: null, sets: null });
+      else addMove(key, { sets: null });
+    }
   }
 
   /** Adds the moves for one action: a plain operation, or one operation in the branch of a transaction. */
@@ -163,44 +198,41 @@ export function partition({ operations }: History): Partition {
     }
   }
 
+  /** Adds the preconditions under which a transaction takes the branch. Other operations have no compares. */
+  function addBranchCondition(operation: Operation, succeeded: boolean): void {
+    const compares = operation.op === 'txn' ? operation.compares : [];
+    // Compares do not count toward MOVES_MAX, so cancel in advance what addMove() is about to count for them.
+    moveCount -= succeeded ? compares.length : 1;
+    if (succeeded) {
+      compares.forEach(addCompare);
+      return;
+    }
+    // At least one compare is false. The transaction's keys are all in one group, so any of them identifies it.
+    const [anyKey] = keysConnectedBy(operation);
+    if (anyKey !== undefined) requireCompareCount(anyKey, compares, { least: 0, most: compares.length - 1 });
+  }
+
   operations.forEach((operation, index) => {
     if (operation.outcome === 'fail') return;
-    // An operation with an unknown outcome never ends: it may take effect at any later time.
-    const end = (operation.outcome === 'ok' ? operation.end : null) ?? Infinity;
     for (const { succeeded, actions } of branchesOf(operation)) {
       movesByGroup = new Map();
-      const compares = operation.op === 'txn' ? operation.compares : [];
-      // Compares do not count toward MOVES_MAX, so cancel in advance what addMove() is about to count for them.
-      moveCount -= succeeded ? compares.length : 1;
-      // The success branch requires all compares to hold, and the failure branch at most all but one. The transaction's
-      // keys are all in one group, so its first key serves to identify that group.
-      if (succeeded) compares.forEach(addCompare);
-      else
-        for (const key of keysConnectedBy(operation).slice(0, 1))
-          addTally(key, compares, 0, compares.length - 1);
+      addBranchCondition(operation, succeeded);
       actions.forEach(addAction);
-      for (const [{ steps }, way] of movesByGroup) {
-        // With an unknown outcome, a way that writes nothing is equivalent to omitting the operation.
-        if (end === Infinity && !way.some(writes)) continue;
-        // If the other branch of this transaction has already produced a step, replace it with a step that has both
-        // ways.
-        const otherBranchWays = steps.at(-1)?.operation === index ? steps.pop()?.ways : undefined;
-        const ways = otherBranchWays === undefined ? [way] : [...otherBranchWays, way];
-        steps.push({
-          start: operation.start,
-          end,
-          operation: index,
-          revision: assignedRevision(operation),
-          ways,
-        });
-      }
+      for (const [group, way] of movesByGroup) addWay(group, way, operation, index);
     }
   });
-  return {
-    groups: [...singleKeyGroups.values(), ...connectedGroups.filter(({ steps }) => steps.length > 0)],
-    singleKeyGroups,
-    keysUnder,
-  };
+}
+
+/** Adds one way of an operation to the group, as a step. `index` is the operation's index in the history. */
+function addWay({ steps }: KeyGroup, way: readonly Move[], operation: Operation, index: number): void {
+  // An operation with an unknown outcome never ends: it may take effect at any later time.
+  const end = (operation.outcome === 'ok' ? operation.end : null) ?? Infinity;
+  // With an unknown outcome, a way that writes nothing is equivalent to omitting the operation.
+  if (end === Infinity && !way.some(writes)) return;
+  // If the other branch of this transaction has already produced a step, replace it with a step that has both ways.
+  const otherBranchWays = steps.at(-1)?.operation === index ? steps.pop()?.ways : undefined;
+  const ways = otherBranchWays === undefined ? [way] : [...otherBranchWays, way];
+  steps.push({ start: operation.start, end, operation: index, revision: assignedRevision(operation), ways });
 }
 
 /** Merges lists that share a key (Tarjan's union-find). Keys keep the order of their first appearance. */

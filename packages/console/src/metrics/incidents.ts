@@ -50,8 +50,13 @@ export function mergeIncidents(
     const contradictingCount = reporters.filter((id) => contradicts(id, incident, allReports)).length;
     return corroborate(incident, allReports, contradictingCount);
   });
+  return mergeDuplicates(corroborated).reverse();
+}
+
+/** Merges the reports of each incident into one. Returns the incidents oldest first. */
+function mergeDuplicates(reports: readonly ReportedIncident[]): Incident[] {
   const merged: Incident[] = [];
-  for (const { reporter: _, ...incident } of corroborated.sort((a, b) => a.at - b.at)) {
+  for (const { reporter: _, ...incident } of reports.toSorted((a, b) => a.at - b.at)) {
     const duplicateIndex = merged.findLastIndex(
       (report) =>
         report.what === incident.what &&
@@ -63,7 +68,7 @@ export function mergeIncidents(
     if (duplicate === undefined) merged.push(incident);
     else merged[duplicateIndex] = mergeReports(duplicate, incident);
   }
-  return merged.reverse();
+  return merged;
 }
 
 /**
@@ -89,6 +94,7 @@ function corroborate(
   // If the reporter was reported unreachable more often than the replica that it blames, the reporter was cut off.
   if (countUnreachableReports(reporter) > countUnreachableReports(replica)) return [];
   if (confirmingCount > contradictingCount) return [incident];
+  // Enough others could reach the blamed replica, so only the link between these two failed.
   return [
     { ...incident, what: 'apart', replica: Math.min(reporter, replica), other: Math.max(reporter, replica) },
   ];
@@ -96,7 +102,7 @@ function corroborate(
 
 /**
  * True if replica `id` was already running and did not observe the incident. A replica cannot contradict an incident
- * about itself. Seeing a new leader counts as having observed that there was no leader.
+ * about itself.
  */
 function contradicts(
   id: number,
@@ -108,13 +114,15 @@ function contradicts(
     ({ what, at }) => what !== 'started' || at + OVERLAP_TOLERANCE_MS < incident.at,
   );
   const wasObserved = ownReports.some(
-    (report) =>
-      overlapInTime(report, incident) &&
-      (report.what === incident.what
-        ? report.replica === incident.replica
-        : incident.what === 'no-leader' && report.what === 'new-leader'),
+    (report) => overlapInTime(report, incident) && confirms(report, incident),
   );
   return wasRunning && !wasObserved && id !== incident.replica;
+}
+
+/** True if a report from the same time shows the incident. A new leader shows that there had been no leader. */
+function confirms(report: Incident, incident: Incident): boolean {
+  if (report.what === incident.what) return report.replica === incident.replica;
+  return incident.what === 'no-leader' && report.what === 'new-leader';
 }
 
 function mergeReports(a: Incident, b: Incident): Incident {

@@ -3,9 +3,11 @@
  * an etcd client (`caller`). A scan returns one page, whose `next` is the key at which to continue, or null at the end.
  * Pages are concatenated, because etcd responds with a single message.
  *
- * All revisions here are kvd's, and 0 has two meanings. In the arguments of these functions, null is the current state
- * and 0 is the empty store before the first write. In a request to the replica, 0 is the current state. The consistency
- * `stale` reads the replica's local state, like etcd's serializable.
+ * Revisions here are kvd's, which are one lower than etcd's: 0 is the empty store before the first write. A `revision`
+ * or `atRevision` argument of null means the current state. A request to the replica encodes that as 0
+ * (CURRENT_IN_REQUEST), so it cannot name the empty store, and such reads are answered here.
+ *
+ * The consistency `stale` reads the replica's local state, like etcd's serializable.
  */
 import {
   type CommandResult,
@@ -41,6 +43,11 @@ type WithoutConsistency<R> = R extends object ? Omit<R, 'consistency'> : never;
 /** The response or command result with this `type`. */
 export type SuccessOf<Type> = Extract<Response | CommandResult, { type: Type }>;
 
+/** The revision of a store that was never written to. */
+const EMPTY_STORE: Revision = 0;
+/** The `revision` with which a `get` or `scan` request asks for the current state. */
+const CURRENT_IN_REQUEST: Revision = 0;
+
 const SCAN_DEFAULTS = { limit: 0, keysOnly: false, countOnly: false, reverse: false };
 
 /**
@@ -74,7 +81,7 @@ async function readAt<Type extends Response['type']>(
   type: Type,
   consistency?: Consistency,
 ): Promise<SuccessOf<Type>> {
-  if (consistency === undefined && request.revision !== 0) {
+  if (consistency === undefined && request.revision !== CURRENT_IN_REQUEST) {
     try {
       return await read(caller, { ...request, consistency: 'stale' }, type);
     } catch (error) {
@@ -88,7 +95,7 @@ async function readAt<Type extends Response['type']>(
 /**
  * Retries a read whose revision was chosen by the server and was compacted before the read finished. The client
  * requested the current state, which is never compacted. `isFinal` identifies errors about a revision that the client
- * specified.
+ * specified, which are not retried.
  * @throws StatusError
  */
 export async function retryIfCompacted<Result>(
@@ -107,18 +114,21 @@ export async function retryIfCompacted<Result>(
   }
 }
 
-/**
- * Reads one key as of a revision, or the current state if it is null. Revision 0 is the state before the first change.
- */
+/** Reads one key as of a revision, or in the current state if that is null. */
 export async function readKey(
   caller: Caller,
   key: Uint8Array,
   revision: Revision | null,
   consistency?: Consistency,
 ): Promise<{ readonly entry: Entry | null; readonly revision: Revision }> {
-  if (revision !== 0)
-    return readAt(caller, { type: 'get', key, revision: revision ?? 0 }, 'entry', consistency);
-  // A request cannot name revision 0. No key exists at that revision, so only check that it has not been compacted.
+  if (revision !== EMPTY_STORE)
+    return readAt(
+      caller,
+      { type: 'get', key, revision: revision ?? CURRENT_IN_REQUEST },
+      'entry',
+      consistency,
+    );
+  // The empty store has no keys, so only check that its revision has not been compacted.
   if ((await readRevisionBounds(caller, key, consistency ?? 'stale')).compactRevision > 0)
     throw status('compacted');
   return { entry: null, revision };
@@ -146,7 +156,7 @@ export function readPage(
 ): Promise<SuccessOf<'page'>> {
   return readAt(
     caller,
-    { type: 'scan', ...SCAN_DEFAULTS, ...query, revision: atRevision ?? 0 },
+    { type: 'scan', ...SCAN_DEFAULTS, ...query, revision: atRevision ?? CURRENT_IN_REQUEST },
     'page',
     consistency,
   );
@@ -159,7 +169,7 @@ export async function readRange(
   atRevision: Revision | null,
   consistency?: Consistency,
 ): Promise<RangeResult> {
-  if (atRevision === 0 || isEmpty(query)) {
+  if (atRevision === EMPTY_STORE || isEmpty(query)) {
     // There can be no entries. One key is read anyway, to get the revision or the error that a scan would have had.
     const { revision } = await readKey(caller, query.from, atRevision, consistency);
     return { entries: [], count: 0, revision };
@@ -167,15 +177,18 @@ export async function readRange(
   const readAll = async (): Promise<RangeResult> => {
     const page = await readPage(caller, query, atRevision, consistency);
     const { revision, entries, count, next } = page;
-    // Further pages cannot be read at revision 0, which in a request means the current state.
-    if (next === null || revision === 0) return { entries, count, revision };
+    // A request cannot name the empty store, so no further pages can be read at that revision.
+    if (next === null || revision === EMPTY_STORE) return { entries, count, revision };
     // The permit is a semaphore that limits how many large responses are assembled in memory at once.
     return withLargeResponsePermit(caller, () => readRest(caller, { ...SCAN_DEFAULTS, ...query }, page));
   };
   return atRevision === null ? retryIfCompacted(caller, readAll) : readAll();
 }
 
-/** Reads the pages after the first. `query` is the query for the first page. */
+/**
+ * Reads the pages after the first. `query` is the query for the first page. Entries are collected up to its limit, and
+ * the rest of the range is only counted, because etcd reports the size of the whole range.
+ */
 async function readRest(
   caller: Caller,
   query: Required<RangeQuery>,
@@ -218,7 +231,10 @@ async function readRest(
   return { entries, count, revision };
 }
 
-/** Counts all keys of a range, given that `count` of them lie before the key `restFrom`. */
+/**
+ * Counts all keys of a range, given that `count` of them lie before the key `restFrom`. Caches the count of the rest,
+ * which a paginating client requests next.
+ */
 export async function countAfterPage(
   caller: Caller,
   range: KeyRange,

@@ -146,24 +146,24 @@ export class ArchiveFollower {
       const selection = await this.#sources.find(this.#log.nextSlot, this.#clusterId);
       if (signal.aborted) break;
       // `nobody`: no replica can serve as the source of the log right now.
-      if (selection.type === 'nobody') await this.#wait(selection.reason);
-      else {
-        await this.#checkCluster(selection.source);
-        // `cut`: every reachable replica has truncated the next slot. Wait a while for the unreachable ones
-        // (`missing`), then accept a gap.
-        if (selection.type === 'cut') {
-          this.#truncatedSinceMs ??= performance.now();
-          if (selection.missing.length > 0 && performance.now() - this.#truncatedSinceMs < GAP_TIMEOUT_MS) {
-            await this.#wait(
-              `only ${selection.missing.join(', ')} may still have slot ${this.#log.nextSlot}`,
-            );
-            continue;
-          }
-          await this.#recordGap(selection.missing);
-        }
-        this.#truncatedSinceMs = null;
-        await this.#follow(selection.source);
+      if (selection.type === 'nobody') {
+        await this.#wait(selection.reason);
+        continue;
       }
+      await this.#checkCluster(selection.source);
+      // `cut`: every reachable replica has truncated the next slot. An unreachable one may still have it, so wait a
+      // while before accepting a gap.
+      if (selection.type === 'cut') {
+        const { missing: unreachable } = selection;
+        this.#truncatedSinceMs ??= performance.now();
+        if (unreachable.length > 0 && performance.now() - this.#truncatedSinceMs < GAP_TIMEOUT_MS) {
+          await this.#wait(`only ${unreachable.join(', ')} may still have slot ${this.#log.nextSlot}`);
+          continue;
+        }
+        await this.#recordGap(unreachable);
+      }
+      this.#truncatedSinceMs = null;
+      await this.#follow(selection.source);
     }
     await this.#maintenance;
     await this.#log.flush();
@@ -220,29 +220,32 @@ export class ArchiveFollower {
           await this.#log.consume(decoded);
           // `origin` is the stream's header, with the replica's kvd version. `complete` is a heartbeat.
           if (decoded.item.type === 'origin') version = decoded.item.version;
-          if (decoded.item.type === 'complete') await this.#onComplete(source, version);
+          if (decoded.item.type === 'complete') await this.#onHeartbeat(source, version);
         }
       }
       throw new Error('the replica closed the log stream');
     } catch (error) {
-      if (signal.aborted) return;
-      // Buffered entries stay in memory. Nothing more is read until the disk has free space.
-      if (isDiskError(error)) return await this.#wait(`${this.#directory.path}: ${fsErrorReason(error)}`);
-      this.#sources.recordFailure(source.address);
-      // Flush now: the cluster may be lost, and this process may be next.
-      await this.#log.flush().catch(() => undefined);
-      const isReleaseTooOld = error instanceof KvdError && error.code === 'KVD_NOT_FOUND';
-      const reason = isReleaseTooOld
-        ? RELEASE_TOO_OLD
-        : fsErrorReason(idleAbort.signal.aborted ? idleAbort.signal.reason : error);
-      await this.#wait(reason.startsWith(source.address) ? reason : `${source.address}: ${reason}`);
+      if (!signal.aborted) await this.#onStreamFailure(source, error, idleAbort.signal);
     } finally {
       clearTimeout(timer);
     }
   }
 
+  /** Reports why the log stream ended, and waits before the next attempt. `idleSignal` aborts at the idle timeout. */
+  async #onStreamFailure({ address }: Source, error: unknown, idleSignal: AbortSignal): Promise<void> {
+    // The archive's own disk failed. Buffered entries stay in memory, and nothing more is read until it has free space.
+    if (isDiskError(error)) return await this.#wait(`${this.#directory.path}: ${fsErrorReason(error)}`);
+    this.#sources.recordFailure(address);
+    // Flush now: the cluster may be lost, and this process may be next.
+    await this.#log.flush().catch(() => undefined);
+    const isReleaseTooOld = error instanceof KvdError && error.code === 'KVD_NOT_FOUND';
+    const cause = idleSignal.aborted ? idleSignal.reason : error;
+    const reason = isReleaseTooOld ? RELEASE_TOO_OLD : fsErrorReason(cause);
+    await this.#wait(reason.startsWith(address) ? reason : `${address}: ${reason}`);
+  }
+
   /** Handles a heartbeat (`complete`) of the log stream. Starts a base snapshot or maintenance if one is due. */
-  async #onComplete(source: Source, version: string): Promise<void> {
+  async #onHeartbeat(source: Source, version: string): Promise<void> {
     if (!this.#isFollowing) {
       const { address } = source;
       const { revision = 0 } = this.#log.progress ?? {};
@@ -262,10 +265,9 @@ export class ArchiveFollower {
   async #maintain(): Promise<void> {
     const { keepMs, report } = this.#options;
     try {
-      const { savedThrough } = this.#log;
+      const { savedThrough: lastSlotWritten } = this.#log;
       const lastSlotOnDisk = await this.#recovery.maintainArchive(this.#directory, keepMs);
-      // `savedThrough` is the last slot that this process wrote.
-      if (lastSlotOnDisk < savedThrough && this.#base !== null) {
+      if (lastSlotOnDisk < lastSlotWritten && this.#base !== null) {
         this.#forgetBase();
         await report(
           'missing',
@@ -293,7 +295,8 @@ export class ArchiveFollower {
   /** Takes a new base snapshot while log streaming continues. */
   async #takeBase({ address }: Source, baseReason: string): Promise<void> {
     const { signal, report } = this.#options;
-    const [recovery, log] = [this.#recovery, this.#log];
+    const recovery = this.#recovery;
+    const log = this.#log;
     this.#isTakingBase = true;
     const decoder = new recovery.BackupDecoder();
     let file: ArchiveFile | undefined;
@@ -306,6 +309,7 @@ export class ArchiveFollower {
       const { appliedThrough: slot } = decoder.finish().header.head;
       // Wait until the archived log reaches the snapshot. A snapshot beyond the end of the log would look like a gap.
       while (log.savedThrough < slot) await sleep(BASE_POLL_MS, undefined, { signal });
+      // The log can be replayed on the snapshot only if it includes the slot that follows the snapshot.
       if (slot + 1 < log.firstSlot) throw unavailable('the log restarted after a gap in the meantime');
       const name = recovery.baseName(slot);
       await file.commit(name);
@@ -330,6 +334,7 @@ export class ArchiveFollower {
     }
   }
 
+  /** Pauses before the next attempt to follow a replica. Reports the reason, unless it is the same as last time. */
   async #wait(reason: string): Promise<void> {
     const { signal, report } = this.#options;
     if (reason !== this.#lastWaitReason) await report('waiting', { reason }, `waiting: ${reason}`);

@@ -53,10 +53,10 @@ export class LogWriter {
   ) {
     this.nextSlot = lastWindow === null ? null : lastWindow.lastSlot + 1;
     this.savedThrough = lastWindow?.lastSlot ?? 0;
-    const base = lastWindow?.bases.at(-1)?.slot ?? 0;
-    this.firstSlot = lastWindow?.segments[0]?.first ?? base + 1;
-    const since = lastWindow?.segments.filter(({ last }) => last > base) ?? [];
-    this.bytes = since.reduce((sum, { bytes }) => sum + bytes, 0);
+    const baseSnapshotSlot = lastWindow?.bases.at(-1)?.slot ?? 0;
+    this.firstSlot = lastWindow?.segments[0]?.first ?? baseSnapshotSlot + 1;
+    const segmentsSinceBase = lastWindow?.segments.filter(({ last }) => last > baseSnapshotSlot) ?? [];
+    this.bytes = segmentsSinceBase.reduce((sum, { bytes }) => sum + bytes, 0);
     this.progress = progress;
   }
 
@@ -90,24 +90,26 @@ export class LogWriter {
         this.#revision = item.revision;
         this.#segment?.add(decoded);
         this.#hasStateHash = true;
-        if (performance.now() - this.#segmentSinceMs >= SEGMENT_INTERVAL_MS) await this.flush();
+        if (this.#isSegmentDue()) await this.flush();
         return;
       case 'complete':
         // The heartbeat says that everything chosen until `agoMs` ago has been sent.
         this.#completeMs = Date.now() - item.agoMs;
         if (this.#segment?.isEmpty === true) await this.#recordProgress();
-        else if (
-          performance.now() - this.#segmentSinceMs >=
-          (this.#hasStateHash ? SEGMENT_INTERVAL_MS : SEGMENT_INTERVAL_MS_MAX)
-        )
-          await this.flush();
+        else if (this.#isSegmentDue()) await this.flush();
         return;
       case 'end':
         throw new Error('unexpected end-of-file marker in the log stream');
     }
   }
 
-  /** Flushes the buffered entries. */
+  /** True if the buffered entries are old enough to be written. They wait longer while their state hash is unknown. */
+  #isSegmentDue(): boolean {
+    const intervalMs = this.#hasStateHash ? SEGMENT_INTERVAL_MS : SEGMENT_INTERVAL_MS_MAX;
+    return performance.now() - this.#segmentSinceMs >= intervalMs;
+  }
+
+  /** Writes the buffered entries as a segment. */
   async flush(): Promise<void> {
     const segment = this.#segment;
     if (segment === null || segment.isEmpty) return;

@@ -4,11 +4,12 @@
  * directories of all members are created together, because they contain each other's incarnations (the unique ids of
  * data directories).
  *
- * In an ordinary new cluster, the initial members agree on their first configuration in slot 1 (`founding` and
- * `mayFound` in identity.json refer to that step). This cluster skips the step: its first configuration is written
- * directly into `BootstrapRequest.slot`. Every log starts out chosen and truncated (`cutThrough`) through that slot, so
- * phase 1 starts above it. A configuration normally takes effect alpha slots after its own, but the oldest one also
- * governs the slots before that (ConfigurationHistory.at), as on any replica that started from a snapshot.
+ * In an ordinary new cluster, the initial members agree on their first configuration (member list) in slot 1. This
+ * cluster skips that step. Its first configuration is written directly into `BootstrapRequest.slot`, and every log
+ * starts out chosen and truncated through that slot, so Paxos phase 1 starts above it.
+ *
+ * A configuration normally takes effect `alpha` slots after its own. The first one is in effect at once, because the
+ * oldest known configuration also governs earlier slots (ConfigurationHistory.at), as after installing any snapshot.
  *
  * In each directory the ack file (which records the log's last acknowledged write) is written first and identity.json
  * last. So an interrupted directory looks like a used one without an identity. kvd moves its files aside and does not
@@ -46,6 +47,8 @@ import {
 } from '@kvd/directory';
 import { initialStateOps, freshState, KvState } from '@kvd/state';
 import { convertChunk, type SnapshotConversion } from './convert-snapshot.js';
+
+const CREATE_IF_MISSING = true;
 
 export interface BootstrapMember {
   readonly replicaId: ReplicaId;
@@ -116,12 +119,20 @@ export async function bootstrapCluster(
   }
 }
 
+/** The data directory of a member, while it is being created. */
+interface NewDirectory {
+  readonly path: string;
+  readonly disk: FileDisk;
+  readonly witness: boolean;
+  readonly identity: Identity;
+}
+
 async function createDirectories(
   memberPaths: readonly string[],
   request: BootstrapRequest,
 ): Promise<BootstrappedCluster> {
-  const { clusterId, slot, revisionStep, clusterVersion } = request;
-  const replicas = request.members.map(({ replicaId, role }, i) => {
+  const { clusterId, slot, revisionStep } = request;
+  const replicas = request.members.map(({ replicaId, role }, i): NewDirectory => {
     const path = memberPaths[i] ?? '';
     makeDirectory(path);
     const disk = new FileDisk(path);
@@ -137,11 +148,11 @@ async function createDirectories(
   const states: KvState[] = [];
   try {
     for (const { disk, identity, witness } of replicas) {
+      // `cutThrough` is the slot through which the log is truncated.
       await formatLog(disk, identity, { entries: [], chosenThrough: slot, cutThrough: slot, configurations });
       // A witness votes but stores no state.
       if (witness) continue;
-      // `true`: create the database.
-      const store = await disk.openState(true);
+      const store = await disk.openState(CREATE_IF_MISSING);
       await asPromise<void>((done) => store.batch(initialStateOps(), done));
       states.push(new KvState(store, freshState()));
     }
@@ -149,27 +160,31 @@ async function createDirectories(
   } finally {
     for (const state of states) await asPromise<void>((done) => state.close(done));
   }
-  // Write the identities only now that all directories are complete: without one, a directory cannot be started. The
-  // members have a configuration, so they never run the slot 1 step.
-  const initialCluster = request.members.map(initialMemberEntry).join(',');
-  const format = clusterVersion > 0 ? FORMAT_VERSION : FORMAT_OF_CLUSTER_VERSION_0;
-  for (const { disk, identity, witness } of replicas)
-    disk.writeText(
-      'identity.json',
-      encodeIdentity({
-        format,
-        level: clusterVersion,
-        ...identity,
-        clusterId,
-        founding: initialCluster,
-        mayFound: false,
-        witness,
-      }),
-    );
+  // Write the identities only now that all directories are complete: without one, a directory cannot be started.
+  writeIdentities(replicas, request);
   // A cluster has at least one member that is not a witness.
   const { revision, compactRevision, keys, contentHash, stateHash } = states[0] as KvState;
   const directories = replicas.map(({ identity, path }) => ({ ...identity, path }));
   return { clusterId, slot, revision, compactRevision, keys, contentHash, stateHash, directories };
+}
+
+function writeIdentities(directories: readonly NewDirectory[], request: BootstrapRequest): void {
+  const { clusterId, clusterVersion } = request;
+  const initialMembers = request.members.map(initialMemberEntry).join(',');
+  const format = clusterVersion > 0 ? FORMAT_VERSION : FORMAT_OF_CLUSTER_VERSION_0;
+  for (const { disk, identity, witness } of directories) {
+    const text = encodeIdentity({
+      format,
+      level: clusterVersion,
+      ...identity,
+      clusterId,
+      founding: initialMembers,
+      // The member already has a configuration, so it must never take part in agreeing on one in slot 1.
+      mayFound: false,
+      witness,
+    });
+    disk.writeText('identity.json', text);
+  }
 }
 
 /** Creates a member's Paxos log, and makes `firstWrite` to it. */
@@ -183,7 +198,7 @@ async function formatLog(
   // Create the reserve file (space held back for a full disk) now, not with the identity. The identities must be
   // written in quick succession: a crash between two of them would leave only some members able to start.
   disk.setReserve(true);
-  const store = await disk.openLog(true);
+  const store = await disk.openLog(CREATE_IF_MISSING);
   await asPromise<void>((done) => store.batch(initialLogOps(identity), done));
   // Only called when a failed log is reopened, which does not happen here.
   const verify = (done: Done<void>): void =>

@@ -2,9 +2,11 @@
  * The happens-before relation between the steps of a live trace. A step (step.ts) is an event that a replica reports to
  * the console, such as "slot 17 was applied". step-order.ts uses the relation to merge the replicas' traces.
  *
- * Causes and effects are matched by strings, called names. `namesOf()` returns the names that a step provides, and
- * `causesOf()` the names that it waits for. For example, the leader's `chosen` step provides `chosen 17`, and every
- * replica's `applied` step for slot 17 waits for that name.
+ * Causes and effects are matched by labels (`StepName`). `namesOf()` returns the labels that a step provides, and
+ * `causesOf()` the labels that it waits for. For example, the leader's `chosen` step provides `chosen 17`, and every
+ * replica's `applied` step for slot 17 waits for that label.
+ *
+ * A forwarded request has two ids, such as `2:7` on the follower and `2:f31` on the leader. Labels use the leader's.
  */
 
 /** The fields of a step (LIVE.md) that matter here. */
@@ -15,10 +17,11 @@ export interface ReportedStep {
   readonly replica?: number;
   readonly slot?: number;
   readonly ballot?: string;
+  /** The id of the request on the replica that reports the step. */
   readonly request?: string;
-  /** The requests in a batch. */
+  /** The ids of the requests in a batch. */
   readonly requests?: readonly string[];
-  /** The leader's name for a forwarded request. */
+  /** In a `forwarded` step, the id that the request has on the leader. */
   readonly as?: string;
   /** In a `received` step, the id of the replica that forwarded the request, or else `client` or `self`. */
   readonly from?: number | string;
@@ -29,7 +32,7 @@ export interface ReportedStep {
   readonly error?: string | null;
 }
 
-/** Identifies a forwarded request, or a step that causes another. */
+/** The label of a step that causes others, such as `chosen 17`. */
 export type StepName = string;
 
 /** Errors with which a replica may give up on a forwarded request without a response from the leader. */
@@ -40,14 +43,14 @@ const ABANDONED_CODES: ReadonlySet<unknown> = new Set([
 ]);
 
 /**
- * The names of a step.
- * @param decided true if the step is the first on any replica to establish that a slot is chosen
+ * The labels that a step provides to its effects.
+ * @param isLeaderDecision true for the leader's `chosen` step; false for that of a follower that was notified
  */
-export function namesOf(step: ReportedStep, decided: boolean): StepName[] {
-  const { type, replica, slot, ballot, request, as } = step;
+export function namesOf(step: ReportedStep, isLeaderDecision: boolean): StepName[] {
+  const { type, replica, slot, ballot, request, as: leaderRequestId } = step;
   switch (type) {
     case 'forwarded':
-      return [`passed on ${as}`];
+      return [`passed on ${leaderRequestId}`];
     case 'answered':
       return [`answered ${request}`];
     case 'proposed':
@@ -55,7 +58,7 @@ export function namesOf(step: ReportedStep, decided: boolean): StepName[] {
     case 'durable':
       return [`durable ${slot} ${ballot} ${replica}`];
     case 'chosen':
-      return decided ? [`chosen ${slot}`] : [];
+      return isLeaderDecision ? [`chosen ${slot}`] : [];
     case 'preparing':
       return [`preparing ${ballot}`];
     case 'promised':
@@ -66,22 +69,29 @@ export function namesOf(step: ReportedStep, decided: boolean): StepName[] {
 }
 
 /**
- * The names of the steps on other replicas that happened before this one. Those on its own replica were reported before
- * it anyway.
+ * The labels of the steps on other replicas that happened before this one. Those on its own replica were reported
+ * before it anyway.
  *
- * @param forwardedAs the leader's name for the request that is answered, or undefined if it was not forwarded
+ * @param isLeaderDecision as for namesOf()
+ * @param leaderRequestId the id on the leader of the request that is answered, or undefined if it was not forwarded
  */
-export function causesOf(step: ReportedStep, decided: boolean, forwardedAs: string | undefined): StepName[] {
+export function causesOf(
+  step: ReportedStep,
+  isLeaderDecision: boolean,
+  leaderRequestId: string | undefined,
+): StepName[] {
   const { type, replica, slot, ballot = '', request, from, to, votes = [], error } = step;
   switch (type) {
     case 'received':
       return typeof from === 'number' ? [`passed on ${request}`] : [];
     case 'answered':
-      return forwardedAs === undefined || ABANDONED_CODES.has(error) ? [] : [`answered ${forwardedAs}`];
+      return leaderRequestId === undefined || ABANDONED_CODES.has(error)
+        ? []
+        : [`answered ${leaderRequestId}`];
     case 'accepted':
       return isBallotOf(ballot, replica) ? [] : [`proposed ${slot} ${ballot}`];
     case 'chosen':
-      return decided ? votes.map((id) => `durable ${slot} ${ballot} ${id}`) : [`chosen ${slot}`];
+      return isLeaderDecision ? votes.map((id) => `durable ${slot} ${ballot} ${id}`) : [`chosen ${slot}`];
     case 'applied':
       return [`chosen ${slot}`];
     case 'promised':
@@ -93,7 +103,7 @@ export function causesOf(step: ReportedStep, decided: boolean, forwardedAs: stri
   }
 }
 
-/** A name for "this replica proposed in this slot" that omits the ballot. */
+/** A label for "this replica proposed in this slot" that omits the ballot. */
 export function proposalOf({ slot, replica }: ReportedStep): StepName {
   return `proposed ${slot} by ${replica}`;
 }

@@ -1,8 +1,10 @@
 /**
  * Merges the live traces of several replicas into one sequence in which every effect follows its cause. A trace
  * consists of steps (step.ts): events such as "proposed slot 17". No I/O; used by the server, the console and tests.
- * Callers pass reported steps to add(), and take() emits them in order. Causes are matched by name: a string such as
- * `chosen 17` that one step provides and others wait for (happens-before.ts).
+ * Callers pass reported steps to add(), and take() emits them in order.
+ *
+ * Causes and effects are matched by labels (`StepName` in happens-before.ts). For example, the leader's `chosen` step
+ * for slot 17 provides the label `chosen 17`, and each replica's `applied` step for that slot waits for this label.
  *
  * Each replica reports its own steps in order, but by its own clock, with a delay, and some reports are lost. So a step
  * waits here until its causes have been emitted (causesOf). If a cause does not arrive in time, it is considered lost,
@@ -30,10 +32,10 @@ interface StepTiming {
 interface QueuedStep<S> {
   readonly step: S;
   readonly timing: StepTiming;
-  /** The names of the steps that must be emitted before this one. */
-  readonly causes: readonly StepName[];
-  /** The names by which other steps wait for this one. */
-  readonly names: readonly StepName[];
+  /** The labels of its causes, which must be emitted before it. */
+  readonly waitsFor: readonly StepName[];
+  /** The labels by which its effects wait for it. */
+  readonly provides: readonly StepName[];
   readonly receivedMs: number;
 }
 
@@ -46,23 +48,20 @@ const HOLD_MS = 200;
 export const CAUSE_TIMEOUT_MS = 1_000;
 /** The minimum time between two steps on one replica, or between a cause and its effect. */
 const STEP_GAP_MS = 0.001;
-/** The size limit of each map that is keyed by name. The oldest entries are dropped. */
-const NAMES_MAX = 50_000;
+/** The size limit of each map that is keyed by label or request id. The oldest entries are dropped. */
+const MAP_ENTRIES_MAX = 50_000;
 
 export class StepOrder<S extends ReportedStep> {
   /** By replica, the steps that are not emitted yet, oldest first. */
   readonly #queues = new Map<number, QueuedStep<S>[]>();
   /** By replica, the time of its last emitted step, on the common clock. */
   readonly #lastEmittedMs = new Map<number, number>();
-  /** The steps received so far, by each name that they provide. */
-  readonly #timingsByName = new Map<StepName, StepTiming>();
-  /** Steps that were reported before their causes, by the name of the cause. */
+  /** The steps received so far, by each label that they provide. */
+  readonly #timingsByLabel = new Map<StepName, StepTiming>();
+  /** Steps that were reported before their causes, by the label of the cause. */
   readonly #earlyEffects = new Map<StepName, StepTiming[]>();
-  /**
-   * For each forwarded request, the leader's name for it. A request name such as `2:7` identifies a request, not a
-   * step.
-   */
-  readonly #forwardedAs = new Map<string, string>();
+  /** Maps the id of a forwarded request on the follower, such as `2:7`, to its id on the leader, such as `2:f31`. */
+  readonly #leaderRequestIds = new Map<string, string>();
   /** Estimates from pairs of cause and effect how far to shift each replica's clock to get one common clock. */
   readonly #clocks = new ClockShifts();
 
@@ -73,7 +72,7 @@ export class StepOrder<S extends ReportedStep> {
   /** @param steps the steps of each replica, in the order in which they happened there */
   add(steps: readonly S[], nowMs: number): void {
     for (const step of steps) this.#add(step, nowMs);
-    for (const map of [this.#timingsByName, this.#earlyEffects, this.#forwardedAs]) forgetOldest(map);
+    for (const map of [this.#timingsByLabel, this.#earlyEffects, this.#leaderRequestIds]) forgetOldest(map);
   }
 
   /**
@@ -91,41 +90,59 @@ export class StepOrder<S extends ReportedStep> {
   }
 
   #add(step: S, receivedMs: number): void {
-    const { type, replica = 0, request = '', as = '' } = step;
-    if (type === 'forwarded') this.#forwardedAs.set(request, as);
-    // These requests no longer count as forwarded: the replica now leads and handles them itself, or it was restarted
-    // and reuses their names for other requests.
-    const handledHere = type === 'read' || type === 'received' ? [request] : (step.requests ?? []);
-    for (const name of handledHere) this.#forwardedAs.delete(name);
-    // `isLeaderDecision`: this is the leader's `chosen` step, not that of a follower that was notified. Since release
-    // 0.2.0, the leader's step has `votes`. An older leader is recognized by having proposed in the slot.
-    const isLeaderDecision =
-      type === 'chosen' && (step.votes !== undefined || this.#timingsByName.has(proposalOf(step)));
-    const causes = causesOf(step, isLeaderDecision, this.#forwardedAs.get(request));
-    const names = namesOf(step, isLeaderDecision);
+    const { replica = 0, request = '' } = step;
+    this.#trackForwarding(step);
+    const isLeaderDecision = this.#isLeaderDecision(step);
+    const waitsFor = causesOf(step, isLeaderDecision, this.#leaderRequestIds.get(request));
+    const provides = namesOf(step, isLeaderDecision);
     const timing: StepTiming = { replica, atMs: step.at, emittedMs: null };
-    for (const name of causes) {
-      const cause = this.#timingsByName.get(name);
-      if (cause !== undefined) this.#clocks.observe(cause, timing);
-      else this.#earlyEffects.set(name, [...(this.#earlyEffects.get(name) ?? []), timing]);
-    }
-    for (const name of names) {
-      // A restarted replica reuses request names. The steps of a slot happen only once, so the first report counts.
-      if (this.#timingsByName.has(name) && step.slot !== undefined) continue;
-      this.#timingsByName.set(name, timing);
-      // Steps that were emitted without their cause long ago belong to an earlier request with this name.
-      const isFromEarlierRequest = ({ emittedMs }: StepTiming): boolean =>
-        emittedMs !== null && Math.abs(step.at - emittedMs) > 2 * CAUSE_TIMEOUT_MS;
-      if (step.request !== undefined)
-        this.#earlyEffects.set(
-          name,
-          this.#earlyEffects.get(name)?.filter((effect) => !isFromEarlierRequest(effect)) ?? [],
-        );
-      for (const effect of this.#earlyEffects.get(name) ?? []) this.#clocks.observe(timing, effect);
-    }
+    for (const label of waitsFor) this.#registerEffect(label, timing);
+    for (const label of provides) this.#registerCause(label, step, timing);
     const queue = this.#queues.get(replica) ?? [];
-    queue.push({ step, timing, causes, names, receivedMs });
+    queue.push({ step, timing, waitsFor, provides, receivedMs });
     this.#queues.set(replica, queue);
+  }
+
+  /** Keeps track of which requests are forwarded to the leader. */
+  #trackForwarding(step: S): void {
+    const { type, request = '', as: leaderRequestId = '' } = step;
+    if (type === 'forwarded') this.#leaderRequestIds.set(request, leaderRequestId);
+    // These requests no longer count as forwarded: the replica now leads and handles them itself, or it was restarted
+    // and reuses their ids for other requests.
+    const handledHere = type === 'read' || type === 'received' ? [request] : (step.requests ?? []);
+    for (const requestId of handledHere) this.#leaderRequestIds.delete(requestId);
+  }
+
+  /**
+   * True for the leader's `chosen` step, and false for that of a follower that was notified. The leader's step has
+   * `votes`. A leader that runs a release before 0.2.0 omits them, and is recognized by having proposed in the slot.
+   */
+  #isLeaderDecision(step: S): boolean {
+    return step.type === 'chosen' && (step.votes !== undefined || this.#timingsByLabel.has(proposalOf(step)));
+  }
+
+  /** Pairs a step with the cause that has this label, to compare their clocks: now, or when the cause is reported. */
+  #registerEffect(label: StepName, effect: StepTiming): void {
+    const cause = this.#timingsByLabel.get(label);
+    if (cause !== undefined) this.#clocks.observe(cause, effect);
+    else this.#earlyEffects.set(label, [...(this.#earlyEffects.get(label) ?? []), effect]);
+  }
+
+  /** Records that the step provides this label, and pairs it with the effects that were reported before it. */
+  #registerCause(label: StepName, step: S, timing: StepTiming): void {
+    // The steps of a slot happen only once, so the first report counts. The label of a request can come again with a
+    // new meaning, because a restarted replica reuses request ids.
+    if (this.#timingsByLabel.has(label) && step.slot !== undefined) return;
+    this.#timingsByLabel.set(label, timing);
+    if (step.request !== undefined) this.#dropEffectsOfEarlierRequest(label, step.at);
+    for (const effect of this.#earlyEffects.get(label) ?? []) this.#clocks.observe(timing, effect);
+  }
+
+  /** Effects that were emitted without their cause long ago belong to an earlier request with the same id. */
+  #dropEffectsOfEarlierRequest(label: StepName, causeAtMs: number): void {
+    const isRecent = ({ emittedMs }: StepTiming): boolean =>
+      emittedMs === null || Math.abs(causeAtMs - emittedMs) <= 2 * CAUSE_TIMEOUT_MS;
+    this.#earlyEffects.set(label, this.#earlyEffects.get(label)?.filter(isRecent) ?? []);
   }
 
   /** The earliest step that is not waiting for a cause or, if there is none, a step that has waited too long. */
@@ -155,8 +172,8 @@ export class StepOrder<S extends ReportedStep> {
   #blockerOf(overdue: QueuedStep<S>): QueuedStep<S> {
     const seen = new Set([overdue]);
     for (let blocker = overdue; ; ) {
-      const cause = blocker.causes
-        .map((name) => this.#timingsByName.get(name))
+      const cause = blocker.waitsFor
+        .map((label) => this.#timingsByLabel.get(label))
         .find((timing) => timing?.emittedMs === null);
       const next = cause === undefined ? undefined : this.#queues.get(cause.replica)?.[0];
       if (next === undefined || seen.has(next)) return blocker;
@@ -167,14 +184,14 @@ export class StepOrder<S extends ReportedStep> {
 
   /** Removes the step from its queue, and gives it a time on the common clock between its causes and its effects. */
   #emit(queued: QueuedStep<S>): OrderedStep<S> {
-    const { step, timing, causes, names } = queued;
+    const { step, timing, waitsFor, provides } = queued;
     const { replica } = timing;
     const isCauseMissing = !this.#areCausesEmitted(queued);
     this.#queues.get(replica)?.shift();
-    const causeTimesMs = causes.map(
-      (name) => this.#timingsByName.get(name)?.emittedMs ?? Number.NEGATIVE_INFINITY,
+    const causeTimesMs = waitsFor.map(
+      (label) => this.#timingsByLabel.get(label)?.emittedMs ?? Number.NEGATIVE_INFINITY,
     );
-    const earlyEffects = names.flatMap((name) => this.#earlyEffects.get(name) ?? []);
+    const earlyEffects = provides.flatMap((label) => this.#earlyEffects.get(label) ?? []);
     const earliestMs = Math.max(this.#lastEmittedMs.get(replica) ?? 0, ...causeTimesMs) + STEP_GAP_MS;
     // When a step is reported very late, steps that it caused may already have been emitted.
     const latestMs =
@@ -188,8 +205,8 @@ export class StepOrder<S extends ReportedStep> {
   }
 
   /** True if all causes of the step have been emitted. */
-  #areCausesEmitted({ causes }: QueuedStep<S>): boolean {
-    return causes.every((name) => typeof this.#timingsByName.get(name)?.emittedMs === 'number');
+  #areCausesEmitted({ waitsFor }: QueuedStep<S>): boolean {
+    return waitsFor.every((label) => typeof this.#timingsByLabel.get(label)?.emittedMs === 'number');
   }
 }
 
@@ -198,8 +215,8 @@ function roundToMicroseconds(ms: number): number {
 }
 
 function forgetOldest(map: Map<string, unknown>): void {
-  for (const name of map.keys()) {
-    if (map.size <= NAMES_MAX) return;
-    map.delete(name);
+  for (const key of map.keys()) {
+    if (map.size <= MAP_ENTRIES_MAX) return;
+    map.delete(key);
   }
 }

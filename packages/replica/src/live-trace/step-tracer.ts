@@ -70,8 +70,9 @@ export class StepTracer {
     this.requestCount += 1;
     // `sink.from` is the peer that forwarded the request. `forwarded` without a peer marks a leader's internal request.
     const from = sink.from ?? (forwarded ? 'self' : 'client');
+    // The id of the request in the trace: `2:7` is the 7th that replica 2 traced, `2:f31` one that it forwarded.
     const name =
-      sink.from === undefined ? `${this.self}:${this.requestCount}` : attemptName(sink.from, requestId);
+      sink.from === undefined ? `${this.self}:${this.requestCount}` : leaderRequestIdOf(sink.from, requestId);
     pending.traced = {
       name,
       record: (step) => this.record(step),
@@ -82,7 +83,8 @@ export class StepTracer {
   }
 
   onForwarded(request: RequestName, to: ReplicaId, forwardId: number): void {
-    this.record({ type: 'forwarded', request, to, as: attemptName(this.self, forwardId) });
+    // `as` is the id under which the leader reports the same request.
+    this.record({ type: 'forwarded', request, to, as: leaderRequestIdOf(this.self, forwardId) });
   }
 
   nowMs(): number {
@@ -91,6 +93,7 @@ export class StepTracer {
 
   /** Called when a batch with these requests was proposed in the slot. */
   onBatch(slot: Slot, requests: readonly PendingRequest[]): void {
+    // The slot has no revision yet, and counts as arrived when its first request did.
     this.recorder?.mark('arrived', slot, undefined, requests[0]?.arrivedMs);
     if (this.isRecording) this.requestsBySlot.set(slot, requests);
   }
@@ -111,25 +114,31 @@ export class StepTracer {
       else if (message.type === 'probe') this.onProbe(formatBallot(message.ballot));
     }
     for (const entry of persist?.entries ?? []) {
-      // The value was fetched from a peer that knew it to be chosen.
-      if (entry.chosen) continue;
-      // A leader without peers sends no `accept`, so its proposal shows only in its own log write.
-      if (entry.ballot.replicaId === this.self) this.onProposal(recorder, entry);
-      recorder.mark('accepted', entry.slot);
-      if (recorder.isRecording)
-        recorder.step({ type: 'accepted', slot: entry.slot, ballot: formatBallot(entry.ballot) });
+      // An entry that is already chosen was fetched from a peer, not accepted.
+      if (!entry.chosen) this.onAccepted(recorder, entry);
     }
-    for (const { slot } of chosen) {
-      const votes = this.votes.take(slot);
-      recorder.mark('chosen', slot);
-      if (!isLeading || votes === null) {
-        if (recorder.isRecording) recorder.step({ type: 'chosen', slot });
-        continue;
-      }
-      recorder.recordVotes(slot, votes);
-      const ballot = formatBallot(this.votes.ballot);
-      if (recorder.isRecording) recorder.step({ type: 'chosen', slot, ballot, votes });
+    for (const { slot } of chosen) this.onChosen(recorder, slot, isLeading);
+  }
+
+  private onAccepted(recorder: Recorder, entry: Proposal): void {
+    // A leader without peers sends no `accept`, so its proposal shows only in its own log write.
+    if (entry.ballot.replicaId === this.self) this.onProposal(recorder, entry);
+    recorder.mark('accepted', entry.slot);
+    if (recorder.isRecording)
+      recorder.step({ type: 'accepted', slot: entry.slot, ballot: formatBallot(entry.ballot) });
+  }
+
+  /** Only the leader's step lists the votes that chose the slot. */
+  private onChosen(recorder: Recorder, slot: Slot, isLeading: boolean): void {
+    const votes = this.votes.take(slot);
+    recorder.mark('chosen', slot);
+    if (!isLeading || votes === null) {
+      if (recorder.isRecording) recorder.step({ type: 'chosen', slot });
+      return;
     }
+    recorder.recordVotes(slot, votes);
+    const ballot = formatBallot(this.votes.ballot);
+    if (recorder.isRecording) recorder.step({ type: 'chosen', slot, ballot, votes });
   }
 
   /** A log write is on disk, and the messages that waited for it are sent. */
@@ -159,12 +168,11 @@ export class StepTracer {
   }
 
   private onProposal(recorder: Recorder, { ballot, slot, value }: Proposal): void {
-    if (
+    const isRetransmission =
       this.lastProposalBallot !== null &&
       sameBallot(ballot, this.lastProposalBallot) &&
-      slot <= this.lastProposalSlot
-    )
-      return;
+      slot <= this.lastProposalSlot;
+    if (isRetransmission) return;
     this.lastProposalBallot = ballot;
     this.lastProposalSlot = slot;
     this.votes.propose(slot, ballot);
@@ -224,8 +232,8 @@ export class StepTracer {
   }
 }
 
-/** The leader's name for a request that `from` forwarded to it. */
-function attemptName(from: ReplicaId, forwardId: number): RequestName {
+/** The id that a request has in the leader's trace, after replica `from` has forwarded it. */
+function leaderRequestIdOf(from: ReplicaId, forwardId: number): RequestName {
   return `${from}:f${forwardId}`;
 }
 

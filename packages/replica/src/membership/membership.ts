@@ -4,9 +4,14 @@
  * removed replicas to stop ("dismisses" them). It also readmits a member that lost its disk: the member returns with a
  * new incarnation (the id of its data directory), which must replace the old one in the configuration.
  *
- * The leader makes one change at a time. A change is a new configuration (member list) in the log. It is in force
- * `alpha` slots after its own slot, and done when a phase 1 quorum of its voters has all earlier slots on disk. A
- * witness is a member that votes but keeps no key-value state. A leader acts only once it is established: it knows
+ * The leader makes one change at a time. A change is a new configuration (member list) in the log. It goes through
+ * three stages:
+ *
+ * 1. Proposed in a slot, say 100.
+ * 2. In force `alpha` slots later: with an `alpha` of 256, its voters choose the slots from 356 on.
+ * 3. Done when a phase 1 (election) quorum of those voters has all slots through 355 on disk.
+ *
+ * A witness is a member that votes but keeps no key-value state. A leader acts only once it is established: it knows
  * everything that was chosen under older ballots.
  *
  * This file decides when a change is advisable. The Paxos core ensures that changes are safe at any time (safety rule
@@ -55,6 +60,17 @@ const LOG_WAIT_EVERY_REPORTS = 50;
 /** One report in this many is broadcast to all replicas, if anything was written since the last broadcast. */
 const BROADCAST_EVERY = 10;
 
+/** In place of a replica id: a reason for waiting that concerns no particular member. */
+const NO_MEMBER: ReplicaId = 0;
+
+/** A change that a client has requested, and that waits for its turn on the leader. */
+interface RequestedChange {
+  readonly pending: PendingRequest;
+  readonly query: MembersQuery;
+  /** When it was queued. */
+  readonly atTick: number;
+}
+
 export class MembershipManager {
   readonly progress: ProgressTracker;
   private readonly witnessGuard: WitnessGuard;
@@ -74,11 +90,7 @@ export class MembershipManager {
   /** The last tick at which a change was still in progress. */
   private lastChangingTick = 0;
   /** The requested changes that wait to be executed, oldest first. */
-  private requestedChanges: {
-    readonly pending: PendingRequest;
-    readonly query: MembersQuery;
-    readonly atTick: number;
-  }[] = [];
+  private requestedChanges: RequestedChange[] = [];
   /**
    * The last heartbeat round that a quorum had confirmed at the previous check. Removed replicas are dismissed only
    * after a newer round is confirmed, which shows that this replica still leads.
@@ -150,8 +162,8 @@ export class MembershipManager {
   onReport(from: Identity, report: ProgressReport): void {
     const { reports } = this.progress;
     reports.record(from, report);
-    // Only an established leader reports a `heldThrough` above 0. What it saw on the voters' disks is still there,
-    // whichever replica leads now.
+    // `heldThrough` is the slot through which every voter other than a witness has the log on disk. Only an established
+    // leader reports it above 0. What it saw on those disks is still there, whichever replica leads now.
     this.witnessGuard.mergeBound({ through: report.heldThrough, slot: report.heldSlot });
     if (this.node.isEstablished) reports.setTargets(this.node.chosenThrough);
     // A witness cannot bring a lagging replica up to date, so it refers that replica to the members that can.
@@ -240,6 +252,7 @@ export class MembershipManager {
     return latest !== undefined && (latest.configuration.replaces === 0 || this.doneSlot === latest.slot);
   }
 
+  /** True if the voters of the latest configuration choose the next slot. */
   get isInForce(): boolean {
     const { latest } = this.node.history;
     if (!latest) return false;
@@ -331,25 +344,24 @@ export class MembershipManager {
     const oldest = this.requestedChanges.shift();
     if (!oldest || oldest.query.change === null) return false;
     const { pending, query } = oldest;
-    // A plan of type `later` cannot be decided yet, `nothing` needs no change, `hand-over` is a leadership transfer,
-    // and `steps` is a sequence of configurations, of which only the first is proposed now.
     const plan = planChange(oldest.query.change, this.progress);
     const refusal = refusalOf(plan, query.force);
-    // A newly elected leader may not have heard from all replicas yet.
-    const mustWait = plan.type === 'later' || (refusal !== '' && this.progress.isNewLeader);
-    if (mustWait) {
-      pending.waitReason = plan.type === 'later' ? plan.message : refusal;
-      // Reject before the timeout: a follower that forwarded the request could only report an unknown outcome.
-      const isTimedOut =
-        query.change?.type === 'move-leader' &&
-        this.ticks - oldest.atTick >
-          this.deps.toTicks(pending.request.timeoutMs * TRANSFER_CATCH_UP_FRACTION);
-      if (isTimedOut) pending.fail('KVD_MEMBERS_REFUSED', pending.waitReason);
-      else this.requestedChanges.unshift(oldest);
-    } else if (refusal !== '') pending.fail('KVD_MEMBERS_REFUSED', refusal);
-    else if (plan.type === 'nothing') this.reply(pending, plan, plan.message);
+    // `later`: the change cannot be decided yet.
+    if (plan.type === 'later') {
+      this.postpone(oldest, plan.message);
+      return false;
+    }
+    if (refusal !== '') {
+      // A newly elected leader may not have heard from all replicas yet, so its refusal is not final.
+      if (this.progress.isNewLeader) this.postpone(oldest, refusal);
+      else pending.fail('KVD_MEMBERS_REFUSED', refusal);
+      return false;
+    }
+    // `nothing`: no change is needed.
+    if (plan.type === 'nothing') this.reply(pending, plan, plan.message);
     else if (plan.type === 'hand-over') this.transferLeadership(pending, plan);
     else if (plan.type === 'steps') {
+      // The plan is a sequence of configurations, of which only the first is proposed now.
       const [step] = plan.steps;
       if (step && this.propose(step.configuration, step.what, pending)) return true;
       if (!pending.answered) this.requestedChanges.unshift(oldest);
@@ -357,6 +369,21 @@ export class MembershipManager {
     return false;
   }
 
+  /**
+   * Puts a change back at the head of the queue. A leadership transfer that has waited too long is rejected instead,
+   * before its timeout: a follower that forwarded the request could otherwise only report an unknown outcome.
+   */
+  private postpone(requested: RequestedChange, reason: string): void {
+    const { pending, query, atTick } = requested;
+    pending.waitReason = reason;
+    const isTimedOut =
+      query.change?.type === 'move-leader' &&
+      this.ticks - atTick > this.deps.toTicks(pending.request.timeoutMs * TRANSFER_CATCH_UP_FRACTION);
+    if (isTimedOut) pending.fail('KVD_MEMBERS_REFUSED', pending.waitReason);
+    else this.requestedChanges.unshift(requested);
+  }
+
+  /** `to` is the replica that the client named, or 0 if it left the choice of `successor` to the leader. */
   private transferLeadership(
     pending: PendingRequest,
     { to, successor }: Extract<ChangePlan, { type: 'hand-over' }>,
@@ -408,13 +435,16 @@ export class MembershipManager {
     const clusterVersion = Math.min(...versions.map((version) => version ?? 0));
     if (clusterVersion <= currentVersion) return;
     this.propose(
-      nextConfiguration(latest, members, undefined, clusterVersion),
+      nextConfiguration(latest, members, latest.configuration.acceptQuorum, clusterVersion),
       `raise the cluster version to ${clusterVersion}`,
       null,
     );
   }
 
-  /** Like promote() and updateAddress(), returns true if it proposed a change for the member. */
+  /**
+   * Readmits a member that lost its disk, and has reconnected with the same id but a new incarnation. Like promote()
+   * and updateAddress(), returns true if it proposed a change for the member.
+   */
   private readmit(member: Member, members: readonly Member[]): boolean {
     const nonMembers = this.progress.nonMembersWithId(member.replicaId);
     const [nonMember] = nonMembers;
@@ -436,6 +466,7 @@ export class MembershipManager {
     );
   }
 
+  /** Makes a learner a voter or a witness, as its `promoteTo` asks, once it has caught up. */
   private promote(member: Member, members: readonly Member[]): boolean {
     if (member.promoteTo === undefined) return false;
     const { progress } = this;
@@ -465,8 +496,7 @@ export class MembershipManager {
     if (!latest) return false;
     const next = nextConfiguration(latest, members);
     const reason = whyInvalid(next);
-    // Id 0: the reason concerns no particular member.
-    if (reason !== '') return this.recordWaitReason(0, `${what}: ${reason}`);
+    if (reason !== '') return this.recordWaitReason(NO_MEMBER, `${what}: ${reason}`);
     return this.propose(next, what, null);
   }
 
@@ -517,24 +547,13 @@ export class MembershipManager {
    */
   private sendReport(): void {
     const { deps, node } = this;
-    const { logDriver, neighbors, options } = deps;
+    const { logDriver, neighbors } = deps;
     this.ticksSinceReport = 0;
     // Keep the report current: test whether a failed log takes writes again, or record the commit index on disk.
     if (!logDriver.isWritable) node.step({ type: 'try-log' });
     else if (deps.durableThrough() < node.chosenThrough) node.step({ type: 'persist-chosen-through' });
     const isLeader = node.leader === deps.identity.replicaId;
-    const report: ProgressReport = {
-      type: 'report',
-      durableThrough: deps.durableThrough(),
-      heldThrough: node.isEstablished ? this.heldThrough : 0,
-      // The slot of the latest configuration whose voters `heldThrough` takes into account.
-      heldSlot: node.history.latest?.slot ?? 0,
-      // The latency of a synced write. Null means that this replica cannot write, and so cannot vote.
-      slowMs: logDriver.isWritable && !deps.isDiskFull() ? Math.round(deps.slowMs()) : null,
-      witness: options.witness ?? false,
-      // The peers that we are connected to.
-      hears: neighbors.all.map(({ identity }) => identity),
-    };
+    const report = this.buildReport();
     this.reportsSinceBroadcast += 1;
     // `marker` is the number of our last synced log write.
     const isBroadcastDue =
@@ -547,6 +566,24 @@ export class MembershipManager {
     this.writeNumberAtLastBroadcast = logDriver.marker;
   }
 
+  private buildReport(): ProgressReport {
+    const { deps, node } = this;
+    const { logDriver, neighbors, options } = deps;
+    return {
+      type: 'report',
+      durableThrough: deps.durableThrough(),
+      heldThrough: node.isEstablished ? this.heldThrough : 0,
+      // The slot of the latest configuration whose voters `heldThrough` takes into account.
+      heldSlot: node.history.latest?.slot ?? 0,
+      // The latency of a synced write. Null means that this replica cannot write, and so cannot vote.
+      slowMs: logDriver.isWritable && !deps.isDiskFull() ? Math.round(deps.slowMs()) : null,
+      witness: options.witness ?? false,
+      // The peers that we are connected to.
+      hears: neighbors.all.map(({ identity }) => identity),
+    };
+  }
+
+  /** Answers a member list request or a dry run. */
   private handleQuery(pending: PendingRequest, query: MembersQuery): void {
     if (!this.node.history.latest || !this.node.isEstablished) {
       pending.fail('KVD_UNAVAILABLE', 'the leader was only just elected; try again');

@@ -31,21 +31,23 @@ export function checkRun(run: CheckedRun): void {
   guarantees.checkAtEnd();
   checkSequenceNumbers(reference.versions.revisions);
   // Operations with a `seed` make random choices as they run. If there are any, the history may lack some writes.
-  const isComplete = plan.operations.every(({ seed }) => seed === undefined);
-  const states = hasCaughtUp
+  const hasAllWrites = plan.operations.every(({ seed }) => seed === undefined);
+  // The key-value data of each member other than a witness. It is final only if all members have caught up.
+  const finalStates = hasCaughtUp
     ? convergence.dataMembers.flatMap(({ id, state }) => (state === null ? [] : { id, state }))
     : [];
   // The final value of every accessed key on every replica.
-  const finals = states.flatMap(({ id, state }) =>
+  const finals = finalStates.flatMap(({ id, state }) =>
     [...history.keys].map((key) => ({ replica: String(id), key, ...observedEntryOf(state.get(bytes(key))) })),
   );
-  history.check(finals, isComplete);
-  for (const { id, state } of states) checkFinalState(reference, state, id);
+  history.check(finals, hasAllWrites);
+  for (const { id, state } of finalStates) checkFinalState(reference, state, id);
   // A scenario that destroys more disks than the cluster tolerates is not expected to recover.
   if (!isUnrecoverable) assertRecovered(run);
   scenario?.expect?.(run);
 }
 
+/** The liveness checks. `liveness(name, detail)` builds the `Violation` for the check with that name. */
 function assertRecovered({
   convergence,
   history,
@@ -62,10 +64,10 @@ function assertRecovered({
   if (unanswered !== undefined)
     throw liveness('answers', `replica ${unanswered.client - PROBE_CLIENT} does not respond`);
   if (!hasCaughtUp) {
-    const where = convergence.members.map(
+    const memberProgress = convergence.members.map(
       (host) => `replica ${host.id} ${host.phase} ${host.state?.appliedThrough ?? '-'}`,
     );
-    throw liveness('catch-up', `applied through ${states.appliedThrough}; ${where.join(', ')}`);
+    throw liveness('catch-up', `applied through ${states.appliedThrough}; ${memberProgress.join(', ')}`);
   }
   // Long after the last fault, all leases must have expired and every watcher must have received all events.
   if (reference.leases.size > 0)

@@ -3,8 +3,9 @@
  *
  * A scenario customizes the plan (the seed-generated description) of a run. `title` states what happens and what must
  * hold. `shape` overrides settings of the plan, `faults` generates its faults, and `retime` moves its client operations
- * in time. Faults end at `faultsEndMs`. `crashes('some', 'send')` crashes processes in the middle of sending, and lets
- * only some of their unfinished writes reach the disk. scenario.ts and plan/plan.ts describe all fields and faults.
+ * in time. Faults end at `faultsEndMs`. `dataOperationScale` scales the number of operations beyond basic reads and
+ * writes, such as transactions. `atRandomTimes(4, 12, …)` generates a fault 4 to 12 times. scenario.ts and plan/plan.ts
+ * describe all fields and faults.
  */
 import { inSlowMotion, SLOW_MOTION_FACTORS } from '../plan/generate.js';
 import { laggingFollowerReturns } from '../plan/generate-faults.js';
@@ -25,6 +26,16 @@ const TOKEN_LIFECYCLES = 20;
 
 /** In `leaders-take-turns`: nothing is written before this time. */
 const IDLE_UNTIL_MS = 13_000;
+
+/** The number of tenants or fuzzing clients in a run. */
+const LONG_RUNNING_CLIENTS = 6;
+
+/** With so few slots in the pipeline (`alpha`) and retained in the log, a lagging replica needs a snapshot. */
+const FREQUENT_SNAPSHOTS = { alpha: 2, snapshotSlots: 4 };
+
+// In both kinds of crashes, only some of the process's unfinished writes reach the disk.
+const crashesWhileSending = crashes('some', 'send');
+const immediateCrashes = crashes('some', null);
 
 const laggingFollower: FaultGenerator = (random) =>
   laggingFollowerReturns(random, random.between(3000, 9000));
@@ -51,15 +62,16 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     shape: (plan) =>
       clientsWith(plan, {
         session: true,
+        // Shorter than an election, so attempts time out.
         attemptMs: Math.round(plan.electionTimeoutMs / 3),
-        // `attemptMs` is shorter than an election, so attempts time out. `hedging` is the probability of also sending a
-        // request to a second replica, and `stickiness` that of retrying at the same replica.
         deadlineMs: plan.electionTimeoutMs * 12,
+        // The probability of also sending a request to a second replica.
         hedging: 0.4,
+        // The probability of retrying at the same replica.
         stickiness: 0,
       }),
     faults: combine(
-      crashes('some', 'send'),
+      crashesWhileSending,
       atRandomTimes(1, 4, ({ plan }) => ({
         kind: 'pause',
         replica: 'leader',
@@ -73,7 +85,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     replicasMin: 1,
     // Stretch the run, so that it lasts long enough for sessions to expire.
     shape: (plan) => inSlowMotion(plan, SLOW_MOTION_FACTORS[0]),
-    faults: firstThree(crashes('some', null)),
+    faults: firstThree(immediateCrashes),
     // No requests start between 25% and 85% of the fault phase, a gap longer than the session TTL.
     retime: (atMs, { faultsEndMs }) =>
       atMs > faultsEndMs * 0.25 && atMs < faultsEndMs * 0.85 ? atMs / 4 : atMs,
@@ -94,7 +106,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
       })),
     }),
     faults: combine(
-      crashes('some', 'send'),
+      crashesWhileSending,
       laggingFollower,
       atRandomTimes(2, 6, (random) =>
         random.pick([
@@ -111,12 +123,15 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     dataOperationScale: 1,
     shape: (plan) => ({
       authEnabled: true,
-      // With so few slots in the pipeline (`alpha`) and between snapshots, a lagging replica needs a snapshot.
-      alpha: 2,
-      snapshotSlots: 4,
-      operations: drawLongRunningClients('tenant', new Random(plan.seed, 'tenants'), plan, 6),
+      ...FREQUENT_SNAPSHOTS,
+      operations: drawLongRunningClients(
+        'tenant',
+        new Random(plan.seed, 'tenants'),
+        plan,
+        LONG_RUNNING_CLIENTS,
+      ),
     }),
-    faults: combine(firstThree(crashes('some', 'send')), laggingFollower),
+    faults: combine(firstThree(crashesWhileSending), laggingFollower),
   },
   {
     name: 'odd-values',
@@ -124,21 +139,25 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
       'malformed, deep and large values under reserved keys, with restarts and snapshots: apply never throws',
     dataOperationScale: 1,
     shape: (plan) => ({
-      alpha: 2,
-      snapshotSlots: 4,
+      ...FREQUENT_SNAPSHOTS,
       // An `odd-writer` is a fuzzing client (workload/fuzzer.ts).
-      operations: drawLongRunningClients('odd-writer', new Random(plan.seed, 'odd writers'), plan, 6),
+      operations: drawLongRunningClients(
+        'odd-writer',
+        new Random(plan.seed, 'odd writers'),
+        plan,
+        LONG_RUNNING_CLIENTS,
+      ),
     }),
-    faults: combine(firstThree(crashes('some', 'send')), laggingFollower),
+    faults: combine(firstThree(crashesWhileSending), laggingFollower),
   },
   {
     name: 'data-model',
     title: 'watches, leases, transactions and history, with restarts, lagging followers and jumping clocks',
     dataOperationScale: 4,
-    // Snapshots are frequent, and there are few retries to mask the operations.
-    shape: () => ({ alpha: 2, snapshotSlots: 4 }),
+    // Faults are few, so that retries do not mask the operations.
+    shape: () => ({ ...FREQUENT_SNAPSHOTS }),
     faults: combine(
-      firstThree(crashes('some', 'send')),
+      firstThree(crashesWhileSending),
       laggingFollower,
       atRandomTimes(2, 6, (random) => {
         const replica = random.anyReplica();
@@ -162,18 +181,20 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     faults: (random) => {
       const first = random.initialMember();
       const second = (first % random.plan.replicas) + 1;
-      const later = [1500, 3000, 4500, 6000].map(
+      const laterCampaignsMs = [1500, 3000, 4500, 6000].map(
         (laterMs) => IDLE_UNTIL_MS + laterMs + random.between(0, 500),
       );
-      return [1500, IDLE_UNTIL_MS, ...later].map(
+      return [1500, IDLE_UNTIL_MS, ...laterCampaignsMs].map(
         (atMs, i): Fault => ({ kind: 'campaign', replica: i % 2 === 0 ? first : second, atMs }),
       );
     },
-    // Move the operations that would fall into the idle period to after it.
-    retime: (atMs, { faultsEndMs }) =>
-      atMs < 1000 || atMs > IDLE_UNTIL_MS
-        ? atMs
-        : IDLE_UNTIL_MS + 200 + atMs * ((faultsEndMs - IDLE_UNTIL_MS) / faultsEndMs) * 0.7,
+    // Move the operations that would fall into the idle period to just after it. They keep their order, and are
+    // squeezed together so that they start before the faults end.
+    retime: (atMs, { faultsEndMs }) => {
+      if (atMs < 1000 || atMs > IDLE_UNTIL_MS) return atMs;
+      const fractionAfterIdle = (faultsEndMs - IDLE_UNTIL_MS) / faultsEndMs;
+      return IDLE_UNTIL_MS + 200 + atMs * fractionAfterIdle * 0.7;
+    },
   },
   {
     name: 'role-kills',

@@ -2,9 +2,8 @@
  * Workload operations for historical reads and paginated range reads. Every response is checked as it arrives
  * (checkers/responses.ts).
  *
- * Each entry of `HISTORICAL_READS` is one kind of operation that a simulated client (`caller`) performs. In a request,
- * revision 0 means the current revision, except that a `history` request then starts at the oldest retained one. The
- * bank is a set of account keys whose balances must always have the same sum.
+ * Each entry of `HISTORICAL_READS` is one kind of operation that a simulated client (`caller`) performs. The bank is a
+ * set of account keys whose balances must always have the same sum.
  */
 import {
   type Consistency,
@@ -22,7 +21,11 @@ import { type Performers, scanOf, type WorkloadTask } from './requests.js';
 /** The errors that are legitimate responses to a historical read. */
 export const EXPECTED_READ_ERRORS: readonly ErrorCode[] = ['KVD_COMPACTED', 'KVD_FUTURE_REVISION'];
 const PAGES_MAX = 12;
-/** A stale read of the replica's local state, regardless of the other replicas. */
+/** In a `get` or `scan` request, revision 0 means the current revision. */
+const CURRENT_REVISION = 0;
+/** A `history` request for revision 0 starts at the oldest revision that is retained. */
+const OLDEST_RETAINED = 0;
+/** A stale read of the replica's local state, regardless of the other replicas. A `limit` of 0 means none. */
 const LOCAL_READ = { consistency: 'stale', limit: 0 } as const;
 
 export const HISTORICAL_READS = {
@@ -34,7 +37,7 @@ export const HISTORICAL_READS = {
     ),
   'bank-past': (task) => {
     const { revision } = drawReadOptions(task);
-    readBank(task.caller, task.random.chance(0.5) ? revision : 0, task.done);
+    readBank(task.caller, task.random.chance(0.5) ? revision : CURRENT_REVISION, task.done);
   },
   'scan-past': (task) => {
     const { caller, random, key, done } = task;
@@ -48,7 +51,7 @@ export const HISTORICAL_READS = {
       countOnly: random.chance(0.1),
       reverse: random.chance(0.4),
     };
-    scanPages(caller, range, options, random.chance(0.3) ? 0 : revision, done);
+    scanPages(caller, range, options, random.chance(0.3) ? CURRENT_REVISION : revision, done);
   },
   history: (task) => {
     const { caller, random, done } = task;
@@ -57,33 +60,40 @@ export const HISTORICAL_READS = {
       caller,
       random.pick([ENTIRE_KEYSPACE, BANK]),
       { consistency, limit: random.pick([0, 1, 4]) },
-      random.chance(0.3) ? 0 : revision,
+      random.chance(0.3) ? OLDEST_RETAINED : revision,
       done,
     );
   },
   leases: (task) => {
     const { timeoutMs, consistency } = drawReadOptions(task);
+    // Lists the first page of all leases: `lease` names none in particular, and `after` skips none.
     task.caller.read({ type: 'leases', timeoutMs, consistency, lease: 0, after: 0 }, task.done);
   },
-  // Reads everything that one replica has, both current and historical.
-  audit: ({ caller, done }) => {
-    const { reference, highestSeenRevision: highestSeen } = caller.guarantees;
-    const keyspace = ENTIRE_KEYSPACE;
-    const oldestRevision = reference.compactRevisionOf(keyspace);
-    readHistoryPages(caller, keyspace, LOCAL_READ, 0, () =>
-      scanPages(caller, keyspace, LOCAL_READ, oldestRevision, () =>
-        scanPages(caller, keyspace, LOCAL_READ, Math.floor((oldestRevision + highestSeen) / 2), () => {
-          // The system keyspace (`kvd/`) is compacted separately, so the keys after it may retain a longer history.
-          const [, keysAfterSystem] = NON_SYSTEM_RANGES;
-          const { compactRevision } = reference;
-          readHistoryPages(caller, keysAfterSystem, LOCAL_READ, 0, () =>
-            scanPages(caller, keysAfterSystem, LOCAL_READ, compactRevision, done),
-          );
-        }),
-      ),
-    );
-  },
+  audit: ({ caller, done }) => auditReplica(caller, done),
 } satisfies Performers;
+
+/** Reads the history that a replica retains, and its keys at the oldest retained revision and halfway to the latest. */
+function auditReplica(caller: WorkloadClient, done: () => void): void {
+  const { reference, highestSeenRevision } = caller.guarantees;
+  const oldestRevision = reference.compactRevisionOf(ENTIRE_KEYSPACE);
+  const middleRevision = Math.floor((oldestRevision + highestSeenRevision) / 2);
+  readHistoryPages(caller, ENTIRE_KEYSPACE, LOCAL_READ, OLDEST_RETAINED, () =>
+    scanPages(caller, ENTIRE_KEYSPACE, LOCAL_READ, oldestRevision, () =>
+      scanPages(caller, ENTIRE_KEYSPACE, LOCAL_READ, middleRevision, () =>
+        auditKeysAfterSystem(caller, done),
+      ),
+    ),
+  );
+}
+
+/** The system keyspace (`kvd/`) is compacted separately, so the keys that sort after it may retain a longer history. */
+function auditKeysAfterSystem(caller: WorkloadClient, done: () => void): void {
+  const [, keysAfterSystem] = NON_SYSTEM_RANGES;
+  const { compactRevision } = caller.guarantees.reference;
+  readHistoryPages(caller, keysAfterSystem, LOCAL_READ, OLDEST_RETAINED, () =>
+    scanPages(caller, keysAfterSystem, LOCAL_READ, compactRevision, done),
+  );
+}
 
 /** Picks a revision, occasionally a future one, and a consistency level. */
 function drawReadOptions({ caller, random }: WorkloadTask): {
@@ -146,6 +156,7 @@ function scanPages(
   );
 }
 
+/** Reads the history of the range from `revision` on. Stops at its end, or once more than PAGES_MAX pages are read. */
 function readHistoryPages(
   caller: WorkloadClient,
   range: ModelRange,

@@ -26,6 +26,7 @@ const EXPECTED_ERRORS = [
   'KVD_BAD_REQUEST',
 ] as const;
 
+/** Creates a token, enables authentication, grants a lease, and then sends 8 to 30 random commands. */
 export function performTenant({ caller, index, random, ttlMs = 0, done }: WorkloadTask): void {
   // A tenant runs for a long time, so let the client start its next operation now.
   done();
@@ -38,23 +39,29 @@ export function performTenant({ caller, index, random, ttlMs = 0, done }: Worklo
   // The token's permissions. It never expires (`endsMs: 0`) and has no request rate limit (`rate: 0`).
   const rights = { admin: false, grants: grantsOf(PREFIXES), endsMs: 0, rate: 0 };
   asAdmin({ type: 'token-create', origin, name, token, rights, quota: drawQuota(random) }, (outcome) => {
-    if (outcome !== 'ok') return;
-    asAdmin({ type: 'auth-enable', origin, name: 'root', token: tokenIdOf('root') }, () =>
-      asTenant({ type: 'lease-grant', origin, ttlMs }, (_, response) => {
-        const lease = resultOf(response, 'lease')?.lease;
-        if (lease !== undefined) step(lease, random.integer(8, 30));
-      }),
-    );
+    if (outcome === 'ok') enableAuth();
   });
 
+  function enableAuth(): void {
+    asAdmin({ type: 'auth-enable', origin, name: 'root', token: tokenIdOf('root') }, grantLease);
+  }
+
+  function grantLease(): void {
+    asTenant({ type: 'lease-grant', origin, ttlMs }, (_, response) => {
+      const lease = resultOf(response, 'lease')?.lease;
+      if (lease !== undefined) sendCommands(lease, random.integer(8, 30));
+    });
+  }
+
   /** Sends `left` more commands, one at a time, and then sometimes revokes the token. */
-  function step(lease: number, left: number): void {
+  function sendCommands(lease: number, left: number): void {
     if (caller.isRetired) return;
     if (left === 0) {
       if (random.chance(0.5)) asAdmin({ type: 'token-revoke', origin, name }, () => undefined);
       return;
     }
-    const next = (): void => caller.clock.after(random.between(0, ttlMs / 20), () => step(lease, left - 1));
+    const next = (): void =>
+      caller.clock.after(random.between(0, ttlMs / 20), () => sendCommands(lease, left - 1));
     if (random.chance(0.12)) asAdmin(drawChange(random, name), next);
     else asTenant(drawWrite(random, `${index}.${sent}`, lease), next);
   }
@@ -84,7 +91,8 @@ function drawQuota(random: Random) {
 /** Generates a change of the quota or of the permissions: fewer prefixes, or only part of one. */
 function drawChange(random: Random, name: string): Command {
   // Null leaves the token's expiry and rate limit unchanged.
-  const [origin, limits] = [NO_ORIGIN, { endsMs: null, rate: null }];
+  const limits = { endsMs: null, rate: null };
+  const origin = NO_ORIGIN;
   if (random.chance(0.5)) return { type: 'token-limit', origin, name, limits, quota: drawQuota(random) };
   const grants = grantsOf(random.sample([...PREFIXES, 'shared/1'], 4));
   return { type: 'token-update', origin, name, rights: { admin: false, grants, ...limits } };
@@ -101,6 +109,7 @@ function drawWrite(random: Random, unique: string, lease: number): Command {
     ...unconditional(...operations),
   });
   const job = `job-${random.integer(0, 2)}`;
+  // A plain put is listed twice, to make it twice as likely.
   const writes: readonly (() => Command)[] = [
     () => ({ type: 'put', origin, key: bytes(key), value: bytes(value) }),
     () => ({ type: 'put', origin, key: bytes(key), value: bytes(value) }),

@@ -4,12 +4,15 @@
  * each range in a batch, the commands of one log slot. Apply then overlays the in-memory changes, including those of
  * earlier commands in the same batch.
  *
- * The in-memory changes are held in layers, like memtables (write-back.ts). The keys of a range are returned as a
- * `DeleteSet`, a sorted list of keys with their records, even for a compare. A group is the ranges that apply processes
- * together: a transaction's compares, or the deletions of one of its branches. A `RangeRead` is one such compare or
- * deletion. A key is live if it exists once the in-memory changes are taken into account.
+ * The in-memory changes are held in layers, like memtables (write-back.ts). A key is live if it exists once they are
+ * taken into account. A `RangeRead` is one range compare or range deletion. Its keys are returned as a `DeleteSet`, a
+ * sorted list of keys with their records, even for a compare.
  *
- * Replicas flush at different times, so their disks differ. Whether a range exceeds a limit must not depend on that.
+ * Rule: whether a range exceeds a limit depends only on its live keys when the command is applied.
+ * Why: replicas flush at different times, so their disks differ, and all must reject the same commands.
+ *
+ * So preparation stops reading a large range only when it is certain to be rejected. For example, the limit is 100,000
+ * keys, the layers change 50 keys of the range, and the batch may delete 20 more. Then it reads on to 100,070 keys.
  */
 import {
   FEW_TXN_RANGES_MAX,
@@ -88,7 +91,7 @@ export interface LoadedRange {
 export interface PreparedRanges {
   /** The on-disk contents of each range that the batch deletes or compares. */
   readonly disk: ReadonlyMap<RangeRead, LoadedRange>;
-  /** Ranges beyond the per-batch limit. Their commands are rejected. */
+  /** Ranges beyond `rangesPerSlotMax()`. Their commands are rejected. */
   readonly refused: ReadonlySet<RangeRead>;
   /** The on-disk records of the keys of each large lease that the batch may revoke or expire. */
   readonly leases: ReadonlyMap<LeaseId, LoadedRange>;
@@ -102,28 +105,33 @@ export function keysMaxOf(range: RangeRead): number {
 }
 
 /**
- * Counts the keys in a group's ranges as they are read. Apply processes the ranges in order and rejects the command at
- * the first one that exceeds a limit, so the later ranges need not be read.
+ * Tells preparation when it can stop reading a group of ranges: a transaction's compares, or the deletions of one of
+ * its branches. Apply processes a group in order and rejects the command at the first range that exceeds a limit, so
+ * the later ranges need not be read.
  */
 export class GroupTally {
+  /** The keys in the deleted ranges that no layer overrides, at least. The batch may still remove some of them. */
   private deleted = 0;
+  /** The keys that the compared ranges will have at apply, at least. */
   private compared = 0;
+  /** True once apply is certain to reject the command. */
   exceedsLimit = false;
 
-  /** `changes` is the number of keys that may have been deleted by the time the command is applied. */
-  constructor(private readonly changes: number) {}
+  /** `removedKeysMax` is the number of keys that other commands may delete before this one is applied. */
+  constructor(private readonly removedKeysMax: number) {}
 
   /** Adds a range that was read. In-memory changes override at most `hiddenKeysMax` of its on-disk keys. */
-  add(range: RangeRead, { length }: DeleteSet, hiddenKeysMax: number): void {
-    const visibleKeys = Math.max(0, length - hiddenKeysMax);
-    const keysAtApplyMin = Math.max(0, visibleKeys - this.changes);
-    // A key that is deleted in the meantime may appear in many compares, but in only one deletion.
+  add(range: RangeRead, { length: diskKeys }: DeleteSet, hiddenKeysMax: number): void {
+    const liveKeysMin = Math.max(0, diskKeys - hiddenKeysMax);
+    const keysAtApplyMin = Math.max(0, liveKeysMin - this.removedKeysMax);
+    // Compared ranges may overlap, so a removed key may be missing from each: subtract `removedKeysMax` per range.
+    // A key belongs to only one deletion, so for deletions it is subtracted once, from the total.
     if (isCompare(range)) this.compared += keysAtApplyMin;
-    else this.deleted += visibleKeys;
+    else this.deleted += liveKeysMin;
     this.exceedsLimit ||=
       keysAtApplyMin > keysMaxOf(range) ||
       this.compared > TXN_COMPARED_KEYS_MAX ||
-      this.deleted - this.changes > TXN_DELETED_KEYS_MAX;
+      this.deleted - this.removedKeysMax > TXN_DELETED_KEYS_MAX;
   }
 }
 
@@ -174,7 +182,7 @@ export interface SlotTally {
   deleted: number;
 }
 
-/** Totals the ranges that apply scans for one command. */
+/** Enforces the combined limits during apply, by totaling the live keys in the ranges of one command. */
 export class CommandTally {
   private compared = 0;
   private deleted = 0;
@@ -205,7 +213,10 @@ export class CommandTally {
   }
 }
 
-/** Reads the on-disk contents of a range, up to roughly its key limit plus `margin`. */
+/**
+ * Reads the on-disk contents of a range, and adds it to `tally`. Reading stops (`isTruncated`) once the keys reach the
+ * range's limit plus those that the layers may hide, plus `margin` for keys that other commands may delete.
+ */
 export function* loadRange(
   { store, generation }: StateLocation,
   layers: readonly Layer[],
@@ -226,7 +237,9 @@ export function* loadRange(
       for (const pair of pairs) {
         const { key, record } = checkedPair(pair);
         retainedBytes += record.length;
-        deleteSet.add(keyText(key), record, retainedBytes <= DELETE_RANGE_BYTES_MAX);
+        // Beyond the byte limit only the key is kept, to bound memory.
+        const keepsRecord = retainedBytes <= DELETE_RANGE_BYTES_MAX;
+        deleteSet.add(keyText(key), record, keepsRecord);
       }
     }
   } finally {
@@ -247,7 +260,9 @@ export function changesMax(
   leases: LeaseTable,
 ): number {
   const deletions = ranges.filter((range) => !isCompare(range)).length;
+  // One key for each command, and whatever the range deletions may delete.
   let changes = commands.length + Math.min(deletions * DELETE_RANGE_KEYS_MAX, SLOT_DELETED_KEYS_MAX);
+  // Another command of the batch may make a queue change many keys in these ranges.
   if (commands.length > 1 && ranges.some(overlapsQueues)) changes += SLOT_DELETED_KEYS_MAX;
   for (const command of commands.map(plainCommandOf)) {
     if (command?.type === 'txn') changes += Math.max(command.success.length, command.failure.length);

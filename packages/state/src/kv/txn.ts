@@ -6,8 +6,12 @@
  * state. The state machine generates the keys for these operations (JOBS.md, "Keys"). For example, adding a job writes
  * two keys below `kvd/queue/NAME/`: `job/ID` with its data, and `ready/POSITION` with its id.
  *
- * A key of type `string` is a key string, which has one character per byte. A `DeleteSet` is a sorted list of existing
- * keys: the contents of a range, and as a change, the deletion of all those keys (a bulk deletion).
+ * A key of type `string` is a key string, which has one character per byte. `keyText()` makes one from bytes, and
+ * `toKeyString()` from ordinary text. A `DeleteSet` is a sorted list of existing keys: the contents of a range, and as
+ * a change, the deletion of all those keys (a bulk deletion).
+ *
+ * Each queue also has an in-memory index of its jobs (`QueueIndex`), which does not see this transaction's changes. The
+ * job dispatcher runs when the changes are committed, and adds their consequences to the same revision.
  */
 import {
   type Compare,
@@ -75,7 +79,7 @@ export interface TxnEvaluationContext {
   readonly clusterVersion: number;
   /** The limit on the total size of the results. Reading stops once it is exceeded. */
   readonly bytesMax: number;
-  /** The command's position in the log. */
+  /** The command's position in the log, for generated job ids. It is unrelated to a job's position in its queue. */
   readonly position: number;
   /** The time at which the command was proposed. */
   readonly wallMs: number;
@@ -125,6 +129,7 @@ class TxnBranch {
   private readonly attached = new Map<LeaseId, number>();
   /** The estimated size of the results so far. */
   private resultBytes = 0;
+  /** The total size of the values that `put` operations store. */
   private putValueBytes = 0;
   /** The number of job ids generated. */
   private generatedIds = 0;
@@ -145,6 +150,7 @@ class TxnBranch {
     return errorResult('KVD_TOO_LARGE', message);
   }
 
+  /** Like the methods that it calls, returns null on success, or the error that aborts the transaction. */
   run(operation: TxnOperation): ErrorResult | null {
     switch (operation.type) {
       case 'get': {
@@ -169,6 +175,7 @@ class TxnBranch {
         const key = keyText(operation.key);
         const before = this.keySpace.recordToSupersede(key);
         this.results.push({ type: 'deleted', deleted: before === null ? 0 : 1 });
+        // Deleting an absent key changes nothing. If this branch has written the key, `change()` reports the conflict.
         return before === null && !this.changes.has(key) ? null : this.change(key, before, null);
       }
       case 'delete-range': {
@@ -235,8 +242,7 @@ class TxnBranch {
 
   /** Adds a job. If its id is taken, nothing is written and the result has `added: false`. */
   private enqueue(operation: OperationOf<'enqueue'>): ErrorResult | null {
-    // `terms` holds the job's further options, such as its priority and start time.
-    const { queue, data, id, delayMs, terms } = operation;
+    const { queue, id } = operation;
     const prefix = queuePrefix(queue);
     const jobsPrefix = `${prefix}job/`;
     const jobId = id === '' ? this.generateJobId(jobsPrefix) : id;
@@ -254,15 +260,12 @@ class TxnBranch {
         : stateInBranch === 'finished';
     this.results.push({ type: 'enqueued', id: jobId, added });
     if (!added) return null;
-    // The value of `job/ID` is `{"data":DATA,OPTIONS}`. The client's data is copied without being parsed.
-    const optionsJson = `,${jobFields(operation, clusterVersion < JOBS_VERSION ? null : wallMs)}}`;
-    const record = Buffer.concat([Buffer.from('{"data":'), data, Buffer.from(optionsJson)]);
-    const delayEndMs = delayMs === 0 ? 0 : Math.min(wallMs + delayMs, Number.MAX_SAFE_INTEGER);
-    const startMs = terms?.startMs ?? 0;
-    // The later of the end of the delay and the requested start time, or 0 if the job may start at once.
-    const dueMs = Math.max(delayEndMs, startMs > wallMs ? startMs : 0);
-    // Builds `ready/POSITION`, or `later/TIME-POSITION` for a delayed job, from a sequence number.
-    const keySuffixOf = (each: number): string => jobPositionKey(jobOrder(each, terms?.priority), dueMs);
+    const record = jobRecordOf(operation, clusterVersion < JOBS_VERSION ? null : wallMs);
+    const dueMs = dueMsOf(operation, wallMs);
+    // Builds `ready/POSITION`, or `later/TIME-POSITION` for a delayed job, from a sequence number. `terms` holds the
+    // job's further options.
+    const keySuffixOf = (sequence: number): string =>
+      jobPositionKey(jobOrder(sequence, operation.terms?.priority), dueMs);
     const sequenceNumber = this.nextSequenceNumber(prefix, keySuffixOf);
     if (typeof sequenceNumber !== 'number') return sequenceNumber;
     // The branch may have finished a job with the same id. Both steps together count as one change to its key.
@@ -273,8 +276,10 @@ class TxnBranch {
     if (failure !== null) return failure;
     // An earlier job with this id may have left keys. In clusters older than STRICT_QUEUES_VERSION (`isStrict` is
     // false) they are deleted here. In newer clusters the job dispatcher deletes them, as told by `replaced`.
-    if (!queues.isStrict)
-      return isIdReusable ? this.deleteRetainedKeys(queueIndex as QueueIndex, toKeyString(jobId)) : null;
+    if (!queues.isStrict) {
+      if (!isIdReusable) return null;
+      return this.deleteRetainedKeys(queueIndex as QueueIndex, toKeyString(jobId));
+    }
     this.trackJob(jobKey, 'added');
     if (queueIndex?.hasKeysOf(toKeyString(jobId)) === true) {
       this.replaced ??= new Map();
@@ -314,6 +319,7 @@ class TxnBranch {
     const moved = mayMoveRunningJob || mayRequeue;
     this.results.push({ type: 'job-moved', moved });
     if (!moved || queue === undefined) return null;
+    // The job's place in the queue order: its old one, unless another job has taken that.
     const position = freePosition(queue, job.position, numbers);
     // `freePosition()` returns a position, which has a `rank`, or an error result.
     if (!('rank' in position)) return position;
@@ -325,6 +331,7 @@ class TxnBranch {
       const failure = this.putOrDelete(prefix + key, value);
       if (failure !== null) return failure;
     }
+    // A done job that is not retained frees its id for a later `enqueue` of this branch.
     if (isStrict && to === 'done' && keepMs === 0) this.trackJob(jobKey, 'finished');
     return null;
   }
@@ -389,6 +396,19 @@ class TxnBranch {
     this.results.push({ type: 'added', value: sum });
     return this.change(key, before, this.recordOfPut(counterKey, value, before, lease));
   }
+}
+
+/** The value of `job/ID`, which is `{"data":DATA,OPTIONS}`. The client's data is copied without being parsed. */
+function jobRecordOf(operation: OperationOf<'enqueue'>, wallMs: number | null): Buffer {
+  const optionsJson = `,${jobFields(operation, wallMs)}}`;
+  return Buffer.concat([Buffer.from('{"data":'), operation.data, Buffer.from(optionsJson)]);
+}
+
+/** When a new job may start: the later of the end of its delay and its requested start time, or 0 for at once. */
+function dueMsOf({ delayMs, terms: options }: OperationOf<'enqueue'>, wallMs: number): number {
+  const delayEndMs = delayMs === 0 ? 0 : Math.min(wallMs + delayMs, Number.MAX_SAFE_INTEGER);
+  const startMs = options?.startMs ?? 0;
+  return Math.max(delayEndMs, startMs > wallMs ? startMs : 0);
 }
 
 /** The message is part of a result that all replicas must compute identically, so it must never change. */

@@ -8,10 +8,12 @@
  * A `LeaseIdentity` is the number that identifies a lease within kvd (`id`). If an etcd client chose an id too large
  * for a JavaScript number, it also has that full id (`leaseId`, lease-name.ts).
  *
- * On disk, each lease has one record, and each attached key an empty attachment record. Record keys are handled here
- * without the generation prefix (state-records.ts). The base class `Table` provides `dirty`, the records that the next
- * flush writes (null: deletes), and `hash`, the sum of the hashes of all records, which is the table's part of the
- * state's content hash.
+ * On disk, each lease has one record, and each attached key an empty attachment record. An `unprefixedKey` is the key
+ * of a record without the prefix that all records of the state share on disk (state-records.ts). The base class `Table`
+ * provides two fields:
+ *
+ * - `dirty`: the records that the next flush writes. Null deletes a record.
+ * - `hash`: the sum of the hashes of all records, which is this table's part of the state's content hash.
  */
 import {
   type ClusterMs,
@@ -56,12 +58,22 @@ export interface LeaseState extends LeaseIdentity {
   readonly keysHash: Hash64;
 }
 
+interface PageContents {
+  readonly pageLeases: readonly LeaseState[];
+  readonly keys: Uint8Array[];
+  /** True if further leases or keys did not fit. */
+  readonly more: boolean;
+}
+
+/** A record's key begins with one byte for its kind, followed by the lease's id. */
+const KIND_BYTES = 1;
 const LEASE_PREFIX = String.fromCharCode(KIND_LEASE);
 const ATTACHMENT_PREFIX = String.fromCharCode(KIND_LEASE_ATTACHMENT);
 const EMPTY = new Uint8Array(0);
 /** The limit on the keys of all leases that one call of `due()` returns. */
 const DUE_KEYS_MAX = 10_000;
 
+/** The codec of a lease's record. Arguments: name, fixed fields, optional fields, their defaults, when to omit them. */
 const LEASE = extendedRecord<Pick<LeaseState, 'ttlMs' | 'expiresMs'>, Pick<LeaseState, 'owner'>>(
   'lease',
   { ttlMs: uint('time to live'), expiresMs: uint('end') },
@@ -94,6 +106,7 @@ export class LeaseTable extends Table {
     return size;
   }
 
+  /** True if the owner may have one more lease. All owners share the limit LEASES_MAX. */
   mayGrant(quotaOwner: QuotaOwner): boolean {
     return isWithinSharedLimit(
       quotaOwner,
@@ -193,16 +206,7 @@ export class LeaseTable extends Table {
       this.nextDueMs = Math.min(this.nextDueMs, lease.expiresMs);
     }
     due.sort((a, b) => a.expiresMs - b.expiresMs || a.id - b.id);
-    // `rounds[n]` holds the nth due lease of every owner.
-    const rounds: LeaseState[][] = [];
-    const countByOwner = new UsageByOwner();
-    for (const lease of due) {
-      const round = countByOwner.get(lease.owner);
-      if (round === max) continue;
-      (rounds[round] ??= []).push(lease);
-      countByOwner.add(lease.owner, 1);
-    }
-    const candidates = rounds.flat().slice(0, max);
+    const candidates = roundRobinByOwner(due, max);
     // Cut the list before the lease that exceeds DUE_KEYS_MAX, but always return at least one lease.
     let keyCount = 0;
     const firstExcess = candidates.findIndex((lease) => (keyCount += lease.keys.size) > DUE_KEYS_MAX);
@@ -211,30 +215,7 @@ export class LeaseTable extends Table {
 
   /** Returns one lease with its keys or, if `lease` is 0, a page of the leases after the id `after`. */
   page(lease: LeaseId, after: LeaseId, now: ClusterMs, revision: Revision): LeasesPage {
-    const pageLeases: LeaseState[] = [];
-    let more = false;
-    if (lease === 0) {
-      if (!this.isInOrder) this.sort();
-      for (const candidate of this.leases.values()) {
-        if (candidate.id <= after) continue;
-        more = pageLeases.length === LEASE_PAGE_MAX;
-        if (more) break;
-        pageLeases.push(candidate);
-      }
-    } else {
-      const requested = this.leases.get(lease);
-      if (requested !== undefined) pageLeases.push(requested);
-    }
-    const keys: Uint8Array[] = [];
-    if (lease !== 0) {
-      let bytes = 0;
-      for (const key of [...(pageLeases[0]?.keys ?? [])].sort()) {
-        bytes += key.length;
-        more = bytes > PAGE_BYTES_MAX;
-        if (more) break;
-        keys.push(keyBytes(key));
-      }
-    }
+    const { pageLeases, keys, more } = lease === 0 ? this.leasesAfter(after) : this.leaseWithKeys(lease);
     const leases = pageLeases.map(({ id, leaseId, ttlMs, expiresMs }) => ({
       lease: id,
       ttlMs,
@@ -243,6 +224,32 @@ export class LeaseTable extends Table {
       ...(leaseId !== undefined && { leaseId }),
     }));
     return { type: 'leases', leases, more, revision };
+  }
+
+  /** Lists leases in order of id, without their keys. */
+  private leasesAfter(after: LeaseId): PageContents {
+    if (!this.isInOrder) this.sort();
+    const pageLeases: LeaseState[] = [];
+    for (const lease of this.leases.values()) {
+      if (lease.id <= after) continue;
+      if (pageLeases.length === LEASE_PAGE_MAX) return { pageLeases, keys: [], more: true };
+      pageLeases.push(lease);
+    }
+    return { pageLeases, keys: [], more: false };
+  }
+
+  /** Returns one lease, if it exists, with as many of its keys as fit into a page. */
+  private leaseWithKeys(id: LeaseId): PageContents {
+    const lease = this.leases.get(id);
+    if (lease === undefined) return { pageLeases: [], keys: [], more: false };
+    const keys: Uint8Array[] = [];
+    let bytes = 0;
+    for (const key of [...lease.keys].sort()) {
+      bytes += key.length;
+      if (bytes > PAGE_BYTES_MAX) return { pageLeases: [lease], keys, more: true };
+      keys.push(keyBytes(key));
+    }
+    return { pageLeases: [lease], keys, more: false };
   }
 
   /** Returns and resets the writes for the flush with this number. */
@@ -261,9 +268,10 @@ export class LeaseTable extends Table {
     const { ttlMs, expiresMs, owner } = decodeRecord(unprefixedKey, body, LEASE);
     const identity = leaseIdentityIn(unprefixedKey);
     const { id } = identity;
-    const before = this.leases.get(id);
-    if (before !== undefined && before.ttlMs !== 0) throw damaged(`lease ${id} exists twice`);
-    const { keys, keysHash } = before ?? noKeys();
+    // Only a placeholder from `loadKey()`, whose `ttlMs` is 0, may already have this id.
+    const placeholder = this.leases.get(id);
+    if (placeholder !== undefined && placeholder.ttlMs !== 0) throw damaged(`lease ${id} exists twice`);
+    const { keys, keysHash } = placeholder ?? noKeys();
     const lease = { ...identity, ttlMs, expiresMs, owner, keys, keysHash };
     this.leases.set(id, lease);
     this.leasesByOwner.add(owner, 1);
@@ -286,7 +294,7 @@ export class LeaseTable extends Table {
       ...noKeys(),
     };
     this.leases.set(identity.id, lease);
-    this.addKey(lease, keyText(unprefixedKey.subarray(1 + U53_BYTES)));
+    this.addKey(lease, keyText(unprefixedKey.subarray(KIND_BYTES + U53_BYTES)));
   }
 
   /**
@@ -305,6 +313,7 @@ export class LeaseTable extends Table {
     this.isInOrder = true;
   }
 
+  /** Stores the lease and writes its record. `rewrite(key, before, after)` updates `hash` and `dirty`. */
   private put(lease: LeaseState): void {
     this.leases.set(lease.id, lease);
     this.rewrite(leaseKey(lease), null, encodeAs(LEASE, lease));
@@ -314,6 +323,20 @@ export class LeaseTable extends Table {
   private deleteRecord(lease: LeaseState): void {
     this.rewrite(leaseKey(lease), encodeAs(LEASE, lease), null);
   }
+}
+
+/** Returns at most `max` of the leases: the first of each owner, then the second of each owner, and so on. */
+function roundRobinByOwner(leases: readonly LeaseState[], max: number): LeaseState[] {
+  // `rounds[n]` holds the nth lease of every owner.
+  const rounds: LeaseState[][] = [];
+  const countByOwner = new UsageByOwner();
+  for (const lease of leases) {
+    const round = countByOwner.get(lease.owner);
+    if (round === max) continue;
+    (rounds[round] ??= []).push(lease);
+    countByOwner.add(lease.owner, 1);
+  }
+  return rounds.flat().slice(0, max);
 }
 
 const noKeys = (): Pick<LeaseState, 'keys' | 'keysHash'> => ({ keys: new Set(), keysHash: new Hash64() });
@@ -332,6 +355,7 @@ function attachmentKey(lease: LeaseIdentity, key: string): Buffer {
 }
 
 function leaseRecordKey(prefix: string, lease: LeaseIdentity): Buffer {
+  // Allocates the key with a zero in place of the id, which `writeLease()` then overwrites.
   const key = numberKey(prefix, 0);
   writeLease(key, lease, prefix.length);
   return key;
@@ -339,6 +363,6 @@ function leaseRecordKey(prefix: string, lease: LeaseIdentity): Buffer {
 
 /** Decodes the lease that a record's key refers to. */
 function leaseIdentityIn(unprefixedKey: Buffer): LeaseIdentity {
-  const leaseId = longLeaseId(unprefixedKey, 1);
-  return { id: readLease(unprefixedKey, 1), ...(leaseId !== undefined && { leaseId }) };
+  const leaseId = longLeaseId(unprefixedKey, KIND_BYTES);
+  return { id: readLease(unprefixedKey, KIND_BYTES), ...(leaseId !== undefined && { leaseId }) };
 }

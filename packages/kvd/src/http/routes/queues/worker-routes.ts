@@ -9,6 +9,8 @@
  * A claim is a number that identifies one dispatch of a job, like a BullMQ lock token. The client receives the string
  * `CLAIM.LEASE`, and passes it as `?claim=` in its later requests about the job.
  *
+ * A `QueueCall` is one HTTP request for a queue. Its `readJobs()` reads the job that the path names, by default.
+ *
  * Rule: a worker's concurrency is above zero only while its request is waiting.
  * Why: a job dispatched to it later would never be delivered, which would cost the job an attempt.
  */
@@ -60,18 +62,31 @@ export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
       await releaseJob(queue, job, { to: 'waiting' });
       break;
     }
-    // If the worker of a job's last allowed attempt died, the cluster dispatches the job once more. Such a job is not
-    // delivered, but moved to 'failed' below. countedAttempt() is the attempt number, not counting crashes that another
-    // job of the same worker may have caused.
-    if (countedAttempt(job) <= recordOf(job).attempts) {
-      const stepResults = await stepsOf(queue, job);
-      const steps = stepResults.size === 0 ? undefined : new JsonText(joinJsonMembers(stepResults));
-      return rawJsonResponse(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs, steps }));
-    }
+    if (hasAttemptLeft(job)) return await claimedJobResponse(queue, job, { lease, ttlMs });
     await releaseJob(queue, job, { to: 'failed', value: LAST_WORKER_GONE });
   }
   await queue.mutate({ type: 'lease-revoke', lease });
   return { status: 204, headers: {}, body: '' };
+}
+
+/**
+ * False if the worker of the job's last allowed attempt died. The cluster then dispatches the job once more, and
+ * whoever receives it must fail it instead of running it. countedAttempt() is the attempt number, not counting crashes
+ * that another job of the same worker may have caused.
+ */
+function hasAttemptLeft(job: StoredJob): boolean {
+  return countedAttempt(job) <= recordOf(job).attempts;
+}
+
+/** The response that delivers a job, with its claim and the stored results of its steps. */
+async function claimedJobResponse(
+  queue: QueueCall,
+  job: StoredJob,
+  { lease, ttlMs }: { readonly lease: number; readonly ttlMs: number },
+): Promise<HttpResponse> {
+  const stepResults = await stepsOf(queue, job);
+  const steps = stepResults.size === 0 ? undefined : new JsonText(joinJsonMembers(stepResults));
+  return rawJsonResponse(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs, steps }));
 }
 
 /**
@@ -87,17 +102,15 @@ async function nextJob(
   // Selects this worker's jobs in readJobs(). A worker is named after its lease id, in hex.
   const workerSelector = { of: 'worker', name: lease.toString(16) } as const;
   const setConcurrency = (concurrency: number) => {
-    const success = [
-      // The worker's key stores its concurrency in the field `room`.
-      op.put(queue.keys.keyOf('worker', workerSelector.name), JSON.stringify({ room: concurrency }), {
-        lease,
-      }),
-    ];
-    return queue.mutate({ type: 'txn', compares: [], success, failure: [] });
+    const workerKey = queue.keys.keyOf('worker', workerSelector.name);
+    // The worker's key stores its concurrency in the field `room`.
+    const put = op.put(workerKey, JSON.stringify({ room: concurrency }), { lease });
+    return queue.mutate({ type: 'txn', compares: [], success: [put], failure: [] });
   };
   const renewLease = () => sendIdempotent(queue.call, { type: 'lease-keep-alive', lease });
   const registration = await setConcurrency(1);
-  // The read below waits for jobs that were dispatched after this revision.
+  // The read below waits for jobs that were dispatched after this revision. It is one before the registration, because
+  // the registration's own revision may already dispatch a job.
   let afterRevision = registration.type === 'txn' ? registration.revision - 1 : 0;
   while (performance.now() < deadlineMs && !queue.call.response.destroyed) {
     // Wake up in time to renew the lease.
@@ -106,10 +119,12 @@ async function nextJob(
     const page = await queue
       .readJobs({ ...workerSelector, after: afterRevision, timeoutMs, consistency: 'stale' })
       .catch(() => null);
-    // WORKER_GONE: the worker's key no longer exists.
-    if (page === null || page.jobs.length > 0 || page.next === WORKER_GONE) break;
-    // In an empty page, a `next` of '' means that the long poll timed out.
-    if (page.next !== null) await renewLease();
+    if (page === null || page.jobs.length > 0) break;
+    // In a worker's page, `next` is not a cursor but a status: WORKER_GONE if the worker's key no longer exists, null
+    // if the page lists all of the worker's jobs, or '' if it lists only new ones. So no jobs and '' mean a timeout.
+    if (page.next === WORKER_GONE) break;
+    const hasPollTimedOut = page.next !== null;
+    if (hasPollTimedOut) await renewLease();
     afterRevision = Math.max(afterRevision, page.revision);
   }
   await Promise.all([setConcurrency(0), renewLease()]);
