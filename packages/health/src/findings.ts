@@ -2,8 +2,8 @@
  * Cluster health checks. Turns the status JSON of all replicas into findings: problems described without Paxos terms,
  * each with the command that fixes it. `kvctl status` and the web console show the same findings. No I/O.
  *
- * `alarm()`, `warning()` and `note()` create a finding from a replica id (0 for the whole cluster), a message and an
- * optional command. `stringIn()`, `numberIn()` and `listIn()` read a status field, giving '', 0 or [] if it is absent.
+ * `alarm()`, `warning()` and `note()` create a finding from a replica id, a message and an optional command.
+ * `stringIn()`, `numberIn()` and `listIn()` read a status field, giving '', 0 or [] if it is absent.
  */
 import { isStuck, checkApplyFailures } from './apply-findings.js';
 import {
@@ -25,6 +25,8 @@ import {
 import { checkReplica, RENEW_COMMAND, type ClusterHealthContext } from './replica-findings.js';
 
 const SEVERITY_ORDER: readonly Severity[] = ['alarm', 'warning', 'note'];
+/** The replica id of a finding that concerns no single replica. */
+const WHOLE_CLUSTER = 0;
 const RECOVER_COMMAND = 'kvctl recover plan DIRECTORY';
 
 /** Returns the findings, most severe first. An empty list means that the cluster is healthy. */
@@ -51,68 +53,71 @@ export function findings({ replicas, nowMs }: Health): Finding[] {
 }
 
 /** Checks that there is a leader, and how many more replica failures the quorum can tolerate. */
-function checkQuorum({
-  replicas,
-  isLocal,
-  voters,
-  missingVoters,
-  availableVoters,
-  majority,
-}: ClusterHealthContext): Finding[] {
-  // Returns those of `ids` whose replica satisfies the predicate. By default, `ids` are the voters that cannot vote
-  // now.
-  const idsWhere = (predicate: (replica: ReplicaHealth) => boolean, ids = missingVoters): number[] =>
-    ids.filter((id) => replicas.some((each) => each.id === id && predicate(each)));
+function checkQuorum(cluster: ClusterHealthContext): Finding[] {
+  const { replicas, voters, missingVoters, availableVoters, majority } = cluster;
   const hasLeader = replicas.some((replica) => isLeader(replica) || isConnectedFollower(replica));
-  const withLostDisk = idsWhere(hasLostDisk, voters);
+  const withLostDisk = idsWhere(voters, replicas, hasLostDisk);
   if (!hasLeader && voters.length - withLostDisk.length < majority && voters.length > 0)
     return [
       alarm(
-        0,
+        WHOLE_CLUSTER,
         `Reads and writes are unavailable: ${formatReplicaIds(withLostDisk)} lost their disks, and too few others remain to determine what was acknowledged. Recover a new cluster from the remaining data.`,
         RECOVER_COMMAND,
       ),
     ];
-  if (voters.length > 0 && availableVoters < majority) {
-    const [withFullDisk, withBadCertificate] = [idsWhere(isDiskFull), idsWhere(hasBadCertificate)];
-    const unreachable = missingVoters.filter(
-      (id) => !withFullDisk.includes(id) && !withBadCertificate.includes(id),
-    );
-    const remedies = [
-      unreachable.length > 0 && `start ${formatReplicaIds(unreachable)}`,
-      withBadCertificate.length > 0 && `renew the certificate of ${formatReplicaIds(withBadCertificate)}`,
-      withFullDisk.length > 0 &&
-        `free up space on the full ${withFullDisk.length === 1 ? 'disk' : 'disks'} of ${formatReplicaIds(withFullDisk)}`,
-    ].filter(Boolean);
-    const message = `Reads and writes are unavailable: only ${availableVoters} of ${voters.length} voting replicas ${unreachable.length < missingVoters.length ? 'can vote' : 'are running'}, and a quorum needs ${majority}. No data is lost as long as their disks are intact: ${remedies.join(', and ')}.`;
-    if (isLocal && unreachable.length > 0) return [alarm(0, message, 'kvctl cluster up')];
-    // Enough voters are running, so freeing disk space or renewing certificates restores the quorum.
-    if (voters.length - unreachable.length >= majority)
-      return [alarm(0, message, withBadCertificate.length > 0 ? RENEW_COMMAND : '')];
-    return [
-      alarm(
-        0,
-        `${message} If they are permanently lost, recover a new cluster from the remaining data.`,
-        RECOVER_COMMAND,
-      ),
-    ];
-  }
+  if (voters.length > 0 && availableVoters < majority) return [noQuorumAlarm(cluster)];
   // A replica that is stuck on a command that it cannot apply cannot lead. `checkApplyFailures()` reports that.
   if (!hasLeader && replicas.some(isStuck)) return [];
   if (replicas.length > 0 && !hasLeader)
     return [
       alarm(
-        0,
+        WHOLE_CLUSTER,
         'There is no leader, so nothing can be written. An election usually takes less than a second. If this persists, the replicas cannot reach each other.',
       ),
     ];
   if (missingVoters.length === 0 || availableVoters > majority) return [];
   return [
     warning(
-      0,
+      WHOLE_CLUSTER,
       `The cluster is available, but cannot tolerate another failure: ${availableVoters} of ${voters.length} voting replicas are running, and a quorum needs ${majority}.`,
     ),
   ];
+}
+
+/** The alarm for a cluster in which too few voters can vote, with the remedy for each voter that cannot. */
+function noQuorumAlarm(cluster: ClusterHealthContext): Finding {
+  const { replicas, isLocal, voters, missingVoters, availableVoters, majority } = cluster;
+  const withFullDisk = idsWhere(missingVoters, replicas, isDiskFull);
+  const withBadCertificate = idsWhere(missingVoters, replicas, hasBadCertificate);
+  const unreachable = missingVoters.filter(
+    (id) => !withFullDisk.includes(id) && !withBadCertificate.includes(id),
+  );
+  const remedies = [
+    unreachable.length > 0 && `start ${formatReplicaIds(unreachable)}`,
+    withBadCertificate.length > 0 && `renew the certificate of ${formatReplicaIds(withBadCertificate)}`,
+    withFullDisk.length > 0 &&
+      `free up space on the full ${withFullDisk.length === 1 ? 'disk' : 'disks'} of ${formatReplicaIds(withFullDisk)}`,
+  ].filter(Boolean);
+  const condition = unreachable.length < missingVoters.length ? 'can vote' : 'are running';
+  const message = `Reads and writes are unavailable: only ${availableVoters} of ${voters.length} voting replicas ${condition}, and a quorum needs ${majority}. No data is lost as long as their disks are intact: ${remedies.join(', and ')}.`;
+  if (isLocal && unreachable.length > 0) return alarm(WHOLE_CLUSTER, message, 'kvctl cluster up');
+  // Enough voters are running, so freeing disk space or renewing certificates restores the quorum.
+  if (voters.length - unreachable.length >= majority)
+    return alarm(WHOLE_CLUSTER, message, withBadCertificate.length > 0 ? RENEW_COMMAND : '');
+  return alarm(
+    WHOLE_CLUSTER,
+    `${message} If they are permanently lost, recover a new cluster from the remaining data.`,
+    RECOVER_COMMAND,
+  );
+}
+
+/** Returns those of `ids` whose replica satisfies the predicate. */
+function idsWhere(
+  ids: readonly number[],
+  replicas: readonly ReplicaHealth[],
+  predicate: (replica: ReplicaHealth) => boolean,
+): number[] {
+  return ids.filter((id) => replicas.some((replica) => replica.id === id && predicate(replica)));
 }
 
 /** The ids of the voting members, according to the first replica that reports a membership. */
@@ -129,12 +134,9 @@ function votersIn(replicas: readonly ReplicaHealth[]): number[] {
  */
 function hasLostDisk({ id, status }: ReplicaHealth): boolean {
   const ownIncarnation = stringIn(status, 'incarnation');
-  const member = listIn(status, 'members').find((member) => numberIn(member, 'id') === id);
-  return (
-    ownIncarnation !== '' &&
-    member !== undefined &&
-    ![ownIncarnation, ''].includes(stringIn(member, 'incarnation'))
-  );
+  const member = listIn(status, 'members').find((each) => numberIn(each, 'id') === id);
+  const listedIncarnation = member === undefined ? '' : stringIn(member, 'incarnation');
+  return ownIncarnation !== '' && listedIncarnation !== '' && listedIncarnation !== ownIncarnation;
 }
 
 function isLeader(replica: ReplicaHealth): boolean {
@@ -220,7 +222,7 @@ function checkUnauthenticatedAccess(replicas: readonly ReplicaHealth[]): Finding
   }
   return [...byReason].map(([reason, ids]) =>
     warning(
-      ids.length === 1 ? (ids[0] ?? 0) : 0,
+      ids.length === 1 ? (ids[0] ?? WHOLE_CLUSTER) : WHOLE_CLUSTER,
       `Unauthenticated clients can use ${formatReplicaIds(ids)}: ${reason}.`,
     ),
   );

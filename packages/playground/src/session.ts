@@ -40,6 +40,7 @@ function enqueueChange(errorPrefix: string, change: () => Promise<void>): void {
     .catch((error: unknown) => void (errorMessage.value = `${errorPrefix}: ${fsErrorReason(error)}.`));
 }
 
+/** Displays a game after `position` moves. If it ends in a violation, also replays it with no rule disabled. */
 async function show(run: PlaygroundRun, game: Game, position = run.moves.length): Promise<void> {
   const correct = game.views.at(-1)?.verdict ? await replayRun({ ...run, broken: '' }) : null;
   batch(() => {
@@ -66,17 +67,17 @@ export function move(name: string): void {
     if (displayedRun.value === null) return;
     const { run, game } = displayedRun.value;
     const moves = run.moves.slice(0, playbackPosition.value);
-    const next = moves.length === run.moves.length ? game : await replayRun({ ...run, moves });
-    const { inFlight } = await next.play(name);
-    if (
-      // `next` delivers the oldest message. Stop playback if it only let time pass ("N ms pass") and there is still
-      // nothing to deliver.
-      name === 'next' &&
-      inFlight.every(({ isHeld }) => isHeld) &&
-      /ms pass/.test(next.views.at(-1)?.narration[0] ?? '')
-    )
-      playing.value = false;
-    await show({ ...run, moves: [...moves, name] }, next);
+    const isAtEnd = moves.length === run.moves.length;
+    const continuedGame = isAtEnd ? game : await replayRun({ ...run, moves });
+    const { inFlight } = await continuedGame.play(name);
+    // The move `next` delivers the oldest message. Stop playback if it only let time pass ("N ms pass") and there is
+    // still nothing to deliver.
+    if (name === 'next') {
+      const hasNothingToDeliver = inFlight.every(({ isHeld }) => isHeld);
+      const onlyTimePassed = /ms pass/.test(continuedGame.views.at(-1)?.narration[0] ?? '');
+      if (hasNothingToDeliver && onlyTimePassed) playing.value = false;
+    }
+    await show({ ...run, moves: [...moves, name] }, continuedGame);
   });
 }
 
@@ -90,25 +91,33 @@ export function openTrace(file: File): void {
 export function openLink(): void {
   const link = new URLSearchParams(location.hash.slice(1));
   enqueueChange('Cannot open this link', async () => {
-    // A link with a `seed` shows a simulator trace. In any case, a default game is shown first if there is none yet, so
-    // that the page has one to fall back on.
-    const seed = link.get('seed');
-    if (displayedRun.value === null)
-      await show(parseRun(new URLSearchParams()), await replayRun(parseRun(new URLSearchParams())));
-    if (seed !== null) {
-      if (!/^\d+$/.test(seed)) throw new Error('the seed must be a non-negative integer');
-      const plan = planOf(Number(seed), Number(link.get('replicas')) || null, link.get('scenario') || null);
-      const { recording = [] } = await simulate(plan, { record: true });
-      trace.value = readTrace(recording.map((line) => JSON.stringify(line)).join('\n'), link.toString());
-      history.replaceState(null, '', `#${link.toString()}`);
-      return;
+    // Show the default run first, so that the page has a game to fall back on.
+    if (displayedRun.value === null) {
+      const defaultRun = parseRun(new URLSearchParams());
+      await show(defaultRun, await replayRun(defaultRun));
     }
-    const run = parseRun(link);
-    const game = await replayRun(run);
-    await show(run, game);
-    if (link.has('outcome') && link.get('outcome') !== outcomeOf(game.views.at(-1) as GameSnapshot))
-      errorMessage.value = `This run ends differently than when the link was created. The link is from kvd ${link.get('version')}; this is kvd ${VERSION}.`;
+    const seed = link.get('seed');
+    if (seed === null) await showLinkedGame(link);
+    else await showSimulation(link, seed);
   });
+}
+
+/** Replays the moves in the link, and warns if the result differs from the `outcome` that the link recorded. */
+async function showLinkedGame(link: URLSearchParams): Promise<void> {
+  const run = parseRun(link);
+  const game = await replayRun(run);
+  await show(run, game);
+  if (link.has('outcome') && link.get('outcome') !== outcomeOf(game.views.at(-1) as GameSnapshot))
+    errorMessage.value = `This run ends differently than when the link was created. The link is from kvd ${link.get('version')}; this is kvd ${VERSION}.`;
+}
+
+/** Runs the simulator with the link's seed, and optionally its cluster size and scenario, and shows the trace. */
+async function showSimulation(link: URLSearchParams, seed: string): Promise<void> {
+  if (!/^\d+$/.test(seed)) throw new Error('the seed must be a non-negative integer');
+  const plan = planOf(Number(seed), Number(link.get('replicas')) || null, link.get('scenario') || null);
+  const { recording = [] } = await simulate(plan, { record: true });
+  trace.value = readTrace(recording.map((line) => JSON.stringify(line)).join('\n'), link.toString());
+  history.replaceState(null, '', `#${link.toString()}`);
 }
 
 // Keeps the URL in step with the playback position, so that it can be shared at any time.
@@ -116,11 +125,8 @@ effect(() => {
   const view = displayedRun.value?.game.views[playbackPosition.value];
   if (displayedRun.value === null || view === undefined || trace.value !== null) return;
   const { run } = displayedRun.value;
-  history.replaceState(
-    null,
-    '',
-    `#${linkOf({ ...run, moves: run.moves.slice(0, playbackPosition.value) }, VERSION, view).toString()}`,
-  );
+  const shownRun = { ...run, moves: run.moves.slice(0, playbackPosition.value) };
+  history.replaceState(null, '', `#${linkOf(shownRun, VERSION, view).toString()}`);
   const { chosen, verdict } = view;
   // Exposed for browser tests.
   Object.assign(window, {

@@ -86,19 +86,20 @@ export class PeerMesh implements Transport {
   private readonly links = new Map<ReplicaId, PeerLink>();
   private readonly counts = new Map<ReplicaId, PeerCounts>();
   /**
-   * The peers that do not count toward `nonMembersMax`: those passed to setPeers() before they connected, as members
-   * are. The handler also passes non-members to setPeers(), in order to respond to them, but only after they have
-   * connected. So those still count.
+   * The presumed members, whose first connection does not count toward `nonMembersMax`. The mesh tells them by timing:
+   * the handler passes a member to setPeers() before it has connected, but a non-member only afterward, in order to
+   * respond to it.
    */
   private expected = new Set<ReplicaId>();
   /** All inbound connections, including those still in their handshake. */
   private readonly inbounds = new Set<InboundPeerConnection>();
   /** The current inbound connection for each replica id and incarnation. */
   private readonly established = new Map<ReplicaId, Map<Incarnation, InboundPeerConnection>>();
+  /** The callbacks and settings through which links and inbound connections use this mesh. */
   private readonly host: PeerLinkHost & InboundPeerConnectionHost;
   private readonly duplicates: DuplicateIncarnationDetector;
   /** Why a peer last said that it ignores this replica as a duplicate, and when. */
-  private muted = { reason: '', atMs: 0 };
+  private lastMuteNotice = { reason: '', atMs: 0 };
   private clusterId: ClusterId;
   private clusterVersion = 0;
   private closed = false;
@@ -114,10 +115,11 @@ export class PeerMesh implements Transport {
     this.clusterId = options.clusterId;
     this.host = this.createHost();
     this.duplicates = new DuplicateIncarnationDetector({
+      // How long only one of two duplicate processes must be connected before it is unmuted.
       aloneMs: this.limits.duplicateAloneMs,
       isLeading: () => options.handler.isLeading(),
+      // Unmutes the one remaining process. With `isLost`, the handler is told that its data directory counts as lost.
       readmit: (inbound, peer, isLost) => {
-        // Called when only one of two duplicate processes is left. `isLost`: its data directory counts as lost.
         inbound.isMuted = false;
         if (inbound.handshake !== null) this.acceptMessages(peer, inbound.handshake);
         if (isLost) options.handler.onDuplicateGone(peer);
@@ -136,11 +138,9 @@ export class PeerMesh implements Transport {
   /** True if new messages to the peer must queue, and both releases support sendPriority() to bypass that queue. */
   isBacklogged(to: ReplicaId): boolean {
     const link = this.links.get(to);
-    return (
-      link?.isBacklogged === true &&
-      Math.min(link.peer?.supportedVersion ?? 0, this.host.hello().supportedVersion) >=
-        PRIORITY_HEARTBEAT_VERSION
-    );
+    if (link?.isBacklogged !== true) return false;
+    const commonVersion = Math.min(link.peer?.supportedVersion ?? 0, this.host.hello().supportedVersion);
+    return commonVersion >= PRIORITY_HEARTBEAT_VERSION;
   }
 
   /**
@@ -149,7 +149,9 @@ export class PeerMesh implements Transport {
    */
   sendPriority(to: ReplicaId, bytes: Uint8Array): boolean {
     const peer = this.isBacklogged(to) ? this.links.get(to)?.peer : null;
-    if (!peer || !this.inboundsOf(to).get(peer.incarnation)?.sendPriority(bytes)) return false;
+    if (!peer) return false;
+    const inbound = this.inboundsOf(to).get(peer.incarnation);
+    if (!inbound?.sendPriority(bytes)) return false;
     const counts = this.countsOf(to);
     counts.framesSent += 1;
     counts.messagesSent += 1;
@@ -177,6 +179,7 @@ export class PeerMesh implements Transport {
   set isIsolated(isIsolated: boolean) {
     if (this.closed || this.isolated === isIsolated) return;
     const { requestedPeers } = this;
+    // Close all links while setPeers() still acts. During isolation it only remembers the peers, to dial them later.
     if (isIsolated) this.setPeers([]);
     this.isolated = isIsolated;
     this.setPeers(requestedPeers);
@@ -197,6 +200,7 @@ export class PeerMesh implements Transport {
         inbound.close(CLOSE.stopping, PARTITIONED_REASON);
   }
 
+  /** Keeps exactly one link to each of these peers, except to blocked ones. */
   setPeers(peers: readonly PeerAddresses[]): void {
     if (this.closed) return;
     this.requestedPeers = peers;
@@ -206,6 +210,7 @@ export class PeerMesh implements Transport {
     wanted.delete(this.options.identity.replicaId);
     for (const [id, link] of this.links) {
       const addresses = wanted.get(id);
+      // Keep the link if its peer is still wanted, and it can adopt the new addresses.
       if (addresses !== undefined && link.updateAddresses(addresses)) continue;
       link.close();
       this.links.delete(id);
@@ -220,6 +225,7 @@ export class PeerMesh implements Transport {
     if (!this.links.has(id)) this.links.set(id, new PeerLink(this.host, id, addresses, this.countsOf(id)));
   }
 
+  /** Makes all connections check again that their peer is compatible with this cluster id and version. */
   setCluster(clusterId: ClusterId, clusterVersion: number): void {
     if (clusterId === this.clusterId && clusterVersion === this.clusterVersion) return;
     this.clusterId = clusterId;
@@ -260,7 +266,7 @@ export class PeerMesh implements Transport {
 
   /** Why peers ignore this replica, or '' if no peer has said so recently. */
   whyMuted(): string {
-    const { reason, atMs } = this.muted;
+    const { reason, atMs } = this.lastMuteNotice;
     return performance.now() - atMs < 2 * this.limits.duplicateAloneMs ? reason : '';
   }
 
@@ -302,7 +308,7 @@ export class PeerMesh implements Transport {
         clusterId: this.clusterId,
         ...identity,
         address,
-        // Only replicas that have no cluster yet must agree on the initial members.
+        // `founding` is the wire name of the initial members. Only replicas without a cluster must agree on them.
         founding: this.clusterId === '' ? initialCluster : '',
         supportedVersion,
         clusterVersion: this.clusterVersion,
@@ -312,6 +318,7 @@ export class PeerMesh implements Transport {
       onForeignCluster: (theirs) => this.options.onForeignCluster?.(theirs),
       onEstablished: (inbound, peer, theirs) => this.onEstablished(inbound, peer, theirs),
       onFrame: (peer, bytes) => this.onFrame(peer, bytes),
+      // A frame that the peer's sendPriority() sent backward over our outbound link.
       onPriorityFrame: ({ replicaId, incarnation, supportedVersion }, bytes) => {
         if (supportedVersion < PRIORITY_HEARTBEAT_VERSION)
           throw new KvdError('KVD_BAD_FRAME', 'the peer sent a message on a connection that only we send on');
@@ -320,14 +327,16 @@ export class PeerMesh implements Transport {
         if (inbound?.isAlive() && !inbound.isMuted) this.onFrame({ replicaId, incarnation }, bytes);
       },
       onClosed: (inbound) => this.onInboundClosed(inbound),
+      // A peer says that it has muted this replica.
       onDuplicateDetected: (reason) => {
-        this.muted = { reason, atMs: performance.now() };
+        this.lastMuteNotice = { reason, atMs: performance.now() };
       },
       // Another replica answered at a peer's address. Dial it too: it may be a member that this replica does not know
       // yet, and that knows the other members.
       onUnexpectedReplica: ({ replicaId }, address) => {
         if (replicaId !== identity.replicaId && !this.blocked.has(replicaId)) this.dial(replicaId, [address]);
       },
+      // Lines with the same event and `key` are rate-limited. admit() returns null to skip one.
       log: (level, event, key, fields) => {
         if (this.closed) return;
         const suppressed = this.logLimiter.admit(`${event} ${key}`);
@@ -378,12 +387,13 @@ export class PeerMesh implements Transport {
     return count;
   }
 
+  /** Called when an inbound connection has completed its handshake. `theirs` is what the peer sent in it. */
   private onEstablished(inbound: InboundPeerConnection, peer: Identity, theirs: PeerHandshake): void {
     const { replicaId, incarnation } = peer;
     const { address } = theirs;
     const byIncarnation = this.established.get(replicaId) ?? new Map<Incarnation, InboundPeerConnection>();
     this.established.set(replicaId, byIncarnation);
-    const before = byIncarnation.get(incarnation);
+    const oldInbound = byIncarnation.get(incarnation);
     const others = [...byIncarnation.keys()].filter((other) => other !== incarnation);
     byIncarnation.set(incarnation, inbound);
     if (others.length > 0) {
@@ -392,11 +402,12 @@ export class PeerMesh implements Transport {
     }
     // The same incarnation is already connected. Mute the old connection, and find out whether this is a reconnect or a
     // second process.
-    if (before !== undefined) {
-      if (!before.isMuted) this.options.handler.onPeerDisconnected(peer);
-      before.isMuted = true;
-      void this.duplicates.checkForDuplicate(peer, before, inbound);
+    if (oldInbound !== undefined) {
+      if (!oldInbound.isMuted) this.options.handler.onPeerDisconnected(peer);
+      oldInbound.isMuted = true;
+      void this.duplicates.checkForDuplicate(peer, oldInbound, inbound);
     }
+    // An incarnation that is already known to be duplicated stays muted.
     if (this.duplicates.admit(inbound, peer)) this.acceptMessages(peer, theirs);
     else inbound.isMuted = true;
   }

@@ -25,6 +25,15 @@ export interface InvalidResponse {
 
 type ResponseDefect = Omit<InvalidResponse, 'operation'>;
 
+/** Whether a key definitely existed when a deletion ran, definitely did not, or either is possible. */
+type Existence = 'present' | 'absent' | 'unknown';
+
+/** The time intervals, from invocation to response, of the writes to one key. */
+interface WriteTimes {
+  readonly puts: IntervalSet;
+  readonly deletions: IntervalSet;
+}
+
 export function findInvalidResponses(history: History, partition: Partition): InvalidResponse[] {
   const invalid: InvalidResponse[] = [];
   history.operations.forEach((operation, index) => {
@@ -70,6 +79,7 @@ function checkDeletedCount(
   if (action.op === 'delete' && deleted > 1)
     return { key: action.key, problem: `deleted ${deleted}, but it names only one key` };
   if (action.op !== 'delete-prefix') return undefined;
+  // The keys with this prefix that appear anywhere in the history.
   const count = keysUnder(action.prefix).length;
   if (deleted <= count) return undefined;
   return {
@@ -89,34 +99,22 @@ function findWrongDeletedCounts(
   history: History,
   { singleKeyGroups, keysUnder }: Partition,
 ): InvalidResponse[] {
-  // A cache: for each key, the time intervals of its puts and of its deletions.
-  const intervalsByKey = new Map<string, [IntervalSet, IntervalSet]>();
   const existsInitially = initialValueOf(history) !== null;
+  const writeTimesByKey = new Map<string, WriteTimes>();
 
-  /**
-   * Whether a prefix deletion that ran from `start` to `end` definitely found the key (true) or definitely did not
-   * (false). Undefined if either is possible.
-   */
-  function existedDuring(key: string, start: number, end: number): boolean | undefined {
+  function existenceOf(key: string, start: number, end: number): Existence {
     // The operations on this key. Undefined if a transaction or an increment touches the key.
     const steps = singleKeyGroups.get(key)?.steps;
-    if (steps === undefined) return undefined;
-    const [puts, deletions] = getOrCreate(intervalsByKey, key, (): [IntervalSet, IntervalSet] => {
-      const accesses = steps.flatMap(accessesOf).filter(writes);
-      return [
-        new IntervalSet(accesses.filter(({ sets }) => sets !== null)),
-        new IntervalSet(accesses.filter(({ sets }) => sets === null)),
-      ];
+    if (steps === undefined) return 'unknown';
+    const writeTimes = getOrCreate(writeTimesByKey, key, () => {
+      // `sets` is the value that a write leaves: null for a deletion.
+      const keyWrites = steps.flatMap(accessesOf).filter(writes);
+      return {
+        puts: new IntervalSet(keyWrites.filter(({ sets }) => sets !== null)),
+        deletions: new IntervalSet(keyWrites.filter(({ sets }) => sets === null)),
+      };
     });
-    // The latest start of a put that ended before the deletion began. -Infinity stands for the key's initial state.
-    const lastPutStart = puts.lastStartBefore(start) ?? (existsInitially ? -Infinity : undefined);
-    // The key existed if the only deletion that can have followed that put is the one being checked.
-    if (lastPutStart !== undefined && deletions.countBetween(lastPutStart, end) === 1) return true;
-    // Conversely, the key was absent if no put can have followed an earlier deletion, or its initial absence.
-    const lastDeletionStart = deletions.lastStartBefore(start) ?? (existsInitially ? undefined : -Infinity);
-    return lastDeletionStart !== undefined && puts.countBetween(lastDeletionStart, end) === 0
-      ? false
-      : undefined;
+    return existenceDuring(writeTimes, existsInitially, start, end);
   }
 
   return history.operations.flatMap((operation, index) => {
@@ -124,9 +122,9 @@ function findWrongDeletedCounts(
     const { prefix, start, end, deleted = 0 } = operation;
     const keys = keysUnder(prefix);
     if (deleted === 0 || keys.length < 2 || deleted > keys.length) return [];
-    const existence = keys.map((key) => existedDuring(key, start, end ?? Infinity));
-    const least = existence.filter((existed) => existed === true).length;
-    const most = existence.filter((existed) => existed !== false).length;
+    const existence = keys.map((key) => existenceOf(key, start, end ?? Infinity));
+    const least = existence.filter((each) => each === 'present').length;
+    const most = existence.filter((each) => each !== 'absent').length;
     if (least <= deleted && deleted <= most) return [];
     const bound = deleted < least ? `at least ${least}` : `at most ${most}`;
     return {
@@ -135,4 +133,24 @@ function findWrongDeletedCounts(
       problem: `deleted ${deleted}, but ${bound} of ${keys.length} keys existed`,
     };
   });
+}
+
+/**
+ * Whether the prefix deletion that ran from `start` to `end` found the key. That deletion is itself one of `deletions`.
+ * `lastStartBefore(t)` is the latest start among the writes that ended before t, and `countBetween(a, b)` counts the
+ * writes that overlap that period. The key's initial state counts as a put or a deletion at time -Infinity.
+ */
+function existenceDuring(
+  { puts, deletions }: WriteTimes,
+  existsInitially: boolean,
+  start: number,
+  end: number,
+): Existence {
+  // The key existed if a put had completed, and the only deletion that can have followed it is the one being checked.
+  const lastPutStart = puts.lastStartBefore(start) ?? (existsInitially ? -Infinity : undefined);
+  if (lastPutStart !== undefined && deletions.countBetween(lastPutStart, end) === 1) return 'present';
+  // The key was absent if an earlier deletion had completed, and no put can have followed it.
+  const lastDeletionStart = deletions.lastStartBefore(start) ?? (existsInitially ? undefined : -Infinity);
+  if (lastDeletionStart !== undefined && puts.countBetween(lastDeletionStart, end) === 0) return 'absent';
+  return 'unknown';
 }

@@ -1,7 +1,9 @@
 /**
  * The model of the store that the linearizability search runs operations against: the values of all keys in a group, by
- * key index, with null for an absent key. It executes a way (the checks and writes of one operation, each called a
- * move; see steps.ts) on them, and can undo it.
+ * key index, with null for an absent key.
+ *
+ * A `Way` is one possible execution of an operation, such as one branch of a transaction. It is a list of `Move`s, each
+ * of which checks and writes one key (steps.ts). The model executes a way, and can undo it when the search backtracks.
  *
  * The search must recognize states that it has seen before, so each state has a `number`, an integer id. Two states
  * have the same number exactly when all their values are equal. The number is the root of a binary tree over the keys,
@@ -78,8 +80,13 @@ export class ModelState {
     for (let key = stale.pop(); key !== undefined; key = stale.pop()) {
       let node = values.length + key;
       nodes[node] = this.numberOf(at(values, key));
-      while ((node >>>= 1) > 0)
-        nodes[node] = this.numberOf((nodes[2 * node] ?? 0) * RADIX + (nodes[2 * node + 1] ?? 0));
+      // Renumber the leaf's ancestors, up to the root.
+      while (node > 1) {
+        node >>>= 1;
+        const left = nodes[2 * node] ?? 0;
+        const right = nodes[2 * node + 1] ?? 0;
+        nodes[node] = this.numberOf(left * RADIX + right);
+      }
     }
     return nodes[1] ?? 0;
   }
@@ -89,7 +96,13 @@ export class ModelState {
     return this.numbers.size > NUMBERS_MAX || this.internedCharacters > CHARACTERS_MAX;
   }
 
-  /** Checks the preconditions of one move and applies its write. Returns false if a precondition does not hold. */
+  /**
+   * Checks the preconditions of one move and applies its write. Returns false if a precondition does not hold.
+   *
+   * The preconditions: the key has the value `requires`; it does not have the value `excludes`; the number of a
+   * transaction's compares that hold is within `tally`. The writes: `sets` replaces the value, `appends` appends text,
+   * and `adds` adds an integer. Fields that do not apply are undefined.
+   */
   private applyMove({ key, requires, excludes, tally, sets, appends, adds }: Move): boolean {
     const value = this.values[key] as Value;
     if ((requires !== undefined && value !== requires) || value === excludes) return false;
@@ -133,7 +146,9 @@ export class ModelState {
     const existingNumber = this.numbers.get(valueOrPair);
     if (existingNumber !== undefined) return existingNumber;
     if (typeof valueOrPair === 'string') this.internedCharacters += valueOrPair.length;
-    return this.numbers.set(valueOrPair, this.numbers.size).size - 1;
+    const newNumber = this.numbers.size;
+    this.numbers.set(valueOrPair, newNumber);
+    return newNumber;
   }
 }
 
@@ -145,18 +160,23 @@ export class ModelState {
 function holds(compare: Compare, value: Value): boolean | undefined {
   if (compare.target === 'exists') return (value !== null) === compare.exists;
   const { comparison } = compare;
-  /** `order` is negative if the key's value or number is less than the operand. */
-  const satisfiesComparison = (order: number) =>
-    comparison === '<' ? order < 0 : comparison === '>' ? order > 0 : (order === 0) === (comparison === '=');
   if (compare.target === 'value') {
     if (value === null) return comparison === '!=';
-    return satisfiesComparison(
-      comparison.endsWith('=') ? Number(value !== compare.value) : compareBytes(value, compare.value),
-    );
+    if (comparison === '=') return value === compare.value;
+    if (comparison === '!=') return value !== compare.value;
+    return satisfies(comparison, compareBytes(value, compare.value));
   }
   // For an absent key, the compared field is 0.
-  if (value === null) return satisfiesComparison(-compare.number);
-  // For an existing key it is at least 1, which decides only comparisons with an operand below 1, and "< 1".
-  const isDetermined = compare.number < 1 || (compare.number === 1 && comparison === '<');
-  return isDetermined && compare.target !== 'lease' ? satisfiesComparison(1) : undefined;
+  if (value === null) return satisfies(comparison, 0 - compare.number);
+  if (compare.target === 'lease') return undefined;
+  // For an existing key it is at least 1. So it is greater than any operand below 1, and never less than 1.
+  if (compare.number < 1) return comparison === '>' || comparison === '!=';
+  return compare.number === 1 && comparison === '<' ? false : undefined;
+}
+
+/** `difference` is negative, zero or positive as the key's value or field is below, equal to or above the operand. */
+function satisfies(comparison: '=' | '!=' | '<' | '>', difference: number): boolean {
+  if (comparison === '<') return difference < 0;
+  if (comparison === '>') return difference > 0;
+  return comparison === '=' ? difference === 0 : difference !== 0;
 }

@@ -57,6 +57,9 @@ export interface TracedRequest {
 
 const requestChannel = tracingChannel<TracedRequest>('kvd:request');
 
+/** For `submit()`: the task supports only the options that are common to all calls. */
+const NO_EXTRA_OPTIONS: readonly string[] = [];
+
 export class Caller {
   /** True while a traced call is starting, so that its nested operations are not traced again. */
   private isTracing = false;
@@ -82,7 +85,7 @@ export class Caller {
     const bytes = encodeOrReject({ ...command, origin: NO_ORIGIN });
     // 'numbered': the task gets its sequence number when it is sent. `note`: the author and reason for the history.
     const task = { type: 'numbered', command: bytes, note: noteOf(options) } as const;
-    const result = this.submit(task, interpret, options, [], command.type);
+    const result = this.submit(task, interpret, options, NO_EXTRA_OPTIONS, command.type);
     // Every release knows the commands of cluster version 0. An old replica may not know the others.
     return clusterVersionOfCommand(bytes) === 0 ? result : result.catch(rethrowAsVersionTooLow);
   }
@@ -92,13 +95,9 @@ export class Caller {
     interpret: (response: Response) => T,
     options: OperationOptions | undefined,
   ): Promise<T> {
-    return this.submit(
-      { type: 'repeatable', command: encodeOrReject(command) },
-      interpret,
-      options,
-      [],
-      command.type,
-    );
+    // 'repeatable': the task may be retried without a sequence number.
+    const task = { type: 'repeatable', command: encodeOrReject(command) } as const;
+    return this.submit(task, interpret, options, NO_EXTRA_OPTIONS, command.type);
   }
 
   /**
@@ -118,15 +117,15 @@ export class Caller {
     const timeoutMs =
       options?.timeoutMs === undefined ? settings.timeoutMs : checkTimeout('timeoutMs', options.timeoutMs);
     const signal = checkSignal(options?.signal);
-    const key =
-      // For traces and error messages: the task's key, or the first key of its range.
-      'key' in task ? task.key : 'from' in task && typeof task.from === 'object' ? task.from : undefined;
-    // Whether finishWrites() must wait for this task. Only mutations have a `note`.
-    const blocksFinishWrites = 'note' in task && this.onWritesFinished === null;
+    const key = keyOf(task);
+    // finishWrites() waits for the mutations that began before it was called. Only mutations have a `note`.
+    const isFinishingWrites = this.onWritesFinished !== null;
+    const blocksFinishWrites = 'note' in task && !isFinishingWrites;
+    // The promise is rejected by resolving it with a rejected promise. See withCallerStack().
     const begin = (resolve: (result: T | Promise<T>) => void): void => {
       const settle = (result: T | Promise<T>): void => {
         resolve(result);
-        if (blocksFinishWrites && --this.pendingWrites === 0) this.onWritesFinished?.();
+        if (blocksFinishWrites) this.onPendingWriteDone();
       };
       const onError = (error: KvdError): void => {
         if (error.code === 'KVD_CLOSED' && driver.closedSignal.aborted)
@@ -155,6 +154,7 @@ export class Caller {
     return requestChannel.tracePromise(async () => {
       try {
         this.isTracing = true;
+        // The promise turns a synchronous throw into a rejection, so that the flag is always cleared.
         const result = new Promise<T>((resolve) => resolve(call()));
         this.isTracing = false;
         return await result;
@@ -172,9 +172,20 @@ export class Caller {
     });
   }
 
+  private onPendingWriteDone(): void {
+    this.pendingWrites -= 1;
+    if (this.pendingWrites === 0) this.onWritesFinished?.();
+  }
+
   consistency(options: ReadOptions | undefined): Consistency {
     return checkConsistency(options?.consistency ?? this.settings.consistency);
   }
+}
+
+/** For traces and error messages: the task's key, or the first key of its range. */
+function keyOf(task: Task): Uint8Array | undefined {
+  if ('key' in task) return task.key;
+  return 'from' in task && typeof task.from === 'object' ? task.from : undefined;
 }
 
 /**

@@ -64,7 +64,7 @@ export class GrpcServer {
   }
 
   #onStream(connection: Http2Connection, socket: Socket, stream: Stream, headers: HeaderMap): void {
-    const { ports, authenticator, uploads } = this.#context;
+    const { ports } = this.#context;
     const path = headers.get(':path') ?? '';
     const fail = (error: unknown): void => {
       const statusError = asStatus(error);
@@ -73,47 +73,66 @@ export class GrpcServer {
     };
     try {
       const method = this.#methods.get(path);
-      const healthResponse = method === undefined ? healthEndpointResponse(path, ports) : null;
-      if (healthResponse !== null) {
-        stream.handler = new PlainHttpCall(stream, healthResponse, headers.get(':method') === 'HEAD');
+      if (method !== undefined) {
+        const caller = this.#callerOf(socket, stream, headers);
+        stream.handler = this.#createCall(connection, socket, stream, method, caller, fail);
         return;
       }
-      if (method === undefined) throw new StatusError(CODE.unimplemented, `unknown method ${path}`);
-      // The context of the call, with its user. It is a promise if the client's auth token has to be looked up first.
-      const callerOrPromise = authenticator.callerOf(socket, {
-        token: headers.get('token'),
-        authorization: headers.get('authorization'),
-        timeoutMs: readTimeout(headers.get('grpc-timeout')),
-        requiresLeader: headers.get('hasleader') === 'true',
-        isDisconnected: () => stream.isClosed,
-        onDisconnect: (callback) => stream.whenClosed(callback),
-        isWritable: () => stream.isWritable,
-        whenWritable: (callback) => stream.whenWritable(callback),
-      });
-      // The memory budget to which the request is charged while it is only partly received.
-      const budget = method.allowsUnauthenticated ? uploads.unauthenticated : uploads.authenticated;
-      const createHandler = (caller: Caller): StreamHandler => {
-        if (!method.allowsUnauthenticated) connection.markAuthenticated();
-        return method.kind === 'stream'
-          ? new BidiStreamCall(stream, method, caller, budget)
-          : new SingleRequestCall(stream, method, caller, budget, fail);
-      };
-      // Returns null if the call may begin at once. Otherwise returns a promise of the error, or of null if the user
-      // is valid after all. PendingAuthCall buffers the request until that promise resolves.
-      const checkUser = (caller: Caller) =>
-        method.allowsUnauthenticated ? null : authenticator.refusalOf(socket, caller.userId);
-      const pendingRefusal =
-        callerOrPromise instanceof Promise
-          ? callerOrPromise.then(checkUser, asStatus)
-          : checkUser(callerOrPromise);
-      stream.handler =
-        pendingRefusal === null
-          ? createHandler(callerOrPromise as Caller)
-          : new PendingAuthCall(stream, uploads.unauthenticated, pendingRefusal, fail, async () =>
-              createHandler(await callerOrPromise),
-            );
+      const healthResponse = healthEndpointResponse(path, ports);
+      if (healthResponse === null) throw new StatusError(CODE.unimplemented, `unknown method ${path}`);
+      stream.handler = new PlainHttpCall(stream, healthResponse, headers.get(':method') === 'HEAD');
     } catch (error) {
       fail(error);
     }
+  }
+
+  /** The context of the call, with its user. It is a promise if the client's auth token has to be looked up first. */
+  #callerOf(socket: Socket, stream: Stream, headers: HeaderMap): Caller | Promise<Caller> {
+    return this.#context.authenticator.callerOf(socket, {
+      token: headers.get('token'),
+      authorization: headers.get('authorization'),
+      timeoutMs: readTimeout(headers.get('grpc-timeout')),
+      requiresLeader: headers.get('hasleader') === 'true',
+      isDisconnected: () => stream.isClosed,
+      onDisconnect: (callback) => stream.whenClosed(callback),
+      isWritable: () => stream.isWritable,
+      whenWritable: (callback) => stream.whenWritable(callback),
+    });
+  }
+
+  /**
+   * Creates the handler of a gRPC call. If the user is not known to be valid yet, that is a PendingAuthCall, which
+   * buffers the request until the user has been checked, and then either fails the call or starts the real handler.
+   */
+  #createCall(
+    connection: Http2Connection,
+    socket: Socket,
+    stream: Stream,
+    method: Method,
+    callerOrPromise: Caller | Promise<Caller>,
+    fail: (error: unknown) => void,
+  ): StreamHandler {
+    const { authenticator, uploads } = this.#context;
+    const createHandler = (caller: Caller): StreamHandler => {
+      if (!method.allowsUnauthenticated) connection.markAuthenticated();
+      // The memory budget to which the request is charged while it is only partly received.
+      const budget = method.allowsUnauthenticated ? uploads.unauthenticated : uploads.authenticated;
+      return method.kind === 'stream'
+        ? new BidiStreamCall(stream, method, caller, budget)
+        : new SingleRequestCall(stream, method, caller, budget, fail);
+    };
+    /** Returns null if no check is needed. Otherwise starts one, which resolves with an error, or null if it passes. */
+    const startUserCheck = (caller: Caller): Promise<StatusError | null> | null =>
+      method.allowsUnauthenticated ? null : authenticator.refusalOf(socket, caller.userId);
+
+    let userCheck: Promise<StatusError | null> | null;
+    if (callerOrPromise instanceof Promise) userCheck = callerOrPromise.then(startUserCheck, asStatus);
+    else {
+      userCheck = startUserCheck(callerOrPromise);
+      if (userCheck === null) return createHandler(callerOrPromise);
+    }
+    return new PendingAuthCall(stream, uploads.unauthenticated, userCheck, fail, async () =>
+      createHandler(await callerOrPromise),
+    );
   }
 }

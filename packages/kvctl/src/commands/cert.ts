@@ -2,6 +2,8 @@
  * `kvctl cert`: a small certificate authority (CA) for kvd's TLS. `create` and `renew` work on a directory that holds a
  * certificate file and a key file for the CA and for each subject, which is a replica's host or a client's name. `show`
  * prints the certificate in a file, or the one that a running replica presents.
+ *
+ * A CertificateFiles object reads and writes that directory by subject name. `CA` is the name of the CA's own files.
  */
 import { certificatesIn, matchesHost } from '@kvd/protocol';
 import { createPublicKey, X509Certificate } from 'node:crypto';
@@ -13,25 +15,32 @@ import { expiryText, certificateInfoOf, subjectText } from '../cert/certificate-
 import { CA, CertificateFiles } from '../cert/files.js';
 import { parseClient, parseHost } from '../cert/names.js';
 import { flag, integerOr, text } from '../cli/option-kinds.js';
-import { command, type OptionKind, type CommandRows } from '../cli/command-table.js';
+import { type Args, command, type OptionKind, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
-import { CliError, EXIT, refused, unavailable, usage } from '../errors.js';
+import { CliError, EXIT, type ExitCode, refused, unavailable, usage } from '../errors.js';
 import { splitAddress } from '../http.js';
 import { makeDirectory } from '../io/files.js';
 import { nameOf, readAll } from '../io/input.js';
 import type { Output } from '../io/output.js';
 
+const DAYS_MIN = 1;
 const DAYS_MAX = 365;
+const DAYS_DEFAULT = DAYS_MAX;
 
 const FILE_BYTES_MAX = 1024 * 1024;
 /** Matches HOST:PORT, optionally written as an https URL. The group is HOST:PORT. */
 const ADDRESS = /^(?:https:\/\/)?([^/]+:\d{1,5})\/?$/;
 
-const dir = text('the directory of the CA (required)');
-const days = integerOr(`validity period in days, at most ${DAYS_MAX} [${DAYS_MAX}]`, DAYS_MAX, 1, DAYS_MAX);
+const dirOption = text('the directory of the CA (required)');
+const daysOption = integerOr(
+  `validity period in days, at most ${DAYS_MAX} [${DAYS_MAX}]`,
+  DAYS_DEFAULT,
+  DAYS_MIN,
+  DAYS_MAX,
+);
 
 /** Defines a repeatable option whose value is a comma-separated list: `--hosts a,b --hosts c` gives three names. */
-const names = <T>(
+const nameList = <T>(
   describe: string,
   parse: (option: string, name: string) => T,
 ): OptionKind<readonly T[] | undefined> => ({
@@ -46,104 +55,28 @@ const names = <T>(
   }),
 });
 
+const createOptions = {
+  dir: dirOption,
+  hosts: nameList('issue a certificate for each of these replica hosts, such as a,b,127.0.0.1', parseHost),
+  also: nameList('additional names for every host, such as localhost,127.0.0.1', parseHost),
+  client: nameList('issue a client certificate with this name', parseClient),
+  days: daysOption,
+  overwrite: flag('replace certificates and keys that exist; never those of the CA'),
+};
+
 export const CERT_COMMANDS: CommandRows = {
   'cert create': command({
     summary: 'issue certificates, creating the CA if needed',
     globalOptions: [],
-    options: {
-      dir,
-      hosts: names('issue a certificate for each of these replica hosts, such as a,b,127.0.0.1', parseHost),
-      also: names('additional names for every host, such as localhost,127.0.0.1', parseHost),
-      client: names('issue a client certificate with this name', parseClient),
-      days,
-      overwrite: flag('replace certificates and keys that exist; never those of the CA'),
-    },
-    // Without --overwrite, only missing files are created. If a crash left a key without a certificate, the certificate
-    // is issued for that key.
-    run: async ({ out }, { dir, days, overwrite, hosts = [], also = [], client = [] }) => {
-      if (hosts.length + client.length === 0) throw usage('specify --hosts a,b,127.0.0.1 or --client NAME');
-      if (hosts.length === 0 && also.length > 0) throw usage('--also has no effect: there are no --hosts');
-      // `typed` is the host as the user wrote it, which also names its files.
-      const subjects = [...hosts.map(({ typed }) => typed), ...client];
-      checkFileNames(subjects);
-      const files = new CertificateFiles(dir);
-      const existing = overwrite ? [] : subjects.filter((name) => files.hasCertificate(name));
-      const existingFiles = existing.map((name) => files.certificateFile(name)).join(', ');
-      if (existing.length === subjects.length)
-        throw refused(`already present: ${existingFiles}; use --overwrite to replace`);
-      makeDirectory(dir);
-      const lifetime = { nowMs: Date.now(), days };
-      const isNew = !files.hasCertificate(CA);
-      const authority = await (isNew ? files.createAuthority(lifetime.nowMs) : files.openAuthority());
-      if (authority.expiresAtMs <= lifetime.nowMs)
-        throw refused(`the CA in ${dir} has expired; kvctl cert renew --dir ${dir} renews it`);
-      const print = certificatePrinter(out, files, lifetime.nowMs);
-      await print(CA, isNew);
-      for (const [index, name] of subjects.entries()) {
-        const isMissing = !existing.includes(name);
-        if (isMissing) {
-          // Reuse the subject's private key, unless it has none or --overwrite asks for a new one.
-          const key = createPublicKey(
-            (overwrite ? null : files.readKey(name)) ?? (await files.createKey(name, overwrite)),
-          );
-          // `subjects` lists the hosts first, so `host` is undefined for a client.
-          const host = hosts[index];
-          const certificate = await (host
-            ? authority.issueForHost(host, also, key, lifetime)
-            : authority.issueForClient(name, key, lifetime));
-          await files.createCertificate(name, certificate, overwrite);
-        }
-        await print(name, isMissing);
-      }
-      if (existingFiles !== '') out.hint(`left unchanged: ${existingFiles}`);
-      out.hint('Each replica needs ca.pem and its own two files, each client at least ca.pem.');
-      out.hint(`Keep ${files.keyFile(CA)} secret and off those machines: it can issue certificates.`);
-      if (authority.isDueForRenewal(lifetime.nowMs))
-        out.hint(`The CA expires within two years. kvctl cert renew --dir ${dir} renews it, too.`);
-    },
+    options: createOptions,
+    run: ({ out }, args) => createCertificates(out, args),
   }),
 
   'cert renew': command({
     summary: 'renew all certificates of a CA',
     globalOptions: [],
-    options: { dir, days },
-    // Keys are kept, so each certificate file can be replaced atomically and on its own.
-    run: async ({ out }, { dir, days }) => {
-      const files = new CertificateFiles(dir);
-      const subjects = files.names();
-      const nowMs = Date.now();
-      const old = await files.openAuthority();
-      const isDue = old.isDueForRenewal(nowMs);
-      // An intermediate CA can only be renewed by its issuer, so only a self-signed CA is renewed here.
-      const isRenewed = isDue && old.isSelfSigned;
-      const authority = isRenewed ? await old.renewed(nowMs) : old;
-      if (authority.expiresAtMs <= nowMs)
-        throw refused(`the CA in ${dir} has expired, and must be renewed by the CA that issued it`);
-      const print = certificatePrinter(out, files, nowMs);
-      if (isRenewed) await files.replaceCertificate(CA, authority.certificate);
-      await print(CA, isRenewed);
-      for (const name of subjects) {
-        const certificate = files.readCertificate(name);
-        if (certificate === null || !old.hasIssued(certificate)) {
-          out.hint(`skipped, because it was not issued by this CA: ${files.certificateFile(name)}`);
-          continue;
-        }
-        const key = files.readKey(name);
-        const publicKey = key === null ? certificate.publicKey : createPublicKey(key);
-        await files.replaceCertificate(
-          name,
-          await authority.reissue(certificate, publicKey, { nowMs, days }),
-        );
-        await print(name, true);
-      }
-      out.hint('Replace the files where they are used. The keys are the same, and kvd needs no restart.');
-      if (isRenewed)
-        out.hint(
-          `The CA was also renewed: give all replicas and clients the new ca.pem. Expiry of the old one: ${expiryText(certificateInfoOf(old.certificate, nowMs), nowMs)}.`,
-        );
-      else if (isDue)
-        out.hint('The CA expires within two years, and must be renewed by the CA that issued it.');
-    },
+    options: { dir: dirOption, days: daysOption },
+    run: ({ out }, { dir, days }) => renewCertificates(out, dir, days),
   }),
 
   'cert show <certificate>': command({
@@ -151,34 +84,118 @@ export const CERT_COMMANDS: CommandRows = {
     globalOptions: ['timeout'],
     options: { certificate: text('a file, or HOST:PORT of a replica; - reads it from stdin') },
     epilogue: 'Exits with 1 when the certificate has expired, or is not valid yet.',
-    run: async (context, { certificate }) => {
-      // The argument is an address only if it looks like HOST:PORT and no file has that name.
-      const [, address] = (!existsSync(certificate) && ADDRESS.exec(certificate)) || [];
-      const certificates =
-        address === undefined
-          ? await readCertificateFile(certificate)
-          : [await fetchReplicaCertificate(address, context)];
-      const nowMs = Date.now();
-      let areValid = true;
-      for (const [index, each] of certificates.entries()) {
-        const info = certificateInfoOf(each, nowMs);
-        areValid &&= info.valid;
-        // Whether the certificate is valid for the host that presented it. Undefined for a certificate from a file.
-        const isValidForHost = address && matchesHost(each, hostOf(address));
-        const lines = [
-          `subject  ${subjectText(info)}`,
-          `issuer   ${info.issuer}`,
-          `expires  ${expiryText(info, nowMs)}`,
-        ];
-        if (index > 0) lines.unshift('');
-        if (isValidForHost === false)
-          lines.push(`note     clients reject it at ${address}, because it is not valid for that host`);
-        await context.out.result({ address, ...info, namesHost: isValidForHost }, lines.join('\n'));
-      }
-      return areValid ? EXIT.done : EXIT.negative;
-    },
+    run: (context, { certificate }) => showCertificates(context, certificate),
   }),
 };
+
+/**
+ * Without --overwrite, only missing files are created. If a crash left a key without a certificate, the certificate is
+ * issued for that key.
+ */
+async function createCertificates(out: Output, args: Args<typeof createOptions>): Promise<void> {
+  const { dir, days, overwrite, hosts = [], also: extraNames = [], client: clients = [] } = args;
+  if (hosts.length + clients.length === 0) throw usage('specify --hosts a,b,127.0.0.1 or --client NAME');
+  if (hosts.length === 0 && extraNames.length > 0) throw usage('--also has no effect: there are no --hosts');
+  // `typed` is the host as the user wrote it, which also names its files.
+  const subjects = [...hosts.map(({ typed }) => typed), ...clients];
+  checkFileNames(subjects);
+  const files = new CertificateFiles(dir);
+  const existing = overwrite ? [] : subjects.filter((name) => files.hasCertificate(name));
+  const existingFiles = existing.map((name) => files.certificateFile(name)).join(', ');
+  if (existing.length === subjects.length)
+    throw refused(`already present: ${existingFiles}; use --overwrite to replace`);
+  makeDirectory(dir);
+  const lifetime = { nowMs: Date.now(), days };
+  const isNewAuthority = !files.hasCertificate(CA);
+  const authority = await (isNewAuthority ? files.createAuthority(lifetime.nowMs) : files.openAuthority());
+  if (authority.expiresAtMs <= lifetime.nowMs)
+    throw refused(`the CA in ${dir} has expired; kvctl cert renew --dir ${dir} renews it`);
+  const print = certificatePrinter(out, files, lifetime.nowMs);
+  await print(CA, isNewAuthority);
+  for (const [index, name] of subjects.entries()) {
+    const isMissing = !existing.includes(name);
+    if (isMissing) {
+      // Reuse the subject's private key, unless it has none or --overwrite asks for a new one.
+      const existingKey = overwrite ? null : files.readKey(name);
+      const publicKey = createPublicKey(existingKey ?? (await files.createKey(name, overwrite)));
+      // `subjects` lists the hosts first, so `host` is undefined for a client.
+      const host = hosts[index];
+      const certificate = await (host
+        ? authority.issueForHost(host, extraNames, publicKey, lifetime)
+        : authority.issueForClient(name, publicKey, lifetime));
+      await files.createCertificate(name, certificate, overwrite);
+    }
+    await print(name, isMissing);
+  }
+  if (existingFiles !== '') out.hint(`left unchanged: ${existingFiles}`);
+  out.hint('Each replica needs ca.pem and its own two files, each client at least ca.pem.');
+  out.hint(`Keep ${files.keyFile(CA)} secret and off those machines: it can issue certificates.`);
+  if (authority.isDueForRenewal(lifetime.nowMs))
+    out.hint(`The CA expires within two years. kvctl cert renew --dir ${dir} renews it, too.`);
+}
+
+/** Keys are kept, so each certificate file can be replaced atomically and on its own. */
+async function renewCertificates(out: Output, dir: string, days: number): Promise<void> {
+  const files = new CertificateFiles(dir);
+  const subjects = files.names();
+  const nowMs = Date.now();
+  const oldAuthority = await files.openAuthority();
+  const isDue = oldAuthority.isDueForRenewal(nowMs);
+  // An intermediate CA can only be renewed by its issuer, so only a self-signed CA is renewed here.
+  const isRenewed = isDue && oldAuthority.isSelfSigned;
+  const authority = isRenewed ? await oldAuthority.renewed(nowMs) : oldAuthority;
+  if (authority.expiresAtMs <= nowMs)
+    throw refused(`the CA in ${dir} has expired, and must be renewed by the CA that issued it`);
+  const print = certificatePrinter(out, files, nowMs);
+  if (isRenewed) await files.replaceCertificate(CA, authority.certificate);
+  await print(CA, isRenewed);
+  for (const name of subjects) {
+    const certificate = files.readCertificate(name);
+    if (certificate === null || !oldAuthority.hasIssued(certificate)) {
+      out.hint(`skipped, because it was not issued by this CA: ${files.certificateFile(name)}`);
+      continue;
+    }
+    const key = files.readKey(name);
+    const publicKey = key === null ? certificate.publicKey : createPublicKey(key);
+    await files.replaceCertificate(name, await authority.reissue(certificate, publicKey, { nowMs, days }));
+    await print(name, true);
+  }
+  out.hint('Replace the files where they are used. The keys are the same, and kvd needs no restart.');
+  if (isRenewed)
+    out.hint(
+      `The CA was also renewed: give all replicas and clients the new ca.pem. Expiry of the old one: ${expiryText(certificateInfoOf(oldAuthority.certificate, nowMs), nowMs)}.`,
+    );
+  else if (isDue) out.hint('The CA expires within two years, and must be renewed by the CA that issued it.');
+}
+
+/** Prints the certificates in `source`, which is a file or the address of a replica. */
+async function showCertificates(context: Context, source: string): Promise<ExitCode> {
+  // The argument is an address only if it looks like HOST:PORT and no file has that name.
+  const address = existsSync(source) ? undefined : ADDRESS.exec(source)?.[1];
+  const certificates =
+    address === undefined
+      ? await readCertificateFile(source)
+      : [await fetchReplicaCertificate(address, context)];
+  const nowMs = Date.now();
+  let areValid = true;
+  for (const [index, certificate] of certificates.entries()) {
+    const info = certificateInfoOf(certificate, nowMs);
+    areValid &&= info.valid;
+    // Whether the certificate is valid for the host that presented it. Undefined for a certificate from a file.
+    const isValidForHost = address && matchesHost(certificate, hostOf(address));
+    const lines = [
+      `subject  ${subjectText(info)}`,
+      `issuer   ${info.issuer}`,
+      `expires  ${expiryText(info, nowMs)}`,
+    ];
+    if (index > 0) lines.unshift('');
+    if (isValidForHost === false)
+      lines.push(`note     clients reject it at ${address}, because it is not valid for that host`);
+    // In the JSON output, `isValidForHost` is named `namesHost`.
+    await context.out.result({ address, ...info, namesHost: isValidForHost }, lines.join('\n'));
+  }
+  return areValid ? EXIT.done : EXIT.negative;
+}
 
 /** @throws CliError usage if two subjects would have the same file names */
 function checkFileNames(subjects: readonly string[]): void {

@@ -18,12 +18,15 @@ import { parseScript, ScriptError, type ScriptLine } from '../script/parse-scrip
 
 const SCRIPT_BYTES_MAX = 64 * 1024 * 1024;
 
-const TIMES_MAX = 1_000_000;
+const COUNT_DEFAULT = 1;
+const COUNT_MIN = 1;
+const COUNT_MAX = 1_000_000;
+const countOption = (help: string) => integerOr(help, COUNT_DEFAULT, COUNT_MIN, COUNT_MAX);
 
 const runOptions = {
   file: text('the script; - reads it from stdin'),
-  repeat: integerOr('run it this many times in each worker [1]', 1, 1, TIMES_MAX),
-  concurrency: integerOr('run it in this many workers at the same time [1]', 1, 1, TIMES_MAX),
+  repeat: countOption('run it this many times in each worker [1]'),
+  concurrency: countOption('run it in this many workers at the same time [1]'),
   'keep-going': flag('continue after a failure'),
 };
 
@@ -71,9 +74,13 @@ async function runScript(
   { repeat, concurrency, keepGoing }: Args<typeof runOptions>,
 ): Promise<ExitCode> {
   const { out, stop } = context;
+  // Stops all workers at the first failure, unless --keep-going is set. `stop` is an interruption by the user.
   const failure = new AbortController();
   const signal = stop ? AbortSignal.any([stop, failure.signal]) : failure.signal;
-  let [operations, failed, expectations] = [0, 0, 0];
+  // The totals of all workers. EXPECT statements count as expectations, and all others as operations.
+  let operations = 0;
+  let expectations = 0;
+  let failed = 0;
   let exitCode: ExitCode = EXIT.done;
 
   function fail(code: ExitCode): void {
@@ -83,16 +90,16 @@ async function runScript(
     if (!keepGoing) failure.abort();
   }
 
-  /** Executes and prints one statement. `where` has the worker and round for the JSON output, if there are several. */
-  async function step(
+  /** Executes and prints one statement. `runFields` are added to its JSON output. */
+  async function runStatement(
     executor: ScriptExecutor,
     { line, operation }: ScriptLine,
-    where: JsonFields,
+    runFields: JsonFields,
   ): Promise<void> {
     const startMs = performance.now();
     const printResult = (json: JsonFields, result: string): Promise<void> =>
       out.result(
-        { line, ...where, ...json, ms: elapsedMs(startMs) },
+        { line, ...runFields, ...json, ms: elapsedMs(startMs) },
         `${line}: ${operationText(operation)}${result && ` -> ${result}`}`,
       );
     if (operation.op === 'EXPECT') expectations++;
@@ -101,8 +108,9 @@ async function runScript(
       const outcome = await executor.execute(operation, signal);
       await printResult(outcome.json, outcome.text);
       // `mismatch` describes how an EXPECT or a compare-and-swap (CAS) failed.
-      if (outcome.mismatch !== '')
-        fail(out.negative('KVD_CONDITION_FALSE', `line ${line}: ${outcome.mismatch}`));
+      if (outcome.mismatch === '') return;
+      // negative() prints a "no" answer, and returns its exit code.
+      fail(out.negative('KVD_CONDITION_FALSE', `line ${line}: ${outcome.mismatch}`));
     } catch (error) {
       // The user interrupted the run, or another worker failed and has reported its own error.
       if (signal.aborted) return;
@@ -113,20 +121,21 @@ async function runScript(
     }
   }
 
-  async function work(worker: number): Promise<void> {
+  async function runWorker(worker: number): Promise<void> {
     const executor = new ScriptExecutor(client, context);
     // Record the starting revision now, so that a later WATCH also sees the changes made by the lines before it.
     if (script.some(({ operation }) => operation.op === 'WATCH')) await executor.begin(signal);
     for (let round = 1; round <= repeat; round++) {
+      const runFields = concurrency > 1 || repeat > 1 ? { worker, round } : {};
       for (const line of script) {
         if (signal.aborted) return;
-        await step(executor, line, concurrency > 1 || repeat > 1 ? { worker, round } : {});
+        await runStatement(executor, line, runFields);
       }
     }
   }
 
   const startMs = performance.now();
-  await Promise.all(Array.from({ length: concurrency }, (_, index) => work(index + 1)));
+  await Promise.all(Array.from({ length: concurrency }, (_, index) => runWorker(index + 1)));
   const ms = elapsedMs(startMs);
   const perSecond = ms > 0 ? Math.round((operations / ms) * 1000) : 0;
   await out.result(

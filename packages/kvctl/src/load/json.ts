@@ -72,58 +72,69 @@ function exportFormatOf(fields: JsonFields): LoadFormat {
  * @throws TextError if the text is not JSON
  */
 export function readJson(text: string, format: LoadFormat, encoding: Encoding): LoadItem[] {
-  const reader = new JsonReader(text);
-  const items: LoadItem[] = [];
-  const settings = new SettingsFlattener(encoding, text.length);
-  /** The value of each etcd entry. etcdctl omits empty values; if all are missing, the export had only keys. */
-  const etcdValues: unknown[] = [];
-  const rawTextOf = ({ start, end }: JsonNode): string => text.slice(start, end);
-  const textOf = (node: JsonNode): string | null =>
-    node.type === 'string' ? node.text : rawTextOf(node) === 'null' ? null : rawTextOf(node);
+  const parser = new JsonFileParser(text, format, encoding);
+  try {
+    parser.readDocuments();
+  } catch (error) {
+    throw toTextError(error);
+  }
+  const { entries, etcdValues, settings } = parser;
+  // etcdctl omits empty values. If all are missing, the export had only keys.
+  if (etcdValues.length > 0 && etcdValues.every((value) => value === undefined))
+    throw new TextError(KEYS_ONLY);
+  // If no entry is valid, the file may be a configuration that merely looks like entries. Suggest the option for that.
+  const firstBadEntry = entries.find(isBadEntry);
+  const areAllBad = firstBadEntry !== undefined && entries.every(isBadEntry);
+  if (format === 'auto' && areAllBad && loadsAsSettings(text, encoding))
+    throw new TextError(
+      `${firstBadEntry.problem}; --format json reads it as settings, whose paths become keys`,
+      firstBadEntry.line,
+    );
+  return [...entries, ...settings.items].sort((a, b) => a.line - b.line);
+}
 
-  function addEntry(node: JsonNode, exportFormat = format): void {
-    const line = reader.lineAt(node.start);
-    const fields = JSON.parse(rawTextOf(node)) as JsonFields;
-    if (node.type !== 'object') return void items.push(entryOf(fields, line, encoding));
-    const { key = fields['Key'], value, lease } = fields;
-    switch (exportFormat === 'auto' ? exportFormatOf(fields) : exportFormat) {
-      case 'etcd':
-        etcdValues.push(value);
-        items.push(readEntry({ keyBase64: key, valueBase64: value ?? '', lease }, line, 'text'));
-        break;
-      case 'consul':
-        items.push(readEntry({ key, valueBase64: value ?? fields['Value'] ?? '' }, line, 'text'));
-        break;
-      default: {
-        const valueNode = findMember(node, /^value$/);
-        items.push(readEntry({ ...fields, value: valueNode && textOf(valueNode) }, line, encoding));
-      }
-    }
+/**
+ * Sorts the documents of one file into entries and settings. A JsonNode is a parsed value with its offsets in the text.
+ * Its type is `object`, `array`, `string`, or `plain` for a number, a boolean or null.
+ */
+class JsonFileParser {
+  /** One item for each entry: the entry, or what is wrong with it. */
+  readonly entries: LoadItem[] = [];
+  readonly settings: SettingsFlattener;
+  /** The "value" of each entry of an etcd export, or undefined where it is missing. */
+  readonly etcdValues: unknown[] = [];
+  private readonly reader: JsonReader;
+
+  constructor(
+    private readonly text: string,
+    private readonly format: LoadFormat,
+    private readonly encoding: Encoding,
+  ) {
+    this.reader = new JsonReader(text);
+    this.settings = new SettingsFlattener(encoding, text.length);
   }
 
-  /**
-   * Adds every leaf below `node` as a setting. `document` is the offset of the top-level document, or undefined to skip
-   * the check for conflicts between documents. `start` is the offset whose line is reported for the setting.
-   */
-  function addSettings(node: JsonNode, path: Path, document: number | undefined, start = node.start): void {
-    if (node.type === 'object' && node.members.length > 0) {
-      // As with JSON.parse, the last member with a given name completely replaces earlier ones.
-      const lastMemberByName = new Map(node.members.map((member) => [member.name, member]));
-      for (const member of node.members) {
-        const { name, value, start: nameAt } = member;
-        if (lastMemberByName.get(name) === member) addSettings(value, [...path, name], document, nameAt);
-        else
-          settings.note(
-            reader.lineAt(nameAt),
-            `skipped ${shortened(name)}: it is a duplicate, and the later one is used`,
-          );
-      }
-    } else if (node.type === 'array' && node.items.length > 0)
-      for (const [index, item] of node.items.entries()) addSettings(item, [...path, index], document);
-    else {
-      // A `plain` node is a number, a boolean or null. An empty object or array gets the text null, and is skipped.
-      const isScalar = node.type === 'string' || node.type === 'plain';
-      settings.add({ line: reader.lineAt(start), path, text: isScalar ? textOf(node) : null }, document);
+  readDocuments(): void {
+    for (let node = this.reader.next(); node !== null; node = this.reader.next()) this.addDocument(node);
+  }
+
+  private addDocument(node: JsonNode): void {
+    const { format } = this;
+    const etcdEntries = format === 'json' ? null : entriesOfEtcdExport(node);
+    if (etcdEntries !== null) {
+      for (const item of etcdEntries) this.addEntry(item, 'etcd');
+    } else if (
+      node.type === 'array' &&
+      (format !== 'json' || node.items.some((item) => this.isEntry(item)))
+    ) {
+      for (const item of node.items) this.addEntry(item, format);
+    } else if (this.isEntry(node) || isScalar(node)) {
+      // A scalar is reported as a bad entry.
+      this.addEntry(node, format);
+    } else {
+      // Two documents may not set the same name: {"hosts":["a","b"]} followed by {"hosts":["c"]} would leave the hosts
+      // c and b. A document such as {"port":1} is exempt, because a later {"port":2} simply replaces its one key.
+      this.addSettings(node, [], isSinglePair(node) ? null : node.start);
     }
   }
 
@@ -131,39 +142,89 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
    * True for an object with a "key" member. If it has no "value", it is normally reported as a bad entry. With --format
    * json it is read as settings instead, one of which is named "key".
    */
-  const isEntry = (node: JsonNode): boolean =>
-    findMember(node, /^key(Base64)?$/i) !== undefined &&
-    (format !== 'json' || findMember(node, /^value(Base64)?$/i) !== undefined);
-
-  try {
-    for (let node = reader.next(); node !== null; node = reader.next()) {
-      const [header, kvs] = [findMember(node, /^header$/), findMember(node, /^kvs$/)];
-      // `etcdctl get -w json` prints {"header":…,"kvs":[…]}, and omits "kvs" if it found no keys.
-      const isEtcd = kvs?.type === 'array' ? header?.type === 'object' : findMember(header, /^cluster_id$/);
-      if (format !== 'json' && isEtcd) {
-        if (kvs?.type === 'array') for (const item of kvs.items) addEntry(item, 'etcd');
-      } else if (node.type === 'array' && (format !== 'json' || node.items.some(isEntry))) {
-        for (const item of node.items) addEntry(item);
-      } else if (isEntry(node) || node.type === 'string' || node.type === 'plain') addEntry(node);
-      else addSettings(node, [], isSinglePair(node) ? undefined : node.start);
-    }
-  } catch (error) {
-    throw toTextError(error);
+  private isEntry(node: JsonNode): boolean {
+    if (findMember(node, /^key(Base64)?$/i) === undefined) return false;
+    return this.format !== 'json' || findMember(node, /^value(Base64)?$/i) !== undefined;
   }
-  if (etcdValues.length > 0 && etcdValues.every((value) => value === undefined))
-    throw new TextError(KEYS_ONLY);
-  const firstBadEntry = items.find(isBadEntry);
-  if (
-    format === 'auto' &&
-    firstBadEntry !== undefined &&
-    items.every(isBadEntry) &&
-    loadsAsSettings(text, encoding)
-  )
-    throw new TextError(
-      `${firstBadEntry.problem}; --format json reads it as settings, whose paths become keys`,
-      firstBadEntry.line,
-    );
-  return [...items, ...settings.items].sort((a, b) => a.line - b.line);
+
+  private addEntry(node: JsonNode, exportFormat: LoadFormat): void {
+    const { entries, encoding } = this;
+    const line = this.reader.lineAt(node.start);
+    const fields = JSON.parse(this.rawTextOf(node)) as JsonFields;
+    if (node.type !== 'object') {
+      entries.push(entryOf(fields, line, encoding));
+      return;
+    }
+    // Some of consul's output capitalizes the field names.
+    const { key = fields['Key'], value, lease } = fields;
+    switch (exportFormat === 'auto' ? exportFormatOf(fields) : exportFormat) {
+      case 'etcd':
+        this.etcdValues.push(value);
+        entries.push(readEntry({ keyBase64: key, valueBase64: value ?? '', lease }, line, 'text'));
+        break;
+      case 'consul':
+        entries.push(readEntry({ key, valueBase64: value ?? fields['Value'] ?? '' }, line, 'text'));
+        break;
+      default: {
+        const valueNode = findMember(node, /^value$/);
+        entries.push(
+          readEntry({ ...fields, value: valueNode && this.valueTextOf(valueNode) }, line, encoding),
+        );
+      }
+    }
+  }
+
+  /**
+   * Adds every leaf below `node` as a setting.
+   * @param documentId identifies the top-level document, so that `settings` can reject a name that another document has
+   *   set; null for a document that is exempt from that check
+   * @param offset the offset in the text whose line is reported for the setting
+   */
+  private addSettings(node: JsonNode, path: Path, documentId: number | null, offset = node.start): void {
+    const { reader, settings } = this;
+    if (node.type === 'object' && node.members.length > 0) {
+      // As with JSON.parse, the last member with a given name completely replaces earlier ones.
+      const lastMemberByName = new Map(node.members.map((member) => [member.name, member]));
+      for (const member of node.members) {
+        const { name, value, start: nameOffset } = member;
+        if (lastMemberByName.get(name) === member)
+          this.addSettings(value, [...path, name], documentId, nameOffset);
+        else
+          settings.note(
+            reader.lineAt(nameOffset),
+            `skipped ${shortened(name)}: it is a duplicate, and the later one is used`,
+          );
+      }
+    } else if (node.type === 'array' && node.items.length > 0) {
+      for (const [index, item] of node.items.entries()) this.addSettings(item, [...path, index], documentId);
+    } else {
+      // An empty object or array gets the text null, and is skipped.
+      const text = isScalar(node) ? this.valueTextOf(node) : null;
+      settings.add({ line: reader.lineAt(offset), path, text }, documentId ?? undefined);
+    }
+  }
+
+  /** The text to store for a value: the content of a string, null for null, and otherwise the JSON as written. */
+  private valueTextOf(node: JsonNode): string | null {
+    if (node.type === 'string') return node.text;
+    const rawText = this.rawTextOf(node);
+    return rawText === 'null' ? null : rawText;
+  }
+
+  private rawTextOf({ start, end }: JsonNode): string {
+    return this.text.slice(start, end);
+  }
+}
+
+/**
+ * Returns the entries of an etcd export, or null if the document is none. `etcdctl get -w json` prints
+ * {"header":…,"kvs":[…]}, and omits "kvs" if it found no keys.
+ */
+function entriesOfEtcdExport(document: JsonNode): readonly JsonNode[] | null {
+  const header = findMember(document, /^header$/);
+  const kvs = findMember(document, /^kvs$/);
+  if (kvs?.type === 'array') return header?.type === 'object' ? kvs.items : null;
+  return findMember(header, /^cluster_id$/) === undefined ? null : [];
 }
 
 /** Whether the text would load without problems under --format json. */
@@ -176,13 +237,14 @@ function loadsAsSettings(text: string, encoding: Encoding): boolean {
   }
 }
 
-/**
- * True for a document with one scalar member, such as {"name": "value"}. It is exempt from the check for conflicts
- * between documents: a later document that sets the name replaces it entirely, so the two cannot blend.
- */
+/** True for a document with one scalar member, such as {"name": "value"}. */
 function isSinglePair(node: JsonNode): boolean {
   const [member, secondMember] = node.type === 'object' ? node.members : [];
-  return secondMember === undefined && (member?.value.type === 'string' || member?.value.type === 'plain');
+  return member !== undefined && secondMember === undefined && isScalar(member.value);
+}
+
+function isScalar({ type }: JsonNode): boolean {
+  return type === 'string' || type === 'plain';
 }
 
 /** Returns the value of the last member whose name matches, or undefined if there is none or `node` is no object. */

@@ -63,6 +63,9 @@ export interface EtcdListenerPorts {
   readonly connections: ConnectionLimiter;
 }
 
+/** What the server in @kvd/etcd needs from this file. ports.ts in that package describes each field. */
+type ServerDependencies = ConstructorParameters<typeof EtcdServer>[0];
+
 export class EtcdListener {
   /** Counts the traffic of this port's connections. */
   readonly bytes = new SocketBytes();
@@ -101,7 +104,6 @@ export class EtcdListener {
   static async open({ listen, address }: EtcdOptions, ports: EtcdListenerPorts): Promise<EtcdListener> {
     const { EtcdServer: Server } = await import('@kvd/etcd');
     const { replica, requesters, auditLog, certificates, trace, originRules } = ports;
-    const refusalLogLimiter = new LogLimiter(REFUSAL_LOG_INTERVAL_MS);
     const addresses = new EtcdAddresses(replica, address);
     const fullDisks = new FullDiskTracker(replica, ports.isDiskFull);
     const directorySize = new DirectorySize(ports.dataDirectory);
@@ -114,71 +116,33 @@ export class EtcdListener {
     const server = new Server({
       replica,
       replicaClientOf: (token) => requesters.forToken(token),
-      logins: {
-        // Maps etcd's auth token from an earlier login to the id of the user's kvd token.
-        idOf: (authToken) => (authToken.startsWith(LOGIN_PREFIX) ? logins.idOf(authToken) : null),
-        logIn: (name, password, caller) => logins.logIn(name, password, passwordClientOf(caller)),
-        newPassword: (password, caller) => logins.newPassword(password, passwordClientOf(caller)),
-      },
-      hasTls: certificates !== null,
-      // Authentication protects nothing while a member on another machine accepts connections without TLS.
-      authIneffectiveReason: async () => {
-        const membersWithoutTls = await insecureMembers(replica.status().members);
-        return membersWithoutTls.length === 0 ? null : insecureMembersMessage(membersWithoutTls);
-      },
-      certificateIdentityOf: (socket) => ({
-        token: certificateTokenOf(socket),
-        refusal: tls?.certificateRefusalOf(socket)?.message ?? null,
-      }),
+      ...authDependencies(ports, logins, tls),
       onWatch: (token, remoteAddress, request) => auditLog?.onWatch(token, remoteAddress, request),
       clientUrlsOf: (member) => {
         const etcdAddress = addresses.addressOf(member);
         return etcdAddress === undefined ? [] : [`${scheme}://${etcdAddress}`];
       },
-      // A refusal is the reason for denying a request, or null if it is allowed. ANY_TOKEN: any valid token will do.
-      refusalOf: (token) => ports.authorizer.refusalOf(ANY_TOKEN, token),
-      adminRefusalOf: (token) => ports.authorizer.refusalOf(ADMIN, token),
-      onRefused: (remoteAddress, method, reason, isAuthenticated) => {
-        // The log is rate-limited. admit() returns null if this line must be skipped, or else the number of lines that
-        // were skipped since the last one.
-        const suppressedLines = refusalLogLimiter.admit(
-          isAuthenticated ? `${remoteAddress} ${method}` : remoteAddress,
-        );
-        if (suppressedLines === null) return;
-        const methodName = method.slice(0, LOGGED_METHOD_MAX);
-        trace.event('warn', 'request-refused', {
-          remoteAddress,
-          method: methodName,
-          reason,
-          suppressed: suppressedLines,
-        });
-      },
-      onAuthenticated: (socket, token) => ports.connections.markAuthenticated(socket, token),
-      authChangeCount: () => ports.state?.authState.changeCount ?? 0,
       metrics: ports.metrics,
       diskBytes: () => directorySize.read(performance.now()),
       diskFreeBytes: () => freeBytes(ports.dataDirectory),
       membersWithFullDisk: () => fullDisks.members(),
       // For etcd's HashKV call.
       hashKeys: (revision, isWanted) => hashKeys(ports.state, { revision, isWanted }),
-      keyChangesAt: (query) =>
-        new Promise((resolve) => {
-          if (ports.state === null) resolve(null);
-          else ports.state.keyChangesAt(query, (error, changes) => resolve(error === null ? changes : null));
-        }),
-      peerUrlOf: (member) => `${scheme}://${member}`,
+      keyChangesAt: (query) => keyChangesAt(ports.state, query),
+      peerUrlOf: (peerAddress) => `${scheme}://${peerAddress}`,
       checkOrigin: (request, response) => enforceOriginCheck(request, response, pathOf(request), originRules),
       log: (level, event, fields) => trace.event(level, event, fields),
     });
-    server.server.maxConnections = ports.connections.acceptedMax;
-    tls?.attachTo(server.server);
+    const tcpServer = server.server;
+    tcpServer.maxConnections = ports.connections.acceptedMax;
+    tls?.attachTo(tcpServer);
     const listener = new EtcdListener(server, tls, addresses, fullDisks, logins);
-    server.server.on('connection', (socket: Socket) => {
+    tcpServer.on('connection', (socket: Socket) => {
       ports.connections.add(socket);
       listener.bytes.add(socket);
     });
     try {
-      await bindPort({ listen: (hostPort) => listenOn(server.server, hostPort) }, listen, trace);
+      await bindPort({ listen: (hostPort) => listenOn(tcpServer, hostPort) }, listen, trace);
     } catch (error) {
       await listener.close(0);
       throw error;
@@ -212,6 +176,46 @@ export class EtcdListener {
   }
 }
 
+/** The dependencies for authentication and authorization. A refusal is the reason for denying a request. */
+function authDependencies(ports: EtcdListenerPorts, logins: LoginManager, tls: TlsPort | null) {
+  return {
+    logins: {
+      // Maps etcd's auth token from an earlier login to the id of the user's kvd token.
+      idOf: (authToken) => (authToken.startsWith(LOGIN_PREFIX) ? logins.idOf(authToken) : null),
+      logIn: (name, password, caller) => logins.logIn(name, password, passwordClientOf(caller)),
+      newPassword: (password, caller) => logins.newPassword(password, passwordClientOf(caller)),
+    },
+    hasTls: tls !== null,
+    // Authentication protects nothing while a member on another machine accepts connections without TLS.
+    authIneffectiveReason: async () => {
+      const membersWithoutTls = await insecureMembers(ports.replica.status().members);
+      return membersWithoutTls.length === 0 ? null : insecureMembersMessage(membersWithoutTls);
+    },
+    certificateIdentityOf: (socket) => ({
+      token: certificateTokenOf(socket),
+      refusal: tls?.certificateRefusalOf(socket)?.message ?? null,
+    }),
+    // The first argument is the required permission. ANY_TOKEN: any valid token will do.
+    refusalOf: (token) => ports.authorizer.refusalOf(ANY_TOKEN, token),
+    adminRefusalOf: (token) => ports.authorizer.refusalOf(ADMIN, token),
+    onRefused: createRefusalLogger(ports.trace),
+    onAuthenticated: (socket, token) => ports.connections.markAuthenticated(socket, token),
+    authChangeCount: () => ports.state?.authState.changeCount ?? 0,
+  } satisfies Partial<ServerDependencies>;
+}
+
+/** Logs denied requests. The log is rate-limited for each address and, for authenticated clients, for each method. */
+function createRefusalLogger(trace: Trace): ServerDependencies['onRefused'] {
+  const limiter = new LogLimiter(REFUSAL_LOG_INTERVAL_MS);
+  return (remoteAddress, method, reason, isAuthenticated) => {
+    // Null if this line must be skipped, or else the number of lines that were skipped since the last one.
+    const suppressed = limiter.admit(isAuthenticated ? `${remoteAddress} ${method}` : remoteAddress);
+    if (suppressed === null) return;
+    const methodName = method.slice(0, LOGGED_METHOD_MAX);
+    trace.event('warn', 'request-refused', { remoteAddress, method: methodName, reason, suppressed });
+  };
+}
+
 /** Identifies the sender of a password to the login manager. */
 function passwordClientOf(caller: Caller): PasswordClient {
   const { remoteAddress: address, connection } = caller;
@@ -231,6 +235,17 @@ function hashKeys(state: EtcdListenerPorts['state'], query: KeysHashQuery): Prom
       else if (error instanceof KvdError) reject(error);
       else reject(new KvdError('KVD_STORAGE', `this replica could not read its state: ${error.message}`));
     });
+  });
+}
+
+/** The changes that one revision made to a range of keys. Null on a witness, or if they cannot be read. */
+function keyChangesAt(
+  state: EtcdListenerPorts['state'],
+  query: Parameters<ServerDependencies['keyChangesAt']>[0],
+): ReturnType<ServerDependencies['keyChangesAt']> {
+  return new Promise((resolve) => {
+    if (state === null) resolve(null);
+    else state.keyChangesAt(query, (error, changes) => resolve(error === null ? changes : null));
   });
 }
 

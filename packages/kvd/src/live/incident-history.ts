@@ -7,7 +7,7 @@
 export interface Incident {
   /**
    * `new-leader`: leadership was transferred from one replica to another without an outage. `silent`: a member is
-   * disconnected.
+   * disconnected. `started`: this replica's process started.
    */
   readonly what: 'no-leader' | 'new-leader' | 'silent' | 'full-disk' | 'slow-disk' | 'started';
   /** The affected replica, or 0 for the whole cluster. */
@@ -33,6 +33,9 @@ export interface ProblemSnapshot {
   readonly hasFullDisk: boolean;
   readonly hasSlowDisk: boolean;
 }
+
+/** Identifies a problem: its kind, and the replica that has it. */
+type Problem = Pick<Incident, 'what' | 'replica'>;
 
 const INCIDENTS_MAX = 200;
 /** A problem that recurs within this time counts as the same incident, except for `no-leader`. */
@@ -60,30 +63,14 @@ export class IncidentHistory {
   sample(current: ProblemSnapshot, nowMs: number): void {
     if (nowMs - this.#startedMs < STARTUP_GRACE_MS) return;
     const { leader, why } = current;
-    if (leader !== 0 && this.#leader !== 0 && leader !== this.#leader)
-      this.#add({ what: 'new-leader', replica: leader, at: nowMs, until: nowMs, why });
+    const isTransfer = leader !== 0 && this.#leader !== 0 && leader !== this.#leader;
+    if (isTransfer) this.#add({ what: 'new-leader', replica: leader, at: nowMs, until: nowMs, why });
     this.#leader = leader;
-    // The current problems, as pairs of `what` and `replica`.
-    const ongoing = [
-      ...(current.leader === 0 ? [['no-leader', 0] as const] : []),
-      ...current.disconnected.map((id) => ['silent', id] as const),
-      ...(current.hasFullDisk ? [['full-disk', this.#self] as const] : []),
-      ...(current.hasSlowDisk ? [['slow-disk', this.#self] as const] : []),
-    ];
-    // For each problem, keep its incident open, reopen an incident that has just ended, or add a new incident.
-    for (const [what, replica] of ongoing) {
-      const latest = this.#incidents.findLast((each) => each.what === what && each.replica === replica);
-      if (
-        latest !== undefined &&
-        (latest.until === null || (what !== 'no-leader' && nowMs - latest.until < MERGE_MS))
-      )
-        latest.until = null;
-      else this.#add({ what, replica, at: nowMs, until: null });
-    }
+    const problems = this.#problemsIn(current);
+    for (const problem of problems) this.#ensureOpen(problem, nowMs);
     // Close the incidents whose problem is gone.
     for (const incident of this.#incidents) {
-      if (incident.until !== null) continue;
-      if (ongoing.some(([what, replica]) => what === incident.what && replica === incident.replica)) continue;
+      if (incident.until !== null || problems.some((problem) => isSameProblem(problem, incident))) continue;
       incident.until = nowMs;
       if (incident.what === 'no-leader') {
         incident.leader = leader;
@@ -92,7 +79,34 @@ export class IncidentHistory {
     }
   }
 
-  #add(incident: Incident): void {
-    this.#incidents = [...this.#incidents.slice(1 - INCIDENTS_MAX), incident];
+  #problemsIn({ leader, disconnected, hasFullDisk, hasSlowDisk }: ProblemSnapshot): Problem[] {
+    const problems: Problem[] = [];
+    if (leader === 0) problems.push({ what: 'no-leader', replica: 0 });
+    for (const replica of disconnected) problems.push({ what: 'silent', replica });
+    if (hasFullDisk) problems.push({ what: 'full-disk', replica: this.#self });
+    if (hasSlowDisk) problems.push({ what: 'slow-disk', replica: this.#self });
+    return problems;
   }
+
+  /** Unless the problem has an open incident, reopens one that has just ended, or adds a new one. */
+  #ensureOpen(problem: Problem, nowMs: number): void {
+    const latest = this.#incidents.findLast((incident) => isSameProblem(problem, incident));
+    if (latest !== undefined) {
+      if (latest.until === null) return;
+      if (problem.what !== 'no-leader' && nowMs - latest.until < MERGE_MS) {
+        latest.until = null;
+        return;
+      }
+    }
+    this.#add({ ...problem, at: nowMs, until: null });
+  }
+
+  /** Appends an incident, and drops the oldest beyond INCIDENTS_MAX. */
+  #add(incident: Incident): void {
+    this.#incidents = [...this.#incidents, incident].slice(-INCIDENTS_MAX);
+  }
+}
+
+function isSameProblem(a: Problem, b: Problem): boolean {
+  return a.what === b.what && a.replica === b.replica;
 }

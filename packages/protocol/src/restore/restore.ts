@@ -77,9 +77,9 @@ export async function* restoreParts(
   let isTooLarge = false;
   for await (const keyToRestore of keysToRestore(source, counts)) {
     // The key appears twice: in the condition and in the operation.
-    const keyBytes = 2 * keyToRestore.key.length + (keyToRestore.past?.value.length ?? 0) + OVERHEAD_BYTES;
-    totalBytes += keyBytes;
-    if (keys.length >= TXN_OPERATIONS_MAX || partBytes + keyBytes > PART_BYTES_MAX) {
+    const changeBytes = 2 * keyToRestore.key.length + (keyToRestore.past?.value.length ?? 0) + OVERHEAD_BYTES;
+    totalBytes += changeBytes;
+    if (keys.length >= TXN_OPERATIONS_MAX || partBytes + changeBytes > PART_BYTES_MAX) {
       // If the restore is too large, keep going anyway, so that the error can report the totals.
       if (inParts) yield partOf(keys);
       else isTooLarge = true;
@@ -87,7 +87,7 @@ export async function* restoreParts(
       partBytes = 0;
     }
     keys.push(keyToRestore);
-    partBytes += keyBytes;
+    partBytes += changeBytes;
   }
   if (isTooLarge) throw tooLarge(counts, totalBytes);
   if (keys.length > 0 || !inParts) yield partOf(keys);
@@ -168,12 +168,10 @@ async function* joinByKey(
     let nextPresent = await presentEntries.next();
     while (nextPast.done !== true || nextPresent.done !== true) {
       // Negative: the next key is only in the past. Positive: only in the present. 0: in both.
-      const order =
-        nextPast.done === true
-          ? 1
-          : nextPresent.done === true
-            ? -1
-            : Buffer.compare(nextPast.value.key, nextPresent.value.key);
+      let order: number;
+      if (nextPast.done === true) order = 1;
+      else if (nextPresent.done === true) order = -1;
+      else order = Buffer.compare(nextPast.value.key, nextPresent.value.key);
       if (order > 0) yield [null, nextPresent.value as Entry];
       else yield [nextPast.value as Entry, order === 0 ? (nextPresent.value as Entry) : null];
       if (order <= 0) nextPast = await pastEntries.next();
@@ -224,10 +222,10 @@ export async function changedKeysMessage(
   return `changed since revision ${since}: ${[...names].slice(0, LISTED_KEYS_MAX).join(', ')}${suffix}`;
 }
 
+/** A key as it appears in a message: with JSON's escapes if it is UTF-8, otherwise in base64, and shortened. */
 function nameOfKey(key: Uint8Array): string {
-  // With an empty field name, bytesField() returns `{ '': text }` for UTF-8, and otherwise `{ Base64: … }`.
-  const [[field, name] = ['', '']] = Object.entries(bytesField('', key));
-  const text = field === '' ? JSON.stringify(name).slice(1, -1) : `base64:${name}`;
+  const { key: utf8, keyBase64 } = bytesField('key', key);
+  const text = utf8 === undefined ? `base64:${keyBase64}` : JSON.stringify(utf8).slice(1, -1);
   return text.length > NAME_LENGTH_MAX ? `${text.slice(0, NAME_LENGTH_MAX)}…` : text;
 }
 

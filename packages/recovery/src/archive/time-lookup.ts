@@ -30,96 +30,131 @@ interface SlotsAt {
   readonly timeOf: (stamp: ClockStamp) => number;
 }
 
+/** The slots above `after`, through `end`, are unreadable. That matters only if the target may be among them. */
+interface DamagedRange {
+  readonly after: Slot;
+  readonly end: Slot;
+  readonly error: ArchiveError;
+}
+
 /** @throws ArchiveError out-of-range, damaged */
 export async function slotsAt(
   directory: ArchiveDirectory,
   windows: readonly RecoveryWindow[],
   atMs: number,
 ): Promise<SlotsAt> {
-  const segments = windows.flatMap((window) => window.segments);
-  /** The timestamps of a segment's batches, excluding those that the previous segment also contains. */
-  async function* stampsOfSegment(segmentIndex: number): AsyncGenerator<SlotStamp> {
-    const { last: previousLastSlot = 0 } = segments[segmentIndex - 1] ?? {};
-    for await (const item of readSegment(directory, segments[segmentIndex] as ArchiveSegment)) {
-      const stamp = item.type === 'entry' && item.slot > previousLastSlot && stampOf(item.value);
-      if (stamp) yield { slot: item.slot, clusterMs: stamp.clusterMs, wallMs: stamp.wallMs };
-    }
-  }
-  /** The slots above `after`, through `end`, are unreadable. That matters only if the target may be among them. */
-  const damagedRanges: { readonly after: Slot; readonly end: Slot; readonly error: ArchiveError }[] = [];
-  // The search reads the `first` timestamp of every segment, and `all` timestamps of those near `atMs`. It returns the
-  // `stamps` that it read, their corrected `timesMs`, and in `found` the indexes of the candidates (-1: before the
-  // first stamp). The `undefined` argument means that there is no reading of the client's clock.
-  const {
-    stamps,
-    timesMs,
-    found: candidateIndexes,
-  } = await searchByTime<SlotStamp>(
-    {
-      count: segments.length,
-      first: async (segmentIndex) => {
-        try {
-          for await (const stamp of stampsOfSegment(segmentIndex)) return stamp;
-        } catch (error) {
-          // Ignore a damaged segment here, but rethrow any other error.
-          asArchiveError(error);
-        }
-        return undefined;
-      },
-      all: async (segmentIndex) => {
-        const segmentStamps: SlotStamp[] = [];
-        const { completeMs, last: end } = segments[segmentIndex] as ArchiveSegment;
-        try {
-          for await (const stamp of stampsOfSegment(segmentIndex)) {
-            // Timestamps advance once per tick, so many batches share one. Keep only the last of those batches.
-            if (segmentStamps.at(-1)?.wallMs === stamp.wallMs) segmentStamps.pop();
-            segmentStamps.push(stamp);
-          }
-        } catch (error) {
-          damagedRanges.push({
-            after: segmentStamps.at(-1)?.slot ?? segments[segmentIndex - 1]?.last ?? 0,
-            end,
-            error: asArchiveError(error),
-          });
-        }
-        const lastStamp = segmentStamps.at(-1);
-        // `other` is the reading of a second clock at the end of the segment, which helps to expose a wrong clock.
-        return {
-          stamps: segmentStamps,
-          other: lastStamp && completeMs > 0 ? { ...lastStamp, wallMs: completeMs } : undefined,
-        };
-      },
-    },
-    undefined,
-    atMs,
+  const reader = new StampReader(
+    directory,
+    windows.flatMap((window) => window.segments),
   );
+  // The search can also take a reading of the client's clock into account, but there is none here.
+  const clientClock = undefined;
+  // `stamps` are the timestamps that the search read, and `timesMs` their times, corrected for wrong clocks. Each
+  // candidate is an index into them: the last batch up to `atMs`, or -1 if `atMs` is before the first batch.
+  const { stamps, timesMs, found: candidates } = await searchByTime<SlotStamp>(reader, clientClock, atMs);
+  const slots: Slot[] = [];
+  for (const index of candidates) {
+    const batchSlot = stamps[index]?.slot ?? 0;
+    const nextBatchSlot = stamps[index + 1]?.slot ?? Number.POSITIVE_INFINITY;
+    const slot = restorableSlot(windows, atMs, batchSlot, nextBatchSlot);
+    if (slot === null) continue;
+    // If a slot between the candidate and the next known batch is unreadable, it may be the true target.
+    const damage = reader.damagedRanges.find(({ after, end }) => slot < end && after + 1 < nextBatchSlot);
+    if (damage !== undefined) throw damage.error;
+    slots.push(slot);
+  }
+  if (slots.length === 0) throw notInArchive(windows, timeText(atMs));
   const timeOf = ({ clusterMs, wallMs }: ClockStamp): number => {
     const index = stamps.findIndex((stamp) => stamp.clusterMs === clusterMs && stamp.wallMs === wallMs);
     return timesMs[index] ?? wallMs;
   };
-  const oldestBase = windows[0]?.bases[0];
-  // Each candidate is the last batch before `atMs`. Convert it to a slot that the archive can restore, or drop it.
-  const slots = candidateIndexes.flatMap((index) => {
-    const nextBatchSlot = stamps[index + 1]?.slot ?? Number.POSITIVE_INFINITY;
-    // That batch may be older than the archive. The oldest base backup then has the state as of `atMs`, if it was taken
-    // by that time and precedes the next batch.
-    const isCoveredByBase =
-      oldestBase !== undefined && oldestBase.wallMs <= atMs && oldestBase.slot < nextBatchSlot;
-    const candidateSlot = Math.max(stamps[index]?.slot ?? 0, isCoveredByBase ? oldestBase.slot : 0);
-    const window = windows.findLast(({ bases }) => (bases[0]?.slot ?? 0) <= candidateSlot);
-    const { lastSlot = 0, completeMs = 0 } = window ?? {};
-    // Drop a candidate that lies outside every window, or if the window ends before `atMs`.
-    if (candidateSlot > lastSlot || (nextBatchSlot > lastSlot && atMs > completeMs)) return [];
-    // If a slot between the candidate and the next known batch is unreadable, it may be the true target.
-    const damage = damagedRanges.find(({ after, end }) => candidateSlot < end && after + 1 < nextBatchSlot);
-    if (damage !== undefined) throw damage.error;
-    return [candidateSlot];
-  });
-  if (slots.length === 0) throw notInArchive(windows, timeText(atMs));
-  return { slots, mayBeOlder: slots.length < candidateIndexes.length, timeOf };
+  return { slots, mayBeOlder: slots.length < candidates.length, timeOf };
 }
 
-function asArchiveError(error: unknown): ArchiveError {
-  if (error instanceof ArchiveError) return error;
-  throw error;
+/**
+ * The slot to restore if `atMs` lies between the batches in `batchSlot` (0 if there is none) and `nextBatchSlot`
+ * (Infinity if there is none). Null if the archive does not cover that time.
+ */
+function restorableSlot(
+  windows: readonly RecoveryWindow[],
+  atMs: number,
+  batchSlot: Slot,
+  nextBatchSlot: Slot,
+): Slot | null {
+  // The last batch before `atMs` may be older than the archive. The oldest base backup then has the state as of `atMs`,
+  // if it was taken by that time and precedes the next batch.
+  const oldestBase = windows[0]?.bases[0];
+  const isCoveredByBase =
+    oldestBase !== undefined && oldestBase.wallMs <= atMs && oldestBase.slot < nextBatchSlot;
+  const slot = Math.max(batchSlot, isCoveredByBase ? oldestBase.slot : 0);
+  const window = windows.findLast(({ bases }) => (bases[0]?.slot ?? 0) <= slot);
+  const { lastSlot = 0, completeMs = 0 } = window ?? {};
+  const isOutsideWindows = slot > lastSlot;
+  const windowEndsTooEarly = nextBatchSlot > lastSlot && atMs > completeMs;
+  return isOutsideWindows || windowEndsTooEarly ? null : slot;
+}
+
+/**
+ * Reads the timestamps of the segments for `searchByTime()`, which asks for the `first()` of every segment, and for
+ * `all()` of the last segment and of those near the target time.
+ */
+class StampReader {
+  /** The damage that `all()` has met. */
+  readonly damagedRanges: DamagedRange[] = [];
+
+  constructor(
+    private readonly directory: ArchiveDirectory,
+    private readonly segments: readonly ArchiveSegment[],
+  ) {}
+
+  get count(): number {
+    return this.segments.length;
+  }
+
+  /** Undefined if the segment has no batch, or is damaged before its first one. */
+  async first(segmentIndex: number): Promise<SlotStamp | undefined> {
+    try {
+      for await (const stamp of this.stampsOf(segmentIndex)) return stamp;
+    } catch (error) {
+      if (!(error instanceof ArchiveError)) throw error;
+    }
+    return undefined;
+  }
+
+  /**
+   * Returns the timestamps up to any damage. `other` is the reading of a second clock at the end of the segment, which
+   * helps to expose a wrong clock.
+   */
+  async all(segmentIndex: number): Promise<{ stamps: SlotStamp[]; other: ClockStamp | undefined }> {
+    const stamps: SlotStamp[] = [];
+    const { completeMs, last: end } = this.segments[segmentIndex] as ArchiveSegment;
+    try {
+      for await (const stamp of this.stampsOf(segmentIndex)) {
+        // Timestamps advance once per tick, so many batches share one. Keep only the last of those batches.
+        if (stamps.at(-1)?.wallMs === stamp.wallMs) stamps.pop();
+        stamps.push(stamp);
+      }
+    } catch (error) {
+      if (!(error instanceof ArchiveError)) throw error;
+      const after = stamps.at(-1)?.slot ?? this.lastSlotBefore(segmentIndex);
+      this.damagedRanges.push({ after, end, error });
+    }
+    const lastStamp = stamps.at(-1);
+    return { stamps, other: lastStamp && completeMs > 0 ? { ...lastStamp, wallMs: completeMs } : undefined };
+  }
+
+  /** The timestamps of a segment's batches, excluding those that the previous segment also contains. */
+  private async *stampsOf(segmentIndex: number): AsyncGenerator<SlotStamp> {
+    const previousLastSlot = this.lastSlotBefore(segmentIndex);
+    for await (const item of readSegment(this.directory, this.segments[segmentIndex] as ArchiveSegment)) {
+      if (item.type !== 'entry' || item.slot <= previousLastSlot) continue;
+      const stamp = stampOf(item.value);
+      if (stamp) yield { slot: item.slot, clusterMs: stamp.clusterMs, wallMs: stamp.wallMs };
+    }
+  }
+
+  /** The last slot of the previous segment, or 0 if there is none. */
+  private lastSlotBefore(segmentIndex: number): Slot {
+    return this.segments[segmentIndex - 1]?.last ?? 0;
+  }
 }

@@ -6,6 +6,9 @@
  *
  * kvctl prints these fields as JSON, so their names must not change. `knownThrough` is the last slot that a survivor
  * knows to be chosen, and `provenThrough` the last up to which the logs together prove it (log-analysis.ts).
+ *
+ * Above `knownThrough`, a value is *unseen* if it may have been chosen although no survivor holds it: all voters that
+ * accepted it are lost. Unseen values are the writes that recovery may lose without being able to list them.
  */
 import {
   type ClusterId,
@@ -61,13 +64,16 @@ export interface PlannedDirectory {
 /** What is known about one slot above `knownThrough`, and what the recovery does with it. */
 export interface PlannedSlot {
   readonly slot: Slot;
-  /** Whether the slot's value is chosen, may be chosen or cannot be, or no survivor holds one. */
+  /** Whether the slot's value is chosen, may be chosen or cannot be. `nothing-here`: no survivor holds a value. */
   readonly verdict: SlotStatus;
   /** True if the recovered state includes the slot. */
   readonly kept: boolean;
   /** True if a value that no survivor has may have been chosen here instead. */
   readonly unseen: boolean;
-  /** False if no write in this slot can have been acknowledged, because it or an earlier slot cannot be chosen. */
+  /**
+   * True if a write in this slot *may* have been acknowledged to a client. False if this slot or an earlier one cannot
+   * be chosen, because writes are acknowledged in slot order.
+   */
   readonly acknowledged: boolean;
   /** The ballot of the value, as COUNTER.REPLICA; null if no survivor holds anything here. */
   readonly ballot: string | null;
@@ -164,19 +170,18 @@ export function describePlan(
   const slots = analysis.slots.map((slot) => planSlot(slot, replayed));
   const outOfReach =
     lastRecoveredSlot < knownThrough ? { first: lastRecoveredSlot + 1, last: knownThrough } : null;
-  // A slot that may hold an acknowledged write, but is not in the recovered state.
-  const isMissing = (slot: PlannedSlot): boolean =>
-    slot.acknowledged && !slot.kept && (slot.unseen || slot.verdict !== 'nothing-here');
+  const nothingLost =
+    unseen === null &&
+    outOfReach === null &&
+    !slots.some(mayLoseAcknowledgedWrite) &&
+    // A replica may have applied and acknowledged a skipped command without having flushed it.
+    skipped.length === 0 &&
+    (replayed === null || replayed.salvaged === null);
+  const revisionBeforeFirstSkip = skipped[0]?.afterRevision ?? Number.POSITIVE_INFINITY;
   return {
     clusterId: survivors.find(({ clusterId }) => clusterId !== '')?.clusterId ?? '',
     alpha: history.alpha,
-    nothingLost:
-      unseen === null &&
-      outOfReach === null &&
-      !slots.some(isMissing) &&
-      // A replica may have applied and acknowledged a skipped command without having flushed it.
-      skipped.length === 0 &&
-      (replayed?.salvaged ?? null) === null,
+    nothingLost,
     directories: survivors.map((survivor) => planDirectory(survivor, history, knownThrough)),
     voters: votersAt(survivors, history, knownThrough + 1),
     knownThrough,
@@ -186,14 +191,17 @@ export function describePlan(
     unseen,
     outOfReach,
     skipped,
-    safeThroughRevision: Math.min(
-      lastSafeRevision(replayed, unseen),
-      skipped[0]?.afterRevision ?? Number.POSITIVE_INFINITY,
-    ),
+    safeThroughRevision: Math.min(lastSafeRevision(replayed, unseen), revisionBeforeFirstSkip),
     startFrom: startFrom(survivors),
     recovered: recoveredOf(replayed),
     salvaged: salvagedOf(replayed),
   };
+}
+
+/** True if the slot may hold an acknowledged write, but is not in the recovered state. */
+function mayLoseAcknowledgedWrite({ acknowledged, kept, unseen, verdict }: PlannedSlot): boolean {
+  const mayHaveValue = unseen || verdict !== 'nothing-here';
+  return mayHaveValue && acknowledged && !kept;
 }
 
 function planSlot(slotVerdict: SlotVerdict, replayed: RecoveryReplayResult | null): PlannedSlot {
@@ -278,17 +286,13 @@ function lastSafeRevision(replayed: RecoveryReplayResult | null, unseen: LogAnal
 
 /** The most up-to-date survivor. All agree on what is chosen, so its chosen prefix includes those of the others. */
 function startFrom(survivors: readonly Survivor[]): RecoveryPlan['startFrom'] {
-  // [the last slot known to be chosen, the last slot applied]. The second breaks ties.
-  const progressOf = ({ logDamage, chosenThrough, state }: Survivor): [Slot, Slot] => {
-    const applied = state?.appliedThrough ?? 0;
-    return [Math.max(logDamage === null ? chosenThrough : 0, applied), applied];
-  };
-  const mostAdvanced = survivors.toSorted((a, b) => {
-    const [aKnown, aApplied] = progressOf(a);
-    const [bKnown, bApplied] = progressOf(b);
-    return bKnown - aKnown || bApplied - aApplied;
-  })[0];
-  if (mostAdvanced === undefined || progressOf(mostAdvanced)[0] === 0) return null;
+  const lastApplied = ({ state }: Survivor): Slot => state?.appliedThrough ?? 0;
+  const lastKnownChosen = (survivor: Survivor): Slot =>
+    Math.max(survivor.logDamage === null ? survivor.chosenThrough : 0, lastApplied(survivor));
+  const [mostAdvanced] = survivors.toSorted(
+    (a, b) => lastKnownChosen(b) - lastKnownChosen(a) || lastApplied(b) - lastApplied(a),
+  );
+  if (mostAdvanced === undefined || lastKnownChosen(mostAdvanced) === 0) return null;
   return { directory: mostAdvanced.directory, replicaId: mostAdvanced.identity?.replicaId ?? null };
 }
 

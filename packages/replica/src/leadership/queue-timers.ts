@@ -26,6 +26,11 @@ const NO_WORK: DueQueueWork = { queues: [], schedules: [] };
 const UNKNOWN_ZONES_MAX = 1_024;
 const ZONE_LENGTH_MAX = 128;
 
+/** As a schedule's next time: it has no further occurrence. This is the value that the command carries. */
+const NEVER = 0;
+/** As a schedule's next time: this replica cannot compute it. The schedule stays due, for a later leader that can. */
+const UNKNOWN = null;
+
 /** The body of one queue's `tend-queues` command. */
 interface QueueWork {
   /** The queue's name if it has due work other than schedules; otherwise empty. */
@@ -57,21 +62,27 @@ export class LeaderQueueTimers {
     if (this.commandsInFlight > 0 || clusterVersion < JOBS_VERSION) return;
     for (const [queue, untilMs] of this.backoffUntilMs)
       if (untilMs <= now.clusterMs) this.backoffUntilMs.delete(queue);
-    const { queues, schedules } = this.dueWork(now);
-    const work = new Map<string, QueueWork>(queues.map((queue) => [queue, { queues: [queue], times: [] }]));
-    for (const schedule of schedules) {
-      const { queue, id, atMs } = schedule;
-      const nextMs = this.nextMsOf(schedule, now);
-      if (nextMs === null) continue;
-      if (!work.has(queue)) work.set(queue, { queues: [], times: [] });
-      work.get(queue)?.times.push({ queue, id, atMs, nextMs });
-    }
+    const work = this.workByQueue(now);
     this.commandsInFlight = work.size;
     for (const [queue, queueWork] of work)
       this.propose(encodeCommand({ type: 'tend-queues', ...queueWork }), (response) => {
         this.commandsInFlight -= 1;
         if (response.type === 'result' && errorIn(response) !== null) this.backOff(queue, now);
       });
+  }
+
+  /** The body of the command for each queue that has work due. */
+  private workByQueue(now: ClockReading): Map<string, QueueWork> {
+    const { queues, schedules } = this.dueWork(now);
+    const work = new Map<string, QueueWork>(queues.map((queue) => [queue, { queues: [queue], times: [] }]));
+    for (const schedule of schedules) {
+      const { queue, id, atMs } = schedule;
+      const nextMs = this.nextMsOf(schedule, now);
+      if (nextMs === UNKNOWN) continue;
+      if (!work.has(queue)) work.set(queue, { queues: [], times: [] });
+      work.get(queue)?.times.push({ queue, id, atMs, nextMs });
+    }
+    return work;
   }
 
   /** Finding the work reads schedules and jobs from disk, which can fail like any other read of the state. */
@@ -86,6 +97,7 @@ export class LeaderQueueTimers {
     }
   }
 
+  /** False if the queue is backing off, or the time zone is unknown. A `timetable` is a cron expression or interval. */
   private readonly mayProposeSchedule = ({ queue, timetable }: DueSchedule): boolean =>
     !this.backoffUntilMs.has(queue) &&
     !('cron' in timetable && this.unknownZones.has(timetable.timeZone ?? ''));
@@ -94,11 +106,8 @@ export class LeaderQueueTimers {
     this.backoffUntilMs.set(queue, clusterMs + REFUSED_BACKOFF_MS);
   }
 
-  /**
-   * The wall-clock time of the schedule's next occurrence, or 0 if there is none. Returns null if this replica cannot
-   * compute the time, so that the schedule stays due for a later leader that can.
-   */
-  private nextMsOf(schedule: DueSchedule, now: ClockReading): number | null {
+  /** The wall-clock time of the schedule's next occurrence, or NEVER, or UNKNOWN. */
+  private nextMsOf(schedule: DueSchedule, now: ClockReading): number | typeof UNKNOWN {
     const { timetable, atMs } = schedule;
     if ('everyMs' in timetable) return nextOccurrence(timetable.everyMs, atMs, now.wallMs);
     const next = this.nextTime(timetable, now.wallMs);
@@ -106,23 +115,28 @@ export class LeaderQueueTimers {
       case 'at':
         return next.atMs;
       case 'never':
-        return 0;
-      case 'unknown-time-zone':
-        return this.onUnknownZone(schedule, timetable.timeZone ?? '', now);
+        return NEVER;
+      case 'unknown-time-zone': {
+        const timeZone = timetable.timeZone ?? '';
+        // No release of the time zone database will have such a name, so no other leader could do better.
+        if (timeZone === '' || timeZone.length > ZONE_LENGTH_MAX) return NEVER;
+        this.onUnknownZone(schedule, timeZone, now);
+        return UNKNOWN;
+      }
     }
   }
 
-  /** Returns 0 to end the schedule, or null to leave it due, as nextMsOf() does. Warns once for each zone. */
-  private onUnknownZone({ queue, id }: DueSchedule, timeZone: string, now: ClockReading): 0 | null {
-    // No release of the time zone database will have such a name, so no other leader could do better.
-    if (timeZone === '' || timeZone.length > ZONE_LENGTH_MAX) return 0;
-    if (this.unknownZones.has(timeZone)) return null;
-    if (this.unknownZones.size < UNKNOWN_ZONES_MAX) this.unknownZones.add(timeZone);
-    // The set is full. Pause the queue's schedules instead, so that the warning is not repeated on every tick.
-    else if (this.backoffUntilMs.has(queue)) return null;
-    else this.backOff(queue, now);
+  /** Logs a warning, and makes sure that it is not repeated on every tick. */
+  private onUnknownZone({ queue, id }: DueSchedule, timeZone: string, now: ClockReading): void {
+    if (this.unknownZones.has(timeZone)) return;
+    if (this.unknownZones.size < UNKNOWN_ZONES_MAX) {
+      this.unknownZones.add(timeZone);
+    } else {
+      // The zone cannot be remembered, so pause the queue's schedules instead.
+      if (this.backoffUntilMs.has(queue)) return;
+      this.backOff(queue, now);
+    }
     this.tracer.event('warn', 'schedule-time-zone-unknown', { queue, schedule: id, timeZone });
-    return null;
   }
 }
 

@@ -13,7 +13,7 @@
  * - A read at a revision returns what the reference model has at that revision (responses.ts).
  */
 import { checkHistory, type Completion, type FinalRead, HistoryRecorder } from '@kvd/checker';
-import { type Entry, hasChanged, type Response } from '@kvd/protocol';
+import { type CommandResult, type Entry, hasChanged, type Response } from '@kvd/protocol';
 import { text } from '../reference/txn-model.js';
 import { safety } from './violation.js';
 
@@ -23,15 +23,27 @@ const STEPS_MAX = 200_000;
 /** `failed`: definitely had no effect. `unknown`: may take effect at any later time. */
 type CallOutcome = 'ok' | 'failed' | 'unknown';
 
-/** For each kind of operation: the operation that the checker treats it as, and its response type. */
+/** For each kind of operation: the single-key operation that it is recorded as, and the type of its response. */
 const KINDS = {
-  get: ['get', 'entry'],
-  scan: ['get', 'page'],
-  put: ['put', 'put'],
-  delete: ['delete', 'deleted'],
-  'delete-range': ['delete', 'deleted'],
-  txn: ['get', 'txn'],
+  get: { recordedAs: 'get', responseType: 'entry' },
+  scan: { recordedAs: 'get', responseType: 'page' },
+  put: { recordedAs: 'put', responseType: 'put' },
+  delete: { recordedAs: 'delete', responseType: 'deleted' },
+  'delete-range': { recordedAs: 'delete', responseType: 'deleted' },
+  txn: { recordedAs: 'get', responseType: 'txn' },
 } as const;
+
+/** The response to a successful read, or the result of a successful mutation. */
+type OperationResult = Extract<
+  Response | CommandResult,
+  { readonly type: (typeof KINDS)[keyof typeof KINDS]['responseType'] }
+>;
+
+interface CompletedOperation {
+  readonly revision: number;
+  /** Describes the operation in failure messages. */
+  readonly description: string;
+}
 
 export interface InvokedOperation {
   readonly kind: keyof typeof KINDS;
@@ -46,7 +58,8 @@ export class HistoryChecker {
   readonly keys = new Set<string>();
   private readonly recorder: HistoryRecorder;
   /** The completed operation with the highest revision. */
-  private latest = { revision: 0, name: '' };
+  private latest: CompletedOperation = { revision: 0, description: '' };
+  /** The description of the operation that created each revision. */
   private readonly operationByRevision = new Map<number, string>();
 
   constructor(private readonly nowMs: () => number) {
@@ -64,8 +77,8 @@ export class HistoryChecker {
     { kind, keys, value = '' }: InvokedOperation,
   ): (outcome: CallOutcome, response: Response | null) => number {
     // Capture `latest` now: only operations that ended before this one began constrain its revision.
-    const { recorder, latest } = this;
-    const [op, expected] = KINDS[kind];
+    const { recorder, latest: latestBefore } = this;
+    const { recordedAs: op, responseType } = KINDS[kind];
     const operation: HistoryChecker['operations'][number] = { client, outcome: 'open' };
     this.operations.push(operation);
     for (const key of keys) this.keys.add(key);
@@ -73,51 +86,54 @@ export class HistoryChecker {
       key,
       id: recorder.invoke(String(client), op === 'put' ? { op, key, value } : { op, key }),
     }));
-    const complete = (completionOf: (key: string) => Completion): void => {
+    const completeEachKey = (completionOf: (key: string) => Completion): void => {
       for (const { key, id } of calls) recorder.complete(id, completionOf(key));
     };
     const invokedMs = this.nowMs();
     return (outcome, response) => {
       operation.outcome = outcome;
       if (outcome !== 'ok') {
-        complete(() => ({ outcome: outcome === 'failed' ? 'fail' : outcome }));
+        completeEachKey(() => ({ outcome: outcome === 'failed' ? 'fail' : outcome }));
         return 0;
       }
       const result = response?.type === 'result' ? response.result : response;
-      if (result?.type !== expected)
+      if (result?.type !== responseType)
         throw safety(
           'answers',
           `operation #${index}, a ${kind}, got the unexpected response ${JSON.stringify(response)}`,
         );
       const { revision } = result;
-      const entries = result.type === 'page' ? result.entries : result.type === 'entry' ? [result.entry] : [];
-      complete((key) => ({
-        outcome,
-        ...(op === 'get' &&
-          observedEntryOf(entries.find((entry) => entry !== null && text(entry.key) === key))),
-        ...(kind === 'put' && { revision }),
-        ...(kind === 'delete' && result.type === 'deleted' && { revision, deleted: result.deleted }),
-      }));
-
+      completeEachKey((key) => successOf(kind, key, result));
       const what = `${keys.join(' ')}${value && ` = ${value}`}`;
-      const name = `[#${index} client ${client} ${kind} ${what}, revision ${revision}, ${invokedMs.toFixed(1)}-${this.nowMs().toFixed(1)} ms]`;
-      // A deletion that removes nothing creates no revision, and neither does a transaction that changes nothing.
-      const createdRevision =
-        result.type === 'put' ||
-        (result.type === 'deleted' && result.deleted > 0) ||
-        (result.type === 'txn' && result.results.some(hasChanged));
-      // The revision must be at least that of `latest`, and higher if this operation created it.
-      if (revision < latest.revision + Number(createdRevision))
-        throw safety('linearizability', `${name} comes before ${latest.name}, which ended before it began`);
-      if (createdRevision && this.operationByRevision.has(revision))
-        throw safety(
-          'linearizability',
-          `${name} has the same revision as ${this.operationByRevision.get(revision)}`,
-        );
-      if (createdRevision) this.operationByRevision.set(revision, name);
-      if (revision > this.latest.revision) this.latest = { revision, name };
+      const description = `[#${index} client ${client} ${kind} ${what}, revision ${revision}, ${invokedMs.toFixed(1)}-${this.nowMs().toFixed(1)} ms]`;
+      this.checkRevision({ revision, description }, createsRevision(result), latestBefore);
       return revision;
     };
+  }
+
+  /**
+   * Checks and records the revision of a successful operation. `latestBefore` has the highest revision among the
+   * operations that ended before this one began.
+   */
+  private checkRevision(
+    completed: CompletedOperation,
+    hasCreatedRevision: boolean,
+    latestBefore: CompletedOperation,
+  ): void {
+    const { revision, description } = completed;
+    const revisionMin = hasCreatedRevision ? latestBefore.revision + 1 : latestBefore.revision;
+    if (revision < revisionMin)
+      throw safety(
+        'linearizability',
+        `${description} comes before ${latestBefore.description}, which ended before it began`,
+      );
+    if (hasCreatedRevision) {
+      const other = this.operationByRevision.get(revision);
+      if (other !== undefined)
+        throw safety('linearizability', `${description} has the same revision as ${other}`);
+      this.operationByRevision.set(revision, description);
+    }
+    if (revision > this.latest.revision) this.latest = completed;
   }
 
   /**
@@ -126,11 +142,11 @@ export class HistoryChecker {
    */
   check(finals: readonly FinalRead[], isComplete = true): void {
     const { operations } = this.recorder.history();
-    const failed = new Set<unknown>(
+    const failedPutValues = new Set<unknown>(
       operations.flatMap((put) => (put.op === 'put' && put.outcome === 'fail' ? put.value : [])),
     );
     for (const read of operations)
-      if (read.op === 'get' && failed.has(read.value))
+      if (read.op === 'get' && failedPutValues.has(read.value))
         throw safety(
           'linearizability',
           `client ${read.client} sees ${read.value} at ${read.key}, although that put definitely failed`,
@@ -146,6 +162,32 @@ export class HistoryChecker {
       finding?.explanation ?? 'the history is not linearizable',
     );
   }
+}
+
+/** What a successful operation reports about one of its keys, in the checker's format. */
+function successOf(kind: InvokedOperation['kind'], key: string, result: OperationResult): Completion {
+  const outcome = 'ok';
+  const { revision } = result;
+  if (KINDS[kind].recordedAs === 'get') {
+    const entry = entriesIn(result).find((each) => each !== null && text(each.key) === key);
+    return { outcome, ...observedEntryOf(entry) };
+  }
+  if (kind === 'put') return { outcome, revision };
+  if (kind === 'delete' && result.type === 'deleted') return { outcome, revision, deleted: result.deleted };
+  // A range deletion does not say which of its keys it deleted.
+  return { outcome };
+}
+
+function entriesIn(result: OperationResult): readonly (Entry | null)[] {
+  if (result.type === 'page') return result.entries;
+  return result.type === 'entry' ? [result.entry] : [];
+}
+
+/** A deletion that removes nothing creates no revision, and neither does a transaction that changes nothing. */
+function createsRevision(result: OperationResult): boolean {
+  if (result.type === 'deleted') return result.deleted > 0;
+  if (result.type === 'txn') return result.results.some(hasChanged);
+  return result.type === 'put';
 }
 
 /** Converts an entry, or its absence, to the checker's format. */

@@ -50,8 +50,9 @@ export class VirtualDisk {
   private stuck = false;
   private heldCompletions: (() => void)[] = [];
   private pendingWrites: PendingWrite[] = [];
-  /** The main write queue, and a second one for runs in which the state has its own. */
-  private readonly queues: readonly [WriteQueue, WriteQueue] = [{ lastMs: 0 }, { lastMs: 0 }];
+  private readonly mainQueue: WriteQueue = { lastMs: 0 };
+  /** Used only in runs in which the state has its own write queue. */
+  private readonly stateQueue: WriteQueue = { lastMs: 0 };
   private writesDone = 0;
   /** Number of the current process. Completions for earlier processes are ignored. */
   private processNumber = 0;
@@ -84,12 +85,12 @@ export class VirtualDisk {
    */
   newSchedule(onWrite: () => void): Schedule {
     this.processNumber += 1;
-    return this.schedule(this.queues[0], onWrite);
+    return this.schedule(this.mainQueue, onWrite);
   }
 
   /** Creates a second schedule, for that process's state. Its writes may be reordered relative to the log's. */
   stateSchedule(onWrite: () => void): Schedule {
-    return this.schedule(this.queues[1], onWrite);
+    return this.schedule(this.stateQueue, onWrite);
   }
 
   private schedule(queue: WriteQueue, onWrite: () => void): Schedule {
@@ -114,29 +115,40 @@ export class VirtualDisk {
    * version.
    */
   crash(writes: WritesAtCrash, ackFileLags: boolean): number {
-    let persisted = 0;
-    for (const queue of this.queues) {
-      const queued = this.pendingWrites.filter((write) => write.queue === queue);
-      // An idle second queue draws no random number.
-      if (queued.length === 0 && queue !== this.queues[0]) continue;
-      const persistedCount =
-        writes === 'lost' ? 0 : writes === 'all' ? queued.length : this.random.integer(0, queued.length);
-      for (const write of queued.slice(0, persistedCount)) this.finish(write);
-      persisted += persistedCount;
-    }
+    const persisted = this.persistWritesInFlight(writes);
     this.processNumber += 1;
     this.pendingWrites = [];
     this.heldCompletions = [];
     this.memory.crash();
     // Never revert the ack file while it is the only evidence of a lost tail.
-    const mayRevertAckFile = ackFileLags && !this.hasLostTail && this.ackFileVersions.length > 0;
-    const olderAckFile = mayRevertAckFile ? this.random.pick(this.ackFileVersions) : null;
-    if (olderAckFile !== null && this.memory.ackFile !== null) {
-      this.memory.ackFile = Buffer.from(olderAckFile);
-      this.staleAckFile = olderAckFile;
-    }
+    if (ackFileLags && !this.hasLostTail) this.revertAckFile();
     this.saveAckFileVersion();
     return persisted;
+  }
+
+  /** Completes none, some or all of the writes in flight, oldest first in each queue. Returns how many. */
+  private persistWritesInFlight(writes: WritesAtCrash): number {
+    let persisted = 0;
+    for (const queue of [this.mainQueue, this.stateQueue]) {
+      const queued = this.pendingWrites.filter((write) => write.queue === queue);
+      // An idle state queue draws no random number.
+      if (queued.length === 0 && queue === this.stateQueue) continue;
+      let persistedCount = 0;
+      if (writes === 'all') persistedCount = queued.length;
+      else if (writes === 'some') persistedCount = this.random.integer(0, queued.length);
+      for (const write of queued.slice(0, persistedCount)) this.finish(write);
+      persisted += persistedCount;
+    }
+    return persisted;
+  }
+
+  /** Replaces the ack file with a random earlier version, if there is one. */
+  private revertAckFile(): void {
+    if (this.ackFileVersions.length === 0) return;
+    const olderAckFile = this.random.pick(this.ackFileVersions);
+    if (this.memory.ackFile === null) return;
+    this.memory.ackFile = Buffer.from(olderAckFile);
+    this.staleAckFile = olderAckFile;
   }
 
   /** While the disk is stuck, no read or write completes. */
@@ -185,7 +197,7 @@ export class VirtualDisk {
       atMs += this.drawLatencyMs(this.times.syncMs);
       this.completeAt(this.processNumber, atMs, () => this.finish(write));
     }
-    for (const queue of this.queues) queue.lastMs = Math.min(queue.lastMs, atMs);
+    for (const queue of [this.mainQueue, this.stateQueue]) queue.lastMs = Math.min(queue.lastMs, atMs);
   }
 
   wipe(): void {
@@ -199,43 +211,56 @@ export class VirtualDisk {
   loseTail(part: 'log' | 'state', batches: number): void {
     this.isTampered = true;
     const contents = this.storesOf(part);
+    if (part === 'state') {
+      for (const content of contents) content.loseTail(batches);
+      return;
+    }
     // The log's database and its WAL file lose their last writes independently. Only one of the two is hit here, and
     // the random number `batches` also selects which.
-    if (part === 'log') contents[batches % contents.length]?.loseTail(batches);
-    else for (const content of contents) content.loseTail(batches);
-    if (part === 'log') this.hasLostTail = true;
+    contents[batches % contents.length]?.loseTail(batches);
+    this.hasLostTail = true;
   }
 
   /** Flips one bit; `position`, from 0 to 1, selects it. Returns false when there is nothing to damage. */
   flipBit(part: DamagedPart, position: number): boolean {
     this.isTampered = true;
-    const { memory } = this;
-    // Derives a second fraction from `position`: `position` selects the record, and this one the place in it.
-    const fractionInRecord = (position * 7919) % 1;
-    if (part === 'side') {
-      if (memory.ackFile === null) return false;
-      // Damages both sectors, because one is a spare. The byte belongs to the checksum at the end of each.
-      for (const offset of [ACK_FILE_CRC_OFFSET, ACK_FILE_CRC_OFFSET + ACK_FILE_SECTOR_BYTES])
-        memory.ackFile.writeUInt8(memory.ackFile.readUInt8(offset) ^ 1, offset);
-      return true;
-    }
-    if (part === 'identity') {
-      const text = memory.texts.get('identity.json');
-      if (text === undefined) return false;
-      const offset = Math.floor(position * (text.length - 1));
-      const flipped = String.fromCharCode(text.charCodeAt(offset) ^ 1);
-      memory.texts.set('identity.json', text.slice(0, offset) + flipped + text.slice(offset + 1));
-      return true;
-    }
+    if (part === 'side') return this.damageAckFile();
+    if (part === 'identity') return this.flipBitInIdentityFile(position);
+    return this.flipBitInRecord(part, position);
+  }
+
+  /** Flips a bit in the checksum of both sectors, because one is a spare. */
+  private damageAckFile(): boolean {
+    const { ackFile } = this.memory;
+    if (ackFile === null) return false;
+    for (const offset of [ACK_FILE_CRC_OFFSET, ACK_FILE_CRC_OFFSET + ACK_FILE_SECTOR_BYTES])
+      ackFile.writeUInt8(ackFile.readUInt8(offset) ^ 1, offset);
+    return true;
+  }
+
+  private flipBitInIdentityFile(position: number): boolean {
+    const { texts } = this.memory;
+    const text = texts.get('identity.json');
+    if (text === undefined) return false;
+    const offset = Math.floor(position * (text.length - 1));
+    const flipped = String.fromCharCode(text.charCodeAt(offset) ^ 1);
+    texts.set('identity.json', text.slice(0, offset) + flipped + text.slice(offset + 1));
+    return true;
+  }
+
+  private flipBitInRecord(part: 'log' | 'state', position: number): boolean {
     const records = this.storesOf(part).flatMap((content) => content.keys().map((key) => ({ content, key })));
     const record = records[Math.floor(position * records.length)];
-    if (record !== undefined && record.content === memory.wal) {
+    if (record === undefined) return false;
+    if (record.content === this.memory.wal) {
       // A flipped bit in the WAL's last write looks like a write torn by a crash, which recovery discards. Only a
       // current ack file reveals that the write had been acknowledged, so without one the fault is skipped.
       if (!this.isAckFileCurrent) return false;
       this.hasLostTail = true;
     }
-    return record?.content.corrupt(record.key, Math.floor(fractionInRecord * 4096)) === true;
+    // `position` has selected the record. Multiplying it by a prime gives a second fraction, for the place within it.
+    const fractionInRecord = (position * 7919) % 1;
+    return record.content.corrupt(record.key, Math.floor(fractionInRecord * 4096));
   }
 
   /** Copies the directory as it is now. */
@@ -272,6 +297,7 @@ export class VirtualDisk {
     if (this.writesDone % ACK_FILE_VERSION_EVERY === 0) this.saveAckFileVersion();
   }
 
+  /** Runs a completion at `atMs`, or later if the disk is stuck. Drops it if its process has died by then. */
   private completeAt(processNumber: number, atMs: number, run: () => void): void {
     const arrive = (): void => {
       if (processNumber !== this.processNumber) return;
@@ -292,6 +318,7 @@ export class VirtualDisk {
   private saveAckFileVersion(): void {
     const { ackFile } = this.memory;
     if (ackFile === null) return;
+    // Evict the oldest version after the synced one.
     if (this.ackFileVersions.length >= ACK_FILE_VERSIONS) this.ackFileVersions.splice(SYNCED_AT_FORMAT, 1);
     this.ackFileVersions.push(Buffer.from(ackFile));
   }

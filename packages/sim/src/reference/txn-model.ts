@@ -6,10 +6,11 @@
  * Transactions also append to journals (append-only lists under `kvd/journal/NAME/`), and add and move jobs. A job
  * queue is a set of keys under `kvd/queue/NAME/`: `job/ID` holds a job's data, and `ready/ORDER`, `later/TIME-ORDER`,
  * `running/ID`, `failed/ID` or `done/ID` its state. ORDER is an optional priority prefix plus a 16-digit sequence
- * number. queue-model.ts describes all keys.
+ * number. `tries/ID`, `error/ID`, `notes/ID` and `crashes/ID` hold a job's attempt count, last error, progress and
+ * count of worker crashes. queue-model.ts describes all keys.
  *
  * JOBS_VERSION and STRICT_QUEUES_VERSION are cluster versions that changed how queues behave. The model reproduces
- * older clusters too; `hasStrictQueues` means that the cluster has reached STRICT_QUEUES_VERSION.
+ * older clusters too.
  */
 import {
   type Compare,
@@ -33,6 +34,14 @@ import {
   type MvccModel,
   nonNegativeInteger,
 } from './versions.js';
+
+type Enqueue = Extract<TxnOperation, { type: 'enqueue' }>;
+type MoveJob = Extract<TxnOperation, { type: 'move-job' }>;
+
+/** Sequence numbers and times in keys are padded to this many digits. */
+const NUMBER_DIGITS = 16;
+/** A job's result is kept at least this long, even if its id can be reused earlier. */
+const RESULT_KEEP_MS_MIN = 60_000;
 
 export interface ModelTxnResult {
   readonly succeeded: boolean;
@@ -177,152 +186,227 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
   }
 }
 
-/**
- * Adds a job, unless a job with this id exists. An empty `id` is generated. `terms` holds the optional job settings.
- */
-function enqueue(
-  branch: TxnBranchState,
-  { queue, data, id, delayMs, attempts, backoffMs, terms }: Extract<TxnOperation, { type: 'enqueue' }>,
-): TxnOperationResult | ErrorCode {
+function hasStrictQueues({ clusterVersion }: ModelTxnContext): boolean {
+  return clusterVersion >= STRICT_QUEUES_VERSION;
+}
+
+// Adding jobs
+
+/** Adds a job, unless a job with this id exists. If the id is empty, one is generated. */
+function enqueue(branch: TxnBranchState, operation: Enqueue): TxnOperationResult | ErrorCode {
   const { versions, changed, context } = branch;
-  const prefix = `kvd/queue/${utf8(queue)}/`;
-  const jobKeyOf = (name: string): string => `${prefix}job/${utf8(name)}`;
+  const prefix = `kvd/queue/${utf8(operation.queue)}/`;
+  const id = operation.id === '' ? generateJobId(branch, prefix) : operation.id;
+  const encodedId = utf8(id);
+  const jobKey = `${prefix}job/${encodedId}`;
+  if (hasStrictQueues(context) && branch.added.has(jobKey)) return { type: 'enqueued', id, added: false };
+  const replacesFinishedJob = isRetentionExpired(branch, `${prefix}done/${encodedId}`);
+  if (currentEntry(branch, jobKey) !== null && !replacesFinishedJob)
+    return { type: 'enqueued', id, added: false };
+
+  const waitingKey = allocateWaitingKey(branch, prefix, operation);
+  if (changed.has(waitingKey)) return 'KVD_BAD_REQUEST';
+  // Events follow the order of `changed`. Deleting first moves a key that is already there to the end.
+  changed.delete(jobKey);
+  changed.set(jobKey, putEntry(versions, jobKey, jobRecordOf(operation, context)));
+  changed.set(waitingKey, putEntry(versions, waitingKey, encodedId));
+  branch.added.set(jobKey, waitingKey);
+  // Delete the keys of the previous job with this id. In newer clusters, queue-model.ts does that.
+  if (replacesFinishedJob && !hasStrictQueues(context))
+    for (const kind of ['done', 'error', 'notes', 'tries'])
+      deleteIfStored(branch, `${prefix}${kind}/${encodedId}`);
+  return { type: 'enqueued', id, added: true };
+}
+
+/** Tries a base id, then the same with the suffixes `.2`, `.3` and so on, until one is unused. */
+function generateJobId(branch: TxnBranchState, prefix: string): string {
+  const { clusterVersion, position, wallMs } = branch.context;
   const baseId =
-    context.clusterVersion < JOBS_VERSION
-      ? String(context.position)
-      : ['auto', context.wallMs.toString(36), context.position.toString(36)].join('-');
-  let name = id;
-  // Generate an id: the base id, then with the suffixes `.2`, `.3` and so on, until one is unused.
-  while (name === '') {
+    clusterVersion < JOBS_VERSION
+      ? String(position)
+      : ['auto', wallMs.toString(36), position.toString(36)].join('-');
+  for (;;) {
     branch.generatedIdCount += 1;
-    const generated = branch.generatedIdCount === 1 ? baseId : `${baseId}.${branch.generatedIdCount}`;
-    if (currentEntry(branch, jobKeyOf(generated)) === null) name = generated;
+    const id = branch.generatedIdCount === 1 ? baseId : `${baseId}.${branch.generatedIdCount}`;
+    if (currentEntry(branch, `${prefix}job/${utf8(id)}`) === null) return id;
   }
-  const hasStrictQueues = context.clusterVersion >= STRICT_QUEUES_VERSION;
-  if (hasStrictQueues && branch.added.has(jobKeyOf(name)))
-    return { type: 'enqueued', id: name, added: false };
-  const doneKey = `${prefix}done/${utf8(name)}`;
-  const doneEntry = (hasStrictQueues ? changed.get(doneKey) : null) ?? versions.get(doneKey);
-  const { keepMs: previousKeepMs, endMs } = parseDoneRecord(doneEntry?.value);
-  // The id of a finished job can be reused once the job's `keepMs` has passed.
-  const isRetentionExpired =
-    context.clusterVersion >= JOBS_VERSION &&
-    (previousKeepMs === 0 || Number(endMs) + Number(previousKeepMs) <= context.wallMs);
-  if (currentEntry(branch, jobKeyOf(name)) !== null && !isRetentionExpired)
-    return { type: 'enqueued', id: name, added: false };
-  const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = terms ?? {};
-  // The priority prefix. `+` sorts before the digits and `:` after them, so higher priorities come first in key order.
-  const priorityPrefix =
-    priority === 0
-      ? ''
-      : `${priority > 0 ? '+' : ':'}${String(priority > 0 ? 999_999 - priority : -priority).padStart(6, '0')}-`;
+}
+
+/** True if `doneKey` records a finished job whose `keepMs` has passed, so that its id can be reused. */
+function isRetentionExpired({ versions, changed, context }: TxnBranchState, doneKey: string): boolean {
+  if (context.clusterVersion < JOBS_VERSION) return false;
+  const doneEntry = (hasStrictQueues(context) ? changed.get(doneKey) : null) ?? versions.get(doneKey);
+  const { keepMs, endMs } = parseDoneRecord(doneEntry?.value);
+  return keepMs === 0 || Number(endMs) + Number(keepMs) <= context.wallMs;
+}
+
+/** Returns the key under which a new job waits, `ready/ORDER` or `later/TIME-ORDER`, with the next sequence number. */
+function allocateWaitingKey(
+  branch: TxnBranchState,
+  prefix: string,
+  { delayMs, terms: extendedOptions }: Enqueue,
+): string {
+  const { wallMs } = branch.context;
+  const { priority = 0, startMs = 0 } = extendedOptions ?? {};
   // 0 means that the job can run at once.
-  const dueMs = Math.max(
-    delayMs === 0 ? 0 : context.wallMs + delayMs,
-    startMs > context.wallMs ? startMs : 0,
-  );
-  const keySuffixOf = (number: number): string =>
-    dueMs === 0
-      ? `ready/${priorityPrefix}${digits(number)}`
-      : `later/${digits(dueMs)}-${priorityPrefix}${digits(number)}`;
-  const waitingKeySuffix = keySuffixOf(nextNumber(branch, prefix, keySuffixOf));
-  if (changed.has(prefix + waitingKeySuffix)) return 'KVD_BAD_REQUEST';
+  const dueMs = Math.max(delayMs === 0 ? 0 : wallMs + delayMs, startMs > wallMs ? startMs : 0);
+  const keySuffixOf = (number: number): string => {
+    const order = priorityPrefixOf(priority) + digits(number);
+    return dueMs === 0 ? `ready/${order}` : `later/${digits(dueMs)}-${order}`;
+  };
+  return prefix + keySuffixOf(nextNumber(branch, prefix, keySuffixOf));
+}
+
+/**
+ * Priority 5 gives `+999994-`, and -5 gives `:000005-`. `+` sorts before the digits and `:` after them, so higher
+ * priorities come first in key order.
+ */
+function priorityPrefixOf(priority: number): string {
+  if (priority === 0) return '';
+  if (priority > 0) return `+${String(999_999 - priority).padStart(6, '0')}-`;
+  return `:${String(-priority).padStart(6, '0')}-`;
+}
+
+/** The value of `job/ID`. The JSON is written by hand, because `data` is stored verbatim. */
+function jobRecordOf(
+  { data, attempts, backoffMs, terms: extendedOptions }: Enqueue,
+  { clusterVersion, wallMs }: ModelTxnContext,
+): string {
+  const { attemptTimeoutMs = 0, keepMs = 0 } = extendedOptions ?? {};
   const optionalFields = [
     attemptTimeoutMs > 0 ? `,"attemptTimeoutMs":${attemptTimeoutMs}` : '',
     keepMs > 0 ? `,"keepMs":${keepMs}` : '',
-    context.clusterVersion >= JOBS_VERSION ? `,"addedMs":${context.wallMs}` : '',
+    clusterVersion >= JOBS_VERSION ? `,"addedMs":${wallMs}` : '',
   ].join('');
-  const record = `{"data":${text(data)},"attempts":${attempts},"backoffMs":${backoffMs}${optionalFields}}`;
-  changed.delete(jobKeyOf(name));
-  changed.set(jobKeyOf(name), putEntry(versions, jobKeyOf(name), record));
-  changed.set(prefix + waitingKeySuffix, putEntry(versions, prefix + waitingKeySuffix, utf8(name)));
-  branch.added.set(jobKeyOf(name), prefix + waitingKeySuffix);
-  // Delete the keys of the previous job with this id. In newer clusters, queue-model.ts does that.
-  if (isRetentionExpired && !hasStrictQueues)
-    for (const kind of ['done', 'error', 'notes', 'tries'])
-      if (versions.get(`${prefix}${kind}/${utf8(name)}`) !== null)
-        changed.set(`${prefix}${kind}/${utf8(name)}`, null);
-  return { type: 'enqueued', id: name, added: true };
+  return `{"data":${text(data)},"attempts":${attempts},"backoffMs":${backoffMs}${optionalFields}}`;
 }
 
-/**
- * Moves a job to the state `to`. `value` is its result or error. A claim identifies one dispatch to a worker: it is the
- * mod revision of `running/ID`. A running job moves only if `claim` matches, or is 0 (any dispatch). A delayed or
- * failed job can only be moved to `waiting`.
- */
-function moveJob(
-  { versions, changed, context, added }: TxnBranchState,
-  { queue, id: name, to, claim, delayMs, keepMs, value }: Extract<TxnOperation, { type: 'move-job' }>,
-): TxnOperationResult | ErrorCode {
-  const prefix = `kvd/queue/${utf8(queue)}/`;
-  const id = utf8(name);
-  const hasStrictQueues = context.clusterVersion >= STRICT_QUEUES_VERSION;
-  if (hasStrictQueues && added.has(`${prefix}job/${id}`)) return { type: 'job-moved', moved: false };
-  const waitingKeys = ['ready/', 'later/'].flatMap((kind) =>
-    versions
-      .keysIn({ from: prefix + kind, to: `${prefix + kind}~` })
-      .filter((key) => versions.get(key)?.value === id),
-  );
-  const [running, failed] = ['running', 'failed'].map((kind) => versions.get(`${prefix}${kind}/${id}`));
-  const delayedKey = waitingKeys.find((key) => key.includes('/later/'));
-  const isClaimValid =
-    running !== null && running !== undefined && (claim === 0 || claim === running.modRevision);
-  const mayRequeue =
-    to === 'waiting' && claim === 0 && !running && (delayedKey !== undefined || failed !== null);
-  if (!isClaimValid && !mayRequeue) return { type: 'job-moved', moved: false };
-  const sourceKey = (isClaimValid ? running?.key : (delayedKey ?? failed?.key)) ?? '';
-  const stateRecord = parseJsonRecord((running ?? failed)?.value);
-  // The job keeps its ORDER. In a `later/` key, that follows 17 characters: the 16-digit time and a dash.
-  const order = sourceKey.includes('/later/')
-    ? sourceKey.slice(`${prefix}later/`.length + 17)
-    : orderIn(stateRecord);
-  // Writes a key of this queue, or deletes the key if the value is null.
-  const set = (key: string, text: string | null): void => {
-    if (text !== null) changed.set(prefix + key, putEntry(versions, prefix + key, text));
-    else if (versions.get(prefix + key) !== null) changed.set(prefix + key, null);
-  };
-  // The keys to delete. A job that finishes without a result and without `keepMs` is deleted entirely.
-  const deletesJob = to === 'done' && value.length === 0 && keepMs === 0;
-  const keysToDelete = [sourceKey, ...(deletesJob ? [`${prefix}job/${id}`] : [])];
-  if (keysToDelete.some((key) => changed.has(key))) return 'KVD_BAD_REQUEST';
-  changed.set(sourceKey, null);
-  // As stored in JSON: `place` is the sequence number, and `order` is present only if the job has a priority.
-  const orderFields = { place: Number(order.slice(-16)), ...(order.length > 16 && { order }) };
-  const valueJson = text(value);
-  const startField = 'startMs' in stateRecord ? `,"startMs":${Number(stateRecord['startMs'])}` : '';
-  if (to === 'waiting') {
-    if (sourceKey === failed?.key) set(`tries/${id}`, null);
-    if (sourceKey === failed?.key && hasStrictQueues) set(`crashes/${id}`, null);
-    set(
-      delayMs === 0 || !hasStrictQueues
-        ? `ready/${order}`
-        : `later/${digits(context.wallMs + delayMs)}-${order}`,
-      id,
-    );
-  } else if (to === 'delayed') {
-    set(`tries/${id}`, String(nonNegativeInteger(Number(versions.get(`${prefix}tries/${id}`)?.value)) + 1));
-    set(`error/${id}`, valueJson);
-    set(delayMs === 0 ? `ready/${order}` : `later/${digits(context.wallMs + delayMs)}-${order}`, id);
-  } else if (to === 'failed')
-    set(
-      `failed/${id}`,
-      `{"error":${valueJson || 'null'},"failedMs":${context.wallMs},${JSON.stringify(orderFields).slice(1, -1)}${startField}}`,
-    );
-  else if (deletesJob) set(`job/${id}`, null);
-  else {
-    // The result is kept for at least a minute, even if the id can be reused earlier.
-    const untilMs = context.wallMs + Math.max(keepMs, 60_000);
-    const resultField = valueJson === '' ? '' : `,"result":${valueJson}`;
-    set(
-      `done/${id}`,
-      `{"untilMs":${untilMs},"keepMs":${keepMs},"endMs":${context.wallMs}${startField}${resultField}}`,
-    );
-  }
+// Moving jobs
+
+/** A job that may be moved, as it is before the move. */
+interface MovableJob {
+  /** The key prefix of its queue. */
+  readonly prefix: string;
+  /** Its id, as it appears in keys. */
+  readonly id: string;
+  /** The key that holds its current state, which the move deletes. */
+  readonly stateKey: string;
+  readonly isFailed: boolean;
+  /** Its ORDER, which it keeps in every state. */
+  readonly order: string;
+  /** `,"startMs":…` with the start of its last attempt, or empty if that is not recorded. */
+  readonly startField: string;
+}
+
+/** Moves a job to the state `operation.to`. `operation.value` is its result or error. */
+function moveJob(branch: TxnBranchState, operation: MoveJob): TxnOperationResult | ErrorCode {
+  const { changed } = branch;
+  const job = findMovableJob(branch, operation);
+  if (job === null) return { type: 'job-moved', moved: false };
+  const jobKey = `${job.prefix}job/${job.id}`;
+  // A job that finishes without a result and without `keepMs` is deleted entirely.
+  const deletesJob = operation.to === 'done' && operation.value.length === 0 && operation.keepMs === 0;
+  if (changed.has(job.stateKey) || (deletesJob && changed.has(jobKey))) return 'KVD_BAD_REQUEST';
+  changed.set(job.stateKey, null);
+  if (deletesJob) deleteIfStored(branch, jobKey);
+  else writeNewState(branch, job, operation);
   return { type: 'job-moved', moved: true };
 }
 
+/**
+ * Returns the job, or null if it may not make this move. A claim identifies one dispatch to a worker: it is the mod
+ * revision of `running/ID`. A running job moves only if `claim` matches, or is 0 (any dispatch). A delayed or failed
+ * job can only be moved to `waiting`, and only with claim 0.
+ */
+function findMovableJob({ versions, context, added }: TxnBranchState, operation: MoveJob): MovableJob | null {
+  const { to, claim } = operation;
+  const prefix = `kvd/queue/${utf8(operation.queue)}/`;
+  const id = utf8(operation.id);
+  if (hasStrictQueues(context) && added.has(`${prefix}job/${id}`)) return null;
+  const running = versions.get(`${prefix}running/${id}`);
+  const failed = versions.get(`${prefix}failed/${id}`);
+
+  let stateKey: string | undefined;
+  if (running !== null) {
+    if (claim === 0 || claim === running.modRevision) stateKey = running.key;
+  } else if (to === 'waiting' && claim === 0) stateKey = findDelayedKey(versions, prefix, id) ?? failed?.key;
+  if (stateKey === undefined) return null;
+
+  const stateRecord = parseJsonRecord((running ?? failed)?.value);
+  const order = stateKey.includes('/later/')
+    ? stateKey.slice(`${prefix}later/${digits(0)}-`.length)
+    : orderIn(stateRecord);
+  const startField = 'startMs' in stateRecord ? `,"startMs":${Number(stateRecord['startMs'])}` : '';
+  return { prefix, id, stateKey, isFailed: stateKey === failed?.key, order, startField };
+}
+
+/** The key `later/TIME-ORDER` of the job, if it is delayed. The value of a waiting key is the job's id. */
+function findDelayedKey(versions: MvccModel, prefix: string, id: string): string | undefined {
+  return ['ready/', 'later/']
+    .flatMap((kind) => versions.keysIn({ from: prefix + kind, to: `${prefix + kind}~` }))
+    .find((key) => versions.get(key)?.value === id && key.includes('/later/'));
+}
+
+/** Writes the keys of the job's new state. The JSON is written by hand, because `value` is stored verbatim. */
+function writeNewState(
+  branch: TxnBranchState,
+  { prefix, id, isFailed, order, startField }: MovableJob,
+  { to, delayMs, keepMs, value }: MoveJob,
+): void {
+  const { versions, changed, context } = branch;
+  const { wallMs } = context;
+  const put = (keySuffix: string, content: string): void => {
+    changed.set(prefix + keySuffix, putEntry(versions, prefix + keySuffix, content));
+  };
+  const valueJson = text(value);
+  const readyKey = `ready/${order}`;
+  const waitingKey = delayMs === 0 ? readyKey : `later/${digits(wallMs + delayMs)}-${order}`;
+  if (to === 'waiting') {
+    // A failed job starts over with all its attempts.
+    if (isFailed) deleteIfStored(branch, `${prefix}tries/${id}`);
+    if (isFailed && hasStrictQueues(context)) deleteIfStored(branch, `${prefix}crashes/${id}`);
+    // Older clusters ignore `delayMs` in this move.
+    put(hasStrictQueues(context) ? waitingKey : readyKey, id);
+  } else if (to === 'delayed') {
+    const tries = nonNegativeInteger(Number(versions.get(`${prefix}tries/${id}`)?.value));
+    put(`tries/${id}`, String(tries + 1));
+    put(`error/${id}`, valueJson);
+    put(waitingKey, id);
+  } else if (to === 'failed') {
+    put(
+      `failed/${id}`,
+      `{"error":${valueJson || 'null'},"failedMs":${wallMs},${orderFieldsOf(order)}${startField}}`,
+    );
+  } else {
+    const untilMs = wallMs + Math.max(keepMs, RESULT_KEEP_MS_MIN);
+    const resultField = valueJson === '' ? '' : `,"result":${valueJson}`;
+    put(
+      `done/${id}`,
+      `{"untilMs":${untilMs},"keepMs":${keepMs},"endMs":${wallMs}${startField}${resultField}}`,
+    );
+  }
+}
+
+/**
+ * The JSON fields, without braces, in which a state record stores an ORDER: `place` is the sequence number, and `order`
+ * is present only if the job has a priority.
+ */
+function orderFieldsOf(order: string): string {
+  const place = Number(order.slice(-NUMBER_DIGITS));
+  const hasPriority = order.length > NUMBER_DIGITS;
+  return JSON.stringify({ place, ...(hasPriority && { order }) }).slice(1, -1);
+}
+
+/** Reads the ORDER that `orderFieldsOf()` stored. */
 function orderIn({ order, place }: Readonly<Record<string, unknown>>): string {
   return typeof order === 'string' ? order : digits(Number(place));
+}
+
+// Keys and values
+
+/** Deletes the key if it existed before the transaction. */
+function deleteIfStored({ versions, changed }: TxnBranchState, key: string): void {
+  if (versions.get(key) !== null) changed.set(key, null);
 }
 
 /** The entry after the branch's preceding operations. */
@@ -344,7 +428,7 @@ function nextNumber(
 
 /** Pads a number to 16 digits, so that keys sort in numeric order. */
 export function digits(number: number): string {
-  return String(number).padStart(16, '0');
+  return String(number).padStart(NUMBER_DIGITS, '0');
 }
 
 /** Encodes a name as UTF-8, in this model's representation of bytes: a latin1 string, with one byte per character. */

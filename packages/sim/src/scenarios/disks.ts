@@ -7,11 +7,15 @@
  *
  * A data directory holds the Paxos `log` and the `state` (the applied keys). Its identity is called an incarnation. A
  * replica that loses its directory gets a new incarnation, and votes again only after the cluster has readmitted it.
- * `wipe(replica, downMs, atMs)` empties a directory, and `isolate(replica, forMs, atMs)` cuts a replica off from the
- * network.
+ *
+ * `atRandomTimes(min, max, draw)` draws `min` to `max` faults, and `atTimes(timesMs, draw)` draws faults for each of
+ * the times. `random.electionTimeouts(low, high)` draws a duration of `low` to `high` election timeouts, and
+ * `random.part()` draws `log` or `state`. `shortLogs()` truncates logs early, so that a lagging replica needs a
+ * snapshot. `wipe(replica, downMs, atMs)` empties a directory, and `isolate(replica, forMs, atMs)` partitions a
+ * replica from the others.
  */
 import { safety } from '../checkers/violation.js';
-import { crash, isolate, wipe } from '../plan/fault-random.js';
+import { isolate, wipe } from '../plan/fault-random.js';
 import type { Fault } from '../plan/plan.js';
 import {
   spacedOut,
@@ -24,6 +28,13 @@ import {
   type Scenario,
   shortLogs,
 } from './scenario.js';
+
+/** As a fault's `downMs`: the process restarts at once. */
+const RESTART_AT_ONCE_MS = 1;
+/** How long a replica is partitioned so that it falls behind the leader's log, and needs a snapshot. */
+const PARTITION_MS = 3500;
+/** The time from the start of such a partition until just before it heals. */
+const BEFORE_HEAL_MS = 3400;
 
 /** Fails unless the replica whose directory was rolled back has given up its identity, and votes with a new one. */
 function expectRollbackDetected(run: EndedRun): void {
@@ -50,7 +61,7 @@ export const DISKS: readonly Scenario[] = [
     title: 'after a power failure the disks are slow to respond: startup waits, and nothing is quarantined',
     replicasMin: 1,
     faults: atTimes([2000, 11_000], (random, atMs) => [
-      { kind: 'crash-all', downMs: 1, writes: 'some', atMs },
+      { kind: 'crash-all', downMs: RESTART_AT_ONCE_MS, writes: 'some', atMs },
       ...random.ids.map(
         (replica): Fault => ({
           kind: 'stuck-disk',
@@ -75,10 +86,10 @@ export const DISKS: readonly Scenario[] = [
         part: seed % 2 === 0 ? 'state' : 'log',
         position: random.next(),
         keepsRunning: true,
-        downMs: 1,
+        downMs: RESTART_AT_ONCE_MS,
         atMs: random.between(5000, 8000),
       },
-      wipe(random.initialMember(), 1, random.between(8000, 14_000)),
+      wipe(random.initialMember(), RESTART_AT_ONCE_MS, random.between(8000, 14_000)),
     ],
   },
   {
@@ -94,7 +105,7 @@ export const DISKS: readonly Scenario[] = [
           part: 'state',
           position: random.next(),
           keepsRunning: true,
-          downMs: 1,
+          downMs: RESTART_AT_ONCE_MS,
           atMs,
         },
         // Restarting the learner role reloads the state from disk.
@@ -144,9 +155,18 @@ export const DISKS: readonly Scenario[] = [
       const replica = random.initialMember();
       const atMs = random.between(4000, 8000);
       const ageMs = random.between(2000, 4000);
+      // The directory is copied at `atMs`, and the copy replaces it `ageMs` later. The leader crashes at that moment.
       return [
         { kind: 'roll-back', replica, ageMs, downMs: random.electionTimeouts(0.1, 1), atMs },
-        crash('leader', random.electionTimeouts(5, 10), 'all', null, atMs + ageMs),
+        {
+          kind: 'crash',
+          replica: 'leader',
+          downMs: random.electionTimeouts(5, 10),
+          writes: 'all',
+          revertsAckFile: false,
+          trigger: null,
+          atMs: atMs + ageMs,
+        },
       ];
     },
     expect: (run) => {
@@ -212,9 +232,9 @@ export const DISKS: readonly Scenario[] = [
     faults: atTimes([2000, 7000, 12_000], (random, atMs) => {
       const replica = random.initialMember();
       return [
-        isolate(replica, 3500, atMs),
+        isolate(replica, PARTITION_MS, atMs),
         // The disk is slow, so the error can occur at any step of the installation, even the last.
-        { kind: 'slow-disk', replica, factor: 50, forMs: 2500, atMs: atMs + 3400 },
+        { kind: 'slow-disk', replica, factor: 50, forMs: 2500, atMs: atMs + BEFORE_HEAL_MS },
         {
           kind: 'write-error',
           replica,
@@ -222,7 +242,7 @@ export const DISKS: readonly Scenario[] = [
           error: random.pick(['no-space', 'io']),
           extent: 'once',
           forMs: 2500,
-          atMs: atMs + random.between(3400, 4400),
+          atMs: atMs + random.between(BEFORE_HEAL_MS, BEFORE_HEAL_MS + 1000),
         },
       ];
     }),
@@ -244,10 +264,10 @@ export const DISKS: readonly Scenario[] = [
     replicasMin: 4,
     shape: (plan) => ({ ...defaultTiming(plan), ...shortLogs() }),
     faults: (random, { faultsEndMs }) =>
-      // Of three replicas, the last two have full disks for 7 s. Then the first is wiped, and so needs a snapshot.
+      // Pick three replicas. The last two have full disks for 7 s. Then the first is wiped, and so needs a snapshot.
       random.sample(random.ids, 3).map((replica, i) =>
         i === 0
-          ? wipe(replica, 1, faultsEndMs - 500)
+          ? wipe(replica, RESTART_AT_ONCE_MS, faultsEndMs - 500)
           : {
               kind: 'write-error',
               replica,
@@ -258,7 +278,7 @@ export const DISKS: readonly Scenario[] = [
               atMs: faultsEndMs - 8000,
             },
       ),
-    // Some operations must arrive while the disks are full.
+    // Some operations must arrive while the disks are full, so move every other one there, 100 ms apart.
     retime: (atMs, { faultsEndMs }, i) => (i % 2 === 0 ? atMs : faultsEndMs - 8000 + i * 50),
   },
   {
@@ -266,11 +286,11 @@ export const DISKS: readonly Scenario[] = [
     title: 'a leader cannot read its state while a follower needs a snapshot',
     shape: shortLogs,
     faults: atTimes([2000, 8000, 14_000], (random, atMs) => {
-      // Cut off a minority. The leader's reads start to fail just before that minority returns.
+      // Partition a minority. The leader's reads start to fail just before the partition heals.
       const isolated = random.sample(random.ids, Math.floor((random.plan.replicas - 1) / 2));
       return [
-        { kind: 'partition', isolated, oneWay: false, isDetected: true, forMs: 3500, atMs },
-        { kind: 'read-error', replica: 'leader', part: 'state', forMs: 3000, atMs: atMs + 3400 },
+        { kind: 'partition', isolated, oneWay: false, isDetected: true, forMs: PARTITION_MS, atMs },
+        { kind: 'read-error', replica: 'leader', part: 'state', forMs: 3000, atMs: atMs + BEFORE_HEAL_MS },
       ];
     }),
   },

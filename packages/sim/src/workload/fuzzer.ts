@@ -49,20 +49,22 @@ export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask)
     (origin) => ({ type: 'lease-grant', origin, ttlMs }),
     (_, response) => {
       const lease = resultOf(response, 'lease')?.lease;
-      if (lease !== undefined) step(lease, random.integer(10, 25));
+      if (lease !== undefined) writeNext(lease, random.integer(10, 25));
     },
   );
 
-  function step(lease: number, left: number): void {
+  /** Sends one random write. After a pause, goes on with the remaining ones. */
+  function writeNext(lease: number, writesLeft: number): void {
     if (caller.isRetired) return;
-    if (left === 0) return list();
-    const parts = unconditional(drawOperation(random, lease));
-    const next = (): void => caller.clock.after(random.between(0, ttlMs / 20), () => step(lease, left - 1));
-    mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...parts }), next, EXPECTED_WRITE_ERRORS);
+    if (writesLeft === 0) return listJobs();
+    const txn = unconditional(drawOperation(random, lease));
+    const next = (): void =>
+      caller.clock.after(random.between(0, ttlMs / 20), () => writeNext(lease, writesLeft - 1));
+    mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...txn }), next, EXPECTED_WRITE_ERRORS);
   }
 
   /** Lists the jobs in each state. Any response is acceptable, as long as it can be encoded and decoded. */
-  function list(): void {
+  function listJobs(): void {
     const read = {
       type: 'jobs',
       timeoutMs: caller.plan.attemptMs,
@@ -75,6 +77,7 @@ export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask)
   }
 }
 
+/** Draws a value that is not a JSON object at all, or an object whose fields have the wrong types. */
 function drawValue(random: Random): string {
   if (random.chance(0.5)) return random.pick(MALFORMED);
   const fields = random.sample(FIELDS, 4).map((field) => `"${field}":${random.pick(WRONG_TYPES)}`);
@@ -84,28 +87,37 @@ function drawValue(random: Random): string {
 function drawOperation(random: Random, lease: number): TxnOperation {
   const id = random.pick(times(3, (i) => `job-${i}`));
   const worker = lease.toString(16);
-  const small = drawValue(random);
-  const value = bytes(random.chance(0.1) ? LARGE : small);
+  const smallValue = drawValue(random);
+  const value = bytes(random.chance(0.1) ? LARGE : smallValue);
   // The keys are deleted when the lease expires, so that the run becomes idle.
   const put = (key: string, content: string | Uint8Array) => op.put(bytes(key), content, { lease });
-  const inQueue = (...keys: readonly string[]): string => PREFIX + random.pick(keys);
-  const to = random.pick(['done', 'failed', 'delayed', 'waiting']);
-  // In order: workers; jobs with bad data or results; bad queue-wide records; records of a job that does not exist
-  // (`none`); bad records of real jobs and workers; a bad schedule; and bad keys of other features.
+  const anyQueueKey = (...keys: readonly string[]): string => PREFIX + random.pick(keys);
+  const newState = random.pick(['done', 'failed', 'delayed', 'waiting']);
   const operations: readonly TxnOperation[] = [
+    // Register a worker, so that jobs are dispatched. The second record has an unknown, deeply nested field.
     put(`${PREFIX}worker/${worker}`, '{"room":2}'),
     put(`${PREFIX}worker/${worker}`, `{"room":1,"more":${nested(8_000)}}`),
+    // Jobs with bad data, or with a bad result or error. It is set afterward, because the builders write valid JSON.
     { ...op.enqueue(FUZZ_QUEUE, null, { id }), data: value },
     { ...op.enqueue(FUZZ_QUEUE, null, { delayMs: 100 }), data: value },
-    { ...op.moveJob(FUZZ_QUEUE, id, to), value },
+    { ...op.moveJob(FUZZ_QUEUE, id, newState), value },
+    // Bad queue-wide records: the rate limit, its list of recent starts (`begun`), a schedule, a schedule's job data
+    // (`scheduled/`), waiting jobs with malformed keys, and a key of no known kind.
     put(
-      inQueue('limit', 'begun', 'schedule/s', 'scheduled/t', 'ready/x', 'later/1-2', 'unknown/\xff'),
+      anyQueueKey('limit', 'begun', 'schedule/s', 'scheduled/t', 'ready/x', 'later/1-2', 'unknown/\xff'),
       value,
     ),
-    put(inQueue('running/none', 'failed/none', 'done/none', 'step/none/x'), value),
-    put(inQueue(`tries/${id}`, `crashes/${id}`, `error/${id}`, `notes/${id}`, `job/${id}`), bytes(small)),
-    put(inQueue(`worker/${worker}`, `started/${worker}`), bytes(small)),
+    // Records of a job that does not exist: its id is `none`.
+    put(anyQueueKey('running/none', 'failed/none', 'done/none', 'step/none/x'), value),
+    // Bad records of a job or worker that may exist.
+    put(
+      anyQueueKey(`tries/${id}`, `crashes/${id}`, `error/${id}`, `notes/${id}`, `job/${id}`),
+      bytes(smallValue),
+    ),
+    put(anyQueueKey(`worker/${worker}`, `started/${worker}`), bytes(smallValue)),
+    // A schedule with a valid interval, whose other fields have the wrong types.
     put(`${PREFIX}schedule/t`, `{"everyMs":700,"nextMs":"soon","attempts":[],"more":${nested(1_101)}}`),
+    // Bad keys of features other than queues.
     put(
       `kvd/${random.pick(['lock', 'election', 'semaphore', 'group', 'journal', 'object'])}/odd/\xff`,
       value,

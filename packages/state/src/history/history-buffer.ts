@@ -38,6 +38,7 @@ function versionIn({ deleteSet, superseded }: Deletion, i: number): Version {
  * index by key is built only when a historical read needs it.
  */
 export class HistoryLayer {
+  /** The revision records: the events of the revisions in this layer. */
   readonly revisions = new RevisionLog();
   private readonly keys: string[] = [];
   private readonly superseded: Revision[] = [];
@@ -47,6 +48,7 @@ export class HistoryLayer {
   /** The versions of a key, as indexes into the lists, ascending. Covers the first `indexed` versions. */
   private readonly byKey = new Map<string, number[]>();
   private indexed = 0;
+  /** The versions that bulk deletions superseded. They are not in the parallel arrays. */
   private readonly deleted: Deletion[] = [];
 
   get versionCount(): number {
@@ -67,8 +69,8 @@ export class HistoryLayer {
   }
 
   /**
-   * Yields some of the key's versions, among them any that `revision` created or that was current as of it. Their
-   * records are valid only until the layer is flushed.
+   * Yields the candidates for the version of `key` that `revision` created, or that was current as of it. Other
+   * versions may be among them, so the caller must check each. Their records are valid only until the layer is flushed.
    */
   *versionsNear(key: string, revision: Revision): Generator<Version> {
     this.index();
@@ -119,6 +121,7 @@ export class HistoryLayer {
     return low;
   }
 
+  /** Adds to `byKey` the versions that were added since the last call. */
   private index(): void {
     for (; this.indexed < this.keys.length; this.indexed += 1) {
       const key = this.keys[this.indexed] as string;
@@ -163,11 +166,12 @@ export class HistoryBuffer {
 
   /**
    * Returns the in-memory revision records from `revision` onward. The first record may begin earlier. Each is returned
-   * as a function that decodes the record as it is now.
+   * as a function that decodes the record as it is now, into parts. A part is the events of one revision, or some of
+   * them if the revision is too large for one record.
    */
   revisionsFrom(revision: Revision): (() => readonly RevisionPart[])[] {
     return this.records()
-      .filter(({ through }) => through >= revision)
+      .filter(({ through: lastRevision }) => lastRevision >= revision)
       .map((record) => record.snapshot());
   }
 
@@ -230,8 +234,8 @@ function wasCurrentAt(version: Version, revision: Revision): boolean {
 }
 
 /**
- * Turns a layer into the disk writes of flush number `flush`, one at a time. Keys are unprefixed: the caller adds the
- * state's key prefix. `count` and `hash` total the records generated so far.
+ * Turns a layer into the disk writes of one flush, one at a time. Keys are unprefixed: the caller adds the state's key
+ * prefix. `count` and `hash` total the records generated so far.
  */
 export class HistoryRecords {
   count = 0;
@@ -239,26 +243,29 @@ export class HistoryRecords {
 
   constructor(
     private readonly layer: HistoryLayer,
-    private readonly flush: number,
+    /** Flushes are numbered, and each record is stored with the number of the flush that wrote it. */
+    private readonly flushNumber: number,
     /** The latest revision on disk. */
-    private readonly flushed: Revision,
+    private readonly flushedRevision: Revision,
+    /** Computes the disk key of a version. */
     private readonly spans: VersionSpans,
   ) {}
 
   /** May be called only once. */
   *generate(): Generator<StoreOp> {
-    const { layer, flush, flushed, spans } = this;
+    const { layer, flushNumber, flushedRevision, spans } = this;
     for (const [key, version] of layer.versions()) {
       const unprefixedKey = spans.keyOf(key, version);
-      yield this.counted(unprefixedKey, encodeVersionRecord(unprefixedKey, flush, version));
+      yield this.counted(unprefixedKey, encodeVersionRecord(unprefixedKey, flushNumber, version));
       // A large value is stored separately from its record (kv-record.ts), and does not count toward the history's
-      // hash.
-      if (hasNewValue(version.record, flushed)) yield valueOp(key, version.record);
+      // hash. Write it unless an earlier flush already has.
+      if (hasNewValue(version.record, flushedRevision)) yield valueOp(key, version.record);
     }
     for (const record of layer.revisions.records)
-      yield this.counted(record.key, addChecksum(record.key, flush, record.body()));
+      yield this.counted(record.key, addChecksum(record.key, flushNumber, record.body()));
   }
 
+  /** Adds a record to `count` and `hash`, and returns the operation that writes it. */
   private counted(key: Buffer, value: Buffer): StoreOp {
     this.count += 1;
     addRecordToHash(this.hash, value);

@@ -1,6 +1,8 @@
 /**
- * The records of a revision with very many events (history-records.ts). Such a revision comes from a bulk deletion, and
- * is split across many records. Each is encoded lazily, when the flush writes it or a watcher reads it.
+ * Splits a revision with very many events, which comes from a bulk deletion, into many on-disk records. The history
+ * stores each revision's events (puts and deletions) in records of limited size (history-records.ts). The events of one
+ * revision within one record are a *part*. Each record here holds one part, and is encoded lazily: when it is written
+ * to disk, or when a watcher reads it.
  *
  * A bulk deletion is held as one `DeleteSet`, the sorted keys with their last records, instead of one event object for
  * each key. A revision's `note` holds its author, reason and time.
@@ -21,29 +23,31 @@ import {
 
 /** An ordered list of events: single events and bulk deletions. */
 export class EventList {
+  /** The number of events. */
   readonly length: number;
 
-  constructor(private readonly parts: readonly (StoredEvent | DeleteSet)[]) {
-    this.length = parts.reduce((sum, part) => sum + (part instanceof DeleteSet ? part.length : 1), 0);
+  constructor(private readonly items: readonly (StoredEvent | DeleteSet)[]) {
+    this.length = items.reduce((sum, item) => sum + (item instanceof DeleteSet ? item.length : 1), 0);
   }
 
   /** Returns the event index at which each record ends. The limits are the same as for small revisions. */
   recordEnds(): number[] {
     const ends: number[] = [];
-    let from = 0;
-    let to = 0;
-    let bytes = 0;
-    const take = ({ length }: string): void => {
-      to += 1;
-      bytes += length + EVENT_BYTES;
-      if (to < this.length && to - from < RECORD_EVENTS_MAX && bytes < RECORD_BYTES_MAX) return;
-      ends.push(to);
-      from = to;
-      bytes = 0;
+    let recordStart = 0;
+    let recordBytes = 0;
+    let eventCount = 0;
+    const addEvent = (key: string): void => {
+      eventCount += 1;
+      recordBytes += key.length + EVENT_BYTES;
+      const hasRoom = eventCount - recordStart < RECORD_EVENTS_MAX && recordBytes < RECORD_BYTES_MAX;
+      if (hasRoom && eventCount < this.length) return;
+      ends.push(eventCount);
+      recordStart = eventCount;
+      recordBytes = 0;
     };
-    for (const part of this.parts) {
-      if (part instanceof DeleteSet) for (const key of part.keys) take(key);
-      else take(part.key);
+    for (const item of this.items) {
+      if (item instanceof DeleteSet) for (const key of item.keys) addEvent(key);
+      else addEvent(item.key);
     }
     return ends;
   }
@@ -51,12 +55,13 @@ export class EventList {
   /** Returns the events with indexes from `from` up to but excluding `to`. A `DeleteSet` counts once for each key. */
   slice(from: number, to: number): StoredEvent[] {
     const events: StoredEvent[] = [];
-    let first = 0;
-    for (const part of this.parts) {
-      const length = part instanceof DeleteSet ? part.length : 1;
-      for (let i = Math.max(from, first); i < Math.min(to, first + length); i += 1)
-        events.push(part instanceof DeleteSet ? deletionOf(part, i - first) : part);
-      first += length;
+    // The index of the current item's first event.
+    let itemStart = 0;
+    for (const item of this.items) {
+      const length = item instanceof DeleteSet ? item.length : 1;
+      for (let i = Math.max(from, itemStart); i < Math.min(to, itemStart + length); i += 1)
+        events.push(item instanceof DeleteSet ? deletionOf(item, i - itemStart) : item);
+      itemStart += length;
     }
     return events;
   }
@@ -76,11 +81,12 @@ export function largeRecords(
   return ends.map((to, i) => new LargeRevisionRecord(revision, note, events, ends[i - 1] ?? 0, to));
 }
 
-/** A record with the events `from` to `to` - 1 of a single revision, `through`. */
+/** A record with the events `from` to `to` - 1 of a single revision. */
 class LargeRevisionRecord implements BufferedRevisionRecord {
   readonly key: Buffer;
 
   constructor(
+    /** The last revision in the record, which here is its only one. */
     readonly through: Revision,
     private readonly note: RevisionNote,
     private readonly events: EventList,
@@ -91,13 +97,16 @@ class LargeRevisionRecord implements BufferedRevisionRecord {
   }
 
   body(): Buffer {
-    return recordBody(1, encodePart(this.part()));
+    const partCount = 1;
+    return recordBody(partCount, encodePart(this.part()));
   }
 
+  /** Returns a function that yields the record's parts. This record never changes, so nothing has to be copied. */
   snapshot(): () => readonly RevisionPart[] {
     return () => [this.part()];
   }
 
+  /** `index` is the index of the part's first event in the revision, and `more` is true if another part follows. */
   private part(): RevisionPart {
     const { through: revision, note, events, from: index, to } = this;
     return { revision, note, index, more: to < events.length, events: events.slice(index, to) };

@@ -5,7 +5,11 @@
  * A change holds a key's record `before` and `after` (null if absent). A `DeleteSet` holds many deleted keys at once. A
  * `note` is the metadata stored with a revision: its author, reason and time. `chargedPrincipal` is the token whose
  * storage quota the write counts against. `ranges` holds the key ranges that were read from disk before apply, which
- * cannot wait for I/O (delete-ranges.ts).
+ * cannot wait for I/O (delete-ranges.ts). `slotTally` counts the keys that the range deletions of the current log slot
+ * have deleted, which is limited.
+ *
+ * All replicas must compute the same result, so behavior that a release changed depends on the cluster version of the
+ * slot (`slotClusterVersion`). STRICT_QUEUES_VERSION is one such version.
  */
 import {
   type CommandResult,
@@ -54,15 +58,15 @@ export class KvCommands {
   ): CommandResult {
     const { model } = this;
     const note = clientNote(model, origin, commandContext, session);
-    const text = keyText(key);
-    const before = model.keySpace.peek(text);
+    const keyString = keyText(key);
+    const before = model.keySpace.peek(keyString);
     const account = model.auth.accounts.accountNumberFor(commandContext.chargedPrincipal, key);
     const after = model.keySpace.recordOfPut(key, value, before, account);
-    const changes = [{ key: text, before, after }];
+    const changes = [{ key: keyString, before, after }];
     const refusal = this.checkQuota(changes, commandContext);
     if (refusal !== null) return refusal;
     // If the key looks like a numbered journal entry or job, its number must not be allocated later.
-    recordSequenceNumber(model, text, commandContext);
+    recordSequenceNumber(model, keyString, commandContext);
     return { type: 'put', revision: this.committer.commit(changes, note) };
   }
 
@@ -71,9 +75,9 @@ export class KvCommands {
     commandContext: CommandContext,
     session: Session | null,
   ): CommandResult {
-    const text = keyText(key);
-    const before = this.model.keySpace.peek(text);
-    const changes = before === null ? [] : [{ key: text, before, after: null }];
+    const keyString = keyText(key);
+    const before = this.model.keySpace.peek(keyString);
+    const changes = before === null ? [] : [{ key: keyString, before, after: null }];
     return this.committer.deleteAll(changes, clientNote(this.model, origin, commandContext, session));
   }
 
@@ -82,7 +86,8 @@ export class KvCommands {
     commandContext: CommandContext,
     session: Session | null,
   ): CommandResult {
-    const live = this.liveKeysResolver(commandContext.ranges, commandContext.slotTally)(command);
+    const resolveLiveKeys = this.liveKeysResolver(commandContext.ranges, commandContext.slotTally);
+    const live = resolveLiveKeys(command);
     if (isFailure(live)) return live;
     const changes = this.model.keySpace.deletionsOf(live);
     // Deleting a queue job also deletes the stored results of its steps. Their number is limited.
@@ -105,12 +110,11 @@ export class KvCommands {
     // `replaced` lists new jobs whose ids were in use before. The commit deletes the old jobs' keys.
     const { succeeded, changes, results, replaced } = evaluation;
     const result = { type: 'txn', revision: model.revision, succeeded, results } as const;
-    if (
+    const isOverloaded =
       isResultStored &&
       !this.exactlyOnce.hasCapacityForLargeResult(commandContext, session) &&
-      largeBytesOf(result) > 0
-    )
-      return errorResult('KVD_OVERLOADED', 'too many large results of transactions are kept');
+      largeBytesOf(result) > 0;
+    if (isOverloaded) return errorResult('KVD_OVERLOADED', 'too many large results of transactions are kept');
     if (changes.length === 0) return result;
     // A transaction that only moves jobs between states, with small values, is never refused by a quota.
     const isExempt =
@@ -120,7 +124,8 @@ export class KvCommands {
     const refusal = quotaRefusal ?? this.committer.checkDeletedSteps(changes, replaced);
     if (refusal !== null) return refusal;
 
-    // Nothing can reject the transaction now, so record the sequence numbers that it allocated.
+    // Nothing can reject the transaction now, so record the sequence numbers of journal entries and jobs: those that it
+    // allocated, and those in keys that it wrote directly.
     context.numbers.commit(model.clusterMs);
     for (const change of changes) {
       if (!(change instanceof DeleteSet) && change.after !== null)
@@ -179,10 +184,10 @@ export class KvCommands {
       const live = liveKeysIn(range, [...layers], loaded.deleteSet);
       if (isFailure(live)) return live;
       const refusal = tally.addAndCheck(range, live);
-      return (
-        refusal ??
-        (model.slotClusterVersion >= STRICT_QUEUES_VERSION ? model.keySpace.withAllRecords(live) : live)
-      );
+      if (refusal) return refusal;
+      // Whether `live` has the keys' records depends on what this replica had flushed to disk. Newer clusters load the
+      // missing ones, so that this cannot affect how the keys are deleted.
+      return model.slotClusterVersion >= STRICT_QUEUES_VERSION ? model.keySpace.withAllRecords(live) : live;
     };
   }
 
