@@ -66,6 +66,7 @@ export async function openReplica(
       state,
       transport: {
         send: wiring.send,
+        sendDelayed: wiring.send,
         isBacklogged: wiring.isLate ?? (() => false),
         sendPriority: wiring.sendAhead ?? (() => false),
         peersWithPartialFrames: wiring.arriving,

@@ -25,6 +25,13 @@ export function votersOf(configuration: Configuration): Member[] {
   return configuration.members.filter((member) => member.role !== 'learner');
 }
 
+/** The same as `votersOf(configuration).length`, without building the list. Quorums are checked after every input. */
+function countVoters(configuration: Configuration): number {
+  let count = 0;
+  for (const { role } of configuration.members) if (role !== 'learner') count += 1;
+  return count;
+}
+
 /** `level` is the stored name of the cluster version, which says what features all members support. */
 export function clusterVersionOf(configuration: Configuration | null | undefined): number {
   return configuration?.level ?? 0;
@@ -49,14 +56,14 @@ export function majorityOf(count: number): number {
 
 /** An `acceptQuorum` of 0 means a majority. Any other number is an explicit size, as in Flexible Paxos. */
 export function phase2Size(configuration: Configuration): number {
-  return configuration.acceptQuorum || majorityOf(votersOf(configuration).length);
+  return configuration.acceptQuorum || majorityOf(countVoters(configuration));
 }
 
 /**
  * Every phase-1 quorum intersects every phase-2 quorum, because their sizes add up to more than the number of voters.
  */
 export function phase1Size(configuration: Configuration): number {
-  const voters = votersOf(configuration).length;
+  const voters = countVoters(configuration);
   if (configuration.acceptQuorum === 0) return majorityOf(voters);
   return voters - configuration.acceptQuorum + 1;
 }

@@ -11,7 +11,7 @@
  * each follows the sentence that states it.
  */
 import { compareBallots } from './ballot.js';
-import { isPhase2Quorum } from './configuration.js';
+import { isPhase2Quorum, type Votes } from './configuration.js';
 import type { PaxosContext } from './context.js';
 import { HOLD_OFF_TIMEOUTS } from './election.js';
 import { invariant } from './invariant.js';
@@ -58,8 +58,16 @@ export class Leadership {
   private readonly noticeSubscribers = new Set<ReplicaId>();
   /** The last slot that was announced to all members as chosen. */
   private notifiedThrough: Slot = 0;
+  /** The votes that chose the latest slot. Null if none was chosen since the last tick. */
+  private lastQuorum: Votes | null = null;
   private ticksSinceHeartbeat = 0;
   private ticksSinceQuorum = 0;
+  /** The result of `peers()`, and the first and the last of the configurations that it was computed from. */
+  private cachedPeers: {
+    readonly current: Configuration | null;
+    readonly latest: Configuration | undefined;
+    readonly ids: readonly ReplicaId[];
+  } | null = null;
   /** The members that have responded at this ballot since a quorum last did. */
   private readonly respondedMembers = new Map<ReplicaId, Incarnation>();
   /** For each member, the ticks for which a large message has been arriving from it without any response in between. */
@@ -152,8 +160,21 @@ export class Leadership {
       if (configuration && isPhase2Quorum(configuration, proposal.votes)) {
         this.context.learner?.learn(slot, proposal.value, this.ballot);
         this.inFlight.delete(slot);
+        this.lastQuorum = proposal.votes;
       }
     }
+  }
+
+  /**
+   * True if an accept to this member may be delayed briefly, so that it is sent and synced together with later ones
+   * (thrifty replication). That holds if the latest slot was chosen without its vote, and nothing waits on that member.
+   *
+   * Why safe: Paxos allows any message to be delayed. If a member of the last quorum stalls, the delayed accepts still
+   *   arrive, and their votes form the next quorum. After each tick all members get an accept at once, so that the
+   *   fastest ones are found again.
+   */
+  mayDelayAcceptTo(id: ReplicaId): boolean {
+    return this.lastQuorum !== null && !this.lastQuorum.has(id) && !this.noticeSubscribers.has(id);
   }
 
   /**
@@ -228,6 +249,7 @@ export class Leadership {
   /** Returns false if no phase-2 quorum has responded for a long time. The leader must then step down. */
   tick(): boolean {
     const { isBacklogged, timing } = this.context.options;
+    this.lastQuorum = null;
     for (const id of this.peers()) if (isBacklogged?.(id)) this.lastBackloggedRound.set(id, this.reads.round);
     this.ticksSinceQuorum = this.hasQuorumResponded() ? 0 : this.ticksSinceQuorum + 1;
     this.ticksSinceHeartbeat += 1;
@@ -465,12 +487,19 @@ export class Leadership {
     return value.type === 'configuration' ? value.configuration : null;
   }
 
-  private peers(): ReplicaId[] {
+  /** The other members of the configurations that govern the next slot or later ones. */
+  private peers(): readonly ReplicaId[] {
     const { history, options } = this.context;
-    const ids = history.isBootstrapped
+    const current = history.at(this.chosenThrough + 1);
+    const latest = history.latest?.configuration;
+    if (this.cachedPeers?.current === current && this.cachedPeers.latest === latest)
+      return this.cachedPeers.ids;
+    const memberIds = history.isBootstrapped
       ? history.replicasFrom(this.chosenThrough + 1)
       : options.initialMembers.map((member) => member.id);
-    return ids.filter((id) => id !== this.self.replicaId);
+    const ids = memberIds.filter((id) => id !== this.self.replicaId);
+    this.cachedPeers = { current, latest, ids };
+    return ids;
   }
 
   private get self(): Identity {

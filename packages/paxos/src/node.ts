@@ -217,6 +217,11 @@ export class PaxosNode {
     return Math.max(this.proposer?.leadership?.proposedThrough ?? 0, this.chosenThrough);
   }
 
+  /** True if this leader does not expect to need the member's vote, so that accepts to it may be batched. */
+  mayDelayAcceptTo(id: ReplicaId): boolean {
+    return this.proposer?.leadership?.mayDelayAcceptTo(id) ?? false;
+  }
+
   /** True if followers are waiting to be notified of slots that this leader knows to be chosen. */
   get hasPendingNotice(): boolean {
     return this.proposer?.leadership?.hasPendingNotice ?? false;

@@ -119,6 +119,8 @@ export interface ReplicaOptions {
   readonly digestSlots?: number;
   /** Changes to the state are flushed when they reach this age. Defaults to FLUSH_MS. */
   readonly flushMs?: number;
+  /** A follower without clients applies up to this many slots together. Defaults to APPLY_BATCH_SLOTS. */
+  readonly applyBatchSlots?: number;
 }
 
 export interface ReplicaPorts {

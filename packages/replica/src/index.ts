@@ -2,7 +2,7 @@
 export type * from './api.js';
 export type * from './leadership/retention.js';
 export type { LogEvent } from './log-events.js';
-export type * from './ports.js';
+export * from './ports.js';
 export * from './live-trace/step.js';
 export { StepOrder } from './live-trace/step-order.js';
 export type { ReportedStep } from './live-trace/happens-before.js';

@@ -24,10 +24,19 @@ import type { ReplicaFailure } from './api.js';
 /** A slot with more commands than this is a sign of load: another slot will follow soon. */
 const NOTICE_COMMANDS_MAX = 8;
 
+/** Applying this many small slots in a row costs much less than applying each in a wake-up of its own. */
+const APPLY_BATCH_SLOTS = 16;
+/** Slots with more bytes than this in total are worth a wake-up. Deferring them would only make the pause longer. */
+const APPLY_BATCH_BYTES = 16 * 1024;
+
+/** Whether a run of the loop has to apply the chosen slots, or may leave them to a later run. */
+type ApplyPolicy = 'apply-now' | 'may-defer-apply';
+
 export interface MainLoopDependencies
   extends Pick<
     ReplicaComponents,
     | 'identity'
+    | 'options'
     | 'ports'
     | 'tracer'
     | 'steps'
@@ -55,14 +64,14 @@ export class MainLoop {
 
   constructor(private readonly deps: MainLoopDependencies) {}
 
-  private run(): void {
+  private run(policy: ApplyPolicy): void {
     const { requests, node, stateManager, watches, watchAuthorizer, notifier } = this.deps;
     // The request for the current revision may be sent below, so watches opened later cannot share it.
     watches.sealStarts();
     do {
       requests.submit();
       for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
-      stateManager.applier.pump(node.chosenThrough);
+      if (policy === 'apply-now' || !this.mayDeferApply) stateManager.applier.pump(node.chosenThrough);
       // Runs first, so that a watch that lost its permission receives nothing that was written afterward.
       watchAuthorizer.onApplied();
       watches.onRevisions();
@@ -70,6 +79,23 @@ export class MainLoop {
       notifier.check();
       this.notifyChosen();
     } while (node.hasReady || requests.hasWork);
+  }
+
+  /**
+   * True on a follower on which nothing waits for the few slots that are chosen but not applied. While the leader sends
+   * one accept after the other, such a follower only votes, and applies the slots in batches. Any other input, at the
+   * latest the next tick, applies them.
+   *
+   * Why safe: a vote depends on the log, never on the state, and a follower's state may lag by any amount.
+   */
+  private get mayDeferApply(): boolean {
+    const { node, options, ports, requests, watches, stateManager } = this.deps;
+    if (node.isLeading || requests.hasRecentRequests || watches.size > 0) return false;
+    const { applyBatchSlots = APPLY_BATCH_SLOTS } = options;
+    return (
+      node.chosenThrough - ports.state.appliedThrough < applyBatchSlots &&
+      stateManager.applier.queuedBytes < APPLY_BATCH_BYTES
+    );
   }
 
   /** Executes the core's effects. */
@@ -97,7 +123,7 @@ export class MainLoop {
     traffic.transmit(deferredMessages);
     node.step({ type: 'persisted', marker });
     stateManager.applier.onChosenThroughWritten();
-    this.drain();
+    this.drain('may-defer-apply');
   }
 
   /** The state manager has applied a slot. */
@@ -146,11 +172,11 @@ export class MainLoop {
    * Runs the loop; called after each input. It terminates because ports complete only asynchronously. After an error
    * the loop never runs again, and the host exits.
    */
-  drain(): void {
+  drain(policy: ApplyPolicy = 'apply-now'): void {
     if (this.isRunning || this.deps.isStopped()) return;
     this.isRunning = true;
     try {
-      this.run();
+      this.run(policy);
     } catch (error) {
       // Also throw in a separate event loop turn, so that the process ends even if a caller catches the throw below.
       this.deps.ports.endOfTurn(() => {

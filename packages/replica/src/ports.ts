@@ -53,6 +53,12 @@ import type { SlotStage, Step } from './live-trace/step.js';
 import type { LeaderBallot } from './wire/batch.js';
 import type { LogEvent } from './log-events.js';
 
+/**
+ * The longest delay of `Transport.sendDelayed()`. It is also the most that a write is held up when a follower that the
+ * leader relies on stalls.
+ */
+export const SEND_DELAY_MS = 10;
+
 export type Done<T> = (error: Error | null, result: T) => void;
 
 /** The acceptor's log. Every write is synced. At most one write is in flight at a time. */
@@ -321,6 +327,11 @@ export interface Transport {
    * is no connection or too much is queued. True does not mean that they arrive.
    */
   send(to: ReplicaId, bytes: Uint8Array): boolean;
+  /**
+   * Like send(), but the message may wait for up to SEND_DELAY_MS, to travel together with later ones. The order is
+   * kept: the next send() to the same peer releases it.
+   */
+  sendDelayed(to: ReplicaId, bytes: Uint8Array): boolean;
   /**
    * True if so much is in flight to this peer that further messages must queue. Always false for a peer whose release
    * does not support sendPriority().

@@ -174,10 +174,14 @@ export class Replica implements ReplicaApi, TransportHandler {
       onLogFailure: (error) => this.loop.onLogFailure(error),
     });
     const { node, logDriver } = this;
-    this.traffic = new PeerTraffic(logDriver, transport, (peer) =>
-      versions.supportsNotices(peer)
-        ? { ballot: node.leadingBallot ?? ZERO_BALLOT, appliedThrough: state.appliedThrough }
-        : null,
+    this.traffic = new PeerTraffic(
+      logDriver,
+      transport,
+      (peer) =>
+        versions.supportsNotices(peer)
+          ? { ballot: node.leadingBallot ?? ZERO_BALLOT, appliedThrough: state.appliedThrough }
+          : null,
+      (peer) => node.mayDelayAcceptTo(peer),
     );
     this.clock = new ClusterClock(tickMs, electionTimeoutMs);
     this.catchUp = new CatchUpServer(log, logDriver, () => node.chosenThrough, {
@@ -299,6 +303,7 @@ export class Replica implements ReplicaApi, TransportHandler {
     const { notifier } = this;
     this.loop = new MainLoop({
       identity,
+      options,
       ports,
       tracer,
       steps,
@@ -471,12 +476,14 @@ export class Replica implements ReplicaApi, TransportHandler {
   onPeerFrame(from: Identity, bytes: Uint8Array): number {
     if (this.stopped) return 0;
     let messages = 0;
+    let hasOnlyAccepts = true;
     decodePeerFrame(bytes, ({ marker, message }) => {
       messages += 1;
+      hasOnlyAccepts &&= message.type === 'accept';
       if (!ROUTINE_MESSAGES.has(message.type)) this.idleTicks = 0;
       rethrowAsInternalError(() => this.inbox.dispatch(from, marker, message));
     });
-    this.loop.drain();
+    this.loop.drain(hasOnlyAccepts ? 'may-defer-apply' : 'apply-now');
     return messages;
   }
 

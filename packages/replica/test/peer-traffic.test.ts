@@ -34,7 +34,16 @@ function startTraffic(isLate: boolean) {
     sendPriority: (_to, bytes) => note(ahead, bytes),
   };
   const driver = { marker: MARKER } as LogDriver;
-  return { traffic: new PeerTraffic(driver, transport as Transport, () => null), sent, ahead };
+  return {
+    traffic: new PeerTraffic(
+      driver,
+      transport as Transport,
+      () => null,
+      () => false,
+    ),
+    sent,
+    ahead,
+  };
 }
 
 t.test(

@@ -1,6 +1,7 @@
 /**
  * Coalesces everything that is sent in one turn of the event loop into one WebSocket message, because a connection's
- * cost is per message, not per byte. Order is preserved, and nothing is delayed beyond the turn.
+ * cost is per message, not per byte. Order is preserved, and nothing is delayed beyond the turn
+ * unless its sender allows that.
  *
  * It sends from setImmediate, after all readable sockets have been served. Sending from a microtask, after each socket,
  * produces eight times as many messages under load, and is no faster for a single request.
@@ -13,6 +14,8 @@ export class FrameCoalescer {
   private chunks: Uint8Array[] = [];
   private bytes = 0;
   private scheduled = false;
+  /** Sends the buffered bytes if all of them may be delayed. Null otherwise. */
+  private delayTimer: NodeJS.Timeout | null = null;
 
   constructor(
     private readonly frameBytesMax: number,
@@ -26,9 +29,9 @@ export class FrameCoalescer {
 
   /**
    * Queues one or more encoded requests or other protocol messages, at most `frameBytesMax` bytes in all. The caller
-   * must not modify `bytes` afterward.
+   * must not modify `bytes` afterward. With `delayMs`, they may wait that long for more, until a push() without it.
    */
-  push(bytes: Uint8Array): void {
+  push(bytes: Uint8Array, delayMs = 0): void {
     if (bytes.length >= UNCOALESCED_BYTES_MIN) {
       this.flush();
       this.sendFrame(bytes);
@@ -38,6 +41,10 @@ export class FrameCoalescer {
     this.chunks.push(bytes);
     this.bytes += bytes.length;
     if (this.scheduled) return;
+    if (delayMs > 0 && this.bytes < UNCOALESCED_BYTES_MIN) {
+      this.delayTimer ??= setTimeout(this.endTurn, delayMs);
+      return;
+    }
     this.scheduled = true;
     setImmediate(this.endTurn);
   }
@@ -54,6 +61,9 @@ export class FrameCoalescer {
   clear(): void {
     this.chunks = [];
     this.bytes = 0;
+    if (this.delayTimer === null) return;
+    clearTimeout(this.delayTimer);
+    this.delayTimer = null;
   }
 
   private readonly endTurn = (): void => {
@@ -64,7 +74,7 @@ export class FrameCoalescer {
   private join(): Uint8Array {
     const [first] = this.chunks;
     if (this.chunks.length === 1 && first !== undefined) return first;
-    const frame = Buffer.allocUnsafeSlow(this.bytes);
+    const frame = Buffer.allocUnsafe(this.bytes);
     let at = 0;
     for (const chunk of this.chunks) {
       frame.set(chunk, at);

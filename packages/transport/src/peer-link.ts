@@ -132,8 +132,11 @@ export class PeerLink {
     return true;
   }
 
-  /** Returns false if the message was dropped, which means that it was definitely not sent. */
-  send(bytes: Uint8Array): boolean {
+  /**
+   * Returns false if the message was dropped, which means that it was definitely not sent. It may wait for `delayMs`,
+   * to share a frame with later messages.
+   */
+  send(bytes: Uint8Array, delayMs = 0): boolean {
     if (this.state.phase !== 'up') {
       this.counts.droppedDown += 1;
       return false;
@@ -143,7 +146,7 @@ export class PeerLink {
       return false;
     }
     this.counts.messagesSent += 1;
-    this.coalescer.push(bytes);
+    this.coalescer.push(bytes, delayMs);
     return true;
   }
 

@@ -27,6 +27,7 @@ import {
   CLUSTER_VERSION_HEADER,
   type PeerAddresses,
   type Random,
+  SEND_DELAY_MS,
   type Trace,
   type Transport,
   type TransportHandler,
@@ -133,6 +134,10 @@ export class PeerMesh implements Transport {
 
   send(to: ReplicaId, bytes: Uint8Array): boolean {
     return this.links.get(to)?.send(bytes) ?? false;
+  }
+
+  sendDelayed(to: ReplicaId, bytes: Uint8Array): boolean {
+    return this.links.get(to)?.send(bytes, SEND_DELAY_MS) ?? false;
   }
 
   /** True if new messages to the peer must queue, and both releases support sendPriority() to bypass that queue. */

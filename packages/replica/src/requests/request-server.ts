@@ -132,6 +132,11 @@ export class RequestServer {
     return this.outstanding.count;
   }
 
+  /** True if a request is unanswered, or arrived since the last sweep. */
+  get hasRecentRequests(): boolean {
+    return this.requests.length > 0;
+  }
+
   // Incoming requests
 
   /**

@@ -44,7 +44,7 @@ const FLUSH_MS = 1000;
 
 export class Applier {
   queue: ChosenEntry[] = [];
-  private queuedBytes = 0;
+  queuedBytes = 0;
   /** True while waiting for a read: of the key ranges that the next entry needs, or of a page of the log. */
   private isWaitingForRead = false;
   private paused = false;

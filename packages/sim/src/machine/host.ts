@@ -37,7 +37,8 @@ import { addressOf } from './founding.js';
 import { Inbox } from './inbox.js';
 import { requiredVersionOfFrame } from './frame-version.js';
 import { observeLog, observeState, type StorageProcess } from './observed-storage.js';
-import { replicaOptions } from './replica-options.js';
+import type { Urgency } from '../network/network.js';
+import { batchesReplication, replicaOptions } from './replica-options.js';
 import { SimStorageGuard } from './storage-guard.js';
 import type { MachineContext } from './machine-context.js';
 
@@ -48,8 +49,7 @@ const STOP_TIMEOUT_MS = 2000;
 const WALL_CLOCK_START_MS = 1_700_000_000_000;
 /** The probability that a directory verification is aborted for a reason unrelated to the disk. */
 const VERIFICATION_ABORT_PROBABILITY = 0.1;
-/** Values for the boolean parameters of send() and recordDiskLoss(). */
-const URGENT = true;
+/** A value for the boolean parameter of recordDiskLoss(). */
 const UNDETECTABLE = true;
 
 export type HostPhase = 'down' | 'opening' | 'up';
@@ -457,9 +457,11 @@ export class Host implements NetworkNode {
       log: opened.log,
       state: opened.state,
       transport: {
-        send: (to, bytes) => this.send(to, bytes),
+        send: (to, bytes) => this.send(to, bytes, 'normal'),
+        sendDelayed: (to, bytes) =>
+          this.send(to, bytes, batchesReplication(world.plan) ? 'delayed' : 'normal'),
         isBacklogged: (to) => this.isBacklogged(to),
-        sendPriority: (to, bytes) => this.isBacklogged(to) && this.send(to, bytes, URGENT),
+        sendPriority: (to, bytes) => this.isBacklogged(to) && this.send(to, bytes, 'urgent'),
         peersWithPartialFrames: () => world.network.peersWithPartialFrames(this),
         setPeers: (peers) => {
           if (this.dialer.set(peers)) world.network.redial(this);
@@ -549,7 +551,7 @@ export class Host implements NetworkNode {
     return peer !== undefined && this.world.network.isBacklogged(this, peer);
   }
 
-  private send(to: ReplicaId, bytes: Uint8Array, isUrgent = false): boolean {
+  private send(to: ReplicaId, bytes: Uint8Array, urgency: Urgency): boolean {
     this.advanceCrashTrigger('send');
     const { world, identity, processNumber } = this;
     if (this.isDying || identity === null || this.phase === 'down') return false;
@@ -557,7 +559,7 @@ export class Host implements NetworkNode {
     world.eventLog.trace(this.id, () => `sends to ${to}: ${describeFrame(bytes)}`);
     const peer = this.dialer.nodeOf(to);
     if (peer !== undefined) world.eventLog.recording?.onSend(this.id, to, peer.number, bytes);
-    return peer !== undefined && world.network.send(this, peer, bytes, isUrgent);
+    return peer !== undefined && world.network.send(this, peer, bytes, urgency);
   }
 
   /** Creates the component that reacts to storage failures and to the replica's removal, and may end the process. */

@@ -19,6 +19,14 @@ export interface MachineOptions {
   readonly newClusterId: string;
 }
 
+/**
+ * True in the runs in which accepts to followers outside the quorum are delayed, and followers apply slots in batches.
+ * In the others both happen at once, as in a cluster whose followers all have watches.
+ */
+export function batchesReplication({ seed }: Pick<MachineContext['plan'], 'seed'>): boolean {
+  return seed % 3 === 0;
+}
+
 export function replicaOptions(
   { plan, seedPeers, initialMembers }: Pick<MachineContext, 'plan' | 'seedPeers' | 'initialMembers'>,
   { address, joins, isWitness, supportedVersion, mayBootstrap, newClusterId }: MachineOptions,
@@ -49,5 +57,6 @@ export function replicaOptions(
     digestSlots: plan.digestSlots,
     // Most runs are short, so flush often enough for crashes to coincide with flushes.
     flushMs: plan.seed % 4 === 0 ? 1000 : 100,
+    ...(!batchesReplication(plan) && { applyBatchSlots: 1 }),
   };
 }

@@ -14,6 +14,7 @@
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { PRIORITY_HEARTBEAT_VERSION } from '@kvd/protocol';
+import { SEND_DELAY_MS } from '@kvd/replica';
 import type { NetworkNode } from './network-node.js';
 import type { VirtualClock } from '../run/clock.js';
 import { type EventLog, EVENT_KIND } from '../run/event-log.js';
@@ -34,6 +35,9 @@ const QUEUE_BYTES_MAX = 4 * 1024 * 1024;
 /** A frame longer than this does not arrive all at once, so the receiver can tell that it is in transit. */
 const LONG_BYTES = 1024;
 
+/** An urgent frame may overtake others. A delayed one waits for the next normal one, or for SEND_DELAY_MS. */
+export type Urgency = 'urgent' | 'normal' | 'delayed';
+
 interface LinkEnd {
   readonly node: NetworkNode;
   /** True when the process at this end believes that the connection is open. */
@@ -42,6 +46,8 @@ interface LinkEnd {
   peer: Identity | null;
   /** Frames sent during the current event, which flush() transmits together. */
   outbox: Uint8Array[];
+  /** The delayed frames that are still waiting. */
+  delayed: Uint8Array[];
   /** When the last normal frame arrives at this end. */
   lastArrivalMs: number;
   /** When the last urgent frame, which may overtake normal frames, arrives at this end. */
@@ -114,19 +120,38 @@ export class Network {
   /**
    * Returns false if the frame is rejected because there is no connection or it is full. An accepted frame may be lost.
    */
-  send(from: NetworkNode, to: NetworkNode, bytes: Uint8Array, isUrgent = false): boolean {
+  send(from: NetworkNode, to: NetworkNode, bytes: Uint8Array, urgency: Urgency = 'normal'): boolean {
     const link = this.byPair.get(pairKey(from.number, to.number));
     if (link === undefined || !from.dials(to)) return false;
     const [end] = endsOf(link, from);
     if (!end.open || end.bytesInFlight > QUEUE_BYTES_MAX) return false;
     end.bytesInFlight += bytes.length;
-    if (isUrgent || !this.coalesce) {
-      this.transmit(link, from, bytes, isUrgent ? 'lastUrgentArrivalMs' : 'lastArrivalMs');
+    if (urgency === 'urgent') {
+      this.transmit(link, from, bytes, 'lastUrgentArrivalMs');
       return true;
     }
-    if (end.outbox.length === 0) this.pendingFlushes.push([link, from]);
-    end.outbox.push(bytes);
+    const { delayed } = end;
+    delayed.push(bytes);
+    if (urgency === 'normal') this.releaseDelayed(link, from);
+    else if (delayed.length === 1)
+      this.clock.after(SEND_DELAY_MS, () => {
+        // The list is replaced when it is released or dropped.
+        if (end.delayed === delayed) this.releaseDelayed(link, from);
+      });
     return true;
+  }
+
+  /** Transmits the waiting frames, or leaves that to flush() if frames are coalesced. */
+  private releaseDelayed(link: Link, from: NetworkNode): void {
+    const [end] = endsOf(link, from);
+    const frames = end.delayed;
+    end.delayed = [];
+    if (!this.coalesce) {
+      for (const frame of frames) this.transmit(link, from, frame);
+      return;
+    }
+    if (end.outbox.length === 0) this.pendingFlushes.push([link, from]);
+    end.outbox.push(...frames);
   }
 
   /** The replicas from which a long frame is in flight to this machine. */
@@ -353,6 +378,7 @@ function newEnd(node: NetworkNode): LinkEnd {
     open: false,
     peer: null,
     outbox: [],
+    delayed: [],
     lastArrivalMs: 0,
     lastUrgentArrivalMs: 0,
     bytesInFlight: 0,
@@ -362,6 +388,7 @@ function newEnd(node: NetworkNode): LinkEnd {
 /** Forgets the frames that this end has queued or in flight, when its connection ends. */
 function dropFrames(end: LinkEnd): void {
   end.outbox = [];
+  end.delayed = [];
   end.bytesInFlight = 0;
 }
 

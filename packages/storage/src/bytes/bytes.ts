@@ -8,8 +8,16 @@ export const U53_BYTES = 8;
 
 /** Writes an integer up to 2^53 - 1, big-endian, so that byte order matches numeric order. */
 export function writeU53(target: Buffer, value: number, offset: number): void {
-  target.writeUInt32BE(Math.floor(value / TWO_TO_32), offset);
-  target.writeUInt32BE(value >>> 0, offset + 4);
+  writeU32(target, Math.floor(value / TWO_TO_32), offset);
+  writeU32(target, value >>> 0, offset + 4);
+}
+
+/** Like `Buffer.writeUInt32BE()`, without its argument checks, which cost more than the write. */
+export function writeU32(target: Uint8Array, value: number, offset: number): void {
+  target[offset] = value >>> 24;
+  target[offset + 1] = value >>> 16;
+  target[offset + 2] = value >>> 8;
+  target[offset + 3] = value;
 }
 
 export function readU53(from: Buffer, offset: number): number {
@@ -33,7 +41,7 @@ export function keyBytes(text: string): Buffer {
 /** `prefix` followed by a number, encoded so that the keys sort in numeric order. */
 export function numberKey(prefix: string, value: number): Buffer {
   const key = Buffer.allocUnsafe(prefix.length + U53_BYTES);
-  key.write(prefix, 0, 'latin1');
+  for (let i = 0; i < prefix.length; i += 1) key[i] = prefix.charCodeAt(i);
   writeU53(key, value, prefix.length);
   return key;
 }

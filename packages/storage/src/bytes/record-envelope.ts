@@ -9,9 +9,9 @@
  * it also detects a record stored under the wrong key.
  */
 import { type Codec, decodeAs } from '@kvd/protocol';
-import { crc32 } from 'node:zlib';
 import { damaged } from '../errors.js';
-import { asBuffer, readU53, U53_BYTES, writeU53 } from './bytes.js';
+import { asBuffer, readU53, U53_BYTES, writeU32, writeU53 } from './bytes.js';
+import { crc32Of } from './crc32.js';
 
 const VERSION = 1;
 const CRC_OFFSET = 1;
@@ -32,21 +32,21 @@ interface VerifiedRecord {
 /** Wraps a copy of `body` in a checksummed envelope. */
 export function addChecksum(key: Buffer, marker: number, body: Uint8Array): Buffer {
   const record = allocate(BODY_OFFSET + body.length);
-  record.writeUInt8(VERSION, 0);
+  record[0] = VERSION;
   writeU53(record, marker, MARKER_OFFSET);
   record.set(body, BODY_OFFSET);
-  record.writeUInt32BE(checksum(key, record), CRC_OFFSET);
+  writeU32(record, checksum(key, record), CRC_OFFSET);
   return record;
 }
 
 /** Creates a checksummed record whose body is a number followed by `body`. */
 export function addChecksumWithNumber(key: Buffer, marker: number, number: number, body: Uint8Array): Buffer {
   const record = allocate(BODY_OFFSET + U53_BYTES + body.length);
-  record.writeUInt8(VERSION, 0);
+  record[0] = VERSION;
   writeU53(record, marker, MARKER_OFFSET);
   writeU53(record, number, BODY_OFFSET);
   record.set(body, BODY_OFFSET + U53_BYTES);
-  record.writeUInt32BE(checksum(key, record), CRC_OFFSET);
+  writeU32(record, checksum(key, record), CRC_OFFSET);
   return record;
 }
 
@@ -102,5 +102,5 @@ function allocate(bytes: number): Buffer {
 }
 
 function checksum(key: Buffer, record: Buffer): number {
-  return crc32(record.subarray(MARKER_OFFSET), crc32(key));
+  return crc32Of(record, MARKER_OFFSET, record.length, crc32Of(key, 0, key.length));
 }

@@ -8,8 +8,8 @@
  * never ahead of it.
  */
 import { closeSync, openSync, writeSync } from 'node:fs';
-import { crc32 } from 'node:zlib';
-import { readU53, U53_BYTES, writeU53 } from '../bytes/bytes.js';
+import { readU53, U53_BYTES, writeU32, writeU53 } from '../bytes/bytes.js';
+import { crc32Of } from '../bytes/crc32.js';
 import { damaged } from '../errors.js';
 import { readFully, withReadRetries } from '../read-retry.js';
 
@@ -93,10 +93,10 @@ function encodeSector(marker: number): Buffer {
 }
 
 function fillSector(sector: Buffer, marker: number): Buffer {
-  MAGIC.copy(sector);
-  sector.writeUInt8(VERSION, MAGIC.length);
+  sector.set(MAGIC);
+  sector[MAGIC.length] = VERSION;
   writeU53(sector, marker, NUMBER_OFFSET);
-  sector.writeUInt32BE(crc32(sector.subarray(0, CRC_OFFSET)), CRC_OFFSET);
+  writeU32(sector, crc32Of(sector, 0, CRC_OFFSET), CRC_OFFSET);
   return sector;
 }
 
@@ -105,6 +105,6 @@ function decodeSector(bytes: Buffer, offset: number): number | null {
   const sector = bytes.subarray(offset, offset + SECTOR_BYTES);
   if (!sector.subarray(0, MAGIC.length).equals(MAGIC) || sector.readUInt8(MAGIC.length) !== VERSION)
     return null;
-  if (sector.readUInt32BE(CRC_OFFSET) !== crc32(sector.subarray(0, CRC_OFFSET))) return null;
+  if (sector.readUInt32BE(CRC_OFFSET) !== crc32Of(sector, 0, CRC_OFFSET)) return null;
   return readU53(sector, NUMBER_OFFSET);
 }
