@@ -1,7 +1,7 @@
 /**
  * Detects whether a call is awaited by one of the client's own tasks, as when a job handler awaits `worker.close()`.
  * Such a call must not wait for that task, or the two would deadlock. The worker runs each handler inside a function
- * with a unique name (runNamedTask), and the call looks for such a name among its awaiters (awaitingTaskName).
+ * with a unique name (TaskRunner), and the call looks for such a name among its awaiters (awaitingTaskName).
  *
  * It reads the async stack trace, which lists exactly the functions that await the call. AsyncLocalStorage would also
  * match calls that a handler merely starts, and would slow down every promise in the process. On a runtime without
@@ -10,23 +10,40 @@
 
 const FRAMES_MAX = 200;
 let lastTask = 0;
+/** Creating a function with a new name is slow, so the runners of tasks that have ended are used again. */
+const freeRunners: TaskRunner[] = [];
 
-/** Returns a unique function name that awaitingTaskName() can recognize in a stack trace. */
-export function newTaskName(): string {
-  lastTask += 1;
-  return `kvdTask${lastTask}`;
-}
+/** Runs the parts of one task in a function whose name awaitingTaskName() can recognize in a stack trace. */
+export class TaskRunner {
+  /** No other task that is running has this name. */
+  readonly name: string;
+  /** Runs `work` in the named function, which then appears in the stack trace of everything that `work` awaits. */
+  readonly run: (work: () => unknown) => Promise<unknown>;
+  private runningCalls = 0;
 
-/** Runs `work` in a function with this name, which then appears in the stack trace of everything that it awaits. */
-export function runNamedTask(name: string, work: () => unknown): Promise<unknown> {
-  const named = {
-    async [name](): Promise<unknown> {
-      // Without this await, the function would leave the stack trace.
-      const result = await work();
-      return result;
-    },
-  }[name] as () => Promise<unknown>;
-  return named();
+  static acquire(): TaskRunner {
+    return freeRunners.pop() ?? new TaskRunner();
+  }
+
+  private constructor() {
+    lastTask += 1;
+    this.name = `kvdTask${lastTask}`;
+    this.run = {
+      [this.name]: async (work: () => unknown): Promise<unknown> => {
+        this.runningCalls += 1;
+        try {
+          return await work();
+        } finally {
+          this.runningCalls -= 1;
+        }
+      },
+    }[this.name] as TaskRunner['run'];
+  }
+
+  /** Called when the task has ended. A handler that still runs, as after its timeout, keeps the name for good. */
+  release(): void {
+    if (this.runningCalls === 0) freeRunners.push(this);
+  }
 }
 
 /** The name of the task that awaits the caller, if any. The caller must await this. */

@@ -21,8 +21,11 @@ export {
   numberKey,
   readU53,
   U53_BYTES,
+  writeKeyText,
+  writeU32,
   writeU53,
 } from './bytes/bytes.js';
+export { crc32Of } from './bytes/crc32.js';
 export {
   addRecordToHash,
   Hash64,

@@ -46,6 +46,13 @@ export interface JobStoreContext {
 /** Names of steps with their results as JSON. */
 type StepResults = ReadonlyMap<string, string>;
 
+const NO_STORED_STATE: StoredJobState = {
+  progress: undefined,
+  steps: new Map(),
+  storedSteps: 0,
+  stepsOmitted: false,
+};
+
 export class JobStore {
   /** The number of writes that have not completed. */
   pendingWrites = 0;
@@ -194,6 +201,7 @@ export function tooManySteps(): KvdError {
  * fail on deep ones.
  */
 function parseNotes(value: Uint8Array): StoredJobState {
+  if (value.length === 0) return NO_STORED_STATE;
   const members = jsonMembers(Buffer.from(value).toString());
   return {
     progress: members.get('progress'),

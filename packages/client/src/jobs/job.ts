@@ -26,7 +26,7 @@ import {
   type TxnOperation,
   writeJson,
 } from '@kvd/protocol';
-import { runNamedTask } from '../awaiters.js';
+import type { TaskRunner } from '../awaiters.js';
 import { badRequest } from '../checks.js';
 import { TIMER_MS_MAX } from '../timeouts.js';
 import { op, type OperationDone, type TxnResult } from '../txn.js';
@@ -82,6 +82,8 @@ export class Job<Data = unknown> {
   isEnded = false;
   /** @internal The transaction that completes, fails or releases the job is in flight. */
   isTransitioning = false;
+  /** @internal stop() was called. The same as `signal.aborted`, but does not create the signal, which is slow. */
+  isStopped = false;
   private readonly stopController = new AbortController();
   /** Rejects the promise of run(), so that the worker stops waiting for the handler. */
   private rejectRun: (reason: unknown) => void = () => undefined;
@@ -101,10 +103,10 @@ export class Job<Data = unknown> {
     private readonly assigned: AssignedJob,
     private readonly record: JobRecord,
     /**
-     * The function name under which the worker runs the handler. `worker.close()` looks for it in the async stack
+     * Runs the handler in a named function. `worker.close()` looks for that name in the async stack
      * trace, to avoid waiting for a handler that is itself awaiting close() (awaiters.ts).
      */
-    private readonly taskName: string,
+    private readonly runner: TaskRunner,
   ) {
     this.id = assigned.id;
     this.data = record.data as Jsonified<Data>;
@@ -150,9 +152,9 @@ export class Job<Data = unknown> {
       },
     });
     // An async stack trace ends at a promise with two listeners, and `result` has two: the handler's await, and the
-    // catch() below. Run the step under `taskName` again, so that a worker.close() inside the step still finds that
+    // catch() below. Run the step with the runner again, so that a worker.close() inside the step still finds that
     // name in its stack trace.
-    const result = this.steps.run(name, () => runNamedTask(this.taskName, task));
+    const result = this.steps.run(name, () => this.runner.run(task));
     // Prevents an unhandled rejection: a handler that has started several steps may stop awaiting after one fails.
     result.catch(() => undefined);
     return result as Promise<StepResult<Awaited<T>>>;
@@ -301,6 +303,7 @@ export class Job<Data = unknown> {
 
   /** @internal Signals the handler to stop. */
   stop(reason: KvdError): void {
+    this.isStopped = true;
     this.stopController.abort(reason);
     this.rejectRun(reason);
   }

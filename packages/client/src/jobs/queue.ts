@@ -155,11 +155,12 @@ export class Queue<Data = unknown> {
     ...extraArguments: readonly never[]
   ): Promise<{ readonly id: string; readonly added: boolean }> {
     this.rejectNamedJob(data, options, extraArguments.length);
-    const mutationOptions = { ...checkObject('options', options) };
-    const jobOptions: EnqueueOptions = Object.fromEntries(
-      ADD_OPTIONS.map((name) => [name, mutationOptions[name]]),
-    );
-    for (const name of ADD_OPTIONS) delete mutationOptions[name];
+    const jobOptions: Record<string, unknown> & EnqueueOptions = {};
+    const mutationOptions: Record<string, unknown> & MutationOptions = {};
+    for (const [name, value] of Object.entries(checkObject('options', options))) {
+      const isJobOption = (ADD_OPTIONS as readonly string[]).includes(name);
+      (isJobOption ? jobOptions : mutationOptions)[name] = value;
+    }
     const enqueue = op.enqueue(this.name, data, { ...jobOptions, keepMs: jobOptions.keepMs ?? this.keepMs });
     // Concurrent adds share one transaction, unless the call has its own timeout, signal, principal or reason.
     const canBatch = Object.values(mutationOptions).every((value) => value === undefined);

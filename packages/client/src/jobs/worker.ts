@@ -22,7 +22,7 @@ import {
   STRICT_QUEUES_VERSION,
   WORKER_GONE,
 } from '@kvd/protocol';
-import { awaitingTaskName, newTaskName, runNamedTask } from '../awaiters.js';
+import { awaitingTaskName, TaskRunner } from '../awaiters.js';
 import type { HeldResources } from '../held-resources.js';
 import { badRequest } from '../checks.js';
 import { onAbort } from '../abort.js';
@@ -63,10 +63,10 @@ export interface WorkOptions<Data = unknown> {
 /** The work on one job, from its delivery to the end of `onFailed`. */
 interface JobTask<Data> {
   /**
-   * A unique name. The handler and `onFailed` run inside a function with this name, so close() can tell from the async
-   * stack which task is awaiting it (awaiters.ts).
+   * Runs the handler and `onFailed` inside a function with a unique name, so close() can tell from the async stack
+   * which task is awaiting it (awaiters.ts).
    */
-  readonly name: string;
+  readonly runner: TaskRunner;
   done: Promise<void>;
   job?: Job<Data>;
   /** True while this task's handler or `onFailed` awaits close(). If close() waited for the task, it would deadlock. */
@@ -363,15 +363,18 @@ export class Worker<Data = unknown> {
   }
 
   private startTask(context: WorkerContext, assigned: AssignedJob): void {
-    const name = newTaskName();
-    const task: JobTask<Data> = { name, done: Promise.resolve() };
-    this.tasks.set(name, task);
+    const runner = TaskRunner.acquire();
+    const task: JobTask<Data> = { runner, done: Promise.resolve() };
+    this.tasks.set(runner.name, task);
     task.done = this.processJob(context, assigned, task)
       .catch(async (error: unknown) => {
         // End the session, so that the cluster reassigns the job. It would otherwise stay with this worker forever.
         if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await context.session.end(error);
       })
-      .finally(() => this.tasks.delete(name));
+      .finally(() => {
+        this.tasks.delete(runner.name);
+        runner.release();
+      });
   }
 
   /** Fetches a job that was too large to be delivered in a batch. Returns undefined if it was cancelled. */
@@ -399,7 +402,7 @@ export class Worker<Data = unknown> {
     const { lastLeaseExpiry } = this;
     const earlierLoss = lastLeaseExpiry?.ids.has(assigned.id) ? lastLeaseExpiry.reason : undefined;
     const { record, problem } = readJob(assigned, earlierLoss);
-    const job = new Job<Data>(context, assigned, record, task.name);
+    const job = new Job<Data>(context, assigned, record, task.runner);
     this.claimByJob.set(job, assigned.claim);
     task.job = job;
     try {
@@ -448,10 +451,10 @@ export class Worker<Data = unknown> {
       if (!context.isLegacyCluster && context.clusterVersion >= STRICT_QUEUES_VERSION) {
         const { session } = context;
         await session.starts.report(claim).catch((error: unknown) => session.end(error));
-        if (job.signal.aborted) throw this.closedError;
+        if (job.isStopped) throw this.closedError;
       }
       const { handler } = this;
-      return await job.run(() => runNamedTask(task.name, () => handler(job)));
+      return await job.run(() => task.runner.run(() => handler(job)));
     } finally {
       // A waiting job takes over this handler's place, in which case the count stays the same.
       const wakeWaitingJob = this.waitingForHandler.shift();
@@ -467,7 +470,7 @@ export class Worker<Data = unknown> {
     try {
       if (onFailed === undefined)
         warn(`job '${job.id}' of queue '${this.queue.keys.queue}' has failed`, error);
-      else await runNamedTask(task.name, () => onFailed(job, error));
+      else await task.runner.run(() => onFailed(job, error));
     } catch (thrown) {
       warn(`onFailed has failed for job '${job.id}'`, thrown);
     }

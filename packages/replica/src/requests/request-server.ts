@@ -447,9 +447,9 @@ export class RequestServer {
 
   /** With authentication enabled, the leader accepts forwarded requests only from members (peer-inbox.ts). */
   private get isForwardingForbidden(): boolean {
+    if (!this.state.authState.enabled) return false;
     const { latest } = this.node.history;
-    if (!this.state.authState.enabled || latest === undefined) return false;
-    return memberOf(latest.configuration, this.deps.identity) === undefined;
+    return latest !== undefined && memberOf(latest.configuration, this.deps.identity) === undefined;
   }
 
   /** Called when the leader has changed, or the connection to it has closed. Requests in flight to it may be lost. */

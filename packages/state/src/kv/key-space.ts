@@ -304,7 +304,7 @@ export class KeySpace {
       this.accounts.count(key, before, -1);
       this.accounts.count(key, after, 1);
     }
-    this.writeBack.set(key, after);
+    this.writeBack.set(key, after, before === null);
     this.moveLease(key, before === null ? 0 : leaseOf(before), after === null ? 0 : leaseOf(after));
     return {
       kind: after === null ? 'delete' : 'put',

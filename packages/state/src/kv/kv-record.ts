@@ -24,9 +24,8 @@
  * single flipped bit can cause that where LevelDB has compressed text that the key and the value share. The checksums
  * of LevelDB's tables detect such a bit (table-check.ts).
  */
-import { crc32 } from 'node:zlib';
 import type { Entry, LeaseId } from '@kvd/protocol';
-import { damaged, mixA, mixB, formatKey } from '@kvd/storage';
+import { damaged, mixA, mixB, formatKey, crc32Of, writeU32 } from '@kvd/storage';
 import { type LeaseIdentity, longLeaseId, readLease, writeLease } from '../lease/lease-name.js';
 
 const INLINE = 1;
@@ -89,7 +88,7 @@ export function putRecord(
   const isOutOfLine = value.length >= outOfLineBytes;
   const start = isOutOfLine ? STUB_BYTES : INLINE_VALUE_OFFSET;
   const record = Buffer.allocUnsafe(start + value.length);
-  record.writeUInt8(isOutOfLine ? OUT_OF_LINE : INLINE, 0);
+  record[0] = isOutOfLine ? OUT_OF_LINE : INLINE;
   // The account is split over the spare bits of the next three numbers, 11 bits at a time.
   writeNumber(
     record,
@@ -106,20 +105,20 @@ export function putRecord(
   );
   writeLease(record, lease, LEASE_OFFSET);
   record.set(value, start);
-  const crc = crc32(value);
+  const crc = crc32Of(value);
   if (isOutOfLine) {
-    record.writeUInt32BE(value.length, VALUE_LENGTH_OFFSET);
+    writeU32(record, value.length, VALUE_LENGTH_OFFSET);
     record.writeUInt8(VALUE_FORMAT, VALUE_RECORD_OFFSET);
-    record.writeUInt32BE(mixWithLength(crc, value.length), CHECK_OFFSET);
+    writeU32(record, mixWithLength(crc, value.length), CHECK_OFFSET);
   }
-  writeHash(record, crc32(key), crc);
+  writeHash(record, crc32Of(key), crc);
   return record;
 }
 
 /** Writes a number, and above it the lowest SPARE_BITS of `spare`. */
 function writeNumber(record: Buffer, offset: number, value: number, spare: number): void {
-  record.writeUInt32BE(((spare << HIGH_BITS) | Math.floor(value / 2 ** 32)) >>> 0, offset);
-  record.writeUInt32BE(value >>> 0, offset + 4);
+  writeU32(record, ((spare << HIGH_BITS) | Math.floor(value / 2 ** 32)) >>> 0, offset);
+  writeU32(record, value >>> 0, offset + 4);
 }
 
 const numberAt = (record: KvRecord, offset: number): number =>
@@ -197,7 +196,7 @@ export function checkValueRecord(name: Uint8Array, record: Buffer): void {
   const start = STUB_BYTES - VALUE_RECORD_OFFSET;
   const isWellFormed = record.length >= start && record.readUInt8(0) === VALUE_FORMAT;
   const value = record.subarray(start);
-  if (!isWellFormed || mixWithLength(crc32(value), value.length) !== checkOfValueRecord(record))
+  if (!isWellFormed || mixWithLength(crc32Of(value), value.length) !== checkOfValueRecord(record))
     throw damaged(`the value ${formatKey(name)} fails its checksum`);
 }
 
@@ -227,9 +226,9 @@ export function checkRecord(key: Uint8Array, record: Buffer): KvRecord {
 
   const valueCrc = isStub(record)
     ? mixWithLength(checkOfStub(record), record.readUInt32BE(VALUE_LENGTH_OFFSET))
-    : crc32(record.subarray(INLINE_VALUE_OFFSET));
-  record.copy(SCRATCH, 0, 0, INLINE_VALUE_OFFSET);
-  writeHash(SCRATCH, crc32(key), valueCrc);
+    : crc32Of(record, INLINE_VALUE_OFFSET);
+  for (let i = CREATE_REVISION_OFFSET; i < INLINE_VALUE_OFFSET; i += 1) SCRATCH[i] = record[i] as number;
+  writeHash(SCRATCH, crc32Of(key), valueCrc);
   if (hashA(SCRATCH) !== hashA(record) || hashB(SCRATCH) !== hashB(record))
     throw damaged(`the record of ${formatKey(key)} fails its checksum`);
   return record;
@@ -247,6 +246,6 @@ function writeHash(record: Buffer, keyCrc: number, valueCrc: number): void {
     a = mixA(a, word);
     b = mixB(b, word);
   }
-  record.writeUInt32BE(a >>> 0, HASH_A_OFFSET);
-  record.writeUInt32BE(b >>> 0, HASH_B_OFFSET);
+  writeU32(record, a >>> 0, HASH_A_OFFSET);
+  writeU32(record, b >>> 0, HASH_B_OFFSET);
 }

@@ -246,7 +246,7 @@ class TxnBranch {
     const prefix = queuePrefix(queue);
     const jobsPrefix = `${prefix}job/`;
     const jobId = id === '' ? this.generateJobId(jobsPrefix) : id;
-    const jobKey = keyText(Buffer.from(jobsPrefix + jobId));
+    const jobKey = toKeyString(jobsPrefix + jobId);
     const { wallMs, clusterVersion, queues } = this.context;
     // The queue's in-memory index knows whether a finished job still reserves the id.
     const queueIndex = clusterVersion < JOBS_VERSION ? undefined : queues.get(toKeyString(queue));
@@ -346,7 +346,7 @@ class TxnBranch {
   /** Returns the next sequence number under a prefix. The callback returns the key suffix for a number. */
   private nextSequenceNumber(prefix: string, keySuffixOf: (number: number) => string): number | ErrorResult {
     const isFree = (number: number): boolean =>
-      this.keySpace.peek(keyText(Buffer.from(prefix + keySuffixOf(number)))) === null;
+      this.keySpace.peek(toKeyString(prefix + keySuffixOf(number))) === null;
     return this.context.numbers.next(prefix, isFree);
   }
 
@@ -362,13 +362,13 @@ class TxnBranch {
     for (;;) {
       this.generatedIds += 1;
       const id = this.generatedIds === 1 ? baseId : `${baseId}.${this.generatedIds}`;
-      if (this.recordOf(keyText(Buffer.from(jobsPrefix + id))) === null) return id;
+      if (this.recordOf(toKeyString(jobsPrefix + id)) === null) return id;
     }
   }
 
   /** Like `putOrDelete()`, but `name` is ordinary text, which is encoded as UTF-8. */
   private write(name: string, value: Uint8Array): ErrorResult | null {
-    return this.putOrDelete(keyText(Buffer.from(name)), value);
+    return this.putOrDelete(toKeyString(name), value);
   }
 
   /** Checks that the lease exists and has room for the key, and counts the key against the lease's limit. */

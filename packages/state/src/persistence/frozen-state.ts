@@ -43,6 +43,7 @@ export function* operationsOf(
   const { generation } = head;
   const prefix = generationPrefix(generation);
   for (const [key, record] of layer.changed()) {
+    if (record === null && layer.isAbsentBelow(key)) continue;
     writeBack.cache.set(key, record);
     // A large value is left out of its record and written under a separate key (out-of-line-values.ts).
     yield { key: kvKey(prefix, key), value: record === null ? null : storedPartOf(record) };

@@ -67,6 +67,8 @@ import {
   U53_BYTES,
   verifyChecksum,
   writeU53,
+  writeKeyText,
+  writeU32,
 } from '@kvd/storage';
 import { MARKS_MAX } from '../history/history-meter.js';
 
@@ -278,18 +280,18 @@ export function generationOf(key: Buffer): number {
 /** Adds the generation prefix to a key, which gives its disk key. */
 export function stateKey(generation: number, unprefixedKey: Buffer): Buffer {
   const key = Buffer.allocUnsafe(PREFIX_BYTES + unprefixedKey.length);
-  key.write(unprefixedKey[0] === KIND_VALUE ? VALUES : RECORDS, 0, 'latin1');
-  key.writeUInt32BE(generation, 1);
-  unprefixedKey.copy(key, PREFIX_BYTES);
+  writeKeyText(key, unprefixedKey[0] === KIND_VALUE ? VALUES : RECORDS, 0);
+  writeU32(key, generation, 1);
+  key.set(unprefixedKey, PREFIX_BYTES);
   return key;
 }
 
 /** The disk key of a user's key. `prefix` is from `generationPrefix()`, and `key` has one character per byte. */
 export function kvKey(prefix: Buffer, key: string): Buffer {
   const bytes = Buffer.allocUnsafe(PREFIX_BYTES + 1 + key.length);
-  prefix.copy(bytes);
-  bytes.writeUInt8(KIND_KEY, PREFIX_BYTES);
-  bytes.write(key, PREFIX_BYTES + 1, 'latin1');
+  bytes.set(prefix);
+  bytes[PREFIX_BYTES] = KIND_KEY;
+  writeKeyText(bytes, key, PREFIX_BYTES + 1);
   return bytes;
 }
 

@@ -26,6 +26,8 @@ export class Layer {
   /** The sorted index of the keys. Null until a scan, or many calls of `changedIn()`, need it. */
   private order: SortedKeys | null = null;
   private passes = 0;
+  /** The keys that did not exist when this layer first changed them. */
+  private readonly created = new Set<string>();
   /** Bulk deletions, each a sorted list of keys. If a key is also in `records`, that entry is newer. */
   readonly deleted: DeleteSet[] = [];
 
@@ -39,9 +41,22 @@ export class Layer {
     return isDeletedIn(this.deleted, key) ? null : undefined;
   }
 
-  set(key: string, record: KvRecord | null): void {
-    if (this.order !== null && !this.records.has(key)) this.order.add(key);
+  /** `isNew` is true if the key did not exist until now. */
+  set(key: string, record: KvRecord | null, isNew = false): void {
+    const sizeBefore = this.records.size;
     this.records.set(key, record);
+    const isFirstChange = this.records.size > sizeBefore;
+    if (!isFirstChange) return;
+    this.order?.add(key);
+    if (isNew) this.created.add(key);
+  }
+
+  /**
+   * True if no older layer, and not the disk either, has the key. If it is deleted in this layer, as the keys of a short
+   * job are, it needs no tombstone. After a bulk deletion that is not known, because it may have deleted the key first.
+   */
+  isAbsentBelow(key: string): boolean {
+    return this.deleted.length === 0 && this.created.has(key);
   }
 
   /** The keys in a range that were set or deleted individually, in scan order. */
@@ -127,8 +142,8 @@ export class WriteBack {
     return record === undefined ? this.frozen?.get(key) : record;
   }
 
-  set(key: string, record: KvRecord | null): void {
-    this.active.set(key, record);
+  set(key: string, record: KvRecord | null, isNew: boolean): void {
+    this.active.set(key, record, isNew);
     if (record !== null) this.activeBytes += record.length;
   }
 

@@ -50,14 +50,17 @@ export function containsQueueKeys(deleted: DeleteSet): boolean {
   return deleted.keys[deleted.lowerBound(QUEUES_PREFIX)]?.startsWith(QUEUES_PREFIX) === true;
 }
 
+/** Printable ASCII is the same in both forms. */
+const ASCII = /^[ -~]+$/;
+
 /** Converts a name or id from a key string to the form that clients use. */
 export function fromKeyString(text: string): string {
-  return keyBytes(text).toString();
+  return ASCII.test(text) ? text : keyBytes(text).toString();
 }
 
 /** Converts a name or id to the key string that the state holds in memory. */
 export function toKeyString(name: string): string {
-  return keyText(Buffer.from(name));
+  return ASCII.test(name) ? name : keyText(Buffer.from(name));
 }
 
 /**
@@ -83,8 +86,7 @@ export function isScheduleId(text: string): boolean {
 
 /** True if the text is valid UTF-8, not empty, and free of control characters. */
 function isPrintable(text: string): boolean {
-  // Fast path for printable ASCII.
-  if (/^[ -~]+$/.test(text)) return true;
+  if (ASCII.test(text)) return true;
   const name = fromKeyString(text);
   return name !== '' && !/\p{Cc}/u.test(name) && toKeyString(name) === text;
 }

@@ -1,6 +1,7 @@
 /** Order-preserving byte encodings of numbers and keys. */
 
 const TWO_TO_32 = 2 ** 32;
+const SHORT_KEY_BYTES_MAX = 24;
 const ZERO = Buffer.of(0);
 
 /** Width of a number in keys and records. A "U53" is an unsigned integer up to 2^53 - 1, JavaScript's safe limit. */
@@ -35,13 +36,21 @@ export function keyText(bytes: Uint8Array): string {
 }
 
 export function keyBytes(text: string): Buffer {
-  return Buffer.from(text, 'latin1');
+  const bytes = Buffer.allocUnsafe(text.length);
+  writeKeyText(bytes, text, 0);
+  return bytes;
+}
+
+/** Writes a key string into `target`. For a short key, a loop is faster than a call into native code. */
+export function writeKeyText(target: Buffer, text: string, offset: number): void {
+  if (text.length > SHORT_KEY_BYTES_MAX) target.write(text, offset, 'latin1');
+  else for (let i = 0; i < text.length; i += 1) target[offset + i] = text.charCodeAt(i);
 }
 
 /** `prefix` followed by a number, encoded so that the keys sort in numeric order. */
 export function numberKey(prefix: string, value: number): Buffer {
   const key = Buffer.allocUnsafe(prefix.length + U53_BYTES);
-  for (let i = 0; i < prefix.length; i += 1) key[i] = prefix.charCodeAt(i);
+  writeKeyText(key, prefix, 0);
   writeU53(key, value, prefix.length);
   return key;
 }

@@ -15,7 +15,7 @@ const TABLE = Int32Array.from({ length: 256 }, (_, byte) => {
 });
 
 /** The checksum of the bytes from `start` up to `end`. `previous` is the checksum of the data before them, if any. */
-export function crc32Of(bytes: Uint8Array, start: number, end: number, previous = 0): number {
+export function crc32Of(bytes: Uint8Array, start = 0, end = bytes.length, previous = 0): number {
   if (end - start > SHORT_BYTES_MAX) return crc32(bytes.subarray(start, end), previous);
   let crc = ~previous;
   for (let i = start; i < end; i += 1)

@@ -102,5 +102,5 @@ function allocate(bytes: number): Buffer {
 }
 
 function checksum(key: Buffer, record: Buffer): number {
-  return crc32Of(record, MARKER_OFFSET, record.length, crc32Of(key, 0, key.length));
+  return crc32Of(record, MARKER_OFFSET, record.length, crc32Of(key));
 }
