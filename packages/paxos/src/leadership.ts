@@ -15,7 +15,7 @@ import { isPhase2Quorum, type Votes } from './configuration.js';
 import type { PaxosContext } from './context.js';
 import { HOLD_OFF_TIMEOUTS } from './election.js';
 import { invariant } from './invariant.js';
-import type { Accept, Heartbeat } from './messages.js';
+import type { Accept, Heartbeat, Message } from './messages.js';
 import type { ConfirmedRead } from './read-rounds.js';
 import { ReadRounds } from './read-rounds.js';
 import type { PromiseSet } from './safe-value.js';
@@ -59,7 +59,9 @@ export class Leadership {
   /** The last slot that was announced to all members as chosen. */
   private notifiedThrough: Slot = 0;
   /** The votes that chose the latest slot. Null if none was chosen since the last tick. */
-  private lastQuorum: Votes | null = null;
+  private lastWriteQuorum: Votes | null = null;
+  /** The same for the responses that confirmed the latest read. */
+  private lastReadQuorum: Votes | null = null;
   private ticksSinceHeartbeat = 0;
   private ticksSinceQuorum = 0;
   /** The result of `peers()`, and the first and the last of the configurations that it was computed from. */
@@ -160,21 +162,24 @@ export class Leadership {
       if (configuration && isPhase2Quorum(configuration, proposal.votes)) {
         this.context.learner?.learn(slot, proposal.value, this.ballot);
         this.inFlight.delete(slot);
-        this.lastQuorum = proposal.votes;
+        this.lastWriteQuorum = proposal.votes;
       }
     }
   }
 
   /**
-   * True if an accept to this member may be delayed briefly, so that it is sent and synced together with later ones
-   * (thrifty replication). That holds if the latest slot was chosen without its vote, and nothing waits on that member.
+   * True if the message to this member may be delayed briefly, so that it is sent and handled together with later ones
+   * (thrifty replication). An accept may be delayed if the latest slot was chosen without the member's vote, and a
+   * heartbeat if the latest read was confirmed without it. Nothing is delayed for a member that waits for notices.
    *
-   * Why safe: Paxos allows any message to be delayed. If a member of the last quorum stalls, the delayed accepts still
-   *   arrive, and their votes form the next quorum. After each tick all members get an accept at once, so that the
-   *   fastest ones are found again.
+   * Why safe: Paxos allows any message to be delayed. If a member of the last quorum stalls, the delayed messages still
+   *   arrive, and the responses to them form the next quorum. After each tick all members get a message at once, so
+   *   that the fastest ones are found again.
    */
-  mayDelayAcceptTo(id: ReplicaId): boolean {
-    return this.lastQuorum !== null && !this.lastQuorum.has(id) && !this.noticeSubscribers.has(id);
+  mayDelay(to: ReplicaId, type: Message['type']): boolean {
+    if (this.noticeSubscribers.has(to)) return false;
+    if (type === 'accept') return this.lastWriteQuorum?.has(to) === false;
+    return type === 'heartbeat' && this.lastReadQuorum?.has(to) === false;
   }
 
   /**
@@ -242,6 +247,7 @@ export class Leadership {
     this.reads.setConfiguration(configuration);
     if (this.established && this.reads.release(this.chosenThrough)) this.beginRound();
     const confirmed = this.isPromisedBy(configuration) ? this.reads.takeConfirmed(configuration) : [];
+    if (confirmed.length > 0) this.lastReadQuorum = this.reads.votesFor(this.reads.confirmed);
     if (this.reads.wantsRound) this.beginRound();
     return confirmed;
   }
@@ -249,7 +255,8 @@ export class Leadership {
   /** Returns false if no phase-2 quorum has responded for a long time. The leader must then step down. */
   tick(): boolean {
     const { isBacklogged, timing } = this.context.options;
-    this.lastQuorum = null;
+    this.lastWriteQuorum = null;
+    this.lastReadQuorum = null;
     for (const id of this.peers()) if (isBacklogged?.(id)) this.lastBackloggedRound.set(id, this.reads.round);
     this.ticksSinceQuorum = this.hasQuorumResponded() ? 0 : this.ticksSinceQuorum + 1;
     this.ticksSinceHeartbeat += 1;

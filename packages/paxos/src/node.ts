@@ -25,7 +25,7 @@ import type { PaxosInput, Role } from './input.js';
 import { invariant } from './invariant.js';
 import { Learner } from './learner.js';
 import { MessageHandler } from './message-handler.js';
-import type { Digest } from './messages.js';
+import type { Digest, Message } from './messages.js';
 import { Outbox } from './outbox.js';
 import { Proposer } from './proposer.js';
 import type { Ready } from './ready.js';
@@ -217,9 +217,9 @@ export class PaxosNode {
     return Math.max(this.proposer?.leadership?.proposedThrough ?? 0, this.chosenThrough);
   }
 
-  /** True if this leader does not expect to need the member's vote, so that accepts to it may be batched. */
-  mayDelayAcceptTo(id: ReplicaId): boolean {
-    return this.proposer?.leadership?.mayDelayAcceptTo(id) ?? false;
+  /** True if this leader does not expect to need the member's response to such a message, so that it may wait. */
+  mayDelay(to: ReplicaId, type: Message['type']): boolean {
+    return this.proposer?.leadership?.mayDelay(to, type) ?? false;
   }
 
   /** True if followers are waiting to be notified of slots that this leader knows to be chosen. */

@@ -129,7 +129,8 @@ export class ReadRounds {
     return tokens;
   }
 
-  private votesFor(round: number): Map<ReplicaId, Incarnation> {
+  /** The members that have responded to this round or a later one. */
+  votesFor(round: number): Map<ReplicaId, Incarnation> {
     const votes = new Map<ReplicaId, Incarnation>();
     for (const [id, response] of this.responses)
       if (response.round >= round) votes.set(id, response.incarnation);

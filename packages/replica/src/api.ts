@@ -121,6 +121,8 @@ export interface ReplicaOptions {
   readonly flushMs?: number;
   /** A follower without clients applies up to this many slots together. Defaults to APPLY_BATCH_SLOTS. */
   readonly applyBatchSlots?: number;
+  /** Applying yields to the event loop after this many changed keys. Defaults to APPLY_KEYS_PER_TURN. */
+  readonly applyKeysPerTurn?: number;
 }
 
 export interface ReplicaPorts {

@@ -181,7 +181,7 @@ export class Replica implements ReplicaApi, TransportHandler {
         versions.supportsNotices(peer)
           ? { ballot: node.leadingBallot ?? ZERO_BALLOT, appliedThrough: state.appliedThrough }
           : null,
-      (peer) => node.mayDelayAcceptTo(peer),
+      (peer, type) => node.mayDelay(peer, type),
     );
     this.clock = new ClusterClock(tickMs, electionTimeoutMs);
     this.catchUp = new CatchUpServer(log, logDriver, () => node.chosenThrough, {

@@ -38,6 +38,7 @@ function applied(loading: readonly Loading[]): { readonly slots: Slot[]; readonl
   const handler = {
     onApplied: ({ slot }: ChosenEntry) => (slot === loading.length ? end() : undefined),
     onAppliedAsync: () => undefined,
+    yieldThen: setImmediate,
     onStateBehindLog: () => {},
     onStateFailure: (error: Error) => {
       throw error;
@@ -86,6 +87,7 @@ test('a slot whose apply threw is retried only after the preceding slots are flu
   const handler = {
     onApplied: ignore,
     onAppliedAsync: ignore,
+    yieldThen: setImmediate,
     onStateBehindLog: ignore,
     onStateFailure: ignore,
     persistChosenThrough: ignore,
@@ -100,4 +102,33 @@ test('a slot whose apply threw is retried only after the preceding slots are flu
     applier.pump(3);
   }
   t.same(durableAtAttempts, [0, 2]);
+});
+
+test('a long backlog is applied over several turns of the event loop', async (t) => {
+  const state = {
+    appliedThrough: 0,
+    dirtyKeys: 0,
+    prepare: () => true,
+    apply(slot: Slot) {
+      state.appliedThrough = slot;
+      state.dirtyKeys += 300;
+      return [];
+    },
+  };
+  const turns: (() => void)[] = [];
+  const ignore = (): void => {};
+  const applier = new Applier(state as unknown as StateMachine, {} as LogStore, {} as LogDriver, 50, {
+    onApplied: ignore,
+    onAppliedAsync: ignore,
+    yieldThen: (task) => void turns.push(task),
+    onStateBehindLog: ignore,
+    onStateFailure: ignore,
+    persistChosenThrough: ignore,
+  });
+  applier.push(Array.from({ length: 10 }, (_, i) => ({ slot: i + 1, value: { type: 'noop' } })));
+  applier.pump(10);
+  applier.pump(10);
+  t.equal(state.appliedThrough, 7, 'no more is applied in this turn once 2,000 keys have changed');
+  for (const task of turns) task();
+  t.equal(state.appliedThrough, 10);
 });

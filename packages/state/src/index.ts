@@ -38,6 +38,7 @@ export {
   freshState,
   type LoadedState,
   loadState,
+  checkStateLoads,
   scrubState,
   StateRecords,
 } from './persistence/state-loader.js';

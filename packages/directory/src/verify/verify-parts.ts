@@ -4,7 +4,7 @@
  */
 import type { Done } from '@kvd/replica';
 import { asStoreError, type OrderedStore, type AckFile, type WalFile, WriteAheadLog } from '@kvd/storage';
-import { loadState, scrubState } from '@kvd/state';
+import { checkStateLoads, scrubState } from '@kvd/state';
 import { verifyLog } from './verify-log.js';
 
 /**
@@ -35,7 +35,7 @@ export function verifyLogPart(
  * stored hash, which takes longer the larger the state is.
  */
 export function verifyStatePart(store: OrderedStore, isFullCheck: boolean, done: Done<void>): void {
-  loadState(store, (error) => {
+  checkStateLoads(store, (error) => {
     if (error !== null || !isFullCheck) return done(error, undefined);
     scrubState(store, done);
   });

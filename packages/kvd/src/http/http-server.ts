@@ -39,7 +39,7 @@ import { enforceOriginCheck, type OriginRules, webSocketOriginRefusalOf } from '
 import { malformedHttpError, type RawHttpError, sendRawError, refusePlaintext } from './refuse.js';
 import { allFinished, Exchange, RequestPipeline } from './request-pipeline.js';
 import { exceptionResponse, sendResponse } from './respond.js';
-import { type RouteTargets, route } from './router.js';
+import { type RouteTargets, route, splitTarget } from './router.js';
 
 /** The number of refused connections between two log lines. */
 const DROPS_PER_LOG_LINE = 1_000;
@@ -440,6 +440,5 @@ function hasBody({ headers }: IncomingMessage): boolean {
 }
 
 function pathOf({ url = '' }: IncomingMessage): string {
-  const queryStart = url.indexOf('?');
-  return queryStart < 0 ? url : url.slice(0, queryStart);
+  return splitTarget(url).path;
 }

@@ -50,7 +50,7 @@ export function prepareMutation(
   return async (mutation, render = renderFullResult) => {
     const encode = (origin: Origin): Uint8Array => {
       // A `noted` command wraps the write with its author (`principal`) and reason, if the client gave either.
-      const command = encodeCommand({ ...mutation, origin });
+      const command = encodeCommand({ origin, ...mutation });
       return principal + reason === ''
         ? command
         : encodeCommand({ type: 'noted', principal, reason, command });

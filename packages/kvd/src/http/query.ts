@@ -50,6 +50,7 @@ export class Query {
    * @throws KvdError KVD_BAD_REQUEST
    */
   constructor(raw: string, allowedNames: readonly string[]) {
+    if (raw === '') return;
     // In a query, clients encode a space as '+' (curl -G, URLSearchParams) and a plus sign as %2B.
     for (const part of raw.replaceAll('+', ' ').split('&')) {
       if (part === '') continue;
@@ -168,6 +169,8 @@ function parseInteger(name: string, value: string, min: number, max: number): nu
 }
 
 function singleHeader(request: IncomingMessage, name: string): string | undefined {
+  // `headersDistinct` is built on first use, and most requests have none of these headers.
+  if (request.headers[name] === undefined) return undefined;
   const values = request.headersDistinct[name];
   if (values === undefined) return undefined;
   if (values.length > 1) throw badRequest(`header ${name} is given ${values.length} times`);
@@ -230,6 +233,7 @@ function textHeader(request: IncomingMessage, name: string, bytesMax: number): s
  * @throws KvdError KVD_BAD_REQUEST for a '%' without two hex digits
  */
 export function percentDecode(text: string): Buffer {
+  if (!text.includes('%')) return Buffer.from(text, 'latin1');
   const decoded = text.replace(/%([\da-f]{2})?/gi, (_, hex: string | undefined, at: number) => {
     if (hex === undefined) throw badRequest(`"${text.slice(at, at + 3)}" is not a percent-encoded byte`);
     return String.fromCharCode(Number.parseInt(hex, 16));

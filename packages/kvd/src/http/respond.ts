@@ -3,7 +3,7 @@
  * request was rejected before its body was read. Every response has a Content-Length, so a client never has to guess
  * where it ends.
  */
-import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from 'node:http';
 import { TLSSocket } from 'node:tls';
 import { ERRORS, type ErrorCode, KvdError, MESSAGE_TEXT_BYTES_MAX } from '@kvd/protocol';
 
@@ -78,7 +78,10 @@ export function sendResponse(
   // A string body is not converted to bytes, because Node then sends it in one write with the headers.
   const { body } = httpResponse;
   const length = typeof body === 'string' ? Buffer.byteLength(body) : body.length;
-  const headers = { ...COMMON_HEADERS, 'Content-Length': length, ...httpResponse.headers };
+  // Object.assign() is several times faster here than spreading objects of so many different shapes.
+  const headers: OutgoingHttpHeaders = Object.assign({}, COMMON_HEADERS);
+  headers['Content-Length'] = length;
+  Object.assign(headers, httpResponse.headers);
   if (request.complete) {
     response.writeHead(httpResponse.status, headers).end(body);
     disconnectIfStalled(response);

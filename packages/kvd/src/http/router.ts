@@ -367,7 +367,8 @@ export async function route(
   const { path, rawQuery } = splitTarget(request.url ?? '');
   const method = request.method === 'HEAD' ? 'GET' : (request.method ?? '');
   // The web console's static files need no token.
-  const consoleFile = method === 'GET' ? await pageResponse(path, request.headers) : null;
+  const consoleFile =
+    method === 'GET' && !path.startsWith('/v1/') ? await pageResponse(path, request.headers) : null;
   if (consoleFile !== null) return sendResponse(request, response, consoleFile);
 
   const token = tokenOf(request);
@@ -457,8 +458,8 @@ function anonymousResponse(
  * Splits a request target into its path and its query. Proxies, and clients that treat this server as one, send the
  * absolute URL, whose scheme and host are dropped. (RFC 9112, 3.2.2)
  */
-function splitTarget(target: string): { readonly path: string; readonly rawQuery: string } {
-  const pathAndQuery = target.replace(/^https?:\/\/[^/?]*/i, '');
+export function splitTarget(target: string): { readonly path: string; readonly rawQuery: string } {
+  const pathAndQuery = target.startsWith('/') ? target : target.replace(/^https?:\/\/[^/?]*/i, '');
   const queryStart = pathAndQuery.indexOf('?');
   if (queryStart < 0) return { path: pathAndQuery, rawQuery: '' };
   return { path: pathAndQuery.slice(0, queryStart), rawQuery: pathAndQuery.slice(queryStart + 1) };

@@ -122,12 +122,12 @@ export function checkJournalName(name: string): void {
   checkName('journal', name);
 }
 
-/** Caches the journal name that was validated last, because the next append is usually to the same journal. */
-let lastValidName = '';
+/** The names that were validated last, because the next operation is usually on the same journal or queue. */
+const lastValidName = { journal: '', queue: '' };
 
 /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
 export function checkName(what: 'journal' | 'queue', name: string): void {
-  if (what === 'journal' && name !== '' && name === lastValidName) return;
+  if (name !== '' && name === lastValidName[what]) return;
   const bad = (reason: string): KvdError =>
     new KvdError('KVD_BAD_REQUEST', `the name of a ${what} ${reason}`);
   if (typeof name !== 'string' || name === '') throw bad('is text with at least one character');
@@ -138,5 +138,5 @@ export function checkName(what: 'journal' | 'queue', name: string): void {
     throw bad('has no slash and no control characters');
   if (Buffer.byteLength(name) > JOURNAL_NAME_BYTES_MAX)
     throw new KvdError('KVD_TOO_LARGE', `the name of a ${what} has at most ${JOURNAL_NAME_BYTES_MAX} bytes`);
-  if (what === 'journal') lastValidName = name;
+  lastValidName[what] = name;
 }

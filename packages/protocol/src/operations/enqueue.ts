@@ -207,6 +207,8 @@ export function readName(fields: JsonObject, name: string): string {
 
 /** Validates a job id. An empty string means no id. */
 export function checkJobId(text: string): void {
+  // Fast path for printable ASCII.
+  if (typeof text === 'string' && text.length <= JOB_ID_BYTES_MAX && /^[ -~]*$/.test(text)) return;
   if (typeof text !== 'string' || /\p{Cc}/u.test(text) || !text.isWellFormed())
     throw badRequest('the id of a job is text without control characters');
   checkText('id of a job', text, JOB_ID_BYTES_MAX);

@@ -87,7 +87,7 @@ function buildMoveJob(queue: string, id: string, to: JobTarget, options?: MoveJo
   checkName('queue', queue);
   checkJobId(id);
   if (id === '') throw new KvdError('KVD_BAD_REQUEST', 'a job id must not be empty');
-  if (!TARGETS.includes(to)) throw new KvdError('KVD_BAD_REQUEST', `cannot move a job to '${to}'`);
+  if (!TARGETS.slice(1).includes(to)) throw new KvdError('KVD_BAD_REQUEST', `cannot move a job to '${to}'`);
   const json = value === undefined ? '' : writeJson(value, 'value');
   return { type: 'move-job', queue, id, to, claim, delayMs, keepMs, value: Buffer.from(json) };
 }
@@ -97,7 +97,7 @@ function readMoveJobJson(fields: JsonObject): MoveJob {
   const queue = readName(fields, 'queue');
   const id = readName(fields, 'id');
   const to = fields.take('to') as JobTarget;
-  if (!TARGETS.includes(to))
+  if (!TARGETS.slice(1).includes(to))
     rejectField(fields.pathOf('to'), `must be one of ${TARGETS.slice(1).join(', ')}`);
   const integerOrZero = (name: string) => (fields.has(name) ? fields.nonNegativeInteger(name) : 0);
   const options = {

@@ -29,7 +29,7 @@ export class PeerTraffic {
     private readonly progressFor: (
       peer: ReplicaId,
     ) => Pick<MessageOf<'forward-answer'>, 'ballot' | 'appliedThrough'> | null,
-    private readonly mayDelayAcceptTo: (peer: ReplicaId) => boolean,
+    private readonly mayDelay: (peer: ReplicaId, type: Message['type']) => boolean,
   ) {}
 
   /** @param onUnsent called when a message of this type was definitely not sent */
@@ -39,7 +39,7 @@ export class PeerTraffic {
       for (const id of to) {
         bytes ??= encodePeerMessage(this.driver.marker, message);
         this.sendPriorityHeartbeat(id, message);
-        const mayDelay = message.type === 'accept' && this.mayDelayAcceptTo(id);
+        const mayDelay = this.mayDelay(id, message.type);
         const wasSent = mayDelay ? this.transport.sendDelayed(id, bytes) : this.transport.send(id, bytes);
         if (!wasSent) onUnsent?.(id, message.type);
       }

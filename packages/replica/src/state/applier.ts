@@ -22,6 +22,8 @@ export interface ApplierHandler {
   onStateFailure(error: Error): void;
   /** Asks the Paxos core to write its commit index to the log, because a flush or a replay waits for it. */
   persistChosenThrough(): void;
+  /** Runs the task in a later turn of the event loop, after the inputs that have arrived meanwhile. */
+  yieldThen(task: () => void): void;
   /** Called when the write of a flush begins. Returns a function that is called when it ends. */
   onFlush?(): ((error: Error | null) => void) | undefined;
 }
@@ -42,11 +44,17 @@ const FLUSH_BYTES = 8 * 1024 * 1024;
  */
 const FLUSH_MS = 1000;
 
+/**
+ * Applying yields to the event loop when about this many keys have changed, so that a replica that replays or catches up
+ * still sends and answers heartbeats. Keys measure the work better than bytes do: a job is small, and changes several.
+ */
+const APPLY_KEYS_PER_TURN = 2000;
+
 export class Applier {
   queue: ChosenEntry[] = [];
   queuedBytes = 0;
-  /** True while waiting for a read: of the key ranges that the next entry needs, or of a page of the log. */
-  private isWaitingForRead = false;
+  /** True while waiting for a read (of the next entry's key ranges, or of a page of the log), or for the next turn. */
+  private isWaiting = false;
   private paused = false;
   /** Incremented on each pause. Completions from an older generation are ignored. */
   private generation = 0;
@@ -66,6 +74,7 @@ export class Applier {
     private readonly tickMs: number,
     private readonly handler: ApplierHandler,
     private readonly flushMs = FLUSH_MS,
+    private readonly keysPerTurn = APPLY_KEYS_PER_TURN,
   ) {}
 
   get isPaused(): boolean {
@@ -87,7 +96,12 @@ export class Applier {
 
   /** Applies as many slots as possible without waiting, up to `chosenThrough`, the Paxos core's commit index. */
   pump(chosenThrough: Slot): void {
-    while (!this.isWaitingForRead && !this.paused && this.state.appliedThrough < chosenThrough) {
+    let changedKeys = 0;
+    while (!this.isWaiting && !this.paused && this.state.appliedThrough < chosenThrough) {
+      if (changedKeys >= this.keysPerTurn) {
+        this.pumpInNextTurn(chosenThrough);
+        return;
+      }
       if (this.mustFlushBeforeRetry) {
         this.flush();
         return;
@@ -98,8 +112,19 @@ export class Applier {
         return;
       }
       if (!this.prepare(entry, chosenThrough)) return;
-      this.apply(entry);
+      changedKeys += this.apply(entry);
     }
+  }
+
+  private pumpInNextTurn(chosenThrough: Slot): void {
+    const { generation } = this;
+    this.isWaiting = true;
+    this.handler.yieldThen(() => {
+      if (generation !== this.generation) return;
+      this.isWaiting = false;
+      this.pump(chosenThrough);
+      this.handler.onAppliedAsync();
+    });
   }
 
   tick(): void {
@@ -137,7 +162,7 @@ export class Applier {
   pause(): void {
     this.paused = true;
     this.generation += 1;
-    this.isWaitingForRead = false;
+    this.isWaiting = false;
     this.currentFlush = null;
   }
 
@@ -166,11 +191,11 @@ export class Applier {
   private prepare(entry: ChosenEntry, chosenThrough: Slot): boolean {
     const { generation } = this;
     // Set before the call, because it may complete synchronously.
-    this.isWaitingForRead = true;
+    this.isWaiting = true;
     const isLoaded = this.catchFailure(() =>
       this.state.prepare(entry.value, (error) => {
         if (generation !== this.generation) return;
-        this.isWaitingForRead = false;
+        this.isWaiting = false;
         if (error) {
           this.fail(error);
           return;
@@ -180,15 +205,19 @@ export class Applier {
         this.handler.onAppliedAsync();
       }),
     );
-    if (isLoaded === true) this.isWaitingForRead = false;
+    if (isLoaded === true) this.isWaiting = false;
     return isLoaded === true;
   }
 
-  private apply(entry: ChosenEntry): void {
+  /** Returns an estimate of the number of keys that the slot changed. */
+  private apply(entry: ChosenEntry): number {
+    const dirtyKeysBefore = this.state.dirtyKeys;
     const results = this.catchFailure(() => this.state.apply(entry.slot, entry.value));
-    if (!results) return;
+    if (!results) return 0;
+    const changedKeys = Math.max(results.length, this.state.dirtyKeys - dirtyKeysBefore);
     this.handler.onApplied(entry, results);
     if (this.needsFlush) this.flush();
+    return changedKeys;
   }
 
   /**
@@ -218,10 +247,10 @@ export class Applier {
       return;
     }
     const { generation } = this;
-    this.isWaitingForRead = true;
+    this.isWaiting = true;
     this.log.read(fromSlot, through, PAGE_BYTES_MAX, (error, entries) => {
       if (generation !== this.generation) return;
-      this.isWaitingForRead = false;
+      this.isWaiting = false;
       // The log failed, not the state. Both will be reloaded.
       if (error && this.driver.hasFailed) return;
       if (error) {

@@ -122,6 +122,10 @@ export class StateManager {
     const handler: ApplierHandler = {
       onApplied: (entry, results) => this.onApplied(entry, results),
       onAppliedAsync: () => deps.onProgress(),
+      yieldThen: (task) =>
+        this.ports.endOfTurn(() => {
+          if (!this.deps.isStopped()) task();
+        }),
       onStateBehindLog: () => {
         if (this.snapshotBackoffTicks === 0) this.startSnapshot(this.randomPeerWithState());
       },
@@ -129,7 +133,15 @@ export class StateManager {
       persistChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
       onFlush: () => ports.listeners?.onStateWork?.('flush'),
     };
-    this.applier = new Applier(state, log, logDriver, options.tickMs, handler, options.flushMs);
+    this.applier = new Applier(
+      state,
+      log,
+      logDriver,
+      options.tickMs,
+      handler,
+      options.flushMs,
+      options.applyKeysPerTurn,
+    );
     this.sender = new SnapshotSender(state, timeoutTicks, send, (error) => this.onSnapshotUnreadable(error));
     this.receiver = new SnapshotReceiver(
       state,

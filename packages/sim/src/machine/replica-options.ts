@@ -20,7 +20,7 @@ export interface MachineOptions {
 }
 
 /**
- * True in the runs in which accepts to followers outside the quorum are delayed, and followers apply slots in batches.
+ * True in the runs in which messages to followers outside the quorum are delayed, and followers apply slots in batches.
  * In the others both happen at once, as in a cluster whose followers all have watches.
  */
 export function batchesReplication({ seed }: Pick<MachineContext['plan'], 'seed'>): boolean {
@@ -57,6 +57,7 @@ export function replicaOptions(
     digestSlots: plan.digestSlots,
     // Most runs are short, so flush often enough for crashes to coincide with flushes.
     flushMs: plan.seed % 4 === 0 ? 1000 : 100,
-    ...(!batchesReplication(plan) && { applyBatchSlots: 1 }),
+    // Simulated slots are small, so only a low limit makes a replica yield while it applies a backlog.
+    ...(batchesReplication(plan) ? { applyKeysPerTurn: 8 } : { applyBatchSlots: 1 }),
   };
 }

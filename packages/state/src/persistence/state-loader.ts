@@ -35,7 +35,7 @@ import { LeaseTable } from '../lease/lease-table.js';
 import { AuthTable } from '../auth/auth-table.js';
 import { SessionTable } from '../session/session-table.js';
 import { decodeRevisions, decodeVersion, keyOfVersion } from '../history/history-records.js';
-import { loadQueues } from '../queue/load-queues.js';
+import { loadQueues, readQueueKeys } from '../queue/load-queues.js';
 import { QueueTable } from '../queue/queue-table.js';
 import { checkRecord, hashA, hashB } from '../kv/kv-record.js';
 import {
@@ -244,7 +244,22 @@ export function loadState(store: OrderedStore, done: Done<LoadedState>): void {
   run(store, loadStateSteps(store), done);
 }
 
+/** Reads and verifies everything that `loadState()` does, and reports the same errors, but builds no queue indexes. */
+export function checkStateLoads(store: OrderedStore, done: Done<void>): void {
+  function* check(): Coroutine {
+    const { head } = yield* loadTables(store);
+    yield* readQueueKeys(store, head.generation, () => undefined);
+  }
+  run(store, check(), done);
+}
+
 export function* loadStateSteps(store: OrderedStore): Coroutine<LoadedState> {
+  const loaded = yield* loadTables(store);
+  const queues = yield* wait<QueueTable>((done) => loadQueues(store, loaded.head.generation, done));
+  return { ...loaded, queues };
+}
+
+function* loadTables(store: OrderedStore): Coroutine<Omit<LoadedState, 'queues'>> {
   const { flush, head } = readStateHead(store);
   const { generation } = head;
   yield* checkFlushes(store, flush);
@@ -257,8 +272,7 @@ export function* loadStateSteps(store: OrderedStore): Coroutine<LoadedState> {
   for (const range of ranges) yield* eachPair(store.range(range), tables.addPair);
   tables.finish();
   const lastGeneration = yield* lastGenerationFrom(store, generation);
-  const queues = yield* wait<QueueTable>((done) => loadQueues(store, generation, done));
-  return { head, flush, tables, queues, lastGeneration };
+  return { head, flush, tables, lastGeneration };
 }
 
 /** Checks that the markers of the last flushes are contiguous and end at the head's flush. */

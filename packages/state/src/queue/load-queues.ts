@@ -1,14 +1,19 @@
 /**
  * Rebuilds the in-memory indexes of all queues (queue-table.ts) from their keys on disk, whenever a state is loaded.
+ * The keys `job/ID`, which hold the jobs' data, are not indexed. They are most of a queue's bytes, and are skipped.
  */
-import type { Done } from '@kvd/replica';
-import { forEachPair, keyBytes, keyText, type OrderedStore } from '@kvd/storage';
-import { checkRecord } from '../kv/kv-record.js';
-import { generationPrefix, kvKey, stateKey, userKey } from '../persistence/state-records.js';
-import { withLoadedValue } from '../persistence/out-of-line-values.js';
-import { QUEUES_PREFIX, parseQueueKey } from './queue-keys.js';
-import { QueueTable } from './queue-table.js';
 import { prefixEnd } from '@kvd/protocol';
+import type { Done } from '@kvd/replica';
+import { type Coroutine, keyText, type OrderedStore, type Pair, run, wait } from '@kvd/storage';
+import { checkRecord, isStub, type KvRecord } from '../kv/kv-record.js';
+import { withLoadedValue } from '../persistence/out-of-line-values.js';
+import { generationPrefix, kvKey, stateKey, userKey } from '../persistence/state-records.js';
+import { parseQueueKey, prefixOf, QUEUES_PREFIX } from './queue-keys.js';
+import { QueueTable } from './queue-table.js';
+
+const PAGE_PAIRS = 1_024;
+/** After this many keys `job/ID` in a row, seeking past the rest is cheaper than reading them. */
+const SEEK_AFTER_JOBS = 128;
 
 /**
  * `generation` is the number in the disk key prefix of the current state (state-records.ts). Reports StoreError
@@ -16,20 +21,51 @@ import { prefixEnd } from '@kvd/protocol';
  */
 export function loadQueues(store: OrderedStore, generation: number, done: Done<QueueTable>): void {
   const table = new QueueTable();
+  const reading = readQueueKeys(store, generation, (key, record) => table.update(key, record));
+  run(store, reading, (error) => done(error, table));
+}
+
+/**
+ * Reads every indexed key of every queue, verifies its checksum, and passes it to `visit`. The state must not be
+ * written meanwhile.
+ */
+export function* readQueueKeys(
+  store: OrderedStore,
+  generation: number,
+  visit: (key: string, record: KvRecord) => void,
+): Coroutine {
   const prefix = generationPrefix(generation);
-  const from = kvKey(prefix, QUEUES_PREFIX);
-  forEachPair(
-    store.range({ gte: from, lt: Buffer.from(prefixEnd(from)) }),
-    ([diskKey, record]) => {
-      const key = userKey(diskKey);
-      const text = keyText(key);
-      // The table does not index the contents of jobs.
-      if (parseQueueKey(text)?.kind === 'job') return;
-      // A large value is stored apart from its record, and `withLoadedValue()` fetches it with this function.
-      const read = (unprefixedKey: Buffer): Buffer | undefined =>
-        store.get(stateKey(generation, unprefixedKey));
-      table.update(text, withLoadedValue(keyBytes(text), checkRecord(key, record), read));
-    },
-    (error) => done(error, table),
-  );
+  const endOf = (keyPrefix: string): Buffer => Buffer.from(prefixEnd(kvKey(prefix, keyPrefix)));
+  const lt = endOf(QUEUES_PREFIX);
+  // A large value is stored apart from its record, and `withLoadedValue()` fetches it with this function.
+  const read = (unprefixedKey: Buffer): Buffer | undefined => store.get(stateKey(generation, unprefixedKey));
+  let reader = store.range({ gte: kvKey(prefix, QUEUES_PREFIX), lt });
+  let jobsInARow = 0;
+  /** The queue of the last key `job/ID`. */
+  let queueName = '';
+  try {
+    for (;;) {
+      const pairs = yield* wait<readonly Pair[]>((done) => reader.next(PAGE_PAIRS, done));
+      if (pairs.length === 0) return;
+      for (const [diskKey, bytes] of pairs) {
+        const key = userKey(diskKey);
+        const text = keyText(key);
+        const queueKey = parseQueueKey(text);
+        if (queueKey?.kind === 'job') {
+          jobsInARow = queueKey.queue === queueName && queueKey.hasRest ? jobsInARow + 1 : 0;
+          queueName = queueKey.queue;
+          continue;
+        }
+        jobsInARow = 0;
+        const record = checkRecord(key, bytes);
+        visit(text, isStub(record) ? withLoadedValue(key, record, read) : record);
+      }
+      if (jobsInARow < SEEK_AFTER_JOBS) continue;
+      reader.close();
+      reader = store.range({ gte: endOf(`${prefixOf(queueName)}job/`), lt });
+      jobsInARow = 0;
+    }
+  } finally {
+    reader.close();
+  }
 }

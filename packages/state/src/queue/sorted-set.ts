@@ -18,6 +18,7 @@ export class SortedSet<Item extends Key, Key = Item> implements Iterable<Item> {
   }
 
   get(key: Key): Item | undefined {
+    if (this.isAfterAll(key)) return undefined;
     const isBefore = (item: Item): boolean => this.compare(item, key) < 0;
     const chunk = this.chunks[this.chunkIndex(isBefore)];
     const item = chunk?.[partitionPoint(chunk, isBefore)];
@@ -26,6 +27,14 @@ export class SortedSet<Item extends Key, Key = Item> implements Iterable<Item> {
 
   /** Does nothing if an equal item is already in the set. */
   add(item: Item): void {
+    // Most items arrive in order.
+    if (this.isAfterAll(item)) {
+      const lastChunk = this.chunks[this.chunks.length - 1];
+      if (lastChunk !== undefined && lastChunk.length < CHUNK_ITEMS_MAX) lastChunk.push(item);
+      else this.chunks.push([item]);
+      this.size += 1;
+      return;
+    }
     const isBefore = (other: Item): boolean => this.compare(other, item) < 0;
     const chunkIndex = this.chunkIndex(isBefore);
     const chunk = (this.chunks[chunkIndex] ??= []);
@@ -40,6 +49,7 @@ export class SortedSet<Item extends Key, Key = Item> implements Iterable<Item> {
   }
 
   delete(key: Key): void {
+    if (this.size === 0) return;
     const isBefore = (item: Item): boolean => this.compare(item, key) < 0;
     const chunkIndex = this.chunkIndex(isBefore);
     const chunk = this.chunks[chunkIndex];
@@ -64,6 +74,11 @@ export class SortedSet<Item extends Key, Key = Item> implements Iterable<Item> {
     for (const chunk of this.chunks.slice(this.chunkIndex(isBefore))) {
       yield* chunk.slice(partitionPoint(chunk, isBefore));
     }
+  }
+
+  private isAfterAll(key: Key): boolean {
+    const last = this.chunks.at(-1)?.at(-1);
+    return last === undefined || this.compare(last, key) < 0;
   }
 
   private isAt(chunk: readonly Item[], index: number, key: Key): boolean {
