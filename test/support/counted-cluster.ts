@@ -139,6 +139,11 @@ export class CountedCluster {
     return this.members.map(({ replica }) => replica.isIdle);
   }
 
+  /** For each replica, the number of slots that it knows to be chosen and has not applied. */
+  get unappliedSlots(): readonly number[] {
+    return this.members.map(({ replica }) => replica.node.chosenThrough - replica.ports.state.appliedThrough);
+  }
+
   private since(before: Counts): Counts {
     const entries = Object.entries(this.counts) as [keyof Counts, number][];
     return Object.fromEntries(

@@ -27,6 +27,10 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
     summary: 'the cost of a put in one replica, without the network: log write, apply and flush',
     load: () => import('./suites/storage.js'),
   },
+  'queue-start': {
+    summary: 'the time and CPU time that a replica takes to start with a large job queue',
+    load: () => import('./suites/queue-start.js'),
+  },
   floor: {
     summary: 'the throughput of LevelDB and WebSocket replication without a consensus protocol',
     load: () => import('./suites/floor.js'),

@@ -113,12 +113,11 @@ export async function restoreWith(
       throw new KvdError('KVD_CONDITION_FALSE', `${changedMessage}; nothing was done`);
   };
   // A transaction's condition failed. Names the changed keys, if the history shows them.
-  const rejectConflict = async (): Promise<never> => {
-    await rejectIfChanged();
-    throw new KvdError(
-      'KVD_CONDITION_FALSE',
-      'one of the keys was changed concurrently, so nothing was done',
-    );
+  const rejectConflict = async (isFirstPart: boolean): Promise<never> => {
+    // After the first part, the history would also show the writes of this restore.
+    if (isFirstPart) await rejectIfChanged();
+    const consequence = isFirstPart ? 'nothing was done' : 'the restore was stopped';
+    throw new KvdError('KVD_CONDITION_FALSE', `one of the keys was changed concurrently, so ${consequence}`);
   };
   // Whether a restored key can be attached to its former lease.
   const hasLease = async (lease: number): Promise<boolean> =>
@@ -145,7 +144,7 @@ export async function restoreWith(
         if (onPart === undefined) changes.push(...keys.map(toChange));
       } else {
         const result = await kv.transact(txn, { ...requestOptions, reason });
-        if (!result.succeeded) await rejectConflict();
+        if (!result.succeeded) await rejectConflict(restoredKeyCount === 0);
         revision = result.revision;
         restoredKeyCount += keys.length;
       }

@@ -173,8 +173,8 @@ export class Leadership {
    * heartbeat if the latest read was confirmed without it. Nothing is delayed for a member that waits for notices.
    *
    * Why safe: Paxos allows any message to be delayed. If a member of the last quorum stalls, the delayed messages still
-   *   arrive, and the responses to them form the next quorum. After each tick all members get a message at once, so
-   *   that the fastest ones are found again.
+   *   arrive, and the responses to them form the next quorum. A faster member regains its place when a delay ends
+   *   just after a proposal. Each tick forgets the quorums, so an isolated write or read is never delayed.
    */
   mayDelay(to: ReplicaId, type: Message['type']): boolean {
     if (this.noticeSubscribers.has(to)) return false;

@@ -249,3 +249,23 @@ test('a leader survives a period without responses, but steps down after two ele
   t.notOk(cluster.node(1).isLeading);
   t.end();
 });
+
+test('only messages to members outside the last quorum may be delayed, and none after a tick', async (t) => {
+  const cluster = bootstrappedCluster(3);
+  lead(cluster, 1, [1, 2, 3]);
+  const delayable = (type: 'accept' | 'heartbeat' | 'prepare'): number[] =>
+    [2, 3].filter((id) => cluster.node(1).mayDelay(id, type));
+  cluster.propose(1, batch('a'));
+  settle(cluster, [1, 2]);
+  t.same(delayable('accept'), [3]);
+  t.same(delayable('prepare'), []);
+  cluster.propose(1, batch('b'));
+  settle(cluster, [1, 3]);
+  t.same(delayable('accept'), [2], 'replica 2 has stalled, and replica 3 takes its place');
+  t.same(delayable('heartbeat'), [], 'no read has been confirmed');
+  cluster.read(1);
+  settle(cluster, [1, 2]);
+  t.same(delayable('heartbeat'), [3], 'reads have a quorum of their own');
+  cluster.tick(1);
+  t.same([...delayable('accept'), ...delayable('heartbeat')], []);
+});

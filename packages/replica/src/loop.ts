@@ -61,6 +61,8 @@ export class MainLoop {
   private isRunning = false;
   /** True while an endOfTurn callback is scheduled. */
   private isDrainScheduled = false;
+  /** True if the last run left chosen slots to a later one. */
+  private isApplyDeferred = false;
 
   constructor(private readonly deps: MainLoopDependencies) {}
 
@@ -71,7 +73,8 @@ export class MainLoop {
     do {
       requests.submit();
       for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
-      if (policy === 'apply-now' || !this.mayDeferApply) stateManager.applier.pump(node.chosenThrough);
+      this.isApplyDeferred = policy === 'may-defer-apply' && this.mayDeferApply;
+      if (!this.isApplyDeferred) stateManager.applier.pump(node.chosenThrough);
       // Runs first, so that a watch that lost its permission receives nothing that was written afterward.
       watchAuthorizer.onApplied();
       watches.onRevisions();
@@ -92,8 +95,10 @@ export class MainLoop {
     const { node, options, ports, requests, watches, stateManager } = this.deps;
     if (node.isLeading || requests.hasRecentRequests || watches.size > 0) return false;
     const { applyBatchSlots = APPLY_BATCH_SLOTS } = options;
+    const waitingSlots = node.chosenThrough - ports.state.appliedThrough;
     return (
-      node.chosenThrough - ports.state.appliedThrough < applyBatchSlots &&
+      waitingSlots > 0 &&
+      waitingSlots < applyBatchSlots &&
       stateManager.applier.queuedBytes < APPLY_BATCH_BYTES
     );
   }
@@ -186,6 +191,11 @@ export class MainLoop {
     }
     this.isRunning = false;
     this.deps.finishStop();
+  }
+
+  /** Called before an input that reads the state at once, such as a stale read. */
+  applyDeferredSlots(): void {
+    if (this.isApplyDeferred) this.drain();
   }
 
   /** Defers the loop, so that the requests of one event loop turn share a slot or a read round. */

@@ -425,6 +425,7 @@ export class Replica implements ReplicaApi, TransportHandler {
 
   request(sink: ReplySink, requestId: number, request: Request): void {
     this.idleTicks = 0;
+    this.loop.applyDeferredSlots();
     const refusal = this.onStopped ? STOPPING_REFUSAL : refusalOfCommand(request);
     if (refusal !== null) {
       sink.reply(requestId, errorResponse(refusal.code, refusal.message));
@@ -451,6 +452,7 @@ export class Replica implements ReplicaApi, TransportHandler {
 
   watch(sink: WatchSink, watchId: number, request: WatchRequest): void {
     this.idleTicks = 0;
+    this.loop.applyDeferredSlots();
     const { serving, watchAuthorizer } = this;
     const refusal = this.onStopped
       ? STOPPING_REFUSAL
@@ -558,6 +560,7 @@ export class Replica implements ReplicaApi, TransportHandler {
 
   stop(done: () => void): void {
     if (this.onStopped || this.stopped) return;
+    this.loop.applyDeferredSlots();
     this.onStopped = done;
     this.tracer.event('info', 'replica-stop');
     this.node.step({ type: 'transfer', to: this.membership.progress.successor });

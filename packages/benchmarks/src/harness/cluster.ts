@@ -14,7 +14,7 @@ const START_POLL_MS = 100;
 /** Shorter than `START_POLL_MS`, because the duration of a restart is measured and reported. */
 const RESTART_POLL_MS = 5;
 const STOP_TIMEOUT_MS = 20_000;
-/** The index of `utime` among the fields of /proc/PID/stat that follow the name. `stime` is the next one. */
+/** The index of `utime` among the fields of /proc/PID/stat that follow the name. `stime`, `cutime` and `cstime` follow. */
 const UTIME_FIELD = 11;
 const US_PER_CLOCK_TICK = 10_000;
 
@@ -126,11 +126,13 @@ export class Cluster {
     }
   }
 
-  private cpuUs(member: Member): number {
+  /** The CPU time since the member's start, including that of its finished child processes. */
+  cpuUs(member: Member): number {
     const stat = this.readProcFile(member, 'stat');
     // The process name is in parentheses and may contain spaces, so split only what follows it.
     const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-    return (Number(fields[UTIME_FIELD]) + Number(fields[UTIME_FIELD + 1])) * US_PER_CLOCK_TICK;
+    const ticks = fields.slice(UTIME_FIELD, UTIME_FIELD + 4).reduce((sum, field) => sum + Number(field), 0);
+    return ticks * US_PER_CLOCK_TICK;
   }
 
   private readProcFile(member: Member, name: string): string {

@@ -106,7 +106,7 @@ export class Job<Data = unknown> {
      * Runs the handler in a named function. `worker.close()` looks for that name in the async stack
      * trace, to avoid waiting for a handler that is itself awaiting close() (awaiters.ts).
      */
-    private readonly runner: TaskRunner,
+    private runner: TaskRunner | null,
   ) {
     this.id = assigned.id;
     this.data = record.data as Jsonified<Data>;
@@ -154,7 +154,7 @@ export class Job<Data = unknown> {
     // An async stack trace ends at a promise with two listeners, and `result` has two: the handler's await, and the
     // catch() below. Run the step with the runner again, so that a worker.close() inside the step still finds that
     // name in its stack trace.
-    const result = this.steps.run(name, () => this.runner.run(task));
+    const result = this.steps.run(name, () => (this.runner === null ? task() : this.runner.run(task)));
     // Prevents an unhandled rejection: a handler that has started several steps may stop awaiting after one fails.
     result.catch(() => undefined);
     return result as Promise<StepResult<Awaited<T>>>;
@@ -299,6 +299,11 @@ export class Job<Data = unknown> {
   private async waitForTransition(): Promise<boolean> {
     while (this.isTransitioning) await this.pendingTransition.catch(() => undefined);
     return this.isEnded;
+  }
+
+  /** @internal The worker's task has ended, and its runner may go to another job. Late steps run without it. */
+  detachRunner(): void {
+    this.runner = null;
   }
 
   /** @internal Signals the handler to stop. */

@@ -373,6 +373,7 @@ export class Worker<Data = unknown> {
       })
       .finally(() => {
         this.tasks.delete(runner.name);
+        task.job?.detachRunner();
         runner.release();
       });
   }

@@ -125,7 +125,10 @@ export interface RestorePlan {
 export function planRestore(windows: readonly RecoveryWindow[], target: RecoveryTarget): RestorePlan {
   const window = windows.findLast((each) => startsAtOrBefore(each, target));
   if (window === undefined || endsBefore(window, target))
-    throw notInArchive(windows, `revision ${target.revision ?? 0}`);
+    throw notInArchive(
+      windows,
+      target.revision === undefined ? `slot ${target.slot ?? 0}` : `revision ${target.revision}`,
+    );
   // Start from the latest backup strictly before the target, or else from the window's first backup.
   const base = window.bases.findLast((each) => isBefore(each, target)) ?? (window.bases[0] as BaseBackup);
   return { window, base };

@@ -103,8 +103,8 @@ export type FaultAction =
       readonly downMs: number;
     }
   /**
-   * Reverts the directory to its contents of `ageMs` earlier, as when an old backup is restored. Only in scenarios
-   * (TESTING.md).
+   * Copies the directory, and reverts it to that copy `ageMs` later, as when an old backup is restored. Only in
+   * scenarios (TESTING.md).
    */
   | {
       readonly kind: 'roll-back';

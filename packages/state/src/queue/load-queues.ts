@@ -4,7 +4,7 @@
  */
 import { prefixEnd } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
-import { type Coroutine, keyText, type OrderedStore, type Pair, run, wait } from '@kvd/storage';
+import { type Coroutine, keyText, nextPairs, type OrderedStore, run } from '@kvd/storage';
 import { checkRecord, isStub, type KvRecord } from '../kv/kv-record.js';
 import { withLoadedValue } from '../persistence/out-of-line-values.js';
 import { generationPrefix, kvKey, stateKey, userKey } from '../persistence/state-records.js';
@@ -45,7 +45,7 @@ export function* readQueueKeys(
   let queueName = '';
   try {
     for (;;) {
-      const pairs = yield* wait<readonly Pair[]>((done) => reader.next(PAGE_PAIRS, done));
+      const pairs = yield* nextPairs(reader, PAGE_PAIRS);
       if (pairs.length === 0) return;
       for (const [diskKey, bytes] of pairs) {
         const key = userKey(diskKey);

@@ -75,10 +75,11 @@ export class LogStreams {
     const reader = query.name('reader');
     const { request, storedSlots, spool, readers } = this.ports;
     const state = requireState(this.ports.state);
-    if (this.#openStreams >= READERS_MAX)
-      throw new KvdError('KVD_OVERLOADED', `too many concurrent log readers (limit: ${READERS_MAX})`);
     // A trivial read, made only because it fails if this replica's state may be corrupt.
     expectResponse(await request({ ...MINIMAL_READ, timeoutMs: LEADER_CHECK_TIMEOUT_MS }), 'page');
+    // Checked after the `await`, so that simultaneous requests see each other.
+    if (this.#openStreams >= READERS_MAX)
+      throw new KvdError('KVD_OVERLOADED', `too many concurrent log readers (limit: ${READERS_MAX})`);
     const firstSlot = from ?? state.durable.slot + 1;
     const { cutThrough } = storedSlots();
     // The log has been truncated up to and including `cutThrough`.
