@@ -3,16 +3,18 @@
  * must survive to the end of the run, on every replica. The evidence is the final reads: one for each key and replica,
  * taken after all clients have stopped and all replicas have caught up.
  *
- * - A key must hold the result of a write that may have been its last: one after whose end no acknowledged write to the
- *   key started. A write with an unknown outcome may be the last one, but it never counts as lost.
+ * - A key must hold the result of a write that may have been its last. A write cannot have been the last if an
+ *   acknowledged write to the same key started after it ended. A write with an unknown outcome may be the last one, but
+ *   it never counts as lost.
  * - A key that was only ever incremented must hold the sum of all acknowledged increments and some of the unknown ones.
  * - A key's version must count all writes that were acknowledged before the version was read.
  *
  * The linearizability search finds the remaining cases: final values that no ordering of the operations produces.
  *
- * This file borrows the search's data model. A step is one operation; `isKnown()` means that it was acknowledged, and
- * otherwise its `end` is Infinity. A `KeyAccess` is the effect of a step on one key: it `sets` a value, `appends` text
- * or `adds` a number. A transaction with an unknown outcome has an access for each branch that it may have taken.
+ * An operation is one client request. A `KeyWrite` is its net effect on one key, so a transaction that writes two keys
+ * has two. If a transaction's outcome is unknown, it has them for each branch that it may have taken. `write.step` is
+ * the operation in the form that the linearizability search uses, and `step.operation` is its index in the history. If
+ * an operation's outcome is unknown, the `end` of its step and of its writes is Infinity.
  */
 import { observedReadsOf, writesByKey } from './reads-and-writes.js';
 import { Findings } from './finding.js';
@@ -22,7 +24,12 @@ import { hasPrefix, integerOf, formatValue } from '../history/text.js';
 import { nameOperation } from '../history/describe.js';
 import { partition } from '../linearizability/partition.js';
 import { at, countWhile, distinct, groupBy, minOf, maxOf, getOrCreate, sortedBy } from '../lists.js';
-import { isKnown, type KeyAccess, accessesOf, writes } from '../search/steps.js';
+import {
+  isKnown as isAcknowledged,
+  type KeyAccess as KeyWrite,
+  accessesOf as keyEffectsOf,
+  writes as isWrite,
+} from '../search/steps.js';
 
 /**
  * Finds lost writes.
@@ -30,24 +37,25 @@ import { isKnown, type KeyAccess, accessesOf, writes } from '../search/steps.js'
  */
 export function checkLostWrites(history: History): Findings {
   const findings = new Findings();
-  if (history.finals?.length) checkAllFinalReads(history, history.finals, findings);
+  const { finals: finalReads } = history;
+  if (finalReads?.length) checkAllFinalReads(history, finalReads, findings);
   // A version counts the writes in the history only if all keys start out absent.
   if (initialValueOf(history) === null) checkVersions(history, findings);
   return findings;
 }
 
 /** Checks each final read against the writes to its key, and against the final reads of the other replicas. */
-function checkAllFinalReads(history: History, finals: readonly FinalRead[], findings: Findings): void {
+function checkAllFinalReads(history: History, finalReads: readonly FinalRead[], findings: Findings): void {
   // The writes to each key. `partition()` converts operations to steps, in which a key is an index into `keys`.
-  const accessesByKey = new Map<string, KeyAccess[]>();
+  const keyWritesByKey = new Map<string, KeyWrite[]>();
   for (const { keys, steps } of partition(history).groups) {
-    for (const access of steps.flatMap(accessesOf).filter(writes))
-      getOrCreate(accessesByKey, at(keys, access.key), () => []).push(access);
+    for (const write of steps.flatMap(keyEffectsOf).filter(isWrite))
+      getOrCreate(keyWritesByKey, at(keys, write.key), () => []).push(write);
   }
-  for (const [key, reads] of groupBy(finals, (read) => read.key)) {
+  for (const [key, reads] of groupBy(finalReads, (read) => read.key)) {
     for (const read of reads) {
-      checkFinalValue(history, accessesByKey.get(key) ?? [], read, findings);
-      checkSum(history, accessesByKey.get(key) ?? [], read, findings);
+      checkFinalValue(history, keyWritesByKey.get(key) ?? [], read, findings);
+      checkSum(history, keyWritesByKey.get(key) ?? [], read, findings);
     }
     checkReplicasAgree(key, reads, findings);
   }
@@ -72,19 +80,21 @@ function describeFinalRead({ value, modRevision }: FinalRead): string {
 /** Reports the acknowledged writes that one final read shows to be lost, or a final value that nobody wrote. */
 function checkFinalValue(
   history: History,
-  keyWrites: readonly KeyAccess[],
+  keyWrites: readonly KeyWrite[],
   read: FinalRead,
   findings: Findings,
 ): void {
   const { replica, key, value, modRevision } = read;
-  // A write is lost if its revision is above the key's final revision. The defaults skip missing revisions.
-  let lost = keyWrites.filter(({ step }) => (step.revision ?? 0) > (modRevision ?? Infinity));
+  // A write is lost if its revision is above the key's final revision. If either revision was not reported, the
+  // comparison is false: 0 is above no revision, and no revision is above Infinity.
+  const finalRevision = modRevision ?? Infinity;
+  let lost = keyWrites.filter(({ step }) => (step.revision ?? 0) > finalRevision);
   if (lost.length === 0) {
     // Otherwise go by time: one of the writes that may have been the last must explain the value.
-    const latestAcknowledgedStart = maxOf(keyWrites.filter(isKnown), ({ start }) => start);
+    const latestAcknowledgedStart = maxOf(keyWrites.filter(isAcknowledged), ({ start }) => start);
     const possiblyLast = keyWrites.filter(({ end }) => end >= latestAcknowledgedStart);
     if (possiblyLast.some((write) => mayHaveProduced(write, value))) return;
-    lost = possiblyLast.filter(isKnown);
+    lost = possiblyLast.filter(isAcknowledged);
   }
   const description = `replica ${replica} holds ${formatValue(value)}`;
   const revision = modRevision === undefined ? '' : ` of revision ${modRevision}`;
@@ -101,27 +111,31 @@ function checkFinalValue(
   );
 }
 
-/** True if the key can hold `value` right after this write. An increment counts as appending '', so any text fits. */
-function mayHaveProduced({ sets, appends }: KeyAccess, value: FinalRead['value']): boolean {
-  return appends === undefined ? sets === value : (value?.endsWith(appends) ?? false);
+/** True if the key can hold `value` right after this write. */
+function mayHaveProduced(write: KeyWrite, value: FinalRead['value']): boolean {
+  const { sets: newValue, appends: suffix } = write;
+  if (suffix === undefined) return newValue === value;
+  // The result depends on the previous value, so only its ending is known. An increment whose result was not recorded
+  // has the empty suffix, which every value ends with; checkSum() checks counters.
+  return value?.endsWith(suffix) ?? false;
 }
 
 /** For a key that was only ever incremented, checks that its final value is a possible sum of the increments. */
 function checkSum(
   history: History,
-  keyWrites: readonly KeyAccess[],
+  keyWrites: readonly KeyWrite[],
   read: FinalRead,
   findings: Findings,
 ): void {
   const [initial, finalValue] = [integerOf(initialValueOf(history)), integerOf(read.value)];
   if (initial === undefined || finalValue === undefined || keyWrites.length === 0) return;
-  if (keyWrites.some(({ adds }) => adds === undefined)) return;
-  // Compute the range of possible sums. Each step adds one of its alternatives: the amount of any branch that it may
-  // have taken, or 0 if its outcome is unknown.
+  if (keyWrites.some(({ adds: increment }) => increment === undefined)) return;
+  // Compute the range of possible sums. Each operation adds one of its alternatives: the amount of any branch that it
+  // may have taken, or 0 if its outcome is unknown.
   let [lowest, highest] = [initial, initial];
-  for (const [step, accesses] of groupBy(keyWrites, (access) => access.step)) {
-    const amounts = accesses.map(({ adds = 0 }) => BigInt(adds));
-    if (!isKnown(step)) amounts.push(0n);
+  for (const [step, branchWrites] of groupBy(keyWrites, (write) => write.step)) {
+    const amounts = branchWrites.map(({ adds: increment = 0 }) => BigInt(increment));
+    if (!isAcknowledged(step)) amounts.push(0n);
     lowest += amounts.reduce((a, b) => (b < a ? b : a));
     highest += amounts.reduce((a, b) => (b > a ? b : a));
   }
@@ -159,6 +173,7 @@ interface WriteTimes {
 
 /** Returns a function that gives the WriteTimes of a key, and computes them only once for each key. */
 function writeTimesByKey(history: History): (key: string) => WriteTimes {
+  // An action is a get, put, delete, … inside a transaction, or the whole of any other operation.
   const prefixDeletions = history.operations.flatMap((operation) => {
     return actionsOf(operation)
       .filter(mayChange)

@@ -1,6 +1,6 @@
 /**
- * The messages between replicas, and their encoding. The Paxos messages are documented in @kvd/paxos (the "core"). The
- * others, for request forwarding, snapshots and membership, are documented here.
+ * The messages between replicas, and their encoding. The Paxos messages are documented in @kvd/paxos. The others, for
+ * request forwarding, snapshots and membership, are documented here.
  *
  * The first WebSocket frame in each direction is one peer-hello. Every later frame is a concatenation of messages, each
  * a MessagePack array `[type number, marker, fields…]`. `marker` is the sequence number of the sender's last synced log
@@ -78,8 +78,8 @@ export interface PeerHello {
   /** HOST:PORT where the sender listens. */
   readonly address: string;
   /**
-   * The cluster's initial members, `ID=HOST:PORT,…` sorted by id, or '' if unknown. A peer that was bootstrapped with
-   * other members is refused.
+   * The initial cluster (etcd: --initial-cluster): `ID=HOST:PORT,…` sorted by id, or '' if unknown. A peer that was
+   * bootstrapped with other members is refused.
    */
   readonly founding: string;
 }
@@ -101,24 +101,25 @@ export interface ProgressReport {
   /** The sender has every chosen value through this slot on disk, either in its log or applied to its state. */
   readonly durableThrough: Slot;
   /**
-   * All voters other than witnesses have everything through this slot on disk, so logs may be truncated this far (W1).
-   * 0 unless the sender is a leader that has learned everything chosen under older ballots.
+   * The log truncation limit: all voters other than witnesses have everything through this slot on disk. In a cluster
+   * with a witness, no replica may truncate its log beyond it (rule W1). 0 unless the sender is a leader that has
+   * learned everything chosen under older ballots.
    */
   readonly heldThrough: Slot;
-  /** Which voters `heldThrough` covers: the slot of the latest configuration (membership) taken into account. */
+  /** The configuration index of `heldThrough`: the slot of the latest membership whose voters it takes into account. */
   readonly heldSlot: Slot;
   /**
-   * The current latency of a synced write in ms, including its waiting time. Null if the log accepts no writes, so the
-   * replica cannot vote.
+   * The disk latency: how many ms a synced write currently takes, including its waiting time. Null if the log accepts
+   * no writes, so the replica cannot vote.
    */
   readonly slowMs: number | null;
   /** The replica keeps no state, so it can only be a witness. */
   readonly witness: boolean;
-  /** The replicas that it is connected to. */
+  /** The sender's connected peers. */
   readonly hears: readonly Identity[];
 }
 
-/** A received message. `marker` is the number of the sender's last durable write (S5). */
+/** A received message, with the marker that it carried (see the top of this file). */
 export interface PeerEnvelope {
   readonly marker: MarkerNumber;
   readonly message: PeerMessage;
@@ -136,13 +137,18 @@ const TOPIC_BYTES_MAX = 64;
 const NO_TEXT_BYTES = 0;
 /** Every message has one value between its type number and its fields: the marker. */
 const MARKER_VALUE_COUNT = 1;
-
 /**
- * Infrequent messages are declared with `packed()` or `packedVariant()`, which use @msgpack/msgpack and take a pattern:
- * a schema written as an example value. In a pattern, a number is the maximum allowed, `true` means any boolean, `''`
- * any text, `ID` a 16-byte identifier, `UINT` any safe unsigned integer, and `[item]` a list. This is the pattern of a
- * ballot.
+ * The most slots that one `accepted` message may acknowledge. Alpha is Multi-Paxos's pipeline window: a configuration
+ * takes effect alpha slots after it is chosen, which bounds the slots in flight. ALPHA_MAX is its upper limit.
  */
+const ACCEPTED_SLOTS_MAX = ALPHA_MAX;
+
+// Infrequent messages are declared with `packed()` or `packedVariant()`, which use @msgpack/msgpack and take a pattern:
+// an object that gives the type of each field. `UINT` is any safe unsigned integer, another number is the maximum
+// allowed, `ID` is a 16-byte identifier, and `[item]` is a list.
+const ANY_BOOLEAN = true;
+const ANY_TEXT = '';
+/** The pattern of a ballot. */
 const BALLOT = { counter: UINT, replicaId: REPLICA_ID_MAX, incarnation: ID };
 // The codecs of single fields. Each is named like its field, so that the tables below can use shorthand properties.
 const ballot = ballotCodec;
@@ -151,8 +157,8 @@ const round = uint('round');
 const chosenThrough = uint('chosen through');
 const forwardId = uint('forward id');
 /**
- * The topic of an 'owner-message', which the daemon of one replica sends to that of another. Nothing is truncated:
- * `truncatedStr()` is used because it writes the shortest string header, as other MessagePack encoders do.
+ * The topic of a host message ('owner-message' below). Nothing is truncated: `truncatedStr()` is used because it writes
+ * the shortest string header, as other MessagePack encoders do.
  */
 const topic: Codec<string> = codec(
   (out, text) => out.truncatedStr(text, Buffer.byteLength(text)),
@@ -200,7 +206,7 @@ const reportFields = packed<Omit<ProgressReport, 'type' | 'slowMs'> & { readonly
     heldThrough: UINT,
     heldSlot: UINT,
     slowMs: UINT,
-    witness: true,
+    witness: ANY_BOOLEAN,
     hears: [{ replicaId: REPLICA_ID_MAX, incarnation: ID }],
   },
 );
@@ -261,6 +267,7 @@ function heartbeatCodec<M extends EagerAnswer | Heartbeat | HeartbeatAnswer>(typ
 const REPLICA_MESSAGES = {
   /** A request that is forwarded to the leader. The leader forwards it no further. */
   forward: [15, { forwardId, request: forwardedRequest }],
+  /** The response to a forwarded request, in the older format. 'forward-answer' below is the newer one. */
   'forward-reply': [16, { forwardId, response: responseCodec }],
   /** Requests a snapshot (`snapshotId` 0, `sequence` 0), or its next chunk. Resent if there is no response. */
   'snapshot-fetch': [
@@ -269,10 +276,10 @@ const REPLICA_MESSAGES = {
       snapshotId: UINT,
       sequence: UINT,
       /**
-       * Set by a witness, which needs no state: only how far the log is truncated at the snapshot's sender, and the
-       * configurations at that slot (W2).
+       * Metadata only. Set by a witness, which installs no state: it skips to the slot through which the snapshot's
+       * sender has truncated its log, and takes the configurations at that slot (rule W2).
        */
-      headOnly: true,
+      headOnly: ANY_BOOLEAN,
     }),
   ],
   /** A part of the state after `slot`. Chunks are numbered from 0, and each repeats `slot` and `configurations`. */
@@ -283,7 +290,7 @@ const REPLICA_MESSAGES = {
       sequence,
       last: bool('last'),
       slot,
-      /** In ascending order: the configurations that later slots still need (S9). */
+      /** In ascending order. A snapshot must retain every configuration that later slots may need (rule S9). */
       configurations: configurationsCodec,
       /** Records in the state machine's format. At most PAGE_BYTES_MAX, plus one record that exceeds it. */
       records: bin('records', SNAPSHOT_RECORDS_BYTES_MAX),
@@ -293,24 +300,25 @@ const REPLICA_MESSAGES = {
   'snapshot-gone': [19, packedVariant('snapshot-gone', { snapshotId: UINT })],
   report: [20, report],
   /**
-   * Notifies a replica that it was removed and is no longer needed. The configuration chosen in `slot` does not contain
+   * Member removed: tells a replica that it is no longer needed. The configuration chosen in `slot` does not contain
    * it. `incarnation` identifies the removed data directory; a new one under the same id is not affected.
    */
   dismissed: [21, packedVariant('dismissed', { slot: UINT, incarnation: ID })],
   /**
-   * Like `forward`, for a client that presented an auth token. Sent only to members that support cluster version 2 or
-   * higher.
+   * An authenticated forward: like `forward`, plus the id of the auth token that the client presented. Sent only to
+   * members that support cluster version 2 or higher.
    */
   'forward-asked': [22, { forwardId, token: identifier('token id'), request: forwardedRequest }],
   /**
-   * A message from the host (the daemon) of one replica to that of another, sent with sendToHost(). Hosts use it to
-   * report their work to each other. The protocol does not depend on it. Sent only to members that support cluster
-   * version 3 or higher.
+   * A host message, sent with sendToHost(). A host is the code that runs a replica; "owner" in the wire name means the
+   * same. Hosts use these messages to report their work to each other, and the protocol does not depend on them. Sent
+   * only to members that support cluster version 3 or higher.
    */
   'owner-message': [23, { topic, body: bin('body', HOST_MESSAGE_BYTES_MAX) }],
   /**
-   * A forward-reply for members that support cluster version 5 or higher. The receiver relays the response only after
-   * it has applied the slots that the response depends on.
+   * The response to a forwarded request, in the newer format: 'forward-reply' plus the leader's progress. The receiver
+   * relays the response only after it has applied the slots that the response depends on. Sent only to members that
+   * support cluster version 5 or higher.
    */
   'forward-answer': [
     26,
@@ -338,7 +346,10 @@ const messages = new Union<PeerMessage>(
   {
     // Raft: pre-vote.
     probe: [1, packedVariant('probe', { attempt: UINT, ballot: BALLOT })],
-    'probe-answer': [2, packedVariant('probe-answer', { attempt: UINT, granted: true, promised: BALLOT })],
+    'probe-answer': [
+      2,
+      packedVariant('probe-answer', { attempt: UINT, granted: ANY_BOOLEAN, promised: BALLOT }),
+    ],
     prepare: [3, packedVariant('prepare', { ballot: BALLOT, fromSlot: UINT })],
     promise: [
       4,
@@ -351,7 +362,7 @@ const messages = new Union<PeerMessage>(
       },
     ],
     accept: [5, accept],
-    accepted: [6, { ballot, slots: list('slots', ALPHA_MAX, slot) }],
+    accepted: [6, { ballot, slots: list('slots', ACCEPTED_SLOTS_MAX, slot) }],
     // Rejects the ballot `refused`, because the sender has promised a higher one.
     nack: [7, packedVariant('nack', { refused: BALLOT, promised: BALLOT })],
     heartbeat: [8, heartbeatCodec('heartbeat')],
@@ -359,13 +370,14 @@ const messages = new Union<PeerMessage>(
     // Log catch-up: a lagging replica sends `fetch`, and gets the values in `chosen`.
     fetch: [10, packedVariant('fetch', { fromSlot: UINT, throughSlot: UINT })],
     chosen: [11, { entries: list('chosen entries', PAGE_ENTRIES_MAX, chosenEntry), chosenThrough }],
-    // The response to a fetch of slots that the sender has truncated.
+    // Log truncated (etcd: ErrCompacted): the response to a fetch of slots that the sender no longer has.
+    // `cutThrough` is the last truncated slot.
     cut: [12, packedVariant('cut', { cutThrough: UINT })],
     // Leadership transfer (Raft: TimeoutNow).
     'take-over': [13, packedVariant('take-over', { ballot: BALLOT })],
-    // Tells a replica that its marker has decreased. `heard` is the higher marker seen before.
+    // Tells a replica that its marker has decreased. `heard` is the high-water mark: the higher marker seen before.
     'rolled-back': [14, packedVariant('rolled-back', { heard: UINT, incarnation: ID })],
-    // A heartbeat response that asks for a `notice` as soon as the next slot is chosen.
+    // A heartbeat response with a commit notification request: "send a `notice` as soon as the next slot is chosen".
     'eager-answer': [24, heartbeatCodec('eager-answer')],
     // The leader's commit index, sent without waiting for the next heartbeat.
     notice: [25, { ballot, chosenThrough }],
@@ -382,8 +394,8 @@ const helloFields = packed<Omit<PeerHello, 'type' | 'protocolVersion'>>(
     clusterId: ID_OR_NONE,
     replicaId: REPLICA_ID_MAX,
     incarnation: ID,
-    address: '',
-    founding: '',
+    address: ANY_TEXT,
+    founding: ANY_TEXT,
   },
 );
 

@@ -1,10 +1,14 @@
 /**
  * The write buffer for history that is not yet on disk: earlier versions of keys, and the events of revisions. Like the
  * memtables of an LSM tree it has two layers: the active one takes new changes while a flush writes the frozen one. The
- * layers are frozen and flushed together with the layers of current records (write-back.ts).
+ * layers are frozen and flushed together with the layers that hold the keys' current values (write-back.ts).
  *
- * A version is a key's record as it was from the revision that created it until the revision that superseded (replaced
- * or deleted) it. A revision record lists the events of one or more revisions (history-records.ts).
+ * - A *record* (`KvRecord`) is a key's encoded value and metadata.
+ * - A *version* is a record that is no longer current. `version.revision` is the revision that created it, and
+ *   `version.superseded` is the revision that replaced or deleted it.
+ * - An *event batch* lists the events of one or more revisions. Other files call it a revision record.
+ * - A *row* is a key-value pair in the store on disk. A flush writes one for each version and each event batch
+ *   (history-records.ts).
  */
 import type { HistoryPosition, Revision } from '@kvd/protocol';
 import { addRecordToHash, ByteArena, Hash64, addChecksum, type StoreOp } from '@kvd/storage';
@@ -12,7 +16,7 @@ import type { DeleteSet } from '../kv/delete-set.js';
 import { type KvRecord, modRevisionOf } from '../kv/kv-record.js';
 import { hasNewValue, valueOp } from '../persistence/out-of-line-values.js';
 import {
-  type BufferedRevisionRecord,
+  type BufferedRevisionRecord as EventBatch,
   revisionKey,
   type RevisionPart,
   encodeVersionRecord,
@@ -24,12 +28,12 @@ import type { VersionSpans } from './version-spans.js';
 /** A bulk deletion: many keys with their last records, and the revision that deleted them. */
 interface Deletion {
   readonly deleteSet: DeleteSet;
-  readonly superseded: Revision;
+  readonly deletedAt: Revision;
 }
 
-function versionIn({ deleteSet, superseded }: Deletion, i: number): Version {
+function versionIn({ deleteSet, deletedAt }: Deletion, i: number): Version {
   const record = deleteSet.recordAt(i) as KvRecord;
-  return { revision: modRevisionOf(record), superseded, record };
+  return { revision: modRevisionOf(record), superseded: deletedAt, record };
 }
 
 /**
@@ -38,10 +42,11 @@ function versionIn({ deleteSet, superseded }: Deletion, i: number): Version {
  * index by key is built only when a historical read needs it.
  */
 export class HistoryLayer {
-  /** The revision records: the events of the revisions in this layer. */
+  /** The events of the revisions in this layer. `revisions.records` holds them as event batches. */
   readonly revisions = new RevisionLog();
   private readonly keys: string[] = [];
-  private readonly superseded: Revision[] = [];
+  /** For each version, the revision that replaced or deleted it. */
+  private readonly supersededAt: Revision[] = [];
   private readonly offsets: number[] = [];
   private readonly lengths: number[] = [];
   private readonly bytes = new ByteArena();
@@ -55,22 +60,23 @@ export class HistoryLayer {
     return this.deleted.reduce((count, { deleteSet }) => count + deleteSet.length, this.keys.length);
   }
 
-  /** Adds a version that revision `superseded` replaced or deleted. */
-  addVersion(key: string, record: KvRecord, superseded: Revision): void {
+  /** Adds a version that was replaced or deleted at revision `supersededAt`. */
+  addVersion(key: string, record: KvRecord, supersededAt: Revision): void {
     this.keys.push(key);
-    this.superseded.push(superseded);
+    this.supersededAt.push(supersededAt);
     this.offsets.push(this.bytes.add(record));
     this.lengths.push(record.length);
   }
 
-  /** Adds the versions of all these keys, which revision `superseded` deleted. */
-  addDeletion(deleteSet: DeleteSet, superseded: Revision): void {
-    this.deleted.push({ deleteSet, superseded });
+  /** Adds the versions of all these keys, which were deleted at revision `deletedAt`. */
+  addDeletion(deleteSet: DeleteSet, deletedAt: Revision): void {
+    this.deleted.push({ deleteSet, deletedAt });
   }
 
   /**
-   * Yields the candidates for the version of `key` that `revision` created, or that was current as of it. Other
-   * versions may be among them, so the caller must check each. Their records are valid only until the layer is flushed.
+   * Narrows the search for HistoryBuffer's versionOf() and versionAt(): yields the few versions of `key` that either
+   * might return for `revision`. Others may be among them, so the caller must check each. Their records are valid only
+   * until the layer is flushed.
    */
   *versionsNear(key: string, revision: Revision): Generator<Version> {
     this.index();
@@ -97,7 +103,7 @@ export class HistoryLayer {
   /** Empties the layer and keeps its memory for new versions. */
   clear(): void {
     this.revisions.clear();
-    for (const list of [this.keys, this.superseded, this.offsets, this.lengths]) list.length = 0;
+    for (const list of [this.keys, this.supersededAt, this.offsets, this.lengths]) list.length = 0;
     this.bytes.clear();
     this.byKey.clear();
     this.indexed = 0;
@@ -106,7 +112,7 @@ export class HistoryLayer {
 
   private version(i: number): Version {
     const record = this.bytes.view(this.offsets[i] as number, this.lengths[i] as number);
-    return { revision: modRevisionOf(record), superseded: this.superseded[i] as Revision, record };
+    return { revision: modRevisionOf(record), superseded: this.supersededAt[i] as Revision, record };
   }
 
   /** Counts the versions of a key that were superseded before `revision`, by binary search. */
@@ -115,7 +121,7 @@ export class HistoryLayer {
     let high = indexes.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      if ((this.superseded[indexes[middle] as number] as Revision) < revision) low = middle + 1;
+      if ((this.supersededAt[indexes[middle] as number] as Revision) < revision) low = middle + 1;
       else high = middle;
     }
     return low;
@@ -138,18 +144,32 @@ export class HistoryBuffer {
   /** An empty layer that becomes the active one next. */
   private spare: HistoryLayer | null = null;
 
-  /** An estimate of the pending changes, used to decide when to flush. Each costs about as much as a changed key. */
+  /**
+   * An estimate of the pending changes, used to decide when to flush. Each costs about as much as a changed key.
+   *
+   * Overwriting a key adds both a version and a revision, so their sum would count that change twice. Either alone
+   * would miss changes: creating a key adds no version, and one revision can delete thousands of keys. Hence the
+   * maximum. The frozen layer is still in memory until its flush ends, and is estimated by its revisions alone.
+   */
   get size(): number {
     const { active, frozen } = this;
-    return Math.max(active.versionCount, active.revisions.count) + (frozen?.revisions.count ?? 0);
+    const activeChanges = Math.max(active.versionCount, active.revisions.count);
+    const frozenChanges = frozen?.revisions.count ?? 0;
+    return activeChanges + frozenChanges;
   }
 
-  /** Returns the version of the key that this revision created, if it is in memory. */
+  /**
+   * Exact lookup: returns the version of the key that this very revision created, if it is in memory. A version that
+   * was created at revision 5 and replaced at 9 is found only for 5.
+   */
   versionOf(key: string, revision: Revision): Version | undefined {
     return this.find(key, revision, (version) => version.revision === revision);
   }
 
-  /** Returns the earlier version that the key had as of this revision, if it is in memory. */
+  /**
+   * Point-in-time lookup: returns the version that the key had as of this revision, if it is in memory. A version that
+   * was created at revision 5 and replaced at 9 is found for 5 through 8.
+   */
   versionAt(key: string, revision: Revision): Version | undefined {
     return this.find(key, revision, (version) => wasCurrentAt(version, revision));
   }
@@ -165,30 +185,30 @@ export class HistoryBuffer {
   }
 
   /**
-   * Returns the in-memory revision records from `revision` onward. The first record may begin earlier. Each is returned
-   * as a function that decodes the record as it is now, into parts. A part is the events of one revision, or some of
-   * them if the revision is too large for one record.
+   * Returns the in-memory event batches from `revision` onward. The first batch may begin earlier. Each is returned as
+   * a function that decodes the batch as it is now, into parts. A part is the events of one revision, or some of them
+   * if the revision is too large for one batch.
    */
   revisionsFrom(revision: Revision): (() => readonly RevisionPart[])[] {
-    return this.records()
+    return this.eventBatches()
       .filter(({ through: lastRevision }) => lastRevision >= revision)
-      .map((record) => record.snapshot());
+      .map((batch) => batch.snapshot());
   }
 
-  /** Returns the in-memory revision records before this event, newest first. */
+  /** Returns the in-memory event batches before this event, newest first. */
   revisionsBefore({ revision, index }: HistoryPosition): (() => readonly RevisionPart[])[] {
     const end = revisionKey(revision, index);
-    return this.records()
+    return this.eventBatches()
       .filter(({ key }) => Buffer.compare(key, end) < 0)
-      .map((record) => record.snapshot())
+      .map((batch) => batch.snapshot())
       .reverse();
   }
 
   /** Yields the revisions that created and superseded the in-memory versions, for the keys that `isWanted` accepts. */
   *changesOf(isWanted: (key: string) => boolean): Generator<Revision> {
     for (const layer of this.layers())
-      for (const [key, { revision, superseded }] of layer.versions())
-        if (isWanted(key)) yield* [revision, superseded];
+      for (const [key, { revision: createdAt, superseded: supersededAt }] of layer.versions())
+        if (isWanted(key)) yield* [createdAt, supersededAt];
   }
 
   /** Begins a flush: returns the layer to write, and starts a new active layer. */
@@ -208,7 +228,7 @@ export class HistoryBuffer {
   }
 
   /** Oldest first. */
-  private records(): BufferedRevisionRecord[] {
+  private eventBatches(): EventBatch[] {
     return [...(this.frozen?.revisions.records ?? []), ...this.active.revisions.records];
   }
 
@@ -234,8 +254,8 @@ function wasCurrentAt(version: Version, revision: Revision): boolean {
 }
 
 /**
- * Turns a layer into the disk writes of one flush, one at a time. Keys are unprefixed: the caller adds the state's key
- * prefix. `count` and `hash` total the records generated so far.
+ * Turns a layer into the rows of one flush, one at a time. Keys are unprefixed: the caller adds the state's key
+ * prefix. `count` and `hash` total the history rows generated so far.
  */
 export class HistoryRecords {
   count = 0;
@@ -243,11 +263,14 @@ export class HistoryRecords {
 
   constructor(
     private readonly layer: HistoryLayer,
-    /** Flushes are numbered, and each record is stored with the number of the flush that wrote it. */
+    /** Flushes are numbered, and each row is stored with the number of the flush that wrote it. */
     private readonly flushNumber: number,
     /** The latest revision on disk. */
     private readonly flushedRevision: Revision,
-    /** Computes the disk key of a version. */
+    /**
+     * Computes the disk key of a version. On disk, versions are partitioned into spans: fixed-length ranges of the
+     * revisions that superseded them.
+     */
     private readonly spans: VersionSpans,
   ) {}
 
@@ -256,17 +279,17 @@ export class HistoryRecords {
     const { layer, flushNumber, flushedRevision, spans } = this;
     for (const [key, version] of layer.versions()) {
       const unprefixedKey = spans.keyOf(key, version);
-      yield this.counted(unprefixedKey, encodeVersionRecord(unprefixedKey, flushNumber, version));
+      yield this.countAndHashRow(unprefixedKey, encodeVersionRecord(unprefixedKey, flushNumber, version));
       // A large value is stored separately from its record (kv-record.ts), and does not count toward the history's
       // hash. Write it unless an earlier flush already has.
       if (hasNewValue(version.record, flushedRevision)) yield valueOp(key, version.record);
     }
-    for (const record of layer.revisions.records)
-      yield this.counted(record.key, addChecksum(record.key, flushNumber, record.body()));
+    for (const batch of layer.revisions.records)
+      yield this.countAndHashRow(batch.key, addChecksum(batch.key, flushNumber, batch.body()));
   }
 
-  /** Adds a record to `count` and `hash`, and returns the operation that writes it. */
-  private counted(key: Buffer, value: Buffer): StoreOp {
+  /** Adds a row to `count` and `hash`, and returns the operation that writes it. */
+  private countAndHashRow(key: Buffer, value: Buffer): StoreOp {
     this.count += 1;
     addRecordToHash(this.hash, value);
     return { key, value };
