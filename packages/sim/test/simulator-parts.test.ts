@@ -183,7 +183,7 @@ test("an urgent frame may overtake long ones, unless a machine's version is too 
     [network.isBacklogged(one, two), network.isBacklogged(two, one), network.isBacklogged(one, old)],
     [true, false, false],
   );
-  for (let i = 0; i < 3; i += 1) network.send(one, two, new Uint8Array(i), true);
+  for (let i = 0; i < 3; i += 1) network.send(one, two, new Uint8Array(i), 'urgent');
   while (clock.step(5000));
   const urgent = heard.filter((length) => length < 5000);
   t.strictSame(urgent, [0, 1, 2], 'they keep their order among each other');

@@ -59,7 +59,7 @@ export function writesOf(
   return {
     operations,
     outcomeOf: (results) => {
-      const deleted = new Array<number>(deletions.count).fill(0);
+      const deleted = Array.from({ length: deletions.count }, () => 0);
       for (const [i, result] of results.entries()) {
         if (result.type !== 'deleted') continue;
         const deletionIndex = deletionIndexes[i] ?? 0;

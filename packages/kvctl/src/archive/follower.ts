@@ -234,7 +234,7 @@ export class ArchiveFollower {
   /** Reports why the log stream ended, and waits before the next attempt. `idleSignal` aborts at the idle timeout. */
   async #onStreamFailure({ address }: Source, error: unknown, idleSignal: AbortSignal): Promise<void> {
     // The archive's own disk failed. Buffered entries stay in memory, and nothing more is read until it has free space.
-    if (isDiskError(error)) return await this.#wait(`${this.#directory.path}: ${fsErrorReason(error)}`);
+    if (isDiskError(error)) return this.#wait(`${this.#directory.path}: ${fsErrorReason(error)}`);
     this.#sources.recordFailure(address);
     // Flush now: the cluster may be lost, and this process may be next.
     await this.#log.flush().catch(() => undefined);

@@ -151,7 +151,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a lagging witness skips to where a snapshot truncated the log of a peer',
     replicas: 7,
     scenario: 'witness-far-behind',
-    seed: 66,
+    seed: 210,
     replica: ignoreSnapshotInstalls,
   },
   {
@@ -173,7 +173,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a leader proposes in the slots of a new configuration without promises from its prepare quorum',
     replicas: 3,
     scenario: 'quorums-change',
-    seed: 54,
+    seed: 48,
     ...withRules({ holdsPromises: () => true }),
   },
   {

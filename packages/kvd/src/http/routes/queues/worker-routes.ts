@@ -62,7 +62,7 @@ export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
       await releaseJob(queue, job, { to: 'waiting' });
       break;
     }
-    if (hasAttemptLeft(job)) return await claimedJobResponse(queue, job, { lease, ttlMs });
+    if (hasAttemptLeft(job)) return claimedJobResponse(queue, job, { lease, ttlMs });
     await releaseJob(queue, job, { to: 'failed', value: LAST_WORKER_GONE });
   }
   await queue.mutate({ type: 'lease-revoke', lease });
