@@ -35,7 +35,7 @@ import { LeaseTable } from '../lease/lease-table.js';
 import { AuthTable } from '../auth/auth-table.js';
 import { SessionTable } from '../session/session-table.js';
 import { decodeRevisions, decodeVersion, keyOfVersion } from '../history/history-records.js';
-import { loadQueues, readQueueKeys } from '../queue/load-queues.js';
+import { loadQueues } from '../queue/load-queues.js';
 import { QueueTable } from '../queue/queue-table.js';
 import { checkRecord, hashA, hashB } from '../kv/kv-record.js';
 import {
@@ -244,13 +244,12 @@ export function loadState(store: OrderedStore, done: Done<LoadedState>): void {
   run(store, loadStateSteps(store), done);
 }
 
-/** Reads and verifies everything that `loadState()` does, and reports the same errors, but builds no queue indexes. */
+/**
+ * Reads and verifies the head and the tables. The keys of job queues, which may be millions, are left to `loadState()`.
+ * It verifies each of them, and damage found there has the same consequence as damage found here.
+ */
 export function checkStateLoads(store: OrderedStore, done: Done<void>): void {
-  function* check(): Coroutine {
-    const { head } = yield* loadTables(store);
-    yield* readQueueKeys(store, head.generation, () => undefined);
-  }
-  run(store, check(), done);
+  run(store, loadTables(store), (error) => done(error, undefined));
 }
 
 export function* loadStateSteps(store: OrderedStore): Coroutine<LoadedState> {

@@ -5,7 +5,7 @@
 import { prefixEnd } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
 import { type Coroutine, keyText, nextPairs, type OrderedStore, run } from '@kvd/storage';
-import { checkRecord, isStub, type KvRecord } from '../kv/kv-record.js';
+import { checkRecord, isStub } from '../kv/kv-record.js';
 import { withLoadedValue } from '../persistence/out-of-line-values.js';
 import { generationPrefix, kvKey, stateKey, userKey } from '../persistence/state-records.js';
 import { parseQueueKey, prefixOf, QUEUES_PREFIX } from './queue-keys.js';
@@ -21,19 +21,14 @@ const SEEK_AFTER_JOBS = 128;
  */
 export function loadQueues(store: OrderedStore, generation: number, done: Done<QueueTable>): void {
   const table = new QueueTable();
-  const reading = readQueueKeys(store, generation, (key, record) => table.update(key, record));
-  run(store, reading, (error) => done(error, table));
+  run(store, readQueueKeys(store, generation, table), (error) => done(error, table));
 }
 
 /**
- * Reads every indexed key of every queue, verifies its checksum, and passes it to `visit`. The state must not be
+ * Reads every indexed key of every queue, verifies its checksum, and adds it to `table`. The state must not be
  * written meanwhile.
  */
-export function* readQueueKeys(
-  store: OrderedStore,
-  generation: number,
-  visit: (key: string, record: KvRecord) => void,
-): Coroutine {
+function* readQueueKeys(store: OrderedStore, generation: number, table: QueueTable): Coroutine {
   const prefix = generationPrefix(generation);
   const endOf = (keyPrefix: string): Buffer => Buffer.from(prefixEnd(kvKey(prefix, keyPrefix)));
   const lt = endOf(QUEUES_PREFIX);
@@ -58,7 +53,7 @@ export function* readQueueKeys(
         }
         jobsInARow = 0;
         const record = checkRecord(key, bytes);
-        visit(text, isStub(record) ? withLoadedValue(key, record, read) : record);
+        table.update(text, isStub(record) ? withLoadedValue(key, record, read) : record);
       }
       if (jobsInARow < SEEK_AFTER_JOBS) continue;
       reader.close();
