@@ -61,6 +61,13 @@ export interface KvdSettings {
    * created. Default: false.
    */
   readonly witness?: boolean;
+  /** The replica's site, such as a data center or an availability zone. Default: none. */
+  readonly site?: string;
+  /**
+   * Keep the cluster version until `kvctl upgrade finalize`, so that replicas can return to the previous release.
+   * Default: false.
+   */
+  readonly holdUpgrade?: boolean;
   /** How members that lost their disk are readmitted: `manual` waits for `kvctl member readmit`. Default: `auto`. */
   readonly readmit?: 'auto' | 'manual';
   /** History retention in days, unless overridden by `kvctl compact`. Default: 7. */
@@ -86,6 +93,8 @@ export interface KvdSettings {
    * A leader that has been much slower than the others for this many ms transfers leadership. 0: never. Default: 5,000.
    */
   readonly slowLeaderMs?: number;
+  /** How long a voter at a preferred site must be healthy before it gets leadership, in ms. Default: 5,000. */
+  readonly leaderHoldDownMs?: number;
   /**
    * The number of votes needed to choose a value. Takes effect only when the cluster is bootstrapped. Default: a
    * majority.

@@ -57,6 +57,10 @@ export interface NodeOptions {
    * the `eager-answer` message, which asks it to announce chosen slots at once.
    */
   readonly wantsChosenNotice?: () => boolean;
+  /** By how many ticks to postpone a campaign, so that another replica goes first. Must be bounded. Defaults to 0. */
+  readonly campaignDelayTicks?: () => number;
+  /** How many read rounds may be in flight at once. Defaults to 1, which lets the most reads share a round. */
+  readonly readRoundsMax?: () => number;
   /** True if so much data is in flight to this peer that an accept may take a long time to arrive. */
   readonly isBacklogged?: (peer: ReplicaId) => boolean;
   readonly timing: Timing;

@@ -37,6 +37,7 @@ export class Election {
     private readonly self: Identity,
     private readonly timing: Timing,
     private readonly random: () => number,
+    private readonly campaignDelayTicks: () => number = () => 0,
   ) {
     this.waitTicks = this.drawTimeout();
   }
@@ -101,7 +102,8 @@ export class Election {
   tick(): boolean {
     this.silentTicks += 1;
     if (this.silentTicks > this.timing.electionTicks) this.leaderBallot = null;
-    if (this.silentTicks < this.waitTicks) return false;
+    if (this.silentTicks < this.waitTicks || this.silentTicks < this.waitTicks + this.campaignDelayTicks())
+      return false;
     this.leaderBallot = null;
     this.resetTimer();
     this.failures = Math.min(this.failures + 1, BACKOFF_MAX);

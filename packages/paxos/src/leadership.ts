@@ -46,7 +46,7 @@ const NO_QUORUM_TIMEOUTS = 2;
 const RESEND_SLOTS = 32;
 
 export class Leadership {
-  readonly reads = new ReadRounds();
+  readonly reads: ReadRounds;
   private nextSlot: Slot;
   readonly inFlight = new Map<Slot, InFlightProposal>();
   /**
@@ -87,6 +87,7 @@ export class Leadership {
     /** The result of phase 1: who has promised, and which accepted values they reported. */
     readonly promises: PromiseSet,
   ) {
+    this.reads = new ReadRounds(context.options.readRoundsMax);
     this.nextSlot = this.chosenThrough + 1;
     invariant(
       this.chosenThrough >= promises.chosenThrough,

@@ -9,7 +9,7 @@
  * file ensures that a quorum remains, and computes how many disks may be lost.
  */
 import { clusterVersionOf, phase1Size, phase2Size, votersOf } from './configuration.js';
-import type { Configuration, ConfigurationAt, Member, ReplicaId } from './types.js';
+import type { Configuration, ConfigurationAt, Member, Placement, ReplicaId } from './types.js';
 
 /** The failures that a configuration tolerates, no matter which members fail. */
 export interface FaultTolerance {
@@ -37,7 +37,7 @@ export function nextConfiguration(
 ): Configuration {
   const { clusterId, alpha } = configuration;
   const sorted = [...members].sort((a, b) => a.replicaId - b.replicaId);
-  return {
+  const next = {
     clusterId,
     alpha,
     replaces: slot,
@@ -45,6 +45,19 @@ export function nextConfiguration(
     acceptQuorum,
     ...(clusterVersion > 0 && { level: clusterVersion }),
   };
+  return configuration.placement === undefined ? next : withPlacement(next, configuration.placement);
+}
+
+/** Replaces the placement. The sites of non-members are dropped, and so is a placement that says nothing. */
+export function withPlacement(configuration: Configuration, placement: Placement): Configuration {
+  const { placement: _, ...rest } = configuration;
+  const { preferredSites } = placement;
+  const sites = placement.sites.filter((entry) =>
+    rest.members.some(({ replicaId }) => replicaId === entry.replicaId),
+  );
+  return sites.length + preferredSites.length === 0
+    ? rest
+    : { ...rest, placement: { sites, preferredSites } };
 }
 
 /**

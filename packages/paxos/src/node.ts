@@ -80,7 +80,12 @@ export class PaxosNode {
     this.ownMarker = recovered.marker;
     this.out = new Outbox(options.identity.replicaId);
     this.history = new ConfigurationHistory(recovered.configurations);
-    this.election = new Election(options.identity, options.timing, options.random);
+    this.election = new Election(
+      options.identity,
+      options.timing,
+      options.random,
+      options.campaignDelayTicks,
+    );
     this.context = {
       options,
       rules: { ...RULES, ...options.rules },
@@ -241,6 +246,11 @@ export class PaxosNode {
    */
   get confirmedRound(): number {
     return this.proposer?.leadership?.reads.confirmed ?? 0;
+  }
+
+  /** The last heartbeat round that this leadership has begun. */
+  get currentRound(): number {
+    return this.proposer?.leadership?.reads.round ?? 0;
   }
 
   /** Sets the hash of the state, which heartbeats carry so that replicas can detect divergence. */

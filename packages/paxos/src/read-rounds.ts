@@ -42,6 +42,13 @@ export class ReadRounds {
   private hasNewResponse = false;
   private configuration: Configuration | null = null;
 
+  /** `roundsMax` is the number of rounds that reads may keep in flight. A read that finds that many waits for one. */
+  constructor(private readonly roundsMax: () => number = () => 1) {}
+
+  private get mayBeginRound(): boolean {
+    return this.round - this.confirmed < this.roundsMax();
+  }
+
   /**
    * Registers a read that arrives while everything through `chosenThrough` is known to be chosen. `mayServe` is true if
    * the leader may serve reads. Returns true if a round should begin now.
@@ -52,7 +59,7 @@ export class ReadRounds {
       return false;
     }
     this.waitingReads.push({ token, round: this.round + 1, slot: chosenThrough });
-    return this.confirmed === this.round;
+    return this.mayBeginRound;
   }
 
   /**
@@ -63,7 +70,7 @@ export class ReadRounds {
     for (const token of this.heldTokens)
       this.waitingReads.push({ token, round: this.round + 1, slot: chosenThrough });
     this.heldTokens = [];
-    return this.confirmed === this.round;
+    return this.mayBeginRound;
   }
 
   /**
@@ -118,7 +125,7 @@ export class ReadRounds {
 
   /** True if reads are waiting for a round that has not begun. */
   get wantsRound(): boolean {
-    return this.waitingReads.some((read) => read.round > this.round) && this.confirmed === this.round;
+    return this.waitingReads.some((read) => read.round > this.round) && this.mayBeginRound;
   }
 
   /** Called when the leadership ends. Returns all waiting reads, to be refused. */

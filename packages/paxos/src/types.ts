@@ -73,6 +73,16 @@ export interface Configuration {
    * "Cluster versions")
    */
   readonly level?: number;
+  /** Absent unless a member has a site, or there is a leader preference. */
+  readonly placement?: Placement;
+}
+
+/** Where the members are, and where the leader should be. The core only stores this; no quorum depends on it. */
+export interface Placement {
+  /** The members that have a site, sorted by replicaId. */
+  readonly sites: readonly { readonly replicaId: ReplicaId; readonly site: string }[];
+  /** The sites at which the leader should be, best first. */
+  readonly preferredSites: readonly string[];
 }
 
 /** A configuration and the slot in which it was chosen. */

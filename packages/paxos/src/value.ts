@@ -1,6 +1,6 @@
 /** Equality of values. A proposer must detect when another ballot has won a slot that it proposed in. */
 import { clusterVersionOf } from './configuration.js';
-import type { Configuration, Value } from './types.js';
+import type { Configuration, Placement, Value } from './types.js';
 
 export function sameValue(a: Value, b: Value): boolean {
   if (a === b) return true;
@@ -25,6 +25,7 @@ export function sameConfiguration(a: Configuration, b: Configuration): boolean {
     a.replaces === b.replaces &&
     a.acceptQuorum === b.acceptQuorum &&
     clusterVersionOf(a) === clusterVersionOf(b) &&
+    samePlacement(a.placement, b.placement) &&
     a.members.length === b.members.length &&
     a.members.every((member, i) => {
       const other = b.members[i];
@@ -37,5 +38,15 @@ export function sameConfiguration(a: Configuration, b: Configuration): boolean {
         other.address === member.address
       );
     })
+  );
+}
+
+function samePlacement(a: Placement | undefined, b: Placement | undefined): boolean {
+  if (a === undefined || b === undefined) return a === b;
+  return (
+    a.preferredSites.length === b.preferredSites.length &&
+    a.preferredSites.every((site, i) => site === b.preferredSites[i]) &&
+    a.sites.length === b.sites.length &&
+    a.sites.every(({ replicaId, site }, i) => replicaId === b.sites[i]?.replicaId && site === b.sites[i].site)
   );
 }

@@ -88,5 +88,14 @@ export const STRICT_QUEUES_VERSION = 7;
 /** The cluster version of guarded commands, whose preconditions are checked when they are applied. */
 export const GUARDS_VERSION = 7;
 
+/** From this cluster version on, replicas measure round trips, and the configuration records sites and a preference. */
+export const SITES_VERSION = 7;
+
+/** A replica that supports this cluster version accepts bounds on stale reads, and exchanges proofs of freshness. */
+export const BOUNDED_READS_VERSION = 7;
+
+/** A leader must support this cluster version to finalize an upgrade that was held. */
+export const HELD_UPGRADES_VERSION = 7;
+
 /** The highest cluster version that this release supports. */
 export const CLUSTER_VERSION = 7;

@@ -22,6 +22,7 @@ import type {
   Request,
   Response,
   Revision,
+  SiteLayout,
   TokenId,
   WatchMessage,
   WatchRequest,
@@ -83,6 +84,12 @@ export interface ReplicaOptions {
   readonly acceptQuorum?: number;
   /** Whether a leader automatically readmits a member that has lost its disk. */
   readonly readmit?: 'auto' | 'manual';
+  /** The name of this replica's site. */
+  readonly site?: string;
+  /** How long a voter at a preferred site must be healthy before it gets leadership. Defaults to LEADER_HOLD_DOWN_MS. */
+  readonly leaderHoldDownMs?: number;
+  /** True if the cluster version must not rise until an operator finalizes the upgrade. */
+  readonly holdUpgrade?: boolean;
   /** True if the directory keeps no state. Then this replica can only be a witness. */
   readonly witness?: boolean;
   /** The cluster's id if this replica bootstraps it. */
@@ -133,6 +140,11 @@ export interface ReplicaPorts {
   /** Records the replica's protocol steps for live tracing. If absent, they are never recorded. */
   readonly recorder?: Recorder;
   readonly random: Random;
+  /**
+   * Reads a clock that is never set, and keeps running while the process is paused or the machine sleeps. If absent, no
+   * round trips are measured, and every read with a staleness bound is linearizable.
+   */
+  readonly steadyMs?: () => number;
   /** Evaluates cron expressions for job schedules. If absent, cron schedules add no jobs. */
   readonly nextTime?: NextTime;
   /**
@@ -194,6 +206,16 @@ export interface ReplicaStatus {
   readonly level: number;
   /** The highest cluster version that this replica supports. */
   readonly ownLevel: number;
+  /** True if this replica was started with --hold-upgrade. */
+  readonly holdsUpgrade?: boolean;
+  /** This replica's site, or empty if it has none. */
+  readonly site?: string;
+  /** The sites at which the leader should be, best first. */
+  readonly preferredSites?: readonly string[];
+  /** Present on a leader that stays outside the first preferred site because `move-leader` put it there. */
+  readonly leaderPinned?: true;
+  /** Absent if no member has a site. */
+  readonly layout?: SiteLayout;
   readonly members: readonly {
     readonly id: ReplicaId;
     readonly address: string;
@@ -204,6 +226,10 @@ export interface ReplicaStatus {
     readonly chosenThrough: Slot;
     /** The highest cluster version that the member supports, or null if there is no connection to it. */
     readonly level: number | null;
+    /** Empty if the member has no site. */
+    readonly site?: string;
+    /** The round trip from this replica. Null if it is not measured, as in a cluster without sites. */
+    readonly roundTripMs?: number | null;
   }[];
 }
 

@@ -5,12 +5,17 @@
 import { PaxosNode } from '@kvd/paxos';
 import type { ReplicaContext } from './replica-context.js';
 
+/** The read rounds that may be in flight when the quorum is far away, so that a read seldom waits for an earlier one. */
+const DISTANT_READ_ROUNDS_MAX = 16;
+
 export interface CoreDependencies
   extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'versions' | 'neighbors' | 'toTicks'> {
   /** False while this replica can get its state only from a peer. It must not lead then. */
   readonly mayServe: () => boolean;
   /** True if something here waits for the next chosen slot, so that the leader should announce it at once. */
   readonly wantsChosenNotice: () => boolean;
+  readonly campaignDelayTicks: () => number;
+  readonly isQuorumDistant: () => boolean;
 }
 
 export function createCore(deps: CoreDependencies): PaxosNode {
@@ -34,6 +39,8 @@ export function createCore(deps: CoreDependencies): PaxosNode {
       appliedCounter: () => ports.state.leader.counter,
       mayServe,
       wantsChosenNotice,
+      campaignDelayTicks: deps.campaignDelayTicks,
+      readRoundsMax: () => (deps.isQuorumDistant() ? DISTANT_READ_ROUNDS_MAX : 1),
       isBacklogged: (peer) => ports.transport.isBacklogged(peer),
       timing: {
         electionTicks: toTicks(options.electionTimeoutMs),

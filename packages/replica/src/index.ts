@@ -13,3 +13,4 @@ export { Replica } from './replica.js';
 export * from './wire/batch.js';
 export * from './wire/log-codec.js';
 export * from './wire/peer-codec.js';
+export { LEADER_HOLD_DOWN_MS } from './sites/hold-down.js';

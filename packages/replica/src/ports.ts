@@ -369,9 +369,15 @@ export interface TransportHandler {
   onPeerFrame(from: Identity, bytes: Uint8Array): number;
   /**
    * `clusterId` is the cluster that the peer knows, or '' if it knows none yet. `supportedVersion` is the highest
-   * cluster version that it supports.
+   * cluster version that it supports. `holdsUpgrade` is true if it was started with --hold-upgrade.
    */
-  onPeerConnected(from: Identity, address: string, clusterId: ClusterId, supportedVersion: number): void;
+  onPeerConnected(
+    from: Identity,
+    address: string,
+    clusterId: ClusterId,
+    supportedVersion: number,
+    holdsUpgrade?: boolean,
+  ): void;
   onPeerDisconnected(from: Identity): void;
   /** Does this replica lead, with a responsive quorum? */
   isLeading(): boolean;

@@ -57,6 +57,8 @@ import { InternalRequests } from './requests/internal-requests.js';
 import { RequestServer } from './requests/request-server.js';
 import { RoleManager } from './role-manager.js';
 import { ServingStatus, type ServingRefusal } from './serving-status.js';
+import { SiteTracker } from './sites/site-tracker.js';
+import { FreshnessTracker } from './stale-reads/freshness-tracker.js';
 import { StateManager } from './state/state-manager.js';
 import { describeStatus, type StatusSources } from './status.js';
 import { StepTracer } from './live-trace/step-tracer.js';
@@ -89,6 +91,10 @@ const ROUTINE_MESSAGES: ReadonlySet<PeerMessage['type']> = new Set([
   'eager-answer',
   'report',
   'owner-message',
+  'ping',
+  'pong',
+  'freshness-request',
+  'freshness-proof',
 ]);
 
 export class Replica implements ReplicaApi, TransportHandler {
@@ -112,6 +118,8 @@ export class Replica implements ReplicaApi, TransportHandler {
   readonly logDriver: LogDriver;
   readonly traffic: PeerTraffic;
   readonly clock: ClusterClock;
+  readonly sites: SiteTracker;
+  readonly freshness: FreshnessTracker;
   readonly requests: RequestServer;
   readonly watches: WatchHub;
   readonly membership: MembershipManager;
@@ -156,7 +164,13 @@ export class Replica implements ReplicaApi, TransportHandler {
     this.tracer = new Tracer(ports.trace, identity.replicaId);
     this.steps = new StepTracer(identity.replicaId, ports.recorder);
     this.neighbors = new Neighbors(identity, options, configurations.at(-1)?.configuration);
-    this.versions = new ClusterVersionManager(supportedVersion, identity, this.neighbors, () => this.node);
+    this.versions = new ClusterVersionManager(
+      supportedVersion,
+      identity,
+      this.neighbors,
+      () => this.node,
+      options.holdUpgrade,
+    );
     const { tracer, steps, neighbors, versions } = this;
     this.node = createCore({
       identity,
@@ -166,7 +180,11 @@ export class Replica implements ReplicaApi, TransportHandler {
       neighbors,
       toTicks,
       mayServe: () => !this.serving.isStateBehindLog,
-      wantsChosenNotice: () => this.watches.size > 0 && versions.supportsNotices(this.node.leader),
+      wantsChosenNotice: () =>
+        (this.watches.size > 0 || this.requests.staleReads.wantsChosenNotice) &&
+        versions.supportsNotices(this.node.leader),
+      campaignDelayTicks: () => this.membership.preference.campaignDelayTicks,
+      isQuorumDistant: () => this.sites.isQuorumDistant,
     });
     this.logDriver = new LogDriver(log, {
       onPersisted: (marker, deferredMessages, persist) =>
@@ -190,6 +208,9 @@ export class Replica implements ReplicaApi, TransportHandler {
       onReadFailure: (error) => tracer.event('error', 'log-read-failed', { error: error.message }),
     });
     const { traffic, clock, catchUp } = this;
+    this.sites = new SiteTracker({ identity, options, ports, node, neighbors, traffic, slowMs, toTicks });
+    this.freshness = new FreshnessTracker({ identity, options, ports, node, neighbors, traffic });
+    const { sites, freshness } = this;
 
     // Membership and the state
     this.membership = new MembershipManager({
@@ -202,6 +223,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       neighbors,
       versions,
       traffic,
+      sites,
       slowMs,
       isDiskFull,
       toTicks,
@@ -254,6 +276,8 @@ export class Replica implements ReplicaApi, TransportHandler {
         ports,
         node,
         clock,
+        sites,
+        freshness,
         membership,
         stateManager,
         serving,
@@ -332,7 +356,18 @@ export class Replica implements ReplicaApi, TransportHandler {
       watches,
       loop: this.loop,
     });
-    this.inbox = new PeerInbox({ ports, steps, node, traffic, membership, stateManager, requests, notifier });
+    this.inbox = new PeerInbox({
+      ports,
+      steps,
+      node,
+      traffic,
+      membership,
+      stateManager,
+      requests,
+      notifier,
+      sites,
+      freshness,
+    });
     this.statusSources = {
       identity,
       options,
@@ -341,6 +376,8 @@ export class Replica implements ReplicaApi, TransportHandler {
       logDriver,
       neighbors,
       versions,
+      sites,
+      membership,
       killedRoles,
       isStopped,
       stateManager,
@@ -393,6 +430,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       this.node.step({ type: 'arriving', peer });
       this.stateManager.receiver.onPartialFrame(peer);
     }
+    this.freshness.tick();
     this.node.step({ type: 'tick' });
     // Tell waiting followers of chosen slots that no later proposal has announced.
     if (this.node.hasPendingNotice) this.node.step({ type: 'tell-chosen' });
@@ -408,6 +446,7 @@ export class Replica implements ReplicaApi, TransportHandler {
         this.queueTimers.tick({ clusterMs: nowMs, wallMs: agreedMs }, this.versions.current);
       }
     }
+    this.sites.tick();
     this.membership.tick();
     this.slowLeader.tick();
     this.serving.tick();
@@ -489,8 +528,15 @@ export class Replica implements ReplicaApi, TransportHandler {
     return messages;
   }
 
-  onPeerConnected(from: Identity, address: string, clusterId: ClusterId, supportedVersion: number): void {
-    this.neighbors.onConnected(from, address, supportedVersion);
+  onPeerConnected(
+    from: Identity,
+    address: string,
+    clusterId: ClusterId,
+    supportedVersion: number,
+    holdsUpgrade = false,
+  ): void {
+    this.neighbors.onConnected(from, address, supportedVersion, holdsUpgrade);
+    this.sites.onConnected();
     this.membership.onConnected(from);
     if (clusterId !== '') this.node.onClusterExists();
     this.notifier.updatePeers();
@@ -510,6 +556,7 @@ export class Replica implements ReplicaApi, TransportHandler {
 
   onPeerDisconnected(from: Identity): void {
     if (this.stopped || !this.neighbors.onDisconnected(from)) return;
+    this.sites.onDisconnected(from);
     this.notifier.updatePeers();
     this.notifier.notifyHost();
     // Another process with the same id may still be connected.
@@ -546,13 +593,7 @@ export class Replica implements ReplicaApi, TransportHandler {
   }
 
   sendToHost(to: ReplicaId, topic: string, body: Uint8Array): boolean {
-    const peers = this.neighbors.withId(to);
-    if (
-      this.stopped ||
-      peers.length === 0 ||
-      peers.some(({ supportedVersion }) => supportedVersion < HOST_MESSAGES_VERSION)
-    )
-      return false;
+    if (this.stopped || !this.neighbors.supports(to, HOST_MESSAGES_VERSION)) return false;
     return this.traffic.send(to, { type: 'owner-message', topic, body });
   }
 

@@ -20,6 +20,8 @@ export type StatusSources = Pick<
   | 'logDriver'
   | 'neighbors'
   | 'versions'
+  | 'sites'
+  | 'membership'
   | 'killedRoles'
   | 'isStopped'
   | 'stateManager'
@@ -37,6 +39,8 @@ export function describeStatus(deps: StatusSources): ReplicaStatus {
   const catchingUp = catchingUpReason(deps);
   // The auth tokens that cause the most load, by name.
   const busiest = deps.requests.scheduler.busiest((token) => state.authState.nameOf(token));
+  const configuration = node.history.latest?.configuration;
+  const layout = configuration === undefined ? null : deps.sites.layoutOf(configuration);
   return {
     id: identity.replicaId,
     address: options.address,
@@ -66,7 +70,12 @@ export function describeStatus(deps: StatusSources): ReplicaStatus {
     configurationSlot: node.history.latest?.slot ?? 0,
     level: deps.versions.current,
     ownLevel: deps.versions.supported,
-    members: membersOf(deps, node.history.latest?.configuration),
+    holdsUpgrade: options.holdUpgrade ?? false,
+    site: deps.sites.ownSite,
+    preferredSites: deps.sites.preferredSites,
+    ...(node.isLeading && deps.membership.preference.isPinned && { leaderPinned: true }),
+    ...(layout !== null && { layout }),
+    members: membersOf(deps, configuration),
   };
 }
 
@@ -166,6 +175,8 @@ function membersOf(deps: StatusSources, configuration: Configuration | undefined
       connected: isSelf || deps.neighbors.find(member) !== undefined,
       chosenThrough: isSelf ? deps.node.chosenThrough : deps.node.peerChosenThrough(member.replicaId),
       level: deps.versions.ofMember(member),
+      site: deps.sites.siteOf(member),
+      roundTripMs: deps.sites.roundTripTo(member.replicaId),
     };
   });
 }

@@ -1,6 +1,7 @@
 /** Wires the replica to its stores and its transport, and routes its events to the components that handle them. */
 import { nextTime } from '@kvd/protocol';
 import { Replica } from '@kvd/replica';
+import { exactSteadyMs } from '@kvd/socket';
 import { isUnreadable } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';
 import type { SlowLog } from '../faults/slow-log.js';
@@ -48,6 +49,7 @@ export function createReplica(
     trace,
     recorder: meters.recorder,
     random: Math.random,
+    steadyMs: exactSteadyMs,
     nextTime,
     // Runs a task at the end of the current turn of the event loop.
     endOfTurn: (task) => void setImmediate(task),

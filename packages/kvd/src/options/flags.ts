@@ -21,6 +21,7 @@ const TUNING: readonly OptionName[] = [
   'heartbeat-ms',
   'election-timeout-ms',
   'slow-leader-ms',
+  'leader-hold-down-ms',
   'accept-quorum',
   'alpha',
   'in-flight-slots',

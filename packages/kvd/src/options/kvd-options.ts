@@ -58,6 +58,12 @@ export interface KvdOptions {
   readonly readmit: 'auto' | 'manual';
   /** How long a leader may be much slower than the others before it transfers leadership. 0: no limit. */
   readonly slowLeaderMs: number;
+  /** The name of this replica's site, or empty for none. */
+  readonly site: string;
+  /** How long a voter at a preferred site must be healthy before it gets leadership. */
+  readonly leaderHoldDownMs: number;
+  /** True if the cluster version must not rise until an operator finalizes the upgrade. */
+  readonly holdUpgrade: boolean;
   /** The number of votes needed to choose a value. 0: a majority. */
   readonly acceptQuorum: number;
   /** The number of slots after which a membership change takes effect. */

@@ -10,8 +10,9 @@ import {
   DEFAULT_HISTORY_MS,
   MEMBERS_MAX,
   REQUEST_BYTES_MAX,
+  whyInvalidSite,
 } from '@kvd/protocol';
-import type { PaxosRole } from '@kvd/replica';
+import { LEADER_HOLD_DOWN_MS, type PaxosRole } from '@kvd/replica';
 import * as v from 'valibot';
 import { messageOf } from '../log/error-message.js';
 import {
@@ -118,6 +119,12 @@ function parsed<T>(
     defaultValue,
     defaultDescription,
   };
+}
+
+function parseSite(name: string): string {
+  const reason = whyInvalidSite(name);
+  if (reason !== '') throw new Error(reason);
+  return name;
 }
 
 const file = (describe: string): OptionSpec<string> => parsed(describe, 'the path of a file', parsePath);
@@ -244,6 +251,14 @@ export const OPTION_TABLE = {
   witness: booleanOption(
     'vote, but store no keys and never lead; takes effect only when the data directory is created',
   ),
+  site: parsed(
+    'label this replica with its site, such as a data center or an availability zone',
+    'a site name, such as berlin',
+    parseSite,
+  ),
+  'hold-upgrade': booleanOption(
+    'keep the cluster version until kvctl upgrade finalize, so that replicas can return to the previous release',
+  ),
   readmit: choiceOption(
     'set how a member that lost its disk gets its vote back: auto, or manual (with kvctl member readmit)',
     ['auto', 'manual'],
@@ -284,6 +299,10 @@ export const OPTION_TABLE = {
   'slow-leader-ms': integer(
     'transfer leadership after being much slower than the other replicas for this many ms; 0 disables this',
     { min: 0, max: 600_000, defaultValue: 5_000 },
+  ),
+  'leader-hold-down-ms': integer(
+    'transfer leadership to a preferred site once a voter there has been healthy for this many ms',
+    { min: 100, max: 600_000, defaultValue: LEADER_HOLD_DOWN_MS },
   ),
   'accept-quorum': integer(
     'commit a write once this many replicas have accepted it; takes effect only when the cluster is founded',

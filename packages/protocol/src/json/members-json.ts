@@ -11,14 +11,18 @@
  *     {"type":"remove"|"promote"|"demote"|"readmit","id":N}
  *     {"type":"move-leader"}             id (0: the best candidate)
  *     {"type":"accept-quorum","size":N}  0: a majority
+ *     {"type":"prefer-leader","sites":["berlin","paris"]}
+ *     {"type":"finalize-upgrade"}
  *
  * Missing, unknown or mistyped fields are rejected with KVD_BAD_REQUEST. The response is a MembersReport as JSON.
  */
 import { JsonObject, rejectField } from './json-object.js';
 import { MEMBERS_MAX, REPLICA_ID_MAX } from '../limits.js';
 import type { MemberChange, MembersQuery, MembersReport } from '../membership/members.js';
+import { whyInvalidSite } from '../membership/sites.js';
 
-const CHANGES = 'add, remove, promote, demote, readmit, move-leader, accept-quorum';
+const CHANGES =
+  'add, remove, promote, demote, readmit, move-leader, accept-quorum, prefer-leader, finalize-upgrade';
 
 /** @throws KvdError KVD_BAD_REQUEST */
 export function readMembersQuery(json: unknown): MembersQuery {
@@ -60,7 +64,7 @@ function parseJson(text: string): unknown {
 
 /** The field `replicaId` is called `id` in JSON. */
 function changeJson(change: MemberChange): unknown {
-  if (change.type === 'accept-quorum') return change;
+  if (!('replicaId' in change)) return change;
   const { replicaId, ...rest } = change;
   return { ...rest, id: replicaId };
 }
@@ -95,9 +99,30 @@ function readChange(json: unknown): MemberChange {
       change.end('type, size');
       return { type, size };
     }
+    case 'prefer-leader': {
+      const sites = readSites(change);
+      change.end('type, sites');
+      return { type, sites };
+    }
+    case 'finalize-upgrade':
+      change.end('type');
+      return { type };
     default:
       return rejectField(change.pathOf('type'), `must be one of ${CHANGES}`);
   }
+}
+
+function readSites(change: JsonObject): readonly string[] {
+  const path = change.pathOf('sites');
+  const sites = change.take('sites');
+  if (!Array.isArray(sites) || sites.length > MEMBERS_MAX)
+    return rejectField(path, `must be an array of at most ${MEMBERS_MAX} site names`);
+  for (const [i, site] of sites.entries()) {
+    const reason = typeof site === 'string' ? whyInvalidSite(site) : 'it must be a string';
+    if (reason !== '') rejectField(`${path}[${i}]`, `is invalid: ${reason}`);
+    if (sites.indexOf(site) < i) rejectField(path, `lists ${String(site)} twice`);
+  }
+  return sites as string[];
 }
 
 /** Reads a replica id from the field `name`. `lowest` is 0 for fields in which 0 means "no particular replica". */

@@ -7,6 +7,7 @@
  * data directory, so it changes when the disk is lost.
  */
 import type { ReplicaId, Slot, Incarnation } from './identifiers.js';
+import type { SiteLayout } from './sites.js';
 
 /** A voter votes and may lead. A witness votes and never leads. A learner does neither. */
 type MemberRole = 'voter' | 'learner' | 'witness';
@@ -34,7 +35,11 @@ export type MemberChange =
   /** Sets how many members must accept in phase 2. 0: a majority. */
   | { readonly type: 'accept-quorum'; readonly size: number }
   /** Transfers leadership to a member. 0: the best candidate other than the current leader. */
-  | { readonly type: 'move-leader'; readonly replicaId: ReplicaId };
+  | { readonly type: 'move-leader'; readonly replicaId: ReplicaId }
+  /** Sets the sites at which the leader should be, best first. An empty list clears the preference. */
+  | { readonly type: 'prefer-leader'; readonly sites: readonly string[] }
+  /** Raises the cluster version, although members were started with --hold-upgrade. */
+  | { readonly type: 'finalize-upgrade' };
 
 export interface MembersQuery {
   /** Null: only report. */
@@ -89,6 +94,14 @@ export interface MemberReport {
    * nothing is wrong.
    */
   readonly note: string;
+  /** The member's site, or empty if it has none. This field and the next three are absent if the leader runs 0.4.0. */
+  readonly site?: string;
+  /** The round trip between the leader and the member. Null if it is not measured, as in a cluster without sites. */
+  readonly roundTripMs?: number | null;
+  /** The highest cluster version that the member supports. Null if it is not connected. */
+  readonly level?: number | null;
+  /** True if the member was started with --hold-upgrade. */
+  readonly holdsUpgrade?: boolean;
 }
 
 /** A replica that is connected but is not a member, such as one that was started with --join and not yet added. */
@@ -112,6 +125,8 @@ export interface PlanStep {
   readonly forceable: boolean;
   /** Warnings to consider before making the change: which members cannot vote now, and which are lagging. */
   readonly warnings: readonly string[];
+  /** The sites after the step. Absent if no member has a site. */
+  readonly layout?: SiteLayout;
 }
 
 export interface MembersReport {
@@ -135,4 +150,12 @@ export interface MembersReport {
   readonly steps: readonly PlanStep[];
   /** A human-readable result of the requested change. */
   readonly message: string;
+  /** The cluster version of the latest configuration. This field and the next two are absent if the leader runs 0.4.0. */
+  readonly level?: number;
+  /** The sites at which the leader should be, best first. */
+  readonly preferredSites?: readonly string[];
+  /** True if the leader stays outside the first preferred site because `move-leader` put it there. */
+  readonly leaderPinned?: boolean;
+  /** Absent if no member has a site. */
+  readonly layout?: SiteLayout;
 }

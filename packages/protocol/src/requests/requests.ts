@@ -17,6 +17,8 @@ import type { Revision } from '../commands/commands.js';
 import {
   REVERSE_HISTORY_VERSION,
   VERSION_QUERY_VERSION,
+  HELD_UPGRADES_VERSION,
+  SITES_VERSION,
   JOBS_VERSION,
   JOURNALS_VERSION,
   CHOSEN_NOTIFICATION_VERSION,
@@ -68,6 +70,14 @@ import { positionCodec, revision, type WatchRequest } from './history.js';
  * choose.
  */
 export type Consistency = 'linearizable' | 'stale';
+
+/** Limits on how old the result of a stale read may be. A replica that cannot meet them reads linearizably instead. */
+export interface ReadBounds {
+  /** The read must see this revision or a later one: the highest that its client has written or read. 0: any. */
+  readonly minRevision: Revision;
+  /** The read must see every write that was acknowledged more than this many ms before it began. Null: no limit. */
+  readonly maxStalenessMs: number | null;
+}
 
 /** Proposes a command for the log. */
 export interface MutateRequest {
@@ -291,7 +301,10 @@ const REQUESTS = {
 
 type RequestOf<Type extends keyof typeof REQUESTS> = OneOf<typeof REQUESTS, Type>;
 
-export type Request = ScanRequest | RequestOf<Exclude<keyof typeof REQUESTS, 'scan'>>;
+export type Request = (ScanRequest | RequestOf<Exclude<keyof typeof REQUESTS, 'scan'>>) & {
+  /** Applies only to a stale read. It is not part of the request's encoding, and is never forwarded to the leader. */
+  readonly bounds?: ReadBounds;
+};
 export type LeasesRequest = RequestOf<'leases'>;
 export type HistoryRequest = RequestOf<'history'>;
 export type HistoryBackRequest = RequestOf<'history-back'>;
@@ -343,8 +356,15 @@ function rangeReadPermissions(keys: {
 /** The cluster version that the request requires. */
 export function clusterVersionOfRequest(request: Request): number {
   if (request.type === 'mutate') return clusterVersionOfCommand(request.command);
+  if (request.type === 'members' && request.change?.type === 'prefer-leader') return SITES_VERSION;
+  if (isFinalization(request)) return HELD_UPGRADES_VERSION;
   const [, , , clusterVersion] = REQUESTS[request.type];
   return clusterVersion;
+}
+
+/** True for the request that raises the cluster version. The leader must support that version, but not the cluster. */
+export function isFinalization(request: Request): boolean {
+  return request.type === 'members' && request.change?.type === 'finalize-upgrade';
 }
 
 /** Whether the request may change anything. A membership request with `plan` is only a dry run. */

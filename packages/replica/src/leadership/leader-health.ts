@@ -105,7 +105,7 @@ export class LeaderHealth {
   }
 }
 
-function isMuchSlower(latencyMs: number, otherLatencyMs: number): boolean {
+export function isMuchSlower(latencyMs: number, otherLatencyMs: number): boolean {
   return latencyMs > SLOWER_FACTOR * otherLatencyMs && latencyMs > otherLatencyMs + SLOWER_BY_MS;
 }
 

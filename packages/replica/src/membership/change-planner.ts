@@ -45,7 +45,10 @@ const noChange = (message: string): ChangePlan => ({ type: 'nothing', message })
 const refused = (message: string): ChangePlan => ({ type: 'refused', message });
 
 /** Plans a requested change, starting from the latest configuration. */
-export function planChange(change: MemberChange, progress: ProgressTracker): ChangePlan {
+export function planChange(
+  change: Exclude<MemberChange, { type: 'prefer-leader' | 'finalize-upgrade' }>,
+  progress: ProgressTracker,
+): ChangePlan {
   const { configuration } = progress.latest;
   const { members } = configuration;
   if (change.type === 'accept-quorum') return planQuorumChange(change.size, progress);
@@ -239,7 +242,7 @@ function planSteps(progress: ProgressTracker, drafts: readonly StepDraft[]): Cha
  * Computes the fault tolerance during and after a step. An invalid configuration is always refused. One that would
  * leave no working quorum is refused unless the operator forces it.
  */
-function assessStep(
+export function assessStep(
   what: string,
   before: Configuration,
   after: Configuration,

@@ -5,6 +5,7 @@
 import { type Identity, clusterVersionOf, type Member, type PaxosNode, type ReplicaId } from '@kvd/paxos';
 import {
   clusterVersionOfRequest,
+  isFinalization,
   NO_TOKEN,
   CHOSEN_NOTIFICATION_VERSION,
   type Request,
@@ -32,12 +33,20 @@ export class ClusterVersionManager {
     private readonly self: Identity,
     private readonly neighbors: Neighbors,
     private readonly node: () => PaxosNode,
+    /** True if this replica was started with --hold-upgrade. */
+    private readonly holdsUpgrade = false,
   ) {}
 
   /** The highest cluster version that the member supports, or null if it is not connected. */
   ofMember(member: Member): number | null {
     if (member.incarnation === this.self.incarnation) return this.supported;
     return this.neighbors.find(member)?.supportedVersion ?? null;
+  }
+
+  /** True if the member is connected, and was started with --hold-upgrade. */
+  isHeldBy(member: Member): boolean {
+    if (member.incarnation === this.self.incarnation) return this.holdsUpgrade;
+    return this.neighbors.find(member)?.holdsUpgrade ?? false;
   }
 
   /**
@@ -88,15 +97,16 @@ export class ClusterVersionManager {
     if (requiredWithToken === 0 || !history.isBootstrapped || requiredWithToken <= this.current)
       return PASSED;
     if (isLeading && !isEstablished) return UNDECIDED;
+    if (isLeading && isFinalization(request)) return PASSED;
     if (required <= this.current || (!isLeading && this.isSupportedBy(leader, required))) return PASSED;
     const members = history.latest?.configuration.members ?? [];
     const outdated = members.filter((member) => (this.ofMember(member) ?? 0) < required);
+    const problem = `this request requires cluster version ${required}, but the cluster is at version ${this.current}`;
+    if (outdated.length === 0 && members.some((member) => this.isHeldBy(member)))
+      return { type: 'too-low', message: `${problem}: the upgrade is held until kvctl upgrade finalize` };
     const ids = outdated.map(({ replicaId }) => replicaId).join(', ') || '(unknown, or upgraded just now)';
     const names = outdated.length === 1 ? `replica ${ids} runs` : `replicas ${ids} run`;
-    const message =
-      `this request requires cluster version ${required}, but the cluster is at version ${this.current}: ` +
-      `${names} an older release, or cannot be reached`;
-    return { type: 'too-low', message };
+    return { type: 'too-low', message: `${problem}: ${names} an older release, or cannot be reached` };
   }
 
   /** Does the leader support this cluster version? True while there is no leader, because the request waits for one. */

@@ -16,6 +16,7 @@ export interface MembershipDependencies
     | 'neighbors'
     | 'versions'
     | 'traffic'
+    | 'sites'
     | 'slowMs'
     | 'isDiskFull'
     | 'toTicks'

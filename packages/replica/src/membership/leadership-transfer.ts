@@ -69,8 +69,14 @@ export class LeadershipTransfer {
 
   private succeed({ pending, report }: LeadershipTransferRequest, leader: ReplicaId): void {
     const members = report.members.map((member) => ({ ...member, leader: member.id === leader }));
-    const message = `leadership was transferred to replica ${leader}`;
-    pending.reply({ type: 'members', report: { ...report, leader, members, message } });
+    const [preferredSite] = report.preferredSites ?? [];
+    const leaderPinned =
+      preferredSite !== undefined && members.find(({ id }) => id === leader)?.site !== preferredSite;
+    const note = leaderPinned
+      ? '; it stays there until it fails, or until the leader preference is set again'
+      : '';
+    const message = `leadership was transferred to replica ${leader}${note}`;
+    pending.reply({ type: 'members', report: { ...report, leader, members, message, leaderPinned } });
   }
 
   private retry({ pending, successor }: LeadershipTransferRequest, leader: ReplicaId): void {

@@ -2,8 +2,8 @@
  * Builds the leader's response to `kvctl member list` and to membership changes: the members, their health, and the
  * cluster's fault tolerance. An incarnation is the id of a replica's data directory; it changes if the disk is lost.
  */
-import type { Member, ReplicaId } from '@kvd/paxos';
-import type { MemberReport, MembersReport, PlanStep, WaitingReplica } from '@kvd/protocol';
+import { clusterVersionOf, type Configuration, type Member, type ReplicaId } from '@kvd/paxos';
+import type { MemberReport, MembersReport, PlanStep, SiteLayout, WaitingReplica } from '@kvd/protocol';
 import { type MembershipStep, toleranceOf } from './change-planner.js';
 import type { ProgressTracker } from './progress-tracker.js';
 import type { MembershipDependencies } from './dependencies.js';
@@ -15,6 +15,7 @@ export interface MembershipView {
   /** True if the latest change is complete, so that removed replicas may stop. */
   readonly isDone: boolean;
   readonly progress: ProgressTracker;
+  readonly preference: { readonly isPinned: boolean };
   /** Why an automatic change for this member, such as its promotion, has to wait; '' if none does. */
   noteOn(id: ReplicaId): string;
   /** True if the replica was removed recently and has not stopped yet. */
@@ -42,9 +43,21 @@ export function buildMembersReport(
     waiting: waitingReplicas(membership.progress, deps).filter(
       ({ incarnation }) => !membership.isLeaving(incarnation),
     ),
-    steps: steps.map(toPlanStep),
+    steps: steps.map((step) => ({ ...toPlanStep(step), ...layoutField(step.configuration, deps) })),
     message,
+    level: clusterVersionOf(configuration),
+    preferredSites: deps.sites.preferredSites,
+    leaderPinned: membership.preference.isPinned,
+    ...layoutField(configuration, deps),
   };
+}
+
+function layoutField(
+  configuration: Configuration,
+  { sites }: MembershipDependencies,
+): { readonly layout?: SiteLayout } {
+  const layout = sites.layoutOf(configuration);
+  return layout === null ? {} : { layout };
 }
 
 function toPlanStep({ what, during, after, refused, forceable, warnings }: MembershipStep): PlanStep {
@@ -78,6 +91,10 @@ function memberReport(
     // The JSON name for the incarnation of a connected non-member with this id, such as the member after a disk loss.
     stranger: membership.progress.nonMembersWithId(id)[0]?.identity.incarnation ?? '',
     note: membership.noteOn(id) || membership.progress.whyCannotVote(member),
+    site: deps.sites.siteOf(member),
+    roundTripMs: deps.sites.roundTripTo(id),
+    level: deps.versions.ofMember(member),
+    holdsUpgrade: deps.versions.isHeldBy(member),
   };
 }
 

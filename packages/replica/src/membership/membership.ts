@@ -37,13 +37,16 @@ import {
   votersOf,
   whyInvalid,
   withMember,
+  withPlacement,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import type { MembersQuery } from '@kvd/protocol';
+import { type MemberChange, type MembersQuery, SITES_VERSION } from '@kvd/protocol';
 import type { MessageOf, ProgressReport } from '../wire/peer-codec.js';
 import type { PendingRequest } from '../requests/pending-request.js';
 import { readmitted, type ChangePlan, planChange } from './change-planner.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
+import { LeaderPreference } from '../sites/leader-preference.js';
+import { planFinalization, planLeaderPreference } from './settings-planner.js';
 import { WitnessGuard } from './witness-guard.js';
 import { referralFor, referralIn } from './referrals.js';
 import { ProgressTracker } from './progress-tracker.js';
@@ -73,6 +76,7 @@ interface RequestedChange {
 
 export class MembershipManager {
   readonly progress: ProgressTracker;
+  readonly preference: LeaderPreference;
   private readonly witnessGuard: WitnessGuard;
   private readonly transfer: LeadershipTransfer;
   private ticks = 0;
@@ -115,6 +119,7 @@ export class MembershipManager {
     this.node = deps.node;
     this.tracer = deps.tracer;
     this.progress = new ProgressTracker(deps);
+    this.preference = new LeaderPreference(deps, this.progress);
     this.witnessGuard = new WitnessGuard(this.node, this.progress);
     this.transfer = new LeadershipTransfer(deps);
     // Only members are asked for promises, so a promise on disk proves that this replica was a member.
@@ -147,6 +152,7 @@ export class MembershipManager {
     if (!this.isDone) this.lastChangingTick = this.ticks;
     this.transfer.tick();
     this.tickAsLeader();
+    this.preference.tick(this.isDone && this.proposed === null && this.requestedChanges.length === 0);
     this.ticksSinceReport += 1;
     if (this.ticksSinceReport > this.progress.reportTicks) this.sendReport();
   }
@@ -235,9 +241,15 @@ export class MembershipManager {
     this.tracer.event('info', wasChosen ? 'members-changed' : 'members-change-overtaken', {
       slot: proposed.slot,
     });
+    if (wasChosen) this.warnOfLayout(proposed.configuration);
     if (proposed.request === null) return;
     if (wasChosen) this.reply(proposed.request, null, 'chosen');
     else this.deps.retryRequest(proposed.request, 'another configuration was chosen first');
+  }
+
+  private warnOfLayout(configuration: Configuration): void {
+    for (const reason of this.deps.sites.layoutOf(configuration)?.warnings ?? [])
+      this.tracer.event('warn', 'site-layout', { reason });
   }
 
   /** The note that `kvctl member list` shows for a member that has a problem. */
@@ -344,7 +356,8 @@ export class MembershipManager {
     const oldest = this.requestedChanges.shift();
     if (!oldest || oldest.query.change === null) return false;
     const { pending, query } = oldest;
-    const plan = planChange(oldest.query.change, this.progress);
+    const { change } = oldest.query;
+    const plan = this.plan(change);
     const refusal = refusalOf(plan, query.force);
     // `later`: the change cannot be decided yet.
     if (plan.type === 'later') {
@@ -357,6 +370,8 @@ export class MembershipManager {
       else pending.fail('KVD_MEMBERS_REFUSED', refusal);
       return false;
     }
+    if (change.type === 'prefer-leader') this.preference.onPreferenceSet();
+    if (change.type === 'move-leader' && plan.type === 'nothing') this.preference.pin();
     // `nothing`: no change is needed.
     if (plan.type === 'nothing') this.reply(pending, plan, plan.message);
     else if (plan.type === 'hand-over') this.transferLeadership(pending, plan);
@@ -367,6 +382,13 @@ export class MembershipManager {
       if (!pending.answered) this.requestedChanges.unshift(oldest);
     }
     return false;
+  }
+
+  private plan(change: MemberChange): ChangePlan {
+    const { progress, deps } = this;
+    if (change.type === 'prefer-leader') return planLeaderPreference(change.sites, progress, deps.sites);
+    if (change.type === 'finalize-upgrade') return planFinalization(progress, deps.versions);
+    return planChange(change, progress);
   }
 
   /**
@@ -392,6 +414,7 @@ export class MembershipManager {
     if (refusal !== '') return pending.fail('KVD_MEMBERS_REFUSED', refusal);
     this.tracer.event('info', 'leader-hand-over', { to, ...this.requestedBy(pending) });
     const report = buildMembersReport(this, this.deps, [], '');
+    this.preference.announceManualTransfer(successor);
     this.transfer.begin({ pending, successor, hasExplicitTarget: to !== 0, report });
   }
 
@@ -409,14 +432,26 @@ export class MembershipManager {
       )
         return;
     }
-    this.raiseClusterVersion(latest);
+    if (!this.recordSites(latest)) this.raiseClusterVersion(latest);
+  }
+
+  /** Records the sites that members announce, if they differ from the recorded ones. Returns true if it proposed that. */
+  private recordSites(latest: ConfigurationAt): boolean {
+    const { sites } = this.deps;
+    const { configuration } = latest;
+    if (clusterVersionOf(configuration) < SITES_VERSION) return false;
+    const placement = { sites: sites.sitesOf(configuration), preferredSites: sites.preferredSites };
+    if (sameConfiguration(configuration, withPlacement(configuration, placement))) return false;
+    const next = withPlacement(nextConfiguration(latest, configuration.members), placement);
+    return this.propose(next, 'record the sites of the members', null);
   }
 
   /**
    * Raises the cluster version.
    *
    * Rule: the cluster gets the highest version that every member supports. A member that is not connected counts as
-   *   version 0, because it may return with its old release.
+   *   version 0, because it may return with its old release. While any member holds the upgrade, only an operator
+   *   raises the version (settings-planner.ts).
    * Why safe: a replica that does not support the version cannot decode this configuration, and learns no slot after
    *   it. Commands that need the version are proposed only where the configuration is in force, which is after it.
    *   (PROTOCOL, "Cluster versions")
@@ -433,7 +468,8 @@ export class MembershipManager {
           `runs an older release: the cluster stays at version ${currentVersion}`,
         );
     const clusterVersion = Math.min(...versions.map((version) => version ?? 0));
-    if (clusterVersion <= currentVersion) return;
+    if (clusterVersion <= currentVersion || members.some((member) => this.deps.versions.isHeldBy(member)))
+      return;
     this.propose(
       nextConfiguration(latest, members, latest.configuration.acceptQuorum, clusterVersion),
       `raise the cluster version to ${clusterVersion}`,
@@ -590,7 +626,7 @@ export class MembershipManager {
       return;
     }
     if (query.change === null) return this.reply(pending, null, '');
-    const plan = planChange(query.change, this.progress);
+    const plan = this.plan(query.change);
     if (plan.type === 'refused' || plan.type === 'later') pending.fail('KVD_MEMBERS_REFUSED', plan.message);
     else this.reply(pending, plan, plan.type === 'nothing' ? plan.message : '');
   }

@@ -139,19 +139,21 @@ export class ProgressTracker {
   }
 
   /**
-   * The best target for a leadership transfer: the reachable voter with the most on disk, or null if there is none.
-   * Witnesses are excluded, because a replica without a state cannot lead.
+   * The best target for a leadership transfer: a voter that has caught up at the most preferred site, and otherwise the
+   * reachable voter with the most on disk. Null if there is none. Witnesses are excluded, because a replica without a
+   * state cannot lead.
    */
   get successor(): ReplicaId | null {
-    let best: ReplicaId | null = null;
-    let furthest: Slot = -1;
-    for (const member of this.node.history.latest?.configuration.members ?? []) {
-      if (member.role !== 'voter' || this.isSelf(member) || this.whyCannotVote(member) !== '') continue;
-      const durable = this.durableThrough(member) ?? 0;
-      if (durable <= furthest) continue;
-      [best, furthest] = [member.replicaId, durable];
-    }
-    return best;
+    const { sites } = this.deps;
+    const rankOf = (member: Member): number =>
+      this.whyBehind(member) === '' ? sites.rankOf(member) : sites.preferredSites.length;
+    const durableOf = (member: Member): Slot => this.durableThrough(member) ?? 0;
+    const [best] = (this.node.history.latest?.configuration.members ?? [])
+      .filter(
+        (member) => member.role === 'voter' && !this.isSelf(member) && this.whyCannotVote(member) === '',
+      )
+      .sort((a, b) => rankOf(a) - rankOf(b) || durableOf(b) - durableOf(a));
+    return best?.replicaId ?? null;
   }
 
   /** Returns null if the replica has not reported yet. */

@@ -15,6 +15,8 @@ export interface Neighbor {
   readonly address: string;
   /** The highest cluster version that the replica supports. */
   readonly supportedVersion: number;
+  /** True if it was started with --hold-upgrade. */
+  readonly holdsUpgrade: boolean;
   /** The number of open connections from this incarnation. */
   connections: number;
 }
@@ -44,9 +46,15 @@ export class Neighbors {
     private readonly startupConfiguration: Configuration | undefined,
   ) {}
 
-  onConnected(identity: Identity, address: string, supportedVersion: number): void {
+  onConnected(identity: Identity, address: string, supportedVersion: number, holdsUpgrade = false): void {
     const connections = (this.connected.get(identity.incarnation)?.connections ?? 0) + 1;
-    this.connected.set(identity.incarnation, { identity, address, supportedVersion, connections });
+    this.connected.set(identity.incarnation, {
+      identity,
+      address,
+      supportedVersion,
+      holdsUpgrade,
+      connections,
+    });
   }
 
   /** Returns true if this was the last connection with the replica. */
@@ -75,6 +83,12 @@ export class Neighbors {
 
   has(id: ReplicaId): boolean {
     return this.withId(id).length > 0;
+  }
+
+  /** True if the replica is connected, and every process with its id supports the cluster version. */
+  supports(id: ReplicaId, clusterVersion: number): boolean {
+    const peers = this.withId(id);
+    return peers.length > 0 && peers.every(({ supportedVersion }) => supportedVersion >= clusterVersion);
   }
 
   find({ replicaId, incarnation }: Identity): Neighbor | undefined {

@@ -9,7 +9,15 @@ import { ForwardDeduplicator } from '../requests/forward-deduplicator.js';
 export interface PeerInboxDependencies
   extends Pick<
     ReplicaComponents,
-    'ports' | 'steps' | 'node' | 'traffic' | 'membership' | 'stateManager' | 'requests'
+    | 'ports'
+    | 'steps'
+    | 'node'
+    | 'traffic'
+    | 'membership'
+    | 'stateManager'
+    | 'requests'
+    | 'sites'
+    | 'freshness'
   > {
   readonly notifier: Pick<ChangeNotifier, 'updatePeers'>;
 }
@@ -21,7 +29,7 @@ export class PeerInbox {
 
   /** The messages are described in wire/peer-codec.ts. `marker` is the number of the sender's last synced write. */
   dispatch(from: Identity, marker: MarkerNumber, message: PeerMessage): void {
-    const { requests, stateManager, node, membership } = this.deps;
+    const { requests, stateManager, node, membership, sites, freshness } = this.deps;
     switch (message.type) {
       // A client's request that a follower passes on to the leader. `forward-asked` also has the client's auth token.
       case 'forward':
@@ -54,6 +62,21 @@ export class PeerInbox {
       case 'dismissed':
         membership.onDismissed(message);
         return;
+      case 'ping':
+        sites.onPing(from, message);
+        return;
+      case 'pong':
+        sites.onPong(from, message);
+        return;
+      case 'manual-transfer':
+        membership.preference.onManualTransfer();
+        return;
+      case 'freshness-request':
+        freshness.prover.onRequest(from.replicaId, message);
+        return;
+      case 'freshness-proof':
+        freshness.onProof(message);
+        return;
       default:
         this.stepCore(from, marker, message);
     }
@@ -61,13 +84,18 @@ export class PeerInbox {
 
   /** Handles a message of the Paxos protocol itself. */
   private stepCore(from: Identity, marker: MarkerNumber, message: Message): void {
-    const { steps, stateManager, node, membership, notifier } = this.deps;
+    const { steps, stateManager, node, membership, notifier, freshness } = this.deps;
     // The daemon recognizes a leadership transfer by the words "handed over", for its metrics.
     if (message.type === 'take-over') steps.setCampaignReason(`replica ${from.replicaId} handed over to it`);
     stateManager.onPeerMessage(from.replicaId, message);
     steps.onMessage(from.replicaId, message);
     node.step({ type: 'message', from, marker, message });
-    if (message.type === 'heartbeat') membership.onHeartbeat();
+    if (message.type === 'heartbeat') {
+      membership.onHeartbeat();
+      freshness.onHeartbeat(from.replicaId);
+    }
+    if (message.type === 'heartbeat-answer' || message.type === 'eager-answer')
+      freshness.prover.onHeartbeatResponse();
     if (message.type === 'chosen' && membership.onChosen(message.entries)) notifier.updatePeers();
   }
 

@@ -53,6 +53,8 @@ export class PendingRequest {
   answered = false;
   /** The leader's response, held until this replica has applied the slots that it depends on. */
   private heldResponse: Response | null = null;
+  /** True for a stale read that has become linearizable, because this replica could not meet its bounds. */
+  needsLeader = false;
   /** What the request is waiting for, or '' if nothing is known. */
   waitReason = '';
   /** The id under which the request is in flight to the leader, or 0 if it is not. */
@@ -133,6 +135,7 @@ export class PendingRequest {
   /** The request to send to the leader. A retried request must not wait there for longer than it may be retried. */
   requestToForward(time: RequestTime): Request {
     const { request } = this;
+    if (this.needsLeader && 'consistency' in request) return { ...request, consistency: 'linearizable' };
     if (!this.isRetry) return request;
     return { ...request, timeoutMs: Math.max(1, Math.ceil(this.retryTimeLeftMs(time))) };
   }

@@ -50,6 +50,7 @@ import type { MembershipManager } from '../membership/membership.js';
 import type { StateManager } from '../state/state-manager.js';
 import type { ServingStatus } from '../serving-status.js';
 import { DeferredResponses } from './deferred-responses.js';
+import { StaleReadGate } from '../stale-reads/stale-read-gate.js';
 import { commandWithToken } from './client-commands.js';
 
 const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
@@ -60,7 +61,7 @@ const OUTSTANDING_MAX = 100_000;
 
 export interface RequestServerDependencies
   extends ForwardingDependencies,
-    Pick<ReplicaContext, 'ports' | 'node' | 'clock'> {
+    Pick<ReplicaContext, 'ports' | 'node' | 'clock' | 'sites' | 'freshness'> {
   readonly membership: Pick<MembershipManager, 'handleRequest' | 'wantsProposalPause'>;
   readonly stateManager: Pick<StateManager, 'onReadFailure'>;
   readonly serving: ServingStatus;
@@ -75,6 +76,7 @@ export class RequestServer {
   requests: PendingRequest[] = [];
   readonly forwarder: RequestForwarder;
   readonly deferredResponses: DeferredResponses;
+  readonly staleReads: StaleReadGate;
   /** Number of commands in the slot that was applied last. */
   lastSlotCommands = 0;
   private readonly outstanding: OutstandingCounter = { count: 0 };
@@ -126,6 +128,16 @@ export class RequestServer {
     this.presence = new WorkerPresence(this.state, deps.sendInternal);
     this.forwarder = new RequestForwarder(deps, firstForwardId, this.scheduler);
     this.deferredResponses = new DeferredResponses((slot) => deps.serving.isApplied(slot));
+    this.staleReads = new StaleReadGate({
+      state: this.state,
+      freshness: deps.freshness,
+      electionTicks: deps.toTicks(deps.options.electionTimeoutMs),
+      readLocally: (pending) => this.readStale(pending),
+      readLinearizably: (pending) => {
+        pending.needsLeader = true;
+        this.route(pending);
+      },
+    });
   }
 
   get unanswered(): number {
@@ -182,11 +194,18 @@ export class RequestServer {
     // `undecided`: a new leader does not know the cluster version yet. The request is routed again on the next tick.
     if (version.type === 'undecided') this.awaitingLeader.push(pending);
     else if (version.type === 'too-low') pending.fail('KVD_LEVEL_TOO_LOW', version.message);
-    else if ('consistency' in request && request.consistency === 'stale') this.readStale(pending);
+    else if ('consistency' in request && request.consistency === 'stale' && !pending.needsLeader)
+      this.routeStale(pending);
     else if (this.node.isLeading) this.handleAsLeader(pending);
     else if (pending.forwarded)
       pending.fail('KVD_UNAVAILABLE', `replica ${identity.replicaId} is not the leader`);
     else this.forward(pending);
+  }
+
+  private routeStale(pending: PendingRequest): void {
+    const { bounds } = pending.request;
+    if (bounds === undefined) this.readStale(pending);
+    else this.staleReads.admit(pending, bounds);
   }
 
   private forward(pending: PendingRequest): void {
@@ -245,7 +264,8 @@ export class RequestServer {
   }
 
   private readStale(pending: PendingRequest): void {
-    const refusal = this.deps.serving.localReadRefusal;
+    const { serving } = this.deps;
+    const refusal = serving.refusal ?? serving.localReadRefusal;
     if (refusal === null) this.serve(pending, this.state.appliedThrough);
     else pending.fail(refusal.code, refusal.message);
   }
@@ -342,7 +362,9 @@ export class RequestServer {
   private get wantsToPropose(): boolean {
     const { batcher, node } = this;
     if (!batcher.hasNext || !node.canPropose || this.deps.membership.wantsProposalPause) return false;
-    return (node.isDiskIdle && batcher.isWorthASlot) || batcher.isFull;
+    // Waiting for a distant quorum to choose the previous slot would cost a command more than a slot of its own.
+    const isWorthASlot = batcher.isWorthASlot || this.deps.sites.isQuorumDistant;
+    return (node.isDiskIdle && isWorthASlot) || batcher.isFull;
   }
 
   /** Commands that accumulated while the disk was busy go into one slot. A full batch does not wait for the disk. */
@@ -384,6 +406,7 @@ export class RequestServer {
     if (isDrained) this.scheduler.onNextTurn();
     else this.pumpInNextTurn();
     this.deferredResponses.pump();
+    this.staleReads.pump();
     this.jobLongPoll.onApplied();
   }
 
@@ -489,6 +512,7 @@ export class RequestServer {
     this.agreedMs = agreedMs;
     this.rateLimiter.tick();
     this.scheduler.tick();
+    this.staleReads.tick();
     for (const pending of this.takeAwaitingLeader()) this.route(pending);
     if (this.nowTick % SWEEP_TICKS === 0) this.sweep();
     this.deferredResponses.sweep();

@@ -5,11 +5,21 @@
  *     member              [replicaId, incarnation, role, address]          role: 0 voter, 1 learner, 2 witness
  *                         [replicaId, incarnation, 1, address, role to be promoted to, replaced id or 0]
  *     configuration       [clusterId, alpha, replaces, [member, …], acceptQuorum]
- *                         followed by the cluster version, if that is 1 or higher
+ *                         followed by the cluster version, if that is 1 or higher, and by the placement, if any
+ *     placement           [[[replicaId, site], …], [preferred site, …]]
  *
  * Invalid input is rejected with KVD_BAD_FRAME. Decoded byte arrays are views on the input.
  */
-import type { Ballot, Configuration, ConfigurationAt, LogEntry, Member, MemberRole, Value } from '@kvd/paxos';
+import type {
+  Ballot,
+  Configuration,
+  ConfigurationAt,
+  LogEntry,
+  Member,
+  MemberRole,
+  Placement,
+  Value,
+} from '@kvd/paxos';
 import {
   ADDRESS_BYTES_MAX,
   ALPHA_MAX,
@@ -28,6 +38,7 @@ import {
   type MsgpackWriter,
   record,
   REPLICA_ID_MAX,
+  SITE_BYTES_MAX,
   str,
   uint,
   Union,
@@ -85,8 +96,8 @@ const plainMember = fields<Omit<Member, 'promoteTo' | 'replaces'>>({
 const memberCodec: Codec<Member> = codec(writeMember, readMember);
 const memberList = list('members', MEMBERS_MAX, memberCodec);
 
-/** The fields that every configuration has. `level`, the cluster version, is optional and follows them. */
-const plainConfiguration = fields<Omit<Configuration, 'level'>>({
+/** The fields that every configuration has. The optional ones follow: `level`, the cluster version, and `placement`. */
+const plainConfiguration = fields<Omit<Configuration, 'level' | 'placement'>>({
   clusterId: identifier('cluster id'),
   alpha: uint('alpha', ALPHA_MAX),
   // The slot of the previous configuration, or 0 in the initial one.
@@ -106,6 +117,11 @@ const plainConfiguration = fields<Omit<Configuration, 'level'>>({
   ),
   // The number of votes needed to choose a value. 0 means a majority.
   acceptQuorum: uint('accept quorum', MEMBERS_MAX),
+});
+const site = str('site', SITE_BYTES_MAX);
+const placementCodec: Codec<Placement> = record('placement', {
+  sites: list('sites', MEMBERS_MAX, record('site of a member', { replicaId, site })),
+  preferredSites: list('preferred sites', MEMBERS_MAX, site),
 });
 export const configurationCodec: Codec<Configuration> = codec(writeConfiguration, readConfiguration);
 const configurationList = list<ConfigurationAt>(
@@ -187,10 +203,12 @@ function readMember(reader: MsgpackReader): Member {
 }
 
 function writeConfiguration(out: MsgpackWriter, configuration: Configuration): void {
-  const { level = 0 } = configuration;
-  out.array(plainConfiguration.width + (level === 0 ? 0 : 1));
+  // A placement requires a cluster version above 0.
+  const { level = 0, placement } = configuration;
+  out.array(plainConfiguration.width + (level === 0 ? 0 : 1) + (placement === undefined ? 0 : 1));
   plainConfiguration.write(out, configuration);
   if (level > 0) out.uint(level);
+  if (placement !== undefined) placementCodec.write(out, placement);
 }
 
 /**
@@ -199,9 +217,9 @@ function writeConfiguration(out: MsgpackWriter, configuration: Configuration): v
  */
 function readConfiguration(reader: MsgpackReader): Configuration {
   const { width } = plainConfiguration;
-  const length = reader.readArrayHeader(width + 1, 'configuration');
+  const length = reader.readArrayHeader(width + 2, 'configuration');
   if (length < width)
-    reader.refuse(`invalid configuration: expected ${width} or ${width + 1} fields, got ${length}`);
+    reader.refuse(`invalid configuration: expected ${width} to ${width + 2} fields, got ${length}`);
   const configuration = plainConfiguration.read(reader);
   if (configuration.alpha === 0) reader.refuse('alpha must be at least 1');
   if (configuration.acceptQuorum > configuration.members.length)
@@ -210,7 +228,8 @@ function readConfiguration(reader: MsgpackReader): Configuration {
   const level = reader.readUint('level');
   if (level === 0 || level > CLUSTER_VERSION)
     reader.refuse(`unsupported cluster version ${level}: this release supports 1 to ${CLUSTER_VERSION}`);
-  return { ...configuration, level };
+  if (length === width + 1) return { ...configuration, level };
+  return { ...configuration, level, placement: placementCodec.read(reader) };
 }
 
 function requireAscending(reader: MsgpackReader, what: string, numbers: readonly number[]): void {

@@ -55,6 +55,8 @@ import {
   requestCodec,
   responseBytesHint,
   responseCodec,
+  SITE_BYTES_MAX,
+  MEMBERS_MAX,
   SNAPSHOT_RECORDS_BYTES_MAX,
   str,
   UINT,
@@ -142,6 +144,9 @@ const MARKER_VALUE_COUNT = 1;
  * takes effect alpha slots after it is chosen, which bounds the slots in flight. ALPHA_MAX is its upper limit.
  */
 const ACCEPTED_SLOTS_MAX = ALPHA_MAX;
+
+/** A ping has measurements for all members, and for as many non-members. */
+export const PING_ROUND_TRIPS_MAX = 2 * MEMBERS_MAX;
 
 // Infrequent messages are declared with `packed()` or `packedVariant()`, which use @msgpack/msgpack and take a pattern:
 // an object that gives the type of each field. `UINT` is any safe unsigned integer, another number is the maximum
@@ -335,6 +340,36 @@ const REPLICA_MESSAGES = {
       appliedThrough: uint('applied through'),
     },
   ],
+  /**
+   * Measures a round trip, and announces the sender's site and measurements (site-tracker.ts). This message and the
+   * following ones are sent only to replicas that support cluster version 7 or higher.
+   */
+  ping: [
+    27,
+    {
+      id: uint('ping id'),
+      site: str('site', SITE_BYTES_MAX),
+      /** The latency of a synced write on the sender. */
+      syncMicroseconds: uint('sync latency'),
+      roundTrips: list(
+        'round trips',
+        PING_ROUND_TRIPS_MAX,
+        record('round trip', {
+          replicaId: uint('replica id', REPLICA_ID_MAX),
+          microseconds: uint('round trip'),
+        }),
+      ),
+    },
+  ],
+  pong: [28, { id: uint('ping id') }],
+  /** Precedes the `take-over` of an operator's `move-leader`, which the leader preference must not undo. */
+  'manual-transfer': [29, {}],
+  /**
+   * Asks the leader for a slot that covers everything acknowledged so far (rule S13). With `isUrgent`, the leader
+   * responds as soon as it can, instead of on its next tick.
+   */
+  'freshness-request': [30, { id: uint('freshness id'), isUrgent: bool('urgent') }],
+  'freshness-proof': [31, { id: uint('freshness id'), slot }],
 } as const;
 
 export type PeerMessage = Message | OneOf<typeof REPLICA_MESSAGES>;
@@ -455,6 +490,7 @@ function bytesHint(message: PeerMessage): number {
     case 'chosen':
       return entriesBytesHint(message.entries);
     case 'forward':
+    case 'forward-asked':
       return OVERHEAD_BYTES + requestBytesHint(message.request);
     case 'forward-reply':
     case 'forward-answer':
