@@ -58,6 +58,13 @@ function pendingStep(change: MemberChange, report: MembersReport, leaderBefore: 
     }
     case 'accept-quorum':
       return report.acceptQuorum === change.size ? null : { stage: 'the quorum changes' };
+    case 'prefer-leader':
+      return report.preferredSites?.join() === change.sites.join()
+        ? null
+        : { stage: 'the leader preference changes' };
+    // The leader responds once the new cluster version is chosen.
+    case 'finalize-upgrade':
+      return null;
     case 'move-leader': {
       const { leader } = report;
       // Replica id 0 means "any other replica" in the request, and "no leader" in the report.

@@ -84,7 +84,7 @@ function stepLines(step: PlanStep, number: number): string[] {
 
 /** Describes a completed change. */
 export function doneText(change: MemberChange, report: MembersReport): string {
-  const id = change.type === 'accept-quorum' ? 0 : change.replicaId;
+  const id = 'replicaId' in change ? change.replicaId : 0;
   const role = report.members.find((member) => member.id === id)?.role ?? 'learner';
   switch (change.type) {
     case 'add':
@@ -102,6 +102,10 @@ export function doneText(change: MemberChange, report: MembersReport): string {
       return quorumText(report.tolerance);
     case 'move-leader':
       return `replica ${report.leader} is the leader`;
+    case 'prefer-leader':
+      return `the leader preference is ${change.sites.join(',') || 'none'}`;
+    case 'finalize-upgrade':
+      return `the cluster is at version ${report.level ?? 0}`;
   }
 }
 

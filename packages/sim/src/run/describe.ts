@@ -17,6 +17,14 @@ export function describeFrame(bytes: Uint8Array): string {
 
 function describeMessage(message: PeerMessage): string {
   switch (message.type) {
+    case 'ping':
+      return `ping from site '${message.site}'`;
+    case 'freshness-proof':
+      return `freshness-proof slot ${message.slot}`;
+    case 'pong':
+    case 'manual-transfer':
+    case 'freshness-request':
+      return message.type;
     case 'probe':
       return `probe ${ballot(message.ballot)}`;
     case 'probe-answer':

@@ -331,6 +331,8 @@ export class Operator {
       }
       case 'readmit':
       case 'move-leader':
+      case 'prefer-leader':
+      case 'finalize-upgrade':
         return configuration;
     }
   }
