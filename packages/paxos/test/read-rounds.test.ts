@@ -21,6 +21,22 @@ test('a read is confirmed by a round that began after it arrived', async (t) => 
   t.match(reads.takeConfirmed(THREE), [{ token: 7, slot: 4 }]);
 });
 
+test('with several rounds in flight, each read still needs one that began after it arrived', async (t) => {
+  const reads = new ReadRounds(() => 2);
+  reads.begin();
+  t.ok(reads.add(7, 4, true), 'it need not wait for round 1');
+  reads.begin();
+  t.notOk(reads.add(8, 4, true), 'two rounds are the limit');
+  for (const id of [1, 2]) reads.onResponse(identity(id), 1);
+  t.same(reads.takeConfirmed(THREE), []);
+  t.ok(reads.wantsRound);
+  for (const id of [1, 2]) reads.onResponse(identity(id), 2);
+  t.same(
+    reads.takeConfirmed(THREE).map(({ token }) => token),
+    [7],
+  );
+});
+
 test('waiting reads share a round; an idle leader begins one at once', async (t) => {
   const reads = new ReadRounds();
   t.ok(reads.add(1, 4, true));

@@ -16,6 +16,7 @@ import { MembershipManager } from '../src/membership/membership.js';
 import { Neighbors } from '../src/peers/neighbors.js';
 import { PendingRequest } from '../src/requests/pending-request.js';
 import { ClusterVersionManager } from '../src/membership/cluster-version-manager.js';
+import { SiteTracker } from '../src/sites/site-tracker.js';
 import { Tracer } from '../src/tracer.js';
 import { durableThrough } from '../src/state/durable-through.js';
 import type { MembershipDependencies } from '../src/membership/dependencies.js';
@@ -135,7 +136,8 @@ class Stage {
       retryRequest: (pending: PendingRequest, why: string) => pending.fail('KVD_UNAVAILABLE', why),
       onFailure: ({ slot }: { slot: Slot }) => this.dismissed.push(slot),
     };
-    return parts as unknown as MembershipDependencies;
+    const deps = parts as unknown as MembershipDependencies;
+    return { ...deps, sites: new SiteTracker(deps) };
   }
 
   /** Connects the replica, which sends reports from now on. */

@@ -39,7 +39,13 @@ const member = record({
   address: text,
 });
 
-export const configuration: fc.Arbitrary<Configuration> = record({
+const site = fc.constantFrom('a', 'eu-west-1', 'x'.repeat(63));
+const placement = record({
+  sites: fc.array(record({ replicaId: id, site }), { maxLength: 9 }),
+  preferredSites: fc.array(site, { maxLength: 3 }),
+});
+
+const plainConfiguration: fc.Arbitrary<Configuration> = record({
   clusterId: identifier,
   alpha: fc.integer({ min: 1, max: 4096 }),
   replaces: uint,
@@ -49,6 +55,11 @@ export const configuration: fc.Arbitrary<Configuration> = record({
   members: c.members.sort((a, b) => a.replicaId - b.replicaId),
   acceptQuorum: c.members.length - 1,
 }));
+
+export const configuration: fc.Arbitrary<Configuration> = fc.oneof(
+  plainConfiguration,
+  fc.tuple(plainConfiguration, placement).map(([plain, placement]) => ({ ...plain, level: 7, placement })),
+);
 
 export const configurations: fc.Arbitrary<ConfigurationAt[]> = fc
   .uniqueArray(record({ slot: id, configuration }), { selector: (c) => c.slot, maxLength: 3 })
@@ -147,6 +158,22 @@ export const peerMessage: fc.Arbitrary<PeerMessage> = fc.oneof(
     }),
   },
   { weight: 1, arbitrary: record({ type: ofType('dismissed'), slot: uint, incarnation: identifier }) },
+  {
+    weight: 3,
+    arbitrary: fc.oneof(
+      record({
+        type: ofType('ping'),
+        id: uint,
+        site,
+        syncMicroseconds: uint,
+        roundTrips: fc.array(record({ replicaId: id, microseconds: uint }), { maxLength: 9 }),
+      }),
+      record({ type: ofType('pong'), id: uint }),
+      record({ type: ofType('manual-transfer') }),
+      record({ type: ofType('freshness-request'), id: uint, isUrgent: fc.boolean() }),
+      record({ type: ofType('freshness-proof'), id: uint, slot: uint }),
+    ),
+  },
   {
     weight: 1,
     arbitrary: record({
