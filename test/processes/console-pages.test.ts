@@ -1,21 +1,12 @@
 /** Every page of the console in a real browser: accessibility, responsive layout, and preservation of unsaved input. */
-import { readFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import { connect } from '@kvd/client';
-import type { Page } from 'playwright-core';
 import t from 'tap';
+import { faultsOf } from '../support/accessibility.js';
 import { NO_BROWSER } from '../support/browser.js';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
 import { pageErrors, openBrowser, openConsole } from '../support/console.js';
 import { until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
-
-const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
-/** A script that lists a page's accessibility violations and the elements affected. */
-const FAULTS = (
-  rules: string,
-): string => `axe.run({ resultTypes: ['violations']${rules} }).then(({ violations }) =>
-  violations.map(({ id, nodes }) => id + ': ' + nodes.map(({ target }) => target.join(' ')).join(', ')))`;
 
 const WIDTHS = [375, 1024, 1440];
 /** Each page, with a text that appears once it has loaded. */
@@ -31,13 +22,6 @@ const PLACES: readonly (readonly [place: string, text: string])[] = [
   ['coordination?queue=mails', 'welcome-ann'],
   ['learn', 'Learn Paxos'],
 ];
-
-/** @param colorsOnly skip the rules that do not depend on colors */
-async function faultsOf(page: Page, colorsOnly = false): Promise<readonly string[]> {
-  if (!(await page.evaluate('"axe" in window'))) await page.evaluate(AXE);
-  const rules = colorsOnly ? ", runOnly: ['color-contrast']" : '';
-  return (await page.evaluate(FAULTS(rules))) as readonly string[];
-}
 
 t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) => {
   const dir = localClusterDirectory(t);

@@ -35,8 +35,42 @@ export interface ReplicaStatus {
   readonly uptimeMs?: number;
   /** The number of open watches. */
   readonly watches?: number;
-
+  /** The cluster version. */
+  readonly level?: number;
+  /** The highest cluster version that this replica supports. */
+  readonly ownLevel?: number;
+  /** True if this replica was started with --hold-upgrade. */
+  readonly holdsUpgrade?: boolean;
+  /** This replica's site, or empty if it has none. */
+  readonly site?: string;
+  /** The sites at which the leader should be, best first. */
+  readonly preferredSites?: readonly string[];
+  /** Absent if no member has a site. */
+  readonly layout?: SiteLayout;
   readonly tls?: { readonly certExpires: string; readonly caExpires: string; readonly problem: string };
+}
+
+/** Durations in ms, by site name. Sites without a recent measurement are left out. */
+export type MsBySite = Readonly<Record<string, number>>;
+
+export interface Site {
+  readonly name: string;
+  readonly members: readonly number[];
+  /** How many of the members vote, including witnesses. */
+  readonly voters: number;
+  /** True if the voters at the other sites form a quorum, provided that they are all running. */
+  readonly survivesLoss: boolean;
+  readonly roundTripMs: MsBySite;
+}
+
+/** How the members are distributed over sites, and what follows from that. */
+export interface SiteLayout {
+  /** Sorted by name. */
+  readonly sites: readonly Site[];
+  /** For each site that could have the leader: the latency of a put, by the site of the client. */
+  readonly predictions: readonly { readonly leaderSite: string; readonly putMs: MsBySite }[];
+  /** The leader site with the lowest mean latency. Empty if there is no prediction. */
+  readonly bestLeaderSite: string;
 }
 
 export interface ReplicaLoad {

@@ -7,7 +7,6 @@
  * stop, pause and partition its replicas.
  */
 import type { Member } from '../api/types.js';
-import { FaultButtons } from '../faults/fault-buttons.js';
 import { MetricsView } from '../metrics/metrics-view.js';
 import {
   endpointId,
@@ -17,20 +16,23 @@ import {
   nowMs,
   otherMembers,
   problems,
-  type ObservedReplica,
   replicas,
   switchToMember,
   voters,
 } from '../state/cluster.js';
 import { processStateOf } from '../state/local.js';
 import { isAdmin } from '../state/session.js';
+import { layout } from '../state/sites.js';
 import { Command } from '../ui/command.js';
 import { Button } from '../ui/controls.js';
-import { formatBytes, formatTime, count, formatDuration, formatLatency } from '../ui/format.js';
+import { formatTime, formatDuration } from '../ui/format.js';
 import { useAsyncTask } from '../ui/hooks.js';
-import { Sparkline } from '../ui/sparkline.js';
-import { EmptyState, HelpText, type ChildrenProps, ErrorMessage, Term } from '../ui/text.js';
+import { EmptyState, HelpText, ErrorMessage, Term } from '../ui/text.js';
 import { DrillsPanel } from './drills-panel.js';
+import { LeaderPreference } from './leader-preference.js';
+import { ReplicaCard } from './replica-card.js';
+import { SiteGroups } from './site-groups.js';
+import { SiteLatencies } from './site-latencies.js';
 
 export function ClusterView() {
   const all = [...replicas.value.values()];
@@ -45,10 +47,13 @@ export function ClusterView() {
       <Summary />
       <Findings />
       <section class="replicas" aria-label="Replicas">
-        {all.map((replica) => (
-          <ReplicaCard key={replica.id} {...replica} />
-        ))}
+        {layout.value === null ? (
+          all.map((replica) => <ReplicaCard key={replica.id} {...replica} />)
+        ) : (
+          <SiteGroups sites={layout.value.sites} />
+        )}
       </section>
+      {layout.value !== null && <SiteLatencies {...layout.value} />}
       <MetricsView />
       <DrillsPanel />
       {!isAdmin.value && (
@@ -92,6 +97,7 @@ function Summary() {
           </>
         )}
       </p>
+      <LeaderPreference />
       <PartitionHint />
     </section>
   );
@@ -167,113 +173,4 @@ function OtherReplicas() {
       <ErrorMessage text={errorMessage.value} />
     </>
   );
-}
-
-/** Tooltips, by the role in a replica's status. `founding` is the API's word for bootstrapping. */
-const ROLE_DESCRIPTIONS: Readonly<Record<string, string>> = {
-  leader: 'Orders all writes and replicates them to the other replicas.',
-  follower:
-    'Persists and acknowledges the proposals of the leader. Campaigns if the leader stops responding.',
-  candidate: 'Is campaigning to become the leader.',
-  learner: 'Receives all data, but does not vote.',
-  witness: 'Votes, but stores no data.',
-  founding: 'Is waiting for the other replicas in order to bootstrap the cluster.',
-  stopped: 'Is not participating in the cluster.',
-};
-
-/**
- * Labels for a silent replica, by the state of its process. That state is known only on a local test cluster; elsewhere
- * the process is assumed to be `running`.
- */
-const UNREACHABLE_LABELS = {
-  running: 'unreachable',
-  stopped: 'not running',
-  paused: 'paused',
-  'cut-off': 'partitioned',
-} as const;
-
-/** One replica: its role, replication lag, disk, load and certificate. */
-function ReplicaCard({ id, address, silent, lastSeenMs, lastEvent, cpu }: ObservedReplica) {
-  const { status, load } = lastEvent;
-  const role = silent ? 'unreachable' : (status?.role ?? 'unreachable');
-  return (
-    <article class={`replica ${role}`} aria-label={`Replica ${id}`}>
-      <header>
-        <h2>Replica {id}</h2>
-        <span class="role">
-          {silent ? (
-            UNREACHABLE_LABELS[processStateOf(id) ?? 'running']
-          ) : (
-            <Term help={ROLE_DESCRIPTIONS[role] ?? ''}>{role}</Term>
-          )}
-        </span>
-        <span class="address">
-          {address}
-          {id === endpointId.value ? ' · this page' : ''}
-        </span>
-      </header>
-      <dl>
-        {silent && (
-          <Stat name="last seen" help="When this replica last reported to the others.">
-            {lastSeenMs === 0 ? 'not since this page was opened' : `at ${formatTime(lastSeenMs)}`}
-          </Stat>
-        )}
-        {silent || status?.appliedThrough === undefined ? null : (
-          <Stat name="lag" help="The number of chosen slots that this replica has not applied yet.">
-            {formatLag(status.appliedThrough)}
-          </Stat>
-        )}
-        {load === null || silent ? null : (
-          <>
-            <Stat
-              name="disk"
-              help="Latency of a durable write (fsync), size of the data directory, and free disk space."
-            >
-              {load.syncMs === 0 ? 'no writes' : `${formatLatency(load.syncMs)} per write`} ·{' '}
-              {formatBytes(load.dataBytes)} · {formatBytes(load.diskFreeBytes)} free
-            </Stat>
-            <Stat
-              name="load"
-              help="CPU usage as a percentage of one core, memory usage, and requests per second."
-            >
-              <Sparkline values={cpu} minScale={0.2} /> {Math.round(load.cpu * 100)} % ·{' '}
-              {formatBytes(load.residentBytes)} · {count(Math.round(load.requestsPerSecond))}/s
-            </Stat>
-          </>
-        )}
-        {status?.tls !== undefined && (
-          <Stat
-            name="certificate"
-            help="The TLS certificate that authenticates this replica to clients and peers."
-          >
-            {formatDuration(Math.max(0, Date.parse(status.tls.certExpires) - nowMs.value))} left
-          </Stat>
-        )}
-        {status?.version === undefined || silent ? null : (
-          <Stat name="uptime" help="Time since the replica started, and its version.">
-            {formatDuration(status.uptimeMs ?? 0)} · {status.version}
-          </Stat>
-        )}
-      </dl>
-      <FaultButtons id={id} />
-    </article>
-  );
-}
-
-function Stat({ name, help, children }: { readonly name: string; readonly help: string } & ChildrenProps) {
-  return (
-    <div>
-      <dt>
-        <Term help={help}>{name}</Term>
-      </dt>
-      <dd>{children}</dd>
-    </div>
-  );
-}
-
-/** Formats how many log slots a replica has yet to apply, up to the highest slot that any replica knows is chosen. */
-function formatLag(appliedThrough: number): string {
-  const all = [...replicas.value.values()].map(({ lastEvent }) => lastEvent.status?.chosenThrough ?? 0);
-  const lag = Math.max(0, Math.max(...all) - appliedThrough);
-  return lag === 0 ? 'none' : count(lag);
 }

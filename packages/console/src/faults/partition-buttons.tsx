@@ -6,6 +6,7 @@ import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { members } from '../state/cluster.js';
 import { injectFault, localCluster, refreshLocalCluster } from '../state/local.js';
+import { layout } from '../state/sites.js';
 import { Button } from '../ui/controls.js';
 import { useAsyncTask } from '../ui/hooks.js';
 import { HelpText, ErrorMessage } from '../ui/text.js';
@@ -13,16 +14,20 @@ import { type PartitionGroups, injectPartition } from './partitions.js';
 
 const POLL_MS = 1_000;
 
-/** Buttons that cut any network link, or isolate any group of replicas. */
+/** Buttons that cut any network link, or isolate a site or any other group of replicas. */
 export function PartitionButtons({ ids }: { readonly ids: readonly number[] }) {
   const { isBusy, errorMessage, run } = useAsyncTask();
   // The ids of the replicas whose checkboxes are checked.
   const group = useSignal<readonly number[]>([]);
   const selected = group.value.filter((id) => ids.includes(id));
-  const others = ids.filter((id) => !selected.includes(id));
+  const isolating = (isolated: readonly number[]): PartitionGroups => [
+    isolated,
+    ids.filter((id) => !isolated.includes(id)),
+  ];
   const toggle = (id: number): void => {
     group.value = selected.includes(id) ? selected.filter((other) => other !== id) : [...selected, id];
   };
+  const sites = layout.value?.sites ?? [];
   // A button that cuts every link between the groups of replicas in `sides`.
   const button = (title: string, sides: PartitionGroups) => (
     <Button
@@ -40,6 +45,12 @@ export function PartitionButtons({ ids }: { readonly ids: readonly number[] }) {
         <b>Cut a link</b>
         {ids.flatMap((a) => ids.filter((b) => a < b).map((b) => button(`${a} – ${b}`, [[a], [b]])))}
       </div>
+      {sites.length > 0 && (
+        <div role="group" aria-label="Isolate a site for 30 s">
+          <b>Isolate a site</b>
+          {sites.map((site) => button(site.name, isolating(site.members)))}
+        </div>
+      )}
       <div role="group" aria-label="Isolate a group for 30 s">
         <b>Isolate a group</b>
         {ids.map((id) => (
@@ -47,7 +58,7 @@ export function PartitionButtons({ ids }: { readonly ids: readonly number[] }) {
             <input type="checkbox" checked={selected.includes(id)} onChange={() => toggle(id)} /> {id}
           </label>
         ))}
-        {button('Partition from the others', [selected, others])}
+        {button('Partition from the others', isolating(selected))}
       </div>
       <HelpText>Partitions heal after 30 s, even if this page is closed.</HelpText>
       <ErrorMessage text={errorMessage.value} />
