@@ -1,4 +1,5 @@
 /** Validates the options of connect() and the arguments of client calls, and fills in defaults. */
+import { inspect } from 'node:util';
 import {
   CLIENT_NAME_BYTES_MAX,
   type Consistency,
@@ -6,10 +7,11 @@ import {
   PRINCIPAL_BYTES_MAX,
   REASON_BYTES_MAX,
   TIMEOUT_MS_MAX,
+  whyInvalidSite,
 } from '@kvd/protocol';
 import type { Note } from './core/operation.js';
 import { type TlsDialler, tlsDialer } from '@kvd/socket';
-import type { ConnectOptions, MutationOptions } from './options.js';
+import type { ConnectOptions, MutationOptions, ReadOptions } from './options.js';
 
 const DEFAULT_TIMEOUT_MS = 5_000;
 
@@ -21,6 +23,10 @@ export interface ClientSettings {
   readonly timeoutMs: number;
   readonly connectTimeoutMs: number;
   readonly consistency: Consistency;
+  /** Infinity if there is no bound. */
+  readonly maxStalenessMs: number;
+  /** Empty if the application gave no hint. */
+  readonly site: string;
   /** The name by which the client identifies itself to replicas. */
   readonly name: string;
   /** The author that the history records for this client's changes, unless its auth token has a name. */
@@ -42,6 +48,8 @@ const CONNECT_OPTION_NAMES: Readonly<Record<keyof ConnectOptions, true>> = {
   connectTimeoutMs: true,
   failFast: true,
   consistency: true,
+  maxStalenessMs: true,
+  site: true,
   name: true,
   principal: true,
   token: true,
@@ -83,7 +91,9 @@ export function toSettings(options: ConnectOptions): ClientSettings {
     tls: tlsFor(options),
     timeoutMs,
     connectTimeoutMs: checkTimeout('connectTimeoutMs', options.connectTimeoutMs ?? timeoutMs),
-    consistency: checkConsistency(options.consistency ?? 'linearizable'),
+    consistency: consistencyOf(options, 'linearizable'),
+    maxStalenessMs: maxStalenessOf(options, Number.POSITIVE_INFINITY),
+    site: checkSite(options.site),
     name: checkText('name', options.name ?? 'kvd-client', CLIENT_NAME_BYTES_MAX),
     principal: checkText('principal', options.principal ?? '', PRINCIPAL_BYTES_MAX),
     token: checkToken(options.token ?? ''),
@@ -146,9 +156,31 @@ export function checkTimeout(name: string, ms: number): number {
   throw badRequest(`${name}: ${ms} is not a number of ms from 1 to ${TIMEOUT_MS_MAX}`);
 }
 
-export function checkConsistency(consistency: Consistency): Consistency {
+/** A staleness bound implies 'stale', unless the options name a consistency. */
+export function consistencyOf(options: ReadOptions | undefined, fallback: Consistency): Consistency {
+  const consistency = options?.consistency ?? (options?.maxStalenessMs === undefined ? fallback : 'stale');
   if (consistency === 'linearizable' || consistency === 'stale') return consistency;
   throw badRequest(`consistency: '${String(consistency)}' is neither 'linearizable' nor 'stale'`);
+}
+
+export function maxStalenessOf(options: ReadOptions | undefined, fallbackMs: number): number {
+  const ms = options?.maxStalenessMs;
+  if (ms === undefined) return fallbackMs;
+  if ((Number.isSafeInteger(ms) && ms >= 0) || ms === Number.POSITIVE_INFINITY) return ms;
+  throw badRequest(`maxStalenessMs: expected a non-negative integer or Infinity, got ${inspect(ms)}`);
+}
+
+/** For a call that delivers changes as they arrive, and so cannot keep a staleness bound. */
+export function checkNoStalenessBound(call: string, options: object): void {
+  if ((options as ReadOptions).maxStalenessMs !== undefined)
+    throw badRequest(`${call} does not support 'maxStalenessMs': only reads have a staleness bound`);
+}
+
+function checkSite(site: string | undefined): string {
+  if (site === undefined) return '';
+  const reason = typeof site === 'string' ? whyInvalidSite(site) : 'expected a string';
+  if (reason !== '') throw badRequest(`site: ${reason}`);
+  return site;
 }
 
 export function checkLimit(limit: number): number {

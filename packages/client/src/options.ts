@@ -29,8 +29,18 @@ export interface ConnectOptions {
    * timeout, because applications often start at the same time as their replicas.
    */
   readonly failFast?: boolean;
-  /** Consistency of reads that do not set their own. Default: 'linearizable'. */
+  /**
+   * Consistency of reads that do not set their own. With 'stale', watches and mirrors use the nearest replica too.
+   * Default: 'stale' if `maxStalenessMs` is set, and otherwise 'linearizable'.
+   */
   readonly consistency?: Consistency;
+  /** The staleness bound of stale reads that do not set their own, in ms; see ReadOptions. Default: none. */
+  readonly maxStalenessMs?: number;
+  /**
+   * The site at which this client runs, as in `kvd --site`. It is a hint: stale reads prefer the replicas there, unless
+   * they are unavailable or another replica is measurably nearer. Default: none.
+   */
+  readonly site?: string;
   /** Name of this client in the replicas' logs. Default: 'kvd-client'. */
   readonly name?: string;
   /**
@@ -127,10 +137,17 @@ export interface DeleteOptions extends DeleteRangeOptions, Omit<Conditions, 'ifA
 /** Options of every read. */
 export interface ReadOptions extends OperationOptions {
   /**
-   * 'linearizable' sees every write that was acknowledged before the read began. 'stale' sees what one replica has
-   * applied, which may be behind; it needs no quorum. Default: the client's `consistency`.
+   * 'linearizable' sees every write that was acknowledged before the read began. 'stale' sees what the nearest
+   * replica has applied, which may be behind, but is never older than what this client has written or read. Default:
+   * 'stale' if this call sets `maxStalenessMs`, and otherwise the client's `consistency`.
    */
   readonly consistency?: Consistency;
+  /**
+   * Bounded staleness: the read sees every write that was acknowledged more than this many ms before it began. If the
+   * nearest replica cannot prove that, the read becomes linearizable. A read with `consistency: 'linearizable'` meets
+   * every bound, and stays linearizable. Infinity means no bound. Default: the client's `maxStalenessMs`.
+   */
+  readonly maxStalenessMs?: number;
 }
 
 /** Options of `kv.get()`, and of other reads that can see a past revision. */

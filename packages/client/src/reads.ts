@@ -66,9 +66,7 @@ interface ScanCursor {
   range: KeyRange;
   /** 0 until the first page determines it. */
   revision: number;
-  /** True if the revision is that of the first page; false if the application specified it. */
-  readonly isRevisionImplicit: boolean;
-  consistency: 'linearizable' | 'stale';
+  readonly consistency: 'linearizable' | 'stale';
 }
 
 /**
@@ -207,7 +205,6 @@ export class Reads {
     const cursor: ScanCursor = {
       range,
       revision: 0,
-      isRevisionImplicit: true,
       consistency: 'linearizable',
     };
     let count = 0;
@@ -263,7 +260,6 @@ export class Reads {
     return {
       range: toRange(options),
       revision,
-      isRevisionImplicit: revision === 0,
       consistency: this.caller.consistency(options),
     };
   }
@@ -276,23 +272,7 @@ export class Reads {
   ): Promise<ScanPage> {
     const task = { type: 'scan', ...cursor.range, revision: cursor.revision, ...pageOptions } as const;
     const { consistency } = cursor;
-    let page: ScanPage;
-    try {
-      page = await this.caller.submit({ ...task, consistency }, asPage, options, SCAN_OPTIONS);
-    } catch (error) {
-      // A later page of a stale scan may go to a replica that has not reached the first page's revision yet. Retry that
-      // case as a linearizable read, which gives the same result because the revision is fixed.
-      const isReplicaBehind = error instanceof KvdError && error.code === 'KVD_FUTURE_REVISION';
-      if (!isReplicaBehind || consistency !== 'stale' || !cursor.isRevisionImplicit || task.revision === 0)
-        throw error;
-      cursor.consistency = 'linearizable';
-      page = await this.caller.submit(
-        { ...task, consistency: 'linearizable' },
-        asPage,
-        options,
-        SCAN_OPTIONS,
-      );
-    }
+    const page = await this.caller.submit({ ...task, consistency }, asPage, options, SCAN_OPTIONS);
     cursor.revision = page.revision;
     if (page.next !== null) {
       const next = copyBytes(page.next);

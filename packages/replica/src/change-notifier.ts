@@ -11,7 +11,7 @@ import { compareLeaders } from './wire/batch.js';
 
 export type ChangeNotifierDependencies = Pick<
   ReplicaComponents,
-  'ports' | 'tracer' | 'steps' | 'node' | 'logDriver' | 'neighbors' | 'membership' | 'requests'
+  'ports' | 'tracer' | 'steps' | 'node' | 'logDriver' | 'neighbors' | 'membership' | 'requests' | 'serving'
 >;
 
 export class ChangeNotifier {
@@ -22,6 +22,7 @@ export class ChangeNotifier {
   private rollbackReported = false;
   private knownConfiguration: unknown = null;
   private wasWritable = true;
+  private wasFarBehind = true;
 
   constructor(private readonly deps: ChangeNotifierDependencies) {}
 
@@ -31,6 +32,7 @@ export class ChangeNotifier {
     this.checkLeader();
     this.checkForRollback();
     this.checkLog();
+    this.checkLag();
   }
 
   /** Called when a configuration may have been chosen. */
@@ -98,6 +100,14 @@ export class ChangeNotifier {
     const { isWritable } = this.deps.logDriver;
     if (isWritable === this.wasWritable) return;
     this.wasWritable = isWritable;
+    this.notifyHost();
+  }
+
+  /** Tells the host when the state falls far behind or catches up, because clients choose a replica to read from by it. */
+  private checkLag(): void {
+    const { isFarBehind } = this.deps.serving;
+    if (isFarBehind === this.wasFarBehind) return;
+    this.wasFarBehind = isFarBehind;
     this.notifyHost();
   }
 

@@ -322,6 +322,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       logDriver,
       neighbors,
       membership,
+      serving,
       requests,
     });
     const { notifier } = this;

@@ -16,6 +16,7 @@ import {
   encodeWatch,
   type ErrorJson,
   errorMessage,
+  EXTENDED_WELCOME_HEADER,
   isBadCertificate,
   KvdError,
   PROTOCOL_VERSION,
@@ -45,6 +46,8 @@ export interface ClientSocketOptions {
   readonly token?: string;
   /** The timeout from dialing to the welcome, in ms. It starts once the address is resolved. */
   readonly handshakeTimeoutMs: number;
+  /** Asks for extended welcomes. A replica of release 0.4.0 sends basic ones nevertheless. */
+  readonly wantsExtendedWelcome?: boolean;
   /** Connects over TLS. Default: plaintext. */
   readonly tls?: TlsDialler;
   /** Path of a Unix socket or a named pipe to connect to. The address is then only a name for messages. */
@@ -80,6 +83,8 @@ const REFUSAL_BYTES_MAX = 16 * 1024;
 const CLOSE_TIMEOUT_MS = 250;
 /** Given to `DialDeadline` for a pipe, so that it expects no DNS lookup. Nothing connects to this address. */
 const PLACEHOLDER_ADDRESS = '127.0.0.1:1';
+/** The payload that distinguishes the pong for ping() from other pongs. */
+const PING_PAYLOAD = Buffer.from('rtt');
 
 export class ClientSocket implements ServerFrameHandler {
   private readonly coalescer = new FrameCoalescer(CLIENT_FRAME_BYTES_MAX, (frame) => this.ws?.send(frame));
@@ -89,6 +94,7 @@ export class ClientSocket implements ServerFrameHandler {
   /** Resolves when the connection has closed and none of its sockets or timers remain. */
   readonly whenClosed: Promise<void>;
   private connection: CheckedConnection | null = null;
+  private onPong: (() => void) | null = null;
   private welcomed = false;
   private closed = false;
 
@@ -144,6 +150,13 @@ export class ClientSocket implements ServerFrameHandler {
     if (this.welcomed && !this.closed) this.coalescer.push(encodeUnwatch(watchId));
   }
 
+  /** Sends a WebSocket ping, which costs the replica no request. Only one may be outstanding. */
+  ping(onPong: () => void): void {
+    if (!this.welcomed || this.closed) return;
+    this.onPong = onPong;
+    this.ws?.ping(PING_PAYLOAD);
+  }
+
   /** Flushes buffered messages and closes the connection. No event follows. */
   close(): void {
     if (this.closed) return;
@@ -159,7 +172,10 @@ export class ClientSocket implements ServerFrameHandler {
       const options = {
         ...clientOptions(CLIENT_FRAME_BYTES_MAX, this.deadline),
         closeTimeout: CLOSE_TIMEOUT_MS,
-        headers: tokenHeaders(this.options.token ?? ''),
+        headers: {
+          ...tokenHeaders(this.options.token ?? ''),
+          ...(this.options.wantsExtendedWelcome && { [EXTENDED_WELCOME_HEADER]: '1' }),
+        },
         ...(pipe !== undefined && { createConnection: () => connect(pipe) }),
       };
       ws = dialWebSocket(this.address, '/client', options, this.options.tls?.() ?? null);
@@ -182,8 +198,10 @@ export class ClientSocket implements ServerFrameHandler {
       ws.send(encodeClientHello(hello));
     });
     ws.on('message', (data, isBinary) => this.onMessage(asBytes(data), isBinary));
-    ws.on('pong', () => {
-      if (!this.closed) this.events.onTransferProgress();
+    ws.on('pong', (payload) => {
+      if (this.closed) return;
+      if (payload.equals(PING_PAYLOAD)) this.onPong?.();
+      else this.events.onTransferProgress();
     });
     ws.on('unexpected-response', (request, response) => {
       void readRefusal(response).then((refusal) => {

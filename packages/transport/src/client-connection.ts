@@ -1,6 +1,7 @@
 /**
  * The replica's end of one client's WebSocket connection. The client first sends a `hello`, and the replica answers
- * with a `welcome`, its view of the cluster. Then the client sends requests and opens watches, each with an id. This
+ * with a `welcome`, its view of the cluster. A client that asks for extended welcomes gets the first one without waiting
+ * for its hello, which saves a round trip. Then the client sends requests and opens watches, each with an id. This
  * class passes them to the replica's handler, along with itself as the "sink" to which the handler sends responses
  * (`reply()`) and watch events (`notify()`). Small outgoing messages are coalesced into one WebSocket frame.
  *
@@ -17,6 +18,7 @@ import {
   type ClientFrameHandler,
   type ClientHello,
   decodeClientFrame,
+  encodeExtendedWelcome,
   encodeResponse,
   encodeWatchMessage,
   encodeWelcome,
@@ -140,6 +142,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     readonly remoteAddress: string,
     /** The token that the client presented. */
     readonly token: TokenId,
+    private readonly wantsExtendedWelcome: boolean,
   ) {
     this.liveness = listener.liveness.add(ws, socket, (reason) => this.terminate(reason));
     this.deadline = setTimeout(() => {
@@ -148,6 +151,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     ws.on('message', (data, isBinary) => this.onMessage(asBytes(data), isBinary));
     ws.on('error', (error) => this.onSocketError(error.message));
     ws.on('close', () => this.onClosed('closed'));
+    if (wantsExtendedWelcome) this.sendFrame(encodeExtendedWelcome(listener.welcome()));
   }
 
   get unansweredRequests(): number {
@@ -182,8 +186,11 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     if (this.maySend()) this.coalescer.push(encodeWatchMessage(watchId, message));
   }
 
-  sendWelcome(bytes: Uint8Array): void {
-    if (this.phase === 'open') this.coalescer.push(bytes);
+  /** Sends an updated welcome, in the encoding that the client understands. */
+  sendWelcome(basic: Uint8Array, extended: Uint8Array): void {
+    if (this.isEnded()) return;
+    if (this.wantsExtendedWelcome) this.coalescer.push(extended);
+    else if (this.phase === 'open') this.coalescer.push(basic);
   }
 
   onHello(hello: ClientHello): void {
@@ -197,7 +204,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.name = hello.name;
     this.phase = 'open';
     clearTimeout(this.deadline);
-    this.sendWelcome(encodeWelcome(welcome));
+    if (!this.wantsExtendedWelcome) this.coalescer.push(encodeWelcome(welcome));
   }
 
   onRequest(requestId: number, request: Request): void {

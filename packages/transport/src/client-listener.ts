@@ -4,7 +4,14 @@
  */
 import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
-import { CLIENT_FRAME_BYTES_MAX, encodeWelcome, type TokenId, type Welcome } from '@kvd/protocol';
+import {
+  CLIENT_FRAME_BYTES_MAX,
+  encodeExtendedWelcome,
+  encodeWelcome,
+  EXTENDED_WELCOME_HEADER,
+  type TokenId,
+  type Welcome,
+} from '@kvd/protocol';
 import type { LogEvent, Trace } from '@kvd/replica';
 import { WebSocketServer } from 'ws';
 import { CLOSE, LivenessCheck, refuseUpgrade, remoteAddressOf, serverOptions } from '@kvd/socket';
@@ -84,16 +91,21 @@ export class ClientListener implements ClientConnectionHost {
       return;
     }
     const token = this.options.tokenOf(request);
+    const wantsExtendedWelcome = request.headers[EXTENDED_WELCOME_HEADER] !== undefined;
     this.server.handleUpgrade(request, socket, head, (ws) => {
       this.accepted += 1;
-      this.connections.add(new ClientConnection(this, ws, socket, remoteAddressOf(request), token));
+      this.connections.add(
+        new ClientConnection(this, ws, socket, remoteAddressOf(request), token, wantsExtendedWelcome),
+      );
     });
   }
 
   /** Notifies all clients of a new leader or of changed members. */
   broadcastWelcome(): void {
-    const bytes = encodeWelcome(this.welcome());
-    for (const connection of this.connections) connection.sendWelcome(bytes);
+    const welcome = this.welcome();
+    const basic = encodeWelcome(welcome);
+    const extended = encodeExtendedWelcome(welcome);
+    for (const connection of this.connections) connection.sendWelcome(basic, extended);
   }
 
   stats(): ClientListenerStats {

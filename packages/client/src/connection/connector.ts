@@ -228,7 +228,13 @@ export class Connector implements SenderHost<Link> {
     if (token instanceof KvdError) return this.onFailed(address, token);
     const link = new Link(address, purpose, nowMs, token);
     this.links.set(address, link);
-    const socketOptions = { clusterId: this.clusterId, name, handshakeTimeoutMs, token };
+    const socketOptions = {
+      clusterId: this.clusterId,
+      name,
+      handshakeTimeoutMs,
+      token,
+      wantsExtendedWelcome: true,
+    };
     link.attach(
       openSocket(address, socketOptions, {
         onWelcome: (welcome) => this.onWelcome(link, welcome),

@@ -77,6 +77,10 @@ export class Link implements SenderLink {
     return this.welcome !== null && this.welcome.leaderId === this.welcome.replicaId;
   }
 
+  get ignoresBounds(): boolean {
+    return this.welcome?.supportsBounds !== true;
+  }
+
   send(operation: Operation, nowMs: number): void {
     // The sender has already added this operation, so it is the only one. Silence counts from now, because no response
     // was expected before.
@@ -84,7 +88,7 @@ export class Link implements SenderLink {
       this.lastReceivedMs = nowMs;
       this.lastProgressMs = nowMs;
     }
-    this.socket?.send(operation.requestId, operation.request(nowMs));
+    this.socket?.send(operation.requestId, operation.request(nowMs, this.ignoresBounds));
   }
 
   watch(watchId: number, request: WatchRequest, target: WatchTarget): void {

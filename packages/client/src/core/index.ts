@@ -1,4 +1,5 @@
 /** @kvd/client/core: the client's request state machine, without I/O or timers. The simulator runs it too. */
 export * from './operation.js';
+export * from './revision-floor.js';
 export * from './sender.js';
 export * from './session.js';

@@ -18,12 +18,14 @@ import {
   type Origin,
   type Outcome,
   outcomeOf,
+  type ReadBounds,
   type Request,
   type Response,
   type SessionId,
   withCause,
   withOrigin,
 } from '@kvd/protocol';
+import { canClientCheck, isBelowFloor, type RevisionFloor } from './revision-floor.js';
 import type { SequenceNumber } from './session.js';
 
 /**
@@ -103,6 +105,8 @@ export class Operation {
   readonly isMutation: boolean;
   /** Set once the operation's outcome is being queried from the cluster. */
   isResolvingOutcome = false;
+  /** The bounds of a stale read, or null if it has none or has become linearizable. */
+  private bounds: ReadBounds | null = null;
   /** The encoded command that every attempt sends, unless the operation is a read. */
   private command: Uint8Array | null = null;
 
@@ -122,6 +126,32 @@ export class Operation {
     return this.deadlineMs - this.timeoutMs;
   }
 
+  /**
+   * True for a stale read that the nearest replica should serve. Long polls stay on the active link, and so do lease
+   * lookups, because granting a lease creates no revision that another replica could wait for.
+   */
+  get usesNearest(): boolean {
+    const { task } = this;
+    if (!('bounds' in task)) return false;
+    return task.type !== 'leases' && !(task.type === 'jobs' && task.after > 0);
+  }
+
+  /** Called when the operation begins. A read with `bounds` must not see a state below the floor. */
+  applyFloor(floor: RevisionFloor): void {
+    const { task } = this;
+    if ('bounds' in task && task.bounds !== undefined) this.bounds = floor.boundsOf(task, task.bounds);
+  }
+
+  /** Makes a stale read linearizable if `response` is older than its bounds allow. Returns whether it did. */
+  escalateIfTooOld(response: Response): boolean {
+    const { task, bounds } = this;
+    if (bounds === null || !('consistency' in task) || !isBelowFloor(task, bounds, response)) return false;
+    const { bounds: _, ...read } = task;
+    this.task = { ...read, consistency: 'linearizable' };
+    this.bounds = null;
+    return true;
+  }
+
   /** Copies the caller's buffers, which the caller may modify before they are sent. */
   copyBuffers(): void {
     const task = this.task;
@@ -130,10 +160,10 @@ export class Operation {
   }
 
   /**
-   * Builds the request for an attempt that is made now.
+   * Builds the request for an attempt that is made now. `ignoresBounds`: the replica is too old to know read bounds.
    * @throws KvdError KVD_TOO_LARGE: with its sequence number, the command is too large
    */
-  request(nowMs: number): Request {
+  request(nowMs: number, ignoresBounds = false): Request {
     const remainingMs = Math.max(1, this.deadlineMs - nowMs);
     const marginMs = Math.min(
       Math.max(remainingMs * RESPONSE_MARGIN_FRACTION, RESPONSE_MARGIN_MS_MIN),
@@ -148,6 +178,13 @@ export class Operation {
         timeoutMs,
         command: (this.command ??= encodeSequenced(task, this.sequenceNumber)),
       };
+    if ('bounds' in task && 'consistency' in task) {
+      const { bounds: requested, ...read } = task;
+      const bounds = this.bounds ?? requested;
+      if (bounds !== undefined && !ignoresBounds) return { ...read, timeoutMs, bounds };
+      const mayBeStale = bounds === undefined || canClientCheck(task, bounds);
+      return { ...read, timeoutMs, consistency: mayBeStale ? task.consistency : 'linearizable' };
+    }
     if (task.type === 'get') {
       const { consistency, key, revision } = task;
       return { type: 'get', timeoutMs, consistency, key, revision };

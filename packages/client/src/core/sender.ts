@@ -28,12 +28,15 @@ import {
 } from '@kvd/protocol';
 import { Backlog, type BacklogBounds } from './backlog.js';
 import { Operation, type Task, unexpectedResponse } from './operation.js';
+import { RevisionFloor } from './revision-floor.js';
 import { type SequenceNumber, Session } from './session.js';
 
 /** A connection to one replica. */
 export interface SenderLink {
   /** The operations awaiting a response on this link, by request id. The sender maintains it. */
   readonly outstanding: Map<number, Operation>;
+  /** True if the replica is too old to know read bounds, so that the sender must check its responses. */
+  readonly ignoresBounds?: boolean;
   /** Sends `operation.request(nowMs)`. An exception fails the operation. */
   send(operation: Operation, nowMs: number): void;
 }
@@ -42,6 +45,8 @@ export interface SenderLink {
 export interface SenderHost<L extends SenderLink> {
   /** The active link. */
   readonly current: L | null;
+  /** The link for stale reads, or null while they must wait. If the host has none, they use the active link. */
+  readonly nearest?: L | null;
   nextRequestId(): number;
   /** Called when the replica on this link has completed a request. */
   onProgress(link: L, nowMs: number): void;
@@ -49,7 +54,7 @@ export interface SenderHost<L extends SenderLink> {
    * Called when the replica has rejected a request. Returns true if only the link was at fault, so that another link
    * may succeed.
    */
-  onRefused(link: L, code: ErrorCode): boolean;
+  onRefused(link: L, code: ErrorCode, operation: Operation): boolean;
 }
 
 export interface SenderOptions extends BacklogBounds {
@@ -83,6 +88,8 @@ const SEQUENCES_AFTER_UNKNOWN_MAX = 1024;
 export class Sender<L extends SenderLink> {
   /** Null while none is open. */
   session: Session | null = null;
+  /** The owner also raises it to the revisions of watch events. */
+  readonly floor = new RevisionFloor();
   private isOpening = false;
   /** The last error from an attempt to open a session. */
   private sessionError: KvdError | null = null;
@@ -115,6 +122,7 @@ export class Sender<L extends SenderLink> {
    */
   begin(operation: Operation): void {
     this.nowMs = operation.startedMs;
+    operation.applyFloor(this.floor);
     if (!this.backlog.hasQueuedAhead(operation) && this.hasCapacityFor(operation)) this.admit(operation);
     else {
       this.backlog.push(operation);
@@ -191,8 +199,13 @@ export class Sender<L extends SenderLink> {
     this.send(operation);
   };
 
+  private linkFor(operation: Operation): L | null {
+    const nearest = operation.usesNearest ? this.host.nearest : undefined;
+    return nearest === undefined ? this.host.current : nearest;
+  }
+
   /** If there is no link, the operation is sent as soon as there is one. */
-  private send(operation: Operation, link = this.host.current): void {
+  private send(operation: Operation, link = this.linkFor(operation)): void {
     operation.retryAtMs = 0;
     if (link === null) return;
     link.outstanding.set(operation.requestId, operation);
@@ -222,7 +235,12 @@ export class Sender<L extends SenderLink> {
     if (operation === undefined) return;
     removeOutstanding(link, operation);
     const error = errorIn(response);
-    if (error === null) {
+    if (link.ignoresBounds && operation.escalateIfTooOld(response)) {
+      // A new request id makes the sender ignore the responses to other stale attempts.
+      this.release(operation);
+      this.admit(operation);
+    } else if (error === null) {
+      this.floor.observe(response);
       this.sessionOf(operation)?.recordUse(operation.startedMs);
       this.host.onProgress(link, nowMs);
       this.release(operation);
@@ -243,7 +261,7 @@ export class Sender<L extends SenderLink> {
     operation.lastError = error;
     if (operation.task.type === 'open-session') this.sessionError = error;
     if (error.code === 'KVD_SESSION_EXPIRED' && this.sessionOf(operation) !== null) this.session = null;
-    if (this.host.onRefused(link, error.code) || ERRORS[error.code].retry) {
+    if (this.host.onRefused(link, error.code, operation) || ERRORS[error.code].retry) {
       // If an attempt is still outstanding on another link, wait for that response instead.
       if (operation.outstanding === 0) this.retryLater(operation, error);
       return;
@@ -305,9 +323,24 @@ export class Sender<L extends SenderLink> {
    * outstanding on other links.
    */
   onLinkReady(link: L, resendOutstanding: boolean, nowMs: number): void {
+    this.sendWaiting(link, resendOutstanding, nowMs, (operation) => this.linkFor(operation) === link);
+  }
+
+  /** As onLinkReady(), when a link has become the one for stale reads. */
+  onNearestReady(link: L, resendOutstanding: boolean, nowMs: number): void {
+    this.sendWaiting(link, resendOutstanding, nowMs, (operation) => operation.usesNearest);
+  }
+
+  private sendWaiting(
+    link: L,
+    resendOutstanding: boolean,
+    nowMs: number,
+    belongsOnLink: (operation: Operation) => boolean,
+  ): void {
     this.nowMs = nowMs;
     this.links.add(link);
     for (const operation of this.admitted.values()) {
+      if (!belongsOnLink(operation)) continue;
       const isOutstandingElsewhere = operation.outstanding > 0 && !resendOutstanding;
       if (isOutstandingElsewhere || operation.retryAtMs > 0 || link.outstanding.has(operation.requestId))
         continue;

@@ -24,7 +24,8 @@ import type { SenderDriver } from './sender-driver.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
 import {
   badRequest,
-  checkConsistency,
+  consistencyOf,
+  maxStalenessOf,
   checkSignal,
   checkTimeout,
   noteOf,
@@ -118,6 +119,7 @@ export class Caller {
       options?.timeoutMs === undefined ? settings.timeoutMs : checkTimeout('timeoutMs', options.timeoutMs);
     const signal = checkSignal(options?.signal);
     const key = keyOf(task);
+    const boundedTask = this.withBounds(task, options);
     // finishWrites() waits for the mutations that began before it was called. Only mutations have a `note`.
     const isFinishingWrites = this.onWritesFinished !== null;
     const blocksFinishWrites = 'note' in task && !isFinishingWrites;
@@ -139,7 +141,10 @@ export class Caller {
           onError(error as KvdError);
         }
       };
-      driver.begin(new Operation(task, timeoutMs, driver.now() + timeoutMs, onResponse, onError), signal);
+      driver.begin(
+        new Operation(boundedTask, timeoutMs, driver.now() + timeoutMs, onResponse, onError),
+        signal,
+      );
       if (blocksFinishWrites) this.pendingWrites += 1;
     };
     return this.trace(name, key, () => new Promise<T>(begin));
@@ -178,7 +183,16 @@ export class Caller {
   }
 
   consistency(options: ReadOptions | undefined): Consistency {
-    return checkConsistency(options?.consistency ?? this.settings.consistency);
+    return consistencyOf(options, this.settings.consistency);
+  }
+
+  /** Gives a stale read its staleness bound. The Sender adds the lowest revision that it may see. */
+  private withBounds(task: Task, options: ReadOptions | undefined): Task {
+    if (!('consistency' in task)) return task;
+    const ms = maxStalenessOf(options, this.settings.maxStalenessMs);
+    // A worker's long poll tracks its own revision, and must not be forwarded.
+    if (task.consistency !== 'stale' || (task.type === 'jobs' && task.of === 'worker')) return task;
+    return { ...task, bounds: { minRevision: 0, maxStalenessMs: Number.isFinite(ms) ? ms : null } };
   }
 }
 

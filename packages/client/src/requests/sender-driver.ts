@@ -58,7 +58,10 @@ export class SenderDriver {
           link.recordActivity(nowMs);
           this.sender.onResponse(link, requestId, response, nowMs);
         },
-        onWatchMessage: (link, watchId, message) => this.watches.onMessage(link, watchId, message),
+        onWatchMessage: (link, watchId, message) => {
+          if (message.type === 'events') this.sender.floor.raise(message.revision);
+          this.watches.onMessage(link, watchId, message);
+        },
         onClusterReplaced: (error) => this.onClusterReplaced(error),
       },
       now,

@@ -2,7 +2,7 @@
 import { checkOptions, RANGE_OPTIONS, type WatchRequest } from '@kvd/protocol';
 import { toKeys } from '../bytes.js';
 import type { WatchOptions } from '../options.js';
-import { badRequest, checkRevision } from '../checks.js';
+import { badRequest, checkNoStalenessBound, checkRevision } from '../checks.js';
 import type { WatchBounds } from './watch.js';
 
 const BUFFER_EVENTS = 4096;
@@ -13,6 +13,7 @@ const BUFFER_BYTES = 8 * 1024 * 1024;
 export function toWatchRequest(options: WatchOptions): { request: WatchRequest; bounds: WatchBounds } {
   // `lease` is accepted and ignored, so that an application can pass one options object to a put and a watch.
   checkOptions(options, [...RANGE_OPTIONS, 'key', 'fromRevision', 'lease']);
+  checkNoStalenessBound('watch()', options);
   const { fromRevision, previous = false, buffer = BUFFER_EVENTS, progress = false } = options;
   if (!Number.isSafeInteger(buffer) || buffer < 1)
     throw badRequest(`buffer: ${buffer} is not a positive integer`);

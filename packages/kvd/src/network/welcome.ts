@@ -8,14 +8,18 @@ import type { PeerAddress } from '../options/addresses.js';
 
 /** `seedPeers` are listed until the members are known. */
 export function welcomeOf(status: ReplicaStatus, seedPeers: readonly PeerAddress[]): Welcome {
-  const { id, clusterId, leader, members } = status;
-  const known = members.length > 0 ? members : seedPeers;
+  const { clusterId, leader, members } = status;
+  const known =
+    members.length > 0
+      ? members.map(({ id, address, role, site = '' }) => ({ id, address, role, site }))
+      : seedPeers.map(({ id, address }) => ({ id, address }));
   return {
     type: 'welcome',
     protocolVersion: PROTOCOL_VERSION,
     clusterId,
-    replicaId: id,
+    replicaId: status.id,
     leaderId: leader,
-    members: known.map((member) => ({ id: member.id, address: member.address })),
+    members: known,
+    isCatchingUp: status.catchingUp !== undefined,
   };
 }

@@ -34,6 +34,7 @@ const SHARED_OPTIONS: ReadonlySet<string> = new Set([
   'principal',
   'reason',
   'consistency',
+  'maxStalenessMs',
   'inParts',
   'onPart',
   'keysOnly',

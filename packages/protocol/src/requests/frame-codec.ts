@@ -6,6 +6,7 @@
  *
  *     [1, protocolVersion, clusterId, name]              client-hello: the first item, sent once
  *     [2, requestId, request]                            requestId: from 1 on, chosen by the client
+ *     [2, requestId, request, minRevision, maxStalenessMs]     a stale read with bounds; only after an extended welcome
  *     [3, watchId, from, to, fromRevision, previous]     watch; watchId: from 1 on, chosen by the client
  *     [4, watchId]                                       unwatch
  *
@@ -14,6 +15,8 @@
  *     [1, protocolVersion, clusterId, replicaId, leaderId, [[id, address], …]]     welcome
  *     [2, requestId, response]                           requestId 0: an error that ends the connection
  *     [3, watchId, message]                              message to a watch
+ *     [5, protocolVersion, clusterId, replicaId, leaderId, [[id, address, role, site], …], isCatchingUp]
+ *                                                        extended welcome; only after EXTENDED_WELCOME_HEADER
  *
  * If the content of a request is invalid, it is reported to the handler as invalid and the rest of the WebSocket
  * message is still read. Bytes that do not match the formats above end the connection with KVD_BAD_FRAME. The first two
@@ -25,10 +28,22 @@ import {
   ADDRESS_BYTES_MAX,
   CLIENT_NAME_BYTES_MAX,
   INVALID_REQUESTS_PER_FRAME_MAX,
+  MEMBERS_MAX,
   PROTOCOL_VERSION,
   REPLICA_ID_MAX,
 } from '../limits.js';
-import { type Codec, fields } from '../msgpack/codec.js';
+import {
+  type Codec,
+  codec,
+  fields,
+  list,
+  optional,
+  record,
+  bool,
+  str,
+  stringEnum,
+  uint,
+} from '../msgpack/codec.js';
 import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 import { ID_OR_NONE, packed } from '../msgpack/packed.js';
@@ -40,8 +55,10 @@ import {
   type WatchRequest,
 } from './history.js';
 import { type Response, responseBytesHint, responseCodec } from './responses.js';
-import { type Request, requestBytesHint, requestCodec } from './requests.js';
+import { type ReadBounds, type Request, requestBytesHint, requestCodec } from './requests.js';
 import type { ClusterId, ReplicaId } from '../membership/identifiers.js';
+import type { MemberReport } from '../membership/members.js';
+import { SITE_BYTES_MAX } from '../membership/sites.js';
 
 /**
  * The type numbers of items. Both directions share them: a hello is answered by a welcome, a request by a response, a
@@ -51,6 +68,13 @@ const HELLO = 1;
 const REQUEST = 2;
 const WATCH = 3;
 const UNWATCH = 4;
+const EXTENDED_WELCOME = 5;
+
+/**
+ * The header of the upgrade request with which a client asks for extended welcomes. It is a header because release
+ * 0.4.0 ignores unknown headers, but rejects unknown items and fields.
+ */
+export const EXTENDED_WELCOME_HEADER = 'kvd-extended-welcome';
 
 /** The maximum array length of any item. It is generous, because a later protocol version may extend its hello. */
 const ITEM_LENGTH_MAX = 15;
@@ -75,7 +99,20 @@ export interface Welcome {
   readonly replicaId: ReplicaId;
   /** 0: the leader is not known. */
   readonly leaderId: ReplicaId;
-  readonly members: readonly { readonly id: ReplicaId; readonly address: string }[];
+  readonly members: readonly WelcomeMember[];
+  /** True if the replica's state is far behind the leader's. Only in an extended welcome. */
+  readonly isCatchingUp?: boolean;
+  /** Set by the decoder for an extended welcome: the replica accepts requests with `bounds`. */
+  readonly supportsBounds?: boolean;
+}
+
+/** Only an extended welcome has `role` and `site`. */
+export interface WelcomeMember {
+  readonly id: ReplicaId;
+  readonly address: string;
+  readonly role?: MemberReport['role'];
+  /** Empty if the member has no site. */
+  readonly site?: string;
 }
 
 /**
@@ -89,6 +126,56 @@ const welcomeFields = packed<Omit<Welcome, 'type' | 'protocolVersion'>>('welcome
   leaderId: REPLICA_ID_MAX,
   members: [{ id: REPLICA_ID_MAX, address: '' }],
 });
+const welcomeHead = packed('welcome', 0, {
+  clusterId: ID_OR_NONE,
+  replicaId: REPLICA_ID_MAX,
+  leaderId: REPLICA_ID_MAX,
+});
+const welcomeTail = fields({
+  members: list(
+    'members',
+    MEMBERS_MAX,
+    record('member', {
+      id: uint('replica id', REPLICA_ID_MAX),
+      address: str('address', ADDRESS_BYTES_MAX),
+      role: stringEnum<MemberReport['role']>('role', ['voter', 'learner', 'witness']),
+      site: str('site', SITE_BYTES_MAX),
+    }),
+  ),
+  isCatchingUp: bool('catching up'),
+});
+const extendedWelcome: Codec<Omit<Welcome, 'type' | 'protocolVersion'>> = codec(
+  (out, welcome) => {
+    welcomeHead.write(out, welcome);
+    const members = welcome.members.map(({ id, address, role = 'voter', site = '' }) => ({
+      id,
+      address,
+      role,
+      site,
+    }));
+    welcomeTail.write(out, { members, isCatchingUp: welcome.isCatchingUp ?? false });
+  },
+  (reader) => ({ ...welcomeHead.read(reader), ...welcomeTail.read(reader), supportsBounds: true }),
+  welcomeHead.width + welcomeTail.width,
+);
+const readBounds = fields<ReadBounds>({
+  minRevision: uint('lowest revision'),
+  maxStalenessMs: optional(uint('staleness in ms')),
+});
+const NO_BOUNDS: ReadBounds = { minRevision: 0, maxStalenessMs: null };
+const boundedRequest: Codec<Request> = codec(
+  (out, request) => {
+    requestCodec.write(out, request);
+    readBounds.write(out, request.bounds ?? NO_BOUNDS);
+  },
+  (reader) => {
+    const request = requestCodec.read(reader);
+    if (!('consistency' in request) || request.consistency !== 'stale')
+      reader.refuse('only a stale read has bounds');
+    return { ...request, bounds: readBounds.read(reader) };
+  },
+  requestCodec.width + readBounds.width,
+);
 const watchRequest = fields(watchFields);
 const noFields = fields({});
 
@@ -121,7 +208,8 @@ export function encodeClientHello(hello: ClientHello): Uint8Array {
 }
 
 export function encodeRequest(requestId: number, request: Request): Uint8Array {
-  return encodeItem(REQUEST, requestId, requestCodec, request, requestBytesHint(request));
+  const content = request.bounds === undefined ? requestCodec : boundedRequest;
+  return encodeItem(REQUEST, requestId, content, request, requestBytesHint(request));
 }
 
 export function encodeWatch(watchId: number, request: WatchRequest): Uint8Array {
@@ -138,6 +226,10 @@ export function encodeWatchMessage(watchId: number, message: WatchMessage): Uint
 
 export function encodeWelcome(welcome: Welcome): Uint8Array {
   return encodeItem(HELLO, welcome.protocolVersion, welcomeFields, welcome);
+}
+
+export function encodeExtendedWelcome(welcome: Welcome): Uint8Array {
+  return encodeItem(EXTENDED_WELCOME, welcome.protocolVersion, extendedWelcome, welcome);
 }
 
 /** `requestId` 0: an error that ends the connection. */
@@ -173,9 +265,9 @@ export function decodeClientFrame(bytes: Uint8Array, handler: ClientFrameHandler
   while (reader.remaining > 0) {
     const length = reader.readArrayHeader(ITEM_LENGTH_MAX, 'item');
     const type = reader.readUint('item type');
-    if (type === REQUEST && length === 3) {
+    if (type === REQUEST && (length === 3 || length === 2 + boundedRequest.width)) {
       const requestId = readId(reader, 'request id');
-      const request = readOrSkip(reader, requestCodec);
+      const request = readOrSkip<Request>(reader, length === 3 ? requestCodec : boundedRequest);
       if (request instanceof KvdError) {
         invalidCount += 1;
         handler.onInvalidRequest(requestId, request);
@@ -214,6 +306,8 @@ export function decodeServerFrame(bytes: Uint8Array, handler: ServerFrameHandler
       handler.onWatchMessage(watchId, watchMessageCodec.read(reader));
     } else if (type === HELLO)
       handler.onWelcome({ type: 'welcome', ...readHello(reader, length, welcomeFields, 'welcome') });
+    else if (type === EXTENDED_WELCOME)
+      handler.onWelcome({ type: 'welcome', ...readHello(reader, length, extendedWelcome, 'welcome') });
     else reader.refuse(`unexpected item from a replica: type ${type} with ${length} fields`);
   }
 }

@@ -302,7 +302,7 @@ const REQUESTS = {
 type RequestOf<Type extends keyof typeof REQUESTS> = OneOf<typeof REQUESTS, Type>;
 
 export type Request = (ScanRequest | RequestOf<Exclude<keyof typeof REQUESTS, 'scan'>>) & {
-  /** Applies only to a stale read. It is not part of the request's encoding, and is never forwarded to the leader. */
+  /** Applies only to a stale read. It travels beside the request (frame-codec.ts), and is never forwarded. */
   readonly bounds?: ReadBounds;
 };
 export type LeasesRequest = RequestOf<'leases'>;
