@@ -13,6 +13,7 @@ import { INITIAL_CLUSTER_BYTES_MAX, KvdError } from '@kvd/protocol';
 import {
   decodePeerHello,
   DIALED_HEADER,
+  HOLD_UPGRADE_HEADER,
   encodePeerHello,
   CLUSTER_VERSION_HEADER,
   type LogEvent,
@@ -72,6 +73,8 @@ export class InboundPeerConnection {
   isMuted = false;
   /** The hello of the peer. */
   handshake: PeerHandshake | null = null;
+  /** True if the peer was started with --hold-upgrade. */
+  readonly holdsUpgrade: boolean;
   private closing = false;
   private readonly remoteAddress: string;
   /** The highest cluster version that the peer supports. */
@@ -94,6 +97,7 @@ export class InboundPeerConnection {
   ) {
     this.remoteAddress = remoteAddressOf(request);
     this.supportedVersion = integerHeader(request.headers, CLUSTER_VERSION_HEADER);
+    this.holdsUpgrade = integerHeader(request.headers, HOLD_UPGRADE_HEADER) > 0;
     this.dialedId = integerHeader(request.headers, DIALED_HEADER);
     this.liveness = host.liveness.add(ws, socket, (reason) => {
       this.log('warn', 'peer-silent', reason);

@@ -51,6 +51,8 @@ export interface PeerHost {
   readonly liveness: LivenessCheck;
   /** Null if TLS is not used. */
   readonly tls: PeerTls | null;
+  /** True if this replica was started with --hold-upgrade. */
+  readonly holdsUpgrade: boolean;
   /** This replica's current hello. */
   hello(): PeerHandshake;
   /** Lines with the same event and the same `key` count as repeats, and are rate-limited. */

@@ -17,6 +17,7 @@ import { errorMessage, PEER_FRAME_BYTES_MAX, describeTlsError } from '@kvd/proto
 import {
   decodePeerHello,
   DIALED_HEADER,
+  HOLD_UPGRADE_HEADER,
   encodePeerHello,
   CLUSTER_VERSION_HEADER,
   type LogEvent,
@@ -220,6 +221,7 @@ export class PeerLink {
         headers: {
           [CLUSTER_VERSION_HEADER]: String(this.host.hello().supportedVersion),
           [DIALED_HEADER]: String(this.peerId),
+          ...(this.host.holdsUpgrade && { [HOLD_UPGRADE_HEADER]: '1' }),
         },
       };
       ws = dialWebSocket(this.address, '/peer', options, tls?.connectionOptions() ?? null);

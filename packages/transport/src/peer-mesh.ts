@@ -51,6 +51,8 @@ export interface PeerMeshOptions {
   readonly initialCluster: string;
   /** The highest cluster version that this replica supports. Default: CLUSTER_VERSION. */
   readonly supportedVersion?: number;
+  /** Tells the peers that this replica was started with --hold-upgrade. Default: false. */
+  readonly holdsUpgrade?: boolean;
   readonly handler: TransportHandler;
   readonly trace: Trace;
   readonly limits?: Partial<PeerLimits>;
@@ -122,7 +124,7 @@ export class PeerMesh implements Transport {
       // Unmutes the one remaining process. With `isLost`, the handler is told that its data directory counts as lost.
       readmit: (inbound, peer, isLost) => {
         inbound.isMuted = false;
-        if (inbound.handshake !== null) this.acceptMessages(peer, inbound.handshake);
+        if (inbound.handshake !== null) this.acceptMessages(inbound, peer, inbound.handshake);
         if (isLost) options.handler.onDuplicateGone(peer);
       },
       log: (...line) => this.host.log(...line),
@@ -300,13 +302,14 @@ export class PeerMesh implements Transport {
   }
 
   private createHost(): PeerLinkHost & InboundPeerConnectionHost {
-    const { identity, address, initialCluster, trace } = this.options;
+    const { identity, address, initialCluster, trace, holdsUpgrade = false } = this.options;
     const { random = Math.random, supportedVersion = CLUSTER_VERSION, tls = null } = this.options;
     return {
       limits: this.limits,
       liveness: this.liveness,
       random,
       tls,
+      holdsUpgrade,
       hello: () => ({
         type: 'peer-hello',
         protocolVersion: PROTOCOL_VERSION,
@@ -413,13 +416,17 @@ export class PeerMesh implements Transport {
       void this.duplicates.checkForDuplicate(peer, oldInbound, inbound);
     }
     // An incarnation that is already known to be duplicated stays muted.
-    if (this.duplicates.admit(inbound, peer)) this.acceptMessages(peer, theirs);
+    if (this.duplicates.admit(inbound, peer)) this.acceptMessages(inbound, peer, theirs);
     else inbound.isMuted = true;
   }
 
   /** Tells the handler and the outbound link that the peer is connected and that its messages are now accepted. */
-  private acceptMessages(peer: Identity, { address, clusterId, supportedVersion }: PeerHandshake): void {
-    this.options.handler.onPeerConnected(peer, address, clusterId, supportedVersion);
+  private acceptMessages(
+    { holdsUpgrade }: InboundPeerConnection,
+    peer: Identity,
+    { address, clusterId, supportedVersion }: PeerHandshake,
+  ): void {
+    this.options.handler.onPeerConnected(peer, address, clusterId, supportedVersion, holdsUpgrade);
     this.links.get(peer.replicaId)?.onPeerConnected(peer, address);
   }
 

@@ -144,6 +144,8 @@ export class Told {
   readonly links: string[] = [];
   /** The cluster versions that the connecting replicas support. */
   readonly levels: number[] = [];
+  /** Whether each connecting replica holds the upgrade. */
+  readonly holds: boolean[] = [];
   readonly frames: { readonly from: number; readonly incarnation: string; readonly bytes: Uint8Array }[] = [];
 
   onPeerFrame(from: Identity, bytes: Uint8Array): number {
@@ -152,8 +154,9 @@ export class Told {
     return 1;
   }
 
-  onPeerConnected(from: Identity, _address: string, _clusterId: string, level: number): void {
+  onPeerConnected(from: Identity, _address: string, _clusterId: string, level: number, holdsUpgrade = false): void {
     this.levels.push(level);
+    this.holds.push(holdsUpgrade);
     this.links.push(`+${from.replicaId}${from.incarnation[0] ?? ''}`);
   }
 

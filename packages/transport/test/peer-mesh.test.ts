@@ -584,6 +584,14 @@ test('peers exchange their supported cluster versions, and one that sends none h
   t.equal(a.told.levels[1], 0);
 });
 
+test('a replica learns which of its peers hold the upgrade', async (t) => {
+  const a = await startNode(t, 1, { holdsUpgrade: true });
+  const b = await startNode(t, 2);
+  for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
+  await until('both send', () => stats(a).connected && stats(b).connected);
+  t.same([a.told.holds, b.told.holds], [[false], [true]]);
+});
+
 test('both ends reject a replica that does not support the cluster version', async (t) => {
   const a = await startNode(t, 1, { supportedVersion: 1 });
   const b = await startNode(t, 2, { supportedVersion: 0 });

@@ -17,8 +17,8 @@ export function createPeerMesh(
 ): PeerMesh {
   const handler: TransportHandler = {
     onPeerFrame: (from, bytes) => later().replica.onPeerFrame(from, bytes),
-    onPeerConnected: (from, address, clusterId, clusterVersion) =>
-      later().replica.onPeerConnected(from, address, clusterId, clusterVersion),
+    onPeerConnected: (from, address, clusterId, supportedVersion, holdsUpgrade) =>
+      later().replica.onPeerConnected(from, address, clusterId, supportedVersion, holdsUpgrade),
     onPeerDisconnected: (from) => later().replica.onPeerDisconnected(from),
     isLeading: () => later().replica.isLeading(),
     onDuplicateGone: (from) => later().replica.onDuplicateGone(from),
@@ -35,6 +35,7 @@ export function createPeerMesh(
     address: directory.address,
     clusterId,
     initialCluster,
+    holdsUpgrade: options.holdUpgrade,
     handler,
     trace,
     tls: certificates,

@@ -91,6 +91,8 @@ export interface PeerHello {
  * not in the hello because release 0.1.0 rejects a hello with an extra field, but ignores unknown headers.
  */
 export const CLUSTER_VERSION_HEADER = 'kvd-level';
+/** `1` in the upgrade request of a replica that was started with --hold-upgrade. Releases before 0.5.0 ignore it. */
+export const HOLD_UPGRADE_HEADER = 'kvd-hold-upgrade';
 /** The id of the replica that the sender expects at this address. */
 export const DIALED_HEADER = 'kvd-dialled';
 
