@@ -82,6 +82,8 @@ export interface OpenedDirectory {
   readonly repairNotices: readonly string[];
   /** What was quarantined or dropped at this and earlier startups, oldest first. */
   readonly repairs: readonly Repair[];
+  /** The cluster version that a release must support to open the directory. */
+  requiredClusterVersion(): number;
   /** Records that the state was rebuilt while the replica was running. Returns all repairs. Synced. */
   recordStateRebuild(reason: string): readonly Repair[];
   /**
@@ -458,6 +460,7 @@ function assemble(
     isNew,
     repairNotices,
     repairs: readRepairs(disk),
+    requiredClusterVersion: () => storedIdentity.level,
     recordStateRebuild: (reason) => recordRepair(disk, 'state', reason),
     setClusterId(clusterId) {
       if (storedIdentity.clusterId === clusterId) return;

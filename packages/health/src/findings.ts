@@ -45,6 +45,7 @@ export function findings({ replicas, nowMs }: Health): Finding[] {
     ...checkStateHashes(replicas),
     ...checkUnauthenticatedAccess(replicas),
     ...checkClusterVersion(replicas),
+    ...checkHeldUpgrade(replicas),
     ...[...duplicates].map(duplicateIncarnationAlarm),
     ...replicas
       .filter(({ id }) => !duplicates.has(id))
@@ -209,8 +210,22 @@ function checkClusterVersion(replicas: readonly ReplicaHealth[]): Finding[] {
   // 0 means that the leader's status lacks the field.
   if (leaderVersionMax === 0 || !replicas.some((each) => supportedClusterVersionOf(each) > leaderVersionMax))
     return [];
-  const message = `Replica ${leader.id}, the leader, runs an older release than other replicas. The cluster version stays at ${numberIn(leader.status, 'level')} until it is upgraded, too.`;
+  const finalized = replicas.some(holdsUpgrade) ? ', and the upgrade is finalized' : '';
+  const message = `Replica ${leader.id}, the leader, runs an older release than other replicas. The cluster version stays at ${numberIn(leader.status, 'level')} until it is upgraded, too${finalized}.`;
   return [note(leader.id, message)];
+}
+
+/** Reports an upgrade that only waits to be finalized. --hold-upgrade is no finding while there is nothing to hold. */
+function checkHeldUpgrade(replicas: readonly ReplicaHealth[]): Finding[] {
+  const level = Math.max(...replicas.map(({ status }) => numberIn(status, 'level')));
+  const isUpgraded = replicas.every(({ status }) => numberIn(status, 'ownLevel') > level);
+  if (!isUpgraded || !replicas.some(holdsUpgrade)) return [];
+  const message = `The upgrade is held at cluster version ${level}, so replicas can still return to the previous release. The new features are disabled until you finalize it.`;
+  return [note(WHOLE_CLUSTER, message, 'kvctl upgrade finalize')];
+}
+
+function holdsUpgrade({ status }: ReplicaHealth): boolean {
+  return status['holdsUpgrade'] === true;
 }
 
 /** Reports the replicas that are exposed to unauthenticated clients, with one finding for each reason. */

@@ -155,6 +155,18 @@ test('a leader on an older release than the others holds back the cluster versio
   );
 });
 
+test('a held upgrade is reported until it is finalized', async (t) => {
+  const held = { level: 6, ownLevel: 7, holdsUpgrade: true };
+  const old = { level: 6, ownLevel: 6 };
+  t.match(said(up(1, held), up(2, held), up(3, { ...held, holdsUpgrade: false })), [
+    /^note: The upgrade is held at cluster version 6/,
+  ]);
+  t.match(said(up(1, old), up(2, held), up(3, held)), [/upgraded, too, and the upgrade is finalized/]);
+  t.same(said(up(1, held), up(2, held), up(3, old)), [], 'it cannot be finalized yet');
+  const finalized = { ...held, level: 7 };
+  t.same(said(up(1, finalized), up(2, finalized), up(3, finalized)), [], 'the flag may stay');
+});
+
 test('a replica ID that is running twice raises a single alarm', async (t) => {
   const twins = [{ id: 3, addresses: ['10.0.0.3:15000', '10.0.0.9:15000'] }];
   const [only, ...more] = said(

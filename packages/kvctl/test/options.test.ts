@@ -54,6 +54,7 @@ const CLUSTER = 'test/processes/kvctl-cluster.test.ts';
 const DRILL = 'packages/drills/test/drill.test.ts';
 const MEMBERS = 'test/processes/membership.test.ts';
 const RECOVER = 'test/processes/recover.test.ts';
+const ROLLBACK = 'test/processes/rollback.test.ts';
 const SEED = 'packages/recovery/test/recover/recovery.test.ts';
 const KVCTL = 'test/processes/kvctl.test.ts';
 const LOAD = 'test/processes/load.test.ts';
@@ -189,6 +190,8 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
       ],
     ),
   ),
+  'upgrade finalize --dry-run': ROLLBACK,
+  'upgrade finalize --wait': ROLLBACK,
   'snapshot save --overwrite': { words: ['snapshot', 'save', 'EXISTING'], option: ['--overwrite'] },
   'snapshot restore --data': 'packages/kvctl/test/snapshot.test.ts',
   'snapshot restore --peers': 'packages/kvctl/test/snapshot.test.ts',
@@ -321,6 +324,8 @@ const WORKING: Readonly<Record<string, readonly string[]>> = {
   'member list': ['member', 'list'],
   'member plan': ['member', 'plan'],
   'member quorum': ['member', 'quorum', 'majority'],
+  'upgrade status': ['upgrade', 'status'],
+  'upgrade finalize': ['upgrade', 'finalize'],
   'snapshot save': ['snapshot', 'save', 'SCRIPT.backup', '--overwrite'],
   chaos: ['chaos'],
   'chaos show': ['chaos', 'show'],

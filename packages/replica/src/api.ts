@@ -226,6 +226,8 @@ export interface ReplicaStatus {
     readonly chosenThrough: Slot;
     /** The highest cluster version that the member supports, or null if there is no connection to it. */
     readonly level: number | null;
+    /** True if the member is connected, and was started with --hold-upgrade. */
+    readonly holdsUpgrade?: boolean;
     /** Empty if the member has no site. */
     readonly site?: string;
     /** The round trip from this replica. Null if it is not measured, as in a cluster without sites. */

@@ -175,6 +175,7 @@ function membersOf(deps: StatusSources, configuration: Configuration | undefined
       connected: isSelf || deps.neighbors.find(member) !== undefined,
       chosenThrough: isSelf ? deps.node.chosenThrough : deps.node.peerChosenThrough(member.replicaId),
       level: deps.versions.ofMember(member),
+      holdsUpgrade: deps.versions.isHeldBy(member),
       site: deps.sites.siteOf(member),
       roundTripMs: deps.sites.roundTripTo(member.replicaId),
     };

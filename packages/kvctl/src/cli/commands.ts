@@ -28,6 +28,7 @@ import { CONNECTION_OPTIONS } from './define/globals.js';
 import { MEMBER_COMMANDS } from './define/member.js';
 import { QUEUE_COMMANDS } from './define/queue.js';
 import { TEST_COMMANDS } from './define/test-commands.js';
+import { UPGRADE_COMMANDS } from './define/upgrade.js';
 import { oneOf } from './option-kinds.js';
 import { type AnyCommandRow, command, commandName, type CommandRows } from './command-table.js';
 
@@ -49,6 +50,7 @@ export const COMMANDS: CommandRows = {
     run: async (context) => (await import('../commands/status.js')).status(context),
   }),
   ...MEMBER_COMMANDS,
+  ...UPGRADE_COMMANDS,
   ...SNAPSHOT_COMMANDS,
   ...ARCHIVE_COMMANDS,
   ...CERT_COMMANDS,
@@ -89,6 +91,7 @@ export const GROUPS: Readonly<Record<string, string>> = {
   journal: 'append to ordered logs, and read and trim them',
   queue: 'add, process and inspect jobs',
   member: 'list members and change the membership',
+  upgrade: 'show and finalize a rolling upgrade',
   snapshot: 'save, check and restore backups',
   archive: 'archive a cluster for point-in-time recovery',
   cert: 'create, renew and show TLS certificates',

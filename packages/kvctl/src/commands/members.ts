@@ -129,7 +129,7 @@ interface PendingChange {
 }
 
 /** Polls and shows progress until the change is complete. Returns the final report, or null on timeout or Ctrl-C. */
-async function waitUntilDone(
+export async function waitUntilDone(
   context: Context,
   client: MembersClient,
   { change, initialReport, waitMs, stop }: PendingChange,

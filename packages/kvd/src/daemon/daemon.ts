@@ -243,7 +243,7 @@ class RunningDaemon implements Daemon {
   }
 
   #info(): DaemonInfo {
-    const { version, certificates } = this.#context;
+    const { version, certificates, directory } = this.#context;
     const { mesh, archive, monitors, localRoutes, http } = this.#components;
     const { diskSpace, peerPoller } = monitors;
     return {
@@ -257,6 +257,7 @@ class RunningDaemon implements Daemon {
       // Reports of two processes that run on copies of the same data directory.
       twins: mesh.duplicateReports,
       repairs: diskSpace.repairs,
+      dataLevel: directory.opened.requiredClusterVersion(),
       // The first slot that is kept in spool files for an archiver that is behind.
       logKeptFrom: archive.spool.firstSpooledSlot,
       stateBytesOf: (id) => peerPoller.stateBytesOf(id),

@@ -41,7 +41,7 @@ const CHANGE_NAMES = Object.keys(MEMBER_CHANGES) as ChangeName[];
 const learner = flag('add the replica as a learner, and do not promote it to voter');
 const force = flag('apply the change even if no quorum will be reachable; unsafe changes are still rejected');
 /** --wait SECONDS, parsed into ms. yargs passes `false` for --no-wait, which becomes 0. */
-const wait: OptionKind<number> = {
+export const wait: OptionKind<number> = {
   yargs: () => ({
     default: DEFAULT_WAIT_SECONDS,
     describe: `seconds to wait for completion before exiting with 1; --no-wait: do not wait [${DEFAULT_WAIT_SECONDS}]`,

@@ -40,6 +40,8 @@ export interface DaemonInfo {
    * Infinity (the default) if the spool is empty.
    */
   readonly logKeptFrom?: number;
+  /** The cluster version that a release must support to open the data directory. Default: the cluster version. */
+  readonly dataLevel?: number;
   /** How far this replica's clock is ahead of the others. Default: 0. */
   readonly clockOffsetMs?: number;
   /** The size of another replica's state, or 0 if unknown. */
@@ -76,6 +78,7 @@ export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
     roomLeftBytes = null,
     twins = [],
     repairs = [],
+    dataLevel = status.level,
     clockOffsetMs = 0,
     logKeptFrom = Number.POSITIVE_INFINITY,
     stateBytesOf = () => 0,
@@ -84,6 +87,7 @@ export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
     version,
     uptimeMs,
     exposure,
+    dataLevel,
     ...(roomLeftBytes !== null && { roomLeftBytes }),
     ...(twins.length > 0 && { twins }),
     ...(repairs.length > 0 && { repairs }),

@@ -24,6 +24,7 @@ const STATUS_MEMBER = component(
     connected: boolean(),
     chosenThrough: integer(),
     level: nullable(integer('The highest cluster version that it supports.')),
+    holdsUpgrade: boolean('True if it is connected, and was started with `--hold-upgrade`.'),
   }),
 );
 const RETAINED_HISTORY = component(
@@ -125,6 +126,7 @@ export const REPLICA_STATUS = component(
       stateHash: string('The hash of the state at `appliedThrough`.'),
       level: integer('The cluster version.'),
       ownLevel: integer('The highest cluster version that this replica supports.'),
+      dataLevel: integer('The cluster version that a release must support to open the data directory.'),
       members: arrayOf(STATUS_MEMBER),
       pendingRequests: integer(),
       watches: integer('The number of open watches.'),
