@@ -103,7 +103,9 @@ test('a held upgrade can be rolled back with all data, until it is finalized', {
   t.match(await cluster.statuses(), Array(3).fill({ level: OLD_VERSION, ownLevel: OLD_VERSION }));
   await workload.assertComplete(t, kv);
   const env = { KVCTL_ENDPOINTS: cluster.address(1), KVCTL_TOKEN: token.trim() };
-  t.match(await runProgram(released?.kvctl ?? '', [...TIMEOUT, 'auth', 'status'], { env }), { stdout: /is app/ });
+  t.match(await runProgram(released?.kvctl ?? '', [...TIMEOUT, 'auth', 'status'], { env }), {
+    stdout: /is app/,
+  });
   t.match(await runProgram(released?.kvctl ?? '', ['snapshot', 'status', backup]), { code: 0 });
 
   // Upgrade again. This time only replica 3 holds the upgrade, which the leader knows only from the handshake.
@@ -151,7 +153,10 @@ test('a new cluster has nothing to hold, and finalizing needs an admin token', a
     kvctl(reader, 'upgrade', 'finalize'),
     kvctl('', 'upgrade', 'status'),
   ]);
-  t.match(status.stdout, `cluster version: ${CLUSTER_VERSION}\nupgrade: none in progress; the next one will be held`);
+  t.match(
+    status.stdout,
+    `cluster version: ${CLUSTER_VERSION}\nupgrade: none in progress; the next one will be held`,
+  );
   t.match(finalize, { code: 4, stderr: /KVD_FORBIDDEN/ });
   t.match(anonymous.stderr, /KVD_UNAUTHENTICATED/);
 });

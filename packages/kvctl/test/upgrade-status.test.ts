@@ -4,7 +4,13 @@ import type { ReplicaReport } from '../src/replicas.js';
 import { type UpgradeStatus, upgradeStatusOf } from '../src/upgrade/upgrade-status.js';
 import { upgradeText } from '../src/upgrade/upgrade-text.js';
 
-const connected = (id: number) => ({ id, address: `r${id}:1`, connected: true, level: 7, holdsUpgrade: false });
+const connected = (id: number) => ({
+  id,
+  address: `r${id}:1`,
+  connected: true,
+  level: 7,
+  holdsUpgrade: false,
+});
 
 function up(id: number, fields: object = {}): ReplicaReport {
   const role = id === 1 ? 'leader' : 'follower';
@@ -12,7 +18,13 @@ function up(id: number, fields: object = {}): ReplicaReport {
   return { id, address: `r${id}:1`, reachable: true, error: '', status };
 }
 
-const down = (id: number): ReplicaReport => ({ id, address: `r${id}:1`, reachable: false, error: '', status: {} });
+const down = (id: number): ReplicaReport => ({
+  id,
+  address: `r${id}:1`,
+  reachable: false,
+  error: '',
+  status: {},
+});
 const statusOf = (...reports: ReplicaReport[]) => upgradeStatusOf(reports) as UpgradeStatus;
 
 test('a hold is seen although only the leader can reach the member that has it', async (t) => {

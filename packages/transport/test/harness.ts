@@ -154,7 +154,13 @@ export class Told {
     return 1;
   }
 
-  onPeerConnected(from: Identity, _address: string, _clusterId: string, level: number, holdsUpgrade = false): void {
+  onPeerConnected(
+    from: Identity,
+    _address: string,
+    _clusterId: string,
+    level: number,
+    holdsUpgrade = false,
+  ): void {
     this.levels.push(level);
     this.holds.push(holdsUpgrade);
     this.links.push(`+${from.replicaId}${from.incarnation[0] ?? ''}`);

@@ -47,7 +47,12 @@ export async function upgradeFinalize(
   if (!dryRun && waitMs > 0) {
     const stop = new StopHandler(context.stop);
     try {
-      const report = await waitUntilDone(context, client, { change: FINALIZATION, initialReport, waitMs, stop });
+      const report = await waitUntilDone(context, client, {
+        change: FINALIZATION,
+        initialReport,
+        waitMs,
+        stop,
+      });
       if (report === null) return stop.receivedSignal === null ? EXIT.negative : stop.exitCode;
     } finally {
       stop.dispose();
@@ -85,14 +90,16 @@ async function fetchUpgradeStatus(context: Context): Promise<UpgradeStatus> {
   const reports = await fetchReplicaReports(endpoints, timeoutMs, stragglersMs, tls);
   const clusters = clustersIn(reports);
   if (clusters.length > 1) throw multipleClustersError(clusters);
-  const status = upgradeStatusOf(reports);
+  // A replica that requires a token gives other callers only a reduced status, without `revision` or any version.
+  const status = upgradeStatusOf(reports.filter((report) => report.status['revision'] !== undefined));
   if (status !== null) return status;
-  // A replica that requires a token gives other callers only a reduced status, without the members.
   if (reports.some((report) => report.status['needsToken'] === true))
     throw new KvdError(
       'KVD_UNAUTHENTICATED',
       'this cluster requires authentication: use --token-file or KVCTL_TOKEN',
     );
-  const reasons = reports.map(({ address, error }) => `${address}: ${error || 'it has not joined a cluster yet'}`);
+  const reasons = reports.map(
+    ({ address, error }) => `${address}: ${error || 'it has not joined a cluster yet'}`,
+  );
   throw unavailable(reasons.join('; '));
 }

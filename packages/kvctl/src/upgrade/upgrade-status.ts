@@ -95,7 +95,7 @@ function memberUpgradeOf(
 ): MemberUpgrade {
   const id = Number(listed['id']);
   const common = { id, address: String(listed['address']), leader: id === leader };
-  const own = reports.find((report) => report.id === id && report.status['members'] !== undefined);
+  const own = reports.find((report) => report.id === id && report.reachable);
   if (own !== undefined) {
     const { dataLevel, holdsUpgrade } = own.status;
     return {

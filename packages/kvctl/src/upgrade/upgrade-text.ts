@@ -9,7 +9,13 @@ export function upgradeText(status: UpgradeStatus): string {
   const table = new Table({ head, style: { head: [], border: [], compact: true } });
   for (const { id, address, leader, version, ownLevel, holdsUpgrade } of status.members) {
     const hold = holdsUpgrade === null ? UNKNOWN : holdsUpgrade ? 'yes' : 'no';
-    table.push([leader ? `${id} (leader)` : id, address, version ?? 'UNREACHABLE', ownLevel ?? UNKNOWN, hold]);
+    table.push([
+      leader ? `${id} (leader)` : id,
+      address,
+      version ?? 'UNREACHABLE',
+      ownLevel ?? UNKNOWN,
+      hold,
+    ]);
   }
   return [
     table.toString(),
