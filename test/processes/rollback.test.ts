@@ -109,15 +109,14 @@ test('a held upgrade can be rolled back with all data, until it is finalized', {
   t.match(await runProgram(released?.kvctl ?? '', ['snapshot', 'status', backup]), { code: 0 });
 
   // Upgrade again. This time only replica 3 holds the upgrade, which the leader knows only from the handshake.
-  await install(3, HOLD);
-  await install(2, []);
   await install(1, []);
-  await changeMembers({ type: 'move-leader', id: 1 });
-  t.equal(await settledVersion(), OLD_VERSION, 'one follower holds the whole cluster');
-  t.match(await upgradeStatus(), { phase: 'held', level: OLD_VERSION, canRollBack: true });
+  await install(2, []);
   await cluster.stop(3);
   t.match(await kvctlAt(2, 'upgrade', 'finalize'), { code: 4, stderr: /replica 3 cannot be reached/ });
   await install(3, HOLD);
+  await changeMembers({ type: 'move-leader', id: 1 });
+  t.equal(await settledVersion(), OLD_VERSION, 'one follower holds the whole cluster');
+  t.match(await upgradeStatus(), { phase: 'held', level: OLD_VERSION, canRollBack: true });
 
   t.match(jsonLines(await kvctlAt(2, 'upgrade', 'finalize', '--wait', '60', '-o', 'json')), [
     { level: CLUSTER_VERSION, changed: true },
