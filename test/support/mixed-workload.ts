@@ -16,14 +16,14 @@ export class MixedWorkload {
   /** The lease of each finished round. */
   private readonly leases: number[] = [];
   private readonly loop: Promise<void>;
-  private error: unknown = null;
+  private error: Error | null = null;
   private isStopping = false;
 
   constructor(
     private readonly cluster: TestCluster,
     private readonly kv: KvdClient,
   ) {
-    this.loop = this.run().catch((error: unknown) => {
+    this.loop = this.run().catch((error: Error) => {
       this.error = error;
     });
   }
