@@ -20,7 +20,7 @@ const IGNORES_QUERY = /^\/(livez|readyz|metrics|v1\/status|v1\/local.*|v1\/chaos
 /** Parameters that the router rewrites before the handler runs, so the handler's error does not list them. */
 const TIME_PARAMETERS = ['at', 'from_time', 'to_time'];
 
-const cluster = await startDaemonCluster(t, { replicas: 2 });
+const cluster = await startDaemonCluster(t, { replicas: 2, flagsOf: (id) => ['--site', `site-${id}`] });
 const leader = await cluster.leader();
 const follower = leader === 1 ? 2 : 1;
 const served = await fetch(`http://${cluster.address(follower)}/v1/openapi.json`);
@@ -76,6 +76,7 @@ for (const [role, id] of Object.entries({ leader, follower })) {
     await api.call('putKey', { params: { key: 'k'.repeat(5000) }, status: 413 });
     await api.call('getKey', { params: { key, revision } });
     await api.call('getKey', { params: { key: 'absent', consistency: 'stale' }, status: 404 });
+    await api.call('getKey', { params: { key, max_staleness_ms: 500, min_revision: revision } });
     await api.call('resolveOutcome', { body: { idempotencyKey: role } });
     await api.call('resolveOutcome', { body: { operation: '65536.900000' } });
 
@@ -175,6 +176,9 @@ for (const [role, id] of Object.entries({ leader, follower })) {
     for (const operationId of ['checkLiveness', 'getStatus', 'getMetrics', 'getRecentStats', 'listMembers'])
       await api.call(operationId);
     await api.call('changeMembers', { body: { change: { type: 'demote', id: follower }, plan: true } });
+    const preference = { type: 'prefer-leader', sites: ['site-1'] };
+    await api.call('changeMembers', { body: { change: preference, plan: true } });
+    await api.call('changeMembers', { body: { change: { type: 'finalize-upgrade' }, plan: true } });
     await api.call('downloadSnapshot', { params: { consistency: 'stale' } });
     await api.call('streamLog', { until: '' });
     await api.call('traceSlots', { params: { last: 100 } });

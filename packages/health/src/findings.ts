@@ -21,12 +21,12 @@ import {
   type Severity,
   stringIn,
   warning,
+  WHOLE_CLUSTER,
 } from './health.js';
 import { checkReplica, RENEW_COMMAND, type ClusterHealthContext } from './replica-findings.js';
+import { checkSites } from './site-findings.js';
 
 const SEVERITY_ORDER: readonly Severity[] = ['alarm', 'warning', 'note'];
-/** The replica id of a finding that concerns no single replica. */
-const WHOLE_CLUSTER = 0;
 const RECOVER_COMMAND = 'kvctl recover plan DIRECTORY';
 
 /** Returns the findings, most severe first. An empty list means that the cluster is healthy. */
@@ -42,6 +42,7 @@ export function findings({ replicas, nowMs }: Health): Finding[] {
   return [
     ...checkApplyFailures(replicas),
     ...checkQuorum(cluster),
+    ...checkSites(replicas),
     ...checkStateHashes(replicas),
     ...checkUnauthenticatedAccess(replicas),
     ...checkClusterVersion(replicas),

@@ -14,6 +14,9 @@ export interface Finding {
   readonly command: string;
 }
 
+/** The replica id of a finding that concerns no single replica. */
+export const WHOLE_CLUSTER = 0;
+
 /** Makes the constructor for one severity, which is called as in `alarm(replicaId, message, command)`. */
 const finding =
   (severity: Severity) =>
@@ -62,6 +65,11 @@ export function numberIn(fields: StatusFields, name: string): number {
 export function listIn(fields: StatusFields, name: string): readonly StatusFields[] {
   const value = fields[name];
   return Array.isArray(value) ? value.filter(isFields) : [];
+}
+
+export function stringsIn(fields: StatusFields, name: string): readonly string[] {
+  const value = fields[name];
+  return Array.isArray(value) ? value.filter((each) => typeof each === 'string') : [];
 }
 
 export function fieldsIn(fields: StatusFields, name: string): StatusFields {

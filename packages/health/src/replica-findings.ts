@@ -23,7 +23,7 @@ import {
 } from './health.js';
 
 /** A few slots (log positions) are always in flight. A replica that lags by more than this is catching up. */
-const LAG_SLOTS_MAX = 100;
+export const LAG_SLOTS_MAX = 100;
 /** Well above the 80 MiB that a replica reserves in a file, and releases when its disk is full. */
 const FREE_BYTES_ALARM = 512 * 1024 * 1024;
 const FREE_BYTES_WARNING = 4 * 1024 * 1024 * 1024;

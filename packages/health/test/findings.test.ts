@@ -227,3 +227,44 @@ test('replicas that are stuck on a command raise one alarm, which names the comm
     /stops replica 3 .*applied by replicas 1 and 2, so a snapshot/,
   );
 });
+
+/** The status fields of a cluster whose leader, replica 1, is at berlin. Replicas 2 and 3 are at paris. */
+function atSites(fields: Readonly<Record<string, unknown>>, paris: object = {}): Record<string, unknown> {
+  const voter = { role: 'voter', connected: true, chosenThrough: 50 };
+  return {
+    site: 'berlin',
+    members: [
+      { ...voter, id: 1, site: 'berlin' },
+      ...[2, 3].map((id) => ({ ...voter, id, site: 'paris', ...paris })),
+    ],
+    layout: { sites: [{ name: 'berlin' }, { name: 'paris' }], warnings: [] },
+    ...fields,
+  };
+}
+
+test('a site is down only if none of its members responds', async (t) => {
+  const leader = up(1, atSites({}));
+  t.notMatch(said(leader, up(2), down(3)).join(), /Site/);
+  t.match(
+    said(leader, down(2), down(3)).join(),
+    'warning: Site paris is down or cut off: replicas 2 and 3 are',
+  );
+});
+
+test('a risky layout is a warning', async (t) => {
+  const layout = { sites: [], warnings: ['the cluster does not survive the loss of site paris'] };
+  t.same(said(up(1, atSites({ layout })), up(2), up(3)), [
+    'warning: The cluster does not survive the loss of site paris.',
+  ]);
+});
+
+test('a leader outside the first preferred site is a note that says why', async (t) => {
+  const noteOf = (fields: object, paris: object = {}): string =>
+    said(up(1, atSites({ preferredSites: ['paris', 'berlin'], ...fields }, paris)), up(2), up(3)).join();
+  t.equal(noteOf({ preferredSites: ['berlin'] }), '');
+  t.match(noteOf({}), /^note: The leader, replica 1, is at berlin instead of .* paris\. .*hold-down time/);
+  t.match(noteOf({ leaderPinned: true }), /because move-leader pinned it/);
+  t.match(noteOf({}, { role: 'witness' }), /has no voter that could lead/);
+  t.match(noteOf({}, { connected: false }), /no voter there can be reached/);
+  t.match(noteOf({ chosenThrough: 5_000 }), /no voter there has caught up/);
+});

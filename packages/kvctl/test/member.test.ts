@@ -2,8 +2,15 @@
  * Tests `kvctl member` without a cluster: argument parsing, when a change is complete, its output, and which endpoints
  * it contacts.
  */
-import type { MemberReport, MembersReport, Tolerance } from '@kvd/protocol';
+import {
+  describeLayout,
+  type MemberReport,
+  type MembersReport,
+  type SiteLayout,
+  type Tolerance,
+} from '@kvd/protocol';
 import t, { type Test } from 'tap';
+import { completeSites } from '../src/cli/completion.js';
 import { parseChange } from '../src/cli/define/member.js';
 import { MembersClient } from '../src/members/members-client.js';
 import { progressOf } from '../src/members/members-goal.js';
@@ -73,7 +80,18 @@ t.test('membership changes are parsed from the arguments', async (t) => {
   t.same(parseChange(['quorum', '0'], false), { type: 'accept-quorum', size: 0 }, 'as majority');
   t.same(parseChange(['quorum', '2'], false), { type: 'accept-quorum', size: 2 });
   t.same(parseChange(['move-leader'], false), { type: 'move-leader', replicaId: 0 });
+  t.same(parseChange(['prefer-leader', 'berlin, paris'], false), {
+    type: 'prefer-leader',
+    sites: ['berlin', 'paris'],
+  });
+  t.same(parseChange(['prefer-leader', 'none'], false), { type: 'prefer-leader', sites: [] });
   for (const words of [
+    ['prefer-leader'],
+    ['prefer-leader', ''],
+    ['prefer-leader', 'berlin,'],
+    ['prefer-leader', 'berlin,none'],
+    ['prefer-leader', 'berlin,berlin'],
+    ['prefer-leader', 'berlin', 'paris'],
     [],
     ['frob'],
     ['add'],
@@ -271,3 +289,49 @@ async function endpoint(
     });
   });
 }
+
+/** The layout of voters at these sites. Berlin is 30 ms from Paris and 80 ms from Boston; those two are 150 ms apart. */
+function layoutOf(...sites: readonly string[]): SiteLayout {
+  const distances: Record<string, number> = { 'berlin,paris': 30, 'berlin,boston': 80, 'boston,paris': 150 };
+  const majority = Math.floor(sites.length / 2) + 1;
+  return describeLayout({
+    members: sites.map((site, i) => ({ id: member(i + 1).id, role: 'voter', site, syncMs: 1 })),
+    acceptQuorum: majority,
+    prepareQuorum: majority,
+    preferredSites: [],
+    roundTripMs: (a, b) => distances[[sites[a - 1], sites[b - 1]].sort().join()] ?? 0,
+  }) as SiteLayout;
+}
+
+t.test('a plan predicts the latencies before and after the change, and warns of the result', async (t) => {
+  const layout = layoutOf('berlin', 'berlin', 'paris', 'paris', 'boston');
+  const step = {
+    what: 'remove replicas',
+    during: tolerance,
+    after: tolerance,
+    refused: '',
+    forceable: false,
+    warnings: [],
+    layout: layoutOf('berlin', 'paris', 'paris'),
+  };
+  const text = planText(report(three, { layout, steps: [step] })).replace(/[ │]+/g, ' ');
+  const [now = '', after = ''] = text.split('sites and round trips after the change');
+  t.match(now, 'berlin 31.0 ms 111.0 ms 61.0 ms');
+  t.match(now, 'best leader site now: berlin');
+  t.match(after, 'paris 31.0 ms 1.0 ms');
+  t.match(after, 'best leader site after the change: paris');
+  t.match(after, 'warning: the cluster does not survive the loss of site paris');
+  const refused = planText(report(three, { layout, steps: [{ ...step, refused: 'it would lose data' }] }));
+  t.notMatch(refused, /after the change|warning/, 'an impossible change has no resulting layout');
+});
+
+t.test('a cluster without sites shows nothing about them', async (t) => {
+  const members = three.map((each) => ({ ...each, site: '', roundTripMs: null }));
+  t.notMatch(membersText(report(members, { preferredSites: [], leaderPinned: false })), /site|prefer/);
+});
+
+t.test('the last name in a list of sites is completed', async (t) => {
+  const sites = ['berlin', 'boston', 'paris'];
+  t.same(completeSites(sites, ''), [...sites, 'none']);
+  t.same(completeSites(sites, 'berlin,b'), ['berlin,boston']);
+});

@@ -21,7 +21,7 @@ const KEY_COMMAND_NAMES = 'get put del delete scan count cas add watch log blame
 const KEY_OPTIONS = ['--prefix', '--key', '--from', '--to'];
 /** Matches the options that take the next word as a value that is not a key. */
 const VALUE_OPTION =
-  /^(-[eo]|--(endpoints|output|timeout|consistency|principal|reason|limit|last|revision|from-revision|if-unchanged-since|lease|if-revision))$/;
+  /^(-[eo]|--(endpoints|output|timeout|consistency|max-staleness|principal|reason|limit|last|revision|from-revision|if-unchanged-since|lease|if-revision))$/;
 
 /** True when the next word is a key. `words` begins with the command. */
 export function isBeforeKey(words: readonly string[]): boolean {
@@ -59,6 +59,14 @@ export async function completeKeys(client: KvdClient, typed: string, encoding: E
     }
   }
   return found;
+}
+
+/** Completes the last name in a list of sites, such as `berlin,pa`. */
+export function completeSites(sites: readonly string[], typed: string): string[] {
+  const listed = typed.split(',').slice(0, -1);
+  const candidates =
+    listed.length === 0 ? [...sites, 'none'] : sites.filter((site) => !listed.includes(site));
+  return candidates.map((site) => [...listed, site].join(',')).filter((list) => list.startsWith(typed));
 }
 
 /** Operation names, in upper case as in scripts. */

@@ -10,7 +10,7 @@ import { Context, type GlobalArgs, withHint } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { readVersion } from '../paths.js';
 import { COMMANDS, GROUPS } from './commands.js';
-import { completeKeys, isBeforeKey } from './completion.js';
+import { completeKeys, completeSites, isBeforeKey } from './completion.js';
 import { defineGlobals, GLOBAL_OPTIONS } from './define/globals.js';
 import {
   commandOf,
@@ -82,26 +82,31 @@ export async function runCli(
   return exitCode;
 }
 
-/** Prints the completions of the last word: keys from the cluster, or else the suggestions of yargs. */
+/** Prints the completions of the last word: keys or sites from the cluster, or else the suggestions of yargs. */
 async function complete(argv: readonly string[], contextOf: ContextFactory): Promise<ExitCode> {
   // Skip the completion flag and the program name.
   const words = argv.slice(2);
-  const keys = await keysFor(words, contextOf).catch(() => []);
+  const names = await completionsFromCluster(words, contextOf).catch(() => []);
   // yargs would take a last word of - or -- for an operand or the separator. Append _ so that it completes options.
   const completionArgs = argv.with(-1, argv.at(-1)?.replace(/^--?$/, '$&_') ?? '');
-  if (keys.length > 0) process.stdout.write(`${keys.join('\n')}\n`);
+  if (names.length > 0) process.stdout.write(`${names.join('\n')}\n`);
   else await makeCli(words, async () => undefined).parseAsync(completionArgs);
   return EXIT.done;
 }
 
 /**
- * Returns the keys that complete the last word. Empty if that word is not a key.
+ * Returns the keys or sites that complete the last word. Empty if that word is neither.
  * @throws if the cluster does not respond
  */
-async function keysFor(words: readonly string[], contextOf: ContextFactory): Promise<readonly string[]> {
+async function completionsFromCluster(
+  words: readonly string[],
+  contextOf: ContextFactory,
+): Promise<readonly string[]> {
   const lastWord = words.at(-1) ?? '';
   const { end: firstOperandAt } = commandOf(words);
-  if (lastWord.startsWith('-') || !isBeforeKey(words.slice(firstOperandAt - 1, -1))) return [];
+  const isKey = isBeforeKey(words.slice(firstOperandAt - 1, -1));
+  const isSiteList = words.includes('member') && words.at(-2) === 'prefer-leader';
+  if (lastWord.startsWith('-') || !(isKey || isSiteList)) return [];
   // Parse only the global options, which give the endpoints and the key encoding.
   const globalArgs = await defineGlobals(yargs(words.slice(0, -1)), GLOBAL_OPTIONS)
     .help(false)
@@ -109,7 +114,9 @@ async function keysFor(words: readonly string[], contextOf: ContextFactory): Pro
     .fail(false)
     .parseAsync();
   const context = contextOf({ ...globalArgs, timeout: COMPLETION_MS, consistency: 'stale' });
-  return context.withClient((client) => completeKeys(client, lastWord, context.encoding));
+  if (isKey) return context.withClient((client) => completeKeys(client, lastWord, context.encoding));
+  const { siteNames } = await import('../commands/members.js');
+  return completeSites(await siteNames(context), lastWord);
 }
 
 /** Creates the parser for the escaped `argv` (operands.ts). It calls `run` for the matched command. */

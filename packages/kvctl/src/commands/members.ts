@@ -1,5 +1,5 @@
 /**
- * `kvctl member`: lists the members, changes the membership, transfers leadership, and previews a change (dry run). The
+ * `kvctl member`: lists the members, changes the membership, transfers leadership, sets the leader preference, and previews a change (dry run). The
  * cluster carries out a change in steps, in the background. kvctl submits the change, and then polls the membership
  * report until it shows the requested result.
  */
@@ -10,8 +10,21 @@ import { EXIT, type ExitCode } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';
 import { progressOf } from '../members/members-goal.js';
 import { MembersProgress } from '../members/members-progress.js';
-import { isFeasible, doneText, membersText, planText, toleranceText } from '../members/members-text.js';
+import {
+  aftermathLines,
+  doneText,
+  isFeasible,
+  membersText,
+  planText,
+  presentPlanText,
+} from '../members/members-text.js';
 import { moveLeader } from '../members/move-leader.js';
+import {
+  layoutWarningLines,
+  leaderPlacementOf,
+  pinnedLeaderText,
+  preferenceText,
+} from '../members/sites-text.js';
 import { checkSingleCluster } from '../replicas.js';
 import { StopHandler } from '../stop.js';
 
@@ -35,6 +48,20 @@ export async function memberList(context: Context): Promise<ExitCode> {
   return EXIT.done;
 }
 
+/** Prints the leader preference. */
+export async function memberPreference(context: Context): Promise<ExitCode> {
+  const placement = leaderPlacementOf(await (await clientOf(context)).list());
+  await context.out.result(placement, preferenceText(placement.preferredSites));
+  if (placement.leaderPinned) context.out.hint(pinnedLeaderText(placement));
+  return EXIT.done;
+}
+
+/** The names of the cluster's sites, for tab completion. */
+export async function siteNames(context: Context): Promise<string[]> {
+  const { layout } = await (await clientOf(context)).list();
+  return layout?.sites.map(({ name }) => name) ?? [];
+}
+
 /**
  * Dry run: prints the steps that `change` would take, or the members if `change` is null. Exits with 1 when the change
  * would be refused.
@@ -47,14 +74,15 @@ export async function memberPlan(
   const report = await (await clientOf(context)).request({ change, plan: true, force });
   // `tolerance` says how many failures the cluster can survive. A step's `refused` is the reason for refusing it, or
   // ''.
-  const { slot, leader, tolerance, message } = report;
+  const { slot, leader, tolerance, message, layout } = report;
   const isRefused = report.steps.some((step) => step.refused !== '');
   // `during` and `after` predict the effect of a step. They are meaningless if even --force cannot take that step.
   const steps = report.steps.map((step) =>
-    isFeasible(step) ? step : { ...step, during: null, after: null },
+    isFeasible(step) ? step : { ...step, during: null, after: null, layout: undefined },
   );
-  const text = change === null ? membersText(report) : planText(report);
-  await context.out.result({ slot, leader, tolerance, steps, refused: isRefused, message }, text);
+  const text = change === null ? presentPlanText(report) : planText(report);
+  const sites = layout && { layout, ...leaderPlacementOf(report) };
+  await context.out.result({ slot, leader, tolerance, steps, refused: isRefused, message, ...sites }, text);
   return isRefused ? EXIT.negative : EXIT.done;
 }
 
@@ -75,7 +103,8 @@ export async function memberChange(
   }
   const initialReport = await client.request({ change, plan: false, force });
   if (waitMs === 0) {
-    await context.out.result(initialReport, initialReport.message);
+    const lines = [initialReport.message, ...layoutWarningLines(initialReport.layout)];
+    await context.out.result(initialReport, lines.join('\n'));
     return EXIT.done;
   }
   const stop = new StopHandler(context.stop);
@@ -87,7 +116,7 @@ export async function memberChange(
     // message named a non-member: the replica was removed earlier, or the id is a typo.
     const wasNotMember = change.type === 'remove' && steps.length === 0 && message !== 'chosen';
     const done = wasNotMember ? `${message}: nothing was changed` : doneText(change, report);
-    const text = `${done}\n${toleranceText(report.tolerance)}`;
+    const text = [done, ...aftermathLines(change, report)].join('\n');
     await context.out.result({ ...report, message, steps }, text);
     return EXIT.done;
   } finally {
@@ -109,7 +138,7 @@ async function memberMoveLeader(
   const mayRetry = (): boolean => performance.now() < deadlineMs && stop?.aborted !== true;
   const { hasMoved, report } = await moveLeader(client, change, mayRetry);
   if (hasMoved) {
-    await out.result(report, `${doneText(change, report)}\n${toleranceText(report.tolerance)}`);
+    await out.result(report, [doneText(change, report), ...aftermathLines(change, report)].join('\n'));
     return EXIT.done;
   }
   // Replica id 0 means that the user let the cluster choose the new leader.

@@ -1,5 +1,5 @@
 /**
- * `kvctl status`: shows one line per replica with its role and replication lag, followed by versions, health problems
+ * `kvctl status`: shows one line per replica with its role and replication lag, followed by sites, versions, health problems
  * and certificate expiry. It combines two sources: each replica's own status (a ReplicaReport), and the leader's notes,
  * which are short remarks about each member and also cover unreachable members.
  *
@@ -8,12 +8,14 @@
  */
 import { KvdError, type TlsDialler } from '@kvd/client';
 import { findings, historySentence, mebibytes } from '@kvd/health';
+import type { SiteLayout } from '@kvd/protocol';
 import { fetchProcessStates, type ProcessStates, UNKNOWN_PROCESSES } from '../cluster/process-states.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';
 import { fittedTable, tableOf, widthOf } from '../io/fitted-table.js';
 import { MembersClient } from '../members/members-client.js';
 import { lagText } from '../members/members-text.js';
+import { layoutLines, leaderPlacementLines } from '../members/sites-text.js';
 import { asTyped, clusterCommand } from '../paths.js';
 import {
   fetchReplicaReports,
@@ -143,6 +145,7 @@ async function showCluster(
   }
   const sections = [
     `${statusText(reports, notes, out.columns)}\n`,
+    sitesText(reports),
     versionText(reports),
     historyText && `${historyText}\n`,
     findingsText(reports, notes, Date.now(), processes),
@@ -177,8 +180,46 @@ export function statusLine(
   fields.note = notes.get(id)?.note ?? '';
   for (const field of OPTIONAL_FIELDS)
     if (report.status[field] !== undefined) fields[field] = report.status[field];
+  if (hasSites(allReports)) {
+    const { preferredSites, leaderPinned, layout } = siteFieldsOf(report);
+    Object.assign(fields, { site: siteOf(report, allReports), preferredSites, leaderPinned, layout });
+  }
   if (reachable) return { ...fields, lag: lagOf(report, allReports) };
   return { ...fields, role: 'unreachable', lag: notes.get(id)?.lag ?? null, error: report.error };
+}
+
+interface SiteFields {
+  readonly site?: string;
+  readonly preferredSites?: readonly string[];
+  readonly leaderPinned?: boolean;
+  readonly layout?: SiteLayout;
+  readonly members?: readonly { readonly id: number; readonly site?: string }[];
+}
+
+/** All are absent from the status of an unreachable replica, and all but `members` from that of release 0.4.0. */
+function siteFieldsOf({ status }: ReplicaReport): SiteFields {
+  return status;
+}
+
+function hasSites(reports: readonly ReplicaReport[]): boolean {
+  return reports.some((report) => siteFieldsOf(report).layout !== undefined);
+}
+
+/** The site of a replica, or ''. If the replica is unreachable, the others know it. */
+function siteOf(report: ReplicaReport, allReports: readonly ReplicaReport[]): string {
+  const members = allReports.flatMap((other) => siteFieldsOf(other).members ?? []);
+  return siteFieldsOf(report).site ?? members.find(({ id, site }) => id === report.id && site)?.site ?? '';
+}
+
+/** Shows the sites and the leader preference. The health findings cover the layout's warnings and a pinned leader. */
+function sitesText(reports: readonly ReplicaReport[]): string {
+  const leader = reports.find(isLeader);
+  const source = [leader ?? [], reports].flat().find((report) => hasSites([report]));
+  if (source === undefined) return '';
+  const { layout, preferredSites = [] } = siteFieldsOf(source);
+  const leaderSite = leader === undefined ? '' : siteOf(leader, reports);
+  const placement = { preferredSites, leader: leader?.id ?? 0, leaderSite, leaderPinned: false };
+  return `${[...layoutLines(layout), ...leaderPlacementLines(placement)].join('\n')}\n`;
 }
 
 /** Lists which build each replica runs, one line per build. */
@@ -245,34 +286,35 @@ export function statusText(reports: readonly ReplicaReport[], notes: LeaderNotes
   const singleTable = statusTable(reports, notes);
   if (widthOf(singleTable) <= width) return singleTable;
   const rows = reports.map((report) => cellsOf(report, reports, notes));
-  const firstTable = fittedTable(leadingColumns(COLUMN_NAMES), rows.map(leadingColumns), width);
+  const head = columnNamesOf(reports);
+  const firstTable = fittedTable(leadingColumns(head), rows.map(leadingColumns), width);
   if (!reports.some((report) => report.reachable)) return firstTable;
-  const secondTable = tableOf(idAndNumericColumns(COLUMN_NAMES), rows.map(idAndNumericColumns)).toString();
+  const secondTable = tableOf(idAndNumericColumns(head), rows.map(idAndNumericColumns)).toString();
   return `${firstTable}\n${secondTable}`;
 }
 
 function leadingColumns(row: readonly string[]): string[] {
-  return row.slice(0, FIRST_NUMERIC_COLUMN);
+  return row.slice(0, -NUMERIC_COLUMN_NAMES.length);
 }
 
 function idAndNumericColumns(row: readonly string[]): string[] {
-  return [row[0] ?? '', ...row.slice(FIRST_NUMERIC_COLUMN)];
+  return [row[0] ?? '', ...row.slice(-NUMERIC_COLUMN_NAMES.length)];
 }
 
-const COLUMN_NAMES = [
-  'id',
-  'address',
-  'role',
-  'lag',
-  'note',
-  'chosen',
-  'applied',
-  'revision',
-  'ballot',
-  'state hash',
-];
-/** The columns from here on can go into a second table. */
-const FIRST_NUMERIC_COLUMN = COLUMN_NAMES.indexOf('chosen');
+/** The last columns, which can go into a second table. */
+const NUMERIC_COLUMN_NAMES = ['chosen', 'applied', 'revision', 'ballot', 'state hash'];
+
+function columnNamesOf(reports: readonly ReplicaReport[]): string[] {
+  return [
+    'id',
+    'address',
+    'role',
+    ...(hasSites(reports) ? ['site'] : []),
+    'lag',
+    'note',
+    ...NUMERIC_COLUMN_NAMES,
+  ];
+}
 
 /**
  * Formats the replicas as one table. The most important columns come first, because a narrow terminal may cut
@@ -280,7 +322,7 @@ const FIRST_NUMERIC_COLUMN = COLUMN_NAMES.indexOf('chosen');
  */
 export function statusTable(reports: readonly ReplicaReport[], notes = NO_NOTES): string {
   return tableOf(
-    COLUMN_NAMES,
+    columnNamesOf(reports),
     reports.map((report) => cellsOf(report, reports, notes)),
   ).toString();
 }
@@ -294,6 +336,7 @@ function cellsOf(report: ReplicaReport, reports: readonly ReplicaReport[], notes
     id,
     report.address,
     report.reachable ? textOf(report, 'role') : 'unreachable',
+    ...(hasSites(reports) ? [siteOf(report, reports)] : []),
     lag === null ? '' : lagText(lag),
     noteOf(report, reports, notes),
     ...numericFields.map((field) => textOf(report, field)),

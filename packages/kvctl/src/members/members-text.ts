@@ -3,22 +3,50 @@
  * membership change (a dry run that lists its steps). A witness is a member that votes but stores no keys. No I/O.
  */
 import type { MemberChange, MemberReport, MembersReport, PlanStep, Tolerance } from '@kvd/protocol';
-import Table from 'cli-table3';
+import { tableOf } from '../io/fitted-table.js';
+import {
+  durationText,
+  layoutLines,
+  layoutWarningLines,
+  leaderPlacementLines,
+  leaderPlacementOf,
+  pinnedLeaderText,
+  predictionLines,
+  preferenceText,
+} from './sites-text.js';
 
 const INDENT = '   ';
 
 export function membersText(report: MembersReport): string {
-  const head = ['id', 'address', 'role', 'reachable', 'lag', 'note'];
-  const table = new Table({ head, style: { head: [], border: [], compact: true } });
+  const { layout } = report;
+  const ifSites = (...cells: string[]): string[] => (layout === undefined ? [] : cells);
+  const head = ['id', 'address', 'role', ...ifSites('site', 'to leader'), 'reachable', 'lag', 'note'];
+  const table = tableOf(head, []);
   for (const member of report.members) {
-    const { id, address, reachable, lag, note } = member;
-    table.push([String(id), address, roleText(member), reachable ? 'yes' : 'NO', lagText(lag), note]);
+    const { id, address, leader, site = '', roundTripMs, reachable, lag, note } = member;
+    const siteCells = ifSites(site, leader ? '' : durationText(roundTripMs));
+    table.push([
+      String(id),
+      address,
+      roleText(member),
+      ...siteCells,
+      reachable ? 'yes' : 'NO',
+      lagText(lag),
+      note,
+    ]);
   }
   for (const { id, address, witness, lag } of report.waiting) {
     const note = `waiting to be added: kvctl member add ${id}`;
-    table.push([String(id), address, witness ? 'waiting (witness)' : 'waiting', 'yes', lagText(lag), note]);
+    const role = witness ? 'waiting (witness)' : 'waiting';
+    table.push([String(id), address, role, ...ifSites('', ''), 'yes', lagText(lag), note]);
   }
-  return [table.toString(), ...quorumSummaryText(report)].join('\n');
+  return [
+    table.toString(),
+    ...quorumSummaryText(report),
+    ...layoutLines(layout),
+    ...leaderPlacementLines(leaderPlacementOf(report)),
+    ...layoutWarningLines(layout),
+  ].join('\n');
 }
 
 /**
@@ -62,11 +90,29 @@ export function isFeasible({ refused, forceable }: PlanStep): boolean {
   return refused === '' || forceable;
 }
 
+/** The output of `kvctl member plan` without a change. */
+export function presentPlanText(report: MembersReport): string {
+  return [membersText(report), ...predictionLines(report.layout, 'now')].join('\n');
+}
+
 export function planText(report: MembersReport): string {
   const { steps, message } = report;
   const now = `now: ${toleranceText(report.tolerance)}`;
   const lines = steps.flatMap((step, index) => stepLines(step, index + 1));
-  return [now, ...lines, ...(message === '' ? [] : [message])].join('\n');
+  return [now, ...lines, ...(message === '' ? [] : [message]), ...plannedLayoutLines(report)].join('\n');
+}
+
+/** The sites and latencies before and after a change. Only the layout that would result gets warnings. */
+function plannedLayoutLines({ layout, steps }: MembersReport): string[] {
+  const present = [...layoutLines(layout), ...predictionLines(layout, 'now')];
+  const lastStep = steps.at(-1);
+  if (lastStep === undefined || !steps.every(isFeasible)) return [...present, ...layoutWarningLines(layout)];
+  return [
+    ...present,
+    ...layoutLines(lastStep.layout, 'after the change'),
+    ...predictionLines(lastStep.layout, 'after the change'),
+    ...layoutWarningLines(lastStep.layout),
+  ];
 }
 
 function stepLines(step: PlanStep, number: number): string[] {
@@ -80,6 +126,25 @@ function stepLines(step: PlanStep, number: number): string[] {
     ...step.warnings.map((warning) => `${INDENT}note: ${warning}`),
     ...(step.refused === '' ? [] : [`${INDENT}REFUSED: ${step.refused}${force}`]),
   ];
+}
+
+/** Describes the cluster after a completed change: its fault tolerance, its leader's site, and any risks. */
+export function aftermathLines(change: MemberChange, report: MembersReport): string[] {
+  return [
+    toleranceText(report.tolerance),
+    ...displacedLeaderLines(change, report),
+    ...layoutWarningLines(report.layout),
+  ];
+}
+
+/** Says what happens next if a change of the leader, or of the preference, leaves the leader outside the best site. */
+function displacedLeaderLines(change: MemberChange, report: MembersReport): string[] {
+  const placement = leaderPlacementOf(report);
+  const [preferred] = placement.preferredSites;
+  if (preferred === undefined || preferred === placement.leaderSite) return [];
+  if (change.type === 'move-leader') return [pinnedLeaderText(placement)];
+  if (change.type !== 'prefer-leader') return [];
+  return [`leadership moves to ${preferred} once a voter there has been healthy for the hold-down time`];
 }
 
 /** Describes a completed change. */
@@ -103,7 +168,7 @@ export function doneText(change: MemberChange, report: MembersReport): string {
     case 'move-leader':
       return `replica ${report.leader} is the leader`;
     case 'prefer-leader':
-      return `the leader preference is ${change.sites.join(',') || 'none'}`;
+      return `the leader preference is ${preferenceText(change.sites)}`;
     case 'finalize-upgrade':
       return `the cluster is at version ${report.level ?? 0}`;
   }

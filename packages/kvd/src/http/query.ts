@@ -14,6 +14,7 @@ import {
   PRINCIPAL_BYTES_MAX,
   rangeOfKey,
   REASON_BYTES_MAX,
+  type ReadBounds,
   type Revision,
   type ScanRequest,
   TIMEOUT_MS_MAX,
@@ -21,6 +22,15 @@ import {
 
 const DEFAULT_TIMEOUT_MS = 5_000;
 const LIMIT_MAX = 2 ** 31 - 1;
+
+/** The parameters that Query.consistency() reads. */
+export const CONSISTENCY_PARAMETERS = ['consistency', 'max_staleness_ms', 'min_revision'];
+
+/** The fields of a read request that say how current its result must be. */
+export interface ReadConsistency {
+  readonly consistency: Consistency;
+  readonly bounds?: ReadBounds;
+}
 
 export const badRequest = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
 
@@ -72,12 +82,25 @@ export class Query {
     return this.#values.get(name);
   }
 
-  consistency(): Consistency {
-    const value = this.text('consistency') ?? 'linearizable';
+  /** `max_staleness_ms` and `min_revision` are bounds on a stale read, so either of them implies one. */
+  consistency(): ReadConsistency {
+    const maxStalenessMs = this.integer('max_staleness_ms', 0) ?? null;
+    const minRevision = this.integer('min_revision', 0);
+    const isBounded = maxStalenessMs !== null || minRevision !== undefined;
+    const value = this.text('consistency') ?? (isBounded ? 'stale' : 'linearizable');
     if (value !== 'linearizable' && value !== 'stale') {
       throw badRequest(`consistency must be linearizable or stale, not ${JSON.stringify(value)}`);
     }
-    return value;
+    if (!isBounded) return { consistency: value };
+    if (value === 'linearizable') {
+      const name = maxStalenessMs === null ? 'min_revision' : 'max_staleness_ms';
+      throw badRequest(
+        `${name} applies to stale reads, and cannot be combined with consistency=linearizable`,
+      );
+    }
+    // A read of the past also needs a replica that has reached that revision.
+    const bounds = { minRevision: Math.max(minRevision ?? 0, this.revision()), maxStalenessMs };
+    return { consistency: value, bounds };
   }
 
   /** A name without a value, as in `?keys_only`, means true. */
@@ -144,6 +167,15 @@ export class Query {
   text(name: string): string | undefined {
     return this.#values.get(name)?.toString();
   }
+}
+
+/**
+ * The consistency for the further pages of a read whose first page was read at `revision`. The leader may have served
+ * the first page of a read with bounds, so this replica must reach that revision before it continues.
+ */
+export function continuedAt(revision: Revision, { consistency, bounds }: ReadConsistency): ReadConsistency {
+  if (bounds === undefined) return { consistency };
+  return { consistency, bounds: { minRevision: revision, maxStalenessMs: null } };
 }
 
 /** Returns the smaller of two upper bounds. An empty bound means unbounded. */

@@ -165,6 +165,37 @@ export class Metrics {
           (status) => status.members.filter(({ id, connected }) => id !== status.id && connected).length,
         ],
         [
+          'kvd_site_info site',
+          'Always 1; the label gives the site of this replica. Absent if it has none',
+          ({ site }) => (site ? { [site]: 1 } : {}),
+        ],
+        [
+          'kvd_site_survives_loss site',
+          '1 if the members at the other sites form a quorum, assuming that they are all running',
+          ({ layout }) =>
+            Object.fromEntries((layout?.sites ?? []).map((site) => [site.name, site.survivesLoss])),
+        ],
+        [
+          'kvd_site_members_connected site',
+          'Members at each site that this replica is connected to, including itself',
+          connectedMembersBySite,
+        ],
+        [
+          'kvd_peer_round_trip_seconds peer',
+          'Round trip to another member; absent in a cluster without sites, and while the member does not respond',
+          roundTripSecondsByPeer,
+        ],
+        [
+          'kvd_leader_at_preferred_site',
+          '1 if the leader is at the first preferred site; NaN without a leader preference or without a leader',
+          isLeaderAtPreferredSite,
+        ],
+        [
+          'kvd_leader_pinned',
+          '1 on a leader that stays outside the first preferred site because move-leader put it there',
+          (status) => status.leaderPinned,
+        ],
+        [
           'kvd_chosen_through_slot',
           'The log slot up to which this replica knows all chosen (committed) values',
           (status) => status.chosenThrough,
@@ -450,6 +481,24 @@ export class Metrics {
 /** Returns a `read` function that reports `field` for each of the busiest auth tokens. `heldBack` means throttled. */
 function byToken(field: 'requestsPerSecond' | 'bytesPerSecond' | 'heldBack'): MetricDefinition[2] {
   return ({ busiest = [] }) => Object.fromEntries(busiest.map((usage) => [usage.token, usage[field]]));
+}
+
+function connectedMembersBySite({ layout, members }: ReplicaStatus): Reading {
+  const sites = (layout?.sites ?? []).map(({ name }) => name);
+  return byName(sites, (name) => members.filter(({ site, connected }) => site === name && connected).length);
+}
+
+function roundTripSecondsByPeer({ members }: ReplicaStatus): Reading {
+  return Object.fromEntries(
+    members.flatMap(({ id, roundTripMs }) =>
+      typeof roundTripMs === 'number' ? [[id, roundTripMs / 1e3]] : [],
+    ),
+  );
+}
+
+function isLeaderAtPreferredSite({ members, leader, preferredSites = [] }: ReplicaStatus): Reading {
+  const member = members.find(({ id }) => id === leader);
+  return member === undefined || preferredSites.length === 0 ? Number.NaN : member.site === preferredSites[0];
 }
 
 function byName<Name extends string>(names: readonly Name[], read: (name: Name) => Reading): Reading {

@@ -3,7 +3,7 @@
  * request that is sent to the cluster. `kvctl member plan CHANGE…` previews a change with the same operands. The
  * handlers are in commands/members.ts, which is imported only when one of them runs.
  */
-import { MEMBERS_MAX, type MemberChange } from '@kvd/protocol';
+import { MEMBERS_MAX, type MemberChange, whyInvalidSite } from '@kvd/protocol';
 import { usage } from '../../errors.js';
 import { flag, optionalText, secondsAsMs, parseInteger } from '../option-kinds.js';
 import { REPLICA_ID_MAX } from '../peers.js';
@@ -25,6 +25,7 @@ const MEMBER_CHANGES = {
   readmit: { operands: '<id>', summary: 'let a replica that lost its disk vote again' },
   quorum: { operands: '<size>', summary: 'set how many replicas must accept each value' },
   'move-leader': { operands: '[id]', summary: 'transfer leadership to a replica' },
+  'prefer-leader': { operands: '[sites]', summary: 'set or show the sites at which the leader should be' },
 } as const;
 
 /** Help for a change that needs more than a line. */
@@ -32,7 +33,10 @@ const DETAILS: Readonly<Partial<Record<string, string>>> = {
   add: 'Start the replica first, with kvctl cluster add or kvd --join. It votes once it has caught up.',
   readmit: 'Replicas are readmitted automatically unless kvd runs with --readmit manual.',
   quorum: 'SIZE is a number of replicas. The word majority, or 0, restores the default.',
-  'move-leader': 'Without ID, leadership goes to the best candidate.',
+  'move-leader':
+    'Without ID, leadership goes to the best candidate. A leader that is moved away from the preferred site is pinned: it stays until it fails, or until the leader preference is set again.',
+  'prefer-leader':
+    'SITES is a list such as berlin,paris, best first. The word none clears the preference. Without SITES, the preference is printed. A site without members requires --force.',
 };
 
 type ChangeName = keyof typeof MEMBER_CHANGES;
@@ -60,6 +64,11 @@ function changeRow(name: ChangeName): AnyCommandRow {
     run: async (context, args) => {
       // yargs stores each operand under its name. Collect those that were given, in order.
       const typed = operands.flatMap((operand) => (Reflect.get(args, operand) as string | undefined) ?? []);
+      if (name === 'prefer-leader' && typed.length === 0) {
+        if (args.force)
+          throw usage('--force requires a list of sites, as in: kvctl member prefer-leader berlin');
+        return (await members()).memberPreference(context);
+      }
       const change = parseChange([name, ...typed], Reflect.get(args, 'learner') === true);
       return (await members()).memberChange(context, change, { force: args.force, waitMs: args.wait });
     },
@@ -83,7 +92,8 @@ export const MEMBER_COMMANDS: CommandRows = {
       learner,
       force,
     },
-    epilogue: 'Exits with 1 when the change would be refused.',
+    epilogue:
+      'In a cluster with sites, it also predicts the latency of a put for each possible leader site, with or without a change. Exits with 1 when the change would be refused.',
     run: async (context, args) => {
       const words = [args.change, args.id, args.new].filter((word) => word !== undefined);
       if (words.length === 0 && (args.learner || args.force))
@@ -140,7 +150,22 @@ function changeOf(name: string, words: readonly string[], isLearner: boolean): M
     case 'move-leader':
       // Replica 0 lets the cluster pick the new leader.
       return { type: 'move-leader', replicaId: words.length === 0 ? 0 : replica(0) };
+    case 'prefer-leader':
+      return { type: 'prefer-leader', sites: parseSites(words[0]) };
   }
+}
+
+/** @throws CliError usage */
+function parseSites(list = ''): string[] {
+  if (list === '') throw usage('prefer-leader takes a list of sites, such as berlin,paris, or the word none');
+  if (list === 'none') return [];
+  const sites = list.split(',').map((site) => site.trim());
+  for (const [index, site] of sites.entries()) {
+    const reason = whyInvalidSite(site);
+    if (reason !== '') throw usage(`invalid site '${site}': ${reason}`);
+    if (sites.indexOf(site) < index) throw usage(`the site ${site} is listed twice`);
+  }
+  return sites;
 }
 
 /**

@@ -45,6 +45,11 @@ export function arrayOf(items: Schema, description?: string): Schema {
   return { type: 'array', items, description };
 }
 
+/** An object whose property names are data, such as the names of sites. */
+export function mapOf(values: Schema, description: string): Schema {
+  return { type: 'object', additionalProperties: values, description };
+}
+
 export function anyJson(description: string): Schema {
   return { description };
 }

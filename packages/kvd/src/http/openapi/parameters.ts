@@ -10,7 +10,13 @@ import { dateTime, enumOf, integer, type Properties, type Schema, string } from 
 export const CONSISTENCY: Properties = {
   consistency: enumOf(
     ['linearizable', 'stale'],
-    'With `stale`, the replica answers from its own state, which may be out of date. Default: `linearizable`.',
+    'With `stale`, the replica answers from its own state, which may be out of date. Default: `linearizable`, unless `max_staleness_ms` or `min_revision` is given.',
+  ),
+  max_staleness_ms: integer(
+    'A stale read that sees every write acknowledged more than this many ms ago. If the replica cannot show that, the read becomes linearizable.',
+  ),
+  min_revision: integer(
+    'A stale read that sees this revision or a later one. If the replica does not reach it soon, the read becomes linearizable.',
   ),
 };
 

@@ -49,7 +49,7 @@ import type { ReplicaStatus } from '@kvd/replica';
 import { insecureMembers, insecureMembersMessage } from '../../auth/insecure-members.js';
 import type { HttpCall } from '../call.js';
 import { type Mutation, prepareMutation } from '../mutations.js';
-import { badRequest } from '../query.js';
+import { CONSISTENCY_PARAMETERS, badRequest } from '../query.js';
 import { type HttpResponse, jsonResponse } from '../respond.js';
 
 const PERMISSION_FIELDS = ['admin', 'read', 'write', 'ranges', 'roles'];
@@ -58,9 +58,9 @@ const TOKEN_FIELDS = [...PERMISSION_FIELDS, 'ends', 'rate', ...QUOTA_FIELDS].joi
 const UNCHANGED_QUOTA: QuotaUpdate = { maxKeys: null, maxBytes: null, rateBytes: null };
 
 export async function getAuth(call: HttpCall): Promise<HttpResponse> {
-  const query = call.query('tokens', 'consistency');
+  const query = call.query('tokens', ...CONSISTENCY_PARAMETERS);
   const list = query.flag('tokens');
-  const { report } = await call.read('auth', { type: 'auth', consistency: query.consistency(), list });
+  const { report } = await call.read('auth', { type: 'auth', ...query.consistency(), list });
   return jsonResponse(200, reportJson(report, list));
 }
 

@@ -22,7 +22,7 @@ import {
 import type { HttpCall } from '../call.js';
 import { type LineSource, sendJsonLines } from '../json-lines.js';
 import { prepareMutation } from '../mutations.js';
-import { badRequest, percentDecode } from '../query.js';
+import { CONSISTENCY_PARAMETERS, continuedAt, badRequest, percentDecode } from '../query.js';
 import { type HttpResponse, jsonResponse } from '../respond.js';
 import type { WatchStreams } from './kv/watch-routes.js';
 
@@ -55,12 +55,12 @@ export async function appendEntry(call: HttpCall): Promise<HttpResponse> {
 /** GET /v1/journals/NAME[?from=N][&follow][&limit=N][&details]. */
 export async function readEntries(call: HttpCall, watches: WatchStreams): Promise<void> {
   const journal = nameOf(call.rawKey);
-  const query = call.query('from', 'follow', 'limit', 'details', 'consistency');
+  const query = call.query('from', 'follow', 'limit', 'details', ...CONSISTENCY_PARAMETERS);
   const limit = query.limit();
   const request: JournalRequest = {
     type: 'journal',
     timeoutMs: call.timeoutMs,
-    consistency: query.consistency(),
+    ...query.consistency(),
     journal,
     // 0: from the journal's first entry.
     from: query.integer('from') ?? 0,
@@ -116,8 +116,9 @@ async function* pagesOf(
       if (response.destroyed) return;
     }
     const readOptions = follow ? ({ timeoutMs: FOLLOW_TIMEOUT_MS, consistency: 'stale' } as const) : {};
+    const consistency = continuedAt(page.revision, request);
     const read = (fromIndex: number): Promise<JournalPage> =>
-      call.read('journal', { ...request, ...readOptions, from: fromIndex }, socket);
+      call.read('journal', { ...request, ...consistency, ...readOptions, from: fromIndex }, socket);
     // Throws KVD_COMPACTED if entries were deleted before they could be read.
     page = await readJournalAcrossGap(read, from, appendedIndex);
   }
@@ -143,9 +144,9 @@ async function* linesOf(
 
 /** GET /v1/journals: one line per journal. */
 export async function listJournals(call: HttpCall): Promise<void> {
-  const consistency = call.query('consistency').consistency();
+  const consistency = call.query(...CONSISTENCY_PARAMETERS).consistency();
   const read = (after: string): Promise<JournalsPage> =>
-    call.read('journals', { type: 'journals', consistency, after });
+    call.read('journals', { type: 'journals', ...consistency, after });
   const firstPage = await read('');
   await sendJsonLines(call, firstPage.revision, async function* lines() {
     for (let page = firstPage; ; ) {

@@ -15,7 +15,7 @@ export const CLUSTER_OPERATIONS: Operations = {
   'POST /v1/members': {
     operationId: 'changeMembers',
     tag: 'cluster',
-    summary: 'Change the membership, or move the leader',
+    summary: 'Change the membership, the leader, its preferred sites or the cluster version',
     description: 'A change requires an admin token.',
     headers: TIMEOUT_HEADER,
     body: json('The change.', MEMBERS_REQUEST),

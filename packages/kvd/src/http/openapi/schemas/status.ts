@@ -11,21 +11,30 @@ import {
   string,
 } from '../json-schema.js';
 import { MEMBER_ROLE, PAXOS_ROLE } from './common.js';
+import { HOLDS_UPGRADE, LEADER_PINNED, PREFERRED_SITES, SITE_LAYOUT, SITE_NAME } from './sites.js';
 import { COMMAND_SUMMARY } from './slot.js';
 
 const STATUS_MEMBER = component(
   'StatusMember',
   'A member, as this replica sees it.',
-  object({
-    id: integer(),
-    address: string(),
-    role: MEMBER_ROLE,
-    incarnation: string('The id of its data directory.'),
-    connected: boolean(),
-    chosenThrough: integer(),
-    level: nullable(integer('The highest cluster version that it supports.')),
-    holdsUpgrade: boolean('True if it is connected, and was started with `--hold-upgrade`.'),
-  }),
+  object(
+    {
+      id: integer(),
+      address: string(),
+      role: MEMBER_ROLE,
+      incarnation: string('The id of its data directory.'),
+      connected: boolean(),
+      chosenThrough: integer(),
+      level: nullable(integer('The highest cluster version that it supports.')),
+    },
+    {
+      holdsUpgrade: boolean('True if it is connected, and was started with `--hold-upgrade`.'),
+      site: SITE_NAME,
+      roundTripMs: nullable(
+        number('The round trip from this replica. Measured only in a cluster with sites.'),
+      ),
+    },
+  ),
 );
 const RETAINED_HISTORY = component(
   'RetainedHistory',
@@ -127,6 +136,11 @@ export const REPLICA_STATUS = component(
       level: integer('The cluster version.'),
       ownLevel: integer('The highest cluster version that this replica supports.'),
       dataLevel: integer('The cluster version that a release must support to open the data directory.'),
+      holdsUpgrade: HOLDS_UPGRADE,
+      site: SITE_NAME,
+      preferredSites: PREFERRED_SITES,
+      leaderPinned: LEADER_PINNED,
+      layout: SITE_LAYOUT,
       members: arrayOf(STATUS_MEMBER),
       pendingRequests: integer(),
       watches: integer('The number of open watches.'),

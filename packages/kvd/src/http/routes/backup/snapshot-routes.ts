@@ -19,6 +19,7 @@ import { messageOf } from '../../../log/error-message.js';
 import type { Requester } from '../../../requests/requester.js';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { drained } from '../../json-lines.js';
+import { CONSISTENCY_PARAMETERS } from '../../query.js';
 import { COMMON_HEADERS } from '../../respond.js';
 import { LIST_MEMBERS } from '../member-routes.js';
 
@@ -65,8 +66,8 @@ export class SnapshotStreams {
    * @throws KvdError before anything is sent
    */
   async serve(call: HttpCall, requester: Requester): Promise<void> {
-    const query = call.query('consistency', 'archive');
-    const consistency = query.consistency();
+    const query = call.query(...CONSISTENCY_PARAMETERS, 'archive');
+    const { consistency, bounds } = query.consistency();
     const forArchive = query.flag('archive');
     const { response, timeoutMs } = call;
     const state = requireState(this.ports.state);
@@ -76,7 +77,9 @@ export class SnapshotStreams {
     response.once('close', () => {
       this.#openStreams -= 1;
     });
-    if (consistency === 'linearizable') await this.#catchUp(state, timeoutMs, requester);
+    // The bounds are proven for the state in memory, and the disk lags behind it. A linearizable backup meets them all.
+    if (consistency === 'linearizable' || bounds !== undefined)
+      await this.#catchUp(state, timeoutMs, requester);
     // Like every read, this is rejected while the state may be corrupt.
     expectResponse(await requester.request({ ...MINIMAL_READ, timeoutMs }), 'page');
     const backup = await this.#openBackup(state, forArchive);

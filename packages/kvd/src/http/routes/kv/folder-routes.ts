@@ -11,7 +11,7 @@ import { bytesField, type Entry, entryJson, prefixEnd, type ScanPage, type ScanR
 import { asBuffer } from '@kvd/storage';
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
-import { badRequest } from '../../query.js';
+import { CONSISTENCY_PARAMETERS, badRequest } from '../../query.js';
 import { scanOf, rangeParamsOf, readNextPage } from './scan-routes.js';
 
 /**
@@ -42,7 +42,7 @@ export async function listFolder(call: HttpCall): Promise<void> {
     'to',
     'limit',
     'revision',
-    'consistency',
+    ...CONSISTENCY_PARAMETERS,
   );
   const delimiter = query.bytes('delimiter') ?? Buffer.from('/');
   if (delimiter.length === 0) throw badRequest('the delimiter is empty');

@@ -16,6 +16,7 @@ import {
 import { compactedError } from '@kvd/state';
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
+import { CONSISTENCY_PARAMETERS, continuedAt } from '../../query.js';
 import { prepareMutation, sendIdempotent } from '../../mutations.js';
 import type { HttpResponse } from '../../respond.js';
 
@@ -36,13 +37,13 @@ export async function getHistory(call: HttpCall): Promise<void> {
     'to_revision',
     'limit',
     'reverse',
-    'consistency',
+    ...CONSISTENCY_PARAMETERS,
   );
   const oldest = query.integer('from_revision') ?? 0;
   const newest = query.integer('to_revision', 1, Number.MAX_SAFE_INTEGER - 1);
   const common = {
     timeoutMs: call.timeoutMs,
-    consistency: query.consistency(),
+    ...query.consistency(),
     ...query.keyOrRange(),
     limit: query.limit(),
   };
@@ -101,7 +102,7 @@ async function* linesOf(
     const limit = request.limit === 0 ? 0 : remaining + 1;
     const nextRequest =
       request.type === 'history' ? { ...request, start: next } : { ...request, before: next };
-    page = await call.read('history', { ...nextRequest, limit });
+    page = await call.read('history', { ...nextRequest, ...continuedAt(page.revision, request), limit });
   }
 }
 

@@ -17,7 +17,13 @@ import {
 } from '@kvd/protocol';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { type Mutation, prepareMutation, type SuccessResult } from '../../mutations.js';
-import { badRequest, idempotencyKeyOf, percentDecode, type Query } from '../../query.js';
+import {
+  CONSISTENCY_PARAMETERS,
+  badRequest,
+  idempotencyKeyOf,
+  percentDecode,
+  type Query,
+} from '../../query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 import { scanOf } from './scan-routes.js';
 
@@ -106,10 +112,10 @@ const TOO_MANY_KEYS =
 
 export async function getKey(call: HttpCall): Promise<HttpResponse> {
   const key = decodeKey(call.rawKey);
-  const query = call.query('consistency', 'revision');
+  const query = call.query(...CONSISTENCY_PARAMETERS, 'revision');
   const consistency = query.consistency();
   const revision = query.revision();
-  const request = { type: 'get', timeoutMs: call.timeoutMs, consistency, key, revision } as const;
+  const request = { type: 'get', timeoutMs: call.timeoutMs, ...consistency, key, revision } as const;
   const { entry } = expectResponse(
     // The socket only supplies the address for the audit log. A disconnect does not cancel the read.
     await call.requester.request(request, undefined, call.request.socket),

@@ -10,7 +10,7 @@ import { entryJson, type ScanPage, type ScanRequest } from '@kvd/protocol';
 import { PLAIN_SCAN } from '@kvd/state';
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
-import type { Query } from '../../query.js';
+import { CONSISTENCY_PARAMETERS, continuedAt, type Query } from '../../query.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
 
 /** With dozens of clients scanning, larger pages would create more garbage than a leader can collect. */
@@ -25,7 +25,7 @@ export async function scan(call: HttpCall): Promise<HttpResponse | void> {
     'reverse',
     'keys_only',
     'count_only',
-    'consistency',
+    ...CONSISTENCY_PARAMETERS,
     'revision',
   );
   const request = scanOf(call, {
@@ -50,7 +50,7 @@ export function scanOf({ timeoutMs }: HttpCall, overrides: Partial<ScanRequest>)
 
 /** Parses the parameters that all range queries accept. */
 export function rangeParamsOf(query: Query): Partial<ScanRequest> {
-  return { consistency: query.consistency(), ...query.range(), revision: query.revision() };
+  return { ...query.consistency(), ...query.range(), revision: query.revision() };
 }
 
 /**
@@ -87,6 +87,7 @@ export async function* followPages(
     page = await call.read('page', {
       ...pageRequestOf(request, remaining),
       ...remainingRange,
+      ...continuedAt(page.revision, request),
       revision: page.revision,
     });
   }
@@ -106,6 +107,7 @@ function* jsonOf(entries: ScanPage['entries'], keysOnly: boolean): Generator<obj
  * same result and saves a round trip to the leader, so it is tried first. It fails if this replica is behind.
  */
 export async function readNextPage(call: HttpCall, scan: ScanRequest): Promise<ScanPage> {
-  const localPage = await call.requester.request({ ...scan, consistency: 'stale' });
-  return localPage.type === 'page' ? localPage : call.read('page', scan);
+  const request = { ...scan, ...continuedAt(scan.revision, scan) };
+  const localPage = await call.requester.request({ ...request, consistency: 'stale' });
+  return localPage.type === 'page' ? localPage : call.read('page', request);
 }

@@ -16,7 +16,7 @@ import {
 } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
-import { badRequest } from '../../query.js';
+import { CONSISTENCY_PARAMETERS, badRequest } from '../../query.js';
 import { rangeParamsOf, firstPage, readNextPage, scanOf } from './scan-routes.js';
 import { yieldToOtherStreams } from '../../../flow-control/stream-scheduler.js';
 import { type Matcher, matcherOf, excerptOf } from './text-search.js';
@@ -61,7 +61,7 @@ function readSearch(call: HttpCall): SearchParams {
     'from',
     'limit',
     'revision',
-    'consistency',
+    ...CONSISTENCY_PARAMETERS,
   );
   const text = query.bytes('text');
   if (text === undefined || text.length === 0) throw badRequest('the text parameter is missing or empty');

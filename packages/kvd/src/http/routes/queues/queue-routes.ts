@@ -31,7 +31,7 @@ import {
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
 import { prepareMutation } from '../../mutations.js';
-import type { Query } from '../../query.js';
+import { CONSISTENCY_PARAMETERS, type Query } from '../../query.js';
 import { QueueCall, rawJsonResponse } from './queue-call.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
@@ -114,19 +114,19 @@ async function getJob(queue: QueueCall): Promise<HttpResponse> {
 }
 
 async function listJobs(queue: QueueCall): Promise<void> {
-  const query = queue.query('state', 'limit', 'consistency');
+  const query = queue.query('state', 'limit', ...CONSISTENCY_PARAMETERS);
   const state = query.name('state') as JobState | undefined;
   if (state !== undefined && !LISTED_STATES.includes(state))
     throw new KvdError('KVD_BAD_REQUEST', `state must be one of ${LISTED_STATES.join(', ')}`);
   const maxJobs = query.limit() || Number.POSITIVE_INFINITY;
   const consistency = query.consistency();
   // This read only provides the revision for the response header, and fails before the response has begun.
-  const { revision } = await queue.readJobs({ consistency });
+  const { revision } = await queue.readJobs(consistency);
   await sendJsonLines(queue.call, revision, async function* lines() {
     let remaining = maxJobs;
     for (const jobState of state === undefined ? LISTED_STATES : [state])
       for await (const jobs of pagesOf(queue, jobState, {
-        consistency,
+        ...consistency,
         limit: Math.min(maxJobs, JOB_PAGE_MAX),
       })) {
         yield jobs.slice(0, remaining).map((job) => jobJson(job));
@@ -210,11 +210,11 @@ function setRateLimit(queue: QueueCall): Promise<HttpResponse> {
 
 /** Returns all schedules of the queue in one response. */
 async function listSchedules(queue: QueueCall): Promise<HttpResponse> {
-  const consistency = queue.query('consistency').consistency();
+  const consistency = queue.query(...CONSISTENCY_PARAMETERS).consistency();
   // The key `schedule/ID` holds a schedule's timing and options, and `scheduled/ID` the data of its jobs.
   const valuesOf = async (kind: 'schedule' | 'scheduled'): Promise<ReadonlyMap<string, string>> => {
     const from = Buffer.from(queue.keys.keyOf(kind));
-    const scan = scanOf(queue.call, { from, to: prefixEnd(from), consistency });
+    const scan = scanOf(queue.call, { from, to: prefixEnd(from), ...consistency });
     const values = new Map<string, string>();
     for await (const { entries } of followPages(queue.call, scan, await firstPage(queue.call, scan)))
       for (const { key, value } of entries)
