@@ -303,7 +303,7 @@ export class KvdClient {
    *     config.get('config/colour')?.text();
    */
   async mirror(options: MirrorOptions): Promise<Mirror> {
-    return Mirror.open(this.context, options);
+    return Mirror.open(this.context, options, {}, this.caller.settings.consistency);
   }
 
   /**

@@ -7,11 +7,15 @@
  * members and the leader. A replica may send an updated welcome later. "Progress" is a useful response: a result, or
  * any error except those that say that the replica cannot serve requests (failOverIfUnavailable()).
  *
+ * Stale reads may use a second link (nearest-replica.ts). A link to a replica that is clearly nearer than the active
+ * one also stays open, as a standby: if the leader's site is lost, its welcome announces the new leader at once.
+ *
  * There is at most one link per address. A replaced link stays open until its last response has arrived. This class has
  * no timers: its owner calls tick() periodically. The Sender (core/sender.ts) decides which requests to send or retry
  * on the links.
  */
 import {
+  type Consistency,
   type ErrorCode,
   errorMessage,
   KvdError,
@@ -20,8 +24,11 @@ import {
   type Welcome,
   withCause,
 } from '@kvd/protocol';
+import type { Operation } from '../core/operation.js';
 import type { SenderHost } from '../core/sender.js';
-import { Link, type OpenSocket } from './link.js';
+import { isNearer, LOCAL_MS } from './distance.js';
+import { Link, type LinkPurpose, NO_PROGRESS_MS, type OpenSocket } from './link.js';
+import { NearestReplica } from './nearest-replica.js';
 import { EndpointList } from './endpoint-list.js';
 
 /** The callbacks through which the connector reports to its owner. */
@@ -31,6 +38,10 @@ export interface ConnectorHost {
    * outstanding on other links.
    */
   linkReady(link: Link, resendOutstanding: boolean): void;
+  /** As linkReady(), when `link` becomes the link for stale reads. */
+  nearestReady(link: Link, resendOutstanding: boolean): void;
+  /** Called when tick() must be called until the connector is idle again. */
+  wake(): void;
   /** Called when the link broke. Its outstanding requests will not be answered. */
   linkLost(link: Link): void;
   onResponse(link: Link, requestId: number, response: Response): void;
@@ -44,6 +55,10 @@ export interface ConnectorOptions {
   readonly name: string;
   /** Returns the token to authenticate with, or an empty string for none. */
   readonly token?: () => string;
+  /** The client's default consistency. */
+  readonly consistency: Consistency;
+  /** The site that the application has named, or an empty string. */
+  readonly site: string;
   readonly handshakeTimeoutMs: number;
   readonly openSocket: OpenSocket;
   readonly random: () => number;
@@ -53,8 +68,9 @@ export interface ConnectorOptions {
 const DIAL_STAGGER_MS = 300;
 /** The maximum number of connection attempts in progress at once. */
 const DIALS_MAX = 3;
-/** The client fails over if a replica gives no useful response for this long. Doubles with each failover. */
-const NO_PROGRESS_MS = 1_500;
+/** A new client that reads stale dials all its endpoints if the first has not responded after this delay. */
+const RACE_AFTER_MS = 20;
+/** The client fails over after NO_PROGRESS_MS without a useful response. That time doubles with each failover. */
 const NO_PROGRESS_DOUBLINGS_MAX = 3;
 /** A replica that has responded only with "unavailable" for this long may be partitioned from the others. */
 const UNAVAILABLE_FAILOVER_MS = 500;
@@ -69,7 +85,10 @@ export class Connector implements SenderHost<Link> {
   /** The id of the cluster that answered first. Empty until then. */
   clusterId = '';
   readonly endpointList: EndpointList;
+  readonly nearestReplica: NearestReplica;
   private readonly links = new Map<string, Link>();
+  /** False until a client that reads stale by default sends a request that the nearest replica cannot serve. */
+  private needsLeader: boolean;
   /** One promise for each closed link whose socket still exists. It resolves when the socket is gone. */
   private readonly closingLinks = new Set<Promise<void>>();
   private lastRequestId = 0;
@@ -84,6 +103,31 @@ export class Connector implements SenderHost<Link> {
     private readonly now: () => number,
   ) {
     this.endpointList = new EndpointList(options.endpoints, options.random);
+    this.needsLeader = options.consistency !== 'stale';
+    this.nearestReplica = new NearestReplica(
+      {
+        links: this.links,
+        endpointList: this.endpointList,
+        activeLink: () => this.current,
+        probe: (address, nowMs) => this.open(address, 'probe', nowMs),
+        onChosen: (link, resendOutstanding) => host.nearestReady(link, resendOutstanding),
+      },
+      options.site,
+    );
+  }
+
+  /** The link for stale reads, or null while they must wait. */
+  get nearest(): Link | null {
+    return this.nearestReplica.link;
+  }
+
+  /** Called before an operation is first sent, so that the link that it should use is opened. */
+  prepareFor(operation: Operation): void {
+    if (operation.usesNearest) this.nearestReplica.onUse(operation.startedMs);
+    else if (!this.needsLeader) {
+      this.needsLeader = true;
+      this.followLeader(operation.startedMs);
+    }
   }
 
   /** Request ids are unique across all links of a client. */
@@ -91,10 +135,15 @@ export class Connector implements SenderHost<Link> {
     return ++this.lastRequestId;
   }
 
-  /** True when no ticks are needed: the active link is the only one, and needs no ping. */
+  /** True when no ticks are needed: every link is there to stay, and needs no ping. */
   get isIdle(): boolean {
     if (this.current === null) return this.links.size === 0;
-    return this.links.size === 1 && !this.current.isSilent(this.now());
+    const nowMs = this.now();
+    if (this.nearestReplica.isHolding) return false;
+    const standby = this.standby();
+    return [...this.links.values()].every(
+      (link) => (link === this.current || link === this.nearest || link === standby) && !link.isSilent(nowMs),
+    );
   }
 
   /** Must be called when ticks resume after a pause. */
@@ -109,27 +158,77 @@ export class Connector implements SenderHost<Link> {
     this.lastTickMs = nowMs;
     for (const link of this.links.values()) {
       // After a stall, silence is no evidence against the replica, because this process was not reading its sockets.
-      if (wasStalled) link.recordActivity(nowMs);
+      if (wasStalled) link.excuseSilence(nowMs);
       else if (!link.checkLiveness(nowMs, () => this.nextRequestId())) {
         this.endpointList.avoid(link.address, nowMs, AVOID_MS * 2);
+        this.endpointList.recordSilence(link.address, nowMs);
         this.drop(link, new KvdError('KVD_UNAVAILABLE', `${link.address} does not respond`), 'failed');
-      } else if (link !== this.current && link.welcome !== null && link.outstanding.size === 0) {
-        // No longer the active link, and its last response has arrived.
-        this.drop(link, new KvdError('KVD_CLOSED', 'replaced'), 'unneeded');
       }
     }
+    this.nearestReplica.review(nowMs, this.nearest?.isSuspect);
+    for (const link of this.links.values())
+      if (!this.isNeeded(link, nowMs)) this.drop(link, new KvdError('KVD_CLOSED', 'replaced'), 'unneeded');
     if (this.current !== null) {
+      if (this.current.isSuspect) this.openStandbys(this.current, nowMs);
       this.followLeader(nowMs);
       this.failOverIfStuck(this.current, nowMs);
-    } else if (needsConnection) this.dialNext(nowMs);
+    } else if (needsConnection) {
+      this.raceEndpoints(nowMs);
+      this.dialNext(nowMs);
+    }
+  }
+
+  private isNeeded(link: Link, nowMs: number): boolean {
+    const { current } = this;
+    if (current === null || link === current || link.outstanding.size > 0) return true;
+    if (link === this.standby() || this.nearestReplica.needs(link, nowMs)) return true;
+    if (current.isSuspect && !link.isSuspect) return true;
+    return link.welcome === null && link.purpose !== 'probe';
+  }
+
+  /** The nearest responsive link, if it is clearly nearer than the active one. */
+  private standby(): Link | null {
+    let nearest = this.current;
+    for (const link of this.links.values()) {
+      if (nearest === null || link.welcome === null || link.isSuspect) continue;
+      if (isNearer(link, nearest, this.options.site)) nearest = link;
+    }
+    return nearest === this.current ? null : nearest;
+  }
+
+  /**
+   * Connects to the other sites while the active replica is silent, unless a link to one is open. The handshakes then
+   * overlap with the election, instead of following it.
+   */
+  private openStandbys(silent: Link, nowMs: number): void {
+    this.endpointList.recordSilence(silent.address, nowMs);
+    if (silent.site === '' && silent.roundTripMs <= LOCAL_MS) return;
+    const isElsewhere = (link: Link): boolean =>
+      link !== silent &&
+      !link.isSuspect &&
+      (silent.site === '' || this.endpointList.siteOf(link.address) !== silent.site);
+    if ([...this.links.values()].some(isElsewhere)) return;
+    const addresses = this.endpointList
+      .addressesOutside(silent.site, nowMs)
+      .filter((address) => !this.links.has(address));
+    for (const address of addresses.slice(0, DIALS_MAX)) this.open(address, 'standby', nowMs);
+  }
+
+  /** For a new client that reads stale, dials the endpoints together, so that the nearest responds first. */
+  private raceEndpoints(nowMs: number): void {
+    if (this.needsLeader || this.clusterId !== '') return;
+    if (![...this.links.values()].some((link) => nowMs - link.openedMs >= RACE_AFTER_MS)) return;
+    for (const address of this.options.endpoints)
+      if (!this.links.has(address) && this.endpointList.mayTry(address, nowMs))
+        this.open(address, 'probe', nowMs);
   }
 
   /**
    * Handles the rejection of a request on `link`, which may cause a failover. Closes the link if the application's
    * token has changed since the link authenticated, and returns whether it did.
    */
-  onRefused(link: Link, code: ErrorCode): boolean {
-    if (!this.failOverIfUnavailable(link, code)) this.onProgress(link, this.now());
+  onRefused(link: Link, code: ErrorCode, operation: Operation): boolean {
+    if (!this.failOverIfUnavailable(link, code, operation.usesNearest)) this.onProgress(link, this.now());
     if (code !== 'KVD_UNAUTHENTICATED') return false;
     const token = this.currentToken();
     if (token === link.token || token instanceof KvdError) return false;
@@ -140,12 +239,16 @@ export class Connector implements SenderHost<Link> {
   /**
    * Returns whether `code` means that the replica cannot serve requests at the moment. If so, fails over to another
    * replica: immediately if the fault is definitely local to this one, otherwise once it has rejected requests for a
-   * while.
+   * while. `isStaleRead`: the replica has rejected what the nearest replica should serve, so that moves at once.
    */
-  failOverIfUnavailable(link: Link, code: ErrorCode): boolean {
+  failOverIfUnavailable(link: Link, code: ErrorCode, isStaleRead: boolean): boolean {
     const isLocalFault = code === 'KVD_STORAGE' || code === 'KVD_STATE_DIVERGED';
     if (!isLocalFault && code !== 'KVD_UNAVAILABLE') return false;
     const nowMs = this.now();
+    if (isStaleRead) {
+      link.avoidForReads(nowMs);
+      this.nearestReplica.review(nowMs, true);
+    }
     if (link === this.current && (isLocalFault || nowMs - link.lastProgressMs >= UNAVAILABLE_FAILOVER_MS))
       this.failOver(link, nowMs);
     return true;
@@ -154,7 +257,7 @@ export class Connector implements SenderHost<Link> {
   /** Records a useful response on `link`. */
   onProgress(link: Link, nowMs: number): void {
     link.lastProgressMs = nowMs;
-    this.failovers = 0;
+    if (link === this.current) this.failovers = 0;
   }
 
   /** True while the first DNS lookup of some replica's host name is in progress. */
@@ -177,7 +280,7 @@ export class Connector implements SenderHost<Link> {
     let latestDialMs = Number.NEGATIVE_INFINITY;
     let dialsInProgress = 0;
     for (const link of this.links.values()) {
-      if (link.welcome !== null) continue;
+      if (link.welcome !== null || link.purpose === 'probe') continue;
       dialsInProgress++;
       latestDialMs = Math.max(latestDialMs, link.openedMs);
     }
@@ -192,9 +295,12 @@ export class Connector implements SenderHost<Link> {
     const address = this.endpointList.leaderAddress;
     if (address === null || this.current === null || this.current.isLeader) return;
     if (this.current.address === address || !this.endpointList.mayTry(address, nowMs)) return;
+    const site = this.endpointList.siteOf(address);
+    if (!this.needsLeader && site !== '' && this.current.site !== '' && site !== this.current.site) return;
     const link = this.links.get(address);
     if (link === undefined) this.open(address, 'leader', nowMs);
-    else if (link.isLeader) this.activate(link, { resendOutstanding: false });
+    else if (link.welcome === null && link.purpose === 'probe') link.purpose = 'leader';
+    else if (link.isLeader && !link.isSuspect) this.activate(link, { resendOutstanding: false });
   }
 
   /** Fails over if requests are outstanding on the link and it has made no progress for too long. */
@@ -217,16 +323,19 @@ export class Connector implements SenderHost<Link> {
     this.failovers++;
     const link = this.links.get(address);
     if (link === undefined) this.open(address, 'rotate', nowMs);
-    else if (link.welcome !== null) this.activate(link, { resendOutstanding: true });
+    else if (link.welcome === null) link.purpose = 'rotate';
+    else this.activate(link, { resendOutstanding: true });
   }
 
-  /** Dials a replica. `purpose` is to reach 'any' replica, to reach the 'leader', or to fail over ('rotate'). */
-  private open(address: string, purpose: Link['purpose'], nowMs: number): void {
+  private open(address: string, purpose: LinkPurpose, nowMs: number): void {
     if (this.closed) return;
     const { name, handshakeTimeoutMs, openSocket } = this.options;
     const token = this.currentToken();
     if (token instanceof KvdError) return this.onFailed(address, token);
-    const link = new Link(address, purpose, nowMs, token);
+    const link: Link = new Link(address, purpose, nowMs, token, {
+      now: this.now,
+      onMeasured: () => this.onMeasured(link),
+    });
     this.links.set(address, link);
     const socketOptions = {
       clusterId: this.clusterId,
@@ -244,6 +353,15 @@ export class Connector implements SenderHost<Link> {
         onClosed: (error) => this.drop(link, error, 'failed'),
       }),
     );
+    this.host.wake();
+  }
+
+  private onMeasured(link: Link): void {
+    const nowMs = this.now();
+    this.endpointList.recordDistance(link.address, link, nowMs);
+    this.nearestReplica.review(nowMs);
+    // A link may have become unnecessary.
+    if (this.links.size > 1) this.host.wake();
   }
 
   /**
@@ -270,24 +388,38 @@ export class Connector implements SenderHost<Link> {
       return;
     }
     const isFirstWelcome = link.welcome === null;
-    link.welcome = welcome;
+    const announcesNewLeader = this.announcesNewLeader(link, welcome);
+    link.onWelcome(welcome, this.now());
     if (isFirstWelcome) this.endpointList.recordSuccess(link.address, welcome.clusterId === this.clusterId);
     // A replica other than the active one may report an outdated leader.
-    if (this.current === null || link === this.current || link.isLeader)
+    if (this.current === null || link === this.current || link.isLeader || announcesNewLeader)
       this.endpointList.updateMembers(welcome);
     // A new link takes over, with all outstanding requests, if there is no active link or it was opened for a failover.
     // A link to the leader takes over from a follower's, but leaves outstanding requests where they are.
     const isReplacement = isFirstWelcome && (this.current === null || link.purpose === 'rotate');
     const isNewLeaderLink = link.isLeader && link !== this.current && this.current?.isLeader !== true;
-    if (isReplacement) this.activate(link, { resendOutstanding: true });
+    if (isReplacement || announcesNewLeader) this.activate(link, { resendOutstanding: true });
     else if (isNewLeaderLink) this.activate(link, { resendOutstanding: false });
     else if (link === this.current) this.followLeader(this.now());
+    this.onMeasured(link);
+  }
+
+  /**
+   * Whether another replica reports a leader that the active replica does not know of, as when the active one is at a
+   * lost site. A report counts if it is a change, or if the active replica is silent. Otherwise it may be outdated.
+   */
+  private announcesNewLeader(link: Link, { leaderId }: Welcome): boolean {
+    const { current } = this;
+    if (current === null || link === current || leaderId === 0 || leaderId === current.welcome?.leaderId)
+      return false;
+    return current.isSuspect || (link.welcome !== null && link.welcome.leaderId !== leaderId);
   }
 
   /** Makes `link` the active link. See `ConnectorHost.linkReady()` for `resendOutstanding`. */
   private activate(link: Link, { resendOutstanding }: { readonly resendOutstanding: boolean }): void {
     link.lastProgressMs = this.now();
     this.current = link;
+    this.nearestReplica.review(link.lastProgressMs);
     this.host.linkReady(link, resendOutstanding);
     this.followLeader(this.now());
   }
@@ -298,15 +430,17 @@ export class Connector implements SenderHost<Link> {
     this.links.delete(link.address);
     if (this.current === link) this.current = null;
     this.closeLink(link);
+    this.nearestReplica.onLinkClosed(link);
     this.host.linkLost(link);
     if (why === 'failed') this.onFailed(link.address, error);
-    // If the active link was dropped, fall back to any other link that has completed its handshake.
-    if (this.current !== null || this.closed) return;
-    for (const other of this.links.values()) {
-      if (other.welcome === null) continue;
-      this.activate(other, { resendOutstanding: false });
-      return;
-    }
+    if (this.closed) return;
+    if (this.current !== null) return this.nearestReplica.review(this.now());
+    // The active link was dropped, so fall back to the nearest other link that has completed its handshake.
+    const open = [...this.links.values()].filter((other) => other.welcome !== null);
+    const [fallback] = open.sort(
+      (a, b) => Number(a.isSuspect) - Number(b.isSuspect) || a.roundTripMs - b.roundTripMs,
+    );
+    if (fallback !== undefined) this.activate(fallback, { resendOutstanding: false });
   }
 
   private onFailed(address: string, error: KvdError): void {

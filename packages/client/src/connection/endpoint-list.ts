@@ -1,9 +1,11 @@
 /**
  * The list of replica addresses: those passed to connect() and those discovered from replicas. Decides for connector.ts
- * which address to try next, and which to back off from. It also detects that another cluster has replaced this
- * client's cluster at the same addresses, as after a restore from a backup. Opens no connections.
+ * which address to try next, and which to back off from, and remembers how near each is. It also detects that another
+ * cluster has replaced this client's cluster at the same addresses, as after a restore from a backup. Opens no
+ * connections.
  */
-import { KvdError, type Welcome } from '@kvd/protocol';
+import { KvdError, type Welcome, type WelcomeMember } from '@kvd/protocol';
+import type { Distance } from './distance.js';
 
 const BACK_OFF_MS_MIN = 50;
 const BACK_OFF_MS_MAX = 5_000;
@@ -14,6 +16,10 @@ const BACK_OFF_MS_MAX = 5_000;
 const FRESH_MS = 30_000;
 /** If only another cluster responds for this long, this client's cluster is considered gone. */
 const CLUSTER_REPLACED_MS = 10_000;
+/** After a replica has gone silent, the other replicas at its site are tried last for this long. */
+const SILENT_SITE_MS = 10_000;
+/** How long a measured round trip is remembered. */
+const DISTANCE_MS = 600_000;
 
 interface EndpointHealth {
   failures: number;
@@ -24,8 +30,9 @@ interface EndpointHealth {
 }
 
 export class EndpointList {
-  /** The address of each cluster member, by replica id. */
-  private members: ReadonlyMap<number, string> = new Map();
+  private members: readonly WelcomeMember[] = [];
+  private readonly distances = new Map<string, Distance & { readonly atMs: number }>();
+  private silentSite = { name: '', untilMs: 0 };
   private leaderId = 0;
   private readonly healthByAddress = new Map<string, EndpointHealth>();
   /**
@@ -47,27 +54,82 @@ export class EndpointList {
   /** Updates the members and the leader from a replica's welcome message (its handshake response). */
   updateMembers(welcome: Welcome): void {
     this.leaderId = welcome.leaderId;
-    if (welcome.members.length > 0) this.members = new Map(welcome.members.map((m) => [m.id, m.address]));
+    if (welcome.members.length > 0) this.members = welcome.members;
     const known = new Set(this.addresses());
     for (const address of this.healthByAddress.keys())
       if (!known.has(address)) this.healthByAddress.delete(address);
+    for (const address of this.distances.keys()) if (!known.has(address)) this.distances.delete(address);
   }
 
   /** Address of the leader; null when it is not known. */
   get leaderAddress(): string | null {
-    return this.members.get(this.leaderId) ?? null;
+    return this.members.find(({ id }) => id === this.leaderId)?.address ?? null;
+  }
+
+  /** Empty if the address has no site, or it is not known. */
+  siteOf(address: string): string {
+    return (
+      this.members.find((member) => member.address === address)?.site ??
+      this.distances.get(address)?.site ??
+      ''
+    );
+  }
+
+  hasSite(name: string): boolean {
+    return name !== '' && this.members.some(({ site }) => site === name);
+  }
+
+  /** The addresses that may serve reads, except those of the members in `exceptIds`. */
+  readableAddresses(exceptIds: ReadonlySet<number | undefined>): string[] {
+    const excluded = this.members.filter(({ id, role }) => role === 'witness' || exceptIds.has(id));
+    return this.addresses().filter((address) => !excluded.some((member) => member.address === address));
+  }
+
+  /** One address for each site other than `site`. Each replica without a known site counts as a site of its own. */
+  addressesOutside(site: string, nowMs: number): string[] {
+    const seen = new Set([site]);
+    return this.addresses().filter((address) => {
+      const other = this.siteOf(address);
+      if (!this.mayTry(address, nowMs) || (other !== '' && seen.has(other))) return false;
+      seen.add(other);
+      return true;
+    });
+  }
+
+  recordDistance(address: string, { roundTripMs, site }: Distance, nowMs: number): void {
+    this.distances.set(address, { roundTripMs, site, atMs: nowMs });
+  }
+
+  /** The shortest recent measurement of the address, or of another at its site. Null if there is none. */
+  distanceOf(address: string, nowMs: number): Distance | null {
+    const site = this.siteOf(address);
+    let nearest: Distance | null = null;
+    for (const [measured, distance] of this.distances) {
+      const isRelevant = measured === address || (site !== '' && distance.site === site);
+      if (!isRelevant || nowMs - distance.atMs >= DISTANCE_MS) continue;
+      if (nearest === null || distance.roundTripMs < nearest.roundTripMs) nearest = distance;
+    }
+    return nearest;
+  }
+
+  /** Called when a replica has stopped responding without closing its connection. Its whole site may be lost. */
+  recordSilence(address: string, nowMs: number): void {
+    this.silentSite = { name: this.siteOf(address), untilMs: nowMs + SILENT_SITE_MS };
   }
 
   /**
-   * Returns the address to try next: the one with the fewest consecutive failures. On a tie it prefers the leader, then
-   * the configured endpoints, then the other members. Returns null if all are in backoff or rejected by `except`.
+   * Returns the address to try next: the one with the fewest consecutive failures. Being at a site that has gone silent
+   * counts as a failure. On a tie it prefers the leader, then the configured endpoints, then the other members. Returns
+   * null if all are in backoff or rejected by `except`.
    */
   pick(nowMs: number, except: (address: string) => boolean): string | null {
     let best: string | null = null;
     let bestFailures = Number.POSITIVE_INFINITY;
     for (const address of this.addresses()) {
       if (except(address) || !this.mayTry(address, nowMs)) continue;
-      const failures = this.healthByAddress.get(address)?.failures ?? 0;
+      const { name, untilMs } = this.silentSite;
+      const isAtSilentSite = name !== '' && nowMs < untilMs && this.siteOf(address) === name;
+      const failures = (this.healthByAddress.get(address)?.failures ?? 0) + (isAtSilentSite ? 1 : 0);
       if (failures >= bestFailures) continue;
       best = address;
       bestFailures = failures;
@@ -111,7 +173,7 @@ export class EndpointList {
    * cluster at an address that was never ours is ignored.
    */
   isClusterReplaced(nowMs: number): boolean {
-    const members = [...this.members.values()];
+    const members = this.memberAddresses();
     const takenOver = members.filter((address) => {
       const health = this.healthByAddress.get(address);
       return health !== undefined && isWrongCluster(health.error) && nowMs - health.failedMs < FRESH_MS;
@@ -131,12 +193,16 @@ export class EndpointList {
   }
 
   private isOwnAddress(address: string): boolean {
-    return this.confirmedAddresses.has(address) || [...this.members.values()].includes(address);
+    return this.confirmedAddresses.has(address) || this.memberAddresses().includes(address);
   }
 
   private addresses(): string[] {
     const leader = this.leaderAddress;
-    return [...new Set([...(leader === null ? [] : [leader]), ...this.endpoints, ...this.members.values()])];
+    return [...new Set([...(leader === null ? [] : [leader]), ...this.endpoints, ...this.memberAddresses()])];
+  }
+
+  private memberAddresses(): string[] {
+    return this.members.map(({ address }) => address);
   }
 
   private healthOf(address: string): EndpointHealth {

@@ -36,5 +36,6 @@ export async function connectByPipe(
 
 /** Hides the other members, because the client would try to connect to those listed in a welcome message. */
 function withoutOthers(welcome: Welcome, address: string): Welcome {
-  return { ...welcome, members: [{ id: welcome.replicaId, address }] };
+  const own = welcome.members.find(({ id }) => id === welcome.replicaId);
+  return { ...welcome, members: [{ ...own, id: welcome.replicaId, address }] };
 }

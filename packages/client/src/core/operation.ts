@@ -126,14 +126,8 @@ export class Operation {
     return this.deadlineMs - this.timeoutMs;
   }
 
-  /**
-   * True for a stale read that the nearest replica should serve. Long polls stay on the active link, and so do lease
-   * lookups, because granting a lease creates no revision that another replica could wait for.
-   */
   get usesNearest(): boolean {
-    const { task } = this;
-    if (!('bounds' in task)) return false;
-    return task.type !== 'leases' && !(task.type === 'jobs' && task.after > 0);
+    return usesNearest(this.task);
   }
 
   /** Called when the operation begins. A read with `bounds` must not see a state below the floor. */
@@ -254,6 +248,14 @@ export class Operation {
       return new KvdError('KVD_UNAVAILABLE', `nothing was done, timed out ${afterText}`);
     return new KvdError('KVD_TIMEOUT', `no response ${afterText}`);
   }
+}
+
+/**
+ * True for a stale read that the nearest replica should serve. Long polls stay on the active link, and so do lease
+ * lookups, because granting a lease creates no revision that another replica could wait for.
+ */
+export function usesNearest(task: Task): boolean {
+  return 'bounds' in task && task.type !== 'leases' && !(task.type === 'jobs' && task.after > 0);
 }
 
 /** The error for a response of a type that the request cannot have. */

@@ -10,9 +10,17 @@
  * are killed, links are cut, and the reader sleeps past a compaction.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { checkNoOptions, checkOptions, ERRORS, KvdError, RANGE_OPTIONS, TIMEOUT_MS_MAX } from '@kvd/protocol';
+import {
+  checkNoOptions,
+  checkOptions,
+  type Consistency,
+  ERRORS,
+  KvdError,
+  RANGE_OPTIONS,
+  TIMEOUT_MS_MAX,
+} from '@kvd/protocol';
 import { type Bytes, toKeys } from '../bytes.js';
-import { checkObject, commonOptionsOf } from '../checks.js';
+import { checkNoStalenessBound, checkObject, commonOptionsOf } from '../checks.js';
 import type { Entry } from '../entry.js';
 import type { OperationOptions, RangeOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';
@@ -91,19 +99,21 @@ export class Mirror {
     this.signal = this.lost.signal;
   }
 
-  /** @internal Resolves when the initial load is complete. */
+  /** @internal Resolves when the initial load, a scan with `consistency`, is complete. */
   static async open(
     context: ClientContext,
     options: MirrorOptions,
     callbacks: MirrorCallbacks = {},
+    consistency: Consistency = 'linearizable',
   ): Promise<Mirror> {
     checkOptions(checkObject('mirror', options), RANGE_OPTIONS);
+    checkNoStalenessBound('mirror()', options);
     const { prefix, from, to } = options;
     const range = { prefix, from, to } as RangeOptions;
     // Called only to validate the range.
     toKeys('mirror', range);
     const mirror = new Mirror(context, range, callbacks);
-    await mirror.load(commonOptionsOf(options), COMPACTIONS_MAX);
+    await mirror.load(commonOptionsOf(options), COMPACTIONS_MAX, consistency);
     void mirror.follow();
     return mirror;
   }
@@ -283,10 +293,14 @@ export class Mirror {
   }
 
   /** Replaces the copy with a scan of the range. Gives up after `compactionsMax` scans were hit by a compaction. */
-  private async load(options: OperationOptions, compactionsMax: number): Promise<void> {
+  private async load(
+    options: OperationOptions,
+    compactionsMax: number,
+    consistency: Consistency = 'linearizable',
+  ): Promise<void> {
     for (let attempt = 1; ; attempt += 1) {
       try {
-        const request = { ...this.range, consistency: 'linearizable', keysOnly: false } as const;
+        const request = { ...this.range, consistency, keysOnly: false } as const;
         const { entries, revision } = await this.context.reads.all(request, options);
         this.cache.replace(entries, revision);
         this.callbacks.onReplaced?.();

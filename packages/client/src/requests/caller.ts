@@ -18,7 +18,7 @@ import {
   type Response,
   withCause,
 } from '@kvd/protocol';
-import { Operation, type Task } from '../core/operation.js';
+import { Operation, type Task, usesNearest } from '../core/operation.js';
 import { utf8 } from '../bytes.js';
 import type { SenderDriver } from './sender-driver.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
@@ -147,15 +147,22 @@ export class Caller {
       );
       if (blocksFinishWrites) this.pendingWrites += 1;
     };
-    return this.trace(name, key, () => new Promise<T>(begin));
+    return this.trace(name, key, () => new Promise<T>(begin), usesNearest(boundedTask));
   }
 
   /** Runs a call, and publishes it on the tracing channel if there are subscribers. */
-  trace<T>(operation: string, key: Bytes | undefined, call: () => Promise<T>): Promise<T> {
+  trace<T>(
+    operation: string,
+    key: Bytes | undefined,
+    call: () => Promise<T>,
+    isNearestRead = false,
+  ): Promise<T> {
     if (this.isTracing || !requestChannel.hasSubscribers) return call();
     const { connector } = this.driver;
     const keyText = typeof key === 'object' ? utf8(key) : key;
-    const request: TracedRequest = { operation, key: keyText, endpoint: connector.current?.address };
+    const endpoint = (): string | undefined =>
+      ((isNearestRead && connector.nearest) || connector.current)?.address;
+    const request: TracedRequest = { operation, key: keyText, endpoint: endpoint() };
     return requestChannel.tracePromise(async () => {
       try {
         this.isTracing = true;
@@ -164,7 +171,7 @@ export class Caller {
         this.isTracing = false;
         return await result;
       } finally {
-        request.endpoint = connector.current?.address ?? request.endpoint;
+        request.endpoint = endpoint() ?? request.endpoint;
       }
     }, request);
   }

@@ -42,13 +42,19 @@ export class SenderDriver {
     options: SenderDriverOptions,
     readonly now: () => number = exactSteadyMs,
   ) {
+    const watchesUseNearest = options.consistency === 'stale';
     this.connector = new Connector(
       options,
       {
         linkReady: (link, resendOutstanding) => {
           this.sender.onLinkReady(link, resendOutstanding, now());
-          this.watches.linkReady(link);
+          if (!watchesUseNearest) this.watches.linkReady(link);
         },
+        nearestReady: (link, resendOutstanding) => {
+          this.sender.onNearestReady(link, resendOutstanding, now());
+          if (watchesUseNearest) this.watches.linkReady(link);
+        },
+        wake: () => this.startSweeper(false),
         linkLost: (link) => {
           this.watches.linkLost(link);
           this.sender.onLinkLost(link, now());
@@ -68,9 +74,12 @@ export class SenderDriver {
     );
     this.watches = new WatchManager(
       {
-        currentLink: () => this.connector.current,
+        currentLink: () => (watchesUseNearest ? this.connector.nearest : this.connector.current),
+        onUse: () => {
+          if (watchesUseNearest) this.connector.nearestReplica.onUse(now());
+        },
         wake: () => this.startSweeper(false),
-        onRefused: (link, error) => this.connector.failOverIfUnavailable(link, error.code),
+        onRefused: (link, error) => this.connector.failOverIfUnavailable(link, error.code, watchesUseNearest),
       },
       now,
       options.random,
@@ -95,6 +104,7 @@ export class SenderDriver {
     if (this.closedSignal.aborted) throw this.closedError();
     if (signal?.aborted)
       throw withCause(new KvdError('KVD_CLOSED', 'aborted before it was sent'), signal.reason);
+    this.connector.prepareFor(operation);
     this.sender.begin(operation);
     if (signal !== undefined && !operation.settled) this.abortOn(operation, signal);
   }

@@ -1,5 +1,5 @@
 /**
- * Manages all watches of a client. A link is a connection to one replica, and the client uses one link at a time. Each
+ * Manages all watches of a client. A link is a connection to one replica, and all watches use the same link. Each
  * watch has a Subscription, which registers it on that link, and registers it again on the next link after a failover.
  */
 import { KvdError, WATCHES_PER_CONNECTION_MAX, type WatchMessage, type WatchRequest } from '@kvd/protocol';
@@ -11,6 +11,8 @@ import { Subscription } from './watch-subscription.js';
 /** What the manager needs from its owner, the SenderDriver, which has the connections and the timer. */
 export interface WatchManagerHost {
   currentLink(): Link | null;
+  /** Called before a watch is opened, and periodically while any is open. */
+  onUse(): void;
   /** Called when a watch is waiting to subscribe. tick() must then be called until none is waiting. */
   wake(): void;
   /** Called when the replica at the end of `link` cannot serve a watch for now, so that the client can fail over. */
@@ -59,6 +61,7 @@ export class WatchManager {
     if (signal?.aborted) throw aborted(signal);
     if (this.subscriptions.size >= WATCHES_PER_CONNECTION_MAX)
       throw new KvdError('KVD_OVERLOADED', `${this.subscriptions.size} watches are already open`);
+    this.host.onUse();
     const subscription = new Subscription(this.subscriptionHost, request, bounds);
     const { watch } = subscription;
     this.subscriptions.add(subscription);
@@ -119,6 +122,7 @@ export class WatchManager {
 
   /** If there is no link, or it has gone silent, starts the host's timer, which checks the link and reconnects. */
   private checkLiveness(): void {
+    this.host.onUse();
     if (this.host.currentLink()?.isSilent(this.now()) !== false) this.host.wake();
   }
 }
