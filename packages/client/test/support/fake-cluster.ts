@@ -12,6 +12,7 @@ import {
   type Entry,
   type ErrorCode,
   ERRORS,
+  type MemberReport,
   type Request,
   type Response,
   type ScanRequest,
@@ -244,6 +245,11 @@ export class FakeReplica {
   watches: FakeWatch[] = [];
   /** The address that the replica reports. */
   address = '';
+  site = '';
+  role: MemberReport['role'] = 'voter';
+  isCatchingUp = false;
+  /** True if the replica reports that it knows no leader. */
+  isCutOff = false;
   unanswered = 0;
   unansweredMax = 0;
   listener: ClientListener;
@@ -311,8 +317,14 @@ export class FakeReplica {
         protocolVersion: 1,
         clusterId: this.cluster.clusterId,
         replicaId: this.id,
-        leaderId: this.cluster.leaderId,
-        members: [...this.cluster.replicas.values()].map(({ id, address }) => ({ id, address })),
+        leaderId: this.isCutOff ? 0 : this.cluster.leaderId,
+        isCatchingUp: this.isCatchingUp,
+        members: [...this.cluster.replicas.values()].map(({ id, address, role, site }) => ({
+          id,
+          address,
+          role,
+          site,
+        })),
       }),
       trace: { event: () => undefined },
       handler: {
