@@ -1,6 +1,6 @@
 /**
- * The leader's queue of requests that need an up-to-date state: linearizable reads, and mutations whose permissions
- * must be checked or whose keys must be loaded before they are proposed. Each waits until a read round (Raft:
+ * The leader's queue of requests that need an up-to-date state: linearizable reads, and mutations that appear to be
+ * forbidden or too large, which are checked again before they are rejected. Each waits until a read round (Raft:
  * ReadIndex) has confirmed this leader, and the state machine has applied the slot that the round returned (safety rule
  * S7 of PROTOCOL.md).
  *

@@ -218,16 +218,14 @@ export class RequestServer {
   private handleAsLeader(pending: PendingRequest): void {
     pending.attempts += 1;
     const { request } = pending;
-    // A membership change may skip the read round only if no permissions can apply. Reads need the round, and so do
-    // writes that read key ranges, which are prefetched after it.
+    // A membership change may skip the read round only if no permissions can apply. Reads need the round.
     if (request.type === 'members' && pending.isChange && !this.mayRequireAuth)
       this.deps.membership.handleRequest(pending, request);
-    else if (request.type !== 'mutate' || this.state.readsRanges(request.command))
-      this.readRoundQueue.add(pending);
+    else if (request.type !== 'mutate') this.readRoundQueue.add(pending);
     // A write that looks forbidden is checked again on an up-to-date state, rather than proposed: unauthorized clients
     // must not be able to fill the log.
     else if (this.refusalOf(pending) !== null) this.readRoundQueue.add(pending);
-    else this.enqueue(pending, request.command);
+    else this.prefetch(pending, request.command, () => this.readRoundQueue.add(pending));
   }
 
   /**
@@ -277,7 +275,8 @@ export class RequestServer {
     try {
       const refusal = this.refusalOf(pending);
       if (refusal !== null) pending.fail(refusal.code, refusal.message);
-      else if (request.type === 'mutate') this.prefetch(pending, request.command);
+      else if (request.type === 'mutate')
+        this.prefetch(pending, request.command, (result) => pending.reply({ type: 'result', result }));
       else if (request.type === 'members') this.deps.membership.handleRequest(pending, request);
       else if (request.type === 'jobs') this.serveJobs(pending, request);
       else if (request.type === 'cluster-version')
@@ -315,10 +314,18 @@ export class RequestServer {
   }
 
   /**
-   * Proposes a write that has passed its read round. If it deletes a range, the keys are loaded first, because all
-   * other requests wait while the command is applied. A deletion that is too large for one revision is rejected here.
+   * Proposes a write. If it deletes or compares a range, the keys are loaded first, because all other requests wait
+   * while the command is applied. If the range is too large, `onRefused` is called instead.
+   *
+   * Rule: a write may be proposed without a read round, but is rejected only after one.
+   * Why safe: apply decides the result of a proposed write, whatever was prefetched. A rejection here does not go
+   *   through the log, so it is a read, and must be based on an up-to-date state (rule S7).
    */
-  private prefetch(pending: PendingRequest, command: Uint8Array): void {
+  private prefetch(
+    pending: PendingRequest,
+    command: Uint8Array,
+    onRefused: (refusal: CommandResult) => void,
+  ): void {
     if (!this.state.readsRanges(command)) return this.proposeOrRetry(pending, command);
     const logged = this.commandToLog(pending, command);
     if (logged === null) return;
@@ -327,7 +334,7 @@ export class RequestServer {
         this.state.prefetch(logged, (refusal) => {
           release();
           if (pending.answered) return;
-          if (refusal !== null) pending.reply({ type: 'result', result: refusal });
+          if (refusal !== null) onRefused(refusal);
           else this.proposeOrRetry(pending, command);
           this.deps.drain();
         });
