@@ -47,6 +47,13 @@ interface Member {
   readonly replica: Replica;
 }
 
+/** The messages that were sent on one link in one turn. */
+interface Frame {
+  readonly from: ReplicaId;
+  readonly to: ReplicaId;
+  readonly chunks: Uint8Array[];
+}
+
 /** A closed loop of puts in one session, numbered as @kvd/client does. */
 interface Load {
   readonly commands: number;
@@ -63,10 +70,7 @@ export class CountedCluster {
   /** Tasks for the end of this turn. */
   private ends: (() => void)[] = [];
   /** What was sent in this turn, by link. */
-  private sent = new Map<
-    number,
-    { readonly from: ReplicaId; readonly to: ReplicaId; readonly chunks: Uint8Array[] }
-  >();
+  private sent = new Map<number, Frame>();
   private knownLeader: Replica | undefined;
   private turns = 0;
   private lastRequest = 0;
@@ -134,6 +138,22 @@ export class CountedCluster {
     return this.since(before);
   }
 
+  /**
+   * Runs until no message or write is in flight. No time passes, and writes complete at once. `onHop` is called before
+   * each delivery of the messages in flight.
+   */
+  runUntilIdle(onHop: () => void): void {
+    for (;;) {
+      while (this.tasks.length + this.ends.length > 0)
+        for (const task of [...this.tasks.splice(0), ...this.ends.splice(0)]) task();
+      const frames = [...this.sent.values()];
+      if (frames.length === 0) return;
+      this.sent.clear();
+      onHop();
+      for (const frame of frames) this.deliver(frame);
+    }
+  }
+
   /** ReplicaApi.isIdle of each replica. */
   get quiet(): readonly boolean[] {
     return this.members.map(({ replica }) => replica.isIdle);
@@ -191,7 +211,7 @@ export class CountedCluster {
     return true;
   }
 
-  private get leader(): Replica | undefined {
+  get leader(): Replica | undefined {
     return this.members.find(({ replica }) => {
       const { role, ready } = replica.status();
       return role === 'leader' && ready;
@@ -227,20 +247,22 @@ export class CountedCluster {
     }
   }
 
+  private deliver({ from, to, chunks }: Frame): void {
+    const bytes = Buffer.concat(chunks);
+    this.counts.frames += 1;
+    this.counts.frameBytes += bytes.length;
+    const sender = this.members.find(({ identity }) => identity.replicaId === from) as Member;
+    const receiver = this.members.find(({ identity }) => identity.replicaId === to);
+    receiver?.replica.onPeerFrame(sender.identity, bytes);
+  }
+
   private turn(): void {
     this.turns += 1;
     const { tasks, sent } = this;
     this.tasks = [];
     this.sent = new Map();
     for (const task of tasks) task();
-    for (const { from, to, chunks } of sent.values()) {
-      const bytes = Buffer.concat(chunks);
-      this.counts.frames += 1;
-      this.counts.frameBytes += bytes.length;
-      const sender = this.members.find(({ identity }) => identity.replicaId === from) as Member;
-      const receiver = this.members.find(({ identity }) => identity.replicaId === to);
-      receiver?.replica.onPeerFrame(sender.identity, bytes);
-    }
+    for (const frame of sent.values()) this.deliver(frame);
     if (this.turns % this.tickTurns === 0)
       for (const { replica } of this.members) replica.tick(WALL_MS + this.turns);
     while (this.ends.length > 0) {

@@ -37,11 +37,9 @@ t.test('leave() deletes a key that is being written', async (t) => {
   t.equal(leases.size, 0, 'the key has gone with its lease');
 });
 
-t.test('after leave() no key is written', async (t) => {
-  const { member, leases, keysWritten, answer } = await enterAgain(t, 'lease-grant');
+t.test('leave() revokes a lease whose grant has not been answered yet', async (t) => {
+  const { member, leases, answer } = await enterAgain(t, 'lease-grant');
   await member.leave();
-  t.equal(leases.size, 1, 'it was granted, and the member does not know yet');
+  t.equal(leases.size, 0, 'the key has gone with its lease');
   answer();
-  await until(() => leases.size === 0);
-  t.equal(keysWritten(), 1);
 });

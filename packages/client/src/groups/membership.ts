@@ -12,9 +12,8 @@
 import { checkOptions, ERRORS, KvdError, type TxnOperation } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Bytes } from '../bytes.js';
-import type { Lease } from '../lease.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
-import { REVOKE_TIMEOUT_MS } from '../ownership/ownership.js';
+import { PendingLease, REVOKE_TIMEOUT_MS } from '../pending-lease.js';
 import type { ClientContext } from '../client-context.js';
 import { op } from '../txn.js';
 
@@ -46,7 +45,7 @@ export class Membership {
   /** Fires when the member has left. */
   private readonly left = new AbortController();
   /** The leases that the key may be attached to, newest last. */
-  private leases: readonly Lease[] = [];
+  private leases: readonly PendingLease[] = [];
   /** Removes the cleanup that would run when the client closes. */
   private readonly unregister: () => void;
 
@@ -91,18 +90,18 @@ export class Membership {
     await this.revokeLeases(options);
   }
 
-  /** Grants a lease and writes the key. Resolves with the revision of the write. */
+  /** Grants a lease and writes the key, in one round trip. Resolves with the revision of the write. */
   private async joinOnce(options: MutationOptions): Promise<number> {
     const { key, value, ttlMs, extraOperations = [] } = this.spec;
-    const lease = await this.context.leases.grant({ ...options, ttlMs, keepAlive: true });
+    const lease = new PendingLease(this.context.leases, { ...options, ttlMs });
     // From now on leave() revokes this lease, so an in-flight write of the key is either undone or rejected.
     this.leases = [...this.leases, lease];
     try {
-      if (this.left.signal.aborted)
-        throw new KvdError('KVD_CLOSED', 'left the group before the join completed');
-      const put = op.put(key, value, { lease: lease.id });
-      const txn = { compares: [], success: [put, ...extraOperations], failure: [] };
-      const { revision } = await this.context.writes.transact(txn, options);
+      const { revision } = await lease.write(async (leaseId) => {
+        const put = op.put(key, value, { lease: leaseId });
+        const txn = { compares: [], success: [put, ...extraOperations], failure: [] };
+        return this.context.writes.transact(txn, options);
+      });
       this.leases = [lease];
       await this.spec.onJoined?.(revision, options);
       return revision;
@@ -114,13 +113,8 @@ export class Membership {
 
   /** Revokes all leases, which deletes the key whichever of them it is attached to. */
   private async revokeLeases(options: MutationOptions | undefined): Promise<void> {
-    const end = async (lease: Lease): Promise<void> => {
-      lease.stopKeepAlive();
-      try {
-        await lease.revoke(options);
-      } catch (error) {
-        if (!(error instanceof KvdError && error.code === 'KVD_LEASE_NOT_FOUND')) throw error;
-      }
+    const end = async (lease: PendingLease): Promise<void> => {
+      await lease.revoke(options);
       this.leases = this.leases.filter((each) => each !== lease);
     };
     await Promise.all(this.leases.map(end));
@@ -141,8 +135,8 @@ export class Membership {
   /** Resolves when the lease is lost, the key was deleted, or the member has left. */
   private async waitUntilRemoved(revision: number): Promise<void> {
     const { context, spec } = this;
-    const lease = this.leases.at(-1);
-    if (lease === undefined) return;
+    const lease = this.leases.at(-1)?.lease;
+    if (!lease) return;
     const signal = AbortSignal.any([lease.signal, this.left.signal]);
     if (signal.aborted) return;
     try {

@@ -11,11 +11,16 @@ import type { OperationOptions } from '../options.js';
 const REFRESH_MS = 1_000;
 
 export class ClusterVersionCache {
-  /** 0: the version has not been queried yet, or is below 7, the first that supports the query. */
+  /** A lower bound. It starts at 0, and the query raises it only in a cluster of version 7 or higher. */
   known = 0;
   private lastRequestMs = Number.NEGATIVE_INFINITY;
 
   constructor(private readonly caller: Caller) {}
+
+  /** Records that the cluster has shown that it has at least this version. */
+  raiseTo(version: number): void {
+    this.known = Math.max(this.known, version);
+  }
 
   /** Queries the leader, unless the cluster already has the highest version that this client supports. */
   async refresh(options: OperationOptions): Promise<void> {
@@ -32,7 +37,7 @@ export class ClusterVersionCache {
           options,
         )
         .catch(rethrowAsVersionTooLow);
-      this.known = Math.max(this.known, version);
+      this.raiseTo(version);
     } catch (error) {
       // KVD_LEVEL_TOO_LOW: the cluster is too old to know the query, so the cached version stays as it is.
       if (!(error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW')) throw error;

@@ -13,6 +13,7 @@ import {
   type EnqueueDone,
   type EnqueueOptions,
   WORKER_CONCURRENCY_MAX,
+  JOBS_VERSION,
   type JobsPage,
   type JobState,
   sortableDigits,
@@ -455,12 +456,15 @@ export class Queue<Data = unknown> {
   }
 
   /**
-   * Commits a transaction and returns whether its conditions held. It first sends a jobs query, only to check that the
-   * cluster is new enough to dispatch jobs.
+   * Commits a transaction and returns whether its conditions held. Unless the cluster is known to be new enough to
+   * dispatch jobs, it first sends a jobs query to check that.
    * @throws KvdError KVD_LEVEL_TOO_LOW: older replicas would ignore the change
    */
   private async checkVersionAndCommit(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {
-    await this.queryJobs({ of: 'waiting', limit: 1 }, { ...options, ...LINEARIZABLE });
+    if (this.versionCache.known < JOBS_VERSION) {
+      await this.queryJobs({ of: 'waiting', limit: 1 }, { ...options, ...LINEARIZABLE });
+      this.versionCache.raiseTo(JOBS_VERSION);
+    }
     return (await commit(this.kv, parts, options)).succeeded;
   }
 }

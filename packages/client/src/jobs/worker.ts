@@ -298,11 +298,11 @@ export class Worker<Data = unknown> {
   private async isLegacyCluster(): Promise<boolean> {
     const { versionCache, queryJobs } = this.queue;
     const { signal } = this.closing;
-    await versionCache.refresh({ signal });
     try {
       // A trial query, which a legacy cluster rejects with KVD_LEVEL_TOO_LOW (cluster version too low). It also fails
       // if the auth token may not use the queue.
-      await queryJobs({ of: 'waiting', limit: 1 }, { ...LINEARIZABLE, signal });
+      const trial = queryJobs({ of: 'waiting', limit: 1 }, { ...LINEARIZABLE, signal });
+      await Promise.all([trial, versionCache.refresh({ signal })]);
       return false;
     } catch (error) {
       if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return true;

@@ -3,16 +3,35 @@
  * that is, to become a holder (or "owner"). A contender is one such attempt. It creates a key under the resource's
  * prefix, attached to its own lease; the queue is those keys in order of creation. Each contender watches only the key
  * of the contender that blocks it, so a release wakes only the next in line.
+ *
+ * An uncontended acquisition takes one round trip. The transaction that creates the key is sent together with the grant
+ * of the lease (pending-lease.ts), and reports whether the queue was empty.
+ *
+ * Rule: a contender is admitted without reading the queue only if the transaction that created its key found no key
+ *   under the prefix. Its fencing token is the revision of that transaction.
+ * Why it is safe: the range is compared and the key is created in one step of the state machine, so the contender is
+ *   the head of the queue, which is always admitted (wait-queue.ts). Both branches write the keys that clients of
+ *   earlier releases write, so all clients see the same queue, and nobody overtakes a waiter. The compare needs the
+ *   permission to read the prefix, as reading the queue does. A retry after a lost response gets the stored result,
+ *   which may be old: the lease is therefore checked, and the key is watched from the revision that created it.
  */
-import { checkOptions, errorMessage, ERRORS, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
-import { type Bytes, toBytes } from '../bytes.js';
+import {
+  checkOptions,
+  errorMessage,
+  ERRORS,
+  KvdError,
+  type RangeCompare,
+  TIMEOUT_MS_MAX,
+  withCause,
+} from '@kvd/protocol';
+import { type Bytes, toBytes, toRange } from '../bytes.js';
 import { badRequest } from '../checks.js';
 import { onAbort } from '../abort.js';
 import type { Entry } from '../entry.js';
-import type { Lease, Leases } from '../lease.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
-import { compare, op } from '../txn.js';
-import { isClientUnusable, abandonLease, Ownership } from './ownership.js';
+import { PendingLease } from '../pending-lease.js';
+import { op, type TxnResult } from '../txn.js';
+import { isClientUnusable, Ownership } from './ownership.js';
 import type { ClientContext } from '../client-context.js';
 import { AcquireDeadline } from './acquire-deadline.js';
 import { hasOwner, keyOf, sharedMarkerOf, blockerOf, queueOf } from './wait-queue.js';
@@ -60,6 +79,8 @@ const POSITION_LOST_CODES: ReadonlySet<string> = new Set([
   'KVD_SESSION_EXPIRED',
   'KVD_FENCED',
 ]);
+/** Errors that mean that the cluster cannot compare the queue's range: it is too old, or the queue is too long. */
+const NO_RANGE_COMPARE_CODES: ReadonlySet<string> = new Set(['KVD_LEVEL_TOO_LOW', 'KVD_TOO_LARGE']);
 /** The size limit of the value that an owner stores under its key. */
 const OWNER_BYTES_MAX = 32 * 1024;
 
@@ -114,29 +135,43 @@ async function enqueueAndWait(
   deadline: AcquireDeadline,
 ): Promise<Ownership> {
   const { description } = target;
-  const lease = await grantUnlessCanceled(context.leases, ttlMs, deadline.signal);
-  deadline.hasLease = true;
-  const cancelSignal = AbortSignal.any([deadline.signal, lease.signal]);
+  // Fires when the lease is lost, or the client is about to close.
+  const interrupted = new AbortController();
+  const cancelSignal = AbortSignal.any([deadline.signal, interrupted.signal]);
+  const pending = new PendingLease(context.leases, { ttlMs, signal: cancelSignal });
+  pending.granted.then(
+    ({ signal }) => {
+      deadline.hasLease = true;
+      onAbort(signal, () => interrupted.abort(signal.reason));
+    },
+    () => undefined,
+  );
   let ownership: Ownership | null = null;
   let unregister = (): void => undefined;
+  // Closing the client releases the ownership, or gives up the lease if the contender is still waiting.
+  const releaseOnClose = (): Promise<void> => {
+    if (ownership !== null) return ownership.releaseOnClose();
+    interrupted.abort(new KvdError('KVD_CLOSED', 'the client was closed'));
+    return pending.abandon();
+  };
   try {
-    // Closing the client releases the ownership, or gives up the lease if the contender is still waiting.
-    if (target.isReleasedOnClose)
-      unregister = context.resources.add(async () => ownership?.releaseOnClose() ?? abandonLease(lease));
-    ownership = await new Contender(context, target, lease, cancelSignal).waitUntilAdmitted(value, options);
+    if (target.isReleasedOnClose) unregister = context.resources.add(releaseOnClose);
+    ownership = await new Contender(context, target, pending, cancelSignal).waitUntilAdmitted(value, options);
     ownership.onEnd(unregister);
     return ownership;
   } catch (error) {
     unregister();
-    const { aborted: isLeaseLost, reason } = lease.signal;
-    if (isLeaseLost) {
+    if (pending.lease?.signal.aborted) {
+      const { reason } = pending.lease.signal;
       // The contender's key may still exist in the cluster and block the next contender, so revoke the lease anyway.
-      void abandonLease(lease, ttlMs);
+      void pending.abandon(Math.min(ttlMs, TIMEOUT_MS_MAX));
       throw isClientUnusable(reason)
         ? reason
         : withCause(new KvdError('KVD_LOCK_LOST', `${description}: ${errorMessage(reason)}`), reason);
     }
-    await abandonLease(lease);
+    const abandoned = pending.abandon();
+    // A cluster that has not answered the grant is not waited for again.
+    if (pending.lease !== null) await abandoned;
     throw error;
   }
 }
@@ -146,51 +181,72 @@ function isRetryable(error: unknown): boolean {
   return error instanceof KvdError && (ERRORS[error.code].retry || POSITION_LOST_CODES.has(error.code));
 }
 
-/**
- * Grants a lease. If the contender gives up in the meantime, the grant is still awaited and then revoked, so that no
- * lease is leaked.
- */
-async function grantUnlessCanceled(leases: Leases, ttlMs: number, cancelSignal: AbortSignal): Promise<Lease> {
-  const grant = leases.grant({ ttlMs, keepAlive: true });
-  let removeAbortListener = (): void => undefined;
-  const canceled = new Promise<never>((_, reject) => {
-    removeAbortListener = onAbort(cancelSignal, () => reject(cancelSignal.reason as Error));
-  });
-  try {
-    return await Promise.race([grant, canceled]);
-  } catch (error) {
-    if (cancelSignal.aborted) void grant.then((lease) => abandonLease(lease)).catch(() => undefined);
-    throw error;
-  } finally {
-    removeAbortListener();
-  }
-}
-
 function tooLarge(what: string, bytes: number): KvdError {
   const message = `${what}: a value of ${bytes} bytes exceeds the limit of ${OWNER_BYTES_MAX}`;
   return new KvdError('KVD_TOO_LARGE', message);
 }
 
 class Contender {
-  private readonly key: string;
-
   constructor(
     private readonly context: ClientContext,
     private readonly target: AcquireTarget,
-    private readonly lease: Lease,
+    private readonly pendingLease: PendingLease,
     /** Fires when there is no point in waiting any longer. */
     private readonly cancelSignal: AbortSignal,
-  ) {
-    this.key = keyOf(target.prefix, lease.id, target.capacity);
-  }
+  ) {}
 
   async waitUntilAdmitted(
     value: Bytes,
     { tryOnce = false, ...options }: MutationOptions & { tryOnce?: boolean },
   ): Promise<Ownership> {
-    const { cancelSignal, context, key } = this;
+    const { prefix, description, capacity } = this.target;
+    const { wasEmpty, revision: joinRevision } = await this.joinQueue(value, options);
+    const lease = await this.pendingLease.granted;
+    const key = keyOf(prefix, lease.id, capacity);
+    const { token, revision } = wasEmpty
+      ? { token: joinRevision, revision: joinRevision }
+      : await this.waitInQueue(key, tryOnce);
+    // The lease may have expired while this process was suspended, or while a response was delayed.
+    lease.checkExpiry();
+    this.cancelSignal.throwIfAborted();
+    const ownership = new Ownership(this.context, description, key, token, lease);
+    ownership.watchKey(revision);
+    return ownership;
+  }
+
+  /** Creates the contender's key. `wasEmpty` is true only if the queue is known to have had no other key. */
+  private async joinQueue(
+    value: Bytes,
+    options: MutationOptions,
+  ): Promise<{ readonly wasEmpty: boolean; readonly revision: number }> {
+    const { prefix, capacity } = this.target;
+    const join = (ranges: readonly RangeCompare[]): Promise<TxnResult> =>
+      this.pendingLease.write(async (lease) => {
+        const key = keyOf(prefix, lease, capacity);
+        const puts = [op.put(key, value, { lease })];
+        // A contender for a shared lock writes a second key that marks it as shared.
+        const sharedMarker = sharedMarkerOf(key, capacity);
+        if (sharedMarker !== undefined) puts.push(op.put(sharedMarker, '', { lease }));
+        const txn = { compares: [], ranges, success: puts, failure: puts };
+        return this.context.writes.transact(txn, { ...options, signal: this.cancelSignal });
+      });
+    const isEmpty = { ...toRange({ prefix }), target: 'count', comparison: '=', number: 0 } as const;
+    try {
+      const { succeeded, revision } = await join([isEmpty]);
+      return { wasEmpty: succeeded, revision };
+    } catch (error) {
+      if (!(error instanceof KvdError && NO_RANGE_COMPARE_CODES.has(error.code))) throw error;
+      return { wasEmpty: false, revision: (await join([])).revision };
+    }
+  }
+
+  /** Waits until `key` is admitted. Returns its fencing token, and the revision at which it was seen to be admitted. */
+  private async waitInQueue(
+    key: string,
+    tryOnce: boolean,
+  ): Promise<{ readonly token: number; readonly revision: number }> {
+    const { cancelSignal } = this;
     const { prefix, description, semaphoreWaiters } = this.target;
-    await this.enterQueue(value, options);
     for (;;) {
       const listing = await this.readQueue().catch(ignoreCompactedError);
       // A compaction interrupted the read, so repeat it.
@@ -204,34 +260,11 @@ class Contender {
         throw new KvdError('KVD_LOCK_LOST', `${description}: the position in the wait queue was lost`);
       // What this contender waits for: nothing, any holder of a semaphore, or the deletion of one key before its own.
       const blocker = blockerOf(queue, position);
-      if (blocker.type === 'none') {
-        // The lease may have expired while this process was suspended.
-        this.lease.checkExpiry();
-        cancelSignal.throwIfAborted();
-        const ownership = new Ownership(context, description, key, ownEntry.createRevision, this.lease);
-        ownership.watchKey(revision);
-        return ownership;
-      }
+      if (blocker.type === 'none') return { token: ownEntry.createRevision, revision };
       if (tryOnce) throw new KvdError('KVD_CONDITION_FALSE', `${description} is held by another client`);
       if (blocker.type === 'any-holder') await semaphoreWaiters?.wait(prefix, key, revision, cancelSignal);
       else await this.waitForDeletion(blocker.key, revision);
     }
-  }
-
-  private async enterQueue(value: Bytes, options: MutationOptions): Promise<void> {
-    const { key } = this;
-    const lease = { lease: this.lease.id };
-    // A contender for a shared lock writes a second key that marks it as shared.
-    const sharedMarker = sharedMarkerOf(key, this.target.capacity);
-    const enterTxn = {
-      compares: [compare.absent(key)],
-      success: [
-        op.put(key, value, lease),
-        ...(sharedMarker === undefined ? [] : [op.put(sharedMarker, '', lease)]),
-      ],
-      failure: [],
-    };
-    await this.context.writes.transact(enterTxn, { ...options, signal: this.cancelSignal });
   }
 
   private readQueue(): Promise<{ entries: Entry[]; revision: number }> {

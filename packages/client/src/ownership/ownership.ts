@@ -11,20 +11,18 @@ import { checkOptions, type Compare, errorMessage, KvdError, TIMEOUT_MS_MAX, wit
 import { toBytes } from '../bytes.js';
 import type { Lease } from '../lease.js';
 import type { MutationOptions } from '../options.js';
+import { REVOKE_TIMEOUT_MS } from '../pending-lease.js';
 import { compare } from '../txn.js';
 import type { Watch } from '../watch/watch.js';
 import type { ClientContext } from '../client-context.js';
-
-/** How long to wait for the revocation of the lease of a contender that gives up. */
-export const REVOKE_TIMEOUT_MS = 2_000;
 
 /**
  * Deletes the contender's key by revoking its lease. If that fails, the lease expires on its own, because it is no
  * longer kept alive.
  */
-export async function abandonLease(lease: Lease, timeoutMs = REVOKE_TIMEOUT_MS): Promise<void> {
+async function abandonLease(lease: Lease): Promise<void> {
   lease.stopKeepAlive();
-  await lease.revoke({ timeoutMs: Math.min(timeoutMs, TIMEOUT_MS_MAX) }).catch(() => undefined);
+  await lease.revoke({ timeoutMs: REVOKE_TIMEOUT_MS }).catch(() => undefined);
 }
 
 /** Ownership of a lock or leadership, until it is released or lost. */

@@ -264,18 +264,11 @@ export class Replicated<State extends object, Command, Result> {
     const onJoined = (revision: number, options: OperationOptions) => this.clock.set(revision, options);
     const spec = { id, key: keys.instances + id, value: String(version), ttlMs, extraOperations, onJoined };
     this.membership = await Membership.join(context, spec, limits);
-    const onUpdate = (): void => this.raiseVersion();
-    this.instances = await Mirror.open(context, { prefix: keys.instances, ...limits }, { onUpdate });
-    this.log = await Mirror.open(
-      context,
-      { prefix: keys.log, ...limits },
-      {
-        onChange: (_, before, entry) => this.onChange(before, entry),
-        onReplaced: () => (this.mayHaveGap = true),
-        onUpdate: () => this.onLogUpdate(),
-      },
-    );
-    this.snapshotter = new ObjectSnapshotter(context, keys, this.membership, this.instances, this.log);
+    const opening = [this.mirrorInstances(limits), this.mirrorLog(limits)] as const;
+    // If one fails, the other must have settled before shutDown() can close it.
+    await Promise.allSettled(opening);
+    const [instances, log] = await Promise.all(opening);
+    this.snapshotter = new ObjectSnapshotter(context, keys, this.membership, instances, log);
     this.membership.signal.addEventListener('abort', () =>
       this.fail(this.membership?.signal.reason as KvdError),
     );
@@ -283,9 +276,35 @@ export class Replicated<State extends object, Command, Result> {
       await this.createObject(this.snapshotter, limits);
     this.onLogUpdate();
     await this.waitForSnapshotLoad();
-    await this.snapshotter.raiseVersion(this.requireMachine().checkpoint.version);
-    await this.log.sync(limits);
+    const { checkpoint } = this.requireMachine();
+    // The log was read after this call began, so only a version that takes effect now can be missing from it.
+    if (this.snapshotter.commonVersion <= checkpoint.version) return;
+    await this.snapshotter.raiseVersion(checkpoint.version);
+    await log.sync(limits);
     this.requireMachine();
+  }
+
+  private async mirrorInstances(limits: OperationOptions): Promise<Mirror> {
+    const onUpdate = (): void => this.raiseVersion();
+    this.instances = await Mirror.open(
+      this.context,
+      { prefix: this.keys.instances, ...limits },
+      { onUpdate },
+    );
+    return this.instances;
+  }
+
+  private async mirrorLog(limits: OperationOptions): Promise<Mirror> {
+    this.log = await Mirror.open(
+      this.context,
+      { prefix: this.keys.log, ...limits },
+      {
+        onChange: (_, before, entry) => this.onChange(before, entry),
+        onReplaced: () => (this.mayHaveGap = true),
+        onUpdate: () => this.onLogUpdate(),
+      },
+    );
+    return this.log;
   }
 
   /** Creates the object, unless another process does so first. */
@@ -306,8 +325,7 @@ export class Replicated<State extends object, Command, Result> {
       limits,
     );
     if (!created.succeeded) await deleteSnapshots(context, keys, { only: id });
-    await this.instances?.sync(limits);
-    await this.log?.sync(limits);
+    await Promise.all([this.instances?.sync(limits), this.log?.sync(limits)]);
   }
 
   private get applyFunction(): Apply<object, unknown, unknown> {

@@ -155,17 +155,28 @@ export class FakeCluster {
       case 'delete-range':
         return this.delete(this.between(command.from, command.to).map((e) => hex(e.key)));
       case 'txn': {
-        const succeeded = command.compares.every((compare) => {
-          const revision = this.store.get(hex(compare.key))?.modRevision ?? 0;
-          if (compare.target === 'exists') return compare.exists === revision > 0;
-          return compare.target === 'mod-revision' && compare.number === revision;
-        });
-        const results = (succeeded ? command.success : command.failure).map((each) => this.operate(each));
+        // The only range compare that these tests need is that a range is empty.
+        const areRangesEmpty = (command.ranges ?? []).every(
+          ({ from, to }) => this.between(from, to).length === 0,
+        );
+        const succeeded =
+          areRangesEmpty &&
+          command.compares.every((compare) => {
+            const revision = this.store.get(hex(compare.key))?.modRevision ?? 0;
+            if (compare.target === 'exists') return compare.exists === revision > 0;
+            return compare.target === 'mod-revision' && compare.number === revision;
+          });
+        const branch = succeeded ? command.success : command.failure;
+        if (branch.some((each) => each.type === 'put' && each.lease !== 0 && !this.leases.has(each.lease)))
+          return { type: 'error', code: 'KVD_LEASE_NOT_FOUND', message: 'not here' };
+        const results = branch.map((each) => this.operate(each));
         return { type: 'txn', revision: this.revision, succeeded, results };
       }
-      case 'lease-grant':
-        this.leases.add(++this.lastLease);
-        return { type: 'lease', lease: this.lastLease, ttlMs: command.ttlMs };
+      case 'lease-grant': {
+        const lease = command.id === undefined ? ++this.lastLease : Number(command.id);
+        this.leases.add(lease);
+        return { type: 'lease', lease, ttlMs: command.ttlMs };
+      }
       case 'lease-revoke':
         if (this.leases.delete(command.lease)) return this.delete([]);
         return { type: 'error', code: 'KVD_LEASE_NOT_FOUND', message: 'not here' };

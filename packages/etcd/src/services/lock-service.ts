@@ -32,7 +32,7 @@ import { HeaderOnlyResponse, KeyValue, response } from '../codec/kv-messages.js'
 import type { Caller } from '../ports.js';
 import { etcdRevision, kvdRevision, leaseNumberOf } from './id-mapping.js';
 import { type ResponseStream, stream, unary, blocking } from './method.js';
-import { asStatus, CODE, status, StatusError } from './status.js';
+import { asStatus, CODE, isStatus, status, StatusError } from './status.js';
 
 /** The lease TTL for a contender that specifies no lease, as in etcd. */
 const DEFAULT_LEASE_TTL_MS = 60_000;
@@ -216,9 +216,19 @@ async function removeContender(caller: Caller, contender: Contender): Promise<Re
  * Waits until no other contender is ahead of this one. Returns the revision at which that was observed.
  * @throws StatusError if its key is gone, or if the client has disconnected, in which case the key is deleted
  */
-async function waitUntilHolder(caller: Caller, name: Uint8Array, contender: Contender): Promise<Revision> {
+async function waitUntilHolder(
+  caller: Caller,
+  name: Uint8Array,
+  contender: Contender & { readonly revision: Revision },
+): Promise<Revision> {
+  // The first read is at the revision of the contender's own write, which this replica serves without a read round.
+  // That is recent enough: later contenders queue behind this one.
+  let listing = await readContenders(caller, name, contender.revision).catch((error: unknown) => {
+    if (!isStatus(error, 'compacted')) throw error;
+    return readContenders(caller, name);
+  });
   for (;;) {
-    const { contenders, revision } = await readContenders(caller, name);
+    const { contenders, revision } = listing;
     const ownEntry = contenders.find(({ key }) => contender.key.equals(key));
     // The key is gone, usually because its lease has expired.
     if (ownEntry?.createRevision !== contender.createRevision) throw status('sessionExpired');
@@ -231,6 +241,7 @@ async function waitUntilHolder(caller: Caller, name: Uint8Array, contender: Cont
     }
     if (predecessor === undefined) return revision;
     await nextChange(caller, rangeOfKey(predecessor.key), revision);
+    listing = await readContenders(caller, name);
   }
 }
 
@@ -251,13 +262,13 @@ async function observe(
   }
 }
 
-/** All contenders, the holder first, and the revision that was read. */
+/** All contenders, the holder first, and the revision that was read. Null reads the current state. */
 async function readContenders(
   caller: Caller,
   name: Uint8Array,
+  atRevision: Revision | null = null,
 ): Promise<{ readonly contenders: readonly Entry[]; readonly revision: Revision }> {
-  const atCurrentRevision = null;
-  const { entries, revision } = await readRange(caller, contendersRangeOf(name), atCurrentRevision);
+  const { entries, revision } = await readRange(caller, contendersRangeOf(name), atRevision);
   return { contenders: entries.toSorted((a, b) => a.createRevision - b.createRevision), revision };
 }
 
