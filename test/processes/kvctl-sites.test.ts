@@ -105,6 +105,15 @@ t.test('without a quorum, a replica serves only the reads whose bounds it can me
     );
   }
   t.match((await get(1, '/v1/snapshot?max_staleness_ms=1', 200)).status, /50[34]/);
+
+  const [loose, tight, search, conflict] = await Promise.all([
+    kvctl('get', 'k', '--max-staleness', '3600000'),
+    kvctl('get', 'k', '--max-staleness', '1', '--timeout', '1000'),
+    kvctl('search', 'v', '--max-staleness', '1', '--timeout', '1000'),
+    kvctl('get', 'k', '--max-staleness', '1', '--consistency', 'linearizable'),
+  ]);
+  t.match(loose, { code: 0, stdout: /^v/ });
+  t.same([tight.code, search.code, conflict.code], [3, 3, 2]);
 });
 
 t.test('status names a site that is down, and knows the sites of its replicas', async (t) => {

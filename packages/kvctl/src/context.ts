@@ -35,7 +35,8 @@ export interface GlobalArgs {
   readonly output: OutputFormat;
   readonly tokenFile?: string | undefined;
   readonly timeout?: number | undefined;
-  readonly consistency: Consistency;
+  readonly consistency?: Consistency | undefined;
+  readonly maxStaleness?: number | undefined;
   readonly hex?: boolean | undefined;
   readonly base64?: boolean | undefined;
   readonly principal?: string | undefined;
@@ -83,11 +84,15 @@ export class Context {
     out = new Output(args.output),
   ) {
     if (args.hex && args.base64) throw usage('--hex and --base64 are mutually exclusive');
+    if (args.maxStaleness !== undefined && args.consistency === 'linearizable')
+      throw usage(
+        '--max-staleness applies to stale reads, and cannot be combined with --consistency linearizable',
+      );
     if (args.tokenFile !== undefined) loadTokenFrom(args.tokenFile);
     this.out = out;
     this.timeoutMs = args.timeout ?? DEFAULT_TIMEOUT_MS;
     this.hasExplicitTimeout = args.timeout !== undefined;
-    this.consistency = args.consistency;
+    this.consistency = args.consistency ?? (args.maxStaleness === undefined ? 'linearizable' : 'stale');
     this.encoding = args.hex ? 'hex' : args.base64 ? 'base64' : 'text';
     this.principal = args.principal ?? defaultPrincipal();
     this.changeOptions = args.reason === undefined ? {} : { reason: args.reason };
@@ -153,6 +158,14 @@ export class Context {
     return this.hasExplicitTimeout ? this.timeoutMs : STRAGGLERS_MS;
   }
 
+  /** --consistency and --max-staleness as query parameters, for the commands that read over HTTP. */
+  get consistencyQuery(): string {
+    const { maxStaleness } = this.args;
+    return maxStaleness === undefined
+      ? `consistency=${this.consistency}`
+      : `max_staleness_ms=${maxStaleness}`;
+  }
+
   /** The status of every replica. */
   replicas(): Promise<ReplicaReport[]> {
     return fetchReplicaReports(this.endpoints, this.timeoutMs, this.stragglersMs, this.tls);
@@ -196,8 +209,15 @@ export class Context {
 
   /** All connection options as one string. Two contexts can share a client if their strings are equal. */
   get clientKey(): string {
-    const { timeoutMs, consistency, principal, tlsOptions } = this;
-    return JSON.stringify([this.args.endpoints, timeoutMs, consistency, principal, tlsOptions, getToken()]);
+    const { timeoutMs, consistencyQuery, principal, tlsOptions } = this;
+    return JSON.stringify([
+      this.args.endpoints,
+      timeoutMs,
+      consistencyQuery,
+      principal,
+      tlsOptions,
+      getToken(),
+    ]);
   }
 
   async connect(): Promise<KvdClient> {
@@ -222,6 +242,7 @@ export class Context {
         ...identity,
         timeoutMs,
         consistency,
+        ...defined({ maxStalenessMs: this.args.maxStaleness }),
         ...connectTimeoutOption,
         signal: noListener.signal,
       });

@@ -38,6 +38,7 @@ const GLOBALS = [
   'tls-key',
   'timeout',
   'consistency',
+  'max-staleness',
   'principal',
   'reason',
   'hex',
@@ -183,12 +184,20 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'member plan --force': MEMBERS,
   'member add --learner': MEMBERS,
   ...Object.fromEntries(
-    ['add', 'remove', 'promote', 'demote', 'replace', 'readmit', 'quorum', 'move-leader'].flatMap(
-      (change) => [
-        [`member ${change} --force`, MEMBERS],
-        [`member ${change} --wait`, MEMBERS],
-      ],
-    ),
+    [
+      'add',
+      'remove',
+      'promote',
+      'demote',
+      'replace',
+      'readmit',
+      'quorum',
+      'move-leader',
+      'prefer-leader',
+    ].flatMap((change) => [
+      [`member ${change} --force`, MEMBERS],
+      [`member ${change} --wait`, MEMBERS],
+    ]),
   ),
   'upgrade finalize --dry-run': ROLLBACK,
   'upgrade finalize --wait': ROLLBACK,
@@ -452,6 +461,7 @@ t.test(
       'tls-key': ['--tls-key', '/does/not/exist'],
       timeout: ['--timeout', '60'],
       consistency: ['--consistency', 'stale'],
+      'max-staleness': ['--max-staleness', '500'],
       principal: ['--principal', 'ada'],
       reason: ['--reason', 'because'],
       hex: ['--hex'],
@@ -558,7 +568,7 @@ const NEEDED: Readonly<Record<string, readonly string[]>> = {
   'recover apply': ['DATA', '--data', 'SCRIPT', '--peers', '1=127.0.0.1:1'],
 };
 
-t.test('--consistency stale reads without a majority', async (t) => {
+t.test('stale reads need no majority, unless their bound cannot be met', async (t) => {
   const bed = await setUp(t, 2);
   await bed.cluster.waitSameState();
   await bed.cluster.kill(2);
@@ -573,7 +583,8 @@ t.test('--consistency stale reads without a majority', async (t) => {
       '400',
       ...(command === 'elect' ? ['elect', 'none'] : (WORKING[command] ?? [])),
     ];
-    const fresh = await bed.run(words);
+    const [fresh, bounded] = [await bed.run(words), await bed.run([...words, '--max-staleness', '1'])];
+    t.ok(bounded.exitCode >= 3, `${command} --max-staleness 1: ${bounded.exitCode} ${bounded.text}`);
     t.ok(fresh.exitCode >= 3, `${command}: ${fresh.exitCode} ${fresh.text}`);
     const stale = await bed.run([...words, '--consistency', 'stale']);
     t.ok(stale.exitCode <= 1, `${command} --consistency stale: ${stale.exitCode} ${stale.text}`);

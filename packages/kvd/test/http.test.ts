@@ -116,7 +116,7 @@ test('unknown parameters, headers and paths are rejected before they reach the r
       '/v1/kv/a?consistancy=stale',
       {},
       400,
-      /unknown query parameter "consistancy"; expected one of: consistency, revision/,
+      /unknown query parameter "consistancy"; expected one of: consistency, max_staleness_ms, min_revision, revision/,
     ],
     ['GET', '/v1/kv/a?consistency=stale&consistency=stale', {}, 400, /given twice/],
     ['GET', '/v1/kv/a?revision=0', {}, 400, /revision must be an integer from 1 to/],

@@ -133,6 +133,7 @@ const UNUSED_OPTION_REASONS: Readonly<Record<GlobalOption, string>> = {
   'tls-key': 'does not connect to a cluster',
   timeout: 'does not wait for a cluster',
   consistency: 'reads nothing that could be stale',
+  'max-staleness': 'reads nothing that could be stale',
   principal: 'makes no change that is recorded in the history',
   reason: 'makes no change that is recorded in the history',
   hex: 'takes no keys or values',

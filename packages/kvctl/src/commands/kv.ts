@@ -212,7 +212,7 @@ export const KEY_COMMANDS: CommandRows = {
       const wanted = context.bytes(searchText);
       if (wanted.length === 0) throw usage('search needs a text of at least one byte');
       const scope = `in=${keys ? 'keys' : values ? 'values' : 'both'}&prefix=${percentEncode(context.bytes(prefix))}`;
-      const baseUrl = `/v1/search?text=${percentEncode(wanted)}&${scope}&ignore_case=${ignoreCase}&consistency=${context.consistency}`;
+      const baseUrl = `/v1/search?text=${percentEncode(wanted)}&${scope}&ignore_case=${ignoreCase}&${context.consistencyQuery}`;
       const matchCount = await printMatches(context, baseUrl, limit);
       if (matchCount > 0) return EXIT.done;
       context.out.log(`kvctl: no match for ${context.display(wanted)}`);

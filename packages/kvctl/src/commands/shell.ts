@@ -228,10 +228,14 @@ function isOperation(line: string): boolean {
 /**
  * Converts the global options that the shell was started with into arguments for a subcommand. `typed` names the global
  * options on the subcommand's own line. If --hex or --base64 is among them, the shell's encoding is left out.
+ * The same goes for --consistency and --max-staleness.
  */
 function globalArguments(args: GlobalArgs, typed: readonly string[]): string[] {
   const hasOwnEncoding = typed.includes('hex') || typed.includes('base64');
+  const consistencyOptions = ['consistency', 'max-staleness'];
+  const hasOwnConsistency = consistencyOptions.some((name) => typed.includes(name));
   return [...(hasOwnEncoding ? VALUE_OPTIONS : GLOBAL_OPTIONS), 'output'].flatMap((name) => {
+    if (hasOwnConsistency && consistencyOptions.includes(name)) return [];
     const value = Reflect.get(args, name) as string | number | boolean | undefined;
     return value === undefined ? [] : `--${name}=${value}`;
   });

@@ -115,7 +115,7 @@ async function saveFromAny(
   sink: AtomicFileWriter | null,
   stop: StopHandler,
 ): Promise<CheckedBackup> {
-  const { endpoints, consistency, timeoutMs, tls, out } = context;
+  const { endpoints, consistencyQuery, timeoutMs, tls, out } = context;
   const options = { timeoutMs, signal: stop.signal, tls };
   for (const [i, address] of endpoints.entries()) {
     // The bytes are written unchanged. They are decoded only to verify the backup and to show progress.
@@ -123,7 +123,7 @@ async function saveFromAny(
     let hasReceivedBytes = false;
     try {
       return await withProgress('saving', 'keys', async (show) => {
-        for await (const bytes of fetchBytes(address, `/v1/snapshot?consistency=${consistency}`, options)) {
+        for await (const bytes of fetchBytes(address, `/v1/snapshot?${consistencyQuery}`, options)) {
           hasReceivedBytes = true;
           decoder.push(bytes);
           await (sink ?? out).write(bytes);

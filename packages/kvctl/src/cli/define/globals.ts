@@ -18,6 +18,7 @@ export const VALUE_OPTIONS = [
   ...TLS_OPTIONS,
   'timeout',
   'consistency',
+  'max-staleness',
   'principal',
   'reason',
 ] as const;
@@ -27,7 +28,7 @@ export type GlobalOption = (typeof GLOBAL_OPTIONS)[number];
 
 /** Sets for commands to declare. Every command that connects to replicas uses this one. */
 export const CONNECTION_OPTIONS: readonly GlobalOption[] = ['endpoints', ...TLS_OPTIONS, 'timeout'];
-export const READ_OPTIONS: readonly GlobalOption[] = [...CONNECTION_OPTIONS, 'consistency'];
+export const READ_OPTIONS: readonly GlobalOption[] = [...CONNECTION_OPTIONS, 'consistency', 'max-staleness'];
 export const WRITE_OPTIONS: readonly GlobalOption[] = [...CONNECTION_OPTIONS, 'principal', 'reason'];
 /** The KEY_ sets add --hex and --base64, for commands that take keys or values. */
 export const KEY_CONNECTION_OPTIONS: readonly GlobalOption[] = [...CONNECTION_OPTIONS, ...ENCODING_OPTIONS];
@@ -78,10 +79,13 @@ export const globalOptionDefinitions = (): Readonly<
   consistency: {
     ...stringOption(
       'read consistency: linearizable, or stale, which needs no quorum but may return old data [linearizable]',
-      'linearizable',
     ),
     choices: ['linearizable', 'stale'],
   },
+  'max-staleness': number(
+    'read from a nearby replica if its data is at most this many ms old, and otherwise linearizably',
+    0,
+  ).yargs('--max-staleness'),
   principal: stringOption(
     "author to record in the history; '' records none [KVCTL_PRINCIPAL, or USER@HOST]",
     process.env.KVCTL_PRINCIPAL,
