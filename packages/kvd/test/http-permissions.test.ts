@@ -55,5 +55,11 @@ test('a token without permission gets 403 for an invalid request, at the leader,
       t.strictSame(statuses, [400, isForWriter ? 400 : 403, 403], `${method} ${path} at ${port}`);
     }
     t.equal(await statusOf(port, reader, 'POST', '/v1/txn', '{'), 400, 'a transaction may only read');
+    if (port === found[2]) continue;
+    // A bound of 0 cannot be met locally, so a follower forwards the read with its token.
+    for (const bound of ['max_staleness_ms=0', 'min_revision=0']) {
+      t.equal(await statusOf(port, writer, 'GET', `/v1/kv/app/1?${bound}`, ''), 404, bound);
+      t.equal(await statusOf(port, writer, 'GET', `/v1/kv/other?${bound}`, ''), 403, bound);
+    }
   }
 });

@@ -257,6 +257,19 @@ test('a scan returns lines in key order across several pages, with base64 for by
   t.equal((await lines('')).length, 1);
 });
 
+test('the later pages of a scan with a staleness bound wait for the revision of the first', async (t) => {
+  const { port, replica } = await serve(t);
+  for (const key of ['a', 'b', 'c']) await call(port, 'PUT', `/v1/kv/${key}`, 'x');
+  await call(port, 'GET', '/v1/kv?max_staleness_ms=500');
+  t.strictSame(
+    replica.requests.slice(-2).map(({ bounds }) => bounds),
+    [
+      { minRevision: 0, maxStalenessMs: 500 },
+      { minRevision: 3, maxStalenessMs: null },
+    ],
+  );
+});
+
 test('a scan that fails midway aborts the response instead of returning a short result', async (t) => {
   const { port, replica } = await serve(t);
   for (const key of ['a', 'b', 'c', 'd']) await call(port, 'PUT', `/v1/kv/${key}`, 'x');
