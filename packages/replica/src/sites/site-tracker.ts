@@ -83,9 +83,11 @@ export class SiteTracker {
     return index < 0 ? preferredSites.length : index;
   }
 
-  /** The round trip between two replicas, or null if neither has measured it recently. */
-  readonly roundTripMs = (a: ReplicaId, b: ReplicaId): number | null =>
-    this.measuredBy(a, b) ?? this.measuredBy(b, a);
+  /** The shorter of the round trips that two replicas measure to each other, or null if neither has a recent one. */
+  readonly roundTripMs = (a: ReplicaId, b: ReplicaId): number | null => {
+    const measured = [this.measuredBy(a, b), this.measuredBy(b, a)].filter((ms) => ms !== null);
+    return measured.length === 0 ? null : Math.min(...measured);
+  };
 
   /** The round trip from this replica, rounded to a tenth of a ms. Null if it has not been measured recently. */
   roundTripTo(id: ReplicaId): number | null {
