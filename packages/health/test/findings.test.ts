@@ -256,6 +256,11 @@ test('a risky layout is a warning', async (t) => {
   t.same(said(up(1, atSites({ layout })), up(2), up(3)), [
     'warning: The cluster does not survive the loss of site paris.',
   ]);
+  t.match(
+    said(up(1), up(2, atSites({ layout })), up(3)).join(),
+    'loss of site paris',
+    'known only to a follower',
+  );
 });
 
 test('a leader outside the first preferred site is a note that says why', async (t) => {
