@@ -5,7 +5,7 @@
  */
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
-import { type ReplicaOverrides, planOf, runSeeds, simulate } from '@kvd/sim';
+import { EXTENDED_SEEDS_FROM, type ReplicaOverrides, planOf, runSeeds, simulate } from '@kvd/sim';
 import { test } from 'tap';
 import { say } from './support/say.js';
 
@@ -33,17 +33,17 @@ class Stopwatch {
 }
 
 /**
- * The first seed: below 2^32, and far from the small seeds that people enter manually. Outside a git repository it is a
- * constant.
+ * The first seed. It is among those whose runs have bounded stale reads, and often sites. Outside a git repository
+ * it is a constant.
  */
 function firstSeed(): number {
   const given = process.env['KVD_SIM_FROM'];
   if (given !== undefined) return Number(given);
   try {
     const hash = execFileSync('git', ['rev-parse', 'HEAD'], { cwd: ROOT, encoding: 'utf8', stdio: 'pipe' });
-    return Number.parseInt(hash.slice(0, 8), 16);
+    return EXTENDED_SEEDS_FROM + Number.parseInt(hash.slice(0, 8), 16);
   } catch {
-    return 1_000_000;
+    return EXTENDED_SEEDS_FROM;
   }
 }
 
@@ -87,6 +87,7 @@ test('the same seed gives the same run, event by event, and different seeds give
     [2, 'members-come-and-go'],
     [3, 'witness-joins'],
     [4, 'witness-joins'],
+    [1, 'site-loss'],
   ] as const;
   for (const [seed, scenario] of runs) {
     const first = await simulate(planOf(seed, null, scenario));

@@ -26,5 +26,6 @@ export { lessonPlan } from './lessons/stage.js';
 export { DiskViews, valueText } from './lessons/disk-view.js';
 export type { Host } from './machine/host.js';
 export type { ReplicaOverrides } from './overrides.js';
+export { EXTENDED_SEEDS_FROM } from './plan/generate-sites.js';
 export { simulate, World } from './run/world.js';
 export { planOf, SCENARIOS } from './scenarios/index.js';

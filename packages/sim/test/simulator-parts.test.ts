@@ -6,6 +6,7 @@ import { CLUSTER_VERSION } from '@kvd/protocol';
 import { test } from 'tap';
 import { VirtualClock } from '../src/run/clock.js';
 import { randomPlan } from '../src/plan/generate.js';
+import { EXTENDED_SEEDS_FROM } from '../src/plan/generate-sites.js';
 import { Network } from '../src/network/network.js';
 import type { NetworkNode } from '../src/network/network-node.js';
 import { EventLog } from '../src/run/event-log.js';
@@ -105,6 +106,17 @@ test('every scenario has enough replicas, faults and operations', (t) => {
   t.end();
 });
 
+test('high seeds add bounded stale reads, sites and held upgrades, and low seeds never do', (t) => {
+  const plansFrom = (first: number): Plan[] =>
+    Array.from({ length: 100 }, (_, i) => randomPlan(first + i, null));
+  const high = plansFrom(EXTENDED_SEEDS_FROM);
+  t.ok(high.every(({ operations }) => operations.some(({ maxStalenessMs }) => maxStalenessMs !== undefined)));
+  t.ok(high.filter(({ sites }) => sites !== undefined).length > 30);
+  t.ok(high.filter(({ holdsUpgrade }) => holdsUpgrade === true).length > 3);
+  t.notOk(plansFrom(EXTENDED_SEEDS_FROM - 100).some(({ hasSteadyClocks }) => hasSteadyClocks === true));
+  t.end();
+});
+
 test('the journal digest distinguishes runs by their events, the affected nodes and the order', (t) => {
   const digest = (...marks: [number, number, number][]) => {
     const clock = new VirtualClock();
@@ -148,6 +160,8 @@ const machine = (number: number, supportedVersion = 0, heard: number[] = []): Ne
   address: `${number}`,
   clusterId: '',
   supportedVersion,
+  holdsUpgrade: false,
+  siteDelayMs: () => 0,
   dials: () => true,
   deliver: (run) => run(),
   onFrame: (_, bytes) => void heard.push(bytes.length),

@@ -13,6 +13,7 @@ import { MEMBER_BUGS } from './member-bugs.js';
 import { patchCounts, PlantError } from './patch.js';
 import { QUOTA_BUGS } from './quota-bugs.js';
 import { SENDER_BUGS } from './sender-bugs.js';
+import { STALE_READ_BUGS } from './stale-read-bugs.js';
 import { STORAGE_BUGS } from './storage-bugs.js';
 import { WAL_BUGS } from './wal-bugs.js';
 
@@ -26,6 +27,7 @@ export const PLANTED_BUGS: readonly Bug[] = [
   ...QUOTA_BUGS,
   ...MEMBER_BUGS,
   ...SENDER_BUGS,
+  ...STALE_READ_BUGS,
 ];
 
 export interface SeedSearchResult {

@@ -4,15 +4,31 @@
  * closes the connection; a simulated one simply does not receive the frame.
  */
 import { type Configuration, clusterVersionOf, type Value } from '@kvd/paxos';
-import { HOST_MESSAGES_VERSION, CHOSEN_NOTIFICATION_VERSION, TOKENS_VERSION } from '@kvd/protocol';
+import {
+  HOST_MESSAGES_VERSION,
+  CHOSEN_NOTIFICATION_VERSION,
+  BOUNDED_READS_VERSION,
+  SITES_VERSION,
+  TOKENS_VERSION,
+} from '@kvd/protocol';
 import { decodePeerFrame, type PeerMessage } from '@kvd/replica';
 
-/** The message types with which replicas tell each other promptly that slots have been chosen. */
-const CHOSEN_NOTIFICATION_TYPES: ReadonlySet<PeerMessage['type']> = new Set([
-  'eager-answer',
-  'notice',
-  'forward-answer',
-]);
+/** The version that introduced each message type. The types that are not listed have always existed. */
+const VERSION_OF_MESSAGE: Partial<Record<PeerMessage['type'], number>> = {
+  // A forwarded client request that carries the client's auth token.
+  'forward-asked': TOKENS_VERSION,
+  // A message between the daemons that host the replicas.
+  'owner-message': HOST_MESSAGES_VERSION,
+  // With these three, replicas tell each other promptly that slots have been chosen.
+  'eager-answer': CHOSEN_NOTIFICATION_VERSION,
+  notice: CHOSEN_NOTIFICATION_VERSION,
+  'forward-answer': CHOSEN_NOTIFICATION_VERSION,
+  ping: SITES_VERSION,
+  pong: SITES_VERSION,
+  'manual-transfer': SITES_VERSION,
+  'freshness-request': BOUNDED_READS_VERSION,
+  'freshness-proof': BOUNDED_READS_VERSION,
+};
 
 /** The highest version required by any message type, or any membership configuration, in the frame. 0 if none is. */
 export function requiredVersionOfFrame(frame: Uint8Array): number {
@@ -20,11 +36,7 @@ export function requiredVersionOfFrame(frame: Uint8Array): number {
   decodePeerFrame(frame, ({ message }) => {
     for (const configuration of configurationsIn(message))
       version = Math.max(version, clusterVersionOf(configuration));
-    // `forward-asked` is a forwarded client request that carries the client's auth token.
-    if (message.type === 'forward-asked') version = Math.max(version, TOKENS_VERSION);
-    // `owner-message` is a message between the daemons that host the replicas.
-    if (message.type === 'owner-message') version = Math.max(version, HOST_MESSAGES_VERSION);
-    if (CHOSEN_NOTIFICATION_TYPES.has(message.type)) version = Math.max(version, CHOSEN_NOTIFICATION_VERSION);
+    version = Math.max(version, VERSION_OF_MESSAGE[message.type] ?? 0);
   });
   return version;
 }

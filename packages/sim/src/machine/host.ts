@@ -9,7 +9,7 @@
  * `world.awaitAsyncWork()` makes the simulator let pending promises run before its next event.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
-import { CLUSTER_VERSION, type TokenId } from '@kvd/protocol';
+import { BOUNDED_READS_VERSION, CLUSTER_VERSION, type TokenId } from '@kvd/protocol';
 import {
   Replica,
   type ReplicaOptions,
@@ -38,7 +38,7 @@ import { Inbox } from './inbox.js';
 import { requiredVersionOfFrame } from './frame-version.js';
 import { observeLog, observeState, type StorageProcess } from './observed-storage.js';
 import type { Urgency } from '../network/network.js';
-import { batchesReplication, replicaOptions } from './replica-options.js';
+import { batchesReplication, replicaOptions, startsOldRelease } from './replica-options.js';
 import { SimStorageGuard } from './storage-guard.js';
 import type { MachineContext } from './machine-context.js';
 
@@ -47,6 +47,8 @@ const RESTART_MS = 400;
 const STOP_TIMEOUT_MS = 2000;
 /** The wall-clock time at the start of a run, in ms since 1970. */
 const WALL_CLOCK_START_MS = 1_700_000_000_000;
+/** A process's steady clock starts at an arbitrary reading below this. */
+const STEADY_ORIGIN_MS_MAX = 1_000_000_000;
 /** The probability that a directory verification is aborted for a reason unrelated to the disk. */
 const VERIFICATION_ABORT_PROBABILITY = 0.1;
 /** A value for the boolean parameter of recordDiskLoss(). */
@@ -131,6 +133,17 @@ export class Host implements NetworkNode {
     return this.world.plan.witnesses.includes(this.id);
   }
 
+  get holdsUpgrade(): boolean {
+    return this.world.plan.holdsUpgrade === true && this.supportedVersion === CLUSTER_VERSION;
+  }
+
+  siteDelayMs(other: NetworkNode): number {
+    const { sites } = this.world.plan;
+    if (sites === undefined) return 0;
+    const { placement, roundTripsMs } = sites;
+    return (roundTripsMs[placement[this.id - 1] ?? 0]?.[placement[other.id - 1] ?? 0] ?? 0) / 2;
+  }
+
   dials(other: NetworkNode): boolean {
     return this.dialer.dials(other);
   }
@@ -196,8 +209,7 @@ export class Host implements NetworkNode {
     if (this.phase !== 'down' || this.downFaults > 0 || !this.isInstalled || this.isRemoved) return;
     const { world, id } = this;
     this.processNumber += 1;
-    // Until its planned upgrade time, the machine runs the release that predates cluster versions (version 0).
-    this.supportedVersion = world.clock.nowMs < (world.plan.upgradedMs?.[id - 1] ?? 0) ? 0 : CLUSTER_VERSION;
+    this.supportedVersion = startsOldRelease(world.plan, id, world.clock.nowMs) ? 0 : CLUSTER_VERSION;
     this.phase = 'opening';
     this.isDying = false;
     world.eventLog.mark(EVENT_KIND.start, id, this.processNumber);
@@ -334,6 +346,7 @@ export class Host implements NetworkNode {
       address,
       other?.clusterId ?? '',
       other?.supportedVersion ?? CLUSTER_VERSION,
+      other?.holdsUpgrade,
     );
   }
 
@@ -436,12 +449,21 @@ export class Host implements NetworkNode {
 
   private createReplicaOptions(opened: OpenedDirectory): ReplicaOptions {
     const { world, id } = this;
-    const { address, isJoining: joins, isWitness, supportedVersion } = this;
+    const { address, isJoining: joins, isWitness, supportedVersion, holdsUpgrade } = this;
     // Whether this directory may take part in bootstrapping. It may not after a damaged directory was quarantined.
     const { mayBootstrap } = opened;
     const newClusterId = this.random.identifier();
     return {
-      ...replicaOptions(world, { address, joins, isWitness, supportedVersion, mayBootstrap, newClusterId }),
+      ...replicaOptions(world, {
+        id,
+        address,
+        joins,
+        isWitness,
+        supportedVersion,
+        holdsUpgrade,
+        mayBootstrap,
+        newClusterId,
+      }),
       // After the machines have changed addresses, exercise both ways to find peers: replicas with even ids are given
       // each peer's address, the others only a list of addresses to try.
       ...(this.candidateAddresses.length > 0 &&
@@ -476,6 +498,8 @@ export class Host implements NetworkNode {
         recorder: world.eventLog.recording.recorderOf(id, () => this.isDying),
       }),
       random: this.random.fork(`life ${this.processNumber}`).next,
+      ...(world.plan.hasSteadyClocks === true &&
+        this.supportedVersion >= BOUNDED_READS_VERSION && { steadyMs: this.createSteadyClock() }),
       endOfTurn: (task) => this.after(0, task),
       ...(overrides.core && { createCore: overrides.core }),
       listeners: {
@@ -485,6 +509,17 @@ export class Host implements NetworkNode {
         },
       },
     };
+  }
+
+  /**
+   * Creates the steady clock of a process. It drifts like the machine's timers, runs on during a pause, and ignores
+   * jumps of the wall clock. Each process has its own origin, so readings of two processes cannot be compared.
+   */
+  private createSteadyClock(): () => number {
+    const { clock, plan } = this.world;
+    const random = new Random(plan.seed, `steady clock ${this.number} ${this.processNumber}`);
+    const originMs = random.between(0, STEADY_ORIGIN_MS_MAX);
+    return () => originMs + clock.nowMs * this.clockRate;
   }
 
   /** The view of this process that observeLog() needs. */

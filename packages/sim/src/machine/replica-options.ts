@@ -2,17 +2,21 @@
  * Builds the options of a simulated replica. Most are copied from the plan, which holds the settings that the seed of a
  * simulator run determines. plan/plan.ts describes each of them.
  */
+import { SITES_VERSION } from '@kvd/protocol';
 import type { ReplicaOptions } from '@kvd/replica';
+import type { Plan } from '../plan/plan.js';
 import type { MachineContext } from './machine-context.js';
 
 /** Options that differ from machine to machine. */
 export interface MachineOptions {
+  readonly id: number;
   readonly address: string;
   /** True if the replica joins an existing cluster instead of bootstrapping one. */
   readonly joins: boolean;
   readonly isWitness: boolean;
   /** The highest cluster version (feature level) that the simulated release supports. */
   readonly supportedVersion: number;
+  readonly holdsUpgrade: boolean;
   /** True if its data directory may take part in bootstrapping a new cluster. */
   readonly mayBootstrap: boolean;
   /** The id that the cluster gets if this replica bootstraps it. */
@@ -27,10 +31,26 @@ export function batchesReplication({ seed }: Pick<MachineContext['plan'], 'seed'
   return seed % 3 === 0;
 }
 
+/** True if a process that the machine starts at `nowMs` runs the release that predates cluster versions. */
+export function startsOldRelease({ upgradedMs, downgrade }: Plan, id: number, nowMs: number): boolean {
+  const isDowngraded = downgrade?.replica === id && nowMs >= downgrade.fromMs && nowMs < downgrade.untilMs;
+  return isDowngraded || nowMs < (upgradedMs?.[id - 1] ?? 0);
+}
+
 export function replicaOptions(
   { plan, seedPeers, initialMembers }: Pick<MachineContext, 'plan' | 'seedPeers' | 'initialMembers'>,
-  { address, joins, isWitness, supportedVersion, mayBootstrap, newClusterId }: MachineOptions,
+  {
+    id,
+    address,
+    joins,
+    isWitness,
+    supportedVersion,
+    holdsUpgrade,
+    mayBootstrap,
+    newClusterId,
+  }: MachineOptions,
 ): ReplicaOptions {
+  const { sites } = plan;
   return {
     // A replica gets either the initial members, to bootstrap with, or the addresses to contact in order to join.
     initialMembers: joins ? null : initialMembers.replicas,
@@ -40,6 +60,12 @@ export function replicaOptions(
     readmit: plan.readmit,
     witness: isWitness,
     supportedVersion,
+    holdUpgrade: holdsUpgrade,
+    ...(sites !== undefined &&
+      supportedVersion >= SITES_VERSION && {
+        site: sites.names[sites.placement[id - 1] ?? 0] ?? '',
+        leaderHoldDownMs: sites.holdDownMs,
+      }),
     newClusterId,
     mayBootstrap,
     address,

@@ -16,6 +16,10 @@ export interface NetworkNode {
    */
   readonly clusterId: string;
   readonly supportedVersion: number;
+  /** True if its process was started with --hold-upgrade, which it also announces. */
+  readonly holdsUpgrade: boolean;
+  /** The time that a frame needs from this machine's site to the other's. 0 within a site, and without sites. */
+  siteDelayMs(other: NetworkNode): number;
   /**
    * True if its process dials the other machine at that machine's address. It can send only to machines that it dials.
    */

@@ -25,6 +25,8 @@ import type { Random } from '../run/random.js';
 const SILENCE_MS = 1500;
 /** The maximum time to establish a connection. */
 const CONNECT_MS = 20;
+/** Between sites, a handshake also takes this many one-way trips. */
+const HANDSHAKE_TRIPS = 4;
 /** The time until a machine learns that its peer has closed the connection. */
 const RESET_MS = 3;
 /** With `hasLateFrames`, this fraction of all frames is delayed by up to `LATE_MS` more. */
@@ -188,7 +190,8 @@ export class Network {
       local.peer = null;
       dropFrames(local);
       // A reset cannot cross a partition, so in that case the peer notices only by timeout.
-      this.breakLink(link, this.isBlocked(node.number, other.node.number) ? SILENCE_MS : RESET_MS);
+      const isBlocked = this.isBlocked(node.number, other.node.number);
+      this.breakLink(link, isBlocked ? SILENCE_MS : RESET_MS + node.siteDelayMs(other.node));
     }
   }
 
@@ -268,7 +271,7 @@ export class Network {
       link.epoch !== epoch && !(this.hasLateFrames && receiver.processNumber === processNumber);
     for (let copy = 0; copy < copies; copy++) {
       const isOriginal = copy === 0;
-      this.clock.at(this.drawArrivalMs(receiverEnd, arrivalField, isOriginal), () => {
+      this.clock.at(this.drawArrivalMs(sender, receiverEnd, arrivalField, isOriginal), () => {
         if (isDropped()) return;
         if (isOriginal && link.epoch === epoch) senderEnd.bytesInFlight -= bytes.length;
         if (this.isBlocked(sender.number, receiver.number)) return;
@@ -282,10 +285,16 @@ export class Network {
   }
 
   /** Picks the time at which a frame arrives. Later frames queue behind an original, but not behind a duplicate. */
-  private drawArrivalMs(receiverEnd: LinkEnd, arrivalField: ArrivalField, isOriginal: boolean): number {
+  private drawArrivalMs(
+    sender: NetworkNode,
+    receiverEnd: LinkEnd,
+    arrivalField: ArrivalField,
+    isOriginal: boolean,
+  ): number {
     const { random, conditions } = this;
     const previousArrivalMs = receiverEnd[arrivalField];
-    let atMs = this.clock.nowMs + conditions.delayMs + random.exponential(conditions.jitterMs);
+    const delayMs = conditions.delayMs + sender.siteDelayMs(receiverEnd.node);
+    let atMs = this.clock.nowMs + delayMs + random.exponential(conditions.jitterMs);
     // A reordered frame gets an extra delay. Any other frame arrives no earlier than the frame before it.
     if (random.chance(conditions.reordering)) atMs += random.between(0, 10 * (conditions.jitterMs + 1));
     else atMs = Math.max(atMs, previousArrivalMs);
@@ -298,9 +307,9 @@ export class Network {
   private connect(link: Link): void {
     if (link.up || link.connecting) return;
     link.connecting = true;
-    this.clock.after(this.random.between(1, CONNECT_MS), () => {
+    const [{ node: a }, { node: b }] = link.ends;
+    this.clock.after(this.random.between(1, CONNECT_MS) + HANDSHAKE_TRIPS * a.siteDelayMs(b), () => {
       link.connecting = false;
-      const [{ node: a }, { node: b }] = link.ends;
       if (link.up || !this.up.has(a) || !this.up.has(b)) return;
       if (this.isBlocked(a.number, b.number) || this.isBlocked(b.number, a.number)) return;
       if (!a.accepts(b) || !b.accepts(a)) return;

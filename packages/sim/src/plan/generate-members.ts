@@ -14,7 +14,7 @@ const REPLICAS_MAX = 9;
  * lost its disk, and matters only if the leader does not do that automatically. `accept-quorum` sets the size of the
  * Paxos phase-2 quorum.
  */
-const CHANGE_TYPES: readonly PlannedMemberChange['type'][] = [
+const CHANGE_TYPES = [
   'add',
   'add',
   'add',
@@ -28,7 +28,7 @@ const CHANGE_TYPES: readonly PlannedMemberChange['type'][] = [
   'accept-quorum',
   'move-leader',
   'readmit',
-];
+] as const;
 
 export function withMembershipChanges(random: Random, basePlan: Plan): Plan {
   if (!random.chance(MEMBERSHIP_PROBABILITY)) return basePlan;
@@ -90,7 +90,7 @@ function drawChange(random: Random, { electionTimeoutMs, replicas, spares }: Pla
   const drawAnyId = (): number => random.integer(1, replicas + spares);
   const drawMember = (): FaultTarget => (random.chance(0.3) ? 'leader' : drawAnyId());
   const drawSpare = (): number => replicas + random.integer(1, Math.max(1, spares));
-  const drawRequest = (type: PlannedMemberChange['type'], joiner: number): PlannedMemberChange => {
+  const drawRequest = (type: (typeof CHANGE_TYPES)[number], joiner: number): PlannedMemberChange => {
     if (type === 'add') return { type, replica: joiner, promote: random.chance(0.8) };
     if (type === 'replace') return { type, replica: joiner, replaces: drawMember() };
     if (type === 'accept-quorum') return { type, size: random.pick([0, 0, 1, 2, 3, 4]) };

@@ -11,6 +11,7 @@ import { FaultRandom, sortedByTime } from './fault-random.js';
 import { drawFaults, drawNetworkConditions } from './generate-faults.js';
 import { withMembershipChanges } from './generate-members.js';
 import { drawOperations, drawLongRunningClients } from './generate-operations.js';
+import { withSitesAndBounds } from './generate-sites.js';
 import type { Fault, Plan, PlanShape } from './plan.js';
 
 /**
@@ -41,9 +42,11 @@ export function randomPlan(seed: number, replicas: number | null): Plan {
     operations: [],
   });
   const plan = { ...drawn, operations: drawOperations(random, drawn, drawn.faults) };
-  return seed % SLOW_MOTION_EVERY === SLOW_MOTION_EVERY - 1
-    ? inSlowMotion(plan, random.pick(SLOW_MOTION_FACTORS))
-    : withFuzzers(withTenants(plan));
+  return withSitesAndBounds(
+    seed % SLOW_MOTION_EVERY === SLOW_MOTION_EVERY - 1
+      ? inSlowMotion(plan, random.pick(SLOW_MOTION_FACTORS))
+      : withFuzzers(withTenants(plan)),
+  );
 }
 
 function withFuzzers(plan: Plan): Plan {

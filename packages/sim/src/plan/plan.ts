@@ -167,7 +167,9 @@ export type PlannedMemberChange =
       readonly type: 'remove' | 'demote' | 'promote' | 'readmit' | 'move-leader';
       readonly replica: FaultTarget;
     }
-  | { readonly type: 'accept-quorum'; readonly size: number };
+  | { readonly type: 'accept-quorum'; readonly size: number }
+  | { readonly type: 'prefer-leader'; readonly sites: readonly string[] }
+  | { readonly type: 'finalize-upgrade' };
 
 export type Fault = FaultAction & { readonly atMs: number };
 
@@ -178,6 +180,17 @@ export interface NetworkConditions {
   readonly reordering: number;
   readonly delayMs: number;
   readonly jitterMs: number;
+}
+
+/** Where the machines are. The other fields refer to a site by its index in `names`. */
+export interface SitePlan {
+  readonly names: readonly string[];
+  /** The site of each machine, including spares. Replica N is at index N - 1. */
+  readonly placement: readonly number[];
+  /** The round trip between each pair of sites, in addition to the delays of the network conditions. */
+  readonly roundTripsMs: readonly (readonly number[])[];
+  /** How long a voter at a preferred site must be healthy before leadership returns to it. */
+  readonly holdDownMs: number;
 }
 
 export interface ClientPlan {
@@ -199,6 +212,8 @@ export interface ClientPlan {
   readonly responseDelayMs: number;
   /** Probability that the next attempt goes to the same replica. */
   readonly stickiness: number;
+  /** The replicas that the client uses. Default: all. */
+  readonly replicas?: readonly number[];
 }
 
 /**
@@ -207,7 +222,8 @@ export interface ClientPlan {
  * accounts. `fenced-add` abandons an increment and queries its outcome. `hold` acquires and holds a lock. `audit` reads
  * everything from one replica. `watch` starts a watcher that stays for the rest of the run. `rights` runs through the
  * lifecycle of an auth token. `odd-writer` is a fuzzer that writes malformed values. `tenant` is a client whose token
- * has a storage quota.
+ * has a storage quota. `stale-get` is a stale read at a random replica, and `put-then-stale-get` sends one as soon as a
+ * put has completed.
  */
 export type OperationKind =
   | 'put'
@@ -216,6 +232,8 @@ export type OperationKind =
   | 'scan'
   | 'delete-range'
   | 'keyed-put'
+  | 'stale-get'
+  | 'put-then-stale-get'
   | 'get-past'
   | 'scan-past'
   | 'bank-past'
@@ -248,6 +266,8 @@ export interface PlannedOperation {
   readonly seed?: number;
   /** Time to live of a lease. */
   readonly ttlMs?: number;
+  /** The staleness bound of a stale read. Default: none. */
+  readonly maxStalenessMs?: number;
 }
 
 export interface Plan {
@@ -268,6 +288,17 @@ export interface Plan {
    * versions. If absent, all members run the current release.
    */
   readonly upgradedMs?: readonly number[];
+  /** If true, the current release is started with --hold-upgrade. Default: false. */
+  readonly holdsUpgrade?: boolean;
+  /** A period in which one upgraded replica starts with the old release again. Requires `holdsUpgrade`. */
+  readonly downgrade?: { readonly replica: number; readonly fromMs: number; readonly untilMs: number };
+  /**
+   * If true, replicas get a steady clock, with which they measure round trips and prove their freshness. Default:
+   * false.
+   */
+  readonly hasSteadyClocks?: boolean;
+  /** Absent if the machines have no sites. Requires `hasSteadyClocks`. */
+  readonly sites?: SitePlan;
   /** If true, authentication may be enabled, so all clients present an admin token. Default: false. */
   readonly authEnabled?: boolean;
   readonly tickMs: number;

@@ -11,6 +11,7 @@
  * A `Host` is a simulated machine. Components receive the world itself, and reach each other through its fields.
  */
 import {
+  BOUNDED_READS_VERSION,
   NO_TOKEN,
   INTERNAL_TOKEN,
   CHOSEN_NOTIFICATION_VERSION,
@@ -29,6 +30,7 @@ import { GuaranteeChecker } from '../checkers/client-guarantees.js';
 import { RollbackChecker } from '../checkers/rollbacks.js';
 import { StateChecker } from '../checkers/state-machines.js';
 import { MonotonicReadChecker } from '../checkers/monotonic-reads.js';
+import { StaleReadChecker } from '../checkers/stale-reads.js';
 import { checkRun } from '../checkers/final-checks.js';
 import { asViolation, liveness, safety, type Violation } from '../checkers/violation.js';
 import { ProtocolChecker } from '../checkers/protocol.js';
@@ -106,6 +108,7 @@ export class World {
   /** Checks the replicas' state machines against each other and against `reference`. */
   readonly states: StateChecker;
   readonly monotonicReads: MonotonicReadChecker;
+  readonly staleReads: StaleReadChecker;
   readonly rollbacks: RollbackChecker;
   /** Records the clients' operations for the linearizability check. */
   readonly history: HistoryChecker;
@@ -157,6 +160,7 @@ export class World {
       ...time,
       leadersSince: (sinceMs) => this.leaderships.filter(({ atMs }) => atMs >= sinceMs).length,
     });
+    this.staleReads = new StaleReadChecker(time.nowMs, Math.min(1, ...plan.clockRates));
     this.history = new HistoryChecker(() => clock.nowMs);
     this.initialMembers = initialMembersOf(plan);
     this.scenario = scenarioNamed(plan.scenario);
@@ -360,7 +364,7 @@ export class World {
       const queue = plan.operations
         .map((operation, index) => ({ index, operation }))
         .filter(({ operation }) => operation.client === id);
-      return this.createClient(id, clientPlan, queue, allReplicaIds);
+      return this.createClient(id, clientPlan, queue, clientPlan.replicas ?? allReplicaIds);
     });
   }
 
@@ -372,6 +376,7 @@ export class World {
   ): SimClient {
     const network = {
       replicaIds,
+      supportsBounds: (id: ReplicaId) => (this.hosts[id - 1]?.supportedVersion ?? 0) >= BOUNDED_READS_VERSION,
       send: (client: SimClient, to: ReplicaId, frame: Uint8Array, token?: TokenId) =>
         this.connections.request(client, to, frame, token),
       watch: (client: SimClient, at: ReplicaId, fromRevision: Revision, random: Random) =>
@@ -384,6 +389,7 @@ export class World {
       network,
       this.history,
       this.guarantees,
+      this.staleReads,
       this.clock,
       this.random.fork(`client ${id}`),
     );

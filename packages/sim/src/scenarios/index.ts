@@ -15,6 +15,8 @@ import { MEMBERS } from './members.js';
 import { NETWORKS } from './networks.js';
 import { ROLE_KILLS } from './roles.js';
 import type { Scenario } from './scenario.js';
+import { SITE_SCENARIOS } from './sites.js';
+import { STALE_READS } from './stale-reads.js';
 import { WITNESSES } from './witnesses.js';
 
 export const SCENARIOS: readonly Scenario[] = [
@@ -25,6 +27,8 @@ export const SCENARIOS: readonly Scenario[] = [
   ...MEMBERS,
   ...WITNESSES,
   ...ROLE_KILLS,
+  ...SITE_SCENARIOS,
+  ...STALE_READS,
 ];
 
 export function scenarioNamed(name: string): Scenario | undefined {
@@ -41,7 +45,13 @@ export function planOf(seed: number, replicas: number | null, name: string | nul
   if (name === null) return randomPlan(seed, replicas);
   const scenario = scenarioNamed(name);
   if (scenario === undefined) throw new Error(`unknown scenario "${name}"`);
-  const { replicasMin = 3, shape, dataOperationScale, retime = (atMs) => atMs } = scenario;
+  const {
+    replicasMin = 3,
+    shape,
+    dataOperationScale,
+    hasOwnOperations = false,
+    retime = (atMs) => atMs,
+  } = scenario;
   const random = new Random(seed, `scenario ${name}`);
   const size = replicas ?? Math.max(replicasMin, random.pick([3, 3, 3, 5, 4, 2, 1, 7]));
   // Start from random settings. The scenario's `shape` overrides some, and its `retime` moves operations in time.
@@ -55,7 +65,7 @@ export function planOf(seed: number, replicas: number | null, name: string | nul
   const plan = { ...drawn, ...shape?.(drawn) };
   const faults = sortedByTime([scenario.faults(new FaultRandom(random.seed(), 'faults', plan), plan)].flat());
   const operations = sortedByTime([
-    ...drawOperations(random, plan, faults, dataOperationScale),
+    ...(hasOwnOperations ? [] : drawOperations(random, plan, faults, dataOperationScale)),
     ...plan.operations,
   ]);
   return {

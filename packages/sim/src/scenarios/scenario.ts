@@ -7,6 +7,7 @@
  * Each run follows a plan (plan/plan.ts): the cluster's settings, its faults and its client operations, all generated
  * from the seed. Faults end at the plan's `faultsEndMs`.
  */
+import type { StaleReadChecker } from '../checkers/stale-reads.js';
 import { liveness } from '../checkers/violation.js';
 import { memberChange, type FaultRandom } from '../plan/fault-random.js';
 import type {
@@ -25,6 +26,7 @@ import type { Operator } from '../workload/operator.js';
 /** What a scenario can inspect after its run has ended. */
 export interface EndedRun extends SimCluster {
   readonly operator: Operator;
+  readonly staleReads: StaleReadChecker;
   /** The reasons for which processes refused to start. */
   readonly refusals: readonly string[];
 }
@@ -44,6 +46,8 @@ export interface Scenario {
   readonly shape?: (plan: Plan) => Partial<Plan>;
   /** Scales the number of operations beyond basic reads and writes, such as transactions. Default: random. */
   readonly dataOperationScale?: number;
+  /** True if the run has only the operations that `shape` returns, and no generated ones. */
+  readonly hasOwnOperations?: boolean;
   readonly faults: FaultGenerator;
   /** Returns a new start time for the plan's `i`th client operation, which was to start at `atMs`. */
   readonly retime?: (atMs: number, plan: Plan, i: number) => number;

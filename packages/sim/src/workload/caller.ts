@@ -41,6 +41,8 @@ export interface WorkloadClient {
     accepts?: readonly ErrorCode[],
     token?: TokenId,
   ): void;
+  /** Reads a key from the state of a random replica. `done` is called when the read has ended, with any outcome. */
+  readStale(key: Uint8Array, maxStalenessMs: number | null, done: () => void): void;
   mutate(
     command: Command,
     options: {

@@ -42,6 +42,7 @@ import type { VirtualClock } from '../run/clock.js';
 import type { HistoryChecker } from '../checkers/history.js';
 import { isCheckedRead } from '../checkers/responses.js';
 import type { GuaranteeChecker } from '../checkers/client-guarantees.js';
+import type { StaleReadChecker } from '../checkers/stale-reads.js';
 import type { ClientPlan, PlannedOperation } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 import { safety } from '../checkers/violation.js';
@@ -53,6 +54,8 @@ import { perform } from './perform.js';
 /** Carries a client's requests to the replicas, and their responses back. */
 export interface ClientNetwork {
   readonly replicaIds: readonly ReplicaId[];
+  /** False if the replica runs a release that does not know the bounds of stale reads. */
+  supportsBounds(id: ReplicaId): boolean;
   /** Returns false if the replica is not listening, which the client learns immediately. */
   send(client: SimClient, to: ReplicaId, frame: Uint8Array, token?: TokenId): boolean;
   /**
@@ -65,6 +68,7 @@ export interface ClientNetwork {
 /** A connection to one replica. */
 interface SimConnection extends SenderLink {
   readonly to: ReplicaId;
+  ignoresBounds?: boolean;
 }
 
 /** The workload's options and bookkeeping for a request. The Sender's internal requests have none. */
@@ -127,6 +131,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     private readonly network: ClientNetwork,
     readonly history: HistoryChecker,
     readonly guarantees: GuaranteeChecker,
+    private readonly staleReads: StaleReadChecker,
     readonly clock: VirtualClock,
     private readonly random: Random,
   ) {
@@ -213,6 +218,21 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     this.beginCall(request, this.plan.deadlineMs, { accepts, token }, callback);
   }
 
+  readStale(key: Uint8Array, maxStalenessMs: number | null, done: () => void): void {
+    const check = this.staleReads.begin(this.id, maxStalenessMs);
+    // The Sender raises `minRevision` to the highest revision that this client has seen.
+    const bounds = { minRevision: 0, maxStalenessMs };
+    this.beginCall(
+      { type: 'get', consistency: 'stale', key, revision: 0, bounds },
+      this.plan.attemptMs,
+      { onlyReplica: this.random.pick(this.network.replicaIds) },
+      (outcome, response) => {
+        check(outcome === 'ok' ? response : null);
+        done();
+      },
+    );
+  }
+
   mutate(command: Command, options: Parameters<WorkloadClient['mutate']>[1], callback: CallCallback): void {
     const bytes = encodeCommand(command);
     const { session, sequence } = peekCommand(bytes);
@@ -240,7 +260,11 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
       if (outcome === 'not-done' && call.accepts?.includes(code)) callback('refused', response, sentMs);
       else callback(outcome === 'unknown' && task.type === 'repeatable' ? 'unknown' : 'failed', null, 0);
     };
-    const onAnswer = (response: Response): void => callback('ok', response, call.lastResponse?.sentMs ?? 0);
+    const beganMs = this.clock.nowMs;
+    const onAnswer = (response: Response): void => {
+      this.staleReads.onResponse(this.id, beganMs, response);
+      callback('ok', response, call.lastResponse?.sentMs ?? 0);
+    };
     const operation = new SenderOperation(task, timeoutMs, this.clock.nowMs + timeoutMs, onAnswer, onError);
     operation.sequenceNumber = sequenceNumber;
     this.calls.set(operation, call);
@@ -316,10 +340,13 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     // `uncertain` means that an earlier attempt may have been applied. `outstanding` counts unanswered attempts.
     if (call.retrySafe === false && (operation.uncertain || operation.outstanding > 1))
       throw new KvdError('KVD_OUTCOME_UNKNOWN', 'the request has no sequence number and must not be retried');
-    const request = { ...operation.request(clock.nowMs), timeoutMs: plan.attemptMs };
     const to = call.onlyReplica ?? connection.to;
+    const ignoresBounds = !this.network.supportsBounds(to);
+    const request = { ...operation.request(clock.nowMs, ignoresBounds), timeoutMs: plan.attemptMs };
     const sentMs = clock.nowMs;
     const deliver = (response: Response): void => {
+      // A call with `onlyReplica` may go to another replica than the connection's own.
+      connection.ignoresBounds = ignoresBounds;
       this.sender.onResponse(connection, operation.requestId, response, clock.nowMs);
       this.startWaiting();
     };

@@ -10,7 +10,7 @@
  * new disk has a new incarnation, and must be readmitted before it votes. `protocol.chain` lists the configurations
  * chosen so far, and `chain.members` are those of the latest. Faults end at `plan.faultsEndMs`.
  */
-import type { Configuration, Member, ReplicaId } from '@kvd/paxos';
+import { clusterVersionOf, type Configuration, type Member, type ReplicaId } from '@kvd/paxos';
 import {
   decodeServerFrame,
   encodeRequest,
@@ -73,9 +73,19 @@ export class Operator {
   }
 
   request(planned: PlannedMemberChange): void {
+    if (planned.type === 'finalize-upgrade') this.assertUpgradeIsHeld();
     const change = this.changeFor(planned);
     // No new change is requested after the faults have ended.
     if (change !== null) this.begin(change, this.world.plan.faultsEndMs);
+  }
+
+  /** A plan finalizes its upgrade once. Until then, the cluster must stay at the version that it started with. */
+  private assertUpgradeIsHeld(): void {
+    const { initial, all } = this.world.protocol.chain;
+    const initialVersion = initial === null ? 0 : clusterVersionOf(initial);
+    const raised = all.find(({ configuration }) => clusterVersionOf(configuration) > initialVersion);
+    if (raised !== undefined)
+      throw safety('level', `slot ${raised.slot} raised the cluster version while the upgrade was held`);
   }
 
   /** Periodically readmits replicas that have a new disk, for clusters that do not do so automatically. */
@@ -232,7 +242,10 @@ export class Operator {
     }
     if (response.type !== 'error')
       throw safety('answers', `a membership request got the unexpected response ${response.type}`);
-    const isRefusal = response.code === 'KVD_MEMBERS_REFUSED';
+    // These two changes need a cluster version that the cluster, or its leader, may not have yet.
+    const needsUpgrade = change.type === 'prefer-leader' || change.type === 'finalize-upgrade';
+    const isRefusal =
+      response.code === 'KVD_MEMBERS_REFUSED' || (needsUpgrade && response.code === 'KVD_LEVEL_TOO_LOW');
     if (!isRefusal && !ERRORS[response.code].retry)
       throw safety(
         'answers',
@@ -272,7 +285,7 @@ export class Operator {
 
   /** Adapts a planned change to the current membership. Returns null if it needs a machine and none can join. */
   private changeFor(planned: PlannedMemberChange): MemberChange | null {
-    if (planned.type === 'accept-quorum') return planned;
+    if (!('replica' in planned)) return planned;
     if (planned.type === 'add') {
       const host = this.pickJoiner(planned.replica);
       // `replaces` is the id of the member to remove, or 0 for none.

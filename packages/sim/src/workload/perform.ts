@@ -28,6 +28,8 @@ const CURRENT_REVISION = 0;
 const PERFORMERS: Record<OperationKind, (task: WorkloadTask) => void> = {
   put,
   'keyed-put': put,
+  'stale-get': staleGet,
+  'put-then-stale-get': (task) => put({ ...task, kind: 'put', done: () => staleGet(task) }),
   get: (task) => {
     const { caller } = task;
     const key = keyAt(task.key);
@@ -93,6 +95,10 @@ function put(task: WorkloadTask): void {
   const onCompleted = recorded(task, { kind: 'put', keys: [key], value });
   if (kind === 'put') mutateOnce(caller, (origin) => ({ ...command, origin }), onCompleted);
   else caller.mutate(keyed(`once-${index}`, command), { retrySafe: true }, onCompleted);
+}
+
+function staleGet({ caller, key, maxStalenessMs, done }: WorkloadTask): void {
+  caller.readStale(bytes(keyAt(key)), maxStalenessMs ?? null, done);
 }
 
 function rangeOf({ key, span }: WorkloadTask): ModelRange {
