@@ -14,6 +14,7 @@ import { LiveView } from './cluster/live-view.js';
 import type { LocalCluster } from './cluster/local-cluster.js';
 import { openForStart } from './cluster/open.js';
 import { lockClusterDirectory } from './cluster/process-file.js';
+import { parseTopology, RTT_HELP, SITES_HELP } from './cluster/topology.js';
 import { EXIT, type ExitCode, exitCodeOf, usage } from './errors.js';
 import { plural } from './io/bytes.js';
 import { exitOnBrokenPipe, Output } from './io/output.js';
@@ -181,7 +182,7 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
     .locale('en')
     .scriptName('npm start --')
     .usage(
-      '$0 [--replicas N] [--port P] [--dir DIR] [--secure] [--etcd [PORT]] [-f [RATE]] [-- OPTIONS for every kvd]',
+      '$0 [--replicas N] [--sites SITES [--rtt PAIRS]] [--port P] [--dir DIR] [--secure] [--etcd [PORT]] [-f [RATE]] [-- OPTIONS for every kvd]',
     )
     .options({
       replicas: {
@@ -189,6 +190,8 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
         requiresArg: true,
         describe: 'create this many replicas, 1 to 9, at the first start [5]',
       },
+      sites: { type: 'string', requiresArg: true, describe: SITES_HELP },
+      rtt: { type: 'string', requiresArg: true, describe: RTT_HELP },
       port: {
         type: 'number',
         requiresArg: true,
@@ -227,7 +230,15 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
   const { dir, replicas, port, secure, f: failRate } = args;
   // The replicas get the rate through the environment. A kvd flag would be saved, and apply to later starts too.
   if (failRate !== undefined) process.env.KVD_CHAOS_FAIL_RATE = failRate || '0.25';
-  const cluster = openForStart(dir, { replicas, port, secure, etcd: etcdPortOf(args.etcd), flags: kvdFlags });
+  const topology = parseTopology(args.sites, args.rtt);
+  const cluster = openForStart(dir, {
+    replicas,
+    topology,
+    port,
+    secure,
+    etcd: etcdPortOf(args.etcd),
+    flags: kvdFlags,
+  });
   const release = lockClusterDirectory(cluster.dir);
   try {
     return await new ForegroundCluster(cluster).run();

@@ -3,16 +3,20 @@
  * manages): which processes exist, and their ports and flags. The file is written when the cluster is created and when
  * a process is added. The Paxos membership is separate: it is recorded in the replicated log.
  */
-import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { describeError, fsErrorReason, refused, usage } from '../errors.js';
 import { makeDirectory } from '../io/files.js';
+import { isTopology, REPLICAS_MAX, roundTripMs, type Topology, topologyFlags } from './topology.js';
 
 /** A replica that was added after the cluster was created. */
 export interface JoinedReplica {
   readonly id: number;
   /** True for a member that votes but stores no keys. */
   readonly witness: boolean;
+  /** Present if the cluster has sites. */
+  readonly site?: string;
 }
 
 export interface Layout {
@@ -31,9 +35,10 @@ export interface Layout {
   readonly etcd: number;
   /** True once the sample data is loaded completely. */
   readonly sampleLoaded: boolean;
+  /** Absent if the cluster has no sites. */
+  readonly topology?: Topology;
 }
 
-const REPLICAS_MAX = 9;
 export const HOST = '127.0.0.1';
 /** The default port of etcd clients. */
 const ETCD_PORT = 2379;
@@ -59,6 +64,7 @@ export interface LayoutOptions {
   readonly flags?: readonly string[] | undefined;
   readonly secure?: boolean | undefined;
   readonly etcd?: number | undefined;
+  readonly topology?: Topology | undefined;
 }
 
 /**
@@ -80,14 +86,36 @@ export function readLayout(dir: string): Layout | null {
 }
 
 /**
- * Writes the layout atomically.
+ * Writes the layout atomically, and with it delays.json, which the replicas read (link-delays.ts in kvd).
  * @throws CliError refused if it cannot be written
  */
 export function writeLayout(dir: string, layout: Layout): void {
   makeDirectory(dir);
-  const file = path.join(dir, 'cluster.json');
+  const delaysFile = path.join(dir, 'delays.json');
+  const { topology } = layout;
+  if (topology === undefined || topology.roundTrips.length === 0) rmSync(delaysFile, { force: true });
+  else writeJson(delaysFile, oneWayDelaysOf(layout, topology));
+  writeJson(path.join(dir, 'cluster.json'), layout);
+}
+
+/** The site of a replica, or undefined if the cluster has no sites. */
+export function siteOf({ topology, joined }: Layout, id: number): string | undefined {
+  return topology?.sites[id - 1] ?? joined.find((replica) => replica.id === id)?.site;
+}
+
+/** The delay of each link in ms, by receiver and sender. */
+function oneWayDelaysOf(layout: Layout, topology: Topology): Record<number, Record<number, number>> {
+  const ids = [...topology.sites.map((_, index) => index + 1), ...layout.joined.map(({ id }) => id)];
+  const delayMs = (to: number, from: number): number =>
+    roundTripMs(topology, siteOf(layout, to) ?? '', siteOf(layout, from) ?? '') / 2;
+  return Object.fromEntries(
+    ids.map((to) => [to, Object.fromEntries(ids.map((from) => [from, delayMs(to, from)]))]),
+  );
+}
+
+function writeJson(file: string, value: object): void {
   try {
-    writeFileSync(`${file}.new`, `${JSON.stringify(layout, null, 2)}\n`);
+    writeFileSync(`${file}.new`, `${JSON.stringify(value, null, 2)}\n`);
     renameSync(`${file}.new`, file);
   } catch (error) {
     throw refused(`cannot write ${file}: ${fsErrorReason(error)}`);
@@ -105,7 +133,8 @@ export function decideLayout(dir: string, existing: Layout | null, requested: La
         'or choose another --dir, or remove this one',
     );
   }
-  const replicas = existing?.replicas ?? requested.replicas ?? 5;
+  const topology = decideTopology(dir, existing, requested);
+  const replicas = existing?.replicas ?? topology?.sites.length ?? requested.replicas ?? 5;
   const port = requested.port ?? existing?.port ?? 15_000;
   if (!Number.isSafeInteger(replicas) || replicas < 1 || replicas > REPLICAS_MAX) {
     throw usage(`--replicas: ${replicas} is not a number from 1 to ${REPLICAS_MAX}`);
@@ -114,29 +143,74 @@ export function decideLayout(dir: string, existing: Layout | null, requested: La
     throw usage(`--port: ${port} is out of range for ${replicas} replicas`);
   }
   const flags = requested.flags ?? existing?.flags ?? [];
+  if (topology !== undefined && flags.some((flag) => flag.split('=', 1)[0] === '--site'))
+    throw usage('--site cannot be passed to every kvd, because --sites gives each replica its own');
   const joined = existing?.joined ?? [];
   if (existing?.secure === true && requested.secure === false)
     throw usage(`${dir} holds a cluster with TLS and tokens: omit --secure`);
   const secure = requested.secure ?? existing?.secure ?? false;
   const etcd = requested.etcd ?? existing?.etcd ?? 0;
   const sampleLoaded = existing?.sampleLoaded ?? false;
-  return { version: 1, replicas, joined, port, flags, secure, etcd, sampleLoaded };
+  return {
+    version: 1,
+    replicas,
+    joined,
+    port,
+    flags,
+    secure,
+    etcd,
+    sampleLoaded,
+    ...(topology && { topology }),
+  };
+}
+
+/** The topology is fixed at the first start. Repeating --sites without --rtt keeps the round trips. */
+function decideTopology(
+  dir: string,
+  existing: Layout | null,
+  requested: LayoutOptions,
+): Topology | undefined {
+  const { topology, replicas } = requested;
+  if (topology === undefined) return existing?.topology;
+  if (replicas !== undefined && replicas !== topology.sites.length)
+    throw usage(`--sites lists ${topology.sites.length} replicas, not ${replicas}: omit --replicas`);
+  if (existing === null) return topology;
+  const current = existing.topology;
+  const isSame =
+    isDeepStrictEqual(topology.sites, current?.sites) &&
+    (topology.roundTrips.length === 0 || isDeepStrictEqual(topology.roundTrips, current?.roundTrips));
+  if (isSame) return current;
+  throw usage(
+    `${dir} holds a cluster ${current === undefined ? 'without sites' : `with ${topologyFlags(current)}`}: ` +
+      'omit --sites and --rtt, or choose another --dir, or remove this one',
+  );
 }
 
 function parseLayout(text: string): Layout | null {
   try {
     // Earlier versions wrote no `joined`, no `secure` and no `etcd`.
-    const { version, replicas, joined = [], port, flags, secure, etcd = 0, sampleLoaded } = JSON.parse(text);
+    const {
+      version,
+      replicas,
+      joined = [],
+      port,
+      flags,
+      secure,
+      etcd = 0,
+      sampleLoaded,
+      topology,
+    } = JSON.parse(text);
     const ok =
       version === 1 &&
       [replicas, port, etcd].every(Number.isSafeInteger) &&
       Array.isArray(joined) &&
       joined.every(({ id, witness }) => Number.isSafeInteger(id) && typeof witness === 'boolean') &&
+      (topology === undefined || isTopology(topology, replicas)) &&
       Array.isArray(flags) &&
       flags.every((flag: unknown) => typeof flag === 'string');
     if (!ok) return null;
     const switches = { secure: secure === true, sampleLoaded: sampleLoaded === true };
-    return { version, replicas, joined, port, flags, etcd, ...switches };
+    return { version, replicas, joined, port, flags, etcd, ...switches, ...(topology && { topology }) };
   } catch {
     return null;
   }

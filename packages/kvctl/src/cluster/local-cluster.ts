@@ -3,6 +3,7 @@
  * files, including those that another kvctl started.
  *
  *     DIR/cluster.json     the layout
+ *     DIR/delays.json      the delays of the links between the replicas, with --rtt
  *     DIR/replica-N/       data directory of replica N
  *     DIR/replica-N.pid    its pid file, while it runs
  *     DIR/replica-N.cut    a second pid file, which exists while the replica is partitioned from the others
@@ -26,13 +27,16 @@ import { makeDirectory } from '../io/files.js';
 import { kvdBin } from '../paths.js';
 import { fetchReplicaReports, type ReplicaReport } from '../replicas.js';
 import { pollUntil } from '../stop.js';
-import { HOST, type JoinedReplica, type Layout, readLayout, writeLayout } from './layout.js';
+import { HOST, type JoinedReplica, type Layout, readLayout, siteOf, writeLayout } from './layout.js';
 import { readProcessFile, removeProcessFile, writeProcessFile } from './process-file.js';
 import { Secrets } from './secrets.js';
+import { checkSiteOfNewReplica } from './topology.js';
 
 export interface ReplicaProcess {
   readonly id: number;
   readonly address: string;
+  /** Absent if the cluster has no sites. */
+  readonly site?: string;
   readonly pid: number | null;
   /** `cut-off`: running, but partitioned from the other replicas. */
   readonly state: 'running' | 'paused' | 'cut-off' | 'stopped';
@@ -167,7 +171,9 @@ export class LocalCluster {
     const isPartitioned =
       processRecord?.state === 'running' && readProcessFile(this.pathOf(id, '.cut')) !== null;
     const state = isPartitioned ? 'cut-off' : (processRecord?.state ?? 'stopped');
-    return { id, address: this.addressOf(id), pid: processRecord?.pid ?? null, state };
+    const site = siteOf(this.layout, id);
+    const pid = processRecord?.pid ?? null;
+    return { id, address: this.addressOf(id), pid, state, ...(site !== undefined && { site }) };
   }
 
   /** Records whether a replica is partitioned from the others. The record is valid only while its process runs. */
@@ -213,13 +219,14 @@ export class LocalCluster {
 
   /**
    * Adds a replica to the layout without starting it. Ids are not reused.
-   * @throws CliError if no port is left
+   * @throws CliError if no port is left, or if the site does not suit the cluster
    */
-  add(witness: boolean): number {
-    const { replicas, port, joined } = this.layout;
+  add(witness: boolean, site?: string): number {
+    const { replicas, port, joined, topology } = this.layout;
+    checkSiteOfNewReplica(topology, site);
     const id = 1 + Math.max(replicas, ...joined.map((each) => each.id));
     if (port + id - 1 > 65_535) throw refused(`no port is available for replica ${id}`);
-    this.save({ ...this.layout, joined: [...joined, { id, witness }] });
+    this.save({ ...this.layout, joined: [...joined, { id, witness, ...(site !== undefined && { site }) }] });
     return id;
   }
 
@@ -347,6 +354,8 @@ export class LocalCluster {
         ? this.layout.flags
         : withoutBootstrapOptions(this.layout.flags);
     const identityFlags = ['--id', String(id), ...this.peerFlags(id), '--data', this.pathOf(id)];
+    const site = siteOf(this.layout, id);
+    if (site !== undefined) identityFlags.push('--site', site);
     // Port 0 means that the cluster has no etcd API.
     const { etcd: firstEtcdPort } = this.layout;
     const etcdFlags = firstEtcdPort === 0 ? [] : ['--etcd', `${HOST}:${firstEtcdPort + id - 1}`];

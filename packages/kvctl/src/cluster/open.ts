@@ -9,7 +9,7 @@ import { defined } from '../context.js';
 import { type CliError, refused } from '../errors.js';
 import { clusterCommand } from '../paths.js';
 import { requireReplicaPlatform } from '../platform.js';
-import { decideLayout, type LayoutOptions, readLayout, writeLayout } from './layout.js';
+import { decideLayout, type Layout, type LayoutOptions, readLayout, writeLayout } from './layout.js';
 import { LocalCluster } from './local-cluster.js';
 
 /**
@@ -24,7 +24,10 @@ export function openForStart(dir: string, requested: LayoutOptions): LocalCluste
   // The replicas have no data if the first start failed or the data was removed. In that case any option may be
   // changed, and those that are not given keep their values.
   const existing = before?.hasData() ? found : null;
-  const layout = decideLayout(full, existing, { ...found, ...defined(requested) });
+  const layout = decideLayout(full, existing, {
+    ...reusableOptionsOf(found, requested),
+    ...defined(requested),
+  });
   // While any replica runs, the port and TLS cannot change. Flags and etcd ports can if some replica is stopped.
   if (before !== null && existing !== null && !before.isDown) {
     const running = before.idsOf('running', 'paused', 'cut-off');
@@ -42,6 +45,13 @@ export function openForStart(dir: string, requested: LayoutOptions): LocalCluste
   }
   writeLayout(full, layout);
   return openExisting(dir);
+}
+
+/** --replicas and --sites both set the number of replicas, so either one replaces both of the earlier values. */
+function reusableOptionsOf(found: Layout | null, requested: LayoutOptions): LayoutOptions {
+  const setsSize =
+    requested.topology !== undefined || (requested.replicas ?? found?.replicas) !== found?.replicas;
+  return setsSize ? { ...found, replicas: undefined, topology: undefined } : { ...found };
 }
 
 /** Opens the cluster in `dir`. @throws CliError when there is none */

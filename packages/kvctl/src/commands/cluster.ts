@@ -3,13 +3,14 @@
  * that keeps running after kvctl exits. The cluster's files are in one directory (--dir), through which later commands
  * find the processes.
  */
-import { flag, number, oneOf, parsedOr, parseInteger } from '../cli/option-kinds.js';
+import { flag, number, oneOf, parsedOr, parseInteger, read } from '../cli/option-kinds.js';
 import { REPLICA_ID_MAX } from '../cli/peers.js';
 import { type AnyCommandRow, command, type OptionKind, type CommandRows } from '../cli/command-table.js';
 import { findReplica, applyFaultAction, type ReplicaSelector } from '../cluster/faults.js';
 import { etcdPortOf } from '../cluster/layout.js';
 import type { LocalCluster, ReplicaProcess } from '../cluster/local-cluster.js';
 import { openExisting, openForStart } from '../cluster/open.js';
+import { parseTopology, RTT_HELP, SITES_HELP } from '../cluster/topology.js';
 import { type Context, defined } from '../context.js';
 import { EXIT, refused, unavailable, usage } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';
@@ -79,6 +80,8 @@ export const CLUSTER_COMMANDS: CommandRows = {
     options: {
       dir,
       replicas: number('create this many replicas, 1 to 9, at the first start [5]', 1, 9),
+      sites: read(SITES_HELP, String),
+      rtt: read(RTT_HELP, String),
       port: number('port of replica 1; the others use the following ports [15000]', 1, 65_535),
       secure: {
         yargs: () => ({
@@ -94,8 +97,9 @@ export const CLUSTER_COMMANDS: CommandRows = {
       },
     },
     epilogue: 'Options after -- are passed to every kvd, now and at later starts.',
-    run: async (context, { dir, replicas, port, secure, etcd }, { kvdFlags: flags }) => {
-      const cluster = openForStart(dir, { replicas, port, secure, etcd: etcdPortOf(etcd), flags });
+    run: async (context, { dir, replicas, sites, rtt, port, secure, etcd }, { kvdFlags: flags }) => {
+      const topology = parseTopology(sites, rtt);
+      const cluster = openForStart(dir, { replicas, topology, port, secure, etcd: etcdPortOf(etcd), flags });
       const stopped = cluster.idsOf('stopped');
       if (stopped.length === 0) {
         const [paused] = cluster.idsOf('paused');
@@ -167,13 +171,17 @@ export const CLUSTER_COMMANDS: CommandRows = {
   'cluster add': command({
     summary: 'start one more replica',
     globalOptions: ['timeout'],
-    options: { dir, witness: flag('start a witness, which votes and stores no data') },
+    options: {
+      dir,
+      witness: flag('start a witness, which votes and stores no data'),
+      site: read('start it at this site, in a cluster with sites', String),
+    },
     epilogue: 'kvctl member add makes it a member.',
-    run: async (context, { dir, witness }) => {
+    run: async (context, { dir, witness, site }) => {
       const cluster = openExisting(dir);
       if (cluster.isDown)
         throw refused(`the cluster in ${cluster.dir} is down: start it with: ${clusterCommand('up', dir)}`);
-      const id = cluster.add(witness);
+      const id = cluster.add(witness, site);
       const { addresses } = cluster;
       // The leader lists a replica as `waiting` once that replica has contacted it but is not yet a member.
       const leader = new MembersClient(addresses, context.timeoutMs, cluster.tls);
@@ -222,10 +230,10 @@ async function start({ args }: Context, cluster: LocalCluster, ids: readonly num
 /** Prints one line about a replica's process. Only `cluster status` passes `role` (such as leader) and `ready`. */
 function printProcess(
   { out }: Context,
-  { id, address, pid, state }: ReplicaProcess,
+  { id, address, site, pid, state }: ReplicaProcess,
   role?: string | null,
   ready?: boolean,
 ): Promise<void> {
-  const words = [`replica ${id}`, address, state, pid && `pid ${pid}`, role];
-  return out.result({ id, address, state, pid, role, ready }, words.filter(Boolean).join('  '));
+  const words = [`replica ${id}`, address, site, state, pid && `pid ${pid}`, role];
+  return out.result({ id, address, site, state, pid, role, ready }, words.filter(Boolean).join('  '));
 }

@@ -7,12 +7,13 @@ import { Socket } from 'node:net';
 import { INTERNAL_TOKEN } from '@kvd/protocol';
 import type { Replica, TransportHandler } from '@kvd/replica';
 import { DEFAULT_PEER_LIMITS, PeerMesh } from '@kvd/transport';
+import { withLinkDelays } from '../faults/link-delays.js';
 import { RivalClusterDetector } from '../network/rival-cluster-detector.js';
 import type { AccessControl } from './create-access-control.js';
 import { type DaemonContext, type Later, startupPeersOf } from './context.js';
 
 export function createPeerMesh(
-  { options, directory, certificates, trace, lifecycle }: DaemonContext,
+  { options, directory, certificates, trace, log, localCluster, lifecycle }: DaemonContext,
   later: Later<{ readonly replica: Replica; readonly access: AccessControl }>,
 ): PeerMesh {
   const handler: TransportHandler = {
@@ -36,7 +37,7 @@ export function createPeerMesh(
     clusterId,
     initialCluster,
     holdsUpgrade: options.holdUpgrade,
-    handler,
+    handler: withLinkDelays(handler, localCluster, options.id, log),
     trace,
     tls: certificates,
     limits: {
