@@ -26,6 +26,7 @@ const NAMES = [
   'slow-link',
   'narrow-link',
   'slow-follower',
+  'site-loss',
   'wipe-disk',
   'lose-disks',
   'flip-bits',
@@ -44,6 +45,7 @@ const OWN_CHECKS: Readonly<Record<string, readonly string[]>> = {
   'rolling-restart': ['replicas stop in order'],
   'partition-leader': ['another one leads'],
   'narrow-link': ['large values arrive'],
+  'site-loss': ['writes resume', 'stale reads continue', 'stale reads never go back', 'leadership returns'],
   'wipe-disk': [
     'it knows that its disk is lost',
     'the wiped replica does not vote',

@@ -10,6 +10,7 @@ import { MEMBERSHIP_DRILLS } from './catalog/members.js';
 import { PROCESS_DRILLS } from './catalog/processes.js';
 import { APPLICATION_DRILLS } from './catalog/applications.js';
 import { CHAOS_DRILLS } from './catalog/proposers.js';
+import { SITE_DRILLS } from './catalog/sites.js';
 
 export { Templates } from './cluster/templates.js';
 export type { Drill } from './drill.js';
@@ -23,6 +24,7 @@ export { runDrill } from './run-drill.js';
 export const DRILLS: readonly Drill[] = [
   PROCESS_DRILLS,
   NETWORK_DRILLS,
+  SITE_DRILLS,
   DISK_DRILLS,
   MEMBERSHIP_DRILLS,
   CHAOS_DRILLS,
