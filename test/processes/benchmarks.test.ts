@@ -150,3 +150,14 @@ t.test('the storage benchmark reports the cost of each stage', async (t) => {
   for (const stage of ['log write', 'apply', 'flush'])
     t.match(stdout, new RegExp(`^\\| ${stage} \\| \\d+\\.\\d+ `, 'm'));
 });
+
+t.test('the sites benchmark delays clients and replicas, so no latency is below the minimum', async (t) => {
+  const args = ['sites', '--only', 'latency', '--layouts', 'witness', '--samples', '1'];
+  const { code, stdout, stderr } = await run(t, args);
+  t.equal(code, 0, stderr);
+  const [, minimum, ...others] = /\| boston \| (.*)/.exec(stdout)?.[0].split(' | ').slice(0, -1) ?? [];
+  t.equal(minimum, '110');
+  t.equal(others.length, 5, 'the prediction and four operations');
+  // Each of the four delays on the way may be half a millisecond short.
+  for (const ms of others) t.ok(Number(ms) >= 108, `${ms} ms`);
+});

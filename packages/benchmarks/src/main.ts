@@ -23,6 +23,10 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
     summary: 'the latency of a sequential put, stage by stage',
     load: () => import('./suites/put-latency.js'),
   },
+  sites: {
+    summary: 'a cluster that spans sites: latency, stale reads, leader crashes and the loss of a site',
+    load: () => import('./sites/sites.js'),
+  },
   storage: {
     summary: 'the cost of a put in one replica, without the network: log write, apply and flush',
     load: () => import('./suites/storage.js'),

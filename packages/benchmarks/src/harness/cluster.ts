@@ -27,8 +27,20 @@ export async function withCluster<T>(
   action: (cluster: Cluster) => Promise<T>,
 ): Promise<T> {
   const name = `${system.name}-${++clusterCount}`;
+  const members = await allocateMembers(sandbox, name, system.size);
+  const cluster = new Cluster(sandbox, system, sandbox.makeDirectory(name), members);
+  try {
+    await cluster.start(members);
+    return await action(cluster);
+  } finally {
+    await cluster.stop();
+  }
+}
+
+/** Chooses the ports of each member, and creates its directory below `name`. */
+export async function allocateMembers(sandbox: Sandbox, name: string, size: number): Promise<Member[]> {
   const members: Member[] = [];
-  for (let id = 1; id <= system.size; id++) {
+  for (let id = 1; id <= size; id++) {
     const ports = {
       client: await sandbox.freePort(),
       peer: await sandbox.freePort(),
@@ -37,13 +49,7 @@ export async function withCluster<T>(
     const directory = sandbox.makeDirectory(`${name}/${id}`);
     members.push({ id, directory, ports, address: `127.0.0.1:${ports.client}` });
   }
-  const cluster = new Cluster(sandbox, system, sandbox.makeDirectory(name), members);
-  try {
-    await cluster.start(members);
-    return await action(cluster);
-  } finally {
-    await cluster.stop();
-  }
+  return members;
 }
 
 export class Cluster {

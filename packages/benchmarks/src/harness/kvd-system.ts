@@ -8,6 +8,8 @@ import type { System } from './system.js';
 
 const ROOT = fileURLToPath(new URL('../../../..', import.meta.url));
 
+export const KVD_BIN = path.join(ROOT, 'bin/kvd');
+
 export const kvd: System = {
   name: 'kvd',
   client: '@kvd/client',
@@ -32,7 +34,7 @@ export const kvd: System = {
       etcd: `127.0.0.1:${member.ports.extra}`,
       'log-level': 'error',
     };
-    return { command: process.execPath, args: [path.join(ROOT, 'bin/kvd'), ...toFlags(flags)] };
+    return { command: process.execPath, args: [KVD_BIN, ...toFlags(flags)] };
   },
 
   isReady: ({ address }) => isHealthy(`http://${address}/readyz`),
