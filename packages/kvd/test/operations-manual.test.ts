@@ -27,9 +27,9 @@ test('every flag that CONFIGURATION names exists', async (t) => {
   for (const name of new Set(names)) t.ok(known.includes(name), `--${name}`);
 });
 
-test('the kvd command lines in CONFIGURATION.md are valid', async (t) => {
+test('the kvd command lines in CONFIGURATION.md and SITES.md are valid', async (t) => {
   // They are parsed but not run, because their addresses belong to other machines.
-  const commandLines = configuration.match(/^kvd --.*$/gm) ?? [];
+  const commandLines = (configuration + pageOf('SITES')).match(/^kvd --.*$/gm) ?? [];
   t.ok(commandLines.length > 0);
   for (const line of commandLines)
     t.match(await parseCommandLine(line.split(' ').slice(1), {}, ''), { type: 'run' }, line);
