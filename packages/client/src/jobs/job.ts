@@ -371,7 +371,7 @@ export class Job<Data = unknown> {
     const { versionCache, session } = this.context;
     await retryTransient(() => versionCache.refresh({ signal: session.signal }), session.signal);
     if (versionCache.known >= STRICT_QUEUES_VERSION) return;
-    const message = `release({ delayMs }) needs cluster version ${STRICT_QUEUES_VERSION}: upgrade all replicas. Nothing was done`;
+    const message = `release({ delayMs }) needs cluster version ${STRICT_QUEUES_VERSION}: upgrade all replicas, and finalize the upgrade if it is held. Nothing was done`;
     throw new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done');
   }
 
