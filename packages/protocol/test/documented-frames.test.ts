@@ -146,6 +146,11 @@ t.test('the documented type numbers of peer messages match the codec', async (t)
     { type: 'report', durableThrough: 0, heldThrough: 0, heldSlot: 0, slowMs: 0, witness: false, hears: [] },
     { type: 'dismissed', slot: 1, incarnation: 'a'.repeat(32) },
     { type: 'owner-message', topic: 'steps', body: utf8('[]') },
+    { type: 'ping', id: 1, site: 'a', syncMicroseconds: 1, roundTrips: [] },
+    { type: 'pong', id: 1 },
+    { type: 'manual-transfer' },
+    { type: 'freshness-request', id: 1, isUrgent: false },
+    { type: 'freshness-proof', id: 1, slot: 1 },
   ];
   for (const message of messages) {
     t.equal(documented.get(message.type), encodePeerMessage(0, message)[1], message.type);
