@@ -11,6 +11,8 @@ import { chromium } from 'playwright-core';
 import { root } from './lib/run.mjs';
 
 const REPLICAS = 3;
+const SITES = 'berlin=2,paris=2,boston=1';
+const ROUND_TRIPS = 'berlin-paris=30,berlin-boston=80,paris-boston=150';
 const BYTES_MAX = 200_000;
 /** The charts have a value for each 15 s. */
 const CHART_MS = 100_000;
@@ -69,6 +71,16 @@ try {
   await page.getByText('Available, with warnings').waitFor({ timeout: 60_000 });
   await page.locator('.chart canvas').last().waitFor();
   await screenshot(page, 'console-cluster');
+
+  cluster('down');
+  fs.rmSync(directory, { recursive: true });
+  cluster('up', '--port', String(port), '--sites', SITES, '--rtt', ROUND_TRIPS);
+  kvctl('-e', endpoints, 'member', 'prefer-leader', 'berlin,paris');
+  // A page of its own, because the first one refuses to talk to another cluster at the same address.
+  const sitesPage = await browser.newPage({ viewport: { width: 1200, height: 1215 }, colorScheme: 'light' });
+  await sitesPage.goto(`http://${endpoints}/#/cluster`);
+  await sitesPage.getByRole('row', { name: /^berlin current best/ }).waitFor({ timeout: 60_000 });
+  await screenshot(sitesPage, 'console-sites', { x: 0, y: 195, width: 1200, height: 1020 });
 } finally {
   for (const holder of holders) holder.kill();
   await browser.close();
@@ -76,9 +88,9 @@ try {
   fs.rmSync(directory, { recursive: true, force: true });
 }
 
-async function screenshot(page, name) {
+async function screenshot(page, name, clip) {
   const file = path.join(images, `${name}.png`);
-  await page.screenshot({ path: file, animations: 'disabled' });
+  await page.screenshot({ path: file, clip, animations: 'disabled' });
   const { size } = fs.statSync(file);
   if (size > BYTES_MAX) throw new Error(`${file} has ${size} bytes`);
   console.log(`${path.relative(root, file)} ${size}`);
