@@ -344,10 +344,12 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     const ignoresBounds = !this.network.supportsBounds(to);
     const request = { ...operation.request(clock.nowMs, ignoresBounds), timeoutMs: plan.attemptMs };
     const sentMs = clock.nowMs;
+    // A stale read gets a new id when it becomes linearizable. Responses to its earlier attempts must keep the old one.
+    const { requestId } = operation;
     const deliver = (response: Response): void => {
       // A call with `onlyReplica` may go to another replica than the connection's own.
       connection.ignoresBounds = ignoresBounds;
-      this.sender.onResponse(connection, operation.requestId, response, clock.nowMs);
+      this.sender.onResponse(connection, requestId, response, clock.nowMs);
       this.startWaiting();
     };
     const id = this.nextRequestId();
@@ -371,7 +373,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
       if (call.onlyReplica === undefined) this.maybeFollowUp(request, to);
       deliver(response);
     };
-    const isAwaited = (): boolean => connection.outstanding.has(operation.requestId);
+    const isAwaited = (): boolean => connection.outstanding.has(requestId);
     this.attempts.set(id, { connection, onAnswer: (response) => isAwaited() && onAnswer(response) });
     clock.after(plan.attemptMs * this.random.between(0.7, 1.5), () => {
       if (this.attempts.delete(id) && isAwaited()) this.dropConnection(connection);
