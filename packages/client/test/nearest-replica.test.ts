@@ -116,6 +116,20 @@ test('on a local network, a client that reads stale ends up with one connection,
   await until(() => network.connected.join() === '1');
 });
 
+test('a watch from now starts on the link that later writes use, and then moves to the nearest', async (t) => {
+  const { cluster, network, readUntilAt } = await setUp(t, ['a', 60], ['b', 0]);
+  const kv = await network.connect([1], STALE);
+  await kv.put('a', '1');
+  await readUntilAt(kv, 2);
+  const watch = kv.watch({ key: 'a' });
+  const { revision } = await kv.put('a', '2');
+  t.same(network.watched, [network.lastId], 'only that replica knows that the write came after the watch');
+  cluster.replica(1).watches[0]?.tell({ type: 'created', revision: revision - 1 });
+  await until(() => cluster.replica(2).watches.length === 1);
+  t.equal(cluster.replica(2).watches[0]?.request.fromRevision, revision);
+  watch.close();
+});
+
 test('the hinted site wins a tie, but not against the measurements', async (t) => {
   const { network, readUntilAt } = await setUp(t, ['a', 0], ['b', 0], ['c', FAR_MS]);
   await readUntilAt(await network.connect([1], { site: 'b' }), 2);

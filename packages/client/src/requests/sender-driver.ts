@@ -48,11 +48,11 @@ export class SenderDriver {
       {
         linkReady: (link, resendOutstanding) => {
           this.sender.onLinkReady(link, resendOutstanding, now());
-          if (!watchesUseNearest) this.watches.linkReady(link);
+          this.watches.linkReady();
         },
         nearestReady: (link, resendOutstanding) => {
           this.sender.onNearestReady(link, resendOutstanding, now());
-          if (watchesUseNearest) this.watches.linkReady(link);
+          if (watchesUseNearest) this.watches.linkReady();
         },
         wake: () => this.startSweeper(false),
         linkLost: (link) => {
@@ -74,7 +74,8 @@ export class SenderDriver {
     );
     this.watches = new WatchManager(
       {
-        currentLink: () => (watchesUseNearest ? this.connector.nearest : this.connector.current),
+        activeLink: () => this.connector.current,
+        eventLink: () => (watchesUseNearest ? this.connector.nearest : this.connector.current),
         onUse: () => {
           if (watchesUseNearest) this.connector.nearestReplica.onUse(now());
         },

@@ -1,6 +1,6 @@
 /**
- * Manages all watches of a client. A link is a connection to one replica, and all watches use the same link. Each
- * watch has a Subscription, which registers it on that link, and registers it again on the next link after a failover.
+ * Manages all watches of a client. A link is a connection to one replica. Each watch has a Subscription, which
+ * registers it on a link, and registers it again on the next link after a failover.
  */
 import { KvdError, WATCHES_PER_CONNECTION_MAX, type WatchMessage, type WatchRequest } from '@kvd/protocol';
 import { isTimeout, onAbort } from '../abort.js';
@@ -10,7 +10,8 @@ import { Subscription } from './watch-subscription.js';
 
 /** What the manager needs from its owner, the SenderDriver, which has the connections and the timer. */
 export interface WatchManagerHost {
-  currentLink(): Link | null;
+  activeLink(): Link | null;
+  eventLink(): Link | null;
   /** Called before a watch is opened, and periodically while any is open. */
   onUse(): void;
   /** Called when a watch is waiting to subscribe. tick() must then be called until none is waiting. */
@@ -39,7 +40,8 @@ export class WatchManager {
     this.subscriptionHost = {
       now,
       random,
-      currentLink: () => host.currentLink(),
+      activeLink: () => host.activeLink(),
+      eventLink: () => host.eventLink(),
       nextWatchId: () => ++this.lastWatchId,
       onWaiting: () => this.onWaiting(),
       onRefused: (link: Link, error: KvdError) => host.onRefused(link, error),
@@ -77,8 +79,8 @@ export class WatchManager {
     return watch;
   }
 
-  linkReady(link: Link): void {
-    for (const subscription of this.subscriptions) subscription.moveTo(link);
+  linkReady(): void {
+    for (const subscription of this.subscriptions) subscription.moveIfNeeded();
   }
 
   linkLost(link: Link): void {
@@ -120,10 +122,11 @@ export class WatchManager {
     this.livenessTimer = null;
   }
 
-  /** If there is no link, or it has gone silent, starts the host's timer, which checks the link and reconnects. */
+  /** If a watch has no link, or a silent one, starts the host's timer, which checks the link and reconnects. */
   private checkLiveness(): void {
     this.host.onUse();
-    if (this.host.currentLink()?.isSilent(this.now()) !== false) this.host.wake();
+    const nowMs = this.now();
+    if ([...this.subscriptions].some(({ link }) => link?.isSilent(nowMs) !== false)) this.host.wake();
   }
 }
 

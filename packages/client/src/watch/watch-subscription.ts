@@ -12,8 +12,10 @@ import { WatchPosition } from './watch-position.js';
 export interface SubscriptionHost {
   now(): number;
   random(): number;
-  /** Returns the link to subscribe on, or null if there is none yet; moveTo() is called when there is one. */
-  currentLink(): Link | null;
+  /** The link that writes use, or null if there is none yet. moveIfNeeded() is called when it changes. */
+  activeLink(): Link | null;
+  /** The link for events, which may lead to a nearer replica. Otherwise as activeLink(). */
+  eventLink(): Link | null;
   nextWatchId(): number;
   /** Called when the subscription is waiting for a link or for its next retry. */
   onWaiting(): void;
@@ -51,10 +53,21 @@ export class Subscription {
     this.watch = new Watch(bounds, { onDrain: () => this.onDrain(), onClosed: () => this.close() });
   }
 
+  /**
+   * The link on which the watch belongs, or null if there is none yet.
+   *
+   * Rule: a watch "from now" learns its start revision on the link that writes use.
+   * Why it matters: only a replica that receives both can start the watch before the writes that the client sent after
+   *   it (watch-starts.ts).
+   */
+  get link(): Link | null {
+    return this.position.startRevision === undefined ? this.host.activeLink() : this.host.eventLink();
+  }
+
   /** Subscribes if it is waiting and its backoff has elapsed. */
   subscribeIfDue(): void {
     if (this.state.phase !== 'waiting') return;
-    const link = this.host.currentLink();
+    const { link } = this;
     if (link === null || this.host.now() < this.state.untilMs) {
       this.host.onWaiting();
       return;
@@ -65,9 +78,10 @@ export class Subscription {
     link.watch(watchId, { ...this.request, fromRevision }, this);
   }
 
-  /** Moves the subscription to this link, unless it is already on it. */
-  moveTo(link: Link): void {
-    if (this.state.phase === 'subscribed' && this.state.link !== link) this.unsubscribe();
+  /** Moves the subscription to the link on which it belongs, unless it is already on it. */
+  moveIfNeeded(): void {
+    const { link, state } = this;
+    if (link !== null && state.phase === 'subscribed' && state.link !== link) this.unsubscribe();
     this.subscribeIfDue();
   }
 
@@ -93,6 +107,7 @@ export class Subscription {
     }
     if (message.type === 'created') {
       this.watch.begin(this.position.startRevision ?? message.revision);
+      this.moveIfNeeded();
       return;
     }
     this.failures = 0;
