@@ -130,6 +130,20 @@ test('a watch from now starts on the link that later writes use, and then moves 
   watch.close();
 });
 
+test('a watch from now leaves an active link to a witness', async (t) => {
+  const { cluster, network } = await setUp(t, ['a', 60], ['b', 0]);
+  cluster.replica(2).role = 'witness';
+  const kv = await network.connect([2], STALE);
+  const watch = kv.watch({ key: 'a' });
+  await until(() => {
+    for (const refused of cluster.replica(2).watches.splice(0))
+      refused.tell({ type: 'ended', code: 'KVD_UNAVAILABLE', message: 'no state', resumeRevision: 1 });
+    return cluster.replica(1).watches.length === 1;
+  });
+  t.equal(network.watched.at(-1), 1);
+  watch.close();
+});
+
 test('the hinted site wins a tie, but not against the measurements', async (t) => {
   const { network, readUntilAt } = await setUp(t, ['a', 0], ['b', 0], ['c', FAR_MS]);
   await readUntilAt(await network.connect([1], { site: 'b' }), 2);
