@@ -189,7 +189,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a snapshot has only the latest configuration, and not those of the last alpha slots',
     replicas: 3,
     scenario: 'members-come-and-go',
-    seed: 20,
+    seed: 14,
     state: (state) =>
       wrap(
         state,

@@ -18,7 +18,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'the ids of forwarded requests restart at 1 with every process (seed 1133)',
     replicas: 3,
     scenario: 'quick-restarts',
-    seed: 39,
+    seed: 22,
     replica: ({ requests: { forwarder } }) => {
       forwarder.nextId = 1;
     },
