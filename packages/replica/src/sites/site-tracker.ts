@@ -48,6 +48,8 @@ export class SiteTracker {
   /** The sites that connected replicas have announced since they connected. */
   private readonly announcedSites = new Map<Incarnation, string>();
   private readonly sendTimes: SendTimes;
+  /** The latest samples of this replica's latency for a synced write, in ms. */
+  private syncSamples: number[] = [];
   private ticks = 0;
   private nextPingTick = 0;
 
@@ -126,6 +128,7 @@ export class SiteTracker {
     this.nextPingTick = this.ticks + toTicks(PING_INTERVAL_MS);
     for (const [id, { lastHeardTick }] of this.peers)
       if (this.ticks - lastHeardTick > toTicks(MEASUREMENT_TTL_MS)) this.peers.delete(id);
+    this.syncSamples = [...this.syncSamples.slice(1 - SAMPLES), this.deps.slowMs()];
     this.isQuorumDistant = this.quorumRoundTripMs() >= WIDE_AREA_MS;
     if (this.isInUse && ports.steadyMs !== undefined) this.pingAll(ports.steadyMs());
   }
@@ -159,7 +162,7 @@ export class SiteTracker {
   }
 
   private pingAll(nowMs: number): void {
-    const { neighbors, traffic, identity, slowMs } = this.deps;
+    const { neighbors, traffic, identity } = this.deps;
     const roundTrips = [...this.peers.keys()].slice(0, PING_ROUND_TRIPS_MAX).flatMap((replicaId) => {
       const ms = this.measuredBy(identity.replicaId, replicaId);
       return ms === null ? [] : [{ replicaId, microseconds: Math.round(ms * MICROSECONDS_PER_MS) }];
@@ -168,7 +171,7 @@ export class SiteTracker {
       type: 'ping',
       id: this.sendTimes.add(nowMs),
       site: this.ownSite,
-      syncMicroseconds: Math.round(slowMs() * MICROSECONDS_PER_MS),
+      syncMicroseconds: Math.round(this.syncMsOf(identity.replicaId) * MICROSECONDS_PER_MS),
       roundTrips,
     } as const;
     for (const id of neighbors.ids) if (neighbors.supports(id, SITES_VERSION)) traffic.send(id, ping);
@@ -190,8 +193,11 @@ export class SiteTracker {
     return reported === undefined ? null : reported.microseconds / MICROSECONDS_PER_MS;
   }
 
+  /** Each replica reports the median of its samples, because a single stall says nothing about the next write. */
   private syncMsOf(id: ReplicaId): number {
-    if (id === this.deps.identity.replicaId) return this.deps.slowMs();
+    const { syncSamples } = this;
+    if (id === this.deps.identity.replicaId)
+      return syncSamples.toSorted((a, b) => a - b)[Math.floor((syncSamples.length - 1) / 2)] ?? 0;
     return (this.peers.get(id)?.ping?.syncMicroseconds ?? 0) / MICROSECONDS_PER_MS;
   }
 
