@@ -36,7 +36,10 @@ export function layoutLines(layout: SiteLayout | undefined, when: Moment = 'now'
     ...durationCells(names, roundTripMs),
   ]);
   const head = ['site', 'replicas', 'votes', 'survives loss', ...names.map((name) => `to ${name}`)];
-  return [`sites and round trips ${when}:`, tableOf(head, rows).toString()];
+  return [
+    when === 'now' ? 'sites and round trips:' : `sites and round trips ${when}:`,
+    tableOf(head, rows).toString(),
+  ];
 }
 
 export function layoutWarningLines(layout: SiteLayout | undefined): string[] {

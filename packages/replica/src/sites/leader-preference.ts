@@ -1,7 +1,7 @@
 /**
  * Leader preference: keeps the leader at the best available site (docs/internals/SITES.md). It has two means:
  *
- * - In an election, a voter campaigns slightly later if a voter at a better site may be about to.
+ * - In an election, a voter campaigns later if a voter at a better site may be about to.
  * - A leader transfers leadership to a voter at a better site that has been healthy for the hold-down time.
  *
  * Rule: the preference only decides who starts phase 1, and when.
@@ -64,7 +64,7 @@ export class LeaderPreference {
         neighbors.find(voter) !== undefined &&
         sites.siteOf(voter) !== silentSite,
     );
-    return hasBetterCandidate ? Math.ceil(this.progress.electionTicks / 2) : 0;
+    return hasBetterCandidate ? this.progress.electionTicks : 0;
   }
 
   /** `mayTransfer` is false while a membership change is in progress. */

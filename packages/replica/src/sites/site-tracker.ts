@@ -14,7 +14,7 @@ import {
   type Placement,
   type ReplicaId,
 } from '@kvd/paxos';
-import { describeLayout, type SiteLayout, SITES_VERSION } from '@kvd/protocol';
+import { describeLayout, type SiteLayout, SITES_VERSION, whyInvalidSite } from '@kvd/protocol';
 import type { ReplicaContext } from '../replica-context.js';
 import { SendTimes } from '../peers/send-times.js';
 import { type MessageOf, PING_ROUND_TRIPS_MAX } from '../wire/peer-codec.js';
@@ -144,7 +144,7 @@ export class SiteTracker {
   }
 
   onPing(from: Identity, ping: MessageOf<'ping'>): void {
-    this.announcedSites.set(from.incarnation, ping.site);
+    this.announcedSites.set(from.incarnation, whyInvalidSite(ping.site) === '' ? ping.site : '');
     this.heardFrom(from.replicaId).ping = ping;
     this.deps.traffic.send(from.replicaId, { type: 'pong', id: ping.id });
   }

@@ -194,16 +194,14 @@ const ROLLING_RESTART: Scenario = {
   shape: (plan) => threeSites(plan, SETTLED_MS + plan.replicas * RESTART_EVERY_MS, 500),
   faults: (random, { replicas }) => [
     preferBerlin(),
-    ...random
-      .sample(random.ids, replicas)
-      .map(
-        (replica, i): Fault => ({
-          kind: 'stop',
-          replica,
-          downMs: 500,
-          atMs: SETTLED_MS + i * RESTART_EVERY_MS,
-        }),
-      ),
+    ...random.sample(random.ids, replicas).map(
+      (replica, i): Fault => ({
+        kind: 'stop',
+        replica,
+        downMs: 500,
+        atMs: SETTLED_MS + i * RESTART_EVERY_MS,
+      }),
+    ),
   ],
   expect: (run) => {
     for (const { atMs } of run.leaderships.filter((leadership) => leadership.atMs >= SETTLED_MS))
