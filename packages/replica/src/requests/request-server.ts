@@ -51,7 +51,7 @@ import type { StateManager } from '../state/state-manager.js';
 import type { ServingStatus } from '../serving-status.js';
 import { DeferredResponses } from './deferred-responses.js';
 import { StaleReadGate } from '../stale-reads/stale-read-gate.js';
-import { commandWithToken } from './client-commands.js';
+import { commandWithToken, operationsOf } from './client-commands.js';
 
 const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
 /** Timeouts are checked, and answered requests dropped, once in this many ticks. */
@@ -225,7 +225,34 @@ export class RequestServer {
     // A write that looks forbidden is checked again on an up-to-date state, rather than proposed: unauthorized clients
     // must not be able to fill the log.
     else if (this.refusalOf(pending) !== null) this.readRoundQueue.add(pending);
+    else if (this.mayPrefetchInFlight(request.command)) this.proposeAndPrefetch(pending, request.command);
     else this.prefetch(pending, request.command, () => this.readRoundQueue.add(pending));
+  }
+
+  /**
+   * True if the command only compares ranges, as that of a lock does, and the quorum is so far away that the ranges can
+   * be read while the votes are on their way. A deletion may be far larger, and is always checked first.
+   */
+  private mayPrefetchInFlight(command: Uint8Array): boolean {
+    return (
+      this.deps.sites.isQuorumDistant &&
+      this.state.readsRanges(command) &&
+      !operationsOf(command).some(({ type }) => type === 'delete-range')
+    );
+  }
+
+  private proposeAndPrefetch(pending: PendingRequest, command: Uint8Array): void {
+    this.enqueue(pending, command);
+    // Apply decides the result, so a refusal or a failure to read is of no interest here.
+    this.deps.ports.endOfTurn(() =>
+      this.prefetches.run(pending, (release) => {
+        try {
+          this.state.prefetch(pending.loggedCommand ?? command, release);
+        } catch {
+          release();
+        }
+      }),
+    );
   }
 
   /**
