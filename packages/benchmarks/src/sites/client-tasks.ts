@@ -9,6 +9,7 @@ export type Operation = (typeof OPERATIONS)[number];
 const TIMEOUT_MS = 30_000;
 /** The pause between the operations of a continuous load, which leaves the CPUs to the replicas and the proxies. */
 const THINK_MS = 5;
+const WARM_UP_LOOPS = 8;
 
 /** What a client has observed between startProbes() and stopProbes(). Times are from `Date.now()`. */
 export interface ProbeResults {
@@ -41,14 +42,23 @@ export class ClientTasks {
     return new ClientTasks(site, kv, staleKv);
   }
 
+  /** Runs the operations for `durationMs` in many loops at once, so that V8 compiles the code that they use. */
+  async warmUp(durationMs: number): Promise<void> {
+    const endMs = performance.now() + durationMs;
+    const loop = async (_: unknown, index: number): Promise<void> => {
+      while (performance.now() < endMs) await this.measureOperations(1, `${this.site}-${index}`);
+    };
+    await Promise.all(Array.from({ length: WARM_UP_LOOPS }, loop));
+  }
+
   /** Runs the operations one after the other, `count` times, and returns their latencies in ms. */
-  async measureOperations(count: number): Promise<Record<Operation, number[]>> {
-    const { kv, site } = this;
+  async measureOperations(count: number, key: string = this.site): Promise<Record<Operation, number[]>> {
+    const { kv } = this;
     const samples: Record<Operation, number[]> = { put: [], get: [], lock: [], unlock: [] };
     for (let round = 0; round < count; round++) {
-      await timed(samples.put, () => kv.put(site, `value ${round}`));
-      await timed(samples.get, () => kv.get(site));
-      const lock = await timed(samples.lock, () => kv.lock.acquire(`lock-${site}`));
+      await timed(samples.put, () => kv.put(key, `value ${round}`));
+      await timed(samples.get, () => kv.get(key));
+      const lock = await timed(samples.lock, () => kv.lock.acquire(`lock-${key}`));
       await timed(samples.unlock, () => lock.release());
     }
     return samples;

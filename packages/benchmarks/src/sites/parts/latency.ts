@@ -5,13 +5,13 @@ import { OPERATIONS } from '../client-tasks.js';
 import type { Deployment } from '../deployment.js';
 import { MAIN_SITE, minimumLatencyMs } from '../layouts.js';
 
-const WARM_UP_ROUNDS = 3;
+const WARM_UP_MS = 20_000;
 
 /** Returns one row of latencyTable() for each site. */
 export async function measureLatency(deployment: Deployment, samples: number): Promise<string[][]> {
   const { layout, cluster } = deployment;
   const leader = await deployment.leaderAtMainSite();
-  await deployment.atEachSite((client) => client.run('measureOperations', WARM_UP_ROUNDS));
+  await deployment.atEachSite((client) => client.run('warmUp', WARM_UP_MS));
   const results = await deployment.atEachSite((client) => client.run('measureOperations', samples));
   if ((await cluster.leader()) !== leader) throw new Error('the leader changed during the measurement');
   const { layout: report } = await deployment.membersReport();
