@@ -97,5 +97,11 @@ export const BOUNDED_READS_VERSION = 7;
 /** A leader must support this cluster version to finalize an upgrade that was held. */
 export const HELD_UPGRADES_VERSION = 7;
 
+/** The cluster version of erasures, and of the permission to erase. */
+export const ERASURE_VERSION = 7;
+
+/** The cluster version of keys that expire without a lease. */
+export const EXPIRING_KEYS_VERSION = 7;
+
 /** The highest cluster version that this release supports. */
 export const CLUSTER_VERSION = 7;

@@ -9,6 +9,7 @@ export * from './journal/journals.js';
 export * from './limits.js';
 export type * from './membership/members.js';
 export * from './membership/sites.js';
+export type * from './erasure/erasures.js';
 export type * from './membership/identifiers.js';
 export { unsupportedPlatformReason } from './platforms.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';

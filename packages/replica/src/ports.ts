@@ -23,6 +23,8 @@ import type {
   ClusterMs,
   CommandResult,
   Entry,
+  Erasure,
+  ErasureId,
   GetRequest,
   HistoryBackRequest,
   HistoryPage,
@@ -97,6 +99,40 @@ export interface AuthState {
   readonly nextExpiryMs: ClusterMs | null;
   /** What has changed since the last call. */
   takeAuditEvents(): readonly AuthChange[];
+}
+
+/** The erasure table (docs/internals/ERASURE.md). */
+export interface ErasureState {
+  /** The last erasure that was applied. */
+  readonly lastId: ErasureId;
+  /** All members have purged their files through this erasure, as recorded by `complete-erasures`. */
+  readonly completedThrough: ErasureId;
+  /**
+   * The state on disk contains this erasure, and none of its records has a value that this or an earlier erasure has
+   * erased. The files may still contain the deleted bytes. The state advances this by itself.
+   */
+  readonly scrubbedThrough: ErasureId;
+  /** At most `limit` erasures with ids above `after`, in ascending order. */
+  list(after: ErasureId, limit: number): readonly Erasure[];
+}
+
+/** What a purge removes: the values that the erasures through `erasureId` have erased, and the log through `slot`. */
+export interface PurgeTarget {
+  readonly erasureId: ErasureId;
+  readonly slot: Slot;
+}
+
+/** Removes the bytes of deleted records from all files of the data directory. */
+export interface Purger {
+  /** The target of the last purge that succeeded. It survives restarts. */
+  readonly purgedThrough: ErasureId;
+  /** The quarantined directories, relative to the data directory. They are never purged. */
+  readonly quarantined: readonly string[];
+  /**
+   * Called once the log on disk is truncated through the target's slot, and the state has scrubbed its erasure. The
+   * replica keeps running meanwhile. It is called again only after `done`, and is retried after an error.
+   */
+  purge(target: PurgeTarget, done: Done<void>): void;
 }
 
 /**
