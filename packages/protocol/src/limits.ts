@@ -173,3 +173,6 @@ export const WATCHES_MAX = 100_000;
  * they are not set already.
  */
 export const MEMORY_SETTINGS = { MALLOC_ARENA_MAX: '2', MALLOC_MMAP_THRESHOLD_: '131072' } as const;
+
+/** The maximum number of erasures in one page of the list. */
+export const ERASURES_PAGE_MAX = 256;

@@ -11,6 +11,7 @@ import type {
 } from '../src/commands/commands.js';
 import { RANGES_VERSION } from '../src/cluster-version.js';
 import { clusterVersionOfTxn } from '../src/commands/txn-codec.js';
+import type { Erasure, ErasureTarget } from '../src/erasure/erasures.js';
 import { FEW_TXN_RANGES_MAX } from '../src/limits.js';
 import { checkDisjoint } from '../src/operations/disjoint.js';
 import type { TxnOperation, TxnOperationResult } from '../src/operations/operations.js';
@@ -87,6 +88,27 @@ function asDecoded(txn: TxnCommand): TxnCommand {
   return clusterVersionOfTxn(txn) >= RANGES_VERSION ? { ...txn, ranges: [] } : txn;
 }
 
+const erasureTarget: fc.Arbitrary<ErasureTarget> = fc.oneof(
+  record({ type: ofType('key'), key }),
+  record({ type: ofType('prefix'), prefix: key }),
+  record({ type: ofType('job'), queue: journal, id: fc.constantFrom('1', 'a/b%', 'Größe') }),
+  record({ type: ofType('journal-entry'), journal, index: id }),
+);
+
+/** Times that a Date can hold. */
+const wallMs = fc.integer({ min: 0, max: 8.64e15 });
+
+export const erasure: fc.Arbitrary<Erasure> = record({
+  id,
+  revision: id,
+  target: erasureTarget,
+  erased: uint,
+  principal: text,
+  reason: text,
+  wallMs,
+  completedMs: fc.option(wallMs),
+});
+
 const mutation: fc.Arbitrary<Command> = fc.oneof(
   record({ type: ofType('put'), origin, key, value }),
   record({ type: ofType('delete'), origin, key }),
@@ -117,6 +139,7 @@ const mutation: fc.Arbitrary<Command> = fc.oneof(
   record({ type: ofType('lease-revoke'), origin, lease: uint }),
   record({ type: ofType('set-retention'), origin, keepRevisions: uint, keepMs: uint }),
   record({ type: ofType('keep-journal'), origin, journal, keepEntries: uint, keepMs: uint }),
+  record({ type: ofType('erase'), origin, target: erasureTarget }),
 );
 
 const plainCommand: fc.Arbitrary<Command> = fc.oneof(
@@ -132,6 +155,7 @@ const plainCommand: fc.Arbitrary<Command> = fc.oneof(
       record({ type: ofType('expire-leases'), leases: fc.array(uint, { maxLength: 256 }) }),
       record({ type: ofType('compact'), revision: uint }),
       record({ type: ofType('compact-programs'), revision: uint }),
+      record({ type: ofType('complete-erasures'), through: uint }),
       record({
         type: ofType('guarded'),
         origin,
@@ -177,6 +201,7 @@ const appliedResult: fc.Arbitrary<CommandResult> = fc.oneof(
   record({ type: ofType('deleted'), revision: uint, deleted: uint }),
   record({ type: ofType('session'), session: uint }),
   record({ type: ofType('done') }),
+  record({ type: ofType('erased'), id, revision: uint, erased: uint }),
   record({ type: ofType('applied'), revision: uint, lease: uint }),
   record({ type: ofType('error'), code: fc.constantFrom(...ERROR_CODES), message: text }),
   record({
@@ -227,6 +252,7 @@ export const request: fc.Arbitrary<Request> = fc.oneof(
   }),
   record({ type: ofType('journal'), timeoutMs, consistency, journal, from: uint, limit: uint }),
   record({ type: ofType('history'), timeoutMs, consistency, ...range, start: position, limit: uint }),
+  record({ type: ofType('erasures'), timeoutMs, after: uint, limit: uint }),
 );
 
 export const watchRequest = record({ ...range, fromRevision: uint, previous: fc.boolean() });
@@ -267,6 +293,22 @@ export const watchMessage: fc.Arbitrary<WatchMessage> = fc.oneof(
 
 export const response: fc.Arbitrary<Response> = fc.oneof(
   record({ type: ofType('result'), result }),
+  record({
+    type: ofType('erasures'),
+    page: record({
+      erasures: fc.array(erasure, { maxLength: 3 }),
+      next: fc.option(id),
+      members: fc.array(
+        record({
+          id,
+          purgedThrough: fc.option(uint),
+          waitingFor: text,
+          quarantined: fc.array(text, { maxLength: 2 }),
+        }),
+        { maxLength: 3 },
+      ),
+    }),
+  }),
   record({ type: ofType('entry'), entry: fc.option(entry), revision: uint }),
   record({
     type: ofType('page'),

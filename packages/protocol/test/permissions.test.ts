@@ -99,6 +99,8 @@ const COMMANDS = {
   ],
   'compact-programs': [{ type: 'compact-programs', revision: 1 }, 'admin'],
   'set-retention': [{ type: 'set-retention', origin: NO_ORIGIN, keepRevisions: 1, keepMs: 1 }, 'admin'],
+  erase: [{ type: 'erase', origin: NO_ORIGIN, target: { type: 'key', key: utf8('a/1') } }, 'admin'],
+  'complete-erasures': [{ type: 'complete-erasures', through: 1 }, 'admin'],
   'tend-queues': [{ type: 'tend-queues', queues: ['a'], times: [] }, 'admin'],
   'keep-journal': [
     { type: 'keep-journal', origin: NO_ORIGIN, journal: 'a', keepEntries: 1, keepMs: 1 },
@@ -197,6 +199,7 @@ const REQUESTS = {
   members: [{ type: 'members', timeoutMs: 1_000, change: null, plan: false, force: false }, 'admin'],
   auth: [{ ...how, type: 'auth', list: true }, 'admin'],
   now: [{ type: 'now', timeoutMs: 1_000 }, ANY_TOKEN],
+  erasures: [{ type: 'erasures', timeoutMs: 1_000, after: 0, limit: 0 }, 'admin'],
   'cluster-version': [{ type: 'cluster-version', timeoutMs: 1_000 }, ANY_TOKEN],
   'revision-at': [
     { type: 'revision-at', timeoutMs: 1_000, consistency: 'stale', atMs: 1, nowMs: 2 },

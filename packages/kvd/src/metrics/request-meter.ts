@@ -26,6 +26,7 @@ const TYPES = [
   'now',
   'revision-at',
   'cluster-version',
+  'erasures',
 ] as const satisfies Request['type'][];
 /** The values of the label `result`. `refused` means that the request definitely had no effect. */
 const RESULTS = ['ok', 'refused', 'unknown'] as const;

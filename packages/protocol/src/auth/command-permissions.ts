@@ -57,6 +57,8 @@ const RULES: Rules = {
   // Compacts the history of kvd's own keys, which hold queues, journals and locks.
   'compact-programs': () => ADMIN,
   'set-retention': () => ADMIN,
+  erase: () => ADMIN,
+  'complete-erasures': () => ADMIN,
   // Sets the retention of a journal, an append-only list of entries.
   'keep-journal': ({ origin, journal }) => [
     ...sessionPermissions(origin.session),

@@ -16,6 +16,7 @@
  * A token is kvd's equivalent of an etcd user. A command's `origin` is the client's session and a sequence number,
  * which identify a retry. The cluster version is the feature level that all members support.
  */
+import { erasureIdCodec, erasureTargetCodec } from '../erasure/erasure-codec.js';
 import { KvdError } from '../errors.js';
 import {
   EXPIRE_LEASES_MAX,
@@ -64,6 +65,7 @@ import { leaseIdCodec } from './lease-id.js';
 import { jobId } from '../operations/enqueue.js';
 import { journalName, nameCodec } from '../journal/journals.js';
 import {
+  ERASURE_VERSION,
   GUARDS_VERSION,
   SYSTEM_HISTORY_VERSION,
   TOKEN_IDENTITY_VERSION,
@@ -360,6 +362,8 @@ const TYPES: readonly (CommandType | undefined)[] = [
     },
     GUARDS_VERSION,
   ),
+  defineType('erase', 'session', { origin, target: erasureTargetCodec }, ERASURE_VERSION),
+  defineType('complete-erasures', 'safe', { through: erasureIdCodec }, ERASURE_VERSION),
 ];
 /** The type number of the newest, most expressive form of a command. */
 const newestTypeNumber = (name: Command['type']): number =>

@@ -7,6 +7,7 @@
  * that a retry is applied only once. A *token* is kvd's equivalent of an etcd user: in the commands, `name` is its name
  * and `token` is the hash of its secret. Type and field names are released and cannot change.
  */
+import type { ErasureId, ErasureTarget } from '../erasure/erasures.js';
 import type { ErrorCode } from '../errors.js';
 import type { TxnOperation, TxnOperationResult } from '../operations/operations.js';
 import type { QuotaUpdate } from '../auth/quotas.js';
@@ -164,6 +165,10 @@ type UnguardedCommand =
    * that keyspace's former name.
    */
   | { readonly type: 'compact-programs'; readonly revision: Revision }
+  /** Deletes the target's keys together with all their past values (ERASURE.md). It always creates a revision. */
+  | { readonly type: 'erase'; readonly origin: Origin; readonly target: ErasureTarget }
+  /** Proposed by the leader when all members have purged their files of the erasures up to and including `through`. */
+  | { readonly type: 'complete-erasures'; readonly through: ErasureId }
   /** Sets how much history the cluster keeps. 0: no bound of that kind. */
   | {
       readonly type: 'set-retention';
@@ -312,6 +317,8 @@ export type CommandResult =
    * 0.
    */
   | { readonly type: 'applied'; readonly revision: Revision; readonly lease: LeaseId }
+  /** `id` and `revision` are those of the new erasure. `erased` is the number of keys that existed and were deleted. */
+  | { readonly type: 'erased'; readonly id: ErasureId; readonly revision: Revision; readonly erased: number }
   | { readonly type: 'outcome'; readonly outcome: OperationOutcome }
   /** The state machine rejected the command, which had no effect. */
   | { readonly type: 'error'; readonly code: ErrorCode; readonly message: string };

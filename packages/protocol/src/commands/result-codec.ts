@@ -96,6 +96,7 @@ const plainResults = {
   lease: [7, { lease: uint('lease'), ttlMs: uint('time to live') }],
   // The result of a guarded command (one with preconditions, for the etcd API) that creates no revision.
   applied: [9, { revision, lease: uint('lease') }],
+  erased: [10, { id: uint('erasure id'), revision, erased: uint('erased') }],
 } as const;
 
 /** Any result but `outcome`. An `outcome` contains one of these, so results nest only one level deep. */
@@ -135,7 +136,7 @@ export function operationResultBytesHint(operationResult: TxnOperationResult): n
 
 /** The revision that a command created; 0 if it changed nothing, or if its result does not report one. */
 export function createdRevisionOf(result: CommandResult): Revision {
-  if (result.type === 'put') return result.revision;
+  if (result.type === 'put' || result.type === 'erased') return result.revision;
   if (result.type === 'deleted') return result.deleted > 0 ? result.revision : 0;
   return result.type === 'txn' && result.results.some(hasChanged) ? result.revision : 0;
 }

@@ -6,6 +6,7 @@
 import { isUtf8 } from 'node:buffer';
 import { decodeCommand } from '../commands/command-codec.js';
 import type { Command, TxnCommand } from '../commands/commands.js';
+import { erasureTargetJson } from '../erasure/erasure-json.js';
 import { requiredPermissionsOfOperation } from '../operations/operations.js';
 import type { Request } from '../requests/requests.js';
 import type { JsonFields } from './entry-json.js';
@@ -55,6 +56,12 @@ function summaryOf(command: Command): JsonFields {
       return { kind, ...keyField('key', command.key), ...operation };
     case 'delete-range':
       return { kind, ...keyField('from', command.from), ...keyField('to', command.to), ...operation };
+    case 'erase': {
+      const { target } = command;
+      if (target.type === 'key') return { kind, ...keyField('key', target.key), ...operation };
+      if (target.type === 'prefix') return { kind, ...keyField('prefix', target.prefix), ...operation };
+      return { kind, ...erasureTargetJson(target), ...operation };
+    }
     case 'txn':
       return { kind, ...txnKeys(command), ...operation };
     // The next four types wrap another command, and are shown as that command. `keyed` adds an idempotency key, `noted`

@@ -74,6 +74,8 @@ export function resultJson(result: Exclude<CommandResult, { type: 'error' }>): J
     // The result of a guarded command (one with preconditions) that created no revision.
     case 'applied':
       return { revision: result.revision, ...(result.lease !== 0 && { lease: String(result.lease) }) };
+    case 'erased':
+      return { id: result.id, revision: result.revision, erased: result.erased };
     case 'outcome':
       return outcomeJson(result.outcome);
     case 'session':

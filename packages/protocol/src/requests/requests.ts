@@ -15,6 +15,7 @@ import { readKey } from '../commands/command-fields.js';
 import { clusterVersionOfCommand } from '../commands/command-peek.js';
 import type { Revision } from '../commands/commands.js';
 import {
+  ERASURE_VERSION,
   REVERSE_HISTORY_VERSION,
   VERSION_QUERY_VERSION,
   HELD_UPGRADES_VERSION,
@@ -297,6 +298,11 @@ const REQUESTS = {
   ),
   /** Asks the leader for the cluster version. A cluster below version 7 refuses with KVD_LEVEL_TOO_LOW. */
   'cluster-version': defineRequest(14, { timeoutMs }, () => ANY_TOKEN, VERSION_QUERY_VERSION),
+  /**
+   * Asks the leader for one page of the erasures with ids above `after`, and for how far each member has purged its
+   * files. A page has at most ERASURES_PAGE_MAX erasures.
+   */
+  erasures: defineRequest(15, { timeoutMs, after: uint('after'), limit }, () => ADMIN, ERASURE_VERSION),
 };
 
 type RequestOf<Type extends keyof typeof REQUESTS> = OneOf<typeof REQUESTS, Type>;
@@ -312,6 +318,7 @@ export type JournalsRequest = RequestOf<'journals'>;
 export type JournalRequest = RequestOf<'journal'>;
 export type JobsRequest = RequestOf<'jobs'>;
 export type RevisionAtRequest = RequestOf<'revision-at'>;
+export type ErasuresRequest = RequestOf<'erasures'>;
 
 export interface ScanRequest extends RequestOf<'scan'> {
   /** Not sent on the wire, so a scan that is forwarded to another replica returns its page unfiltered. */

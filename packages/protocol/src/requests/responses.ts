@@ -9,6 +9,7 @@
 import { entryBytesHint, entryCodec } from '../commands/entry-codec.js';
 import { leaseIdCodec } from '../commands/lease-id.js';
 import { errorCode, messageText, resultBytesHint, resultCodec } from '../commands/result-codec.js';
+import { erasuresPageCodec } from '../erasure/erasure-codec.js';
 import { type ErrorCode, ERRORS, type Outcome } from '../errors.js';
 import { parseMembersReport } from '../json/members-json.js';
 import {
@@ -271,6 +272,7 @@ const RESPONSES = {
   /** The revision that was looked up, and when it was created. */
   'revision-at': [12, packedVariant('revision-at', { revision: UINT, madeMs: UINT })],
   'cluster-version': [13, packedVariant('cluster-version', { version: UINT })],
+  erasures: [14, { page: erasuresPageCodec }],
 } as const;
 
 export type Response = OneOf<typeof RESPONSES>;

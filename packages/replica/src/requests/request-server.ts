@@ -308,6 +308,7 @@ export class RequestServer {
       else if (request.type === 'jobs') this.serveJobs(pending, request);
       else if (request.type === 'cluster-version')
         pending.reply({ type: 'cluster-version', version: this.deps.versions.current });
+      else if (request.type === 'erasures') pending.fail('KVD_BAD_REQUEST', 'erasure is not supported');
       else this.reader.read(pending, request, slot, this.now);
     } catch (error) {
       this.reader.fail(pending, error as Error);

@@ -36,6 +36,7 @@ const UNCHECKED_TYPES = [
   'history-back',
   'revision-at',
   'cluster-version',
+  'erasures',
   'journal',
   'journals',
   'jobs',

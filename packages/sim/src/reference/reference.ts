@@ -283,6 +283,8 @@ export class ReferenceModel {
         return DONE;
       case 'tend-queues':
         return this.runQueueTimers(command, context);
+      case 'complete-erasures':
+        return error('KVD_BAD_REQUEST');
       case 'compact':
         if (command.revision > this.revision) return error('KVD_FUTURE_REVISION');
         this.compactRevision = Math.max(this.compactRevision, command.revision);
@@ -356,6 +358,8 @@ export class ReferenceModel {
         return this.endLease(command.lease, note);
       // The model does not track retention settings.
       case 'set-retention':
+      case 'erase':
+        return error('KVD_BAD_REQUEST');
       case 'keep-journal':
         return DONE;
       case 'token-create':

@@ -87,6 +87,8 @@ export class CommandDispatcher {
       case 'compact':
       case 'compact-programs':
         return compact(this.model, command);
+      case 'complete-erasures':
+        return errorResult('KVD_BAD_REQUEST', 'erasure is not supported');
       // A client asks whether an earlier mutation was applied, by sequence number or by idempotency key.
       case 'outcome':
         return this.exactlyOnce.outcome(command.session, command.sequence, context);
@@ -126,6 +128,8 @@ export class CommandDispatcher {
           context,
           clientNote(model, command.origin, context, session),
         );
+      case 'erase':
+        return errorResult('KVD_BAD_REQUEST', 'erasure is not supported');
       case 'set-retention':
         return setRetention(model, command);
       // Sets the retention policy of a journal (an append-only stream).

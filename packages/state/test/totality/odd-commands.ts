@@ -206,6 +206,16 @@ const COMMANDS: Record<
   'compact-programs': commandOf('compact-programs', { revision: uint }),
   'set-retention': commandOf('set-retention', { origin, keepRevisions: uint, keepMs: uint }),
   'keep-journal': commandOf('keep-journal', { origin, journal, keepEntries: uint, keepMs: uint }),
+  erase: commandOf('erase', {
+    origin,
+    target: fc.oneof(
+      fc.record({ type: one('key' as const), key: anyKey }),
+      fc.record({ type: one('prefix' as const), prefix: anyKey }),
+      fc.record({ type: one('job' as const), queue: name, id: jobId }),
+      fc.record({ type: one('journal-entry' as const), journal, index: positive }),
+    ),
+  }),
+  'complete-erasures': commandOf('complete-erasures', { through: uint }),
   outcome: commandOf('outcome', { session, sequence: positive }),
   'keyed-outcome': commandOf('keyed-outcome', { idempotencyKey }),
   'token-create': commandOf('token-create', {

@@ -1,0 +1,78 @@
+/**
+ * The binary encoding of erasures. A target is part of a command in the log, so its type numbers never change, and
+ * neither do the messages that reject one.
+ */
+import { checkSize, keyCodec } from '../commands/command-fields.js';
+import { KvdError } from '../errors.js';
+import { journalName, nameCodec } from '../journal/journals.js';
+import {
+  ERASURES_PAGE_MAX,
+  KEY_BYTES_MAX,
+  MEMBERS_MAX,
+  MESSAGE_TEXT_BYTES_MAX,
+  PRINCIPAL_BYTES_MAX,
+  REASON_BYTES_MAX,
+} from '../limits.js';
+import { type Codec, codec, list, message, optional, record, str, uint, Union } from '../msgpack/codec.js';
+import { bounded, jobId } from '../operations/enqueue.js';
+import type { Erasure, ErasuresPage, ErasureTarget, PurgeProgress } from './erasures.js';
+
+/** The most quarantined directories that a response names for one member. */
+const QUARANTINED_MAX = 1_000;
+
+/** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: no erasure may have this prefix */
+export function checkErasurePrefix(bytes: Uint8Array): void {
+  if (bytes.length === 0)
+    throw new KvdError('KVD_BAD_REQUEST', 'an empty prefix would erase every key, and is not allowed');
+  checkSize('prefix', bytes, KEY_BYTES_MAX);
+}
+
+const prefix: Codec<Uint8Array> = codec(
+  (out, bytes) => {
+    checkErasurePrefix(bytes);
+    out.bin(bytes);
+  },
+  (reader) => {
+    const bytes = reader.readBin('prefix', KEY_BYTES_MAX);
+    checkErasurePrefix(bytes);
+    return bytes;
+  },
+);
+
+export const erasureTargetCodec: Codec<ErasureTarget> = new Union<ErasureTarget>('erasure target', {
+  key: [1, { key: keyCodec }],
+  prefix: [2, { prefix }],
+  job: [3, { queue: nameCodec('queue'), id: jobId }],
+  'journal-entry': [4, { journal: journalName, index: bounded('index', 1, Number.MAX_SAFE_INTEGER) }],
+});
+
+export const erasureIdCodec: Codec<number> = uint('erasure id');
+
+export const erasureCodec: Codec<Erasure> = record<Erasure>('erasure', {
+  id: erasureIdCodec,
+  revision: uint('revision'),
+  target: erasureTargetCodec,
+  erased: uint('erased'),
+  principal: str('principal', PRINCIPAL_BYTES_MAX),
+  reason: str('reason', REASON_BYTES_MAX),
+  wallMs: uint('wall time'),
+  completedMs: optional(uint('time of completion')),
+});
+
+const directories = list('directories', QUARANTINED_MAX, message('directory', MESSAGE_TEXT_BYTES_MAX));
+
+const purgeProgress = record<PurgeProgress>('purge progress', {
+  id: uint('replica id'),
+  purgedThrough: optional(erasureIdCodec),
+  waitingFor: message('waiting for', MESSAGE_TEXT_BYTES_MAX),
+  quarantined: {
+    ...directories,
+    write: (out, names) => directories.write(out, names.slice(0, QUARANTINED_MAX)),
+  },
+});
+
+export const erasuresPageCodec: Codec<ErasuresPage> = record<ErasuresPage>('page of erasures', {
+  erasures: list('erasures', ERASURES_PAGE_MAX, erasureCodec),
+  next: optional(erasureIdCodec),
+  members: list('members', MEMBERS_MAX, purgeProgress),
+});

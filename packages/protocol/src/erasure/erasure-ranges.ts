@@ -1,0 +1,35 @@
+/** The keys that an erasure covers. */
+import { journalPrefix, sortableDigits } from '../journal/journals.js';
+import type { KeyRange } from '../operations/arguments.js';
+import { prefixEnd, rangeOfKey } from '../prefix.js';
+import { queuePrefix, stepsPrefix } from '../queue/queues.js';
+import type { ErasureTarget } from './erasures.js';
+
+/** The keys `KIND/ID` of a queue that can hold a job's data, progress, result or error (JOBS.md, "Keys"), in order. */
+const JOB_KEY_KINDS = ['done', 'error', 'failed', 'job', 'notes'] as const;
+
+/**
+ * Returns the ranges of keys that the target covers, disjoint and in ascending order. An empty `to` means no upper
+ * bound. The other keys of a job hold only its id and counters, and the queue deletes them when `job/ID` is deleted.
+ *
+ * The state machine calls this in apply, so the ranges of an existing kind of target must never change.
+ */
+export function rangesOfErasure(target: ErasureTarget): readonly KeyRange[] {
+  switch (target.type) {
+    case 'key':
+      return [rangeOfKey(target.key)];
+    case 'prefix':
+      return [rangeOfPrefix(target.prefix)];
+    case 'job': {
+      const prefix = queuePrefix(target.queue);
+      const keys = JOB_KEY_KINDS.map((kind) => rangeOfKey(Buffer.from(`${prefix}${kind}/${target.id}`)));
+      return [...keys, rangeOfPrefix(Buffer.from(prefix + stepsPrefix(target.id)))];
+    }
+    case 'journal-entry':
+      return [rangeOfKey(Buffer.from(journalPrefix(target.journal) + sortableDigits(target.index)))];
+  }
+}
+
+function rangeOfPrefix(prefix: Uint8Array): KeyRange {
+  return { from: prefix, to: prefixEnd(prefix) };
+}
