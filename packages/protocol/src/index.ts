@@ -34,6 +34,7 @@ export {
   encodeResult,
   operationResultBytesHint,
   resultBytesHint,
+  resultCodec,
   createdRevisionOf,
 } from './commands/result-codec.js';
 export type { TxnParts } from './commands/txn-codec.js';

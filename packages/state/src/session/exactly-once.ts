@@ -17,15 +17,18 @@ import {
   type ClusterMs,
   type Command,
   type CommandResult,
+  ERASURE_VERSION,
   nameOfOwner,
   type Origin,
   type SessionId,
 } from '@kvd/protocol';
-import { type DecodedCommand, DONE, errorResult } from '../apply/batches.js';
+import { type DecodedCommand, DONE, errorResult, plainCommandOf } from '../apply/batches.js';
 import type { CommandContext } from '../apply/command-context.js';
+import { keyStringRangeOf } from '../kv/key-range.js';
 import type { IdempotencyTable } from './idempotency-table.js';
 import type { AuthTable } from '../auth/auth-table.js';
 import { largeBytesOf, type Session, type SessionTable } from './session-table.js';
+import { isRedacted, type StoredResult, withCounterKeys, withoutCounterKeys } from './stored-result.js';
 
 /**
  * Stored in place of a result after a client queries the outcome of an operation that was never applied. It fences the
@@ -100,17 +103,37 @@ export class ExactlyOnce {
     if (stored === 'conflict') {
       return errorResult('KVD_IDEMPOTENCY_CONFLICT', 'this Idempotency-Key was used for another request');
     }
-    if (stored !== undefined) return stored;
+    if (stored !== undefined) return withoutCounterKeys(stored);
     if (!this.idempotency.hasCapacity(context.quotaOwner)) return TOO_MANY_KEYS;
+    // The result of a retry within a session was produced by an earlier command, which may have had other keys.
+    const storedInSession = this.storedInSession(inner);
     const result = this.executor.run(inner, { ...context, idempotencyKey });
     // A session stores the results of its own commands, so nothing is lost if this table has no space for one.
-    const skipsStoring =
-      hasSequenceNumber(inner) &&
-      !this.idempotency.hasCapacityForLargeResult(context.quotaOwner) &&
-      largeBytesOf(result) > 0;
-    if (result.type !== 'error' && !skipsStoring)
-      this.idempotency.store(key, bytes, result, this.executor.nowMs());
+    const allowsLarge = this.idempotency.hasCapacityForLargeResult(context.quotaOwner);
+    const skipsStoring = hasSequenceNumber(inner) && !allowsLarge && largeBytesOf(result) > 0;
+    if (result.type === 'error' || skipsStoring) return result;
+    const toStore = storedInSession ?? storedFormOf(result, plainCommandOf(inner), context);
+    this.idempotency.store(key, bytes, fitted(toStore, allowsLarge), this.executor.nowMs());
     return result;
+  }
+
+  private storedInSession(decoded: DecodedCommand): StoredResult | undefined {
+    if (decoded.type !== 'plain' || !('origin' in decoded.command)) return undefined;
+    const { session, sequence } = decoded.command.origin;
+    return this.sessions.get(session)?.results.get(sequence);
+  }
+
+  /**
+   * Removes the values of the keys in these ranges from all stored results, for an erasure (rule E1 of ERASURE.md). The
+   * requests are still never executed again: a retry gets an error that says that it was applied. After the next flush,
+   * no record of a session or an idempotency key has the values.
+   *
+   * The time that it takes depends on the results that it replaces, not on how many are stored.
+   */
+  redact(ranges: readonly { readonly from: Uint8Array; readonly to: Uint8Array }[]): void {
+    const keyRanges = ranges.map(keyStringRangeOf);
+    this.sessions.redact(keyRanges);
+    this.idempotency.redact(keyRanges);
   }
 
   /**
@@ -177,13 +200,15 @@ export class ExactlyOnce {
     }
     this.sessions.discardResultsBelow(session, lowestUnanswered);
     const stored = session.results.get(sequence);
-    if (stored !== undefined) return stored;
+    if (stored !== undefined) return withoutCounterKeys(stored);
     if (!this.sessions.hasCapacity(session, context.quotaOwner)) return tooManyResults(id);
     const result = this.executor.mutate(command, context, session);
     // A client that revokes its own token thereby closes this session.
     const isOpen = this.sessions.get(id) === session;
-    if (isOpen && result.type !== 'error' && mayModifyState(command))
-      this.sessions.store(session, sequence, result);
+    if (isOpen && result.type !== 'error' && mayModifyState(command)) {
+      const toStore = storedFormOf(result, command.type === 'guarded' ? command.command : command, context);
+      this.sessions.store(session, sequence, fitted(toStore, this.sessions.hasCapacityForLargeResult(session)));
+    }
     return result;
   }
 
@@ -200,7 +225,7 @@ export class ExactlyOnce {
    * Tells a client what became of the command with this sequence number in the session `id`:
    * - `applied`, with its result.
    * - `never`: it was not applied. It is fenced now: a stored error ensures that it never will be.
-   * - `answered`: the client has acknowledged the result, which is no longer stored.
+   * - `answered`: the client has acknowledged the result, or an erasure has removed it.
    * - `forgotten`: the session is gone, so the outcome is unknown.
    */
   outcome(id: number, sequence: number, { quotaOwner, position }: CommandContext): CommandResult {
@@ -258,15 +283,27 @@ function hasSequenceNumber(decoded: DecodedCommand): boolean {
   return decoded.type === 'plain' && 'origin' in decoded.command && decoded.command.origin.session > 0;
 }
 
+/** The form in which to store the result that `command` has just produced. */
+function storedFormOf(result: CommandResult, command: Command | undefined, { quotaOwner }: CommandContext): StoredResult {
+  if (result.type !== 'txn' || command?.type !== 'txn' || quotaOwner.clusterVersion < ERASURE_VERSION) return result;
+  return withCounterKeys(result, command);
+}
+
+/** Drops the counter keys if there is no space for them. That is safe: any erasure then redacts the result. */
+function fitted(stored: StoredResult, allowsLarge: boolean): StoredResult {
+  return allowsLarge || largeBytesOf(stored) === 0 ? stored : withoutCounterKeys(stored);
+}
+
 type Outcome = Extract<CommandResult, { type: 'outcome' }>['outcome'];
 
 function outcomeOf(outcome: Outcome): CommandResult {
   return { type: 'outcome', outcome };
 }
 
-function outcomeFromStored(stored: CommandResult): CommandResult {
+function outcomeFromStored(stored: StoredResult): CommandResult {
+  if (isRedacted(stored)) return outcomeOf({ status: 'answered' });
   const fenced = stored.type === 'error' && stored.code === 'KVD_FENCED';
-  return outcomeOf(fenced ? { status: 'never' } : { status: 'applied', result: stored });
+  return outcomeOf(fenced ? { status: 'never' } : { status: 'applied', result: withoutCounterKeys(stored) });
 }
 
 function tooManyResults(session: number): CommandResult {

@@ -15,9 +15,7 @@ import {
   type ClusterMs,
   type CommandResult,
   decodeAs,
-  decodeResult,
   encodeAs,
-  encodeResult,
   UsageByOwner,
   IDEMPOTENCY_KEYS_MAX,
   IDEMPOTENCY_TTL_MS,
@@ -40,13 +38,22 @@ import { KIND_IDEMPOTENCY } from '../persistence/state-records.js';
 import { largeBytesOf } from './session-table.js';
 import { unprefixedKeyOf, sortMap, Table } from '../apply/table.js';
 import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
+import type { KeyStringRange } from '../kv/key-range.js';
+import { ResultIndex } from './result-index.js';
+import {
+  COUNTER_KEYS_BYTES_MAX,
+  decodeStoredResult,
+  encodeStoredResult,
+  redacted,
+  type StoredResult,
+} from './stored-result.js';
 
 const DIGEST_BYTES = 16;
 /**
  * The limit on an encoded result. The limit on a transaction's result counts job ids in UTF-16 code units, each of
  * which takes up to three bytes when encoded. The factor of four covers that and the overhead.
  */
-const STORED_RESULT_BYTES_MAX = 4 * TXN_STORED_RESULT_BYTES_MAX;
+const STORED_RESULT_BYTES_MAX = 4 * TXN_STORED_RESULT_BYTES_MAX + COUNTER_KEYS_BYTES_MAX;
 /** The limit on the total size of large results. Beyond it, a further large result is rejected as overloaded. */
 const LARGE_BYTES_MAX = 64 * 1024 * 1024;
 /** A wildcard digest that matches every command. */
@@ -56,7 +63,7 @@ interface IdempotencyEntry {
   readonly createdMs: ClusterMs;
   /** A hash of the command, which detects reuse of the key for a different one. */
   readonly digest: string;
-  readonly result: CommandResult;
+  readonly result: StoredResult;
   /** The encoded size of the result if it is large (`largeBytesOf()`), otherwise 0. */
   readonly largeBytes: number;
 }
@@ -73,6 +80,8 @@ const IDEMPOTENCY_ENTRY = record<{ createdMs: ClusterMs; digest: Uint8Array; res
 export class IdempotencyTable extends Table {
   /** Indexed by key string, in creation order, which is also expiry order. */
   private readonly entries = new Map<string, IdempotencyEntry>();
+  /** A result's location is its key in `entries`. */
+  private readonly index = new ResultIndex<string>();
 
   private largeBytes = 0;
   private readonly keysByOwner = new UsageByOwner();
@@ -119,14 +128,14 @@ export class IdempotencyTable extends Table {
    * Returns the result stored under this key, `conflict` if it was stored for a different command, or undefined for a
    * new key.
    */
-  find(key: Uint8Array, command: Uint8Array): CommandResult | 'conflict' | undefined {
+  find(key: Uint8Array, command: Uint8Array): StoredResult | 'conflict' | undefined {
     const entry = this.entries.get(keyText(key));
     if (entry === undefined) return undefined;
     return entry.digest === ANY_COMMAND || entry.digest === digestOf(command) ? entry.result : 'conflict';
   }
 
   /** Returns the result stored under this key, regardless of the command. */
-  resultOf(key: Uint8Array): CommandResult | undefined {
+  resultOf(key: Uint8Array): StoredResult | undefined {
     return this.entries.get(keyText(key))?.result;
   }
 
@@ -138,8 +147,22 @@ export class IdempotencyTable extends Table {
     this.add(key, { createdMs: now, digest: ANY_COMMAND, result, largeBytes: 0 });
   }
 
-  store(key: Uint8Array, command: Uint8Array, result: CommandResult, now: ClusterMs): void {
-    this.add(key, { createdMs: now, digest: digestOf(command), result, largeBytes: largeBytesOf(result) });
+  store(key: Uint8Array, command: Uint8Array, result: StoredResult, now: ClusterMs): void {
+    // The index needs a copy, because retries within a session can store one result under several keys.
+    this.add(key, { createdMs: now, digest: digestOf(command), result: { ...result }, largeBytes: largeBytesOf(result) });
+  }
+
+  /** Replaces the results that contain a value of a key in the ranges. They expire when they would have. */
+  redact(ranges: readonly KeyStringRange[]): void {
+    for (const [result, key] of this.index.find(ranges)) {
+      const before = this.entries.get(key) as IdempotencyEntry;
+      const after = { ...before, result: redacted(result), largeBytes: 0 };
+      this.index.delete(result);
+      this.entries.set(key, after);
+      this.updateUsage(key, before, -1);
+      this.updateUsage(key, after, 1);
+      this.rewrite(unprefixedKeyOf(KIND_IDEMPOTENCY, keyBytes(key)), encodeEntry(before), encodeEntry(after));
+    }
   }
 
   private add(key: Uint8Array, entry: IdempotencyEntry): void {
@@ -147,6 +170,7 @@ export class IdempotencyTable extends Table {
     const before = this.entries.get(keyString);
     if (before !== undefined) this.remove(keyString, before);
     this.entries.set(keyString, entry);
+    this.index.add(entry.result, keyString);
     this.updateUsage(keyString, entry, 1);
     this.rewrite(unprefixedKeyOf(KIND_IDEMPOTENCY, key), null, encodeEntry(entry));
   }
@@ -160,6 +184,7 @@ export class IdempotencyTable extends Table {
 
   private remove(key: string, entry: IdempotencyEntry): void {
     this.entries.delete(key);
+    this.index.delete(entry.result);
     this.updateUsage(key, entry, -1);
     this.rewrite(unprefixedKeyOf(KIND_IDEMPOTENCY, keyBytes(key)), encodeEntry(entry), null);
   }
@@ -182,6 +207,7 @@ export class IdempotencyTable extends Table {
     const entry = decodeBody(unprefixedKey, body, decodeEntry);
     const keyString = keyText(unprefixedKey.subarray(1));
     this.entries.set(keyString, entry);
+    this.index.add(entry.result, keyString);
     this.updateUsage(keyString, entry, 1);
     this.hash.add(recordHash(unprefixedKey, encodeEntry(entry)));
   }
@@ -207,13 +233,13 @@ function encodeEntry({ createdMs, digest, result }: IdempotencyEntry): Uint8Arra
   return encodeAs(IDEMPOTENCY_ENTRY, {
     createdMs,
     digest: Buffer.from(digest, 'hex'),
-    result: encodeResult(result),
+    result: encodeStoredResult(result),
   });
 }
 
 function decodeEntry(bytes: Uint8Array): IdempotencyEntry {
   const { createdMs, digest, result: encoded } = decodeAs(IDEMPOTENCY_ENTRY, bytes, 'kept result');
-  const result = decodeResult(encoded);
+  const result = decodeStoredResult(encoded);
   return { createdMs, digest: Buffer.from(digest).toString('hex'), result, largeBytes: largeBytesOf(result) };
 }
 

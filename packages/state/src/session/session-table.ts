@@ -8,7 +8,7 @@
  *
  * On disk, results are stored in blocks of RESULTS_PER_BLOCK sequence numbers. Most results are discarded before a
  * flush. A block is rewritten only when it gains a result, so it may still contain discarded results, which loading
- * skips.
+ * skips. An erasure has such blocks rewritten too (`redact()`).
  *
  * Records are loaded by their keys without the generation prefix (state-records.ts).
  */
@@ -16,9 +16,7 @@ import { crc32 } from 'node:zlib';
 import {
   type ClusterMs,
   type CommandResult,
-  decodeResult,
   encodeAs,
-  encodeResult,
   UsageByOwner,
   MsgpackReader,
   MsgpackWriter,
@@ -45,6 +43,16 @@ import {
 import { blockOf, resultKey, resultsKey, sessionKey, sessionOf } from '../persistence/state-records.js';
 import { sortMap } from '../apply/table.js';
 import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
+import type { KeyStringRange } from '../kv/key-range.js';
+import { ResultIndex } from './result-index.js';
+import {
+  counterKeysBytesOf,
+  decodeStoredResult,
+  encodeStoredResult,
+  redacted,
+  type StoredResult,
+  valueKeysOf,
+} from './stored-result.js';
 
 const FIRST_SEQUENCE = 1;
 const RESULTS_PER_BLOCK = 256;
@@ -67,7 +75,7 @@ export interface Session {
   activeMs: ClusterMs;
   /** The lowest sequence number that the client still awaits. The results of lower ones have been discarded. */
   lowest: number;
-  readonly results: Map<number, CommandResult>;
+  readonly results: Map<number, StoredResult>;
   /** Blocks with results that are not on disk yet. */
   readonly dirtyBlocks: Set<number>;
   /** Blocks that are on disk. */
@@ -84,9 +92,11 @@ export interface Session {
 const RESULT_BYTES_MAX = 2048;
 /**
  * A transaction with at most this many operations, all of NUMERIC_RESULT_TYPES, has a result that fits within
- * RESULT_BYTES_MAX. Each of those types holds at most one 64-bit number.
+ * RESULT_BYTES_MAX. Each of those types holds at most one 64-bit number. That leaves space for counter keys of this
+ * total length.
  */
 const FEW_RESULTS = 32;
+const FEW_COUNTER_KEYS_BYTES = 1024;
 const NUMERIC_RESULT_TYPES: ReadonlySet<TxnOperationResult['type']> = new Set([
   'put',
   'added',
@@ -113,6 +123,9 @@ export class SessionTable {
   private readonly removed = new Map<SessionId, Session>();
   /** Keys of large results that the next flush has to delete. */
   private readonly largeKeysToDelete: Buffer[] = [];
+  private readonly index = new ResultIndex<{ readonly session: Session; readonly sequence: number }>();
+  /** Sessions whose blocks on disk may have discarded results that contain values. It differs among replicas. */
+  private readonly withDiscardedValues = new Set<Session>();
   private resultCount = 0;
   private largeBytes = 0;
   private readonly sessionsByOwner = new UsageByOwner();
@@ -199,12 +212,28 @@ export class SessionTable {
     return session.largeBytes < LARGE_RESULTS_BYTES_MAX - this.largeBytes;
   }
 
-  store(session: Session, sequence: number, result: CommandResult): void {
+  store(session: Session, sequence: number, result: StoredResult): void {
     const largeBytes = largeBytesOf(result);
     if (largeBytes > 0) this.addLarge(session, sequence, largeBytes, false);
-    else session.dirtyBlocks.add(Math.floor(sequence / RESULTS_PER_BLOCK));
+    else session.dirtyBlocks.add(blockNumberOf(sequence));
     this.addResult(session, sequence, result);
     this.dirty.add(session);
+  }
+
+  /** Replaces the results that contain a value of a key in the ranges. The next flush removes them from the records. */
+  redact(ranges: readonly KeyStringRange[]): void {
+    for (const [result, { session, sequence }] of this.index.find(ranges)) {
+      this.discardResult(session, sequence);
+      this.store(session, sequence, redacted(result));
+    }
+    // The keys of discarded results are no longer known, so their blocks are rewritten whatever the ranges are. Only a
+    // session's first block needs that, because a flush deletes the earlier ones.
+    for (const session of this.withDiscardedValues) {
+      const firstBlock = blockNumberOf(session.lowest);
+      if (session.diskBlocks.has(firstBlock)) session.dirtyBlocks.add(firstBlock);
+      this.dirty.add(session);
+    }
+    this.withDiscardedValues.clear();
   }
 
   remove(session: Session): void {
@@ -213,6 +242,7 @@ export class SessionTable {
     this.sessions.delete(session.id);
     this.sessionsByOwner.add(session.principal, -1);
     this.dirty.delete(session);
+    this.withDiscardedValues.delete(session);
     if (session.onDisk) this.removed.set(session.id, session);
   }
 
@@ -262,9 +292,9 @@ export class SessionTable {
       const length = reader.readArrayHeader(2 * RESULTS_PER_BLOCK, 'results');
       for (let i = 0; i < length; i += 2) {
         const sequence = block * RESULTS_PER_BLOCK + reader.readUint('sequence', RESULTS_PER_BLOCK - 1);
-        const result = decodeResult(reader.readBin('result', RESULT_BYTES_MAX));
-        if (sequence < session.lowest) continue;
-        this.addResult(session, sequence, result);
+        const result = decodeStoredResult(reader.readBin('result', RESULT_BYTES_MAX));
+        if (sequence >= session.lowest) this.addResult(session, sequence, result);
+        else if (valueKeysOf(result).length > 0) this.withDiscardedValues.add(session);
       }
       reader.end('results');
     });
@@ -279,7 +309,7 @@ export class SessionTable {
       throw damaged(
         `result ${sequence} of session ${session.id} exists twice, or should have been discarded`,
       );
-    const result = decodeBody(unprefixedKey, body, decodeResult);
+    const result = decodeBody(unprefixedKey, body, decodeStoredResult);
     this.addResult(session, sequence, result);
     this.addLarge(session, sequence, body.length, true);
   }
@@ -296,8 +326,9 @@ export class SessionTable {
     throw damaged(`there are results of session ${sessionOf(unprefixedKey)}, but no such session`);
   }
 
-  private addResult(session: Session, sequence: number, result: CommandResult): void {
+  private addResult(session: Session, sequence: number, result: StoredResult): void {
     session.results.set(sequence, result);
+    if (result.type === 'txn') this.index.add(result, { session, sequence });
     this.resultCount += 1;
     this.resultsByOwner.add(session.principal, 1);
     this.hash.add(resultHash(session.id, sequence, result));
@@ -337,11 +368,20 @@ export class SessionTable {
     const result = session.results.get(sequence);
     if (result === undefined) return;
     session.results.delete(sequence);
+    if (result.type === 'txn') {
+      this.index.delete(result);
+      const mayBeOnDisk = session.diskBlocks.has(blockNumberOf(sequence));
+      if (mayBeOnDisk && valueKeysOf(result).length > 0) this.withDiscardedValues.add(session);
+    }
     this.discardLargeResult(session, sequence);
     this.resultCount -= 1;
     this.resultsByOwner.add(session.principal, -1);
     this.hash.subtract(resultHash(session.id, sequence, result));
   }
+}
+
+function blockNumberOf(sequence: number): number {
+  return Math.floor(sequence / RESULTS_PER_BLOCK);
 }
 
 function newSession(id: SessionId, activeMs: ClusterMs, lowest: number, principal: string): Session {
@@ -360,9 +400,9 @@ function newSession(id: SessionId, activeMs: ClusterMs, lowest: number, principa
 }
 
 /** Returns the size of a large result, or 0 for any other. Only transaction results can be large. */
-export function largeBytesOf(result: CommandResult): number {
+export function largeBytesOf(result: StoredResult): number {
   if (result.type !== 'txn' || isKnownSmall(result)) return 0;
-  const bytes = encodeResult(result).length;
+  const bytes = encodeStoredResult(result).length;
   return bytes > RESULT_BYTES_MAX ? bytes : 0;
 }
 
@@ -370,8 +410,8 @@ export function largeBytesOf(result: CommandResult): number {
  * True if the result types alone show that the results are small. Encoding them would take longer than most commands
  * do.
  */
-function isKnownSmall({ results }: Extract<CommandResult, { type: 'txn' }>): boolean {
-  return results.length <= FEW_RESULTS && results.every(({ type }) => NUMERIC_RESULT_TYPES.has(type));
+function isKnownSmall(result: Extract<CommandResult, { type: 'txn' }>): boolean {
+  return result.results.length <= FEW_RESULTS && result.results.every(({ type }) => NUMERIC_RESULT_TYPES.has(type)) && counterKeysBytesOf(result) <= FEW_COUNTER_KEYS_BYTES;
 }
 
 /** Appends to `ops` the writes that bring the session's records on disk up to date, and marks them as written. */
@@ -379,7 +419,7 @@ function appendSessionWrites(session: Session, flush: number, ops: StoreOp[]): v
   const key = sessionKey(session.id);
   ops.push({ key, value: addChecksum(key, flush, encodeAs(SESSION, session)) });
   session.onDisk = true;
-  const firstBlock = Math.floor(session.lowest / RESULTS_PER_BLOCK);
+  const firstBlock = blockNumberOf(session.lowest);
   for (const block of session.diskBlocks) {
     if (block >= firstBlock) continue;
     ops.push({ key: resultsKey(session.id, block), value: null });
@@ -396,7 +436,7 @@ function appendSessionWrites(session: Session, flush: number, ops: StoreOp[]): v
     const result = session.results.get(sequence);
     if (large.onDisk || result === undefined) continue;
     const largeKey = resultKey(session.id, sequence);
-    ops.push({ key: largeKey, value: addChecksum(largeKey, flush, encodeResult(result)) });
+    ops.push({ key: largeKey, value: addChecksum(largeKey, flush, encodeStoredResult(result)) });
     large.onDisk = true;
   }
 }
@@ -404,7 +444,7 @@ function appendSessionWrites(session: Session, flush: number, ops: StoreOp[]): v
 /** Encodes a block as a flat array: offset within the block, result, offset, result, and so on. */
 function encodeBlock(session: Session, block: number): Uint8Array {
   const firstSequence = block * RESULTS_PER_BLOCK;
-  const resultsByOffset: [number, CommandResult][] = [];
+  const resultsByOffset: [number, StoredResult][] = [];
   for (let i = 0; i < RESULTS_PER_BLOCK; i += 1) {
     const result = session.results.get(firstSequence + i);
     if (result !== undefined && !session.largeResults.has(firstSequence + i))
@@ -414,7 +454,7 @@ function encodeBlock(session: Session, block: number): Uint8Array {
   writer.array(2 * resultsByOffset.length);
   for (const [i, result] of resultsByOffset) {
     writer.uint(i);
-    writer.bin(encodeResult(result));
+    writer.bin(encodeStoredResult(result));
   }
   return writer.finish();
 }
@@ -433,7 +473,7 @@ function metadataHash(session: Session): Hash64 {
   return scratch;
 }
 
-function resultHash(session: SessionId, sequence: number, result: CommandResult): Hash64 {
+function resultHash(session: SessionId, sequence: number, result: StoredResult): Hash64 {
   scratch.a = 2;
   scratch.b = 2;
   scratch.mix(session);
@@ -445,6 +485,6 @@ function resultHash(session: SessionId, sequence: number, result: CommandResult)
     // Fast path for a journal append, which may be as frequent as a put.
     scratch.mix(result.revision);
     scratch.mix(result.results[0].index);
-  } else scratch.mix(crc32(encodeResult(result)) + 2 ** 52);
+  } else scratch.mix(crc32(encodeStoredResult(result)) + 2 ** 52);
   return scratch;
 }
