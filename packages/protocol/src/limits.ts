@@ -89,6 +89,10 @@ export const LEASE_TTL_MS_MIN = 100;
 export const LEASE_TTL_MS_MAX = 366 * 24 * 3_600_000;
 /** The leader expires leases by proposing a command. This is the most leases in one such command. */
 export const EXPIRE_LEASES_MAX = 256;
+/** The longest time to live of a key, about a century. The shortest is 1 ms. */
+export const KEY_TTL_MS_MAX = 100 * 366 * 24 * 3_600_000;
+/** The leader deletes expired keys by proposing a command. This is the most keys in one such command. */
+export const EXPIRE_KEYS_MAX = 512;
 /** Leases in one page of a list. */
 export const LEASE_PAGE_MAX = 1024;
 /** Limits for the author and the reason of a change in the history. */

@@ -46,4 +46,6 @@ export interface Entry {
   readonly lease: LeaseId;
   /** The lease's id if it is above 2^53 - 1 (lease-id.ts). It is not sent to kvd's own clients. */
   readonly leaseId?: bigint;
+  /** When the key expires, in milliseconds since 1970. Absent if it was stored without a time to live (TTL). */
+  readonly expiresMs?: number;
 }

@@ -66,6 +66,7 @@ import { jobId } from '../operations/enqueue.js';
 import { journalName, nameCodec } from '../journal/journals.js';
 import {
   ERASURE_VERSION,
+  EXPIRING_KEYS_VERSION,
   GUARDS_VERSION,
   SYSTEM_HISTORY_VERSION,
   TOKEN_IDENTITY_VERSION,
@@ -364,6 +365,7 @@ const TYPES: readonly (CommandType | undefined)[] = [
   ),
   defineType('erase', 'session', { origin, target: erasureTargetCodec }, ERASURE_VERSION),
   defineType('complete-erasures', 'safe', { through: erasureIdCodec }, ERASURE_VERSION),
+  defineType('txn', 'session', txnCodec(EXPIRING_KEYS_VERSION), EXPIRING_KEYS_VERSION),
 ];
 /** The type number of the newest, most expressive form of a command. */
 const newestTypeNumber = (name: Command['type']): number =>

@@ -50,6 +50,7 @@ const RESTRICTING_OPTIONS: ReadonlySet<string> = new Set([
   'ifRevision',
   'lease',
   'keepLease',
+  'ttlMs',
   'revision',
   'fromRevision',
   'at',

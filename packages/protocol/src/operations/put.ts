@@ -1,16 +1,19 @@
 /**
  * The `put` operation of a transaction. This file describes its wire formats (`number` is a type number), permissions,
- * JSON form and client builder; see operation.ts. There are three wire formats: the original, and two that later
- * cluster versions added for `keepLease` and for `keeps`. The last argument of each `codec()` is its number of fields.
+ * JSON form and client builder; see operation.ts. There are four wire formats: the original, and three that later
+ * cluster versions added for `keepLease`, `keeps` and `ttlMs`. The last argument of each `codec()` is its number of
+ * fields.
  */
 import { checkKeepLease, checkLease, checkOptions, type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec, valueCodec } from '../commands/command-fields.js';
-import { ETCD_COMPAT_VERSION } from '../cluster-version.js';
+import { ETCD_COMPAT_VERSION, EXPIRING_KEYS_VERSION } from '../cluster-version.js';
 import type { LeaseId } from '../commands/base-types.js';
 import { KvdError } from '../errors.js';
 import { rejectField } from '../json/json-object.js';
 import { readKey, readLease, readValue } from '../json/txn-fields.js';
+import { KEY_TTL_MS_MAX } from '../limits.js';
 import { bool, type Codec, codec, record, typed, uint } from '../msgpack/codec.js';
+import { isSystemKey } from '../system-keyspace.js';
 import { leasePermissions, writePermission } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
@@ -24,13 +27,15 @@ export interface Put {
   readonly value: Uint8Array;
   /** The lease to attach the key to. 0 detaches the key from any lease, unless `keepLease` is set. */
   readonly lease: LeaseId;
-  /** If set, the key keeps its current lease. */
+  /** If set, the key keeps its current lease, or its expiry time. */
   readonly keepLease?: true;
   /**
    * etcd's `ignore_value` and `ignore_lease`: which of the two the key keeps unchanged. If set, the key must exist
    * (KVD_NOT_FOUND). Only etcd clients use this.
    */
   readonly keeps?: KeptFields;
+  /** The key's time to live (TTL) in milliseconds. It cannot be combined with a lease or with `keepLease`. */
+  readonly ttlMs?: number;
 }
 
 /** The fields of an existing key that a put leaves unchanged. */
@@ -90,8 +95,52 @@ const keptFieldsCodec = typed<Put & { readonly keeps: KeptFields }>('put', {
   keeps: record<KeptFields>('keeps', { value: bool('value'), lease: bool('lease') }),
 });
 
+/**
+ * Validates a put that has a TTL, and returns the TTL. Locks, queues and journals rely on their keys to stay until they
+ * are deleted, so the system keyspace is excluded.
+ */
+function checkedTtlOf({ key, lease, keepLease, keeps, ttlMs }: Put): number {
+  if (ttlMs === undefined || !Number.isInteger(ttlMs) || ttlMs < 1 || ttlMs > KEY_TTL_MS_MAX)
+    throw new KvdError(
+      'KVD_BAD_REQUEST',
+      `ttlMs must be an integer from 1 to ${KEY_TTL_MS_MAX}, not ${String(ttlMs)}`,
+    );
+  if (lease !== 0 || keepLease === true || keeps !== undefined)
+    throw new KvdError('KVD_BAD_REQUEST', 'a TTL cannot be combined with lease or keepLease');
+  if (isSystemKey(String.fromCharCode(...key.subarray(0, 'kvd/'.length))))
+    throw new KvdError('KVD_BAD_REQUEST', 'a key below kvd/ cannot have a TTL; attach it to a lease instead');
+  return ttlMs;
+}
+
+/** Returns the put with this TTL, or unchanged if there is none. */
+function withTtl(operation: Put, ttlMs: number | undefined): Put {
+  if (ttlMs === undefined) return operation;
+  const expiring = { ...operation, ttlMs };
+  checkedTtlOf(expiring);
+  return expiring;
+}
+
+const expiringPutCodec: Codec<Put> = codec(
+  (out, operation) => {
+    keyCodec.write(out, operation.key);
+    valueCodec.write(out, operation.value);
+    out.uint(checkedTtlOf(operation));
+  },
+  (reader) => {
+    const [key, value] = [keyCodec.read(reader), valueCodec.read(reader)];
+    return withTtl({ type: 'put', key, value, lease: 0 }, reader.readUint('time to live'));
+  },
+  3,
+);
+
 export const put = {
   encodings: [
+    {
+      number: 12,
+      clusterVersion: EXPIRING_KEYS_VERSION,
+      fields: expiringPutCodec,
+      matches: ({ ttlMs }) => ttlMs !== undefined,
+    },
     {
       number: 11,
       clusterVersion: ETCD_COMPAT_VERSION,
@@ -111,28 +160,36 @@ export const put = {
       const keepLease = fields.take('keepLease') ?? false;
       if (typeof keepLease !== 'boolean') rejectField(fields.pathOf('keepLease'), 'must be true or false');
       if (keepLease && lease !== 0) rejectField(fields.pathOf('keepLease'), 'cannot be combined with lease');
-      fields.end('key, value, lease, keepLease');
-      return { type: 'put', key, value, lease, ...(keepLease === true && { keepLease }) };
+      const ttlMs = fields.take('ttlMs') ?? undefined;
+      fields.end('key, value, lease, keepLease, ttlMs');
+      const operation: Put = { type: 'put', key, value, lease, ...(keepLease === true && { keepLease }) };
+      if (ttlMs === undefined) return operation;
+      if (typeof ttlMs !== 'number')
+        return rejectField(fields.pathOf('ttlMs'), 'must be a number of milliseconds');
+      fields.validate('ttlMs', () => checkedTtlOf({ ...operation, ttlMs }));
+      return { ...operation, ttlMs };
     },
   },
   build: {
     /**
      * Stores a value. `lease` is the id of the lease to attach the key to. Default: none, or the key's current lease if
-     * `keepLease` is set.
+     * `keepLease` is set. With `ttlMs`, the key expires after that many milliseconds, and has no lease. A put without
+     * `ttlMs` removes the key's expiry time, unless `keepLease` is set.
      */
     put: (
       key: Bytes,
       value: Bytes,
-      options?: { readonly lease?: number; readonly keepLease?: boolean },
+      options?: { readonly lease?: number; readonly keepLease?: boolean; readonly ttlMs?: number },
     ): Put => {
-      checkOptions(options, ['lease', 'keepLease']);
-      return {
+      checkOptions(options, ['lease', 'keepLease', 'ttlMs']);
+      const operation: Put = {
         type: 'put',
         key: ownedBytes(key),
         value: ownedBytes(value, 'value'),
         lease: options?.lease === undefined ? 0 : checkLease(options.lease),
         ...(checkKeepLease(options?.keepLease, options?.lease) && { keepLease: true }),
       };
+      return withTtl(operation, options?.ttlMs);
     },
   },
 } satisfies OperationDescription<Put, PutDone>;
