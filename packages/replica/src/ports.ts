@@ -153,6 +153,7 @@ export interface StateMachine {
   readonly stateHash: string;
   /** The applied configurations (member lists) that still govern later slots, ascending. (S9) */
   readonly configurations: readonly ConfigurationAt[];
+  readonly erasures: ErasureState;
   /** How many changed keys wait for a flush. */
   readonly dirtyKeys: number;
   /** About how many bytes the next flush writes. */
@@ -257,7 +258,8 @@ export interface StateMachine {
 
   /**
    * Opens a reader of the state as it is on disk, to send it to a peer. It does not flush first, because that could put
-   * the state on disk ahead of the log, which would be mistaken for an installed snapshot.
+   * the state on disk ahead of the log, which would be mistaken for an installed snapshot. If an erasure was
+   * applied, it waits until that has been flushed and scrubbed. (E2)
    */
   openSnapshot(done: Done<SnapshotReader>): void;
   /** Opens a writer for a peer's snapshot. The current state stays in use until finish() replaces it. (S10) */

@@ -13,6 +13,10 @@ export { compactedError, StateModel } from './apply/state-model.js';
 export { PermissionChecker } from './auth/permission-checker.js';
 export { QuotaAccounts } from './auth/quota-accounts.js';
 export { AuthTable } from './auth/auth-table.js';
+export { ErasureCommands } from './erasure/apply-erasure.js';
+export { diskRangesOfErasures } from './erasure/disk-ranges.js';
+export { eraseOffline, type RepeatedErasure, scrubOffline } from './erasure/erase-offline.js';
+export { ErasureTable } from './erasure/erasure-table.js';
 export { decodeRevisions } from './history/history-records.js';
 export type { ClockStamp } from './history/time-index.js';
 export { ambiguousTimeMessage, searchByTime, timeText } from './history/time-search.js';
@@ -53,6 +57,7 @@ export {
   generationRanges,
   isCurrentRecord,
   isRecordKey,
+  KIND_ERASURE,
   KIND_IDEMPOTENCY,
   KIND_JOURNAL,
   KIND_KEY,
@@ -65,7 +70,7 @@ export {
   leaderFields,
   NO_HISTORY_METRICS,
   PREFIX_BYTES,
-  currentRecordsRange,
+  currentRecordsRanges,
   encodeFlushRecord,
   encodeStateHeadRecord,
   STATE_HEAD_KEY,

@@ -18,7 +18,14 @@
  */
 import type { Slot, Value } from '@kvd/paxos';
 import type { CommandResult, Revision } from '@kvd/protocol';
-import type { Done, SnapshotInstaller, SnapshotReader, StateMachine, AppliedRevision } from '@kvd/replica';
+import type {
+  Done,
+  ErasureState,
+  SnapshotInstaller,
+  SnapshotReader,
+  StateMachine,
+  AppliedRevision,
+} from '@kvd/replica';
 import {
   asStoreError,
   failureOf,
@@ -35,6 +42,7 @@ import { readsRanges } from './apply/batches.js';
 import { StateModel } from './apply/state-model.js';
 import { SlotApplier } from './apply/slot-applier.js';
 import { SlotPreparer } from './apply/preparation.js';
+import { scrubPage, unscrubbedErasures } from './erasure/scrub.js';
 import { compactPage, systemCompactedThrough } from './history/compactor.js';
 import { HistoryLayer, HistoryRecords } from './history/history-buffer.js';
 import { loadQueues } from './queue/load-queues.js';
@@ -71,6 +79,13 @@ export class KvState extends StateQueries implements StateMachine {
   private compacting = false;
   /** The revisions up to which nothing is left to remove from disk: for all keys, and for the system keyspace. */
   private compactedThrough = NOT_COMPACTED;
+  private scrubbing = false;
+  /** The disk key at which the scrub of an erasure continues (erasure/scrub.ts). */
+  private scrubResumeKey: Buffer | null = null;
+  /** The snapshots that wait for an erasure to be flushed or scrubbed (E2). Each function tries to open one again. */
+  private waitingSnapshots: (() => void)[] = [];
+  /** The number of deletions of other generations that have not succeeded yet. These may hold erased values. */
+  private discardsPending = 0;
   /** True if the events of new revisions are collected for watchers. */
   private watched = false;
   /** The changes that `freeze()` captured, until they are on disk. */
@@ -88,6 +103,17 @@ export class KvState extends StateQueries implements StateMachine {
     this.diskHead = loaded.head;
     this.durableThrough = loaded.head.appliedThrough;
     this.discardOtherGenerations();
+    this.continueScrub();
+  }
+
+  get erasures(): ErasureState {
+    const { erasures } = this.model;
+    return {
+      lastId: erasures.lastId,
+      completedThrough: erasures.completedThrough,
+      scrubbedThrough: this.discardsPending > 0 ? 0 : erasures.lastIdAt(this.diskHead.scrubbedRevision),
+      list: (after, limit) => erasures.list(after, limit),
+    };
   }
 
   /** The slot, revision and hash of the state on disk. */
@@ -165,6 +191,8 @@ export class KvState extends StateQueries implements StateMachine {
   writeFrozen(done: Done<void>): void {
     this.runSerially(this.flushFrozen(), (error) => {
       if (error === null) this.continueCompaction();
+      if (error === null) this.continueScrub();
+      this.retryWaitingSnapshots();
       done(error, undefined);
     });
   }
@@ -182,22 +210,46 @@ export class KvState extends StateQueries implements StateMachine {
   }
 
   private *flushedSnapshot(extent: SnapshotExtent): Coroutine<StateSnapshot> {
+    yield* this.flushAndScrubAll();
+    return new StateSnapshot(this.store, extent);
+  }
+
+  /** Flushes the state, and scrubs all its erasures. For a state without a log, like `openFlushed()`. */
+  flushAndScrub(done: Done<void>): void {
+    this.runSerially(this.flushAndScrubAll(), done);
+  }
+
+  private *flushAndScrubAll(): Coroutine {
     yield* this.flushFrozen();
-    if (this.appliedThrough !== this.durableThrough) {
+    // An offline erasure creates a revision without a slot.
+    if (this.appliedThrough !== this.durableThrough || this.revision !== this.diskHead.revision) {
       this.freeze();
       yield* this.flushFrozen();
     }
-    return new StateSnapshot(this.store, extent);
+    while (this.isScrubDue) yield* this.scrubNext(this.epoch);
+    this.retryWaitingSnapshots();
   }
 
   /**
    * Opens a reader of the on-disk state. It does not flush, because a flush could put the state ahead of its log.
    * Recently applied slots are therefore missing (see durableThrough).
+   *
+   * Rule: the reader returns no version that was erased before this call. (E2)
+   * Why safe: it is opened only once the last of those erasures is on disk, and, if it includes the history, scrubbed.
    */
   openDurable(extent: SnapshotExtent, done: Done<StateSnapshot>): void {
-    this.queue.run((release) => {
+    const { epoch } = this;
+    const { lastRevision: erasedAt } = this.model.erasures;
+    const tryOpen = (release: () => void): void => {
       let snapshot: StateSnapshot;
       let failure = this.applyError ?? this.flushError;
+      const { revision, scrubbedRevision } = this.diskHead;
+      if (failure === null && (extent === 'all' ? scrubbedRevision : revision) < erasedAt) {
+        // A state that replaces this one may lack the erasure, as after a reload. Its own erasures count then.
+        if (epoch === this.epoch) this.waitingSnapshots.push(() => this.queue.run(tryOpen));
+        else this.store.defer(() => this.openDurable(extent, done));
+        return release();
+      }
       try {
         if (failure === null) snapshot = new StateSnapshot(this.store, extent);
       } catch (error) {
@@ -205,7 +257,12 @@ export class KvState extends StateQueries implements StateMachine {
       }
       release();
       this.store.defer(() => done(failure, snapshot));
-    });
+    };
+    this.queue.run(tryOpen);
+  }
+
+  private retryWaitingSnapshots(): void {
+    for (const retry of this.waitingSnapshots.splice(0)) retry();
   }
 
   createInstaller(): SnapshotInstaller {
@@ -227,7 +284,10 @@ export class KvState extends StateQueries implements StateMachine {
   }
 
   reload(done: Done<void>): void {
-    this.runSerially(this.reopen(), done);
+    this.runSerially(this.reopen(), (error) => {
+      this.retryWaitingSnapshots();
+      done(error, undefined);
+    });
   }
 
   /** Closes and opens the database, then loads the state from it. Changes that were not flushed are lost. */
@@ -256,6 +316,7 @@ export class KvState extends StateQueries implements StateMachine {
         done(error, undefined);
       });
     });
+    this.retryWaitingSnapshots();
   }
 
   /** Runs steps that write, or that must not overlap with a write. */
@@ -271,6 +332,8 @@ export class KvState extends StateQueries implements StateMachine {
     this.diskHead = loaded.head;
     this.compacting = false;
     this.compactedThrough = NOT_COMPACTED;
+    this.scrubbing = false;
+    this.scrubResumeKey = null;
     this.lastFlushNumber = loaded.flush;
     this.lastGeneration = Math.max(loaded.lastGeneration, this.lastGeneration);
     this.durableThrough = loaded.head.appliedThrough;
@@ -279,6 +342,8 @@ export class KvState extends StateQueries implements StateMachine {
     this.applyError = null;
     this.epoch += 1;
     this.discardOtherGenerations();
+    this.continueScrub();
+    this.retryWaitingSnapshots();
   }
 
   /** Writes the frozen state. Must run in the serial queue. */
@@ -296,16 +361,22 @@ export class KvState extends StateQueries implements StateMachine {
       this.lastFlushNumber + 1,
       flushedRevision,
       this.model.spans,
+      (key, revision) => {
+        // An erasure that was applied after the freeze is lost in a crash, and the version would then be missing.
+        const erasedAt = this.model.erasures.erasedAt(key);
+        return revision < erasedAt && erasedAt <= frozen.head.revision;
+      },
     );
     // The head counts and hashes the history records on disk (`retainedHistory`). This flush's records are generated
     // lazily, so their totals are known only after the last page.
     const headAfter = (): StateHead => {
-      const { retainedHistory, systemHistoryFrom } = this.diskHead;
+      const { retainedHistory, systemHistoryFrom, scrubbedRevision } = this.diskHead;
       const hash = retainedHistory.hash.clone();
       hash.add(history.hash);
       return {
         ...frozen.head,
         systemHistoryFrom,
+        scrubbedRevision,
         retainedHistory: { ...retainedHistory, records: retainedHistory.records + history.count, hash },
       };
     };
@@ -428,12 +499,59 @@ export class KvState extends StateQueries implements StateMachine {
     if (this.frozen === null && this.dirtyKeys === 0) this.store.sweep();
   }
 
+  private get isScrubDue(): boolean {
+    return unscrubbedErasures(this.model, this.diskHead, 1).length > 0;
+  }
+
+  /** Deletes erased versions from disk one page at a time, each in its own batch between flushes. */
+  continueScrub(): void {
+    if (this.scrubbing || !this.isScrubDue) return;
+    this.scrubbing = true;
+    const { epoch } = this;
+    this.runSerially(this.scrubNext(epoch), (error) => {
+      if (epoch !== this.epoch) return;
+      this.scrubbing = false;
+      if (isCorruption(error)) this.applyError = error;
+      // After any other error, the next flush resumes the scrub.
+      if (error === null) this.continueScrub();
+      this.retryWaitingSnapshots();
+    });
+  }
+
+  /** Scrubs one page. `epoch` is the value with which the scrub was queued. */
+  private *scrubNext(epoch: number): Coroutine {
+    if (epoch !== this.epoch) return;
+    const failure = this.applyError ?? this.flushError;
+    if (failure !== null) throw failure;
+    const page = yield* scrubPage(this.model, this.diskHead, this.scrubResumeKey);
+    const { ops, retainedHistory, scrubbedRevision } = page;
+    if (ops.length > 0)
+      yield* wait((done) => this.writeHead({ ...this.diskHead, retainedHistory }, ops, done));
+    if (scrubbedRevision > this.diskHead.scrubbedRevision) {
+      // Deleting a large value only marks it as outdated. The sweep deletes it, and the store finishes that before it
+      // writes the head, so that an erasure never counts as scrubbed while a database still has one of its values.
+      this.store.sweep();
+      yield* wait((done) => this.writeHead({ ...this.diskHead, scrubbedRevision }, [], done));
+    }
+    this.scrubResumeKey = page.resumeKey;
+  }
+
   /** Removes generations that an install replaced or left behind. */
   private discardOtherGenerations(): void {
     const { generation } = this.model;
-    discardGenerations(this.store, 0, generation - 1);
+    this.discardsPending = 0;
+    this.discard(0, generation - 1);
     // Higher generations belong to installs that were aborted, or that a later install has invalidated (epoch).
-    discardGenerations(this.store, generation + 1, this.lastGeneration);
+    this.discard(generation + 1, this.lastGeneration);
+  }
+
+  private discard(from: number, through: number): void {
+    if (through < from) return;
+    const { epoch } = this;
+    this.discardsPending += 1;
+    discardGenerations(this.store, from, through, (error) => {
+      if (error === null && epoch === this.epoch) this.discardsPending -= 1;
+    });
   }
 }
 

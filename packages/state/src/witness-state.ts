@@ -20,6 +20,7 @@ import {
   type ClockReading,
   NO_LEADER,
   type DueQueueWork,
+  type ErasureState,
   type AuthState,
   type SnapshotInstaller,
   type SnapshotReader,
@@ -58,6 +59,7 @@ export class WitnessState implements StateMachine {
     nextExpiryMs: null,
     takeAuditEvents: () => [],
   };
+  readonly erasures: ErasureState = { lastId: 0, completedThrough: 0, scrubbedThrough: 0, list: () => [] };
   readonly hasLeases = false;
   readonly dirtyBytes = 0;
   readonly compactRevision = 0;

@@ -12,6 +12,7 @@
  * - A **lease** gets its full TTL again. If its record is lost, it counts as expired, and its keys are removed as
  *   usual.
  * - The keys that count against each auth **token**'s quota are recounted.
+ * - An **erasure** is kept if its record is intact. An erased key that LevelDB returns again is dropped.
  * - An **idempotency key** is kept with its result.
  * - A **journal** (an application's append-only log, stored as numbered keys) continues far above all known sequence
  *   numbers (journal-table.ts), since its last one may be lost.
@@ -29,8 +30,10 @@ import {
   GENERATION_MAX,
   generationOf,
   generationRanges,
+  ErasureTable,
   IdempotencyTable,
   JournalTable,
+  KIND_ERASURE,
   KIND_IDEMPOTENCY,
   KIND_JOURNAL,
   KIND_KEY,
@@ -42,7 +45,7 @@ import {
   modRevisionOf,
   sequenceNumberIn,
   PREFIX_BYTES,
-  currentRecordsRange,
+  currentRecordsRanges,
   readLease,
   AuthTable,
   STATE_HEAD_KEY,
@@ -81,19 +84,21 @@ export async function copyWithoutHistory(
   const head = headOf(extracted);
   if (head === null || !(await hasAllCurrentRecords(extracted, head))) return null;
   return writeState(directory, async (builder) => {
-    for await (const pair of scanRange(extracted, currentRecordsRange(head.generation)))
-      await builder.add(...stripPrefix(pair));
+    for await (const pair of currentRecordsOf(extracted, head)) await builder.add(...stripPrefix(pair));
     // Keep `leader`, the highest ballot applied. The log will be replayed on this state, and batches with a lower
     // ballot must still have no effect.
     return { ...withoutHistory(head), leader: head.leader };
   });
 }
 
+async function* currentRecordsOf(extracted: OrderedStore, { generation }: StateHead): AsyncGenerator<Pair> {
+  for (const range of currentRecordsRanges(generation)) yield* scanRange(extracted, range);
+}
+
 async function hasAllCurrentRecords(extracted: OrderedStore, head: StateHead): Promise<boolean> {
   const records = new StateRecords();
   try {
-    for await (const pair of scanRange(extracted, currentRecordsRange(head.generation)))
-      records.add(...stripPrefix(pair));
+    for await (const pair of currentRecordsOf(extracted, head)) records.add(...stripPrefix(pair));
     records.finish();
     records.checkCurrent(head);
     return true;
@@ -131,6 +136,7 @@ class StateSalvager {
   private readonly leases = new LeaseTable();
   private readonly auth = new AuthTable();
   private readonly journals = new JournalTable();
+  private readonly erasures = new ErasureTable();
   /** The highest sequence number among the remaining journal and queue entries. */
   private highestNumber = 0;
   /** The highest revision found so far, which becomes that of the new state. */
@@ -149,6 +155,7 @@ class StateSalvager {
     const { damagedHead, generation, leases } = this;
     const latestIdempotencyMs = await this.keepIdempotency(builder);
     await this.keepPermissions(builder);
+    await this.keepErasures(builder);
     // Cluster time is the replicated clock by which leases expire. Without the head, use the latest known reading.
     const clusterMs = damagedHead?.clusterMs ?? latestIdempotencyMs;
     for await (const pair of this.recordsOfKind(KIND_JOURNAL)) this.journals.load(...stripPrefix(pair));
@@ -185,6 +192,14 @@ class StateSalvager {
     auth.enableIfTokensExist();
   }
 
+  private async keepErasures(builder: StateBuilder): Promise<void> {
+    for await (const pair of this.recordsOfKind(KIND_ERASURE)) {
+      this.erasures.load(...stripPrefix(pair));
+      await builder.add(...stripPrefix(pair));
+    }
+    this.revision = Math.max(this.revision, this.erasures.lastRevision);
+  }
+
   /** Keeps the idempotency keys. Returns the time at which the newest one was stored. */
   private async keepIdempotency(builder: StateBuilder): Promise<ClusterMs> {
     const table = new IdempotencyTable();
@@ -202,7 +217,7 @@ class StateSalvager {
     const { changes, lost } = this;
     for (const [key, { revision, isDelete }] of changes) {
       this.revision = Math.max(this.revision, revision);
-      if (!isDelete) lost.add(key);
+      if (!isDelete && !this.erasures.isErased(key, revision)) lost.add(key);
     }
     // The extraction left a placeholder for each key whose record is damaged.
     for await (const [placeholderKey] of scanRange(this.extracted, unreadableRange(this.generation))) {
@@ -221,6 +236,7 @@ class StateSalvager {
       this.revision = Math.max(this.revision, revision);
       // The history shows a later change, so this record is outdated.
       if (revision < (changes.get(key)?.revision ?? 0)) continue;
+      if (this.erasures.isErased(key, revision)) continue;
       const leaseId = leaseOf(record);
       // The key has a lease (0 means none), but the lease's record is lost.
       if (leaseId !== 0 && leases.get(leaseId) === undefined) {

@@ -22,6 +22,7 @@ import {
   type TxnOperation,
 } from '@kvd/protocol';
 import { decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/replica';
+import { readsOfErasure } from '../erasure/erasure-reads.js';
 
 /** A decoded command: a plain command, a command with an Idempotency-Key, or the error that replaces it. */
 export type DecodedCommand =
@@ -102,6 +103,8 @@ export function decodeSlot(bytes: Uint8Array): DecodedBatch {
  */
 export function rangeGroupsOf(command: PlainCommand | undefined): readonly RangeGroup[] {
   if (command?.type === 'delete-range') return [[command]];
+  if (command?.type === 'erase')
+    return [readsOfErasure(command.target).ranges].filter(({ length }) => length > 0);
   if (command?.type !== 'txn') return [];
   const { ranges = [], success, failure } = command;
   const deletions = [success, failure].map((branch) => branch.filter(({ type }) => type === 'delete-range'));
@@ -145,6 +148,7 @@ export function readsRanges(command: Uint8Array): boolean {
 const MAY_HOLD_RANGES: ReadonlySet<Command['type']> = new Set([
   'delete-range',
   'txn',
+  'erase',
   'keyed',
   'noted',
   'guarded',

@@ -8,6 +8,7 @@
  */
 import type { CommandResult } from '@kvd/protocol';
 import { applyAuthCommand, revokeToken } from '../auth/apply-auth.js';
+import { ErasureCommands } from '../erasure/apply-erasure.js';
 import { compact, setRetention } from '../history/apply-history.js';
 import { setJournalRetention } from '../journal/apply-journal.js';
 import { KvCommands } from '../kv/apply-kv.js';
@@ -25,6 +26,7 @@ export class CommandDispatcher {
   readonly exactlyOnce: ExactlyOnce;
   readonly committer: RevisionCommitter;
   readonly kv: KvCommands;
+  readonly erasures: ErasureCommands;
   readonly leases: LeaseCommands;
   readonly queueTimers: QueueTimerCommands;
 
@@ -42,6 +44,7 @@ export class CommandDispatcher {
     });
     this.committer = new RevisionCommitter(model);
     this.kv = new KvCommands(model, this.committer, this.exactlyOnce);
+    this.erasures = new ErasureCommands(model, this.committer, this.kv, this.exactlyOnce);
     this.leases = new LeaseCommands(model, this.committer);
     this.queueTimers = new QueueTimerCommands(model, this.committer, this.kv);
   }
@@ -88,7 +91,7 @@ export class CommandDispatcher {
       case 'compact-programs':
         return compact(this.model, command);
       case 'complete-erasures':
-        return errorResult('KVD_BAD_REQUEST', 'erasure is not supported');
+        return this.erasures.complete(command, context);
       // A client asks whether an earlier mutation was applied, by sequence number or by idempotency key.
       case 'outcome':
         return this.exactlyOnce.outcome(command.session, command.sequence, context);
@@ -129,7 +132,7 @@ export class CommandDispatcher {
           clientNote(model, command.origin, context, session),
         );
       case 'erase':
-        return errorResult('KVD_BAD_REQUEST', 'erasure is not supported');
+        return this.erasures.erase(command, context, session);
       case 'set-retention':
         return setRetention(model, command);
       // Sets the retention policy of a journal (an append-only stream).

@@ -138,7 +138,10 @@ export class SlotPreparer {
     // `disk` holds the on-disk contents of each range. It is null if the state was replaced during the read.
     this.prefetcher.read(model, rangeGroupsOf(plainCommandOf(decoded)), (error, disk) => {
       try {
-        done(error !== null || disk === null ? null : dispatcher.kv.dryRun(decoded, { ...NO_RANGES, disk }));
+        const ranges = error !== null || disk === null ? null : { ...NO_RANGES, disk };
+        done(
+          ranges && (dispatcher.kv.dryRun(decoded, ranges) ?? dispatcher.erasures.dryRun(decoded, ranges)),
+        );
       } catch {
         // A record is corrupt. Apply will also encounter it and report it.
         done(null);

@@ -20,6 +20,7 @@ import type { LeaderBallot } from '@kvd/replica';
 import type { Hash64, OrderedStore, Coroutine } from '@kvd/storage';
 import type { AuthTable } from '../auth/auth-table.js';
 import { PermissionChecker } from '../auth/permission-checker.js';
+import type { ErasureTable } from '../erasure/erasure-table.js';
 import { CompactedRevision } from '../history/compacted-revision.js';
 import { VersionSpans } from '../history/version-spans.js';
 import type { JournalTable } from '../journal/journal-table.js';
@@ -46,6 +47,7 @@ export class StateModel {
   readonly leases: LeaseTable;
   readonly auth: AuthTable;
   readonly journals: JournalTable;
+  readonly erasures: ErasureTable;
   readonly queues: QueueTable;
   readonly permissionChecker: PermissionChecker;
   appliedThrough: Slot;
@@ -83,6 +85,7 @@ export class StateModel {
     this.leases = leases;
     this.auth = auth;
     this.journals = journals;
+    this.erasures = tables.erasures;
     this.permissionChecker = new PermissionChecker(auth, sessions, leases);
     this.keySpace = new KeySpace(store, head, leases, auth.accounts, options);
     this.queues = queues;
@@ -154,7 +157,7 @@ export class StateModel {
    * Builds the head: the metadata record that each flush writes (state-records.ts). The fields that describe the
    * on-disk history are taken from the existing head.
    */
-  head({ retainedHistory, systemHistoryFrom }: StateHead): StateHead {
+  head({ retainedHistory, systemHistoryFrom, scrubbedRevision }: StateHead): StateHead {
     const { generation, appliedThrough, revision, clusterMs, configurations, compactRevision, retention } =
       this;
     const { user, system } = this.keySpace.meters;
@@ -180,6 +183,7 @@ export class StateModel {
       compactRevision,
       retention,
       retainedHistory,
+      scrubbedRevision,
       leader: this.leader,
     };
   }

@@ -24,7 +24,7 @@ export interface RangeChanges {
   readonly since: Revision;
 }
 
-/** Finds the changes before a revision. Returns null if the range has too many keys or versions. */
+/** Finds the changes before a revision. Returns null if the range has too many keys or versions, or was erased. */
 export function* findRangeChanges(
   model: StateModel,
   request: Pick<ScanRequest, 'from' | 'to'>,
@@ -33,11 +33,16 @@ export function* findRangeChanges(
   const range = keyStringRangeOf(request);
   const { store, generation, spans, revision } = model;
   const compactRevision = model.compactRevisionOf(range);
+  // The delete events of erased keys remain in the history, but the versions that would reveal them do not. So the list
+  // is complete only after the range's last erasure.
+  const erasedAt = model.erasures.lastRevision > compactRevision ? model.erasures.latestIn(range) : 0;
+  const completeSince = erasedAt > compactRevision ? erasedAt + 1 : 0;
+  if (completeSince > 0 && completeSince >= before) return null;
   // Start with the versions that have not been written to disk yet.
   const found = new Set(model.keySpace.history.changesOf((key) => isInRange(key, range)));
   const foundSince = (since: Revision): RangeChanges => ({
     revisions: [...found].filter((each) => each < before).sort((a, b) => b - a),
-    since,
+    since: Math.max(since, completeSince),
   });
   const isOneKey = range.to === `${range.from}\0`;
   const versions = store.range(

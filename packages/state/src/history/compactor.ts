@@ -22,7 +22,6 @@ import { type HistoryPosition, isSystemKey, type Revision } from '@kvd/protocol'
 import {
   addRecordToHash,
   firstPairs,
-  keyBytes,
   addChecksum,
   type Coroutine,
   type Pair,
@@ -30,8 +29,7 @@ import {
   subtractRecordFromHash,
 } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
-import { isStub, sizeOf } from '../kv/kv-record.js';
-import { type StateHead, stateKey, valueKey } from '../persistence/state-records.js';
+import { type StateHead, stateKey } from '../persistence/state-records.js';
 import {
   decodeRevisions,
   encodePart,
@@ -41,6 +39,7 @@ import {
   type RevisionPart,
   type StoredEvent,
 } from './history-records.js';
+import { HistoryRemovals } from './history-removals.js';
 
 /** The maximum number of revision records that one page reads. */
 const PAGE_RECORDS_READ_MAX = 32;
@@ -138,25 +137,15 @@ function positionAfter({ revision, index, more, events }: RevisionPart): History
   return more ? { revision, index: index + events.length } : { revision: revision + 1, index: 0 };
 }
 
-/** Collects the store operations of one page, and keeps the count and hash of the history records up to date. */
-class PageBuilder {
-  readonly ops: StoreOp[] = [];
-  /** Deletions of separately stored values. They do not count toward PAGE_OPS_MAX. */
-  readonly valueDeletions: StoreOp[] = [];
-  /** The hash and the number of the history records that remain on disk after this page. */
-  readonly hash: StateHead['retainedHistory']['hash'];
-  records: number;
-  private readonly generation: number;
-
+/** Collects the store operations of one page. Deletions of separately stored values do not count toward PAGE_OPS_MAX. */
+class PageBuilder extends HistoryRemovals {
   constructor(
     private readonly model: StateModel,
-    { generation, retainedHistory }: StateHead,
+    head: StateHead,
     private readonly flush: number,
     private readonly isRemoved: CompactionPass['isRemoved'],
   ) {
-    this.generation = generation;
-    this.hash = retainedHistory.hash.clone();
-    this.records = retainedHistory.records;
+    super(head);
   }
 
   /** Removes the earlier versions of keys that the removed events of these parts overwrote or deleted. */
@@ -170,7 +159,7 @@ class PageBuilder {
     const { isRemoved } = this;
     const remainingParts = parts.flatMap((part) => survivingParts(part, isRemoved));
     if (remainingParts.length === 0) {
-      this.deleteRecord(diskKey, checksummed);
+      this.deleteRecord([diskKey, checksummed]);
       return;
     }
     const hasRemovedEvent = parts.some(({ events }) => events.some(({ key }) => isRemoved(key)));
@@ -187,18 +176,16 @@ class PageBuilder {
     if (previousRevision === 0) return;
     const { generation, model } = this;
     // `spans` is the index that locates earlier versions on disk.
-    const version = model.spans.find(model.readFromDisk, key, previousRevision, supersededAt);
-    this.deleteRecord(stateKey(generation, version.unprefixedKey), version.checksummed);
-    // A stub is a record whose large value is stored under a separate disk key, which must be deleted too.
-    if (!isStub(version.record)) return;
-    const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), previousRevision));
-    this.valueDeletions.push({ key: valueDiskKey, value: null, freedBytes: sizeOf(version.record) });
-  }
-
-  private deleteRecord(diskKey: Buffer, checksummed: Buffer): void {
-    subtractRecordFromHash(this.hash, checksummed);
-    this.records -= 1;
-    this.ops.push({ key: diskKey, value: null });
+    const version = model.erasures.isErased(key, previousRevision)
+      ? model.spans.tryFind(model.readFromDisk, key, previousRevision, supersededAt)
+      : model.spans.find(model.readFromDisk, key, previousRevision, supersededAt);
+    // An erased version may have been scrubbed, or never written.
+    if (version === null) return;
+    this.deleteVersion(
+      [stateKey(generation, version.unprefixedKey), version.checksummed],
+      key,
+      version.record,
+    );
   }
 }
 

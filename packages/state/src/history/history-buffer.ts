@@ -13,7 +13,7 @@
 import type { HistoryPosition, Revision } from '@kvd/protocol';
 import { addRecordToHash, ByteArena, Hash64, addChecksum, type StoreOp } from '@kvd/storage';
 import type { DeleteSet } from '../kv/delete-set.js';
-import { type KvRecord, modRevisionOf } from '../kv/kv-record.js';
+import { isOutOfLine, type KvRecord, modRevisionOf } from '../kv/kv-record.js';
 import { hasNewValue, valueOp } from '../persistence/out-of-line-values.js';
 import {
   type BufferedRevisionRecord as EventBatch,
@@ -272,12 +272,17 @@ export class HistoryRecords {
      * revisions that superseded them.
      */
     private readonly spans: VersionSpans,
+    /** True if an erasure that this flush or an earlier one writes has erased the version that `revision` created. */
+    private readonly isErased: (key: string, revision: Revision) => boolean,
   ) {}
 
   /** May be called only once. */
   *generate(): Generator<StoreOp> {
     const { layer, flushNumber, flushedRevision, spans } = this;
     for (const [key, version] of layer.versions()) {
+      // An erased version is not written, unless its value is already on disk: the scrub finds a value by its stub.
+      const hasValueOnDisk = isOutOfLine(version.record) && version.revision <= flushedRevision;
+      if (!hasValueOnDisk && this.isErased(key, version.revision)) continue;
       const unprefixedKey = spans.keyOf(key, version);
       yield this.countAndHashRow(unprefixedKey, encodeVersionRecord(unprefixedKey, flushNumber, version));
       // A large value is stored separately from its record (kv-record.ts), and does not count toward the history's

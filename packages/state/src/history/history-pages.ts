@@ -19,6 +19,7 @@ import {
 } from '@kvd/protocol';
 import { damaged, keyBytes } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
+import { withoutErasedVersions } from '../erasure/erased-events.js';
 import { isInRange, type KeyStringRange, keyStringRangeOf } from '../kv/key-range.js';
 import { entryOf, type KvRecord, modRevisionOf } from '../kv/kv-record.js';
 import type { RevisionPart, StoredEvent } from './history-records.js';
@@ -66,9 +67,17 @@ export class HistoryPageBuilder {
   }
 
   protected page(next: HistoryPosition | null, revisions = this.revisions): HistoryPage {
+    const { erasures } = this.model;
+    // An erasure that was applied during the read may cover events that were added before it.
+    const visibleRevisions =
+      erasures.lastRevision > this.revision
+        ? revisions
+            .map((each) => withoutErasedVersions(each, erasures))
+            .filter(({ events }) => events.length > 0)
+        : revisions;
     return {
       type: 'history',
-      revisions,
+      revisions: visibleRevisions,
       next,
       revision: this.revision,
       compactRevision: this.compactRevision,
@@ -82,11 +91,12 @@ export class HistoryPageBuilder {
   }
 
   /**
-   * Adds an event if its key is in the range. Returns false if the page is full.
+   * Adds an event if its key is in the range, unless it put an erased version (E1). Returns false if the page is full.
    * @throws StoreError damaged: a version is missing, or was compacted in the meantime
    */
   protected addEvent(part: RevisionPart, stored: StoredEvent): boolean {
     if (!isInRange(stored.key, this.range)) return true;
+    if (stored.kind === 'put' && this.model.erasures.isErased(stored.key, part.revision)) return true;
     const event = this.resolve(part.revision, stored);
     const last = this.revisions.at(-1);
     const current = last?.revision === part.revision ? last : null;
@@ -107,8 +117,9 @@ export class HistoryPageBuilder {
 
   /** Adds the values to a stored event. `previousRevision` is 0 if the key did not exist. */
   private resolve(revision: Revision, { kind, key, previousRevision }: StoredEvent): KvEvent {
-    const previous =
-      this.query.previous && previousRevision > 0 ? this.entry(key, previousRevision, revision) : null;
+    const hasPrevious =
+      this.query.previous && previousRevision > 0 && !this.model.erasures.isErased(key, previousRevision);
+    const previous = hasPrevious ? this.entry(key, previousRevision, revision) : null;
     if (kind === 'put') return { type: 'put', entry: this.entry(key, revision, null), previous };
     return { type: 'delete', key: keyBytes(key), modRevision: revision, previous };
   }

@@ -37,11 +37,14 @@ export function* entryAt(model: StateModel, key: Uint8Array, revision: Revision)
     { from: text, to: `${text}\0` },
     recordAt(model, text, revision),
   );
-  return record && entryOf(key, record);
+  // The key may have been erased during the read.
+  return record === null || model.erasures.isErased(text, revision) ? null : entryOf(key, record);
 }
 
 function* recordAt(model: StateModel, key: string, revision: Revision): Coroutine<KvRecord | null> {
   const { store, generation, keySpace, spans } = model;
+  // A version that was current before an erasure of its key was also created before it. (E1)
+  if (model.erasures.isErased(key, revision)) return null;
   const current = keySpace.lookup(key);
   // The version that was valid at `revision` is the current one, an earlier one in memory, or an earlier one on disk.
   const recordInMemory =

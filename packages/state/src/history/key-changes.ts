@@ -51,9 +51,10 @@ export function* keyChangesAt(
   if (!isComplete || events.length > EVENTS_MAX || mayLackSome) return null;
   return events
     .filter(({ key }) => isInRange(key, range))
+    .filter(({ kind, key }) => kind === 'delete' || !model.erasures.isErased(key, revision))
     .map(({ kind, key, previousRevision }) => ({
       type: kind,
       key: keyBytes(key),
-      hadPrevious: previousRevision > 0,
+      hadPrevious: previousRevision > 0 && !model.erasures.isErased(key, previousRevision),
     }));
 }

@@ -69,6 +69,19 @@ export class VersionSpans {
     first: Revision,
     last = first,
   ): FoundVersion {
+    const version = this.tryFind(read, key, revision, first, last);
+    if (version === null) throw damaged(`version ${revision} of a key is missing from the history`);
+    return version;
+  }
+
+  /** Like `find()`, but returns null if the version is missing. */
+  tryFind(
+    read: (unprefixedKey: Buffer) => Buffer | undefined,
+    key: string,
+    revision: Revision,
+    first: Revision,
+    last = first,
+  ): FoundVersion | null {
     for (const span of [...this.spansOf(first, last), null]) {
       const unprefixedKey = versionKey(span, key, revision);
       const checksummed = read(unprefixedKey);
@@ -79,7 +92,7 @@ export class VersionSpans {
         record: decodeVersion(unprefixedKey, verifyChecksum(unprefixedKey, checksummed).body).record,
       };
     }
-    throw damaged(`version ${revision} of a key is missing from the history`);
+    return null;
   }
 
   /**

@@ -61,12 +61,13 @@ export class PastVersions implements ScanSource {
     private readonly request: ScanRequest,
     private readonly revision: Revision,
   ) {
-    const { store, generation, spans, keySpace, revision: currentRevision } = model;
+    const { store, generation, spans, keySpace, erasures, revision: currentRevision } = model;
     const range = keyStringRangeOf(request);
     const { reverse } = request;
     // Versions that are not on disk yet. They form the overlay, which takes precedence over the disk.
     const unflushedVersions = new Map<string, KvRecord>();
-    for (const [key, { record }] of keySpace.history.versionsAt(revision, (key) => isInRange(key, range)))
+    const isWanted = (key: string): boolean => isInRange(key, range) && !erasures.isErased(key, revision);
+    for (const [key, { record }] of keySpace.history.versionsAt(revision, isWanted))
       unflushedVersions.set(key, record);
     // On disk, versions are partitioned into spans, each sorted by key (version-spans.ts). Merge one reader per span.
     const ranges = spans.rangesOf(generation, range, revision, currentRevision);
@@ -77,10 +78,9 @@ export class PastVersions implements ScanSource {
       const [unprefixedKey, body] = unwrapHistoryRecord(pair);
       const wasCurrentAtRevision =
         revisionOfVersion(unprefixedKey) <= revision && revision < supersededBy(body);
-      return {
-        key: keyOfVersion(unprefixedKey),
-        record: wasCurrentAtRevision ? decodeVersion(unprefixedKey, body).record : null,
-      };
+      const key = keyOfVersion(unprefixedKey);
+      const isVisible = wasCurrentAtRevision && !erasures.isErased(key, revision);
+      return { key, record: isVisible ? decodeVersion(unprefixedKey, body).record : null };
     };
     const overlay = [...unflushedVersions].sort(([a], [b]) => compareKeys(request, a, b));
     this.versions = new ScanStream(request, { overlay, reader, rangeEnd: null, decode, generation });
@@ -126,13 +126,13 @@ export class PastVersions implements ScanSource {
   /** Looks up the versions that the changed keys had at the revision, in scan order, until the page is full. */
   private buildPageFromChanges(changed: ReadonlyMap<string, ChangedKey>): ScanItems {
     const { request } = this;
-    const { keySpace, spans, readFromDisk } = this.model;
+    const { keySpace, spans, erasures, readFromDisk } = this.model;
     const items: ScanItem[] = [];
     let bytes = 0;
     const inScanOrder = [...changed].sort(([a], [b]) => compareKeys(request, a, b));
     for (const [key, { previousRevision, supersededBy }] of inScanOrder) {
-      // The key did not exist at the revision.
-      if (previousRevision === 0) continue;
+      // The key did not exist at the revision, or that version is erased.
+      if (previousRevision === 0 || erasures.isErased(key, previousRevision)) continue;
       if (items.length >= pageCountMax(request) || bytes > PAGE_BYTES_MAX) return { items, end: key };
       const version =
         keySpace.history.versionOf(key, previousRevision) ??

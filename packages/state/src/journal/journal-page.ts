@@ -23,6 +23,7 @@ import type { StateModel } from '../apply/state-model.js';
 import { PLAIN_SCAN } from '../kv/key-range.js';
 import { RevisionPartReader } from '../history/revision-parts.js';
 import { scanState } from '../kv/scan.js';
+import { toKeyString } from '../queue/queue-keys.js';
 
 /** Scanning across this many revisions is cheaper than seeking to the next one. */
 const SEEK_THRESHOLD_REVISIONS = 256;
@@ -43,8 +44,10 @@ export function* journalPage(
     Buffer.from(prefix + sortableDigits(from)),
     limit,
   );
-  // `from` is 0 to start at the oldest retained entry.
-  const isFromMissing = from > 0 && from <= last && numberedEntries[0]?.index !== from;
+  // `from` is 0 to start at the oldest retained entry. Erased entries are skipped, even at the start of the journal.
+  const firstFound = numberedEntries[0]?.index ?? last + 1;
+  const firstExpected = from === 0 ? 0 : skipErasedEntries(model, prefix, from, firstFound);
+  const isFromMissing = from > 0 && firstExpected <= last && firstFound !== firstExpected;
   if (isFromMissing) {
     // That is an error only if all entries before it are missing, too: single entries may have been deleted.
     const [oldest] = (yield* findEntries(model, prefix, Buffer.from(prefix), 1)).numberedEntries;
@@ -63,6 +66,14 @@ export function* journalPage(
     return { index, value, wallMs, principal };
   });
   return { type: 'journal', entries, last, more: next !== null, revision };
+}
+
+/** Returns the first index from `from` on whose entry was not erased, but at most `end`. */
+function skipErasedEntries({ erasures }: StateModel, prefix: string, from: number, end: number): number {
+  const keyPrefix = toKeyString(prefix);
+  let index = from;
+  while (index < end && erasures.isErasedSingly(keyPrefix + sortableDigits(index))) index += 1;
+  return index;
 }
 
 /**

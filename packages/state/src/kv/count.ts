@@ -83,7 +83,7 @@ export function* countPage(
     // Undo the changes since the revision, for the keys of this page.
     for (const [key, { previousRevision, exists: existsNow }] of changedSinceRevision) {
       if (next !== null && key >= next) continue;
-      const existedThen = previousRevision > 0;
+      const existedThen = previousRevision > 0 && !model.erasures.isErased(key, previousRevision);
       if (existedThen) count += 1;
       if (existsNow) count -= 1;
     }

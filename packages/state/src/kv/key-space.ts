@@ -211,7 +211,8 @@ export class KeySpace {
     return this.singleChangesOf(deleteSet);
   }
 
-  private singleChangesOf(deleteSet: DeleteSet): readonly KeyRecordChange[] {
+  /** Returns one change for each key, however many there are. */
+  singleChangesOf(deleteSet: DeleteSet): readonly KeyRecordChange[] {
     return deleteSet.keys.map((key, i) => {
       const record = deleteSet.recordAt(i);
       return { key, before: record === null ? this.recordToSupersede(key) : record, after: null };
@@ -289,6 +290,11 @@ export class KeySpace {
     if (pendingRevisions.length > 0) this.pendingRevisions = [];
     this.pendingEventBytes = 0;
     return pendingRevisions;
+  }
+
+  /** Replaces each revision that `takeRevisions()` has yet to return. */
+  editPendingRevisions(edit: (revision: AppliedRevision) => AppliedRevision): void {
+    this.pendingRevisions = this.pendingRevisions.map(edit);
   }
 
   private applyChange({ key, before, after }: KeyRecordChange): StoredEvent {

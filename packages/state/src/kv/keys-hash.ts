@@ -35,7 +35,10 @@ export function* hashKeys(
 ): Coroutine<KeysHash> {
   const revision = requested ?? model.revision;
   model.checkRevision(revision, ALL_KEYS);
-  const known = revision === model.revision ? model.keySpace.hash : model.keySpace.recentHashes.at(revision);
+  const { lastRevision: erasedAt } = model.erasures;
+  // A hash that was recorded before an erasure includes the erased versions.
+  const recent = revision >= erasedAt ? model.keySpace.recentHashes.at(revision) : undefined;
+  const known = revision === model.revision ? model.keySpace.hash : recent;
   const hash = known ?? new Hash64();
   for (let from: string | null = ''; known === undefined && revision > 0 && from !== null; ) {
     if (!isWanted()) throw new KvdError('KVD_TIMEOUT', 'timed out while hashing the keys');
@@ -50,5 +53,7 @@ export function* hashKeys(
       if (end === null || key < end) hash.addHalves(hashA(record), hashB(record));
     from = end;
   }
+  // After an erasure during the read, some pages include the erased versions and some do not.
+  if (model.erasures.lastRevision !== erasedAt) return yield* hashKeys(model, { revision, isWanted });
   return { hash: hash.toString(), revision, compactRevision: model.compactRevisionOf(ALL_KEYS) };
 }

@@ -68,6 +68,7 @@ export function* findRecords(
   request: ScanRequest,
   revision: Revision,
 ): Coroutine<ScanItems> {
+  const startRevision = model.revision;
   const current = currentRecordsStream(model, request, revision);
   const sources: ScanSource[] = [current];
   try {
@@ -82,6 +83,9 @@ export function* findRecords(
     }
     let items: ScanItem[] = [];
     for (const source of sources) items = items.concat(yield* source.finish(pageEnd));
+    // An erasure that was applied during a read of the past may cover items that were found before it. (E1)
+    if (request.revision > 0 && model.erasures.lastRevision > startRevision)
+      items = items.filter(([key]) => !model.erasures.isErased(key, revision));
     return { items, end: pageEnd, excluded: request.prefilter === undefined ? 0 : current.excluded };
   } finally {
     for (const source of sources) source.close();

@@ -33,6 +33,7 @@ import { IdempotencyTable } from '../session/idempotency-table.js';
 import { JournalTable } from '../journal/journal-table.js';
 import { LeaseTable } from '../lease/lease-table.js';
 import { AuthTable } from '../auth/auth-table.js';
+import { ErasureTable } from '../erasure/erasure-table.js';
 import { SessionTable } from '../session/session-table.js';
 import { decodeRevisions, decodeVersion, keyOfVersion } from '../history/history-records.js';
 import { loadQueues } from '../queue/load-queues.js';
@@ -45,6 +46,7 @@ import {
   GENERATION_MAX,
   generationOf,
   generationRanges,
+  KIND_ERASURE,
   KIND_IDEMPOTENCY,
   KIND_JOURNAL,
   KIND_KEY,
@@ -110,7 +112,8 @@ export class Tables {
   readonly leases = new LeaseTable();
   readonly auth = new AuthTable();
   readonly journals = new JournalTable();
-  readonly all = [this.idempotency, this.sessions, this.leases, this.auth, this.journals];
+  readonly erasures = new ErasureTable();
+  readonly all = [this.idempotency, this.sessions, this.leases, this.auth, this.journals, this.erasures];
 
   /** Returns the content hash, given the hash of the keys. */
   hashWith(keysHash: Hash64): Hash64 {
@@ -156,6 +159,8 @@ export class StateRecords extends Tables {
         return this.auth.load(unprefixedKey, record);
       case KIND_JOURNAL:
         return this.journals.load(unprefixedKey, record);
+      case KIND_ERASURE:
+        return this.erasures.load(unprefixedKey, record);
       case KIND_VALUE:
         return this.values.addValue(unprefixedKey, record);
       case KIND_VERSION:
@@ -263,8 +268,9 @@ function* loadTables(store: OrderedStore): Coroutine<Omit<LoadedState, 'queues'>
   const { generation } = head;
   yield* checkFlushes(store, flush);
   const tables = new StateRecords();
-  // Two ranges, to skip KIND_KEY, which sorts between them.
+  // Separate ranges, to skip the earlier versions and KIND_KEY, which sort between them.
   const ranges = [
+    kindRange(generation, KIND_ERASURE, KIND_ERASURE),
     kindRange(generation, KIND_IDEMPOTENCY, KIND_LEASE_ATTACHMENT),
     kindRange(generation, KIND_LEASE, KIND_RESULT),
   ];

@@ -6,6 +6,7 @@
  * literal bytes and sizes in bytes are in parentheses. `key'` is the user's key as history-records.ts encodes it, and
  * `span` numbers a range of revisions.
  *
+ *     G + generation (4) + e + id                 an erasure (erasure-table.ts)
  *     G + generation (4) + g + span + key' + revision
  *                                                 an earlier version of a key (history-records.ts)
  *     G + generation (4) + h + key' + revision    the same, in older directories (identity-file.ts)
@@ -93,7 +94,8 @@ export const FLUSHES_END = Buffer.from('N');
  */
 export const MARKERS_RETAINED = 1024;
 
-// The ASCII codes of the lowercase letters in the table above, from `g` (0x67) to `w` (0x77).
+// The ASCII codes of the lowercase letters in the table above, from `e` (0x65) to `w` (0x77).
+export const KIND_ERASURE = 0x65;
 export const KIND_VERSION = 0x67;
 export const KIND_OLD_VERSION = 0x68;
 export const KIND_IDEMPOTENCY = 0x69;
@@ -148,6 +150,11 @@ export interface StateHead {
   readonly systemHistoryFrom: HistoryPosition;
   /** Samples of the history's size over time (history-meter.ts). */
   readonly marks: HistoryMarks;
+  /**
+   * The disk has no version that an erasure up to this revision has erased (erasure/scrub.ts). Like `retainedHistory`,
+   * it differs between replicas. 0 until the first erasure is scrubbed.
+   */
+  readonly scrubbedRevision: Revision;
 }
 
 /** The history retention policy. 0 disables the respective limit. */
@@ -189,6 +196,7 @@ export function emptyHead(generation: number): StateHead {
     retainedHistory: { compactedThrough: 0, records: 0, hash: new Hash64() },
     leader: NO_LEADER,
     ...NO_HISTORY_METRICS,
+    scrubbedRevision: 0,
   };
 }
 
@@ -298,12 +306,15 @@ export function kvKey(prefix: Buffer, key: string): Buffer {
 /** True for a record of the present state: neither an earlier version nor a separately stored value. */
 export function isCurrentRecord(unprefixedKey: Buffer): boolean {
   const kind = unprefixedKey[0] ?? 0;
-  return kind >= KIND_IDEMPOTENCY && kind <= KIND_RESULT;
+  return kind === KIND_ERASURE || (kind >= KIND_IDEMPOTENCY && kind <= KIND_RESULT);
 }
 
-/** The range of the records for which isCurrentRecord is true. */
-export function currentRecordsRange(generation: number): KeyRange {
-  return kindRange(generation, KIND_IDEMPOTENCY, KIND_RESULT);
+/** The ranges of the records for which isCurrentRecord is true, in ascending order. */
+export function currentRecordsRanges(generation: number): KeyRange[] {
+  return [
+    kindRange(generation, KIND_ERASURE, KIND_ERASURE),
+    kindRange(generation, KIND_IDEMPOTENCY, KIND_RESULT),
+  ];
 }
 
 /** All records of the kinds from `first` through `last`. */
@@ -390,7 +401,7 @@ const HISTORY_SIZE_SAMPLES = list(
   }),
 );
 
-/** The head's schema was extended twice. Fields that were added are left out while they have their default values. */
+/** The head's schema was extended three times. Fields that were added are left out while they have their default values. */
 export const stateHeadCodec: Codec<StateHead> = extendedRecord(
   'state head',
   // The original fields.
@@ -428,6 +439,12 @@ export const stateHeadCodec: Codec<StateHead> = extendedRecord(
     defaults: () => NO_HISTORY_METRICS,
     omitsFields: (head) =>
       head.systemCompactRevision + head.marks.user.length + head.marks.system.length === 0,
+  },
+  // The third extension. It is absent in a state that has no erasure.
+  {
+    added: { scrubbedRevision: uint('scrubbed revision') },
+    defaults: () => ({ scrubbedRevision: 0 }),
+    omitsFields: (head) => head.scrubbedRevision === 0,
   },
 );
 

@@ -136,9 +136,14 @@ const PAGE_RECORDS = 512;
 
 /**
  * Deletes generations in the background: those replaced by an install, and those of aborted installs. If that fails, it
- * is retried the next time the state is opened.
+ * is retried the next time the state is opened. `done` is called when it has ended, unless the range is empty.
  */
-export function discardGenerations(store: OrderedStore, from: number, through: number): void {
+export function discardGenerations(
+  store: OrderedStore,
+  from: number,
+  through: number,
+  done?: Done<void>,
+): void {
   if (through < from) return;
   const reader = store.range(...generationRanges(from, through));
   function* deleteAll(): Coroutine {
@@ -152,5 +157,6 @@ export function discardGenerations(store: OrderedStore, from: number, through: n
   run(store, withReaders([reader], deleteAll()), (error) => {
     // Deleting a large value only marks it as outdated. `sweep()` removes the marked values.
     if (error === null) store.sweep();
+    done?.(error, undefined);
   });
 }

@@ -38,7 +38,7 @@ import { consistentRange, StateRecords } from '../persistence/state-loader.js';
 import {
   KIND_KEY,
   PREFIX_BYTES,
-  currentRecordsRange,
+  currentRecordsRanges,
   type StateHead,
   stateHeadCodec,
 } from '../persistence/state-records.js';
@@ -81,7 +81,7 @@ export class StateSnapshot implements SnapshotReader {
     readonly store: OrderedStore,
     private readonly extent: SnapshotExtent,
   ) {
-    const currentRanges = ({ generation }: StateHead): KeyRange[] => [currentRecordsRange(generation)];
+    const currentRanges = ({ generation }: StateHead): KeyRange[] => currentRecordsRanges(generation);
     const { head, reader } = consistentRange(store, extent === 'present' ? currentRanges : undefined);
 
     this.head = head;

@@ -20,7 +20,7 @@ import {
   emptyHead,
   generationRanges,
   LAST_VALUE_KEY,
-  currentRecordsRange,
+  currentRecordsRanges,
   STATE_HEAD_KEY,
   encodeStateHeadRecord,
   stateKey,
@@ -244,7 +244,7 @@ class Lives {
   async check(): Promise<void> {
     const store = this.current();
     const { head, reader } = consistentRange(store);
-    const present = store.range(currentRecordsRange(GENERATION));
+    const present = store.range(...currentRecordsRanges(GENERATION));
     const others = store.range(...generationRanges(OTHER, OTHER));
     const { number, revision } = this.head();
     const model = this.model(head.appliedThrough);
@@ -260,7 +260,7 @@ class Lives {
     same(all, ofModel, 'a range');
     const stubs = (await this.settled(readPairs(present))).filter(([key]) => /k\d+$/.test(keyText(key)));
     const keys = stubs.map(([key]) => this.value(GENERATION, Number(key.toString('latin1', 6))).key);
-    const anew = store.range(currentRecordsRange(GENERATION));
+    const anew = store.range(...currentRecordsRanges(GENERATION));
     anew.close();
     const wanted = keys.map((key) => this.model(number).pairs.get(keyText(key)));
     const found = await this.settled(

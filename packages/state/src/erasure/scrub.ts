@@ -1,0 +1,129 @@
+/**
+ * The scrub of erasures: deletes erased versions and their out-of-line values from disk, page by page. kv-state.ts
+ * writes each page as one batch, between flushes. (It is unrelated to the scrub that verifies a state's checksums.)
+ *
+ * Rule: only erasures that are on disk are scrubbed.
+ * Why safe: a reader looks for no version that the erasure table hides, and after a crash the table still hides every
+ *   version that is missing. The flush that writes an erasure also writes the last versions that it erased, if at all,
+ *   so none can appear after the scrub.
+ * Persists: `scrubbedRevision` in the head. After a restart, an unfinished erasure is scrubbed again from its first key.
+ *
+ * Revision records are kept. They hold keys and revisions, but no values.
+ */
+import { type Erasure, rangesOfErasure, type Revision } from '@kvd/protocol';
+import {
+  type Coroutine,
+  keyAfter,
+  type KeyRange,
+  keyText,
+  nextPairs,
+  type Pair,
+  type RangeReader,
+  type StoreOp,
+  withReaders,
+} from '@kvd/storage';
+import type { StateModel } from '../apply/state-model.js';
+import { HistoryRemovals } from '../history/history-removals.js';
+import {
+  decodeVersion,
+  keyOfVersion,
+  revisionOfVersion,
+  unwrapHistoryRecord,
+} from '../history/history-records.js';
+import { keyStringRangeOf } from '../kv/key-range.js';
+import type { StateHead } from '../persistence/state-records.js';
+
+/** The most erasures that one page works on, and the most versions that it reads. */
+const PAGE_ERASURES_MAX = 64;
+const PAGE_VERSIONS_MAX = 512;
+
+export interface ScrubbedPage {
+  readonly ops: readonly StoreOp[];
+  /** The count and hash of the history after `ops`. */
+  readonly retainedHistory: StateHead['retainedHistory'];
+  /** After `ops`, all erasures up to this revision are scrubbed. */
+  readonly scrubbedRevision: Revision;
+  /** The disk key at which the scrub of the next erasure continues. Null if it has not begun. */
+  readonly resumeKey: Buffer | null;
+}
+
+/** The first erasures that are on disk but not scrubbed. `head` is the head on disk. */
+export function unscrubbedErasures(
+  { erasures }: StateModel,
+  head: StateHead,
+  limit: number,
+): readonly Erasure[] {
+  const next = erasures.list(erasures.lastIdAt(head.scrubbedRevision), limit);
+  return next.filter(({ revision }) => revision <= head.revision);
+}
+
+/** Builds the next page. `resumeKey` is from the previous one. @throws StoreError damaged */
+export function* scrubPage(
+  model: StateModel,
+  head: StateHead,
+  resumeKey: Buffer | null,
+): Coroutine<ScrubbedPage> {
+  const page = new ScrubPageBuilder(head);
+  let { scrubbedRevision } = head;
+  let from = resumeKey;
+  for (const erasure of unscrubbedErasures(model, head, PAGE_ERASURES_MAX)) {
+    const reader = model.store.range(...startingAt(versionRangesOf(model, head, erasure), from));
+    from = yield* withReaders([reader], page.removeVersions(reader, erasure.revision));
+    if (from !== null) break;
+    scrubbedRevision = erasure.revision;
+  }
+  const { ops, valueDeletions, records, hash } = page.removals;
+  const retainedHistory = { ...head.retainedHistory, records, hash };
+  return { ops: [...ops, ...valueDeletions], retainedHistory, scrubbedRevision, resumeKey: from };
+}
+
+/** The disk ranges that can hold the erasure's versions, in ascending order. All were superseded by its revision. */
+function versionRangesOf(
+  { spans }: StateModel,
+  { generation, retainedHistory }: StateHead,
+  { target, revision }: Erasure,
+): KeyRange[] {
+  return rangesOfErasure(target)
+    .flatMap((range) =>
+      spans.rangesOf(generation, keyStringRangeOf(range), retainedHistory.compactedThrough, revision),
+    )
+    .sort((a, b) => a.gte.compare(b.gte));
+}
+
+function startingAt(ranges: readonly KeyRange[], from: Buffer | null): readonly KeyRange[] {
+  if (from === null) return ranges;
+  return ranges
+    .filter(({ lt }) => lt.compare(from) > 0)
+    .map((range) => (range.gte.compare(from) < 0 ? { ...range, gte: from } : range));
+}
+
+class ScrubPageBuilder {
+  readonly removals: HistoryRemovals;
+  private versionsLeft = PAGE_VERSIONS_MAX;
+  /** The disk keys of the removed versions. Several erasures of a page may cover the same one. */
+  private readonly removed = new Set<string>();
+
+  constructor(head: StateHead) {
+    this.removals = new HistoryRemovals(head);
+  }
+
+  /** Removes the versions below `erasedAt`. Returns where to continue if the page is full, or null at the end. */
+  *removeVersions(reader: RangeReader, erasedAt: Revision): Coroutine<Buffer | null> {
+    for (;;) {
+      const pairs = yield* nextPairs(reader, this.versionsLeft);
+      const last = pairs.at(-1);
+      if (last === undefined) return null;
+      for (const pair of pairs) this.removeIfErased(pair, erasedAt);
+      this.versionsLeft -= pairs.length;
+      if (this.versionsLeft <= 0) return keyAfter(last[0]);
+    }
+  }
+
+  private removeIfErased(pair: Pair, erasedAt: Revision): void {
+    const [unprefixedKey, body] = unwrapHistoryRecord(pair);
+    const name = keyText(unprefixedKey);
+    if (revisionOfVersion(unprefixedKey) >= erasedAt || this.removed.has(name)) return;
+    this.removed.add(name);
+    this.removals.deleteVersion(pair, keyOfVersion(unprefixedKey), decodeVersion(unprefixedKey, body).record);
+  }
+}
