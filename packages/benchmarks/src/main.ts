@@ -35,6 +35,11 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
     summary: 'the time and CPU time that a replica takes to start with a large job queue',
     load: () => import('./suites/queue-start.js'),
   },
+  expiry: {
+    summary:
+      'keys with a TTL beside keys without: put rate, memory, start time, and the cost of expiring them',
+    load: () => import('./suites/expiry.js'),
+  },
   floor: {
     summary: 'the throughput of LevelDB and WebSocket replication without a consensus protocol',
     load: () => import('./suites/floor.js'),

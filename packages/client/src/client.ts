@@ -269,6 +269,16 @@ export class KvdClient {
   }
 
   /**
+   * Reads the wall-clock time on which the replicas agree, in ms since 1970. Keys with a TTL expire by this clock, so
+   * `entry.expiresMs - (await kv.now())` is the time that a key has left.
+   *
+   * @throws KvdError KVD_LEVEL_TOO_LOW: the cluster version is too low for this call
+   */
+  async now(options?: OperationOptions): Promise<number> {
+    return this.reads.now(options);
+  }
+
+  /**
    * Finds the last revision at or before a time, for point-in-time reads. The lookup allows for clocks that were wrong.
    * Revision 0 means that nothing had been stored yet. `madeMs` is when the revision was created, in ms since 1970.
    *

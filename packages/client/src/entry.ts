@@ -46,6 +46,9 @@ export class Entry implements Value {
   readonly version: number;
   /** The id of the lease that the key is attached to, or 0 for none. */
   readonly lease: number;
+  /** When the key expires, in ms since 1970. Undefined unless it was put with `ttlMs` or `expiresMs`. */
+  // `declare` keeps the property off entries that do not expire.
+  declare readonly expiresMs?: number;
 
   /** `key`: the key as a string, if the caller already has it. */
   constructor(entry: WireEntry, key = utf8(entry.key)) {
@@ -57,6 +60,7 @@ export class Entry implements Value {
     this.modRevision = entry.modRevision;
     this.version = entry.version;
     this.lease = entry.lease;
+    if (entry.expiresMs !== undefined) this.expiresMs = entry.expiresMs;
   }
 
   /** The value as UTF-8 text. */

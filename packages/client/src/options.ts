@@ -113,10 +113,21 @@ export interface PutOptions extends MutationOptions, Conditions {
    */
   readonly lease?: number;
   /**
-   * Keeps the key attached to its current lease, if any. Default: false. Rejected with KVD_LEVEL_TOO_LOW if the cluster
-   * version is too low for this option.
+   * Keeps the key's current lease or expiry time, if it has one. Default: false. Rejected with KVD_LEVEL_TOO_LOW if the
+   * cluster version is too low for this option.
    */
   readonly keepLease?: boolean;
+  /**
+   * The key's time to live (TTL), from 1 ms to 100 years. No read returns the key after that time. Default: none, even
+   * if the key had a TTL before. It cannot be combined with `lease`, `keepLease` or `expiresMs`, nor be used below
+   * `kvd/`. Rejected with KVD_LEVEL_TOO_LOW if the cluster version is too low for this option.
+   */
+  readonly ttlMs?: number;
+  /**
+   * Like `ttlMs`, but the time at which the key expires, in ms since 1970. Undefined sets none, so an entry's
+   * `expiresMs` can be passed to copy a key. If the time has passed, the key expires at once.
+   */
+  readonly expiresMs?: number | undefined;
 }
 
 /** Options of deleting a range. */

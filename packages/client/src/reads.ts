@@ -24,7 +24,7 @@ import {
   toRange,
   utf8,
 } from './bytes.js';
-import { type Caller, unexpectedResponse } from './requests/caller.js';
+import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from './requests/caller.js';
 import { Entry } from './entry.js';
 import type {
   CountOptions,
@@ -111,6 +111,15 @@ export class Reads {
 
   async revision(options: ReadOptions | undefined): Promise<number> {
     return (await this.getWithRevision(ANY_KEY, options)).revision;
+  }
+
+  /** Reads the wall-clock time on which the replicas agree. It comes with the cluster version. */
+  now(options: OperationOptions | undefined): Promise<number> {
+    const interpret = (response: Response): number => {
+      if (response.type !== 'cluster-version') throw unexpectedResponse(response, 'not-done');
+      return response.nowMs;
+    };
+    return this.caller.submit({ type: 'cluster-version' }, interpret, options).catch(rethrowAsVersionTooLow);
   }
 
   /** Finds the revision that was current at a wall-clock time. `madeMs` is when that revision was written. */

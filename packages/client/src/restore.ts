@@ -72,7 +72,7 @@ export interface RestoreOverrides {
 
 /** @internal Does what kv.restore() does, but also accepts the overrides. */
 export async function restoreWith(
-  kv: Pick<Reads, 'scan' | 'history' | 'revision' | 'revisionAt'> & {
+  kv: Pick<Reads, 'scan' | 'history' | 'revision' | 'revisionAt' | 'now'> & {
     readonly lease: Leases;
     readonly transact: Transact;
   },
@@ -97,11 +97,7 @@ export async function restoreWith(
   const presentRevision = ifUnchangedSince ?? (await kv.revision(requestOptions));
 
   async function* scanAt(revision: number): AsyncGenerator<WireEntry> {
-    for await (const { keyBytes, value, createRevision, modRevision, version, lease } of kv.scan({
-      ...range,
-      revision,
-    }))
-      yield { key: keyBytes, value, createRevision, modRevision, version, lease };
+    for await (const entry of kv.scan({ ...range, revision })) yield { ...entry, key: entry.keyBytes };
   }
   async function* keysChangedAfterPresent(): AsyncGenerator<Uint8Array> {
     for await (const { events } of kv.history({ ...range, fromRevision: presentRevision + 1 }))
@@ -131,6 +127,7 @@ export async function restoreWith(
     past: suppliedEntries ?? scanAt(pastRevision),
     present: scanAt(presentRevision),
     hasLease,
+    readTimeMs: () => kv.now(commonOptionsOf(options)),
   };
   const reason = options.reason ?? restoreReason(pastRevision);
   const changes: RestoreResult['changes'][number][] = [];

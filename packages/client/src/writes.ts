@@ -3,7 +3,7 @@
  * passes the request to `Caller`, which sends it to the cluster.
  *
  * A plain put or delete is sent as a standalone command, which is the fast path. A write with a condition, or a put
- * with a lease option, is sent as a transaction. The `note` of a write is what the change history records about it,
+ * with a lease or a TTL, is sent as a transaction. The `note` of a write is what the change history records about it,
  * such as the `reason` option.
  */
 import {
@@ -48,6 +48,8 @@ const CONDITIONS = ['ifUnchanged', 'ifAbsent', 'ifRevision'];
  * Options of a put that a delete accepts and ignores, so that an application can pass the same options object to both.
  */
 const LEASE_OPTIONS = ['lease', 'keepLease'];
+/** Options that only a put accepts. A delete rejects them, because a caller may expect it to be delayed. */
+const EXPIRY_OPTIONS = ['ttlMs', 'expiresMs'];
 
 export class Writes {
   constructor(
@@ -64,7 +66,7 @@ export class Writes {
     } as const;
     checkKey(task.key);
     checkValue(task.value);
-    if (isConditional(options) || options?.lease !== undefined || checkFlag('keepLease', options?.keepLease))
+    if (isConditional(options) || hasLifetime(options))
       return this.caller.trace('put', key, () => putInTransaction(this.transact, key, value, options));
     return this.caller.submit(task, asPut, options);
   }
@@ -120,15 +122,20 @@ export class Writes {
   }
 }
 
-/** A put as a transaction, with its lease and conditions. */
+/** A put as a transaction, with its lease or TTL and its conditions. */
 export async function putInTransaction(
   transact: Transact,
   key: Bytes,
   value: Bytes,
   options: PutOptions = {},
 ): Promise<PutResult> {
-  const { lease, keepLease = false } = options;
-  const put = op.put(key, value, lease === undefined ? { keepLease } : { lease, keepLease });
+  const { lease, keepLease = false, ttlMs, expiresMs } = options;
+  const put = op.put(key, value, {
+    keepLease,
+    expiresMs,
+    ...(lease !== undefined && { lease }),
+    ...(ttlMs !== undefined && { ttlMs }),
+  });
   const { revision } = await applyConditionally(transact, key, put, options);
   return { revision };
 }
@@ -155,7 +162,8 @@ async function applyConditionally(
   operation: TxnOperation,
   options: PutOptions,
 ): Promise<TxnResult> {
-  checkOptions(checkObject('options', options), [...CONDITIONS, ...LEASE_OPTIONS]);
+  const expiryOptions = operation.type === 'put' ? EXPIRY_OPTIONS : [];
+  checkOptions(checkObject('options', options), [...CONDITIONS, ...LEASE_OPTIONS, ...expiryOptions]);
   const { ifUnchanged, ifAbsent, ifRevision } = options;
   const compares: Compare[] = [];
   // `ifUnchanged` is the result of an earlier read. An explicit undefined is a condition too: the key must be absent.
@@ -173,6 +181,15 @@ async function applyConditionally(
 
 function isPrefix(key: KeyOrPrefix): key is { readonly prefix: Bytes } {
   return typeof key === 'object' && key !== null && 'prefix' in key;
+}
+
+/** True if the options of a put give the key a lease or an expiry time. */
+function hasLifetime(options: PutOptions | undefined): boolean {
+  if (options === undefined) return false;
+  const { lease, keepLease, ttlMs, expiresMs } = options;
+  return (
+    lease !== undefined || ttlMs !== undefined || expiresMs !== undefined || checkFlag('keepLease', keepLease)
+  );
 }
 
 function isConditional(options: Conditions | undefined): boolean {

@@ -91,6 +91,8 @@ export const LEASE_TTL_MS_MAX = 366 * 24 * 3_600_000;
 export const EXPIRE_LEASES_MAX = 256;
 /** The longest time to live of a key, about a century. The shortest is 1 ms. */
 export const KEY_TTL_MS_MAX = 100 * 366 * 24 * 3_600_000;
+/** The latest expiry time that a put can name, in ms since 1970: the end of the year 9999. */
+export const EXPIRES_MS_MAX = 253_402_300_799_999;
 /** The leader deletes expired keys by proposing a command. This is the most keys in one such command. */
 export const EXPIRE_KEYS_MAX = 512;
 /** Leases in one page of a list. */

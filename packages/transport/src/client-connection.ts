@@ -154,6 +154,11 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     if (wantsExtendedWelcome) this.sendFrame(encodeExtendedWelcome(listener.welcome()));
   }
 
+  /** True for a client of release 0.4.0 or earlier, which rejects the fields that were added since. */
+  private get isLegacyClient(): boolean {
+    return !this.wantsExtendedWelcome;
+  }
+
   get unansweredRequests(): number {
     return this.unanswered.size;
   }
@@ -183,7 +188,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   notify(watchId: number, message: WatchMessage): void {
     if (!this.watches.has(watchId)) return;
     if (message.type === 'ended') this.watches.delete(watchId);
-    if (this.maySend()) this.coalescer.push(encodeWatchMessage(watchId, message));
+    if (this.maySend()) this.coalescer.push(encodeWatchMessage(watchId, message, this.isLegacyClient));
   }
 
   /** Sends an updated welcome, in the encoding that the client understands. */
@@ -329,7 +334,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     if (!this.maySend()) return;
     const { bufferedHardBytes } = this.listener.limits;
     const buffered = this.bufferedBytes;
-    let bytes = encodeResponse(requestId, response);
+    let bytes = encodeResponse(requestId, response, this.isLegacyClient);
     // 'result' is the response to a write.
     const isRead = response.type !== 'result' && response.type !== 'error';
     if (isRead && buffered + bytes.length > bufferedHardBytes) {

@@ -29,6 +29,12 @@ export class MirrorCache {
     return this.entries.get(keyStringOf(toBytes(key)));
   }
 
+  count(isIncluded: (entry: Entry) => boolean): number {
+    let count = 0;
+    for (const entry of this.entries.values()) if (isIncluded(entry)) count += 1;
+    return count;
+  }
+
   /** True if these are exactly the keys in the copy, each with the same modRevision. */
   matches(keys: readonly Entry[]): boolean {
     if (keys.length !== this.size) return false;
@@ -77,8 +83,7 @@ export class MirrorCache {
       this.onChange(keyString, before, undefined);
       return;
     }
-    const { key, value, createRevision, modRevision, version, lease } = event;
-    const entry = new Entry({ key, value, createRevision, modRevision, version, lease });
+    const entry = new Entry({ ...event, value: event.value });
     if (before === undefined) this.sortedKeys = null;
     this.entries.set(keyString, entry);
     this.onChange(keyString, before, entry);

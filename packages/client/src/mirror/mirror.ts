@@ -6,6 +6,7 @@
  *   exactly once. Events are applied in whole revisions. If the history that the watch needs has been compacted, a new
  *   scan replaces the copy. Events that were already applied are skipped, so the watch and the history reads of sync()
  *   may update the copy concurrently.
+ *   Reads omit the entries of the copy that have expired since (expiry-filter.ts).
  * The test that catches a violation: mirror.test.ts compares the copy with a scan at the copy's revision, while leaders
  * are killed, links are cut, and the reader sleeps past a compaction.
  */
@@ -27,6 +28,7 @@ import type { ClientContext } from '../client-context.js';
 import type { WatchBatch } from '../watch/watch.js';
 import type { WatchEvent } from '../watch/watch-event.js';
 import { WatchReader } from '../watch/watch-reader.js';
+import { ExpiryFilter } from './expiry-filter.js';
 import { MirrorCache, type OnChange } from './mirror-cache.js';
 import { LatestChanges, type MirrorChange } from './latest-changes.js';
 
@@ -74,8 +76,10 @@ export class Mirror {
   private readonly lost = new AbortController();
   /** Fires when the mirror has ended, to stop its background work. */
   private readonly stopped = new AbortController();
+  private readonly expiry = new ExpiryFilter(() => this.context.reads.now({ signal: this.stopped.signal }));
   /** The copy itself: the entries, and the revision that they reflect. */
   private readonly cache = new MirrorCache((name, before, entry) => {
+    this.expiry.onChange(before, entry);
     for (const { changes } of this.readers) changes.record(name, before, entry);
     this.callbacks.onChange?.(name, before, entry);
   });
@@ -114,28 +118,31 @@ export class Mirror {
     toKeys('mirror', range);
     const mirror = new Mirror(context, range, callbacks);
     await mirror.load(commonOptionsOf(options), COMPACTIONS_MAX, consistency);
+    await mirror.expiry.refresh();
     void mirror.follow();
     return mirror;
   }
 
-  /** The entry of a key; undefined if there is none. */
+  /** The entry of a key; undefined if there is none, or if it has expired. */
   get(key: Bytes): Entry | undefined {
     checkNoOptions('get', arguments[1]);
     this.throwIfEnded();
-    return this.cache.get(key);
+    const entry = this.cache.get(key);
+    return entry?.expiresMs === undefined || this.expiry.visibleNow()(entry) ? entry : undefined;
   }
 
-  /** All entries, in bytewise key order. */
+  /** All entries that have not expired, in bytewise key order. */
   entries(): Entry[] {
     checkNoOptions('entries', arguments[0]);
     this.throwIfEnded();
-    return this.cache.all();
+    const entries = this.cache.all();
+    return this.expiry.isActive ? entries.filter(this.expiry.visibleNow()) : entries;
   }
 
-  /** How many keys there are. */
+  /** How many keys there are. If some of them have a TTL, counting takes time in proportion to their number. */
   get size(): number {
     this.throwIfEnded();
-    return this.cache.size;
+    return this.expiry.isActive ? this.cache.count(this.expiry.visibleNow()) : this.cache.size;
   }
 
   /** The revision whose state the mirror reflects. */
@@ -177,6 +184,7 @@ export class Mirror {
       if (!hasCode(error, 'KVD_COMPACTED')) throw error;
       await this.load(options, COMPACTIONS_MAX);
     }
+    await this.expiry.refresh();
     this.throwIfEnded();
   }
 
@@ -312,6 +320,7 @@ export class Mirror {
   }
 
   private notifyUpdate(): void {
+    if (this.expiry.isActive && this.endError === null) void this.expiry.refresh();
     for (const { reader } of this.readers) reader.deliver();
     for (const callback of this.updateCallbacks.splice(0)) callback();
     this.callbacks.onUpdate?.();

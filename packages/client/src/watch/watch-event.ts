@@ -5,7 +5,7 @@ import { Entry, parseValue } from '../entry.js';
 
 /** A change of one key. */
 export class WatchEvent {
-  /** Whether the key was written or deleted. The expiry of a lease appears as a deletion. */
+  /** Whether the key was written or deleted. The expiry of a key or a lease appears as a deletion. */
   readonly type: 'put' | 'delete';
   /** The key as bytes. */
   readonly key: Uint8Array;
@@ -19,6 +19,9 @@ export class WatchEvent {
   readonly version: number;
   /** The id of the lease that the key is attached to, or 0 for none. */
   readonly lease: number;
+  /** When the key that was put expires, in ms since 1970. Undefined unless it was put with `ttlMs` or `expiresMs`. */
+  // `declare` keeps the property off other events.
+  declare readonly expiresMs?: number;
   /** The key's previous entry, if the watch requested it. Undefined if the key was absent. */
   readonly previous: Entry | undefined;
 
@@ -32,6 +35,7 @@ export class WatchEvent {
     this.createRevision = entry?.createRevision ?? 0;
     this.version = entry?.version ?? 0;
     this.lease = entry?.lease ?? 0;
+    if (entry?.expiresMs !== undefined) this.expiresMs = entry.expiresMs;
     this.previous = event.previous === null ? undefined : new Entry(event.previous);
   }
 

@@ -11,6 +11,7 @@ import { type Bytes, bytesOf, percentEncode, fromArray, isText, textOf, toArray 
 import { call, isApiError, errorMessageOf } from '../api/call.js';
 import { describeSystemKey } from '../coordination/system-keyspace.js';
 import { Button, Form } from '../ui/controls.js';
+import { formatDateTime } from '../ui/format.js';
 import { setterOf, useAsyncTask } from '../ui/hooks.js';
 import { HelpText, ErrorMessage, Preformatted } from '../ui/text.js';
 import { DiffView } from './diff-view.js';
@@ -80,6 +81,7 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   const send = async (method: 'PUT' | 'DELETE'): Promise<void> => {
     const headers = { 'Kvd-Reason': bytesOf(reason.value) };
     const path = `/v1/kv?key=${percentEncode(name)}&${precondition}`;
+    // `keep_lease` also keeps the expiry time of a key with a TTL.
     if (method === 'DELETE') await call(path, { method, headers });
     else
       await call(`${path}${baseEntry.value === null ? '' : '&keep_lease'}`, {
@@ -124,6 +126,9 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
             : `The value is no longer valid JSON. Applications may fail to parse it. ${syntaxError}`
         }
       />
+      {baseEntry.value?.expiresMs !== undefined && (
+        <HelpText>The key will still expire at {formatDateTime(baseEntry.value.expiresMs)}.</HelpText>
+      )}
       <NoteFields reason={reason} />
       <ErrorMessage text={errorMessage.value} />
       {isOutdated && (

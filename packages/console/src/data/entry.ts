@@ -8,6 +8,8 @@ export interface Entry {
   readonly version: number;
   /** Absent if the key is not attached to a lease. */
   readonly lease?: string;
+  /** When the key expires, in ms since 1970. Absent if it has no TTL. */
+  readonly expiresMs?: number;
 }
 
 /**

@@ -7,7 +7,7 @@ import { Command } from '../ui/command.js';
 import { Button } from '../ui/controls.js';
 import { HelpText, ErrorMessage, SidePanelTitle, Preformatted } from '../ui/text.js';
 import { shellQuote } from '../ui/command-text.js';
-import { count, plural, formatBytes } from '../ui/format.js';
+import { count, plural, formatBytes, formatDateTime } from '../ui/format.js';
 import { setterOf, useAsyncTask } from '../ui/hooks.js';
 import { mayWrite } from '../state/session.js';
 import { draftOf } from './drafts.js';
@@ -68,6 +68,7 @@ export function KeyView({
           {formatBytes(found.value.length)} · revision {count(found.modRevision)} · written{' '}
           {plural(found.version, 'time')}
           {found.lease && ` · expires with lease ${found.lease}`}
+          {found.expiresMs !== undefined && ` · expires at ${formatDateTime(found.expiresMs)}`}
         </HelpText>
       )}
       {isEditing.value && found !== undefined ? (

@@ -20,6 +20,8 @@ interface Totals {
   readonly put: number;
   readonly deleted: number;
   readonly same: number;
+  /** Keys that are not restored, because their expiry time has passed. */
+  readonly expired?: number;
 }
 
 const LISTED_KEYS_MAX = 20;
@@ -127,7 +129,8 @@ function describeRange({ by, name }: KeySelector): string {
 function describeTotals(lines: readonly object[]): string {
   const totals = lines.find((line): line is Totals => 'put' in line && 'deleted' in line);
   if (totals === undefined) return plural(lines.length, 'change');
-  return `${plural(totals.put, 'key')} put, ${totals.deleted} deleted, ${totals.same} unchanged`;
+  const expired = totals.expired === undefined ? '' : `, ${totals.expired} expired and not restored`;
+  return `${plural(totals.put, 'key')} put, ${totals.deleted} deleted, ${totals.same} unchanged${expired}`;
 }
 
 function operationOf(line: object): string {

@@ -7,7 +7,13 @@
  * argument of `number()` is the lowest valid value, and that of `read()` is the option's parser.
  */
 import { type Entry, KvdError } from '@kvd/client';
-import { type JsonFields, JsonObject, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
+import {
+  type JsonFields,
+  JsonObject,
+  KEY_TTL_MS_MAX,
+  REQUEST_BYTES_MAX,
+  VALUE_BYTES_MAX,
+} from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import { KEY_WRITE_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
 import {
@@ -26,7 +32,7 @@ import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { parseObject } from '../http.js';
 import { type Encoding, escaped, parseBytes, percentEncode } from '../io/bytes.js';
-import { entryFields, txnFields, txnText } from '../io/entries.js';
+import { entryFields, expiryColumn, timeOf, txnFields, txnText } from '../io/entries.js';
 import { readAll, readText } from '../io/input.js';
 import { requestCluster } from '../replicas.js';
 import { parseTxnText } from '../script/txn-text.js';
@@ -51,15 +57,18 @@ export const KEY_COMMANDS: CommandRows = {
       key: text('the key'),
       value: text('the value; - reads it from stdin'),
       lease: lease('attach the key to this lease, so that it is deleted when the lease expires'),
-      'keep-lease': flag('keep the key attached to its current lease'),
-      ttl: read('delete the key after this many seconds', parseTtl),
+      'keep-lease': flag('keep the current lease or expiry time of the key'),
+      ttl: read('delete the key after this many seconds, by a new lease', parseTtl),
+      'ttl-ms': number('expire the key after this many milliseconds, without a lease', 1, KEY_TTL_MS_MAX),
       'if-absent': flag('store it only if there is no such key'),
       'if-revision': number('store it only if the key was last modified at this revision', 0),
     },
     epilogue: 'Exits with 1 when a condition is false.',
-    run: async (context, { key, value, lease, keepLease, ifAbsent, ifRevision, ttl: ttlMs }) => {
+    run: async (context, { key, value, lease, keepLease, ifAbsent, ifRevision, ttl: leaseTtlMs, ttlMs }) => {
       if (keepLease && lease !== undefined) throw usage('--lease and --keep-lease are mutually exclusive');
-      if (ttlMs !== undefined && (keepLease || lease !== undefined))
+      if (ttlMs !== undefined && (keepLease || lease !== undefined || leaseTtlMs !== undefined))
+        throw usage('--ttl-ms cannot be combined with --ttl, --lease or --keep-lease');
+      if (leaseTtlMs !== undefined && (keepLease || lease !== undefined))
         throw usage('--ttl creates its own lease, and cannot be combined with --lease or --keep-lease');
       if (ifAbsent && ifRevision !== undefined)
         throw usage('--if-absent and --if-revision are mutually exclusive');
@@ -68,13 +77,14 @@ export const KEY_COMMANDS: CommandRows = {
       const bytes = value === '-' ? await readValue(context.encoding) : context.bytes(value);
       const options = {
         ...context.changeOptions,
-        ...defined({ lease, ifRevision }),
+        ...defined({ lease, ifRevision, ttlMs }),
         ...(keepLease && { keepLease }),
         ...(ifAbsent && { ifAbsent }),
       };
       await context.withClient(async (client) => {
         // --ttl is implemented by a new lease that nobody renews.
-        const ttlLease = ttlMs === undefined ? undefined : await client.lease.grant({ ttlMs });
+        const ttlLease =
+          leaseTtlMs === undefined ? undefined : await client.lease.grant({ ttlMs: leaseTtlMs });
         try {
           const { revision } = await client.put(keyBytes, bytes, {
             ...options,
@@ -181,9 +191,11 @@ export const KEY_COMMANDS: CommandRows = {
         }
         for await (const entry of client.scan(options)) {
           const value = keysOnly ? '' : `\t${context.display(entry.value)}`;
+          // Scripts split these lines into a key and a value, so only a terminal gets a third column.
+          const expiry = context.out.isTerminal ? expiryColumn(entry) : '';
           await context.out.result(
             entryFields(entry, keysOnly),
-            `${context.display(entry.keyBytes)}${value}`,
+            `${context.display(entry.keyBytes)}${value}${expiry}`,
           );
         }
       });
@@ -287,4 +299,6 @@ async function showValue(context: Context, entry: Entry, raw: boolean): Promise<
   if (out.isTerminal && !raw) await out.write(isText ? escaped(entry.text()) : `${context.display(value)}\n`);
   else await out.write(value);
   if (!raw && isText && value.at(-1) !== 10) await out.write('\n');
+  // On stderr, because stdout is the value.
+  if (!raw && entry.expiresMs !== undefined) out.log(`expires ${timeOf(entry.expiresMs)}`);
 }

@@ -72,13 +72,14 @@ export const LOAD_COMMANDS: CommandRows = {
       let leasedCount = 0;
       let isEmpty = true;
       await context.withClient(async (client) => {
-        for await (const { keyBytes, value, lease } of client.scan(range)) {
+        for await (const { keyBytes, value, lease, expiresMs } of client.scan(range)) {
           isEmpty = false;
           // A leased key is marked with a `lease` field. Otherwise `kvctl load` would import it as a permanent key.
           const line = {
             ...bytesField('key', keyBytes),
             ...bytesField('value', value),
             ...leaseField(lease),
+            ...defined({ expiresMs }),
           };
           if (lease !== 0) leasedCount++;
           await context.out.write(`${JSON.stringify(line)}\n`);

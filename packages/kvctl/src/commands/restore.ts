@@ -21,7 +21,7 @@ import { timeOption, flag, optionalText, number, scratch } from '../cli/option-k
 import { command, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { refused, usage } from '../errors.js';
-import { pointInTimeText, timeOf } from '../io/entries.js';
+import { expiryColumn, pointInTimeText, timeOf } from '../io/entries.js';
 import { openInput } from '../io/input.js';
 import { textOf } from '../replicas.js';
 
@@ -117,19 +117,28 @@ async function printResult(
   result: Awaited<ReturnType<typeof restoreWith>>,
   { dryRun, inParts }: { readonly dryRun: boolean; readonly inParts: boolean },
 ): Promise<void> {
-  const { put, deleted, same, withoutLease, transactions, ifUnchangedSince: comparedAtRevision } = result;
-  const counts = restoreCountsJson({ put, deleted, same, withoutLease });
+  const {
+    put,
+    deleted,
+    same,
+    withoutLease,
+    expired = 0,
+    transactions,
+    ifUnchangedSince: comparedAtRevision,
+  } = result;
+  const counts = restoreCountsJson({ put, deleted, same, withoutLease, expired });
   const lostLeaseText = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
+  const expiredText = expired === 0 ? '' : `, ${expired} expired and not restored`;
   const transactionsText = transactions > 1 ? `, in ${transactions} transactions (--in-parts)` : '';
   if (dryRun)
     await out.result(
       { ...counts, transactions, ifUnchangedSince: comparedAtRevision },
-      `${put} to restore${lostLeaseText}, ${deleted} to delete, ${same} unchanged${transactionsText}; --if-unchanged-since ${comparedAtRevision} applies exactly these changes`,
+      `${put} to restore${lostLeaseText}, ${deleted} to delete, ${same} unchanged${expiredText}${transactionsText}; --if-unchanged-since ${comparedAtRevision} applies exactly these changes`,
     );
   else
     await out.result(
       { revision: result.revision, ...counts, ...(inParts && { transactions }) },
-      `${put} restored${lostLeaseText}, ${deleted} deleted, ${same} unchanged, revision ${result.revision}`,
+      `${put} restored${lostLeaseText}, ${deleted} deleted, ${same} unchanged${expiredText}, revision ${result.revision}`,
     );
 }
 
@@ -141,7 +150,7 @@ async function clusterIdOf(context: Context): Promise<string | undefined> {
 function changeText(context: Context, { key, past, lostLease }: KeyToRestore): string {
   if (past === null) return `delete ${context.display(key)}`;
   const lostLeaseText = lostLease === 0 ? '' : `\t(without lease ${lostLease}, which no longer exists)`;
-  return `put    ${context.display(key)}\t${context.display(past.value)}${lostLeaseText}`;
+  return `put    ${context.display(key)}\t${context.display(past.value)}${lostLeaseText}${expiryColumn(past)}`;
 }
 
 /** All keys k with from <= k < to. An empty `to` means no upper bound. */

@@ -24,12 +24,7 @@ export function eventFields(event: WatchEvent): JsonFields {
   const { key, modRevision } = event;
   const previous = event.previous === undefined ? null : wireEntry(event.previous);
   if (event.type === 'delete') return eventJson({ type: 'delete', key, modRevision, previous });
-  const { value = EMPTY_BYTES, createRevision, version, lease } = event;
-  return eventJson({
-    type: 'put',
-    entry: { key, value, createRevision, modRevision, version, lease },
-    previous,
-  });
+  return eventJson({ type: 'put', entry: { ...event, value: event.value ?? EMPTY_BYTES }, previous });
 }
 
 /** The time, author and reason of a revision. Unknown fields are omitted. */
@@ -61,8 +56,12 @@ const EMPTY_BYTES = new Uint8Array(0);
 
 /** Converts the client's entry to the protocol's type, in which `key` is bytes rather than text. */
 function wireEntry(entry: Entry): WireEntry {
-  const { keyBytes: key, value, createRevision, modRevision, version, lease } = entry;
-  return { key, value, createRevision, modRevision, version, lease };
+  return { ...entry, key: entry.keyBytes };
+}
+
+/** A column to append to a line about an entry. It is empty unless the key has an expiry time. */
+export function expiryColumn({ expiresMs }: { readonly expiresMs?: number }): string {
+  return expiresMs === undefined ? '' : `\t(expires ${timeOf(expiresMs)})`;
 }
 
 /** Formats a time as ISO 8601. Null when it is unknown. */

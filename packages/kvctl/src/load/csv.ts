@@ -1,8 +1,8 @@
 /**
  * Parses a CSV or TSV file, as spreadsheets save it, for `kvctl load`. The separator is detected, the header row may
  * follow a title, and empty rows are skipped. The columns are key and value, or keyBase64 and valueBase64 for binary
- * data. An optional column lease marks keys that had a lease. Other columns are ignored. Whitespace is part of a key or
- * value, except around quotes.
+ * data. An optional column lease marks keys that had a lease, and expiresMs says when a key expires. Other columns are
+ * ignored. Whitespace is part of a key or value, except around quotes.
  *
  * The result is a list of LoadItems, each with a line number: an entry to store, a `problem` (an error), or a `note` (a
  * warning for the user). No I/O.
@@ -16,7 +16,7 @@ import { noteOnEdgeSpace } from './paste-errors.js';
 /** The header must be in the first lines. */
 const HEADER_LINES_MAX = 50;
 const [CR, LF] = [13, 10];
-const FIELDS = ['key', 'keyBase64', 'value', 'valueBase64', 'lease'] as const;
+const FIELDS = ['key', 'keyBase64', 'value', 'valueBase64', 'lease', 'expiresMs'] as const;
 /** Matches a long number that a spreadsheet has converted to scientific notation, losing digits. */
 const SCIENTIFIC_NOTATION = /^-?\d([.,]\d+)?E[+]?\d+$/;
 

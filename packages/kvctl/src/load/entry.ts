@@ -2,7 +2,7 @@
  * What the parsers of `kvctl load` return, whatever the file format: entries to store, errors, and notes for the user.
  * Also has the helpers that the parsers share. No I/O.
  */
-import type { ErrorCode, JsonFields } from '@kvd/protocol';
+import { type ErrorCode, EXPIRES_MS_MAX, type JsonFields } from '@kvd/protocol';
 import { fsErrorReason } from '../errors.js';
 import { pluralWithoutCommas, type Encoding, parseBytes, printable } from '../io/bytes.js';
 
@@ -13,6 +13,8 @@ export interface LoadEntry {
   readonly value: Uint8Array;
   /** True when the entry had a lease in the cluster that it comes from. */
   readonly isLeased: boolean;
+  /** When the key expires, in ms since 1970. */
+  readonly expiresMs?: number;
 }
 
 /** An entry that cannot be stored, and why. */
@@ -36,8 +38,8 @@ export type LoadItem = LoadEntry | BadEntry | LineNote;
 export const isBadEntry = (item: LoadItem): item is BadEntry => 'problem' in item;
 
 /**
- * Builds an entry from the fields `key` or `keyBase64`, `value` or `valueBase64`, and optionally `lease`. Returns a
- * BadEntry if the fields are invalid.
+ * Builds an entry from the fields `key` or `keyBase64`, `value` or `valueBase64`, and optionally `lease` or
+ * `expiresMs`. Returns a BadEntry if the fields are invalid.
  *
  * @param encoding how `key` and `value` are written: text, or hex or base64 with --hex or --base64
  *
@@ -49,10 +51,21 @@ export function readEntry(fields: JsonFields, line: number, encoding: Encoding, 
     const value = readField(fields, 'value', encoding, name);
     // The entry had no lease if the field is missing, 0, or an empty CSV cell. Any other value means that it had one.
     const lease = fields['lease'] ?? 0;
-    return { line, key, value, isLeased: typeof lease === 'object' || Number(lease) !== 0 };
+    const entry = { line, key, value, isLeased: typeof lease === 'object' || Number(lease) !== 0 };
+    const expiry = fields['expiresMs'] ?? null;
+    if (expiry === null) return entry;
+    if (entry.isLeased) throw new Error('both "lease" and "expiresMs" are given');
+    return { ...entry, expiresMs: readExpiresMs(expiry) };
   } catch (error) {
     return { line, problem: fsErrorReason(error) };
   }
+}
+
+/** `input` is a number, or the text of a CSV cell. */
+function readExpiresMs(input: unknown): number {
+  const ms = typeof input === 'string' && /^\s*\d+\s*$/.test(input) ? Number(input) : input;
+  if (typeof ms === 'number' && Number.isInteger(ms) && ms >= 1 && ms <= EXPIRES_MS_MAX) return ms;
+  throw new Error(`"expiresMs" must be a time in ms since 1970, not ${shortened(JSON.stringify(input))}`);
 }
 
 function readField(fields: JsonFields, field: string, encoding: Encoding, name?: string): Uint8Array {

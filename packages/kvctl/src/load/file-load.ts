@@ -39,6 +39,10 @@ export class FileLoad {
   private readonly lockQueueKeys = new KeySample();
   /** Skipped: entries that had a lease, if no new one was given. */
   private readonly leasedKeys = new KeySample();
+  /** Skipped: entries whose expiry time has passed. */
+  private readonly expiredKeys = new KeySample();
+  /** The cluster's time when the first entry with an expiry time was read. */
+  private clusterTimeMs: number | undefined;
   private readonly notes: string[] = [];
   private noteCount = 0;
   /** The line on which each key was last seen, to report duplicates. */
@@ -51,7 +55,7 @@ export class FileLoad {
 
   /** The number of entries that were skipped. */
   get skippedCount(): number {
-    return this.lockQueueKeys.count + this.leasedKeys.count;
+    return this.lockQueueKeys.count + this.leasedKeys.count + this.expiredKeys.count;
   }
 
   /** The command line that produces the same keys again. */
@@ -92,10 +96,13 @@ export class FileLoad {
         else if ('note' in item) this.addNote(line, item.note);
         else if (isLockQueueKey(item.key)) this.lockQueueKeys.add(item.key);
         else if (item.isLeased && lease === undefined) this.leasedKeys.add(item.key);
+        else if (item.expiresMs !== undefined && (await this.hasPassed(item.expiresMs, client)))
+          this.expiredKeys.add(item.key);
         else {
           const key = Buffer.concat([prefix, item.key]);
           this.checkDuplicate(key, line);
-          await puts.put({ ...item, key }, { ...reasonOption, ...(item.isLeased && defined({ lease })) });
+          const lifetime = defined({ lease: item.isLeased ? lease : undefined, expiresMs: item.expiresMs });
+          await puts.put({ ...item, key }, { ...reasonOption, ...lifetime });
         }
         if ((puts.failure ?? parseFailure) !== null) break;
       }
@@ -106,6 +113,12 @@ export class FileLoad {
     // A failed put is always on an earlier line than an entry that could not be parsed.
     const firstFailure = puts.failure ?? parseFailure;
     if (firstFailure !== null) this.throwWithAdvice(firstFailure);
+  }
+
+  /** A key that expires during the load is still put. It keeps its expiry time, so no read returns it. */
+  private async hasPassed(timeMs: number, client: KvdClient): Promise<boolean> {
+    this.clusterTimeMs ??= await client.now();
+    return timeMs <= this.clusterTimeMs;
   }
 
   /** The --under prefix, with a slash added unless it is empty or already ends in one. */
@@ -129,11 +142,12 @@ export class FileLoad {
 
   /** Yields notes on how the input was interpreted, what was skipped, and how to load the skipped entries. */
   *notices(): Generator<string> {
-    const { notes, lockQueueKeys, leasedKeys } = this;
+    const { notes, lockQueueKeys, leasedKeys, expiredKeys } = this;
     yield* notes;
     if (this.noteCount > NOTES_MAX) yield `… and ${this.noteCount - NOTES_MAX} more such lines`;
     if (lockQueueKeys.count > 0)
       yield `skipped, because only the owner of a lock or an election can use them: ${lockQueueKeys.text}`;
+    if (expiredKeys.count > 0) yield `skipped, because they have expired: ${expiredKeys.text}`;
     if (leasedKeys.count > 0)
       yield `skipped, because they had a lease: ${leasedKeys.text}; to load them with a new lease: ${this.commandLine} --lease "$(kvctl lease grant SECONDS)"`;
   }

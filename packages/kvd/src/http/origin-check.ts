@@ -79,6 +79,7 @@ const EXPOSED_HEADERS = [
   'Kvd-Mod-Revision',
   'Kvd-Version',
   'Kvd-Lease',
+  'Kvd-Expires-Ms',
   'Kvd-Time',
   'Kvd-Compact-Revision',
   'Kvd-Content-Hash',

@@ -1,4 +1,4 @@
-/** The binary encoding of an entry: a key with its value, revisions, version and lease (etcd's KeyValue). */
+/** The binary encoding of an entry: a key with its value, revisions, version, lease and expiry time. */
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js';
 import { type Codec, codec } from '../msgpack/codec.js';
 import type { Entry } from './base-types.js';
@@ -8,12 +8,15 @@ const OVERHEAD_BYTES = 64;
 
 /**
  * A handwritten codec, for speed: scans have thousands of entries. `lease` is a 53-bit number. If the lease's id is
- * longer than that (lease-id.ts), the full id follows as a seventh field, which is not sent to clients.
+ * longer than that (lease-id.ts), the full id follows as a seventh field, which is not sent to clients. An entry that
+ * expires has eight fields: that id or nil, and `expiresMs`. Clients of 0.4.0 and earlier get the first six only.
  */
 export const entryCodec: Codec<Entry> = codec(
-  (out, { key, value, createRevision, modRevision, version, lease, leaseId }) => {
+  (out, { key, value, createRevision, modRevision, version, lease, leaseId, expiresMs }) => {
     const hasLeaseId = leaseId !== undefined && !out.isForClients;
-    out.array(hasLeaseId ? 7 : 6);
+    const hasExpiry = expiresMs !== undefined && !out.isForLegacyClients;
+    if (hasExpiry) out.array(8);
+    else out.array(hasLeaseId ? 7 : 6);
     out.bin(key);
     out.bin(value);
     out.uint(createRevision);
@@ -21,9 +24,11 @@ export const entryCodec: Codec<Entry> = codec(
     out.uint(version);
     out.uint(lease);
     if (hasLeaseId) leaseIdCodec.write(out, leaseId);
+    else if (hasExpiry) out.nil();
+    if (hasExpiry) out.uint(expiresMs);
   },
   (reader) => {
-    const length = reader.readArrayHeader(7, 'entry');
+    const length = reader.readArrayHeader(8, 'entry');
     if (length < 6) reader.refuse(`entry: an array of 6 expected, not of ${length}`);
     const entry = {
       key: reader.readBin('key', KEY_BYTES_MAX),
@@ -33,7 +38,10 @@ export const entryCodec: Codec<Entry> = codec(
       version: reader.readUint('version'),
       lease: reader.readUint('lease'),
     };
-    return length === 7 ? { ...entry, leaseId: leaseIdCodec.read(reader) } : entry;
+    if (length === 6) return entry;
+    if (length === 7) return { ...entry, leaseId: leaseIdCodec.read(reader) };
+    const withLeaseId = reader.readNil() ? entry : { ...entry, leaseId: leaseIdCodec.read(reader) };
+    return { ...withLeaseId, expiresMs: reader.readUint('expiry time') };
   },
 );
 

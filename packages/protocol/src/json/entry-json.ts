@@ -34,6 +34,7 @@ export function entryJson(entry: Entry, keysOnly = false): JsonFields {
   fields['modRevision'] = entry.modRevision;
   fields['version'] = entry.version;
   if (entry.lease !== 0) fields['lease'] = String(entry.lease);
+  if (entry.expiresMs !== undefined) fields['expiresMs'] = entry.expiresMs;
   return fields;
 }
 

@@ -22,8 +22,14 @@ export class MsgpackWriter {
   /** The offset in the slab of the next byte to write. */
   private at = 0;
 
-  /** `isForClients` tells codecs to omit the fields that clients of earlier releases do not support. */
-  constructor(readonly isForClients = false) {}
+  /**
+   * @param isForClients tells codecs to omit the fields that only replicas exchange
+   * @param isForLegacyClients tells codecs to also omit the fields that clients of 0.4.0 and earlier would reject
+   */
+  constructor(
+    readonly isForClients = false,
+    readonly isForLegacyClients = false,
+  ) {}
 
   /**
    * Begins a message. `bytesHint`: about how many bytes it will take, so that a long one is not copied while

@@ -51,6 +51,7 @@ const RESTRICTING_OPTIONS: ReadonlySet<string> = new Set([
   'lease',
   'keepLease',
   'ttlMs',
+  'expiresMs',
   'revision',
   'fromRevision',
   'at',

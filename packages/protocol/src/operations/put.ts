@@ -1,8 +1,8 @@
 /**
  * The `put` operation of a transaction. This file describes its wire formats (`number` is a type number), permissions,
- * JSON form and client builder; see operation.ts. There are four wire formats: the original, and three that later
- * cluster versions added for `keepLease`, `keeps` and `ttlMs`. The last argument of each `codec()` is its number of
- * fields.
+ * JSON form and client builder; see operation.ts. There are five wire formats: the original, and four that later
+ * cluster versions added for `keepLease`, `keeps`, `ttlMs` and `expiresMs`. The last argument of each `codec()` is its
+ * number of fields.
  */
 import { checkKeepLease, checkLease, checkOptions, type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec, valueCodec } from '../commands/command-fields.js';
@@ -11,7 +11,7 @@ import type { LeaseId } from '../commands/base-types.js';
 import { KvdError } from '../errors.js';
 import { rejectField } from '../json/json-object.js';
 import { readKey, readLease, readValue } from '../json/txn-fields.js';
-import { KEY_TTL_MS_MAX } from '../limits.js';
+import { EXPIRES_MS_MAX, KEY_TTL_MS_MAX } from '../limits.js';
 import { bool, type Codec, codec, record, typed, uint } from '../msgpack/codec.js';
 import { isSystemKey } from '../system-keyspace.js';
 import { leasePermissions, writePermission } from '../auth/required-permission.js';
@@ -36,6 +36,8 @@ export interface Put {
   readonly keeps?: KeptFields;
   /** The key's time to live (TTL) in milliseconds. It cannot be combined with a lease or with `keepLease`. */
   readonly ttlMs?: number;
+  /** Instead of `ttlMs`: when the key expires, in milliseconds since 1970. */
+  readonly expiresMs?: number;
 }
 
 /** The fields of an existing key that a put leaves unchanged. */
@@ -95,51 +97,68 @@ const keptFieldsCodec = typed<Put & { readonly keeps: KeptFields }>('put', {
   keeps: record<KeptFields>('keeps', { value: bool('value'), lease: bool('lease') }),
 });
 
+/** The two fields with which a put can make its key expire, and their highest values. */
+const EXPIRY_FIELD_MAX = { ttlMs: KEY_TTL_MS_MAX, expiresMs: EXPIRES_MS_MAX } as const;
+type ExpiryField = keyof typeof EXPIRY_FIELD_MAX;
+const EXPIRY_FIELDS: readonly ExpiryField[] = ['ttlMs', 'expiresMs'];
+
 /**
- * Validates a put that has a TTL, and returns the TTL. Locks, queues and journals rely on their keys to stay until they
- * are deleted, so the system keyspace is excluded.
+ * Validates a put that has a TTL or an expiry time, and returns that field. Locks, queues and journals rely on their
+ * keys to stay until they are deleted, so the system keyspace is excluded.
  */
-function checkedTtlOf({ key, lease, keepLease, keeps, ttlMs }: Put): number {
-  if (ttlMs === undefined || !Number.isInteger(ttlMs) || ttlMs < 1 || ttlMs > KEY_TTL_MS_MAX)
-    throw new KvdError(
-      'KVD_BAD_REQUEST',
-      `ttlMs must be an integer from 1 to ${KEY_TTL_MS_MAX}, not ${String(ttlMs)}`,
-    );
+function checkedExpiryOf(operation: Put, field: ExpiryField): number {
+  const { key, lease, keepLease, keeps, ttlMs, expiresMs } = operation;
+  const ms = operation[field];
+  const max = EXPIRY_FIELD_MAX[field];
+  if (ms === undefined || !Number.isInteger(ms) || ms < 1 || ms > max) {
+    const given = typeof ms === 'string' ? `the string '${ms}'` : String(ms);
+    throw new KvdError('KVD_BAD_REQUEST', `${field} must be an integer from 1 to ${max}, not ${given}`);
+  }
+  if (ttlMs !== undefined && expiresMs !== undefined)
+    throw new KvdError('KVD_BAD_REQUEST', 'ttlMs and expiresMs cannot be combined');
   if (lease !== 0 || keepLease === true || keeps !== undefined)
     throw new KvdError('KVD_BAD_REQUEST', 'a TTL cannot be combined with lease or keepLease');
   if (isSystemKey(String.fromCharCode(...key.subarray(0, 'kvd/'.length))))
     throw new KvdError('KVD_BAD_REQUEST', 'a key below kvd/ cannot have a TTL; attach it to a lease instead');
-  return ttlMs;
+  return ms;
 }
 
-/** Returns the put with this TTL, or unchanged if there is none. */
-function withTtl(operation: Put, ttlMs: number | undefined): Put {
-  if (ttlMs === undefined) return operation;
-  const expiring = { ...operation, ttlMs };
-  checkedTtlOf(expiring);
+/** Returns the put with this field, or unchanged if `ms` is undefined. */
+function withExpiry(operation: Put, field: ExpiryField, ms: number | undefined): Put {
+  if (ms === undefined) return operation;
+  const expiring = { ...operation, [field]: ms };
+  checkedExpiryOf(expiring, field);
   return expiring;
 }
 
-const expiringPutCodec: Codec<Put> = codec(
-  (out, operation) => {
-    keyCodec.write(out, operation.key);
-    valueCodec.write(out, operation.value);
-    out.uint(checkedTtlOf(operation));
-  },
-  (reader) => {
-    const [key, value] = [keyCodec.read(reader), valueCodec.read(reader)];
-    return withTtl({ type: 'put', key, value, lease: 0 }, reader.readUint('time to live'));
-  },
-  3,
-);
+function expiringPutCodec(field: ExpiryField): Codec<Put> {
+  return codec(
+    (out, operation) => {
+      keyCodec.write(out, operation.key);
+      valueCodec.write(out, operation.value);
+      out.uint(checkedExpiryOf(operation, field));
+    },
+    (reader) => {
+      const [key, value] = [keyCodec.read(reader), valueCodec.read(reader)];
+      return withExpiry({ type: 'put', key, value, lease: 0 }, field, reader.readUint(field));
+    },
+    3,
+  );
+}
 
 export const put = {
   encodings: [
     {
       number: 12,
       clusterVersion: EXPIRING_KEYS_VERSION,
-      fields: expiringPutCodec,
+      fields: expiringPutCodec('ttlMs'),
       matches: ({ ttlMs }) => ttlMs !== undefined,
+    },
+    {
+      number: 13,
+      clusterVersion: EXPIRING_KEYS_VERSION,
+      fields: expiringPutCodec('expiresMs'),
+      matches: ({ expiresMs }) => expiresMs !== undefined,
     },
     {
       number: 11,
@@ -160,28 +179,36 @@ export const put = {
       const keepLease = fields.take('keepLease') ?? false;
       if (typeof keepLease !== 'boolean') rejectField(fields.pathOf('keepLease'), 'must be true or false');
       if (keepLease && lease !== 0) rejectField(fields.pathOf('keepLease'), 'cannot be combined with lease');
-      const ttlMs = fields.take('ttlMs') ?? undefined;
-      fields.end('key, value, lease, keepLease, ttlMs');
-      const operation: Put = { type: 'put', key, value, lease, ...(keepLease === true && { keepLease }) };
-      if (ttlMs === undefined) return operation;
-      if (typeof ttlMs !== 'number')
-        return rejectField(fields.pathOf('ttlMs'), 'must be a number of milliseconds');
-      fields.validate('ttlMs', () => checkedTtlOf({ ...operation, ttlMs }));
-      return { ...operation, ttlMs };
+      let operation: Put = { type: 'put', key, value, lease, ...(keepLease === true && { keepLease }) };
+      for (const field of EXPIRY_FIELDS) {
+        const ms = fields.take(field) ?? undefined;
+        if (ms === undefined) continue;
+        if (typeof ms !== 'number')
+          return rejectField(fields.pathOf(field), 'must be a number of milliseconds');
+        operation = { ...operation, [field]: ms };
+        fields.validate(field, () => checkedExpiryOf(operation, field));
+      }
+      fields.end('key, value, lease, keepLease, ttlMs, expiresMs');
+      return operation;
     },
   },
   build: {
     /**
      * Stores a value. `lease` is the id of the lease to attach the key to. Default: none, or the key's current lease if
-     * `keepLease` is set. With `ttlMs`, the key expires after that many milliseconds, and has no lease. A put without
-     * `ttlMs` removes the key's expiry time, unless `keepLease` is set.
+     * `keepLease` is set. With `ttlMs`, the key expires after that many milliseconds, and with `expiresMs` at that time
+     * (ms since 1970); it then has no lease. Any other put removes the key's expiry time, unless `keepLease` is set.
      */
     put: (
       key: Bytes,
       value: Bytes,
-      options?: { readonly lease?: number; readonly keepLease?: boolean; readonly ttlMs?: number },
+      options?: {
+        readonly lease?: number;
+        readonly keepLease?: boolean;
+        readonly ttlMs?: number;
+        readonly expiresMs?: number | undefined;
+      },
     ): Put => {
-      checkOptions(options, ['lease', 'keepLease', 'ttlMs']);
+      checkOptions(options, ['lease', 'keepLease', 'ttlMs', 'expiresMs']);
       const operation: Put = {
         type: 'put',
         key: ownedBytes(key),
@@ -189,7 +216,7 @@ export const put = {
         lease: options?.lease === undefined ? 0 : checkLease(options.lease),
         ...(checkKeepLease(options?.keepLease, options?.lease) && { keepLease: true }),
       };
-      return withTtl(operation, options?.ttlMs);
+      return withExpiry(withExpiry(operation, 'ttlMs', options?.ttlMs), 'expiresMs', options?.expiresMs);
     },
   },
 } satisfies OperationDescription<Put, PutDone>;

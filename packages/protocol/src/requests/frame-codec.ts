@@ -72,7 +72,8 @@ const EXTENDED_WELCOME = 5;
 
 /**
  * The header of the upgrade request with which a client asks for extended welcomes. It is a header because release
- * 0.4.0 ignores unknown headers, but rejects unknown items and fields.
+ * 0.4.0 ignores unknown headers, but rejects unknown items and fields. A client that does not send it is a legacy
+ * client, and gets entries without `expiresMs`.
  */
 export const EXTENDED_WELCOME_HEADER = 'kvd-extended-welcome';
 
@@ -201,7 +202,8 @@ export interface ServerFrameHandler {
 }
 
 /** `true` omits the fields that only replicas exchange, which clients of earlier releases would reject. */
-const writer = new MsgpackWriter(true);
+const clientWriter = new MsgpackWriter(true);
+const legacyClientWriter = new MsgpackWriter(true, true);
 
 export function encodeClientHello(hello: ClientHello): Uint8Array {
   return encodeItem(HELLO, hello.protocolVersion, clientHello, hello);
@@ -220,8 +222,13 @@ export function encodeUnwatch(watchId: number): Uint8Array {
   return encodeItem(UNWATCH, watchId, noFields, {});
 }
 
-export function encodeWatchMessage(watchId: number, message: WatchMessage): Uint8Array {
-  return encodeItem(WATCH, watchId, watchMessageCodec, message, watchMessageBytesHint(message));
+export function encodeWatchMessage(
+  watchId: number,
+  message: WatchMessage,
+  isLegacyClient = false,
+): Uint8Array {
+  const writer = isLegacyClient ? legacyClientWriter : clientWriter;
+  return encodeItem(WATCH, watchId, watchMessageCodec, message, watchMessageBytesHint(message), writer);
 }
 
 export function encodeWelcome(welcome: Welcome): Uint8Array {
@@ -233,8 +240,9 @@ export function encodeExtendedWelcome(welcome: Welcome): Uint8Array {
 }
 
 /** `requestId` 0: an error that ends the connection. */
-export function encodeResponse(requestId: number, response: Response): Uint8Array {
-  return encodeItem(REQUEST, requestId, responseCodec, response, responseBytesHint(response));
+export function encodeResponse(requestId: number, response: Response, isLegacyClient = false): Uint8Array {
+  const writer = isLegacyClient ? legacyClientWriter : clientWriter;
+  return encodeItem(REQUEST, requestId, responseCodec, response, responseBytesHint(response), writer);
 }
 
 /** Encodes an item: its type number, then `idOrVersion` (an id or the protocol version), then the content. */
@@ -244,6 +252,7 @@ function encodeItem<T>(
   content: Codec<T>,
   value: T,
   bytesHint = 0,
+  writer = clientWriter,
 ): Uint8Array {
   writer.begin(bytesHint + OVERHEAD_BYTES);
   // A codec's `width` is the number of array elements that it writes.

@@ -271,7 +271,8 @@ const RESPONSES = {
   ],
   /** The revision that was looked up, and when it was created. */
   'revision-at': [12, packedVariant('revision-at', { revision: UINT, madeMs: UINT })],
-  'cluster-version': [13, packedVariant('cluster-version', { version: UINT })],
+  /** `nowMs` is the agreed wall-clock time of the replicas, by which keys expire. */
+  'cluster-version': [13, packedVariant('cluster-version', { version: UINT, nowMs: UINT })],
   erasures: [14, { page: erasuresPageCodec }],
 } as const;
 

@@ -4,6 +4,8 @@
  * exist then is deleted. `kvctl restore-keys` and POST /v1/restore both use this, and do the reading and committing.
  * Each transaction of a restore is called a "part".
  *
+ * A restored key keeps its expiry time. If that time has passed, the key is treated as if it had not existed.
+ *
  * Rule: for each key that it changes, a transaction is conditional on the modRevision seen in the `present` scan.
  * Why safe: a key that was changed concurrently is not overwritten. Changes to other keys make no difference: the
  *   outcome is the same as if they had happened after the restore.
@@ -21,12 +23,14 @@ export interface RestoreSource {
   readonly present: AsyncIterable<Entry>;
   /** Whether keys may be attached to this lease. Called once for each lease. */
   readonly hasLease: (lease: LeaseId) => Promise<boolean>;
+  /** Returns the cluster's wall-clock time. Called once, and only if a past entry has an expiry time. */
+  readonly readTimeMs: () => Promise<number>;
 }
 
 /** A key that differs from its past state. */
 export interface KeyToRestore {
   readonly key: Uint8Array;
-  /** The entry to restore. Null if the key did not exist, in which case it is deleted. */
+  /** The entry to restore. Null if the key did not exist or has expired since, in which case it is deleted. */
   readonly past: Entry | null;
   readonly present: Entry | null;
   /** The lease that the key had in the past, if that lease can no longer be used, as after its expiry. Otherwise 0. */
@@ -43,6 +47,8 @@ export interface RestoreCounts {
   same: number;
   /** Keys that are restored without their former lease. */
   withoutLease: number;
+  /** Keys that are not restored, because their expiry time has passed. Absent if there are none. */
+  expired?: number;
 }
 
 export const emptyRestoreCounts = (): RestoreCounts => ({ put: 0, deleted: 0, same: 0, withoutLease: 0 });
@@ -111,14 +117,15 @@ function partOf(keys: readonly KeyToRestore[]): RestorePart {
   );
   const success = keys.map(({ key, past }): TxnOperation => {
     if (past === null) return { type: 'delete', key };
-    return { type: 'put', key, value: past.value, lease: past.lease };
+    const { value, lease, expiresMs } = past;
+    return { type: 'put', key, value, lease, ...(expiresMs !== undefined && { expiresMs }) };
   });
   return { keys, txn: { compares, success, failure: [] } };
 }
 
 /** Merges the two sorted lists, and yields the keys that differ. */
 async function* keysToRestore(
-  { past, present, hasLease }: RestoreSource,
+  { past, present, hasLease, readTimeMs }: RestoreSource,
   counts: RestoreCounts,
 ): AsyncGenerator<KeyToRestore, void, void> {
   const existsByLease = new Map<LeaseId, boolean>();
@@ -127,10 +134,18 @@ async function* keysToRestore(
     existsByLease.set(lease, exists);
     return exists;
   };
+  let nowMs: number | undefined;
+  const hasExpired = async (expiresMs: number): Promise<boolean> => {
+    nowMs ??= await readTimeMs();
+    return expiresMs <= nowMs;
+  };
   for await (const [pastEntry, presentEntry] of joinByKey(past, present)) {
-    if (pastEntry === null) {
+    const isExpired = pastEntry?.expiresMs !== undefined && (await hasExpired(pastEntry.expiresMs));
+    if (isExpired) counts.expired = (counts.expired ?? 0) + 1;
+    if (pastEntry === null || isExpired) {
+      if (presentEntry === null) continue;
       counts.deleted += 1;
-      yield { key: (presentEntry as Entry).key, past: null, present: presentEntry, lostLease: 0 };
+      yield { key: presentEntry.key, past: null, present: presentEntry, lostLease: 0 };
       continue;
     }
     const isLeaseLost = pastEntry.lease !== 0 && !(await leaseExists(pastEntry.lease));
@@ -152,7 +167,7 @@ async function* keysToRestore(
 
 /** Does not compare revisions, because past entries may come from the backup archive of another cluster. */
 function isSame(a: Entry, b: Entry): boolean {
-  return a.lease === b.lease && Buffer.compare(a.value, b.value) === 0;
+  return a.lease === b.lease && a.expiresMs === b.expiresMs && Buffer.compare(a.value, b.value) === 0;
 }
 
 type Pair = readonly [past: Entry, present: Entry | null] | readonly [past: null, present: Entry];
@@ -194,8 +209,8 @@ export function restoreChangeJson({ key, past, present, lostLease }: KeyToRestor
   return { type: 'put', ...entryJson(past), ...lost, ...previous };
 }
 
-export function restoreCountsJson({ withoutLease, ...counts }: RestoreCounts): JsonFields {
-  return { ...counts, ...(withoutLease > 0 && { withoutLease }) };
+export function restoreCountsJson({ withoutLease, expired = 0, ...counts }: RestoreCounts): JsonFields {
+  return { ...counts, ...(withoutLease > 0 && { withoutLease }), ...(expired > 0 && { expired }) };
 }
 
 /** The maximum number of changed keys listed in the message, and the maximum number of characters of each. */

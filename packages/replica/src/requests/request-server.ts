@@ -307,7 +307,11 @@ export class RequestServer {
       else if (request.type === 'members') this.deps.membership.handleRequest(pending, request);
       else if (request.type === 'jobs') this.serveJobs(pending, request);
       else if (request.type === 'cluster-version')
-        pending.reply({ type: 'cluster-version', version: this.deps.versions.current });
+        pending.reply({
+          type: 'cluster-version',
+          version: this.deps.versions.current,
+          nowMs: Math.floor(this.agreedMs),
+        });
       else if (request.type === 'erasures') pending.fail('KVD_BAD_REQUEST', 'erasure is not supported');
       else this.reader.read(pending, request, slot, this.now);
     } catch (error) {

@@ -78,13 +78,16 @@ const RESTORE_COUNTS = {
   deleted: integer('The number of keys that are deleted.'),
   same: integer('The number of keys that are unchanged.'),
 };
-const WITHOUT_LEASE = { withoutLease: integer('The number of keys that are restored without their lease.') };
+const OPTIONAL_RESTORE_COUNTS = {
+  withoutLease: integer('The number of keys that are restored without their lease.'),
+  expired: integer('The number of keys that are not restored, because their expiry time has passed.'),
+};
 const RESTORE_RESULT = component(
   'RestoreResult',
   'The result of a restore.',
   object(
     { revision: WRITE_REVISION, ...RESTORE_COUNTS },
-    { ...WITHOUT_LEASE, transactions: integer('With `parts`: the number of transactions.') },
+    { ...OPTIONAL_RESTORE_COUNTS, transactions: integer('With `parts`: the number of transactions.') },
   ),
 );
 const RESTORE_CHANGE = component(
@@ -104,7 +107,7 @@ const RESTORE_PLAN = component(
       transactions: integer('The number of transactions that the restore needs.'),
       ifUnchangedSince: integer('Pass this in the real request to do exactly what was planned.'),
     },
-    WITHOUT_LEASE,
+    OPTIONAL_RESTORE_COUNTS,
   ),
 );
 

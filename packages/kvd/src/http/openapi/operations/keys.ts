@@ -11,7 +11,7 @@ import {
   TIMEOUT_HEADER,
   WRITE_HEADERS,
 } from '../parameters.js';
-import { KEY_METADATA, LEASE, leaseId, WRITE_REVISION } from '../schemas/common.js';
+import { EXPIRY, KEY_METADATA, LEASE, leaseId, PUT_EXPIRY, WRITE_REVISION } from '../schemas/common.js';
 
 const KEY_IN_PATH = {
   key: string(
@@ -50,6 +50,7 @@ export const KEY_OPERATIONS: Operations = {
           'Kvd-Mod-Revision': { required: true, schema: KEY_METADATA.modRevision },
           'Kvd-Version': { required: true, schema: KEY_METADATA.version },
           'Kvd-Lease': { schema: LEASE.lease },
+          'Kvd-Expires-Ms': { schema: EXPIRY.expiresMs },
           ...TIME_HEADER,
         },
       },
@@ -65,7 +66,11 @@ export const KEY_OPERATIONS: Operations = {
       if_absent: boolean('Only if the key does not exist. Cannot be combined with `if_revision`.'),
       if_revision: IF_REVISION,
       lease: leaseId('Attach the key to this lease.'),
-      keep_lease: boolean('Keep the current lease of the key. Cannot be combined with `lease`.'),
+      keep_lease: boolean(
+        'Keep the current lease or expiry time of the key. Cannot be combined with `lease`.',
+      ),
+      ttl_ms: PUT_EXPIRY.ttlMs,
+      expires_ms: PUT_EXPIRY.expiresMs,
     },
     headers: WRITE_HEADERS,
     body: { ...binary(`The value, at most ${VALUE_BYTES_MAX} bytes.`), required: false },

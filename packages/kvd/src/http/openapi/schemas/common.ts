@@ -1,4 +1,5 @@
 /** The schemas of entries, events and write results, which several groups of operations share (json.ts in @kvd/protocol). */
+import { EXPIRES_MS_MAX, KEY_TTL_MS_MAX } from '@kvd/protocol';
 import { bytes, component, enumOf, integer, object, type Schema, string } from '../json-schema.js';
 import { json } from '../operation.js';
 
@@ -9,6 +10,14 @@ export function leaseId(description: string): Schema {
 export const KEY = bytes('key', 'The key.');
 export const VALUE = bytes('value', 'The value.');
 export const LEASE = { lease: leaseId('The lease to which the key is attached.') };
+export const EXPIRY = {
+  expiresMs: integer('When the key expires, in ms since 1970. Absent for a key without a TTL.'),
+};
+/** The two ways in which a put can make a key expire. */
+export const PUT_EXPIRY = {
+  ttlMs: integer('Expire the key after this many ms. Cannot be combined with a lease.', 1, KEY_TTL_MS_MAX),
+  expiresMs: integer('Instead of a TTL: expire the key at this time, in ms since 1970.', 1, EXPIRES_MS_MAX),
+};
 export const KEY_METADATA = {
   createRevision: integer('The revision that created the key.'),
   modRevision: integer('The revision that last changed the key.'),
@@ -18,11 +27,11 @@ export const KEY_METADATA = {
 export const ENTRY = component(
   'Entry',
   'A key with its value and metadata.',
-  object(KEY_METADATA, { ...KEY, ...VALUE, ...LEASE }),
+  object(KEY_METADATA, { ...KEY, ...VALUE, ...LEASE, ...EXPIRY }),
 );
 
 export const EVENT_TYPE = { type: enumOf(['put', 'delete']) };
-export const EVENT_DETAILS = { ...KEY, ...VALUE, ...KEY_METADATA, ...LEASE, previous: ENTRY };
+export const EVENT_DETAILS = { ...KEY, ...VALUE, ...KEY_METADATA, ...LEASE, ...EXPIRY, previous: ENTRY };
 export const EVENT = component(
   'Event',
   'A change to a key. A `delete` has only the key, `modRevision` and possibly the `previous` entry.',

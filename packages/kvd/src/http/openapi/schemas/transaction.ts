@@ -14,7 +14,7 @@ import {
   oneProperty,
   string,
 } from '../json-schema.js';
-import { ENTRY, KEY, leaseId, VALUE } from './common.js';
+import { ENTRY, KEY, leaseId, PUT_EXPIRY, VALUE } from './common.js';
 import { ADDED_JOB, JOB_OPTIONS } from './job.js';
 
 const PREFIX = bytes('prefix', 'All keys with this prefix, which must not be empty.');
@@ -61,7 +61,8 @@ const OPERATION = component(
           ...KEY,
           ...VALUE,
           lease: leaseId('Attach the key to this lease.'),
-          keepLease: boolean('Keep the current lease of the key.'),
+          keepLease: boolean('Keep the current lease or expiry time of the key.'),
+          ...PUT_EXPIRY,
         },
       ),
     ),

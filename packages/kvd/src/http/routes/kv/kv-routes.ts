@@ -1,13 +1,15 @@
 /**
- * The HTTP handlers for /v1/kv: GET, PUT and DELETE of one key, and DELETE of a prefix. A write with a condition or a
- * lease is submitted as a transaction with one operation. As in etcd, lease 0 means no lease, revision 0 means the
+ * The HTTP handlers for /v1/kv: GET, PUT and DELETE of one key, and DELETE of a prefix. A write with a condition, a lease
+ * or a TTL is submitted as a transaction with one operation. As in etcd, lease 0 means no lease, revision 0 means the
  * current revision, and an absent key has mod revision 0.
  */
 import {
   type Compare,
   type Entry,
   ERRORS,
+  EXPIRES_MS_MAX,
   KEY_BYTES_MAX,
+  KEY_TTL_MS_MAX,
   KvdError,
   prefixEnd,
   resultJson,
@@ -38,19 +40,23 @@ function decodeKey(rawKey: string): Uint8Array {
   return key;
 }
 
-/** PUT /v1/kv/KEY, or /v1/kv?key=KEY: [?lease=ID | ?keep_lease][&if_absent | &if_revision=N]. */
+/** PUT /v1/kv/KEY, or /v1/kv?key=KEY: [?lease=ID | keep_lease | ttl_ms=N | expires_ms=T][&if_absent | if_revision=N]. */
 export async function putKey(call: HttpCall): Promise<HttpResponse> {
   const key = decodeKey(call.rawKey);
-  const query = call.query('lease', 'keep_lease', 'if_absent', 'if_revision');
+  const query = call.query('lease', 'keep_lease', 'if_absent', 'if_revision', 'ttl_ms', 'expires_ms');
   const expectedModRevision = readExpectedModRevision(query);
   const lease = query.lease();
   const keepLease = query.flag('keep_lease');
   if (keepLease && lease !== 0) throw badRequest('lease and keep_lease are mutually exclusive');
+  const expiry = readExpiry(query);
+  if (expiry !== null && (keepLease || lease !== 0))
+    throw badRequest('ttl_ms and expires_ms cannot be combined with lease or keep_lease');
   // Validates the request's headers, and returns the function that submits the write and builds the response.
   const mutate = prepareMutation(call);
   const value = await call.body(VALUE_BYTES_MAX);
-  if (expectedModRevision === null && lease === 0 && !keepLease) return mutate({ type: 'put', key, value });
-  const put = { type: 'put', key, value, lease, ...(keepLease && { keepLease }) } as const;
+  if (expectedModRevision === null && lease === 0 && !keepLease && expiry === null)
+    return mutate({ type: 'put', key, value });
+  const put = { type: 'put', key, value, lease, ...(keepLease && { keepLease }), ...expiry } as const;
   const command = compareAndSwap(key, expectedModRevision, put);
   return mutate(command, (result) =>
     conditionalResponse(result, expectedModRevision, ({ revision }) => ({ revision })),
@@ -138,9 +144,19 @@ function entryResponse(entry: Entry): HttpResponse {
       'Kvd-Mod-Revision': String(entry.modRevision),
       'Kvd-Version': String(entry.version),
       ...lease,
+      ...(entry.expiresMs !== undefined && { 'Kvd-Expires-Ms': String(entry.expiresMs) }),
     },
     body: entry.value,
   };
+}
+
+/** Returns the field of a put that makes the key expire, or null if the query has none. */
+function readExpiry(query: Query): { readonly ttlMs: number } | { readonly expiresMs: number } | null {
+  const ttlMs = query.integer('ttl_ms', 1, KEY_TTL_MS_MAX);
+  const expiresMs = query.integer('expires_ms', 1, EXPIRES_MS_MAX);
+  if (ttlMs === undefined) return expiresMs === undefined ? null : { expiresMs };
+  if (expiresMs !== undefined) throw badRequest('ttl_ms and expires_ms are mutually exclusive');
+  return { ttlMs };
 }
 
 /** Returns the mod revision that the key must have, 0 if it must be absent, or null if there is no condition. */

@@ -116,6 +116,7 @@ async function openSource(
     past: entriesOf(followPages(call, scanAt(revision), targetPage)),
     present: entriesOf(followPages(call, scanAt(basePage.revision), basePage)),
     hasLease,
+    readTimeMs: async () => (await call.read('cluster-version', { type: 'cluster-version' })).nowMs,
   });
   return { scanBoth, baseRevision: basePage.revision };
 }

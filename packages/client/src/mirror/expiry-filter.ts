@@ -1,0 +1,60 @@
+/**
+ * Hides the entries of a mirror whose expiry time has passed. The cluster deletes such keys, but a mirror learns of the
+ * deletion late, and not at all while it is disconnected.
+ *
+ * Rule: no entry is hidden before the cluster's clock has reached its expiry time.
+ * Why it holds: this machine's wall clock is never read. The cluster reports its time before the response arrives, and
+ *   the monotonic clock counts from the arrival, so the estimate lags. It is renewed to limit drift.
+ */
+import type { Entry } from '../entry.js';
+
+const REFRESH_MS = 60_000;
+const RETRY_DELAY_MS = 250;
+
+export class ExpiryFilter {
+  /** The cluster's clock minus the monotonic clock. Null until the cluster has reported its time. */
+  private offsetMs: number | null = null;
+  /** How many entries of the mirror have an expiry time. */
+  private expiringCount = 0;
+  /** The monotonic time from which the cluster's time is read again. */
+  private nextRefreshMs = 0;
+  private pendingRefresh: Promise<void> | null = null;
+
+  /** @param readTimeMs asks the cluster for its wall-clock time */
+  constructor(private readonly readTimeMs: () => Promise<number>) {}
+
+  /** True if any entry of the mirror has an expiry time. */
+  get isActive(): boolean {
+    return this.expiringCount > 0;
+  }
+
+  /** Must be called for every change of the mirror. */
+  onChange(before: Entry | undefined, entry: Entry | undefined): void {
+    if (before?.expiresMs !== undefined) this.expiringCount -= 1;
+    if (entry?.expiresMs !== undefined) this.expiringCount += 1;
+  }
+
+  /** Reads the cluster's time if it is needed and not recent. Never rejects: the earlier estimate remains in use. */
+  async refresh(): Promise<void> {
+    if (!this.isActive || performance.now() < this.nextRefreshMs) return;
+    this.pendingRefresh ??= this.readOffset().finally(() => {
+      this.pendingRefresh = null;
+    });
+    await this.pendingRefresh;
+  }
+
+  /** Returns a test for whether an entry is visible. It uses one time for all entries. */
+  visibleNow(): (entry: Entry) => boolean {
+    const nowMs = this.offsetMs === null ? 0 : this.offsetMs + performance.now();
+    return ({ expiresMs }) => expiresMs === undefined || expiresMs > nowMs;
+  }
+
+  private async readOffset(): Promise<void> {
+    try {
+      this.offsetMs = (await this.readTimeMs()) - performance.now();
+      this.nextRefreshMs = performance.now() + REFRESH_MS;
+    } catch {
+      this.nextRefreshMs = performance.now() + RETRY_DELAY_MS;
+    }
+  }
+}

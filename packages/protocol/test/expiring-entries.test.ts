@@ -1,0 +1,50 @@
+/** The encodings of an entry with an expiry time, and how a restore treats it. */
+import t from 'tap';
+import type { Entry } from '../src/commands/base-types.js';
+import { decodeResult, encodeResult } from '../src/commands/result-codec.js';
+import { encodeResponse } from '../src/requests/frame-codec.js';
+import { emptyRestoreCounts, restoreParts } from '../src/restore/restore.js';
+
+function entryOf(key: string, expiresMs?: number): Entry {
+  const metadata = { createRevision: 1, modRevision: 1, version: 1, lease: 0 };
+  return { key: Buffer.from(key), value: Buffer.from('v'), ...metadata, ...(expiresMs && { expiresMs }) };
+}
+
+async function* inOrder(...entries: readonly Entry[]): AsyncGenerator<Entry> {
+  yield* entries;
+}
+
+t.test(
+  'a stored result keeps the expiry time, and a legacy client gets the bytes of a plain entry',
+  async (t) => {
+    const results = [{ type: 'entry', entry: entryOf('a', 2 ** 41) }] as const;
+    const stored = encodeResult({ type: 'txn', revision: 1, succeeded: true, results });
+    t.match(decodeResult(stored), { results: [{ entry: { expiresMs: 2 ** 41 } }] });
+    const encode = (entry: Entry, isLegacyClient: boolean): Uint8Array =>
+      encodeResponse(1, { type: 'entry', entry, revision: 1 }, isLegacyClient);
+    t.strictSame(encode(entryOf('a', 5), true), encode(entryOf('a'), false));
+    t.strictNotSame(encode(entryOf('a', 5), false), encode(entryOf('a'), false));
+  },
+);
+
+t.test('a restore keeps expiry times, and treats an expired key as absent', async (t) => {
+  const source = {
+    past: inOrder(
+      entryOf('expired', 100),
+      entryOf('live', 101),
+      entryOf('rewritten', 50),
+      entryOf('same', 200),
+    ),
+    present: inOrder(entryOf('live'), entryOf('rewritten'), entryOf('same', 200)),
+    hasLease: async () => false,
+    readTimeMs: async () => 100,
+  };
+  const counts = emptyRestoreCounts();
+  const operations: object[] = [];
+  for await (const { txn } of restoreParts(source, counts, false)) operations.push(...txn.success);
+  t.strictSame(operations, [
+    { type: 'put', key: Buffer.from('live'), value: Buffer.from('v'), lease: 0, expiresMs: 101 },
+    { type: 'delete', key: Buffer.from('rewritten') },
+  ]);
+  t.strictSame(counts, { put: 1, deleted: 1, same: 1, withoutLease: 0, expired: 2 });
+});
