@@ -1,0 +1,207 @@
+/** The erase command: its record, its effect on leases, jobs and journals, its limits, and snapshots. */
+import {
+  type Command,
+  encodeCommand,
+  ERASURE_VERSION,
+  type JournalPage,
+  NO_ORIGIN,
+  op,
+  QueueKeys,
+  type TxnOperation,
+} from '@kvd/protocol';
+import type { SnapshotReader } from '@kvd/replica';
+import { test } from 'tap';
+import { eraseOffline, scrubOffline } from '../../src/erasure/erase-offline.js';
+import type { KvState } from '../../src/kv-state.js';
+import { StateSnapshot } from '../../src/snapshot/snapshot.js';
+import { one } from '../fresh-store.js';
+import { bytes, call, flush, install, keyed, put, readSnapshot, run, scanAll, text } from '../helpers.js';
+import { erasableState, erase, eraseKey, erasePrefix, scrubbed } from './erasure-fixture.js';
+
+const MARKER = 'MARKER';
+const txn = (...success: readonly TxnOperation[]): Command => ({
+  type: 'txn',
+  origin: NO_ORIGIN,
+  compares: [],
+  success,
+  failure: [],
+});
+const keysOf = async (state: KvState): Promise<string[]> =>
+  (await scanAll(state)).map(({ key }) => text(key));
+
+async function grantLease(state: KvState): Promise<number> {
+  const granted = await one(state, { type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1e6 });
+  return granted.type === 'lease' ? granted.lease : 0;
+}
+
+test('an erasure is recorded once, completed, and survives a restart and a backup', async (t) => {
+  const { state } = await erasableState();
+  const lease = await grantLease(state);
+  await one(state, txn(op.put('p/1', MARKER, { lease }), op.put('p/2', MARKER), op.put('q', '')));
+  const command = keyed('retry', {
+    type: 'noted',
+    principal: 'ann',
+    reason: 'why',
+    command: encodeCommand(erasePrefix('p/')),
+  });
+  const result = { type: 'erased', id: 1, revision: 2, erased: 2 };
+  t.same(await run(state, [command, command]), [result, result]);
+  t.same(await one(state, eraseKey('absent')), { type: 'erased', id: 2, revision: 3, erased: 0 });
+  t.same(await keysOf(state), ['q']);
+  t.equal(state.model.leases.get(lease)?.keys.size, 0);
+  await one(state, { type: 'complete-erasures', through: 99 });
+  await one(state, eraseKey('q'));
+  const erasures = state.erasures.list(0, 10);
+  t.match(erasures, [{ principal: 'ann', reason: 'why', completedMs: 0 }, { id: 2 }, { completedMs: null }]);
+  t.same(state.erasures.list(1, 1), [erasures[1]]);
+
+  const { contentHash } = state;
+  await flush(state);
+  await call<void>((done) => state.reload(done));
+  t.same([state.erasures.list(0, 10), state.erasures.completedThrough], [erasures, 2]);
+  t.equal(state.contentHash, contentHash);
+  const backup = await readSnapshot(await call<SnapshotReader>((done) => state.openDurable('present', done)));
+  t.match(Buffer.concat(backup).toString('latin1'), 'absent');
+});
+
+test('below its cluster version, an erasure is refused', async (t) => {
+  const { state } = await erasableState({}, ERASURE_VERSION - 1);
+  await one(state, put('k', 'v'));
+  t.match(await one(state, eraseKey('k')), { code: 'KVD_LEVEL_TOO_LOW' });
+  t.same([await keysOf(state), state.erasures.lastId], [['k'], 0]);
+});
+
+test('an erasure that is too large has no effect', async (t) => {
+  const { state } = await erasableState();
+  const value = 'x'.repeat(1_000_000);
+  for (let i = 0; i < 68; i += 1) await one(state, put(`big/${i}`, value));
+  const refusal = await new Promise((resolve) => state.prefetch(encodeCommand(erasePrefix('big/')), resolve));
+  t.match(refusal, { code: 'KVD_TOO_LARGE' });
+  t.same(await one(state, erasePrefix('big/')), refusal);
+  t.same([state.keys, state.revision, state.erasures.lastId], [68, 68, 0]);
+});
+
+test('watchers get the deletion, but no erased value', async (t) => {
+  const { state } = await erasableState();
+  state.watchRevisions(true);
+  await run(state, [put('k', MARKER), eraseKey('k'), put('k', 'new')]);
+  t.match(
+    state.takeRevisions().flatMap(({ events }) => events),
+    [
+      { type: 'delete', modRevision: 2, previous: null },
+      { type: 'put', entry: { modRevision: 3 }, previous: null },
+    ],
+  );
+});
+
+test('erasing a running job with many steps cancels it, and frees its id', async (t) => {
+  const { state, diskText } = await erasableState({ bulkDeleteKeysMin: 2 });
+  const keys = new QueueKeys('q');
+  const worker = keys.keyOf('worker', 'w');
+  await one(state, txn(op.put(worker, '{"room":1}', { lease: await grantLease(state) })));
+  await one(state, txn(op.enqueue('q', MARKER, { id: 'a' }), op.enqueue('q', 'other', { id: 'ab' })));
+  await one(
+    state,
+    txn(...[1, 2, 3].map((n) => op.put(keys.step('a', n), `{"name":"${n}","result":"${MARKER}"}`))),
+  );
+  await flush(state);
+  t.match(await one(state, erase({ type: 'job', queue: 'q', id: 'a' })), { erased: 4 });
+  t.same(await keysOf(state), [keys.keyOf('job', 'ab'), keys.keyOf('running', 'ab'), worker]);
+  t.equal(state.get(bytes(worker))?.modRevision, state.revision, 'the worker is notified');
+
+  await one(state, txn(op.enqueue('q', 'again', { id: 'a' })));
+  const { revision } = state;
+  await one(state, erasePrefix('unrelated'));
+  await flush(state);
+  await scrubbed(state);
+  t.notMatch(await diskText(), MARKER);
+  t.match((await scanAll(state, { revision })).map(({ value }) => text(value)).join(), 'again');
+
+  await one(state, erasePrefix('kvd/'));
+  t.same([await keysOf(state), state.model.queues.get('q')], [[], undefined]);
+});
+
+test('a journal skips erased entries, wherever they are', async (t) => {
+  const { state } = await erasableState();
+  const append = (): Command => txn({ type: 'append', journal: 'jé', value: bytes('v') });
+  const eraseEntry = (index: number): Command => erase({ type: 'journal-entry', journal: 'jé', index });
+  const indexesFrom = async (from: number): Promise<number[]> => {
+    const request = {
+      type: 'journal',
+      journal: 'jé',
+      from,
+      limit: 0,
+      timeoutMs: 0,
+      consistency: 'stale',
+    } as const;
+    return (await call<JournalPage>((done) => state.journal(request, done))).entries.map(
+      ({ index }) => index,
+    );
+  };
+  await run(state, [...Array.from({ length: 6 }, append), ...[1, 2, 4, 6].map(eraseEntry)]);
+  t.same(await Promise.all([0, 1, 2, 4, 6].map(indexesFrom)), [[3, 5], [3, 5], [3, 5], [5], []]);
+  await run(state, [txn(op.deleteRange({ prefix: 'kvd/journal/' })), append()]);
+  await t.rejects(indexesFrom(1), { code: 'KVD_COMPACTED' }, 'entry 3 was trimmed, not erased');
+  t.same(await indexesFrom(6), [7]);
+});
+
+test('a snapshot waits for earlier erasures, and its receiver scrubs later ones', async (t) => {
+  const { state } = await erasableState({ outOfLineBytes: 4 });
+  await run(
+    state,
+    Array.from({ length: 1_500 }, (_, i) => put(`k${i % 2}`, `${MARKER}${i % 2}`)),
+  );
+  await flush(state);
+  await one(state, eraseKey('k0'));
+  const opened = (['all', 'present'] as const).map((extent) =>
+    call<SnapshotReader>((done) => state.openDurable(extent, done)),
+  );
+  await flush(state);
+  for (const reader of await Promise.all(opened))
+    t.notMatch(Buffer.concat(await readSnapshot(reader, 1e6)).toString('latin1'), `${MARKER}0`);
+
+  // This reader stands for a snapshot that began before the erasure, and was opened between its flush and its scrub.
+  await one(state, eraseKey('k1'));
+  state.freeze();
+  const reader = await call<SnapshotReader>((done) =>
+    state.writeFrozen(() => done(null, new StateSnapshot(state.store, 'all'))),
+  );
+  const chunks = await readSnapshot(reader, 1e6);
+  t.ok(Buffer.concat(chunks).includes(`${MARKER}1`));
+  const receiver = await erasableState();
+  await install(receiver.state, chunks, reader.slot);
+  await scrubbed(receiver.state);
+  t.notOk((await receiver.diskText()).includes(MARKER));
+  await call<void>((done) => receiver.state.scrub(done));
+});
+
+test('a snapshot that waits for an erasure fails when the state is closed', async (t) => {
+  const { state } = await erasableState();
+  await one(state, eraseKey('k'));
+  const refused = t.rejects(
+    call((done) => state.openSnapshot(done)),
+    { kind: 'closed' },
+  );
+  await call<void>((done) => state.close(done));
+  await refused;
+});
+
+test('an offline erasure keeps its author, reason and time', async (t) => {
+  const { state, diskText } = await erasableState({ outOfLineBytes: 4 });
+  await run(state, [put('p/1', MARKER), put('p/1', MARKER), put('q', 'kept')]);
+  await flush(state);
+  const original = {
+    id: 7,
+    target: { type: 'prefix', prefix: bytes('p/') },
+    principal: 'ann',
+    reason: 'why',
+    wallMs: 5,
+  } as const;
+  t.same(await eraseOffline(state, original), { ...original, revision: 4, erased: 1, completedMs: null });
+  await scrubOffline(state);
+  t.notMatch(await diskText(), MARKER);
+  await call<void>((done) => state.reload(done));
+  await scrubbed(state);
+  t.same([await keysOf(state), state.erasures.scrubbedThrough], [['q'], 7]);
+  await call<void>((done) => state.scrub(done));
+});
