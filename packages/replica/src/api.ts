@@ -28,7 +28,7 @@ import type {
   WatchRequest,
 } from '@kvd/protocol';
 import type { HistoryBounds, RetainedHistory } from './leadership/retention.js';
-import type { LogStore, Random, Recorder, StateMachine, Trace, Transport } from './ports.js';
+import type { LogStore, Purger, Random, Recorder, StateMachine, Trace, Transport } from './ports.js';
 import type { ApplyFailure } from './state/apply-failure.js';
 
 /** The roles of a replica that can be killed and rebuilt individually (chaos testing). */
@@ -136,6 +136,8 @@ export interface ReplicaPorts {
   readonly log: LogStore;
   readonly state: StateMachine;
   readonly transport: Transport;
+  /** If absent, this replica never reports an erasure as purged. */
+  readonly purger?: Purger;
   readonly trace: Trace;
   /** Records the replica's protocol steps for live tracing. If absent, they are never recorded. */
   readonly recorder?: Recorder;

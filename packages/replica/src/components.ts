@@ -5,6 +5,8 @@
  * pick from ReplicaContext (replica-context.ts).
  */
 import type { ReplicaContext } from './replica-context.js';
+import type { PurgeCoordinator } from './erasure/purge-coordinator.js';
+import type { ReplicaPurger } from './erasure/replica-purger.js';
 import type { CatchUpServer } from './log/catch-up.js';
 import type { MembershipManager } from './membership/membership.js';
 import type { RequestServer } from './requests/request-server.js';
@@ -21,4 +23,6 @@ export interface ReplicaComponents extends ReplicaContext {
   readonly watches: WatchHub;
   readonly watchAuthorizer: WatchAuthorizer;
   readonly catchUp: CatchUpServer;
+  readonly purger: ReplicaPurger;
+  readonly purgeCoordinator: PurgeCoordinator;
 }

@@ -73,6 +73,8 @@ export type LogEvent =
   | 'peer-twins'
   | 'peer-unreachable'
   | 'plain-refused'
+  | 'purge-failed'
+  | 'purged'
   | 'read'
   | 'removed'
   | 'replica-start'

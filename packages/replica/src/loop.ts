@@ -51,6 +51,7 @@ export interface MainLoopDependencies
     | 'watches'
     | 'watchAuthorizer'
     | 'catchUp'
+    | 'purgeCoordinator'
   > {
   readonly notifier: ChangeNotifier;
   /** Completes a shutdown once all requests are answered and everything is flushed. */
@@ -72,6 +73,7 @@ export class MainLoop {
     watches.sealStarts();
     do {
       requests.submit();
+      this.deps.purgeCoordinator.proposeNoops();
       for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
       this.isApplyDeferred = policy === 'may-defer-apply' && this.mayDeferApply;
       if (!this.isApplyDeferred) stateManager.applier.pump(node.chosenThrough);

@@ -44,6 +44,8 @@ import { LeaderMaintenance } from './leadership/leader-maintenance.js';
 import { JournalTrimmer } from './leadership/journal-trimmer.js';
 import { LeaderQueueTimers } from './leadership/queue-timers.js';
 import { SlowLeaderMonitor } from './leadership/leader-health.js';
+import { PurgeCoordinator } from './erasure/purge-coordinator.js';
+import { ReplicaPurger } from './erasure/replica-purger.js';
 import { CatchUpServer } from './log/catch-up.js';
 import { LogDriver } from './log/log-driver.js';
 import { ClusterVersionManager } from './membership/cluster-version-manager.js';
@@ -126,6 +128,8 @@ export class Replica implements ReplicaApi, TransportHandler {
   readonly stateManager: StateManager;
   readonly catchUp: CatchUpServer;
   readonly watchAuthorizer: WatchAuthorizer;
+  readonly purger: ReplicaPurger;
+  readonly purgeCoordinator: PurgeCoordinator;
   private readonly maintenance: LeaderMaintenance;
   private readonly journalTrimmer: JournalTrimmer;
   private readonly queueTimers: LeaderQueueTimers;
@@ -244,6 +248,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       isStopped,
       toTicks,
       membership,
+      purgeThrough: () => this.purger.truncateThrough,
       onApplied: (entry, results) => this.loop.onApplied(entry, results),
       onSkipped: (slot) => this.loop.onSkipped(slot),
       onTrustChanged: (error) => this.loop.onTrustChanged(error),
@@ -260,6 +265,17 @@ export class Replica implements ReplicaApi, TransportHandler {
       stateManager,
     });
     const { serving } = this;
+    this.purger = new ReplicaPurger({
+      options,
+      ports,
+      tracer,
+      node,
+      logDriver,
+      toTicks,
+      isStopped,
+      stateManager,
+    });
+    const { purger } = this;
 
     // Requests and watches
     // Random, so that a late response to a request forwarded before a restart matches no new request.
@@ -282,6 +298,7 @@ export class Replica implements ReplicaApi, TransportHandler {
         stateManager,
         serving,
         sendInternal: (command, done) => this.internalRequests.send(command, done),
+        purgeProgress: () => this.purgeCoordinator.progress,
         drain: () => this.loop.drain(),
       },
       firstForwardId,
@@ -309,6 +326,19 @@ export class Replica implements ReplicaApi, TransportHandler {
       this.tracer,
       (error) => this.stateManager.onReadFailure(error),
     );
+    this.purgeCoordinator = new PurgeCoordinator({
+      identity,
+      options,
+      ports,
+      node,
+      neighbors,
+      traffic,
+      toTicks,
+      membership,
+      ownPurger: purger,
+      propose: this.internalRequests.propose,
+    });
+    const { purgeCoordinator } = this;
     const { progress } = membership;
     this.slowLeader = new SlowLeaderMonitor({ identity, options, tracer, node, slowMs }, progress);
     this.mayBeIdle = progress.electionTicks >= Math.max(IDLE_ELECTION_TICKS_MIN, 4 * progress.reportTicks);
@@ -343,6 +373,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       watches,
       watchAuthorizer,
       catchUp,
+      purgeCoordinator,
       notifier,
       finishStop: () => this.finishStop(),
     });
@@ -368,6 +399,8 @@ export class Replica implements ReplicaApi, TransportHandler {
       notifier,
       sites,
       freshness,
+      purger,
+      purgeCoordinator,
     });
     this.statusSources = {
       identity,
@@ -452,6 +485,8 @@ export class Replica implements ReplicaApi, TransportHandler {
     this.slowLeader.tick();
     this.serving.tick();
     this.stateManager.tick();
+    this.purger.tick();
+    this.purgeCoordinator.tick();
     this.requests.tick(wallMs, agreedMs);
     this.watches.tick(this.node.leader !== 0);
     this.watchAuthorizer.tick(wallMs);
@@ -538,6 +573,7 @@ export class Replica implements ReplicaApi, TransportHandler {
   ): void {
     this.neighbors.onConnected(from, address, supportedVersion, holdsUpgrade);
     this.sites.onConnected();
+    this.purgeCoordinator.onConnected(from);
     this.membership.onConnected(from);
     if (clusterId !== '') this.node.onClusterExists();
     this.notifier.updatePeers();

@@ -169,6 +169,13 @@ export const peerMessage: fc.Arbitrary<PeerMessage> = fc.oneof(
         roundTrips: fc.array(record({ replicaId: id, microseconds: uint }), { maxLength: 9 }),
       }),
       record({ type: ofType('pong'), id: uint }),
+      record({ type: ofType('purge'), erasureId: uint, slot: uint }),
+      record({
+        type: ofType('purge-status'),
+        purgedThrough: uint,
+        waitingFor: site,
+        quarantined: fc.array(site, { maxLength: 3 }),
+      }),
       record({ type: ofType('manual-transfer') }),
       record({ type: ofType('freshness-request'), id: uint, isUrgent: fc.boolean() }),
       record({ type: ofType('freshness-proof'), id: uint, slot: uint }),

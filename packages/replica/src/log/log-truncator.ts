@@ -1,7 +1,7 @@
 /**
  * Log truncation (Raft: log compaction): deletes old slots whose effects are already in the state on disk (safety rule
  * S9 of PROTOCOL.md). Slots are kept longer for lagging replicas, for the receiver of a snapshot, for an archive (a
- * continuous backup that copies the log), and in clusters with a witness (a voter without key-value state).
+ * continuous backup that copies the log), and in clusters with a witness (a voter without key-value state). After an erasure, the log is truncated early, but only as far as is safe.
  */
 import type { ChosenEntry, PaxosNode, Slot } from '@kvd/paxos';
 import { hasWitness } from '@kvd/paxos';
@@ -29,6 +29,8 @@ export interface LogTruncatorHandler {
   archiveNeedsFrom(): Slot;
   /** Every data voter (a voter that is not a witness) has everything through this slot on disk. */
   heldThrough(): Slot;
+  /** The slots through this one may contain erased values, and must go as soon as that is safe. 0 if there are none. */
+  purgeThrough(): Slot;
 }
 
 export class LogTruncator {
@@ -68,19 +70,42 @@ export class LogTruncator {
    *   is truncated here, and one of them can supply a newer state if ours is lost later.
    */
   truncate(): void {
-    const { durableThrough } = this.state;
     const { truncatedThrough } = this.driver;
-    const through = Math.min(
-      this.window.truncatableThrough(durableThrough),
-      durableThrough - this.node.history.alpha,
-      this.handler.snapshotNeedsFrom() - 1,
-      // Keep what an archive still needs, but no more than the archive window.
-      Math.max(this.handler.archiveNeedsFrom() - 1, this.archiveWindow.truncatableThrough(durableThrough)),
-      this.witnessBound(),
-    );
-    if (through - truncatedThrough < Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots)) return;
+    const safeThrough = this.safeThrough();
+    const purgeThrough = this.purgeBound(safeThrough);
+    const through = Math.max(purgeThrough, Math.min(safeThrough, this.unwantedThrough()));
+    const isWorthAStep = through - truncatedThrough >= Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots);
+    if (!isWorthAStep && purgeThrough <= truncatedThrough) return;
     this.requestedThrough = Math.min(through, truncatedThrough + TRUNCATE_STEP_SLOTS);
     this.node.step({ type: 'cut', through: this.requestedThrough });
+  }
+
+  /** The highest slot whose truncation endangers no value (S9, W1). */
+  private safeThrough(): Slot {
+    return Math.min(
+      this.state.durableThrough - this.node.history.alpha,
+      this.handler.snapshotNeedsFrom() - 1,
+      this.witnessBound(),
+    );
+  }
+
+  /**
+   * The slot through which a purge truncates now. It overrides the retention, but no safety rule (rule E3 of
+   * ERASURE.md). It waits until its whole target is safe, because a part of it would gain nothing.
+   */
+  purgeBound(safeThrough: Slot): Slot {
+    const through = this.handler.purgeThrough();
+    return through <= safeThrough ? through : 0;
+  }
+
+  /** The highest slot that is outside the retention for lagging replicas and for archives. */
+  private unwantedThrough(): Slot {
+    const { durableThrough } = this.state;
+    return Math.min(
+      this.window.truncatableThrough(durableThrough),
+      // Keep what an archive still needs, but no more than the archive window.
+      Math.max(this.handler.archiveNeedsFrom() - 1, this.archiveWindow.truncatableThrough(durableThrough)),
+    );
   }
 
   /**

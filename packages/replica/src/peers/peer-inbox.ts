@@ -18,6 +18,8 @@ export interface PeerInboxDependencies
     | 'requests'
     | 'sites'
     | 'freshness'
+    | 'purger'
+    | 'purgeCoordinator'
   > {
   readonly notifier: Pick<ChangeNotifier, 'updatePeers'>;
 }
@@ -29,7 +31,7 @@ export class PeerInbox {
 
   /** The messages are described in wire/peer-codec.ts. `marker` is the number of the sender's last synced write. */
   dispatch(from: Identity, marker: MarkerNumber, message: PeerMessage): void {
-    const { requests, stateManager, node, membership, sites, freshness } = this.deps;
+    const { requests, stateManager, node, membership, sites, freshness, purger, traffic } = this.deps;
     switch (message.type) {
       // A client's request that a follower passes on to the leader. `forward-asked` also has the client's auth token.
       case 'forward':
@@ -76,6 +78,13 @@ export class PeerInbox {
         return;
       case 'freshness-proof':
         freshness.onProof(message);
+        return;
+      case 'purge':
+        purger.onTarget(from.replicaId, message);
+        traffic.send(from.replicaId, purger.status);
+        return;
+      case 'purge-status':
+        this.deps.purgeCoordinator.onStatus(from, message);
         return;
       default:
         this.stepCore(from, marker, message);

@@ -26,6 +26,7 @@ import {
   requiredPermissionsOfRequest,
   newKeyPermission,
   NO_TOKEN,
+  type PurgeProgress,
   queuePrefix,
   type Refusal,
   type Request,
@@ -67,6 +68,8 @@ export interface RequestServerDependencies
   readonly serving: ServingStatus;
   /** Sends a command to the leader on this replica's own behalf. */
   readonly sendInternal: (command: Uint8Array, done: (response: Response) => void) => void;
+  /** On the leader: how far each member has purged its files. */
+  readonly purgeProgress: () => readonly PurgeProgress[];
   /** Runs the main loop. */
   readonly drain: () => void;
 }

@@ -68,6 +68,8 @@ export interface StateManagerDependencies
   > {
   /** `heldThrough`: all voters other than witnesses have every chosen value through this slot on disk. */
   readonly membership: Pick<MembershipManager, 'heldThrough'>;
+  /** The slot through which a purge wants the log truncated, or 0. */
+  readonly purgeThrough: () => Slot;
   /** Called after a slot was applied. */
   readonly onApplied: (entry: ChosenEntry, results: readonly CommandResult[]) => void;
   /** Called when the slots through `slot` were skipped by installing a snapshot. */
@@ -163,6 +165,7 @@ export class StateManager {
       snapshotNeedsFrom: () => this.sender.logNeededFrom,
       archiveNeedsFrom: deps.logNeededFrom,
       heldThrough: () => deps.membership.heldThrough,
+      purgeThrough: deps.purgeThrough,
     });
   }
 

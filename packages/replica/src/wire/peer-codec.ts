@@ -39,6 +39,7 @@ import {
   identifier,
   KvdError,
   list,
+  message as truncatedText,
   MsgpackReader,
   MsgpackWriter,
   type OneOf,
@@ -147,6 +148,9 @@ const MARKER_VALUE_COUNT = 1;
  */
 const ACCEPTED_SLOTS_MAX = ALPHA_MAX;
 
+const PURGE_TEXT_BYTES_MAX = 256;
+/** The most quarantined directories that a replica names in its purge status. */
+export const QUARANTINED_MAX = 16;
 /** A ping has measurements for all members, and for as many non-members. */
 export const PING_ROUND_TRIPS_MAX = 2 * MEMBERS_MAX;
 
@@ -372,6 +376,21 @@ const REPLICA_MESSAGES = {
    */
   'freshness-request': [30, { id: uint('freshness id'), isUrgent: bool('urgent') }],
   'freshness-proof': [31, { id: uint('freshness id'), slot }],
+  /** Asks a replica to purge the erasures through `erasureId`, and its log through `slot`. 0 asks only for its status. */
+  purge: [32, { erasureId: uint('erasure id'), slot }],
+  /** The response to `purge`. `PurgeProgress` in @kvd/protocol describes the fields. */
+  'purge-status': [
+    33,
+    {
+      purgedThrough: uint('purged through'),
+      waitingFor: truncatedText('purge status', PURGE_TEXT_BYTES_MAX),
+      quarantined: list(
+        'quarantined directories',
+        QUARANTINED_MAX,
+        truncatedText('directory', PURGE_TEXT_BYTES_MAX),
+      ),
+    },
+  ],
 } as const;
 
 export type PeerMessage = Message | OneOf<typeof REPLICA_MESSAGES>;

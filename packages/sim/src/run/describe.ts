@@ -21,6 +21,10 @@ function describeMessage(message: PeerMessage): string {
       return `ping from site '${message.site}'`;
     case 'freshness-proof':
       return `freshness-proof slot ${message.slot}`;
+    case 'purge':
+      return `purge erasure ${message.erasureId}, through slot ${message.slot}`;
+    case 'purge-status':
+      return `purged through erasure ${message.purgedThrough}`;
     case 'pong':
     case 'manual-transfer':
     case 'freshness-request':

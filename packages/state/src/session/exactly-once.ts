@@ -207,7 +207,11 @@ export class ExactlyOnce {
     const isOpen = this.sessions.get(id) === session;
     if (isOpen && result.type !== 'error' && mayModifyState(command)) {
       const toStore = storedFormOf(result, command.type === 'guarded' ? command.command : command, context);
-      this.sessions.store(session, sequence, fitted(toStore, this.sessions.hasCapacityForLargeResult(session)));
+      this.sessions.store(
+        session,
+        sequence,
+        fitted(toStore, this.sessions.hasCapacityForLargeResult(session)),
+      );
     }
     return result;
   }
@@ -284,8 +288,13 @@ function hasSequenceNumber(decoded: DecodedCommand): boolean {
 }
 
 /** The form in which to store the result that `command` has just produced. */
-function storedFormOf(result: CommandResult, command: Command | undefined, { quotaOwner }: CommandContext): StoredResult {
-  if (result.type !== 'txn' || command?.type !== 'txn' || quotaOwner.clusterVersion < ERASURE_VERSION) return result;
+function storedFormOf(
+  result: CommandResult,
+  command: Command | undefined,
+  { quotaOwner }: CommandContext,
+): StoredResult {
+  if (result.type !== 'txn' || command?.type !== 'txn' || quotaOwner.clusterVersion < ERASURE_VERSION)
+    return result;
   return withCounterKeys(result, command);
 }
 

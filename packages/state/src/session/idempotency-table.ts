@@ -149,7 +149,12 @@ export class IdempotencyTable extends Table {
 
   store(key: Uint8Array, command: Uint8Array, result: StoredResult, now: ClusterMs): void {
     // The index needs a copy, because retries within a session can store one result under several keys.
-    this.add(key, { createdMs: now, digest: digestOf(command), result: { ...result }, largeBytes: largeBytesOf(result) });
+    this.add(key, {
+      createdMs: now,
+      digest: digestOf(command),
+      result: { ...result },
+      largeBytes: largeBytesOf(result),
+    });
   }
 
   /** Replaces the results that contain a value of a key in the ranges. They expire when they would have. */

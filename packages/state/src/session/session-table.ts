@@ -411,7 +411,11 @@ export function largeBytesOf(result: StoredResult): number {
  * do.
  */
 function isKnownSmall(result: Extract<CommandResult, { type: 'txn' }>): boolean {
-  return result.results.length <= FEW_RESULTS && result.results.every(({ type }) => NUMERIC_RESULT_TYPES.has(type)) && counterKeysBytesOf(result) <= FEW_COUNTER_KEYS_BYTES;
+  return (
+    result.results.length <= FEW_RESULTS &&
+    result.results.every(({ type }) => NUMERIC_RESULT_TYPES.has(type)) &&
+    counterKeysBytesOf(result) <= FEW_COUNTER_KEYS_BYTES
+  );
 }
 
 /** Appends to `ops` the writes that bring the session's records on disk up to date, and marks them as written. */

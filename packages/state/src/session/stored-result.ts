@@ -66,7 +66,9 @@ export function decodeStoredResult(bytes: Uint8Array): StoredResult {
 export function withCounterKeys(result: TxnResult, command: TxnCommand): StoredResult {
   if (!result.results.some(({ type }) => type === 'added')) return result;
   const branch = result.succeeded ? command.success : command.failure;
-  const counterKeys = branch.flatMap((operation) => (operation.type === 'add' ? [keyText(operation.key)] : []));
+  const counterKeys = branch.flatMap((operation) =>
+    operation.type === 'add' ? [keyText(operation.key)] : [],
+  );
   const stored = { ...result, counterKeys };
   return counterKeysBytesOf(stored) > COUNTER_KEYS_BYTES_MAX ? result : stored;
 }

@@ -1,0 +1,120 @@
+/**
+ * This replica's part in a purge round (docs/internals/ERASURE.md). For the leader's target, it has the log truncated,
+ * waits until the state has scrubbed the erased values, and then has the host rewrite the files.
+ *
+ * Rule: the files are rewritten only after the erased values are deleted from both the log and the state on disk.
+ * Why it matters: a rewrite removes only deleted records, and its success is reported as proof that the values are gone.
+ */
+import type { ReplicaId, Slot } from '@kvd/paxos';
+import type { PurgeTarget } from '../ports.js';
+import type { ReplicaContext } from '../replica-context.js';
+import type { StateManager } from '../state/state-manager.js';
+import { type MessageOf, QUARANTINED_MAX } from '../wire/peer-codec.js';
+
+const RETRY_MS = 5_000;
+/**
+ * After sending a snapshot, the log is kept for this long, so that the receiver can fetch the slots that follow it.
+ * Otherwise, with a steady stream of erasures, it would need one snapshot after the other.
+ */
+const SNAPSHOT_GRACE_MS = 10_000;
+
+export interface ReplicaPurgerDependencies
+  extends Pick<
+    ReplicaContext,
+    'options' | 'ports' | 'tracer' | 'node' | 'logDriver' | 'toTicks' | 'isStopped'
+  > {
+  readonly stateManager: Pick<StateManager, 'unusableReason' | 'copying' | 'truncator' | 'sender'>;
+}
+
+export class ReplicaPurger {
+  /** It is finished before a later target is adopted, so that new erasures cannot postpone earlier ones forever. */
+  private target: PurgeTarget | null = null;
+  private isRewriting = false;
+  /** The last failure to rewrite the files, until an attempt succeeds. */
+  private failure: { readonly message: string; readonly retryAtTick: number } | null = null;
+  /** The snapshot that was sent last: its slot, and until when the log is kept for its receiver. */
+  private sentSnapshot = { slot: 0, keepUntilTick: 0 };
+  private ticks = 0;
+
+  constructor(private readonly deps: ReplicaPurgerDependencies) {}
+
+  /** The slot through which the log should be truncated regardless of its retention, or 0. */
+  get truncateThrough(): Slot {
+    return this.target === null || this.isKeepingLogForSnapshot(this.target) ? 0 : this.target.slot;
+  }
+
+  get status(): MessageOf<'purge-status'> {
+    const { purgedThrough = 0, quarantined = [] } = this.deps.ports.purger ?? {};
+    const omitted = quarantined.slice(QUARANTINED_MAX - 1);
+    const named =
+      omitted.length > 1
+        ? [...quarantined.slice(0, QUARANTINED_MAX - 1), `and ${omitted.length} more`]
+        : quarantined;
+    return { type: 'purge-status', purgedThrough, waitingFor: this.waitingFor, quarantined: named };
+  }
+
+  onTarget(from: ReplicaId, { erasureId, slot }: PurgeTarget): void {
+    const { node, ports } = this.deps;
+    if (from === node.leader && erasureId > (ports.purger?.purgedThrough ?? Number.POSITIVE_INFINITY))
+      this.target ??= { erasureId, slot };
+  }
+
+  tick(): void {
+    const { stateManager, toTicks } = this.deps;
+    this.ticks += 1;
+    const slot = stateManager.sender.logNeededFrom;
+    if (Number.isFinite(slot))
+      this.sentSnapshot = { slot, keepUntilTick: this.ticks + toTicks(SNAPSHOT_GRACE_MS) };
+    const { target, failure } = this;
+    if (target === null || this.isRewriting || (failure !== null && this.ticks < failure.retryAtTick)) return;
+    if (this.whyNotReady(target) === '') this.rewriteFiles(target);
+  }
+
+  /** Why the files cannot be rewritten for this target yet, or '' if they can. */
+  whyNotReady(target: PurgeTarget): string {
+    const { stateManager, logDriver, ports, options } = this.deps;
+    if (logDriver.hasFailed) return 'its log has failed';
+    if (stateManager.unusableReason !== '') return 'its state is being repaired';
+    // The snapshot may be older than the erasure.
+    if (stateManager.copying !== null) return 'it is receiving a snapshot';
+    if (logDriver.truncatedThrough < target.slot) return this.whyNotTruncated(target);
+    const isScrubbed = options.witness === true || ports.state.erasures.scrubbedThrough >= target.erasureId;
+    return isScrubbed ? '' : 'the erased values are being deleted from its state';
+  }
+
+  private get waitingFor(): string {
+    const { target, failure } = this;
+    if (target === null) return '';
+    if (failure !== null) return `its files could not be rewritten: ${failure.message}`;
+    return (this.isRewriting ? '' : this.whyNotReady(target)) || 'its files are being rewritten';
+  }
+
+  private whyNotTruncated(target: PurgeTarget): string {
+    if (this.isKeepingLogForSnapshot(target))
+      return 'its log is kept for a replica to which it has sent a snapshot';
+    return this.deps.stateManager.truncator.witnessBound() < target.slot
+      ? 'its log is kept until every voter has caught up, because the cluster has a witness'
+      : 'its log is being truncated';
+  }
+
+  private isKeepingLogForSnapshot({ slot }: PurgeTarget): boolean {
+    return this.ticks < this.sentSnapshot.keepUntilTick && this.sentSnapshot.slot <= slot;
+  }
+
+  private rewriteFiles(target: PurgeTarget): void {
+    const { ports, tracer, toTicks, isStopped } = this.deps;
+    this.isRewriting = true;
+    ports.purger?.purge(target, (error) => {
+      this.isRewriting = false;
+      if (isStopped()) return;
+      if (error === null) {
+        this.target = null;
+        this.failure = null;
+        tracer.event('info', 'purged', { erasure: target.erasureId, quarantined: this.status.quarantined });
+      } else {
+        this.failure = { message: error.message, retryAtTick: this.ticks + toTicks(RETRY_MS) };
+        tracer.event('warn', 'purge-failed', { erasure: target.erasureId, reason: error.message });
+      }
+    });
+  }
+}
