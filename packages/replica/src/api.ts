@@ -273,9 +273,9 @@ export interface ReplicaApi {
   /**
    * Called every tickMs. While isIdle, the host may instead call it twice in a row every 2 × tickMs. `wallMs` is the
    * wall-clock time. `agreedMs` is the time recorded in the log, which is shown to users and determines when jobs
-   * start. It defaults to `wallMs`.
+   * start. It defaults to `wallMs`. `clock` is its source; without one, `agreedMs` counts as confirmed.
    */
-  tick(wallMs: number, agreedMs?: number): void;
+  tick(wallMs: number, agreedMs?: number, clock?: HostClock): void;
   /**
    * True if there has been nothing but heartbeats and the members' periodic status reports for a while. Then no urgent
    * work is waiting for a tick.
@@ -344,4 +344,19 @@ export interface TokenUse {
   readonly bytesPerSecond: number;
   /** True if its requests were throttled so that those of other tokens could proceed. */
   readonly heldBack: boolean;
+}
+
+/**
+ * The evidence for the agreed clock (EXPIRY.md, X5).
+ * - unchecked: only this machine's clock is known.
+ * - disputed: two clocks are known, and disagree. The agreed clock follows the earlier one.
+ * - confirmed: a majority of the known clocks supports it.
+ */
+export type ClockTrust = 'unchecked' | 'disputed' | 'confirmed';
+
+/** The host's agreed clock, by which keys expire. */
+export interface HostClock {
+  readonly trust: ClockTrust;
+  /** The agreed time now, between two ticks. */
+  peekMs(): number;
 }

@@ -217,15 +217,25 @@ export interface StateMachine {
   /** At most `max` leases that have expired by `nowMs`, selected fairly among their owners. */
   dueLeases(nowMs: ClusterMs, max: number): readonly LeaseId[];
 
-  /** Reads from memory or disk; throws if the record is damaged. */
-  get(key: Uint8Array): Entry | null;
+  /** True if any key has an expiry time. */
+  readonly hasExpiringKeys: boolean;
+  /** False if it is known without reading the disk that no key has expired by `nowMs`. */
+  mayHaveExpiredKeys(nowMs: number): boolean;
+  /** At most `max` keys that have expired by `nowMs` and are not deleted yet, earliest first. */
+  expiredKeys(nowMs: number, max: number, done: Done<readonly Uint8Array[]>): void;
+
+  /**
+   * Reads from memory or disk; throws if the record is damaged. Like `getAt()` and `scan()`, it hides the keys that have
+   * expired by `time` or by the state's own expiry clock, and fails with KVD_UNAVAILABLE if `time` leaves that in doubt.
+   */
+  get(key: Uint8Array, time?: () => ExpiryTime): Entry | null;
   /**
    * Historical reads, which are not affected by later changes. KVD_COMPACTED and KVD_FUTURE_REVISION are the caller's
    * errors; any other error means that the state failed.
    */
-  getAt(request: GetRequest, done: Done<Entry | null>): void;
+  getAt(request: GetRequest, done: Done<Entry | null>, time?: () => ExpiryTime): void;
   /** Reads one page, of the current state or at a revision. */
-  scan(request: ScanRequest, done: Done<ScanPage>): void;
+  scan(request: ScanRequest, done: Done<ScanPage>, time?: () => ExpiryTime): void;
   history(request: HistoryQuery, done: Done<HistoryPage>): void;
   historyBack(request: HistoryBackQuery, done: Done<HistoryPage>): void;
   /** @param now the current cluster time and wall-clock time */
@@ -267,6 +277,14 @@ export interface StateMachine {
   /** Drops what is in memory and reads everything from disk again, as a new process would. */
   reload(done: Done<void>): void;
   close(done: Done<void>): void;
+}
+
+/** What a replica knows about the wall-clock time, for hiding expired keys. The two are equal if its clock is confirmed. */
+export interface ExpiryTime {
+  /** This time has certainly passed. */
+  readonly passedMs: number;
+  /** This time may have passed. */
+  readonly maybePassedMs: number;
 }
 
 export interface ClockReading {

@@ -30,6 +30,7 @@ import {
   type WatchRequest,
 } from '@kvd/protocol';
 import type {
+  HostClock,
   PaxosRole,
   ReplicaApi,
   ReplicaOptions,
@@ -42,6 +43,7 @@ import { MainLoop, rethrowAsInternalError } from './loop.js';
 import { ClusterClock } from './leadership/cluster-clock.js';
 import { LeaderMaintenance } from './leadership/leader-maintenance.js';
 import { JournalTrimmer } from './leadership/journal-trimmer.js';
+import { KeyExpirer } from './expiry/key-expirer.js';
 import { LeaderQueueTimers } from './leadership/queue-timers.js';
 import { SlowLeaderMonitor } from './leadership/leader-health.js';
 import { PurgeCoordinator } from './erasure/purge-coordinator.js';
@@ -133,6 +135,7 @@ export class Replica implements ReplicaApi, TransportHandler {
   private readonly maintenance: LeaderMaintenance;
   private readonly journalTrimmer: JournalTrimmer;
   private readonly queueTimers: LeaderQueueTimers;
+  private readonly keyExpirer: KeyExpirer;
   private readonly slowLeader: SlowLeaderMonitor;
   private readonly statusSources: StatusSources;
   // The host sets these three: the latency of a synced write, whether the disk is full, and the next slot that an
@@ -318,6 +321,17 @@ export class Replica implements ReplicaApi, TransportHandler {
       options.history,
     );
     this.journalTrimmer = new JournalTrimmer(state, tickMs, this.internalRequests.propose);
+    this.keyExpirer = new KeyExpirer({
+      state,
+      tickMs,
+      passedMs: () => this.requests.expiryGate.time().passedMs,
+      isLeading: () => !this.stopped && this.node.isEstablished,
+      propose: (command, done) => {
+        this.internalRequests.propose(command, done);
+        this.loop.drain();
+      },
+      onReadFailure: (error) => this.stateManager.onReadFailure(error),
+    });
     this.queueTimers = new LeaderQueueTimers(
       state,
       // Without a cron evaluator from the host, cron schedules never fire.
@@ -456,7 +470,7 @@ export class Replica implements ReplicaApi, TransportHandler {
   /**
    * `wallMs` is this machine's clock. `agreedMs` is the wall-clock time that is recorded in the log and starts jobs.
    */
-  tick(wallMs: number, agreedMs = wallMs): void {
+  tick(wallMs: number, agreedMs = wallMs, clock?: HostClock): void {
     if (this.stopped) return;
     this.idleTicks += 1;
     // A large message that is still arriving shows that its sender is alive, and may be delaying other messages.
@@ -477,6 +491,7 @@ export class Replica implements ReplicaApi, TransportHandler {
         const nowMs = this.clock.read(this.ports.state.clusterMs);
         this.maintenance.tick(nowMs);
         this.journalTrimmer.tick(nowMs);
+        this.keyExpirer.tick();
         this.queueTimers.tick({ clusterMs: nowMs, wallMs: agreedMs }, this.versions.current);
       }
     }
@@ -487,7 +502,7 @@ export class Replica implements ReplicaApi, TransportHandler {
     this.stateManager.tick();
     this.purger.tick();
     this.purgeCoordinator.tick();
-    this.requests.tick(wallMs, agreedMs);
+    this.requests.tick(wallMs, agreedMs, clock);
     this.watches.tick(this.node.leader !== 0);
     this.watchAuthorizer.tick(wallMs);
     this.shutdownTicksLeft -= 1;

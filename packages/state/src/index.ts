@@ -59,6 +59,7 @@ export {
   isRecordKey,
   KIND_ERASURE,
   KIND_IDEMPOTENCY,
+  KIND_EXPIRY_SUMMARY,
   KIND_JOURNAL,
   KIND_KEY,
   KIND_LEASE,
@@ -89,3 +90,6 @@ export { IdempotencyTable } from './session/idempotency-table.js';
 export { decodeChunk, encodeItem, type SnapshotItem, StateSnapshot } from './snapshot/snapshot.js';
 export { WitnessState } from './witness-state.js';
 export { createMemoryState } from './memory-state.js';
+export { expiryIndexRecordOf } from './expiry/expiry-index.js';
+export { ExpiryTable } from './expiry/expiry-table.js';
+export { expiresMsOf } from './kv/kv-record.js';

@@ -45,12 +45,14 @@ import type {
   ScheduleFilter,
   AuthState,
   ExpiredJournalEntries,
+  ExpiryTime,
 } from '@kvd/replica';
-import { keyText, type OrderedStore, run, type Coroutine, StoreError } from '@kvd/storage';
+import { keyBytes, keyText, type OrderedStore, run, type Coroutine, StoreError } from '@kvd/storage';
 import { journalsPage } from './journal/list-journals.js';
 import type { StateModel } from './apply/state-model.js';
 import { authReport } from './auth/auth-report.js';
 import type { AuthTable } from './auth/auth-table.js';
+import { ExpiryFilter } from './expiry/expiry-filter.js';
 import { type KeyChange, keyChangesAt, type KeyChangesQuery } from './history/key-changes.js';
 import { BackwardHistoryPage } from './history/history-backward.js';
 import { entryAt, pageForward } from './history/history-reader.js';
@@ -61,7 +63,7 @@ import { scanState } from './kv/scan.js';
 import { jobsPage } from './queue/jobs-page.js';
 import { toKeyString } from './queue/queue-keys.js';
 import { keyStringRangeOf } from './kv/key-range.js';
-import { entryOf } from './kv/kv-record.js';
+import { entryOf, expiresMsOf } from './kv/kv-record.js';
 import type { KvStateOptions } from './kv-state-options.js';
 import type { Retention } from './persistence/state-records.js';
 
@@ -137,17 +139,41 @@ export abstract class StateQueries {
     return this.model.configurations;
   }
 
-  get(key: Uint8Array): Entry | null {
+  get(key: Uint8Array, time?: () => ExpiryTime): Entry | null {
     const record = this.model.keySpace.lookup(keyText(key));
-    return record === null ? null : entryOf(key, record);
+    if (record === null) return null;
+    return expiresMsOf(record) !== 0 && this.expiryFilter(time)?.hides(record) ? null : entryOf(key, record);
   }
 
-  getAt({ key, revision }: GetRequest, done: Done<Entry | null>): void {
-    this.read(entryAt(this.model, key, revision), done);
+  getAt({ key, revision }: GetRequest, done: Done<Entry | null>, time?: () => ExpiryTime): void {
+    this.read(entryAt(this.model, key, revision, this.expiryFilter(time)), done);
   }
 
-  scan(request: ScanRequest, done: Done<ScanPage>): void {
-    this.read(scanState(this.model, request, this.options.countPageKeysMax), done);
+  scan(request: ScanRequest, done: Done<ScanPage>, time?: () => ExpiryTime): void {
+    this.read(scanState(this.model, request, this.options.countPageKeysMax, this.expiryFilter(time)), done);
+  }
+
+  /** Undefined if no key ever had an expiry time. */
+  private expiryFilter(time?: () => ExpiryTime): ExpiryFilter | undefined {
+    return this.model.expiry.wasEverUsed ? new ExpiryFilter(this.model, time?.()) : undefined;
+  }
+
+  get hasExpiringKeys(): boolean {
+    return this.model.expiry.keys > 0;
+  }
+
+  mayHaveExpiredKeys(nowMs: number): boolean {
+    const { keys, index, clockMs } = this.model.expiry;
+    return keys > 0 && index.mayHaveDue(Math.max(nowMs, clockMs));
+  }
+
+  expiredKeys(nowMs: number, max: number, done: Done<readonly Uint8Array[]>): void {
+    const { store, generation, expiry } = this.model;
+    function* find(): Coroutine<readonly Uint8Array[]> {
+      const keys = yield* expiry.index.findDue(store, generation, Math.max(nowMs, expiry.clockMs), max);
+      return keys.map((key) => keyBytes(key));
+    }
+    this.read(find(), done);
   }
 
   /** Hashes all keys with their values. */

@@ -61,6 +61,7 @@ export class WitnessState implements StateMachine {
   };
   readonly erasures: ErasureState = { lastId: 0, completedThrough: 0, scrubbedThrough: 0, list: () => [] };
   readonly hasLeases = false;
+  readonly hasExpiringKeys = false;
   readonly dirtyBytes = 0;
   readonly compactRevision = 0;
   readonly retention = { keepRevisions: 0, keepMs: 0 };
@@ -131,6 +132,10 @@ export class WitnessState implements StateMachine {
     return [];
   }
 
+  mayHaveExpiredKeys(): boolean {
+    return false;
+  }
+
   readonly get: StateMachine['get'] = reject;
   readonly jobs: StateMachine['jobs'] = reject;
   readonly authReport: StateMachine['authReport'] = reject;
@@ -146,6 +151,10 @@ export class WitnessState implements StateMachine {
   readonly history: StateMachine['history'] = this.rejectLater;
   readonly historyBack: StateMachine['historyBack'] = this.rejectLater;
   readonly journal: StateMachine['journal'] = this.rejectLater;
+
+  expiredKeys(nowMs: number, _max: number, done: Done<readonly Uint8Array[]>): void {
+    this.rejectLater(nowMs, done);
+  }
 
   takeJobChanges(): null {
     return null;

@@ -113,6 +113,7 @@ export class FakeCluster {
       case 'keyed':
       case 'keyed-outcome':
       case 'expire-leases':
+      case 'expire-keys':
       case 'tend-queues':
       case 'compact-programs':
       case 'guarded':

@@ -40,6 +40,7 @@ const KINDS: Readonly<Record<string, string>> = {
   'lease-grant': 'grant lease',
   'lease-keep-alive': 'lease keep-alive',
   'expire-leases': 'expire leases',
+  'expire-keys': 'expire keys',
   outcome: 'outcome query',
   'keyed-outcome': 'outcome query',
 };

@@ -19,7 +19,7 @@ import { DiskSpaceMonitor } from '../storage/disk-space.js';
 import { AgreedClock } from '../time/agreed-clock.js';
 import { systemClock } from '../time/clock.js';
 import { Ticker } from '../time/ticker.js';
-import { WallClock } from '../time/wall-clock.js';
+import { SYSTEM_CLOCKS, WallClock } from '../time/wall-clock.js';
 import type { Archive } from './create-archive.js';
 import type { DaemonContext, Later } from './context.js';
 
@@ -109,9 +109,17 @@ export function createMonitors(context: DaemonContext, dependencies: MonitorDepe
     isDiskFull: () => diskSpace.freeBytesOnReserve !== null,
   });
   // The clock for timestamps in the log. It follows the majority of the replicas' wall clocks.
-  const agreedClock = new AgreedClock(() => peerPoller.clockOffsetMs);
+  const agreedClock = new AgreedClock(
+    () => peerPoller.clockOffsetMs,
+    SYSTEM_CLOCKS,
+    () => peerPoller.clockCount,
+  );
+  const agreedMs = (): number => {
+    if (agreedClock.trust !== 'confirmed') peerPoller.pollNewPeers();
+    return agreedClock.nowMs();
+  };
   const tickMeters = [slowness, loopLag, wallClock, hourStats];
-  const ticker = new Ticker(options.tickMs, replica, tickMeters, () => agreedClock.nowMs());
+  const ticker = new Ticker(options.tickMs, replica, tickMeters, agreedMs, agreedClock);
   return { peerPoller, slotTimes, live, requestMeter, diskSpace, hourStats, ticker };
 }
 

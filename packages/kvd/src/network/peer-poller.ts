@@ -41,6 +41,7 @@ interface PeerSample {
 const REQUEST_TOPIC = 'facts-asked';
 const RESPONSE_TOPIC = 'facts-told';
 const FAST_POLL_MS = 2_000;
+const NEW_PEER_POLL_MS = 50;
 const POLL_MS = 5_000;
 /** A response with a longer round trip says little about the peer's clock. */
 const ROUND_TRIP_MS_MAX = 1_000;
@@ -49,6 +50,7 @@ export class PeerPoller {
   readonly #ports: PeerPollerPorts;
   readonly #samples = new Map<number, PeerSample>();
   #timer: Timer | null = null;
+  #newPeersPolledMs = 0;
 
   constructor(ports: PeerPollerPorts) {
     this.#ports = ports;
@@ -73,6 +75,19 @@ export class PeerPoller {
     const peerOffsetsMs = [...this.#samples.values()].map(({ offsetMs }) => offsetMs);
     // This replica's own clock counts too, with an offset of 0.
     return Math.round(medianOf([0, ...peerOffsetsMs]));
+  }
+
+  /** The number of peers whose clocks `clockOffsetMs` includes. */
+  get clockCount(): number {
+    return this.#samples.size;
+  }
+
+  /** Polls the peers that have not responded yet, without waiting for the next round. May be called on every tick. */
+  pollNewPeers(): void {
+    const nowMs = this.#ports.nowMs();
+    if (Math.abs(nowMs - this.#newPeersPolledMs) < NEW_PEER_POLL_MS) return;
+    this.#newPeersPolledMs = nowMs;
+    this.#send(this.#ports.peers().filter((id) => !this.#samples.has(id)));
   }
 
   /** Returns 0 if unknown. */
@@ -102,13 +117,18 @@ export class PeerPoller {
     this.#ports.readers.merge(readers);
     // As in NTP, assume that the peer read its clock halfway through the round trip.
     const halfwayMs = (askedMs + receivedMs) / 2;
-    if (receivedMs - askedMs <= ROUND_TRIP_MS_MAX)
+    // A negative round trip means that the local clock was set back in the meantime.
+    if (receivedMs >= askedMs && receivedMs - askedMs <= ROUND_TRIP_MS_MAX)
       this.#samples.set(from, { stateBytes, offsetMs: halfwayMs - peerWallMs });
   }
 
   #poll(): void {
     const peers = this.#ports.peers();
     for (const id of this.#samples.keys()) if (!peers.includes(id)) this.#samples.delete(id);
+    this.#send(peers);
+  }
+
+  #send(peers: readonly number[]): void {
     const request: PollRequest = { askedMs: this.#ports.nowMs() };
     for (const id of peers) this.#ports.sendToHost(id, REQUEST_TOPIC, Buffer.from(JSON.stringify(request)));
   }

@@ -2,7 +2,7 @@
  * Ticks the replica every tickMs, which drives its heartbeats and timeouts. While the replica is idle, ticks are
  * delivered in pairs at half the rate, because every wakeup of an idle process costs CPU time.
  */
-import type { ReplicaApi } from '@kvd/replica';
+import type { HostClock, ReplicaApi } from '@kvd/replica';
 
 /**
  * A monitor, such as that of event loop lag. It is called each time the timer fires, with the scheduled interval since
@@ -18,6 +18,7 @@ export class Ticker {
   readonly #meters: readonly TickMeter[];
   /** The wall-clock time, corrected to agree with the other replicas' clocks (agreed-clock.ts). */
   readonly #agreedMs: () => number;
+  readonly #clock: HostClock | undefined;
   #timer: NodeJS.Timeout | null = null;
 
   constructor(
@@ -25,7 +26,9 @@ export class Ticker {
     replica: Pick<ReplicaApi, 'tick' | 'isIdle'>,
     meters: readonly TickMeter[],
     agreedMs: () => number = Date.now,
+    clock?: HostClock,
   ) {
+    this.#clock = clock;
     this.#agreedMs = agreedMs;
     this.#tickMs = tickMs;
     this.#replica = replica;
@@ -41,7 +44,7 @@ export class Ticker {
       // If a request has arrived since the last tick, deliver only one tick. Two would age the request too fast.
       const ticks = wasIdle && this.#replica.isIdle ? 2 : 1;
       this.start();
-      for (let i = 0; i < ticks; i += 1) this.#replica.tick(Date.now(), this.#agreedMs());
+      for (let i = 0; i < ticks; i += 1) this.#replica.tick(Date.now(), this.#agreedMs(), this.#clock);
     }, intervalMs);
   }
 

@@ -51,6 +51,7 @@ const RULES: Rules = {
   // Only the leader sends this. It expires only leases that are due anyway, so it would be harmless from any other
   // sender.
   'expire-leases': () => NO_PERMISSIONS,
+  'expire-keys': () => ADMIN,
   // Runs the timers of job queues.
   'tend-queues': () => ADMIN,
   compact: () => ADMIN,

@@ -19,6 +19,7 @@
 import { erasureIdCodec, erasureTargetCodec } from '../erasure/erasure-codec.js';
 import { KvdError } from '../errors.js';
 import {
+  EXPIRE_KEYS_MAX,
   EXPIRE_LEASES_MAX,
   IDEMPOTENCY_KEY_BYTES_MAX,
   KEY_BYTES_MAX,
@@ -366,6 +367,7 @@ const TYPES: readonly (CommandType | undefined)[] = [
   defineType('erase', 'session', { origin, target: erasureTargetCodec }, ERASURE_VERSION),
   defineType('complete-erasures', 'safe', { through: erasureIdCodec }, ERASURE_VERSION),
   defineType('txn', 'session', txnCodec(EXPIRING_KEYS_VERSION), EXPIRING_KEYS_VERSION),
+  defineType('expire-keys', 'safe', { keys: list('keys', EXPIRE_KEYS_MAX, keyCodec) }, EXPIRING_KEYS_VERSION),
 ];
 /** The type number of the newest, most expressive form of a command. */
 const newestTypeNumber = (name: Command['type']): number =>

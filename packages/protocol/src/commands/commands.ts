@@ -148,6 +148,8 @@ type UnguardedCommand =
   | { readonly type: 'lease-keep-alive'; readonly lease: LeaseId }
   /** Proposed by the leader when leases have expired. The state machine checks their expiry again. */
   | { readonly type: 'expire-leases'; readonly leases: readonly LeaseId[] }
+  /** Proposed by the leader when the TTL of these keys has run out. The state machine checks each key again. */
+  | { readonly type: 'expire-keys'; readonly keys: readonly Uint8Array[] }
   /**
    * Runs the queue timers. Proposed by the leader when a timer is due or work is left over in these queues. The state
    * machine checks again what is due. `times`: the schedules that are due at `atMs`, each with the time of its next

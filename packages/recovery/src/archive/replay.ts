@@ -270,11 +270,13 @@ function mayAdvanceBy({ value }: Entry, revisions: number): boolean {
 /**
  * The most revisions that a command can create. Usually that is one. But `expire-leases` creates one for each lease,
  * and `tend-queues` (the command that fires queue timers) one more for each run of a job schedule in its `times`.
+ * A write creates two if it first deletes expired keys.
  */
 function revisionsMaxOf(decoded: DecodedCommand): number {
-  if (decoded.type !== 'plain') return 1;
+  if (decoded.type !== 'plain') return 2;
   const { command } = decoded;
   if (command.type === 'expire-leases') return command.leases.length;
+  if (command.type === 'put' || command.type === 'txn' || command.type === 'guarded') return 2;
   return command.type === 'tend-queues' ? command.times.length + 1 : 1;
 }
 

@@ -11,6 +11,7 @@
  *   may return the previous one, or a deleted key. The history reveals this, as far back as it goes.
  * - A **lease** gets its full TTL again. If its record is lost, it counts as expired, and its keys are removed as
  *   usual.
+ * - A key with a **TTL** keeps its expiry time. Such keys are recounted, and their index is rebuilt.
  * - The keys that count against each auth **token**'s quota are recounted.
  * - An **erasure** is kept if its record is intact. An erased key that LevelDB returns again is dropped.
  * - An **idempotency key** is kept with its result.
@@ -25,6 +26,8 @@ import { type ClusterMs, JOURNALS_VERSION, type Revision } from '@kvd/protocol';
 import {
   decodeRevisions,
   emptyHead,
+  expiresMsOf,
+  ExpiryTable,
   FLUSHES_END,
   flushKey,
   GENERATION_MAX,
@@ -34,6 +37,7 @@ import {
   IdempotencyTable,
   JournalTable,
   KIND_ERASURE,
+  KIND_EXPIRY_SUMMARY,
   KIND_IDEMPOTENCY,
   KIND_JOURNAL,
   KIND_KEY,
@@ -134,6 +138,7 @@ class StateSalvager {
   /** The last change of each key, according to the revision records of the history. */
   private changes: ReadonlyMap<string, Change> = new Map();
   private readonly leases = new LeaseTable();
+  private readonly expiry = new ExpiryTable();
   private readonly auth = new AuthTable();
   private readonly journals = new JournalTable();
   private readonly erasures = new ErasureTable();
@@ -160,6 +165,7 @@ class StateSalvager {
     const clusterMs = damagedHead?.clusterMs ?? latestIdempotencyMs;
     for await (const pair of this.recordsOfKind(KIND_JOURNAL)) this.journals.load(...stripPrefix(pair));
     for await (const pair of this.recordsOfKind(KIND_LEASE)) regrantLease(leases, pair, clusterMs);
+    for await (const pair of this.recordsOfKind(KIND_EXPIRY_SUMMARY)) this.expiry.load(...stripPrefix(pair));
     this.changes = await lastChanges(this.recordsOfKind(KIND_REVISION));
     await this.markExpectedKeysLost();
     await this.keepKeys(builder);
@@ -169,7 +175,7 @@ class StateSalvager {
     if (clusterVersion >= JOURNALS_VERSION || this.journals.size > 0 || hasJournalEntriesWithoutHead)
       this.journals.skipPastLostNumbers(this.highestNumber);
     // Write the records of the rebuilt tables. 0 is the flush number that the records carry.
-    for (const table of [leases, this.journals, this.auth])
+    for (const table of [leases, this.journals, this.auth, this.expiry])
       for (const { key, value } of table.takeChanges(0)) if (value !== null) await builder.add(key, value);
     const { revision } = this;
     return {
@@ -229,6 +235,7 @@ class StateSalvager {
   private async keepKeys(builder: StateBuilder): Promise<void> {
     const { changes, leases, lost } = this;
     const countAgainstQuota = this.auth.accounts.startRecount();
+    let expiringKeys = 0;
     for await (const pair of this.recordsOfKind(KIND_KEY)) {
       const key = keyText(userKey(pair[0]));
       const [unprefixedKey, record] = stripPrefix(pair);
@@ -249,9 +256,11 @@ class StateSalvager {
         this.highestNumber = Math.max(this.highestNumber, sequenceNumber);
       lost.delete(key);
       countAgainstQuota(key, record);
+      if (expiresMsOf(record) !== 0) expiringKeys += 1;
       await builder.add(unprefixedKey, record);
     }
     this.auth.accounts.writeChanged();
+    this.expiry.recount(expiringKeys);
   }
 
   private recordsOfKind(kind: number): AsyncGenerator<Pair> {

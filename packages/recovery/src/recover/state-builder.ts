@@ -6,6 +6,7 @@
 import { closeStore, type Hash64, type OrderedStore, type StoreOp, writeAll } from '@kvd/storage';
 import { makeDirectory, openStateStore } from '@kvd/directory';
 import {
+  expiryIndexRecordOf,
   flushKey,
   initialStateOps,
   freshState,
@@ -61,6 +62,8 @@ export class StateBuilder {
   async add(unprefixedKey: Buffer, record: Buffer): Promise<void> {
     this.records.add(unprefixedKey, record);
     this.ops.push({ key: stateKey(this.generation, unprefixedKey), value: record });
+    const indexed = expiryIndexRecordOf(unprefixedKey, record);
+    if (indexed !== null) this.ops.push({ key: stateKey(this.generation, indexed[0]), value: indexed[1] });
     this.bytes += record.length;
     if (this.ops.length >= PAGE_RECORDS || this.bytes >= PAGE_BYTES) await this.write();
   }

@@ -3,8 +3,10 @@
  * the client's token (AUTH.md, "Request authentication"), and lists their operations.
  */
 import {
+  clusterVersionOfCommand,
   decodeCommand,
   encodeCommand,
+  EXPIRING_KEYS_VERSION,
   NO_TOKEN,
   peekCommand,
   type Request,
@@ -28,22 +30,29 @@ const EXPIRES_LEASES: BadRequest = {
   message: 'only the leader may expire leases',
 };
 
+const EXPIRES_KEYS: BadRequest = { code: 'KVD_BAD_REQUEST', message: 'only the leader may expire keys' };
+
 /**
- * Rejects a client's command that only replicas may send: one that names a token, or expires leases. Returns null for
- * any other request.
+ * Rejects a client's command that only replicas may send: one that names a token, or expires leases or keys. Returns
+ * null for any other request.
  */
 export function refusalOfCommand(request: Request): BadRequest | null {
   if (request.type !== 'mutate') return null;
   if (splitToken(request.command).token !== NO_TOKEN) return TOKEN_IN_COMMAND;
-  return expiresLeases(request.command) ? EXPIRES_LEASES : null;
+  return refusalOfExpiry(request.command);
 }
 
-function expiresLeases(command: Uint8Array): boolean {
+function refusalOfExpiry(command: Uint8Array): BadRequest | null {
   try {
-    return peekCommand(command).type === 'expire-leases';
+    const { type } = peekCommand(command);
+    if (type === 'expire-leases') return EXPIRES_LEASES;
+    const mayExpireKeys =
+      type === 'expire-keys' ||
+      ((type === 'keyed' || type === 'noted') && clusterVersionOfCommand(command) >= EXPIRING_KEYS_VERSION);
+    return mayExpireKeys && operationsOf(command)[0]?.type === 'expire-keys' ? EXPIRES_KEYS : null;
   } catch {
     // The state machine reports what is wrong with the command.
-    return false;
+    return null;
   }
 }
 

@@ -16,11 +16,13 @@ import {
   type Ready,
   type ReplicaId,
   type Slot,
+  votersOf,
 } from '@kvd/paxos';
 import {
   type CommandResult,
   type ErrorCode,
   errorResponse,
+  EXPIRING_KEYS_VERSION,
   type JobsRequest,
   KvdError,
   requiredPermissionsOfRequest,
@@ -34,7 +36,8 @@ import {
   type TokenId,
   TOKENS_VERSION,
 } from '@kvd/protocol';
-import type { ReplySink } from '../api.js';
+import type { HostClock, ReplySink } from '../api.js';
+import { ExpiryGate } from '../expiry/expiry-gate.js';
 import type { ClockReading, StateMachine } from '../ports.js';
 import { RateLimiter } from '../flow-control/rate-limiter.js';
 import { Batcher } from './batcher.js';
@@ -80,6 +83,7 @@ export class RequestServer {
   readonly forwarder: RequestForwarder;
   readonly deferredResponses: DeferredResponses;
   readonly staleReads: StaleReadGate;
+  readonly expiryGate: ExpiryGate;
   /** Number of commands in the slot that was applied last. */
   lastSlotCommands = 0;
   private readonly outstanding: OutstandingCounter = { count: 0 };
@@ -116,6 +120,13 @@ export class RequestServer {
     this.scheduler = new FairScheduler(tickMs, () => deps.steps.nowMs());
     const limits = { batchBytes, batchCommands, queueBytesMax: QUEUE_BYTES_MAX };
     this.batcher = new Batcher(limits, deps.clock, this.scheduler);
+    this.expiryGate = new ExpiryGate({
+      hasExpiringKeys: () => this.state.hasExpiringKeys,
+      isUnsupported: () => this.node.isEstablished && deps.versions.current < EXPIRING_KEYS_VERSION,
+      isOnlyVoter: () => this.isOnlyVoter,
+      leadership: () => this.node.leadingBallot?.counter ?? 0,
+      isCaughtUp: () => this.state.appliedThrough >= this.node.claimedThrough,
+    });
     this.reader = new StateReader(
       this.state,
       {
@@ -124,6 +135,7 @@ export class RequestServer {
           this.state.appliedThrough >= slot,
         retry: (pending, reason) => this.retry(pending, reason),
         onFailure: (error) => deps.stateManager.onReadFailure(error),
+        expiryTime: this.expiryGate.time,
       },
       this.scheduler,
     );
@@ -271,6 +283,13 @@ export class RequestServer {
       pending.fail('KVD_OVERLOADED', 'too many writes are waiting; try again');
       return;
     }
+    if (!this.expiryGate.admits(command)) {
+      pending.fail(
+        'KVD_UNAVAILABLE',
+        "a TTL cannot be set until other replicas confirm the leader's clock; check the machines' clocks",
+      );
+      return;
+    }
     const logged = this.commandToLog(pending, command);
     if (logged === null) return;
     pending.loggedCommand = logged;
@@ -335,6 +354,12 @@ export class RequestServer {
     return (
       !this.state.authState.enabled || this.state.refusalOf(requiredPermissions, token, this.wallMs) === null
     );
+  }
+
+  private get isOnlyVoter(): boolean {
+    const configuration = this.node.history.latest?.configuration;
+    const voters = configuration === undefined ? [] : votersOf(configuration);
+    return voters.length === 1 && voters[0]?.replicaId === this.deps.identity.replicaId;
   }
 
   private get now(): ClockReading {
@@ -404,6 +429,7 @@ export class RequestServer {
   private get wantsToPropose(): boolean {
     const { batcher, node } = this;
     if (!batcher.hasNext || !node.canPropose || this.deps.membership.wantsProposalPause) return false;
+    if (!this.expiryGate.mayPropose) return false;
     // Waiting for a distant quorum to choose the previous slot would cost a command more than a slot of its own.
     const isWorthASlot = batcher.isWorthASlot || this.deps.sites.isQuorumDistant;
     return (node.isDiskIdle && isWorthASlot) || batcher.isFull;
@@ -416,7 +442,7 @@ export class RequestServer {
       const ballot = this.node.leadingBallot as Ballot;
       const { clusterMs } = this.state;
       clock.startLeadership(ballot, clusterMs);
-      const batch = this.batcher.takeBatch(ballot, clusterMs, this.agreedMs);
+      const batch = this.batcher.takeBatch(ballot, clusterMs, this.expiryGate.batchMs);
       if (!batch) return;
       const slot = this.node.propose(batch.value);
       steps.onBatch(slot, batch.requests);
@@ -548,10 +574,11 @@ export class RequestServer {
 
   // Time
 
-  tick(wallMs: number, agreedMs = wallMs): void {
+  tick(wallMs: number, agreedMs = wallMs, clock?: HostClock): void {
     this.nowTick += 1;
     this.wallMs = wallMs;
     this.agreedMs = agreedMs;
+    this.expiryGate.tick(wallMs, agreedMs, clock);
     this.rateLimiter.tick();
     this.scheduler.tick();
     this.staleReads.tick();

@@ -13,7 +13,7 @@ import {
   type Request,
   type Response,
 } from '@kvd/protocol';
-import type { ClockReading, StateMachine } from '../ports.js';
+import type { ClockReading, ExpiryTime, StateMachine } from '../ports.js';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
 import type { PendingRequest } from './pending-request.js';
 import { ConcurrencyLimiter } from '../flow-control/concurrency-limiter.js';
@@ -43,6 +43,7 @@ export interface StateReaderHandler {
   /** Retries a request elsewhere or later, because the state was replaced while the request waited. */
   retry(pending: PendingRequest, reason: string): void;
   onFailure(error: Error): void;
+  readonly expiryTime: () => ExpiryTime;
 }
 
 export class StateReader {
@@ -72,7 +73,7 @@ export class StateReader {
       case 'get': {
         // Revision 0 means the current value.
         if (request.revision !== 0) return this.readLong(pending, request, slot, now);
-        const entry = state.get(request.key);
+        const entry = state.get(request.key, this.handler.expiryTime);
         this.scheduler.onRead(pending.token, entry?.value.length ?? 0);
         return pending.reply({ type: 'entry', entry, revision: state.revision });
       }
@@ -120,11 +121,13 @@ export class StateReader {
     try {
       switch (request.type) {
         case 'get':
-          return state.getAt(request, (error, entry) =>
-            reply(error, { type: 'entry', entry, revision: request.revision }),
+          return state.getAt(
+            request,
+            (error, entry) => reply(error, { type: 'entry', entry, revision: request.revision }),
+            this.handler.expiryTime,
           );
         case 'scan':
-          return state.scan(request, reply);
+          return state.scan(request, reply, this.handler.expiryTime);
         case 'journal':
           return state.journal(request, reply);
         case 'history':

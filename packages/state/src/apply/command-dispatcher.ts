@@ -9,6 +9,7 @@
 import type { CommandResult } from '@kvd/protocol';
 import { applyAuthCommand, revokeToken } from '../auth/apply-auth.js';
 import { ErasureCommands } from '../erasure/apply-erasure.js';
+import { expireKeys } from '../expiry/apply-expiry.js';
 import { compact, setRetention } from '../history/apply-history.js';
 import { setJournalRetention } from '../journal/apply-journal.js';
 import { KvCommands } from '../kv/apply-kv.js';
@@ -83,6 +84,8 @@ export class CommandDispatcher {
       case 'expire-leases':
         for (const lease of command.leases) this.leases.expire(lease, context);
         return DONE;
+      case 'expire-keys':
+        return expireKeys(this.model, command.keys, context);
       // Proposed by the leader to fire queue timers and run schedules.
       case 'tend-queues':
         return this.queueTimers.run(command, context);

@@ -66,6 +66,7 @@ export class SlotApplier {
     // Counter 0 means that the slot has no batch, or a superseded one.
     if (batch.ballot.counter > 0) model.leader = batch.ballot;
     this.advanceClock(batch.clusterMs);
+    model.expiry.beginSlot(batch.wallMs);
     model.slotClusterVersion = model.clusterVersionAt(slot);
     model.queues.setClusterVersion(model.slotClusterVersion, model.keySpace);
     // Older tokens expire by the wall clock. From this cluster version on, all expire by cluster time.
@@ -77,6 +78,7 @@ export class SlotApplier {
     // Store the quota usage that the commands changed, and sample the size of the history for its retention limit.
     model.auth.accounts.writeChanged();
     for (const meter of Object.values(model.keySpace.meters)) meter.mark(model.clusterMs);
+    model.expiry.endSlot();
     model.appliedThrough = slot;
     model.configurations = trimConfigurations(model.configurations, slot);
     this.updateRunningHash(slot);

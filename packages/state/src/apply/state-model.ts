@@ -21,6 +21,7 @@ import type { Hash64, OrderedStore, Coroutine } from '@kvd/storage';
 import type { AuthTable } from '../auth/auth-table.js';
 import { PermissionChecker } from '../auth/permission-checker.js';
 import type { ErasureTable } from '../erasure/erasure-table.js';
+import type { ExpiryTable } from '../expiry/expiry-table.js';
 import { CompactedRevision } from '../history/compacted-revision.js';
 import { VersionSpans } from '../history/version-spans.js';
 import type { JournalTable } from '../journal/journal-table.js';
@@ -48,6 +49,7 @@ export class StateModel {
   readonly auth: AuthTable;
   readonly journals: JournalTable;
   readonly erasures: ErasureTable;
+  readonly expiry: ExpiryTable;
   readonly queues: QueueTable;
   readonly permissionChecker: PermissionChecker;
   appliedThrough: Slot;
@@ -85,9 +87,10 @@ export class StateModel {
     this.leases = leases;
     this.auth = auth;
     this.journals = journals;
+    this.expiry = tables.expiry;
     this.erasures = tables.erasures;
     this.permissionChecker = new PermissionChecker(auth, sessions, leases);
-    this.keySpace = new KeySpace(store, head, leases, auth.accounts, options);
+    this.keySpace = new KeySpace(store, head, leases, auth.accounts, options, tables.expiry);
     this.queues = queues;
     this.spans = new VersionSpans(options.spanRevisions, options.versionLayout);
     // The stored content hash covers keys and tables. Subtracting the tables leaves the hash of the keys alone.

@@ -26,6 +26,7 @@ import { clientNote, type CommandContext, type CommandOf } from '../apply/comman
 import type { RevisionCommitter } from '../apply/revision-committer.js';
 import type { StateModel } from '../apply/state-model.js';
 import type { QuotaOwner } from '../auth/quota-owner.js';
+import { expireBeforeWrite, withoutExpiredKeys } from '../expiry/apply-expiry.js';
 import { recordSequenceNumber } from '../journal/apply-journal.js';
 import { SequenceAllocator } from '../journal/sequence-allocator.js';
 import { type ExactlyOnce, mayModifyState } from '../session/exactly-once.js';
@@ -51,12 +52,11 @@ export class KvCommands {
     private readonly exactlyOnce: ExactlyOnce,
   ) {}
 
-  put(
-    { key, value, origin }: CommandOf<'put'>,
-    commandContext: CommandContext,
-    session: Session | null,
-  ): CommandResult {
+  put(command: CommandOf<'put'>, commandContext: CommandContext, session: Session | null): CommandResult {
     const { model } = this;
+    const { key, value, origin } = command;
+    const stopped = expireBeforeWrite(model, command, commandContext);
+    if (stopped !== null) return stopped;
     const note = clientNote(model, origin, commandContext, session);
     const keyString = keyText(key);
     const before = model.keySpace.peek(keyString);
@@ -76,7 +76,7 @@ export class KvCommands {
     session: Session | null,
   ): CommandResult {
     const keyString = keyText(key);
-    const before = this.model.keySpace.peek(keyString);
+    const before = this.model.expiry.unlessExpired(this.model.keySpace.peek(keyString));
     const changes = before === null ? [] : [{ key: keyString, before, after: null }];
     return this.committer.deleteAll(changes, clientNote(this.model, origin, commandContext, session));
   }
@@ -86,7 +86,7 @@ export class KvCommands {
     commandContext: CommandContext,
     session: Session | null,
   ): CommandResult {
-    const resolveLiveKeys = this.liveKeysResolver(commandContext.ranges, commandContext.slotTally);
+    const resolveLiveKeys = this.unexpiredKeysResolver(commandContext.ranges, commandContext.slotTally);
     const live = resolveLiveKeys(command);
     if (isFailure(live)) return live;
     const changes = this.model.keySpace.deletionsOf(live);
@@ -98,6 +98,8 @@ export class KvCommands {
 
   txn(command: TxnCommand, commandContext: CommandContext, session: Session | null): CommandResult {
     const { model } = this;
+    const stopped = expireBeforeWrite(model, command, commandContext);
+    if (stopped !== null) return stopped;
     // A result is stored so that a retry gets the same answer. Stored results have tighter size limits.
     const isResultStored = mayModifyState(command) || commandContext.idempotencyKey.length > 0;
     const context = this.txnContext(
@@ -158,7 +160,7 @@ export class KvCommands {
   txnContext(commandContext: TxnRequestContext, bytesMax = TXN_RESULT_BYTES_MAX): TxnEvaluationContext {
     const { model } = this;
     return {
-      liveKeysIn: this.liveKeysResolver(commandContext.ranges, commandContext.slotTally),
+      liveKeysIn: this.unexpiredKeysResolver(commandContext.ranges, commandContext.slotTally),
       numbers: new SequenceAllocator(model.journals, commandContext.quotaOwner),
       queues: model.queues,
       accountFor: (key) => model.auth.accounts.accountNumberFor(commandContext.chargedPrincipal, key),
@@ -188,6 +190,15 @@ export class KvCommands {
       // Whether `live` has the keys' records depends on what this replica had flushed to disk. Newer clusters load the
       // missing ones, so that this cannot affect how the keys are deleted.
       return model.slotClusterVersion >= STRICT_QUEUES_VERSION ? model.keySpace.withAllRecords(live) : live;
+    };
+  }
+
+  /** Like `liveKeysResolver()`, but leaves out the expired keys. They still count toward the limits. */
+  private unexpiredKeysResolver(ranges: PreparedRanges, slotTally: SlotTally): LiveKeysResolver {
+    const resolveLiveKeys = this.liveKeysResolver(ranges, slotTally);
+    return (range) => {
+      const live = resolveLiveKeys(range);
+      return isFailure(live) ? live : withoutExpiredKeys(this.model.expiry, live);
     };
   }
 

@@ -265,7 +265,9 @@ export function changesMax(
   // Another command of the batch may make a queue change many keys in these ranges.
   if (commands.length > 1 && ranges.some(overlapsQueues)) changes += SLOT_DELETED_KEYS_MAX;
   for (const command of commands.map(plainCommandOf)) {
-    if (command?.type === 'txn') changes += Math.max(command.success.length, command.failure.length);
+    // Both branches count, because the expired keys that either one writes are deleted first.
+    if (command?.type === 'txn') changes += command.success.length + command.failure.length;
+    if (command?.type === 'expire-keys') changes += command.keys.length;
     for (const lease of leasesEndedBy(command)) changes += leases.get(lease)?.keys.size ?? 0;
   }
   return changes;

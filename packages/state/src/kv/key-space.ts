@@ -13,6 +13,7 @@
 import { isSystemKey, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
 import type { AppliedRevision } from '@kvd/replica';
 import { compareText, damaged, type Hash64, keyBytes, type OrderedStore } from '@kvd/storage';
+import type { ExpiryTable } from '../expiry/expiry-table.js';
 import { HistoryBuffer } from '../history/history-buffer.js';
 import { HistoryMeter } from '../history/history-meter.js';
 import { EVENT_BYTES, STORED_KEY_BYTES_MAX, type StoredEvent } from '../history/history-records.js';
@@ -21,6 +22,7 @@ import {
   type KeyRecordChange,
   checkRecord,
   entryOf,
+  expiresMsOf,
   hashA,
   hashB,
   isStub,
@@ -62,6 +64,8 @@ export class KeySpace {
   readonly recentHashes: RecentHashes;
   /** Measure the size of the history, separately for the system keyspace (below `kvd/`) and for all other keys. */
   readonly meters: { readonly user: HistoryMeter; readonly system: HistoryMeter };
+  /** No version with an expiry time was overwritten or deleted after this revision. */
+  expiringSupersededAt: Revision;
   /** True while new revisions are collected in `pendingRevisions`. */
   private watched = false;
   private pendingRevisions: AppliedRevision[] = [];
@@ -76,12 +80,14 @@ export class KeySpace {
     readonly leases: LeaseTable,
     private readonly accounts: QuotaAccounts,
     private readonly options: KvStateOptions,
+    readonly expiry: ExpiryTable,
   ) {
     this.generation = head.generation;
     this.prefix = generationPrefix(head.generation);
     this.writeBack = new WriteBack(options.cacheBytes);
     this.revision = head.revision;
     this.keyCount = head.keys;
+    this.expiringSupersededAt = expiry.wasEverUsed ? head.revision : 0;
     this.hash = head.contentHash.clone();
     this.recentHashes = new RecentHashes(head.revision);
     const { user, system } = head.marks;
@@ -152,7 +158,7 @@ export class KeySpace {
 
   /**
    * Builds the record that a put creates in the next revision. `before` is the current record. `account` is the quota
-   * account to charge (quota-accounts.ts). For `account` and `lease`, 0 means none.
+   * account to charge (quota-accounts.ts). For `account`, `lease` and `expiresMs`, 0 means none.
    */
   recordOfPut(
     key: Uint8Array,
@@ -160,6 +166,7 @@ export class KeySpace {
     before: KvRecord | null,
     account: number,
     lease: LeaseId = 0,
+    expiresMs = 0,
   ): KvRecord {
     const { outOfLineBytes } = this.options;
     const leaseIdentity = lease === 0 ? NO_LEASE : (this.leases.get(lease) ?? { id: lease });
@@ -168,6 +175,7 @@ export class KeySpace {
       lease: leaseIdentity,
       outOfLineBytes,
       account,
+      expiresMs,
     });
   }
 
@@ -243,10 +251,11 @@ export class KeySpace {
     this.hash.subtract(deleteSet.hash);
     this.history.active.addDeletion(deleteSet, this.revision);
     this.writeBack.active.delete(deleteSet);
-    if (deleteSet.leasedCount === 0 && this.accounts.isEmpty) return;
+    if (deleteSet.leasedCount === 0 && this.accounts.isEmpty && this.expiry.keys === 0) return;
     for (const [i, key] of deleteSet.keys.entries()) {
       const record = deleteSet.recordAt(i) as KvRecord;
       this.moveLease(key, leaseOf(record), 0);
+      this.moveExpiry(key, expiresMsOf(record), 0);
       this.accounts.count(key, record, -1);
     }
   }
@@ -312,11 +321,18 @@ export class KeySpace {
     }
     this.writeBack.set(key, after, before === null);
     this.moveLease(key, before === null ? 0 : leaseOf(before), after === null ? 0 : leaseOf(after));
+    this.moveExpiry(key, expiresMsOf(before), expiresMsOf(after));
     return {
       kind: after === null ? 'delete' : 'put',
       key,
       previousRevision: before === null ? 0 : modRevisionOf(before),
     };
+  }
+
+  /** Changes the key's expiry time. 0 means none. */
+  private moveExpiry(key: string, fromMs: number, toMs: number): void {
+    if (fromMs !== 0) this.expiringSupersededAt = this.revision;
+    this.expiry.move(key, fromMs, toMs);
   }
 
   /** Moves the key from one lease to another. 0 means no lease. */

@@ -16,6 +16,9 @@
  * lowest bits first (quota-accounts.ts). It is 0 in all records written before the cluster reached
  * QUOTAS_VERSION. The account says which token's storage quota the key counts against.
  *
+ * A key with a time to live has no lease. Its `lease` field holds the expiry time instead, marked by the highest bit,
+ * which no lease id uses.
+ *
  * The check is a checksum: the CRC-32 of the value, mixed with its length. The hash covers the key, the numbers and
  * the value, wherever the value is stored. The hash is the record's share of the hash of the whole state, and its
  * on-disk checksum. It detects any burst of up to 32 flipped bits in the key or the value.
@@ -49,6 +52,8 @@ const STUB_BYTES = 50;
 /** The bits in a number's high word: those that belong to the number, and the spare ones. */
 const HIGH_BITS = 21;
 const SPARE_BITS = 32 - HIGH_BITS;
+/** Set in the first byte of the lease field if the field holds an expiry time. */
+const EXPIRY_FLAG = 0x80;
 const NO_VALUE = new Uint8Array(0);
 
 /**
@@ -76,6 +81,8 @@ interface PutOptions {
   readonly outOfLineBytes: number;
   /** The number of the quota account. Below 2^32. */
   readonly account?: number;
+  /** The expiry time, which takes the place of the lease. 0 means none. */
+  readonly expiresMs?: number;
 }
 
 /** Builds the record that results from a put. `before` is the key's previous record. */
@@ -83,7 +90,7 @@ export function putRecord(
   key: Uint8Array,
   value: Uint8Array,
   before: KvRecord | null,
-  { revision, lease, outOfLineBytes, account = 0 }: PutOptions,
+  { revision, lease, outOfLineBytes, account = 0, expiresMs = 0 }: PutOptions,
 ): KvRecord {
   const isOutOfLine = value.length >= outOfLineBytes;
   const start = isOutOfLine ? STUB_BYTES : INLINE_VALUE_OFFSET;
@@ -103,7 +110,8 @@ export function putRecord(
     before === null ? 1 : numberAt(before, VERSION_OFFSET) + 1,
     account >>> (2 * SPARE_BITS),
   );
-  writeLease(record, lease, LEASE_OFFSET);
+  if (expiresMs === 0) writeLease(record, lease, LEASE_OFFSET);
+  else writeNumber(record, LEASE_OFFSET, expiresMs, EXPIRY_FLAG << (SPARE_BITS - 8));
   record.set(value, start);
   const crc = crc32Of(value);
   if (isOutOfLine) {
@@ -145,12 +153,18 @@ export function entryOf(key: Uint8Array, record: KvRecord, keysOnly = false): En
     version: numberAt(record, VERSION_OFFSET),
     lease: leaseOf(record),
   };
+  if (hasExpiry(record)) return { ...entry, expiresMs: expiresMsOf(record) };
   const leaseId = longLeaseId(record, LEASE_OFFSET);
   return leaseId === undefined ? entry : { ...entry, leaseId };
 }
 
 export const modRevisionOf = (record: KvRecord): number => numberAt(record, MOD_REVISION_OFFSET);
-export const leaseOf = (record: KvRecord): LeaseId => readLease(record, LEASE_OFFSET);
+const hasExpiry = (record: KvRecord): boolean => (record[LEASE_OFFSET] as number) >= EXPIRY_FLAG;
+export const leaseOf = (record: KvRecord): LeaseId =>
+  hasExpiry(record) ? 0 : readLease(record, LEASE_OFFSET);
+/** When the key expires, in milliseconds since 1970. 0 if it has no time to live, or if there is no record. */
+export const expiresMsOf = (record: KvRecord | null): number =>
+  record !== null && hasExpiry(record) ? numberAt(record, LEASE_OFFSET) : 0;
 /** The record must not be a stub. */
 export const valueOf = (record: KvRecord): Buffer =>
   record.subarray(isOutOfLine(record) ? STUB_BYTES : INLINE_VALUE_OFFSET);

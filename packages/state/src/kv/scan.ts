@@ -22,6 +22,7 @@ import {
 } from '@kvd/protocol';
 import { keyBytes, keyText, type Pair, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
+import type { ExpiryFilter } from '../expiry/expiry-filter.js';
 import { isDeletedIn } from './delete-set.js';
 import { diskRange, keyStringRangeOf } from './key-range.js';
 import { entryOf, type KvRecord, modRevisionOf, valueStart } from './kv-record.js';
@@ -41,23 +42,35 @@ import {
 import { PastVersions } from '../history/version-stream.js';
 import { isPlainCount, countPage } from './count.js';
 
-/** @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read; also disk errors */
+/**
+ * Without `expired`, the page includes expired keys.
+ * @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read; also disk errors
+ */
 export function scanState(
   model: StateModel,
   request: ScanRequest,
   countPageKeysMax?: number,
+  expired?: ExpiryFilter,
 ): Coroutine<ScanPage> {
-  const page = scanPage(model, request, countPageKeysMax);
+  const page = scanPage(model, request, countPageKeysMax, expired);
   return request.revision === 0 ? page : model.asOf(request.revision, keyStringRangeOf(request), page);
 }
 
-function* scanPage(model: StateModel, request: ScanRequest, countPageKeysMax?: number): Coroutine<ScanPage> {
+function* scanPage(
+  model: StateModel,
+  request: ScanRequest,
+  countPageKeysMax?: number,
+  expired?: ExpiryFilter,
+): Coroutine<ScanPage> {
+  if (request.countOnly && expired !== undefined) yield* expired.refreshIndex();
   const revision = request.revision || model.revision;
   // A request for only a count has a faster path (count.ts), which may decline by returning null.
-  const counted = isPlainCount(request, model.keySpace.writeBack.layers())
-    ? yield* countPage(model, keyStringRangeOf(request), revision, countPageKeysMax)
-    : null;
-  if (counted === null) return pageOf(yield* findRecords(model, request, revision), request, revision);
+  const counted =
+    isPlainCount(request, model.keySpace.writeBack.layers()) && !expired?.mayHideAt(revision)
+      ? yield* countPage(model, keyStringRangeOf(request), revision, countPageKeysMax)
+      : null;
+  if (counted === null)
+    return pageOf(yield* findRecords(model, request, revision, expired), request, revision);
   const { count, next } = counted;
   return { type: 'page', entries: [], count, next: next === null ? null : keyBytes(next), revision };
 }
@@ -67,9 +80,10 @@ export function* findRecords(
   model: StateModel,
   request: ScanRequest,
   revision: Revision,
+  expired?: ExpiryFilter,
 ): Coroutine<ScanItems> {
   const startRevision = model.revision;
-  const current = currentRecordsStream(model, request, revision);
+  const current = currentRecordsStream(model, request, revision, expired);
   const sources: ScanSource[] = [current];
   try {
     if (revision < model.revision) sources.push(new PastVersions(model, request, revision));
@@ -86,6 +100,9 @@ export function* findRecords(
     // An erasure that was applied during a read of the past may cover items that were found before it. (E1)
     if (request.revision > 0 && model.erasures.lastRevision > startRevision)
       items = items.filter(([key]) => !model.erasures.isErased(key, revision));
+    // The current records were filtered as they were read, so that expired ones do not use up the page.
+    if (expired !== undefined && sources.length > 1)
+      items = items.filter(([, record]) => !expired.hides(record));
     return { items, end: pageEnd, excluded: request.prefilter === undefined ? 0 : current.excluded };
   } finally {
     for (const source of sources) source.close();
@@ -128,13 +145,15 @@ function currentRecordsStream(
   { store, generation, keySpace }: StateModel,
   request: ScanRequest,
   revision: Revision,
+  expired?: ExpiryFilter,
 ): ScanStream {
   const range = keyStringRangeOf(request);
   const { reverse, prefilter } = request;
-  const isOldEnough = (record: KvRecord): boolean => modRevisionOf(record) <= revision;
+  const isVisible = (record: KvRecord): boolean =>
+    modRevisionOf(record) <= revision && !expired?.hides(record);
   const countMax = pageCountMax(request);
   const isWantedInMemory = (key: string, record: KvRecord): boolean =>
-    isOldEnough(record) && (prefilter === undefined || mayMatchFilter(prefilter, keyBytes(key), 0, record));
+    isVisible(record) && (prefilter === undefined || mayMatchFilter(prefilter, keyBytes(key), 0, record));
   const {
     changed: overlay,
     deleted,
@@ -146,7 +165,7 @@ function currentRecordsStream(
   const decode: PairDecoder = (pair) => {
     const { key: bytes, record } = checkedPair(pair);
     const key = keyText(bytes);
-    return { key, record: isOldEnough(record) && !isDeletedIn(deleted, key) ? record : null };
+    return { key, record: isVisible(record) && !isDeletedIn(deleted, key) ? record : null };
   };
   const mayMatch =
     prefilter === undefined

@@ -40,7 +40,7 @@ import { changesOfMove, jobFields } from '../queue/job-changes.js';
 import type { QueueIndex } from '../queue/queue-index.js';
 import { toKeyString, prefixOf } from '../queue/queue-keys.js';
 import type { QueueTable } from '../queue/queue-table.js';
-import { type KeyRecordChange, entryOf, type KvRecord, leaseOf, valueOf } from './kv-record.js';
+import { type KeyRecordChange, entryOf, expiresMsOf, type KvRecord, leaseOf, valueOf } from './kv-record.js';
 import { errorResult, type ErrorResult, type RangeRead } from '../apply/batches.js';
 import type { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { KeySpace } from './key-space.js';
@@ -173,7 +173,7 @@ class TxnBranch {
         return this.add(operation.key, operation.delta);
       case 'delete': {
         const key = keyText(operation.key);
-        const before = this.keySpace.recordToSupersede(key);
+        const before = this.keySpace.expiry.unlessExpired(this.keySpace.recordToSupersede(key));
         this.results.push({ type: 'deleted', deleted: before === null ? 0 : 1 });
         // Deleting an absent key changes nothing. If this branch has written the key, `change()` reports the conflict.
         return before === null && !this.changes.has(key) ? null : this.change(key, before, null);
@@ -195,11 +195,19 @@ class TxnBranch {
   private recordOf(key: string): KvRecord | null {
     const change = this.changes.get(key);
     if (change !== undefined) return change instanceof DeleteSet ? null : change.after;
-    return isDeletedIn(this.deleted, key) ? null : this.keySpace.lookup(key);
+    return isDeletedIn(this.deleted, key)
+      ? null
+      : this.keySpace.expiry.unlessExpired(this.keySpace.lookup(key));
   }
 
-  private recordOfPut(key: Uint8Array, value: Uint8Array, before: KvRecord | null, lease: LeaseId): KvRecord {
-    return this.keySpace.recordOfPut(key, value, before, this.context.accountFor(key), lease);
+  private recordOfPut(
+    key: Uint8Array,
+    value: Uint8Array,
+    before: KvRecord | null,
+    lease: LeaseId,
+    expiresMs = 0,
+  ): KvRecord {
+    return this.keySpace.recordOfPut(key, value, before, this.context.accountFor(key), lease, expiresMs);
   }
 
   /**
@@ -229,7 +237,10 @@ class TxnBranch {
     if (this.putValueBytes > REQUEST_BYTES_MAX)
       return errorResult('KVD_TOO_LARGE', 'the values that are kept are too large together');
     const lease = keepLease && before !== null ? leaseOf(before) : operation.lease;
-    return this.change(key, before, this.recordOfPut(operation.key, value, before, lease));
+    // An expiry time takes the place of a lease, and is kept like one.
+    let expiresMs = keepLease ? expiresMsOf(before) : 0;
+    if (operation.ttlMs !== undefined) expiresMs = this.keySpace.expiry.expiresMsAfter(operation.ttlMs);
+    return this.change(key, before, this.recordOfPut(operation.key, value, before, lease, expiresMs));
   }
 
   private append({ journal, value }: OperationOf<'append'>): ErrorResult | null {
@@ -394,7 +405,7 @@ class TxnBranch {
     const value = Buffer.from(sum.toString(), 'latin1');
     const lease = before === null ? 0 : leaseOf(before);
     this.results.push({ type: 'added', value: sum });
-    return this.change(key, before, this.recordOfPut(counterKey, value, before, lease));
+    return this.change(key, before, this.recordOfPut(counterKey, value, before, lease, expiresMsOf(before)));
   }
 }
 
@@ -417,7 +428,7 @@ export function leaseNotFound(lease: LeaseId): ErrorResult {
 }
 
 function compareHolds(keySpace: KeySpace, compare: Compare): boolean {
-  const record = keySpace.lookup(keyText(compare.key));
+  const record = keySpace.expiry.unlessExpired(keySpace.lookup(keyText(compare.key)));
   switch (compare.target) {
     case 'exists':
       return (record !== null) === compare.exists;

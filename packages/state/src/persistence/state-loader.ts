@@ -29,6 +29,8 @@ import {
   verifyChecksum,
   wait,
 } from '@kvd/storage';
+import { ExpiryTable } from '../expiry/expiry-table.js';
+import { ExpiryIndexVerifier } from '../expiry/index-verifier.js';
 import { IdempotencyTable } from '../session/idempotency-table.js';
 import { JournalTable } from '../journal/journal-table.js';
 import { LeaseTable } from '../lease/lease-table.js';
@@ -47,6 +49,8 @@ import {
   generationOf,
   generationRanges,
   KIND_ERASURE,
+  KIND_EXPIRY_INDEX,
+  KIND_EXPIRY_SUMMARY,
   KIND_IDEMPOTENCY,
   KIND_JOURNAL,
   KIND_KEY,
@@ -113,7 +117,16 @@ export class Tables {
   readonly auth = new AuthTable();
   readonly journals = new JournalTable();
   readonly erasures = new ErasureTable();
-  readonly all = [this.idempotency, this.sessions, this.leases, this.auth, this.journals, this.erasures];
+  readonly expiry = new ExpiryTable();
+  readonly all = [
+    this.expiry,
+    this.idempotency,
+    this.sessions,
+    this.leases,
+    this.auth,
+    this.journals,
+    this.erasures,
+  ];
 
   /** Returns the content hash, given the hash of the keys. */
   hashWith(keysHash: Hash64): Hash64 {
@@ -129,6 +142,8 @@ export class Tables {
  */
 export class StateRecords extends Tables {
   keys = 0;
+  /** Only a state on disk has the index, so `check()` leaves it to the caller. */
+  readonly expiryIndex = new ExpiryIndexVerifier();
   private readonly kvHash = new Hash64();
   private historyRecords = 0;
   private readonly historyHash = new Hash64();
@@ -142,6 +157,7 @@ export class StateRecords extends Tables {
         this.values.addRecord(unprefixedKey.subarray(1), checkRecord(unprefixedKey.subarray(1), record));
         this.kvHash.addHalves(hashA(record), hashB(record));
         this.keys += 1;
+        this.expiryIndex.addKey(unprefixedKey, record);
         return;
       case KIND_SESSION:
         return this.sessions.loadSession(unprefixedKey, record);
@@ -161,6 +177,10 @@ export class StateRecords extends Tables {
         return this.journals.load(unprefixedKey, record);
       case KIND_ERASURE:
         return this.erasures.load(unprefixedKey, record);
+      case KIND_EXPIRY_SUMMARY:
+        return this.expiry.load(unprefixedKey, record);
+      case KIND_EXPIRY_INDEX:
+        return this.expiryIndex.addIndexRecord(unprefixedKey, record);
       case KIND_VALUE:
         return this.values.addValue(unprefixedKey, record);
       case KIND_VERSION:
@@ -334,6 +354,7 @@ export function scrubState(
     const records = new StateRecords();
     yield* wait<void>((read) => forEachPair(reader, records.addPair, read, pause));
     records.check(head);
+    records.expiryIndex.check();
   }
   run(store, scrub(), done);
 }

@@ -14,12 +14,14 @@
  *     G + generation (4) + j + lease + key        a key's attachment to a lease
  *     G + generation (4) + k + key                a key's record (kv-record.ts)
  *     G + generation (4) + l + lease              a lease
+ *     G + generation (4) + m                      the summary of the keys with an expiry time (expiry-table.ts)
  *     G + generation (4) + n + prefix             the prefix's last allocated sequence number (journal-table.ts)
  *     G + generation (4) + r + name               a token, role or other auth record (auth-records.ts)
  *     G + generation (4) + s + session            a session
  *     G + generation (4) + t + session + block    a session's stored results for RESULTS_PER_BLOCK sequence numbers
  *     G + generation (4) + u + session + number   a stored result too large for a block
  *     G + generation (4) + w + revision + part    the events of a revision (history-records.ts)
+ *     G + generation (4) + x + time + key         a key's entry in the expiry index (expiry-index.ts)
  *     H                                           the head: generation, last slot applied, hashes
  *     L                                           key of the last value written (state-store.ts); empty if removed
  *     M + number                                  marker of the flush with this number, for the last MARKERS_RETAINED
@@ -94,7 +96,7 @@ export const FLUSHES_END = Buffer.from('N');
  */
 export const MARKERS_RETAINED = 1024;
 
-// The ASCII codes of the lowercase letters in the table above, from `e` (0x65) to `w` (0x77).
+// The ASCII codes of the lowercase letters in the table above, from `e` (0x65) to `x` (0x78).
 export const KIND_ERASURE = 0x65;
 export const KIND_VERSION = 0x67;
 export const KIND_OLD_VERSION = 0x68;
@@ -102,6 +104,7 @@ export const KIND_IDEMPOTENCY = 0x69;
 export const KIND_LEASE_ATTACHMENT = 0x6a;
 export const KIND_KEY = 0x6b;
 export const KIND_LEASE = 0x6c;
+export const KIND_EXPIRY_SUMMARY = 0x6d;
 export const KIND_JOURNAL = 0x6e;
 export const KIND_AUTH = 0x72;
 export const KIND_SESSION = 0x73;
@@ -109,6 +112,7 @@ export const KIND_RESULTS = 0x74;
 export const KIND_RESULT = 0x75;
 export const KIND_VALUE = 0x76;
 export const KIND_REVISION = 0x77;
+export const KIND_EXPIRY_INDEX = 0x78;
 
 const GENERATION_BYTES = 4;
 /** Length of the generation prefix. */

@@ -21,8 +21,14 @@ import {
   type StoreOp,
   wait,
 } from '@kvd/storage';
+import { expiryIndexRecordOf } from '../expiry/expiry-index.js';
 import { StateRecords, type Tables } from '../persistence/state-loader.js';
-import { generationRanges, type StateHead, stateKey } from '../persistence/state-records.js';
+import {
+  generationRanges,
+  KIND_EXPIRY_INDEX,
+  type StateHead,
+  stateKey,
+} from '../persistence/state-records.js';
 import { type SnapshotItem, decodeChunk } from './snapshot.js';
 
 /** What the installer needs from KvState. `commitInstall()` makes the generation the current state. */
@@ -108,6 +114,14 @@ export class StateInstaller implements SnapshotInstaller {
     discardGenerations(this.target.store, this.generation, this.generation);
   }
 
+  /** The expiry index is rebuilt from the keys' records, because a backup does not have it. */
+  private addRecord(unprefixedKey: Buffer, record: Buffer, ops: StoreOp[]): void {
+    if (unprefixedKey[0] === KIND_EXPIRY_INDEX) return;
+    ops.push({ key: stateKey(this.generation, unprefixedKey), value: record });
+    const indexed = expiryIndexRecordOf(unprefixedKey, record);
+    if (indexed !== null) ops.push({ key: stateKey(this.generation, indexed[0]), value: indexed[1] });
+  }
+
   private addItem(item: SnapshotItem, ops: StoreOp[]): void {
     if (this.hasEndMarker) throw damaged('the snapshot has data after its end marker');
     // The first item must be the head, and no later item may be.
@@ -120,7 +134,7 @@ export class StateInstaller implements SnapshotInstaller {
       case 'record':
         this.records.add(item.key, item.record);
         this.count += 1;
-        ops.push({ key: stateKey(this.generation, item.key), value: item.record });
+        this.addRecord(item.key, item.record, ops);
         return;
       case 'end':
         if (item.records !== this.count)

@@ -129,6 +129,7 @@ export class StateSnapshot implements SnapshotReader {
     // All records have been read. Compare them with the head before the end marker is sent.
     if (this.extent === 'all') this.verifier.check(this.head);
     else this.verifier.checkCurrent(this.head);
+    if (this.extent === 'all') this.verifier.expiryIndex.check();
     this.close();
     return Buffer.concat([...parts, encodeEnd(this.recordsSent)]);
   }

@@ -197,6 +197,7 @@ const COMMANDS: Record<
   ),
   'lease-revoke': commandOf('lease-revoke', { origin, lease }),
   'lease-keep-alive': commandOf('lease-keep-alive', { lease }),
+  'expire-keys': commandOf('expire-keys', { keys: list(anyKey) }),
   'expire-leases': commandOf('expire-leases', { leases: list(lease) }),
   'tend-queues': commandOf('tend-queues', {
     queues: list(name),

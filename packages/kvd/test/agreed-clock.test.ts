@@ -1,0 +1,49 @@
+/** How the agreed clock is confirmed while one machine's clock is wrong (EXPIRY.md, X5). */
+import { test } from 'tap';
+import { AgreedClock } from '../src/time/agreed-clock.js';
+
+const HOUR = 3_600_000;
+
+/** Returns a function that lets time pass, and then returns the clock's error and trust, given the peers' errors. */
+function clockWithError(
+  errorMs: number,
+): (peerErrorsMs: readonly number[], afterMs?: number) => [number, string] {
+  let trueMs = 100 * HOUR;
+  let peers: readonly number[] = [];
+  const skewMs = (): number | null => {
+    const [first, second] = peers;
+    if (first === undefined) return null;
+    if (second === undefined) return (errorMs - first) / 2;
+    return errorMs - ([errorMs, first, second].sort((a, b) => a - b)[1] as number);
+  };
+  const clock = new AgreedClock(
+    skewMs,
+    { wallMs: () => trueMs + errorMs, monotonicMs: () => trueMs },
+    () => peers.length,
+  );
+  return (peerErrorsMs, afterMs = 20) => {
+    peers = peerErrorsMs;
+    clock.nowMs();
+    trueMs += afterMs;
+    return [clock.nowMs() - trueMs, clock.trust];
+  };
+}
+
+test('a machine that starts an hour ahead is outvoted as soon as it hears from its peers', async (t) => {
+  const hear = clockWithError(HOUR);
+  t.same(hear([]), [HOUR, 'unchecked']);
+  t.same(hear([0]), [0, 'disputed']);
+  t.same(hear([0, 0]), [0, 'confirmed']);
+  t.same(hear([0], HOUR), [0, 'confirmed'], 'its confirmed clock breaks the tie');
+  t.same(hear([], 60_000), [0, 'confirmed']);
+  t.same(hear([], HOUR), [HOUR, 'unchecked'], 'it may have been suspended');
+});
+
+test('a right clock is not dragged along by its only remaining peer', async (t) => {
+  const hear = clockWithError(0);
+  t.same(hear([HOUR]), [0, 'disputed']);
+  t.same(hear([0]), [0, 'confirmed']);
+  t.same(hear([HOUR], HOUR), [0, 'confirmed']);
+  t.same(hear([-HOUR], HOUR), [0, 'confirmed']);
+  t.same(hear([], HOUR), [0, 'confirmed']);
+});
