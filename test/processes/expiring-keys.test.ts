@@ -1,5 +1,5 @@
 /** Keys with a TTL through every API: at a follower, with a restricted token, across an outage, and with release 0.4.0. */
-import { writeFileSync } from 'node:fs';
+import { renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { connect, type KvdClient, op, type Watch, type WatchEvent } from '@kvd/client';
 import t, { type Test } from 'tap';
@@ -26,8 +26,10 @@ async function restoreBackup(t: Test, file: string): Promise<TestCluster> {
   t.teardown(() => cluster.close());
   await cluster.kill(1);
   cluster.wipe(1);
-  const words = ['snapshot', 'restore', file, '--data', cluster.dir, '--peers', `1=${cluster.address(1)}`];
+  const data = path.join(cluster.dir, 'restored');
+  const words = ['snapshot', 'restore', file, '--data', data, '--peers', `1=${cluster.address(1)}`];
   t.match(await runProgram(kvctlBin, words), { code: 0 });
+  renameSync(path.join(data, 'replica-1'), cluster.dataDir(1));
   await cluster.restart(1);
   return cluster;
 }

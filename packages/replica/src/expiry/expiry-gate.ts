@@ -99,5 +99,7 @@ export class ExpiryGate {
 
 function setsTtl(command: Uint8Array): boolean {
   if (clusterVersionOfCommand(command) < EXPIRING_KEYS_VERSION) return false;
-  return operationsOf(command).some((operation) => operation.type === 'put' && 'ttlMs' in operation);
+  return operationsOf(command).some(
+    (operation) => operation.type === 'put' && ('ttlMs' in operation || 'expiresMs' in operation),
+  );
 }

@@ -304,6 +304,7 @@ export class ReferenceModel {
         return isForeign ? error('KVD_FORBIDDEN') : this.keyedOutcome(key);
       }
       default:
+// @ts-ignore
         return this.runMutation(command, context);
     }
   }

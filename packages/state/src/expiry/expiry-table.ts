@@ -60,6 +60,11 @@ export class ExpiryTable extends Table {
     if (keys !== before.keys || clockMs !== before.clockMs) this.store({ keys, clockMs });
   }
 
+  /** The expiry time of a key that is stored now to expire at `timeMs`. A time in the past becomes the shortest TTL. */
+  expiresMsAt(timeMs: number): number {
+    return Math.max(timeMs, this.expiresMsAfter(1));
+  }
+
   /** The expiry time of a key that is stored now with this TTL. */
   expiresMsAfter(ttlMs: number): number {
     return Math.min(this.clockMs + ttlMs, Number.MAX_SAFE_INTEGER);

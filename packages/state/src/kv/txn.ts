@@ -240,6 +240,7 @@ class TxnBranch {
     // An expiry time takes the place of a lease, and is kept like one.
     let expiresMs = keepLease ? expiresMsOf(before) : 0;
     if (operation.ttlMs !== undefined) expiresMs = this.keySpace.expiry.expiresMsAfter(operation.ttlMs);
+    if (operation.expiresMs !== undefined) expiresMs = this.keySpace.expiry.expiresMsAt(operation.expiresMs);
     return this.change(key, before, this.recordOfPut(operation.key, value, before, lease, expiresMs));
   }
 
