@@ -72,6 +72,7 @@ export {
 export { requiredPermissionsOfCommand } from './auth/command-permissions.js';
 export {
   ADMIN,
+  ANY_ERASE,
   ANY_TOKEN,
   BACKUP,
   type RequiredPermission,
@@ -82,6 +83,7 @@ export {
   writePermission,
   newKeyPermission,
 } from './auth/required-permission.js';
+export * from './auth/erase-permissions.js';
 export * from './auth/job-quota.js';
 export * from './auth/quotas.js';
 export * from './auth/tokens.js';

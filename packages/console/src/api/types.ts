@@ -117,7 +117,7 @@ export interface AuthInfo {
  * base64. Read them with `readBytesField()`.
  */
 export interface RangeFields {
-  readonly access: 'read' | 'write' | 'write-only';
+  readonly access: 'read' | 'write' | 'write-only' | 'erase';
 }
 
 /** A permission on all keys with a prefix. */

@@ -11,9 +11,9 @@ export interface KeySpan {
   readonly to: Bytes;
 }
 
-/** A span of keys with the access that a token has to it. `write` includes reading; `write-only` does not. */
+/** A span of keys with the access that a token has to it. `write` includes reading; the others do not. */
 export interface KeyRange extends KeySpan {
-  readonly access: 'read' | 'write' | 'write-only';
+  readonly access: 'read' | 'write' | 'write-only' | 'erase';
 }
 
 export function isInSpan(key: Bytes, { from, to }: KeySpan): boolean {

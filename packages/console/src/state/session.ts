@@ -57,11 +57,11 @@ const writableSpans = computed<readonly KeySpan[]>(() => [
   ...(permissions.value?.grants ?? [])
     .filter(({ access }) => access === 'write')
     .map((grant) => spanOf(readBytesField(grant, 'prefix'))),
-  ...rangePermissions.value.filter(({ access }) => access !== 'read'),
+  ...rangePermissions.value.filter(({ access }) => access === 'write' || access === 'write-only'),
 ]);
 
 export const readableRanges = computed(() =>
-  rangePermissions.value.filter(({ access }) => access !== 'write-only'),
+  rangePermissions.value.filter(({ access }) => access === 'read' || access === 'write'),
 );
 
 /** Decodes ranges from the JSON form in which the replica reports them. */

@@ -4,6 +4,7 @@
  */
 import {
   type JsonFields,
+  KvdError,
   ADMIN_RECOVERY_FILE,
   type AdminRecoveryResponse,
   type AdminRecoveryRequest,
@@ -19,13 +20,24 @@ import { fieldsIn, parseObject } from '../http.js';
 import { requestCluster, type ClusterAccess } from '../replicas.js';
 import { pollUntil } from '../stop.js';
 
+/** How a replica of a release without erasure rejects the permission to erase, as a prefix and as a range. */
+const ERASE_IS_UNKNOWN = /\.erase: unknown field|\.access: must be read, write or write-only/;
+
 export function newToken(): string {
   return `${TOKEN_PREFIX}${randomBytes(32).toString('base64url')}`;
 }
 
 /** A retried change is applied only once, because all attempts share one idempotency key. */
-export function changeAuth(access: ClusterAccess, body: unknown): Promise<JsonFields> {
-  return requestCluster(access, parseObject, 'POST', '/v1/auth', body, { 'idempotency-key': randomUUID() });
+export async function changeAuth(access: ClusterAccess, body: unknown): Promise<JsonFields> {
+  try {
+    return await requestCluster(access, parseObject, 'POST', '/v1/auth', body, { 'idempotency-key': randomUUID() });
+  } catch (error) {
+    if (!(error instanceof Error && ERASE_IS_UNKNOWN.test(error.message))) throw error;
+    throw new KvdError(
+      'KVD_LEVEL_TOO_LOW',
+      'the replica runs an older release, which has no permission to erase; upgrade all replicas first',
+    );
+  }
 }
 
 /**

@@ -5,7 +5,7 @@
  * kvctl generates each secret locally and sends the cluster only the token's id, which is a hash of the secret. The
  * secret therefore appears nowhere but on stdout.
  */
-import { type JsonFields, prefixEnd, TOKEN_RATE_MAX, tokenIdOf, type TokenStorageUsage } from '@kvd/protocol';
+import { journalPrefix, type JsonFields, JsonObject, prefixEnd, queuePrefix, TOKEN_RATE_MAX, tokenIdOf, type TokenStorageUsage } from '@kvd/protocol';
 import { CONNECTION_OPTIONS } from '../cli/define/globals.js';
 import {
   flag,
@@ -44,8 +44,11 @@ const tokenOptions = {
   read: repeatable("grant read access to this prefix; '' is every key"),
   write: repeatable('grant read and write access to this prefix'),
   'write-only': repeatable('grant write-only access to this prefix'),
+  erase: repeatable('allow erasing the keys with this prefix, which --write does not'),
+  'erase-queue': repeatable('allow erasing the jobs of this queue'),
+  'erase-journal': repeatable('allow erasing the entries of this journal'),
   range: repeatable(
-    "grant access to a key range: read, write or write-only, the first key, and the exclusive end ('' for none)",
+    "grant access to a key range: read, write, write-only or erase, the first key, and the exclusive end ('' for none)",
     // Each --range takes three arguments.
     3,
   ),
@@ -173,7 +176,7 @@ export const AUTH_COMMANDS: CommandRows = {
 };
 
 /**
- * Converts the permission options to fields of a /v1/auth request. Read and write prefixes have their own fields. Each
+ * Converts the permission options to fields of a /v1/auth request. Read, write and erase prefixes have their own fields. Each
  * write-only prefix is sent as the equivalent key range.
  */
 function permissionFieldsOf(args: Args<typeof tokenOptions>): JsonFields {
@@ -185,25 +188,32 @@ function permissionFieldsOf(args: Args<typeof tokenOptions>): JsonFields {
   }));
   for (let at = 0; at < range.length; at += 3) {
     const [access = '', from = '', to = ''] = range.slice(at, at + 3);
-    if (!['read', 'write', 'write-only'].includes(access))
+    if (!['read', 'write', 'write-only', 'erase'].includes(access))
       throw usage(
-        `--range ${access}: expected read, write or write-only, followed by the first key and the end of the range`,
+        `--range ${access}: expected read, write, write-only or erase, followed by the first key and the end of the range`,
       );
     ranges.push({ access, from, to });
   }
   if (!hasPermissions(args))
     throw usage('a token needs --read, --write, --role or --admin, or it has no permissions');
+  const erase = erasablePrefixesOf(args);
   return {
     admin,
     read: args.read,
     write,
+    ...(erase.length > 0 && { erase }),
     ...(ranges.length > 0 && { ranges }),
     ...(role.length > 0 && { roles: role }),
   };
 }
 
 function hasPermissions(args: Args<typeof tokenOptions>): boolean {
-  return args.admin || [args.read, args.write, args.writeOnly, args.range, args.role].flat().length > 0;
+  const lists = [args.read, args.write, args.writeOnly, erasablePrefixesOf(args), args.range, args.role];
+  return args.admin || lists.flat().length > 0;
+}
+
+function erasablePrefixesOf({ erase, eraseQueue, eraseJournal }: Args<typeof tokenOptions>): readonly string[] {
+  return [...erase, ...eraseQueue.map(queuePrefix), ...eraseJournal.map(journalPrefix)];
 }
 
 /** The name and limits of the token, in the format of /v1/auth. `ends` is its expiry time. */
@@ -250,10 +260,11 @@ function tokenText(token: JsonFields): string {
   // In kvd's JSON, bytes that are not UTF-8 are in a field with the suffix Base64, such as `prefixBase64`.
   const quotedField = (fields: JsonFields, field: string): string =>
     JSON.stringify(fields[field] ?? fields[`${field}Base64`]);
-  const rangeText = (range: JsonFields): string =>
-    range['to'] === ''
-      ? `from ${quotedField(range, 'from')} on`
-      : `${quotedField(range, 'from')} to ${quotedField(range, 'to')}`;
+  const rangeText = (range: JsonFields): string => {
+    const from = quotedField(range, 'from');
+    if (range['access'] === 'erase' && isPrefixRange(range)) return from;
+    return range['to'] === '' ? `from ${from} on` : `${from} to ${quotedField(range, 'to')}`;
+  };
   const permissions = [
     ...(admin === true ? ['admin'] : []),
     ...objectsIn(grants).map((grant) => `${String(grant['access'])} ${quotedField(grant, 'prefix')}`),
@@ -262,6 +273,11 @@ function tokenText(token: JsonFields): string {
   const rolesText = Array.isArray(roles) ? `  roles ${roles.join(', ')}` : '';
   const expiry = typeof ends === 'string' ? `  until ${ends}` : '';
   return `${String(name)}  ${permissions.join(', ')}${rolesText}${password === true ? '  password' : ''}${expiry}${limitsText(token)}${resourceCountsText(held)}`;
+}
+
+function isPrefixRange(range: JsonFields): boolean {
+  const fields = new JsonObject(range, 'range');
+  return Buffer.compare(prefixEnd(fields.bytes('from')), fields.bytes('to')) === 0;
 }
 
 /** Formats the token's usage against its limits. Empty if it has neither keys nor limits. */

@@ -16,9 +16,9 @@ import { ownerOf } from './tokens.js';
 import {
   type Access,
   BACKUP_ROLE,
-  type RangeAccess,
-  type RangeGrant,
+  type TokenAccess,
   type TokenPermissions,
+  type TokenRangeGrant,
 } from './token-records.js';
 import { KeyRanges } from './key-ranges.js';
 
@@ -30,9 +30,10 @@ export interface Principal {
   readonly admin: boolean;
   /** Whether it may take backups. */
   readonly mayTakeBackups: boolean;
-  /** The keys that it may read, and those that it may write. */
+  /** The keys that it may read, write and erase. */
   readonly readable: KeyRanges;
   readonly writable: KeyRanges;
+  readonly erasable: KeyRanges;
   readonly quota: Quota;
 }
 
@@ -81,17 +82,17 @@ export function principalOf({
   /** Its admin flag, and its permissions on key prefixes (`grants`). */
   readonly rights: Pick<TokenPermissions, 'admin' | 'grants'>;
   /** Its range permissions, including those of its roles. */
-  readonly ranges?: readonly RangeGrant[];
+  readonly ranges?: readonly TokenRangeGrant[];
   /** The names of its roles. */
   readonly roles?: readonly string[];
   readonly quota?: Quota;
 }): Principal {
   const { admin, grants } = rights;
   const allGrants = [
-    ...grants.map(({ access, prefix }): RangeGrant => ({ access, ...rangeOfPrefix(prefix) })),
+    ...grants.map(({ access, prefix }): TokenRangeGrant => ({ access, ...rangeOfPrefix(prefix) })),
     ...ranges,
   ];
-  const rangesWith = (accessTypes: readonly RangeAccess[]): KeyRanges =>
+  const rangesWith = (accessTypes: readonly TokenAccess[]): KeyRanges =>
     new KeyRanges(allGrants.filter(({ access }) => accessTypes.includes(access)));
   return {
     name,
@@ -100,6 +101,7 @@ export function principalOf({
     mayTakeBackups: admin || roles.includes(BACKUP_ROLE),
     readable: rangesWith(['read', 'write']),
     writable: admin ? ALL_KEYS : rangesWith(['write', 'write-only']),
+    erasable: admin ? ALL_KEYS : rangesWith(['erase']),
     quota,
   };
 }
@@ -146,6 +148,12 @@ function checkPermission(
     case 'new-lease':
     case 'some-write':
       return principal.writable.isEmpty ? forbidden(principal, 'may not write anything') : null;
+    case 'some-erase':
+      return principal.erasable.isEmpty ? forbidden(principal, 'may not erase anything') : null;
+    case 'erase':
+      return principal.erasable.covers(permission.from, permission.to)
+        ? null
+        : forbidden(principal, `may not erase all keys ${formatRange(permission.from, permission.to)}`);
     case 'key':
       return rangesFor(principal, permission.access).has(permission.key)
         ? null

@@ -9,6 +9,7 @@
 import { decodeCommand } from '../commands/command-codec.js';
 import type { Command, Compare } from '../commands/commands.js';
 import { requiredPermissionsOfOperation } from '../operations/operations.js';
+import { erasePermissions } from './erase-permissions.js';
 import {
   ADMIN,
   ANY_TOKEN,
@@ -58,7 +59,8 @@ const RULES: Rules = {
   // Compacts the history of kvd's own keys, which hold queues, journals and locks.
   'compact-programs': () => ADMIN,
   'set-retention': () => ADMIN,
-  erase: () => ADMIN,
+  erase: ({ origin, target }) => [...sessionPermissions(origin.session), ...erasePermissions(target)],
+  // Only the leader sends this. Replicas refuse it from every client, even an admin.
   'complete-erasures': () => ADMIN,
   // Sets the retention of a journal, an append-only list of entries.
   'keep-journal': ({ origin, journal }) => [

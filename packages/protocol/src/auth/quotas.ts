@@ -41,3 +41,5 @@ export function isQuotaError(thrown: unknown): boolean {
 export function isOverQuota({ code, message }: Pick<KvdError, 'code' | 'message'>): boolean {
   return code === 'KVD_FORBIDDEN' && message.startsWith(QUOTA_EXCEEDED);
 }
+
+export const UNCHANGED_QUOTA: QuotaUpdate = { maxKeys: null, maxBytes: null, rateBytes: null };

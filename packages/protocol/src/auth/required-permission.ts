@@ -21,6 +21,10 @@ export type RequiredPermission =
   | { readonly type: 'new-key'; readonly access: 'write'; readonly prefix: Uint8Array }
   /** Write permission on at least one key. */
   | { readonly type: 'some-write' }
+  /** Permission to erase all keys k with from <= k < to. An empty `to` means no upper bound. */
+  | { readonly type: 'erase'; readonly from: Uint8Array; readonly to: Uint8Array }
+  /** Permission to erase at least one key. */
+  | { readonly type: 'some-erase' }
   /**
    * Permission to grant a lease: like `some-write` in clusters older than ETCD_COMPAT_VERSION, and any token from that
    * version on.
@@ -37,6 +41,7 @@ export const ANY_TOKEN: readonly RequiredPermission[] = [{ type: 'token' }];
 export const ADMIN: readonly RequiredPermission[] = [{ type: 'admin' }];
 export const BACKUP: readonly RequiredPermission[] = [{ type: 'backup' }];
 export const ANY_WRITE: readonly RequiredPermission[] = [{ type: 'some-write' }];
+export const ANY_ERASE: readonly RequiredPermission[] = [{ type: 'some-erase' }];
 
 export const readPermission = (key: Uint8Array): RequiredPermission => ({ type: 'key', access: 'read', key });
 export const writePermission = (key: Uint8Array): RequiredPermission => ({

@@ -94,6 +94,8 @@ export const tokenName: Codec<string> = {
 export type Access = 'read' | 'write';
 /** 'write' includes reading, 'write-only' does not. */
 export type RangeAccess = Access | 'write-only';
+/** 'erase' includes nothing else, and nothing else includes it. Roles cannot have it, because etcd's API defines them. */
+export type TokenAccess = RangeAccess | 'erase';
 
 /** Permission for all keys that begin with a prefix. */
 const grant = record('grant', {
@@ -103,13 +105,19 @@ const grant = record('grant', {
 });
 export type Grant = Decoded<typeof grant>;
 
+const RANGE_ACCESS = ['', 'read', 'write', 'write-only'] as const;
+const bounds = { from: bin('from', KEY_BYTES_MAX), to: bin('to', RANGE_END_BYTES_MAX) };
+
 /** Permission for all keys k with from <= k < to. An empty `to` means no upper bound. */
-export const rangeGrant = record('range grant', {
-  access: stringEnum<RangeAccess>('access', ['', 'read', 'write', 'write-only']),
-  from: bin('from', KEY_BYTES_MAX),
-  to: bin('to', RANGE_END_BYTES_MAX),
-});
+export const rangeGrant = record('range grant', { access: stringEnum<RangeAccess>('access', RANGE_ACCESS), ...bounds });
 export type RangeGrant = Decoded<typeof rangeGrant>;
+
+/** A token's own permission for a range. Unless it is one to erase, it has the same bytes as a RangeGrant. */
+const tokenRangeGrant = record('range grant', {
+  access: stringEnum<TokenAccess>('access', [...RANGE_ACCESS, 'erase']),
+  ...bounds,
+});
+export type TokenRangeGrant = Decoded<typeof tokenRangeGrant>;
 
 export const roleRanges = list('ranges', ROLE_GRANTS_MAX, rangeGrant);
 
@@ -117,13 +125,25 @@ export const roleRanges = list('ranges', ROLE_GRANTS_MAX, rangeGrant);
 export const roleCodec = record('role', { name: storedName, ranges: roleRanges });
 export type Role = Decoded<typeof roleCodec>;
 
+const roleNames = list('roles', TOKEN_ROLES_MAX, storedName);
+
 /** Permissions that clusters older than ROLES_VERSION do not support. Commands and reports call this field `more`. */
 export const extendedPermissionsCodec = record('more rights', {
-  ranges: list('ranges', TOKEN_GRANTS_MAX, rangeGrant),
+  ranges: list('ranges', TOKEN_GRANTS_MAX, tokenRangeGrant),
   /** Role names. The token has all permissions of each role. */
-  roles: list('roles', TOKEN_ROLES_MAX, storedName),
+  roles: roleNames,
 });
 export type ExtendedPermissions = Decoded<typeof extendedPermissionsCodec>;
+
+/** Decodes like `extendedPermissionsCodec`, but rejects a permission to erase, as releases without erasure do. */
+export const permissionsWithoutEraseCodec = record('more rights', {
+  ranges: list('ranges', TOKEN_GRANTS_MAX, rangeGrant),
+  roles: roleNames,
+});
+
+export function grantsErase(permissions: ExtendedPermissions | undefined): boolean {
+  return permissions?.ranges.some(({ access }) => access === 'erase') === true;
+}
 
 /** A password as the cluster stores it. */
 export const password = record('password', {

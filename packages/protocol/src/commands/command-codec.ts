@@ -79,12 +79,14 @@ import {
   ROLES_VERSION,
   TOKENS_VERSION,
 } from '../cluster-version.js';
-import { quotaUpdateCodec } from '../auth/quotas.js';
+import { type QuotaUpdate, quotaUpdateCodec, UNCHANGED_QUOTA } from '../auth/quotas.js';
 import { NO_TOKEN, type TokenId } from '../auth/tokens.js';
 import {
   checkTokenName,
   limitsUpdate,
   extendedPermissionsCodec,
+  grantsErase,
+  permissionsWithoutEraseCodec,
   type ExtendedPermissions,
   NO_EXTENDED_PERMISSIONS,
   password,
@@ -185,13 +187,23 @@ const leaseGrantWithId: Codec<CommandOf<'lease-grant'>> = codec(
 );
 
 /** Absent permissions are encoded as empty. */
-const extendedPermissions: Codec<ExtendedPermissions> = {
+const permissionsWithErase: Codec<ExtendedPermissions> = {
   ...extendedPermissionsCodec,
   write: (out, value: ExtendedPermissions | undefined) => {
     const permissions = value ?? NO_EXTENDED_PERMISSIONS;
     for (const role of permissions.roles) checkTokenName(role);
     extendedPermissionsCodec.write(out, permissions);
   },
+};
+/** The forms below ERASURE_VERSION must not carry a permission to erase, which older replicas could not apply. */
+const extendedPermissions: Codec<ExtendedPermissions> = {
+  ...permissionsWithErase,
+  read: (reader) => permissionsWithoutEraseCodec.read(reader),
+};
+/** An absent update is encoded as one that changes nothing. */
+const optionalQuota: Codec<QuotaUpdate> = {
+  ...quotaUpdateCodec,
+  write: (out, quota: QuotaUpdate | undefined) => quotaUpdateCodec.write(out, quota ?? UNCHANGED_QUOTA),
 };
 const optionalPassword = optional(password);
 /** `token` is the hash of the secret. `rights` holds prefix permissions and limits; `more`, ranges and roles. */
@@ -368,6 +380,8 @@ const TYPES: readonly (CommandType | undefined)[] = [
   defineType('complete-erasures', 'safe', { through: erasureIdCodec }, ERASURE_VERSION),
   defineType('txn', 'session', txnCodec(EXPIRING_KEYS_VERSION), EXPIRING_KEYS_VERSION),
   defineType('expire-keys', 'safe', { keys: list('keys', EXPIRE_KEYS_MAX, keyCodec) }, EXPIRING_KEYS_VERSION),
+  defineType('token-create', 'session', { ...tokenCreateWithRolesFields, more: permissionsWithErase, quota: optionalQuota }, ERASURE_VERSION),
+  defineType('token-update', 'session', { ...tokenUpdateWithRolesFields, more: permissionsWithErase, quota: optionalQuota }, ERASURE_VERSION),
 ];
 /** The type number of the newest, most expressive form of a command. */
 const newestTypeNumber = (name: Command['type']): number =>
@@ -487,7 +501,8 @@ function typeNumberOf(command: Command): number {
   if (command.type === 'lease-grant' && (command.id ?? command.leftMs) !== undefined)
     return LEASE_GRANT_WITH_ID;
   if (command.type === 'token-create' || command.type === 'token-update') {
-    if (command.quota) return newestTypeNumber(command.type);
+    if (grantsErase(command.more)) return typeNumberAt(command.type, ERASURE_VERSION);
+    if (command.quota) return typeNumberAt(command.type, QUOTAS_VERSION);
     // Range permissions, roles (both in `more`) and passwords need the form of ROLES_VERSION.
     if (command.more ?? (command.type === 'token-create' && command.password))
       return typeNumberAt(command.type, ROLES_VERSION);

@@ -48,6 +48,16 @@ export function peekCommand(bytes: Uint8Array): CommandPeek {
 }
 
 /**
+ * Returns the type of a command, or of the innermost one if it is wrapped in `keyed`, `noted` or `asked`.
+ * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the bytes do not begin like a command
+ */
+export function innermostTypeOf(bytes: Uint8Array): Command['type'] {
+  const reader = new MsgpackReader(bytes, 'request');
+  const { name, deduplication } = readType(reader);
+  return deduplication === 'inner' || name === 'keyed' ? innermostTypeOf(readInnerOf(name, reader)) : name;
+}
+
+/**
  * Returns whether the command may be proposed again while the outcome of an earlier attempt is unknown. It may if the
  * state machine detects the duplicate by session sequence or idempotency key, or if applying it twice is harmless. An
  * open-session that is applied twice leaves an unused session, which expires. Returns false for bytes that are not a

@@ -55,6 +55,7 @@ import { JOB_STATES } from '../operations/move-job.js';
 import { requiredPermissionsOfCommand } from '../auth/command-permissions.js';
 import {
   ADMIN,
+  ANY_ERASE,
   ANY_TOKEN,
   type RequiredPermission,
   NO_PERMISSIONS,
@@ -300,9 +301,9 @@ const REQUESTS = {
   'cluster-version': defineRequest(14, { timeoutMs }, () => ANY_TOKEN, VERSION_QUERY_VERSION),
   /**
    * Asks the leader for one page of the erasures with ids above `after`, and for how far each member has purged its
-   * files. A page has at most ERASURES_PAGE_MAX erasures.
+   * files. A page has at most ERASURES_PAGE_MAX erasures, and only those whose targets the token may erase.
    */
-  erasures: defineRequest(15, { timeoutMs, after: uint('after'), limit }, () => ADMIN, ERASURE_VERSION),
+  erasures: defineRequest(15, { timeoutMs, after: uint('after'), limit }, () => ANY_ERASE, ERASURE_VERSION),
 };
 
 type RequestOf<Type extends keyof typeof REQUESTS> = OneOf<typeof REQUESTS, Type>;

@@ -3,12 +3,11 @@
  * the client's token (AUTH.md, "Request authentication"), and lists their operations.
  */
 import {
-  clusterVersionOfCommand,
+  type Command,
   decodeCommand,
   encodeCommand,
-  EXPIRING_KEYS_VERSION,
+  innermostTypeOf,
   NO_TOKEN,
-  peekCommand,
   type Request,
   wireIdOf,
   splitToken,
@@ -25,31 +24,23 @@ const TOKEN_IN_COMMAND: BadRequest = {
   code: 'KVD_BAD_REQUEST',
   message: 'a command must not contain a token: clients present their token when they connect',
 };
-const EXPIRES_LEASES: BadRequest = {
-  code: 'KVD_BAD_REQUEST',
-  message: 'only the leader may expire leases',
-};
-
-const EXPIRES_KEYS: BadRequest = { code: 'KVD_BAD_REQUEST', message: 'only the leader may expire keys' };
+/** The commands that only the leader may send, each with the message that rejects it. */
+const LEADER_COMMANDS: ReadonlyMap<Command['type'], string> = new Map([
+  ['expire-leases', 'only the leader may expire leases'],
+  ['expire-keys', 'only the leader may expire keys'],
+  ['complete-erasures', 'only the leader may record that erasures are complete'],
+]);
 
 /**
- * Rejects a client's command that only replicas may send: one that names a token, or expires leases or keys. Returns
- * null for any other request.
+ * Rejects a client's command that only replicas may send: one that names a token, or one of the leader's, even inside a
+ * wrapper. Returns null for any other request.
  */
 export function refusalOfCommand(request: Request): BadRequest | null {
   if (request.type !== 'mutate') return null;
   if (splitToken(request.command).token !== NO_TOKEN) return TOKEN_IN_COMMAND;
-  return refusalOfExpiry(request.command);
-}
-
-function refusalOfExpiry(command: Uint8Array): BadRequest | null {
   try {
-    const { type } = peekCommand(command);
-    if (type === 'expire-leases') return EXPIRES_LEASES;
-    const mayExpireKeys =
-      type === 'expire-keys' ||
-      ((type === 'keyed' || type === 'noted') && clusterVersionOfCommand(command) >= EXPIRING_KEYS_VERSION);
-    return mayExpireKeys && operationsOf(command)[0]?.type === 'expire-keys' ? EXPIRES_KEYS : null;
+    const message = LEADER_COMMANDS.get(innermostTypeOf(request.command));
+    return message === undefined ? null : { code: 'KVD_BAD_REQUEST', message };
   } catch {
     // The state machine reports what is wrong with the command.
     return null;

@@ -4,7 +4,7 @@
  * The event is a public interface, so its field names must not change. `what` is the command's type, `name` the token,
  * and `by` the requester. `rights` describes permissions, and `given` is true for a grant and false for a revocation.
  */
-import type { RangeGrant, AuthChange, AuthCommand } from '@kvd/protocol';
+import type { TokenRangeGrant, AuthChange, AuthCommand } from '@kvd/protocol';
 import type { TokenEntry } from './token-entry.js';
 
 /**
@@ -30,7 +30,7 @@ export function auditEventOf(
 }
 
 const quoted = (key: Uint8Array): string => JSON.stringify(Buffer.from(key).toString());
-const rangeText = ({ access, from, to }: RangeGrant): string => `${access} ${quoted(from)} to ${quoted(to)}`;
+const rangeText = ({ access, from, to }: TokenRangeGrant): string => `${access} ${quoted(from)} to ${quoted(to)}`;
 
 /** For example: `read "app/", write "a" to "m", role deploy, rate 100`. */
 function permissionsText({ token }: TokenEntry): string {

@@ -9,7 +9,7 @@
  *
  * "create" and "update" also accept "maxKeys", "maxBytes", "rateBytes", and:
  *
- *     "ranges": [{"access": "read|write|write-only", "from": K, "to": K}, …], "roles": [R, …]
+ *     "erase": [P, …], "ranges": [{"access": "read|write|write-only|erase", "from": K, "to": K}, …], "roles": [R, …]
  *
  * N is a token name, P a key prefix, K a key and R a role. "ends" is the token's expiration time. An update that has
  * limits but no permission fields leaves the permissions unchanged.
@@ -35,7 +35,6 @@ import {
   type ExtendedPermissions,
   prefixEnd,
   type QuotaUpdate,
-  type RangeGrant,
   readArray,
   rejectField,
   type ReportedToken,
@@ -44,6 +43,8 @@ import {
   ROOT_ROLE,
   timeJson,
   type TokenId,
+  type TokenRangeGrant,
+  UNCHANGED_QUOTA,
 } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
 import { insecureMembers, insecureMembersMessage } from '../../auth/insecure-members.js';
@@ -52,10 +53,9 @@ import { type Mutation, prepareMutation } from '../mutations.js';
 import { CONSISTENCY_PARAMETERS, badRequest } from '../query.js';
 import { type HttpResponse, jsonResponse } from '../respond.js';
 
-const PERMISSION_FIELDS = ['admin', 'read', 'write', 'ranges', 'roles'];
+const PERMISSION_FIELDS = ['admin', 'read', 'write', 'erase', 'ranges', 'roles'];
 const QUOTA_FIELDS = ['maxKeys', 'maxBytes', 'rateBytes'];
 const TOKEN_FIELDS = [...PERMISSION_FIELDS, 'ends', 'rate', ...QUOTA_FIELDS].join(', ');
-const UNCHANGED_QUOTA: QuotaUpdate = { maxKeys: null, maxBytes: null, rateBytes: null };
 
 export async function getAuth(call: HttpCall): Promise<HttpResponse> {
   const query = call.query('tokens', ...CONSISTENCY_PARAMETERS);
@@ -136,17 +136,18 @@ function readTokenUpdate(fields: JsonObject): Mutation {
 /** Reads the command's field `rights`: the admin flag, prefix permissions, expiration time and rate limit. */
 function readPermissions(fields: JsonObject): PermissionsUpdate {
   const readPrefixGrants = (access: Grant['access']): Grant[] =>
-    readOptionalList(fields, access, (prefix, path) => ({
-      access,
-      // Wrapped in an object only to reuse JsonObject's parsing of byte strings.
-      prefix: new JsonObject({ prefix }, path).bytes('prefix'),
-    }));
+    readPrefixes(fields, access).map((prefix) => ({ access, prefix }));
   return {
     admin: fields.take('admin') === true,
     grants: [...readPrefixGrants('read'), ...readPrefixGrants('write')],
     endsMs: readOptionalInteger(fields, 'ends'),
     rate: readOptionalInteger(fields, 'rate'),
   };
+}
+
+function readPrefixes(fields: JsonObject, name: string): Uint8Array[] {
+  // Each is wrapped in an object only to reuse JsonObject's parsing of byte strings.
+  return readOptionalList(fields, name, (prefix, path) => new JsonObject({ prefix }, path).bytes('prefix'));
 }
 
 /** Reads the command's field `quota`. Omitted if no quota is given, because older members do not support it. */
@@ -166,15 +167,18 @@ function readOptionalInteger(fields: JsonObject, name: string): number | null {
  * not support them.
  */
 function readRangesAndRoles(fields: JsonObject): { readonly more?: ExtendedPermissions } {
-  const ranges = readOptionalList(fields, 'ranges', (range, path) => readRange(new JsonObject(range, path)));
+  const ranges = [
+    ...readOptionalList(fields, 'ranges', (range, path) => readRange(new JsonObject(range, path))),
+    ...readPrefixes(fields, 'erase').map((from): TokenRangeGrant => ({ access: 'erase', from, to: prefixEnd(from) })),
+  ];
   const roles = readOptionalList(fields, 'roles', asString);
   return ranges.length + roles.length === 0 ? {} : { more: { ranges, roles } };
 }
 
-function readRange(fields: JsonObject): RangeGrant {
+function readRange(fields: JsonObject): TokenRangeGrant {
   const access = fields.take('access');
-  if (access !== 'read' && access !== 'write' && access !== 'write-only')
-    return rejectField(fields.pathOf('access'), 'must be read, write or write-only');
+  if (access !== 'read' && access !== 'write' && access !== 'write-only' && access !== 'erase')
+    return rejectField(fields.pathOf('access'), 'must be read, write, write-only or erase');
   const [from, to] = [fields.bytes('from'), fields.bytes('to')];
   fields.end('access, from, to');
   if (to.length > 0 && Buffer.compare(from, to) >= 0)
@@ -263,7 +267,7 @@ function permissionsJson({ rights, more: rangesAndRoles }: ReportedToken, roles:
 }
 
 /** Returns the prefix permission that is equivalent to a range permission, as a list of one, or else an empty list. */
-function asGrant({ access, from, to }: RangeGrant): readonly Grant[] {
-  const isPrefix = access !== 'write-only' && Buffer.compare(prefixEnd(from), to) === 0;
+function asGrant({ access, from, to }: TokenRangeGrant): readonly Grant[] {
+  const isPrefix = (access === 'read' || access === 'write') && Buffer.compare(prefixEnd(from), to) === 0;
   return isPrefix ? [{ access, prefix: from }] : [];
 }

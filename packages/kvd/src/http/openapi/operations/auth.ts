@@ -30,7 +30,7 @@ const RANGE_PERMISSION = component(
   'RangePermission',
   'A permission on a range of keys.',
   closedObject(
-    { access: enumOf(['read', 'write', 'write-only']) },
+    { access: enumOf(['read', 'write', 'write-only', 'erase']) },
     { ...bytes('from', 'The first key.'), ...bytes('to', 'The exclusive end. Empty: no upper bound.') },
   ),
 );
@@ -54,6 +54,7 @@ const TOKEN_SETTINGS = {
   ...TOKEN_FIELDS,
   read: arrayOf(string(), 'The prefixes that the token may read.'),
   write: arrayOf(string(), 'The prefixes that the token may write.'),
+  erase: arrayOf(string(), 'The prefixes that the token may erase. Responses list them in `ranges`.'),
   ends: integer('When the token expires, in ms since 1970. 0: never.'),
 };
 const TOKEN_REPORT = {
