@@ -101,6 +101,8 @@ export interface EtcdPorts {
   onRefused(remoteAddress: string, method: string, reason: string, isAuthenticated: boolean): void;
   /** The number of changes to users, roles and permissions that this replica has applied. */
   authChangeCount(): number;
+  /** The id of the last erasure that this replica has applied, or 0. */
+  lastErasureId(): number;
   /** The replica's metrics under etcd's names, in the Prometheus text format. */
   metrics(): Promise<string>;
   /** The size of the data directory, or 0 if it has not been measured yet. */

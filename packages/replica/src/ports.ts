@@ -335,8 +335,8 @@ export interface ExpiredJournalEntries {
 /** The changes of a revision, as watchers need them. */
 export interface AppliedRevision extends RevisionEvents {
   /**
-   * Set if the revision has too many changes to be delivered at once. `events` is then empty, and its changes within
-   * this key range are read from the history.
+   * Set if the revision has too many changes to be delivered at once, or if an erasure has removed some of its events.
+   * `events` is then empty, and its changes within this key range are read from the history.
    */
   readonly overflowRange?: { readonly from: Uint8Array; readonly to: Uint8Array } | undefined;
 }

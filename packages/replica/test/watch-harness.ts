@@ -14,6 +14,7 @@ const NOTE = { wallMs: 0, session: 0, sequence: 0, idempotencyKey: utf8(''), pri
 export class FakeState implements WatchedState {
   revision = 0;
   compactRevision = 0;
+  readonly erasures = { lastId: 0 };
   /** The maximum number of events in a page. */
   pageEvents = 4_096;
   /** The log that all replicas agree on. Revision r is at r - 1. The state may be behind it. */

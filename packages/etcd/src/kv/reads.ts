@@ -197,11 +197,12 @@ async function readRest(
   const { from, to, countOnly, reverse } = query;
   const { revision } = firstPage;
   const { replicaClient } = caller;
+  const view = { revision, erasureId: caller.ports.lastErasureId() };
   const entries: Entry[] = [...firstPage.entries];
   // True if the client is paginating. etcd reports the count of the whole range with every page. To avoid counting
   // again each time, the number of remaining keys is cached for the client's next request.
   const isPaginating = query.limit > 0 && !countOnly && !reverse;
-  const cachedRangeCount = isPaginating ? cachedCount(replicaClient, revision, query) : undefined;
+  const cachedRangeCount = isPaginating ? cachedCount(replicaClient, view, query) : undefined;
   let { count } = firstPage;
   let page = firstPage;
   while (page.next !== null) {
@@ -227,7 +228,7 @@ async function readRest(
   const lastKey = entries.at(-1)?.key;
   // The client's next request will begin at the smallest key after `lastKey`, which is `rangeOfKey(lastKey).to`.
   if (isPaginating && lastKey !== undefined && count > entries.length)
-    cacheCount(replicaClient, revision, { from: rangeOfKey(lastKey).to, to }, count - entries.length);
+    cacheCount(replicaClient, view, { from: rangeOfKey(lastKey).to, to }, count - entries.length);
   return { entries, count, revision };
 }
 
@@ -242,10 +243,11 @@ export async function countAfterPage(
   { count, restFrom }: { readonly count: number; readonly restFrom: Uint8Array },
 ): Promise<number> {
   const rest = { from: restFrom, to: range.to };
+  const view = { revision, erasureId: caller.ports.lastErasureId() };
   const total =
-    cachedCount(caller.replicaClient, revision, range) ??
+    cachedCount(caller.replicaClient, view, range) ??
     count + (await readRange(caller, { ...rest, countOnly: true }, revision)).count;
-  cacheCount(caller.replicaClient, revision, rest, total - count);
+  cacheCount(caller.replicaClient, view, rest, total - count);
   return total;
 }
 

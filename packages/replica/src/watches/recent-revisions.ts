@@ -2,8 +2,12 @@
  * An in-memory cache of the events of the latest revisions, shared by all watchers. A watcher that is behind first
  * reads the history on disk, and finishes catching up from this cache. From disk alone it would never catch up under
  * continuous writes, because the next write arrives before a read ends.
+ *
+ * Rule: the cache returns no event that it held when an erasure was applied, so it returns no erased value. (E1)
+ * Why safe: every method that adds or finds a revision first checks for new erasures. The state has already removed the
+ *   erased values from the revisions that are added afterward.
  */
-import { eventBytes, type Revision, type RevisionEvents } from '@kvd/protocol';
+import { type ErasureId, eventBytes, type Revision, type RevisionEvents } from '@kvd/protocol';
 
 const REVISIONS_MAX = 1_024;
 const BYTES_MAX = 8 * 1024 * 1024;
@@ -20,9 +24,14 @@ export class RecentRevisions {
   private readonly cache = new Map<Revision, CachedRevision>();
   private first: Revision = 0;
   private bytes = 0;
+  /** The last erasure that the cached events reflect. */
+  private erasureId: ErasureId = 0;
+
+  constructor(private readonly lastErasureId: () => ErasureId) {}
 
   /** Adds the revision after the last one. */
   push(revision: RevisionEvents): void {
+    this.clearAfterErasure();
     let bytes = OVERHEAD_BYTES;
     for (const event of revision.events) bytes += eventBytes(event);
     if (this.cache.size === 0) this.first = revision.revision;
@@ -32,11 +41,13 @@ export class RecentRevisions {
   }
 
   has(revision: Revision): boolean {
+    this.clearAfterErasure();
     return this.cache.has(revision);
   }
 
   /** All revisions from this one on, or none if some of them are not cached. */
   since(revision: Revision): readonly RevisionEvents[] {
+    this.clearAfterErasure();
     const revisions: RevisionEvents[] = [];
     for (let at = revision, cached = this.cache.get(at); cached; at += 1, cached = this.cache.get(at))
       revisions.push(cached.revision);
@@ -46,6 +57,13 @@ export class RecentRevisions {
   clear(): void {
     this.cache.clear();
     this.bytes = 0;
+  }
+
+  private clearAfterErasure(): void {
+    const erasureId = this.lastErasureId();
+    if (erasureId === this.erasureId) return;
+    this.erasureId = erasureId;
+    this.clear();
   }
 
   private dropFirst(): void {

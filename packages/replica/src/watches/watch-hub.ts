@@ -42,7 +42,7 @@ import {
   type WatchRequest,
 } from '@kvd/protocol';
 import type { WatchSink } from '../api.js';
-import type { StateMachine } from '../ports.js';
+import type { ErasureState, StateMachine } from '../ports.js';
 import type { PendingRequest } from '../requests/pending-request.js';
 import { WatchClient, Watcher, type WatchGroup } from './watcher.js';
 import { hasCode, WatchReads } from './watch-reads.js';
@@ -80,7 +80,7 @@ export interface WatchHubOptions {
 export type WatchedState = Pick<
   StateMachine,
   'revision' | 'compactRevisionOf' | 'takeRevisions' | 'watchRevisions' | 'history'
->;
+> & { readonly erasures: Pick<ErasureState, 'lastId'> };
 
 interface WatchEndReason {
   readonly code: ErrorCode;
@@ -94,7 +94,7 @@ export class WatchHub {
   /** Watchers whose read of the history failed temporarily, and is retried at the next tick. */
   private readonly retrying = new Set<Watcher>();
   private readonly ranges = new WatchRanges();
-  private readonly recentRevisions = new RecentRevisions();
+  private readonly recentRevisions = new RecentRevisions(() => this.state.erasures.lastId);
   private readonly historyReads: WatchReads;
   /** Decides which watchers are due for a progress notification. */
   private readonly progress: ProgressSchedule;

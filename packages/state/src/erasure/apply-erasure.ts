@@ -29,7 +29,7 @@ import type { KeyRecordChange } from '../kv/kv-record.js';
 import { isFailure } from '../kv/txn.js';
 import type { ExactlyOnce } from '../session/exactly-once.js';
 import type { Session } from '../session/session-table.js';
-import { withoutErasedVersions } from './erased-events.js';
+import { pendingWithoutErasedVersions } from './erased-events.js';
 import { readsOfErasure } from './erasure-reads.js';
 
 type Deletions = readonly (KeyRecordChange | DeleteSet)[];
@@ -67,7 +67,7 @@ export class ErasureCommands {
     const revision = this.committer.commit(deletions, note);
     const { principal, reason, wallMs } = note;
     erasures.add({ id, revision, target, erased, principal, reason, wallMs, completedMs: null });
-    keySpace.editPendingRevisions((pending) => withoutErasedVersions(pending, erasures));
+    keySpace.editPendingRevisions((pending) => pendingWithoutErasedVersions(pending, erasures));
     this.exactlyOnce.redact(rangesOfErasure(target));
     return { type: 'erased', id, revision, erased };
   }

@@ -1,5 +1,6 @@
 /** Removes erased versions (E1) from events that were built before the erasure was applied, but not yet delivered. */
-import type { Entry, KvEvent, RevisionEvents } from '@kvd/protocol';
+import { type Entry, type KvEvent, rangeOfKey, type RevisionEvents } from '@kvd/protocol';
+import type { AppliedRevision } from '@kvd/replica';
 import { keyText } from '@kvd/storage';
 import type { ErasureTable } from './erasure-table.js';
 
@@ -11,4 +12,20 @@ export function withoutErasedVersions<T extends RevisionEvents>(revision: T, era
     return event.previous !== null && isErased(event.previous) ? { ...event, previous: null } : event;
   });
   return { ...revision, events };
+}
+
+/**
+ * The same, for a revision that watchers have yet to receive. A watcher that stalls within a revision resumes from the
+ * history at an event's index, so omitting an event must not move the others. Watchers read such a revision from the
+ * history instead, where each event keeps its index.
+ */
+export function pendingWithoutErasedVersions(revision: AppliedRevision, erasures: ErasureTable): AppliedRevision {
+  const visible = withoutErasedVersions(revision, erasures);
+  if (visible.events.length === revision.events.length) return visible;
+  const keys = visible.events
+    .map((event) => (event.type === 'put' ? event.entry.key : event.key))
+    .sort((a, b) => Buffer.compare(a, b));
+  const [first, last] = [keys[0], keys.at(-1)];
+  if (first === undefined || last === undefined) return visible;
+  return { ...visible, events: [], overflowRange: { from: first, to: rangeOfKey(last).to } };
 }
