@@ -125,6 +125,9 @@ for (const [role, id] of Object.entries({ leader, follower })) {
     await api.call('restoreKeys', { body: { prefix, revision, ifUnchangedSince: revision }, status: 409 });
     await api.call('restoreKeys', { body: { prefix, revision, parts: true } });
     await api.call('deletePrefix', { params: { prefix, limit: 1 } });
+    await api.call('erase', { body: { key: `${role}-erased`, dry_run: true } });
+    await api.call('erase', { body: { prefix: `${role}-erased`, reason: 'a test' } });
+    await api.call('listErasures', { params: { after: 0, limit: 5 } });
     await api.call('compactHistory', { body: { revision: revision + 2 } });
     await api.call('getKey', { params: { key, revision }, status: 410 });
     await api.call('watchKeys', { params: { key, from_revision: revision }, status: 410 });

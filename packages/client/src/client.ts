@@ -4,7 +4,7 @@
  * `SenderDriver`; the driver owns the connections, the timers and the retries.
  */
 import { checkNoOptions, closeTimeoutOf } from '@kvd/protocol';
-import type { TxnParts } from '@kvd/protocol';
+import type { PurgeProgress, TxnParts } from '@kvd/protocol';
 import { HeldResources } from './held-resources.js';
 import type { Bytes } from './bytes.js';
 import { Caller } from './requests/caller.js';
@@ -12,6 +12,7 @@ import { SenderDriver } from './requests/sender-driver.js';
 import { Group } from './groups/group.js';
 import { Election } from './ownership/election.js';
 import type { Entry } from './entry.js';
+import { erase, type EraseOptions, type EraseResult, type EraseTarget, type ErasureReport, type ErasuresOptions, listErasures, toErasureTarget, waitForPurge } from './erasures.js';
 import { ClusterVersionCache } from './jobs/cluster-version.js';
 import { jobQueryFor } from './jobs/operations.js';
 import { Queue, type QueueOptions } from './jobs/queue.js';
@@ -203,6 +204,36 @@ export class KvdClient {
   }
 
   /**
+   * Deletes a key, or all keys with a prefix, together with all their past values. The history of other keys is kept.
+   * No read returns the values from then on, and the replicas purge them from their files in the background. This
+   * cannot be undone. The key or prefix and the reason stay on record. See docs/PERSONAL-DATA.md.
+   *
+   *     await kv.erase({ prefix: 'patient/17/' }, { reason: 'consent withdrawn', wait: true });
+   *
+   * @throws KvdError KVD_FORBIDDEN: the token lacks the permission to erase. KVD_LEVEL_TOO_LOW: the cluster version is
+   *   below 7. If the error has an `erasureId`, the erasure was applied, and only `wait` failed, as with KVD_TIMEOUT.
+   */
+  async erase(target: EraseTarget, options: EraseOptions = {}): Promise<EraseResult> {
+    return erase(this.caller, toErasureTarget(target), options);
+  }
+
+  /** Lists all erasures, with their author and reason, and how far each member has purged its files. */
+  async erasures(options: ErasuresOptions = {}): Promise<ErasureReport> {
+    return listErasures(this.caller, options);
+  }
+
+  /**
+   * Waits until every member has purged an erasure from its files. `timeoutMs` defaults to 120,000. Resolves with the
+   * members' progress, which names any quarantined directories. Those are never purged.
+   *
+   * @throws KvdError KVD_TIMEOUT: the message says which members are outstanding, and why. KVD_NOT_FOUND: there is no
+   *   such erasure
+   */
+  async waitForPurge(id: number, options: OperationOptions = {}): Promise<readonly PurgeProgress[]> {
+    return waitForPurge(this.caller, id, options);
+  }
+
+  /**
    * Atomically adds `delta` to the decimal integer stored under `key`. A missing key counts as 0.
    *
    * @throws KvdError KVD_NOT_AN_INTEGER: the value is not a 64-bit decimal integer, or the sum would overflow
@@ -380,7 +411,9 @@ export class KvdClient {
   /** Returns a handle for the job queue with this name. No request is sent yet. */
   queue<Data = unknown>(name: string, options: QueueOptions = {}): Queue<Data> {
     const { caller, resources, clusterVersion } = this;
-    return new Queue<Data>(this, jobQueryFor(caller, name), resources, clusterVersion, name, options);
+    const eraseJob = (id: string, eraseOptions: EraseOptions): Promise<EraseResult> =>
+      erase(caller, { type: 'job', queue: name, id }, eraseOptions);
+    return new Queue<Data>(this, jobQueryFor(caller, name), eraseJob, resources, clusterVersion, name, options);
   }
 
   /**

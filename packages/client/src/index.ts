@@ -19,6 +19,8 @@ export {
   type DeleteDone,
   type EnqueueDone,
   type EnqueueOptions,
+  type Erasure,
+  type ErasureTarget,
   ERRORS,
   type ErrorCode,
   type JobState,
@@ -27,6 +29,7 @@ export {
   JsonText,
   KvdError,
   type Outcome,
+  type PurgeProgress,
   type PutDone,
   type Timetable,
   type TxnOperation,
@@ -51,6 +54,7 @@ export type { Replicated } from './replicate/replicated.js';
 export type { TracedRequest } from './requests/caller.js';
 export { type RestoreOptions, type RestoreResult, restoreWith } from './restore.js';
 export type { Entry, Value } from './entry.js';
+export type { EraseOptions, EraseResult, EraseTarget, ErasureReport, ErasuresOptions } from './erasures.js';
 export type { Fenced } from './ownership/fenced.js';
 export type { GrantOptions, Lease, Leases, LeaseStatus } from './lease.js';
 export type { Lock, LockOptions, Locks } from './ownership/lock.js';

@@ -28,6 +28,7 @@ export type AppliedResult =
       readonly results: readonly OperationDone[];
     }
   | { readonly type: 'lease'; readonly lease: number; readonly ttlMs: number }
+  | { readonly type: 'erased'; readonly id: number; readonly revision: number; readonly erased: number }
   | { readonly type: 'done' };
 
 /**
@@ -81,6 +82,7 @@ function toApplied(result: CommandResult): AppliedResult {
     case 'put':
     case 'deleted':
     case 'lease':
+    case 'erased':
     case 'done':
       return result;
     case 'applied':

@@ -10,6 +10,8 @@ import {
   type KeyToRestore,
   KvdError,
   emptyRestoreCounts,
+  erasedPastFinder,
+  type KeyChange,
   type RestoreCounts,
   restoreParts,
   restoreReason,
@@ -99,6 +101,9 @@ export async function restoreWith(
   async function* scanAt(revision: number): AsyncGenerator<WireEntry> {
     for await (const entry of kv.scan({ ...range, revision })) yield { ...entry, key: entry.keyBytes };
   }
+  async function* changesAfterPast(): AsyncGenerator<KeyChange> {
+    for await (const { events } of kv.history({ ...range, fromRevision: pastRevision + 1 })) yield* events;
+  }
   async function* keysChangedAfterPresent(): AsyncGenerator<Uint8Array> {
     for await (const { events } of kv.history({ ...range, fromRevision: presentRevision + 1 }))
       yield* events.map(({ key }) => key);
@@ -128,6 +133,7 @@ export async function restoreWith(
     present: scanAt(presentRevision),
     hasLease,
     readTimeMs: () => kv.now(commonOptionsOf(options)),
+    isPastErased: suppliedEntries === undefined ? erasedPastFinder(changesAfterPast()) : undefined,
   };
   const reason = options.reason ?? restoreReason(pastRevision);
   const changes: RestoreResult['changes'][number][] = [];

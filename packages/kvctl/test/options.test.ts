@@ -57,6 +57,7 @@ const MEMBERS = 'test/processes/membership.test.ts';
 const RECOVER = 'test/processes/recover.test.ts';
 const ROLLBACK = 'test/processes/rollback.test.ts';
 const SEED = 'packages/recovery/test/recover/recovery.test.ts';
+const ERASURE = 'test/erasure-api.test.ts';
 const KVCTL = 'test/processes/kvctl.test.ts';
 const LOAD = 'test/processes/load.test.ts';
 const QUEUE = 'test/processes/queue.test.ts';
@@ -78,6 +79,13 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'get --raw': { words: ['get', 'o/1'], option: ['--raw'] },
   'del --prefix': { words: ['del'], option: ['--prefix', 'none/'] },
   'del --if-revision': { words: ['del', 'x'], option: ['--if-revision', '1'] },
+  'erase --prefix': ERASURE,
+  ...Object.fromEntries(
+    ['erase', 'queue erase', 'journal erase'].flatMap((name) => [
+      [`${name} --dry-run`, ERASURE],
+      [`${name} --wait`, ERASURE],
+    ]),
+  ),
   'explain --slot': { words: ['explain'], option: ['--slot', '1'] },
   'explain --revision': { words: ['explain'], option: ['--revision', '1'] },
   'explain --operation': { words: ['explain'], option: ['--operation', '1.1'] },
@@ -531,6 +539,9 @@ t.test(
 
 /** The operands that each command requires. */
 const NEEDED: Readonly<Record<string, readonly string[]>> = {
+  erase: ['none'],
+  'queue erase': ['q', 'none'],
+  'journal erase': ['j', '1'],
   'cluster kill': ['1'],
   'cluster pause': ['1'],
   'cluster resume': ['1'],

@@ -124,6 +124,8 @@ export class KvdError extends Error {
   declare compactRevision?: number;
   /** For a watch that ended: the first revision from which a new watch can start. */
   declare resumeRevision?: number;
+  /** For an erasure that was applied, but whose wait for the purge failed: its id, for `kv.waitForPurge()`. */
+  declare erasureId?: number;
 
   /** Creates an error. `outcome` defaults to the usual outcome of `code`, as listed in ERRORS. */
   constructor(code: ErrorCode, message: string, outcome: Outcome = ERRORS[code].outcome) {

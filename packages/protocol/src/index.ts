@@ -13,6 +13,7 @@ export type * from './erasure/erasures.js';
 export * from './erasure/erasure-codec.js';
 export * from './erasure/erasure-json.js';
 export * from './erasure/erasure-ranges.js';
+export * from './erasure/purge-status.js';
 export type * from './membership/identifiers.js';
 export { unsupportedPlatformReason } from './platforms.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';
@@ -120,6 +121,7 @@ export * from './json/json-text.js';
 export { membersQueryJson, parseMembersReport, readMembersQuery } from './json/members-json.js';
 export * from './json/txn-json.js';
 
+export * from './restore/erased-past.js';
 export * from './restore/restore.js';
 
 export * from './text/certificates.js';

@@ -23,6 +23,7 @@ export { ambiguousTimeMessage, searchByTime, timeText } from './history/time-sea
 export { JournalTable, sequenceNumberIn, RESTORE_STEP } from './journal/journal-table.js';
 export { DEFAULT_STATE_OPTIONS, type KvStateOptions } from './kv-state-options.js';
 export { KvState } from './kv-state.js';
+export { DELETE_RANGE_KEYS_MAX } from './kv/delete-ranges.js';
 export { PLAIN_SCAN } from './kv/key-range.js';
 export type { KeysHash, KeysHashQuery } from './kv/keys-hash.js';
 export {

@@ -32,6 +32,7 @@ import {
 import type { HeldResources } from '../held-resources.js';
 import { badRequest, checkObject, checkSignal } from '../checks.js';
 import { onAbort } from '../abort.js';
+import type { EraseOptions, EraseResult } from '../erasures.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
 import { op } from '../txn.js';
 import type { ClusterVersionCache } from './cluster-version.js';
@@ -128,6 +129,7 @@ export class Queue<Data = unknown> {
   constructor(
     private readonly kv: QueueClient,
     private readonly queryJobs: QueryJobs,
+    private readonly eraseJob: (id: string, options: EraseOptions) => Promise<EraseResult>,
     private readonly resources: HeldResources,
     private readonly versionCache: ClusterVersionCache,
     /** The name of the queue. */
@@ -260,6 +262,15 @@ export class Queue<Data = unknown> {
       ...options,
       reason: cancellationReason(options.reason),
     });
+  }
+
+  /**
+   * Erases a job with its data, steps, progress, result and errors, also from the history, as `kv.erase()` does for
+   * keys. The job may be in any state, or long gone. If it is running, its `signal` fires and it can no longer
+   * complete. The id stays on record.
+   */
+  async erase(id: string, options: EraseOptions = {}): Promise<EraseResult> {
+    return this.eraseJob(id, options);
   }
 
   /** Stops dispatching jobs to workers until resume() is called. Running jobs continue. */

@@ -4,6 +4,7 @@
  */
 import { CANCELLED, type JobsPage, jsonMembers, KvdError, type QueueKeys } from '@kvd/protocol';
 import { checkTimeout } from '../checks.js';
+import type { HistoryRevision } from '../reads.js';
 import { viewOf } from './job-view.js';
 import type { QueryJobs, QueueClient } from './operations.js';
 import { LINEARIZABLE } from './retry.js';
@@ -60,19 +61,21 @@ export async function waitForResult(
 
 /**
  * Finds out how a deleted job ended. A job has a `job` key, and also a `running` key while a worker holds it. If one
- * revision deleted both keys, and the reason recorded for it is not a cancellation, the job completed.
+ * revision deleted both keys, and the reason recorded for it is not a cancellation, the job completed. An erasure
+ * also deletes both, but leaves no previous value in the history.
  */
 async function outcomeFromHistory(kv: QueueClient, keys: QueueKeys, id: string): Promise<undefined> {
   const [jobDeletion, runningDeletion] = await Promise.all(
     (['job', 'running'] as const).map(async (kind) => {
-      let last: { readonly revision: number; readonly reason: string } | undefined;
+      let last: HistoryRevision | undefined;
       for await (const change of kv.history({ ...LINEARIZABLE, key: keys.keyOf(kind, id) }))
         if (change.events.some(({ type }) => type === 'delete')) last = change;
       return last;
     }),
   );
   if (jobDeletion?.reason.startsWith(CANCELLED)) throw jobFailedError(id, jobDeletion.reason);
-  if (jobDeletion !== undefined && jobDeletion.revision === runningDeletion?.revision) return undefined;
+  const isErased = jobDeletion?.events.some(({ type, previous }) => type === 'delete' && previous === undefined);
+  if (isErased === false && jobDeletion?.revision === runningDeletion?.revision) return undefined;
   const message = `queue '${keys.queue}' has no job '${id}': it never existed, or its outcome is no longer retained`;
   throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
 }

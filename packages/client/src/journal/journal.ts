@@ -17,6 +17,7 @@ import { badRequest, checkFields, checkObject, checkNonNegativeInteger } from '.
 import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';
+import { erase, type EraseOptions, type EraseResult } from '../erasures.js';
 import { asDone, type DeleteResult } from '../results.js';
 import { op } from '../txn.js';
 import type { JournalEntry } from './journal-entry.js';
@@ -100,6 +101,14 @@ export class Journal {
     const keys = { from: prefix + sortableDigits(0), to: prefix + sortableDigits(before) };
     // `inParts` deletes a large range in several batches.
     return this.context.writes.deleteRange(keys, { ...options, inParts: true });
+  }
+
+  /**
+   * Erases one entry, also from the history, as `kv.erase()` does for a key. Readers skip its index, and the other
+   * entries keep theirs.
+   */
+  async erase(index: number, options: EraseOptions = {}): Promise<EraseResult> {
+    return erase(this.caller, { type: 'journal-entry', journal: this.name, index }, options);
   }
 
   /**

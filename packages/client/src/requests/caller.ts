@@ -37,7 +37,7 @@ type WithoutOrigin<C> = C extends { readonly origin: Origin } ? Omit<C, 'origin'
 
 /** Mutations that are encoded here. Each takes effect at most once. */
 export type SequencedCommand = WithoutOrigin<
-  Extract<Command, { type: 'txn' | 'lease-grant' | 'lease-revoke' | 'set-retention' | 'keep-journal' }>
+  Extract<Command, { type: 'txn' | 'lease-grant' | 'lease-revoke' | 'set-retention' | 'keep-journal' | 'erase' }>
 >;
 
 /** Idempotent commands, which may safely be applied twice. */

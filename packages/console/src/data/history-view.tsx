@@ -165,7 +165,11 @@ function Revision({ entry, range, onRestored }: RevisionProps) {
             <span class={actionOf(event)}>{actionOf(event)}</span> {!isKey && escapeForDisplay(event.key)}
           </summary>
           {!isKey && <a href={hrefOfKey(event.key)}>Open this key</a>}
-          <DiffView before={event.before} after={event.value} />
+          {event.before === null && event.value === null ? (
+            <HelpText>The value has been erased.</HelpText>
+          ) : (
+            <DiffView before={event.before} after={event.value} />
+          )}
         </details>
       ))}
       <OtherKeys count={events.length - EVENTS_SHOWN} />

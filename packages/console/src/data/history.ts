@@ -16,7 +16,7 @@ export interface KeyEvent {
   readonly key: Bytes;
   /** Null: the key was deleted. */
   readonly value: Bytes | null;
-  /** Null: there was no such key before. */
+  /** Null: there was no such key before, or its value has been erased. */
   readonly before: Bytes | null;
 }
 

@@ -22,6 +22,8 @@ interface Totals {
   readonly same: number;
   /** Keys that are not restored, because their expiry time has passed. */
   readonly expired?: number;
+  /** Keys that are left as they are, because their past values were erased. Absent if there are none. */
+  readonly erased?: number;
 }
 
 const LISTED_KEYS_MAX = 20;
@@ -130,7 +132,8 @@ function describeTotals(lines: readonly object[]): string {
   const totals = lines.find((line): line is Totals => 'put' in line && 'deleted' in line);
   if (totals === undefined) return plural(lines.length, 'change');
   const expired = totals.expired === undefined ? '' : `, ${totals.expired} expired and not restored`;
-  return `${plural(totals.put, 'key')} put, ${totals.deleted} deleted, ${totals.same} unchanged${expired}`;
+  const erased = totals.erased === undefined ? '' : `, ${totals.erased} skipped because their past was erased`;
+  return `${plural(totals.put, 'key')} put, ${totals.deleted} deleted, ${totals.same} unchanged${expired}${erased}`;
 }
 
 function operationOf(line: object): string {

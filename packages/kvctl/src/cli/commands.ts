@@ -12,6 +12,7 @@ import { AUTH_COMMANDS } from '../commands/auth.js';
 import { CERT_COMMANDS } from '../commands/cert.js';
 import { CHAOS_COMMANDS } from '../commands/chaos.js';
 import { CLUSTER_COMMANDS } from '../commands/cluster.js';
+import { ERASE_COMMANDS, JOURNAL_ERASE_COMMANDS, QUEUE_ERASE_COMMANDS } from '../commands/erase.js';
 import { HISTORY_COMMANDS } from '../commands/history.js';
 import { KEY_COMMANDS } from '../commands/kv.js';
 import { LOAD_COMMANDS } from '../commands/load.js';
@@ -39,8 +40,11 @@ export const COMMANDS: CommandRows = {
   ...LEASE_COMMANDS,
   ...LOCK_COMMANDS,
   ...HISTORY_COMMANDS,
+  ...ERASE_COMMANDS,
   ...JOURNAL_COMMANDS,
+  ...JOURNAL_ERASE_COMMANDS,
   ...QUEUE_COMMANDS,
+  ...QUEUE_ERASE_COMMANDS,
   ...SCRIPT_COMMANDS,
   ...LOAD_COMMANDS,
   status: command({

@@ -123,22 +123,24 @@ async function printResult(
     same,
     withoutLease,
     expired = 0,
+    erased,
     transactions,
     ifUnchangedSince: comparedAtRevision,
   } = result;
-  const counts = restoreCountsJson({ put, deleted, same, withoutLease, expired });
+  const counts = restoreCountsJson({ put, deleted, same, withoutLease, expired, ...defined({ erased }) });
+  const erasedText = erased === undefined ? '' : `, ${erased} left as they are because their past was erased`;
   const lostLeaseText = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
   const expiredText = expired === 0 ? '' : `, ${expired} expired and not restored`;
   const transactionsText = transactions > 1 ? `, in ${transactions} transactions (--in-parts)` : '';
   if (dryRun)
     await out.result(
       { ...counts, transactions, ifUnchangedSince: comparedAtRevision },
-      `${put} to restore${lostLeaseText}, ${deleted} to delete, ${same} unchanged${expiredText}${transactionsText}; --if-unchanged-since ${comparedAtRevision} applies exactly these changes`,
+      `${put} to restore${lostLeaseText}, ${deleted} to delete, ${same} unchanged${expiredText}${erasedText}${transactionsText}; --if-unchanged-since ${comparedAtRevision} applies exactly these changes`,
     );
   else
     await out.result(
       { revision: result.revision, ...counts, ...(inParts && { transactions }) },
-      `${put} restored${lostLeaseText}, ${deleted} deleted, ${same} unchanged${expiredText}, revision ${result.revision}`,
+      `${put} restored${lostLeaseText}, ${deleted} deleted, ${same} unchanged${expiredText}${erasedText}, revision ${result.revision}`,
     );
 }
 

@@ -48,6 +48,7 @@ import { getAuth, postAuth } from './routes/auth-routes.js';
 import { HttpCall } from './call.js';
 import type { Endpoint } from './endpoint.js';
 import { scan } from './routes/kv/scan-routes.js';
+import { listErasures, postErase } from './routes/kv/erasure-routes.js';
 import { listFolder } from './routes/kv/folder-routes.js';
 import { getHistory, postCompact } from './routes/kv/history-routes.js';
 import { resolveTimesToRevisions } from './routes/kv/point-in-time.js';
@@ -282,6 +283,8 @@ const ROUTES: Readonly<Record<string, Route>> = {
   '/v1/outcome': { POST: withoutQuery(postOutcome) },
   '/v1/compact': { writePermissions: ADMIN, POST: withoutQuery(postCompact) },
   '/v1/restore': { POST: withoutQuery(restore) },
+  '/v1/erase': { POST: withoutQuery(postErase) },
+  '/v1/erasures': { GET: listErasures, hint: 'POST /v1/erase erases keys' },
   '/v1/members': {
     writePermissions: ADMIN,
     GET: withoutQuery(serveMembers),

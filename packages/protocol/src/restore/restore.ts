@@ -25,6 +25,8 @@ export interface RestoreSource {
   readonly hasLease: (lease: LeaseId) => Promise<boolean>;
   /** Returns the cluster's wall-clock time. Called once, and only if a past entry has an expiry time. */
   readonly readTimeMs: () => Promise<number>;
+  /** Whether `past` may lack this key because it was erased. Such a key is left as it is. Default: none was erased. */
+  readonly isPastErased?: ((key: Uint8Array) => Promise<boolean>) | undefined;
 }
 
 /** A key that differs from its past state. */
@@ -49,6 +51,8 @@ export interface RestoreCounts {
   withoutLease: number;
   /** Keys that are not restored, because their expiry time has passed. Absent if there are none. */
   expired?: number;
+  /** Keys that were erased and then written again. Their past is unknown, so they are left as they are. Absent if 0. */
+  erased?: number;
 }
 
 export const emptyRestoreCounts = (): RestoreCounts => ({ put: 0, deleted: 0, same: 0, withoutLease: 0 });
@@ -125,7 +129,7 @@ function partOf(keys: readonly KeyToRestore[]): RestorePart {
 
 /** Merges the two sorted lists, and yields the keys that differ. */
 async function* keysToRestore(
-  { past, present, hasLease, readTimeMs }: RestoreSource,
+  { past, present, hasLease, readTimeMs, isPastErased }: RestoreSource,
   counts: RestoreCounts,
 ): AsyncGenerator<KeyToRestore, void, void> {
   const existsByLease = new Map<LeaseId, boolean>();
@@ -144,6 +148,10 @@ async function* keysToRestore(
     if (isExpired) counts.expired = (counts.expired ?? 0) + 1;
     if (pastEntry === null || isExpired) {
       if (presentEntry === null) continue;
+      if (pastEntry === null && (await isPastErased?.(presentEntry.key))) {
+        counts.erased = (counts.erased ?? 0) + 1;
+        continue;
+      }
       counts.deleted += 1;
       yield { key: presentEntry.key, past: null, present: presentEntry, lostLease: 0 };
       continue;

@@ -11,6 +11,7 @@ import { componentSchemas, type Properties } from './json-schema.js';
 import type { Operation } from './operation.js';
 import { AUTH_OPERATIONS } from './operations/auth.js';
 import { CLUSTER_OPERATIONS } from './operations/cluster.js';
+import { ERASURE_OPERATIONS } from './operations/erasures.js';
 import { FAULT_OPERATIONS } from './operations/faults.js';
 import { HISTORY_OPERATIONS } from './operations/history.js';
 import { JOURNAL_OPERATIONS } from './operations/journals.js';
@@ -30,6 +31,7 @@ const OPERATIONS = [
   LISTING_OPERATIONS,
   TRANSACTION_OPERATIONS,
   HISTORY_OPERATIONS,
+  ERASURE_OPERATIONS,
   LEASE_OPERATIONS,
   JOURNAL_OPERATIONS,
   QUEUE_OPERATIONS,

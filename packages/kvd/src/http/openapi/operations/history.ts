@@ -81,6 +81,7 @@ const RESTORE_COUNTS = {
 const OPTIONAL_RESTORE_COUNTS = {
   withoutLease: integer('The number of keys that are restored without their lease.'),
   expired: integer('The number of keys that are not restored, because their expiry time has passed.'),
+  erased: integer('The number of keys that are left as they are, because their past values were erased.'),
 };
 const RESTORE_RESULT = component(
   'RestoreResult',

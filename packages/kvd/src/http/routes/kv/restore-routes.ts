@@ -15,6 +15,8 @@ import {
   type HistoryPosition,
   type JsonObject,
   emptyRestoreCounts,
+  erasedPastFinder,
+  type KeyChange,
   prefixEnd,
   rangeOfKey,
   rejectField,
@@ -117,8 +119,18 @@ async function openSource(
     present: entriesOf(followPages(call, scanAt(basePage.revision), basePage)),
     hasLease,
     readTimeMs: async () => (await call.read('cluster-version', { type: 'cluster-version' })).nowMs,
+    isPastErased: erasedPastFinder(changesAfter(call, range, revision)),
   });
   return { scanBoth, baseRevision: basePage.revision };
+}
+
+async function* changesAfter(call: HttpCall, range: KeyRange, revision: Revision): AsyncGenerator<KeyChange> {
+  for (let start: HistoryPosition | null = { revision: revision + 1, index: 0 }; start !== null; ) {
+    const page: HistoryPage = await call.read('history', { type: 'history', ...range, start, limit: 0 });
+    for (const event of page.revisions.flatMap(({ events }) => events))
+      yield { type: event.type, key: event.type === 'put' ? event.entry.key : event.key };
+    start = page.next;
+  }
 }
 
 async function* entriesOf(pages: AsyncIterable<ScanPage>): AsyncGenerator<Entry, void, void> {

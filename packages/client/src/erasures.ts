@@ -1,0 +1,162 @@
+/**
+ * Implements `kv.erase()`, `queue.erase()` and `journal.erase()`, the list of erasures, and waiting until the replicas
+ * have purged an erasure from their files. See docs/PERSONAL-DATA.md.
+ */
+import {
+  checkOptionNames,
+  type Erasure,
+  type ErasuresPage,
+  type ErasureTarget,
+  KvdError,
+  pendingMembers,
+  pendingMembersText,
+  type PurgeProgress,
+  type Response,
+  withCause,
+} from '@kvd/protocol';
+import { type Bytes, toBytes } from './bytes.js';
+import {
+  badRequest,
+  checkFlag,
+  checkNonNegativeInteger,
+  checkSignal,
+  checkTimeout,
+} from './checks.js';
+import { isTransientError, pause } from './jobs/retry.js';
+import type { MutationOptions, OperationOptions } from './options.js';
+import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from './requests/caller.js';
+
+/** What `kv.erase()` erases: one key, or all keys that begin with a prefix, which must not be empty. */
+export type EraseTarget = { readonly key: Bytes } | { readonly prefix: Bytes };
+
+/** Options of `kv.erase()`, `queue.erase()` and `journal.erase()`. `principal` and `reason` stay on record for good. */
+export interface EraseOptions extends MutationOptions {
+  /**
+   * Resolve only when every member has purged the values from its files. `timeoutMs` then covers the wait too, and
+   * defaults to 120,000. Default: false.
+   */
+  readonly wait?: boolean;
+}
+
+/** The result of an erasure. */
+export interface EraseResult {
+  /** The number of the erasure in `kv.erasures()`. */
+  readonly id: number;
+  /** The number of keys that existed and were deleted. The past values of keys deleted earlier are erased too. */
+  readonly erased: number;
+  /** The revision that the erasure created. */
+  readonly revision: number;
+}
+
+/** Options of `kv.erasures()`. The timeout applies to each page. */
+export interface ErasuresOptions extends OperationOptions {
+  /** List only the erasures with a higher id. Default: 0. */
+  readonly after?: number;
+}
+
+/** The result of `kv.erasures()`. */
+export interface ErasureReport {
+  /** The id of the cluster, to which the ids and revisions of the erasures refer. */
+  readonly cluster: string;
+  /** The erasures, oldest first. */
+  readonly erasures: readonly Erasure[];
+  /** How far each member has purged its files. */
+  readonly members: readonly PurgeProgress[];
+}
+
+const DEFAULT_WAIT_MS = 120_000;
+const POLL_MS = 250;
+
+/** @throws KvdError KVD_BAD_REQUEST */
+export function toErasureTarget(target: EraseTarget): ErasureTarget {
+  const hint = "erase needs either { key: '…' } or { prefix: '…' }";
+  if (typeof target !== 'object' || target === null || ArrayBuffer.isView(target)) throw badRequest(hint);
+  const { key, prefix, ...others } = target as { readonly key?: Bytes; readonly prefix?: Bytes };
+  if (Object.keys(others).length > 0) throw badRequest(`${hint}, and takes options as its second argument`);
+  if (key !== undefined && prefix === undefined) return { type: 'key', key: toBytes(key) };
+  if (prefix !== undefined && key === undefined) return { type: 'prefix', prefix: toBytes(prefix, 'prefix') };
+  throw badRequest(hint);
+}
+
+export async function erase(caller: Caller, target: ErasureTarget, options: EraseOptions): Promise<EraseResult> {
+  checkOptionNames('erase', options, ['wait', 'timeoutMs', 'signal', 'principal', 'reason']);
+  const { wait, ...mutationOptions } = options;
+  if (!checkFlag('wait', wait)) return caller.mutate({ type: 'erase', target }, asErased, mutationOptions);
+  const timeoutMs = checkTimeout('timeoutMs', options.timeoutMs ?? DEFAULT_WAIT_MS);
+  const deadlineMs = performance.now() + timeoutMs;
+  const result = await caller.mutate({ type: 'erase', target }, asErased, { ...mutationOptions, timeoutMs });
+  try {
+    await pollUntilPurged(caller, result.id, deadlineMs, options.signal);
+  } catch (error) {
+    if (!(error instanceof KvdError)) throw error;
+    // The outcome must not be 'not-done', which would promise that nothing was erased.
+    const message = `erasure ${result.id} was applied, and its values can no longer be read, but ${error.message}`;
+    throw Object.assign(withCause(new KvdError(error.code, message, 'unknown'), error), { erasureId: result.id });
+  }
+  return result;
+}
+
+export async function listErasures(caller: Caller, options: ErasuresOptions): Promise<ErasureReport> {
+  checkOptionNames('erasures', options, ['after', 'timeoutMs', 'signal']);
+  const { after = 0, ...requestOptions } = options;
+  let page = await readPage(caller, checkNonNegativeInteger('after', after), 0, requestOptions);
+  const erasures = [...page.erasures];
+  while (page.next !== null) {
+    page = await readPage(caller, page.next, 0, requestOptions);
+    erasures.push(...page.erasures);
+  }
+  return { cluster: caller.driver.connector.clusterId, erasures, members: page.members };
+}
+
+export async function waitForPurge(
+  caller: Caller,
+  id: number,
+  options: OperationOptions,
+): Promise<readonly PurgeProgress[]> {
+  checkOptionNames('waitForPurge', options, ['timeoutMs', 'signal']);
+  if (checkNonNegativeInteger('id', id) === 0) throw badRequest('id: erasures are numbered from 1');
+  const timeoutMs = checkTimeout('timeoutMs', options.timeoutMs ?? DEFAULT_WAIT_MS);
+  return pollUntilPurged(caller, id, performance.now() + timeoutMs, checkSignal(options.signal));
+}
+
+/** Polls the leader, also across elections, until the erasure is complete. Returns the members' last progress. */
+async function pollUntilPurged(
+  caller: Caller,
+  id: number,
+  deadlineMs: number,
+  signal: AbortSignal | undefined,
+): Promise<readonly PurgeProgress[]> {
+  let outstanding = 'the leader has not responded';
+  const leftMs = (): number => Math.floor(deadlineMs - performance.now());
+  for (let timeoutMs = leftMs(); timeoutMs > 0; timeoutMs = leftMs()) {
+    try {
+      const { erasures, members } = await readPage(caller, id - 1, 1, { timeoutMs, ...(signal && { signal }) });
+      const [erasure] = erasures;
+      if (erasure?.id !== id) throw new KvdError('KVD_NOT_FOUND', `there is no erasure ${id}`);
+      if (erasure.completedMs !== null) return members;
+      outstanding = pendingMembersText(pendingMembers(erasure, members)) || 'the record of its completion';
+    } catch (error) {
+      if (!(error instanceof KvdError)) throw error;
+      if (signal?.aborted || !isTransientError(error))
+        throw withCause(new KvdError(error.code, `waiting for the purge failed: ${error.message}`), error);
+    }
+    await pause(Math.max(0, Math.min(POLL_MS, leftMs())), caller.driver.closedSignal);
+  }
+  throw new KvdError('KVD_TIMEOUT', `the purge was not complete in time, and continues. Outstanding: ${outstanding}`);
+}
+
+function readPage(caller: Caller, after: number, limit: number, options: OperationOptions): Promise<ErasuresPage> {
+  return caller.submit({ type: 'erasures', after, limit }, asPage, options).catch(rethrowAsVersionTooLow);
+}
+
+function asPage(response: Response): ErasuresPage {
+  if (response.type !== 'erasures') throw unexpectedResponse(response, 'not-done');
+  return response.page;
+}
+
+function asErased(response: Response): EraseResult {
+  if (response.type !== 'result' || response.result.type !== 'erased')
+    throw unexpectedResponse(response, 'unknown');
+  const { id, erased, revision } = response.result;
+  return { id, erased, revision };
+}

@@ -1,0 +1,205 @@
+/**
+ * `kvctl erase`, `queue erase` and `journal erase` delete data together with all its past values. `kvctl erasures`
+ * lists the erasures, and shows which replicas have purged them from their files. See docs/PERSONAL-DATA.md.
+ */
+import { type EraseOptions, type EraseResult, type KvdClient, KvdError } from '@kvd/client';
+import {
+  type Erasure,
+  erasureStatusJson,
+  type ErasureTarget,
+  erasureTargetJson,
+  pendingMembers,
+  pendingMembersText,
+  type PurgeProgress,
+  TIMEOUT_MS_MAX,
+  timeJson,
+} from '@kvd/protocol';
+import { type Args, command, type CommandRows } from '../cli/command-table.js';
+import { CONNECTION_OPTIONS, KEY_WRITE_OPTIONS, WRITE_OPTIONS } from '../cli/define/globals.js';
+import {
+  flag,
+  NUMBER_MAX,
+  optionalText,
+  parsedOr,
+  parseInteger,
+  read,
+  secondsAsMs,
+  text,
+} from '../cli/option-kinds.js';
+import { type Context, defined } from '../context.js';
+import { EXIT, type ExitCode, usage } from '../errors.js';
+import { plural, printable } from '../io/bytes.js';
+import { requestCluster } from '../replicas.js';
+
+const ERASE_OPTIONS = {
+  'dry-run': flag('only count the keys that would be deleted'),
+  wait: read('wait up to this many seconds until every replica has purged its files', (input, option) =>
+    secondsAsMs(option, input, 1, TIMEOUT_MS_MAX),
+  ),
+};
+const EPILOGUE =
+  'This cannot be undone. Names and the reason stay on record. Exits with 1 when --wait ends before the purge does.';
+
+export const ERASE_COMMANDS: CommandRows = {
+  'erase [key]': command({
+    summary: 'delete keys with all their past values',
+    globalOptions: KEY_WRITE_OPTIONS,
+    options: {
+      key: optionalText('the key'),
+      prefix: optionalText('erase all keys with this prefix'),
+      ...ERASE_OPTIONS,
+    },
+    epilogue: EPILOGUE,
+    run: async (context, { key, prefix, ...args }) => {
+      if ((key === undefined) === (prefix === undefined)) throw usage('erase needs either KEY or --prefix P');
+      // In a script, an empty prefix usually comes from an unset variable.
+      if (prefix === '') throw usage('--prefix needs at least one byte');
+      const target: ErasureTarget =
+        key === undefined
+          ? { type: 'prefix', prefix: context.bytes(prefix) }
+          : { type: 'key', key: context.key(key) };
+      return runErase(context, target, args);
+    },
+  }),
+
+  erasures: command({
+    summary: 'list erasures, and who has purged them',
+    globalOptions: CONNECTION_OPTIONS,
+    epilogue: 'With -o json, the output is the file that --erasures takes in a restore.',
+    run: (context) =>
+      context.withClient(async (client) => {
+        const { out } = context;
+        const { cluster, erasures, members } = await client.erasures(defined({ signal: context.stop }));
+        if (erasures.length === 0) return out.hint('no erasures');
+        for (const erasure of erasures)
+          await out.result(erasureStatusJson(erasure, cluster, members), erasureText(erasure, members));
+        if (out.format === 'text') for (const line of quarantineLines(members)) await out.write(`${line}\n`);
+      }),
+  }),
+};
+
+export const QUEUE_ERASE_COMMANDS: CommandRows = {
+  'queue erase <name> <id>': command({
+    summary: "erase a job's data, steps, result and error",
+    globalOptions: WRITE_OPTIONS,
+    options: { name: text('the name of the queue'), id: text('the id of the job'), ...ERASE_OPTIONS },
+    epilogue: EPILOGUE,
+    run: (context, { name, id, ...args }) => runErase(context, { type: 'job', queue: name, id }, args),
+  }),
+};
+
+export const JOURNAL_ERASE_COMMANDS: CommandRows = {
+  'journal erase <name> <index>': command({
+    summary: 'erase one entry, also from the history',
+    globalOptions: WRITE_OPTIONS,
+    options: {
+      name: text('the name of the journal'),
+      index: parsedOr('the index of the entry', undefined, (input) => parseInteger('INDEX', input, 1, NUMBER_MAX)),
+      ...ERASE_OPTIONS,
+    },
+    epilogue: EPILOGUE,
+    run: (context, { name, index, ...args }) =>
+      runErase(context, { type: 'journal-entry', journal: name, index }, args),
+  }),
+};
+
+async function runErase(
+  context: Context,
+  target: ErasureTarget,
+  { dryRun, wait: waitMs }: Args<typeof ERASE_OPTIONS>,
+): Promise<ExitCode> {
+  const { out } = context;
+  if (dryRun && waitMs !== undefined) throw usage('--dry-run and --wait are mutually exclusive');
+  if (dryRun) return showDryRun(context, target);
+  return context.withClient(async (client) => {
+    const { id, erased, revision } = await eraseTarget(client, target, context.changeOptions);
+    await out.result({ id, revision, erased }, `erasure ${id}: erased ${plural(erased, 'key')}, revision ${revision}`);
+    if (waitMs === undefined) return EXIT.done;
+    try {
+      const members = await client.waitForPurge(id, defined({ timeoutMs: waitMs, signal: context.stop }));
+      out.hint(`purged by ${replicasText(members)}`);
+      for (const line of quarantineLines(members)) out.log(line);
+      return EXIT.done;
+    } catch (error) {
+      if (!(error instanceof KvdError)) throw error;
+      // The exit codes of the errors themselves would say that nothing was done.
+      return out.negative(error.code, `erasure ${id} was applied, but ${error.message}`);
+    }
+  });
+}
+
+function eraseTarget(client: KvdClient, target: ErasureTarget, options: EraseOptions): Promise<EraseResult> {
+  switch (target.type) {
+    case 'key':
+      return client.erase({ key: target.key }, options);
+    case 'prefix':
+      return client.erase({ prefix: target.prefix }, options);
+    case 'job':
+      return client.queue(target.queue).erase(target.id, options);
+    case 'journal-entry':
+      return client.journal(target.journal).erase(target.index, options);
+  }
+}
+
+/** The replica does the dry run, because it also checks the token's permission to erase. */
+async function showDryRun(context: Context, target: ErasureTarget): Promise<ExitCode> {
+  const parse = (body: string) => JSON.parse(body) as { readonly wouldErase: number };
+  const request = { ...erasureTargetJson(target), dry_run: true };
+  const plan = await requestCluster(context, parse, 'POST', '/v1/erase', request).catch((error: unknown) => {
+    if (!(error instanceof KvdError && error.code === 'KVD_NOT_FOUND')) throw error;
+    throw new KvdError('KVD_LEVEL_TOO_LOW', 'the replica runs an older version that cannot erase');
+  });
+  await context.out.result(
+    plan,
+    `would erase ${plural(plan.wouldErase, 'key')} with all past values, and the past values of matching keys that ` +
+      'were deleted earlier; nothing was changed',
+  );
+  return EXIT.done;
+}
+
+/** Formats an erasure as a few lines: what and how many, who and when, why, and the state of the purge. */
+function erasureText(erasure: Erasure, members: readonly PurgeProgress[]): string {
+  const { id, revision, target, erased, principal, reason, wallMs, completedMs } = erasure;
+  const pending = pendingMembers(erasure, members);
+  const purged = members.filter((member) => !pending.includes(member));
+  const lines = [
+    `erasure ${id}: ${targetText(target)}, ${plural(erased, 'key')}, revision ${revision}`,
+    `  erased:   ${timeJson(wallMs)}${principal === '' ? '' : ` by ${oneLine(principal)}`}`,
+  ];
+  if (reason !== '') lines.push(`  reason:   ${oneLine(reason)}`);
+  if (purged.length > 0) lines.push(`  purged:   ${replicasText(purged)}`);
+  for (const member of pending) lines.push(`  pending:  ${oneLine(pendingMembersText([member]))}`);
+  lines.push(`  complete: ${completedMs === null ? 'not yet' : timeJson(completedMs)}`);
+  return lines.join('\n');
+}
+
+function targetText(target: ErasureTarget): string {
+  switch (target.type) {
+    case 'key':
+      return `key ${printable(target.key)}`;
+    case 'prefix':
+      return `prefix ${printable(target.prefix)}`;
+    case 'job':
+      return `job ${oneLine(target.id)} of queue ${oneLine(target.queue)}`;
+    case 'journal-entry':
+      return `entry ${target.index} of journal ${oneLine(target.journal)}`;
+  }
+}
+
+function quarantineLines(members: readonly PurgeProgress[]): string[] {
+  return members.flatMap(({ id, quarantined }) =>
+    quarantined.map(
+      (directory) =>
+        `replica ${id} has the quarantined directory ${oneLine(directory)}, which may contain erased values; delete it by hand`,
+    ),
+  );
+}
+
+function replicasText(members: readonly PurgeProgress[]): string {
+  return `${members.length === 1 ? 'replica' : 'replicas'} ${members.map(({ id }) => id).join(', ')}`;
+}
+
+/** Escapes line breaks and control characters, so that a reason cannot pass for other lines of the report. */
+function oneLine(words: string): string {
+  return printable(Buffer.from(words));
+}
