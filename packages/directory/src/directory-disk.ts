@@ -24,6 +24,7 @@ export type StorePart = 'log' | 'state';
  *     set-aside          the quarantine for damaged parts
  *     state-dropped      the most recently dropped state
  *     repairs            what was quarantined or dropped, and when (repairs.ts)
+ *     purged             the last erasure whose values are in no file any more (directory-purger.ts)
  */
 export type DataDirectoryPart =
   | StorePart
@@ -36,7 +37,8 @@ export type DataDirectoryPart =
   | 'log-condemned'
   | 'removed'
   | 'state-dropped'
-  | 'repairs';
+  | 'repairs'
+  | 'purged';
 
 /** What the verification found. Null means that there is no damage. */
 export interface VerificationResult {
@@ -63,6 +65,8 @@ export interface DirectoryDisk {
   dropState(): void;
   /** Moves `parts` and a copy of identity.json to a new subdirectory `set-aside/N-label`, and returns its path. */
   quarantine(parts: readonly DataDirectoryPart[], label: string, reason: string): string;
+  /** The directories in set-aside/, and state-dropped/ if it exists, relative to the data directory. */
+  quarantinedDirectories(): readonly string[];
   /** @throws StoreError */
   openLog(createIfMissing: boolean): Promise<CompactableStore>;
   /** @throws StoreError */

@@ -16,7 +16,7 @@
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
 import { initialIdsAndRoles, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
+import type { Done, Purger } from '@kvd/replica';
 import {
   closeStore,
   type CompactableStore,
@@ -35,6 +35,7 @@ import {
 import { DEFAULT_STATE_OPTIONS, KvState, type KvStateOptions, WitnessState } from '@kvd/state';
 import type { DiskWaitOptions } from './verify/reader-process.js';
 import type { DirectoryDisk, StorePart } from './directory-disk.js';
+import { DirectoryPurger } from './directory-purger.js';
 import { createState, openState, type OpenedState } from './directory-state.js';
 import {
   type DirectoryIdentity,
@@ -66,6 +67,8 @@ export interface OpenDirectoryOptions {
 export interface OpenedDirectory {
   readonly log: OrderedLogStore;
   readonly state: KvState | WitnessState;
+  /** Removes erased values from the files of the log and the state. */
+  readonly purger: Purger;
   readonly identity: Identity;
   /** Empty if it is not known yet. */
   readonly clusterId: ClusterId;
@@ -351,8 +354,8 @@ async function formatDirectory(context: OpenContext): Promise<OpenedDirectory> {
     level: 0,
   };
   disk.writeText('formatting', '');
-  // Remove these marker files, because they referred to the old log and state.
-  disk.remove(['state-condemned', 'log-condemned']);
+  // Remove these files, because they referred to the old log and state.
+  disk.remove(['state-condemned', 'log-condemned', 'purged']);
   const logStore = await openDatabase(disk, () => disk.openLog(true));
   const loadedLog = emptyLog({ replicaId, incarnation });
   await writeAll(logStore, initialLogOps(loadedLog.recovered.identity));
@@ -453,6 +456,7 @@ function assemble(
   return {
     log,
     state,
+    purger: new DirectoryPurger(disk, log, state instanceof KvState ? state : null),
     identity: stores.loaded.recovered.identity,
     clusterId: identity.clusterId,
     initialCluster: identity.founding,

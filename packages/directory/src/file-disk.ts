@@ -208,6 +208,16 @@ export class FileDisk implements DirectoryDisk {
     return quarantinePath;
   }
 
+  quarantinedDirectories(): readonly string[] {
+    const dropped = this.exists('state-dropped') ? ['state-dropped'] : [];
+    if (!this.exists('set-aside')) return dropped;
+    try {
+      return [...readdirSync(this.path('set-aside')).map((name) => `set-aside/${name}`), ...dropped];
+    } catch {
+      return ['set-aside', ...dropped];
+    }
+  }
+
   async openLog(createIfMissing: boolean): Promise<LevelStore> {
     const store = await LevelStore.open(this.path('log'), { ...levelDbOptions('log'), createIfMissing });
     if (createIfMissing) syncDirectory(this.path('log'));

@@ -224,6 +224,10 @@ class MemoryProcess implements DirectoryDisk {
     return `set-aside/${this.disk.quarantined.length}-${label}`;
   }
 
+  quarantinedDirectories(): readonly string[] {
+    return this.disk.quarantined.map(({ label }, i) => `set-aside/${i + 1}-${label}`);
+  }
+
   async openLog(createIfMissing: boolean): Promise<MemoryStore> {
     return this.database('log', { createIfMissing });
   }
@@ -298,6 +302,7 @@ class MemoryProcess implements DirectoryDisk {
           done(error, undefined);
         });
       },
+      clearFrom: (position) => this.disk.wal?.apply(sectorOps(Buffer.alloc(bytes - position), position)),
       close: () => {
         walStore = null;
       },

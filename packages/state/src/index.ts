@@ -83,6 +83,7 @@ export {
   decodeStateHeadRecord,
   userKey,
 } from './persistence/state-records.js';
+export { purgeState } from './persistence/purge-state.js';
 export { StateStore } from './persistence/state-store.js';
 export { WriteBack } from './persistence/write-back.js';
 export { ExactlyOnce } from './session/exactly-once.js';

@@ -68,6 +68,7 @@ export {
   type KeyRange,
   type OrderedStore,
   type Pair,
+  type PurgeScope,
   RANGE_PAGE_BYTES,
   type RangeReader,
   type StoreBatch,
@@ -90,6 +91,7 @@ export {
 export { liveTables, liveLevelLogFiles } from './leveldb/level-manifest.js';
 export { LevelStore, type LevelStoreOptions } from './leveldb/level-store.js';
 export { mustCheckState, markStateChecked } from './leveldb/misordered-versions.js';
+export { firstRangeFrom, normalizeRanges } from './leveldb/table-ranges.js';
 export { checkTables } from './leveldb/table-check.js';
 export {
   checkedEntry,

@@ -3,7 +3,7 @@
  * called a *reader* here) continuously copies the Paxos log to a backup. The entries that the reader lacks go into
  * separate files (*parts*) next to the log, so that the log can still be truncated: the log is read on every start and
  * must stay small. The entries are chosen and immutable, so data safety does not depend on these files. They are
- * deleted when the archiver is back, or when disk space runs low.
+ * deleted when the archiver is back, when disk space runs low, or after an erasure.
  *
  * Rule: while spool files exist, the log is not truncated beyond their end (`logNeededFrom`), so there is no gap
  *   between the spool and the log.
@@ -82,6 +82,7 @@ export class ArchiveSpool {
   #retryAtMs = 0;
   #timer: Timer | null = null;
   #currentPoll: Promise<void> = Promise.resolve();
+  #isPurging = false;
   #isStopped = false;
 
   constructor(path: string, ports: ArchiveSpoolPorts) {
@@ -137,15 +138,38 @@ export class ArchiveSpool {
 
   /** Resumes the spool that an earlier process left behind, and then checks for work once a second. */
   async start(): Promise<void> {
-    await this.#resume();
+    this.#currentPoll = this.#resume();
+    await this.#currentPoll;
     if (!this.#isStopped)
-      this.#timer = every(this.#ports.clock, POLL_MS, () => (this.#currentPoll = this.#poll()));
+      this.#timer = every(this.#ports.clock, POLL_MS, () => {
+        if (!this.#isPurging) this.#currentPoll = this.#poll();
+        return this.#currentPoll;
+      });
   }
 
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#timer?.cancel();
     await this.#currentPoll;
+  }
+
+  /**
+   * For an erasure: deletes the spool if it has this slot or an earlier one. The log must be truncated through the slot.
+   * @throws a file system error
+   */
+  async purgeThrough(slot: Slot): Promise<void> {
+    this.#isPurging = true;
+    try {
+      await this.#currentPoll;
+      if (this.#openPart !== null) {
+        if (Math.min(this.firstSpooledSlot, this.logNeededFrom) > slot) return;
+        await this.#deactivate('it may contain erased values');
+      }
+      // Unlike #deleteFiles(), this reports a failure, also an earlier one that left files behind.
+      await rm(this.#directory.path, { recursive: true, force: true });
+    } finally {
+      this.#isPurging = false;
+    }
   }
 
   async #resume(): Promise<void> {

@@ -6,11 +6,13 @@ import { isUnreadable } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';
 import type { SlowLog } from '../faults/slow-log.js';
 import type { Metrics } from '../metrics/metrics.js';
+import { daemonPurger } from '../storage/daemon-purger.js';
 import type { DirectoryMarkers } from '../storage/directory-markers.js';
 import { ObservedLog, stateListener, type StorageObserver } from '../storage/observed-storage.js';
 import type { StorageGuard } from '../storage/storage-guard.js';
 import type { TableScrubber } from '../storage/table-scrubber.js';
 import type { DaemonContext, Later } from './context.js';
+import type { Archive } from './create-archive.js';
 import type { Monitors, ReplicaMeters } from './create-monitors.js';
 import { replicaOptions } from './replica-options.js';
 
@@ -25,6 +27,7 @@ interface ReplicaDependencies {
 
 /** The components that the replica reports to. They are created after it, so its callbacks get them from later(). */
 interface ReplicaObservers {
+  readonly archive: Archive;
   readonly monitors: Monitors;
   readonly guard: StorageGuard;
   readonly tableScrubber: TableScrubber | null;
@@ -45,6 +48,7 @@ export function createReplica(
   return new Replica(replicaOptions(options, directory), {
     log: new ObservedLog(slowLog ?? opened.log, observer),
     state: opened.state,
+    purger: daemonPurger(opened.purger, () => later().archive.spool),
     transport: mesh,
     trace,
     recorder: meters.recorder,

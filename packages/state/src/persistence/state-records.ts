@@ -339,6 +339,11 @@ export function valueKey(key: Uint8Array, revision: Revision): Buffer {
   return unprefixedKey;
 }
 
+/** The user's key in the disk key of a separately stored value. */
+export function keyOfValue(key: Buffer): Buffer {
+  return key.subarray(PREFIX_BYTES + 1 + U53_BYTES);
+}
+
 /** The user's key in a disk key of kind KIND_KEY. */
 export function userKey(key: Buffer): Buffer {
   return key.subarray(USER_KEY_OFFSET);

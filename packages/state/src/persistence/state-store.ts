@@ -41,6 +41,7 @@ import {
   MemoryStore,
   formatKey,
   type OrderedStore,
+  type PurgeScope,
   type RangeReader,
   readU53,
   Reclaimer,
@@ -196,17 +197,30 @@ export class StateStore implements OrderedStore {
 
   /** Deletes the outdated values now, because there may be no other batch for a long time. */
   sweep(): void {
-    if (this.outdated.size === 0) return;
+    // A failure is reported to the next write. If the store is closed, the next start deletes them.
+    if (this.outdated.size > 0) this.sweepNow(() => {});
+  }
+
+  private sweepNow(done: Done<void>): void {
     let batch: PendingBatch;
     try {
       batch = new PendingBatch(this.records.begin(), this.hasOldValues);
-    } catch {
-      // The store is closed. The next start deletes them.
-      return;
+    } catch (error) {
+      return this.defer(() => done(asStoreError(error), undefined));
     }
     const isOnlyForSweep = true;
-    // A failure is reported to the next write.
-    this.write(batch, () => {}, isOnlyForSweep);
+    this.write(batch, done, isOnlyForSweep);
+  }
+
+  purge(scope: PurgeScope, done: Done<void>): void {
+    run(this, this.sweepAndPurge(scope), done);
+  }
+
+  /** The records get the whole scope too, because they include values in older data directories. */
+  private *sweepAndPurge(scope: PurgeScope): Coroutine {
+    yield* wait((done) => this.sweepNow(done));
+    yield* wait((done) => this.values.purge(scope, done));
+    yield* wait((done) => this.records.purge(scope, done));
   }
 
   defer(task: () => void): void {

@@ -16,6 +16,7 @@ import {
   type KeyRange,
   type Pair,
   RANGE_PAGE_BYTES,
+  type PurgeScope,
   type RangeReader,
   type StoreBatch,
   type StoreOp,
@@ -281,6 +282,10 @@ export class MemoryStore implements CompactableStore {
 
   /** Nothing to clean up: this store removes a record as soon as it is deleted. */
   sweep(): void {}
+
+  purge(_scope: PurgeScope, done: Done<void>): void {
+    this.scheduleTask('read', () => done(null, undefined));
+  }
 
   /** Always reports 0 bytes, since this store has no disk space that compact() could reclaim. */
   bytes(_range: KeyRange | null, done: Done<number>): void {

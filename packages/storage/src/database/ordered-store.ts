@@ -76,6 +76,18 @@ export interface StoreBatch {
   discard(): void;
 }
 
+/** Deleted keys whose exact names the caller does not know. The store has to search `range` for them. */
+export interface DeletedKeys {
+  readonly range: KeyRange;
+  readonly matches: (key: Buffer) => boolean;
+}
+
+/** The keys whose deleted and overwritten values a purge removes. The ranges may overlap, and be in any order. */
+export interface PurgeScope {
+  readonly ranges: readonly KeyRange[];
+  readonly deletedKeys?: DeletedKeys;
+}
+
 export interface OrderedStore {
   /** @throws StoreError if the record cannot be read */
   get(key: Buffer): Buffer | undefined;
@@ -97,6 +109,11 @@ export interface OrderedStore {
    * that are marked for deletion, in the background. Failures are not reported. Other stores do nothing.
    */
   sweep(): void;
+  /**
+   * Removes from all files the values in the scope that were deleted or overwritten before this call. Slow; the store
+   * stays usable meanwhile, and close() ends it with an error. Only one may be in flight.
+   */
+  purge(scope: PurgeScope, done: Done<void>): void;
   /** Calls `task` soon, but never before this call has returned. */
   defer(task: () => void): void;
   /** Opens the store again after close(). */

@@ -22,11 +22,15 @@ const COPY_DIRECTORY = /^copy-\d+$/;
 const ATTEMPTS_MAX = 20;
 const LINK_CONCURRENCY = 64;
 
+export function isCopyDirectory(name: string): boolean {
+  return COPY_DIRECTORY.test(name);
+}
+
 /** Removes copies left behind by a crash. */
 export function removeCopies(location: string): void {
   if (!existsSync(location)) return;
   for (const name of readdirSync(location))
-    if (COPY_DIRECTORY.test(name)) rmSync(join(location, name), { recursive: true, force: true });
+    if (isCopyDirectory(name)) rmSync(join(location, name), { recursive: true, force: true });
 }
 
 export class LevelCopy {

@@ -51,6 +51,9 @@ export interface LiveTable {
   readonly level: number;
   /** The table's first key, including the sequence number that LevelDB appends. */
   readonly smallest: Buffer;
+  /** Its last key, in the same form. */
+  readonly largest: Buffer;
+  readonly bytes: number;
 }
 
 export interface ManifestContents {
@@ -124,11 +127,11 @@ function applyVersionEdit(
       case EDIT_TAG.newTable: {
         const level = edit.readVarint();
         const number = edit.readVarint();
-        // The file size, the smallest key and the largest key follow. Only the smallest key is needed.
-        edit.readVarint();
+        const bytes = edit.readVarint();
         const smallest = edit.readBytes(edit.readVarint());
-        skipLengthPrefixed(edit);
-        tables.set(number, { name: `${String(number).padStart(6, '0')}.ldb`, number, level, smallest });
+        const largest = edit.readBytes(edit.readVarint());
+        const name = `${String(number).padStart(6, '0')}.ldb`;
+        tables.set(number, { name, number, level, smallest, largest, bytes });
         break;
       }
       default:

@@ -15,6 +15,7 @@ import {
   type CompactableStore,
   failedReader,
   type KeyRange,
+  type PurgeScope,
   type RangeReader,
   type StoreBatch,
   type StoreOp,
@@ -23,9 +24,10 @@ import {
 import { SerialQueue } from '../database/serial-queue.js';
 import { DriveFlusher, DURABILITY } from '../durability.js';
 import { asStoreError } from '../errors.js';
-import { writeAll } from '../as-promise.js';
+import { asPromise, writeAll } from '../as-promise.js';
 import { removeCopies } from './level-copy.js';
 import { type Database, databaseAt, type LevelStoreOptions, type CompactionApi } from './level-database.js';
+import { LevelPurger } from './level-purge.js';
 import { closedError, LevelRangeReader } from './level-range-reader.js';
 import { ReaderBarrier, lastLevelLogFile } from './reader-barrier.js';
 import { memtableBytesOf } from './memtable-estimate.js';
@@ -45,6 +47,8 @@ export class LevelStore implements CompactableStore {
   private readonly writes = new SerialQueue();
   /** The first failure of a write since the database was opened. */
   private failure: Error | null = null;
+  private readonly purger: LevelPurger;
+  private closeCount = 0;
 
   private constructor(
     private readonly location: string,
@@ -56,6 +60,12 @@ export class LevelStore implements CompactableStore {
       const copy = databaseAt(copyPath, { ...options, createIfMissing: false });
       await copy.open();
       return copy;
+    });
+    this.purger = new LevelPurger({
+      location,
+      compact: (range) => asPromise((done) => this.compact(range, done)),
+      rewrite: (key) => asPromise((done) => this.rewrite(key, done)),
+      closeCount: () => this.closeCount,
     });
   }
 
@@ -140,6 +150,27 @@ export class LevelStore implements CompactableStore {
   /** LevelDB removes deleted records by itself, eventually. */
   sweep(): void {}
 
+  purge(scope: PurgeScope, done: Done<void>): void {
+    settle(this.purger.purge(scope), done);
+  }
+
+  /** Writes a key's current value again. No other write can come between the read and the write. */
+  private rewrite(key: Buffer, done: Done<void>): void {
+    this.writes.run((release) => {
+      let op: StoreOp;
+      let batch: ChainedBatch;
+      try {
+        op = { key, value: this.get(key) ?? null };
+        batch = this.db.batch();
+      } catch (error) {
+        release();
+        return this.defer(() => done(asStoreError(error), undefined));
+      }
+      const bytes = addToBatch(batch, [op]);
+      this.readerBarrier.beforeWrite(() => this.writeNow(batch, bytes, release, done));
+    });
+  }
+
   bytes(range: KeyRange | null, done: Done<number>): void {
     const { gte, lt } = range ?? ALL_KEYS;
     this.compactionApi.approximateSize(gte, lt).then(
@@ -210,6 +241,7 @@ export class LevelStore implements CompactableStore {
   }
 
   close(done: Done<void>): void {
+    this.closeCount += 1;
     this.writes.run((release) => {
       settle(this.closeAll(), (error) => {
         release();

@@ -20,14 +20,13 @@ import { StoreError } from '../errors.js';
 import { isUnreadable, readText } from '../read-retry.js';
 import { readManifest, type LiveTable } from './level-manifest.js';
 import { entriesIn, blockHandlesIn, TableFile } from './table-file.js';
+import { TRAILER_BYTES } from './table-ranges.js';
 import { batchesIn, operationsOf, levelLogFiles } from './level-log-file.js';
 
 /** LevelDB ignores files with such names. */
 const IN_ORDER_FILE = 'IN-ORDER';
 /** The name of a file that exists while the state still has to be checked; see mustCheckState(). */
 const UNCHECKED_FILE = 'UNCHECKED';
-/** Follows each key in a table: the sequence number, with the operation type in the lowest byte. */
-const TRAILER_BYTES = 8;
 const DELETION = 0n;
 /** Number of keys read before yielding to the event loop. */
 const KEYS_PER_YIELD = 10_000;

@@ -76,7 +76,12 @@ export class TableFile {
 
 /** The block handles in an index or metaindex block. */
 export function blockHandlesIn(block: TableBlock): readonly BlockHandle[] {
-  return [...entriesIn(block)].map(({ value }) => readBlockHandle(new LevelByteReader(value)));
+  return [...entriesIn(block)].map(blockHandleOf);
+}
+
+/** The block that an entry of an index or metaindex block refers to. */
+export function blockHandleOf({ value }: TableEntry): BlockHandle {
+  return readBlockHandle(new LevelByteReader(value));
 }
 
 export interface TableEntry {

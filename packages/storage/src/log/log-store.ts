@@ -102,6 +102,8 @@ export class OrderedLogStore implements LogStore {
   private truncationFloor: Slot;
   /** Tasks (reload, close) that wait for the write in flight. */
   private afterWrite: (() => void)[] = [];
+  /** The purge that waits for the write in flight. Unlike those tasks, it runs before another write can start. */
+  private beforeNextWrite: (() => void) | null = null;
   /** Number of reads in flight. */
   private reads = 0;
   /** The reload that waits for those reads to finish. */
@@ -274,6 +276,25 @@ export class OrderedLogStore implements LogStore {
         });
       });
     });
+  }
+
+  /**
+   * Removes the bytes of truncated and overwritten entries from all files. The current round of the WAL has no truncated
+   * entry, because every truncation is a checkpoint.
+   */
+  purge(done: Done<void>): void {
+    const { store } = this.dependencies;
+    const start = (): void => {
+      try {
+        if (this.failure !== null) throw this.failure;
+        this.wal.clearEarlierRounds();
+      } catch (error) {
+        return store.defer(() => done(asStoreError(error), undefined));
+      }
+      store.purge({ ranges: [{ gte: entryKey(0), lt: entryKey(Number.MAX_SAFE_INTEGER) }] }, done);
+    };
+    if (this.writing) this.beforeNextWrite = start;
+    else start();
   }
 
   defer(task: () => void): void {
@@ -467,6 +488,9 @@ export class OrderedLogStore implements LogStore {
 
   private onWriteEnd(): void {
     this.writing = false;
+    const startPurge = this.beforeNextWrite;
+    this.beforeNextWrite = null;
+    startPurge?.();
     const next = this.afterWrite.shift();
     if (next !== undefined) this.dependencies.store.defer(next);
   }

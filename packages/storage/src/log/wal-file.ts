@@ -12,14 +12,14 @@
  */
 import { bin, type Codec, encodeAs, list, optional, record } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
-import { closeSync, constants, openSync, write } from 'node:fs';
+import { closeSync, constants, fdatasyncSync, openSync, write, writeSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { asBuffer, readU53, U53_BYTES } from '../bytes/bytes.js';
 import { decodeRecord, addChecksumWithNumber, verifyChecksum } from '../bytes/record-envelope.js';
 import type { StoreOp } from '../database/ordered-store.js';
 import { type Durability, DURABILITY } from '../durability.js';
 import { StoreError } from '../errors.js';
-import { readBytes } from '../read-retry.js';
+import { readBytes, withFile } from '../read-retry.js';
 import { syncDirectory, writeSynced } from '../synced-files.js';
 
 export const SECTOR_BYTES = 512;
@@ -45,6 +45,8 @@ export interface WalFile {
   create(): void;
   /** The sectors are on disk when `done` is called. */
   write(sectors: Buffer, position: number, done: Done<void>): void;
+  /** Overwrites the file with zeros from `position` to its end. Synced. No write may be in flight. */
+  clearFrom(position: number): void;
   close(): void;
 }
 
@@ -87,6 +89,15 @@ export class DiskWalFile implements WalFile {
         done(error ?? new StoreError('no-space', 'short write to the WAL file AHEAD'), undefined);
       else if (isDsyncEnough) done(null, undefined);
       else flush(fd, (failure) => done(failure, undefined));
+    });
+  }
+
+  clearFrom(position: number): void {
+    withFile(this.path, 'r+', (fd) => {
+      const zeros = Buffer.alloc(this.bytes - position);
+      if (writeSync(fd, zeros, 0, zeros.length, position) < zeros.length)
+        throw new StoreError('no-space', 'short write to the WAL file AHEAD');
+      fdatasyncSync(fd);
     });
   }
 

@@ -96,6 +96,16 @@ export class WriteAheadLog {
   }
 
   /**
+   * Overwrites the writes of earlier rounds, for a purge. No write may be in flight, and none may have failed.
+   *
+   * Why safe: the sectors from `position` on hold only writes that the database has, so replay ignores them whether a
+   *   power failure leaves them old, zeroed or torn. Before the first checkpoint, replay has made that true of all.
+   */
+  clearEarlierRounds(): void {
+    if (this.store.get(WAL_KEY) !== undefined) this.file?.clearFrom(this.position ?? 0);
+  }
+
+  /**
    * WAL replay: writes to the database whatever is only in the WAL file. Must be called after opening a log and before
    * reading it.
    *
