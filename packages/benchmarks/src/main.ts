@@ -40,6 +40,10 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
       'keys with a TTL beside keys without: put rate, memory, start time, and the cost of expiring them',
     load: () => import('./suites/expiry.js'),
   },
+  erasure: {
+    summary: 'what erasures cost other clients in latency, and the replicas in disk writes',
+    load: () => import('./suites/erasure.js'),
+  },
   floor: {
     summary: 'the throughput of LevelDB and WebSocket replication without a consensus protocol',
     load: () => import('./suites/floor.js'),

@@ -67,7 +67,9 @@ export class DirectoryPurger implements Purger {
 function readPurgedThrough(disk: DirectoryDisk, incarnation: Incarnation): ErasureId {
   try {
     const record = JSON.parse(disk.readText('purged') ?? 'null') as PurgeRecord | null;
-    return record?.incarnation === incarnation && Number.isSafeInteger(record.erasureId) ? record.erasureId : 0;
+    return record?.incarnation === incarnation && Number.isSafeInteger(record.erasureId)
+      ? record.erasureId
+      : 0;
   } catch (error) {
     if (error instanceof StoreError || error instanceof SyntaxError) return 0;
     throw error;

@@ -154,3 +154,17 @@ test('a damaged spool file is not sent, and the spool is dropped when a gap appe
   scene.cutThrough = 350;
   await scene.until(() => scene.events.at(-1)?.includes('snapshot') === true, 'the end of the files');
 });
+
+test('a purge deletes the spool, unless it begins after the purged slot', async (t) => {
+  const scene = new Scene(t);
+  scene.readers.setPosition('archive', 101);
+  await scene.kept.start();
+  scene.slot = 200;
+  await scene.until(() => scene.cutThrough > 180, 'a shorter log');
+  await scene.kept.purgeThrough(100);
+  t.ok(scene.kept.has(101));
+  await scene.kept.purgeThrough(101);
+  t.notOk(scene.kept.has(101));
+  t.notOk(existsSync(scene.folder));
+  t.equal(scene.events.at(-1), 'log-kept-no-more it may contain erased values');
+});

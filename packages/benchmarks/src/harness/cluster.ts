@@ -110,6 +110,13 @@ export class Cluster {
     return (member) => this.cpuUs(member) - (before.get(member) ?? 0);
   }
 
+  /** The bytes that all members have caused to be written to disk since they started. */
+  writtenBytes(): number {
+    const bytesOf = (member: Member): number =>
+      Number(/^write_bytes: (\d+)/m.exec(this.readProcFile(member, 'io'))?.[1]);
+    return this.members.reduce((sum, member) => sum + bytesOf(member), 0);
+  }
+
   async stop(): Promise<void> {
     await Promise.all([...this.processes.values()].map((child) => killAndWait(child)));
     this.sandbox.remove(this.directory);

@@ -62,10 +62,16 @@ export async function purgeState(state: KvState, erasures: readonly Erasure[]): 
 }
 
 /** Another generation has not been scrubbed. It is either being installed or being deleted, so it will not last. */
-async function assertOnlyGeneration({ store }: KvState, otherGenerations: readonly KeyRange[]): Promise<void> {
+async function assertOnlyGeneration(
+  { store }: KvState,
+  otherGenerations: readonly KeyRange[],
+): Promise<void> {
   // The store expects ranges of records before ranges of values.
   const ranges = normalizeRanges(otherGenerations);
   const pairs = await asPromise<readonly Pair[]>((done) => run(store, firstPairs(store, 1, ...ranges), done));
   if (pairs.length > 0)
-    throw new StoreError('io', 'a snapshot is being installed, or the state that it replaced is being deleted');
+    throw new StoreError(
+      'io',
+      'a snapshot is being installed, or the state that it replaced is being deleted',
+    );
 }

@@ -6,7 +6,7 @@ import { closeSync, openSync } from 'node:fs';
 import { join } from 'node:path';
 import { keyAfter, keyText } from '../bytes/bytes.js';
 import type { DeletedKeys, KeyRange } from '../database/ordered-store.js';
-import { type LiveTable, readManifest } from './level-manifest.js';
+import type { LiveTable, ManifestFollower } from './level-manifest.js';
 import { blockHandleOf, entriesIn, TableFile } from './table-file.js';
 import { firstRangeFrom, overlapsAny, rangeOfTable, TRAILER_BYTES, userKeyOf } from './table-ranges.js';
 
@@ -33,6 +33,7 @@ export class DeadVersionFinder {
   /** `pace` is awaited before each block. It lets other work run, and rejects to end the search. */
   constructor(
     private readonly location: string,
+    private readonly manifest: ManifestFollower,
     private readonly pace: () => Promise<void>,
   ) {}
 
@@ -77,9 +78,11 @@ export class DeadVersionFinder {
     const found: KeyRange[] = [];
     const searched = new Set(this.tablesWithoutDeletions);
     for (let isComplete = false; !isComplete; ) {
-      const { tables } = readManifest(this.location);
+      const tables = this.manifest.liveTables();
       const live = new Set(tables.map(({ number }) => number));
-      this.tablesWithoutDeletions = new Set([...this.tablesWithoutDeletions].filter((each) => live.has(each)));
+      this.tablesWithoutDeletions = new Set(
+        [...this.tablesWithoutDeletions].filter((each) => live.has(each)),
+      );
       isComplete = true;
       for (const table of tables.filter(({ number }) => !searched.has(number))) {
         const keys: Buffer[] = [];
@@ -139,7 +142,7 @@ export class DeadVersionFinder {
     try {
       return openSync(join(this.location, name), 'r');
     } catch (error) {
-      if (readManifest(this.location).tables.some((table) => table.number === number)) throw error;
+      if (this.manifest.liveTables().some((table) => table.number === number)) throw error;
       return null;
     }
   }

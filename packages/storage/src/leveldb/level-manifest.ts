@@ -84,12 +84,45 @@ export function readManifest(directory: string): ManifestContents {
   const manifest = manifestPathOf(directory);
   try {
     const contents = { tables: new Map<number, LiveTable>(), firstLogNumber: 0 };
-    for (const record of recordsOf(manifest)) applyVersionEdit(contents, new LevelByteReader(record));
+    for (const { record } of recordsOf(manifest, 0)) applyVersionEdit(contents, new LevelByteReader(record));
     return { tables: [...contents.tables.values()], firstLogNumber: contents.firstLogNumber };
   } catch (error) {
     // If another process opened the database in the meantime, it replaced the MANIFEST.
     if (manifestPathOf(directory) === manifest) throw error;
     return readManifest(directory);
+  }
+}
+
+/**
+ * Follows the MANIFEST of a database that this process has open. The file grows for as long as the database is open, so
+ * each edit is read only once.
+ */
+export class ManifestFollower {
+  private path = '';
+  private offset = 0;
+  private readonly contents = { tables: new Map<number, LiveTable>(), firstLogNumber: 0 };
+
+  constructor(private readonly directory: string) {}
+
+  /** Applies the new edits, and yields after each. @throws the same errors as readManifest */
+  *advance(): Generator<void> {
+    const path = manifestPathOf(this.directory);
+    if (path !== this.path) {
+      this.path = path;
+      this.offset = 0;
+      this.contents.tables.clear();
+    }
+    for (const { record, end } of recordsOf(path, this.offset)) {
+      applyVersionEdit(this.contents, new LevelByteReader(record));
+      this.offset = end;
+      yield;
+    }
+  }
+
+  /** @throws the same errors as readManifest */
+  liveTables(): readonly LiveTable[] {
+    Array.from(this.advance());
+    return [...this.contents.tables.values()];
   }
 }
 
@@ -144,20 +177,36 @@ function skipLengthPrefixed(edit: LevelByteReader): void {
   edit.readBytes(edit.readVarint());
 }
 
-/** Skips a final record that was truncated by a crash, which is not corruption. */
-function* recordsOf(path: string): Generator<Buffer> {
+/**
+ * The records from `offset` on, each with the offset of its end. Skips a final record that was truncated by a crash,
+ * which is not corruption.
+ */
+function* recordsOf(
+  path: string,
+  offset: number,
+): Generator<{ readonly record: Buffer; readonly end: number }> {
   let fragments: Buffer[] = [];
-  for (const block of blocksOf(path)) {
-    for (const { type, content } of fragmentsOf(block)) {
+  let blockStart = offset - (offset % BLOCK_BYTES);
+  for (const block of blocksOf(path, blockStart)) {
+    for (const { type, content, end } of fragmentsOf(block, Math.max(0, offset - blockStart))) {
       if (type === FRAGMENT.full || type === FRAGMENT.first) fragments = [];
       fragments.push(content);
-      if (type === FRAGMENT.full || type === FRAGMENT.last) yield Buffer.concat(fragments);
+      if (type === FRAGMENT.full || type === FRAGMENT.last)
+        yield { record: Buffer.concat(fragments), end: blockStart + end };
     }
+    blockStart += BLOCK_BYTES;
   }
 }
 
-function* fragmentsOf(block: Buffer): Generator<{ readonly type: number; readonly content: Buffer }> {
-  for (let start = 0; start + HEADER_BYTES <= block.length; ) {
+interface Fragment {
+  readonly type: number;
+  readonly content: Buffer;
+  /** The offset of its end within its block. */
+  readonly end: number;
+}
+
+function* fragmentsOf(block: Buffer, offset: number): Generator<Fragment> {
+  for (let start = offset; start + HEADER_BYTES <= block.length; ) {
     const length = block.readUInt16LE(start + 4);
     const type = block.readUInt8(start + 6);
     const end = start + HEADER_BYTES + length;
@@ -166,16 +215,16 @@ function* fragmentsOf(block: Buffer): Generator<{ readonly type: number; readonl
       return;
     if (end > block.length || !hasChecksum(block.subarray(start + 6, end), block.readUInt32LE(start)))
       throw damaged('the MANIFEST fails its checksum');
-    yield { type, content: block.subarray(start + HEADER_BYTES, end) };
+    yield { type, content: block.subarray(start + HEADER_BYTES, end), end };
     start = end;
   }
 }
 
-function* blocksOf(path: string): Generator<Buffer> {
+function* blocksOf(path: string, offset: number): Generator<Buffer> {
   const name = basename(path);
   const file = withReadRetries(name, () => openSync(path, 'r'));
   try {
-    for (let start = 0; ; start += BLOCK_BYTES) {
+    for (let start = offset; ; start += BLOCK_BYTES) {
       const block = Buffer.alloc(BLOCK_BYTES);
       const length = withReadRetries(name, () => readFully(file, block, start));
       yield block.subarray(0, length);

@@ -12,7 +12,8 @@
  *    the key is written again, which makes the next compactRange() rewrite the table.
  * 4. The replaced tables are then deleted, and so are the readers' copies, which have hard links to them.
  */
-import { readdirSync, statfsSync } from 'node:fs';
+import { readdirSync, statfsSync, statSync } from 'node:fs';
+import { join } from 'node:path';
 import { setImmediate, setTimeout } from 'node:timers/promises';
 import { keyAfter } from '../bytes/bytes.js';
 import { ALL_KEYS, type KeyRange, type PurgeScope } from '../database/ordered-store.js';
@@ -21,7 +22,7 @@ import { syncDirectory } from '../synced-files.js';
 import { DeadVersionFinder } from './dead-versions.js';
 import { isCopyDirectory } from './level-copy.js';
 import { levelLogFiles } from './level-log-file.js';
-import { type LiveTable, readManifest } from './level-manifest.js';
+import { type LiveTable, ManifestFollower } from './level-manifest.js';
 import { normalizeRanges, overlapsAny, planCompactions } from './table-ranges.js';
 
 /** Compacting this range only flushes the memtable. */
@@ -50,17 +51,21 @@ export interface PurgedDatabase {
 
 /** Runs one purge at a time. */
 export class LevelPurger {
+  private readonly manifest: ManifestFollower;
   private readonly finder: DeadVersionFinder;
   private closeCountAtStart = 0;
   private turnStartMs = 0;
 
   constructor(private readonly database: PurgedDatabase) {
-    this.finder = new DeadVersionFinder(database.location, () => this.pace());
+    this.manifest = new ManifestFollower(database.location);
+    this.finder = new DeadVersionFinder(database.location, this.manifest, () => this.pace());
   }
 
   /** @throws StoreError, or a file system error. The purge can be repeated. */
   async purge({ ranges, deletedKeys }: PurgeScope): Promise<void> {
     this.closeCountAtStart = this.database.closeCount();
+    // The first time, the MANIFEST may be long.
+    for (const _edit of this.manifest.advance()) await this.pace();
     await this.flush();
     const deleted = deletedKeys === undefined ? [] : await this.finder.rangesOfDeletions(deletedKeys);
     const tables = this.liveTables();
@@ -143,7 +148,10 @@ export class LevelPurger {
     const { location } = this.database;
     const { bavail, bsize } = statfsSync(location);
     const tableBytes = this.liveTables().reduce((sum, { bytes }) => sum + bytes, 0);
-    const neededBytes = Math.min(FREE_BYTES_MAX, FREE_BYTES_MIN + tableBytes);
+    const memtableBytes = levelLogFiles(location)
+      .map((name) => statSync(join(location, name), { throwIfNoEntry: false })?.size ?? 0)
+      .reduce((sum, bytes) => sum + bytes, 0);
+    const neededBytes = Math.min(FREE_BYTES_MAX, FREE_BYTES_MIN + tableBytes + memtableBytes);
     if (bavail * bsize < neededBytes)
       throw new StoreError('no-space', `rewriting ${location} needs ${neededBytes} bytes of free disk space`);
   }
@@ -159,7 +167,7 @@ export class LevelPurger {
   }
 
   private liveTables(): readonly LiveTable[] {
-    return readManifest(this.database.location).tables;
+    return this.manifest.liveTables();
   }
 
   /** The table files that the MANIFEST does not list. */
