@@ -48,7 +48,7 @@ async function writeMarkers(t: Test, cluster: TestCluster, kv: KvdClient): Promi
   await kv.put('patient/17/address', 'moved');
   await kv.put('patient/17/scan', largeValueOf('large'));
   await kv.put('patient/17/diagnosis', markerOf('transaction'));
-  await kv.txn({ then: [op.get('patient/17/diagnosis'), op.put('last-read', '17')] });
+  await kv.transact({ then: [op.get('patient/17/diagnosis'), op.put('last-read', '17')] });
 
   await kv.put('patient/17/phone', markerOf('http'));
   t.match(await readPhoneOverHttp(cluster), markerOf('http'));
@@ -70,7 +70,9 @@ async function readPhoneOverHttp(cluster: TestCluster): Promise<string> {
   const response = await fetch(`http://${cluster.address(await cluster.leader())}/v1/txn`, {
     method: 'POST',
     headers: { 'Idempotency-Key': 'call-17', 'Content-Type': 'application/json' },
-    body: JSON.stringify({ then: [{ get: 'patient/17/phone' }, { put: 'last-call', value: '17' }] }),
+    body: JSON.stringify({
+      then: [{ get: { key: 'patient/17/phone' } }, { put: { key: 'last-call', value: '17' } }],
+    }),
   });
   return response.text();
 }

@@ -1,0 +1,192 @@
+/** Purging a real data directory after an erasure: the log with its WAL, the state, and the file `purged`. */
+import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { LogEntry, Persist } from '@kvd/paxos';
+import type { Command } from '@kvd/protocol';
+import type { SnapshotReader } from '@kvd/replica';
+import { DEFAULT_STATE_OPTIONS } from '@kvd/state';
+import { SECTOR_BYTES } from '@kvd/storage';
+import t, { type Test, test } from 'tap';
+import { findMarkers } from '../../../test/support/file-search.js';
+import { until } from '../../../test/support/kvd-process.js';
+import {
+  apply,
+  BALLOT,
+  bytes,
+  call,
+  entry,
+  flush,
+  install,
+  kept,
+  put,
+  readSnapshot,
+  run,
+  scanAll,
+  scratch,
+  text,
+} from '../../state/test/helpers.js';
+import type { OpenedDirectory } from '../src/directory.js';
+import { openDirectory } from '../src/file-disk.js';
+import { verifyInProcess } from './disk-stubs.js';
+
+const STATE = { ...DEFAULT_STATE_OPTIONS, cacheBytes: 1024 * 1024, spanRevisions: 4 };
+const REQUEST = { replicaId: 1, initialCluster: '1=127.0.0.1:1', reserve: false, state: STATE };
+const SECRET = 'secret-secret-secret';
+const ERASE: Command = {
+  type: 'erase',
+  origin: { session: 0, sequence: 0, lowestUnanswered: 0 },
+  target: { type: 'prefix', prefix: bytes('patient/17/') },
+};
+
+verifyInProcess(t);
+
+const write = ({ log }: OpenedDirectory, batch: Persist): Promise<number> =>
+  call<number>((done) => log.write(batch, done));
+const purge = ({ purger }: OpenedDirectory, erasureId = 1): Promise<void> =>
+  call<void>((done) => purger.purge({ erasureId, slot: 0 }, done));
+
+/** A new directory whose log and state are at cluster version 7. */
+async function create(t: Test, witness = false): Promise<{ path: string; opened: OpenedDirectory }> {
+  const path = join(scratch(t), 'data');
+  const opened = await openDirectory(path, { ...REQUEST, witness });
+  const members = [{ ...opened.identity, role: 'voter' as const, address: '127.0.0.1:1' }];
+  const configuration = {
+    clusterId: 'cd'.repeat(16),
+    alpha: 16,
+    replaces: 0,
+    members,
+    acceptQuorum: 0,
+    level: 7,
+  };
+  const value = { type: 'configuration' as const, configuration };
+  const entries = [{ ...entry(1, ''), value }];
+  await write(opened, {
+    entries,
+    promised: BALLOT,
+    chosenThrough: 1,
+    configurations: [{ slot: 1, configuration }],
+  });
+  if (!witness) await apply(opened.state, value);
+  return { path, opened };
+}
+
+async function eraseAndScrub({ state }: OpenedDirectory): Promise<void> {
+  await run(state, [ERASE]);
+  await flush(state);
+  await until(() => state.erasures.scrubbedThrough === 1, 'the scrub');
+}
+
+test('the log and the earlier rounds of its WAL are purged, and a power failure meanwhile loses nothing', async (t) => {
+  const { path, opened } = await create(t, true);
+  for (let slot = 2; slot <= 9; slot += 1) await write(opened, { entries: [entry(slot, SECRET)] });
+  await write(opened, { entries: [], chosenThrough: 9, cutThrough: 9 });
+  await write(opened, { entries: [entry(10, 'only in the WAL')] });
+  t.match(findMarkers(path, [SECRET]), [/log\/\d+\.log$/, /log\/AHEAD$/]);
+  const crashed = join(path, '..', 'crashed');
+  cpSync(path, crashed, { recursive: true });
+
+  // The purge arrives while a write is in flight, and another write follows at once.
+  const written = call<number>((done) =>
+    opened.log.write({ entries: [entry(11, 'during')] }, () =>
+      opened.log.write({ entries: [entry(12, 'after')] }, done),
+    ),
+  );
+  await Promise.all([written, purge(opened)]);
+  t.same(findMarkers(path, [SECRET]), []);
+  await opened.close();
+
+  const contentsOf = async (directory: string): Promise<string[]> => {
+    const reopened = await openDirectory(directory, REQUEST);
+    const entries = await call<LogEntry[]>((done) => reopened.log.read(10, 20, 1e6, done));
+    await reopened.close();
+    return entries.map(({ value }) => (value.type === 'batch' ? text(value.bytes) : value.type));
+  };
+  t.same(await contentsOf(path), ['only in the WAL', 'during', 'after']);
+  // Of the sectors after the current round, one is still old, one is torn, and two are zeroed.
+  const wal = readFileSync(join(crashed, 'log', 'AHEAD'));
+  writeFileSync(join(crashed, 'log', 'AHEAD'), wal.fill(0, 2 * SECTOR_BYTES + 100, 5 * SECTOR_BYTES));
+  t.same(await contentsOf(crashed), ['only in the WAL']);
+});
+
+test('versions in all spans are purged, and so are values that history compaction deleted before', async (t) => {
+  const { path, opened } = await create(t);
+  const state = kept(opened.state);
+  const markers = ['compacted', 'compacted-large', 'version', 'large', 'current'].map((name) => `<${name}>`);
+  const large = (marker: string): string => marker.padEnd(2_000);
+  const flushToTables = async (): Promise<void> => {
+    await flush(state);
+    await call<void>((done) => state.store.purge({ ranges: [] }, done));
+  };
+  await run(state, [put('patient/17/a', '<compacted>'), put('patient/17/b', large('<compacted-large>'))]);
+  await run(state, [put('patient/18/b', large('kept'))]);
+  await flushToTables();
+  await run(state, [put('patient/17/a', '<version>'), put('patient/17/b', large('<large>'))]);
+  for (let i = 0; i < 200; i += 1) await run(state, [put('other', String(i))]);
+  await run(state, [{ type: 'compact', revision: state.revision }]);
+  await flush(state);
+  await until(() => state.diskHead.retainedHistory.compactedThrough > 5, 'the history compaction');
+  await flushToTables();
+  for (let i = 0; i < 9; i += 1) {
+    await run(state, [put('patient/17/a', '<version>')]);
+    await flush(state);
+  }
+  await run(state, [put('patient/17/a', '<current>')]);
+  await flushToTables();
+  await t.rejects(purge(opened), /not scrubbed/);
+  t.notOk(existsSync(join(path, 'purged')));
+  await eraseAndScrub(opened);
+  for (const marker of markers) t.not(findMarkers(path, [marker]).length, 0, `${marker} is still in a file`);
+
+  await purge(opened);
+  t.same(findMarkers(path, markers), []);
+  t.same(
+    (await scanAll(state)).map(({ key }) => text(key)),
+    ['other', 'patient/18/b'],
+  );
+  await call<void>((done) => state.scrub(done));
+  await opened.close();
+});
+
+test('a state that a snapshot replaced is purged, and one that is being installed delays the purge', async (t) => {
+  const [receiver, sender] = [await create(t), await create(t)];
+  for (const { opened } of [receiver, sender]) {
+    await run(opened.state, [put('patient/17/a', SECRET), put('patient/17/b', SECRET.padEnd(2_000))]);
+    await flush(opened.state);
+  }
+  await eraseAndScrub(sender.opened);
+  const reader = await call<SnapshotReader>((done) => sender.opened.state.openSnapshot(done));
+  const chunks = await readSnapshot(reader);
+  reader.close();
+  await install(receiver.opened.state, chunks, sender.opened.state.appliedThrough);
+  await until(() => receiver.opened.state.erasures.scrubbedThrough === 1, 'the old state to be deleted');
+  t.match(findMarkers(receiver.path, [SECRET]), [/in state\//, /in values\//]);
+  await purge(receiver.opened);
+  t.same(findMarkers(receiver.path, [SECRET]), []);
+
+  const installer = sender.opened.state.createInstaller();
+  for (const chunk of chunks) await call<void>((done) => installer.write(chunk, done));
+  await t.rejects(purge(sender.opened), /a snapshot is being installed/);
+  await Promise.all([receiver.opened.close(), sender.opened.close()]);
+});
+
+test('the result survives a restart and a dropped state, but not a quarantine', async (t) => {
+  const { path, opened } = await create(t);
+  await eraseAndScrub(opened);
+  t.equal(opened.purger.purgedThrough, 0);
+  await purge(opened);
+  t.same(opened.purger.quarantined, []);
+  opened.markStateCorrupt('a test');
+  await opened.close();
+
+  const dropped = await openDirectory(path, REQUEST);
+  t.equal(dropped.purger.purgedThrough, 1);
+  t.same(dropped.purger.quarantined, ['state-dropped']);
+  dropped.markLogCorrupt('a test');
+  await dropped.close();
+
+  const formatted = await openDirectory(path, REQUEST);
+  t.equal(formatted.purger.purgedThrough, 0);
+  t.notOk(existsSync(join(path, 'purged')));
+  t.same(formatted.purger.quarantined, ['set-aside/1-log-lost', 'state-dropped']);
+  await formatted.close();
+});
