@@ -68,6 +68,8 @@ export interface RestoreOverrides {
   readonly past?: AsyncIterable<WireEntry> | undefined;
   /** True if the entries come from another cluster, whose lease ids refer to different leases. */
   readonly isForeign?: boolean;
+  /** Whether to leave a key as it is now, given its past entry. */
+  readonly isSkipped?: (key: Uint8Array, past: WireEntry | null) => boolean;
   /** Called after each transaction with its keys. If this is set, a dry run does not list the changes. */
   readonly onPart?: (keys: readonly KeyToRestore[]) => Promise<void> | void;
 }
@@ -79,7 +81,7 @@ export async function restoreWith(
     readonly transact: Transact;
   },
   options: RestoreOptions,
-  { past: suppliedEntries, isForeign: isFromOtherCluster = false, onPart }: RestoreOverrides = {},
+  { past: suppliedEntries, isForeign: isFromOtherCluster = false, isSkipped, onPart }: RestoreOverrides = {},
 ): Promise<RestoreResult> {
   checkOptions(options, ['key', 'prefix', 'revision', 'at', 'dryRun', 'ifUnchangedSince']);
   const dryRun = checkFlag('dryRun', options.dryRun);
@@ -134,6 +136,7 @@ export async function restoreWith(
     hasLease,
     readTimeMs: () => kv.now(commonOptionsOf(options)),
     isPastErased: suppliedEntries === undefined ? erasedPastFinder(changesAfterPast()) : undefined,
+    isSkipped,
   };
   const reason = options.reason ?? restoreReason(pastRevision);
   const changes: RestoreResult['changes'][number][] = [];

@@ -14,7 +14,13 @@ export {
   readArchive,
   readBase,
 } from './archive/archive.js';
-export { restoreFromArchive, bootstrapFromRestoredState } from './archive/point-in-time.js';
+export { ArchivePurger } from './archive/archive-purger.js';
+export {
+  EMPTY_PURGE_RECORD,
+  isPurgeOutstanding,
+  readPurgeRecord,
+} from './archive/purge-record.js';
+export { restoreFromArchive, bootstrapFromRestoredState, unpurgedErasures } from './archive/point-in-time.js';
 export {
   type DecodedLogItem,
   encodeLogItem,
@@ -25,8 +31,11 @@ export {
 export { readSegmentBlocks, SegmentBuilder } from './archive/segments.js';
 export type { BaseBackup, RecoveryWindow } from './archive/recovery-windows.js';
 export { BackupDecoder, type CheckedBackup } from './backup/backup-decoder.js';
-export { type BackupProgress, checkBackup, entriesOfBackup, restoreBackup } from './backup/backup-source.js';
+export { type BackupProgress, checkBackup, entriesOfBackup, erasuresOfBackup, restoreBackup } from './backup/backup-source.js';
 export { BackupWriter } from './backup/backup-writer.js';
+export { erasedKeyFilter, missingErasures, type RestorePoint } from './erasure/missing-erasures.js';
+export { type ReappliedErasures, reapplyErasures, restorePointOf } from './erasure/reapply-erasures.js';
+export { restoreBackupWithErasures } from './erasure/restore-with-erasures.js';
 export type { DescribedCommand, DescribedValue } from './recover/describe-commands.js';
 export type { SlotStatus } from './recover/log-analysis.js';
 export type { PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from './recover/plan.js';
@@ -41,4 +50,5 @@ export {
   type BootstrapRequest,
 } from './bootstrap/bootstrap-cluster.js';
 export { DEFAULT_REVISION_STEP, SLOT_STEP } from './bootstrap/convert-snapshot.js';
+export { entriesOfState } from './backup/state-entries.js';
 export { ArchiveError, BackupError } from '@kvd/storage';

@@ -1,6 +1,6 @@
 /** @kvd/state: the deterministic state machine, and how its state is stored, read and snapshotted. */
 export { describeLoggedCommand } from './apply/apply-errors.js';
-export { type DecodedCommand, decodeSlot, type PlainCommand } from './apply/batches.js';
+export { type DecodedCommand, decodeSlot, type PlainCommand, plainCommandOf } from './apply/batches.js';
 export { CommandDispatcher } from './apply/command-dispatcher.js';
 export { RevisionCommitter } from './apply/revision-committer.js';
 export { SlotApplier } from './apply/slot-applier.js';

@@ -6,12 +6,15 @@
  * A base snapshot is a full backup on which the archived log is replayed. A slot is a position in the log. If the
  * replicas truncate slots before they are archived, the archive has a gap. A recovery window is a range of the log
  * without gaps, together with its base snapshots, so each gap starts a new window.
+ *
+ * After an erasure, the follower takes a new base snapshot, and `ArchivePurger` deletes everything before it.
  */
 import { KvdError } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
 import type {
   ArchiveDirectory,
   ArchiveProgress,
+  ArchivePurger,
   BaseBackup,
   PendingArchiveFile as ArchiveFile,
   RecoveryWindow,
@@ -41,11 +44,15 @@ const GAP_TIMEOUT_MS = 20_000;
  * Log growth triggers a new base snapshot only above this size. A log of this size is replayed within a minute or two.
  */
 const LOG_BYTES_MIN = 128 * 1024 * 1024;
-/** Interval between attempts to take a base snapshot. */
+/** Interval between attempts to take a base snapshot. All erasures in this interval share one. */
 const BASE_RETRY_MS = 30_000;
 /** How often to check whether the archived log has reached a new base snapshot. */
 const BASE_POLL_MS = 100;
 
+/** How long a purge that has failed waits before its next attempt. */
+const PURGE_RETRY_MS = 10_000;
+
+const ERASURE_REASON = 'an erasure must be purged';
 const RELEASE_TOO_OLD = 'the replica runs a kvd release older than 0.3.0, which does not support archiving';
 
 /** Prints an event for the operator: its name and `fields` in JSON output, or else `message`. */
@@ -65,6 +72,7 @@ export class ArchiveFollower {
   readonly #options: FollowerOptions;
   readonly #sources: SourceSelector;
   readonly #log: LogWriter;
+  readonly #purger: ArchivePurger;
   /** The latest base snapshot of the current recovery window. */
   #base: BaseBackup | null;
   #isTakingBase = false;
@@ -82,9 +90,13 @@ export class ArchiveFollower {
   #truncatedSinceMs: number | null = null;
   /** The time since which the current recovery window has had no base snapshot, and so nothing to restore. */
   #withoutBaseSinceMs = Date.now();
-  /** The run of #maintain() that is in progress, if any. */
+  /** The run of #maintain() or #purge() that is in progress, if any. */
   #maintenance: Promise<void> | null = null;
   #lastMaintenanceMs = Number.NEGATIVE_INFINITY;
+  /** The earliest time for the next attempt to purge. */
+  #nextPurgeMs = 0;
+  /** True if the `erasure` event has been reported since the last purge. */
+  #hasReportedErasure = false;
 
   private constructor(
     recovery: RecoveryModule,
@@ -93,7 +105,9 @@ export class ArchiveFollower {
     clusterId: string,
     lastWindow: RecoveryWindow | null,
     progress: ArchiveProgress | null,
+    purger: ArchivePurger,
   ) {
+    this.#purger = purger;
     this.#recovery = recovery;
     this.#directory = directory;
     this.#options = options;
@@ -119,6 +133,7 @@ export class ArchiveFollower {
       clusterId,
       lastWindow ?? null,
       await directory.readProgress(),
+      await recovery.ArchivePurger.open(directory),
     );
   }
 
@@ -133,6 +148,8 @@ export class ArchiveFollower {
       revision: progress?.revision ?? 0,
       gaps: this.#gaps,
       baseMs: latestBase?.wallMs ?? 0,
+      isPurgeOutstanding: this.#purger.isOutstanding,
+      purgedThrough: this.#purger.purgedThrough,
     };
   }
 
@@ -143,6 +160,8 @@ export class ArchiveFollower {
   async run(): Promise<void> {
     const { signal } = this.#options;
     while (!signal.aborted) {
+      // A purge that has its base snapshot, as after a crash, is finished even if no replica responds.
+      if (this.#maintenance === null && this.#isPurgeDue()) await this.#purge();
       const selection = await this.#sources.find(this.#log.nextSlot, this.#clusterId);
       if (signal.aborted) break;
       // `nobody`: no replica can serve as the source of the log right now.
@@ -151,17 +170,7 @@ export class ArchiveFollower {
         continue;
       }
       await this.#checkCluster(selection.source);
-      // `cut`: every reachable replica has truncated the next slot. An unreachable one may still have it, so wait a
-      // while before accepting a gap.
-      if (selection.type === 'cut') {
-        const { missing: unreachable } = selection;
-        this.#truncatedSinceMs ??= performance.now();
-        if (unreachable.length > 0 && performance.now() - this.#truncatedSinceMs < GAP_TIMEOUT_MS) {
-          await this.#wait(`only ${unreachable.join(', ')} may still have slot ${this.#log.nextSlot}`);
-          continue;
-        }
-        await this.#recordGap(unreachable);
-      }
+      if (selection.type === 'cut' && !(await this.#skipTruncatedSlots(selection.source, selection.missing))) continue;
       this.#truncatedSinceMs = null;
       await this.#follow(selection.source);
     }
@@ -182,15 +191,49 @@ export class ArchiveFollower {
   }
 
   /**
+   * Every reachable replica has truncated the next slot. Returns true if the archive now continues without it, and
+   * false after waiting, because one of the `unreachable` replicas may still have it.
+   */
+  async #skipTruncatedSlots({ address }: Source, unreachable: readonly string[]): Promise<boolean> {
+    // Replicas that purge do not wait for an archive, and that is no reason for a delay or an alert. The erasure table
+    // is read from the beginning of a backup, because the archiver's token may have no other permission.
+    try {
+      const backup = fetchBytes(address, '/v1/snapshot?consistency=stale', this.#options);
+      const erasures = await this.#recovery.erasuresOfBackup(backup);
+      const { nextSlot, progress } = this.#log;
+      if (await this.#purger.onTruncated(nextSlot ?? 0, erasures, progress?.completeMs ?? 0)) {
+        this.#restartLog();
+        await this.#reportErasure();
+        return true;
+      }
+    } catch (error) {
+      this.#sources.recordFailure(address);
+      if (!this.#options.signal.aborted) await this.#wait(`cannot check for erasures: ${fsErrorReason(error)}`);
+      return false;
+    }
+    this.#truncatedSinceMs ??= performance.now();
+    if (unreachable.length > 0 && performance.now() - this.#truncatedSinceMs < GAP_TIMEOUT_MS) {
+      await this.#wait(`only ${unreachable.join(', ')} may still have slot ${this.#log.nextSlot}`);
+      return false;
+    }
+    await this.#recordGap(unreachable);
+    return true;
+  }
+
+  /** Continues from whichever slot the next replica offers, in a new recovery window. */
+  #restartLog(): void {
+    this.#log.nextSlot = null;
+    this.#withoutBaseSinceMs = Date.now();
+    this.#forgetBase();
+  }
+
+  /**
    * Records a gap in the log. `unreachable` lists the replicas that did not respond and may still have the slots.
    */
   async #recordGap(unreachable: readonly string[]): Promise<void> {
     const { nextSlot } = this.#log;
-    // Continue from whichever slot the next replica offers.
-    this.#log.nextSlot = null;
+    this.#restartLog();
     this.#gaps += 1;
-    this.#withoutBaseSinceMs = Date.now();
-    this.#forgetBase();
     const cause =
       unreachable.length === 0
         ? `no replica has slot ${nextSlot} any more`
@@ -217,6 +260,7 @@ export class ArchiveFollower {
       for await (const bytes of fetchBytes(source.address, path, options)) {
         timer.refresh();
         for (const decoded of decoder.push(bytes)) {
+          if (decoded.item.type === 'entry') await this.#purger.onEntry(decoded.item.slot, decoded.item.value);
           await this.#log.consume(decoded);
           // `origin` is the stream's header, with the replica's kvd version. `complete` is a heartbeat.
           if (decoded.item.type === 'origin') version = decoded.item.version;
@@ -254,11 +298,48 @@ export class ArchiveFollower {
     }
     this.#isFollowing = true;
     this.#lastWaitReason = '';
-    const baseReason = newBaseReason(this.#base, version, this.#log.bytes);
+    const hasNewErasure = this.#purger.hasEraseAfter(this.#base?.slot ?? 0);
+    if (hasNewErasure) await this.#reportErasure();
+    const baseReason = newBaseReason(this.#base, version, this.#log.bytes) || (hasNewErasure ? ERASURE_REASON : '');
     if (baseReason !== '' && !this.#isTakingBase && performance.now() >= this.#nextBaseMs)
       void this.#takeBase(source, baseReason);
-    if (this.#maintenance === null && performance.now() - this.#lastMaintenanceMs >= MAINTENANCE_INTERVAL_MS)
+    // Both replace segments, so they never overlap.
+    if (this.#maintenance !== null) return;
+    if (this.#isPurgeDue()) this.#maintenance = this.#purge();
+    else if (performance.now() - this.#lastMaintenanceMs >= MAINTENANCE_INTERVAL_MS)
       this.#maintenance = this.#maintain();
+  }
+
+  async #reportErasure(): Promise<void> {
+    if (this.#hasReportedErasure) return;
+    this.#hasReportedErasure = true;
+    const message = 'an erasure must be purged: a new base snapshot will replace all earlier recovery points';
+    await this.#options.report('erasure', {}, message);
+  }
+
+  #isPurgeDue(): boolean {
+    if (this.#base === null || this.#isTakingBase || performance.now() < this.#nextPurgeMs) return false;
+    return this.#purger.isDue(this.#base.slot);
+  }
+
+  /** Deletes the files from before the base snapshot that contains the erasures. */
+  async #purge(): Promise<void> {
+    const { report } = this.#options;
+    try {
+      const outcome = await this.#purger.purge();
+      if (outcome.type === 'needs-base') this.#forgetBase();
+      else this.#hasReportedErasure = false;
+      if (outcome.type === 'purged') {
+        const { erasureId, slot, files } = outcome;
+        const message = `purged through erasure ${erasureId}: deleted ${files} files, so the archive now starts at slot ${slot}`;
+        await report('purged', { erasure: erasureId, slot, files }, message);
+      }
+    } catch (error) {
+      this.#nextPurgeMs = performance.now() + PURGE_RETRY_MS;
+      const reason = fsErrorReason(error);
+      await report('trouble', { reason }, `cannot purge the archive: ${reason}`);
+    }
+    this.#maintenance = null;
   }
 
   /** Deletes expired files and merges small ones. Also detects that files already written have disappeared. */
@@ -298,6 +379,7 @@ export class ArchiveFollower {
     const recovery = this.#recovery;
     const log = this.#log;
     this.#isTakingBase = true;
+    const { firstSlot: firstSlotAtStart } = log;
     const decoder = new recovery.BackupDecoder();
     let file: ArchiveFile | undefined;
     try {
@@ -306,11 +388,21 @@ export class ArchiveFollower {
         decoder.push(bytes);
         await file.write(bytes);
       }
-      const { appliedThrough: slot } = decoder.finish().header.head;
+      const { header, erasures } = decoder.finish();
+      const { appliedThrough: slot } = header.head;
       // Wait until the archived log reaches the snapshot. A snapshot beyond the end of the log would look like a gap.
       while (log.savedThrough < slot) await sleep(BASE_POLL_MS, undefined, { signal });
       // The log can be replayed on the snapshot only if it includes the slot that follows the snapshot.
-      if (slot + 1 < log.firstSlot) throw unavailable('the log restarted after a gap in the meantime');
+      if (slot + 1 < log.firstSlot || log.nextSlot === null) throw unavailable('the log restarted after a gap in the meantime');
+      const hasUnpurgedErasures = await this.#purger.onErasureTable(erasures);
+      // The erase commands were rejected or were retries. Their snapshots must not fill the disk.
+      if (baseReason === ERASURE_REASON && !hasUnpurgedErasures) {
+        await file.discard();
+        await this.#purger.onNothingErased(slot);
+        this.#hasReportedErasure = false;
+        await report('nothing-erased', { slot }, 'the erase commands erased nothing: the archive is unchanged');
+        return;
+      }
       const name = recovery.baseName(slot);
       await file.commit(name);
       this.#base = await recovery.readBase(this.#directory, { name, slot });
@@ -330,7 +422,9 @@ export class ArchiveFollower {
       if (!signal.aborted) await report('no-base', { reason }, `cannot take a base snapshot: ${reason}`);
     } finally {
       this.#isTakingBase = false;
-      this.#nextBaseMs = performance.now() + BASE_RETRY_MS;
+      // If the log has restarted in the meantime, nothing of it can be restored until the next snapshot.
+      const hasLogRestarted = log.nextSlot === null || log.firstSlot !== firstSlotAtStart;
+      this.#nextBaseMs = hasLogRestarted && this.#base === null ? 0 : performance.now() + BASE_RETRY_MS;
     }
   }
 

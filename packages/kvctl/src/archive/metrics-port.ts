@@ -14,6 +14,10 @@ export interface ArchiveMetrics {
    * Wall-clock time of the last base snapshot (the full backup on which the log is replayed), or 0 if there is none.
    */
   readonly baseMs: number;
+  /** True while the archive may contain values that have been erased. */
+  readonly isPurgeOutstanding: boolean;
+  /** The last erasure whose values have been purged from the archive. */
+  readonly purgedThrough: number;
 }
 
 export interface HostPort {
@@ -57,7 +61,8 @@ export async function serveMetrics(address: HostPort, read: () => ArchiveMetrics
   };
 }
 
-export function metricsText({ behindMs, revision, gaps, baseMs }: ArchiveMetrics): string {
+export function metricsText(metrics: ArchiveMetrics): string {
+  const { behindMs, revision, gaps, baseMs, isPurgeOutstanding, purgedThrough } = metrics;
   const lines = [
     ['behind_seconds', 'gauge', 'Age of the latest point in time that can be restored', behindMs / 1_000],
     ['revision', 'gauge', 'The last revision in the archive', revision],
@@ -68,6 +73,8 @@ export function metricsText({ behindMs, revision, gaps, baseMs }: ArchiveMetrics
       'Unix time at which the last base snapshot was taken',
       baseMs / 1_000,
     ],
+    ['purge_outstanding', 'gauge', '1 while the archive may contain erased values', Number(isPurgeOutstanding)],
+    ['purged_erasure', 'gauge', 'The last erasure that was purged, with all recovery points before it', purgedThrough],
   ] as const;
   return lines
     .map(([name, type, help, value]) => {

@@ -140,9 +140,9 @@ export const timeOption = (
   return { yargs: (name) => ({ ...yargs(name), conflicts: conflictingOption }) };
 };
 
-/** The --scratch option: where commands that read a point-in-time recovery archive put their temporary files. */
+/** The --scratch option: where commands that restore a backup or an archive put their temporary files. */
 export const scratch = read(
-  'working directory for restoring the archived state [the temporary directory]',
+  'working directory for restoring the old state [the temporary directory]',
   parseScratchDirectory,
 );
 

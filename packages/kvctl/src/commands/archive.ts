@@ -7,9 +7,11 @@
  *
  * Each command is keyed by its usage string. `withRecoveryModule()` imports @kvd/recovery on demand.
  */
-import type { ArchiveReport } from '@kvd/recovery';
+import type { ArchiveDirectory, ArchiveReport } from '@kvd/recovery';
 import { parseMetricsAddress, serveMetrics } from '../archive/metrics-port.js';
-import { withRecoveryModule } from '../backup/with-recovery.js';
+import { erasuresOption, readErasuresFile, reappliedOutput } from '../backup/erasures-file.js';
+import { withScratchDirectory } from '../backup/scratch-directory.js';
+import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
 import { printRestored } from '../backup/print-restored.js';
 import { CONNECTION_OPTIONS } from '../cli/define/globals.js';
 import { timeOption, number, read, scratch, parseDurationMs, text } from '../cli/option-kinds.js';
@@ -76,12 +78,10 @@ export const ARCHIVE_COMMANDS: CommandRows = {
     globalOptions: [],
     options: { directory },
     run: (context, args) =>
-      withRecoveryModule(async (recovery) =>
-        printArchiveReport(
-          context,
-          await recovery.readArchive(new recovery.ArchiveDirectory(args.directory)),
-        ),
-      ),
+      withRecoveryModule(async (recovery) => {
+        const archiveDirectory = new recovery.ArchiveDirectory(args.directory);
+        return printArchiveReport(context, recovery, archiveDirectory, await recovery.readArchive(archiveDirectory));
+      }),
   }),
 
   'archive check <directory>': command({
@@ -93,6 +93,8 @@ export const ARCHIVE_COMMANDS: CommandRows = {
         const archiveDirectory = new recovery.ArchiveDirectory(args.directory);
         return printArchiveReport(
           context,
+          recovery,
+          archiveDirectory,
           await withProgress('checking', 'files', (onProgress) =>
             recovery.checkArchive(archiveDirectory, onProgress),
           ),
@@ -110,18 +112,21 @@ export const ARCHIVE_COMMANDS: CommandRows = {
       ),
       revision: number('restore to this revision'),
       ...NEW_CLUSTER_OPTIONS,
+      erasures: erasuresOption,
       scratch,
     },
     run: (context, { at: atMs, revision, ...args }) =>
       withRecoveryModule(async (recovery) => {
         // Throws on an operating system on which replicas cannot run.
         requireReplicaPlatform();
+        const listed = await readErasuresFile(args.erasures);
         const elapsed = stopwatch();
+        await withScratchDirectory(args.scratch, 'restore', async (scratchPath) => {
         const restored = await withProgress('reading', 'keys', (onProgress) =>
           recovery.restoreFromArchive(
             args.directory,
             { atMs, revision },
-            { scratch: args.scratch, onProgress },
+            { scratch: scratchPath, onProgress },
           ),
         );
         try {
@@ -129,6 +134,12 @@ export const ARCHIVE_COMMANDS: CommandRows = {
           // hash. `changedMs` is when the restored revision was created.
           const { clusterId, state, comparedThrough, changedMs } = restored;
           const { appliedThrough: slot, revision: oldRevision } = state;
+          // The latest point already includes every erasure in the log.
+          const afterSlot = (atMs ?? revision) === undefined ? slot + 1 : slot;
+          const unpurged = await recovery.unpurgedErasures(args.directory, afterSlot, { scratch: scratchPath });
+          const point = recovery.restorePointOf(state, restored.wallMs);
+          const reapplied = await recovery.reapplyErasures(state, point, unpurged, listed ?? []);
+          const erased = reappliedOutput(listed !== undefined || reapplied.applied > 0 ? reapplied : undefined);
           // Writes the data directories of the new cluster, one for each member in --peers, below --data.
           const cluster = await recovery.bootstrapFromRestoredState(
             restored,
@@ -148,14 +159,16 @@ export const ARCHIVE_COMMANDS: CommandRows = {
             comparedThrough >= slot
               ? "verified against the replicas' state"
               : `verified against the replicas' state up to slot ${comparedThrough} of ${slot}`;
-          await printRestored(context, cluster, { archive, ms }, [
+          await printRestored(context, cluster, { archive, ...erased.fields, ms }, [
             `restored ${cluster.keys} keys as of ${pointInTimeText(oldRevision, changedMs, atMs)}`,
             `${verificationText}, in ${elapsedText}`,
+            ...erased.lines,
             `new cluster ${cluster.clusterId}, revision ${cluster.revision}`,
           ]);
         } finally {
           await restored.close();
         }
+        });
       }),
   }),
 };
@@ -166,6 +179,8 @@ export const ARCHIVE_COMMANDS: CommandRows = {
  */
 async function printArchiveReport(
   { out }: Context,
+  recovery: RecoveryModule,
+  archiveDirectory: ArchiveDirectory,
   { clusterId, windows, segments, bytes, damagedFiles }: ArchiveReport,
 ): Promise<ExitCode> {
   const last = windows.at(-1);
@@ -178,9 +193,22 @@ async function printArchiveReport(
     bytes,
   };
   const gaps = gapsOf({ windows, segments });
+  const purgeRecord = (await recovery.readPurgeRecord(archiveDirectory)) ?? recovery.EMPTY_PURGE_RECORD;
+  const purge = {
+    purgedThrough: purgeRecord.purgedThrough,
+    purgeOutstanding: recovery.isPurgeOutstanding(purgeRecord),
+    // False again once retention has deleted the base backup of that purge.
+    shortenedByErasure: windows[0]?.bases[0]?.slot === purgeRecord.shortenedToSlot,
+  };
   const lines = [
     (await import('../io/fitted-table.js')).fieldsTable(fields),
     ...(last === undefined ? ['nothing can be restored until archive run has taken a base snapshot'] : []),
+    ...(purge.shortenedByErasure
+      ? [`SHORTENED: an erasure has removed the recovery points before ${fields.from}`]
+      : []),
+    ...(purge.purgeOutstanding
+      ? ['PURGE OUTSTANDING: the files may contain erased values until archive run has replaced them with a new base snapshot']
+      : []),
     ...gaps.map(({ from, to, afterRevision, beforeRevision }) =>
       beforeRevision === null
         ? `GAP: nothing after ${from} can be restored (after revision ${afterRevision}) until archive run has taken a new base snapshot`
@@ -188,7 +216,7 @@ async function printArchiveReport(
     ),
     ...damagedFiles.map(({ name, reason }) => `DAMAGED: ${name}: ${reason.replace(`${name}: `, '')}`),
   ];
-  await out.result({ ...fields, gaps, damages: damagedFiles }, lines.join('\n'));
+  await out.result({ ...fields, ...purge, gaps, damages: damagedFiles }, lines.join('\n'));
   return damagedFiles.length === 0 && last !== undefined && gaps.length === 0 ? EXIT.done : EXIT.negative;
 }
 

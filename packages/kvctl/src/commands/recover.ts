@@ -6,9 +6,8 @@
  * Recovery also helps when a command in the log fails to apply and so stops the replicas: --skip leaves it out.
  */
 import type { Recovery } from '@kvd/recovery';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { erasuresOption, readErasuresFile, reappliedOutput } from '../backup/erasures-file.js';
+import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { parseSkip, skippedJson } from '../backup/skipped-commands.js';
 import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
 import { flag, variadic, optionalText, repeatable } from '../cli/option-kinds.js';
@@ -59,10 +58,12 @@ export const RECOVER_COMMANDS: CommandRows = {
       'delete-key': repeatable(
         'delete this key from the new cluster, because it would also stop that cluster',
       ),
+      erasures: erasuresOption,
       scratch: survivorOptions.scratch,
     },
-    run: (context, args) =>
-      withRecovery(context, args, async (recovery, { DEFAULT_REVISION_STEP }) => {
+    run: async (context, args) => {
+      const erasures = await readErasuresFile(args.erasures);
+      return withRecovery(context, args, async (recovery, { DEFAULT_REVISION_STEP }) => {
         const { nothingLost, skipped } = recovery.plan;
         const deleteKeys = args.deleteKey.map((key) => parseBytes(key, context.encoding));
         const lossLines = (await importPlanFormatter()).possibleLossText(recovery.plan);
@@ -76,8 +77,10 @@ export const RECOVER_COMMANDS: CommandRows = {
         const {
           clusterId,
           directories: createdDirectories,
+          reapplied,
           ...newState
-        } = await recovery.bootstrap({ directory, members, revisionStep, deleteKeys });
+        } = await recovery.bootstrap({ directory, members, revisionStep, deleteKeys, erasures });
+        const erased = reappliedOutput(reapplied);
         // An incarnation is the identity of a data directory, like a member ID in etcd.
         const directories = createdDirectories.map(({ replicaId, incarnation, path }) => ({
           replica: replicaId,
@@ -89,6 +92,7 @@ export const RECOVER_COMMANDS: CommandRows = {
           ...directories.map(({ replica, path }) => `  replica ${replica}: ${path}`),
           ...lossLines,
           ...deleteKeys.map((key) => `DELETED: the key ${printable(key)}`),
+          ...erased.lines,
           'An archive of the old cluster does not follow this one: give kvctl archive run a new directory.',
         ];
         await context.out.result(
@@ -99,10 +103,12 @@ export const RECOVER_COMMANDS: CommandRows = {
             directories,
             skipped: skipped.map(skippedJson),
             deletedKeys: args.deleteKey,
+            ...erased.fields,
           },
           lines.join('\n'),
         );
-      }),
+      });
+    },
   }),
 };
 
@@ -114,16 +120,7 @@ function withRecovery<T>(
 ): Promise<T> {
   const skipRequests = skip.map(parseSkip);
   requireReplicaPlatform();
-  return withRecoveryModule(async (recoveryModule) => {
-    const scratchDir = makeScratch(scratch ?? tmpdir());
-    const removeScratch = (): void => rmSync(scratchDir, { recursive: true, force: true });
-    const onSignal = (signal: NodeJS.Signals): void => {
-      removeScratch();
-      // This handler ran once and is now removed, so raising the signal again ends the process in the default way.
-      process.kill(process.pid, signal);
-    };
-    process.once('SIGINT', onSignal).once('SIGTERM', onSignal);
-    try {
+  return withRecoveryModule((recoveryModule) => withScratchDirectory(scratch, 'recover', async (scratchDir) => {
       // `onWait` gets the reason while recovery waits for the disk, and null when it continues.
       const recovery = await recoveryModule.openRecovery(directories, {
         scratch: scratchDir,
@@ -137,17 +134,5 @@ function withRecovery<T>(
       } finally {
         await recovery.close();
       }
-    } finally {
-      process.off('SIGINT', onSignal).off('SIGTERM', onSignal);
-      removeScratch();
-    }
-  }, 'RECOVER');
-}
-
-function makeScratch(parent: string): string {
-  try {
-    return mkdtempSync(join(parent, 'kvctl-recover-'));
-  } catch (error) {
-    throw refused(`the directories cannot be copied to ${parent}: ${(error as Error).message}`);
-  }
+  }), 'RECOVER');
 }

@@ -4,17 +4,19 @@
  * own history of revisions, from a backup file, or from an archive (a continuous backup, which can be read as of any
  * time).
  */
-import { type KvdClient, restoreWith } from '@kvd/client';
+import { type KvdClient, KvdError, restoreWith } from '@kvd/client';
 import {
   type Entry,
+  type Erasure,
   type KeyToRestore,
   prefixEnd,
   rangeOfKey,
   restoreChangeJson,
   restoreCountsJson,
-  type ScanPage,
 } from '@kvd/protocol';
-import type { KvState } from '@kvd/state';
+import type { RestorePoint } from '@kvd/recovery';
+import { erasuresOption, readErasuresFile } from '../backup/erasures-file.js';
+import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { withRecoveryModule } from '../backup/with-recovery.js';
 import { KEY_WRITE_OPTIONS } from '../cli/define/globals.js';
 import { timeOption, flag, optionalText, number, scratch } from '../cli/option-kinds.js';
@@ -36,6 +38,7 @@ export const RESTORE_COMMANDS: CommandRows = {
       at: timeOption('restore to this time, such as 2026-01-31T12:00:00Z; local time without the Z'),
       archive: optionalText('read the keys from this archive, with --revision or --at'),
       backup: optionalText('read the keys from this backup file'),
+      erasures: erasuresOption,
       scratch,
       'dry-run': flag('only show what would change'),
       'if-unchanged-since': number('do nothing if any of the keys changed after this revision [now]'),
@@ -45,15 +48,22 @@ export const RESTORE_COMMANDS: CommandRows = {
     run: async (context, { prefix, key, inParts, dryRun, ifUnchangedSince, ...args }) => {
       const { out } = context;
       const { selector, bounds } = selectKeys(context, key, prefix);
-      // Null if the old values come from the cluster's own history.
-      const source = await openSource(args, bounds);
-      try {
+      const listed = await readErasuresFile(args.erasures);
+      // `source` is null if the old values come from the cluster's own history.
+      await withSource(args, bounds, async (source) => {
         if (source !== null && args.at !== undefined)
           out.log(`as of ${pointInTimeText(source.revision, source.changedMs, args.at)}`);
         await context.withClient(async (client) => {
           const revision = source?.revision ?? (await revisionOf(context, client, args)) ?? 0;
           // True if the backup or archive comes from another cluster, whose lease ids refer to different leases.
           const isFromOtherCluster = source !== null && source.clusterId !== (await clusterIdOf(context));
+          const isErased = await erasedKeyFilterOf(context, client, source, revision, listed);
+          let erasedCount = 0;
+          const isSkipped = (keyBytes: Uint8Array, past: Entry | null): boolean => {
+            if (!isErased(keyBytes, past)) return false;
+            erasedCount += 1;
+            return true;
+          };
           let restoredCount = 0;
           // Called with the keys of each transaction. There are several transactions only with --in-parts.
           const onPart = async (keys: readonly KeyToRestore[]): Promise<void> => {
@@ -75,13 +85,12 @@ export const RESTORE_COMMANDS: CommandRows = {
           const result = await restoreWith(client, options, {
             past: source?.entries,
             isForeign: isFromOtherCluster,
+            isSkipped,
             onPart,
           });
-          await printResult(context, result, { dryRun, inParts });
+          await printResult(context, result, { dryRun, inParts, erasedCount });
         });
-      } finally {
-        await source?.close();
-      }
+      });
     },
   }),
 };
@@ -115,7 +124,7 @@ function selectKeys(
 async function printResult(
   { out }: Context,
   result: Awaited<ReturnType<typeof restoreWith>>,
-  { dryRun, inParts }: { readonly dryRun: boolean; readonly inParts: boolean },
+  { dryRun, inParts, erasedCount }: { readonly dryRun: boolean; readonly inParts: boolean; readonly erasedCount: number },
 ): Promise<void> {
   const {
     put,
@@ -123,12 +132,12 @@ async function printResult(
     same,
     withoutLease,
     expired = 0,
-    erased,
     transactions,
     ifUnchangedSince: comparedAtRevision,
   } = result;
-  const counts = restoreCountsJson({ put, deleted, same, withoutLease, expired, ...defined({ erased }) });
-  const erasedText = erased === undefined ? '' : `, ${erased} left as they are because their past was erased`;
+  const erased = erasedCount + (result.erased ?? 0);
+  const counts = restoreCountsJson({ put, deleted, same, withoutLease, expired, ...(erased > 0 && { erased }) });
+  const erasedText = erased === 0 ? '' : `, ${erased} left as they are because their past was erased`;
   const lostLeaseText = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
   const expiredText = expired === 0 ? '' : `, ${expired} expired and not restored`;
   const transactionsText = transactions > 1 ? `, in ${transactions} transactions (--in-parts)` : '';
@@ -142,6 +151,38 @@ async function printResult(
       { revision: result.revision, ...counts, ...(inParts && { transactions }) },
       `${put} restored${lostLeaseText}, ${deleted} deleted, ${same} unchanged${expiredText}${erasedText}, revision ${result.revision}`,
     );
+}
+
+/**
+ * Returns a predicate for the keys that were erased after the restored point. A backup or an archive is checked against
+ * the cluster's own erasures too, so that forgetting --erasures brings back no erased value.
+ */
+async function erasedKeyFilterOf(
+  context: Context,
+  client: KvdClient,
+  source: KeyRestoreSource | null,
+  revision: number,
+  listed: readonly Erasure[] | undefined,
+): Promise<(key: Uint8Array, past: Entry | null) => boolean> {
+  if (source === null && listed === undefined) return () => false;
+  const own = source === null ? [] : await erasuresOfCluster(context, client, listed !== undefined);
+  const point = source?.point ?? { revision, wallMs: null, erasures: [] };
+  return withRecoveryModule(async ({ erasedKeyFilter, missingErasures }) =>
+    erasedKeyFilter(missingErasures(point, source?.unpurged ?? [], listed ?? [], own)),
+  );
+}
+
+/** The erasures that the token may see. A cluster whose version is too low for erasures has none. */
+async function erasuresOfCluster({ out, stop }: Context, client: KvdClient, hasList: boolean): Promise<readonly Erasure[]> {
+  try {
+    return (await client.erasures(defined({ signal: stop }))).erasures;
+  } catch (error) {
+    if (!(error instanceof KvdError)) throw error;
+    if (error.code !== 'KVD_FORBIDDEN' && error.code !== 'KVD_LEVEL_TOO_LOW') throw error;
+    if (error.code === 'KVD_FORBIDDEN' && !hasList)
+      out.log('kvctl: this token may not list erasures, so erased values may be restored; use --erasures');
+    return [];
+  }
 }
 
 async function clusterIdOf(context: Context): Promise<string | undefined> {
@@ -168,21 +209,22 @@ interface KeyRestoreSource {
   readonly changedMs?: number | null;
   /** In key order. */
   readonly entries: AsyncIterable<Entry>;
-  close(): Promise<unknown>;
+  readonly point: RestorePoint;
+  /** The erasures that an archive knows of, but has not purged yet. */
+  readonly unpurged: readonly Erasure[];
 }
 
-const PAGE_TIMEOUT_MS = 60_000;
-
 /**
- * Validates the options that select the source, and opens the backup or archive. Returns null if the keys come from the
- * history of the cluster.
+ * Validates the options that select the source, and runs `work` while the backup or archive is open. `work` gets null if
+ * the keys come from the history of the cluster.
  *
  * @throws CliError usage, refused
  */
-async function openSource(
+async function withSource(
   { archive, backup, at: atMs, revision, scratch }: SourceArgs,
   keyRange: KeyRangeToRestore,
-): Promise<KeyRestoreSource | null> {
+  work: (source: KeyRestoreSource | null) => Promise<void>,
+): Promise<void> {
   const hasPointInTime = (revision ?? atMs) !== undefined;
   if (archive !== undefined && backup !== undefined)
     throw usage('--archive and --backup are mutually exclusive');
@@ -191,9 +233,14 @@ async function openSource(
       throw usage('a backup is a single point in time: --revision and --at cannot be combined with --backup');
     if (backup === '-') throw usage('--backup needs a file, because it is read twice');
     return withRecoveryModule(async ({ checkBackup, entriesOfBackup }) => {
-      const { clusterId, head } = (await checkBackup(await openInput(backup))).header;
+      const { header, erasures } = await checkBackup(await openInput(backup));
+      const point = { revision: header.head.revision, wallMs: header.wallMs, erasures };
       const entries = entriesOfBackup(await openInput(backup), keyRange);
-      return { clusterId, revision: head.revision, entries, close: () => entries.return() };
+      try {
+        await work({ clusterId: header.clusterId, revision: point.revision, entries, point, unpurged: [] });
+      } finally {
+        await entries.return();
+      }
     });
   }
   if (!hasPointInTime) {
@@ -203,50 +250,26 @@ async function openSource(
         : '--archive needs --at TIME or --revision N';
     throw usage(`${requirement}: the keys are restored to that point`);
   }
-  if (archive === undefined) return null;
-  return withRecoveryModule(async ({ restoreFromArchive }) => {
-    const restoredArchive = await restoreFromArchive(archive, { revision, atMs }, { scratch });
-    const { state, clusterId, changedMs } = restoredArchive;
-    return {
-      clusterId,
-      revision: state.revision,
-      changedMs,
-      entries: entriesOf(state, keyRange),
-      close: () => restoredArchive.close(),
-    };
-  });
-}
-
-/** Reads a key range, page by page, from the local state machine that was rebuilt from an archive. */
-async function* entriesOf(
-  state: KvState,
-  { from, to }: KeyRangeToRestore,
-): AsyncGenerator<Entry, void, void> {
-  // Limit 0 means no limit, and revision 0 means the state's latest revision.
-  const scanEverything = {
-    limit: 0,
-    keysOnly: false,
-    countOnly: false,
-    revision: 0,
-    reverse: false,
-  } as const;
-  const request = {
-    type: 'scan',
-    timeoutMs: PAGE_TIMEOUT_MS,
-    consistency: 'stale',
-    to,
-    ...scanEverything,
-  } as const;
-  for (let next: Uint8Array | null = from; next !== null; ) {
-    const start: Uint8Array = next;
-    const page = await new Promise<ScanPage>((resolve, reject) => {
-      state.scan({ ...request, from: start }, (error, found) =>
-        error === null ? resolve(found) : reject(error),
-      );
-    });
-    yield* page.entries;
-    next = page.next;
-  }
+  if (archive === undefined) return work(null);
+  return withRecoveryModule((recovery) =>
+    withScratchDirectory(scratch, 'restore', async (scratchPath) => {
+      const options = { scratch: scratchPath };
+      const restored = await recovery.restoreFromArchive(archive, { revision, atMs }, options);
+      const { state, clusterId, changedMs, wallMs } = restored;
+      try {
+        await work({
+          clusterId,
+          revision: state.revision,
+          changedMs,
+          entries: recovery.entriesOfState(state, keyRange),
+          point: recovery.restorePointOf(state, wallMs),
+          unpurged: await recovery.unpurgedErasures(archive, state.appliedThrough, options),
+        });
+      } finally {
+        await restored.close();
+      }
+    }),
+  );
 }
 
 /** Commands that read past state take either a revision or a time. */

@@ -6,11 +6,13 @@
 import { KvdError } from '@kvd/client';
 import type { CheckedBackup } from '@kvd/recovery';
 import { randomBytes } from 'node:crypto';
+import { erasuresOption, readErasuresFile, reappliedOutput } from '../backup/erasures-file.js';
 import { fetchBytes } from '../backup/fetch-bytes.js';
 import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
 import { printRestored } from '../backup/print-restored.js';
+import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { READ_OPTIONS } from '../cli/define/globals.js';
-import { flag, text } from '../cli/option-kinds.js';
+import { flag, optionalText, scratch, text } from '../cli/option-kinds.js';
 import { NEW_CLUSTER_OPTIONS } from '../cli/peers.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
@@ -59,15 +61,25 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
   'snapshot status <file>': command({
     summary: 'check a backup, and show what is in it',
     globalOptions: [],
-    options: { file: backup },
+    options: {
+      file: backup,
+      erasures: optionalText('count the erasures in this output of kvctl erasures -o json that the backup lacks'),
+    },
     epilogue: 'Exits with 1 when the backup is damaged.',
-    run: ({ out }, { file }) =>
+    run: ({ out }, { file, ...args }) =>
       withRecoveryModule(async (recovery) => {
+        const listed = await readErasuresFile(args.erasures, file);
         try {
           const checked = await withProgress('checking', 'keys', async (show) =>
             recovery.checkBackup(await openInput(file), show),
           );
-          const json = { file, ...backupJson(checked) };
+          const { head, wallMs } = checked.header;
+          const point = { revision: head.revision, wallMs, erasures: checked.erasures };
+          const json = {
+            file,
+            ...backupJson(checked),
+            ...(listed && { missingErasures: recovery.missingErasures(point, listed).length }),
+          };
           await out.result(json, (await import('../io/fitted-table.js')).fieldsTable(json));
           return EXIT.done;
         } catch (error) {
@@ -82,23 +94,34 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
   'snapshot restore <file>': command({
     summary: 'create a new cluster from a backup',
     globalOptions: [],
-    options: { file: backup, ...NEW_CLUSTER_OPTIONS },
-    run: (context, { file, data, peers: members, revisionStep }) =>
+    options: { file: backup, ...NEW_CLUSTER_OPTIONS, erasures: erasuresOption, scratch },
+    run: (context, { file, data, peers: members, revisionStep, ...args }) =>
       withRecoveryModule(async (recovery) => {
         requireReplicaPlatform();
+        const erasures = await readErasuresFile(args.erasures, file);
         const elapsed = stopwatch();
-        const { backup: read, cluster } = await withProgress('restoring', 'keys', async (onProgress) =>
-          recovery.restoreBackup(data, await openInput(file), {
+        const restored = await withProgress('restoring', 'keys', async (onProgress) => {
+          const input = await openInput(file);
+          const options = {
             clusterId: randomBytes(16).toString('hex'),
             members,
             // The new cluster's revision starts this far above the backup's, so that no revision number is used twice.
             revisionStep: revisionStep ?? recovery.DEFAULT_REVISION_STEP,
             onProgress,
-          }),
-        );
+          };
+          if (erasures === undefined)
+            return { ...(await recovery.restoreBackup(data, input, options)), reapplied: undefined };
+          return withScratchDirectory(args.scratch, 'restore', (path) =>
+            recovery.restoreBackupWithErasures(data, input, { ...options, erasures, scratch: path }),
+          );
+        });
+        const { backup: read, cluster } = restored;
         const [ms, time] = elapsed();
-        await printRestored(context, cluster, { backup: backupJson(read), ms }, [
-          `restored ${cluster.keys} keys, content hash ${cluster.contentHash} as in the backup, in ${time}`,
+        const erased = reappliedOutput(restored.reapplied);
+        const isUnchanged = cluster.contentHash === read.header.head.contentHash.toString();
+        await printRestored(context, cluster, { backup: backupJson(read), ...erased.fields, ms }, [
+          `restored ${cluster.keys} keys, content hash ${cluster.contentHash}${isUnchanged ? ' as in the backup' : ''}, in ${time}`,
+          ...erased.lines,
           `new cluster ${cluster.clusterId}, revision ${cluster.revision} (the backup's was ${read.header.head.revision})`,
         ]);
       }),

@@ -27,6 +27,8 @@ export interface RestoreSource {
   readonly readTimeMs: () => Promise<number>;
   /** Whether `past` may lack this key because it was erased. Such a key is left as it is. Default: none was erased. */
   readonly isPastErased?: ((key: Uint8Array) => Promise<boolean>) | undefined;
+  /** Whether to leave a key as it is now, given its past entry. By default, no key is skipped. */
+  readonly isSkipped?: ((key: Uint8Array, past: Entry | null) => boolean) | undefined;
 }
 
 /** A key that differs from its past state. */
@@ -129,7 +131,7 @@ function partOf(keys: readonly KeyToRestore[]): RestorePart {
 
 /** Merges the two sorted lists, and yields the keys that differ. */
 async function* keysToRestore(
-  { past, present, hasLease, readTimeMs, isPastErased }: RestoreSource,
+  { past, present, hasLease, readTimeMs, isPastErased, isSkipped }: RestoreSource,
   counts: RestoreCounts,
 ): AsyncGenerator<KeyToRestore, void, void> {
   const existsByLease = new Map<LeaseId, boolean>();
@@ -144,6 +146,7 @@ async function* keysToRestore(
     return expiresMs <= nowMs;
   };
   for await (const [pastEntry, presentEntry] of joinByKey(past, present)) {
+    if (isSkipped?.((pastEntry ?? (presentEntry as Entry)).key, pastEntry) === true) continue;
     const isExpired = pastEntry?.expiresMs !== undefined && (await hasExpired(pastEntry.expiresMs));
     if (isExpired) counts.expired = (counts.expired ?? 0) + 1;
     if (pastEntry === null || isExpired) {

@@ -1,13 +1,14 @@
 /**
  * Reads and writes the files of an archive. An archive is a directory of full backups and of the replicated log that
  * follows them, kept for point-in-time recovery. The command `kvctl archive run` fills it from a running cluster. Every
- * file except `progress.json` is written once under a temporary name, synced, and then renamed. So other programs can
- * copy the directory at any time.
+ * file except `progress.json` is written under a temporary name, synced, and then renamed. So other programs can copy
+ * the directory at any time.
  *
  *     archive.json                 the cluster id, and a unique name for this archive
  *     base-SLOT.backup             base backup: the state after this slot (backup-format.ts)
  *     log-FIRST-LAST.part          log segment: the values chosen in these slots (log-format.ts)
  *     progress.json                the time up to which the archive is complete; rewritten often, and optional
+ *     purge.json                   which erasures have been purged, and which have not (purge-record.ts)
  *     lock/                        held by the writing process
  */
 import { randomBytes } from 'node:crypto';

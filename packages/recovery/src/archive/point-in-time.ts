@@ -10,7 +10,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { ClusterId, Slot } from '@kvd/paxos';
-import type { Revision } from '@kvd/protocol';
+import type { Erasure, Revision } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
 import { ArchiveError, asPromise, BackupError } from '@kvd/storage';
 import { ambiguousTimeMessage, type ClockStamp } from '@kvd/state';
@@ -21,7 +21,9 @@ import {
   type BootstrapMember,
 } from '../bootstrap/bootstrap-cluster.js';
 import { DEFAULT_REVISION_STEP, SLOT_STEP } from '../bootstrap/convert-snapshot.js';
+import { restorePointOf } from '../erasure/reapply-erasures.js';
 import { ArchiveDirectory } from './archive-directory.js';
+import { readPurgeRecord } from './purge-record.js';
 import { slotsAt } from './time-lookup.js';
 import { replayArchive, type ArchiveReplayResult } from './replay.js';
 import { maxOf, type RecoveryTarget, type RestorePlan, planRestore } from './recovery-windows.js';
@@ -48,6 +50,8 @@ interface RestoredState extends Omit<ArchiveReplayResult, 'revisionStamp'> {
   readonly newest: { readonly slot: Slot; readonly revision: Revision };
   /** When the state's revision was created. Null if that was before the base backup that was used. */
   readonly changedMs: number | null;
+  /** No key of the state was written after this time. */
+  readonly wallMs: number;
   /** Closes the state and removes it. */
   close(): Promise<void>;
 }
@@ -81,6 +85,29 @@ export async function restoreFromArchive(
 }
 
 /**
+ * Returns the erasures that the archive knows of, but has not purged yet. A restore must apply them, so that no
+ * recovery point has an erased value. Those that are only in the log are found by replaying it.
+ * @param afterSlot the slot of the restored state, which includes the erasures of all earlier slots
+ * @throws ArchiveError, BackupError, StoreError
+ */
+export async function unpurgedErasures(
+  path: string,
+  afterSlot: Slot,
+  options: ReplayOptions = {},
+): Promise<readonly Erasure[]> {
+  const directory = new ArchiveDirectory(path);
+  const record = await readPurgeRecord(directory);
+  if (record === null) return [];
+  const { eraseSlot, unpurged } = record;
+  // A restore to a revision may stop in the middle of `afterSlot`.
+  if (eraseSlot === 0 || eraseSlot < afterSlot) return unpurged;
+  const later = await restoreToTarget(directory, await readArchive(directory), { slot: eraseSlot }, options);
+  const { erasures } = restorePointOf(later.state, null);
+  await later.close();
+  return [...erasures, ...unpurged];
+}
+
+/**
  * Builds the state as of one revision or slot in a new scratch directory. `timeOf` converts the timestamps of a log
  * entry to a wall-clock time, and may correct for a leader whose clock was wrong.
  */
@@ -111,7 +138,7 @@ async function restoreToTarget(
       revision: maxOf(windows, 'revision'),
     };
     const changedMs = revisionStamp === undefined ? null : timeOf(revisionStamp);
-    return { ...replayed, clusterId, newest, changedMs, close };
+    return { ...replayed, clusterId, newest, changedMs, wallMs: changedMs ?? restorePlan.base.wallMs, close };
   } catch (error) {
     removeScratch();
     throw error;

@@ -19,11 +19,8 @@ import {
   decodeSlot,
   DEFAULT_STATE_OPTIONS,
   type KvState,
-  type StateHead,
 } from '@kvd/state';
-import { BackupDecoder } from '../backup/backup-decoder.js';
-import type { BackupHeader } from '../backup/backup-format.js';
-import { type BackupBytes, type BackupProgress, backupToSnapshot } from '../backup/backup-source.js';
+import { type BackupProgress, installBackup } from '../backup/backup-source.js';
 import { createState } from '../recover/open-copy.js';
 import { type ArchiveDirectory, isMissing, type SegmentName } from './archive-directory.js';
 import { type LogItem, stampOf, type StateCheckpoint } from './log-format.js';
@@ -66,7 +63,7 @@ export async function replayArchive(
 ): Promise<ArchiveReplayResult> {
   const state = await createState(scratch, { ...DEFAULT_STATE_OPTIONS, keepsHistory: false });
   try {
-    await installBase(state, directory.read(plan.base.name), plan.base.slot, onProgress);
+    await installBackup(state, directory.read(plan.base.name), onProgress);
     const replay = new Replay(state, plan, target);
     await replay.run(itemsAfter(directory, plan));
     return { state, comparedThrough: replay.comparedThrough, revisionStamp: replay.revisionStamp };
@@ -74,25 +71,6 @@ export async function replayArchive(
     await asPromise<void>((done) => state.close(done));
     throw error;
   }
-}
-
-async function installBase(
-  state: KvState,
-  source: BackupBytes,
-  slot: Slot,
-  onProgress: BackupProgress | undefined,
-): Promise<void> {
-  // The backup's head (the state's metadata) is meant for a new cluster. To replay the log, the state needs the old
-  // cluster's compact revision and leader.
-  const headOf = ({ head, compactRevision, leader }: BackupHeader): StateHead => ({
-    ...head,
-    compactRevision,
-    leader,
-  });
-  const installer = state.createInstaller();
-  for await (const chunk of backupToSnapshot(source, new BackupDecoder(), headOf, onProgress))
-    await asPromise<void>((done) => installer.write(chunk, done));
-  await asPromise<void>((done) => installer.finish(slot, done));
 }
 
 /** Yields the items of the archived log that follow the base backup, each slot once. */

@@ -81,6 +81,27 @@ export class SegmentBuilder {
 }
 
 /**
+ * Writes the slots of a segment that follow `afterSlot` as a new segment. The original is left in place.
+ * @throws ArchiveError damaged, newer-format
+ */
+export async function writeSegmentTail(
+  directory: ArchiveDirectory,
+  segment: SegmentName,
+  afterSlot: Slot,
+): Promise<void> {
+  let tail: SegmentBuilder | undefined;
+  let completeMs = 0;
+  for await (const decoded of readSegmentBlocks(directory, segment)) {
+    const { item } = decoded;
+    // A merged segment has several origins. The last one before the first entry that is kept applies to that entry.
+    if (item.type === 'origin' && (tail?.isEmpty ?? true)) tail = new SegmentBuilder(decoded.bytes);
+    else if (item.type === 'end') ({ completeMs } = item);
+    else if (!('slot' in item) || item.slot > afterSlot) tail?.add(decoded);
+  }
+  await tail?.write(directory, completeMs);
+}
+
+/**
  * Reads only the end block of a segment.
  * @throws ArchiveError damaged
  */

@@ -8,8 +8,9 @@
  * it did with them.
  */
 import { createHash } from 'node:crypto';
+import type { Erasure } from '@kvd/protocol';
 import { type Block, BlockReader, readU53, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
-import { decodeChunk, isCurrentRecord, StateRecords } from '@kvd/state';
+import { decodeChunk, isCurrentRecord, KIND_ERASURE, StateRecords } from '@kvd/state';
 import {
   asDamage,
   BACKUP_FILE,
@@ -29,11 +30,14 @@ export interface CheckedBackup {
   readonly sessions: number;
   readonly leases: number;
   readonly idempotencyKeys: number;
+  readonly erasures: readonly Erasure[];
 }
 
 export class BackupDecoder {
   /** Null until it was read. */
   header: BackupHeader | null = null;
+  /** True once the erasure table has been read, which precedes the keys. */
+  hasAllErasures = false;
   private readonly hash = createHash('sha256').update(BACKUP_MAGIC);
   private readonly state = new StateRecords();
   private readonly blocks = new BlockReader(BACKUP_FILE);
@@ -44,6 +48,12 @@ export class BackupDecoder {
   /** Number of keys read so far. */
   get keys(): number {
     return this.state.keys;
+  }
+
+  /** The erasures read so far. */
+  get erasures(): readonly Erasure[] {
+    const { erasures } = this.state;
+    return erasures.list(0, erasures.lastId);
   }
 
   /**
@@ -79,6 +89,7 @@ export class BackupDecoder {
       sessions: sessions.size,
       leases: leases.size,
       idempotencyKeys: idempotency.size,
+      erasures: this.erasures,
     };
   }
 
@@ -110,6 +121,7 @@ export class BackupDecoder {
         throw damagedBackup('it contains an item that is not a state record');
       this.state.add(item.key, item.record);
       this.records += 1;
+      this.hasAllErasures = (item.key[0] ?? 0) > KIND_ERASURE;
     }
   }
 

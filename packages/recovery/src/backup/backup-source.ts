@@ -6,10 +6,10 @@
  * snapshot stream, the form in which replicas install a state: a `head` item, `record` items, and an `end` item.
  */
 import { type ClusterId, type ConfigurationAt, clusterVersionOf } from '@kvd/paxos';
-import type { Entry } from '@kvd/protocol';
+import type { Entry, Erasure } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
-import { asBuffer, BackupError } from '@kvd/storage';
-import { decodeChunk, encodeItem, entryOf, KIND_KEY, type StateHead } from '@kvd/state';
+import { asBuffer, asPromise, BackupError } from '@kvd/storage';
+import { decodeChunk, encodeItem, entryOf, KIND_KEY, type KvState, type StateHead } from '@kvd/state';
 import {
   bootstrapCluster,
   type BootstrappedCluster,
@@ -35,6 +35,16 @@ export async function checkBackup(source: BackupBytes, onProgress?: BackupProgre
   return decoder.finish();
 }
 
+/**
+ * Reads only the beginning of a backup, through its erasure table.
+ * @throws BackupError
+ */
+export async function erasuresOfBackup(source: BackupBytes): Promise<readonly Erasure[]> {
+  const decoder = new BackupDecoder();
+  for await (const _ of decodeRecordBlocks(source, decoder)) if (decoder.hasAllErasures) return decoder.erasures;
+  return decoder.finish().erasures;
+}
+
 /** For each chunk of the source, yields the record blocks that it completes. */
 async function* decodeRecordBlocks(
   source: BackupBytes,
@@ -48,7 +58,7 @@ async function* decodeRecordBlocks(
   }
 }
 
-interface RestoreBackupOptions {
+export interface RestoreBackupOptions {
   /** Must be a new cluster id. */
   readonly clusterId: ClusterId;
   readonly members: readonly BootstrapMember[];
@@ -56,7 +66,7 @@ interface RestoreBackupOptions {
   readonly onProgress?: BackupProgress;
 }
 
-interface RestoreBackupResult {
+export interface RestoreBackupResult {
   readonly backup: CheckedBackup;
   readonly cluster: BootstrappedCluster;
 }
@@ -91,6 +101,31 @@ export async function restoreBackup(
   } finally {
     await snapshotChunks.return(null);
   }
+}
+
+/**
+ * Replaces `state` with the backup's, so that further slots of the old cluster can be applied to it.
+ * @throws BackupError, StoreError
+ */
+export async function installBackup(
+  state: KvState,
+  source: BackupBytes,
+  onProgress?: BackupProgress,
+): Promise<CheckedBackup> {
+  // The backup's head (the state's metadata) is meant for a new cluster. To replay the log, the state needs the old
+  // cluster's compact revision and leader.
+  const headOf = ({ head, compactRevision, leader }: BackupHeader): StateHead => ({
+    ...head,
+    compactRevision,
+    leader,
+  });
+  const decoder = new BackupDecoder();
+  const installer = state.createInstaller();
+  for await (const chunk of backupToSnapshot(source, decoder, headOf, onProgress))
+    await asPromise<void>((done) => installer.write(chunk, done));
+  const backup = decoder.finish();
+  await asPromise<void>((done) => installer.finish(backup.header.head.appliedThrough, done));
+  return backup;
 }
 
 /** Adapts a generator, whose first chunk was already taken, to a SnapshotReader. Does not close the generator. */
@@ -133,7 +168,7 @@ export function inheritedSettingsOf(
  * @param headOf builds the snapshot's `head` item from the backup's header
  * @throws BackupError
  */
-export async function* backupToSnapshot(
+async function* backupToSnapshot(
   source: BackupBytes,
   decoder: BackupDecoder,
   headOf: (header: BackupHeader) => StateHead,

@@ -105,8 +105,7 @@ export async function bootstrapCluster(
 ): Promise<BootstrappedCluster> {
   const root = resolve(directory);
   checkRequest(request);
-  if (existsSync(root) && readdirSync(root).length > 0)
-    throw new BackupError('not-empty', `${root} is not empty; a new cluster requires an empty directory`);
+  checkIsEmpty(root);
   const members = [...request.members].sort((a, b) => a.replicaId - b.replicaId);
   const memberPaths = members.map(({ replicaId }) => join(root, `replica-${replicaId}`));
   try {
@@ -117,6 +116,13 @@ export async function bootstrapCluster(
   } finally {
     request.snapshot.close();
   }
+}
+
+/** @throws BackupError not-empty */
+export function checkIsEmpty(directory: string): void {
+  const root = resolve(directory);
+  if (existsSync(root) && readdirSync(root).length > 0)
+    throw new BackupError('not-empty', `${root} is not empty; a new cluster requires an empty directory`);
 }
 
 /** The data directory of a member, while it is being created. */

@@ -3,7 +3,7 @@
  * recovery. The descriptions appear in the recovery plan (plan.ts). A slot's value is usually a batch of commands.
  */
 import type { Value } from '@kvd/paxos';
-import { type Command, requiredPermissionsOfOperation, type TxnCommand } from '@kvd/protocol';
+import { type Command, rangesOfErasure, requiredPermissionsOfOperation, type TxnCommand } from '@kvd/protocol';
 import { type DecodedCommand, decodeSlot, type PlainCommand } from '@kvd/state';
 
 export interface DescribedCommand {
@@ -87,6 +87,9 @@ function keysOf(command: PlainCommand): readonly Uint8Array[] {
       return [command.key];
     case 'delete-range':
       return [command.from, command.to];
+    case 'erase':
+      // The first key of each range is the erased key or prefix.
+      return rangesOfErasure(command.target).map(({ from }) => from);
     case 'txn':
       return txnKeys(command);
     default:

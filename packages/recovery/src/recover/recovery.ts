@@ -10,6 +10,7 @@
  * 4. Describe the result, and what may be lost, in the plan. `bootstrap()` then creates the new data directories.
  */
 import { clusterVersionOf } from '@kvd/paxos';
+import { type Erasure, ERASURE_VERSION } from '@kvd/protocol';
 import { randomBytes } from 'node:crypto';
 import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -21,6 +22,7 @@ import {
   bootstrapCluster,
 } from '../bootstrap/bootstrap-cluster.js';
 import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
+import { type ReappliedErasures, reapplyErasures, restorePointOf } from '../erasure/reapply-erasures.js';
 import { salvageBestState, withoutDamagedHistory } from './damaged-states.js';
 import { deleteKeys } from './delete-keys.js';
 import { evidenceOf, inspect, type Survivor, withSalvage } from './inspect.js';
@@ -49,6 +51,13 @@ export interface NewCluster {
   readonly revisionStep: number;
   /** Keys to delete from the recovered state before the new cluster is created. Default: none. */
   readonly deleteKeys?: readonly Uint8Array[];
+  /** Erasures to apply again if the recovered state does not contain them. Default: none. */
+  readonly erasures?: readonly Erasure[] | undefined;
+}
+
+interface RecoveredCluster extends BootstrappedCluster {
+  /** Present if a list of erasures was given. */
+  readonly reapplied?: ReappliedErasures;
 }
 
 export interface Recovery {
@@ -57,7 +66,7 @@ export interface Recovery {
    * Creates the new cluster.
    * @throws RecoverError unrecoverable, apply-failed, bad-key; BackupError, StoreError as for bootstrapCluster
    */
-  bootstrap(cluster: NewCluster): Promise<BootstrappedCluster>;
+  bootstrap(cluster: NewCluster): Promise<RecoveredCluster>;
   /** Removes the private copies. */
   close(): Promise<void>;
 }
@@ -202,8 +211,8 @@ async function replayIfPossible(
 async function bootstrap(
   plan: RecoveryPlan,
   replayed: RecoveryReplayResult | null,
-  { directory, members, revisionStep, deleteKeys: keys = [] }: NewCluster,
-): Promise<BootstrappedCluster> {
+  { directory, members, revisionStep, deleteKeys: keys = [], erasures }: NewCluster,
+): Promise<RecoveredCluster> {
   if (replayed === null)
     throw new RecoverError('unrecoverable', 'no state was recovered, so no new cluster can be created');
   // The replay leaves out every command that fails to apply, but the operator must have asked for that. `part` is the
@@ -215,12 +224,15 @@ async function bootstrap(
       `${unapprovedSkip.slot}:${unapprovedSkip.part} cannot be applied. kvctl recover plan shows why, and the --skip options that leave it out`,
     );
   const { state } = replayed;
+  // The plan knows the time of the last slot that is known to be chosen, but not that of later ones.
+  const point = restorePointOf(state, state.appliedThrough <= plan.knownThrough ? replayed.wallMs || null : null);
   await deleteKeys(state, keys);
+  const reapplied = erasures && (await reapplyErasures(state, point, erasures));
   // 'present': only the current records, without the history.
   const snapshot = await asPromise<Parameters<typeof bootstrapCluster>[1]['snapshot']>((done) =>
     state.openFlushed('present', done),
   );
-  return bootstrapCluster(directory, {
+  const cluster = await bootstrapCluster(directory, {
     clusterId: randomBytes(16).toString('hex'),
     members,
     // Sessions and leases are identified by log positions. The lost members may have used positions above the known
@@ -231,6 +243,11 @@ async function bootstrap(
     alpha: plan.alpha,
     // 0 means a majority.
     acceptQuorum: 0,
-    clusterVersion: clusterVersionOf(state.configurations.at(-1)?.configuration),
+    // A salvaged state may have lost its configuration, and still have an erasure table.
+    clusterVersion: Math.max(
+      clusterVersionOf(state.configurations.at(-1)?.configuration),
+      state.erasures.lastId > 0 ? ERASURE_VERSION : 0,
+    ),
   });
+  return { ...cluster, ...(reapplied && { reapplied }) };
 }

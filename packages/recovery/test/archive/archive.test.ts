@@ -2,108 +2,23 @@
  * Point-in-time recovery: which states can be restored from an archive directory, and that they match what the replicas
  * had.
  */
-import type { Value } from '@kvd/paxos';
-import { type Command, encodeCommand, STRICT_QUEUES_VERSION } from '@kvd/protocol';
-import { encodeBatch } from '@kvd/replica';
+import { type Command, STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
-import { ArchiveDirectory, baseName, segmentName } from '../../src/archive/archive-directory.js';
-import { BackupWriter } from '../../src/backup/backup-writer.js';
+import { baseName, segmentName } from '../../src/archive/archive-directory.js';
 import { checkArchive, maintainArchive, readArchive } from '../../src/archive/archive.js';
 import { restoreFromArchive } from '../../src/archive/point-in-time.js';
-import { createMemoryState, type KvState, KvCommands, type StateSnapshot } from '@kvd/state';
+import { KvCommands } from '@kvd/state';
 import { wrap } from '../../../sim/src/bugs/patch.js';
 import { useSmallCache } from '../../../directory/test/disk-stubs.js';
-import { encodeLogItem, type LogItem } from '../../src/archive/log-format.js';
 import { lockArchive } from '../../src/archive/archive-lock.js';
-import { SegmentBuilder } from '../../src/archive/segments.js';
 import { recoveryWindowsOf, planRestore } from '../../src/archive/recovery-windows.js';
 import { expiredFilesOf } from '../../src/archive/maintenance.js';
-import { apply, call, del, flush, put, scanAll, scratch, text } from '../../../state/test/helpers.js';
-
-const CLUSTER = 'cd'.repeat(16);
-const VOTER = { replicaId: 1, role: 'voter', incarnation: 'ab'.repeat(16), address: '127.0.0.1:1' } as const;
-const INITIAL_CONFIGURATION = {
-  clusterId: CLUSTER,
-  alpha: 16,
-  replaces: 0,
-  members: [VOTER],
-  acceptQuorum: 0,
-};
-const INITIAL_CONFIGURATION_VALUE: Value = { type: 'configuration', configuration: INITIAL_CONFIGURATION };
-const HOUR = 3_600_000;
+import { del, put, scratch } from '../../../state/test/helpers.js';
+import { contentOf, follow, type Followed, HOUR, INITIAL_CONFIGURATION } from './followed.js';
 
 useSmallCache(t);
-
-/** A replica's state, and an archive that follows it. */
-class Followed {
-  readonly state: KvState = createMemoryState();
-  readonly folder: ArchiveDirectory;
-  #part = this.#begin();
-
-  constructor(path: string) {
-    this.folder = new ArchiveDirectory(path);
-  }
-
-  /** Applies a batch proposed at the given time by a leader with ballot `counter`.1. */
-  async do(counter: number, wallMs: number, commands: readonly Command[], clusterMs = wallMs): Promise<void> {
-    const ballot = { counter, replicaId: 1 };
-    const encoded = commands.map((command) => encodeCommand(command));
-    const bytes = encodeBatch({ ballot, clusterMs, wallMs, commands: encoded });
-    await this.take({ type: 'batch', bytes });
-  }
-
-  async take(value: Value): Promise<void> {
-    await apply(this.state, value);
-    this.add({ type: 'entry', slot: this.state.appliedThrough, value });
-  }
-
-  /** Records the state hash in the log, as replicas do. */
-  mark(stateHash = this.state.stateHash): void {
-    const { appliedThrough: slot, revision } = this.state;
-    this.add({ type: 'state', slot, revision, stateHash });
-  }
-
-  add(item: LogItem): void {
-    this.#part.add({ item, bytes: encodeLogItem(item) });
-  }
-
-  async save(completeMs: number): Promise<void> {
-    await this.#part.write(this.folder, completeMs);
-    this.#part = this.#begin();
-  }
-
-  async base(wallMs: number): Promise<void> {
-    await flush(this.state);
-    const snapshot = await call<StateSnapshot | null>((done) => this.state.openDurable('present', done));
-    if (snapshot === null) throw new Error('no snapshot');
-    const origin = { version: '1', clusterId: CLUSTER, replicaId: 1, wallMs };
-    const writer = new BackupWriter(snapshot, origin, true);
-    const parts: Buffer[] = [];
-    for (;;) {
-      const part = await call<Buffer | null>((done) => writer.next(1000, done));
-      if (part === null) break;
-      parts.push(part);
-    }
-    await this.folder.write(baseName(writer.slot), parts);
-  }
-
-  #begin(): SegmentBuilder {
-    const origin = { clusterId: CLUSTER, replicaId: 1, version: '1', firstSlot: 1 };
-    return new SegmentBuilder(encodeLogItem({ type: 'origin', ...origin }));
-  }
-}
-
-async function follow(t: Test): Promise<Followed> {
-  const followed = new Followed(scratch(t));
-  await followed.folder.initialize(CLUSTER);
-  await followed.take(INITIAL_CONFIGURATION_VALUE);
-  return followed;
-}
-
-const contentOf = async (state: KvState, revision = 0): Promise<string[]> =>
-  (await scanAll(state, { revision })).map(({ key, value }) => `${text(key)}=${text(value)}`);
 
 test('every revision can be restored, even in the middle of a slot, without effects of later commands', async (t) => {
   const followed = await follow(t);

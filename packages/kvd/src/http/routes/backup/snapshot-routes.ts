@@ -6,7 +6,8 @@
  * far the log is chosen, and waits until its on-disk state has reached that slot. Waiting for a revision would not do,
  * because leases, client sessions and stored responses have no revision. With ?consistency=stale the backup contains
  * whatever this replica has, even without a quorum. With ?archive=true it can serve as the base of a continuous
- * backup, on which the log from GET /v1/log is replayed.
+ * backup, on which the log from GET /v1/log is replayed. In every mode, `openDurable()` waits until the erasures that
+ * this replica has applied are on disk (rule E2 of ERASURE.md).
  */
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';

@@ -1,0 +1,97 @@
+/** The archiver of `kvctl archive run` learns of erasures from a fake replica, which serves a state in memory. */
+import { ERASURE_VERSION, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
+import * as recovery from '@kvd/recovery';
+import { type Test, test } from 'tap';
+import { until } from '../../../test/support/kvd-process.js';
+import { CLUSTER, erase, filesWith, follow, type Followed, HOUR } from '../../recovery/test/archive/followed.js';
+import { put } from '../../state/test/helpers.js';
+import { ArchiveFollower } from '../src/archive/follower.js';
+import { serve } from './serve.js';
+
+/** An archive whose base backup and log have the secret. */
+async function archiveWithSecret(t: Test): Promise<Followed> {
+  const followed = await follow(t, ERASURE_VERSION);
+  await followed.do(5, HOUR, [put('p/1', 'SECRET'), put('other', '1')]);
+  await followed.base(HOUR);
+  await followed.save(HOUR);
+  return followed;
+}
+
+/** Runs the archiver until it reports `lastEvent`, and returns all events. The other member is down. */
+async function archiveUntil(t: Test, followed: Followed, cutThrough: number, lastEvent: string) {
+  const { state, log } = followed;
+  const backup = await followed.backup(HOUR + 9);
+  const down = await serve(t, (request) => request.destroy());
+  const address = await serve(t, (request, response) => {
+    const { pathname, searchParams } = new URL(request.url ?? '', 'http://replica');
+    const status = { id: 1, role: 'leader', ready: true, clusterId: CLUSTER, members: [{ id: 2, address: down }] };
+    if (pathname === '/v1/status')
+      return void response.end(JSON.stringify({ ...status, cutThrough, chosenThrough: log.length }));
+    response.setHeader('Content-Type', 'application/octet-stream');
+    if (pathname === '/v1/snapshot') return void response.end(backup);
+    const send = (item: recovery.LogItem): boolean => response.write(recovery.encodeLogItem(item));
+    const firstSlot = Number(searchParams.get('from') ?? log.length + 1);
+    const origin = { type: 'origin', clusterId: CLUSTER, replicaId: 1, version: '1' } as const;
+    response.write(recovery.LOG_MAGIC);
+    send({ ...origin, firstSlot });
+    for (const [i, value] of log.slice(firstSlot - 1).entries()) send({ type: 'entry', slot: firstSlot + i, value });
+    send({ type: 'state', slot: log.length, revision: state.revision, stateHash: state.stateHash });
+    // A new origin makes the archiver write its segment at once.
+    send({ ...origin, firstSlot: log.length + 1 });
+    const heartbeats = setInterval(() => send({ type: 'complete', agoMs: 0 }), 10);
+    response.once('close', () => clearInterval(heartbeats));
+  });
+  const stop = new AbortController();
+  const events: string[] = [];
+  const outstandingAt: string[] = [];
+  const follower: ArchiveFollower = await ArchiveFollower.open(recovery, new recovery.ArchiveDirectory(followed.folder.path), {
+    endpoints: [address],
+    timeoutMs: 10_000,
+    tls: null,
+    signal: stop.signal,
+    keepMs: Number.POSITIVE_INFINITY,
+    report: async (event) => {
+      events.push(event);
+      if (follower.metrics.isPurgeOutstanding) outstandingAt.push(event);
+    },
+  });
+  const running = follower.run();
+  try {
+    await until(async () => events.includes(lastEvent), `the event ${lastEvent}`, () => events.join());
+  } finally {
+    stop.abort();
+    await running;
+  }
+  return { events, outstandingAt, metrics: follower.metrics };
+}
+
+test('erasures in the log share one base backup, which replaces everything before it', async (t) => {
+  const followed = await archiveWithSecret(t);
+  await followed.do(5, HOUR + 1, [put('q/1', 'SECRET'), erase('p/')]);
+  await followed.do(5, HOUR + 2, [erase('q/')]);
+  const { events, outstandingAt, metrics } = await archiveUntil(t, followed, 0, 'purged');
+  t.same(events, ['following', 'erasure', 'base', 'purged']);
+  t.same(outstandingAt, ['following', 'erasure', 'base']);
+  t.match(metrics, { purgedThrough: 2, gaps: 0 });
+  t.same(filesWith(followed.folder.path, 'SECRET'), []);
+});
+
+test('an archiver whose next slot was purged neither waits for a member that is down nor reports a gap', async (t) => {
+  const followed = await archiveWithSecret(t);
+  await followed.do(5, HOUR + 1, [erase('p/')]);
+  const { events, metrics } = await archiveUntil(t, followed, 3, 'purged');
+  t.same(events, ['erasure', 'following', 'base', 'purged']);
+  t.match(metrics, { purgedThrough: 1, gaps: 0, isPurgeOutstanding: false });
+  t.same(filesWith(followed.folder.path, 'SECRET'), []);
+  t.equal((await recovery.readArchive(new recovery.ArchiveDirectory(followed.folder.path))).windows.length, 1);
+});
+
+test('an erase command that was rejected costs no recovery points', async (t) => {
+  const followed = await archiveWithSecret(t);
+  const origin = { ...NO_ORIGIN, session: 999, sequence: 1, lowestUnanswered: 1 };
+  const command = encodeCommand({ type: 'erase', origin, target: { type: 'key', key: Buffer.from('p/1') } });
+  await followed.do(5, HOUR + 1, [{ type: 'noted', principal: '', reason: 'no such session', command }]);
+  const { metrics } = await archiveUntil(t, followed, 0, 'nothing-erased');
+  t.match(metrics, { purgedThrough: 0, isPurgeOutstanding: false });
+  t.same((await followed.folder.list()).bases.map(({ slot }) => slot), [2]);
+});

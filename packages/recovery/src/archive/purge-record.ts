@@ -1,0 +1,64 @@
+/**
+ * The file `purge.json` of an archive, which records what the archiver knows about erasures. It is always written
+ * before the files that it describes, so after a crash it may overstate the outstanding work, but never understates it.
+ */
+import type { Slot } from '@kvd/paxos';
+import { type Erasure, type ErasureId, erasureJson, KvdError, readErasure } from '@kvd/protocol';
+import { ArchiveError } from '@kvd/storage';
+import { type ArchiveDirectory, isMissing } from './archive-directory.js';
+
+const PURGE_RECORD = 'purge.json';
+
+export interface PurgeRecord {
+  /** No file of the archive contains a value that this erasure or an earlier one has erased. */
+  readonly purgedThrough: ErasureId;
+  /** The last archived slot with an erase command, until a purge has dealt with it. Otherwise 0. */
+  readonly eraseSlot: Slot;
+  /** The erasures that were found in a backup's erasure table and still require a purge, in ascending order. */
+  readonly unpurged: readonly Erasure[];
+  /** The last slot that the replicas purged before it was archived, or 0. A purge keeps no base backup before it. */
+  readonly missedSlot: Slot;
+  /** The slot of the base backup before which a purge has last deleted recovery points. 0 if none has. */
+  readonly shortenedToSlot: Slot;
+}
+
+export const EMPTY_PURGE_RECORD: PurgeRecord = {
+  purgedThrough: 0,
+  eraseSlot: 0,
+  unpurged: [],
+  missedSlot: 0,
+  shortenedToSlot: 0,
+};
+
+/** True if the archive may still contain erased values. */
+export function isPurgeOutstanding({ eraseSlot, unpurged }: PurgeRecord): boolean {
+  return eraseSlot > 0 || unpurged.length > 0;
+}
+
+/**
+ * Returns null if there is no such file.
+ * @throws ArchiveError damaged
+ */
+export async function readPurgeRecord(directory: ArchiveDirectory): Promise<PurgeRecord | null> {
+  try {
+    const chunks: Buffer[] = [];
+    for await (const chunk of directory.read(PURGE_RECORD)) chunks.push(chunk);
+    const json: Record<string, unknown> = { ...JSON.parse(Buffer.concat(chunks).toString()) };
+    const { purgedThrough, eraseSlot, unpurged, missedSlot, shortenedToSlot } = json;
+    if (isCount(purgedThrough) && isCount(eraseSlot) && isCount(missedSlot) && isCount(shortenedToSlot) && Array.isArray(unpurged))
+      return { purgedThrough, eraseSlot, missedSlot, shortenedToSlot, unpurged: unpurged.map((each) => readErasure(each)) };
+  } catch (error) {
+    if (isMissing(error)) return null;
+    if (!(error instanceof SyntaxError || error instanceof KvdError)) throw error;
+  }
+  throw new ArchiveError('damaged', `${PURGE_RECORD} is damaged: delete it, and kvctl archive run rebuilds it`);
+}
+
+export function writePurgeRecord(directory: ArchiveDirectory, record: PurgeRecord): Promise<void> {
+  const json = { ...record, unpurged: record.unpurged.map((erasure) => erasureJson(erasure)) };
+  return directory.write(PURGE_RECORD, [Buffer.from(`${JSON.stringify(json)}\n`)]);
+}
+
+function isCount(value: unknown): value is number {
+  return typeof value === 'number' && Number.isSafeInteger(value) && value >= 0;
+}

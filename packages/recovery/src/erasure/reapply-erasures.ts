@@ -1,0 +1,108 @@
+/**
+ * Applies erasures again to a state that has been rebuilt in a scratch directory, with their original time, author and
+ * reason. The new cluster is then created from the current records only, so no erased byte reaches its directories.
+ */
+import { type Configuration, clusterVersionOf } from '@kvd/paxos';
+import {
+  type Erasure,
+  ERASURE_VERSION,
+  type ErasureTarget,
+  rangesOfErasure,
+} from '@kvd/protocol';
+import { applyOffline, eraseOffline, flushOffline, type KvState } from '@kvd/state';
+import { entriesOfState } from '../backup/state-entries.js';
+import { type MissingErasure, missingErasures, type RestorePoint } from './missing-erasures.js';
+
+/** The state is flushed when this many keys have changed in memory. */
+const FLUSH_KEYS = 20_000;
+
+/** Stands in for the configuration of a salvaged state that has lost it. The new cluster gets its own. */
+const LOST_CONFIGURATION: Configuration = {
+  clusterId: '0'.repeat(32),
+  alpha: 1,
+  replaces: 0,
+  members: [{ replicaId: 1, role: 'voter', incarnation: '0'.repeat(32), address: 'unknown:1' }],
+  acceptQuorum: 0,
+};
+
+export interface ReappliedErasures {
+  /** The number of erasures that the state did not contain. */
+  readonly applied: number;
+  /** The number of keys that they deleted. */
+  readonly erasedKeys: number;
+  /** The number of keys that they cover, but that were kept because they were written after the erasure. */
+  readonly keptKeys: number;
+  /** The cluster version that the state had, if it was too low for erasures and has been raised. Otherwise null. */
+  readonly raisedFromVersion: number | null;
+}
+
+/** @param wallMs as in RestorePoint */
+export function restorePointOf(state: KvState, wallMs: number | null): RestorePoint {
+  return { revision: state.revision, wallMs, erasures: state.erasures.list(0, state.erasures.lastId) };
+}
+
+/**
+ * Applies the erasures in the lists that the state does not contain yet.
+ * @param point describes the state as it was restored
+ */
+export async function reapplyErasures(
+  state: KvState,
+  point: RestorePoint,
+  ...lists: readonly (readonly Erasure[])[]
+): Promise<ReappliedErasures> {
+  const missing = missingErasures(point, ...lists);
+  const version = clusterVersionOf(state.configurations.at(-1)?.configuration);
+  if (missing.length > 0) await enableErasures(state);
+  const keysBefore = state.keys;
+  let keptKeys = 0;
+  for (const each of missing) {
+    const { targets, kept } = await targetsOf(state, each);
+    keptKeys += kept;
+    for (const target of targets) {
+      await eraseOffline(state, { ...each.erasure, target });
+      if (state.dirtyKeys >= FLUSH_KEYS) await flushOffline(state);
+    }
+  }
+  const raisedFromVersion = missing.length > 0 && version < ERASURE_VERSION ? version : null;
+  return { applied: missing.length, erasedKeys: keysBefore - state.keys, keptKeys, raisedFromVersion };
+}
+
+/**
+ * Raises the cluster version as an upgrade does, by a configuration that takes effect after alpha slots.
+ * Why safe: the cluster that made the erasure already had this version, and the new cluster has no members yet.
+ */
+async function enableErasures(state: KvState): Promise<void> {
+  const latest = state.configurations.at(-1);
+  if (clusterVersionOf(latest?.configuration) < ERASURE_VERSION) {
+    const configuration: Configuration = {
+      ...(latest?.configuration ?? LOST_CONFIGURATION),
+      replaces: latest?.slot ?? 0,
+      level: ERASURE_VERSION,
+    };
+    const slot = state.appliedThrough + 1;
+    await applyOffline(state, { slot, value: { type: 'configuration', configuration } });
+  }
+  while (state.model.clusterVersionAt(state.appliedThrough + 1) < ERASURE_VERSION)
+    await applyOffline(state, { slot: state.appliedThrough + 1, value: { type: 'noop' } });
+}
+
+/** What to erase so that the keys written after the erasure remain, and the number of those keys. */
+async function targetsOf(
+  state: KvState,
+  { erasure: { target }, erasesBelow }: MissingErasure,
+): Promise<{ readonly targets: readonly ErasureTarget[]; readonly kept: number }> {
+  const whole = { targets: [target], kept: 0 };
+  if (erasesBelow === Number.POSITIVE_INFINITY) return whole;
+  const older: ErasureTarget[] = [];
+  let kept = 0;
+  for (const range of rangesOfErasure(target)) {
+    for await (const { key, modRevision, createRevision } of entriesOfState(state, range)) {
+      // The queue rewrites a job's records with the same data, so it is their creation that counts.
+      const revision = target.type === 'job' ? createRevision : modRevision;
+      if (revision < erasesBelow) older.push({ type: 'key', key: Buffer.from(key) });
+      else kept += 1;
+    }
+  }
+  if (kept === 0 || (target.type === 'job' && older.length > 0)) return whole;
+  return { targets: older, kept };
+}
