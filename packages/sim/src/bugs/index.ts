@@ -8,6 +8,7 @@ import { simulate } from '../run/world.js';
 import type { Bug } from './bug.js';
 import { CORE_BUGS } from './core-bugs.js';
 import { DATA_BUGS } from './data-bugs.js';
+import { ERASURE_BUGS } from './erasure-bugs.js';
 import { JOB_BUGS } from './job-bugs.js';
 import { MEMBER_BUGS } from './member-bugs.js';
 import { patchCounts, PlantError } from './patch.js';
@@ -28,6 +29,7 @@ export const PLANTED_BUGS: readonly Bug[] = [
   ...MEMBER_BUGS,
   ...SENDER_BUGS,
   ...STALE_READ_BUGS,
+  ...ERASURE_BUGS,
 ];
 
 export interface SeedSearchResult {

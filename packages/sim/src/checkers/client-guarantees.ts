@@ -15,7 +15,7 @@ import { crc32 } from 'node:zlib';
 import type { ReferenceModel } from '../reference/reference.js';
 import { safety } from './violation.js';
 import { ACCOUNTS, counterAt, FUNDS } from '../workload/keys.js';
-import { checkRead, type CheckedRead, showResult } from './responses.js';
+import { checkRead, type CheckedRead, type ClockWindow, showResult } from './responses.js';
 
 /** Reports whether applying the log produced this result for a command. */
 export interface LogResults {
@@ -92,8 +92,8 @@ export class GuaranteeChecker {
       );
   }
 
-  checkRead(request: CheckedRead, response: Response, minRevision: number): void {
-    checkRead(this.reference, request, response, minRevision);
+  checkRead(request: CheckedRead, response: Response, minRevision: number, clock: ClockWindow): void {
+    checkRead(this.reference, request, response, minRevision, clock);
     if ('revision' in response) this.onRevisionSeen(response.revision);
   }
 

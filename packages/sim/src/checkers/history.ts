@@ -30,6 +30,7 @@ const KINDS = {
   put: { recordedAs: 'put', responseType: 'put' },
   delete: { recordedAs: 'delete', responseType: 'deleted' },
   'delete-range': { recordedAs: 'delete', responseType: 'deleted' },
+  erase: { recordedAs: 'delete', responseType: 'erased' },
   txn: { recordedAs: 'get', responseType: 'txn' },
 } as const;
 
@@ -174,7 +175,7 @@ function successOf(kind: InvokedOperation['kind'], key: string, result: Operatio
   }
   if (kind === 'put') return { outcome, revision };
   if (kind === 'delete' && result.type === 'deleted') return { outcome, revision, deleted: result.deleted };
-  // A range deletion does not say which of its keys it deleted.
+  // A range deletion or an erasure does not say which of its keys it deleted.
   return { outcome };
 }
 
@@ -187,7 +188,7 @@ function entriesIn(result: OperationResult): readonly (Entry | null)[] {
 function createsRevision(result: OperationResult): boolean {
   if (result.type === 'deleted') return result.deleted > 0;
   if (result.type === 'txn') return result.results.some(hasChanged);
-  return result.type === 'put';
+  return result.type === 'put' || result.type === 'erased';
 }
 
 /** Converts an entry, or its absence, to the checker's format. */

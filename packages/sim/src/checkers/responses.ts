@@ -22,9 +22,9 @@ import type { StateMachine } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
 import { requestedRange, rangeOf, text } from '../reference/txn-model.js';
 import type { ReferenceModel } from '../reference/reference.js';
-import type { ModelEntry, ModelEvent } from '../reference/versions.js';
+import { hasExpired, type ModelEntry, type ModelEvent, type MvccModel } from '../reference/versions.js';
 import { bytes, ENTIRE_KEYSPACE } from '../workload/keys.js';
-import { safety } from './violation.js';
+import { safety, Violation } from './violation.js';
 
 /**
  * The request types that `checkRead()` does not check. Simulated clients never read the history in reverse
@@ -36,11 +36,11 @@ const UNCHECKED_TYPES = [
   'history-back',
   'revision-at',
   'cluster-version',
-  'erasures',
   'journal',
   'journals',
   'jobs',
   'now',
+  'erasures',
 ] as const;
 export type CheckedRead = Exclude<Request, { type: (typeof UNCHECKED_TYPES)[number] }>;
 
@@ -50,12 +50,19 @@ export function isCheckedRead(request: Request): request is CheckedRead {
 
 type ErrorResponse = Extract<Response, { type: 'error' }>;
 
+/** When a read was sent and when its response arrived, in ms since 1970. */
+export interface ClockWindow {
+  readonly earliestMs: number;
+  readonly latestMs: number;
+}
+
 /** Checks the response to a read. `minRevision` is a revision that some client had seen before the read began. */
 export function checkRead(
   reference: ReferenceModel,
   request: CheckedRead,
   response: Response,
   minRevision: number,
+  clock: ClockWindow = { earliestMs: 0, latestMs: 0 },
 ): void {
   const fail: FailCheck = (what) => {
     throw safety('past', `a ${request.type} at revision ${requestedRevision(request)} returned ${what}`);
@@ -63,17 +70,56 @@ export function checkRead(
   if (response.type === 'error') return checkError(reference, request, response, minRevision, fail);
   if ('revision' in response && response.revision > reference.revision)
     fail(`revision ${response.revision}, but no replica has applied more than ${reference.revision}`);
-  if (request.type === 'get' && response.type === 'entry')
-    assertSame(
-      showEntry(response.entry),
-      showEntry(reference.versions.at(text(request.key), response.revision)),
-      fail,
-    );
-  else if (request.type === 'scan' && response.type === 'page') checkPage(reference, request, response, fail);
-  else if (request.type === 'history' && response.type === 'history')
-    checkHistoryPage(reference, request, response, fail);
-  else if (request.type !== 'leases' || response.type !== 'leases')
-    fail(`an unexpected response of type ${response.type}`);
+  const { versions } = reference;
+  checkInSomeErasureView(versions, 'revision' in response ? response.revision : 0, (replicaRevision) => {
+    if (request.type === 'get' && response.type === 'entry') {
+      const stored = versions.at(text(request.key), response.revision, replicaRevision);
+      checkInSomeView(unexpiredViewsOf(stored === null ? [] : [stored], clock), ([entry = null]) =>
+        assertSame(showEntry(response.entry), showEntry(entry), fail),
+      );
+    } else if (request.type === 'scan' && response.type === 'page') {
+      const stored = versions.scan(rangeOf(request), response.revision, replicaRevision);
+      checkInSomeView(unexpiredViewsOf(stored, clock), (entries) => checkPage(entries, request, response, fail));
+    } else if (request.type === 'history' && response.type === 'history')
+      checkHistoryPage(reference, replicaRevision, request, response, fail);
+    else if (request.type !== 'leases' || response.type !== 'leases')
+      fail(`an unexpected response of type ${response.type}`);
+  });
+}
+
+/**
+ * A client knows only that its replica had reached `revision`, and not which later erasures it had applied. So `check`
+ * must pass for one of the possibilities. erasures.ts, which knows the replica's revision, checks that it hid enough.
+ */
+export function checkInSomeErasureView(
+  versions: MvccModel,
+  revision: number,
+  check: (replicaRevision: number) => void,
+): void {
+  checkInSomeView(versions.erasureViewsFrom(revision), check);
+}
+
+/**
+ * Rule X4 of EXPIRY.md: what remains of the entries, for each time in the window at which that changes. No view has a
+ * key that expired before the window, or lacks one that expires after it.
+ */
+function unexpiredViewsOf(entries: readonly ModelEntry[], { earliestMs, latestMs }: ClockWindow): ModelEntry[][] {
+  const expiryTimesMs = entries.map(({ expiresMs = 0 }) => expiresMs).filter((ms) => ms > earliestMs && ms <= latestMs);
+  return [earliestMs, ...expiryTimesMs].map((nowMs) => entries.filter((entry) => !hasExpired(entry, nowMs)));
+}
+
+/** Throws the last view's violation, unless `check` passes for some view. */
+function checkInSomeView<View>(views: readonly View[], check: (view: View) => void): void {
+  let lastViolation: unknown;
+  for (const view of views) {
+    try {
+      return check(view);
+    } catch (thrown) {
+      if (!(thrown instanceof Violation)) throw thrown;
+      lastViolation = thrown;
+    }
+  }
+  throw lastViolation;
 }
 
 /** Throws a violation, given a description of what the read returned. */
@@ -107,15 +153,15 @@ function checkError(
     fail(`KVD_FUTURE_REVISION, but revision ${minRevision} was already known`);
 }
 
+/** `entries` are all that the scanned range contains. */
 function checkPage(
-  { versions }: ReferenceModel,
+  entries: readonly ModelEntry[],
   request: ScanRequest,
   response: Extract<Response, { type: 'page' }>,
   fail: FailCheck,
 ): void {
   const { limit, keysOnly, countOnly, reverse } = request;
-  let expected: readonly ModelEntry[] = versions.scan(rangeOf(request), response.revision);
-  if (reverse) expected = expected.toReversed();
+  let expected = reverse ? entries.toReversed() : entries;
   // The response indicates where the page ends. No key before that point may be missing.
   const { next } = response;
   if (next !== null)
@@ -133,6 +179,7 @@ function checkPage(
 
 function checkHistoryPage(
   reference: ReferenceModel,
+  replicaRevision: number,
   request: HistoryRequest,
   response: Extract<Response, { type: 'history' }>,
   fail: FailCheck,
@@ -147,7 +194,7 @@ function checkHistoryPage(
   // Only large revisions are split over pages, and the workload has none.
   const last = response.next === null ? response.revision : response.next.revision - 1;
   if (limit > 0 && response.revisions.length > limit) fail(`${response.revisions.length} revisions`);
-  const expected = versions.events(rangeOf(request), first, last);
+  const expected = versions.events(rangeOf(request), first, last, replicaRevision);
   assertSame(showRevisions(response.revisions, showEvent), showRevisions(expected, showModelEvent), fail);
 }
 
@@ -155,7 +202,7 @@ function checkHistoryPage(
 export function checkFinalState({ versions, leases }: ReferenceModel, state: StateMachine, id: number): void {
   for (const key of versions.keys()) {
     const held = showStoredEntry(state, key);
-    const expected = showEntry(versions.get(key));
+    const expected = showEntry(versions.stored(key));
     if (held !== null && held !== expected)
       throw safety('model', `replica ${id} holds ${held} at the end, not ${expected}`);
   }
@@ -182,9 +229,10 @@ function showStoredEntry(state: StateMachine, key: string): string | null {
 
 function showEntry(entry: Entry | ModelEntry | null): string {
   if (entry === null) return 'nothing';
-  const { key, value, createRevision, modRevision, version, lease } = entry;
+  const { key, value, createRevision, modRevision, version, lease, expiresMs } = entry;
+  const expiry = expiresMs === undefined ? '' : ` until ${expiresMs}`;
   const asText = (bytes: string | Uint8Array): string => (typeof bytes === 'string' ? bytes : text(bytes));
-  return `${asText(key)}=${asText(value)} (${createRevision} ${modRevision} ${version} ${lease})`;
+  return `${asText(key)}=${asText(value)} (${createRevision} ${modRevision} ${version} ${lease}${expiry})`;
 }
 
 export function showEvent(revision: number, event: KvEvent): string {

@@ -8,6 +8,8 @@
  * the ack file, which records the number of the last acknowledged log write, so that a restart can detect a log that
  * lost its last writes (its tail).
  */
+import type { Incarnation } from '@kvd/paxos';
+import type { ErasureId } from '@kvd/protocol';
 import { type MemoryContent, type Schedule, StoreError } from '@kvd/storage';
 import { MemoryDisk } from '@kvd/directory';
 import type { VirtualClock } from '../run/clock.js';
@@ -46,6 +48,8 @@ export class VirtualDisk {
   latencyFactor = 1;
   /** True if the disk was wiped, damaged or swapped. On any other disk, a process must not report damage. */
   isTampered = false;
+  /** The file `purged` of each directory that this disk has held: the last erasure that it has purged. */
+  readonly purgedThrough = new Map<Incarnation, ErasureId>();
   private directory = new MemoryDisk();
   private stuck = false;
   private heldCompletions: (() => void)[] = [];

@@ -9,8 +9,9 @@
  * `world.awaitAsyncWork()` makes the simulator let pending promises run before its next event.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
-import { BOUNDED_READS_VERSION, CLUSTER_VERSION, type TokenId } from '@kvd/protocol';
+import { BOUNDED_READS_VERSION, CLUSTER_VERSION, ERASURE_VERSION, type TokenId } from '@kvd/protocol';
 import {
+  type HostClock,
   Replica,
   type ReplicaOptions,
   type ReplicaPorts,
@@ -27,6 +28,7 @@ import type { NetworkNode } from '../network/network-node.js';
 import { writeAsAtClusterVersion } from '../bugs/wal-bugs.js';
 import type { OverrideContext } from '../overrides.js';
 import type { CrashTrigger, WritesAtCrash } from '../plan/plan.js';
+import { wallClockMsAt } from '../run/clock.js';
 import { describeFrame } from '../run/describe.js';
 import { EVENT_KIND } from '../run/event-log.js';
 import { Random } from '../run/random.js';
@@ -38,6 +40,7 @@ import { Inbox } from './inbox.js';
 import { requiredVersionOfFrame } from './frame-version.js';
 import { observeLog, observeState, type StorageProcess } from './observed-storage.js';
 import type { Urgency } from '../network/network.js';
+import { SimPurger } from './purger.js';
 import { batchesReplication, replicaOptions, startsOldRelease } from './replica-options.js';
 import { SimStorageGuard } from './storage-guard.js';
 import type { MachineContext } from './machine-context.js';
@@ -45,8 +48,6 @@ import type { MachineContext } from './machine-context.js';
 const RESTART_MS = 400;
 /** A process that has not finished a graceful stop after this long is killed. */
 const STOP_TIMEOUT_MS = 2000;
-/** The wall-clock time at the start of a run, in ms since 1970. */
-const WALL_CLOCK_START_MS = 1_700_000_000_000;
 /** A process's steady clock starts at an arbitrary reading below this. */
 const STEADY_ORIGIN_MS_MAX = 1_000_000_000;
 /** The probability that a directory verification is aborted for a reason unrelated to the disk. */
@@ -79,6 +80,8 @@ export class Host implements NetworkNode {
   isRemoved = false;
   /** The error of the machine's wall clock, which clock-jump faults change. */
   wallOffsetMs = 0;
+  /** Absent unless the plan has `hasAgreedClock`. */
+  private agreedClock: HostClock | undefined;
   /** The rate of its clock. At 2, it ticks twice as often. */
   clockRate = 1;
   /** Number of faults that keep the machine down. */
@@ -396,6 +399,7 @@ export class Host implements NetworkNode {
     this.identity = opened.identity;
     this.clusterId = opened.clusterId;
     this.phase = 'up';
+    this.agreedClock = this.createAgreedClock();
     if (opened.isNew) this.disk.onFormatted();
     this.checkOpenedDirectory(opened);
     const context = this.overrideContext();
@@ -500,6 +504,7 @@ export class Host implements NetworkNode {
       random: this.random.fork(`life ${this.processNumber}`).next,
       ...(world.plan.hasSteadyClocks === true &&
         this.supportedVersion >= BOUNDED_READS_VERSION && { steadyMs: this.createSteadyClock() }),
+      ...(this.supportedVersion >= ERASURE_VERSION && { purger: this.createPurger(opened) }),
       endOfTurn: (task) => this.after(0, task),
       ...(overrides.core && { createCore: overrides.core }),
       listeners: {
@@ -520,6 +525,25 @@ export class Host implements NetworkNode {
     const random = new Random(plan.seed, `steady clock ${this.number} ${this.processNumber}`);
     const originMs = random.between(0, STEADY_ORIGIN_MS_MAX);
     return () => originMs + clock.nowMs * this.clockRate;
+  }
+
+  /** Stands for the daemon's agreed clock. It shows the true time, but is not confirmed right after a start. */
+  private createAgreedClock(): HostClock | undefined {
+    const { clock, plan } = this.world;
+    if (plan.hasAgreedClock !== true) return undefined;
+    const confirmedAtMs = clock.nowMs + plan.electionTimeoutMs;
+    return {
+      get trust() {
+        return clock.nowMs < confirmedAtMs ? 'unchecked' : 'confirmed';
+      },
+      peekMs: () => wallClockMsAt(clock.nowMs),
+    };
+  }
+
+  private createPurger({ identity }: OpenedDirectory): SimPurger {
+    const { world, disk } = this;
+    const random = new Random(world.plan.seed, `purger ${this.number} ${this.processNumber}`);
+    return new SimPurger({ identity, disk, random, after: (delayMs, run) => this.after(delayMs, run) }, world);
   }
 
   /** The view of this process that observeLog() needs. */
@@ -571,9 +595,10 @@ export class Host implements NetworkNode {
       const { replica } = this;
       const isIdle = replica?.isIdle ?? false;
       if (!this.inbox.isPaused && replica !== null) {
-        const wallMs = Math.round(WALL_CLOCK_START_MS + world.clock.nowMs + this.wallOffsetMs);
+        const wallMs = wallClockMsAt(world.clock.nowMs, this.wallOffsetMs);
+        const agreedMs = this.agreedClock?.peekMs() ?? wallMs;
         for (let ticks = wasDoubleInterval && isIdle ? 2 : 1; ticks > 0; ticks -= 1)
-          this.runEvent(() => replica.tick(wallMs));
+          this.runEvent(() => replica.tick(wallMs, agreedMs, this.agreedClock));
       }
       // Like the daemon's ticker (kvd/src/time/ticker.ts), wake an idle replica half as often. If it is still idle
       // then, the loop above gives it two ticks.

@@ -1,6 +1,7 @@
 /** The parts of the simulated world that a machine uses. */
 import type { ReplicaId } from '@kvd/paxos';
 import type { ReplicaOptions } from '@kvd/replica';
+import type { ErasureChecker } from '../checkers/erasures.js';
 import type { RollbackChecker } from '../checkers/rollbacks.js';
 import type { StateChecker } from '../checkers/state-machines.js';
 import type { ProtocolChecker } from '../checkers/protocol.js';
@@ -21,10 +22,11 @@ export interface MachineContext {
   readonly random: Random;
   readonly eventLog: EventLog;
   readonly network: Network;
-  /** `protocol`, `states` and `rollbacks` are the invariant checkers. */
+  /** `protocol`, `states`, `rollbacks` and `erasures` are the invariant checkers. */
   readonly protocol: ProtocolChecker;
   readonly states: StateChecker;
   readonly rollbacks: RollbackChecker;
+  readonly erasures: ErasureChecker;
   /** The initial members, which bootstrap the cluster. */
   readonly initialMembers: InitialMembers;
   /** The addresses that a joining replica may contact. */

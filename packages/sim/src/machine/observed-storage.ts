@@ -13,7 +13,7 @@ import type { VirtualDisk } from './disk.js';
 import type { MachineContext } from './machine-context.js';
 
 /** The parts of the simulated world that receive the observations. */
-type CheckerContext = Pick<MachineContext, 'eventLog' | 'protocol' | 'states' | 'guard'>;
+type CheckerContext = Pick<MachineContext, 'eventLog' | 'protocol' | 'states' | 'erasures' | 'guard'>;
 
 /** What the invariant checkers need from the process. */
 export interface StorageProcess {
@@ -115,11 +115,33 @@ export function observeState(
       if (error === null) onLoaded();
       done(error, undefined);
     });
+  observeSnapshots(state, identity, world);
   afterInstall(state, (slot) => {
     onLoaded();
     world.guard(() => protocol.onInstalled(identity, slot));
   });
   onLoaded();
+}
+
+/** Shows every chunk of the snapshots that the replica sends to the erasure checker. */
+function observeSnapshots(state: StateMachine, { replicaId }: Identity, world: CheckerContext): void {
+  const openSnapshot = state.openSnapshot.bind(state);
+  state.openSnapshot = (onOpened) => {
+    const requestedRevision = state.revision;
+    openSnapshot((openError, reader) => {
+      if (openError !== null) return onOpened(openError, reader);
+      // The revision is lower now if the replica has reloaded its state meanwhile.
+      const revision = Math.min(requestedRevision, state.revision);
+      const next = reader.next.bind(reader);
+      reader.next = (bytesMax, done) =>
+        next(bytesMax, (error, chunk) => {
+          if (error === null && chunk !== null)
+            world.guard(() => world.erasures.checkSnapshotChunk(replicaId, revision, chunk));
+          done(error, chunk);
+        });
+      onOpened(null, reader);
+    });
+  };
 }
 
 /** Calls `callback` after a snapshot has replaced the state. */

@@ -105,9 +105,14 @@ export class Connections {
     const { processNumber, identity } = host;
     // Set when the request arrives: checks that the response does not go back in time (monotonic reads).
     let checkResponse: (response: Response) => void = () => undefined;
+    // The replica's revision when the request arrived. It must hide what the erasures up to there have erased.
+    let arrivalRevision = 0;
     const sink = host.sink((requestId, response) => {
       world.guard(() => checkResponse(response));
       const responseFrame = encodeResponse(requestId, response);
+      // The revision is lower now if the replica has reloaded its state meanwhile.
+      const revision = Math.min(arrivalRevision, host.state?.revision ?? 0);
+      world.guard(() => world.erasures.checkClientFrame(to, revision, responseFrame));
       this.addToDigest(to, client.id, responseFrame);
       world.eventLog.trace(to, () => `responds to client ${client.id} ${describeResponse(response)}`);
       world.clock.after(this.delay(this.random) + client.responseDelayMs, () =>
@@ -121,6 +126,7 @@ export class Connections {
           ...IGNORE_CLIENT_FRAMES,
           onRequest: (requestId, request) => {
             if (identity !== null) checkResponse = world.monotonicReads.onRequest(identity, request);
+            arrivalRevision = host.state?.revision ?? 0;
             host.replica?.request(sink, requestId, request);
           },
         }),
@@ -161,6 +167,7 @@ export class Connections {
         if (host.processNumber !== processNumber) return;
         world.guard(() => checkMessage(message));
         const frame = encodeWatchMessage(watchId, message);
+        world.guard(() => world.erasures.checkClientFrame(to, host.state?.revision ?? 0, frame));
         this.addToDigest(to, watcherId, frame);
         eventLog.trace(to, () => `notifies watcher ${watcherId} ${describeWatchMessage(message)}`);
         const bytes = isSlow ? frame.length * SLOW_WEIGHT : frame.length;

@@ -8,6 +8,7 @@
  */
 import { Random, times } from '../run/random.js';
 import { FaultRandom, sortedByTime } from './fault-random.js';
+import { withErasuresOrExpiry } from './generate-erasures.js';
 import { drawFaults, drawNetworkConditions } from './generate-faults.js';
 import { withMembershipChanges } from './generate-members.js';
 import { drawOperations, drawLongRunningClients } from './generate-operations.js';
@@ -42,11 +43,12 @@ export function randomPlan(seed: number, replicas: number | null): Plan {
     operations: [],
   });
   const plan = { ...drawn, operations: drawOperations(random, drawn, drawn.faults) };
-  return withSitesAndBounds(
+  const extended = withSitesAndBounds(
     seed % SLOW_MOTION_EVERY === SLOW_MOTION_EVERY - 1
       ? inSlowMotion(plan, random.pick(SLOW_MOTION_FACTORS))
       : withFuzzers(withTenants(plan)),
   );
+  return withErasuresOrExpiry(extended);
 }
 
 function withFuzzers(plan: Plan): Plan {

@@ -223,7 +223,7 @@ export interface ClientPlan {
  * everything from one replica. `watch` starts a watcher that stays for the rest of the run. `rights` runs through the
  * lifecycle of an auth token. `odd-writer` is a fuzzer that writes malformed values. `tenant` is a client whose token
  * has a storage quota. `stale-get` is a stale read at a random replica, and `put-then-stale-get` sends one as soon as a
- * put has completed.
+ * put has completed. workload/erasures.ts describes the kinds that erase, and expiring-keys.ts those with a TTL.
  */
 export type OperationKind =
   | 'put'
@@ -250,7 +250,14 @@ export type OperationKind =
   | 'watch'
   | 'rights'
   | 'odd-writer'
-  | 'tenant';
+  | 'tenant'
+  | 'erase'
+  | 'erase-job'
+  | 'erase-journal-entry'
+  | 'erase-stored-result'
+  | 'put-expiring'
+  | 'get-expiring'
+  | 'update-expiring';
 
 export interface PlannedOperation {
   /** The earliest time at which the operation starts. */
@@ -264,10 +271,12 @@ export interface PlannedOperation {
   readonly valueBytes: number;
   /** The seed for the random choices made when the operation is performed. */
   readonly seed?: number;
-  /** Time to live of a lease. */
+  /** Time to live of a lease or a key. */
   readonly ttlMs?: number;
   /** The staleness bound of a stale read. Default: none. */
   readonly maxStalenessMs?: number;
+  /** If true, a put writes a value with a marker (checkers/erasures.ts). The plan's `hasErasures` sets this. */
+  readonly isErasable?: boolean;
 }
 
 export interface Plan {
@@ -297,6 +306,13 @@ export interface Plan {
    * false.
    */
   readonly hasSteadyClocks?: boolean;
+  /** True if clients erase. Default: false. */
+  readonly hasErasures?: boolean;
+  /**
+   * If true, replicas get the true time as their agreed clock, whatever their own wall clocks say. Otherwise each
+   * replica takes its own wall clock for the agreed one. Default: false.
+   */
+  readonly hasAgreedClock?: boolean;
   /** Absent if the machines have no sites. Requires `hasSteadyClocks`. */
   readonly sites?: SitePlan;
   /** If true, authentication may be enabled, so all clients present an admin token. Default: false. */

@@ -56,7 +56,7 @@ export class QuotaModel {
    * and rewrites within the revision keeps its charge.
    */
   forgetDeleted(): void {
-    for (const key of this.charges.keys()) if (this.versions.get(key) === null) this.charges.delete(key);
+    for (const key of this.charges.keys()) if (this.versions.stored(key) === null) this.charges.delete(key);
   }
 
   /** A revoked token is charged for nothing, so a later token of the same name starts at zero. */
@@ -66,7 +66,7 @@ export class QuotaModel {
 
   usageOf(token: Principal): TokenStorageUsage {
     const ownCharges = [...this.charges].filter(([, charge]) => countsToward(token, charge));
-    return sizeOf(ownCharges.map(([key]) => this.versions.get(key)));
+    return sizeOf(ownCharges.map(([key]) => this.versions.stored(key)));
   }
 
   /**

@@ -23,6 +23,7 @@ import {
   decodeCommand,
   type ErrorCode,
   IDEMPOTENCY_TTL_MS,
+  ERASURE_VERSION,
   ETCD_COMPAT_VERSION,
   TOKEN_IDENTITY_VERSION,
   JOBS_VERSION,
@@ -44,6 +45,7 @@ import {
 } from '@kvd/protocol';
 import type { Batch } from '@kvd/replica';
 import { AuthModel } from './auth-model.js';
+import { coverageOf, valueKeysOf } from './erasure-model.js';
 import { QueueModel } from './queue-model.js';
 import { type Charge, isQuotaExempt, QuotaModel } from './quota-model.js';
 import { scheduleOperations } from './schedule-model.js';
@@ -68,6 +70,8 @@ const OLD_RANGES_MAX = 16;
  */
 const POSITIONS_PER_SLOT = 2 ** 16;
 const DONE: CommandResult = { type: 'done' };
+/** Replaces a stored result that contained an erased value. */
+const REDACTED = error('KVD_SEQUENCE_FORGOTTEN');
 
 type Mutation = Extract<Command, { readonly origin: Origin }>;
 type CommandOf<Type extends Command['type']> = Extract<Command, { type: Type }>;
@@ -123,6 +127,8 @@ export class ReferenceModel {
   /** The cluster version of the slot being applied. */
   private clusterVersion = 0;
   compactRevision = 0;
+  /** The last erasure that is recorded as purged by all members. */
+  completedErasures = 0;
   private systemCompactRevision = 0;
   /** As in etcd: the number of changes to tokens and roles, plus one. */
   private authRevision = 1;
@@ -132,6 +138,8 @@ export class ReferenceModel {
     string,
     { readonly createdMs: number; readonly command: string | null; readonly result: CommandResult }
   >();
+  /** For each transaction's result, the keys whose values it contains. Null if any erasure redacts it. */
+  private readonly valueKeys = new WeakMap<CommandResult, readonly string[] | null>();
   private readonly quotas = new QuotaModel(this.versions);
   private readonly configurations: ConfigurationAt[] = [];
   private readonly auth = new AuthModel({
@@ -181,6 +189,7 @@ export class ReferenceModel {
   /** Applies the commands of the next slot and returns their results. For errors, only the code is meaningful. */
   apply(slot: number, { clusterMs, wallMs, commands }: Batch): CommandResult[] {
     this.advanceClock(clusterMs);
+    this.versions.advanceExpiryClock(wallMs);
     const clusterVersion = this.clusterVersionAt(slot);
     this.clusterVersion = clusterVersion;
     if (clusterVersion >= TOKEN_IDENTITY_VERSION && wallMs > 0) this.auth.expireByClusterTime(wallMs);
@@ -281,10 +290,11 @@ export class ReferenceModel {
       case 'expire-leases':
         for (const lease of command.leases) this.expire(lease, context);
         return DONE;
+      case 'expire-keys':
+        this.deleteExpired(command.keys, context);
+        return DONE;
       case 'tend-queues':
         return this.runQueueTimers(command, context);
-      case 'complete-erasures':
-        return error('KVD_BAD_REQUEST');
       case 'compact':
         if (command.revision > this.revision) return error('KVD_FUTURE_REVISION');
         this.compactRevision = Math.max(this.compactRevision, command.revision);
@@ -293,6 +303,11 @@ export class ReferenceModel {
         if (command.revision > this.revision) return error('KVD_FUTURE_REVISION');
         this.systemCompactRevision = Math.max(this.systemCompactRevision, command.revision);
         return DONE;
+      case 'complete-erasures': {
+        const through = Math.min(command.through, this.versions.erasures.length);
+        this.completedErasures = Math.max(this.completedErasures, through);
+        return DONE;
+      }
       case 'outcome':
         return this.outcome(command.session, command.sequence);
       case 'keyed-outcome': {
@@ -336,6 +351,7 @@ export class ReferenceModel {
     const note = noteOf(context, command.origin, sessionOwner);
     switch (command.type) {
       case 'put': {
+        this.deleteExpired([command.key], context);
         const key = text(command.key);
         const after = putEntry(versions, key, text(command.value));
         const events = [{ key, before: versions.get(key), after }];
@@ -348,6 +364,8 @@ export class ReferenceModel {
       }
       case 'delete-range':
         return this.delete(versions.keysIn(rangeOf(command)), note);
+      case 'erase':
+        return this.erase(command, context, note);
       case 'txn':
         return this.runTxn(command, context, note);
       case 'lease-grant':
@@ -359,8 +377,6 @@ export class ReferenceModel {
         return this.endLease(command.lease, note);
       // The model does not track retention settings.
       case 'set-retention':
-      case 'erase':
-        return error('KVD_BAD_REQUEST');
       case 'keep-journal':
         return DONE;
       case 'token-create':
@@ -382,6 +398,9 @@ export class ReferenceModel {
   }
 
   private runTxn(command: CommandOf<'txn'>, context: ModelCommandContext, note: RevisionNote): CommandResult {
+    const operations = [...command.success, ...command.failure];
+    const writtenKeys = operations.flatMap((each) => (each.type === 'put' || each.type === 'add' ? [each.key] : []));
+    this.deleteExpired(writtenKeys, context);
     const txnResult = evaluateTxn(this.versions, command, this.txnContext(context));
     if (typeof txnResult === 'string') return error(txnResult);
     const { succeeded, events, results, numbers: sequenceNumbers, added: addedJobs } = txnResult;
@@ -389,7 +408,11 @@ export class ReferenceModel {
     if (!isExempt && this.exceedsQuota(events, context)) return error('KVD_FORBIDDEN');
     for (const [prefix, last] of sequenceNumbers) this.lastSequenceNumbers.set(prefix, last);
     const revision = this.commit(events, note, context.writer, addedJobs);
-    return { type: 'txn', revision, succeeded, results };
+    const result = { type: 'txn', revision, succeeded, results } as const;
+    // An older cluster stores a sum without its key.
+    const hasUnknownKey = this.clusterVersion < ERASURE_VERSION && results.some(({ type }) => type === 'added');
+    this.valueKeys.set(result, hasUnknownKey ? null : valueKeysOf(command, result));
+    return result;
   }
 
   private grantLease(command: CommandOf<'lease-grant'>, context: ModelCommandContext): CommandResult {
@@ -550,8 +573,40 @@ export class ReferenceModel {
   }
 
   private delete(keys: readonly string[], note: RevisionNote): CommandResult {
-    const events = keys.map((key) => ({ key, before: this.versions.get(key), after: null }));
+    const events = keys.map((key) => ({ key, before: this.versions.stored(key), after: null }));
     return { type: 'deleted', revision: this.commit(events, note), deleted: keys.length };
+  }
+
+  /** Deletes the target's keys in a revision of its own, even if there are none, and records the erasure. */
+  private erase({ target }: CommandOf<'erase'>, context: ModelCommandContext, note: RevisionNote): CommandResult {
+    const { versions } = this;
+    const covers = coverageOf(target);
+    const keys = versions.storedKeys().filter(covers);
+    if (keys.length === 0) versions.commit([], note);
+    else this.delete(keys, note);
+    const id = versions.erasures.length + 1;
+    const slot = Math.floor(context.position / POSITIONS_PER_SLOT);
+    versions.erasures.push({ id, slot, revision: this.revision, covers });
+    this.redactStoredResults(covers);
+    return { type: 'erased', id, revision: this.revision, erased: keys.length };
+  }
+
+  private redactStoredResults(covers: (key: string) => boolean): void {
+    const redacted = (result: CommandResult): CommandResult => {
+      const keys = this.valueKeys.get(result);
+      return keys === null || keys?.some(covers) === true ? REDACTED : result;
+    };
+    for (const { results } of this.sessions.values())
+      for (const [sequence, result] of results) results.set(sequence, redacted(result));
+    for (const [key, stored] of this.idempotentResults)
+      this.idempotentResults.set(key, { ...stored, result: redacted(stored.result) });
+  }
+
+  /** Deletes those of the keys that have expired, in a revision of their own (rules X1 and X3 of EXPIRY.md). */
+  private deleteExpired(keys: readonly Uint8Array[], context: ModelCommandContext): void {
+    const { versions } = this;
+    const expired = [...new Set(keys.map(text))].filter((key) => versions.stored(key) !== versions.get(key));
+    this.delete(expired, systemNoteOf(context, 'expired'));
   }
 
   private renew(lease: number, ttlMs: number, owner: string): CommandResult {
@@ -624,6 +679,8 @@ function countRanges(command: Command): number {
     return countRanges(decodeCommand(command.command));
   if (command.type === 'guarded') return countRanges(command.command);
   if (command.type === 'delete-range') return 1;
+  // Of a job, only the steps are a range.
+  if (command.type === 'erase') return ['prefix', 'job'].includes(command.target.type) ? 1 : 0;
   if (command.type !== 'txn') return 0;
   const { ranges = [], success, failure } = command;
   return ranges.length + [...success, ...failure].filter(({ type }) => type === 'delete-range').length;
@@ -669,6 +726,7 @@ function outcomeResult(outcome: OperationOutcome): CommandResult {
 }
 
 function outcomeOfResult(result: CommandResult): CommandResult {
+  if (result === REDACTED) return outcomeResult({ status: 'answered' });
   const fenced = result.type === 'error' && result.code === 'KVD_FENCED';
   return outcomeResult(fenced ? { status: 'never' } : { status: 'applied', result });
 }

@@ -105,11 +105,11 @@ export function evaluateTxn(
 }
 
 /** The entry that a put would create in the next revision. */
-export function putEntry(versions: MvccModel, key: string, value: string, lease = 0): ModelEntry {
+export function putEntry(versions: MvccModel, key: string, value: string, lease = 0, expiresMs?: number): ModelEntry {
   const before = versions.get(key);
   const modRevision = versions.revision + 1;
   const { createRevision = modRevision, version = 0 } = before ?? {};
-  return { key, value, createRevision, modRevision, version: version + 1, lease };
+  return { key, value, createRevision, modRevision, version: version + 1, lease, ...(expiresMs !== undefined && { expiresMs }) };
 }
 
 /** Converts bytes to this model's representation of them: a latin1 string, with one character per byte. */
@@ -146,7 +146,9 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
       if (operation.lease !== 0 && !context.isLease(operation.lease)) return 'KVD_LEASE_NOT_FOUND';
       if (isAlreadyWritten) return 'KVD_BAD_REQUEST';
       const value = keeps?.value && before !== null ? before.value : text(operation.value);
-      changed.set(key, putEntry(versions, key, value, keepLease ? (before?.lease ?? 0) : operation.lease));
+      const newExpiresMs = operation.ttlMs === undefined ? undefined : versions.expiryClockMs + operation.ttlMs;
+      const { lease = 0, expiresMs } = keepLease ? (before ?? {}) : { lease: operation.lease, expiresMs: newExpiresMs };
+      changed.set(key, putEntry(versions, key, value, lease, expiresMs));
       return { type: 'put' };
     }
     case 'add': {
@@ -156,7 +158,7 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
       const sum = number === null ? null : parseInt64(String(number + operation.delta));
       if (sum === null) return 'KVD_NOT_AN_INTEGER';
       if (isAlreadyWritten) return 'KVD_BAD_REQUEST';
-      changed.set(key, putEntry(versions, key, String(sum), before?.lease ?? 0));
+      changed.set(key, putEntry(versions, key, String(sum), before?.lease ?? 0, before?.expiresMs));
       return { type: 'added', value: sum };
     }
     case 'delete': {
@@ -432,7 +434,7 @@ export function digits(number: number): string {
 }
 
 /** Encodes a name as UTF-8, in this model's representation of bytes: a latin1 string, with one byte per character. */
-function utf8(name: string): string {
+export function utf8(name: string): string {
   return Buffer.from(name, 'utf8').toString('latin1');
 }
 

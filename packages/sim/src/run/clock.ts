@@ -3,6 +3,14 @@
  * order. Nothing sleeps, so a second of virtual time costs only the time needed to run its events.
  */
 
+/** The wall-clock time at the start of a run, in ms since 1970. */
+const WALL_CLOCK_START_MS = 1_700_000_000_000;
+
+/** What a wall clock that is `offsetMs` ahead shows at this virtual time, in ms since 1970. */
+export function wallClockMsAt(virtualMs: number, offsetMs = 0): number {
+  return Math.round(WALL_CLOCK_START_MS + virtualMs + offsetMs);
+}
+
 interface ScheduledEvent {
   readonly atMs: number;
   readonly order: number;

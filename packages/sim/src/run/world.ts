@@ -25,6 +25,7 @@ import { FaultInjector } from '../faults/injector.js';
 import { PlantError } from '../bugs/patch.js';
 import { checkBounds } from '../checkers/bounds.js';
 import { ConvergenceCheck } from '../checkers/convergence.js';
+import { ErasureChecker } from '../checkers/erasures.js';
 import { HistoryChecker } from '../checkers/history.js';
 import { GuaranteeChecker } from '../checkers/client-guarantees.js';
 import { RollbackChecker } from '../checkers/rollbacks.js';
@@ -110,6 +111,7 @@ export class World {
   readonly monotonicReads: MonotonicReadChecker;
   readonly staleReads: StaleReadChecker;
   readonly rollbacks: RollbackChecker;
+  readonly erasures: ErasureChecker;
   /** Records the clients' operations for the linearizability check. */
   readonly history: HistoryChecker;
   /** A simple model of the state machine, which gives the expected result of each command. */
@@ -149,6 +151,7 @@ export class World {
     // Spares have accurate clocks, whose rate is 1.
     const fastestClockRate = Math.max(...plan.clockRates, plan.spares > 0 ? 1 : 0);
     this.reference = new ReferenceModel((lease) => this.guarantees.onLeaseExpired(lease));
+    this.erasures = new ErasureChecker(this.reference.versions);
     this.states = new StateChecker(() => clock.nowMs, fastestClockRate, this.reference);
     const time = { nowMs: () => clock.nowMs, fastestClockRate, tickMs: plan.tickMs };
     this.monotonicReads = new MonotonicReadChecker(this.states, {
@@ -273,6 +276,7 @@ export class World {
       this.hasAsyncWork = false;
       this.guard(() => {
         hasStepped = clock.step(plan.endMs);
+        this.erasures.checkCompleted(this.reference.completedErasures, () => this.convergence.members);
       });
       network.flush();
       if (!hasStepped) return false;
@@ -312,8 +316,8 @@ export class World {
   }
 
   /**
-   * True when all clients have their responses, all replicas and watchers have caught up, all leases have ended, and no
-   * membership change is in progress.
+   * True when all clients have their responses, all replicas and watchers have caught up, all leases and keys with a
+   * TTL have ended, all erasures are complete, and no membership change is in progress.
    */
   private get isFinished(): boolean {
     if (
@@ -324,6 +328,8 @@ export class World {
       return false;
     if (!this.clients.every((client) => client.isDone) || !this.hasCaughtUp) return false;
     if (this.convergence.pendingChange !== '') return false;
+    if (this.reference.completedErasures < this.reference.versions.erasures.length) return false;
+    if (this.reference.versions.hasExpiringKeys) return false;
     return this.reference.leases.size === 0 && this.watchers.every((watcher) => watcher.hasCaughtUp);
   }
 
@@ -362,7 +368,7 @@ export class World {
     const allReplicaIds = this.hosts.map(({ id }) => id);
     return plan.clients.map((clientPlan, id) => {
       const queue = plan.operations
-        .map((operation, index) => ({ index, operation }))
+        .map((operation, index) => ({ index, operation: { ...operation, isErasable: plan.hasErasures === true } }))
         .filter(({ operation }) => operation.client === id);
       return this.createClient(id, clientPlan, queue, clientPlan.replicas ?? allReplicaIds);
     });

@@ -11,6 +11,7 @@ import { Random } from '../run/random.js';
 import { CLOCKS_AND_CLIENTS } from './clients.js';
 import { CRASHES } from './crashes.js';
 import { DISKS } from './disks.js';
+import { ERASURES_AND_EXPIRY } from './erasures.js';
 import { MEMBERS } from './members.js';
 import { NETWORKS } from './networks.js';
 import { ROLE_KILLS } from './roles.js';
@@ -29,6 +30,7 @@ export const SCENARIOS: readonly Scenario[] = [
   ...ROLE_KILLS,
   ...SITE_SCENARIOS,
   ...STALE_READS,
+  ...ERASURES_AND_EXPIRY,
 ];
 
 export function scenarioNamed(name: string): Scenario | undefined {

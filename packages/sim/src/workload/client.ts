@@ -38,7 +38,7 @@ import {
   type SequenceNumber,
   type Task,
 } from '@kvd/client/core';
-import type { VirtualClock } from '../run/clock.js';
+import { type VirtualClock, wallClockMsAt } from '../run/clock.js';
 import type { HistoryChecker } from '../checkers/history.js';
 import { isCheckedRead } from '../checkers/responses.js';
 import type { GuaranteeChecker } from '../checkers/client-guarantees.js';
@@ -359,7 +359,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     }
     const onAnswer = (response: Response): void => {
       if (request.type === 'mutate') guarantees.checkResult(request.command, response);
-      else if (isCheckedRead(request)) guarantees.checkRead(request, response, call.minRevision ?? 0);
+      else if (isCheckedRead(request)) guarantees.checkRead(request, response, call.minRevision ?? 0, { earliestMs: wallClockMsAt(sentMs), latestMs: wallClockMsAt(clock.nowMs) });
       const error = errorIn(response);
       const isExpected = (code: ErrorCode): boolean =>
         ERRORS[code].retry ||

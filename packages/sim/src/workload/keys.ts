@@ -15,6 +15,15 @@ export function keyAt(index: number): string {
   return `k${String(index).padStart(4, '0')}`;
 }
 
+/** A text that occurs in only one value of a run. `part` distinguishes the values of one operation. */
+export function markerOf({ index }: { readonly index: number }, part = 'value'): string {
+  return `<erasable ${part} ${index}>`;
+}
+
+export function markersIn(text: string): readonly string[] {
+  return text.match(/<erasable [a-z]+ \d+>/g) ?? [];
+}
+
 /** Accounts of the bank. Money is moved between them but never created. */
 export const ACCOUNTS = 5;
 /** The initial balance of each account. */

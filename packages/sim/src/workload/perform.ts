@@ -14,8 +14,10 @@ import type { ModelRange } from '../reference/versions.js';
 import { Random, times } from '../run/random.js';
 import type { WorkloadClient } from './caller.js';
 import { DATA_OPERATIONS } from './data.js';
+import { ERASURE_OPERATIONS } from './erasures.js';
+import { EXPIRY_OPERATIONS } from './expiring-keys.js';
 import { holdLock } from './lock-holder.js';
-import { bytes, bytesOf, keyAt } from './keys.js';
+import { bytes, bytesOf, keyAt, markerOf } from './keys.js';
 import { performFuzzer } from './fuzzer.js';
 import { HISTORICAL_READS } from './historical-reads.js';
 import { keyed, mutateOnce, recorded, scanOf, type WorkloadTask } from './requests.js';
@@ -71,6 +73,8 @@ const PERFORMERS: Record<OperationKind, (task: WorkloadTask) => void> = {
   watch: ({ done }) => done(),
   ...DATA_OPERATIONS,
   ...HISTORICAL_READS,
+  ...ERASURE_OPERATIONS,
+  ...EXPIRY_OPERATIONS,
 };
 
 /** Performs the operation at `index` in the run's plan. Calls `done` when the client may begin its next one. */
@@ -90,7 +94,7 @@ function put(task: WorkloadTask): void {
   const { caller, index, kind, valueBytes } = task;
   const key = keyAt(task.key);
   // The client id and the operation's index make the value unique. The dots are padding.
-  const value = `${caller.id}.${index}${'.'.repeat(valueBytes)}`;
+  const value = `${task.isErasable === true ? markerOf(task) : `${caller.id}.${index}`}${'.'.repeat(valueBytes)}`;
   const command = { type: 'put', origin: NO_ORIGIN, key: bytes(key), value: bytes(value) } as const;
   const onCompleted = recorded(task, { kind: 'put', keys: [key], value });
   if (kind === 'put') mutateOnce(caller, (origin) => ({ ...command, origin }), onCompleted);

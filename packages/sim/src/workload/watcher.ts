@@ -18,7 +18,7 @@ import {
   type Revision,
   type WatchMessage,
 } from '@kvd/protocol';
-import { showEvent, showModelEvent } from '../checkers/responses.js';
+import { checkInSomeErasureView, showEvent, showModelEvent } from '../checkers/responses.js';
 import { safety } from '../checkers/violation.js';
 import { type Connections, IGNORE_SERVER_FRAMES, type WatchLink } from '../network/connections.js';
 import type { ModelRange } from '../reference/versions.js';
@@ -219,13 +219,15 @@ export class SimWatcher {
         `a batch names ${previous} as its predecessor, expected ${this.previousBatchRevision}`,
       );
     this.previousBatchRevision = revision;
-    const expected = this.expectedEventsThrough(revision).slice(this.partialEventCount);
     const received = events.map((event) => showEvent(revisionOf(event), event));
+    checkInSomeErasureView(this.world.reference.versions, revision, (replicaRevision) => {
+    const expected = this.expectedEventsThrough(revision, replicaRevision).slice(this.partialEventCount);
     for (const [i, event] of received.entries())
       if (event !== expected[i])
         throw this.violation(`received ${event}, expected ${expected[i] ?? 'nothing'}`);
     if (!isRevisionIncomplete && received.length < expected.length)
       throw this.violation(`missed ${expected[received.length]}`);
+});
     if (isRevisionIncomplete) {
       // The events of the unfinished revision that earlier batches delivered.
       const receivedEarlier = revision > this.next ? 0 : this.partialEventCount;
@@ -265,9 +267,9 @@ export class SimWatcher {
   }
 
   /** The events that the watcher must receive, as text, from revision `next` through `lastRevision`. */
-  private expectedEventsThrough(lastRevision: number): string[] {
+  private expectedEventsThrough(lastRevision: number, replicaRevision?: number): string[] {
     return this.world.reference.versions
-      .events(this.range, this.next, lastRevision)
+      .events(this.range, this.next, lastRevision, replicaRevision)
       .flatMap(({ revision, events }) =>
         events.map((event) => showModelEvent(revision, event, this.withPrevious)),
       );

@@ -1,0 +1,55 @@
+/**
+ * Planted bugs in erasures (rules E2 and E3 of ERASURE.md) and in keys that expire (rule X4 of EXPIRY.md).
+ *
+ * Each is a deliberate defect that the simulator must detect. `name` is an identifier, `title` describes the defect,
+ * and `scenario` names the runs that expose it (bug.ts). The last argument of `wrap()` has the form `(original) =>
+ * replacement`.
+ */
+import { StateSnapshot } from '@kvd/state';
+import type { Bug } from './bug.js';
+import { wrap } from './patch.js';
+
+export const ERASURE_BUGS: readonly Bug[] = [
+  {
+    name: 'erased-value-in-snapshot',
+    title: 'a snapshot is read from a view of the disk that was opened before an erasure was scrubbed',
+    scenario: 'erase-under-crashes',
+    state: (state) => {
+      let staleView: StateSnapshot | null = null;
+      wrap(state, 'writeFrozen', (writeFrozen) => (done) => {
+        const { lastId, scrubbedThrough } = state.erasures;
+        if (scrubbedThrough < lastId) staleView ??= new StateSnapshot(state.store, 'all');
+        writeFrozen(done);
+      });
+      wrap(state, 'openSnapshot', (openSnapshot) => (done) => {
+        const view = staleView;
+        staleView = null;
+        if (view === null) openSnapshot(done);
+        else state.store.defer(() => done(null, view));
+      });
+    },
+  },
+  {
+    name: 'purge-cuts-too-far',
+    title: 'a purge truncates slots that a data voter lacks, although the cluster has a witness',
+    replicas: 3,
+    scenario: 'erase-with-witness',
+    replica: ({ stateManager, ports, node }) => {
+      // The argument is the highest slot that is safe to truncate. This one keeps S9, but ignores W1.
+      wrap(
+        stateManager.truncator,
+        'purgeBound',
+        (purgeBound) => () => purgeBound(ports.state.durableThrough - node.history.alpha),
+      );
+    },
+  },
+  {
+    name: 'expired-key-returned',
+    title: 'a get goes by the time in the log, which stands still during an outage',
+    scenario: 'keys-expire',
+    // Without its second argument, the replica's time, `get()` hides only what has expired by the state's own clock.
+    state: (state) => {
+      wrap(state, 'get', (get) => (key) => get(key));
+    },
+  },
+];

@@ -1,0 +1,75 @@
+/**
+ * The purger of a simulated process. The daemon's purger rewrites files to remove the bytes of deleted records. The
+ * simulated disk keeps no such bytes, so this one only takes time, sometimes fails, and checks that the replica has
+ * really deleted every record with an erased value. A crash interrupts it.
+ */
+import type { Identity } from '@kvd/paxos';
+import type { ErasureId } from '@kvd/protocol';
+import type { Done, Purger, PurgeTarget } from '@kvd/replica';
+import { StoreError } from '@kvd/storage';
+import { safety } from '../checkers/violation.js';
+import type { Random } from '../run/random.js';
+import type { VirtualDisk } from './disk.js';
+import type { MachineContext } from './machine-context.js';
+
+const PURGE_MEAN_MS = 400;
+/** The probability that a purge fails, for as long as faults are injected. */
+const FAILURE_PROBABILITY = 0.2;
+
+/** The purger's view of its process. */
+export interface PurgingProcess {
+  readonly identity: Identity;
+  readonly disk: VirtualDisk;
+  readonly random: Random;
+  /** Runs the callback after a delay, unless the process has ended by then. */
+  after(delayMs: number, run: () => void): void;
+}
+
+export class SimPurger implements Purger {
+  private isPurging = false;
+
+  constructor(
+    private readonly process: PurgingProcess,
+    private readonly world: MachineContext,
+  ) {}
+
+  get purgedThrough(): ErasureId {
+    const { disk, identity } = this.process;
+    return disk.purgedThrough.get(identity.incarnation) ?? 0;
+  }
+
+  get quarantined(): readonly string[] {
+    return this.process.disk.memory.quarantined.map(({ label }, i) => `set-aside/${i + 1}-${label}`);
+  }
+
+  purge(target: PurgeTarget, done: Done<void>): void {
+    const { identity, random } = this.process;
+    if (this.isPurging) throw safety('purge', `replica ${identity.replicaId} began a purge during another one`);
+    this.isPurging = true;
+    this.process.after(random.exponential(PURGE_MEAN_MS), () => {
+      this.isPurging = false;
+      const error = this.finish(target);
+      this.world.eventLog.trace(identity.replicaId, () =>
+        error === null ? `has purged through erasure ${target.erasureId}` : `a purge failed: ${error.message}`,
+      );
+      done(error, undefined);
+    });
+  }
+
+  /** Returns the error of a purge that fails. */
+  private finish({ erasureId }: PurgeTarget): StoreError | null {
+    const { identity, disk, random } = this.process;
+    const { clock, plan, erasures } = this.world;
+    if (clock.nowMs < plan.faultsEndMs && random.chance(FAILURE_PROBABILITY))
+      return new StoreError('io', 'injected: the purge failed');
+    try {
+      erasures.checkPurged(identity.replicaId, disk.memory, erasureId, `erasure ${erasureId} was purged`);
+    } catch (error) {
+      if (error instanceof StoreError) return error;
+      throw error;
+    }
+    disk.purgedThrough.set(identity.incarnation, erasureId);
+    erasures.purges.push({ replicaId: identity.replicaId, atMs: clock.nowMs });
+    return null;
+  }
+}
