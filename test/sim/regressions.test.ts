@@ -58,6 +58,7 @@ const SEEDS: readonly (readonly [number, number | null, string | null])[] = [
   [669141378, null, null],
   [4287456660, null, null],
   [1658821090, null, null],
+  [371561724, null, null],
   [64, 3, 'joiner-crashes'],
   [6, null, 'witness-joins'],
   [4, null, 'members-come-and-go'],

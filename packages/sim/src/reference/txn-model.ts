@@ -105,11 +105,25 @@ export function evaluateTxn(
 }
 
 /** The entry that a put would create in the next revision. */
-export function putEntry(versions: MvccModel, key: string, value: string, lease = 0, expiresMs?: number): ModelEntry {
+export function putEntry(
+  versions: MvccModel,
+  key: string,
+  value: string,
+  lease = 0,
+  expiresMs?: number,
+): ModelEntry {
   const before = versions.get(key);
   const modRevision = versions.revision + 1;
   const { createRevision = modRevision, version = 0 } = before ?? {};
-  return { key, value, createRevision, modRevision, version: version + 1, lease, ...(expiresMs !== undefined && { expiresMs }) };
+  return {
+    key,
+    value,
+    createRevision,
+    modRevision,
+    version: version + 1,
+    lease,
+    ...(expiresMs !== undefined && { expiresMs }),
+  };
 }
 
 /** Converts bytes to this model's representation of them: a latin1 string, with one character per byte. */
@@ -146,8 +160,11 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
       if (operation.lease !== 0 && !context.isLease(operation.lease)) return 'KVD_LEASE_NOT_FOUND';
       if (isAlreadyWritten) return 'KVD_BAD_REQUEST';
       const value = keeps?.value && before !== null ? before.value : text(operation.value);
-      const newExpiresMs = operation.ttlMs === undefined ? undefined : versions.expiryClockMs + operation.ttlMs;
-      const { lease = 0, expiresMs } = keepLease ? (before ?? {}) : { lease: operation.lease, expiresMs: newExpiresMs };
+      const newExpiresMs =
+        operation.ttlMs === undefined ? undefined : versions.expiryClockMs + operation.ttlMs;
+      const { lease = 0, expiresMs } = keepLease
+        ? (before ?? {})
+        : { lease: operation.lease, expiresMs: newExpiresMs };
       changed.set(key, putEntry(versions, key, value, lease, expiresMs));
       return { type: 'put' };
     }
@@ -399,9 +416,10 @@ function orderFieldsOf(order: string): string {
   return JSON.stringify({ place, ...(hasPriority && { order }) }).slice(1, -1);
 }
 
-/** Reads the ORDER that `orderFieldsOf()` stored. */
+/** Reads the ORDER that `orderFieldsOf()` stored. A job whose record has none, because a client wrote it, comes first. */
 function orderIn({ order, place }: Readonly<Record<string, unknown>>): string {
-  return typeof order === 'string' ? order : digits(Number(place));
+  if (typeof order === 'string' && /^([+:]\d{6}-)?\d{16}$/.test(order)) return order;
+  return digits(nonNegativeInteger(place));
 }
 
 // Keys and values
