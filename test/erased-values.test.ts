@@ -11,7 +11,12 @@ const MARKER = 'a-value-to-be-erased';
 const { cluster, follower } = await startMembers(t, startDaemonCluster);
 const address = cluster.address(follower.id);
 
-function send(method: string, path: string, body?: string | object, headers: Record<string, string> = {}): Promise<Response> {
+function send(
+  method: string,
+  path: string,
+  body?: string | object,
+  headers: Record<string, string> = {},
+): Promise<Response> {
   const text = typeof body === 'object' ? JSON.stringify(body) : body;
   return fetch(`http://${address}${path}`, { method, headers, body: text ?? null });
 }
@@ -42,7 +47,9 @@ t.test('a retry over HTTP says that it was applied, without the value', async (t
   const retry = await send(...request);
   t.equal(retry.status, 410);
   t.match(await retry.json(), { code: 'KVD_SEQUENCE_FORGOTTEN', outcome: 'unknown', message: /was applied/ });
-  t.same(JSON.parse(await succeed('POST', '/v1/outcome', { idempotencyKey: 'once' })), { status: 'answered' });
+  t.same(JSON.parse(await succeed('POST', '/v1/outcome', { idempotencyKey: 'once' })), {
+    status: 'answered',
+  });
   t.equal(await succeed('GET', '/v1/kv/runs'), '1');
 });
 
@@ -54,14 +61,20 @@ t.test('watches from the past, the live trace and the slots have no value', asyn
   const start = await follower.put('watched/a', MARKER);
   t.match(JSON.stringify(await open.next()), base64(MARKER));
   const compare = [{ key: base64('watched/a'), target: 'VALUE', value: base64(MARKER) }];
-  await follower.post('kv/txn', { compare, success: [{ request_put: { key: base64('watched/a'), value: base64(MARKER) } }] });
+  await follower.post('kv/txn', {
+    compare,
+    success: [{ request_put: { key: base64('watched/a'), value: base64(MARKER) } }],
+  });
   await succeed('POST', '/v1/erase', { key: 'watched/a' });
   await succeed('PUT', '/v1/kv/watched/end', '');
 
   const replay = await follower.watch(t, { key: base64('watched/a'), start_revision: start, prev_kv: true });
   await replay.next();
   const { events = [] } = await replay.next();
-  t.same(events.map(({ type, ...rest }) => [type, Object.keys(rest)]), [['DELETE', ['kv']]]);
+  t.same(
+    events.map(({ type, ...rest }) => [type, Object.keys(rest)]),
+    [['DELETE', ['kv']]],
+  );
   // etcd's revisions are one higher than kvd's.
   const watch = await send('GET', `/v1/watch?prefix=watched/&from_revision=${start - 1}&previous=true`);
   for (const text of [
@@ -80,7 +93,9 @@ t.test("etcd's API neither counts an erased key nor replays it at the compact re
   const revision = await follower.put('paged/4', MARKER);
   await follower.post('kv/compaction', { revision });
   const countFrom = async (key: string): Promise<unknown> =>
-    (await follower.post('kv/range', { key: base64(key), range_end: base64('paged0'), limit: 1, revision }))['count'];
+    (await follower.post('kv/range', { key: base64(key), range_end: base64('paged0'), limit: 1, revision }))[
+      'count'
+    ];
   t.equal(await countFrom('paged/'), '4');
   await succeed('POST', '/v1/erase', { key: 'paged/4' });
   t.equal(await countFrom('paged/1\0'), '2');
@@ -101,7 +116,11 @@ t.test('kvctl grants the permission to erase, and the token sees only its own er
   const writer = { authorization: 'Bearer writer' };
   t.has(JSON.parse(await succeed('GET', '/v1/auth', undefined, eraser)), {
     grants: [],
-    ranges: ['patient', 'kvd/queue/mail', 'kvd/journal/audit'].map((name) => ({ access: 'erase', from: `${name}/`, to: `${name}0` })),
+    ranges: ['patient', 'kvd/queue/mail', 'kvd/journal/audit'].map((name) => ({
+      access: 'erase',
+      from: `${name}/`,
+      to: `${name}0`,
+    })),
   });
   t.equal((await send('POST', '/v1/erase', { key: 'patient/1' }, writer)).status, 403);
   t.equal((await send('GET', '/v1/erasures', undefined, writer)).status, 403);
@@ -116,5 +135,7 @@ t.test('kvctl says that a replica of an older release has no permission to erase
     const message = 'create.erase: unknown field; expected one of: name, id';
     response.writeHead(400).end(JSON.stringify({ code: 'KVD_BAD_REQUEST', message, outcome: 'not-done' }));
   });
-  await t.rejects(runCli(['-e', old, 'token', 'create', 'a', '--erase', 'a/']), { code: 'KVD_LEVEL_TOO_LOW' });
+  await t.rejects(runCli(['-e', old, 'token', 'create', 'a', '--erase', 'a/']), {
+    code: 'KVD_LEVEL_TOO_LOW',
+  });
 });

@@ -48,13 +48,23 @@ t.test('wait resolves when every member has purged', async (t) => {
     members.map(({ purgedThrough }) => purgedThrough),
     [id, id, id],
   );
-  t.match(await kvctl('erasures'), { text: /key patient\/18, 1 key[^]*purged: +replicas 1, 2, 3\n +complete: 2/ });
+  t.match(await kvctl('erasures'), {
+    text: /key patient\/18, 1 key[^]*purged: +replicas 1, 2, 3\n +complete: 2/,
+  });
   await t.rejects(kv.waitForPurge(id + 1), { code: 'KVD_NOT_FOUND' });
 });
 
 t.test('a target or option that could erase the wrong keys is rejected', async (t) => {
   const before = await kv.revision();
-  const targets = [{ prefix: '' }, { key: '' }, {}, 'a', null, { key: 'a', prefix: 'a' }, { prefix: 'a', to: 'b' }];
+  const targets = [
+    { prefix: '' },
+    { key: '' },
+    {},
+    'a',
+    null,
+    { key: 'a', prefix: 'a' },
+    { prefix: 'a', to: 'b' },
+  ];
   for (const target of targets)
     await t.rejects(kv.erase(target as never), { code: 'KVD_BAD_REQUEST' }, JSON.stringify(target));
   for (const options of [{ dryRun: true }, { wait: 5 }, { wait: true, timeoutMs: 0 }])
@@ -62,7 +72,12 @@ t.test('a target or option that could erase the wrong keys is rejected', async (
   await t.rejects(kv.journal('j').erase(0), { code: 'KVD_BAD_REQUEST' });
   await t.rejects(kv.queue('q').erase(undefined as never), { code: 'KVD_BAD_REQUEST' });
   const bodies = [{ prefix: '' }, {}, { key: 'a', prefix: 'a' }, { queue: 'q' }, { journal: 'j', index: 0 }];
-  for (const body of [...bodies, { key: 'a', dryRun: true }, { key: 'a', dry_run: null }, { key: 'a', reason: 1 }])
+  for (const body of [
+    ...bodies,
+    { key: 'a', dryRun: true },
+    { key: 'a', dry_run: null },
+    { key: 'a', reason: 1 },
+  ])
     t.match(await http('erase', body), { status: 400 }, JSON.stringify(body));
   t.match(await http('erase', { key: 'a', reason: 'one' }, { 'Kvd-Reason': 'two' }), { status: 400 });
   for (const words of [[], ['--prefix', ''], ['a', '--prefix', 'a'], ['a', '--dry-run', '--wait', '1']])
@@ -70,23 +85,30 @@ t.test('a target or option that could erase the wrong keys is rejected', async (
   t.equal(await kv.revision(), before, 'nothing was erased');
 });
 
-t.test('a dry run counts the keys and changes nothing, and a mirror drops them after the real run', async (t) => {
-  await Promise.all(['m/1', 'm/2', 'm0'].map((key) => kv.put(key, 'secret')));
-  const mirror = await kv.mirror({ prefix: 'm' });
-  const before = await kv.revision();
-  t.match(await kvctl('erase', '--prefix', 'm/', '--dry-run'), { exitCode: 0, text: /^would erase 2 keys/ });
-  t.equal(await kv.revision(), before);
-  t.match(await kvctl('erase', '--prefix', 'm/'), { exitCode: 0, text: /erased 2 keys/ });
-  await until(() => mirror.get('m/1') === undefined, 'the mirror to drop the key');
-  t.equal(mirror.get('m/2'), undefined);
-  t.equal(mirror.get('m0')?.text(), 'secret');
-  t.notMatch((await http(`search?text=secret&prefix=m/&revision=${before}`)).text, 'm/1');
-  t.notMatch((await http('history?prefix=m/')).text, 'secret');
-});
+t.test(
+  'a dry run counts the keys and changes nothing, and a mirror drops them after the real run',
+  async (t) => {
+    await Promise.all(['m/1', 'm/2', 'm0'].map((key) => kv.put(key, 'secret')));
+    const mirror = await kv.mirror({ prefix: 'm' });
+    const before = await kv.revision();
+    t.match(await kvctl('erase', '--prefix', 'm/', '--dry-run'), {
+      exitCode: 0,
+      text: /^would erase 2 keys/,
+    });
+    t.equal(await kv.revision(), before);
+    t.match(await kvctl('erase', '--prefix', 'm/'), { exitCode: 0, text: /erased 2 keys/ });
+    await until(() => mirror.get('m/1') === undefined, 'the mirror to drop the key');
+    t.equal(mirror.get('m/2'), undefined);
+    t.equal(mirror.get('m0')?.text(), 'secret');
+    t.notMatch((await http(`search?text=secret&prefix=m/&revision=${before}`)).text, 'm/1');
+    t.notMatch((await http('history?prefix=m/')).text, 'secret');
+  },
+);
 
 t.test('a repeated HTTP request erases once, and the export of a binary key can be read back', async (t) => {
   const key = Buffer.from([0xff, 0]);
-  const send = () => http('erase', { keyBase64: key.toString('base64'), reason: 'asked' }, { 'Idempotency-Key': 'e' });
+  const send = () =>
+    http('erase', { keyBase64: key.toString('base64'), reason: 'asked' }, { 'Idempotency-Key': 'e' });
   await kv.put(key, 'old');
   const first = await send();
   await kv.put(key, 'new');
@@ -99,7 +121,12 @@ t.test('a repeated HTTP request erases once, and the export of a binary key can 
   t.match(erasures, [{ id, reason: 'asked' }]);
   const exported = (await kvctl('erasures', '-o', 'json')).text.trim().split('\n');
   for (const line of [exported[id - 1] ?? '', (await http(`erasures?after=${id - 1}`)).text])
-    t.has(readErasure(JSON.parse(line)), { id, target: { type: 'key', key }, reason: 'asked', cluster: clusterId });
+    t.has(readErasure(JSON.parse(line)), {
+      id,
+      target: { type: 'key', key },
+      reason: 'asked',
+      cluster: clusterId,
+    });
   t.match((await http('erasures?limit=1')).text, /^\{"id":1,.*"purged":\[1,2,3\],"pending":\[\]\}\n$/);
 });
 
@@ -110,8 +137,14 @@ t.test('a restore neither brings back an erased key nor deletes one that was wri
   await kv.delete('r/again');
   await kv.erase({ key: 'r/again' });
   await Promise.all(['r/again', 'r/kept', 'r/later'].map((key) => kv.put(key, 'new')));
-  t.match((await http('restore', { prefix: 'r/', revision, plan: true })).text, '"deleted":1,"same":0,"erased":1');
-  t.match((await kvctl('restore-keys', 'r/', '--revision', String(revision))).text, /1 deleted.* 1 left as they are/);
+  t.match(
+    (await http('restore', { prefix: 'r/', revision, plan: true })).text,
+    '"deleted":1,"same":0,"erased":1',
+  );
+  t.match(
+    (await kvctl('restore-keys', 'r/', '--revision', String(revision))).text,
+    /1 deleted.* 1 left as they are/,
+  );
   t.same(
     (await kv.list({ prefix: 'r/' })).map((entry) => `${entry.key}=${entry.text()}`),
     ['r/again=new', 'r/kept=old'],

@@ -24,7 +24,10 @@ test('restore-keys brings back no erased value, and keeps what was written after
   writeFileSync(backup, await download(''));
   t.ok(readFileSync(backup).includes('SECRET'));
   await kv.erase({ prefix: 'p/17/' });
-  t.match(await download('?consistency=stale').then((bytes) => [bytes.includes('old'), bytes.includes('SECRET')]), [true, false]);
+  t.match(
+    await download('?consistency=stale').then((bytes) => [bytes.includes('old'), bytes.includes('SECRET')]),
+    [true, false],
+  );
   await kv.put('p/17/b', 'new');
   await kv.put('p/18', 'mistake');
 

@@ -9,7 +9,7 @@ import {
   TIMEOUT_MS_MAX,
   whyInvalidSite,
 } from '@kvd/protocol';
-import type { Note } from './core/operation.js';
+import type { Note } from './core/task.js';
 import { type TlsDialler, tlsDialer } from '@kvd/socket';
 import type { ConnectOptions, MutationOptions, ReadOptions } from './options.js';
 

@@ -12,7 +12,17 @@ import { SenderDriver } from './requests/sender-driver.js';
 import { Group } from './groups/group.js';
 import { Election } from './ownership/election.js';
 import type { Entry } from './entry.js';
-import { erase, type EraseOptions, type EraseResult, type EraseTarget, type ErasureReport, type ErasuresOptions, listErasures, toErasureTarget, waitForPurge } from './erasures.js';
+import {
+  erase,
+  type EraseOptions,
+  type EraseResult,
+  type EraseTarget,
+  type ErasureReport,
+  type ErasuresOptions,
+  listErasures,
+  toErasureTarget,
+  waitForPurge,
+} from './erasures.js';
 import { ClusterVersionCache } from './jobs/cluster-version.js';
 import { jobQueryFor } from './jobs/operations.js';
 import { Queue, type QueueOptions } from './jobs/queue.js';
@@ -413,7 +423,15 @@ export class KvdClient {
     const { caller, resources, clusterVersion } = this;
     const eraseJob = (id: string, eraseOptions: EraseOptions): Promise<EraseResult> =>
       erase(caller, { type: 'job', queue: name, id }, eraseOptions);
-    return new Queue<Data>(this, jobQueryFor(caller, name), eraseJob, resources, clusterVersion, name, options);
+    return new Queue<Data>(
+      this,
+      jobQueryFor(caller, name),
+      eraseJob,
+      resources,
+      clusterVersion,
+      name,
+      options,
+    );
   }
 
   /**

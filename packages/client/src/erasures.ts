@@ -15,13 +15,7 @@ import {
   withCause,
 } from '@kvd/protocol';
 import { type Bytes, toBytes } from './bytes.js';
-import {
-  badRequest,
-  checkFlag,
-  checkNonNegativeInteger,
-  checkSignal,
-  checkTimeout,
-} from './checks.js';
+import { badRequest, checkFlag, checkNonNegativeInteger, checkSignal, checkTimeout } from './checks.js';
 import { isTransientError, pause } from './jobs/retry.js';
 import type { MutationOptions, OperationOptions } from './options.js';
 import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from './requests/caller.js';
@@ -78,7 +72,11 @@ export function toErasureTarget(target: EraseTarget): ErasureTarget {
   throw badRequest(hint);
 }
 
-export async function erase(caller: Caller, target: ErasureTarget, options: EraseOptions): Promise<EraseResult> {
+export async function erase(
+  caller: Caller,
+  target: ErasureTarget,
+  options: EraseOptions,
+): Promise<EraseResult> {
   checkOptionNames('erase', options, ['wait', 'timeoutMs', 'signal', 'principal', 'reason']);
   const { wait, ...mutationOptions } = options;
   if (!checkFlag('wait', wait)) return caller.mutate({ type: 'erase', target }, asErased, mutationOptions);
@@ -91,7 +89,9 @@ export async function erase(caller: Caller, target: ErasureTarget, options: Eras
     if (!(error instanceof KvdError)) throw error;
     // The outcome must not be 'not-done', which would promise that nothing was erased.
     const message = `erasure ${result.id} was applied, and its values can no longer be read, but ${error.message}`;
-    throw Object.assign(withCause(new KvdError(error.code, message, 'unknown'), error), { erasureId: result.id });
+    throw Object.assign(withCause(new KvdError(error.code, message, 'unknown'), error), {
+      erasureId: result.id,
+    });
   }
   return result;
 }
@@ -130,7 +130,10 @@ async function pollUntilPurged(
   const leftMs = (): number => Math.floor(deadlineMs - performance.now());
   for (let timeoutMs = leftMs(); timeoutMs > 0; timeoutMs = leftMs()) {
     try {
-      const { erasures, members } = await readPage(caller, id - 1, 1, { timeoutMs, ...(signal && { signal }) });
+      const { erasures, members } = await readPage(caller, id - 1, 1, {
+        timeoutMs,
+        ...(signal && { signal }),
+      });
       const [erasure] = erasures;
       if (erasure?.id !== id) throw new KvdError('KVD_NOT_FOUND', `there is no erasure ${id}`);
       if (erasure.completedMs !== null) return members;
@@ -142,10 +145,18 @@ async function pollUntilPurged(
     }
     await pause(Math.max(0, Math.min(POLL_MS, leftMs())), caller.driver.closedSignal);
   }
-  throw new KvdError('KVD_TIMEOUT', `the purge was not complete in time, and continues. Outstanding: ${outstanding}`);
+  throw new KvdError(
+    'KVD_TIMEOUT',
+    `the purge was not complete in time, and continues. Outstanding: ${outstanding}`,
+  );
 }
 
-function readPage(caller: Caller, after: number, limit: number, options: OperationOptions): Promise<ErasuresPage> {
+function readPage(
+  caller: Caller,
+  after: number,
+  limit: number,
+  options: OperationOptions,
+): Promise<ErasuresPage> {
   return caller.submit({ type: 'erasures', after, limit }, asPage, options).catch(rethrowAsVersionTooLow);
 }
 

@@ -3,7 +3,14 @@ import { ERASURE_VERSION, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import * as recovery from '@kvd/recovery';
 import { type Test, test } from 'tap';
 import { until } from '../../../test/support/kvd-process.js';
-import { CLUSTER, erase, filesWith, follow, type Followed, HOUR } from '../../recovery/test/archive/followed.js';
+import {
+  CLUSTER,
+  erase,
+  filesWith,
+  follow,
+  type Followed,
+  HOUR,
+} from '../../recovery/test/archive/followed.js';
 import { put } from '../../state/test/helpers.js';
 import { ArchiveFollower } from '../src/archive/follower.js';
 import { serve } from './serve.js';
@@ -24,7 +31,13 @@ async function archiveUntil(t: Test, followed: Followed, cutThrough: number, las
   const down = await serve(t, (request) => request.destroy());
   const address = await serve(t, (request, response) => {
     const { pathname, searchParams } = new URL(request.url ?? '', 'http://replica');
-    const status = { id: 1, role: 'leader', ready: true, clusterId: CLUSTER, members: [{ id: 2, address: down }] };
+    const status = {
+      id: 1,
+      role: 'leader',
+      ready: true,
+      clusterId: CLUSTER,
+      members: [{ id: 2, address: down }],
+    };
     if (pathname === '/v1/status')
       return void response.end(JSON.stringify({ ...status, cutThrough, chosenThrough: log.length }));
     response.setHeader('Content-Type', 'application/octet-stream');
@@ -34,7 +47,8 @@ async function archiveUntil(t: Test, followed: Followed, cutThrough: number, las
     const origin = { type: 'origin', clusterId: CLUSTER, replicaId: 1, version: '1' } as const;
     response.write(recovery.LOG_MAGIC);
     send({ ...origin, firstSlot });
-    for (const [i, value] of log.slice(firstSlot - 1).entries()) send({ type: 'entry', slot: firstSlot + i, value });
+    for (const [i, value] of log.slice(firstSlot - 1).entries())
+      send({ type: 'entry', slot: firstSlot + i, value });
     send({ type: 'state', slot: log.length, revision: state.revision, stateHash: state.stateHash });
     // A new origin makes the archiver write its segment at once.
     send({ ...origin, firstSlot: log.length + 1 });
@@ -44,20 +58,28 @@ async function archiveUntil(t: Test, followed: Followed, cutThrough: number, las
   const stop = new AbortController();
   const events: string[] = [];
   const outstandingAt: string[] = [];
-  const follower: ArchiveFollower = await ArchiveFollower.open(recovery, new recovery.ArchiveDirectory(followed.folder.path), {
-    endpoints: [address],
-    timeoutMs: 10_000,
-    tls: null,
-    signal: stop.signal,
-    keepMs: Number.POSITIVE_INFINITY,
-    report: async (event) => {
-      events.push(event);
-      if (follower.metrics.isPurgeOutstanding) outstandingAt.push(event);
+  const follower: ArchiveFollower = await ArchiveFollower.open(
+    recovery,
+    new recovery.ArchiveDirectory(followed.folder.path),
+    {
+      endpoints: [address],
+      timeoutMs: 10_000,
+      tls: null,
+      signal: stop.signal,
+      keepMs: Number.POSITIVE_INFINITY,
+      report: async (event) => {
+        events.push(event);
+        if (follower.metrics.isPurgeOutstanding) outstandingAt.push(event);
+      },
     },
-  });
+  );
   const running = follower.run();
   try {
-    await until(async () => events.includes(lastEvent), `the event ${lastEvent}`, () => events.join());
+    await until(
+      async () => events.includes(lastEvent),
+      `the event ${lastEvent}`,
+      () => events.join(),
+    );
   } finally {
     stop.abort();
     await running;
@@ -83,7 +105,10 @@ test('an archiver whose next slot was purged neither waits for a member that is 
   t.same(events, ['erasure', 'following', 'base', 'purged']);
   t.match(metrics, { purgedThrough: 1, gaps: 0, isPurgeOutstanding: false });
   t.same(filesWith(followed.folder.path, 'SECRET'), []);
-  t.equal((await recovery.readArchive(new recovery.ArchiveDirectory(followed.folder.path))).windows.length, 1);
+  t.equal(
+    (await recovery.readArchive(new recovery.ArchiveDirectory(followed.folder.path))).windows.length,
+    1,
+  );
 });
 
 test('an erase command that was rejected costs no recovery points', async (t) => {
@@ -93,5 +118,8 @@ test('an erase command that was rejected costs no recovery points', async (t) =>
   await followed.do(5, HOUR + 1, [{ type: 'noted', principal: '', reason: 'no such session', command }]);
   const { metrics } = await archiveUntil(t, followed, 0, 'nothing-erased');
   t.match(metrics, { purgedThrough: 0, isPurgeOutstanding: false });
-  t.same((await followed.folder.list()).bases.map(({ slot }) => slot), [2]);
+  t.same(
+    (await followed.folder.list()).bases.map(({ slot }) => slot),
+    [2],
+  );
 });

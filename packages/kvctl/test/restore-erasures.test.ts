@@ -38,13 +38,21 @@ async function erasedCluster(t: Test) {
     put('p/1', 'SECRET'),
     put('p/large', 'SECRET'.repeat(10_000)),
     put('other', '1'),
-    keyed('read', { type: 'txn', origin: NO_ORIGIN, compares: [], success: [...success, { type: 'delete', key: Buffer.from('none') }], failure: [] }),
+    keyed('read', {
+      type: 'txn',
+      origin: NO_ORIGIN,
+      compares: [],
+      success: [...success, { type: 'delete', key: Buffer.from('none') }],
+      failure: [],
+    }),
   ]);
   writeFileSync(backup, await followed.backup(HOUR));
   await followed.base(HOUR);
   await followed.save(HOUR);
   await followed.do(5, HOUR + 5, [erase('p/', 'dana', 'consent withdrawn')]);
-  const lines = followed.state.erasures.list(0, 9).map((erasure) => `${JSON.stringify(erasureJson(erasure))}\n`);
+  const lines = followed.state.erasures
+    .list(0, 9)
+    .map((erasure) => `${JSON.stringify(erasureJson(erasure))}\n`);
   writeFileSync(list, lines.join(''));
   return { followed, backup, list };
 }
@@ -53,7 +61,9 @@ async function assertErased(t: Test, ...words: readonly string[]): Promise<void>
   const { state, secrets } = await restore(t, ...words);
   t.same(secrets, []);
   t.same(await contentOf(state), ['other=1']);
-  t.match(state.erasures.list(0, 9), [{ id: 1, principal: 'dana', reason: 'consent withdrawn', wallMs: HOUR + 5 }]);
+  t.match(state.erasures.list(0, 9), [
+    { id: 1, principal: 'dana', reason: 'consent withdrawn', wallMs: HOUR + 5 },
+  ]);
   await closeStore(state);
 }
 
@@ -80,7 +90,11 @@ test('a backup of format 1 gets the cluster version that erasures require', asyn
   writeFileSync(list, '');
   const before = await restore(t, 'snapshot', 'restore', backup, '--erasures', list);
   const [first = '', ...others] = await contentOf(before.state);
-  t.equal(clusterVersionOf(before.state.configurations.at(-1)?.configuration), 0, 'an empty list changes nothing');
+  t.equal(
+    clusterVersionOf(before.state.configurations.at(-1)?.configuration),
+    0,
+    'an empty list changes nothing',
+  );
   await closeStore(before.state);
   const [key] = first.split('=');
   writeFileSync(list, JSON.stringify({ id: 3, revision: 900, key, erased: 1, time: '2026-01-31T12:00:00Z' }));
@@ -97,7 +111,11 @@ test('a malformed list is refused before anything is written', async (t) => {
   const options = ['--erasures', list, '--data', data, '--peers', '1=127.0.0.1:1'];
   for (const line of ['erasure 2: key x', '{"id":2', '[]', valid.replace('"p/"', '""')]) {
     writeFileSync(list, valid + line);
-    for (const words of [['snapshot', 'restore', backup], ['archive', 'restore', followed.folder.path], ['recover', 'apply', data]])
+    for (const words of [
+      ['snapshot', 'restore', backup],
+      ['archive', 'restore', followed.folder.path],
+      ['recover', 'apply', data],
+    ])
       await t.rejects(kvctl(...words, ...options), { message: /line 2.*nothing was done/ });
   }
   t.notOk(existsSync(data));

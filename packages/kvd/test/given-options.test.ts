@@ -9,6 +9,7 @@ const TEXTS: Readonly<Record<string, unknown>> = {
   join: ['10.0.0.1:15000', '10.0.0.2:15000'],
   dial: { 2: '127.0.0.1:25000' },
   tls: 'accept',
+  site: 'berlin',
   'tls-clients': 'required',
   readmit: 'manual',
   'log-level': 'warn',

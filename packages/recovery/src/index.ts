@@ -31,7 +31,13 @@ export {
 export { readSegmentBlocks, SegmentBuilder } from './archive/segments.js';
 export type { BaseBackup, RecoveryWindow } from './archive/recovery-windows.js';
 export { BackupDecoder, type CheckedBackup } from './backup/backup-decoder.js';
-export { type BackupProgress, checkBackup, entriesOfBackup, erasuresOfBackup, restoreBackup } from './backup/backup-source.js';
+export {
+  type BackupProgress,
+  checkBackup,
+  entriesOfBackup,
+  erasuresOfBackup,
+  restoreBackup,
+} from './backup/backup-source.js';
 export { BackupWriter } from './backup/backup-writer.js';
 export { erasedKeyFilter, missingErasures, type RestorePoint } from './erasure/missing-erasures.js';
 export { type ReappliedErasures, reapplyErasures, restorePointOf } from './erasure/reapply-erasures.js';

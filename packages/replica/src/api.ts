@@ -133,7 +133,6 @@ export interface ReplicaOptions {
 }
 
 export interface ReplicaPorts {
-  readonly purger?: import('./ports.js').Purger; // TEMP
   readonly log: LogStore;
   readonly state: StateMachine;
   readonly transport: Transport;

@@ -11,11 +11,17 @@ import type { CatchUpServer } from './log/catch-up.js';
 import type { MembershipManager } from './membership/membership.js';
 import type { RequestServer } from './requests/request-server.js';
 import type { ServingStatus } from './serving-status.js';
+import type { SiteTracker } from './sites/site-tracker.js';
+import type { FreshnessTracker } from './stale-reads/freshness-tracker.js';
 import type { StateManager } from './state/state-manager.js';
 import type { WatchHub } from './watches/watch-hub.js';
 import type { WatchAuthorizer } from './watches/watch-authorizer.js';
 
 export interface ReplicaComponents extends ReplicaContext {
+  /** The sites of the replicas, and the round trips between them. */
+  readonly sites: SiteTracker;
+  /** How recently the state is known to have been up to date. */
+  readonly freshness: FreshnessTracker;
   readonly membership: MembershipManager;
   readonly stateManager: StateManager;
   readonly serving: ServingStatus;

@@ -14,8 +14,6 @@ import type { LogDriver } from './log/log-driver.js';
 import type { ClusterVersionManager } from './membership/cluster-version-manager.js';
 import type { Neighbors } from './peers/neighbors.js';
 import type { PeerTraffic } from './peers/peer-traffic.js';
-import type { SiteTracker } from './sites/site-tracker.js';
-import type { FreshnessTracker } from './stale-reads/freshness-tracker.js';
 import type { StepTracer } from './live-trace/step-tracer.js';
 import type { Tracer } from './tracer.js';
 
@@ -36,10 +34,6 @@ export interface ReplicaContext {
   /** Sends messages to peers. */
   readonly traffic: PeerTraffic;
   readonly clock: ClusterClock;
-  /** The sites of the replicas, and the round trips between them. */
-  readonly sites: SiteTracker;
-  /** How recently the state is known to have been up to date. */
-  readonly freshness: FreshnessTracker;
   /** The roles that were killed by chaos testing. */
   readonly killedRoles: Set<PaxosRole>;
   /** The latency of a synced write. The host (the daemon or the simulator) sets this and the next two. */

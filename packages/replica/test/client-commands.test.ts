@@ -3,8 +3,17 @@ import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import { test } from 'tap';
 import { refusalOfCommand } from '../src/requests/client-commands.js';
 
-const keyed = (inner: Command): Command => ({ type: 'keyed', idempotencyKey: Buffer.from('k'), command: encodeCommand(inner) });
-const noted = (inner: Command): Command => ({ type: 'noted', principal: 'a', reason: '', command: encodeCommand(inner) });
+const keyed = (inner: Command): Command => ({
+  type: 'keyed',
+  idempotencyKey: Buffer.from('k'),
+  command: encodeCommand(inner),
+});
+const noted = (inner: Command): Command => ({
+  type: 'noted',
+  principal: 'a',
+  reason: '',
+  command: encodeCommand(inner),
+});
 
 function refusalsOf(command: Command): (string | undefined)[] {
   return [command, keyed(command), noted(command), keyed(noted(command))].map(

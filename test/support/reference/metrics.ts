@@ -46,7 +46,14 @@ function replicaMetrics(): MetricDescription[] {
 }
 
 function archiveMetrics(): MetricDescription[] {
-  const text = metricsText({ behindMs: 0, revision: 0, gaps: 0, baseMs: 0, isPurgeOutstanding: false, purgedThrough: 0 });
+  const text = metricsText({
+    behindMs: 0,
+    revision: 0,
+    gaps: 0,
+    baseMs: 0,
+    isPurgeOutstanding: false,
+    purgedThrough: 0,
+  });
   return [...text.matchAll(/^# HELP (\S+) (.*)\.\n# TYPE \S+ (\w+)$/gm)].map(
     ([, name = '', help = '', type = '']) => ({ name, type, labelNames: [], help }),
   );

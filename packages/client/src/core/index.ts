@@ -3,3 +3,4 @@ export * from './operation.js';
 export * from './revision-floor.js';
 export * from './sender.js';
 export * from './session.js';
+export * from './task.js';

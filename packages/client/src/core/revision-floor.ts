@@ -8,7 +8,7 @@
  *   the revision of the response, and repeats the read linearizably if that is too low.
  */
 import type { CommandResult, ReadBounds, Response, Revision } from '@kvd/protocol';
-import type { ReadTask } from './operation.js';
+import type { ReadTask } from './task.js';
 
 export class RevisionFloor {
   revision: Revision = 0;

@@ -27,7 +27,8 @@ import {
   withCause,
 } from '@kvd/protocol';
 import { Backlog, type BacklogBounds } from './backlog.js';
-import { Operation, type Task, unexpectedResponse } from './operation.js';
+import { Operation, unexpectedResponse } from './operation.js';
+import type { Task } from './task.js';
 import { RevisionFloor } from './revision-floor.js';
 import { type SequenceNumber, Session } from './session.js';
 

@@ -74,7 +74,9 @@ async function outcomeFromHistory(kv: QueueClient, keys: QueueKeys, id: string):
     }),
   );
   if (jobDeletion?.reason.startsWith(CANCELLED)) throw jobFailedError(id, jobDeletion.reason);
-  const isErased = jobDeletion?.events.some(({ type, previous }) => type === 'delete' && previous === undefined);
+  const isErased = jobDeletion?.events.some(
+    ({ type, previous }) => type === 'delete' && previous === undefined,
+  );
   if (isErased === false && jobDeletion?.revision === runningDeletion?.revision) return undefined;
   const message = `queue '${keys.queue}' has no job '${id}': it never existed, or its outcome is no longer retained`;
   throw new KvdError('KVD_NOT_FOUND', message, 'not-done');

@@ -18,7 +18,8 @@ import {
   type Response,
   withCause,
 } from '@kvd/protocol';
-import { Operation, type Task, usesNearest } from '../core/operation.js';
+import { Operation, usesNearest } from '../core/operation.js';
+import type { Task } from '../core/task.js';
 import { utf8 } from '../bytes.js';
 import type { SenderDriver } from './sender-driver.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
@@ -37,7 +38,10 @@ type WithoutOrigin<C> = C extends { readonly origin: Origin } ? Omit<C, 'origin'
 
 /** Mutations that are encoded here. Each takes effect at most once. */
 export type SequencedCommand = WithoutOrigin<
-  Extract<Command, { type: 'txn' | 'lease-grant' | 'lease-revoke' | 'set-retention' | 'keep-journal' | 'erase' }>
+  Extract<
+    Command,
+    { type: 'txn' | 'lease-grant' | 'lease-revoke' | 'set-retention' | 'keep-journal' | 'erase' }
+  >
 >;
 
 /** Idempotent commands, which may safely be applied twice. */

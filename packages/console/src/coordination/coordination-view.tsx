@@ -262,7 +262,12 @@ function QuotaUsage({ used, maxKeys, maxBytes, rate, rateBytes }: TokenInfo) {
   );
 }
 
-const ACCESS_VERBS = { read: 'read', write: 'read and write', 'write-only': 'write (but not read)', erase: 'erase' } as const;
+const ACCESS_VERBS = {
+  read: 'read',
+  write: 'read and write',
+  'write-only': 'write (but not read)',
+  erase: 'erase',
+} as const;
 
 /** Describes a token's permissions. `grants` apply to key prefixes, and `ranges` to other key ranges. */
 function describePermissions({ admin, grants, ranges }: TokenInfo): string {

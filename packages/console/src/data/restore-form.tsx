@@ -132,7 +132,8 @@ function describeTotals(lines: readonly object[]): string {
   const totals = lines.find((line): line is Totals => 'put' in line && 'deleted' in line);
   if (totals === undefined) return plural(lines.length, 'change');
   const expired = totals.expired === undefined ? '' : `, ${totals.expired} expired and not restored`;
-  const erased = totals.erased === undefined ? '' : `, ${totals.erased} skipped because their past was erased`;
+  const erased =
+    totals.erased === undefined ? '' : `, ${totals.erased} skipped because their past was erased`;
   return `${plural(totals.put, 'key')} put, ${totals.deleted} deleted, ${totals.same} unchanged${expired}${erased}`;
 }
 

@@ -170,7 +170,8 @@ export class ArchiveFollower {
         continue;
       }
       await this.#checkCluster(selection.source);
-      if (selection.type === 'cut' && !(await this.#skipTruncatedSlots(selection.source, selection.missing))) continue;
+      if (selection.type === 'cut' && !(await this.#skipTruncatedSlots(selection.source, selection.missing)))
+        continue;
       this.#truncatedSinceMs = null;
       await this.#follow(selection.source);
     }
@@ -208,7 +209,8 @@ export class ArchiveFollower {
       }
     } catch (error) {
       this.#sources.recordFailure(address);
-      if (!this.#options.signal.aborted) await this.#wait(`cannot check for erasures: ${fsErrorReason(error)}`);
+      if (!this.#options.signal.aborted)
+        await this.#wait(`cannot check for erasures: ${fsErrorReason(error)}`);
       return false;
     }
     this.#truncatedSinceMs ??= performance.now();
@@ -260,7 +262,8 @@ export class ArchiveFollower {
       for await (const bytes of fetchBytes(source.address, path, options)) {
         timer.refresh();
         for (const decoded of decoder.push(bytes)) {
-          if (decoded.item.type === 'entry') await this.#purger.onEntry(decoded.item.slot, decoded.item.value);
+          if (decoded.item.type === 'entry')
+            await this.#purger.onEntry(decoded.item.slot, decoded.item.value);
           await this.#log.consume(decoded);
           // `origin` is the stream's header, with the replica's kvd version. `complete` is a heartbeat.
           if (decoded.item.type === 'origin') version = decoded.item.version;
@@ -300,7 +303,8 @@ export class ArchiveFollower {
     this.#lastWaitReason = '';
     const hasNewErasure = this.#purger.hasEraseAfter(this.#base?.slot ?? 0);
     if (hasNewErasure) await this.#reportErasure();
-    const baseReason = newBaseReason(this.#base, version, this.#log.bytes) || (hasNewErasure ? ERASURE_REASON : '');
+    const baseReason =
+      newBaseReason(this.#base, version, this.#log.bytes) || (hasNewErasure ? ERASURE_REASON : '');
     if (baseReason !== '' && !this.#isTakingBase && performance.now() >= this.#nextBaseMs)
       void this.#takeBase(source, baseReason);
     // Both replace segments, so they never overlap.
@@ -393,14 +397,19 @@ export class ArchiveFollower {
       // Wait until the archived log reaches the snapshot. A snapshot beyond the end of the log would look like a gap.
       while (log.savedThrough < slot) await sleep(BASE_POLL_MS, undefined, { signal });
       // The log can be replayed on the snapshot only if it includes the slot that follows the snapshot.
-      if (slot + 1 < log.firstSlot || log.nextSlot === null) throw unavailable('the log restarted after a gap in the meantime');
+      if (slot + 1 < log.firstSlot || log.nextSlot === null)
+        throw unavailable('the log restarted after a gap in the meantime');
       const hasUnpurgedErasures = await this.#purger.onErasureTable(erasures);
       // The erase commands were rejected or were retries. Their snapshots must not fill the disk.
       if (baseReason === ERASURE_REASON && !hasUnpurgedErasures) {
         await file.discard();
         await this.#purger.onNothingErased(slot);
         this.#hasReportedErasure = false;
-        await report('nothing-erased', { slot }, 'the erase commands erased nothing: the archive is unchanged');
+        await report(
+          'nothing-erased',
+          { slot },
+          'the erase commands erased nothing: the archive is unchanged',
+        );
         return;
       }
       const name = recovery.baseName(slot);

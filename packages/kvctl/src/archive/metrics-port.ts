@@ -73,8 +73,18 @@ export function metricsText(metrics: ArchiveMetrics): string {
       'Unix time at which the last base snapshot was taken',
       baseMs / 1_000,
     ],
-    ['purge_outstanding', 'gauge', '1 while the archive may contain erased values', Number(isPurgeOutstanding)],
-    ['purged_erasure', 'gauge', 'The last erasure that was purged, with all recovery points before it', purgedThrough],
+    [
+      'purge_outstanding',
+      'gauge',
+      '1 while the archive may contain erased values',
+      Number(isPurgeOutstanding),
+    ],
+    [
+      'purged_erasure',
+      'gauge',
+      'The last erasure that was purged, with all recovery points before it',
+      purgedThrough,
+    ],
   ] as const;
   return lines
     .map(([name, type, help, value]) => {

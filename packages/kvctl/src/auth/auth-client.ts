@@ -30,7 +30,9 @@ export function newToken(): string {
 /** A retried change is applied only once, because all attempts share one idempotency key. */
 export async function changeAuth(access: ClusterAccess, body: unknown): Promise<JsonFields> {
   try {
-    return await requestCluster(access, parseObject, 'POST', '/v1/auth', body, { 'idempotency-key': randomUUID() });
+    return await requestCluster(access, parseObject, 'POST', '/v1/auth', body, {
+      'idempotency-key': randomUUID(),
+    });
   } catch (error) {
     if (!(error instanceof Error && ERASE_IS_UNKNOWN.test(error.message))) throw error;
     throw new KvdError(

@@ -21,7 +21,8 @@ export async function readErasuresFile(
   otherInput?: string,
 ): Promise<readonly Erasure[] | undefined> {
   if (file === undefined) return undefined;
-  if (file === '-' && otherInput === '-') throw usage('the backup and --erasures cannot both be read from stdin');
+  if (file === '-' && otherInput === '-')
+    throw usage('the backup and --erasures cannot both be read from stdin');
   const erasures: Erasure[] = [];
   for await (const { line, bytes } of readLines(openText(file), LINE_BYTES_MAX)) {
     try {
@@ -30,7 +31,9 @@ export async function readErasuresFile(
       if (text.trim() !== '') erasures.push(readErasure(JSON.parse(text), `line ${line}`));
     } catch (error) {
       const reason = error instanceof KvdError ? error.message : `line ${line} is not JSON`;
-      throw refused(`${nameOf(file)} is not the output of kvctl erasures -o json: ${reason}; nothing was done`);
+      throw refused(
+        `${nameOf(file)} is not the output of kvctl erasures -o json: ${reason}; nothing was done`,
+      );
     }
   }
   return erasures;

@@ -80,7 +80,12 @@ export const ARCHIVE_COMMANDS: CommandRows = {
     run: (context, args) =>
       withRecoveryModule(async (recovery) => {
         const archiveDirectory = new recovery.ArchiveDirectory(args.directory);
-        return printArchiveReport(context, recovery, archiveDirectory, await recovery.readArchive(archiveDirectory));
+        return printArchiveReport(
+          context,
+          recovery,
+          archiveDirectory,
+          await recovery.readArchive(archiveDirectory),
+        );
       }),
   }),
 
@@ -122,52 +127,56 @@ export const ARCHIVE_COMMANDS: CommandRows = {
         const listed = await readErasuresFile(args.erasures);
         const elapsed = stopwatch();
         await withScratchDirectory(args.scratch, 'restore', async (scratchPath) => {
-        const restored = await withProgress('reading', 'keys', (onProgress) =>
-          recovery.restoreFromArchive(
-            args.directory,
-            { atMs, revision },
-            { scratch: scratchPath, onProgress },
-          ),
-        );
-        try {
-          // `comparedThrough` is the last slot at which the replayed state was verified against the replicas' state
-          // hash. `changedMs` is when the restored revision was created.
-          const { clusterId, state, comparedThrough, changedMs } = restored;
-          const { appliedThrough: slot, revision: oldRevision } = state;
-          // The latest point already includes every erasure in the log.
-          const afterSlot = (atMs ?? revision) === undefined ? slot + 1 : slot;
-          const unpurged = await recovery.unpurgedErasures(args.directory, afterSlot, { scratch: scratchPath });
-          const point = recovery.restorePointOf(state, restored.wallMs);
-          const reapplied = await recovery.reapplyErasures(state, point, unpurged, listed ?? []);
-          const erased = reappliedOutput(listed !== undefined || reapplied.applied > 0 ? reapplied : undefined);
-          // Writes the data directories of the new cluster, one for each member in --peers, below --data.
-          const cluster = await recovery.bootstrapFromRestoredState(
-            restored,
-            args.data,
-            args.peers,
-            args.revisionStep,
+          const restored = await withProgress('reading', 'keys', (onProgress) =>
+            recovery.restoreFromArchive(
+              args.directory,
+              { atMs, revision },
+              { scratch: scratchPath, onProgress },
+            ),
           );
-          const [ms, elapsedText] = elapsed();
-          const archive = {
-            clusterId,
-            slot,
-            revision: oldRevision,
-            changed: timeOf(changedMs),
-            comparedThrough,
-          };
-          const verificationText =
-            comparedThrough >= slot
-              ? "verified against the replicas' state"
-              : `verified against the replicas' state up to slot ${comparedThrough} of ${slot}`;
-          await printRestored(context, cluster, { archive, ...erased.fields, ms }, [
-            `restored ${cluster.keys} keys as of ${pointInTimeText(oldRevision, changedMs, atMs)}`,
-            `${verificationText}, in ${elapsedText}`,
-            ...erased.lines,
-            `new cluster ${cluster.clusterId}, revision ${cluster.revision}`,
-          ]);
-        } finally {
-          await restored.close();
-        }
+          try {
+            // `comparedThrough` is the last slot at which the replayed state was verified against the replicas' state
+            // hash. `changedMs` is when the restored revision was created.
+            const { clusterId, state, comparedThrough, changedMs } = restored;
+            const { appliedThrough: slot, revision: oldRevision } = state;
+            // The latest point already includes every erasure in the log.
+            const afterSlot = (atMs ?? revision) === undefined ? slot + 1 : slot;
+            const unpurged = await recovery.unpurgedErasures(args.directory, afterSlot, {
+              scratch: scratchPath,
+            });
+            const point = recovery.restorePointOf(state, restored.wallMs);
+            const reapplied = await recovery.reapplyErasures(state, point, unpurged, listed ?? []);
+            const erased = reappliedOutput(
+              listed !== undefined || reapplied.applied > 0 ? reapplied : undefined,
+            );
+            // Writes the data directories of the new cluster, one for each member in --peers, below --data.
+            const cluster = await recovery.bootstrapFromRestoredState(
+              restored,
+              args.data,
+              args.peers,
+              args.revisionStep,
+            );
+            const [ms, elapsedText] = elapsed();
+            const archive = {
+              clusterId,
+              slot,
+              revision: oldRevision,
+              changed: timeOf(changedMs),
+              comparedThrough,
+            };
+            const verificationText =
+              comparedThrough >= slot
+                ? "verified against the replicas' state"
+                : `verified against the replicas' state up to slot ${comparedThrough} of ${slot}`;
+            await printRestored(context, cluster, { archive, ...erased.fields, ms }, [
+              `restored ${cluster.keys} keys as of ${pointInTimeText(oldRevision, changedMs, atMs)}`,
+              `${verificationText}, in ${elapsedText}`,
+              ...erased.lines,
+              `new cluster ${cluster.clusterId}, revision ${cluster.revision}`,
+            ]);
+          } finally {
+            await restored.close();
+          }
         });
       }),
   }),
@@ -207,7 +216,9 @@ async function printArchiveReport(
       ? [`SHORTENED: an erasure has removed the recovery points before ${fields.from}`]
       : []),
     ...(purge.purgeOutstanding
-      ? ['PURGE OUTSTANDING: the files may contain erased values until archive run has replaced them with a new base snapshot']
+      ? [
+          'PURGE OUTSTANDING: the files may contain erased values until archive run has replaced them with a new base snapshot',
+        ]
       : []),
     ...gaps.map(({ from, to, afterRevision, beforeRevision }) =>
       beforeRevision === null

@@ -5,7 +5,16 @@
  * kvctl generates each secret locally and sends the cluster only the token's id, which is a hash of the secret. The
  * secret therefore appears nowhere but on stdout.
  */
-import { journalPrefix, type JsonFields, JsonObject, prefixEnd, queuePrefix, TOKEN_RATE_MAX, tokenIdOf, type TokenStorageUsage } from '@kvd/protocol';
+import {
+  journalPrefix,
+  type JsonFields,
+  JsonObject,
+  prefixEnd,
+  queuePrefix,
+  TOKEN_RATE_MAX,
+  tokenIdOf,
+  type TokenStorageUsage,
+} from '@kvd/protocol';
 import { CONNECTION_OPTIONS } from '../cli/define/globals.js';
 import {
   flag,
@@ -212,7 +221,11 @@ function hasPermissions(args: Args<typeof tokenOptions>): boolean {
   return args.admin || lists.flat().length > 0;
 }
 
-function erasablePrefixesOf({ erase, eraseQueue, eraseJournal }: Args<typeof tokenOptions>): readonly string[] {
+function erasablePrefixesOf({
+  erase,
+  eraseQueue,
+  eraseJournal,
+}: Args<typeof tokenOptions>): readonly string[] {
   return [...erase, ...eraseQueue.map(queuePrefix), ...eraseJournal.map(journalPrefix)];
 }
 

@@ -94,7 +94,9 @@ export const JOURNAL_ERASE_COMMANDS: CommandRows = {
     globalOptions: WRITE_OPTIONS,
     options: {
       name: text('the name of the journal'),
-      index: parsedOr('the index of the entry', undefined, (input) => parseInteger('INDEX', input, 1, NUMBER_MAX)),
+      index: parsedOr('the index of the entry', undefined, (input) =>
+        parseInteger('INDEX', input, 1, NUMBER_MAX),
+      ),
       ...ERASE_OPTIONS,
     },
     epilogue: EPILOGUE,
@@ -113,7 +115,10 @@ async function runErase(
   if (dryRun) return showDryRun(context, target);
   return context.withClient(async (client) => {
     const { id, erased, revision } = await eraseTarget(client, target, context.changeOptions);
-    await out.result({ id, revision, erased }, `erasure ${id}: erased ${plural(erased, 'key')}, revision ${revision}`);
+    await out.result(
+      { id, revision, erased },
+      `erasure ${id}: erased ${plural(erased, 'key')}, revision ${revision}`,
+    );
     if (waitMs === undefined) return EXIT.done;
     try {
       const members = await client.waitForPurge(id, defined({ timeoutMs: waitMs, signal: context.stop }));

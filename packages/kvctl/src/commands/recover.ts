@@ -120,19 +120,23 @@ function withRecovery<T>(
 ): Promise<T> {
   const skipRequests = skip.map(parseSkip);
   requireReplicaPlatform();
-  return withRecoveryModule((recoveryModule) => withScratchDirectory(scratch, 'recover', async (scratchDir) => {
-      // `onWait` gets the reason while recovery waits for the disk, and null when it continues.
-      const recovery = await recoveryModule.openRecovery(directories, {
-        scratch: scratchDir,
-        skip: skipRequests,
-        onWait: (reason) => {
-          if (reason !== null) out.log(`waiting for the disk: ${reason}`);
-        },
-      });
-      try {
-        return await work(recovery, recoveryModule);
-      } finally {
-        await recovery.close();
-      }
-  }), 'RECOVER');
+  return withRecoveryModule(
+    (recoveryModule) =>
+      withScratchDirectory(scratch, 'recover', async (scratchDir) => {
+        // `onWait` gets the reason while recovery waits for the disk, and null when it continues.
+        const recovery = await recoveryModule.openRecovery(directories, {
+          scratch: scratchDir,
+          skip: skipRequests,
+          onWait: (reason) => {
+            if (reason !== null) out.log(`waiting for the disk: ${reason}`);
+          },
+        });
+        try {
+          return await work(recovery, recoveryModule);
+        } finally {
+          await recovery.close();
+        }
+      }),
+    'RECOVER',
+  );
 }

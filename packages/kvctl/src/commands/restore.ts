@@ -124,7 +124,11 @@ function selectKeys(
 async function printResult(
   { out }: Context,
   result: Awaited<ReturnType<typeof restoreWith>>,
-  { dryRun, inParts, erasedCount }: { readonly dryRun: boolean; readonly inParts: boolean; readonly erasedCount: number },
+  {
+    dryRun,
+    inParts,
+    erasedCount,
+  }: { readonly dryRun: boolean; readonly inParts: boolean; readonly erasedCount: number },
 ): Promise<void> {
   const {
     put,
@@ -136,7 +140,14 @@ async function printResult(
     ifUnchangedSince: comparedAtRevision,
   } = result;
   const erased = erasedCount + (result.erased ?? 0);
-  const counts = restoreCountsJson({ put, deleted, same, withoutLease, expired, ...(erased > 0 && { erased }) });
+  const counts = restoreCountsJson({
+    put,
+    deleted,
+    same,
+    withoutLease,
+    expired,
+    ...(erased > 0 && { erased }),
+  });
   const erasedText = erased === 0 ? '' : `, ${erased} left as they are because their past was erased`;
   const lostLeaseText = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
   const expiredText = expired === 0 ? '' : `, ${expired} expired and not restored`;
@@ -173,7 +184,11 @@ async function erasedKeyFilterOf(
 }
 
 /** The erasures that the token may see. A cluster whose version is too low for erasures has none. */
-async function erasuresOfCluster({ out, stop }: Context, client: KvdClient, hasList: boolean): Promise<readonly Erasure[]> {
+async function erasuresOfCluster(
+  { out, stop }: Context,
+  client: KvdClient,
+  hasList: boolean,
+): Promise<readonly Erasure[]> {
   try {
     return (await client.erasures(defined({ signal: stop }))).erasures;
   } catch (error) {

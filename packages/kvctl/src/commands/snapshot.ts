@@ -63,7 +63,9 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
     globalOptions: [],
     options: {
       file: backup,
-      erasures: optionalText('count the erasures in this output of kvctl erasures -o json that the backup lacks'),
+      erasures: optionalText(
+        'count the erasures in this output of kvctl erasures -o json that the backup lacks',
+      ),
     },
     epilogue: 'Exits with 1 when the backup is damaged.',
     run: ({ out }, { file, ...args }) =>

@@ -109,7 +109,10 @@ const RANGE_ACCESS = ['', 'read', 'write', 'write-only'] as const;
 const bounds = { from: bin('from', KEY_BYTES_MAX), to: bin('to', RANGE_END_BYTES_MAX) };
 
 /** Permission for all keys k with from <= k < to. An empty `to` means no upper bound. */
-export const rangeGrant = record('range grant', { access: stringEnum<RangeAccess>('access', RANGE_ACCESS), ...bounds });
+export const rangeGrant = record('range grant', {
+  access: stringEnum<RangeAccess>('access', RANGE_ACCESS),
+  ...bounds,
+});
 export type RangeGrant = Decoded<typeof rangeGrant>;
 
 /** A token's own permission for a range. Unless it is one to erase, it has the same bytes as a RangeGrant. */

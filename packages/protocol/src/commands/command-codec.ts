@@ -380,8 +380,18 @@ const TYPES: readonly (CommandType | undefined)[] = [
   defineType('complete-erasures', 'safe', { through: erasureIdCodec }, ERASURE_VERSION),
   defineType('txn', 'session', txnCodec(EXPIRING_KEYS_VERSION), EXPIRING_KEYS_VERSION),
   defineType('expire-keys', 'safe', { keys: list('keys', EXPIRE_KEYS_MAX, keyCodec) }, EXPIRING_KEYS_VERSION),
-  defineType('token-create', 'session', { ...tokenCreateWithRolesFields, more: permissionsWithErase, quota: optionalQuota }, ERASURE_VERSION),
-  defineType('token-update', 'session', { ...tokenUpdateWithRolesFields, more: permissionsWithErase, quota: optionalQuota }, ERASURE_VERSION),
+  defineType(
+    'token-create',
+    'session',
+    { ...tokenCreateWithRolesFields, more: permissionsWithErase, quota: optionalQuota },
+    ERASURE_VERSION,
+  ),
+  defineType(
+    'token-update',
+    'session',
+    { ...tokenUpdateWithRolesFields, more: permissionsWithErase, quota: optionalQuota },
+    ERASURE_VERSION,
+  ),
 ];
 /** The type number of the newest, most expressive form of a command. */
 const newestTypeNumber = (name: Command['type']): number =>

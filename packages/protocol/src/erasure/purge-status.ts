@@ -8,7 +8,10 @@ import type { Erasure, PurgeProgress } from './erasures.js';
  * The members whose files may still contain values that the erasure has erased. A member that has not reported to the
  * present leader counts only until the erasure is complete, because completion is recorded once all have purged.
  */
-export function pendingMembers(erasure: Erasure, members: readonly PurgeProgress[]): readonly PurgeProgress[] {
+export function pendingMembers(
+  erasure: Erasure,
+  members: readonly PurgeProgress[],
+): readonly PurgeProgress[] {
   return members.filter(({ purgedThrough }) =>
     purgedThrough === null ? erasure.completedMs === null : purgedThrough < erasure.id,
   );

@@ -91,7 +91,9 @@ export class ArchivePurger {
     const lastId = erasures.at(-1)?.id ?? 0;
     if (lastId <= this.purgedThrough) return false;
     await this.#update(({ purgedThrough, unpurged }) =>
-      lastId > (unpurged.at(-1)?.id ?? 0) ? { unpurged: erasures.filter(({ id }) => id > purgedThrough) } : {},
+      lastId > (unpurged.at(-1)?.id ?? 0)
+        ? { unpurged: erasures.filter(({ id }) => id > purgedThrough) }
+        : {},
     );
     return true;
   }
@@ -134,8 +136,8 @@ export class ArchivePurger {
     const oldBases = bases.filter((each) => each.slot < slot);
     const oldSegments = segments.filter(({ first }) => first <= slot);
     if (oldBases.length > 0) await this.#update(() => ({ shortenedToSlot: slot }));
+    // A damaged segment is deleted all the same. The archiver then finds the log incomplete, and takes a new base.
     for (const segment of oldSegments)
-      // A damaged segment is deleted all the same. The archiver then finds the log incomplete, and takes a new base.
       if (segment.last > slot) await writeSegmentTail(directory, segment, slot).catch(ifDamaged(undefined));
     await directory.remove(oldBases.map(({ name }) => name));
     await directory.remove(oldSegments.map(({ name }) => name));

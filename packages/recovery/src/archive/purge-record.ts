@@ -45,13 +45,28 @@ export async function readPurgeRecord(directory: ArchiveDirectory): Promise<Purg
     for await (const chunk of directory.read(PURGE_RECORD)) chunks.push(chunk);
     const json: Record<string, unknown> = { ...JSON.parse(Buffer.concat(chunks).toString()) };
     const { purgedThrough, eraseSlot, unpurged, missedSlot, shortenedToSlot } = json;
-    if (isCount(purgedThrough) && isCount(eraseSlot) && isCount(missedSlot) && isCount(shortenedToSlot) && Array.isArray(unpurged))
-      return { purgedThrough, eraseSlot, missedSlot, shortenedToSlot, unpurged: unpurged.map((each) => readErasure(each)) };
+    if (
+      isCount(purgedThrough) &&
+      isCount(eraseSlot) &&
+      isCount(missedSlot) &&
+      isCount(shortenedToSlot) &&
+      Array.isArray(unpurged)
+    )
+      return {
+        purgedThrough,
+        eraseSlot,
+        missedSlot,
+        shortenedToSlot,
+        unpurged: unpurged.map((each) => readErasure(each)),
+      };
   } catch (error) {
     if (isMissing(error)) return null;
     if (!(error instanceof SyntaxError || error instanceof KvdError)) throw error;
   }
-  throw new ArchiveError('damaged', `${PURGE_RECORD} is damaged: delete it, and kvctl archive run rebuilds it`);
+  throw new ArchiveError(
+    'damaged',
+    `${PURGE_RECORD} is damaged: delete it, and kvctl archive run rebuilds it`,
+  );
 }
 
 export function writePurgeRecord(directory: ArchiveDirectory, record: PurgeRecord): Promise<void> {

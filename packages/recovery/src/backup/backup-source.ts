@@ -41,7 +41,8 @@ export async function checkBackup(source: BackupBytes, onProgress?: BackupProgre
  */
 export async function erasuresOfBackup(source: BackupBytes): Promise<readonly Erasure[]> {
   const decoder = new BackupDecoder();
-  for await (const _ of decodeRecordBlocks(source, decoder)) if (decoder.hasAllErasures) return decoder.erasures;
+  for await (const _ of decodeRecordBlocks(source, decoder))
+    if (decoder.hasAllErasures) return decoder.erasures;
   return decoder.finish().erasures;
 }
 

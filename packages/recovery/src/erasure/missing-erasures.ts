@@ -2,13 +2,7 @@
  * Decides which erasures of a list an old state has not applied, and which of its keys they erase. No I/O. The list may
  * come from another cluster than the state, as it does after an earlier restore (docs/internals/ERASURE.md).
  */
-import {
-  type Entry,
-  type Erasure,
-  erasureTargetJson,
-  type Revision,
-  rangesOfErasure,
-} from '@kvd/protocol';
+import { type Entry, type Erasure, erasureTargetJson, type Revision, rangesOfErasure } from '@kvd/protocol';
 
 /** A state that is being restored. */
 export interface RestorePoint {

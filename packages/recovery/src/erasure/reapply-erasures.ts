@@ -3,12 +3,7 @@
  * reason. The new cluster is then created from the current records only, so no erased byte reaches its directories.
  */
 import { type Configuration, clusterVersionOf } from '@kvd/paxos';
-import {
-  type Erasure,
-  ERASURE_VERSION,
-  type ErasureTarget,
-  rangesOfErasure,
-} from '@kvd/protocol';
+import { type Erasure, ERASURE_VERSION, type ErasureTarget, rangesOfErasure } from '@kvd/protocol';
 import { applyOffline, eraseOffline, flushOffline, type KvState } from '@kvd/state';
 import { entriesOfState } from '../backup/state-entries.js';
 import { type MissingErasure, missingErasures, type RestorePoint } from './missing-erasures.js';

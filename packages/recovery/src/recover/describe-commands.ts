@@ -3,7 +3,12 @@
  * recovery. The descriptions appear in the recovery plan (plan.ts). A slot's value is usually a batch of commands.
  */
 import type { Value } from '@kvd/paxos';
-import { type Command, rangesOfErasure, requiredPermissionsOfOperation, type TxnCommand } from '@kvd/protocol';
+import {
+  type Command,
+  rangesOfErasure,
+  requiredPermissionsOfOperation,
+  type TxnCommand,
+} from '@kvd/protocol';
 import { type DecodedCommand, decodeSlot, type PlainCommand } from '@kvd/state';
 
 export interface DescribedCommand {

@@ -225,7 +225,10 @@ async function bootstrap(
     );
   const { state } = replayed;
   // The plan knows the time of the last slot that is known to be chosen, but not that of later ones.
-  const point = restorePointOf(state, state.appliedThrough <= plan.knownThrough ? replayed.wallMs || null : null);
+  const point = restorePointOf(
+    state,
+    state.appliedThrough <= plan.knownThrough ? replayed.wallMs || null : null,
+  );
   await deleteKeys(state, keys);
   const reapplied = erasures && (await reapplyErasures(state, point, erasures));
   // 'present': only the current records, without the history.

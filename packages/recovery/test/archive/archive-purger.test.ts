@@ -56,7 +56,11 @@ class CrashingDirectory extends ArchiveDirectory {
 
 async function restoredContent(path: string, revision: number): Promise<string[]> {
   const { state, wallMs, close } = await restoreFromArchive(path, { revision });
-  await reapplyErasures(state, restorePointOf(state, wallMs), await unpurgedErasures(path, state.appliedThrough));
+  await reapplyErasures(
+    state,
+    restorePointOf(state, wallMs),
+    await unpurgedErasures(path, state.appliedThrough),
+  );
   const content = await contentOf(state);
   await close();
   return content;
@@ -67,7 +71,9 @@ test('a purge that crashes at any step leaves a restorable archive, and the next
   t.equal(filesWith(folder.path, 'SECRET').length, 4);
   const oldestContent: Record<number, string[]> = { 2: ['other=1'], 3: ['other=2'], 6: ['other=3'] };
   const directory = new CrashingDirectory(folder.path);
-  const original = new Map(filesWith(folder.path, '').map((name) => [name, readFileSync(join(folder.path, name))]));
+  const original = new Map(
+    filesWith(folder.path, '').map((name) => [name, readFileSync(join(folder.path, name))]),
+  );
   let crashes = 0;
   for (let hasCrashed = true; hasCrashed; crashes += 1) {
     await folder.remove(filesWith(folder.path, ''));
@@ -75,7 +81,10 @@ test('a purge that crashes at any step leaves a restorable archive, and the next
     directory.changesLeft = Number.POSITIVE_INFINITY;
     const purger = await ArchivePurger.open(directory);
     directory.changesLeft = crashes;
-    hasCrashed = await purger.purge().then(() => false, () => true);
+    hasCrashed = await purger.purge().then(
+      () => false,
+      () => true,
+    );
 
     const { windows } = await readArchive(folder);
     t.match(windows, { length: 1, 0: { revision: state.revision } }, `no gap after ${crashes} steps`);
@@ -118,5 +127,9 @@ test('a truncated log is put down to an erasure only if that is new or recent', 
   t.notOk(await purger.onTruncated(8, erasures, 2 * HOUR));
   t.notOk(purger.isOutstanding);
   t.ok(await purger.onTruncated(8, erasures, HOUR + 15_000));
-  t.same(await purger.purge(), { type: 'needs-base' }, 'the base backup before the missed slot does not count');
+  t.same(
+    await purger.purge(),
+    { type: 'needs-base' },
+    'the base backup before the missed slot does not count',
+  );
 });

@@ -102,7 +102,12 @@ export const contentOf = async (state: KvState, revision = 0): Promise<string[]>
 
 export function erase(prefix: string, principal = '', reason = ''): Command {
   const target = { type: 'prefix', prefix: Buffer.from(prefix) } as const;
-  return { type: 'noted', principal, reason, command: encodeCommand({ type: 'erase', origin: NO_ORIGIN, target }) };
+  return {
+    type: 'noted',
+    principal,
+    reason,
+    command: encodeCommand({ type: 'erase', origin: NO_ORIGIN, target }),
+  };
 }
 
 /** The files below the directory that contain the text. Archives and LevelDB's write-ahead logs are not compressed. */

@@ -16,7 +16,10 @@ test('an erasure that the state contains is not repeated, but another one with t
   const { state } = followed;
   await followed.do(5, HOUR, [put('p/1', 'old'), put('q/1', 'old'), erase('p/'), put('p/1', 'new')]);
   const list = [...state.erasures.list(0, 1), erasureOf('q/', 1_000_000_007, 2 * HOUR)];
-  t.match(await reapplyErasures(state, restorePointOf(state, HOUR), [...list, ...list]), { applied: 1, erasedKeys: 1 });
+  t.match(await reapplyErasures(state, restorePointOf(state, HOUR), [...list, ...list]), {
+    applied: 1,
+    erasedKeys: 1,
+  });
   t.same(await contentOf(state), ['p/1=new']);
   t.match(await reapplyErasures(state, restorePointOf(state, HOUR), list), { applied: 0 });
 });
@@ -32,11 +35,16 @@ test('a state that is newer than a missing erasure keeps what was written after 
 
 test('a later erasure of a cluster with lower revisions erases all keys of its target', async (t) => {
   const point = { revision: 900, wallMs: HOUR, erasures: [] };
-  t.match(missingErasures(point, [erasureOf('p/', 2, HOUR + 1)]), [{ erasesBelow: Number.POSITIVE_INFINITY }]);
+  t.match(missingErasures(point, [erasureOf('p/', 2, HOUR + 1)]), [
+    { erasesBelow: Number.POSITIVE_INFINITY },
+  ]);
 });
 
 test('of two equal erasures in one millisecond, the second is missing from a state that has the first', async (t) => {
   const [first, second] = [erasureOf('p/', 2, HOUR), erasureOf('p/', 4, HOUR)];
   const missing = missingErasures({ revision: 3, wallMs: HOUR, erasures: [first] }, [second, first]);
-  t.same(missing.map(({ erasure }) => erasure), [second]);
+  t.same(
+    missing.map(({ erasure }) => erasure),
+    [second],
+  );
 });

@@ -1,6 +1,5 @@
 /** Builds the leader's response to the request `erasures`: a page of the erasure table, and the members' progress. */
 import {
-  type Erasure,
   ERASURES_PAGE_MAX,
   type ErasuresPage,
   type ErasuresRequest,
@@ -8,17 +7,15 @@ import {
 } from '@kvd/protocol';
 import type { ErasureState } from '../ports.js';
 
-/** Erasures that the client may not see are left out, so a page may be empty although more follow. */
 export function erasuresPage(
   table: ErasureState,
   { after, limit }: ErasuresRequest,
   members: readonly PurgeProgress[],
-  isVisible: (erasure: Erasure) => boolean,
 ): ErasuresPage {
   const erasures = table.list(after, Math.min(limit || ERASURES_PAGE_MAX, ERASURES_PAGE_MAX));
   const lastListed = erasures.at(-1)?.id ?? table.lastId;
   return {
-    erasures: erasures.filter(isVisible),
+    erasures,
     next: lastListed < table.lastId ? lastListed : null,
     members,
   };

@@ -3,6 +3,7 @@ import type { Slot } from '@kvd/paxos';
 import type { ReplicaContext } from '../replica-context.js';
 import type { ReplicaFailure } from '../api.js';
 import type { PendingRequest } from '../requests/pending-request.js';
+import type { SiteTracker } from '../sites/site-tracker.js';
 
 export interface MembershipDependencies
   extends Pick<
@@ -16,11 +17,11 @@ export interface MembershipDependencies
     | 'neighbors'
     | 'versions'
     | 'traffic'
-    | 'sites'
     | 'slowMs'
     | 'isDiskFull'
     | 'toTicks'
   > {
+  readonly sites: SiteTracker;
   /** The slot through which this replica has every chosen value on its disk. */
   readonly durableThrough: () => Slot;
   /** Retries a request, here or at the next leader. */

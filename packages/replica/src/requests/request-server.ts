@@ -29,6 +29,9 @@ import {
   newKeyPermission,
   NO_TOKEN,
   type PurgeProgress,
+  type ErasuresRequest,
+  erasuresVisibleTo,
+  type RequiredPermission,
   queuePrefix,
   type Refusal,
   type Request,
@@ -36,6 +39,9 @@ import {
   type TokenId,
   TOKENS_VERSION,
 } from '@kvd/protocol';
+import type { SiteTracker } from '../sites/site-tracker.js';
+import type { FreshnessTracker } from '../stale-reads/freshness-tracker.js';
+import { erasuresPage } from '../erasure/erasures-page.js';
 import type { HostClock, ReplySink } from '../api.js';
 import { ExpiryGate } from '../expiry/expiry-gate.js';
 import type { ClockReading, StateMachine } from '../ports.js';
@@ -65,7 +71,9 @@ const OUTSTANDING_MAX = 100_000;
 
 export interface RequestServerDependencies
   extends ForwardingDependencies,
-    Pick<ReplicaContext, 'ports' | 'node' | 'clock' | 'sites' | 'freshness'> {
+    Pick<ReplicaContext, 'ports' | 'node' | 'clock'> {
+  readonly sites: SiteTracker;
+  readonly freshness: FreshnessTracker;
   readonly membership: Pick<MembershipManager, 'handleRequest' | 'wantsProposalPause'>;
   readonly stateManager: Pick<StateManager, 'onReadFailure'>;
   readonly serving: ServingStatus;
@@ -334,12 +342,18 @@ export class RequestServer {
           version: this.deps.versions.current,
           nowMs: Math.floor(this.agreedMs),
         });
-      else if (request.type === 'erasures') pending.fail('KVD_BAD_REQUEST', 'erasure is not supported');
+      else if (request.type === 'erasures') this.serveErasures(pending, request);
       else this.reader.read(pending, request, slot, this.now);
     } catch (error) {
       this.reader.fail(pending, error as Error);
     }
   };
+
+  private serveErasures(pending: PendingRequest, request: ErasuresRequest): void {
+    const page = erasuresPage(this.state.erasures, request, this.deps.purgeProgress());
+    const visible = erasuresVisibleTo(page, (permissions) => this.isAllowed(pending.token, permissions));
+    pending.reply({ type: 'erasures', page: visible });
+  }
 
   /** Serves a long poll on a job queue. A worker's poll also shows that the worker is connected to this replica. */
   private serveJobs(pending: PendingRequest, request: JobsRequest): void {
@@ -350,9 +364,12 @@ export class RequestServer {
 
   /** A token that may only read a queue must not be able to mark its workers as offline. */
   private mayTakeJobs(token: TokenId, queue: string): boolean {
-    const requiredPermissions = () => [newKeyPermission(queuePrefix(queue))];
+    return this.isAllowed(token, [newKeyPermission(queuePrefix(queue))]);
+  }
+
+  private isAllowed(token: TokenId, permissions: readonly RequiredPermission[]): boolean {
     return (
-      !this.state.authState.enabled || this.state.refusalOf(requiredPermissions, token, this.wallMs) === null
+      !this.state.authState.enabled || this.state.refusalOf(() => permissions, token, this.wallMs) === null
     );
   }
 

@@ -35,7 +35,10 @@ export class ErasureChecker {
   checkClientFrame(replicaId: number, revision: Revision, frame: Uint8Array): void {
     for (const [marker, erasure] of this.erasedValuesIn(frame))
       if (erasure.revision <= revision)
-        throw safety('E1', `replica ${replicaId} returned ${marker} after it had applied erasure ${erasure.id}`);
+        throw safety(
+          'E1',
+          `replica ${replicaId} returned ${marker} after it had applied erasure ${erasure.id}`,
+        );
   }
 
   /** E2. `revision` is the one that the replica had reached when it began the snapshot. */

@@ -74,7 +74,10 @@ function assertRecovered({
     throw liveness('lease', `leases ${[...reference.leases.keys()].join(', ')} did not expire`);
   const { completedErasures, versions } = reference;
   if (completedErasures < versions.erasures.length)
-    throw liveness('erasure', `only ${completedErasures} of ${versions.erasures.length} erasures are complete`);
+    throw liveness(
+      'erasure',
+      `only ${completedErasures} of ${versions.erasures.length} erasures are complete`,
+    );
   if (versions.hasExpiringKeys) throw liveness('expiry', 'keys whose TTL has ended were not deleted');
   const behind = watchers.find((watcher) => !watcher.hasCaughtUp);
   if (behind !== undefined) throw liveness('watch', behind.describe());

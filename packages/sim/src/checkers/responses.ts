@@ -79,7 +79,9 @@ export function checkRead(
       );
     } else if (request.type === 'scan' && response.type === 'page') {
       const stored = versions.scan(rangeOf(request), response.revision, replicaRevision);
-      checkInSomeView(unexpiredViewsOf(stored, clock), (entries) => checkPage(entries, request, response, fail));
+      checkInSomeView(unexpiredViewsOf(stored, clock), (entries) =>
+        checkPage(entries, request, response, fail),
+      );
     } else if (request.type === 'history' && response.type === 'history')
       checkHistoryPage(reference, replicaRevision, request, response, fail);
     else if (request.type !== 'leases' || response.type !== 'leases')
@@ -103,8 +105,13 @@ export function checkInSomeErasureView(
  * Rule X4 of EXPIRY.md: what remains of the entries, for each time in the window at which that changes. No view has a
  * key that expired before the window, or lacks one that expires after it.
  */
-function unexpiredViewsOf(entries: readonly ModelEntry[], { earliestMs, latestMs }: ClockWindow): ModelEntry[][] {
-  const expiryTimesMs = entries.map(({ expiresMs = 0 }) => expiresMs).filter((ms) => ms > earliestMs && ms <= latestMs);
+function unexpiredViewsOf(
+  entries: readonly ModelEntry[],
+  { earliestMs, latestMs }: ClockWindow,
+): ModelEntry[][] {
+  const expiryTimesMs = entries
+    .map(({ expiresMs = 0 }) => expiresMs)
+    .filter((ms) => ms > earliestMs && ms <= latestMs);
   return [earliestMs, ...expiryTimesMs].map((nowMs) => entries.filter((entry) => !hasExpired(entry, nowMs)));
 }
 

@@ -543,7 +543,10 @@ export class Host implements NetworkNode {
   private createPurger({ identity }: OpenedDirectory): SimPurger {
     const { world, disk } = this;
     const random = new Random(world.plan.seed, `purger ${this.number} ${this.processNumber}`);
-    return new SimPurger({ identity, disk, random, after: (delayMs, run) => this.after(delayMs, run) }, world);
+    return new SimPurger(
+      { identity, disk, random, after: (delayMs, run) => this.after(delayMs, run) },
+      world,
+    );
   }
 
   /** The view of this process that observeLog() needs. */

@@ -44,13 +44,16 @@ export class SimPurger implements Purger {
 
   purge(target: PurgeTarget, done: Done<void>): void {
     const { identity, random } = this.process;
-    if (this.isPurging) throw safety('purge', `replica ${identity.replicaId} began a purge during another one`);
+    if (this.isPurging)
+      throw safety('purge', `replica ${identity.replicaId} began a purge during another one`);
     this.isPurging = true;
     this.process.after(random.exponential(PURGE_MEAN_MS), () => {
       this.isPurging = false;
       const error = this.finish(target);
       this.world.eventLog.trace(identity.replicaId, () =>
-        error === null ? `has purged through erasure ${target.erasureId}` : `a purge failed: ${error.message}`,
+        error === null
+          ? `has purged through erasure ${target.erasureId}`
+          : `a purge failed: ${error.message}`,
       );
       done(error, undefined);
     });

@@ -36,7 +36,8 @@ export function coverageOf(target: ErasureTarget): ModelErasure['covers'] {
       const queue = `kvd/queue/${utf8(target.queue)}/`;
       const id = utf8(target.id);
       const steps = `${queue}step/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
-      return (key) => key.startsWith(steps) || JOB_VALUE_KINDS.some((kind) => key === `${queue}${kind}/${id}`);
+      return (key) =>
+        key.startsWith(steps) || JOB_VALUE_KINDS.some((kind) => key === `${queue}${kind}/${id}`);
     }
   }
 }

@@ -319,7 +319,7 @@ export class ReferenceModel {
         return isForeign ? error('KVD_FORBIDDEN') : this.keyedOutcome(key);
       }
       default:
-// @ts-ignore
+        // @ts-ignore
         return this.runMutation(command, context);
     }
   }
@@ -399,7 +399,9 @@ export class ReferenceModel {
 
   private runTxn(command: CommandOf<'txn'>, context: ModelCommandContext, note: RevisionNote): CommandResult {
     const operations = [...command.success, ...command.failure];
-    const writtenKeys = operations.flatMap((each) => (each.type === 'put' || each.type === 'add' ? [each.key] : []));
+    const writtenKeys = operations.flatMap((each) =>
+      each.type === 'put' || each.type === 'add' ? [each.key] : [],
+    );
     this.deleteExpired(writtenKeys, context);
     const txnResult = evaluateTxn(this.versions, command, this.txnContext(context));
     if (typeof txnResult === 'string') return error(txnResult);
@@ -410,7 +412,8 @@ export class ReferenceModel {
     const revision = this.commit(events, note, context.writer, addedJobs);
     const result = { type: 'txn', revision, succeeded, results } as const;
     // An older cluster stores a sum without its key.
-    const hasUnknownKey = this.clusterVersion < ERASURE_VERSION && results.some(({ type }) => type === 'added');
+    const hasUnknownKey =
+      this.clusterVersion < ERASURE_VERSION && results.some(({ type }) => type === 'added');
     this.valueKeys.set(result, hasUnknownKey ? null : valueKeysOf(command, result));
     return result;
   }
@@ -578,7 +581,11 @@ export class ReferenceModel {
   }
 
   /** Deletes the target's keys in a revision of its own, even if there are none, and records the erasure. */
-  private erase({ target }: CommandOf<'erase'>, context: ModelCommandContext, note: RevisionNote): CommandResult {
+  private erase(
+    { target }: CommandOf<'erase'>,
+    context: ModelCommandContext,
+    note: RevisionNote,
+  ): CommandResult {
     const { versions } = this;
     const covers = coverageOf(target);
     const keys = versions.storedKeys().filter(covers);

@@ -131,7 +131,9 @@ export class MvccModel {
   }
 
   keysIn(range: ModelRange): string[] {
-    return [...this.current.keys()].filter((key) => rangeContains(range, key) && this.get(key) !== null).sort();
+    return [...this.current.keys()]
+      .filter((key) => rangeContains(range, key) && this.get(key) !== null)
+      .sort();
   }
 
   commit(events: readonly ModelEvent[], note: RevisionNote): number {
@@ -152,14 +154,18 @@ export class MvccModel {
    * `revision`, this lists one `replicaRevision` for each possibility.
    */
   erasureViewsFrom(revision: number): number[] {
-    return [revision, ...this.erasures.map((erasure) => erasure.revision).filter((later) => later > revision)];
+    return [
+      revision,
+      ...this.erasures.map((erasure) => erasure.revision).filter((later) => later > revision),
+    ];
   }
 
   /** Rule E1: returns the entry, or null if a replica at `replicaRevision` has erased it. */
   unlessErased(entry: ModelEntry | null, replicaRevision: number): ModelEntry | null {
     if (entry === null) return null;
     const isErased = this.erasures.some(
-      ({ revision, covers }) => entry.modRevision < revision && revision <= replicaRevision && covers(entry.key),
+      ({ revision, covers }) =>
+        entry.modRevision < revision && revision <= replicaRevision && covers(entry.key),
     );
     return isErased ? null : entry;
   }
@@ -169,7 +175,8 @@ export class MvccModel {
     const versions = this.byKey.get(key) ?? [];
     for (let i = versions.length - 1; i >= 0; i--) {
       const version = versions[i];
-      if (version !== undefined && version.revision <= revision) return this.unlessErased(version.entry, replicaRevision);
+      if (version !== undefined && version.revision <= revision)
+        return this.unlessErased(version.entry, replicaRevision);
     }
     return null;
   }

@@ -368,7 +368,10 @@ export class World {
     const allReplicaIds = this.hosts.map(({ id }) => id);
     return plan.clients.map((clientPlan, id) => {
       const queue = plan.operations
-        .map((operation, index) => ({ index, operation: { ...operation, isErasable: plan.hasErasures === true } }))
+        .map((operation, index) => ({
+          index,
+          operation: { ...operation, isErasable: plan.hasErasures === true },
+        }))
         .filter(({ operation }) => operation.client === id);
       return this.createClient(id, clientPlan, queue, clientPlan.replicas ?? allReplicaIds);
     });

@@ -26,9 +26,18 @@ const OUTAGE_MS = 4000;
 const HOUR_MS = 3_600_000;
 
 /** `count` operations of one kind, at random times within a period. */
-function during(plan: Plan, fromMs: number, untilMs: number, kind: OperationKind, count: number): PlannedOperation[] {
+function during(
+  plan: Plan,
+  fromMs: number,
+  untilMs: number,
+  kind: OperationKind,
+  count: number,
+): PlannedOperation[] {
   const random = new Random(plan.seed, `${kind} from ${fromMs}`);
-  return times(count, () => ({ ...drawOperation(random, plan, kind), atMs: random.between(fromMs, untilMs) }));
+  return times(count, () => ({
+    ...drawOperation(random, plan, kind),
+    atMs: random.between(fromMs, untilMs),
+  }));
 }
 
 /**
@@ -79,7 +88,8 @@ export const ERASURES_AND_EXPIRY: readonly Scenario[] = [
   },
   {
     name: 'erase-with-witness',
-    title: 'keys are erased while a data voter is down: the purge waits, so losing another disk loses nothing',
+    title:
+      'keys are erased while a data voter is down: the purge waits, so losing another disk loses nothing',
     shape: (plan) => ({
       ...erasingWhileDown(plan),
       witnesses: times(Math.floor((plan.replicas - 1) / 2), (i) => plan.replicas - i),

@@ -359,7 +359,11 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     }
     const onAnswer = (response: Response): void => {
       if (request.type === 'mutate') guarantees.checkResult(request.command, response);
-      else if (isCheckedRead(request)) guarantees.checkRead(request, response, call.minRevision ?? 0, { earliestMs: wallClockMsAt(sentMs), latestMs: wallClockMsAt(clock.nowMs) });
+      else if (isCheckedRead(request))
+        guarantees.checkRead(request, response, call.minRevision ?? 0, {
+          earliestMs: wallClockMsAt(sentMs),
+          latestMs: wallClockMsAt(clock.nowMs),
+        });
       const error = errorIn(response);
       const isExpected = (code: ErrorCode): boolean =>
         ERRORS[code].retry ||

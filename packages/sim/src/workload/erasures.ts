@@ -86,7 +86,12 @@ function erase(task: WorkloadTask, target: ErasureTarget, keys: readonly string[
 }
 
 function send({ caller }: WorkloadTask, operation: TxnOperation, then: CallCallback): void {
-  mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...unconditional(operation) }), then, EXPECTED_ERRORS);
+  mutateOnce(
+    caller,
+    (origin) => ({ type: 'txn', origin, ...unconditional(operation) }),
+    then,
+    EXPECTED_ERRORS,
+  );
 }
 
 /** Waits for a while, in which a value reaches the disks, and a job may run. */

@@ -31,7 +31,9 @@ export const EXPIRY_OPERATIONS = {
     const key = keyOf(task);
     const parts: TxnParts = {
       compares: random.chance(0.5) ? [{ key: bytes(key), target: 'exists', exists: random.chance(0.5) }] : [],
-      ranges: random.chance(0.2) ? [{ ...bytesOf(EXPIRING), target: 'count', comparison: '<', number: 2 }] : [],
+      ranges: random.chance(0.2)
+        ? [{ ...bytesOf(EXPIRING), target: 'count', comparison: '<', number: 2 }]
+        : [],
       success: [op.get(key), drawUpdate(task)],
       failure: [drawUpdate(task), op.get(key)],
     };

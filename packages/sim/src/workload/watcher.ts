@@ -221,13 +221,13 @@ export class SimWatcher {
     this.previousBatchRevision = revision;
     const received = events.map((event) => showEvent(revisionOf(event), event));
     checkInSomeErasureView(this.world.reference.versions, revision, (replicaRevision) => {
-    const expected = this.expectedEventsThrough(revision, replicaRevision).slice(this.partialEventCount);
-    for (const [i, event] of received.entries())
-      if (event !== expected[i])
-        throw this.violation(`received ${event}, expected ${expected[i] ?? 'nothing'}`);
-    if (!isRevisionIncomplete && received.length < expected.length)
-      throw this.violation(`missed ${expected[received.length]}`);
-});
+      const expected = this.expectedEventsThrough(revision, replicaRevision).slice(this.partialEventCount);
+      for (const [i, event] of received.entries())
+        if (event !== expected[i])
+          throw this.violation(`received ${event}, expected ${expected[i] ?? 'nothing'}`);
+      if (!isRevisionIncomplete && received.length < expected.length)
+        throw this.violation(`missed ${expected[received.length]}`);
+    });
     if (isRevisionIncomplete) {
       // The events of the unfinished revision that earlier batches delivered.
       const receivedEarlier = revision > this.next ? 0 : this.partialEventCount;

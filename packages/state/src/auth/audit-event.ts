@@ -30,7 +30,8 @@ export function auditEventOf(
 }
 
 const quoted = (key: Uint8Array): string => JSON.stringify(Buffer.from(key).toString());
-const rangeText = ({ access, from, to }: TokenRangeGrant): string => `${access} ${quoted(from)} to ${quoted(to)}`;
+const rangeText = ({ access, from, to }: TokenRangeGrant): string =>
+  `${access} ${quoted(from)} to ${quoted(to)}`;
 
 /** For example: `read "app/", write "a" to "m", role deploy, rate 100`. */
 function permissionsText({ token }: TokenEntry): string {

@@ -19,7 +19,10 @@ export function withoutErasedVersions<T extends RevisionEvents>(revision: T, era
  * history at an event's index, so omitting an event must not move the others. Watchers read such a revision from the
  * history instead, where each event keeps its index.
  */
-export function pendingWithoutErasedVersions(revision: AppliedRevision, erasures: ErasureTable): AppliedRevision {
+export function pendingWithoutErasedVersions(
+  revision: AppliedRevision,
+  erasures: ErasureTable,
+): AppliedRevision {
   const visible = withoutErasedVersions(revision, erasures);
   if (visible.events.length === revision.events.length) return visible;
   const keys = visible.events

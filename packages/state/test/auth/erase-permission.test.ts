@@ -20,9 +20,20 @@ import { bytes, keyed, put } from '../helpers.js';
 
 const RIGHTS = { admin: false, grants: [], endsMs: 0, rate: 0 };
 
-function create(name: string, access: TokenAccess, ...prefixes: string[]): Command & { type: 'token-create' } {
+function create(
+  name: string,
+  access: TokenAccess,
+  ...prefixes: string[]
+): Command & { type: 'token-create' } {
   const ranges = prefixes.map((prefix) => ({ access, from: bytes(prefix), to: prefixEnd(bytes(prefix)) }));
-  return { type: 'token-create', origin: NO_ORIGIN, name, token: tokenIdOf(name), rights: RIGHTS, more: { ranges, roles: [] } };
+  return {
+    type: 'token-create',
+    origin: NO_ORIGIN,
+    name,
+    token: tokenIdOf(name),
+    rights: RIGHTS,
+    more: { ranges, roles: [] },
+  };
 }
 
 const erase = (target: ErasureTarget): Command => ({ type: 'erase', origin: NO_ORIGIN, target });
@@ -62,11 +73,20 @@ test('a token may erase, and see erasures of, only what its permission covers en
   const { state } = cluster;
   const page = { erasures: state.erasures.list(0, 100), next: 8, members: [] };
   const visibleTo = (name: string): number[] =>
-    erasuresVisibleTo(page, (required) => state.authorize(() => required, tokenIdOf(name), WALL) === null).erasures.map(({ id }) => id);
+    erasuresVisibleTo(
+      page,
+      (required) => state.authorize(() => required, tokenIdOf(name), WALL) === null,
+    ).erasures.map(({ id }) => id);
   t.same(visibleTo('eraser'), [1, 2, 3, 4]);
   t.equal(visibleTo('root').length, 8);
-  t.equal(state.authorize(() => ANY_ERASE, tokenIdOf('eraser'), WALL), null);
-  t.match(state.authorize(() => ANY_ERASE, tokenIdOf('writer'), WALL), { code: 'KVD_FORBIDDEN' });
+  t.equal(
+    state.authorize(() => ANY_ERASE, tokenIdOf('eraser'), WALL),
+    null,
+  );
+  t.match(
+    state.authorize(() => ANY_ERASE, tokenIdOf('writer'), WALL),
+    { code: 'KVD_FORBIDDEN' },
+  );
 });
 
 test('an update grants and removes the permission, and keeps the quota', async (t) => {

@@ -93,8 +93,26 @@ test('a sum is erased with its counter, and not with another', async (t) => {
     txn([op.add('visits/1', 5)], origin(1)),
     txn(many, origin(2)),
     keyed('a', txn([op.add('visits/2', 5)])),
-    keyed('b', { type: 'txn', origin: NO_ORIGIN, compares: failing, success: [], failure: [op.add('visits/3', 1)] }),
-    { type: 'guarded', origin: origin(3), historyFrom: 0, authRevision: 0, command: { type: 'txn', origin: NO_ORIGIN, compares: [], success: [op.add('visits/4', 1)], failure: [] } },
+    keyed('b', {
+      type: 'txn',
+      origin: NO_ORIGIN,
+      compares: failing,
+      success: [],
+      failure: [op.add('visits/3', 1)],
+    }),
+    {
+      type: 'guarded',
+      origin: origin(3),
+      historyFrom: 0,
+      authRevision: 0,
+      command: {
+        type: 'txn',
+        origin: NO_ORIGIN,
+        compares: [],
+        success: [op.add('visits/4', 1)],
+        failure: [],
+      },
+    },
     // A retry with other operations gets the sum of the first attempt.
     keyed('c', txn([op.add('elsewhere', 5)], origin(1))),
   ];
@@ -126,7 +144,11 @@ for (const restarts of [false, true])
   test(`a block is rewritten if it has a discarded result${restarts ? ', also after a restart' : ''}`, async (t) => {
     const cluster = await Cluster.start(ERASURE_VERSION);
     const origin = await openSession(cluster);
-    await cluster.as('root', put('patient/1', MARKER), txn([op.get('patient/1'), op.put('a', '')], origin(1)));
+    await cluster.as(
+      'root',
+      put('patient/1', MARKER),
+      txn([op.get('patient/1'), op.put('a', '')], origin(1)),
+    );
     await flush(cluster.state);
     // An empty transaction acknowledges the result without storing one, which would rewrite the block.
     await cluster.as('root', txn([], origin(2, 2)));

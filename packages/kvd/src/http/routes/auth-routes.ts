@@ -169,7 +169,9 @@ function readOptionalInteger(fields: JsonObject, name: string): number | null {
 function readRangesAndRoles(fields: JsonObject): { readonly more?: ExtendedPermissions } {
   const ranges = [
     ...readOptionalList(fields, 'ranges', (range, path) => readRange(new JsonObject(range, path))),
-    ...readPrefixes(fields, 'erase').map((from): TokenRangeGrant => ({ access: 'erase', from, to: prefixEnd(from) })),
+    ...readPrefixes(fields, 'erase').map(
+      (from): TokenRangeGrant => ({ access: 'erase', from, to: prefixEnd(from) }),
+    ),
   ];
   const roles = readOptionalList(fields, 'roles', asString);
   return ranges.length + roles.length === 0 ? {} : { more: { ranges, roles } };

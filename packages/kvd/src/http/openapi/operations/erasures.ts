@@ -44,7 +44,11 @@ const ERASE_RESULT = component(
   'An erasure returns `id`, `revision` and `erased`. A dry run returns `wouldErase` and `revision`.',
   object(
     { revision: integer('The revision that the erasure created, or at which a dry run counted.') },
-    { id: ERASED.id, erased: ERASED.erased, wouldErase: integer('The number of keys that would be deleted.') },
+    {
+      id: ERASED.id,
+      erased: ERASED.erased,
+      wouldErase: integer('The number of keys that would be deleted.'),
+    },
   ),
 );
 

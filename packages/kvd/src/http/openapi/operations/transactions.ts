@@ -36,7 +36,17 @@ const OUTCOME = component(
       result: component(
         'WriteResult',
         'The result of any write. The properties depend on the kind of write.',
-        object({}, { ...TXN_FIELDS, deleted: integer(), id: integer('The number of an erasure.'), erased: integer(), lease: leaseId('A lease id.'), ttlMs: integer() }),
+        object(
+          {},
+          {
+            ...TXN_FIELDS,
+            deleted: integer(),
+            id: integer('The number of an erasure.'),
+            erased: integer(),
+            lease: leaseId('A lease id.'),
+            ttlMs: integer(),
+          },
+        ),
       ),
       error: ERROR,
     },
