@@ -48,7 +48,7 @@ async function writeMarkers(t: Test, cluster: TestCluster, kv: KvdClient): Promi
   await kv.put('patient/17/address', 'moved');
   await kv.put('patient/17/scan', largeValueOf('large'));
   await kv.put('patient/17/diagnosis', markerOf('transaction'));
-  await kv.transact({ then: [op.get('patient/17/diagnosis'), op.put('last-read', '17')] });
+  await kv.transact({ success: [op.get('patient/17/diagnosis'), op.put('last-read', '17')] });
 
   await kv.put('patient/17/phone', markerOf('http'));
   t.match(await readPhoneOverHttp(cluster), markerOf('http'));
@@ -145,5 +145,5 @@ test('erased values are in no file of any replica, the archive or a new backup',
   await cluster.restart(down);
   await cluster.waitSameState(DATA_REPLICAS);
   t.notMatch(cluster.log(down), /set-aside/, 'a purged directory passes the verification at startup');
-  t.equal((await kv.get('patient/18/name'))?.value.toString(), BYSTANDER);
+  t.equal((await kv.get('patient/18/name'))?.text, BYSTANDER);
 });
