@@ -14,6 +14,7 @@ export const ERASURE_BUGS: readonly Bug[] = [
     name: 'erased-value-in-snapshot',
     title: 'a snapshot is read from a view of the disk that was opened before an erasure was scrubbed',
     scenario: 'erase-under-crashes',
+    seed: 3,
     state: (state) => {
       let staleView: StateSnapshot | null = null;
       wrap(state, 'writeFrozen', (writeFrozen) => (done) => {
@@ -34,6 +35,7 @@ export const ERASURE_BUGS: readonly Bug[] = [
     title: 'a purge truncates slots that a data voter lacks, although the cluster has a witness',
     replicas: 3,
     scenario: 'erase-with-witness',
+    seed: 4,
     replica: ({ stateManager, ports, node }) => {
       // The argument is the highest slot that is safe to truncate. This one keeps S9, but ignores W1.
       wrap(
@@ -47,6 +49,7 @@ export const ERASURE_BUGS: readonly Bug[] = [
     name: 'expired-key-returned',
     title: 'a get goes by the time in the log, which stands still during an outage',
     scenario: 'keys-expire',
+    seed: 2,
     // Without its second argument, the replica's time, `get()` hides only what has expired by the state's own clock.
     state: (state) => {
       wrap(state, 'get', (get) => (key) => get(key));

@@ -68,7 +68,7 @@ export class QueueModel {
   }
 
   get events(): readonly ModelEvent[] {
-    return [...this.changed].map(([key, after]) => ({ key, before: this.versions.get(key), after }));
+    return [...this.changed].map(([key, after]) => ({ key, before: this.versions.stored(key), after }));
   }
 
   /** True from STRICT_QUEUES_VERSION on, which added crash tracking, steps, `offline/` and `started/`. */
