@@ -82,7 +82,14 @@ t.test('a target or option that could erase the wrong keys is rejected', async (
   t.match(await http('erase', { key: 'a', reason: 'one' }, { 'Kvd-Reason': 'two' }), { status: 400 });
   for (const words of [[], ['--prefix', ''], ['a', '--prefix', 'a'], ['a', '--dry-run', '--wait', '1']])
     t.match(await kvctl('erase', ...words), { exitCode: 2 }, words.join(' '));
+  t.match(await kvctl('erase', '--prefix', 'a/', '--prefix=b/'), { exitCode: 2, text: /only once/ });
   t.equal(await kv.revision(), before, 'nothing was erased');
+});
+
+t.test('kvctl points out a prefix that was given as a key', async (t) => {
+  await kv.put('forgot/1', 'secret');
+  t.match(await kvctl('erase', 'forgot/'), { exitCode: 0, text: /erased 0 keys[^]*use --prefix/ });
+  t.notMatch((await kvctl('erase', '--prefix', 'forgot/')).text, 'use --prefix');
 });
 
 t.test(

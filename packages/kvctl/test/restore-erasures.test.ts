@@ -67,6 +67,21 @@ async function assertErased(t: Test, ...words: readonly string[]): Promise<void>
   await closeStore(state);
 }
 
+test('a second list of erasures is rejected, not ignored', async (t) => {
+  const cluster = ['--data', join(scratch(t), 'new'), '--peers', '1=127.0.0.1:1'];
+  const commands = [
+    ['snapshot', 'status', 'kvd.backup'],
+    ['snapshot', 'restore', 'kvd.backup', ...cluster],
+    ['archive', 'restore', 'archive', ...cluster],
+    ['restore-keys', 'p/', '--backup', 'kvd.backup'],
+  ];
+  for (const words of commands)
+    await t.rejects(
+      kvctl(...words, '--erasures', 'a', '--erasures', 'b'),
+      /--erasures can be given only once/,
+    );
+});
+
 test('a restore applies the listed erasures again, and keeps who, when and why', async (t) => {
   const { followed, backup, list } = await erasedCluster(t);
   const plain = await restore(t, 'snapshot', 'restore', backup);

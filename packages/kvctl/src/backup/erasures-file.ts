@@ -1,14 +1,14 @@
 /** The option --erasures of the commands that restore old data: reads its file, and reports what was erased again. */
 import { type Erasure, ERASURE_VERSION, type JsonFields, KvdError, readErasure } from '@kvd/protocol';
 import type { ReappliedErasures } from '@kvd/recovery';
-import { optionalText } from '../cli/option-kinds.js';
+import { optionalText, single } from '../cli/option-kinds.js';
 import { refused, usage } from '../errors.js';
 import { nameOf, openText, readLines } from '../io/input.js';
 
 const LINE_BYTES_MAX = 1024 * 1024;
 
-export const erasuresOption = optionalText(
-  'apply these erasures again; the file is the output of kvctl erasures -o json',
+export const erasuresOption = single(
+  optionalText('apply these erasures again; the file is the output of kvctl erasures -o json'),
 );
 
 /**

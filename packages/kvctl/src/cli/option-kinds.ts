@@ -14,6 +14,8 @@ export interface OptionKind<T> {
   readonly yargs: (name: string) => Options;
   /** True if repeated values accumulate. Otherwise the last one wins. */
   readonly isList?: true;
+  /** True if repeating the option is a usage error. */
+  readonly isSingle?: true;
   /** Never set. It only carries `T` for type inference. */
   readonly type?: T;
 }
@@ -74,6 +76,9 @@ export const repeatable = (describe: string, words = 1): OptionKind<readonly str
   yargs: () => ({ type: 'string', array: true, nargs: words, default: [], describe }),
   isList: true,
 });
+
+/** An option that may be given only once, because ignoring all but its last value would do harm. */
+export const single = <T>(option: OptionKind<T>): OptionKind<T> => ({ ...option, isSingle: true });
 
 /** One or more operands. */
 export const variadic = (describe: string): OptionKind<readonly string[]> => ({

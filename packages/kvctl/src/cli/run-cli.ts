@@ -55,6 +55,7 @@ export async function runCli(
   const escapedWords = escapeOperands(kvctlArgs);
   let exitCode: ExitCode = EXIT.done;
   const cli = makeCli(escapedWords, async (row, args) => {
+    rejectRepeatedOptions(escapedWords, row);
     keepLastOfRepeatedOptions(args, row);
     extractProgram(args);
     rejectUnusedOptions(escapedWords, args, row);
@@ -80,6 +81,14 @@ export async function runCli(
   }
   process.stdout.write(`${help}\n`);
   return exitCode;
+}
+
+/** @throws CliError usage if the command line repeats an option that may be given only once */
+function rejectRepeatedOptions(escapedWords: readonly string[], row: AnyCommandRow): void {
+  for (const [name, { isSingle }] of Object.entries(row.options ?? {})) {
+    if (isSingle && escapedWords.filter((word) => word.split('=', 1)[0] === `--${name}`).length > 1)
+      throw usage(`--${name} can be given only once; nothing was done`);
+  }
 }
 
 /** Prints the completions of the last word: keys or sites from the cluster, or else the suggestions of yargs. */

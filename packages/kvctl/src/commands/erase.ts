@@ -24,6 +24,7 @@ import {
   parseInteger,
   read,
   secondsAsMs,
+  single,
   text,
 } from '../cli/option-kinds.js';
 import { type Context, defined } from '../context.js';
@@ -46,7 +47,7 @@ export const ERASE_COMMANDS: CommandRows = {
     globalOptions: KEY_WRITE_OPTIONS,
     options: {
       key: optionalText('the key'),
-      prefix: optionalText('erase all keys with this prefix'),
+      prefix: single(optionalText('erase all keys with this prefix')),
       ...ERASE_OPTIONS,
     },
     epilogue: EPILOGUE,
@@ -119,6 +120,8 @@ async function runErase(
       { id, revision, erased },
       `erasure ${id}: erased ${plural(erased, 'key')}, revision ${revision}`,
     );
+    if (erased === 0 && target.type === 'key' && printable(target.key).endsWith('/'))
+      out.hint('this erased only the key of exactly that name; use --prefix to erase the keys below it');
     if (waitMs === undefined) return EXIT.done;
     try {
       const members = await client.waitForPurge(id, defined({ timeoutMs: waitMs, signal: context.stop }));

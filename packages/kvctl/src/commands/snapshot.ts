@@ -12,7 +12,7 @@ import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery
 import { printRestored } from '../backup/print-restored.js';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { READ_OPTIONS } from '../cli/define/globals.js';
-import { flag, optionalText, scratch, text } from '../cli/option-kinds.js';
+import { flag, optionalText, scratch, text, single } from '../cli/option-kinds.js';
 import { NEW_CLUSTER_OPTIONS } from '../cli/peers.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
@@ -63,8 +63,8 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
     globalOptions: [],
     options: {
       file: backup,
-      erasures: optionalText(
-        'count the erasures in this output of kvctl erasures -o json that the backup lacks',
+      erasures: single(
+        optionalText('count the erasures in this output of kvctl erasures -o json that the backup lacks'),
       ),
     },
     epilogue: 'Exits with 1 when the backup is damaged.',

@@ -153,7 +153,7 @@ function checkPermission(
     case 'erase':
       return principal.erasable.covers(permission.from, permission.to)
         ? null
-        : forbidden(principal, `may not erase all keys ${formatRange(permission.from, permission.to)}`);
+        : forbidden(principal, `may not erase ${formatErasedKeys(permission.from, permission.to)}`);
     case 'key':
       return rangesFor(principal, permission.access).has(permission.key)
         ? null
@@ -190,6 +190,12 @@ function checkPermission(
         ? null
         : forbidden(principal, `was not granted lease ${permission.lease}`);
   }
+}
+
+/** Every range of an erasure is either one key or a prefix. */
+function formatErasedKeys(from: Uint8Array, to: Uint8Array): string {
+  // Only the range of one key ends at a longer key than it begins with.
+  return to.length > from.length ? formatKey(from) : `all keys with the prefix ${formatKey(from)}`;
 }
 
 function rangeOfPrefix(from: Uint8Array): { readonly from: Uint8Array; readonly to: Uint8Array } {

@@ -68,6 +68,12 @@ test('a token may erase, and see erasures of, only what its permission covers en
     t.match(await cluster.as('eraser', erase(target)), { code: 'KVD_FORBIDDEN' });
     t.match(await cluster.as('root', erase(target)), { type: 'erased' });
   }
+  t.match(await cluster.as('eraser', erase({ type: 'key', key: bytes('x') })), {
+    message: /may not erase "x"$/,
+  });
+  t.match(await cluster.as('eraser', erase(prefix('x'))), {
+    message: /may not erase all keys with the prefix "x"$/,
+  });
   t.match(await cluster.as('eraser', put('patient/1', '')), { code: 'KVD_FORBIDDEN' });
 
   const { state } = cluster;
@@ -75,16 +81,16 @@ test('a token may erase, and see erasures of, only what its permission covers en
   const visibleTo = (name: string): number[] =>
     erasuresVisibleTo(
       page,
-      (required) => state.authorize(() => required, tokenIdOf(name), WALL) === null,
+      (required) => state.refusalOf(() => required, tokenIdOf(name), WALL) === null,
     ).erasures.map(({ id }) => id);
   t.same(visibleTo('eraser'), [1, 2, 3, 4]);
   t.equal(visibleTo('root').length, 8);
   t.equal(
-    state.authorize(() => ANY_ERASE, tokenIdOf('eraser'), WALL),
+    state.refusalOf(() => ANY_ERASE, tokenIdOf('eraser'), WALL),
     null,
   );
   t.match(
-    state.authorize(() => ANY_ERASE, tokenIdOf('writer'), WALL),
+    state.refusalOf(() => ANY_ERASE, tokenIdOf('writer'), WALL),
     { code: 'KVD_FORBIDDEN' },
   );
 });
