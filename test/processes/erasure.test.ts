@@ -145,5 +145,5 @@ test('erased values are in no file of any replica, the archive or a new backup',
   await cluster.restart(down);
   await cluster.waitSameState(DATA_REPLICAS);
   t.notMatch(cluster.log(down), /set-aside/, 'a purged directory passes the verification at startup');
-  t.equal((await kv.get('patient/18/name'))?.text, BYSTANDER);
+  t.equal((await kv.get('patient/18/name'))?.text(), BYSTANDER);
 });
