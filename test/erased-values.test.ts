@@ -40,7 +40,7 @@ async function readUntil({ body }: Response, end: string): Promise<string> {
 
 t.test('a retry over HTTP says that it was applied, without the value', async (t) => {
   await succeed('PUT', '/v1/kv/retried', MARKER);
-  const txn = { success: [{ get: { key: 'retried' } }, { add: { key: 'runs', delta: 1 } }] };
+  const txn = { then: [{ get: { key: 'retried' } }, { add: { key: 'runs', delta: 1 } }] };
   const request = ['POST', '/v1/txn', txn, { 'idempotency-key': 'once' }] as const;
   t.match(await succeed(...request), MARKER);
   await succeed('POST', '/v1/erase', { key: 'retried' });

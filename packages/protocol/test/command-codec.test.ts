@@ -21,11 +21,11 @@ t.test('commands and results of every type are generated', async (t) => {
     assert.equal(peekCommand(encodeCommand(c)).type, c.type);
   }
   const commands =
-    'close-session compact compact-programs delete delete-range expire-leases guarded keep-alive keep-journal keyed keyed-outcome lease-grant ' +
+    'close-session compact compact-programs complete-erasures delete delete-range erase expire-leases guarded keep-alive keep-journal keyed keyed-outcome lease-grant ' +
     'lease-keep-alive lease-revoke noted open-session outcome put set-retention txn';
   t.equal([...seen].sort().join(' '), commands);
   const results = new Set(fc.sample(result, 2_000).map((r) => r.type));
-  t.equal([...results].sort().join(' '), 'applied deleted done error lease outcome put session txn');
+  t.equal([...results].sort().join(' '), 'applied deleted done erased error lease outcome put session txn');
 });
 
 t.test('commands and results round-trip through encoding and decoding', async (t) => {

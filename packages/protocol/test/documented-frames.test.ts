@@ -151,6 +151,8 @@ t.test('the documented type numbers of peer messages match the codec', async (t)
     { type: 'manual-transfer' },
     { type: 'freshness-request', id: 1, isUrgent: false },
     { type: 'freshness-proof', id: 1, slot: 1 },
+    { type: 'purge', erasureId: 1, slot: 1 },
+    { type: 'purge-status', purgedThrough: 1, waitingFor: '', quarantined: [] },
   ];
   for (const message of messages) {
     t.equal(documented.get(message.type), encodePeerMessage(0, message)[1], message.type);

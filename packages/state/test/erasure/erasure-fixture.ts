@@ -35,18 +35,7 @@ export async function erasableState(
     deadBytesMax: 1e9,
   });
   const state = new KvState(store, freshState(), { ...SMALL_CACHE, cacheBytes: 1024 * 1024, ...options });
-  const members = [
-    { replicaId: 1, incarnation: 'ab'.repeat(16), role: 'voter', address: '127.0.0.1:1' },
-  ] as const;
-  const configuration = {
-    clusterId: 'cd'.repeat(16),
-    alpha: 1,
-    replaces: 0,
-    members,
-    acceptQuorum: 0,
-    level,
-  };
-  await apply(state, { type: 'configuration', configuration });
+  await bootstrap(state, level);
   return { state, diskText: async () => (await textOf(records)) + (await textOf(values)) };
 }
 
@@ -65,4 +54,20 @@ async function textOf(store: OrderedStore): Promise<string> {
 /** Resolves when the background scrub has finished all erasures. They must have been flushed. */
 export async function scrubbed(state: KvState): Promise<void> {
   while (state.erasures.scrubbedThrough < state.erasures.lastId) await new Promise(setImmediate);
+}
+
+/** Applies the first configuration of a cluster with this cluster version. */
+export async function bootstrap(state: KvState, level = CLUSTER_VERSION): Promise<void> {
+  const members = [
+    { replicaId: 1, incarnation: 'ab'.repeat(16), role: 'voter', address: '127.0.0.1:1' },
+  ] as const;
+  const configuration = {
+    clusterId: 'cd'.repeat(16),
+    alpha: 1,
+    replaces: 0,
+    members,
+    acceptQuorum: 0,
+    level,
+  };
+  await apply(state, { type: 'configuration', configuration });
 }

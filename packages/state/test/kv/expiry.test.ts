@@ -16,6 +16,7 @@ import { test } from 'tap';
 import type { KvState } from '../../src/kv-state.js';
 import { createMemoryState } from '../../src/memory-state.js';
 import { KIND_EXPIRY_INDEX, kindRange } from '../../src/persistence/state-records.js';
+import { bootstrap } from '../erasure/erasure-fixture.js';
 import { SMALL_CACHE } from '../fresh-store.js';
 import {
   apply,
@@ -36,13 +37,20 @@ const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };
 const KEYS = [...'abcdefghijkl'];
 
 /** Small thresholds, so that bulk deletions and separately stored values occur. */
-const newState = (): KvState =>
+const emptyState = (): KvState =>
   createMemoryState(undefined, {
     ...SMALL_CACHE,
     cacheBytes: 64 * 1024,
     bulkDeleteKeysMin: 3,
     outOfLineBytes: 3,
   });
+
+async function newState(): Promise<KvState> {
+  const state = emptyState();
+  await bootstrap(state);
+  return state;
+}
+
 const at = (nowMs: number) => (): ExpiryTime => ({ passedMs: nowMs, maybePassedMs: nowMs });
 const txn = (success: TxnCommand['success'], more: Partial<TxnCommand> = {}): Command => ({
   type: 'txn',
@@ -196,7 +204,7 @@ function randomCommand(model: Model, below: (limit: number) => number): [Command
 
 async function copyBySnapshot(state: KvState): Promise<KvState> {
   const reader = await call<SnapshotReader>((done) => state.openFlushed('all', done));
-  const copy = newState();
+  const copy = emptyState();
   await install(copy, await readSnapshot(reader), reader.slot);
   return copy;
 }
@@ -226,9 +234,9 @@ test('keys expire as in the model, under flushes, reloads, snapshots and clocks 
     const random = randomFrom(seed);
     const below = (limit: number): number => Math.floor(random() * limit);
     const model = new Model();
-    const neverFlushed = newState();
+    const neverFlushed = await newState();
     neverFlushed.watchRevisions(true);
-    let state = newState();
+    let state = await newState();
     let wallMs = 1_800_000_000_000;
     for (let step = 0; step < 250; step += 1) {
       wallMs += below(16) - 5;
@@ -269,7 +277,7 @@ test('keys expire as in the model, under flushes, reloads, snapshots and clocks 
 });
 
 test('a backlog larger than a page is found in order, from disk and from memory', async (t) => {
-  const state = newState();
+  const state = await newState();
   const keys = Array.from({ length: 900 }, (_, i) => `key/${i}`);
   const puts = keys.map((key, i) => op.put(key, '', { ttlMs: 1 + i }));
   await runAt(state, 1_000, txn(puts.filter((_, i) => i % 3 !== 0)));
@@ -286,7 +294,7 @@ test('a backlog larger than a page is found in order, from disk and from memory'
 });
 
 test('a key that is stored during a search is found by the next one', async (t) => {
-  const state = newState();
+  const state = await newState();
   await runAt(state, 1_000, putFor('late', 500));
   const search = expiredKeys(state, 1_000, 10);
   state.freeze();
@@ -296,7 +304,7 @@ test('a key that is stored during a search is found by the next one', async (t) 
 });
 
 test('a read fails if the time leaves in doubt whether the key has expired', async (t) => {
-  const state = newState();
+  const state = await newState();
   await runAt(state, 1_000, putFor('a', 100));
   const inDoubt = (): ExpiryTime => ({ passedMs: 0, maybePassedMs: 1_100 });
   t.throws(() => state.get(bytes('a'), inDoubt), { code: 'KVD_UNAVAILABLE' });
@@ -311,14 +319,14 @@ test('a read fails if the time leaves in doubt whether the key has expired', asy
 });
 
 test('a point-in-time restore can stop between the deletion of an expired key and its replacement', async (t) => {
-  const state = newState();
+  const state = await newState();
   await runAt(state, 1_000, putFor('a', 100));
   await runAt(state, 1_100, put('a', 'new'), 2);
   t.same([state.revision, state.keys], [2, 0]);
 });
 
 test('the scrub detects a missing index record', async (t) => {
-  const state = newState();
+  const state = await newState();
   await runAt(state, 1_000, putFor('a', 100));
   await flush(state);
   const range = kindRange(state.model.generation, KIND_EXPIRY_INDEX, KIND_EXPIRY_INDEX);
@@ -338,7 +346,7 @@ test('the scrub detects a missing index record', async (t) => {
 });
 
 test('time does not change a state without such keys', async (t) => {
-  const [early, late] = [newState(), newState()];
+  const [early, late] = [await newState(), await newState()];
   await runAt(early, 1_000, put('a', '1'));
   await runAt(late, 2_000, put('a', '1'));
   t.equal(early.stateHash, late.stateHash);
