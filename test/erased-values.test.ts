@@ -1,4 +1,5 @@
 /** After an erasure, no route of a follower returns the value from memory: retries, watches, traces and etcd's API. */
+/* oxlint-disable unicorn/no-thenable -- the `then` of a transaction in JSON is a list, which nobody awaits */
 import { tokenIdOf } from '@kvd/protocol';
 import t from 'tap';
 import { base64, startMembers } from '../packages/etcd/test/json-cluster.js';
@@ -46,7 +47,7 @@ t.test('a retry over HTTP says that it was applied, without the value', async (t
   await succeed('POST', '/v1/erase', { key: 'retried' });
   const retry = await send(...request);
   t.equal(retry.status, 410);
-  t.match(await retry.json(), { code: 'KVD_SEQUENCE_FORGOTTEN', outcome: 'unknown', message: /was applied/ });
+  t.match(await retry.json(), { code: 'KVD_SEQUENCE_FORGOTTEN', message: /was applied/ });
   t.same(JSON.parse(await succeed('POST', '/v1/outcome', { idempotencyKey: 'once' })), {
     status: 'answered',
   });

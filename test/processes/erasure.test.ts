@@ -2,7 +2,7 @@
  * Erasure from end to end, on real processes: values that were written by every route are in no file of the replicas,
  * the witness, a running archive or a new backup, although one replica was down during the erasure.
  */
-import { randomBytes } from 'node:crypto';
+/* oxlint-disable unicorn/no-thenable -- the `then` of a transaction in JSON is a list, which nobody awaits */
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { type KvdClient, op } from '@kvd/client';
@@ -48,7 +48,7 @@ async function writeMarkers(t: Test, cluster: TestCluster, kv: KvdClient): Promi
   await kv.put('patient/17/address', 'moved');
   await kv.put('patient/17/scan', largeValueOf('large'));
   await kv.put('patient/17/diagnosis', markerOf('transaction'));
-  await kv.transact({ success: [op.get('patient/17/diagnosis'), op.put('last-read', '17')] });
+  await kv.txn().then(op.get('patient/17/diagnosis'), op.put('last-read', '17')).commit();
 
   await kv.put('patient/17/phone', markerOf('http'));
   t.match(await readPhoneOverHttp(cluster), markerOf('http'));
@@ -111,7 +111,8 @@ test('erased values are in no file of any replica, the archive or a new backup',
   }
   const oldBackup = path.join(archiver.directory, '..', 'before.backup');
   await kvctl(t, cluster, 'snapshot', 'save', oldBackup);
-  t.same(missingFrom(oldBackup, MARKERS), [markerOf('compacted'), markerOf('compacted-large')]);
+  const pastValues = [markerOf('overwritten'), markerOf('compacted'), markerOf('compacted-large')];
+  t.same(missingFrom(oldBackup, MARKERS), pastValues, 'a backup has the current values, but no history');
 
   const leader = await cluster.leader();
   const down = DATA_REPLICAS.find((id) => id !== leader) ?? 0;

@@ -101,6 +101,7 @@ export async function restoreWith(
   const presentRevision = ifUnchangedSince ?? (await kv.revision(requestOptions));
 
   async function* scanAt(revision: number): AsyncGenerator<WireEntry> {
+    // oxlint-disable-next-line typescript/no-misused-spread -- only the fields are wanted
     for await (const entry of kv.scan({ ...range, revision })) yield { ...entry, key: entry.keyBytes };
   }
   async function* changesAfterPast(): AsyncGenerator<KeyChange> {

@@ -472,6 +472,7 @@ test('a storage error during a read counts as a state failure, but a request tha
       {
         isReadable: () => true,
         retry: () => t.fail('it is answered'),
+        expiryTime: () => ({ passedMs: 0, maybePassedMs: 0 }),
         onFailure: (error) => failed.push(error),
       },
       new FairScheduler(20),

@@ -65,7 +65,7 @@ test('the leader works off a backlog one bounded command at a time', async (t) =
       if (command.type === 'expire-keys') sizes.push(expired.splice(0, command.keys.length).length);
       inFlight.push(done);
     },
-    onReadFailure: t.error,
+    onReadFailure: (error) => t.error(error),
   });
   expirer.tick();
   expirer.tick();

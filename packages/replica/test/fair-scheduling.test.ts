@@ -68,6 +68,7 @@ test('scan concurrency is limited, another token is served next, and abandoned s
     {
       isReadable: () => isReadable,
       retry: (pending) => void retried.push(pending),
+      expiryTime: () => ({ passedMs: 0, maybePassedMs: 0 }),
       onFailure: (error) => t.fail(error),
     },
     new FairScheduler(20),

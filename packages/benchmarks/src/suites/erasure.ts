@@ -72,7 +72,7 @@ async function eraseKeys(cluster: Cluster, keys: number, count: number, seconds:
   const erase = async (index: number): Promise<number> => {
     await sleep(((index + 1) * seconds * 1000) / count);
     const startMs = performance.now();
-    await (client as any).erase({ key: keyOf(randomInt(keys)) }, { wait: true });
+    await client.erase({ key: keyOf(randomInt(keys)) }, { wait: true });
     return (performance.now() - startMs) / 1000;
   };
   try {

@@ -83,6 +83,7 @@ export class MirrorCache {
       this.onChange(keyString, before, undefined);
       return;
     }
+    // oxlint-disable-next-line typescript/no-misused-spread -- only the fields are wanted
     const entry = new Entry({ ...event, value: event.value });
     if (before === undefined) this.sortedKeys = null;
     this.entries.set(keyString, entry);

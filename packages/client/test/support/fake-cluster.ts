@@ -114,6 +114,7 @@ export class FakeCluster {
       case 'keyed-outcome':
       case 'expire-leases':
       case 'expire-keys':
+      case 'complete-erasures':
       case 'tend-queues':
       case 'compact-programs':
       case 'guarded':

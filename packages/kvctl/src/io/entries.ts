@@ -24,6 +24,7 @@ export function eventFields(event: WatchEvent): JsonFields {
   const { key, modRevision } = event;
   const previous = event.previous === undefined ? null : wireEntry(event.previous);
   if (event.type === 'delete') return eventJson({ type: 'delete', key, modRevision, previous });
+  // oxlint-disable-next-line typescript/no-misused-spread -- only the fields are wanted
   return eventJson({ type: 'put', entry: { ...event, value: event.value ?? EMPTY_BYTES }, previous });
 }
 
@@ -56,6 +57,7 @@ const EMPTY_BYTES = new Uint8Array(0);
 
 /** Converts the client's entry to the protocol's type, in which `key` is bytes rather than text. */
 function wireEntry(entry: Entry): WireEntry {
+  // oxlint-disable-next-line typescript/no-misused-spread -- only the fields are wanted
   return { ...entry, key: entry.keyBytes };
 }
 

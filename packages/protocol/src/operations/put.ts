@@ -111,7 +111,7 @@ function checkedExpiryOf(operation: Put, field: ExpiryField): number {
   const ms = operation[field];
   const max = EXPIRY_FIELD_MAX[field];
   if (ms === undefined || !Number.isInteger(ms) || ms < 1 || ms > max) {
-    const given = typeof ms === 'string' ? `the string '${ms}'` : String(ms);
+    const given = typeof ms === 'string' ? `the string '${String(ms)}'` : String(ms);
     throw new KvdError('KVD_BAD_REQUEST', `${field} must be an integer from 1 to ${max}, not ${given}`);
   }
   if (ttlMs !== undefined && expiresMs !== undefined)

@@ -55,14 +55,15 @@ class CrashingDirectory extends ArchiveDirectory {
 }
 
 async function restoredContent(path: string, revision: number): Promise<string[]> {
-  const { state, wallMs, close } = await restoreFromArchive(path, { revision });
+  const restored = await restoreFromArchive(path, { revision });
+  const { state, wallMs } = restored;
   await reapplyErasures(
     state,
     restorePointOf(state, wallMs),
     await unpurgedErasures(path, state.appliedThrough),
   );
   const content = await contentOf(state);
-  await close();
+  await restored.close();
   return content;
 }
 

@@ -180,7 +180,7 @@ test('a snapshot that waits for an erasure fails when the state is closed', asyn
   await one(state, eraseKey('k'));
   const refused = t.rejects(
     call((done) => state.openSnapshot(done)),
-    { kind: 'closed' },
+    { name: 'StoreError', kind: 'closed' },
   );
   await call<void>((done) => state.close(done));
   await refused;

@@ -227,7 +227,7 @@ test('the index finds the latest erasure among thousands of overlapping ranges',
   const random = randomFrom(1);
   const keyOf = (n: number): string => String(n).padStart(5, '0');
   const index = new ErasureIndex();
-  const expected = new Array<number>(20_000).fill(0);
+  const expected = Array.from({ length: 20_000 }, () => 0);
   for (let revision = 1; revision <= 5_000; revision += 1) {
     const from = Math.floor(random() * expected.length);
     const to = from + 1 + Math.floor(random() * (revision % 500 === 0 ? 3_000 : 3));

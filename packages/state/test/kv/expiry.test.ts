@@ -34,7 +34,7 @@ import {
 } from '../helpers.js';
 
 const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };
-const KEYS = [...'abcdefghijkl'];
+const KEYS = 'abcdefghijkl'.split('');
 
 /** Small thresholds, so that bulk deletions and separately stored values occur. */
 const emptyState = (): KvState =>

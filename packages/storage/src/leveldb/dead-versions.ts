@@ -117,8 +117,9 @@ export class DeadVersionFinder {
     try {
       const file = new TableFile(fd);
       let blockStart = rangeOfTable(table).gte;
+      const indexEntries = [...entriesIn(file.block(file.footer().index))];
       // The key of an index entry is at least the last key of its block, and at most the first key of the next one.
-      for (const entry of [...entriesIn(file.block(file.footer().index))]) {
+      for (const entry of indexEntries) {
         const blockEnd = userKeyOf(entry.key);
         const needed = ranges.slice(firstRangeFrom(ranges, blockStart), firstRangeFrom(ranges, blockEnd) + 1);
         blockStart = blockEnd;

@@ -95,7 +95,7 @@ test('closing the store ends a purge with an error, and the next purge completes
   const db = await open(t);
   await db.write('patient/17', SECRET);
   await db.write('patient/17', null);
-  const interrupted = t.rejects(db.purge(), { kind: 'closed' });
+  const interrupted = t.rejects(db.purge(), { name: 'StoreError', kind: 'closed' });
   await closeStore(db.store);
   await interrupted;
   await asPromise<void>((done) => db.store.open(done));
@@ -191,7 +191,7 @@ test('a purge fails if LevelDB cannot write, although compactRange() reports not
 });
 
 test('nearby ranges share a compaction, and a large range takes several', (t) => {
-  const tables = [...'abcdefghijklmnop'].map((letter, number): LiveTable => {
+  const tables = 'abcdefghijklmnop'.split('').map((letter, number): LiveTable => {
     const smallest = Buffer.concat([Buffer.from(letter), Buffer.alloc(8)]);
     return { name: '', number, level: 3, smallest, largest: smallest, bytes: 20 * MIB };
   });
