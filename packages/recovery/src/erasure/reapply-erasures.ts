@@ -3,9 +3,8 @@
  * reason. The new cluster is then created from the current records only, so no erased byte reaches its directories.
  */
 import { type Configuration, clusterVersionOf } from '@kvd/paxos';
-import { type Erasure, ERASURE_VERSION, type ErasureTarget, rangesOfErasure } from '@kvd/protocol';
-import { applyOffline, eraseOffline, flushOffline, type KvState } from '@kvd/state';
-import { entriesOfState } from '../backup/state-entries.js';
+import { type Erasure, ERASURE_VERSION, type ErasureTarget } from '@kvd/protocol';
+import { applyOffline, eraseOffline, flushOffline, type KvState, storedKeysIn } from '@kvd/state';
 import { type MissingErasure, missingErasures, type RestorePoint } from './missing-erasures.js';
 
 /** The state is flushed when this many keys have changed in memory. */
@@ -90,13 +89,11 @@ async function targetsOf(
   if (erasesBelow === Number.POSITIVE_INFINITY) return whole;
   const older: ErasureTarget[] = [];
   let kept = 0;
-  for (const range of rangesOfErasure(target)) {
-    for await (const { key, modRevision, createRevision } of entriesOfState(state, range)) {
-      // The queue rewrites a job's records with the same data, so it is their creation that counts.
-      const revision = target.type === 'job' ? createRevision : modRevision;
-      if (revision < erasesBelow) older.push({ type: 'key', key: Buffer.from(key) });
-      else kept += 1;
-    }
+  for await (const { key, modRevision, createRevision } of storedKeysIn(state, target)) {
+    // The queue rewrites a job's records with the same data, so it is their creation that counts.
+    const revision = target.type === 'job' ? createRevision : modRevision;
+    if (revision < erasesBelow) older.push({ type: 'key', key: Buffer.from(key) });
+    else kept += 1;
   }
   if (kept === 0 || (target.type === 'job' && older.length > 0)) return whole;
   return { targets: older, kept };

@@ -1,45 +1,47 @@
-/** Tells a purge where on disk the records of erased values were, so that it need not rewrite everything. */
+/** Tells a purge where on disk the values of erased keys may have been, so that it need not rewrite everything. */
 import { type Erasure, rangesOfErasure } from '@kvd/protocol';
-import type { KeyRange } from '@kvd/storage';
-import { diskRange, keyStringRangeOf } from '../kv/key-range.js';
-import {
-  ALL_VALUES,
-  KIND_IDEMPOTENCY,
-  KIND_OLD_VERSION,
-  KIND_RESULT,
-  KIND_RESULTS,
-  KIND_VERSION,
-  kindRange,
-  stateKey,
-  valueKey,
-} from '../persistence/state-records.js';
+import { type KeyRange, normalizeRanges } from '@kvd/storage';
+import type { VersionSpans } from '../history/version-spans.js';
+import { diskRange, type KeyStringRange, keyStringRangeOf } from '../kv/key-range.js';
+import { KIND_OLD_VERSION, KIND_VERSION, kindRange, type StateHead } from '../persistence/state-records.js';
 
 /**
- * Returns the disk key ranges in which the values that these erasures erased may have been written. They may overlap.
- *
- * - `records`, in the records database: the keys' own records; all earlier versions, because a key's versions are
- *   spread over all spans, including those that were compacted long ago; and all stored results. In older data
- *   directories, the ranges of `values` apply to this database too.
- * - `values`, in the values database. Values sort by revision, so an erased one can be anywhere below the erasure.
- *
- * All other generations, which snapshot installs have left, must be purged entirely (`generationRanges()`).
- * `scrubbedThrough` advances only once the erased values have been swept, and is 0 while a replaced generation is being
- * deleted. A purge therefore has nothing to delete, only files to rewrite.
+ * Beyond this many ranges of a kind, one range covers all of them. Building and sorting more would block the event loop,
+ * and a new replica purges all erasures that the cluster ever had at once.
  */
+export const PURGE_RANGES_MAX = 20_000;
+
+const ALL_KEYS: KeyStringRange = { from: '', to: '' };
+
+interface ErasedDiskRanges {
+  /** The keys' own records. Sorted and disjoint. */
+  readonly records: readonly KeyRange[];
+  /** Their earlier versions, including those that were compacted long ago. */
+  readonly versions: readonly KeyRange[];
+}
+
+/** `head` is the head on disk. */
 export function diskRangesOfErasures(
-  generation: number,
+  spans: VersionSpans,
+  { generation, revision, retainedHistory: { compactedThrough } }: StateHead,
   erasures: readonly Erasure[],
-): { readonly records: readonly KeyRange[]; readonly values: readonly KeyRange[] } {
-  const last = erasures.at(-1);
-  if (last === undefined) return { records: [], values: [] };
-  const keyRanges = erasures.flatMap(({ target }) => rangesOfErasure(target));
-  return {
-    records: [
-      kindRange(generation, KIND_VERSION, KIND_OLD_VERSION),
-      kindRange(generation, KIND_IDEMPOTENCY, KIND_IDEMPOTENCY),
-      ...keyRanges.map((range) => diskRange(generation, keyStringRangeOf(range))),
-      kindRange(generation, KIND_RESULTS, KIND_RESULT),
-    ],
-    values: [{ ...ALL_VALUES, lt: stateKey(generation, valueKey(Buffer.alloc(0), last.revision)) }],
-  };
+): ErasedDiskRanges {
+  const keyRanges = keyRangesOf(erasures);
+  const records = normalizeRanges(keyRanges.map((range) => diskRange(generation, range)));
+  if (keyRanges.length * spans.countSince(compactedThrough, revision) > PURGE_RANGES_MAX)
+    return { records, versions: [kindRange(generation, KIND_VERSION, KIND_OLD_VERSION)] };
+  const retained = keyRanges.flatMap((range) =>
+    spans.rangesOf(generation, range, compactedThrough, revision),
+  );
+  // The compacted spans hold no live record, and there are thousands of them after a restore has raised the revision.
+  return { records, versions: [spans.rangeBefore(generation, compactedThrough), ...retained] };
+}
+
+function keyRangesOf(erasures: readonly Erasure[]): readonly KeyStringRange[] {
+  const ranges: KeyStringRange[] = [];
+  for (const { target } of erasures) {
+    ranges.push(...rangesOfErasure(target).map(keyStringRangeOf));
+    if (ranges.length > PURGE_RANGES_MAX) return [ALL_KEYS];
+  }
+  return ranges;
 }

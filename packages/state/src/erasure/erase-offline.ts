@@ -1,9 +1,17 @@
 /** Repeats an erasure on a state that has no log, such as one that is being restored from an older backup. */
-import { type Erasure, rangesOfErasure, type ScanPage, type ScanRequest } from '@kvd/protocol';
-import { asPromise, keyText } from '@kvd/storage';
+import {
+  type Entry,
+  type Erasure,
+  type ErasureTarget,
+  rangesOfErasure,
+  type ScanPage,
+  type ScanRequest,
+} from '@kvd/protocol';
+import { asPromise, keyText, run } from '@kvd/storage';
 import { NO_IDEMPOTENCY_KEY } from '../apply/command-context.js';
 import { PLAIN_SCAN } from '../kv/key-range.js';
 import type { KeyRecordChange } from '../kv/kv-record.js';
+import { scanState } from '../kv/scan.js';
 import type { KvState } from '../kv-state.js';
 
 /** `id` is kept if it is above the state's last erasure. Otherwise the erasure gets the next id. */
@@ -21,14 +29,9 @@ export async function eraseOffline(
 ): Promise<Erasure> {
   const { model } = state;
   const deletions: KeyRecordChange[] = [];
-  for (const range of rangesOfErasure(target)) {
-    for (let from: Uint8Array | null = range.from; from !== null; ) {
-      const request: ScanRequest = { ...PLAIN_SCAN, from, to: range.to, keysOnly: true };
-      const page: ScanPage = await asPromise<ScanPage>((done) => state.scan(request, done));
-      for (const key of page.entries.map((entry) => keyText(entry.key)))
-        deletions.push({ key, before: model.keySpace.recordToSupersede(key), after: null });
-      from = page.next;
-    }
+  for await (const entry of storedKeysIn(state, target)) {
+    const key = keyText(entry.key);
+    deletions.push({ key, before: model.keySpace.recordToSupersede(key), after: null });
   }
   model.slotClusterVersion = model.clusterVersionAt(model.appliedThrough + 1);
   model.queues.setClusterVersion(model.slotClusterVersion, model.keySpace);
@@ -43,7 +46,20 @@ export async function eraseOffline(
     clusterMs: model.historyClusterMs,
   });
   model.auth.accounts.writeChanged();
+  model.expiry.endSlot();
   return model.erasures.list(lastId, 1)[0] as Erasure;
+}
+
+/** Yields the target's keys without their values. It includes the expired keys, which reads hide but a state still has. */
+export async function* storedKeysIn({ store, model }: KvState, target: ErasureTarget): AsyncGenerator<Entry> {
+  for (const range of rangesOfErasure(target)) {
+    for (let from: Uint8Array | null = range.from; from !== null; ) {
+      const request: ScanRequest = { ...PLAIN_SCAN, from, to: range.to, keysOnly: true };
+      const page: ScanPage = await asPromise<ScanPage>((done) => run(store, scanState(model, request), done));
+      yield* page.entries;
+      from = page.next;
+    }
+  }
 }
 
 /** Flushes the state, and deletes all erased versions from its databases. Their files may still contain the bytes. */

@@ -138,6 +138,19 @@ export class VersionSpans {
     }));
   }
 
+  /** The number of ranges that `rangesOf()` returns, at most. */
+  countSince(revision: Revision, currentRevision: Revision): number {
+    return this.spanOf(currentRevision) - this.spanOf(revision) + 2;
+  }
+
+  /** Returns the range of all spans that precede those of `rangesOf()` for this revision. It may be empty. */
+  rangeBefore(generation: number, revision: Revision): KeyRange {
+    return {
+      gte: stateKey(generation, versionsFrom(0, '')),
+      lt: stateKey(generation, versionsFrom(this.spanOf(revision + 1), '')),
+    };
+  }
+
   /**
    * Returns the ranges that contain the versions of `key` created by revisions below `before`, newest first. The
    * history up to `compacted` has been removed.

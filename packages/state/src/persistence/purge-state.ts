@@ -1,5 +1,5 @@
 /** Works out where the state's databases may have stored erased values, and purges them there (ERASURE.md). */
-import { type Erasure, rangesOfErasure } from '@kvd/protocol';
+import type { Erasure } from '@kvd/protocol';
 import {
   asPromise,
   firstPairs,
@@ -10,7 +10,7 @@ import {
   run,
   StoreError,
 } from '@kvd/storage';
-import { diskRange, keyStringRangeOf } from '../kv/key-range.js';
+import { diskRangesOfErasures } from '../erasure/disk-ranges.js';
 import type { KvState } from '../kv-state.js';
 import {
   ALL_VALUES,
@@ -33,10 +33,8 @@ import {
  */
 export async function purgeState(state: KvState, erasures: readonly Erasure[]): Promise<void> {
   const { store, model } = state;
-  const { generation, revision } = state.diskHead;
-  const keyRanges = erasures.flatMap(({ target }) => rangesOfErasure(target)).map(keyStringRangeOf);
-  const records = normalizeRanges(keyRanges.map((range) => diskRange(generation, range)));
-  const versions = keyRanges.flatMap((range) => model.spans.rangesOf(generation, range, 0, revision));
+  const { generation } = state.diskHead;
+  const { records, versions } = diskRangesOfErasures(model.spans, state.diskHead, erasures);
   const storedResults = [
     kindRange(generation, KIND_IDEMPOTENCY, KIND_IDEMPOTENCY),
     kindRange(generation, KIND_SESSION, KIND_RESULT),

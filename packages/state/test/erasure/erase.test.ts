@@ -2,6 +2,7 @@
 import {
   type Command,
   encodeCommand,
+  type Erasure,
   ERASURE_VERSION,
   type JournalPage,
   NO_ORIGIN,
@@ -9,13 +10,28 @@ import {
   QueueKeys,
   type TxnOperation,
 } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/replica';
+import { encodeBatch, type SnapshotReader } from '@kvd/replica';
 import { test } from 'tap';
+import { diskRangesOfErasures, PURGE_RANGES_MAX } from '../../src/erasure/disk-ranges.js';
 import { eraseOffline, scrubOffline } from '../../src/erasure/erase-offline.js';
+import { DEFAULT_SPAN_REVISIONS, VersionSpans } from '../../src/history/version-spans.js';
 import type { KvState } from '../../src/kv-state.js';
+import { emptyHead, stateKey } from '../../src/persistence/state-records.js';
 import { StateSnapshot } from '../../src/snapshot/snapshot.js';
 import { one } from '../fresh-store.js';
-import { bytes, call, flush, install, keyed, put, readSnapshot, run, scanAll, text } from '../helpers.js';
+import {
+  apply,
+  bytes,
+  call,
+  flush,
+  install,
+  keyed,
+  put,
+  readSnapshot,
+  run,
+  scanAll,
+  text,
+} from '../helpers.js';
 import { erasableState, erase, eraseKey, erasePrefix, scrubbed } from './erasure-fixture.js';
 
 const MARKER = 'MARKER';
@@ -204,4 +220,55 @@ test('an offline erasure keeps its author, reason and time', async (t) => {
   await scrubbed(state);
   t.same([await keysOf(state), state.erasures.scrubbedThrough], [['q'], 7]);
   await call<void>((done) => state.scrub(done));
+});
+
+test('an offline erasure includes keys that have expired, and updates the number of keys with a TTL', async (t) => {
+  const { state, diskText } = await erasableState();
+  const runAt = (wallMs: number, command: Command): Promise<unknown> => {
+    const batch = { ballot: { counter: 1, replicaId: 1 }, clusterMs: 0, wallMs };
+    return apply(state, {
+      type: 'batch',
+      bytes: encodeBatch({ ...batch, commands: [encodeCommand(command)] }),
+    });
+  };
+  await runAt(100, txn(op.put('p/1', MARKER, { ttlMs: 1 }), op.put('p/2', MARKER, { ttlMs: 1_000 })));
+  await runAt(200, put('q', 'kept'));
+  await flush(state);
+  const target = { type: 'prefix', prefix: bytes('p/') } as const;
+  t.match(await eraseOffline(state, { target, principal: '', reason: '', wallMs: 5 }), { erased: 2 });
+  await scrubOffline(state);
+  t.notMatch(await diskText(), MARKER);
+  await call<void>((done) => state.reload(done));
+  t.equal(state.model.expiry.keys, 0);
+});
+
+test('the ranges of a purge are few and cover every version, however many revisions and erasures there are', async (t) => {
+  const spans = new VersionSpans(DEFAULT_SPAN_REVISIONS, 'spans');
+  const revision = 1e9;
+  const erasureOf = (key: string): Erasure => ({
+    id: 1,
+    revision,
+    target: { type: 'key', key: bytes(key) },
+    erased: 1,
+    principal: '',
+    reason: '',
+    wallMs: 0,
+    completedMs: null,
+  });
+  const situations = [
+    { compactedThrough: revision - 1, count: 100 },
+    { compactedThrough: 0, count: 100 },
+    { compactedThrough: revision - 1, count: PURGE_RANGES_MAX + 1 },
+  ];
+  for (const { compactedThrough, count } of situations) {
+    const empty = emptyHead(1);
+    const head = { ...empty, revision, retainedHistory: { ...empty.retainedHistory, compactedThrough } };
+    const erasures = Array.from({ length: count }, (_, i) => erasureOf(`k${i}`));
+    const { records, versions } = diskRangesOfErasures(spans, head, erasures);
+    t.ok(records.length + versions.length < 1_000);
+    for (const superseded of [2, revision - DEFAULT_SPAN_REVISIONS, revision]) {
+      const key = stateKey(1, spans.keyOf('k7', { revision: 1, superseded }));
+      t.ok(versions.some(({ gte, lt }) => gte.compare(key) <= 0 && key.compare(lt) < 0));
+    }
+  }
 });
