@@ -176,6 +176,15 @@ t.test('erasing a running job cancels it, and the job does not count as complete
   t.notMatch((await http('history?prefix=kvd/queue/letters/')).text, 'secret');
 });
 
+t.test('a restore does not mistake a key that has expired for an erased one', async (t) => {
+  const { revision } = await kv.put('x/code', 'old', { ttlMs: 1 });
+  for await (const { type } of kv.watch({ key: 'x/code', fromRevision: revision }))
+    if (type === 'delete') break;
+  await kv.put('x/code', 'new');
+  t.notMatch((await http('restore', { prefix: 'x/', revision, plan: true })).text, '"erased"');
+  t.match(await kv.restore({ prefix: 'x/', revision }), { deleted: 1, erased: undefined });
+});
+
 t.test('readers skip an erased journal entry', async (t) => {
   await kv.journal('visits').appendAll(['a', 'secret', 'c']);
   t.match(await kvctl('journal', 'erase', 'visits', '2', '--dry-run'), { text: /^would erase 1 key / });

@@ -105,7 +105,8 @@ export async function restoreWith(
     for await (const entry of kv.scan({ ...range, revision })) yield { ...entry, key: entry.keyBytes };
   }
   async function* changesAfterPast(): AsyncGenerator<KeyChange> {
-    for await (const { events } of kv.history({ ...range, fromRevision: pastRevision + 1 })) yield* events;
+    for await (const { events } of kv.history({ ...range, fromRevision: pastRevision + 1 }))
+      for (const { type, key, previous } of events) yield { type, key, hasPrevious: previous !== undefined };
   }
   async function* keysChangedAfterPresent(): AsyncGenerator<Uint8Array> {
     for await (const { events } of kv.history({ ...range, fromRevision: presentRevision + 1 }))

@@ -128,7 +128,11 @@ async function* changesAfter(call: HttpCall, range: KeyRange, revision: Revision
   for (let start: HistoryPosition | null = { revision: revision + 1, index: 0 }; start !== null; ) {
     const page: HistoryPage = await call.read('history', { type: 'history', ...range, start, limit: 0 });
     for (const event of page.revisions.flatMap(({ events }) => events))
-      yield { type: event.type, key: event.type === 'put' ? event.entry.key : event.key };
+      yield {
+        type: event.type,
+        key: event.type === 'put' ? event.entry.key : event.key,
+        hasPrevious: event.previous !== null,
+      };
     start = page.next;
   }
 }
