@@ -173,7 +173,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a leader proposes in the slots of a new configuration without promises from its prepare quorum',
     replicas: 3,
     scenario: 'quorums-change',
-    seed: 48,
+    seed: 54,
     ...withRules({ holdsPromises: () => true }),
   },
   {

@@ -18,7 +18,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'the ids of forwarded requests restart at 1 with every process (seed 1133)',
     replicas: 3,
     scenario: 'quick-restarts',
-    seed: 22,
+    seed: 6,
     replica: ({ requests: { forwarder } }) => {
       forwarder.nextId = 1;
     },
@@ -61,7 +61,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a replica with an untrusted state ignores snapshot requests (seed 20028)',
     replicas: 3,
     scenario: 'read-error-and-laggard',
-    seed: 61,
+    seed: 78,
     replica: ({ stateManager }) =>
       wrap(stateManager, 'onPeerMessage', (onPeerMessage) => (from, message) => {
         if (message.type !== 'snapshot-fetch' || stateManager.trust.isTrusted) onPeerMessage(from, message);

@@ -112,7 +112,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'values-after-records',
     title: 'out-of-line values are written with the records that refer to them instead of before them',
     scenario: 'crash-under-load',
-    seed: 20,
+    seed: 80,
     ...inClass(StateStore, 'writeValues', (writeValues) => (added, sweeps, done) => {
       done(null);
       writeValues(added, sweeps, () => {});
