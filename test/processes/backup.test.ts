@@ -314,6 +314,8 @@ test('the commands of docs/BACKUP.md work as written', async (t) => {
   t.match(readdirSync(directory).sort(), [
     'archive',
     'before',
+    'erased',
+    'erasures.jsonl',
     /^kvd-\d{4}-\d\d-\d\d\.backup$/,
     'kvd.backup',
     'kvd.backup.gz',
