@@ -3,7 +3,7 @@
  * replicas manually, because each case needs two faults within one write.
  */
 import type { ReplicaId } from '@kvd/paxos';
-import { type Command, NO_ORIGIN } from '@kvd/protocol';
+import { type Command, NO_ORIGIN, type WatchMessage } from '@kvd/protocol';
 import { decodePeerFrame } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
 import { type Test, test } from 'tap';
@@ -119,6 +119,49 @@ test('an acceptor that is restored before its log was recovered loses no acknowl
   assertKept(t, cast);
 });
 
+test('after its log was recovered, a replica sends watchers no revision that its reloaded state lacks', async (t) => {
+  const { cluster, leader, follower, third } = await startWithRoles();
+  const { disk, replica, state } = cluster.at(follower);
+  const watchFromStart = (): string[] => {
+    const keys: string[] = [];
+    const notify = (_: number, message: WatchMessage): void => {
+      if (message.type !== 'events') return;
+      for (const event of message.events)
+        if (event.type === 'put') keys.push(Buffer.from(event.entry.key).toString());
+    };
+    const range = { from: bytes('a'), to: bytes('z') };
+    replica.watch({ bufferedBytes: 0, notify }, 1, { ...range, fromRevision: 1, previous: false });
+    cluster.settle();
+    return keys;
+  };
+  const earlyKeys = watchFromStart();
+  commit(cluster, leader, put('a'));
+  cluster.until(() => earlyKeys.length > 0);
+  // The follower fetches the next write as chosen, and applies it, but cannot store it.
+  cluster.isolate(follower);
+  commit(cluster, leader, put('b'), [leader, third]);
+  cluster.advance(200);
+  disk.wal?.failWrites(new StoreError('no-space', 'the disk is full'), 'once');
+  cluster.reconnect(leader, follower);
+  cluster.until(() => replica.logDriver.hasFailed);
+  cluster.isolate(follower);
+  replica.recoverLog((error) => t.equal(error, null));
+  await settleAll(cluster);
+  t.strictSame([earlyKeys, state.revision], [['a', 'b'], 1], 'the state has gone back');
+  const lateKeys = watchFromStart();
+  t.strictSame(lateKeys, ['a']);
+  cluster.reconnect(leader, follower);
+  cluster.until(() => state.revision === 2);
+  t.strictSame(
+    [earlyKeys, lateKeys],
+    [
+      ['a', 'b'],
+      ['a', 'b'],
+    ],
+    'both watchers get each event once',
+  );
+});
+
 test('a replica finishes installing a snapshot that the sender no longer has', async (t) => {
   const { cluster, leader, follower, third } = await startWithRoles({
     alpha: 8,
@@ -160,7 +203,7 @@ test('a replica finishes installing a snapshot that the sender no longer has', a
 });
 
 test('a learner that was killed while it re-read a failed state trusts that state again once it is restored', async (t) => {
-  const { cluster, leader, follower } = await startWithRoles();
+  const { cluster, leader, follower, third } = await startWithRoles();
   const { disk, replica, state } = cluster.at(follower);
   disk.state?.failWrites(new StoreError('io', 'it could not be written'), 'once');
   cluster.resultOf(cluster.mutate(leader, put('a')));

@@ -61,7 +61,7 @@ export class RoleManager {
    *   omit it. (S1, S3)
    */
   recoverLog(done: (error: Error | null) => void): void {
-    const { logDriver, stateManager, node, tracer } = this.deps;
+    const { logDriver, stateManager, node, tracer, watches } = this.deps;
     logDriver.reload((error, recovered) => {
       if (error) {
         done(error);
@@ -77,6 +77,8 @@ export class RoleManager {
         // While the state is distrusted (it failed, or differs from that of a majority), this replica must not lead.
         if (stateManager.trust.isTrusted) node.restoreRole('proposer', recovered);
         tracer.event('warn', 'log-recovered', { marker: recovered.marker });
+        // The reloaded state may be older. Watches must not deliver revisions that reads do not see yet.
+        watches.onStateReplaced();
         done(null);
       };
       stateManager.restoreLearner(() => recovered, restore);
