@@ -98,11 +98,13 @@ test('the ledger detects leases that expire early, lost money and changed outcom
   objects(
     t,
     'lease',
-    () => ledger.onLeaseExpired(7),
+    () => ledger.onLeaseExpired(7, 1000),
     'a lease that ended 900 ms after its last sign of life',
   );
+  ledger.onLeaseExpired(7, 500);
+  t.pass('a later lease with the same id may have a shorter TTL');
   leaders = 3;
-  ledger.onLeaseExpired(7);
+  ledger.onLeaseExpired(7, 1000);
   t.pass('but each leader may be a tick ahead');
   ledger.checkBalances([100, 100, 100, 100, 100], 1);
   objects(t, 'bank', () => ledger.checkBalances([100, 100, 100, 100, 99], 1), 'money is lost');

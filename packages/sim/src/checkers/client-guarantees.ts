@@ -125,9 +125,10 @@ export class GuaranteeChecker {
    * advances on each timer tick. It runs no faster than the fastest replica's clock, apart from one tick for each new
    * leader.
    */
-  onLeaseExpired(lease: number): void {
+  onLeaseExpired(lease: number, ttlMs: number): void {
     const acknowledgedLease = this.leases.get(lease);
-    if (acknowledgedLease === undefined) return;
+    // With another TTL, this is a later lease with the same id, whose grant was never acknowledged.
+    if (acknowledgedLease?.ttlMs !== ttlMs) return;
     const { time } = this;
     const elapsedMs = time.nowMs() - acknowledgedLease.sentMs;
     const slackMs = time.tickMs * (2 + time.leadersSince(acknowledgedLease.sentMs));

@@ -149,7 +149,7 @@ export class ReferenceModel {
   });
 
   /** `onExpired` is called when a lease expires. */
-  constructor(private readonly onExpired: (lease: number) => void = () => undefined) {}
+  constructor(private readonly onExpired: (lease: number, ttlMs: number) => void = () => undefined) {}
 
   get revision(): number {
     return this.versions.revision;
@@ -623,10 +623,10 @@ export class ReferenceModel {
 
   /** Expires a lease if it is due. The leader that proposed the expiry may have been wrong. */
   private expire(lease: number, context: ModelCommandContext): void {
-    const { expiresMs } = this.leases.get(lease) ?? {};
-    if (expiresMs === undefined || expiresMs > this.clusterMs) return;
+    const current = this.leases.get(lease);
+    if (current === undefined || current.expiresMs > this.clusterMs) return;
     this.endLease(lease, systemNoteOf(context, `lease ${lease} expired`));
-    this.onExpired(lease);
+    this.onExpired(lease, current.ttlMs);
   }
 
   private endLease(lease: number, note: RevisionNote): CommandResult {

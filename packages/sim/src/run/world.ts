@@ -150,7 +150,7 @@ export class World {
     this.eventLog = new EventLog(clock, trace, record ? new Recording(clock) : null);
     // Spares have accurate clocks, whose rate is 1.
     const fastestClockRate = Math.max(...plan.clockRates, plan.spares > 0 ? 1 : 0);
-    this.reference = new ReferenceModel((lease) => this.guarantees.onLeaseExpired(lease));
+    this.reference = new ReferenceModel((lease, ttlMs) => this.guarantees.onLeaseExpired(lease, ttlMs));
     this.erasures = new ErasureChecker(this.reference.versions);
     this.states = new StateChecker(() => clock.nowMs, fastestClockRate, this.reference);
     const time = { nowMs: () => clock.nowMs, fastestClockRate, tickMs: plan.tickMs };
