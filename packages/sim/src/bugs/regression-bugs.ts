@@ -82,7 +82,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a failed state waits for a snapshot although no peer has one (disk-full, seed 9)',
     replicas: 3,
     scenario: 'disk-full',
-    seed: 217,
+    seed: 1589,
     replica: ({ stateManager: { trust } }) =>
       wrap(trust, 'onNoSnapshot', (onNoSnapshot) => (whileInstalling) => {
         if (whileInstalling) onNoSnapshot(true);
