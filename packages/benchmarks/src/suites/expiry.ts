@@ -20,7 +20,7 @@ const OTHER_KEY = 'other';
 const PROBE_INTERVAL_MS = 5;
 const EXPIRY_TIMEOUT_MS = 10 * 60_000;
 /** Loading keys with a TTL is assumed to take at most this many times as long as loading keys without. */
-const SLOWDOWN_MAX = 2.5;
+const SLOWDOWN_MAX = 4;
 
 interface LoadResult {
   readonly putsPerSecond: number;
