@@ -103,5 +103,8 @@ export const ERASURE_VERSION = 7;
 /** The cluster version of keys that expire without a lease. */
 export const EXPIRING_KEYS_VERSION = 7;
 
+/** The cluster version of job groups, concurrency limits, waits, signals and child jobs. */
+export const WORKFLOWS_VERSION = 7;
+
 /** The highest cluster version that this release supports. */
 export const CLUSTER_VERSION = 7;

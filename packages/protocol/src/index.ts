@@ -21,6 +21,7 @@ export * from './system-keyspace.js';
 export * from './queue/queues.js';
 export * from './queue/queue-changes.js';
 export * from './queue/schedules.js';
+export * from './queue/waits.js';
 
 export { decodeCommand, decodeLoggedCommand, encodeCommand, splitToken } from './commands/command-codec.js';
 export { checkKey, checkValue, NO_ORIGIN } from './commands/command-fields.js';
@@ -59,6 +60,9 @@ export type { AppendDone } from './operations/append.js';
 export type { DeleteDone } from './operations/delete.js';
 export type { Enqueue, EnqueueDone, EnqueueOptions } from './operations/enqueue.js';
 export type { JobMoved, JobState, JobTarget, MoveJob, MoveJobOptions } from './operations/move-job.js';
+export type { AddWait, CallJob, WaitAdded, WaitOptions, WaitTarget } from './operations/add-wait.js';
+export type { CancelJob, JobCanceled } from './operations/cancel-job.js';
+export type { JobSignaled, SignalJob } from './operations/signal-job.js';
 export type { PutDone } from './operations/put.js';
 export {
   hasChanged,

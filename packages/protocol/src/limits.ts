@@ -134,7 +134,14 @@ export const DEFAULT_JOB_ATTEMPTS = 3;
 export const DEFAULT_JOB_BACKOFF_MS = 1_000;
 /** The steps that one job can store. A step is a named, saved result of one part of the job's work. */
 export const JOB_STEPS_MAX = 10_000;
-/** Steps that one command may delete together with their jobs. */
+/** The sleeps, waits for signals and child jobs of one job, together. */
+export const JOB_WAITS_MAX = 10_000;
+/** The signals that a job has been sent and has not received yet. */
+export const JOB_SIGNALS_MAX = 10_000;
+export const GROUP_NAME_BYTES_MAX = 256;
+export const SIGNAL_NAME_BYTES_MAX = 256;
+export const WAIT_NAME_BYTES_MAX = 512;
+/** Steps, waits and signals that one command may delete together with their jobs. */
 export const DELETED_STEPS_MAX = 100_000;
 /** For the records that control a queue, such as a schedule or a worker. A larger one is malformed. */
 export const QUEUE_RECORD_BYTES_MAX = 16 * 1024;

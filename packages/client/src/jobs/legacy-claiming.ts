@@ -15,6 +15,7 @@
 import {
   jobDataOf,
   type JobRecord,
+  KvdError,
   sortableDigits,
   type JobTransition,
   type QueueKeys,
@@ -132,6 +133,8 @@ export function transitionOperations(
       return [removeRunning, ...requeueOperations(keys, job)];
     case 'delayed':
       return [removeRunning, op.add(keys.keyOf('tries', id), 1), ...requeueOperations(keys, job, delayMs)];
+    case 'suspended':
+      throw new KvdError('KVD_LEVEL_TOO_LOW', 'this cluster is too old to suspend jobs', 'not-done');
     case 'failed':
       return [
         removeRunning,

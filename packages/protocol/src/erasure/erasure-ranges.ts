@@ -3,10 +3,11 @@ import { journalPrefix, sortableDigits } from '../journal/journals.js';
 import type { KeyRange } from '../operations/arguments.js';
 import { prefixEnd, rangeOfKey } from '../prefix.js';
 import { queuePrefix, stepsPrefix } from '../queue/queues.js';
+import { signalsPrefix, waitsPrefix } from '../queue/waits.js';
 import type { ErasureTarget } from './erasures.js';
 
-/** The keys `KIND/ID` of a queue that can hold a job's data, progress, result or error (JOBS.md, "Keys"), in order. */
-const JOB_KEY_KINDS = ['done', 'error', 'failed', 'job', 'notes'] as const;
+/** The keys `KIND/ID` of a queue that can hold a job's data, group, progress, result or error (JOBS.md, "Keys"), in order. */
+const JOB_KEY_KINDS = ['done', 'error', 'failed', 'group', 'job', 'notes'] as const;
 
 /**
  * Returns the ranges of keys that the target covers, disjoint and in ascending order. An empty `to` means no upper
@@ -23,7 +24,8 @@ export function rangesOfErasure(target: ErasureTarget): readonly KeyRange[] {
     case 'job': {
       const prefix = queuePrefix(target.queue);
       const keys = JOB_KEY_KINDS.map((kind) => rangeOfKey(Buffer.from(`${prefix}${kind}/${target.id}`)));
-      return [...keys, rangeOfPrefix(Buffer.from(prefix + stepsPrefix(target.id)))];
+      const prefixes = [signalsPrefix(target.id), stepsPrefix(target.id), waitsPrefix(target.id)];
+      return [...keys, ...prefixes.map((each) => rangeOfPrefix(Buffer.from(prefix + each)))];
     }
     case 'journal-entry':
       return [rangeOfKey(Buffer.from(journalPrefix(target.journal) + sortableDigits(target.index)))];

@@ -60,6 +60,7 @@ export function isIsolated(job: Attempt): boolean {
 export function jobJson(job: StoredJob, extraFields: object = {}): string {
   const { id, state, attempt, startMs, endMs } = job;
   const record = membersOf(job.record);
+  const notes = membersOf(job.notes);
   // If the worker of the last attempt is lost, the job is dispatched once more, only to be marked as failed. That
   // dispatch is no real attempt, so `attempt` is capped for a failed job. 0: no cap.
   const attempts = state === 'failed' ? Number(record.get('attempts')) : 0;
@@ -69,7 +70,10 @@ export function jobJson(job: StoredJob, extraFields: object = {}): string {
     data: record.get('data'),
     attempt: String(attempts > 0 ? Math.min(attempt, attempts) : attempt),
     attempts: ifNonNegativeInteger(record.get('attempts')),
-    progress: membersOf(job.notes).get('progress'),
+    group: record.get('group')?.startsWith('"') === true ? record.get('group') : undefined,
+    parent: notes.get('parent'),
+    progress: notes.get('progress'),
+    waits: notes.get('waits'),
     result: validJson(job.result),
     error: state === 'done' ? undefined : validJson(job.error),
     addedMs: ifNonNegativeInteger(record.get('addedMs')),

@@ -1,27 +1,29 @@
 /**
  * The `enqueue` operation of a transaction: adds a job to a queue. This file describes its wire formats (`number` is a
- * type number), permissions, JSON form and client builder; see operation.ts. There are two wire formats, because some
- * options were added later: a job without them uses the older format, which older clusters also accept.
+ * type number), permissions, JSON form and client builder; see operation.ts. There are three wire formats, because
+ * options were added later: a job without them uses an older format, which older clusters also accept.
  *
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
  * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import { checkText, boundedBytes } from '../commands/command-fields.js';
-import { JOBS_VERSION, JOURNALS_VERSION } from '../cluster-version.js';
+import { JOBS_VERSION, JOURNALS_VERSION, WORKFLOWS_VERSION } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
 import { type JsonObject, rejectField } from '../json/json-object.js';
 import { writeJson } from '../json/json-text.js';
 import { checkName, nameCodec } from '../journal/journals.js';
 import {
   DEFAULT_JOB_ATTEMPTS,
+  GROUP_NAME_BYTES_MAX,
   JOB_ATTEMPTS_MAX,
   DEFAULT_JOB_BACKOFF_MS,
   JOB_DATA_BYTES_MAX,
   JOB_DELAY_MS_MAX,
   JOB_ID_BYTES_MAX,
 } from '../limits.js';
-import { bool, type Codec, codec, fields as fieldsOf, str } from '../msgpack/codec.js';
+import { bool, type Codec, codec, fields as fieldsOf, optional, str } from '../msgpack/codec.js';
 import { JOB_PRIORITY_MAX, queuePrefix } from '../queue/queues.js';
+import { checkLabel, labelCodec } from '../queue/waits.js';
 import { newKeyPermission } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
@@ -55,6 +57,10 @@ export interface Enqueue {
   readonly backoffMs: number;
   /** The extended options. Absent if none of them is set, so that the older wire format can be used. */
   readonly terms?: ExtendedJobOptions;
+  /** The job's group, or null for none. This and the next field are absent if neither is set. */
+  readonly group?: string | null;
+  /** The longest delay between two attempts in ms, or null for the default. */
+  readonly maxBackoffMs?: number | null;
 }
 
 /** The result of `op.enqueue()`. */
@@ -83,6 +89,13 @@ export interface EnqueueOptions {
    * 1,000.
    */
   readonly backoffMs?: number | undefined;
+  /** The longest delay between two attempts, in ms. Default: one day. */
+  readonly maxBackoffMs?: number | undefined;
+  /**
+   * Jobs of the same group run one at a time, in the order in which they were added. Up to 256 bytes of text. Default:
+   * no group.
+   */
+  readonly group?: string | undefined;
   /** Jobs with a higher priority run first. An integer from -999,999 to 999,999. Default: 0. */
   readonly priority?: number | undefined;
   /** The job does not begin before this time, in ms since 1970. */
@@ -143,7 +156,7 @@ function checkPriority(number: number): number {
   );
 }
 
-/** The fields that both wire formats have, in wire order. */
+/** The fields that all wire formats have, in wire order. */
 const baseFields = {
   queue: nameCodec('queue'),
   data: boundedBytes('data of a job', JOB_DATA_BYTES_MAX),
@@ -159,8 +172,34 @@ const extendedOptionsCodec: Codec<ExtendedJobOptions> = fieldsOf<ExtendedJobOpti
   keepMs: bounded('keepMs', 0, JOB_DELAY_MS_MAX),
 });
 
+/** The fields of the latest wire format. */
+export const allJobFields = {
+  ...baseFields,
+  terms: extendedOptionsCodec,
+  group: optional(labelCodec('the name of a group', GROUP_NAME_BYTES_MAX)),
+  maxBackoffMs: optional(bounded('maxBackoffMs', 0, JOB_DELAY_MS_MAX)),
+};
+
+/** Fills in the fields that the older wire formats lack. */
+export function withAllOptions(job: Enqueue): Required<Enqueue> {
+  const {
+    terms = { priority: 0, startMs: 0, attemptTimeoutMs: 0, keepMs: 0 },
+    group = null,
+    maxBackoffMs = null,
+  } = job;
+  return { ...job, terms, group, maxBackoffMs };
+}
+
 const EXTENDED_OPTION_NAMES = ['priority', 'startMs', 'attemptTimeoutMs', 'keepMs'] as const;
-const OPTION_NAMES = ['id', 'delayMs', 'attempts', 'backoffMs', ...EXTENDED_OPTION_NAMES] as const;
+const OPTION_NAMES = [
+  'id',
+  'delayMs',
+  'attempts',
+  'backoffMs',
+  ...EXTENDED_OPTION_NAMES,
+  'group',
+  'maxBackoffMs',
+] as const;
 
 function buildEnqueue(queue: string, data: unknown, options: EnqueueOptions): Enqueue {
   const unknown = Object.keys(options).find((name) => !(OPTION_NAMES as readonly string[]).includes(name));
@@ -179,7 +218,7 @@ function buildEnqueue(queue: string, data: unknown, options: EnqueueOptions): En
   const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = options;
   const hasExtendedOptions = EXTENDED_OPTION_NAMES.some((each) => (options[each] ?? 0) !== 0);
   const extendedOptions = hasExtendedOptions && { terms: { priority, startMs, attemptTimeoutMs, keepMs } };
-  return {
+  const job: Enqueue = {
     type: 'enqueue',
     queue,
     data: Buffer.from(json),
@@ -189,6 +228,27 @@ function buildEnqueue(queue: string, data: unknown, options: EnqueueOptions): En
     backoffMs,
     ...extendedOptions,
   };
+  const { group, maxBackoffMs } = options;
+  if (group === undefined && maxBackoffMs === undefined) return job;
+  if (group !== undefined) checkLabel('the name of a group', group, GROUP_NAME_BYTES_MAX);
+  return { ...withAllOptions(job), group: group ?? null, maxBackoffMs: maxBackoffMs ?? null };
+}
+
+/** Parses the fields of `{ "enqueue": { "queue": "mail", "data": 7 } }` in a JSON transaction. */
+export function readEnqueueJson(fields: JsonObject): Enqueue {
+  const queue = readName(fields, 'queue');
+  if (!fields.has('data')) rejectField(fields.pathOf('data'), 'is missing; it can be any JSON value');
+  const data = fields.take('data');
+  const numericOptions = OPTION_NAMES.filter(
+    (name) => name !== 'id' && name !== 'group' && fields.has(name),
+  ).map((name) => [name, name === 'priority' ? readPriority(fields) : fields.nonNegativeInteger(name)]);
+  const options: EnqueueOptions = {
+    id: fields.has('id') ? readName(fields, 'id') : undefined,
+    group: fields.has('group') ? readName(fields, 'group') : undefined,
+    ...(Object.fromEntries(numericOptions) as EnqueueOptions),
+  };
+  fields.end(`queue, data, ${OPTION_NAMES.join(', ')}`);
+  return buildEnqueue(queue, data, options);
 }
 
 function readPriority(fields: JsonObject): number {
@@ -214,6 +274,12 @@ export function checkJobId(text: string): void {
   checkText('id of a job', text, JOB_ID_BYTES_MAX);
 }
 
+/** Validates the id of an existing job, which cannot be empty. */
+export function checkGivenJobId(text: string): void {
+  checkJobId(text);
+  if (text === '') throw badRequest('a job id must not be empty');
+}
+
 function badRequest(message: string): KvdError {
   return new KvdError('KVD_BAD_REQUEST', message);
 }
@@ -222,6 +288,12 @@ export const enqueue = {
   // The first encoding whose `matches` returns true, or that has no `matches`, is used. `clusterVersion` is the lowest
   // cluster version (the feature level that all members support) that accepts the encoding.
   encodings: [
+    {
+      number: 14,
+      clusterVersion: WORKFLOWS_VERSION,
+      fields: allJobFields,
+      matches: (operation) => operation.group !== undefined,
+    },
     {
       number: 9,
       clusterVersion: JOBS_VERSION,
@@ -234,21 +306,7 @@ export const enqueue = {
   requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],
   result,
   json: {
-    enqueue: (fields) => {
-      const queue = readName(fields, 'queue');
-      if (!fields.has('data')) rejectField(fields.pathOf('data'), 'is missing; it can be any JSON value');
-      const data = fields.take('data');
-      const numericOptions = OPTION_NAMES.filter((name) => name !== 'id' && fields.has(name)).map((name) => [
-        name,
-        name === 'priority' ? readPriority(fields) : fields.nonNegativeInteger(name),
-      ]);
-      const options: EnqueueOptions = {
-        id: fields.has('id') ? readName(fields, 'id') : undefined,
-        ...(Object.fromEntries(numericOptions) as EnqueueOptions),
-      };
-      fields.end(`queue, data, ${OPTION_NAMES.join(', ')}`);
-      return buildEnqueue(queue, data, options);
-    },
+    enqueue: readEnqueueJson,
   },
   build: {
     /**

@@ -4,7 +4,7 @@
  * type number), permissions, JSON form and client builder; see operation.ts.
  */
 import { boundedBytes } from '../commands/command-fields.js';
-import { JOBS_VERSION } from '../cluster-version.js';
+import { JOBS_VERSION, WORKFLOWS_VERSION } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
 import { type JsonObject, rejectField } from '../json/json-object.js';
 import { writeJson } from '../json/json-text.js';
@@ -14,27 +14,30 @@ import { bool, uint, stringEnum } from '../msgpack/codec.js';
 import { queuePrefix } from '../queue/queues.js';
 import { newKeyPermission } from '../auth/required-permission.js';
 import { checkOptionNames } from '../text/option-names.js';
-import { bounded, checkJobId, jobId, readName } from './enqueue.js';
+import { bounded, checkGivenJobId, jobId, readName } from './enqueue.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /**
- * The state of a job. A `waiting` job is ready to run, and a `delayed` job waits for its start time or its next
- * attempt. A `running` job is held by a worker. A `failed` job has exhausted its attempts, and a `done` job has
- * completed.
+ * The state of a job. A `waiting` job waits for a worker, or for earlier jobs of its group. A `delayed` job waits for its
+ * start time or its next attempt. A `running` job is held by a worker. A `suspended` job sleeps, or waits for a signal or
+ * a child job. A `failed` job has exhausted its attempts, and a `done` job has completed.
  */
-export type JobState = 'waiting' | 'delayed' | 'running' | 'failed' | 'done';
+export type JobState = 'waiting' | 'delayed' | 'running' | 'suspended' | 'failed' | 'done';
 
 /**
- * The states that a job can be moved to. `waiting`: the job may start immediately, and a failed job gets all its
- * attempts again. `delayed`: an attempt has failed, and the next one starts after a delay.
+ * The states that a job can be moved to. `waiting`: the job may start immediately, a failed job gets all its attempts
+ * again, and a suspended job ends its sleep. `delayed`: an attempt has failed, and the next one starts after a delay.
+ * `suspended`: the job runs again when one of its waits has ended.
  */
 export type JobTarget = Exclude<JobState, 'running'>;
 
-// A state's index is its number on the wire. '' marks an unused number.
-const STATES = ['', 'waiting', 'delayed', 'running', 'failed', 'done'] as const;
-const TARGETS = ['', 'waiting', 'delayed', 'failed', 'done'] as const;
+// A state's index is its number on the wire. '' marks an unused number. `suspended` requires WORKFLOWS_VERSION.
+export const OLD_JOB_STATES = ['', 'waiting', 'delayed', 'running', 'failed', 'done'] as const;
+const STATES = [...OLD_JOB_STATES, 'suspended'] as const;
+const OLD_TARGETS = ['', 'waiting', 'delayed', 'failed', 'done'] as const;
+const TARGETS = [...OLD_TARGETS, 'suspended'] as const;
 
-/** Moves a job to another state. Only a running job can move to `delayed`, `failed` or `done`. */
+/** Moves a job to another state. Only a running job can move to a state other than `waiting`. */
 export interface MoveJob extends Required<Omit<MoveJobOptions, 'value'>> {
   /** Identifies this kind of operation. */
   readonly type: 'move-job';
@@ -85,8 +88,7 @@ const OPTIONS = ['claim', 'delayMs', 'keepMs', 'value'] as const;
 function buildMoveJob(queue: string, id: string, to: JobTarget, options?: MoveJobOptions): MoveJob {
   const { claim = 0, delayMs = 0, keepMs = 0, value } = checkOptionNames('moveJob', options ?? {}, OPTIONS);
   checkName('queue', queue);
-  checkJobId(id);
-  if (id === '') throw new KvdError('KVD_BAD_REQUEST', 'a job id must not be empty');
+  checkGivenJobId(id);
   if (!TARGETS.slice(1).includes(to)) throw new KvdError('KVD_BAD_REQUEST', `cannot move a job to '${to}'`);
   const json = value === undefined ? '' : writeJson(value, 'value');
   return { type: 'move-job', queue, id, to, claim, delayMs, keepMs, value: Buffer.from(json) };
@@ -111,22 +113,26 @@ function readMoveJobJson(fields: JsonObject): MoveJob {
   return buildMoveJob(queue, id, to, options);
 }
 
+/** The codecs in wire order. Their string arguments name the fields in error messages. */
+const moveFields = {
+  queue: nameCodec('queue'),
+  id: jobId,
+  to: stringEnum<JobTarget>('target of a job', OLD_TARGETS),
+  claim: uint('claim'),
+  delayMs: bounded('delayMs', 0, JOB_DELAY_MS_MAX),
+  keepMs: bounded('keepMs', 0, JOB_DELAY_MS_MAX),
+  value: boundedBytes('result of a job', JOB_DATA_BYTES_MAX),
+};
+
 export const moveJob = {
   encodings: [
     {
-      number: 10,
-      clusterVersion: JOBS_VERSION,
-      // The codecs in wire order. Their string arguments name the fields in error messages.
-      fields: {
-        queue: nameCodec('queue'),
-        id: jobId,
-        to: stringEnum<JobTarget>('target of a job', TARGETS),
-        claim: uint('claim'),
-        delayMs: bounded('delayMs', 0, JOB_DELAY_MS_MAX),
-        keepMs: bounded('keepMs', 0, JOB_DELAY_MS_MAX),
-        value: boundedBytes('result of a job', JOB_DATA_BYTES_MAX),
-      },
+      number: 15,
+      clusterVersion: WORKFLOWS_VERSION,
+      fields: { ...moveFields, to: stringEnum<JobTarget>('target of a job', TARGETS) },
+      matches: ({ to }) => to === 'suspended',
     },
+    { number: 10, clusterVersion: JOBS_VERSION, fields: moveFields },
   ],
   requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],
   result,

@@ -15,8 +15,10 @@ import type { JsonObject } from '../json/json-object.js';
 import { type Codec, codec, typed, Union, type Variants } from '../msgpack/codec.js';
 import type { RequiredPermission } from '../auth/required-permission.js';
 import { type Add, type AddDone, add } from './add.js';
+import { type AddWait, addWait, type CallJob, callJob, type WaitAdded } from './add-wait.js';
 import { InvalidOptionError, checkOptions } from './arguments.js';
 import { type Append, type AppendDone, append } from './append.js';
+import { type CancelJob, cancelJob, type JobCanceled } from './cancel-job.js';
 import { type Delete, type DeleteDone, deletion } from './delete.js';
 import { type DeleteRange, rangeDeletion } from './delete-range.js';
 import { type Enqueue, type EnqueueDone, enqueue } from './enqueue.js';
@@ -24,6 +26,7 @@ import { type Get, type GetDone, get } from './get.js';
 import { type JobMoved, type MoveJob, moveJob } from './move-job.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 import { type Put, type PutDone, put } from './put.js';
+import { type JobSignaled, type SignalJob, signalJob } from './signal-job.js';
 
 /** Each operation with its result. */
 export interface Operations {
@@ -35,6 +38,10 @@ export interface Operations {
   readonly append: readonly [Append, AppendDone];
   readonly enqueue: readonly [Enqueue, EnqueueDone];
   readonly 'move-job': readonly [MoveJob, JobMoved];
+  readonly 'cancel-job': readonly [CancelJob, JobCanceled];
+  readonly 'signal-job': readonly [SignalJob, JobSignaled];
+  readonly 'add-wait': readonly [AddWait, WaitAdded];
+  readonly 'call-job': readonly [CallJob, WaitAdded];
 }
 
 const DESCRIPTIONS = {
@@ -46,6 +53,10 @@ const DESCRIPTIONS = {
   append,
   enqueue,
   'move-job': moveJob,
+  'cancel-job': cancelJob,
+  'signal-job': signalJob,
+  'add-wait': addWait,
+  'call-job': callJob,
 } satisfies {
   readonly [Type in keyof Operations]: OperationDescription<Operations[Type][0], Operations[Type][1]>;
 };

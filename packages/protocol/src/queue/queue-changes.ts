@@ -12,7 +12,14 @@ import { writeJson } from '../json/json-text.js';
 import type { EnqueueOptions } from '../operations/enqueue.js';
 import type { JobState, JobTarget, MoveJobOptions } from '../operations/move-job.js';
 import { op, type TxnOperation } from '../operations/operations.js';
-import { type JobRecord, type QueueLimit, queuePrefix, stepKey, stepsPrefix } from './queues.js';
+import {
+  type JobRecord,
+  type QueueConcurrency,
+  type QueueLimit,
+  queuePrefix,
+  stepKey,
+  stepsPrefix,
+} from './queues.js';
 import { checkTimetable, hasScheduleEnded, scheduledJobId, type Timetable } from './schedules.js';
 import { checkOptionNames } from '../text/option-names.js';
 
@@ -25,7 +32,14 @@ export interface JobTransition extends MoveJobOptions {
 }
 
 /** The order in which jobs of all states are listed. */
-export const LISTED_STATES: readonly JobState[] = ['running', 'waiting', 'delayed', 'failed', 'done'];
+export const LISTED_STATES: readonly JobState[] = [
+  'running',
+  'waiting',
+  'delayed',
+  'suspended',
+  'failed',
+  'done',
+];
 
 /** The prefix of the reason that is recorded in the history when a job is canceled. Clients match it. */
 export const CANCELLED = 'the job was cancelled';
@@ -33,14 +47,14 @@ export const CANCELLED = 'the job was cancelled';
 export const LAST_WORKER_GONE =
   'the worker of the last attempt is gone: it crashed, was cut off from the cluster, or was blocked for longer than its ttlMs';
 
-/** The maximum backoff between attempts. */
+/** The maximum backoff between attempts, unless the job has `maxBackoffMs`. */
 const BACKOFF_MS_MAX = 24 * 3_600_000;
 /** The maximum number of characters kept of an attempt's error. */
 const ERROR_LENGTH_MAX = 4_000;
 
 /** Returns the transition for a job after a failed attempt: a retry with exponential backoff, or final failure. */
 export function afterFailure(
-  { attempts, backoffMs }: JobRecord,
+  { attempts, backoffMs, maxBackoffMs = BACKOFF_MS_MAX }: JobRecord,
   attempt: number,
   error: string,
 ): JobTransition {
@@ -50,7 +64,7 @@ export function afterFailure(
     to: 'delayed',
     value,
     // A backoff of 0 stays 0. Multiplying would give NaN once the power overflows to Infinity.
-    delayMs: backoffMs && Math.min(backoffMs * 2 ** (attempt - 1), BACKOFF_MS_MAX),
+    delayMs: backoffMs && Math.min(backoffMs * 2 ** (attempt - 1), maxBackoffMs),
   };
 }
 
@@ -169,6 +183,19 @@ export class QueueKeys {
     return txn([], op.put(key, JSON.stringify({ jobs, perMs })));
   }
 
+  /** Sets the queue's concurrency limits. Null, or a field that is left out, restores the default. */
+  concurrency(limits: Partial<QueueConcurrency> | null): TxnParts {
+    const key = `${this.prefix}concurrency`;
+    const given = checkOptionNames('a concurrency limit', limits ?? {}, ['total', 'perGroup']);
+    const total = given.total ?? null;
+    const perGroup = given.perGroup ?? 1;
+    for (const [name, value] of Object.entries({ total: total ?? 1, perGroup }))
+      if (!Number.isSafeInteger(value) || value < 1)
+        throw new KvdError('KVD_BAD_REQUEST', `${name}: ${value} is not a positive integer`);
+    const isDefault = total === null && perGroup === 1;
+    return txn([], isDefault ? op.delete(key) : op.put(key, JSON.stringify({ total, perGroup })));
+  }
+
   /**
    * Creates or updates a schedule.
    *
@@ -182,13 +209,30 @@ export class QueueKeys {
     options: ScheduleOptions,
     nowMs: number,
   ): TxnParts {
-    const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs, ...unknownOptions } = options;
+    const {
+      attempts,
+      backoffMs,
+      priority,
+      attemptTimeoutMs,
+      keepMs,
+      group,
+      maxBackoffMs,
+      ...unknownOptions
+    } = options;
     const [unknownOption] = Object.keys(unknownOptions);
     if (unknownOption !== undefined)
       throw new KvdError('KVD_BAD_REQUEST', `the jobs of a schedule have no option '${unknownOption}'`);
     // Called only to validate: op.enqueue() throws if the data, the options or either id is not valid for a job.
     for (const jobId of [id, scheduledJobId(id, 0)]) op.enqueue(this.queue, data, { ...options, id: jobId });
-    const jobOptions = { attempts, backoffMs, priority, attemptTimeoutMs, keepMs: keepMs || undefined };
+    const jobOptions = {
+      attempts,
+      backoffMs,
+      priority,
+      attemptTimeoutMs,
+      keepMs: keepMs || undefined,
+      group,
+      maxBackoffMs,
+    };
     const definition = JSON.stringify({ ...checkTimetable(timetable, nowMs), ...jobOptions });
     const putDeclaration = op.put(this.keyOf('said', id), definition);
     const putData = op.put(this.keyOf('scheduled', id), writeJson(data, 'data'));

@@ -9,6 +9,10 @@ import { JOB_DELAY_MS_MAX } from '../limits.js';
 /** The JSON value of the key `job/ID`. */
 export interface JobRecord {
   readonly data: unknown;
+  /** The group whose jobs run in the order in which they were added. */
+  readonly group?: string;
+  /** The longest delay between two attempts, in ms. */
+  readonly maxBackoffMs?: number;
   /** The maximum number of attempts before the job is marked as failed. */
   readonly attempts: number;
   /** The delay in ms before the second attempt. */
@@ -42,11 +46,13 @@ export function hasValidOptions({
   backoffMs,
   attemptTimeoutMs = 0,
   keepMs = 0,
+  maxBackoffMs = 0,
 }: Partial<JobRecord>): boolean {
   // The default of -1 makes a missing `backoffMs` invalid.
   const isDuration = (ms = -1): boolean => Number.isInteger(ms) && ms >= 0 && ms <= JOB_DELAY_MS_MAX;
   return (
-    Number.isSafeInteger(attempts) && [backoffMs, attemptTimeoutMs, keepMs].every((ms) => isDuration(ms))
+    Number.isSafeInteger(attempts) &&
+    [backoffMs, attemptTimeoutMs, keepMs, maxBackoffMs].every((ms) => isDuration(ms))
   );
 }
 
@@ -57,6 +63,16 @@ export interface QueueLimit {
   /** The length of the period, in ms. */
   readonly perMs: number;
 }
+
+/** The concurrency limits of a queue, across all workers. This is the value of its key `concurrency`. */
+export interface QueueConcurrency {
+  /** The maximum number of jobs that run at a time, or null for no limit. */
+  readonly total: number | null;
+  /** The maximum number of jobs of one group that are in progress at a time. Only 1 guarantees their order. */
+  readonly perGroup: number;
+}
+
+export const DEFAULT_QUEUE_CONCURRENCY: QueueConcurrency = { total: null, perGroup: 1 };
 
 /**
  * A worker long-polls for jobs. If its key `worker/ID` no longer exists, as after its lease has expired, the response
@@ -96,12 +112,14 @@ export function jobPositionKey(order: string, dueMs: number): string {
   return dueMs === 0 ? `ready/${order}` : `later/${sortableDigits(dueMs)}-${order}`;
 }
 
-/**
- * The prefix of a job's steps (the saved results of parts of its work), relative to the queue's prefix. Slashes in the
- * id are escaped, so that no job's prefix contains another job's steps.
- */
+/** Escapes the slashes in a job's id, so that no job's prefix contains the keys of another job. */
+export function escapeJobId(id: string): string {
+  return id.replaceAll('%', '%25').replaceAll('/', '%2F');
+}
+
+/** The prefix of a job's steps (the saved results of parts of its work), relative to the queue's prefix. */
 export function stepsPrefix(id: string): string {
-  return `step/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
+  return `step/${escapeJobId(id)}/`;
 }
 
 /** The key of a step, relative to the queue's prefix. */

@@ -21,6 +21,7 @@ import {
   HELD_UPGRADES_VERSION,
   SITES_VERSION,
   JOBS_VERSION,
+  WORKFLOWS_VERSION,
   JOURNALS_VERSION,
   CHOSEN_NOTIFICATION_VERSION,
   TIME_INDEX_VERSION,
@@ -51,7 +52,7 @@ import {
   type Variants,
   stringEnum,
 } from '../msgpack/codec.js';
-import { JOB_STATES } from '../operations/move-job.js';
+import { OLD_JOB_STATES } from '../operations/move-job.js';
 import { requiredPermissionsOfCommand } from '../auth/command-permissions.js';
 import {
   ADMIN,
@@ -269,7 +270,7 @@ const REQUESTS = {
       ...readFields,
       queue: nameCodec('queue'),
       /** A job state: list the jobs in that state. `one`: read one job. `worker`: read the jobs that a worker holds. */
-      of: stringEnum('kind of jobs', [...JOB_STATES, 'one', 'worker']),
+      of: stringEnum('kind of jobs', [...OLD_JOB_STATES, 'one', 'worker', 'suspended']),
       /**
        * - With a job state: the cursor to continue from, or empty for the first page.
        * - With `one`: the job's id.
@@ -365,6 +366,7 @@ function rangeReadPermissions(keys: {
 export function clusterVersionOfRequest(request: Request): number {
   if (request.type === 'mutate') return clusterVersionOfCommand(request.command);
   if (request.type === 'members' && request.change?.type === 'prefer-leader') return SITES_VERSION;
+  if (request.type === 'jobs' && request.of === 'suspended') return WORKFLOWS_VERSION;
   if (isFinalization(request)) return HELD_UPGRADES_VERSION;
   const [, , , clusterVersion] = REQUESTS[request.type];
   return clusterVersion;

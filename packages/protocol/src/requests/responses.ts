@@ -170,10 +170,17 @@ const journalState = record('journal', {
  */
 export type JournalState = Decoded<typeof journalState>;
 
+const anyJobState = stringEnum<JobState>('state of a job', JOB_STATES);
+/** Clients of release 0.4.0 and earlier would reject the state `suspended`, so they see such a job as delayed. */
+const jobState: Codec<JobState> = codec(
+  (out, state) => anyJobState.write(out, state === 'suspended' && out.isForLegacyClients ? 'delayed' : state),
+  (reader) => anyJobState.read(reader),
+);
+
 /** A job as the state machine stores it. Byte fields are JSON, or empty. */
 const storedJob = record('job', {
   id: str('id of a job', JOB_ID_BYTES_MAX),
-  state: stringEnum<JobState>('state of a job', JOB_STATES),
+  state: jobState,
   /**
    * The job's data and options: the value of its key `job/ID`. Empty if the key is gone, or if the value was omitted
    * because the page is full or the worker already has it.

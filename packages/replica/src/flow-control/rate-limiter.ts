@@ -23,7 +23,14 @@ export type Admission =
 const rejected = (message: string): Admission => ({ type: 'rejected', message });
 
 /** The operations that count against a token's byte rate. */
-const STORING_OPERATIONS: ReadonlySet<string> = new Set(['put', 'add', 'append', 'enqueue']);
+const STORING_OPERATIONS: ReadonlySet<string> = new Set([
+  'put',
+  'add',
+  'append',
+  'enqueue',
+  'signal-job',
+  'call-job',
+]);
 
 /**
  * The rate limit buckets of one authentication token. Also counts its unanswered requests, and adds them to the total.

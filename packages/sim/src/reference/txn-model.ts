@@ -200,6 +200,11 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
     }
     case 'enqueue':
       return enqueue(branch, operation);
+    case 'cancel-job':
+    case 'signal-job':
+    case 'add-wait':
+    case 'call-job':
+      throw new Error(`the reference model has no operation '${operation.type}'`);
     case 'move-job':
       return moveJob(branch, operation);
   }

@@ -2,31 +2,22 @@
  * Evaluates an atomic transaction and returns its changes and results. The caller, which applies the log, commits them.
  *
  * As in etcd, the compares select the `success` or the `failure` branch. Besides reading and writing keys, a branch can
- * append to a journal (an append-only log stored as numbered keys), add a job to a queue, or move a job to another
- * state. The state machine generates the keys for these operations (JOBS.md, "Keys"). For example, adding a job writes
- * two keys below `kvd/queue/NAME/`: `job/ID` with its data, and `ready/POSITION` with its id.
+ * append to a journal (an append-only log stored as numbered keys), and operate on jobs (queue/job-operations.ts).
  *
  * A key of type `string` is a key string, which has one character per byte. `keyText()` makes one from bytes, and
  * `toKeyString()` from ordinary text. A `DeleteSet` is a sorted list of existing keys: the contents of a range, and as
  * a change, the deletion of all those keys (a bulk deletion).
- *
- * Each queue also has an in-memory index of its jobs (`QueueIndex`), which does not see this transaction's changes. The
- * job dispatcher runs when the changes are committed, and adds their consequences to the same revision.
  */
 import {
   type Compare,
   type CompareNumber,
   type Comparison,
-  jobOrder,
-  jobPositionKey,
-  JOBS_VERSION,
   sortableDigits,
   journalPrefix,
   LEASE_KEYS_MAX,
   type LeaseId,
   parseInt64,
   operationResultBytesHint,
-  queuePrefix,
   type RangeCompare,
   REQUEST_BYTES_MAX,
   type TxnCommand,
@@ -34,15 +25,16 @@ import {
   type TxnOperationResult,
 } from '@kvd/protocol';
 import { asBuffer, keyBytes, keyText } from '@kvd/storage';
-import { freePosition } from '../queue/free-position.js';
 import type { ReplacedJobs } from '../queue/job-dispatcher.js';
-import { changesOfMove, jobFields } from '../queue/job-changes.js';
-import type { QueueIndex } from '../queue/queue-index.js';
-import { toKeyString, prefixOf } from '../queue/queue-keys.js';
-import type { QueueTable } from '../queue/queue-table.js';
+import {
+  type JobBranch,
+  type JobContext,
+  type JobOperation,
+  JobOperations,
+} from '../queue/job-operations.js';
+import { toKeyString } from '../queue/queue-keys.js';
 import { type KeyRecordChange, entryOf, expiresMsOf, type KvRecord, leaseOf, valueOf } from './kv-record.js';
 import { errorResult, type ErrorResult, type RangeRead } from '../apply/batches.js';
-import type { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { KeySpace } from './key-space.js';
 import { isDeletedIn, DeleteSet } from './delete-set.js';
 
@@ -68,21 +60,12 @@ export function isFailure(outcome: TxnEvaluation | DeleteSet | ErrorResult): out
 }
 
 /** The context that a transaction needs besides the keys. */
-export interface TxnEvaluationContext {
+export interface TxnEvaluationContext extends JobContext {
   readonly liveKeysIn: LiveKeysResolver;
-  /** Allocates sequence numbers for journal entries and jobs. */
-  readonly numbers: SequenceAllocator;
-  readonly queues: QueueTable;
   /** Returns the number of the account (one per auth token) whose storage quota a written key counts against. */
   readonly accountFor: (key: Uint8Array) => number;
-  /** The cluster version in effect at the log slot that is being applied. */
-  readonly clusterVersion: number;
   /** The limit on the total size of the results. Reading stops once it is exceeded. */
   readonly bytesMax: number;
-  /** The command's position in the log, for generated job ids. It is unrelated to a job's position in its queue. */
-  readonly position: number;
-  /** The time at which the command was proposed. */
-  readonly wallMs: number;
 }
 
 export function runTxn(
@@ -110,19 +93,17 @@ export function runTxn(
     succeeded,
     changes: [...branch.changes.values()],
     results: branch.results,
-    replaced: branch.replaced ?? NONE_REPLACED,
+    replaced: branch.jobOperations?.replaced ?? NONE_REPLACED,
   };
 }
 
 /** Runs the operations of the selected branch one by one, and collects their changes and results. */
-class TxnBranch {
+class TxnBranch implements JobBranch {
   /** Indexed by key, in order. A bulk deletion is stored under its first key. */
   readonly changes = new Map<string, KeyRecordChange | DeleteSet>();
   readonly results: TxnOperationResult[] = [];
-  /** See `TxnEvaluation.replaced`. Maps the key `job/ID` to the new job's state key. Allocated on first use. */
-  replaced: Map<string, string> | null = null;
-  /** The `job/ID` keys of the jobs that this branch has added, or has finished without retaining their id. */
-  private jobs: Map<string, 'added' | 'finished'> | null = null;
+  /** Created by the first operation on a job. */
+  jobOperations: JobOperations | null = null;
   /** The bulk deletions among `changes`. */
   private readonly deleted: DeleteSet[] = [];
   /** For each lease, the number of keys that this branch newly attaches to it. */
@@ -131,8 +112,6 @@ class TxnBranch {
   private resultBytes = 0;
   /** The total size of the values that `put` operations store. */
   private putValueBytes = 0;
-  /** The number of job ids generated. */
-  private generatedIds = 0;
 
   constructor(
     private readonly keySpace: KeySpace,
@@ -166,9 +145,12 @@ class TxnBranch {
       case 'append':
         return this.append(operation);
       case 'enqueue':
-        return this.enqueue(operation);
       case 'move-job':
-        return this.moveJob(operation);
+      case 'cancel-job':
+      case 'signal-job':
+      case 'add-wait':
+      case 'call-job':
+        return this.runJobOperation(operation);
       case 'add':
         return this.add(operation.key, operation.delta);
       case 'delete': {
@@ -246,141 +228,46 @@ class TxnBranch {
 
   private append({ journal, value }: OperationOf<'append'>): ErrorResult | null {
     const prefix = journalPrefix(journal);
-    const index = this.nextSequenceNumber(prefix, sortableDigits);
+    const keyOf = (number: number): string => toKeyString(prefix + sortableDigits(number));
+    const index = this.context.numbers.next(prefix, (number) => !this.isStored(keyOf(number)));
     if (typeof index !== 'number') return index;
     this.results.push({ type: 'appended', index });
-    return this.write(prefix + sortableDigits(index), value);
+    return this.putOrDelete(keyOf(index), value);
   }
 
-  /** Adds a job. If its id is taken, nothing is written and the result has `added: false`. */
-  private enqueue(operation: OperationOf<'enqueue'>): ErrorResult | null {
-    const { queue, id } = operation;
-    const prefix = queuePrefix(queue);
-    const jobsPrefix = `${prefix}job/`;
-    const jobId = id === '' ? this.generateJobId(jobsPrefix) : id;
-    const jobKey = toKeyString(jobsPrefix + jobId);
-    const { wallMs, clusterVersion, queues } = this.context;
-    // The queue's in-memory index knows whether a finished job still reserves the id.
-    const queueIndex = clusterVersion < JOBS_VERSION ? undefined : queues.get(toKeyString(queue));
-    const isIdReusable = queueIndex?.isIdReusable(toKeyString(jobId), wallMs) === true;
-    const stateInBranch = this.jobs?.get(jobKey);
-    // The id is free if this branch has finished its job. If the branch has not touched that job, the id is free if it
-    // is unused or no longer reserved.
-    const added =
-      stateInBranch === undefined
-        ? isIdReusable || this.recordOf(jobKey) === null
-        : stateInBranch === 'finished';
-    this.results.push({ type: 'enqueued', id: jobId, added });
-    if (!added) return null;
-    const record = jobRecordOf(operation, clusterVersion < JOBS_VERSION ? null : wallMs);
-    const dueMs = dueMsOf(operation, wallMs);
-    // Builds `ready/POSITION`, or `later/TIME-POSITION` for a delayed job, from a sequence number. `terms` holds the
-    // job's further options.
-    const keySuffixOf = (sequence: number): string =>
-      jobPositionKey(jobOrder(sequence, operation.terms?.priority), dueMs);
-    const sequenceNumber = this.nextSequenceNumber(prefix, keySuffixOf);
-    if (typeof sequenceNumber !== 'number') return sequenceNumber;
-    // The branch may have finished a job with the same id. Both steps together count as one change to its key.
-    this.changes.delete(jobKey);
-    const failure =
-      this.write(jobsPrefix + jobId, record) ??
-      this.write(prefix + keySuffixOf(sequenceNumber), Buffer.from(jobId));
-    if (failure !== null) return failure;
-    // An earlier job with this id may have left keys. In clusters older than STRICT_QUEUES_VERSION (`isStrict` is
-    // false) they are deleted here. In newer clusters the job dispatcher deletes them, as told by `replaced`.
-    if (!queues.isStrict) {
-      if (!isIdReusable) return null;
-      return this.deleteRetainedKeys(queueIndex as QueueIndex, toKeyString(jobId));
-    }
-    this.trackJob(jobKey, 'added');
-    if (queueIndex?.hasKeysOf(toKeyString(jobId)) === true) {
-      this.replaced ??= new Map();
-      this.replaced.set(jobKey, toKeyString(prefix + keySuffixOf(sequenceNumber)));
-    }
+  private runJobOperation(operation: JobOperation): ErrorResult | null {
+    this.jobOperations ??= new JobOperations(this, this.context);
+    const outcome = this.jobOperations.run(operation);
+    if (outcome.type === 'error') return outcome;
+    this.results.push(outcome);
     return null;
   }
 
-  private trackJob(key: string, state: 'added' | 'finished'): void {
-    this.jobs ??= new Map();
-    this.jobs.set(key, state);
+  exists(key: string): boolean {
+    return this.recordOf(key) !== null;
   }
 
-  /** In clusters older than STRICT_QUEUES_VERSION: deletes the keys of a finished job whose id is being reused. */
-  private deleteRetainedKeys(queue: QueueIndex, id: string): ErrorResult | null {
-    for (const key of queue.keysOf(id)) {
-      const failure = this.putOrDelete(`${prefixOf(queue.name)}${key}`, null);
-      if (failure !== null) return failure;
-    }
-    return null;
+  isStored(key: string): boolean {
+    return this.keySpace.peek(key) !== null;
   }
 
-  /** Completes, fails or requeues a job. If the job's state does not allow the move, the result has `moved: false`. */
-  private moveJob(operation: OperationOf<'move-job'>): ErrorResult | null {
-    const { queue: queueName, to, claim, keepMs } = operation;
-    const { wallMs, numbers, queues } = this.context;
-    const id = toKeyString(operation.id);
-    const queue = queues.get(toKeyString(queueName));
-    const jobKey = `${prefixOf(toKeyString(queueName))}job/${id}`;
-    // The index still describes the job that had the id before this branch replaced it.
-    const job = this.jobs?.get(jobKey) === 'added' ? undefined : queue?.findJob(id);
-    // A claim identifies one dispatch of the job to a worker, which must present it. A claim of 0 means that an
-    // operator moves the job.
-    const mayMoveRunningJob = job?.state === 'running' && (claim === 0 || claim === job.claim);
-    const mayRequeue =
-      (job?.state === 'failed' || job?.state === 'delayed') && to === 'waiting' && claim === 0;
-    const moved = mayMoveRunningJob || mayRequeue;
-    this.results.push({ type: 'job-moved', moved });
-    if (!moved || queue === undefined) return null;
-    // The job's place in the queue order: its old one, unless another job has taken that.
-    const position = freePosition(queue, job.position, numbers);
-    // `freePosition()` returns a position, which has a `rank`, or an error result.
-    if (!('rank' in position)) return position;
-    const prefix = prefixOf(queue.name);
-    // The count of ended attempts. The index does not reflect this branch's range deletions yet.
-    const tries = isDeletedIn(this.deleted, `${prefix}tries/${id}`) ? 0 : (queue.extras.get(id).tries ?? 0);
-    const { isStrict } = queues;
-    for (const [key, value] of changesOfMove(operation, { job, position, tries, wallMs, isStrict })) {
-      const failure = this.putOrDelete(prefix + key, value);
-      if (failure !== null) return failure;
-    }
-    // A done job that is not retained frees its id for a later `enqueue` of this branch.
-    if (isStrict && to === 'done' && keepMs === 0) this.trackJob(jobKey, 'finished');
-    return null;
+  hasChanged(key: string): boolean {
+    return this.changes.has(key);
+  }
+
+  isDeletedByRange(key: string): boolean {
+    return isDeletedIn(this.deleted, key);
+  }
+
+  undo(key: string): void {
+    this.changes.delete(key);
   }
 
   /** Puts a key generated by the state machine, without a lease. A null value deletes the key. */
-  private putOrDelete(key: string, value: Uint8Array | null): ErrorResult | null {
+  putOrDelete(key: string, value: Uint8Array | null): ErrorResult | null {
     const before = this.keySpace.recordToSupersede(key);
     if (value === null) return before === null ? null : this.change(key, before, null);
     return this.change(key, before, this.recordOfPut(keyBytes(key), value, before, 0));
-  }
-
-  /** Returns the next sequence number under a prefix. The callback returns the key suffix for a number. */
-  private nextSequenceNumber(prefix: string, keySuffixOf: (number: number) => string): number | ErrorResult {
-    const isFree = (number: number): boolean =>
-      this.keySpace.peek(toKeyString(prefix + keySuffixOf(number))) === null;
-    return this.context.numbers.next(prefix, isFree);
-  }
-
-  /**
-   * Generates an unused job id, in a form that a client would not choose (as it might choose a row number from its
-   * database). The id consists of the time and the command's position in the log, with a counter appended for further
-   * jobs of the same command.
-   */
-  private generateJobId(jobsPrefix: string): string {
-    const { clusterVersion, position, wallMs } = this.context;
-    const baseId =
-      clusterVersion < JOBS_VERSION ? `${position}` : `auto-${wallMs.toString(36)}-${position.toString(36)}`;
-    for (;;) {
-      this.generatedIds += 1;
-      const id = this.generatedIds === 1 ? baseId : `${baseId}.${this.generatedIds}`;
-      if (this.recordOf(toKeyString(jobsPrefix + id)) === null) return id;
-    }
-  }
-
-  /** Like `putOrDelete()`, but `name` is ordinary text, which is encoded as UTF-8. */
-  private write(name: string, value: Uint8Array): ErrorResult | null {
-    return this.putOrDelete(toKeyString(name), value);
   }
 
   /** Checks that the lease exists and has room for the key, and counts the key against the lease's limit. */
@@ -408,19 +295,6 @@ class TxnBranch {
     this.results.push({ type: 'added', value: sum });
     return this.change(key, before, this.recordOfPut(counterKey, value, before, lease, expiresMsOf(before)));
   }
-}
-
-/** The value of `job/ID`, which is `{"data":DATA,OPTIONS}`. The client's data is copied without being parsed. */
-function jobRecordOf(operation: OperationOf<'enqueue'>, wallMs: number | null): Buffer {
-  const optionsJson = `,${jobFields(operation, wallMs)}}`;
-  return Buffer.concat([Buffer.from('{"data":'), operation.data, Buffer.from(optionsJson)]);
-}
-
-/** When a new job may start: the later of the end of its delay and its requested start time, or 0 for at once. */
-function dueMsOf({ delayMs, terms: options }: OperationOf<'enqueue'>, wallMs: number): number {
-  const delayEndMs = delayMs === 0 ? 0 : Math.min(wallMs + delayMs, Number.MAX_SAFE_INTEGER);
-  const startMs = options?.startMs ?? 0;
-  return Math.max(delayEndMs, startMs > wallMs ? startMs : 0);
 }
 
 /** The message is part of a result that all replicas must compute identically, so it must never change. */

@@ -23,6 +23,7 @@ import type { KvCommands } from '../kv/apply-kv.js';
 import type { KeyRecordChange } from '../kv/kv-record.js';
 import { isFailure, runTxn, type TxnEvaluation, type TxnEvaluationContext } from '../kv/txn.js';
 import type { DispatchTriggers } from './job-dispatcher.js';
+import { JOB_TOO_LARGE } from './job-operations.js';
 import type { QueueIndex } from './queue-index.js';
 import { toKeyString } from './queue-keys.js';
 import { isTooLarge, type ScheduledRun, scheduledRunOf } from './schedules.js';
@@ -105,7 +106,7 @@ export class QueueTimerCommands {
     const evaluation = this.evaluate([advancePut, job], txnContext);
     // Each queue numbers its jobs with a counter, and the number of counters is limited. The expected failure is that
     // this queue cannot get one.
-    if (isFailure(evaluation)) return 'too-many-queues';
+    if (isFailure(evaluation)) return evaluation === JOB_TOO_LARGE ? 'data-too-large' : 'too-many-queues';
     const payer = auth.enabled ? auth.principalOfAccount(account) : null;
     if (
       payer !== null &&

@@ -5,8 +5,10 @@
  *     delayed                waiting             running          done/ID
  *     later/TIME-POSITION -> ready/POSITION  ->  running/ID  ->   failed/ID
  *                                                                 or back to waiting or delayed, for a retry
+ *                                                                 or suspended/ID, and from there back to waiting
  *
- * POSITION is the job's place in the queue order: its priority and its sequence number.
+ * POSITION is the job's place in the queue order: its priority and its sequence number. A job of a group begins
+ * without any of these keys, as a blocked job.
  */
 import { formatKeyNumber, formatPosition, type QueuePosition } from './queue-position.js';
 
@@ -42,6 +44,25 @@ export interface RunningJob {
   readonly startMs: number | undefined;
 }
 
+/** A job that waits for earlier jobs of its group. It has only the key `group/ID`. Clients see it as waiting. */
+export interface BlockedJob {
+  readonly state: 'blocked';
+  readonly id: string;
+  readonly group: string;
+  /** Its priority, and the sequence number that orders it within its group. */
+  readonly position: QueuePosition;
+  /** The wall-clock time before which it must not start, or 0. */
+  readonly dueMs: number;
+}
+
+/** A job that runs again when one of its waits has ended. */
+export interface SuspendedJob {
+  readonly state: 'suspended';
+  readonly id: string;
+  /** The position that it gets back then. */
+  readonly position: QueuePosition;
+}
+
 /** A job that has no attempts left. */
 export interface FailedJob {
   readonly state: 'failed';
@@ -61,7 +82,7 @@ export interface DoneJob {
 }
 
 export type PendingJob = WaitingJob | DelayedJob;
-export type IndexedJob = PendingJob | RunningJob | FailedJob | DoneJob;
+export type IndexedJob = PendingJob | BlockedJob | RunningJob | SuspendedJob | FailedJob | DoneJob;
 
 /** Returns the key that puts the job in its state, relative to the queue's prefix. */
 export function stateKeyOf(job: IndexedJob): string {
@@ -70,7 +91,10 @@ export function stateKeyOf(job: IndexedJob): string {
       return `ready/${formatPosition(job.position)}`;
     case 'delayed':
       return `later/${formatKeyNumber(job.dueMs)}-${formatPosition(job.position)}`;
+    case 'blocked':
+      return `group/${job.id}`;
     case 'running':
+    case 'suspended':
     case 'failed':
     case 'done':
       return `${job.state}/${job.id}`;

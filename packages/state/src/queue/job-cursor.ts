@@ -11,8 +11,12 @@ export function cursorOf(job: IndexedJob): string {
   switch (job.state) {
     case 'waiting':
     case 'running':
+    case 'suspended':
     case 'failed':
       return `${formatPosition(job.position)} ${job.id}`;
+    // Blocked jobs are listed after the other waiting jobs. No name contains U+0001, so shorter names sort first.
+    case 'blocked':
+      return `~${job.group}\x01${formatKeyNumber(job.position.sequence)} ${job.id}`;
     case 'delayed':
       return `${formatKeyNumber(job.dueMs)}-${formatPosition(job.position)} ${job.id}`;
     case 'done':
@@ -21,7 +25,9 @@ export function cursorOf(job: IndexedJob): string {
 }
 
 /** Yields the jobs in a state, in order, from the cursor on. An empty cursor means from the beginning. */
-export function jobsFrom(queue: QueueIndex, state: JobState, cursor: string): Iterable<IndexedJob> {
+export function* jobsFrom(queue: QueueIndex, state: JobState, cursor: string): Iterable<IndexedJob> {
   const jobs = state === 'waiting' || state === 'delayed' ? queue.pending[state] : queue[state].inOrder;
-  return jobs.skipWhile((job: IndexedJob) => cursorOf(job) < cursor);
+  const isBefore = (job: IndexedJob): boolean => cursorOf(job) < cursor;
+  yield* jobs.skipWhile(isBefore);
+  if (state === 'waiting') yield* queue.groups.blocked.skipWhile(isBefore);
 }

@@ -18,7 +18,7 @@
  * POSITION is the job's place in the queue order. `tries/ID` counts the job's attempts that have ended.
  * `queues.isStrict` is false in clusters older than STRICT_QUEUES_VERSION, which must behave as release 0.4.0 does.
  */
-import { DEFAULT_JOB_ATTEMPTS, CLUSTER_VERSION } from '@kvd/protocol';
+import { DEFAULT_JOB_ATTEMPTS, CLUSTER_VERSION, jobPositionKey } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
 import { compareText } from '@kvd/storage';
 import type { QuotaOwner } from '../auth/quota-owner.js';
@@ -28,14 +28,23 @@ import type { KeySpace } from '../kv/key-space.js';
 import type { KeyRecordChange } from '../kv/kv-record.js';
 import { afterCrash } from './crashes.js';
 import { freePosition } from './free-position.js';
-import { type DelayedJob, isDue, type RunningJob, stateKeyOf } from './indexed-job.js';
+import {
+  type BlockedJob,
+  type DelayedJob,
+  isDue,
+  type RunningJob,
+  stateKeyOf,
+  type SuspendedJob,
+} from './indexed-job.js';
+import { AT_ONCE } from './job-waits.js';
 import type { QueueIndex } from './queue-index.js';
-import { keyIn, parseQueueKey } from './queue-keys.js';
-import { positionFields } from './queue-position.js';
+import { fromKeyString, keyIn, parseQueueKey, prefixOf } from './queue-keys.js';
+import { formatPosition, positionFields } from './queue-position.js';
 import type { QueueTable } from './queue-table.js';
 import { remainingJobStarts, withJobStarts } from './rate-limit.js';
 import { parseAttempts } from './records.js';
 import { RevisionDraft } from './revision-draft.js';
+import { WaitResolver } from './wait-resolver.js';
 import type { Worker } from './worker-pool.js';
 
 /** The maximum number of jobs that a revision moves between states, in addition to those that its command names. */
@@ -51,8 +60,8 @@ const READ_JOB_BYTES_MAX = 64 * 1024;
  */
 const STATE_MACHINE_OWNER: QuotaOwner = { owner: '', isReplica: true, clusterVersion: CLUSTER_VERSION };
 
-/** The jobs whose ids a transaction has reused. Maps each key `job/ID` to the new job's state key. */
-export type ReplacedJobs = ReadonlyMap<string, string>;
+/** The jobs whose ids a transaction has reused. Maps each key `job/ID` to the other keys of the new job. */
+export type ReplacedJobs = ReadonlyMap<string, ReadonlySet<string>>;
 
 /** What the dispatcher has to act on besides the changed keys. */
 export interface DispatchTriggers {
@@ -64,12 +73,15 @@ export interface DispatchTriggers {
 export class JobDispatcher {
   /** What is left of MOVES_MAX in the current revision. */
   private movesLeft = 0;
+  private readonly waitResolver: WaitResolver;
 
   constructor(
     private readonly keySpace: KeySpace,
     private readonly journals: JournalTable,
     private readonly queues: QueueTable,
-  ) {}
+  ) {
+    this.waitResolver = new WaitResolver(queues.links, this);
+  }
 
   /**
    * Returns a command's changes together with all that follow from them. The queue indexes already reflect the result,
@@ -83,19 +95,29 @@ export class JobDispatcher {
     const draft = new RevisionDraft(this.keySpace, this.queues, changes);
 
     // 1. Clean up after the jobs that the command replaced or deleted.
-    for (const [jobKey, newStateKey] of replaced ?? []) this.cleanUpJob(draft, jobKey, newStateKey);
+    for (const [jobKey, newKeys] of replaced ?? []) this.cleanUpJob(draft, jobKey, newKeys);
     for (const { key, after } of changes) {
       if (after === null) this.cleanUpJob(draft, key);
     }
 
-    // 2. Run the timers.
+    // 2. End waits. This comes before finished jobs expire, so that their parents and children see how they ended.
+    this.movesLeft = MOVES_MAX;
+    this.resolveWaits(draft, due, now.wallMs);
+
+    // 3. Run the timers.
     this.movesLeft = MOVES_MAX;
     for (const queue of due) {
       this.promoteDelayedJobs(draft, queue, now.wallMs);
       this.deleteExpiredJobs(draft, queue, now.wallMs);
     }
 
-    // 3. Give the workers jobs. This has its own budget, so that they do not stay idle while very many jobs become due.
+    // 4. Admit the next jobs of groups.
+    if (this.queues.isStrict) {
+      this.movesLeft = MOVES_MAX;
+      for (const queue of new Set([...draft.queues, ...due])) this.admitBlockedJobs(draft, queue, now.wallMs);
+    }
+
+    // 5. Give the workers jobs. This has its own budget, so that they do not stay idle while very many jobs become due.
     if (this.queues.isStrict) this.movesLeft = MOVES_MAX;
     for (const queue of new Set([...draft.queues, ...due])) {
       this.requeueJobsOfLostWorkers(draft, queue);
@@ -105,25 +127,24 @@ export class JobDispatcher {
   }
 
   /**
-   * Returns how many steps `completeRevision()` would delete together with their jobs. A step is an intermediate result
-   * that a handler has stored under its own key. Changes nothing.
+   * Returns how many steps, waits and signals `completeRevision()` would delete together with their jobs. A step is an
+   * intermediate result that a handler has stored under its own key. Changes nothing.
    */
   countDeletedSteps(changes: readonly KeyRecordChange[], replaced: ReplacedJobs | undefined): number {
     let steps = 0;
     for (const { key, after } of changes) {
       if (after !== null && replaced?.has(key) !== true) continue;
       const queueKey = parseQueueKey(key);
-      if (queueKey?.kind === 'job')
-        steps += this.queues.get(queueKey.queue)?.extras.stepCount(queueKey.rest) ?? 0;
+      if (queueKey?.kind === 'job') steps += this.queues.get(queueKey.queue)?.subkeyCount(queueKey.rest) ?? 0;
     }
     return steps;
   }
 
   /**
-   * If `key` is a `job/ID`, deletes all other keys of that job except `keptKey`. If the job was running, notifies its
+   * If `key` is a `job/ID`, deletes all other keys of that job except `keptKeys`. If the job was running, notifies its
    * worker, which aborts the handler.
    */
-  private cleanUpJob(draft: RevisionDraft, key: string, keptKey?: string): void {
+  private cleanUpJob(draft: RevisionDraft, key: string, keptKeys?: ReadonlySet<string>): void {
     const queueKey = parseQueueKey(key);
     if (queueKey?.kind !== 'job') return;
     const queue = this.queues.get(queueKey.queue);
@@ -132,7 +153,7 @@ export class JobDispatcher {
     const running = queue.running.get(id);
     for (const relativeKey of queue.keysOf(id)) {
       const otherKey = keyIn(queue, relativeKey);
-      if (otherKey !== keptKey) draft.delete(otherKey);
+      if (keptKeys?.has(otherKey) !== true) draft.delete(otherKey);
     }
     if (running === undefined) return;
     if (this.queues.isStrict && queue.workers.get(running.worker)?.isRegistered !== true) return;
@@ -156,11 +177,67 @@ export class JobDispatcher {
       const job = queue.done.inOrder.first;
       if (job === undefined || !isDue(job, wallMs) || !this.tryConsumeMove()) return;
       // Each step is another key to delete.
-      this.movesLeft -= queue.extras.stepCount(job.id);
-      const jobKey = keyIn(queue, `job/${job.id}`);
-      draft.delete(jobKey);
-      this.cleanUpJob(draft, jobKey);
+      this.movesLeft -= queue.subkeyCount(job.id);
+      this.deleteJob(draft, queue, job.id);
     }
+  }
+
+  deleteJob(draft: RevisionDraft, queue: QueueIndex, id: string): void {
+    const jobKey = keyIn(queue, `job/${id}`);
+    draft.delete(jobKey);
+    this.cleanUpJob(draft, jobKey);
+  }
+
+  /**
+   * Ends the waits that can end. Only the queues whose timers have fired (`due`) also end waits by their timeout. Work in
+   * one queue can cause work in another, so this repeats until none is left.
+   */
+  private resolveWaits(draft: RevisionDraft, due: readonly QueueIndex[], wallMs: number): void {
+    let movesBefore: number;
+    do {
+      movesBefore = this.movesLeft;
+      for (const queue of due) this.resolveWaitsOf(draft, queue, wallMs, wallMs);
+      for (const queue of draft.queues) this.resolveWaitsOf(draft, queue, AT_ONCE, wallMs);
+    } while (this.movesLeft < movesBefore);
+  }
+
+  private resolveWaitsOf(draft: RevisionDraft, queue: QueueIndex, dueMs: number, wallMs: number): void {
+    while (this.movesLeft > 0) {
+      const cost = this.waitResolver.step(draft, queue, dueMs, wallMs);
+      if (cost === 0) return;
+      this.movesLeft -= cost;
+    }
+  }
+
+  /** Rule J1: only the first blocked job of a group is admitted, and only into a free slot of that group. */
+  admitBlockedJobs(draft: RevisionDraft, queue: QueueIndex, wallMs: number): void {
+    for (;;) {
+      const job = queue.nextToAdmit;
+      if (job === undefined || !this.tryConsumeMove()) return;
+      draft.put(keyIn(queue, this.keyOnAdmission(draft, queue, job, wallMs)), Buffer.from(job.id, 'latin1'));
+    }
+  }
+
+  /**
+   * Rule J2: a job that had to wait for its group joins the end of the queue, so that the groups take turns. A job that
+   * is admitted as soon as it is added, or retried, keeps its own position.
+   */
+  private keyOnAdmission(draft: RevisionDraft, queue: QueueIndex, job: BlockedJob, wallMs: number): string {
+    const dueMs = job.dueMs > wallMs ? job.dueMs : 0;
+    const keyAt = (sequence: bigint | number): string =>
+      jobPositionKey(formatPosition({ rank: job.position.rank, sequence: BigInt(sequence) }), dueMs);
+    const isFree = (sequence: bigint | number): boolean => {
+      const position = { rank: job.position.rank, sequence: BigInt(sequence) };
+      return dueMs === 0
+        ? queue.isPositionFree(position)
+        : queue.pending.delayed.get({ state: 'delayed', position, dueMs: BigInt(dueMs) }) === undefined;
+    };
+    const own = job.position.sequence;
+    if (draft.hasChanged(keyIn(queue, stateKeyOf(job))) && isFree(own)) return keyAt(own);
+    const sequenceNumbers = new SequenceAllocator(this.journals, STATE_MACHINE_OWNER);
+    const sequence = sequenceNumbers.next(fromKeyString(prefixOf(queue.name)), isFree);
+    sequenceNumbers.commit(0);
+    return keyAt(typeof sequence === 'number' ? sequence : own);
   }
 
   /** Requeues the jobs of workers whose lease has ended. BullMQ calls these stalled jobs. */
@@ -250,7 +327,12 @@ export class JobDispatcher {
       draft.delete(keyIn(queue, stateKeyOf(job)));
       // A client may have written the `ready/` key by hand. If its job is also in another state, or does not exist, the
       // key is only deleted.
-      if (queue.findJob(job.id) !== undefined || !draft.has(keyIn(queue, `job/${job.id}`))) continue;
+      if (queue.findByStateKey(job.id) !== undefined) continue;
+      if (!draft.has(keyIn(queue, `job/${job.id}`))) {
+        // Otherwise the job would count as blocked, and be admitted again.
+        if (queue.groups.memberOf(job.id) !== undefined) draft.delete(keyIn(queue, `group/${job.id}`));
+        continue;
+      }
       const running = { worker, ...positionFields(job.position), startMs: wallMs };
       draft.put(keyIn(queue, `running/${job.id}`), JSON.stringify(running));
       dispatched += 1;
@@ -266,7 +348,7 @@ export class JobDispatcher {
   addToWaiting(
     draft: RevisionDraft,
     queue: QueueIndex,
-    { id, position: oldPosition }: DelayedJob | RunningJob,
+    { id, position: oldPosition }: DelayedJob | RunningJob | SuspendedJob,
   ): void {
     const sequenceNumbers = new SequenceAllocator(this.journals, STATE_MACHINE_OWNER);
     const position = freePosition(queue, oldPosition, sequenceNumbers);

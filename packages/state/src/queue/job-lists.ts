@@ -13,6 +13,7 @@ import {
   type FailedJob,
   type PendingJob,
   type RunningJob,
+  type SuspendedJob,
   type WaitingJob,
 } from './indexed-job.js';
 import { compareBigInts, comparePositions } from './queue-position.js';
@@ -23,8 +24,8 @@ export type WaitingKey = Omit<WaitingJob, 'id'>;
 export type DelayedKey = Omit<DelayedJob, 'id'>;
 export type PendingKey = WaitingKey | DelayedKey;
 
-/** The jobs in a state whose key contains the id: running, failed or done. */
-export class JobList<Job extends RunningJob | FailedJob | DoneJob> {
+/** The jobs in a state whose key contains the id: running, suspended, failed or done. */
+export class JobList<Job extends RunningJob | SuspendedJob | FailedJob | DoneJob> {
   readonly inOrder: SortedSet<Job>;
   private readonly byId = new Map<string, Job>();
 
@@ -84,14 +85,15 @@ export class PendingJobs {
     return entries instanceof SortedSet ? [...entries] : [entries];
   }
 
-  /** Records that the key now holds this id, or was deleted if `id` is null. */
-  set(key: PendingKey, id: string | null): void {
+  /** Records that the key now holds this id, or was deleted if `id` is null. Returns the id that it held before. */
+  set(key: PendingKey, id: string | null): string | undefined {
     const previous = key.state === 'waiting' ? this.waiting.get(key) : this.delayed.get(key);
     if (previous !== undefined) this.remove(previous);
-    if (id === null) return;
+    if (id === null) return previous?.id;
     const { position } = key;
     if (key.state === 'waiting') this.add({ state: 'waiting', id, position });
     else this.add({ state: 'delayed', id, position, dueMs: key.dueMs });
+    return previous?.id;
   }
 
   private add(job: PendingJob): void {

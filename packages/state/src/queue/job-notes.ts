@@ -6,20 +6,31 @@
  *     steps           the results of completed steps by name, from the keys `step/ID/NUMBER`
  *     storedSteps     the highest step number
  *     stepsOmitted    true if the steps were too large to include
+ *     waits           the job's waits by name, from the keys `wait/ID/NAME`, each with its key's `revision` added
+ *     waitsOmitted    true if the waits were too large to include
+ *     parent          the job's parent, from the key `parent/ID`
  *     crashes         how often the job's worker was lost, from the key `crashes/ID`
  *
  * Release 0.4.0 stored `steps` inside `notes/ID`. They are delivered in the same place, so that a worker of that
  * release does not repeat them. `jsonMembers()` splits a JSON object into a map from field name to unparsed JSON text.
  */
-import { joinJsonMembers, jsonMembers, parseRecordJson, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { joinJsonMembers, jsonMembers, parseRecordJson, VALUE_BYTES_MAX, waitKey } from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
 import type { QueueIndex } from './queue-index.js';
+import { fromKeyString } from './queue-keys.js';
 
 /**
  * The fields that are computed here. A 0.4.0 worker writes everything that it received back into `notes/ID`, so stale
  * copies of them have to be removed from the stored value.
  */
-const COMPUTED_FIELDS = ['crashes', 'storedSteps', 'stepsOmitted'] as const;
+const COMPUTED_FIELDS = [
+  'crashes',
+  'storedSteps',
+  'stepsOmitted',
+  'waits',
+  'waitsOmitted',
+  'parent',
+] as const;
 
 /** `valueOf` reads a key relative to the queue's prefix. The result never exceeds the maximum value size. */
 export function notesForWorker(
@@ -30,12 +41,23 @@ export function notesForWorker(
   // `stepSizes` maps each step's number to its size in bytes. It and `crashes` are null if the job has no such keys.
   const { hasNotes, steps: stepSizes, crashes } = queue.extras.get(id);
   const storedNotes = hasNotes ? asBuffer(valueOf(`notes/${id}`)) : Buffer.alloc(0);
-  const hasNothingToAdd = stepSizes === null && crashes === null;
+  const hasNothingToAdd = stepSizes === null && crashes === null && !queue.waits.hasKeysOf(id);
   if (hasNothingToAdd && !mayContainComputedFields(storedNotes)) return storedNotes;
 
   const fields = jsonMembers(storedNotes.toString());
   for (const name of COMPUTED_FIELDS) fields.delete(name);
   if (crashes !== null) fields.set('crashes', JSON.stringify(crashes));
+  const parent = queue.waits.parents.get(id);
+  if (parent !== undefined)
+    fields.set(
+      'parent',
+      JSON.stringify({ queue: fromKeyString(parent.queue), id: fromKeyString(parent.id) }),
+    );
+  if (queue.waits.waitCount(id) > 0) {
+    const waits = waitsJson(queue, id, valueOf);
+    if (waits === null) fields.set('waitsOmitted', 'true');
+    else fields.set('waits', waits);
+  }
   if (stepSizes !== null) {
     const highestStepNumber = [...stepSizes.keys()].reduce((a, b) => Math.max(a, b));
     fields.set('storedSteps', String(highestStepNumber));
@@ -48,10 +70,30 @@ export function notesForWorker(
     }
     fields.set('stepsOmitted', 'true');
   }
-  // If the result is too large, drop the progress, which a worker can do without. Failing that, send the stored value.
+  // If the result is too large, drop the waits, which a worker can read itself, and then the progress, which it can do
+  // without. Failing that, send the stored value.
+  const complete = encodeIfFits(fields);
+  if (complete !== null) return complete;
+  if (fields.delete('waits')) fields.set('waitsOmitted', 'true');
   return (
     encodeIfFits(fields) ?? encodeIfFits([...fields].filter(([name]) => name !== 'progress')) ?? storedNotes
   );
+}
+
+/** Returns the job's waits as a JSON object, or null if they have no chance to fit. */
+function waitsJson(queue: QueueIndex, id: string, valueOf: (key: string) => Uint8Array): string | null {
+  const members: [name: string, json: string][] = [];
+  let length = 0;
+  for (const { name, revision } of [...queue.waits.endedOf(id), ...queue.waits.pendingOf(id)]) {
+    const value = asBuffer(valueOf(waitKey(id, name)));
+    length += name.length + value.length;
+    if (length > VALUE_BYTES_MAX) return null;
+    members.push([
+      fromKeyString(name),
+      joinJsonMembers(jsonMembers(value.toString()).set('revision', String(revision))),
+    ]);
+  }
+  return joinJsonMembers(members);
 }
 
 /** A quick text search, which saves parsing the notes in the common case. */

@@ -40,11 +40,10 @@ import { byPosition } from './job-lists.js';
 import { notesForWorker } from './job-notes.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, toKeyString, isId, prefixOf } from './queue-keys.js';
-import { parseJsonFields, asNonNegativeInteger } from './records.js';
+import { parseJsonFields, asNonNegativeInteger, RESULT_FIELD, resultOfDone } from './records.js';
 import type { Worker } from './worker-pool.js';
 
 const EMPTY = Buffer.alloc(0);
-const RESULT_FIELD_PREFIX = ',"result":';
 /**
  * A job has up to four values: record, notes, error and result. This limit allows any two of them to have the maximum
  * size, and leaves enough space in a message for everything else.
@@ -177,7 +176,7 @@ class JobReader {
     const { queue } = this;
     const indexed = queue.findJob(id);
     if (indexed === undefined || !isId(id)) return null;
-    const { state } = indexed;
+    const state = indexed.state === 'blocked' ? 'waiting' : indexed.state;
     const readValue = (key: string): Uint8Array => (detail === 'no contents' ? EMPTY : this.valueOf(key));
     const { tries, hasNotes } = queue.extras.get(id);
     const storedNotes = (): Uint8Array => (hasNotes ? readValue(`notes/${id}`) : EMPTY);
@@ -199,7 +198,7 @@ class JobReader {
     return state === 'failed' ? { ...job, notes: EMPTY } : { ...job, error: EMPTY };
   }
 
-  /** Returns the job's times, result and error. For a delayed job, `startMs` is when it becomes due. */
+  /** Returns the job's times, result and error. For a delayed or suspended job, `startMs` is when it becomes due. */
   private outcome(job: IndexedJob, readValue: (key: string) => Uint8Array): Outcome {
     const { state, id } = job;
     // `error/ID` holds the error of an earlier attempt. A failed job has its final error in `failed/ID` instead.
@@ -221,6 +220,12 @@ class JobReader {
     switch (job.state) {
       case 'waiting':
         return unfinished;
+      case 'blocked':
+        return { ...unfinished, startMs: job.dueMs };
+      case 'suspended': {
+        const deadlines = this.queue.waits.pendingOf(id).flatMap(({ untilMs }) => untilMs ?? []);
+        return { ...unfinished, startMs: deadlines.length === 0 ? 0 : Math.min(...deadlines) };
+      }
       case 'delayed':
         return { ...unfinished, startMs: Math.min(Number(job.dueMs), Number.MAX_SAFE_INTEGER) };
       case 'running':
@@ -235,12 +240,11 @@ class JobReader {
       case 'done': {
         const bytes = asBuffer(readValue(stateKeyOf(job)));
         // The value is `{"untilMs":…,"endMs":…,"result":RESULT}`. The result comes last, and is cut out unparsed.
-        const resultOffset = bytes.indexOf(RESULT_FIELD_PREFIX);
+        const resultOffset = bytes.indexOf(RESULT_FIELD);
         const fieldsBeforeResult = parseJsonFields(
           resultOffset < 0 ? bytes : Buffer.concat([bytes.subarray(0, resultOffset), Buffer.from('}')]),
         );
-        const result =
-          resultOffset < 0 ? EMPTY : bytes.subarray(resultOffset + RESULT_FIELD_PREFIX.length, -1);
+        const result = resultOfDone(bytes) ?? EMPTY;
         return { ...finishedOutcome(fieldsBeforeResult['startMs'], fieldsBeforeResult['endMs']), result };
       }
     }

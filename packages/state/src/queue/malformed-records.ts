@@ -20,9 +20,20 @@ import { isId, isQueueName, isScheduleId, type QueueKey, parseStepKey } from './
 import { parseSchedule, type ScheduledJobOptions } from './records.js';
 
 /** The kinds of key that clusters older than STRICT_QUEUES_VERSION ignore. */
-export const STRICT_KINDS: ReadonlySet<string> = new Set(['crashes', 'offline', 'started', 'step']);
+export const STRICT_KINDS: ReadonlySet<string> = new Set([
+  'crashes',
+  'offline',
+  'started',
+  'step',
+  'group',
+  'concurrency',
+  'suspended',
+  'wait',
+  'signal',
+  'parent',
+]);
 /** The kinds with one key per queue and no REST. `limit` is the rate limit, and `begun` counts recent job starts. */
-const SINGLE_KINDS: ReadonlySet<string> = new Set(['paused', 'limit', 'begun']);
+const SINGLE_KINDS: ReadonlySet<string> = new Set(['paused', 'limit', 'begun', 'concurrency']);
 
 /**
  * True if REST is empty and the slash after the kind is wrong: superfluous as in `paused/`, or missing as in `running`.
@@ -55,10 +66,13 @@ export function isMalformed(key: QueueKey, value: Uint8Array): boolean {
     case 'worker':
     case 'started':
     case 'offline':
+    case 'group':
+    case 'suspended':
+    case 'parent':
       return isLarge || !isId(rest);
     case 'step': {
       const step = parseStepKey(rest);
-      return step === null || !isId(step.id) || step.number < 1 || step.number > JOB_STEPS_MAX;
+      return step === null || step.number < 1 || step.number > JOB_STEPS_MAX;
     }
     case 'schedule': {
       if (isLarge || !isScheduleId(rest)) return true;
@@ -67,7 +81,9 @@ export function isMalformed(key: QueueKey, value: Uint8Array): boolean {
     }
     case 'limit':
     case 'begun':
+    case 'concurrency':
       return isLarge;
+    // The parsers of waits and signals reject what is malformed (wait-records.ts).
     default:
       return false;
   }
@@ -80,12 +96,13 @@ function areInRange({
   backoffMs,
   attemptTimeoutMs,
   keepMs,
+  maxBackoffMs,
 }: ScheduledJobOptions): boolean {
   const isDuration = (ms: number): boolean => ms >= 0 && ms <= JOB_DELAY_MS_MAX;
   const hasAttempts = attempts >= 1 && attempts <= JOB_ATTEMPTS_MAX;
   return (
     hasAttempts &&
     Math.abs(priority) <= JOB_PRIORITY_MAX &&
-    [backoffMs, attemptTimeoutMs, keepMs].every(isDuration)
+    [backoffMs, attemptTimeoutMs, keepMs, maxBackoffMs ?? 0].every(isDuration)
   );
 }

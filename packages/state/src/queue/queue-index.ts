@@ -10,21 +10,26 @@
  * Why: a restarted replica rebuilds it from the keys, and must dispatch jobs exactly as the others do.
  *
  * A job's data is in `job/ID`, which is not indexed. Its state is given by one more key: `ready/POSITION` (waiting),
- * `later/TIME-POSITION` (delayed), `running/ID`, `failed/ID` or `done/ID`. POSITION is its place in the queue order.
+ * `later/TIME-POSITION` (delayed), `running/ID`, `suspended/ID`, `failed/ID` or `done/ID`. POSITION is its place in the
+ * queue order.
  */
-import type { QueueLimit } from '@kvd/protocol';
+import { DEFAULT_QUEUE_CONCURRENCY, type QueueConcurrency, type QueueLimit } from '@kvd/protocol';
 import { compareText, keyText } from '@kvd/storage';
 import { type KvRecord, leaseOf, modRevisionOf, valueOf } from '../kv/kv-record.js';
 import {
+  type BlockedJob,
   type DoneJob,
   type FailedJob,
   type IndexedJob,
   type RunningJob,
   stateKeyOf,
+  type SuspendedJob,
   type WaitingJob,
 } from './indexed-job.js';
 import { JobExtrasIndex } from './job-extras.js';
+import { JobGroups } from './job-groups.js';
 import { byExpiry, byPosition, JobList, PendingJobs } from './job-lists.js';
+import { JobWaits } from './job-waits.js';
 import { type QueueKey, parseStepKey } from './queue-keys.js';
 import type { QueuePosition } from './queue-position.js';
 import type { JobStartMarks } from './rate-limit.js';
@@ -34,6 +39,9 @@ import {
   parseCrashes,
   parseDone,
   parseFailed,
+  parseGroupMember,
+  parseQueueConcurrency,
+  parseSuspended,
   parseJobStartMarks,
   parseLimit,
   parsePendingKey,
@@ -42,6 +50,7 @@ import {
   type ScheduleRecord,
 } from './records.js';
 import { SortedSet } from './sorted-set.js';
+import { parseParent, parseSentMs, parseSignalKey, parseWait, parseWaitKey } from './wait-records.js';
 import { WorkerPool } from './worker-pool.js';
 
 /** The job that is dispatched next, and the name of the worker that gets it. */
@@ -60,10 +69,13 @@ export class QueueIndex {
   /** The waiting and the delayed jobs. */
   readonly pending = new PendingJobs();
   readonly running = new JobList<RunningJob>(byPosition);
+  readonly suspended = new JobList<SuspendedJob>(byPosition);
   readonly failed = new JobList<FailedJob>(byPosition);
   readonly done = new JobList<DoneJob>(byExpiry);
   /** Each job's attempt count, crashes, last error, progress and steps. */
   readonly extras = new JobExtrasIndex();
+  readonly groups = new JobGroups((id) => this.findByStateKey(id)?.state);
+  readonly waits = new JobWaits((id) => this.done.get(id) !== undefined);
 
   readonly workers = new WorkerPool((id) => this.isIsolated(id));
 
@@ -75,6 +87,7 @@ export class QueueIndex {
   );
 
   isPaused = false;
+  concurrency: QueueConcurrency = DEFAULT_QUEUE_CONCURRENCY;
   /** Null if the queue has no rate limit. */
   rateLimit: QueueLimit | null = null;
   /** The recent job starts that count against the rate limit. */
@@ -85,9 +98,16 @@ export class QueueIndex {
   /** True if nothing is indexed, so that the index can be dropped. */
   get isEmpty(): boolean {
     const hasJobs =
-      this.pending.size + this.running.size + this.failed.size + this.done.size + this.extras.size > 0;
-    const hasSettings = this.isPaused || this.rateLimit !== null || this.recentStarts.length > 0;
-    return !hasJobs && !hasSettings && this.workers.size === 0 && this.schedules.size === 0;
+      this.pending.size + this.running.size + this.suspended.size + this.failed.size + this.done.size > 0;
+    const hasOtherJobKeys = this.extras.size + this.groups.size > 0 || !this.waits.isEmpty;
+    const hasSettings =
+      this.isPaused ||
+      this.rateLimit !== null ||
+      this.recentStarts.length > 0 ||
+      this.concurrency !== DEFAULT_QUEUE_CONCURRENCY;
+    return (
+      !hasJobs && !hasOtherJobKeys && !hasSettings && this.workers.size === 0 && this.schedules.size === 0
+    );
   }
 
   /** Pairs the first waiting job with the least loaded worker, if it can start there. Ignores the rate limit. */
@@ -95,9 +115,16 @@ export class QueueIndex {
     const job = this.pending.waiting.first;
     const worker = this.workers.leastLoaded;
     if (job === undefined || worker === undefined || this.isPaused) return undefined;
+    const { total } = this.concurrency;
+    if (total !== null && this.running.size >= total) return undefined;
     // A job that has to run alone (`isIsolated()`) blocks the head of the queue until a worker is idle.
     if (worker.jobCount > 0 && this.isIsolated(job.id)) return undefined;
     return { job, worker: worker.name };
+  }
+
+  /** A blocked job whose group has a free slot. */
+  get nextToAdmit(): BlockedJob | undefined {
+    return this.groups.size === 0 ? undefined : this.groups.nextToAdmit(this.concurrency.perGroup);
   }
 
   /** True if the job is suspected of crashing workers, so its current or next attempt has to run alone (crashes.ts). */
@@ -112,7 +139,17 @@ export class QueueIndex {
    * The order of the lookups below then decides.
    */
   findJob(id: string): IndexedJob | undefined {
-    return this.running.get(id) ?? this.pending.get(id) ?? this.failed.get(id) ?? this.done.get(id);
+    return this.findByStateKey(id) ?? this.groups.memberOf(id);
+  }
+
+  /** Like `findJob()`, but does not find a blocked job. */
+  findByStateKey(id: string): IndexedJob | undefined {
+    return this.running.get(id) ?? this.pending.get(id) ?? this.suspended.get(id) ?? this.endOf(id);
+  }
+
+  /** Returns the job if it has failed or is done. */
+  endOf(id: string): FailedJob | DoneJob | undefined {
+    return this.failed.get(id) ?? this.done.get(id);
   }
 
   /** True if no job is waiting at this position. */
@@ -126,16 +163,31 @@ export class QueueIndex {
     return job !== undefined && job.reusableFromMs <= wallMs;
   }
 
+  /** The number of the job's steps, waits and signals. Each is a key. */
+  subkeyCount(id: string): number {
+    return this.extras.stepCount(id) + this.waits.keyCount(id);
+  }
+
   /** True if `keysOf()` would return any key. */
   hasKeysOf(id: string): boolean {
-    return this.extras.has(id) || this.findJob(id) !== undefined;
+    return this.extras.has(id) || this.waits.hasKeysOf(id) || this.findJob(id) !== undefined;
   }
 
   /** Returns all of the job's keys except `job/ID`, relative to the queue's prefix. */
   keysOf(id: string): readonly string[] {
     // The extras include `done/ID`, even if its value is malformed.
-    const entries = [...this.pending.getAll(id), this.running.get(id), this.failed.get(id)];
-    return [...this.extras.keysOf(id), ...entries.filter((job) => job !== undefined).map(stateKeyOf)];
+    const entries = [
+      ...this.pending.getAll(id),
+      this.running.get(id),
+      this.suspended.get(id),
+      this.failed.get(id),
+      this.groups.memberOf(id),
+    ];
+    return [
+      ...this.extras.keysOf(id),
+      ...this.waits.keysOf(id),
+      ...entries.filter((job) => job !== undefined).map(stateKeyOf),
+    ];
   }
 
   /** Indexes the new record of the key `KIND/REST`. A null record means that the key was deleted. */
@@ -145,18 +197,35 @@ export class QueueIndex {
       case 'ready':
       case 'later': {
         const key = parsePendingKey(kind, rest);
-        if (key !== null) this.pending.set(key, parseValue(record, keyText));
-        return;
+        if (key === null) return;
+        const id = parseValue(record, keyText);
+        this.groups.onStateChanged(this.pending.set(key, id));
+        return this.groups.onStateChanged(id ?? undefined);
       }
 
       // REST is a job id.
       case 'running':
+        this.groups.onStateChanged(rest);
         return this.updateRunning(rest, record && parseRunning(rest, valueOf(record), modRevisionOf(record)));
+      case 'suspended':
+        this.groups.onStateChanged(rest);
+        return this.suspended.set(rest, record && parseSuspended(rest, valueOf(record)));
       case 'failed':
+        this.groups.onStateChanged(rest);
         return this.failed.set(rest, record && parseFailed(rest, valueOf(record)));
       case 'done':
         this.done.set(rest, record && parseDone(rest, valueOf(record)));
+        this.groups.onStateChanged(rest);
+        this.waits.onDoneChanged(rest);
         return this.extras.update(rest, { hasDone: record !== null });
+      case 'group':
+        return this.groups.set(rest, record && parseGroupMember(rest, valueOf(record)));
+      case 'parent': {
+        const link = parseValue(record, parseParent);
+        if (link === null) this.waits.parents.delete(rest);
+        else this.waits.parents.set(rest, link);
+        return;
+      }
       case 'error':
         return this.extras.update(rest, { hasError: record !== null });
       // The job's progress, as reported by its worker.
@@ -173,6 +242,19 @@ export class QueueIndex {
       case 'step': {
         const step = parseStepKey(rest);
         if (step !== null) this.extras.updateStep(step.id, step.number, record && valueOf(record).length);
+        return;
+      }
+
+      // REST is a job id and a name.
+      case 'wait': {
+        const key = parseWaitKey(rest);
+        if (key !== null)
+          this.waits.setWait(key, record && parseWait(key, valueOf(record), modRevisionOf(record)));
+        return;
+      }
+      case 'signal': {
+        const key = parseSignalKey(rest);
+        if (key !== null) this.waits.setSignal(key, parseValue(record, parseSentMs));
         return;
       }
 
@@ -199,6 +281,10 @@ export class QueueIndex {
         return;
       case 'limit':
         if (rest === '') this.rateLimit = parseValue(record, parseLimit);
+        return;
+      case 'concurrency':
+        if (rest === '')
+          this.concurrency = parseValue(record, parseQueueConcurrency) ?? DEFAULT_QUEUE_CONCURRENCY;
         return;
       // The recent job starts, for the rate limit.
       case 'begun':

@@ -76,6 +76,11 @@ export function isId(text: string): boolean {
   return text.length <= JOB_ID_BYTES_MAX && isPrintable(text);
 }
 
+/** True if the text is a valid name of a group, a signal or a wait, given the limit for that kind of name. */
+export function isLabel(text: string, bytesMax: number): boolean {
+  return text.length <= bytesMax && isPrintable(text);
+}
+
 /** A schedule's jobs have ids of the form `SCHEDULE@TIME`. This is the length of the part after the schedule's id. */
 const SCHEDULED_SUFFIX_LENGTH = '@2000-01-01T00:00:00.000Z'.length;
 
@@ -91,15 +96,24 @@ function isPrintable(text: string): boolean {
   return name !== '' && !/\p{Cc}/u.test(name) && toKeyString(name) === text;
 }
 
-/** `ID/NNNNN`: a job id in which `%` and `/` are percent-encoded, and a step number. */
-const STEP_KEY = /^((?:[^/%]|%25|%2F)+)\/(\d{5})$/;
+/** `ID/REST`: a job id in which `%` and `/` are percent-encoded, and whatever follows it. */
+const JOB_SUBKEY = /^((?:[^/%]|%25|%2F)+)\/(.+)$/s;
+const STEP_NUMBER = /^\d{5}$/;
+
+/** Parses `ID/REST`, the part of the key of a step, a wait or a signal after its kind. Returns null if it is invalid. */
+export function parseJobSubkey(text: string): { readonly id: string; readonly rest: string } | null {
+  const [, escaped, rest = ''] = JOB_SUBKEY.exec(text) ?? [];
+  const id = escaped?.replaceAll('%2F', '/').replaceAll('%25', '%');
+  return id !== undefined && isId(id) ? { id, rest } : null;
+}
 
 /**
  * Parses the key of a step, an intermediate result that a job's handler has stored. `rest` is the part of the key after
  * `step/`. Returns null if it is invalid. The inverse of `stepKey()`.
  */
 export function parseStepKey(rest: string): { readonly id: string; readonly number: number } | null {
-  const [, escaped, digits] = STEP_KEY.exec(rest) ?? [];
-  if (escaped === undefined) return null;
-  return { id: escaped.replaceAll('%2F', '/').replaceAll('%25', '%'), number: Number(digits) };
+  const subkey = parseJobSubkey(rest);
+  return subkey !== null && STEP_NUMBER.test(subkey.rest)
+    ? { id: subkey.id, number: Number(subkey.rest) }
+    : null;
 }

@@ -14,6 +14,7 @@ import { STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import { longPollKeyOf } from '@kvd/replica';
 import type { DeleteSet } from '../kv/delete-set.js';
 import { type KvRecord, valueOf } from '../kv/kv-record.js';
+import { ChildLinks, type LinkedHalf } from './child-links.js';
 import { isAlias, isMalformed, STRICT_KINDS } from './malformed-records.js';
 import { QueueIndex } from './queue-index.js';
 import { fromKeyString, containsQueueKeys, prefixOf, type QueueKey, parseQueueKey } from './queue-keys.js';
@@ -24,6 +25,7 @@ const JOB_END_KINDS: ReadonlySet<string> = new Set(['job', 'failed', 'done']);
 
 export class QueueTable {
   readonly timers = new QueueTimers();
+  readonly links = new ChildLinks((name) => this.queues.get(name));
   /**
    * The long polls to wake, as keys built by `longPollKeyOf()`: workers that have gained or lost jobs, and jobs that
    * may have ended. Null if no request is waiting.
@@ -64,12 +66,12 @@ export class QueueTable {
   }
 
   /**
-   * Indexes the new record of a key. The record must include its value, and is null if the key was deleted. Returns the
-   * key's queue, or null if the key belongs to no queue.
+   * Indexes the new record of a key. The record must include its value, and is null if the key was deleted. The queues
+   * that may have work as a result are added to `affected`: the key's own, and that of a linked parent or child.
    */
-  update(key: string, newRecord: KvRecord | null): QueueIndex | null {
+  update(key: string, newRecord: KvRecord | null, affected?: Set<QueueIndex>): void {
     const queueKey = parseQueueKey(key);
-    if (queueKey === null) return null;
+    if (queueKey === null) return;
     const { queue: name, kind } = queueKey;
     const isMalformedKey = newRecord !== null && kind !== 'job' && isMalformed(queueKey, valueOf(newRecord));
     const isNewerKind = STRICT_KINDS.has(kind);
@@ -82,13 +84,24 @@ export class QueueTable {
     const isIgnored = this.isStrict ? isAlias(queueKey) : isNewerKind;
     const recordToIndex = this.isStrict && isMalformedKey ? null : newRecord;
     const queue = this.queues.get(name) ?? new QueueIndex(name);
+    const linkedBefore = this.links.halfNamedBy(queue, queueKey);
     if (!isIgnored) queue.update(queueKey, recordToIndex);
 
     if (this.wakeups !== null) this.recordWakeup(queue, queueKey);
     if (recordToIndex === null && queue.isEmpty) this.queues.delete(name);
     else this.queues.set(name, queue);
+    affected?.add(queue);
+    this.links.refreshOwnHalf(queue, queueKey);
+    this.refreshLinked(linkedBefore, affected);
+    this.refreshLinked(this.links.halfNamedBy(queue, queueKey), affected);
     this.timers.onChanged(queue);
-    return queue;
+  }
+
+  private refreshLinked(half: LinkedHalf | null, affected: Set<QueueIndex> | undefined): void {
+    const queue = half === null ? undefined : this.links.refresh(half);
+    if (queue === undefined) return;
+    affected?.add(queue);
+    this.timers.onChanged(queue);
   }
 
   /**

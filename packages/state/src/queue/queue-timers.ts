@@ -1,6 +1,6 @@
 /**
- * Queue timers. Finds the queues with work that no command will trigger: delayed jobs and schedules that are due,
- * finished jobs that expire, and job moves (state changes) left over because a revision may make only so many.
+ * Queue timers. Finds the queues with work that no command will trigger: delayed jobs, schedules and waits that are
+ * due, finished jobs that expire, and job moves left over because a revision may make only so many.
  * A schedule adds a job at recurring times. The leader calls `nextRound()` periodically (each call is a round) and
  * proposes the work as a command. Nothing here changes the replicated state, so the timers may differ between replicas.
  *
@@ -45,8 +45,10 @@ export class QueueTimers {
 
   /** Called when a key of the queue has changed. Stops tracking the queue if it cannot have any timed work. */
   onChanged(queue: QueueIndex): void {
-    const { pending, done, nextRuns, workers } = queue;
-    const hasTimers = pending.delayed.size + done.size + nextRuns.size + workers.lost.size > 0;
+    const { pending, done, nextRuns, workers, groups, waits } = queue;
+    const hasTimers =
+      pending.delayed.size + done.size + nextRuns.size + workers.lost.size + groups.size > 0 ||
+      !waits.isEmpty;
     if (hasTimers || (pending.waiting.size > 0 && workers.size > 0)) this.changed.add(queue);
     else {
       this.changed.delete(queue);
@@ -91,9 +93,13 @@ export class QueueTimers {
 
 /** Returns the wall-clock time of the queue's next work: 0 if it has work now, and infinity if it has none. */
 function earliestWorkMs(queue: QueueIndex): number {
-  const { pending, done, nextRuns, workers } = queue;
-  if (workers.lost.size > 0 || queue.nextAssignment !== undefined) return 0;
-  let earliestMs = nextRuns.first?.atMs ?? Number.POSITIVE_INFINITY;
+  const { pending, done, nextRuns, workers, waits } = queue;
+  if (workers.lost.size > 0 || waits.hasWorkNow || (queue.nextAssignment ?? queue.nextToAdmit) !== undefined)
+    return 0;
+  let earliestMs = Math.min(
+    nextRuns.first?.atMs ?? Number.POSITIVE_INFINITY,
+    waits.due.first?.dueMs ?? Number.POSITIVE_INFINITY,
+  );
   for (const job of [pending.delayed.first, done.inOrder.first]) {
     if (job !== undefined) earliestMs = Math.min(earliestMs, dueMsOf(job));
   }
@@ -102,8 +108,14 @@ function earliestWorkMs(queue: QueueIndex): number {
 
 /** Estimates how many jobs can be moved now. Stops counting once the queue is known to be heavy. */
 function countDueMoves(queue: QueueIndex, { clusterMs, wallMs }: ClockReading): number {
-  const { pending, done, workers, rateLimit, recentStarts } = queue;
-  let moveCount = workers.lost.size;
+  const { pending, done, workers, rateLimit, recentStarts, waits } = queue;
+  let moveCount = workers.lost.size + waits.orphans.size + waits.abandoned.size;
+  // Only a revision that has exhausted its budget leaves jobs to admit, so there may be many.
+  if (queue.nextToAdmit !== undefined) moveCount += LIGHT_COST_MAX + 1;
+  for (const { dueMs } of waits.due) {
+    if (dueMs > wallMs || moveCount > LIGHT_COST_MAX) break;
+    moveCount += 1;
+  }
   if (queue.nextAssignment !== undefined && remainingJobStarts(rateLimit, recentStarts, clusterMs) > 0)
     moveCount += 1;
   for (const jobs of [pending.delayed, done.inOrder]) {
@@ -157,6 +169,7 @@ function hasOnlyLegacyDelayedJob(queue: QueueIndex, keys: KeyReader): boolean {
   const job = pending.delayed.first;
   if (job === undefined || workers.leastLoaded !== undefined || workers.lost.size + done.size > 0)
     return false;
+  if (queue.groups.size > 0 || !queue.waits.isEmpty) return false;
   const record = keys.lookup(keyIn(queue, `job/${job.id}`));
   return record !== null && isJobOfOldRelease(valueOf(record));
 }

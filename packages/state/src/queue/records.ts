@@ -12,6 +12,8 @@
  *     running/ID     {"worker":…,"place":SEQUENCE,"order":POSITION,"startMs":…}, `order` only with a priority
  *     failed/ID      {"error":…,"failedMs":…,"place":SEQUENCE,"order":POSITION,"startMs":…}
  *     done/ID        {"untilMs":…,"keepMs":…,"endMs":…,"startMs":…,"result":…}
+ *     suspended/ID   {"place":SEQUENCE,"order":POSITION}
+ *     group/ID       {"group":…,"place":SEQUENCE,"order":POSITION,"dueMs":…}
  *     crashes/ID     {"count":2,"excused":2,"isolatedAttempt":3}, see crashes.ts
  *     schedule/ID    {"cron":…,"timeZone":…} or {"everyMs":…}, with `nextMs` and the options of its jobs
  */
@@ -19,7 +21,10 @@ import {
   type CrashRecord,
   DEFAULT_JOB_ATTEMPTS,
   DEFAULT_JOB_BACKOFF_MS,
+  DEFAULT_QUEUE_CONCURRENCY,
+  GROUP_NAME_BYTES_MAX,
   JOB_DELAY_MS_MAX,
+  type QueueConcurrency,
   WORKER_CONCURRENCY_MAX,
   parseRecordJson,
   type QueueLimit,
@@ -27,8 +32,9 @@ import {
 } from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
 import { FieldScanner } from './field-scanner.js';
-import type { DoneJob, FailedJob, RunningJob } from './indexed-job.js';
+import type { BlockedJob, DoneJob, FailedJob, RunningJob, SuspendedJob } from './indexed-job.js';
 import type { PendingKey } from './job-lists.js';
+import { isLabel, toKeyString } from './queue-keys.js';
 import { parsePosition, type QueuePosition } from './queue-position.js';
 import type { JobStartMarks } from './rate-limit.js';
 
@@ -47,6 +53,8 @@ export interface ScheduledJobOptions {
   readonly priority: number;
   readonly attemptTimeoutMs: number;
   readonly keepMs: number;
+  readonly group: string | null;
+  readonly maxBackoffMs: number | null;
 }
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -56,6 +64,7 @@ const TIME_AND_POSITION = /^(\d{16})-(.+)$/;
 const FIRST_POSITION: QueuePosition = { rank: 0, sequence: 0n };
 /** The three time fields at the beginning of `done/ID` fit in this many bytes. */
 const DONE_HEAD_BYTES = 96;
+export const RESULT_FIELD = ',"result":';
 /** The maximum number of digits in each of those fields. */
 const TIME_DIGITS_MAX = 16;
 /** Enough for the last field of a job that release 0.3.0 wrote. */
@@ -99,6 +108,27 @@ export function parseFailed(id: string, value: Uint8Array): FailedJob {
   return { state: 'failed', id, position: positionIn(parseJsonFields(value)) ?? FIRST_POSITION };
 }
 
+export function parseSuspended(id: string, value: Uint8Array): SuspendedJob {
+  return { state: 'suspended', id, position: positionIn(parseJsonFields(value)) ?? FIRST_POSITION };
+}
+
+/** Parses `group/ID`. The job is blocked only while it has no other state key. */
+export function parseGroupMember(id: string, value: Uint8Array): BlockedJob | null {
+  const fields = parseJsonFields(value);
+  const group = groupIn(fields);
+  const position = positionIn(fields);
+  if (group === null || position === null) return null;
+  return { state: 'blocked', id, group, position, dueMs: asNonNegativeInteger(fields['dueMs']) ?? 0 };
+}
+
+/** Returns the field `group` as a key string, or null if it is not a valid name. */
+function groupIn(fields: Fields): string | null {
+  const { group } = fields;
+  if (typeof group !== 'string' || !group.isWellFormed()) return null;
+  const name = toKeyString(group);
+  return isLabel(name, GROUP_NAME_BYTES_MAX) ? name : null;
+}
+
 /**
  * Reads a job's position from `order` (the whole position) or else from `place` (the sequence number alone). Clients of
  * release 0.3.0 write only `place`. The inverse of `positionFields()` in queue-position.ts.
@@ -123,6 +153,12 @@ export function parseDone(id: string, value: Uint8Array): DoneJob | null {
   // The job is retained until `untilMs`, but its id rejects duplicates only for `keepMs` after it ended.
   const reusableFromMs = keepMs === '0' ? 0 : Number(endMs) + Number(keepMs);
   return { state: 'done', id, untilMs: Number(untilMs), reusableFromMs };
+}
+
+/** Cuts the result, which comes last, out of `done/ID` without parsing it. Returns undefined if there is none. */
+export function resultOfDone(value: Uint8Array): Uint8Array | undefined {
+  const offset = asBuffer(value).indexOf(RESULT_FIELD);
+  return offset < 0 ? undefined : value.subarray(offset + RESULT_FIELD.length, -1);
 }
 
 /** True if the last field of `job/ID` is `backoffMs`, as in the jobs of release 0.3.0. Later releases add `addedMs`. */
@@ -170,6 +206,15 @@ export function parseLimit(value: Uint8Array): QueueLimit | null {
   return jobs && perMs ? { jobs, perMs } : null;
 }
 
+/** Parses the queue's key `concurrency`. A field that is not a positive integer has its default. */
+export function parseQueueConcurrency(value: Uint8Array): QueueConcurrency {
+  const { total, perGroup } = parseJsonFields(value);
+  return {
+    total: asNonNegativeInteger(total) || DEFAULT_QUEUE_CONCURRENCY.total,
+    perGroup: asNonNegativeInteger(perGroup) || DEFAULT_QUEUE_CONCURRENCY.perGroup,
+  };
+}
+
 /** Parses the key `begun`, which counts recent job starts for the rate limit: `[[time, jobs], …]`. */
 export function parseJobStartMarks(value: Uint8Array): JobStartMarks {
   const json = parseJsonFields(value);
@@ -196,6 +241,8 @@ export function parseSchedule(value: Uint8Array): ScheduleRecord | null {
       priority: integerField('priority'),
       attemptTimeoutMs: integerField('attemptTimeoutMs'),
       keepMs: integerField('keepMs'),
+      group: groupIn(fields) === null ? null : (fields['group'] as string),
+      maxBackoffMs: asNonNegativeInteger(fields['maxBackoffMs']) ?? null,
     },
   };
 }

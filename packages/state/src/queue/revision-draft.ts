@@ -19,7 +19,7 @@ import type { QueueIndex } from './queue-index.js';
 import type { QueueTable } from './queue-table.js';
 
 export class RevisionDraft {
-  /** The queues that the changes touch. */
+  /** The queues that the changes touch, directly or through the link between a parent and a child. */
   readonly queues = new Set<QueueIndex>();
   private readonly changes = new Map<string, KeyRecordChange>();
 
@@ -33,6 +33,15 @@ export class RevisionDraft {
 
   get allChanges(): readonly KeyRecordChange[] {
     return [...this.changes.values()];
+  }
+
+  /** The number of changed keys. */
+  get size(): number {
+    return this.changes.size;
+  }
+
+  hasChanged(key: string): boolean {
+    return this.changes.has(key);
   }
 
   /** Returns the key's value after these changes, or null if it does not exist or is larger than `bytesMax`. */
@@ -85,7 +94,6 @@ export class RevisionDraft {
   private set(change: KeyRecordChange): void {
     if (change.before === null && change.after === null) this.changes.delete(change.key);
     else this.changes.set(change.key, change);
-    const queue = this.table.update(change.key, change.after);
-    if (queue !== null) this.queues.add(queue);
+    this.table.update(change.key, change.after, this.queues);
   }
 }

@@ -71,9 +71,26 @@ export class SortedSet<Item extends Key, Key = Item> implements Iterable<Item> {
    * must be false for all later ones. The set must not change during the iteration.
    */
   *skipWhile(isBefore: (item: Item) => boolean): Iterable<Item> {
-    for (const chunk of this.chunks.slice(this.chunkIndex(isBefore))) {
-      yield* chunk.slice(partitionPoint(chunk, isBefore));
+    const first = this.chunkIndex(isBefore);
+    for (let chunkIndex = first; chunkIndex < this.chunks.length; chunkIndex += 1) {
+      const chunk = this.chunks[chunkIndex] as readonly Item[];
+      const start = chunkIndex === first ? partitionPoint(chunk, isBefore) : 0;
+      for (let index = start; index < chunk.length; index += 1) yield chunk[index] as Item;
     }
+  }
+
+  /** The first item that `skipWhile()` would yield. */
+  firstAfter(isBefore: (item: Item) => boolean): Item | undefined {
+    const chunk = this.chunks[this.chunkIndex(isBefore)];
+    return chunk?.[partitionPoint(chunk, isBefore)];
+  }
+
+  /** The last item that `skipWhile()` would skip. */
+  lastWhile(isBefore: (item: Item) => boolean): Item | undefined {
+    const chunkIndex = this.chunkIndex(isBefore);
+    const chunk = this.chunks[chunkIndex] ?? [];
+    const index = partitionPoint(chunk, isBefore);
+    return index > 0 ? chunk[index - 1] : this.chunks[chunkIndex - 1]?.at(-1);
   }
 
   private isAfterAll(key: Key): boolean {

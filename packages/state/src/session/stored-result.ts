@@ -109,6 +109,9 @@ function containsValue(result: TxnOperationResult): boolean {
     case 'put':
     case 'deleted':
     case 'job-moved':
+    case 'job-canceled':
+    case 'job-signaled':
+    case 'wait-added':
       return false;
   }
 }

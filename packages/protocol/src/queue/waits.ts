@@ -1,0 +1,67 @@
+/**
+ * The keys and records with which a job waits for a time, a signal or a child job (WORKFLOWS.md, "Keys"). Keys are
+ * relative to the queue's prefix.
+ */
+import { checkText } from '../commands/command-fields.js';
+import { KvdError } from '../errors.js';
+import { sortableDigits } from '../journal/journals.js';
+import { type Codec, codec } from '../msgpack/codec.js';
+import { escapeJobId } from './queues.js';
+
+/**
+ * How a wait has ended. A sleep always ends with `timeout`. The last four are the outcomes of a child job: `duplicate`
+ * means that it was not added, because its id was taken. These words are stored, so they never change.
+ */
+export type WaitOutcome = 'signal' | 'timeout' | 'done' | 'failed' | 'canceled' | 'duplicate';
+
+/** The JSON value of the key `wait/ID/NAME`. Times are in ms since 1970. */
+export interface WaitRecord {
+  /** When the wait ended. Absent while it is pending. */
+  readonly endMs?: number;
+  /** How the wait ended. Absent while it is pending. */
+  readonly outcome?: WaitOutcome;
+  /** When the wait began. */
+  readonly sinceMs?: number;
+  /** When a sleep ends, or a wait for a signal times out. */
+  readonly untilMs?: number;
+  /** The name of the signal that ends the wait. */
+  readonly signal?: string;
+  /** The child job whose end ends the wait. */
+  readonly child?: { readonly queue: string; readonly id: string };
+  /** The signal's data, or the child's result or error. */
+  readonly value?: unknown;
+}
+
+export const waitsPrefix = (id: string): string => `wait/${escapeJobId(id)}/`;
+export const signalsPrefix = (id: string): string => `signal/${escapeJobId(id)}/`;
+
+export function waitKey(id: string, name: string): string {
+  return waitsPrefix(id) + name;
+}
+
+/** A job's signals of one name are numbered in the order in which they were sent. */
+export function signalKey(id: string, name: string, number: number): string {
+  return `${signalsPrefix(id)}${name}/${sortableDigits(number)}`;
+}
+
+/** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the text cannot name a group, a signal or a wait */
+export function checkLabel(what: string, text: string, bytesMax: number): void {
+  if (typeof text !== 'string' || text === '' || /\p{Cc}/u.test(text) || !text.isWellFormed())
+    throw new KvdError('KVD_BAD_REQUEST', `${what} must be a non-empty string without control characters`);
+  checkText(what, text, bytesMax);
+}
+
+/** The codec of such a name. It validates on encoding and on decoding. */
+export function labelCodec(what: string, bytesMax: number): Codec<string> {
+  return codec(
+    (out, text) => {
+      checkLabel(what, text, bytesMax);
+      out.str(text, bytesMax);
+    },
+    (reader) => {
+      const text = reader.readStr(what, bytesMax);
+      checkLabel(what, text, bytesMax);
+      return text;
+    },
+  );
+}

@@ -1,0 +1,220 @@
+/**
+ * Indexes the waits and signals of one queue's jobs, and the links of its child jobs to their parents (WORKFLOWS.md).
+ * It finds the work that they cause: waits that can end, and jobs that have lost their parent.
+ *
+ * Rule: that work depends only on the current keys, so it survives a restart, and work that exceeds the budget of one
+ *   revision is found again. Every update takes logarithmic time, however many keys a client has written for one job.
+ *
+ * The two halves of a link between a parent and a child may be in different queues, so child-links.ts compares them.
+ */
+import { JOB_SIGNALS_MAX, JOB_WAITS_MAX, signalKey, waitKey } from '@kvd/protocol';
+import { compareText } from '@kvd/storage';
+import { SortedSet } from './sorted-set.js';
+import type { EndedWait, JobItem, ParentLink, PendingWait, Signal } from './wait-records.js';
+
+/** The due time of a wait that can end now, whatever the time is. */
+export const AT_ONCE = -1;
+
+export interface DueWait {
+  readonly wait: PendingWait;
+  readonly dueMs: number;
+}
+
+export class JobWaits {
+  /** The waits that can end now or have a timeout, earliest first. */
+  readonly due = new SortedSet<DueWait>((a, b) => a.dueMs - b.dueMs || byName(a.wait, b.wait));
+  /** The ids of child jobs whose parent no longer waits for them. Maintained by child-links.ts. */
+  readonly orphans = new SortedSet<string>(compareText);
+  /** The ids of done jobs that still have pending waits. */
+  readonly abandoned = new SortedSet<string>(compareText);
+  /** By the child's id. */
+  readonly parents = new Map<string, ParentLink>();
+
+  private readonly pending = new SortedSet<PendingWait, JobItem>(byName);
+  private readonly ended = new SortedSet<EndedWait, JobItem>(byName);
+  /** The pending waits for signals, in the order in which they receive them. */
+  private readonly receivers = new SortedSet<PendingWait>(
+    (a, b) =>
+      compareText(a.id, b.id) ||
+      compareText(a.signal ?? '', b.signal ?? '') ||
+      a.revision - b.revision ||
+      byName(a, b),
+  );
+  private readonly signals = new SortedSet<Signal, Omit<Signal, 'sentMs'>>(
+    (a, b) => byName(a, b) || a.number - b.number,
+  );
+  private readonly dueEntries = new Map<PendingWait, DueWait>();
+  private readonly waitCounts = new Map<string, number>();
+  private readonly signalCounts = new Map<string, number>();
+
+  constructor(private readonly isDone: (id: string) => boolean) {}
+
+  get isEmpty(): boolean {
+    return this.waitCounts.size + this.signalCounts.size + this.parents.size === 0;
+  }
+
+  /** True if there is work that needs no timer. */
+  get hasWorkNow(): boolean {
+    return this.orphans.size + this.abandoned.size > 0 || this.due.first?.dueMs === AT_ONCE;
+  }
+
+  waitCount(id: string): number {
+    return this.waitCounts.get(id) ?? 0;
+  }
+
+  signalCount(id: string): number {
+    return this.signalCounts.get(id) ?? 0;
+  }
+
+  /** About how many keys `keysOf()` returns. */
+  keyCount(id: string): number {
+    return Math.min(this.waitCount(id), JOB_WAITS_MAX) + Math.min(this.signalCount(id), JOB_SIGNALS_MAX);
+  }
+
+  hasKeysOf(id: string): boolean {
+    return !this.isEmpty && (this.waitCounts.has(id) || this.signalCounts.has(id) || this.parents.has(id));
+  }
+
+  has(wait: JobItem): boolean {
+    return (this.pending.get(wait) ?? this.ended.get(wait)) !== undefined;
+  }
+
+  getPending(wait: JobItem): PendingWait | undefined {
+    return this.pending.get(wait);
+  }
+
+  firstPendingOf(id: string): PendingWait | undefined {
+    const wait = this.waitCounts.has(id) ? this.pending.firstAfter((each) => each.id < id) : undefined;
+    return wait?.id === id ? wait : undefined;
+  }
+
+  pendingOf(id: string): readonly PendingWait[] {
+    return this.waitCounts.has(id) ? itemsOf(this.pending, id, JOB_WAITS_MAX) : [];
+  }
+
+  endedOf(id: string): readonly EndedWait[] {
+    return this.waitCounts.has(id) ? itemsOf(this.ended, id, JOB_WAITS_MAX) : [];
+  }
+
+  /** Returns the signal that this wait receives now: the oldest of its name, unless an older wait is entitled to it. */
+  signalFor(wait: PendingWait): Signal | undefined {
+    if (wait.signal === null) return undefined;
+    const item = { id: wait.id, name: wait.signal };
+    const signal = this.signals.firstAfter((each) => byName(each, item) < 0);
+    const isMatch = signal !== undefined && byName(signal, item) === 0;
+    return isMatch && this.firstReceiverOf(item) === wait ? signal : undefined;
+  }
+
+  /** The highest number among a job's signals of one name, or 0. */
+  lastSignalNumber(item: JobItem): number {
+    const last = this.signals.lastWhile((each) => byName(each, item) <= 0);
+    return last !== undefined && byName(last, item) === 0 ? last.number : 0;
+  }
+
+  /** Returns the job's keys, relative to the queue's prefix. Keys that a client wrote beyond the limits are left out. */
+  keysOf(id: string): readonly string[] {
+    if (!this.hasKeysOf(id)) return [];
+    const signals = this.signalCounts.has(id) ? itemsOf(this.signals, id, JOB_SIGNALS_MAX) : [];
+    return [
+      ...(this.parents.has(id) ? [`parent/${id}`] : []),
+      ...signals.map(({ name, number }) => signalKey(id, name, number)),
+      ...[...this.pendingOf(id), ...this.endedOf(id)].map(({ name }) => waitKey(id, name)),
+    ];
+  }
+
+  /** Indexes the key of a wait. Null means that it was deleted. */
+  setWait(key: JobItem, wait: PendingWait | EndedWait | null): void {
+    const previous = this.pending.get(key) ?? this.ended.get(key);
+    if (previous?.state === 'pending') this.removePending(previous);
+    else if (previous !== undefined) this.ended.delete(previous);
+    if (wait?.state === 'pending') this.addPending(wait);
+    else if (wait !== null) this.ended.add(wait);
+    addTo(this.waitCounts, key.id, Number(wait !== null) - Number(previous !== undefined));
+    this.onDoneChanged(key.id);
+  }
+
+  /** Indexes the key of a signal. A null time means that it was deleted. */
+  setSignal(key: Omit<Signal, 'sentMs'>, sentMs: number | null): void {
+    const before = this.signals.size;
+    this.signals.delete(key);
+    if (sentMs !== null) this.signals.add({ ...key, sentMs });
+    addTo(this.signalCounts, key.id, this.signals.size - before);
+    this.refreshReceiver(this.firstReceiverOf(key));
+  }
+
+  onDoneChanged(id: string): void {
+    if (this.isDone(id) && this.firstPendingOf(id) !== undefined) this.abandoned.add(id);
+    else this.abandoned.delete(id);
+  }
+
+  /** Records whether a pending wait can end without its timeout. */
+  setCanEnd(wait: PendingWait, canEnd: boolean): void {
+    this.unschedule(wait);
+    const dueMs = canEnd ? AT_ONCE : wait.untilMs;
+    if (dueMs === null) return;
+    const entry = { wait, dueMs };
+    this.due.add(entry);
+    this.dueEntries.set(wait, entry);
+  }
+
+  private addPending(wait: PendingWait): void {
+    this.pending.add(wait);
+    if (wait.signal === null) return this.setCanEnd(wait, false);
+    const formerFirst = this.firstReceiverOf({ id: wait.id, name: wait.signal });
+    this.receivers.add(wait);
+    this.refreshReceiver(formerFirst);
+    this.refreshReceiver(wait);
+  }
+
+  private removePending(wait: PendingWait): void {
+    this.pending.delete(wait);
+    this.unschedule(wait);
+    if (wait.signal === null) return;
+    this.receivers.delete(wait);
+    this.refreshReceiver(this.firstReceiverOf({ id: wait.id, name: wait.signal }));
+  }
+
+  private refreshReceiver(wait: PendingWait | undefined): void {
+    if (wait !== undefined) this.setCanEnd(wait, this.signalFor(wait) !== undefined);
+  }
+
+  private unschedule(wait: PendingWait): void {
+    const entry = this.dueEntries.get(wait);
+    if (entry === undefined) return;
+    this.due.delete(entry);
+    this.dueEntries.delete(wait);
+  }
+
+  /** The oldest of a job's waits for the signal `name`. */
+  private firstReceiverOf({ id, name }: JobItem): PendingWait | undefined {
+    const wait = this.receivers.firstAfter((each) =>
+      each.id === id ? (each.signal ?? '') < name : each.id < id,
+    );
+    return wait?.id === id && wait.signal === name ? wait : undefined;
+  }
+}
+
+function byName(a: JobItem, b: JobItem): number {
+  return compareText(a.id, b.id) || compareText(a.name, b.name);
+}
+
+/** The first `max` items of one job. */
+function itemsOf<Item extends JobItem>(
+  set: Pick<SortedSet<Item>, 'skipWhile'>,
+  id: string,
+  max: number,
+): readonly Item[] {
+  const items: Item[] = [];
+  for (const item of set.skipWhile((each) => each.id < id)) {
+    if (item.id !== id || items.length === max) break;
+    items.push(item);
+  }
+  return items;
+}
+
+/** Changes a count, and keeps no entry for 0. */
+function addTo(counts: Map<string, number>, id: string, delta: number): void {
+  const count = (counts.get(id) ?? 0) + delta;
+  if (count === 0) counts.delete(id);
+  else counts.set(id, count);
+}

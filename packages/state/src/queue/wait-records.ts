@@ -1,0 +1,169 @@
+/**
+ * Parses and builds the keys `wait/ID/NAME`, `signal/ID/NAME/NUMBER` and `parent/ID` (WORKFLOWS.md, "Keys"). Names and
+ * ids are key strings. A client can store any bytes under these keys, so each parser returns null for a malformed one.
+ */
+import {
+  jsonDepth,
+  QUEUE_RECORD_BYTES_MAX,
+  SIGNAL_NAME_BYTES_MAX,
+  VALUE_BYTES_MAX,
+  WAIT_NAME_BYTES_MAX,
+  type WaitOutcome,
+} from '@kvd/protocol';
+import { asBuffer } from '@kvd/storage';
+import { FieldScanner } from './field-scanner.js';
+import { fromKeyString, isId, isLabel, isQueueName, parseJobSubkey, toKeyString } from './queue-keys.js';
+import { asNonNegativeInteger, parseJsonFields } from './records.js';
+
+export interface JobRef {
+  readonly queue: string;
+  readonly id: string;
+}
+
+/** A wait or a signal of the job `id`. */
+export interface JobItem {
+  readonly id: string;
+  readonly name: string;
+}
+
+/** What ends a wait. */
+export interface WaitCondition {
+  readonly sinceMs: number;
+  readonly untilMs: number | null;
+  readonly signal: string | null;
+  readonly child: JobRef | null;
+}
+
+export interface PendingWait extends JobItem, WaitCondition {
+  readonly state: 'pending';
+  /** The revision that added the wait. */
+  readonly revision: number;
+}
+
+export interface EndedWait extends JobItem {
+  readonly state: 'ended';
+  /** The revision that ended the wait. */
+  readonly revision: number;
+}
+
+export interface Signal extends JobItem {
+  readonly number: number;
+  readonly sentMs: number;
+}
+
+/** The parent job, and the name of its wait for the child. */
+export interface ParentLink extends JobRef {
+  readonly name: string;
+}
+
+/** The first field of a wait or a signal, with its time, fits in this many bytes. */
+const HEAD_BYTES = 40;
+const TIME_DIGITS_MAX = 15;
+const DATA_FIELD = ',"data":';
+/** A signal's name and number. The leading zeros keep the number, and the one after it, a safe integer. */
+const NAME_AND_NUMBER = /^(.+)\/0(\d{15})$/s;
+
+/** `rest` is the part of the key after `wait/`. */
+export function parseWaitKey(rest: string): JobItem | null {
+  const subkey = parseJobSubkey(rest);
+  return subkey !== null && isLabel(subkey.rest, WAIT_NAME_BYTES_MAX)
+    ? { id: subkey.id, name: subkey.rest }
+    : null;
+}
+
+export function parseWait(
+  { id, name }: JobItem,
+  value: Uint8Array,
+  revision: number,
+): PendingWait | EndedWait | null {
+  if (headOf(value).digitsAfter('{"endMs":') !== null) return { state: 'ended', id, name, revision };
+  if (value.length > QUEUE_RECORD_BYTES_MAX) return null;
+  const fields = parseJsonFields(value);
+  const sinceMs = asNonNegativeInteger(fields['sinceMs']);
+  if (sinceMs === undefined) return null;
+  const untilMs = asNonNegativeInteger(fields['untilMs']) ?? null;
+  const child = jobRefIn(fields['child']);
+  const signal = child === null ? labelIn(fields['signal'], SIGNAL_NAME_BYTES_MAX) : null;
+  return { state: 'pending', id, name, revision, sinceMs, untilMs, signal, child };
+}
+
+export function pendingWaitValue(condition: WaitCondition): Buffer {
+  return Buffer.from(JSON.stringify(fieldsOf(condition)));
+}
+
+/**
+ * The record of a wait that has ended. `value` is left out if it is not JSON, so that the record always is. If the
+ * record would be too large, the condition is left out, which makes room for the largest valid result.
+ */
+export function endedWaitValue(
+  condition: WaitCondition,
+  outcome: WaitOutcome,
+  endMs: number,
+  value?: Uint8Array,
+): Buffer {
+  const complete = { endMs, outcome, ...fieldsOf(condition) };
+  if (value !== undefined && jsonDepth(asBuffer(value).toString()) !== null) {
+    for (const fields of [complete, { endMs, outcome }]) {
+      const head = Buffer.from(`${JSON.stringify(fields).slice(0, -1)},"value":`);
+      if (head.length + value.length < VALUE_BYTES_MAX) return Buffer.concat([head, value, Buffer.from('}')]);
+    }
+  }
+  return Buffer.from(JSON.stringify(complete));
+}
+
+function fieldsOf({ sinceMs, untilMs, signal, child }: WaitCondition): object {
+  return {
+    sinceMs,
+    ...(untilMs !== null && { untilMs }),
+    ...(signal !== null && { signal: fromKeyString(signal) }),
+    ...(child !== null && { child: { queue: fromKeyString(child.queue), id: fromKeyString(child.id) } }),
+  };
+}
+
+/** `rest` is the part of the key after `signal/`. */
+export function parseSignalKey(rest: string): Omit<Signal, 'sentMs'> | null {
+  const subkey = parseJobSubkey(rest);
+  const [, name = '', digits] = NAME_AND_NUMBER.exec(subkey?.rest ?? '') ?? [];
+  return subkey !== null && isLabel(name, SIGNAL_NAME_BYTES_MAX)
+    ? { id: subkey.id, name, number: Number(digits) }
+    : null;
+}
+
+/** Returns when the signal was sent. */
+export function parseSentMs(value: Uint8Array): number | null {
+  const head = headOf(value);
+  const digits = head.digitsAfter('{"sentMs":', TIME_DIGITS_MAX);
+  return digits !== null && head.rest.startsWith(DATA_FIELD) ? Number(digits) : null;
+}
+
+export function signalValue(sentMs: number, data: Uint8Array): Buffer {
+  return Buffer.concat([Buffer.from(`{"sentMs":${sentMs}${DATA_FIELD}`), data, Buffer.from('}')]);
+}
+
+/** Cuts the data out of a signal's value, without parsing it. */
+export function signalDataOf(value: Uint8Array): Uint8Array {
+  return value.subarray(asBuffer(value).indexOf(DATA_FIELD) + DATA_FIELD.length, -1);
+}
+
+export function parseParent(value: Uint8Array): ParentLink | null {
+  const fields = parseJsonFields(value);
+  const job = jobRefIn(fields);
+  const name = labelIn(fields['name'], WAIT_NAME_BYTES_MAX);
+  return job === null || name === null ? null : { ...job, name };
+}
+
+function headOf(value: Uint8Array): FieldScanner {
+  return new FieldScanner(asBuffer(value).toString('latin1', 0, HEAD_BYTES));
+}
+
+function labelIn(field: unknown, bytesMax: number): string | null {
+  const label = typeof field === 'string' ? toKeyString(field) : '';
+  return isLabel(label, bytesMax) ? label : null;
+}
+
+function jobRefIn(field: unknown): JobRef | null {
+  const { queue, id } = (field ?? {}) as { readonly queue?: unknown; readonly id?: unknown };
+  if (typeof queue !== 'string' || typeof id !== 'string') return null;
+  const job = { queue: toKeyString(queue), id: toKeyString(id) };
+  return isQueueName(job.queue) && isId(job.id) ? job : null;
+}

@@ -1,0 +1,120 @@
+/**
+ * The part of the job dispatcher that ends waits, resumes suspended jobs, and cancels children whose parent is gone
+ * (WORKFLOWS.md). It does the work that job-waits.ts has found, one item at a time, in a draft of the revision.
+ *
+ * Rule J3: a wait ends once. The revision that records its outcome also deletes the signal or the link that caused it.
+ * Why safe: an ended wait is no longer in the index of pending waits, so nothing else can end it.
+ */
+import { jsonMembers, signalKey, VALUE_BYTES_MAX, waitKey, type WaitOutcome } from '@kvd/protocol';
+import { asBuffer } from '@kvd/storage';
+import type { ChildLinks } from './child-links.js';
+import { type DoneJob, type FailedJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
+import type { QueueIndex } from './queue-index.js';
+import { keyIn } from './queue-keys.js';
+import { resultOfDone } from './records.js';
+import type { RevisionDraft } from './revision-draft.js';
+import { endedWaitValue, type PendingWait, signalDataOf } from './wait-records.js';
+
+/** Copying this many bytes of a signal or a result costs as much as one job move. */
+const BYTES_PER_MOVE = 4_096;
+const EMPTY = Buffer.alloc(0);
+
+/** What the resolver needs from the dispatcher. */
+export interface JobMover {
+  addToWaiting(draft: RevisionDraft, queue: QueueIndex, job: SuspendedJob): void;
+  /** Deletes the job with all its keys. */
+  deleteJob(draft: RevisionDraft, queue: QueueIndex, id: string): void;
+}
+
+interface Ending {
+  readonly outcome: WaitOutcome;
+  readonly value?: Uint8Array | undefined;
+}
+
+export class WaitResolver {
+  constructor(
+    private readonly links: ChildLinks,
+    private readonly mover: JobMover,
+  ) {}
+
+  /**
+   * Does the queue's next item of work, among the waits that are due at or before `dueMs`. Returns its cost in job
+   * moves, or 0 if there is no work.
+   */
+  step(draft: RevisionDraft, queue: QueueIndex, dueMs: number, wallMs: number): number {
+    const { abandoned, orphans, due } = queue.waits;
+    if (abandoned.first !== undefined) return this.discardWait(draft, queue, abandoned.first);
+    if (orphans.first !== undefined) return this.cancelOrphan(draft, queue, orphans.first);
+    const next = due.first;
+    return next !== undefined && next.dueMs <= dueMs ? this.endWait(draft, queue, next.wait, wallMs) : 0;
+  }
+
+  /** Deletes one pending wait of a done job. If it is for a child, the child continues without a parent. */
+  private discardWait(draft: RevisionDraft, queue: QueueIndex, id: string): number {
+    const wait = queue.waits.firstPendingOf(id) as PendingWait;
+    this.unlinkChild(draft, queue, wait);
+    draft.delete(keyIn(queue, waitKey(id, wait.name)));
+    return 1;
+  }
+
+  /** A child that has already ended is kept, like any finished job. */
+  cancelOrphan(draft: RevisionDraft, queue: QueueIndex, id: string): number {
+    const sizeBefore = draft.size;
+    if (queue.endOf(id) === undefined) this.mover.deleteJob(draft, queue, id);
+    else draft.delete(keyIn(queue, `parent/${id}`));
+    return Math.max(1, draft.size - sizeBefore);
+  }
+
+  endWait(draft: RevisionDraft, queue: QueueIndex, wait: PendingWait, wallMs: number): number {
+    const { outcome, value } =
+      wait.child === null
+        ? this.takeSignal(draft, queue, wait)
+        : this.takeChildOutcome(draft, queue, wait, wait.child.id);
+    draft.put(keyIn(queue, waitKey(wait.id, wait.name)), endedWaitValue(wait, outcome, wallMs, value));
+    const job = queue.suspended.get(wait.id);
+    if (job !== undefined) {
+      draft.delete(keyIn(queue, stateKeyOf(job)));
+      this.mover.addToWaiting(draft, queue, job);
+    }
+    return 1 + Math.floor((value?.length ?? 0) / BYTES_PER_MOVE);
+  }
+
+  /** A signal that was sent after the deadline loses, even if the timer has not fired yet. It is kept for a later wait. */
+  takeSignal(draft: RevisionDraft, queue: QueueIndex, wait: PendingWait): Ending {
+    const signal = queue.waits.signalFor(wait);
+    if (signal === undefined || (wait.untilMs !== null && signal.sentMs > wait.untilMs))
+      return { outcome: 'timeout' };
+    const key = keyIn(queue, signalKey(signal.id, signal.name, signal.number));
+    const value = signalDataOf(draft.valueOf(key, VALUE_BYTES_MAX) ?? EMPTY);
+    draft.delete(key);
+    return { outcome: 'signal', value };
+  }
+
+  private takeChildOutcome(
+    draft: RevisionDraft,
+    queue: QueueIndex,
+    wait: PendingWait,
+    childId: string,
+  ): Ending {
+    const childQueue = this.links.childQueueOf(queue, wait);
+    if (childQueue === undefined) return { outcome: 'canceled' };
+    const end = childQueue.endOf(childId);
+    this.unlinkChild(draft, queue, wait);
+    // Only a wait that a client wrote directly can have both a child and a timeout.
+    if (end === undefined) return { outcome: 'timeout' };
+    return endingOf(end, draft.valueOf(keyIn(childQueue, stateKeyOf(end)), VALUE_BYTES_MAX) ?? EMPTY);
+  }
+
+  private unlinkChild(draft: RevisionDraft, queue: QueueIndex, wait: PendingWait): void {
+    const childQueue = this.links.childQueueOf(queue, wait);
+    if (childQueue !== undefined && wait.child !== null)
+      draft.delete(keyIn(childQueue, `parent/${wait.child.id}`));
+  }
+}
+
+/** `record` is the value of the child's key `done/ID` or `failed/ID`. */
+function endingOf({ state }: DoneJob | FailedJob, record: Uint8Array): Ending {
+  if (state === 'done') return { outcome: 'done', value: resultOfDone(record) };
+  const error = jsonMembers(asBuffer(record).toString()).get('error');
+  return { outcome: 'failed', value: error === undefined ? record.subarray(0, 0) : Buffer.from(error) };
+}
