@@ -31,6 +31,29 @@ const deletion = {
 } as const;
 const a = utf8('a');
 
+const groupedJob = {
+  queue: 'q',
+  data: utf8('1'),
+  id: '',
+  delayMs: 0,
+  attempts: 3,
+  backoffMs: 1000,
+  terms: { priority: 999_998, startMs: 0, attemptTimeoutMs: 0, keepMs: 0 },
+  group: 'g',
+  maxBackoffMs: null,
+};
+const groupedJobJson = { queue: 'q', data: 1, priority: 999_998, group: 'g' };
+const GROUPED_JOB_BYTES = 'a171 c40131 a0 00 03 cd03e8 01 00 00 00 a167 c0';
+const wait = { queue: 'q', id: 'i', claim: 7, name: 'n' };
+const WAIT_BYTES = '94 a171 a169 07 a16e';
+const anyJob = { queue: fc.constantFrom('a', 'b'), id: fc.constantFrom('x', 'order/17') };
+const anyName = fc.constantFrom('go', 'ü/1');
+const anyWait = record({ ...anyJob, claim: uint, name: anyName });
+const waitAdded = {
+  results: [{ result: { type: 'wait-added', added: true }, json: { wait: true }, bytes: '92 0a c3' }],
+  anyResult: record({ type: ofType('wait-added'), added: fc.boolean() }),
+} as const;
+
 export const SAMPLES: {
   readonly [Type in keyof Operations]: Sample<Operations[Type][0], Operations[Type][1]>;
 } = {
@@ -180,6 +203,12 @@ export const SAMPLES: {
         bytes: '9b 09 a171 c40131 a0 00 03 cd03e8 01 04 05 06',
         level: 6,
       },
+      {
+        operation: { type: 'enqueue', ...groupedJob },
+        json: { enqueue: groupedJobJson },
+        bytes: `9d 0e ${GROUPED_JOB_BYTES}`,
+        level: 7,
+      },
     ],
     results: [
       {
@@ -221,6 +250,21 @@ export const SAMPLES: {
         bytes: '98 0a a171 a169 04 07 00 05 c4035b315d',
         level: 6,
       },
+      {
+        operation: {
+          type: 'move-job',
+          queue: 'q',
+          id: 'i',
+          to: 'suspended',
+          claim: 7,
+          delayMs: 0,
+          keepMs: 0,
+          value: utf8(''),
+        },
+        json: { moveJob: { queue: 'q', id: 'i', to: 'suspended', claim: 7 } },
+        bytes: '98 0f a171 a169 05 07 00 00 c400',
+        level: 7,
+      },
     ],
     results: [{ result: { type: 'job-moved', moved: true }, json: { moveJob: true }, bytes: '92 07 c3' }],
     any: () =>
@@ -235,5 +279,71 @@ export const SAMPLES: {
         value: fc.json({ maxDepth: 1 }).map(utf8),
       }),
     anyResult: record({ type: ofType('job-moved'), moved: fc.boolean() }),
+  },
+  'signal-job': {
+    operations: [
+      {
+        operation: { type: 'signal-job', queue: 'q', id: 'i', name: 'n', data: utf8('null') },
+        json: { signal: { queue: 'q', id: 'i', name: 'n' } },
+        bytes: '95 10 a171 a169 a16e c4046e756c6c',
+        level: 7,
+      },
+    ],
+    results: [
+      { result: { type: 'job-signaled', signaled: true }, json: { signal: true }, bytes: '92 08 c3' },
+    ],
+    any: () =>
+      record({
+        type: ofType('signal-job'),
+        ...anyJob,
+        name: anyName,
+        data: fc.json({ maxDepth: 1 }).map(utf8),
+      }),
+    anyResult: record({ type: ofType('job-signaled'), signaled: fc.boolean() }),
+  },
+  'cancel-job': {
+    operations: [
+      {
+        operation: { type: 'cancel-job', queue: 'q', id: 'i' },
+        json: { cancel: { queue: 'q', id: 'i' } },
+        bytes: '93 11 a171 a169',
+        level: 7,
+      },
+    ],
+    results: [
+      { result: { type: 'job-canceled', canceled: true }, json: { cancel: true }, bytes: '92 09 c3' },
+    ],
+    any: () => record({ type: ofType('cancel-job'), ...anyJob }),
+    anyResult: record({ type: ofType('job-canceled'), canceled: fc.boolean() }),
+  },
+  'add-wait': {
+    operations: [
+      {
+        operation: { type: 'add-wait', wait, signal: 's', timeoutMs: null },
+        json: { wait: { ...wait, signal: 's' } },
+        bytes: `94 12 ${WAIT_BYTES} a173 c0`,
+        level: 7,
+      },
+    ],
+    any: () =>
+      record({
+        type: ofType('add-wait'),
+        wait: anyWait,
+        signal: fc.option(anyName),
+        timeoutMs: fc.option(fc.nat(100_000)),
+      }),
+    ...waitAdded,
+  },
+  'call-job': {
+    operations: [
+      {
+        operation: { type: 'call-job', wait, ...groupedJob },
+        json: { call: { ...wait, child: groupedJobJson } },
+        bytes: `9e 13 ${WAIT_BYTES} ${GROUPED_JOB_BYTES}`,
+        level: 7,
+      },
+    ],
+    any: () => anyWait.map((each) => ({ type: 'call-job', wait: each, ...groupedJob })),
+    ...waitAdded,
   },
 };

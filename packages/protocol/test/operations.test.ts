@@ -24,6 +24,7 @@ const COMMANDS = [
   { level: 4, before: '98 1a 000000 90 90 91', after: '90' },
   { level: 5, before: '98 1c 000000 90 90 91', after: '90' },
   { level: 6, before: '98 28 000000 90 90 91', after: '90' },
+  { level: 7, before: '98 31 000000 90 90 91', after: '90' },
 ] as const;
 
 const samples: readonly (readonly [string, AnySample])[] = Object.entries(SAMPLES);

@@ -1,0 +1,93 @@
+/** Groups and concurrency limits in the state machine (WORKFLOWS.md, J1 and J2). */
+import { type EnqueueOptions, JOB_DATA_BYTES_MAX, JOBS_VERSION, op, QueueKeys } from '@kvd/protocol';
+import { test } from 'tap';
+import { startQueues } from './workflow-fixture.js';
+
+/** A job's group is the first letter of its id. */
+const add = (id: string, options: EnqueueOptions = {}) =>
+  op.enqueue('q', null, { id, group: id.slice(0, 1), ...options });
+const done = (id: string) => op.moveJob('q', id, 'done');
+const limit = (limits: { total?: number; perGroup?: number } | null) =>
+  new QueueKeys('q').concurrency(limits).success;
+
+test('a group keeps its order through a backoff, a lost worker and a restart', async (t) => {
+  const { cluster, commit, ids, advance, crashWorker, addWorker, jobKeys } = await startQueues();
+  await commit(add('a1'), add('a2', { priority: 9 }), add('b1'));
+  t.same([ids('running'), ids('waiting')], [['a1', 'b1'], ['a2']]);
+  await commit(op.moveJob('q', 'a1', 'delayed', { delayMs: 50 }), done('b1'));
+  t.same(ids('running'), []);
+  await cluster.reload();
+  await advance(50);
+  await crashWorker();
+  await addWorker('q', 10);
+  t.same(ids('running'), ['a1']);
+  await commit(done('a1'));
+  t.same(ids('running'), ['a2']);
+  await commit(done('a2'));
+  t.same(await jobKeys(), []);
+});
+
+test('groups take turns', async (t) => {
+  const { commit, ids } = await startQueues(1);
+  await commit(...['a1', 'a2', 'a3', 'a4', 'b1', 'b2', 'c1'].map((id) => add(id)));
+  const order: string[] = [];
+  for (let [id] = ids('running'); id !== undefined; [id] = ids('running')) {
+    order.push(id);
+    await commit(done(id));
+  }
+  t.same(order, ['a1', 'b1', 'c1', 'a2', 'b2', 'a3', 'a4']);
+});
+
+test('a failed job lets its group continue, and when retried runs next but not at the same time', async (t) => {
+  const { commit, ids } = await startQueues();
+  await commit(add('a1'), add('a2'), add('a3'));
+  await commit(op.moveJob('q', 'a1', 'failed'));
+  await commit(op.moveJob('q', 'a1', 'waiting'));
+  t.same([ids('running'), ids('waiting')], [['a2'], ['a1', 'a3']]);
+  await commit(op.cancel('q', 'a2'));
+  t.same(ids('running'), ['a1']);
+});
+
+test('a delayed job holds back its group, until it is due or is run now', async (t) => {
+  const { commit, ids, advance } = await startQueues();
+  await commit(add('a1'), add('a2', { delayMs: 100 }), add('a3', { delayMs: 500 }));
+  await commit(done('a1'), op.moveJob('q', 'a3', 'waiting'));
+  t.same([ids('running'), ids('delayed')], [[], ['a2']]);
+  await advance(100);
+  await commit(done('a2'));
+  t.same(ids('running'), ['a3']);
+});
+
+test('the limits apply in total and per group', async (t) => {
+  const { commit, ids } = await startQueues();
+  await commit(...limit({ total: 3, perGroup: 2 }), ...['a1', 'a2', 'a3', 'b1', 'b2'].map((id) => add(id)));
+  t.same(ids('running'), ['a1', 'a2', 'b1']);
+  await commit(...limit({ perGroup: 3 }));
+  t.equal(ids('running').length, 5);
+});
+
+test('the timers admit the jobs that exceed the budget of a revision, and listings page through blocked jobs', async (t) => {
+  const { commit, page, advance, jobKeys } = await startQueues(0);
+  for (const half of [0, 1])
+    await commit(...Array.from({ length: 1_000 }, (_, i) => add(`a${1_000 * half + i}`)));
+  const listed: string[] = [];
+  for (let name: string | null = ''; name !== null; ) {
+    const { jobs, next } = page({ of: 'waiting', name });
+    listed.push(...jobs.map(({ id }) => id));
+    name = next;
+  }
+  t.same(
+    listed,
+    Array.from({ length: 2_000 }, (_, i) => `a${i}`),
+  );
+  await commit(...limit({ perGroup: 5_000 }));
+  t.equal(await advance(0), 1);
+  t.equal((await jobKeys()).filter((key) => key.startsWith('q/ready/')).length, 2_000);
+});
+
+test('a grouped job is refused if its record is too large, or the cluster is too old', async (t) => {
+  const { commit } = await startQueues();
+  const large = op.enqueue('q', 'x'.repeat(JOB_DATA_BYTES_MAX - 2), { group: 'g'.repeat(200) });
+  t.match(await commit(large), [{ code: 'KVD_TOO_LARGE' }]);
+  t.match(await (await startQueues(1, JOBS_VERSION)).commit(add('a1')), [{ type: 'error' }]);
+});
