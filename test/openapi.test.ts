@@ -92,6 +92,19 @@ for (const [role, id] of Object.entries({ leader, follower })) {
       { append: { journal: role, value: 'first' } },
       { enqueue: { queue: 'other', data: { n: 1 }, priority: -1 } },
       { moveJob: { queue: 'other', id: 'absent', to: 'waiting' } },
+      { moveJob: { queue: 'other', id: 'absent', to: 'suspended' } },
+      { signal: { queue: 'other', id: 'absent', name: 's', data: 1 } },
+      { cancel: { queue: 'other', id: 'absent' } },
+      { wait: { queue: 'other', id: 'absent', claim: 1, name: 'w', signal: 's', timeoutMs: 1 } },
+      {
+        call: {
+          queue: 'other',
+          id: 'absent',
+          claim: 1,
+          name: 'c',
+          child: { queue: 'q', data: 1, group: 'g' },
+        },
+      },
     ];
     const conditions = [
       { key, exists: false },
@@ -145,7 +158,10 @@ for (const [role, id] of Object.entries({ leader, follower })) {
       return { ...job, claim: (await api.call<{ claim: string }>('takeJob', { params })).claim };
     };
     await api.call('takeJob', { params: { queue }, status: 204 });
-    await api.call('addJob', { params: { ...job, attempts: 1, keep_ms: 600_000 }, body: { to: 'ada' } });
+    await api.call('addJob', {
+      params: { ...job, attempts: 1, keep_ms: 600_000, group: 'g' },
+      body: { to: 'ada' },
+    });
     await api.call('getJob', { params: { ...job, wait_ms: 1 }, status: 503 });
     const firstAttempt = await take();
     await api.call('keepJobAlive', { params: firstAttempt });
@@ -155,7 +171,26 @@ for (const [role, id] of Object.entries({ leader, follower })) {
     await api.call('finishJob', { params: firstAttempt, status: 409 });
     await api.call('listJobs', { params: { queue, state: 'failed' } });
     await api.call('retryJob', { params: job });
-    await api.call('finishJob', { params: await take(), body: 'sent' });
+    const secondAttempt = await take();
+    const transact = { params: { ...secondAttempt, name: 'count' }, body: [{ add: { key: 'n', delta: 1 } }] };
+    await api.call('transactJobStep', transact);
+    await api.call('transactJobStep', transact);
+    await api.call('addJobWait', { params: { ...secondAttempt, name: 'nap', timeout_ms: 600_000 } });
+    await api.call('signalJob', { params: { ...job, name: 'go' }, body: { by: 'post' } });
+    const child = { child_queue: `${queue}-children`, child_id: 'c' };
+    await api.call('callChildJob', { params: { ...secondAttempt, name: 'child', ...child }, body: 1 });
+    await api.call('getJob', { params: { queue: child.child_queue, id: child.child_id } });
+    await api.call('suspendJob', { params: secondAttempt });
+    await api.call('listJobs', { params: { queue, state: 'suspended' } });
+    await api.call('runJobNow', { params: job });
+    const resumed = await take();
+    await api.call('addJobWait', { params: { ...resumed, name: 'go', signal: 'go' } });
+    await api.call('finishJob', { params: resumed, body: 'sent' });
+    await api.call('signalJob', { params: { ...job, name: 'go' }, status: 404 });
+    await api.call('runJobNow', { params: job, status: 404 });
+    await api.call('setQueueConcurrency', { params: { queue, total: 5 } });
+    await api.call('setQueueConcurrency', { params: { queue } });
+    await api.call('getQueueConcurrency', { params: { queue } });
     await api.call('getJob', { params: job });
     await api.call('removeJob', { params: job });
     await api.call('removeJob', { params: job, status: 404 });

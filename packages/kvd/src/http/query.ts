@@ -164,6 +164,13 @@ export class Query {
     return value === undefined ? 0 : leaseOf(value);
   }
 
+  /** Like text(), but rejects bytes that are not UTF-8, because replacing them could make two names equal. */
+  utf8(name: string): string | undefined {
+    const bytes = this.#values.get(name);
+    if (bytes !== undefined && !isUtf8(bytes)) throw badRequest(`${name} is not valid UTF-8`);
+    return bytes?.toString();
+  }
+
   text(name: string): string | undefined {
     return this.#values.get(name)?.toString();
   }

@@ -67,6 +67,11 @@ export function readTxnJson(json: unknown): TxnParts {
   return parts;
 }
 
+/** Reads an array of operations from a value that parseTxnBody() returned. `path` names the array in errors. */
+export function readOperationsJson(json: unknown, path: string): readonly TxnOperation[] {
+  return readArray(json, path, readOperation);
+}
+
 function readCondition(json: unknown, path: string): Compare | RangeCompare {
   const fields = new JsonObject(json, path);
   const isRange = ['prefix', 'from', 'to'].some((name) => fields.hasBytes(name));

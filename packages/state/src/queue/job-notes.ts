@@ -54,7 +54,7 @@ export function notesForWorker(
       JSON.stringify({ queue: fromKeyString(parent.queue), id: fromKeyString(parent.id) }),
     );
   if (queue.waits.waitCount(id) > 0) {
-    const waits = waitsJson(queue, id, valueOf);
+    const waits = waitsJson(id, [...queue.waits.endedOf(id), ...queue.waits.pendingOf(id)], valueOf);
     if (waits === null) fields.set('waitsOmitted', 'true');
     else fields.set('waits', waits);
   }
@@ -80,11 +80,27 @@ export function notesForWorker(
   );
 }
 
-/** Returns the job's waits as a JSON object, or null if they have no chance to fit. */
-function waitsJson(queue: QueueIndex, id: string, valueOf: (key: string) => Uint8Array): string | null {
+/** The notes of a suspended job in a listing: its progress, and the waits that are pending. */
+export function notesOfSuspended(
+  queue: QueueIndex,
+  id: string,
+  storedNotes: Uint8Array,
+  valueOf: (key: string) => Uint8Array,
+): Uint8Array {
+  const waits = waitsJson(id, queue.waits.pendingOf(id), valueOf);
+  if (waits === null) return storedNotes;
+  return encodeIfFits(jsonMembers(asBuffer(storedNotes).toString()).set('waits', waits)) ?? storedNotes;
+}
+
+/** Returns these waits of the job as a JSON object, or null if they have no chance to fit. */
+function waitsJson(
+  id: string,
+  waits: readonly { readonly name: string; readonly revision: number }[],
+  valueOf: (key: string) => Uint8Array,
+): string | null {
   const members: [name: string, json: string][] = [];
   let length = 0;
-  for (const { name, revision } of [...queue.waits.endedOf(id), ...queue.waits.pendingOf(id)]) {
+  for (const { name, revision } of waits) {
     const value = asBuffer(valueOf(waitKey(id, name)));
     length += name.length + value.length;
     if (length > VALUE_BYTES_MAX) return null;

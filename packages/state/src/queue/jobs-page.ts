@@ -37,7 +37,7 @@ import { valueOf } from '../kv/kv-record.js';
 import { type IndexedJob, stateKeyOf } from './indexed-job.js';
 import { cursorOf, jobsFrom } from './job-cursor.js';
 import { byPosition } from './job-lists.js';
-import { notesForWorker } from './job-notes.js';
+import { notesForWorker, notesOfSuspended } from './job-notes.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, toKeyString, isId, prefixOf } from './queue-keys.js';
 import { parseJsonFields, asNonNegativeInteger, RESULT_FIELD, resultOfDone } from './records.js';
@@ -180,6 +180,8 @@ class JobReader {
     const readValue = (key: string): Uint8Array => (detail === 'no contents' ? EMPTY : this.valueOf(key));
     const { tries, hasNotes } = queue.extras.get(id);
     const storedNotes = (): Uint8Array => (hasNotes ? readValue(`notes/${id}`) : EMPTY);
+    const listedNotes = (): Uint8Array =>
+      state === 'suspended' ? notesOfSuspended(queue, id, storedNotes(), readValue) : storedNotes();
     const hasStarted = state !== 'waiting' && state !== 'delayed';
     const job: StoredJob = {
       id: fromKeyString(id),
@@ -189,7 +191,7 @@ class JobReader {
       attempt: Math.min((tries ?? 0) + (hasStarted ? 1 : 0), Number.MAX_SAFE_INTEGER),
       claim: indexed.state === 'running' ? indexed.claim : 0,
       notes:
-        detail === 'with steps' && state !== 'done' ? notesForWorker(queue, id, readValue) : storedNotes(),
+        detail === 'with steps' && state !== 'done' ? notesForWorker(queue, id, readValue) : listedNotes(),
       ...this.outcome(indexed, readValue),
     };
     if (bytesOf(job) <= JOB_BYTES_MAX) return job;

@@ -24,6 +24,7 @@ import { SCHEDULE_OPERATIONS } from './operations/schedules.js';
 import { TRACING_OPERATIONS } from './operations/tracing.js';
 import { TRANSACTION_OPERATIONS } from './operations/transactions.js';
 import { WORKER_OPERATIONS } from './operations/workers.js';
+import { WORKFLOW_OPERATIONS } from './operations/workflows.js';
 import { INTRODUCTION, TAGS } from './overview.js';
 
 const OPERATIONS = [
@@ -36,6 +37,7 @@ const OPERATIONS = [
   JOURNAL_OPERATIONS,
   QUEUE_OPERATIONS,
   WORKER_OPERATIONS,
+  WORKFLOW_OPERATIONS,
   SCHEDULE_OPERATIONS,
   CLUSTER_OPERATIONS,
   AUTH_OPERATIONS,

@@ -1,6 +1,6 @@
 /** Describes the operations of worker-routes.ts. */
 import { LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, TIMEOUT_MS_MAX } from '@kvd/protocol';
-import { component, integer, object, string } from '../json-schema.js';
+import { boolean, component, integer, object, string } from '../json-schema.js';
 import { json, type Operations } from '../operation.js';
 import { TIMEOUT_HEADER } from '../parameters.js';
 import {
@@ -13,7 +13,7 @@ import {
   QUEUE_IN_PATH,
 } from '../schemas/job.js';
 
-const CLAIM = {
+export const CLAIM = {
   claim: string('Identifies this attempt. `takeJob` returns it, and later requests pass it back.'),
 };
 const TTL = { ttlMs: integer('The time for which the claim is valid, in ms.') };
@@ -33,7 +33,7 @@ const CLAIMED_JOB = component(
     },
   ),
 );
-const ENDED_ATTEMPT = component(
+export const ENDED_ATTEMPT = component(
   'EndedAttempt',
   'The state of a job after an attempt.',
   object({ id: string(), state: JOB_STATE }),
@@ -45,7 +45,7 @@ const RENEWED_CLAIM = component(
 );
 
 /** What all requests about a claimed job have in common. */
-const CLAIMED = {
+export const CLAIMED = {
   tag: 'workers',
   path: JOB_IN_PATH,
   requiredQuery: CLAIM,
@@ -81,6 +81,7 @@ export const WORKER_OPERATIONS: Operations = {
     ...CLAIMED,
     operationId: 'failJob',
     summary: 'Fail the current attempt',
+    query: { permanent: boolean('Fail the job without further attempts.') },
     body: jobBody('The error.'),
     responses: {
       200: json('The job will be retried, or has failed if this was its last attempt.', ENDED_ATTEMPT),

@@ -7,7 +7,17 @@ import {
   JOB_PRIORITY_MAX,
   LISTED_STATES,
 } from '@kvd/protocol';
-import { anyJson, boolean, component, enumOf, integer, object, type Schema, string } from '../json-schema.js';
+import {
+  anyJson,
+  boolean,
+  component,
+  enumOf,
+  integer,
+  mapOf,
+  object,
+  type Schema,
+  string,
+} from '../json-schema.js';
 import { type Body, json } from '../operation.js';
 
 export const QUEUE_IN_PATH = { queue: string('The name of the queue.') };
@@ -25,6 +35,8 @@ export const JOB_OPTIONS = {
   backoffMs: duration(
     `The delay before the second attempt, in ms. It doubles with each attempt. Default: ${DEFAULT_JOB_BACKOFF_MS}.`,
   ),
+  maxBackoffMs: duration('The longest delay between two attempts, in ms. Default: one day.'),
+  group: string('Jobs of the same group run one at a time, in the order in which they were added.'),
   priority: integer(
     'Jobs with a higher priority run first. Default: 0.',
     -JOB_PRIORITY_MAX,
@@ -38,6 +50,8 @@ export const JOB_OPTIONS = {
 export const JOB_PARAMETERS = {
   attempts: JOB_OPTIONS.attempts,
   backoff_ms: JOB_OPTIONS.backoffMs,
+  max_backoff_ms: JOB_OPTIONS.maxBackoffMs,
+  group: JOB_OPTIONS.group,
   priority: JOB_OPTIONS.priority,
   attempt_timeout_ms: JOB_OPTIONS.attemptTimeoutMs,
   keep_ms: JOB_OPTIONS.keepMs,
@@ -54,6 +68,32 @@ export function jobBody(description: string): Body {
 
 export const JOB_STATE = component('JobState', 'The state of a job.', enumOf(LISTED_STATES));
 
+const JOB_REFERENCE = component(
+  'JobReference',
+  'Identifies a job.',
+  object({ queue: string(), id: string() }),
+);
+
+export const JOB_WAIT = component(
+  'JobWait',
+  'A sleep of a job, or its wait for a signal or a child job. It is pending until it has an `outcome`.',
+  object(
+    { revision: integer('The revision at which the wait began or, if it has an outcome, ended.') },
+    {
+      sinceMs: integer('When the wait began, in ms since 1970.'),
+      untilMs: integer('When the sleep ends or the wait times out, in ms since 1970.'),
+      signal: string('The name of the signal that ends the wait.'),
+      child: JOB_REFERENCE,
+      endMs: integer('When the wait ended, in ms since 1970.'),
+      outcome: enumOf(
+        ['signal', 'timeout', 'done', 'failed', 'canceled', 'duplicate'],
+        'A sleep ends with `timeout`. `duplicate` means that the child was not added, because its id was taken.',
+      ),
+      value: anyJson('The data of the signal, or the result or the error of the child.'),
+    },
+  ),
+);
+
 export const JOB_FIELDS = {
   id: string(),
   state: JOB_STATE,
@@ -62,6 +102,13 @@ export const JOB_FIELDS = {
 export const JOB_DETAILS = {
   data: anyJson('The data with which the job was added.'),
   attempts: integer('The maximum number of attempts.'),
+  group: string('The group of the job.'),
+  parent: JOB_REFERENCE,
+  waits: mapOf(
+    JOB_WAIT,
+    'The waits of the job, by name. A listing has only the pending waits of suspended jobs.',
+  ),
+  waitsOmitted: boolean('True if `waits` is incomplete, because the waits take more than 64 MiB.'),
   progress: anyJson('The progress that a worker last reported.'),
   result: anyJson('The result of a finished job.'),
   error: anyJson('The error of the last failed attempt.'),

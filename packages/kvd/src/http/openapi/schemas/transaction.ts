@@ -47,7 +47,19 @@ const CONDITION = component(
   ),
 );
 
-const OPERATION = component(
+const JOB = { queue: string(), id: string() };
+const WAIT = {
+  ...JOB,
+  claim: integer('Only if the job is running under this claim. 0 matches any claim.'),
+  name: string('The name of the wait. A wait that the job already has is not added again.'),
+};
+const ENQUEUE = component(
+  'TxnEnqueue',
+  'Adds a job to a queue.',
+  closedObject({ queue: string(), data: anyJson('The data of the job.') }, JOB_OPTIONS),
+);
+
+export const OPERATION = component(
   'TxnOperation',
   'One operation of a transaction.',
   oneProperty({
@@ -79,16 +91,34 @@ const OPERATION = component(
       'Appends an entry to a journal.',
       closedObject({ journal: string() }, VALUE),
     ),
-    enqueue: component(
-      'TxnEnqueue',
-      'Adds a job to a queue.',
-      closedObject({ queue: string(), data: anyJson('The data of the job.') }, JOB_OPTIONS),
+    enqueue: ENQUEUE,
+    signal: component(
+      'TxnSignal',
+      'Sends a signal to a job.',
+      closedObject(
+        { ...JOB, name: string('The name of the signal.') },
+        { data: anyJson('The data of the signal.') },
+      ),
+    ),
+    cancel: component('TxnCancel', 'Cancels a job and its child jobs.', closedObject(JOB)),
+    wait: component(
+      'TxnWait',
+      'Makes a running job wait for a signal, for a time, or for whichever comes first.',
+      closedObject(WAIT, {
+        signal: string('The name of the signal.'),
+        timeoutMs: integer('The wait ends after this many ms at the latest.', 0, JOB_DELAY_MS_MAX),
+      }),
+    ),
+    call: component(
+      'TxnCall',
+      'Adds a child job, and makes a running job wait for its end.',
+      closedObject({ ...WAIT, child: ENQUEUE }),
     ),
     moveJob: component(
       'TxnMoveJob',
       'Ends a job, or moves it to another state.',
       closedObject(
-        { queue: string(), id: string(), to: enumOf(['waiting', 'delayed', 'failed', 'done']) },
+        { ...JOB, to: enumOf(['waiting', 'delayed', 'failed', 'done', 'suspended']) },
         {
           claim: integer('Only if the job is running under this claim.'),
           delayMs: integer('For `delayed`: the time until the next attempt.', 0, JOB_DELAY_MS_MAX),
@@ -122,6 +152,9 @@ export const OPERATION_RESULTS = arrayOf(
         append: integer('The index of the new journal entry.'),
         enqueue: ADDED_JOB,
         moveJob: boolean('Whether the job was moved.'),
+        signal: boolean('False if the job does not exist, or is done.'),
+        cancel: boolean('False if the job does not exist, or is done.'),
+        wait: boolean('For `wait` and `call`: whether the wait was added.'),
       },
     ),
   ),

@@ -20,8 +20,11 @@ import {
   prefixEnd,
   STRICT_QUEUES_VERSION,
   type StoredJob,
+  type TxnOperation,
+  type TxnParts,
   writeJson,
 } from '@kvd/protocol';
+import type { SuccessResult } from '../../mutations.js';
 import type { QueueCall } from './queue-call.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
@@ -50,35 +53,51 @@ export function storeProgress(queue: QueueCall, job: StoredJob, progress: string
   return updateNotes(queue, job, (notes) => notes.set('progress', progress));
 }
 
-/** Stores the result of a step. The first stored result wins. */
-export async function storeStep(
-  queue: QueueCall,
-  job: StoredJob,
-  name: string,
-  result: string,
-): Promise<HttpResponse> {
-  if ((await stepsOf(queue, job)).has(name)) return jsonResponse(200, { id: job.id });
-  if (!(await hasStepKeys(queue)))
-    return updateNotes(queue, job, (notes) => {
-      const steps = jsonMembers(notes.get('steps') ?? '');
-      if (!steps.has(name)) notes.set('steps', joinJsonMembers(steps.set(name, result)));
-    });
-  const stepNumber = Number(jsonMembersOf(job.notes).get('storedSteps') ?? 0) + 1;
-  if (stepNumber > JOB_STEPS_MAX)
-    throw new KvdError('KVD_TOO_LARGE', `a job can have at most ${JOB_STEPS_MAX} steps`);
-  const value = joinJsonMembers(Object.entries({ name: writeJson(name, 'name'), result }));
-  // 0: the step's key must not exist yet.
-  return putUnlessChanged(queue, job, queue.keys.step(job.id, stepNumber), value, 0);
+interface NewStep {
+  readonly name: string;
+  /** JSON. */
+  readonly result: string;
+  /** Operations that commit together with the step. They require a cluster that has step keys. */
+  readonly operations: readonly TxnOperation[];
 }
 
-/** Whether the cluster version allows storing each step under its own key. */
-async function hasStepKeys({ call }: QueueCall): Promise<boolean> {
-  try {
-    return (await call.read('cluster-version', { type: 'cluster-version' })).version >= STRICT_QUEUES_VERSION;
-  } catch (error) {
-    // This error code means that the cluster version is too old even for this request.
-    if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return false;
-    throw error;
+type Committed = Extract<SuccessResult, { type: 'txn' }>;
+
+/**
+ * Stores a step, unless the job has one with this name. Returns the result of the transaction that wrote the step's
+ * key, or null if there was none. `readJob` returns the job if the worker still holds it, and throws otherwise.
+ *
+ * Rule: a step's operations are applied at most once.
+ * Why: the step takes the number after the last one that was read, and only if that key is absent. So the transaction
+ *   fails if any step, such as a copy of this one, has been stored since the read.
+ */
+export async function storeStep(
+  queue: QueueCall,
+  readJob: () => Promise<StoredJob>,
+  { name, result, operations }: NewStep,
+): Promise<Committed | null> {
+  const value = joinJsonMembers(Object.entries({ name: writeJson(name, 'name'), result }));
+  for (let takenNumber = 0; ; ) {
+    const job = await readJob();
+    if ((await stepsOf(queue, job)).has(name)) return null;
+    if (!(await queue.hasClusterVersion(STRICT_QUEUES_VERSION))) {
+      await updateNotes(queue, job, (notes) => {
+        const steps = jsonMembers(notes.get('steps') ?? '');
+        if (!steps.has(name)) notes.set('steps', joinJsonMembers(steps.set(name, result)));
+      });
+      return null;
+    }
+    const stepNumber = Number(jsonMembersOf(job.notes).get('storedSteps') ?? 0) + 1;
+    if (stepNumber > JOB_STEPS_MAX)
+      throw new KvdError('KVD_TOO_LARGE', `a job can have at most ${JOB_STEPS_MAX} steps`);
+    // Only another step is a reason to try again.
+    if (stepNumber <= takenNumber) throw modifiedConcurrently(job);
+    const key = queue.keys.step(job.id, stepNumber);
+    const committed = await queue.mutate(
+      putUnlessChanged(queue, job, { key, value, modRevision: 0 }, operations),
+    );
+    if (committed.type === 'txn' && committed.succeeded) return committed;
+    takenNumber = stepNumber;
   }
 }
 
@@ -92,30 +111,33 @@ async function updateNotes(
   const { entry } = await queue.call.read('entry', { type: 'get', key: Buffer.from(key), revision: 0 });
   const notes = entry === null ? new Map<string, string>() : jsonMembersOf(entry.value);
   change(notes);
-  return putUnlessChanged(queue, job, key, joinJsonMembers(notes), entry?.modRevision ?? 0);
+  const put = { key, value: joinJsonMembers(notes), modRevision: entry?.modRevision ?? 0 };
+  if (!(await queue.commit(putUnlessChanged(queue, job, put)))) throw modifiedConcurrently(job);
+  return jsonResponse(200, { id: job.id });
 }
 
 /**
- * Puts `key` only if the worker still holds the job (its `claim` identifies this dispatch of the job), and if the key's
- * mod revision is still `modRevision` (0: the key is absent).
+ * The transaction that applies `operations` and puts `key`, only if the worker still holds the job (its `claim`
+ * identifies this dispatch of the job), and if the key's mod revision is still `modRevision` (0: the key is absent).
  */
-async function putUnlessChanged(
+function putUnlessChanged(
   queue: QueueCall,
   { id, claim }: StoredJob,
-  key: string,
-  value: string,
-  modRevision: number,
-): Promise<HttpResponse> {
-  const claimedPut = queue.keys.ifClaimed(id, claim, op.put(key, value));
+  { key, value, modRevision }: { readonly key: string; readonly value: string; readonly modRevision: number },
+  operations: readonly TxnOperation[] = [],
+): TxnParts & { readonly type: 'txn' } {
+  const claimedPut = queue.keys.ifClaimed(id, claim, ...operations, op.put(key, value));
   const unchangedSinceRead: Compare = {
     key: Buffer.from(key),
     target: 'mod-revision',
     comparison: '=',
     number: modRevision,
   };
-  if (await queue.commit({ ...claimedPut, compares: [...claimedPut.compares, unchangedSinceRead] }))
-    return jsonResponse(200, { id });
-  throw new KvdError(
+  return { type: 'txn', ...claimedPut, compares: [...claimedPut.compares, unchangedSinceRead] };
+}
+
+function modifiedConcurrently({ id }: StoredJob): KvdError {
+  return new KvdError(
     'KVD_UNAVAILABLE',
     `job '${id}' was modified concurrently; retry the request`,
     'not-done',

@@ -12,10 +12,11 @@ import {
   QueueKeys,
   readPlainText,
   type TxnParts,
+  WORKFLOWS_VERSION,
 } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';
 import { type Mutation, prepareMutation, sendMutation, type SuccessResult } from '../../mutations.js';
-import { percentDecode, type Query } from '../../query.js';
+import { badRequest, percentDecode, type Query } from '../../query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 
 export class QueueCall {
@@ -70,6 +71,30 @@ export class QueueCall {
     return call.read('jobs', request, call.request.socket);
   }
 
+  /** Whether the cluster has at least this version, which must be 7 or higher. */
+  async hasClusterVersion(version: number): Promise<boolean> {
+    try {
+      return (await this.call.read('cluster-version', { type: 'cluster-version' })).version >= version;
+    } catch (error) {
+      // The cluster version is too old even for this request.
+      if (isVersionTooLow(error)) return false;
+      throw error;
+    }
+  }
+
+  /**
+   * Guards a feature that is written with ordinary operations, which an older cluster would accept and then ignore.
+   * @throws KvdError KVD_LEVEL_TOO_LOW
+   */
+  async requireWorkflows(feature: string): Promise<void> {
+    if (await this.hasClusterVersion(WORKFLOWS_VERSION)) return;
+    throw new KvdError(
+      'KVD_LEVEL_TOO_LOW',
+      `${feature} requires cluster version ${WORKFLOWS_VERSION}: upgrade all replicas, and finalize the upgrade`,
+      'not-done',
+    );
+  }
+
   /**
    * Commits the transaction and responds with `json`.
    * @param resourceName such as 'job'. If given, a transaction whose compares fail gets 404, "there is no job …".
@@ -112,6 +137,16 @@ export class QueueCall {
 }
 
 const succeeded = (result: SuccessResult): boolean => result.type === 'txn' && result.succeeded;
+
+export const isVersionTooLow = (error: unknown): boolean =>
+  error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW';
+
+/** @throws KvdError KVD_BAD_REQUEST if the parameter is missing or empty. `meaning` describes it in the message. */
+export function requiredText(query: Query, name: string, meaning: string): string {
+  const text = query.utf8(name);
+  if (text === undefined || text === '') throw badRequest(`${meaning} is missing: add the parameter ${name}`);
+  return text;
+}
 
 /** A 200 response whose body is already JSON text. */
 export const rawJsonResponse = (json: string): HttpResponse => ({

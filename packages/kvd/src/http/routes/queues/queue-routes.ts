@@ -1,6 +1,6 @@
 /**
  * The HTTP routes for queues and schedules: enqueuing, inspecting and managing jobs. The routes for workers are in
- * worker-routes.ts.
+ * worker-routes.ts and workflow-routes.ts.
  *
  * A schedule adds a job to its queue repeatedly, by cron expression or interval, like a BullMQ job scheduler. Queues
  * and schedules are stored as ordinary keys. Methods such as `queue.keys.retry(id)` only build a transaction on those
@@ -12,7 +12,6 @@
  */
 import {
   checkUnambiguousZone,
-  type EnqueueOptions,
   JOB_PAGE_MAX,
   jobJson,
   type JobsPage,
@@ -31,21 +30,15 @@ import {
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
 import { prepareMutation } from '../../mutations.js';
-import { CONSISTENCY_PARAMETERS, type Query } from '../../query.js';
-import { QueueCall, rawJsonResponse } from './queue-call.js';
+import { CONSISTENCY_PARAMETERS } from '../../query.js';
+import { getConcurrency, runJobNow, setConcurrency, signalJob } from './control-routes.js';
+import { ENQUEUE_PARAMETERS, JOB_PARAMETERS, readJobOptions } from './job-options.js';
+import { omittedWaitsOf } from './job-waits.js';
+import { isVersionTooLow, QueueCall, rawJsonResponse } from './queue-call.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 import { failJob, finishJob, keepJobAlive, setJobProgress, storeJobStep, takeJob } from './worker-routes.js';
-
-/** Maps the query parameters of jobs and schedules to their options. */
-const JOB_PARAMETERS = {
-  attempts: 'attempts',
-  backoff_ms: 'backoffMs',
-  priority: 'priority',
-  attempt_timeout_ms: 'attemptTimeoutMs',
-  keep_ms: 'keepMs',
-} as const;
-const ENQUEUE_PARAMETERS = { delay_ms: 'delayMs', start_ms: 'startMs', ...JOB_PARAMETERS } as const;
+import { addJobWait, callChildJob, suspendJob, transactJobStep } from './workflow-routes.js';
 
 type QueueHandler = (queue: QueueCall) => Promise<HttpResponse | void>;
 
@@ -58,16 +51,24 @@ const QUEUE_HANDLERS: Readonly<Record<string, QueueHandler>> = {
   'POST /resume': (queue) => setPaused(queue, false),
   'POST /limit': setRateLimit,
   'POST /retry': retryAll,
+  'GET /settings/concurrency': getConcurrency,
+  'POST /settings/concurrency': setConcurrency,
   'GET /ID': getJob,
   'DELETE /ID': (queue) =>
     // `cancellationReason` makes the history record the deletion as a cancellation.
     queue.commitAndRespond(queue.keys.remove(queue.id), { id: queue.id }, 'job', cancellationReason),
   'POST /ID/retry': retryJob,
+  'POST /ID/signal': signalJob,
+  'POST /ID/run-now': runJobNow,
   'POST /ID/finish': finishJob,
   'POST /ID/fail': failJob,
   'POST /ID/progress': setJobProgress,
   'POST /ID/step': storeJobStep,
   'POST /ID/keep-alive': keepJobAlive,
+  'POST /ID/transact': transactJobStep,
+  'POST /ID/wait': addJobWait,
+  'POST /ID/call': callChildJob,
+  'POST /ID/suspend': suspendJob,
 };
 const SCHEDULE_HANDLERS: Readonly<Record<string, QueueHandler>> = {
   GET: listSchedules,
@@ -106,7 +107,7 @@ async function getJob(queue: QueueCall): Promise<HttpResponse> {
   const waitMs = queue.query('wait_ms').integer('wait_ms', 1, TIMEOUT_MS_MAX);
   // For a single job, `after` acts as a flag: nonzero makes the read wait until the job has ended.
   const { jobs, next } = await queue.readJobs(waitMs === undefined ? {} : { after: 1, timeoutMs: waitMs });
-  if (jobs[0] !== undefined) return rawJsonResponse(jobJson(jobs[0]));
+  if (jobs[0] !== undefined) return rawJsonResponse(jobJson(jobs[0], await omittedWaitsOf(queue, jobs[0])));
   // With no job in the result, `next` is null if the job does not exist, and set if the wait timed out.
   return next === null
     ? queue.notFound('job')
@@ -121,7 +122,10 @@ async function listJobs(queue: QueueCall): Promise<void> {
   const maxJobs = query.limit() || Number.POSITIVE_INFINITY;
   const consistency = query.consistency();
   // This read only provides the revision for the response header, and fails before the response has begun.
-  const { revision } = await queue.readJobs(consistency);
+  const { revision } = await queue.readJobs({
+    ...consistency,
+    ...(state === 'suspended' && { of: state, limit: 1 }),
+  });
   await sendJsonLines(queue.call, revision, async function* lines() {
     let remaining = maxJobs;
     for (const jobState of state === undefined ? LISTED_STATES : [state])
@@ -143,7 +147,14 @@ async function* pagesOf(
 ): AsyncGenerator<readonly StoredJob[]> {
   // The cursor is '' for the first page, and null after the last. A request carries it in the field `name`.
   for (let cursor: string | null = ''; cursor !== null; ) {
-    const page: JobsPage = await queue.readJobs({ of: jobState, name: cursor, ...overrides });
+    const page: JobsPage | null = await queue
+      .readJobs({ of: jobState, name: cursor, ...overrides })
+      .catch((error: unknown) => {
+        // A cluster that is too old to list suspended jobs has none.
+        if (jobState === 'suspended' && isVersionTooLow(error)) return null;
+        throw error;
+      });
+    if (page === null) return;
     yield page.jobs;
     cursor = page.next;
   }
@@ -151,9 +162,9 @@ async function* pagesOf(
 
 /** The body is the job data: JSON, or else a string. */
 async function addJob(queue: QueueCall): Promise<HttpResponse> {
-  const query = queue.query('id', ...Object.keys(ENQUEUE_PARAMETERS));
+  const query = queue.query(...Object.keys(ENQUEUE_PARAMETERS));
   const mutate = prepareMutation(queue.call);
-  const options = { ...readJobOptions(query, ENQUEUE_PARAMETERS), id: query.bytes('id')?.toString() };
+  const options = readJobOptions(query, ENQUEUE_PARAMETERS);
   const enqueue = op.enqueue(queue.keys.queue, (await queue.body()) ?? null, options);
   return mutate({ type: 'txn', compares: [], success: [enqueue], failure: [] }, (result) => {
     const [enqueueResult] = result.type === 'txn' ? result.results : [];
@@ -162,19 +173,6 @@ async function addJob(queue: QueueCall): Promise<HttpResponse> {
       enqueueResult?.type === 'enqueued' ? { id: enqueueResult.id, added: enqueueResult.added } : {},
     );
   });
-}
-
-function readJobOptions(
-  query: Query,
-  optionByParameter: Readonly<Record<string, keyof EnqueueOptions>>,
-): EnqueueOptions {
-  const entries = Object.entries(optionByParameter).flatMap(([name, option]) => {
-    const value = query.bytes(name)?.toString();
-    if (value === undefined) return [];
-    if (!/^-?\d{1,16}$/.test(value)) throw new KvdError('KVD_BAD_REQUEST', `${name} must be an integer`);
-    return [[option, Number(value)]];
-  });
-  return Object.fromEntries(entries) as EnqueueOptions;
 }
 
 /** Retries a failed job, with its attempts reset. */
@@ -233,13 +231,10 @@ async function putSchedule(queue: QueueCall): Promise<HttpResponse> {
   const [cron, timeZone] = ['cron', 'time_zone'].map((name) => query.bytes(name)?.toString());
   const timetable = { cron, timeZone, everyMs: query.integer('every_ms', 1, Number.MAX_SAFE_INTEGER) };
   const data = (await queue.body()) ?? null;
-  const upsert = keys.schedule(
-    id,
-    timetable as Timetable,
-    data,
-    readJobOptions(query, JOB_PARAMETERS),
-    Date.now(),
-  );
+  const options = readJobOptions(query, JOB_PARAMETERS);
+  const upsert = keys.schedule(id, timetable as Timetable, data, options, Date.now());
+  if (options.group !== undefined || options.maxBackoffMs !== undefined)
+    await queue.requireWorkflows('a schedule with group or max_backoff_ms');
   const key = Buffer.from(keys.keyOf('schedule', id));
   const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0 });
   const storedSchedule = entry === null ? undefined : Buffer.from(entry.value).toString();

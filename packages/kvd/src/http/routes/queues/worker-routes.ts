@@ -36,6 +36,7 @@ import {
   writeJson,
 } from '@kvd/protocol';
 import { stepsOf, storeProgress, storeStep } from './job-notes.js';
+import { omittedWaitsOf } from './job-waits.js';
 import { sendIdempotent } from '../../mutations.js';
 import { type QueueCall, rawJsonResponse } from './queue-call.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
@@ -78,7 +79,7 @@ function hasAttemptLeft(job: StoredJob): boolean {
   return countedAttempt(job) <= recordOf(job).attempts;
 }
 
-/** The response that delivers a job, with its claim and the stored results of its steps. */
+/** The response that delivers a job, with its claim, its waits and the stored results of its steps. */
 async function claimedJobResponse(
   queue: QueueCall,
   job: StoredJob,
@@ -86,7 +87,8 @@ async function claimedJobResponse(
 ): Promise<HttpResponse> {
   const stepResults = await stepsOf(queue, job);
   const steps = stepResults.size === 0 ? undefined : new JsonText(joinJsonMembers(stepResults));
-  return rawJsonResponse(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs, steps }));
+  const waits = await omittedWaitsOf(queue, job);
+  return rawJsonResponse(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs, steps, ...waits }));
 }
 
 /**
@@ -157,7 +159,7 @@ interface ClaimedJob {
  * Returns the job that the request's claim refers to. An attempt that has timed out is failed here.
  * @throws KvdError KVD_LOCK_LOST
  */
-async function requireClaimedJob(queue: QueueCall, query = queue.query('claim')): Promise<ClaimedJob> {
+export async function requireClaimedJob(queue: QueueCall, query = queue.query('claim')): Promise<ClaimedJob> {
   const claimText = query.bytes('claim')?.toString() ?? '';
   const [, claim, lease] = /^(\d{1,16})\.(\d{1,16})$/.exec(claimText) ?? [];
   if (lease === undefined)
@@ -178,14 +180,14 @@ async function requireClaimedJob(queue: QueueCall, query = queue.query('claim'))
   throw claimLostError(queue);
 }
 
-const claimLostError = ({ id }: QueueCall): KvdError =>
+export const claimLostError = ({ id }: QueueCall): KvdError =>
   new KvdError(
     'KVD_LOCK_LOST',
     `job '${id}' is no longer claimed by this worker: the claim expired, or the job was canceled`,
   );
 
 /** Releases the job, revokes the temporary worker's lease and builds the response. */
-async function endAttempt(
+export async function endAttempt(
   queue: QueueCall,
   { job, lease }: ClaimedJob,
   transition: JobTransition,
@@ -203,12 +205,15 @@ export async function finishJob(queue: QueueCall): Promise<HttpResponse> {
   return endAttempt(queue, claimed, { to: 'done', value, keepMs: recordOf(claimed.job).keepMs ?? 0 });
 }
 
-/** POST …/ID/fail?claim=C. The body is the error. */
+/** POST …/ID/fail?claim=C[&permanent]. The body is the error. A permanent failure is not retried. */
 export async function failJob(queue: QueueCall): Promise<HttpResponse> {
+  const query = queue.query('claim', 'permanent');
+  const isPermanent = query.flag('permanent');
   const body = (await queue.body()) ?? 'it failed';
-  const claimed = await requireClaimedJob(queue);
+  const claimed = await requireClaimedJob(queue, query);
   const error = typeof body === 'string' ? body : body.text;
-  const failure = afterFailure(recordOf(claimed.job), countedAttempt(claimed.job), error);
+  const record = recordOf(claimed.job);
+  const failure = afterFailure(record, isPermanent ? record.attempts : countedAttempt(claimed.job), error);
   // If the error text exceeds the token's storage quota, only its beginning is stored.
   return failWithinQuota(failure, (transition) => endAttempt(queue, claimed, transition));
 }
@@ -237,5 +242,7 @@ export async function storeJobStep(queue: QueueCall): Promise<HttpResponse> {
   if (name === undefined)
     throw new KvdError('KVD_BAD_REQUEST', 'the step name is missing: add it as in &name=charge');
   const result = writeJson((await queue.body()) ?? null, 'result');
-  return storeStep(queue, (await requireClaimedJob(queue, query)).job, name, result);
+  const readJob = async (): Promise<StoredJob> => (await requireClaimedJob(queue, query)).job;
+  await storeStep(queue, readJob, { name, result, operations: [] });
+  return jsonResponse(200, { id: queue.id });
 }

@@ -1,0 +1,63 @@
+/** The HTTP routes that send a signal to a job, run a job now, and set or show a queue's concurrency limits. */
+import { DEFAULT_QUEUE_CONCURRENCY, op, parseRecordJson, type QueueConcurrency } from '@kvd/protocol';
+import { prepareMutation } from '../../mutations.js';
+import { CONSISTENCY_PARAMETERS } from '../../query.js';
+import { type HttpResponse, jsonResponse } from '../../respond.js';
+import { type QueueCall, requiredText } from './queue-call.js';
+
+/** POST …/ID/signal?name=N. The body is the signal's data. */
+export async function signalJob(queue: QueueCall): Promise<HttpResponse> {
+  const name = requiredText(queue.query('name'), 'name', 'the name of the signal');
+  const mutate = prepareMutation(queue.call);
+  const signal = op.signal(queue.keys.queue, queue.id, name, await queue.body());
+  return mutate({ type: 'txn', compares: [], success: [signal], failure: [] }, (result) => {
+    const [first] = result.type === 'txn' ? result.results : [];
+    const isSignaled = first?.type === 'job-signaled' && first.signaled;
+    return isSignaled ? jsonResponse(200, { id: queue.id }) : queue.notFound('unfinished job');
+  });
+}
+
+/** POST …/ID/run-now: ends the delay of a job, or its earliest sleep. */
+export async function runJobNow(queue: QueueCall): Promise<HttpResponse> {
+  queue.query();
+  const { keys, id } = queue;
+  const mutate = prepareMutation(queue.call);
+  await queue.requireWorkflows('running a job now');
+  // The same move would take a running job from its worker, and retry a failed one.
+  const compares = (['running', 'failed'] as const).map(
+    (kind) => ({ key: Buffer.from(keys.keyOf(kind, id)), target: 'exists', exists: false }) as const,
+  );
+  const move = op.moveJob(keys.queue, id, 'waiting');
+  return mutate({ type: 'txn', compares, success: [move], failure: [] }, (result) => {
+    const [first] = result.type === 'txn' ? result.results : [];
+    const isMoved = first?.type === 'job-moved' && first.moved;
+    return isMoved ? jsonResponse(200, { id }) : queue.notFound('delayed or sleeping job');
+  });
+}
+
+/** POST …/settings/concurrency[?total=N][&per_group=N]. A limit that is left out returns to its default. */
+export async function setConcurrency(queue: QueueCall): Promise<HttpResponse> {
+  const query = queue.query('total', 'per_group');
+  const limits: QueueConcurrency = {
+    total: query.integer('total') ?? DEFAULT_QUEUE_CONCURRENCY.total,
+    perGroup: query.integer('per_group') ?? DEFAULT_QUEUE_CONCURRENCY.perGroup,
+  };
+  await queue.requireWorkflows('a concurrency limit');
+  return queue.commitAndRespond(queue.keys.concurrency(limits), limits);
+}
+
+/** GET …/settings/concurrency. The path has two segments, because a single one would be the id of a job. */
+export async function getConcurrency(queue: QueueCall): Promise<HttpResponse> {
+  const consistency = queue.query(...CONSISTENCY_PARAMETERS).consistency();
+  const key = Buffer.from(`${queue.keys.prefix}concurrency`);
+  const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0, ...consistency });
+  const stored = (parseRecordJson(Buffer.from(entry?.value ?? []).toString()) ?? {}) as Record<
+    string,
+    unknown
+  >;
+  const limitOf = (name: keyof QueueConcurrency): number | null => {
+    const value = stored[name];
+    return Number.isSafeInteger(value) && Number(value) > 0 ? Number(value) : DEFAULT_QUEUE_CONCURRENCY[name];
+  };
+  return jsonResponse(200, { total: limitOf('total'), perGroup: limitOf('perGroup') });
+}

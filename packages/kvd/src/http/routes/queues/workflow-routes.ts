@@ -1,0 +1,126 @@
+/**
+ * The HTTP routes with which a worker runs a workflow (WORKFLOWS.md): it adds waits to the job that it holds, suspends
+ * the job, and stores steps that commit with its own data. worker-routes.ts explains claims.
+ *
+ * Rule: repeating a request adds no second wait, child or step.
+ * Why: a handler runs again from its beginning after each suspension, and a worker retries when a response is lost.
+ */
+import {
+  type AddWait,
+  type CallJob,
+  JOB_DELAY_MS_MAX,
+  jsonMembers,
+  op,
+  parseRecordJson,
+  parseTxnBody,
+  readOperationsJson,
+  REQUEST_BYTES_MAX,
+  resultJson,
+  type StoredJob,
+  type WaitTarget,
+} from '@kvd/protocol';
+import { badRequest, type Query } from '../../query.js';
+import { type HttpResponse, jsonResponse } from '../../respond.js';
+import { storeStep } from './job-notes.js';
+import { ENQUEUE_PARAMETERS, readJobOptions } from './job-options.js';
+import { deliveredWaitsOf, readWait } from './job-waits.js';
+import { type QueueCall, rawJsonResponse, requiredText } from './queue-call.js';
+import { claimLostError, endAttempt, requireClaimedJob } from './worker-routes.js';
+
+/** The JSON is larger than the encoded request, which has its own limit. */
+const OPERATIONS_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
+
+/** POST …/ID/wait?claim=C&name=N[&signal=S][&timeout_ms=N]. A wait without a signal is a sleep. */
+export async function addJobWait(queue: QueueCall): Promise<HttpResponse> {
+  const query = queue.query('claim', 'name', 'signal', 'timeout_ms');
+  const signal = query.utf8('signal');
+  const timeoutMs = query.integer('timeout_ms', 0, JOB_DELAY_MS_MAX);
+  if (signal === undefined && timeoutMs === undefined)
+    throw badRequest('a wait needs signal, timeout_ms, or both');
+  return addOnce(queue, query, (target) => op.wait(target, { signal, timeoutMs }));
+}
+
+/** POST …/ID/call?claim=C&name=N&child_queue=Q, and the parameters of adding a job. The body is the child's data. */
+export async function callChildJob(queue: QueueCall): Promise<HttpResponse> {
+  // `id` would be ambiguous beside the parent's id in the path.
+  const { id: _, ...options } = ENQUEUE_PARAMETERS;
+  const parameters = { child_id: 'id', ...options } as const;
+  const query = queue.query('claim', 'name', 'child_queue', ...Object.keys(parameters));
+  const childQueue = requiredText(query, 'child_queue', 'the queue of the child job');
+  const child = op.enqueue(childQueue, (await queue.body()) ?? null, readJobOptions(query, parameters));
+  return addOnce(queue, query, (target) => op.call(target, child));
+}
+
+/** Adds the wait unless the job has it, and responds with its current record. */
+async function addOnce(
+  queue: QueueCall,
+  query: Query,
+  operationFor: (target: WaitTarget) => AddWait | CallJob,
+): Promise<HttpResponse> {
+  const name = requiredText(query, 'name', 'the name of the wait');
+  const { id, claim } = (await requireClaimedJob(queue, query)).job;
+  const operation = operationFor({ queue: queue.keys.queue, id, claim, name });
+  let wait = await readWait(queue, name);
+  if (wait === undefined) {
+    // The state machine adds a wait only once (rule J6), so a concurrent copy of this request does no harm.
+    const isHeld = await queue.commit(queue.keys.ifClaimed(id, claim, operation));
+    wait = isHeld ? await readWait(queue, name) : undefined;
+    if (wait === undefined) throw claimLostError(queue);
+  }
+  if (!isWaitOf(operation, wait))
+    throw badRequest(
+      `job '${id}' already waits for something else under the name '${name}': use another name`,
+    );
+  return rawJsonResponse(wait);
+}
+
+/** False if the stored wait is for another signal or queue, so that its outcome would mislead the worker. */
+function isWaitOf(operation: AddWait | CallJob, wait: string): boolean {
+  const fields = jsonMembers(wait);
+  const signal = parseRecordJson(fields.get('signal') ?? '') ?? null;
+  const childQueue = parseRecordJson(jsonMembers(fields.get('child') ?? '').get('queue') ?? '') ?? null;
+  return operation.type === 'call-job'
+    ? childQueue === operation.queue
+    : childQueue === null && signal === operation.signal;
+}
+
+/** POST …/ID/suspend?claim=C: frees the worker until one of the job's waits ends. */
+export async function suspendJob(queue: QueueCall): Promise<HttpResponse> {
+  const claimed = await requireClaimedJob(queue);
+  await queue.requireWorkflows('suspending a job');
+  // The state machine would requeue the job without using an attempt, and a faulty worker would loop forever.
+  if (hasNothingToWaitFor(claimed.job))
+    throw badRequest(`job '${queue.id}' has no pending wait: add one with wait or call before suspending it`);
+  await endAttempt(queue, claimed, { to: 'suspended' });
+  // The job is requeued at once if a wait has ended since it was taken (rule J4).
+  const [job] = (await queue.readJobs()).jobs;
+  return jsonResponse(200, { id: queue.id, state: job?.state === 'suspended' ? 'suspended' : 'waiting' });
+}
+
+/** True if every wait of the job had already ended when it was taken. */
+function hasNothingToWaitFor(job: StoredJob): boolean {
+  const waits = deliveredWaitsOf(job);
+  if (waits === null) return false;
+  return [...waits.values()]
+    .map((wait) => jsonMembers(wait))
+    .every((fields) => fields.has('outcome') && Number(fields.get('revision')) <= job.claim);
+}
+
+/** POST …/ID/transact?claim=C&name=N. The body is an array of operations, which commit together with the step. */
+export async function transactJobStep(queue: QueueCall): Promise<HttpResponse> {
+  const query = queue.query('claim', 'name');
+  const name = requiredText(query, 'name', 'the name of the step');
+  const operations = readOperationsJson(
+    await queue.call.json(OPERATIONS_BYTES_MAX, parseTxnBody),
+    'operations',
+  );
+  await queue.requireWorkflows('a transactional step');
+  const readJob = async (): Promise<StoredJob> => (await requireClaimedJob(queue, query)).job;
+  const committed = await storeStep(queue, readJob, { name, result: 'null', operations });
+  if (committed === null) return jsonResponse(200, { id: queue.id, applied: false });
+  // The last result is that of the step's own key.
+  const { results } = resultJson({ ...committed, results: committed.results.slice(0, -1) }) as {
+    results: unknown;
+  };
+  return jsonResponse(200, { id: queue.id, applied: true, results });
+}
