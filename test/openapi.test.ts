@@ -197,6 +197,7 @@ for (const [role, id] of Object.entries({ leader, follower })) {
     await api.call('retryFailedJobs', { params: { queue } });
     await api.call('pauseQueue', { params: { queue } });
     await api.call('resumeQueue', { params: { queue } });
+    await api.call('listQueues');
     await api.call('setQueueRateLimit', { params: { queue, jobs: 10, per_ms: 1000 } });
     await api.call('setQueueRateLimit', { params: { queue } });
 

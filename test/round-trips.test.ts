@@ -129,7 +129,7 @@ t.test('job queues', async (t) => {
   await takes(t, 'add a job and await its result', [3, 3], async () =>
     queue.result((await queue.add(null)).id),
   );
-  await takes(t, 'count the jobs', TWO, () => queue.status());
+  await takes(t, 'count the jobs', ONE, () => queue.status());
 });
 
 t.test('a range with too many keys to compare', async (t) => {

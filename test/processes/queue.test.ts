@@ -52,7 +52,7 @@ t.test(
     t.equal(done.size, JOBS);
     for (const { key, text } of [...done.entries()].map((entry) => ({ key: entry.key, text: entry.text() })))
       t.equal(text, '1', `${key} is finished once`);
-    t.same(await queue.status(), { waiting: 0, delayed: 0, running: 0, failed: 0 });
+    t.same(await queue.status(), { waiting: 0, delayed: 0, running: 0, suspended: 0, failed: 0 });
     const left: string[] = [];
     for await (const { key } of kv.scan({ prefix: 'kvd/queue/orders/' })) left.push(key);
     t.same(left, [], 'nothing is left behind');
@@ -69,7 +69,7 @@ t.test('job lifecycle: add, finish, fail, retry, drop, and requeue when the work
   t.same(await queue.add({ n: 9 }, { id: 'a' }), { id: 'a', added: false }, 'there is one already');
   const { id } = await queue.add({ n: 2 });
   await queue.add({ n: 3 }, { delayMs: 3_600_000 });
-  t.same(await queue.status(), { waiting: 2, delayed: 1, running: 0, failed: 0 });
+  t.same(await queue.status(), { waiting: 2, delayed: 1, running: 0, suspended: 0, failed: 0 });
 
   const began: [string, number, number][] = [];
   const handle = async (job: Job<{ readonly n: number }>): Promise<void> => {
@@ -94,7 +94,7 @@ t.test('job lifecycle: add, finish, fail, retry, drop, and requeue when the work
       [id, 2, 1],
     ],
   );
-  t.same(await queue.status(), { waiting: 0, delayed: 1, running: 0, failed: 1 });
+  t.same(await queue.status(), { waiting: 0, delayed: 1, running: 0, suspended: 0, failed: 1 });
   for await (const job of queue.failed())
     t.match(job, { id: 'a', data: { n: 1 }, attempts: 2, error: /no such address/ });
   await queue.retry('a');
@@ -120,7 +120,11 @@ t.test('job lifecycle: add, finish, fail, retry, drop, and requeue when the work
   t.match(await queue.status(), { running: 1 });
   await other.close({ timeoutMs: 1 });
   t.match(job.signal.reason, { code: 'KVD_CLOSED' });
-  t.same(await queue.status(), { waiting: 1, delayed: 1, running: 0, failed: 0 }, 'it is given back');
+  t.same(
+    await queue.status(),
+    { waiting: 1, delayed: 1, running: 0, suspended: 0, failed: 0 },
+    'it is given back',
+  );
   t.throws(() => kv.queue(''), { code: 'KVD_BAD_REQUEST' });
 });
 
@@ -163,7 +167,7 @@ t.test('a job is requeued even if another job has taken its position', async (t)
   await kv.put('kvd/queue/q/running/running', '{"worker":"gone","place":3}');
   for (const data of ['1', '2', '3', '4']) await queue.add(data);
   await queue.retry('failed');
-  t.same(await queue.status(), { waiting: 6, delayed: 0, running: 0, failed: 0 });
+  t.same(await queue.status(), { waiting: 6, delayed: 0, running: 0, suspended: 0, failed: 0 });
   const done: string[] = [];
   let release = (): void => undefined;
   const all = new Promise<void>((resolve) => {

@@ -152,5 +152,5 @@ test('jobs keep being processed while a 0.3.0 cluster is upgraded', {
   await allDone('new-');
   for await (const entry of kv.scan({ prefix: 'done/' })) t.equal(entry.text(), '1', entry.key);
   await worker.close();
-  t.same(await queue.status(), { waiting: 0, delayed: 0, running: 0, failed: 0 });
+  t.same(await queue.status(), { waiting: 0, delayed: 0, running: 0, suspended: 0, failed: 0 });
 });

@@ -24,6 +24,7 @@ import {
   waitForPurge,
 } from './erasures.js';
 import { ClusterVersionCache } from './jobs/cluster-version.js';
+import { countJobs, listQueues, type QueueSummary } from './jobs/list-queues.js';
 import { jobQueryFor } from './jobs/operations.js';
 import { Queue, type QueueOptions } from './jobs/queue.js';
 import { Leases } from './lease.js';
@@ -426,12 +427,23 @@ export class KvdClient {
     return new Queue<Data>(
       this,
       jobQueryFor(caller, name),
+      (keys, readOptions) => countJobs(caller, this, keys, readOptions),
       eraseJob,
       resources,
       clusterVersion,
       name,
       options,
     );
+  }
+
+  /**
+   * Lists the queues that this client may read, in name order, with the number of jobs in each state. A queue is listed
+   * while it has a job, a worker, a schedule or a setting.
+   *
+   * @throws KvdError KVD_LEVEL_TOO_LOW: the cluster version is below 7
+   */
+  async queues(options?: ReadOptions): Promise<QueueSummary[]> {
+    return listQueues(this.caller, options);
   }
 
   /**

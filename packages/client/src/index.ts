@@ -37,7 +37,8 @@ export {
 } from '@kvd/protocol';
 export type { TlsDialler, TlsOptions } from '@kvd/socket';
 export type { Bytes } from './bytes.js';
-export type { FailedJob, Queue, QueueOptions, QueueStatus } from './jobs/queue.js';
+export type { FailedJob, Queue, QueueOptions } from './jobs/queue.js';
+export type { QueueStatus, QueueSummary } from './jobs/list-queues.js';
 export type { JobView, Schedule } from './jobs/job-view.js';
 export type { ResultOptions } from './jobs/result.js';
 export type { Job, ReleaseOptions } from './jobs/job.js';

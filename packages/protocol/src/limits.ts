@@ -159,6 +159,8 @@ export const CRON_LENGTH_MAX = 16_000;
 export const CRON_FIELD_ITEMS_MAX = 256;
 /** Jobs in one page of a list. */
 export const JOB_PAGE_MAX = 256;
+/** Queues in one page of a list. */
+export const QUEUE_PAGE_MAX = 1_024;
 /** The maximum concurrency of a worker. */
 export const WORKER_CONCURRENCY_MAX = 1_024;
 /** Journals in one page of a list. */

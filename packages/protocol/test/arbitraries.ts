@@ -253,6 +253,13 @@ export const request: fc.Arbitrary<Request> = fc.oneof(
   record({ type: ofType('journal'), timeoutMs, consistency, journal, from: uint, limit: uint }),
   record({ type: ofType('history'), timeoutMs, consistency, ...range, start: position, limit: uint }),
   record({ type: ofType('erasures'), timeoutMs, after: uint, limit: uint }),
+  record({
+    type: ofType('queues'),
+    timeoutMs,
+    consistency,
+    name: fc.constantFrom(null, 'mail'),
+    after: journal,
+  }),
 );
 
 export const watchRequest = record({ ...range, fromRevision: uint, previous: fc.boolean() });
@@ -327,6 +334,15 @@ export const response: fc.Arbitrary<Response> = fc.oneof(
     type: ofType('journal'),
     entries: fc.array(record({ index: uint, value, wallMs: uint, principal: text }), { maxLength: 3 }),
     last: uint,
+    more: fc.boolean(),
+    revision: uint,
+  }),
+  record({
+    type: ofType('queues'),
+    queues: fc.array(
+      record({ name: journal, waiting: uint, delayed: uint, running: uint, suspended: uint, failed: uint }),
+      { maxLength: 3 },
+    ),
     more: fc.boolean(),
     revision: uint,
   }),

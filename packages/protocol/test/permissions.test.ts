@@ -189,6 +189,7 @@ const REQUESTS = {
   journal: [{ ...how, type: 'journal', journal: 'a', from: 1, limit: 0 }, 'admin'],
   journals: [{ ...how, type: 'journals', after: '' }, 'admin'],
   jobs: [{ ...how, type: 'jobs', queue: 'a', of: 'waiting', name: '', after: 0, limit: 0 }, 'admin'],
+  queues: [{ ...how, type: 'queues', name: 'a', after: '' }, 'admin'],
   history: [
     { ...how, ...range, type: 'history', start: { revision: 0, index: 0 }, limit: 0 },
     'reader writer admin',

@@ -35,6 +35,8 @@ import type {
   JournalRequest,
   JournalsPage,
   JournalsRequest,
+  QueuesPage,
+  QueuesRequest,
   LeaseId,
   LeasesPage,
   LeasesRequest,
@@ -246,6 +248,8 @@ export interface StateMachine {
   journals(request: JournalsRequest): JournalsPage;
   /** Returns null if a long poll has no result yet. takeJobChanges() reports when to retry. */
   jobs(request: JobsRequest): JobsPage | null;
+  /** Lists the queues that the token may read, with the number of jobs in each state at the time `wallMs`. */
+  queues(request: QueuesRequest, token: TokenId, wallMs: number): QueuesPage;
   /**
    * The workers and jobs that have changed since the last call, as keys from longPollKeyOf(), so that their long polls
    * can be retried. Null if the changes are unknown, because they were not being collected or the state was replaced.

@@ -23,6 +23,9 @@ import {
   type LeaseId,
   type LeasesPage,
   type LeasesRequest,
+  queuePermission,
+  type QueuesPage,
+  type QueuesRequest,
   type Refusal,
   type RequiredPermission,
   type Revision,
@@ -62,6 +65,7 @@ import { NO_REVISION, revisionAt } from './history/revision-at.js';
 import { scanState } from './kv/scan.js';
 import { jobsPage } from './queue/jobs-page.js';
 import { toKeyString } from './queue/queue-keys.js';
+import { queuesPage } from './queue/queues-page.js';
 import { keyStringRangeOf } from './kv/key-range.js';
 import { entryOf, expiresMsOf } from './kv/kv-record.js';
 import type { KvStateOptions } from './kv-state-options.js';
@@ -221,6 +225,12 @@ export abstract class StateQueries {
   /** Returns null if the request is a long poll that has nothing to return yet. */
   jobs(request: JobsRequest): JobsPage | null {
     return jobsPage(this.model, request);
+  }
+
+  queues(request: QueuesRequest, token: TokenId, wallMs: number): QueuesPage {
+    const mayRead = (name: string): boolean =>
+      this.refusalOf(() => [queuePermission('read', name)], token, wallMs) === null;
+    return queuesPage(this.model, request, wallMs, mayRead);
   }
 
   /**

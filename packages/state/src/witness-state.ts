@@ -138,6 +138,7 @@ export class WitnessState implements StateMachine {
 
   readonly get: StateMachine['get'] = reject;
   readonly jobs: StateMachine['jobs'] = reject;
+  readonly queues: StateMachine['queues'] = reject;
   readonly authReport: StateMachine['authReport'] = reject;
   readonly leases: StateMachine['leases'] = reject;
   readonly journals: StateMachine['journals'] = reject;

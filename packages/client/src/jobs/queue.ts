@@ -16,7 +16,6 @@ import {
   JOBS_VERSION,
   type JobsPage,
   type JobState,
-  sortableDigits,
   KvdError,
   LEASE_TTL_MS_MAX,
   LEASE_TTL_MS_MIN,
@@ -48,6 +47,7 @@ import {
 } from './job-view.js';
 import type { Jsonified } from './json-types.js';
 import { requeueOperations } from './legacy-claiming.js';
+import type { QueueStatus } from './list-queues.js';
 import { type QueryJobs, commit, type QueueClient } from './operations.js';
 import { pause, LINEARIZABLE } from './retry.js';
 import { waitForResult, type ResultOptions } from './result.js';
@@ -77,18 +77,6 @@ export interface FailedJob<Data = unknown> {
   readonly error: string;
   /** When the last attempt failed, in ms since 1970. */
   readonly failedMs: number;
-}
-
-/** The number of jobs in each state, as `queue.status()` returns it. */
-export interface QueueStatus {
-  /** Jobs that are ready to run, and wait for a worker. */
-  readonly waiting: number;
-  /** Jobs that wait for their start time or for their next attempt. */
-  readonly delayed: number;
-  /** Jobs that a worker holds. */
-  readonly running: number;
-  /** Jobs that have exhausted their attempts. */
-  readonly failed: number;
 }
 
 /** The default TTL of a worker's lease. When the lease expires, the worker's jobs go to other workers. */
@@ -129,6 +117,7 @@ export class Queue<Data = unknown> {
   constructor(
     private readonly kv: QueueClient,
     private readonly queryJobs: QueryJobs,
+    private readonly countJobs: (keys: QueueKeys, options: ReadOptions) => Promise<QueueStatus>,
     private readonly eraseJob: (id: string, options: EraseOptions) => Promise<EraseResult>,
     private readonly resources: HeldResources,
     private readonly versionCache: ClusterVersionCache,
@@ -368,20 +357,7 @@ export class Queue<Data = unknown> {
 
   /** Counts the jobs in each state, all at one revision. */
   async status(options: ReadOptions = {}): Promise<QueueStatus> {
-    const { kv, keys } = this;
-    const revision = await kv.revision(options);
-    const count = (range: { prefix?: string; from?: string; to?: string }): Promise<number> =>
-      kv.count({ ...options, ...range, revision });
-    // Keys under `later/` sort by start time. Those before `nowKey` are due, and count as waiting.
-    const nowKey = keys.keyOf('later', sortableDigits(Date.now()));
-    const [ready, due, delayed, running, failed] = await Promise.all([
-      count({ prefix: keys.keyOf('ready') }),
-      count({ from: keys.keyOf('later'), to: nowKey }),
-      count({ prefix: keys.keyOf('later'), from: nowKey }),
-      count({ prefix: keys.keyOf('running') }),
-      count({ prefix: keys.keyOf('failed') }),
-    ]);
-    return { waiting: ready + due, delayed, running, failed };
+    return this.countJobs(this.keys, options);
   }
 
   /** Lists the jobs that have exhausted their attempts. */

@@ -166,23 +166,39 @@ function errorLine(error: unknown): string {
   return error === undefined ? '' : inspect(error, { breakLength: Number.POSITIVE_INFINITY, compact: true });
 }
 
-export const queueList = queueCommand(
-  async (queue, { state }: { readonly state: JobState | undefined }, { out }) => {
-    for await (const job of queue.jobs(state && { state })) {
-      const progress = fieldOf(job.json(), 'progress') ?? '-';
-      const data = inOneLine(new JsonText(job.text()));
-      const columns = [
-        job.id,
-        job.state,
-        `${job.attempt}/${job.attempts}`,
-        progress,
-        data,
-        errorLine(job.error),
-      ];
-      await out.result(new JsonText(job.json()), columns.join('\t').trimEnd());
+export async function queueList(
+  context: Context,
+  { name, state }: { readonly name: string | undefined; readonly state: JobState | undefined },
+): Promise<ExitCode> {
+  if (name !== undefined) return listJobs(context, { name, state });
+  if (state !== undefined) throw usage('--state selects jobs, so it requires the name of a queue');
+  return context.withClient(async (client) => {
+    for (const queue of await client.queues()) {
+      const { waiting, delayed, running, suspended, failed } = queue;
+      await context.out.result(
+        { ...queue },
+        [queue.name, waiting, delayed, running, suspended, failed].join('\t'),
+      );
     }
-  },
-);
+    return EXIT.done;
+  });
+}
+
+const listJobs = queueCommand(async (queue, { state }: { readonly state: JobState | undefined }, { out }) => {
+  for await (const job of queue.jobs(state && { state })) {
+    const progress = fieldOf(job.json(), 'progress') ?? '-';
+    const data = inOneLine(new JsonText(job.text()));
+    const columns = [
+      job.id,
+      job.state,
+      `${job.attempt}/${job.attempts}`,
+      progress,
+      data,
+      errorLine(job.error),
+    ];
+    await out.result(new JsonText(job.json()), columns.join('\t').trimEnd());
+  }
+});
 
 export const queueShow = queueCommand(async (queue, { id }: JobArgs, { out }) => {
   const job = await queue.get(id);

@@ -61,6 +61,7 @@ import type { LocalRoutes } from './routes/console/local-routes.js';
 import type { LogStreams } from './routes/backup/log-routes.js';
 import { pageResponse } from './routes/console/page-routes.js';
 import { percentDecode, splitKey } from './query.js';
+import { listQueues } from './routes/queues/list-queues.js';
 import {
   QUEUE_SUBROUTES,
   queueRoute,
@@ -265,6 +266,7 @@ const ROUTES: Readonly<Record<string, Route>> = {
     GET: (call, { watches }) => readEntries(call, watches),
     POST: withoutQuery(appendEntry),
   },
+  '/v1/queues': { GET: listQueues, hint: 'POST /v1/queues/NAME adds a job' },
   '/v1/queues/': {
     writePermissions: ANY_WRITE,
     subroutes: QUEUE_SUBROUTES,

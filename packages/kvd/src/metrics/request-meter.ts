@@ -27,6 +27,7 @@ const TYPES = [
   'revision-at',
   'cluster-version',
   'erasures',
+  'queues',
 ] as const satisfies Request['type'][];
 /** The values of the label `result`. `refused` means that the request definitely had no effect. */
 const RESULTS = ['ok', 'refused', 'unknown'] as const;

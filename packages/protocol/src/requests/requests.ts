@@ -46,6 +46,7 @@ import {
   codec,
   type Decoded,
   type OneOf,
+  optional,
   str,
   uint,
   Union,
@@ -305,6 +306,16 @@ const REQUESTS = {
    * files. A page has at most ERASURES_PAGE_MAX erasures, and only those whose targets the token may erase.
    */
   erasures: defineRequest(15, { timeoutMs, after: uint('after'), limit }, () => ANY_ERASE, ERASURE_VERSION),
+  /**
+   * Counts the jobs of the queue `name`. If that is null, lists one page of the queues whose names come after `after`,
+   * and only those that the token may read.
+   */
+  queues: defineRequest(
+    16,
+    { ...readFields, name: optional(nameCodec('queue')), after: str('after', JOURNAL_NAME_BYTES_MAX) },
+    ({ name }) => (name === null ? ANY_TOKEN : [queuePermission('read', name)]),
+    WORKFLOWS_VERSION,
+  ),
 };
 
 type RequestOf<Type extends keyof typeof REQUESTS> = OneOf<typeof REQUESTS, Type>;
@@ -319,6 +330,7 @@ export type HistoryBackRequest = RequestOf<'history-back'>;
 export type JournalsRequest = RequestOf<'journals'>;
 export type JournalRequest = RequestOf<'journal'>;
 export type JobsRequest = RequestOf<'jobs'>;
+export type QueuesRequest = RequestOf<'queues'>;
 export type RevisionAtRequest = RequestOf<'revision-at'>;
 export type ErasuresRequest = RequestOf<'erasures'>;
 

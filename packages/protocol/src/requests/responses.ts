@@ -23,6 +23,7 @@ import {
   MEMBERS_JSON_BYTES_MAX,
   PAGE_ENTRIES_MAX,
   PRINCIPAL_BYTES_MAX,
+  QUEUE_PAGE_MAX,
   RANGE_END_BYTES_MAX,
   ROLES_MAX,
   TOKEN_NAME_BYTES_MAX,
@@ -202,6 +203,27 @@ const storedJob = record('job', {
 });
 export type StoredJob = Decoded<typeof storedJob>;
 
+const queueSummary = record('queue', {
+  /** The name of the queue. */
+  name: str('name', JOURNAL_NAME_BYTES_MAX),
+  /** Jobs that wait for a worker, or for earlier jobs of their group. */
+  waiting: uint('waiting jobs'),
+  /** Jobs that wait for their start time or for their next attempt. */
+  delayed: uint('delayed jobs'),
+  /** Jobs that a worker holds. */
+  running: uint('running jobs'),
+  /** Jobs that sleep, or wait for a signal or a child job. */
+  suspended: uint('suspended jobs'),
+  /** Jobs that have exhausted their attempts. */
+  failed: uint('failed jobs'),
+});
+/**
+ * A queue and the number of its jobs in each state, as `kv.queues()` lists it.
+ *
+ * @interface
+ */
+export type QueueSummary = Decoded<typeof queueSummary>;
+
 /** Whether more pages follow. */
 const hasMorePages = bool('more');
 
@@ -281,6 +303,7 @@ const RESPONSES = {
   /** `nowMs` is the agreed wall-clock time of the replicas, by which keys expire. */
   'cluster-version': [13, packedVariant('cluster-version', { version: UINT, nowMs: UINT })],
   erasures: [14, { page: erasuresPageCodec }],
+  queues: [15, { queues: list('queues', QUEUE_PAGE_MAX, queueSummary), more: hasMorePages, revision }],
 } as const;
 
 export type Response = OneOf<typeof RESPONSES>;
@@ -291,6 +314,7 @@ export type HistoryPage = ResponseOf<'history'>;
 export type JournalsPage = ResponseOf<'journals'>;
 export type JournalPage = ResponseOf<'journal'>;
 export type JobsPage = ResponseOf<'jobs'>;
+export type QueuesPage = ResponseOf<'queues'>;
 export type RevisionAt = ResponseOf<'revision-at'>;
 
 export const responseCodec = new Union<Response>('response', RESPONSES);

@@ -81,6 +81,8 @@ export class StateReader {
         return pending.reply(state.leases(request));
       case 'journals':
         return pending.reply(state.journals(request));
+      case 'queues':
+        return pending.reply(state.queues(request, pending.token, now.wallMs));
       case 'auth':
         return pending.reply({
           type: 'auth',

@@ -39,6 +39,7 @@ const UNCHECKED_TYPES = [
   'journal',
   'journals',
   'jobs',
+  'queues',
   'now',
   'erasures',
 ] as const;

@@ -12,6 +12,7 @@
  */
 import { STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import { longPollKeyOf } from '@kvd/replica';
+import { compareText } from '@kvd/storage';
 import type { DeleteSet } from '../kv/delete-set.js';
 import { type KvRecord, valueOf } from '../kv/kv-record.js';
 import { ChildLinks, type LinkedHalf } from './child-links.js';
@@ -19,6 +20,7 @@ import { isAlias, isMalformed, STRICT_KINDS } from './malformed-records.js';
 import { QueueIndex } from './queue-index.js';
 import { fromKeyString, containsQueueKeys, prefixOf, type QueueKey, parseQueueKey } from './queue-keys.js';
 import { QueueTimers } from './queue-timers.js';
+import { SortedSet } from './sorted-set.js';
 
 /** A change to a key of one of these kinds can end a job. */
 const JOB_END_KINDS: ReadonlySet<string> = new Set(['job', 'failed', 'done']);
@@ -43,9 +45,15 @@ export class QueueTable {
    */
   private versionDependentKeys: Set<string> | null = new Set();
   private readonly queues = new Map<string, QueueIndex>();
+  private readonly inOrder = new SortedSet<QueueIndex>((a, b) => compareText(a.name, b.name));
 
   get(name: string): QueueIndex | undefined {
     return this.queues.get(name);
+  }
+
+  /** The queues whose names sort after this one, in order. */
+  after(name: string): Iterable<QueueIndex> {
+    return this.inOrder.skipWhile((queue) => queue.name <= name);
   }
 
   /** Must be called before each slot is applied. Reindexes the keys whose meaning changes with the cluster version. */
@@ -83,18 +91,29 @@ export class QueueTable {
     // would erase the entry of the valid key.) The old rules ignore only the kinds that release 0.4.0 does not know.
     const isIgnored = this.isStrict ? isAlias(queueKey) : isNewerKind;
     const recordToIndex = this.isStrict && isMalformedKey ? null : newRecord;
-    const queue = this.queues.get(name) ?? new QueueIndex(name);
+    const queue = this.queues.get(name) ?? this.add(name);
     const linkedBefore = this.links.halfNamedBy(queue, queueKey);
     if (!isIgnored) queue.update(queueKey, recordToIndex);
 
     if (this.wakeups !== null) this.recordWakeup(queue, queueKey);
-    if (recordToIndex === null && queue.isEmpty) this.queues.delete(name);
-    else this.queues.set(name, queue);
+    if (recordToIndex === null && queue.isEmpty) this.remove(queue);
     affected?.add(queue);
     this.links.refreshOwnHalf(queue, queueKey);
     this.refreshLinked(linkedBefore, affected);
     this.refreshLinked(this.links.halfNamedBy(queue, queueKey), affected);
     this.timers.onChanged(queue);
+  }
+
+  private add(name: string): QueueIndex {
+    const queue = new QueueIndex(name);
+    this.queues.set(name, queue);
+    this.inOrder.add(queue);
+    return queue;
+  }
+
+  private remove(queue: QueueIndex): void {
+    this.queues.delete(queue.name);
+    this.inOrder.delete(queue);
   }
 
   private refreshLinked(half: LinkedHalf | null, affected: Set<QueueIndex> | undefined): void {

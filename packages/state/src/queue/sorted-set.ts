@@ -79,6 +79,16 @@ export class SortedSet<Item extends Key, Key = Item> implements Iterable<Item> {
     }
   }
 
+  /** The number of items that `skipWhile()` would skip. Takes one step for each chunk of them. */
+  countWhile(isBefore: (item: Item) => boolean): number {
+    let count = 0;
+    for (const chunk of this.chunks) {
+      if (!isBefore(chunk[chunk.length - 1] as Item)) return count + partitionPoint(chunk, isBefore);
+      count += chunk.length;
+    }
+    return count;
+  }
+
   /** The first item that `skipWhile()` would yield. */
   firstAfter(isBefore: (item: Item) => boolean): Item | undefined {
     const chunk = this.chunks[this.chunkIndex(isBefore)];

@@ -101,11 +101,13 @@ export const QUEUE_COMMANDS: CommandRows = {
     options: { name },
     run: lazy(queue, 'queueStatus'),
   }),
-  'queue list <name>': command({
-    summary: 'list jobs: id, state, attempts, progress, data and error',
+  'queue list [name]': command({
+    summary: 'list the queues, or the jobs of one',
+    epilogue:
+      'A queue has the columns name, waiting, delayed, running, suspended and failed. A job has id, state, attempts, progress, data and error.',
     globalOptions: READ_OPTIONS,
     options: {
-      name,
+      name: optionalText('the queue whose jobs to list'),
       state: oneOf(LISTED_STATES, `list only jobs in this state: ${LISTED_STATES.join(', ')}`, {
         requiresArg: true,
       }),

@@ -1,6 +1,6 @@
 /** Describes the queue operations of queue-routes.ts. */
 import { TIMEOUT_MS_MAX } from '@kvd/protocol';
-import { boolean, component, integer, nullable, object } from '../json-schema.js';
+import { boolean, component, integer, nullable, object, string } from '../json-schema.js';
 import { json, jsonLines, type Operations } from '../operation.js';
 import { CONSISTENCY, limit, REVISION_HEADER, TIMEOUT_HEADER, WRITE_HEADERS } from '../parameters.js';
 import {
@@ -19,6 +19,18 @@ import {
 const NO_SUCH_JOB = { 404: 'The job does not exist.' };
 
 const JOB = component('Job', 'A job of a queue.', object(JOB_FIELDS, JOB_DETAILS));
+const QUEUE_SUMMARY = component(
+  'QueueSummary',
+  'A queue, and the number of its jobs in each state.',
+  object({
+    name: string(),
+    waiting: integer('Jobs that wait for a worker, or for earlier jobs of their group.'),
+    delayed: integer('Jobs that wait for their start time or for their next attempt.'),
+    running: integer('Jobs that a worker holds.'),
+    suspended: integer('Jobs that sleep, or wait for a signal or a child job.'),
+    failed: integer('Jobs that have exhausted their attempts.'),
+  }),
+);
 const RETRY_RESULT = component(
   'RetryResult',
   'The number of jobs that were retried.',
@@ -37,6 +49,16 @@ const RATE_LIMIT_RESULT = component(
 );
 
 export const QUEUE_OPERATIONS: Operations = {
+  'GET /v1/queues': {
+    operationId: 'listQueues',
+    tag: 'queues',
+    summary: 'List the queues, and count their jobs',
+    description:
+      'Lists the queues that the token may read and that have a job, a worker, a schedule or a setting.',
+    query: { name: string('Only the queue with this name.'), ...CONSISTENCY },
+    headers: TIMEOUT_HEADER,
+    responses: { 200: { ...jsonLines('One line per queue.', QUEUE_SUMMARY), headers: REVISION_HEADER } },
+  },
   'POST /v1/queues/{queue}': {
     operationId: 'addJob',
     tag: 'queues',

@@ -1,0 +1,24 @@
+/** GET /v1/queues: one line for each queue that the token may read, with the number of jobs in each state. */
+import { checkName, type QueuesPage } from '@kvd/protocol';
+import type { HttpCall } from '../../call.js';
+import { sendJsonLines } from '../../json-lines.js';
+import { CONSISTENCY_PARAMETERS } from '../../query.js';
+
+/** With `?name=`, lists only that queue. */
+export async function listQueues(call: HttpCall): Promise<void> {
+  const query = call.query('name', ...CONSISTENCY_PARAMETERS);
+  const consistency = query.consistency();
+  const name = query.bytes('name')?.toString() ?? null;
+  if (name !== null) checkName('queue', name);
+  const read = (after: string): Promise<QueuesPage> =>
+    call.read('queues', { type: 'queues', ...consistency, name, after });
+  const firstPage = await read('');
+  await sendJsonLines(call, firstPage.revision, async function* lines() {
+    for (let page = firstPage; ; ) {
+      yield page.queues;
+      const lastQueue = page.queues.at(-1);
+      if (!page.more || lastQueue === undefined) return;
+      page = await read(lastQueue.name);
+    }
+  });
+}
