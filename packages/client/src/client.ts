@@ -26,7 +26,8 @@ import {
 import { ClusterVersionCache } from './jobs/cluster-version.js';
 import { countJobs, listQueues, type QueueSummary } from './jobs/list-queues.js';
 import { jobQueryFor } from './jobs/operations.js';
-import { Queue, type QueueOptions } from './jobs/queue.js';
+import type { QueueOptions } from './jobs/job-defaults.js';
+import { Queue } from './jobs/queue.js';
 import { Leases } from './lease.js';
 import { type OpenSocket, openSocket as openClientSocket } from './connection/link.js';
 import { Locks } from './ownership/lock.js';

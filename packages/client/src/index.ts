@@ -23,7 +23,10 @@ export {
   type ErasureTarget,
   ERRORS,
   type ErrorCode,
+  type JobCanceled,
+  type JobSignaled,
   type JobState,
+  type QueueConcurrency,
   type QueueLimit,
   type ScheduleOptions,
   JsonText,
@@ -34,11 +37,19 @@ export {
   type Timetable,
   type TxnOperation,
   type TxnParts,
+  type WaitAdded,
+  type WaitOptions,
+  type WaitOutcome,
+  type WaitRecord,
+  type WaitTarget,
 } from '@kvd/protocol';
 export type { TlsDialler, TlsOptions } from '@kvd/socket';
 export type { Bytes } from './bytes.js';
-export type { FailedJob, Queue, QueueOptions } from './jobs/queue.js';
 export type { QueueStatus, QueueSummary } from './jobs/list-queues.js';
+export type { QueueOptions } from './jobs/job-defaults.js';
+export { PermanentError } from './jobs/permanent-error.js';
+export type { ChildQueue, WaitForOptions } from './jobs/wait-requests.js';
+export type { FailedJob, Queue, QueueSettings } from './jobs/queue.js';
 export type { JobView, Schedule } from './jobs/job-view.js';
 export type { ResultOptions } from './jobs/result.js';
 export type { Job, ReleaseOptions } from './jobs/job.js';

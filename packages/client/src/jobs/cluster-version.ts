@@ -44,6 +44,16 @@ export class ClusterVersionCache {
     }
   }
 
+  /**
+   * Checks that the cluster has this version, for a feature that an older cluster would ignore. Call refresh() first.
+   * @throws KvdError KVD_LEVEL_TOO_LOW
+   */
+  check(version: number, feature: string): void {
+    if (this.known >= version) return;
+    const message = `${feature} needs cluster version ${version}: upgrade all replicas, and finalize the upgrade if it is held. Nothing was done`;
+    throw new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done');
+  }
+
   /** Like refresh(), but rate-limited. Never rejects, because the cached version remains a valid lower bound. */
   async refreshIfStale(options: OperationOptions): Promise<void> {
     if (performance.now() - this.lastRequestMs >= REFRESH_MS)

@@ -33,6 +33,8 @@ interface StoredJobState {
   readonly storedSteps: number;
   /** True if the replica left out the steps that have their own keys, so that the worker has to read them. */
   readonly stepsOmitted: boolean;
+  /** The job's waits as a JSON object, or null if the replica left them out. */
+  readonly waits: string | null;
 }
 
 export interface JobStoreContext {
@@ -51,12 +53,13 @@ const NO_STORED_STATE: StoredJobState = {
   steps: new Map(),
   storedSteps: 0,
   stepsOmitted: false,
+  waits: '',
 };
 
 export class JobStore {
   /** The number of writes that have not completed. */
   pendingWrites = 0;
-  /** Resolves when the most recently queued write has settled. */
+  /** The most recently queued write. */
   private lastWrite: Promise<unknown> = Promise.resolve();
   private readonly deliveredState: StoredJobState;
   /** The number of steps that have keys of their own. */
@@ -89,6 +92,12 @@ export class JobStore {
     return this.stepKeyCount >= JOB_STEPS_MAX;
   }
 
+  /** The waits that were delivered with the job, as JSON by name, or null if they have to be read (wait-store.ts). */
+  get deliveredWaits(): ReadonlyMap<string, string> | null {
+    const { waits } = this.deliveredState;
+    return waits === null ? null : jsonMembers(waits);
+  }
+
   /** The steps that earlier attempts have stored. */
   loadSteps(): Promise<StepResults> {
     this.earlierSteps ??= this.deliveredState.stepsOmitted
@@ -112,19 +121,32 @@ export class JobStore {
    */
   saveSteps(steps: StepResults): Promise<void> {
     return this.serializeWrite(async () => {
-      const { keys, clusterVersion } = this.context;
       // A job that has step keys proves that the cluster supports them.
-      if (clusterVersion < STRICT_QUEUES_VERSION && this.stepKeyCount === 0)
+      if (this.context.clusterVersion < STRICT_QUEUES_VERSION && this.stepKeyCount === 0)
         return this.writeNotes(this.storedProgress, steps);
-      if (this.stepKeyCount + steps.size > JOB_STEPS_MAX) throw tooManySteps();
-      // Step keys are numbered from 1, in the order in which they are stored.
-      const puts = [...steps].map(([name, result], i) => {
-        const value = `{"name":${JSON.stringify(name)},"result":${result}}`;
-        return op.put(keys.step(this.id, this.stepKeyCount + i + 1), checkSize('it takes', value));
-      });
-      await this.commit(puts);
-      this.stepKeyCount += puts.length;
+      await this.writeStepKeys(steps, this.commit);
     });
+  }
+
+  /** Passes the puts of the steps' keys to `commit`. Call it only inside serializeWrite(). */
+  async writeStepKeys(
+    steps: StepResults,
+    commit: (puts: readonly TxnOperation[]) => Promise<unknown>,
+  ): Promise<void> {
+    if (this.stepKeyCount + steps.size > JOB_STEPS_MAX) throw tooManySteps();
+    // Step keys are numbered from 1, in the order in which they are stored.
+    const puts = [...steps].map(([name, result], i) => {
+      const value = `{"name":${JSON.stringify(name)},"result":${result}}`;
+      return op.put(this.context.keys.step(this.id, this.stepKeyCount + i + 1), checkSize('it takes', value));
+    });
+    try {
+      await commit(puts);
+    } catch (error) {
+      // The keys may exist, so no other step may overwrite them.
+      if (error instanceof KvdError && error.outcome === 'unknown') this.stepKeyCount += puts.length;
+      throw error;
+    }
+    this.stepKeyCount += puts.length;
   }
 
   /** Resolves when this progress or a later one is stored. */
@@ -147,17 +169,23 @@ export class JobStore {
 
   /** Resolves when all writes started so far have settled. */
   async flush(): Promise<void> {
-    await this.lastWrite;
+    await this.lastWrite.catch(() => undefined);
   }
 
   /** Writes are serialized, because each depends on what the previous one stored. */
-  private serializeWrite(write: () => Promise<void>): Promise<void> {
+  serializeWrite(write: () => Promise<void>): Promise<void> {
     this.pendingWrites += 1;
-    const written = this.lastWrite.then(write).finally(() => {
+    const written = this.lastWrite.then(write, write).finally(() => {
       this.pendingWrites -= 1;
     });
-    this.lastWrite = written.catch(() => undefined);
+    written.catch(() => undefined);
+    this.lastWrite = written;
     return written;
+  }
+
+  /** True if no write has been queued after this result of serializeWrite(). */
+  isLastWrite(written: Promise<void>): boolean {
+    return this.lastWrite === written;
   }
 
   /** Rewrites `notes/ID` with this progress, the existing inline steps, and `newSteps`. */
@@ -208,6 +236,7 @@ function parseNotes(value: Uint8Array): StoredJobState {
     steps: jsonMembers(members.get('steps') ?? ''),
     storedSteps: Number(ifNonNegativeInteger(members.get('storedSteps')) ?? 0),
     stepsOmitted: members.get('stepsOmitted') === 'true',
+    waits: members.get('waitsOmitted') === 'true' ? null : (members.get('waits') ?? ''),
   };
 }
 

@@ -14,6 +14,7 @@ import {
   KvdError,
   type SkipReason,
   type StoredJob,
+  type WaitRecord,
 } from '@kvd/protocol';
 import type { Entry } from '../entry.js';
 import type { Jsonified } from './json-types.js';
@@ -30,6 +31,15 @@ export interface JobView<Data = unknown> {
   readonly attempt: number;
   /** The maximum number of attempts. */
   readonly attempts: number;
+  /** The job's group. Missing if it has none. */
+  readonly group?: string;
+  /** The job that waits for this one in `job.call()`. Only `queue.get()` returns it. */
+  readonly parent?: { readonly queue: string; readonly id: string };
+  /**
+   * The job's sleeps, waits for signals and child jobs, by name. Only `queue.get()` returns them, for a job that is not
+   * done, and only if they fit into 1 MiB.
+   */
+  readonly waits?: Readonly<Record<string, WaitRecord>>;
   /** What the worker reported with setProgress(). */
   readonly progress?: unknown;
   /** What the handler returned. */
@@ -38,7 +48,7 @@ export interface JobView<Data = unknown> {
   readonly error?: string;
   /** When the job was added, in ms since 1970. Missing if unknown. */
   readonly addedMs?: number;
-  /** When the last attempt began, or a delayed job may begin, in ms since 1970. Missing if unknown. */
+  /** When the last attempt began, or a delayed or suspended job is due, in ms since 1970. Missing if unknown. */
   readonly startMs?: number;
   /** When the job completed or failed, in ms since 1970. Missing if it has not ended, or if unknown. */
   readonly endMs?: number;

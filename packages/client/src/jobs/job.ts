@@ -1,10 +1,10 @@
 /**
- * A running job, as passed to the handler of `queue.work()`: steps, progress, completion and release. The worker drives
- * it through the `@internal` methods: run(), then complete() or fail().
+ * A running job, as passed to the handler of `queue.work()`: steps, waits, progress, completion and release. The worker
+ * drives it through the `@internal` methods: run(), then complete(), suspend() or fail().
  *
  * A worker "holds" a job from its dispatch until a "transition", the transaction that moves the job to its next state
- * (done, failed, delayed or waiting). The hold is identified by a claim, the revision of the dispatch. Every write for
- * the job is conditional on that claim, so a worker that has lost the job to another worker cannot change it.
+ * (done, failed, delayed, suspended or waiting). The hold is identified by a claim, the revision of the dispatch. Every
+ * write for the job is conditional on that claim, so a worker that has lost the job to another worker cannot change it.
  */
 import {
   afterFailure,
@@ -12,6 +12,7 @@ import {
   checkNoOptions,
   checkOptionNames,
   jobDataOf,
+  type EnqueueOptions,
   errorReport,
   failWithinQuota,
   isQuotaError,
@@ -24,6 +25,8 @@ import {
   type QueueKeys,
   STRICT_QUEUES_VERSION,
   type TxnOperation,
+  type WaitTarget,
+  WORKFLOWS_VERSION,
   writeJson,
 } from '@kvd/protocol';
 import type { TaskRunner } from '../awaiters.js';
@@ -31,14 +34,27 @@ import { badRequest } from '../checks.js';
 import { TIMER_MS_MAX } from '../timeouts.js';
 import { op, type OperationDone, type TxnResult } from '../txn.js';
 import type { ClusterVersionCache } from './cluster-version.js';
+import type { JobDefaults } from './job-defaults.js';
 import { JobStore } from './job-store.js';
 import type { Jsonified, StepResult } from './json-types.js';
 import { type AssignedJob, transitionOperations } from './legacy-claiming.js';
 import { commit, type QueueClient } from './operations.js';
-import { retryTransient, commitResolvingOutcome } from './retry.js';
+import { isPermanent } from './permanent-error.js';
+import { retryTransient, commitResolvingOutcome, isTransientError } from './retry.js';
 import type { WorkerSession } from './worker-session.js';
-import { Steps } from './steps.js';
+import { type StepHost, Steps } from './steps.js';
 import type { TransactionBatcher } from './transaction-batcher.js';
+import {
+  callOperation,
+  type ChildQueue,
+  sleepOperation,
+  type WaitForOptions,
+  waitForOperation,
+  type WaitKind,
+  type WaitOperation,
+} from './wait-requests.js';
+import { WaitStore } from './wait-store.js';
+import { Waits } from './waits.js';
 import { warn } from './warn.js';
 
 /** What a job needs from its worker. */
@@ -55,8 +71,8 @@ export interface WorkerContext {
    */
   readonly clusterVersion: number;
   readonly versionCache: ClusterVersionCache;
-  /** How long finished jobs of the queue are retained, unless a job has its own setting. */
-  readonly keepMs: number;
+  /** The options of the worker's queue. Its `keepMs` applies to the jobs that have none of their own. */
+  readonly defaults: JobDefaults;
   /** Combines the transitions of several jobs into one transaction. */
   readonly completions: TransactionBatcher;
 }
@@ -78,6 +94,10 @@ export class Job<Data = unknown> {
   readonly data: Jsonified<Data>;
   /** The number of this attempt, starting at 1. */
   readonly attempt: number;
+  /** The job's group, or undefined if it has none. */
+  readonly group: string | undefined;
+  /** @internal The handler awaits a pending wait, and has been abandoned. Its further calls have no effect. */
+  isSuspended = false;
   /** @internal The worker no longer holds the job. */
   isEnded = false;
   /** @internal The transaction that completes, fails or releases the job is in flight. */
@@ -87,14 +107,20 @@ export class Job<Data = unknown> {
   private readonly stopController = new AbortController();
   /** Rejects the promise of run(), so that the worker stops waiting for the handler. */
   private rejectRun: (reason: unknown) => void = () => undefined;
+  /** Resolves the promise of run(), for the same purpose. */
+  private resolveRun: (returned: unknown) => void = () => undefined;
   /** The latest transition. Settles when it is known whether the transition was applied. */
   private pendingTransition: Promise<unknown> = Promise.resolve();
   /** Persists the job's progress and step results. */
   private readonly store: JobStore;
-  /** Created by the first call of step(). */
+  /** Created by the first step or wait. */
   private steps: Steps | undefined;
+  /** Created by the first wait. */
+  private waits: Waits | undefined;
   /** An error that makes any further attempt pointless. */
   private fatalError: KvdError | undefined;
+  /** A step or a wait could not be stored, which has ended the attempt. */
+  private hasLostWrite = false;
   private hasWarnedOfProgress = false;
 
   /** @internal */
@@ -111,6 +137,7 @@ export class Job<Data = unknown> {
     this.id = assigned.id;
     this.data = record.data as Jsonified<Data>;
     this.attempt = assigned.attempt;
+    this.group = typeof record.group === 'string' ? record.group : undefined;
     this.store = new JobStore(context, assigned.id, assigned.notes, (operations) =>
       retryTransient(() => this.commitIfHeld(operations), context.session.signal),
     );
@@ -141,23 +168,143 @@ export class Job<Data = unknown> {
    *   immediately, without further attempts.
    */
   step<T>(name: string, task: () => T): Promise<StepResult<Awaited<T>>> {
+    if (this.isSuspended) return never();
     if (typeof name !== 'string' || typeof task !== 'function')
       throw badRequest("a step has a name and a function: job.step('charge', () => …)");
     checkNoOptions('step', arguments[2]);
-    this.steps ??= new Steps(this.store, {
-      signal: this.signal,
-      failPermanently: (error) => {
-        this.fatalError ??= error;
-        this.stop(error);
-      },
-    });
     // An async stack trace ends at a promise with two listeners, and `result` has two: the handler's await, and the
     // catch() below. Run the step with the runner again, so that a worker.close() inside the step still finds that
     // name in its stack trace.
-    const result = this.steps.run(name, () => (this.runner === null ? task() : this.runner.run(task)));
+    const result = this.ensureSteps().run(name, () =>
+      this.runner === null ? task() : this.runner.run(task),
+    );
     // Prevents an unhandled rejection: a handler that has started several steps may stop awaiting after one fails.
     result.catch(() => undefined);
     return result as Promise<StepResult<Awaited<T>>>;
+  }
+
+  /**
+   * A durable step that applies `operations`. The step and the operations are one transaction, so they take effect
+   * exactly once, and later runs of the handler skip them.
+   *
+   * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. KVD_BAD_REQUEST, KVD_TOO_LARGE, KVD_FORBIDDEN:
+   *   the transaction was refused, and the job fails without further attempts. KVD_LEVEL_TOO_LOW: it requires cluster
+   *   version 7. Other errors are those of `kv.txn().commit()`.
+   */
+  transact(name: string, ...operations: readonly TxnOperation[]): Promise<void> {
+    if (this.isSuspended) return never();
+    if (typeof name !== 'string' || operations.some((each) => typeof each?.type !== 'string')) {
+      const error = badRequest(
+        "transact takes a name and operations: job.transact('record', op.put(…), op.add(…))",
+      );
+      this.failPermanently(error);
+      return handled(Promise.reject(error));
+    }
+    return handled(
+      this.hasEndedItself ? this.rejectAsEnded() : this.ensureSteps().transact(name, operations),
+    );
+  }
+
+  /**
+   * Sleeps durably for `ms`, up to 366 days, counted from the first time that the handler gets here. Awaiting it
+   * suspends the job, which frees the worker and uses no attempt. Afterward the handler runs again from its beginning,
+   * and skips the steps and waits that it has completed. Names are numbered like those of steps. See docs/WORKFLOWS.md.
+   *
+   * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE, KVD_FORBIDDEN: an argument is invalid, the call is inside a step,
+   *   or it exceeds a limit or the token's permissions. The job then fails without further attempts.
+   *   KVD_LEVEL_TOO_LOW: it requires cluster version 7. The attempt fails.
+   */
+  sleep(name: string, ms: number): Promise<void> {
+    const options: unknown = arguments[2];
+    return this.wait('sleep', name, (target) => sleepOperation(target, ms, options));
+  }
+
+  /**
+   * Waits durably for the signal `name`, which `queue.signal()` or `op.signal()` sends. Resolves with its data, or with
+   * undefined after `timeoutMs`. Each call receives one signal, which may have been sent earlier. It suspends the job,
+   * and rejects, as sleep() does.
+   */
+  waitFor<T = unknown>(name: string, options: WaitForOptions = {}): Promise<T | undefined> {
+    return this.wait('waitFor', name, (target) => waitForOperation(target, name, options));
+  }
+
+  /**
+   * Adds a child job to `queue` exactly once, and waits durably for its result. `options` are those of `queue.add()`.
+   * Canceling this job cancels the child. It suspends the job, and rejects, as sleep() does.
+   *
+   * @throws KvdError KVD_JOB_FAILED: the child has failed or was canceled, or its id was taken. If the handler does not
+   *   catch this error, the job fails without further attempts.
+   */
+  call<T = unknown>(
+    name: string,
+    queue: ChildQueue,
+    data: unknown = null,
+    options: EnqueueOptions = {},
+  ): Promise<T> {
+    const parent = { group: this.group, defaults: this.context.defaults };
+    return this.wait('call', name, (target) => callOperation(target, parent, queue, data, options));
+  }
+
+  private wait<T>(kind: WaitKind, name: string, build: (target: WaitTarget) => WaitOperation): Promise<T> {
+    if (this.isSuspended) return never();
+    if (this.hasEndedItself) return handled(this.rejectAsEnded());
+    return this.ensureWaits().begin(kind, name, build) as Promise<T>;
+  }
+
+  /** True if the job was completed or released, as opposed to being taken from this worker. */
+  private get hasEndedItself(): boolean {
+    return this.isEnded && !this.isStopped;
+  }
+
+  private rejectAsEnded(): Promise<never> {
+    return Promise.reject(badRequest(`job '${this.id}' is already finished`));
+  }
+
+  private ensureSteps(): Steps {
+    this.steps ??= new Steps(this.store, this.stepHost());
+    return this.steps;
+  }
+
+  private ensureWaits(): Waits {
+    if (this.waits !== undefined) return this.waits;
+    const { context, id, store } = this;
+    const waitStore = new WaitStore(context, id, store, async (operations) => {
+      await this.requireVersion(WORKFLOWS_VERSION, 'waiting in a job');
+      await retryTransient(() => this.commitIfHeld(operations), context.session.signal);
+    });
+    this.waits = new Waits(waitStore, this.ensureSteps(), {
+      ...this.stepHost(),
+      target: { queue: context.keys.queue, id, claim: this.assigned.claim },
+      writesInFlight: () => {
+        if (this.isTransitioning) return this.waitForTransition();
+        return store.pendingWrites > 0 ? store.flush() : null;
+      },
+      suspend: () => {
+        this.isSuspended = true;
+        this.resolveRun(undefined);
+      },
+    });
+    return this.waits;
+  }
+
+  private stepHost(): StepHost {
+    return {
+      signal: this.signal,
+      failPermanently: (error) => this.failPermanently(error),
+      failAttempt: (error) => this.failAttempt(error),
+      commitOnce: (operations) => this.commitOnce(operations),
+      onStepsSettled: () => this.waits?.scheduleCheck(),
+    };
+  }
+
+  private failPermanently(error: KvdError): void {
+    this.fatalError ??= error;
+    this.failAttempt(error);
+  }
+
+  private failAttempt(error: unknown): void {
+    this.hasLostWrite = true;
+    this.stop(error);
   }
 
   /**
@@ -169,6 +316,7 @@ export class Job<Data = unknown> {
    *   warning, and never causes an unhandled rejection.
    */
   setProgress(progress: unknown): Promise<void> {
+    if (this.isSuspended) return never();
     const stored = this.storeProgress(progress, arguments[1]);
     stored.catch((error: unknown) => this.warnProgressNotStored(error));
     return stored;
@@ -201,11 +349,15 @@ export class Job<Data = unknown> {
    * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. Nothing was done.
    */
   async finish(...operations: readonly TxnOperation[]): Promise<readonly OperationDone[]> {
-    if (this.isEnded && !this.signal.aborted) throw badRequest(`job '${this.id}' is already finished`);
-    return this.transition({ to: 'done' }, operations);
+    if (this.isSuspended) return never();
+    if (this.hasEndedItself) return this.rejectAsEnded();
+    return this.transition({ to: 'done' }, operations, 'handler');
   }
 
-  /** @internal Resolves with what the handler returns. Rejects when the job is stopped, whatever the handler does. */
+  /**
+   * @internal Resolves with what the handler returns, or when `isSuspended` has been set. Rejects when the job is
+   *   stopped, whatever the handler does.
+   */
   async run(handler: (job: this) => unknown): Promise<unknown> {
     const { attemptTimeoutMs } = this.record;
     const onTimeout = (): void =>
@@ -218,6 +370,7 @@ export class Job<Data = unknown> {
         : setTimeout(onTimeout, Math.min(attemptTimeoutMs, TIMER_MS_MAX));
     try {
       return await new Promise((resolve, reject) => {
+        this.resolveRun = resolve;
         this.rejectRun = reject;
         this.callHandler(handler).then(resolve, reject);
       });
@@ -233,9 +386,16 @@ export class Job<Data = unknown> {
   private async callHandler(handler: (job: this) => unknown): Promise<unknown> {
     for (;;) {
       try {
-        return await handler(this);
+        const returned = await handler(this);
+        this.waits?.close();
+        // A call or a transaction that the handler did not await may still be refused, which fails the job.
+        if (this.steps !== undefined && this.store.pendingWrites > 0) await this.store.flush();
+        return returned;
       } catch (error) {
-        if (this.signal.aborted || this.isEnded || !this.steps?.restartAfter(error)) throw error;
+        this.waits?.close();
+        const isOver = this.isStopped || this.isEnded || this.isSuspended || isPermanent(error);
+        if (isOver || !this.steps?.restartAfter(error)) throw error;
+        this.waits = undefined;
       }
     }
   }
@@ -264,11 +424,18 @@ export class Job<Data = unknown> {
     }
   }
 
+  /** @internal Frees the worker after the handler was abandoned. The cluster resumes the job when a wait ends. */
+  async suspend(): Promise<void> {
+    if (await this.waitForTransition()) return;
+    await retryTransient(() => this.transition({ to: 'suspended' }), this.context.session.signal);
+  }
+
   /** @internal Records a failed attempt. Returns true if it was the last one. */
   async fail(error: unknown): Promise<boolean> {
     if (await this.waitForTransition()) return false;
     // After a fatal error, `attempts: 0` makes afterFailure() fail the job instead of scheduling a retry.
-    const record = this.fatalError === undefined ? this.record : { ...this.record, attempts: 0 };
+    const isFatal = this.fatalError !== undefined || isPermanent(error);
+    const record = isFatal ? { ...this.record, attempts: 0 } : this.record;
     const nextState = afterFailure(
       record,
       countedAttempt(this.assigned),
@@ -288,6 +455,7 @@ export class Job<Data = unknown> {
    * @throws KvdError KVD_LEVEL_TOO_LOW: `delayMs` requires cluster version 7. This worker still holds the job.
    */
   async release(options: ReleaseOptions = {}): Promise<void> {
+    if (this.isSuspended) return never();
     const { delayMs = 0 } = checkOptionNames('release', options, ['delayMs']);
     if (typeof delayMs !== 'number' || !(delayMs >= 0 && delayMs <= JOB_DELAY_MS_MAX))
       throw badRequest(`delayMs: ${String(delayMs)} is not a number of ms from 0 to ${JOB_DELAY_MS_MAX}`);
@@ -307,7 +475,7 @@ export class Job<Data = unknown> {
   }
 
   /** @internal Signals the handler to stop. */
-  stop(reason: KvdError): void {
+  stop(reason: unknown): void {
     this.isStopped = true;
     this.stopController.abort(reason);
     this.rejectRun(reason);
@@ -329,9 +497,10 @@ export class Job<Data = unknown> {
   private transition(
     nextState: JobTransition,
     operations: readonly TxnOperation[] = [],
+    caller: 'handler' | 'worker' = 'worker',
   ): Promise<readonly OperationDone[]> {
     this.isTransitioning = true;
-    const committed = this.commitTransition(nextState, operations).finally(() => {
+    const committed = this.commitTransition(nextState, operations, caller).finally(() => {
       this.isTransitioning = false;
     });
     this.pendingTransition = committed;
@@ -341,12 +510,16 @@ export class Job<Data = unknown> {
   private async commitTransition(
     nextState: JobTransition,
     operations: readonly TxnOperation[],
+    caller: 'handler' | 'worker',
   ): Promise<readonly OperationDone[]> {
     const { keys, isLegacyCluster, completions } = this.context;
-    if (nextState.to === 'waiting' && nextState.delayMs) await this.requireDelayedRelease();
+    if (nextState.to === 'waiting' && nextState.delayMs)
+      await this.requireVersion(STRICT_QUEUES_VERSION, 'release({ delayMs })');
     // Progress and steps that the handler did not await are stored first.
     if (this.store.pendingWrites > 0) await this.store.flush();
-    const { keepMs = this.context.keepMs } = this.record;
+    // If one of them has failed, finish() must not complete the job without it.
+    if (caller === 'handler' && this.hasLostWrite) throw this.signal.reason;
+    const { keepMs = this.context.defaults.keepMs ?? 0 } = this.record;
     const { to, ...transitionOptions } = nextState;
     const move = op.moveJob(keys.queue, this.id, to, {
       ...transitionOptions,
@@ -366,13 +539,23 @@ export class Job<Data = unknown> {
     return results.slice(moves.length);
   }
 
-  /** Throws unless the cluster is new enough to support `release({ delayMs })`. */
-  private async requireDelayedRelease(): Promise<void> {
+  /** @throws KvdError KVD_LEVEL_TOO_LOW */
+  private requireVersion(version: number, feature: string): Promise<void> {
     const { versionCache, session } = this.context;
-    await retryTransient(() => versionCache.refresh({ signal: session.signal }), session.signal);
-    if (versionCache.known >= STRICT_QUEUES_VERSION) return;
-    const message = `release({ delayMs }) needs cluster version ${STRICT_QUEUES_VERSION}: upgrade all replicas, and finalize the upgrade if it is held. Nothing was done`;
-    throw new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done');
+    const { signal } = session;
+    return retryTransient(() => versionCache.refresh({ signal }), signal).then(() =>
+      versionCache.check(version, feature),
+    );
+  }
+
+  /** Like commitIfHeld(), and retries, but only while the operations have definitely not been applied. */
+  private async commitOnce(operations: readonly TxnOperation[]): Promise<void> {
+    await this.requireVersion(WORKFLOWS_VERSION, 'job.transact()');
+    await retryTransient(
+      () => this.commitIfHeld(operations),
+      this.context.session.signal,
+      (error) => isTransientError(error) && (error as KvdError).outcome === 'not-done',
+    );
   }
 
   /** Applies the operations if this worker still holds the job. */
@@ -387,6 +570,17 @@ export class Job<Data = unknown> {
     if (txnResult.succeeded) return txnResult;
     throw this.markLost();
   }
+}
+
+/** What an abandoned handler gets. Each call has its own promise, so that the handler can be garbage collected. */
+function never(): Promise<never> {
+  return new Promise(() => undefined);
+}
+
+/** Prevents an unhandled rejection. The failure reaches the worker in another way, or no longer matters. */
+function handled<T>(promise: Promise<T>): Promise<T> {
+  promise.catch(() => undefined);
+  return promise;
 }
 
 /** @throws KvdError: the value is not JSON, or is too large */

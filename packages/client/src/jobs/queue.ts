@@ -2,11 +2,12 @@
  * The job queue API: `kv.queue(name)`. A job is never lost, and is completed exactly once.
  *
  * A queue is a set of ordinary keys under `kvd/queue/NAME/` (JOBS.md, "Keys"). `job/ID` holds a job's data and options,
- * and a key under `ready/`, `later/` (delayed), `running/`, `failed/` or `done/` gives its state. `schedule/ID` defines
- * a recurring job, whose data is in `scheduled/ID`. `QueueKeys` builds these keys and the transactions that change
- * them. KVD_LEVEL_TOO_LOW means that some replica is too old for a feature.
+ * and a key under `ready/`, `later/` (delayed), `running/`, `suspended/`, `failed/` or `done/` gives its state.
+ * `schedule/ID` defines a recurring job, whose data is in `scheduled/ID`. `QueueKeys` builds these keys and the
+ * transactions that change them. KVD_LEVEL_TOO_LOW means that some replica is too old for a feature.
  */
 import {
+  checkOptionNames,
   checkOptions,
   checkUnambiguousZone,
   jobDataOf,
@@ -20,6 +21,7 @@ import {
   LEASE_TTL_MS_MAX,
   LEASE_TTL_MS_MIN,
   LISTED_STATES,
+  type QueueConcurrency,
   QueueKeys,
   type QueueLimit,
   scheduleJson,
@@ -27,14 +29,16 @@ import {
   type Timetable,
   type TxnParts,
   cancellationReason,
+  WORKFLOWS_VERSION,
 } from '@kvd/protocol';
 import type { HeldResources } from '../held-resources.js';
 import { badRequest, checkObject, checkSignal } from '../checks.js';
 import { onAbort } from '../abort.js';
 import type { EraseOptions, EraseResult } from '../erasures.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
-import { op } from '../txn.js';
+import { op, type OperationDone } from '../txn.js';
 import type { ClusterVersionCache } from './cluster-version.js';
+import { type JobDefaults, type QueueOptions, withDefaults } from './job-defaults.js';
 import {
   parseIdFromKey,
   type JobView,
@@ -49,18 +53,20 @@ import type { Jsonified } from './json-types.js';
 import { requeueOperations } from './legacy-claiming.js';
 import type { QueueStatus } from './list-queues.js';
 import { type QueryJobs, commit, type QueueClient } from './operations.js';
+import { OrderedAdds } from './ordered-adds.js';
 import { pause, LINEARIZABLE } from './retry.js';
 import { waitForResult, type ResultOptions } from './result.js';
 import { TransactionBatcher } from './transaction-batcher.js';
 import { type Handler, Worker, type WorkOptions } from './worker.js';
 
-/** Options of `kv.queue()`. */
-export interface QueueOptions {
-  /**
-   * How long a finished job is retained, in ms. During that time its id stays taken and its result can be read.
-   * Default: 0.
-   */
-  readonly keepMs?: number;
+/** The settings of a queue, as `queue.settings()` returns them. */
+export interface QueueSettings {
+  /** True between `queue.pause()` and `queue.resume()`. */
+  readonly paused: boolean;
+  /** The rate limit, or null if there is none. */
+  readonly limit: QueueLimit | null;
+  /** The concurrency limits. Missing if the queue has the defaults: no total, and 1 job per group. */
+  readonly concurrency?: QueueConcurrency;
 }
 
 /** A job that has exhausted its attempts, as `queue.failed()` lists it. */
@@ -83,6 +89,7 @@ export interface FailedJob<Data = unknown> {
 const DEFAULT_WORKER_TTL_MS = 10_000;
 /** After a lost response, add() keeps querying for this long whether the job was added. */
 const OUTCOME_TIMEOUT_MS = 10_000;
+const outcomeTimeout = (): AbortSignal => AbortSignal.timeout(OUTCOME_TIMEOUT_MS);
 /** How long schedule() waits for the leader to compute the next run, and how often it polls. */
 const NEXT_RUN_TIMEOUT_MS = 10_000;
 const NEXT_RUN_POLL_MS = 25;
@@ -97,6 +104,8 @@ const ADD_OPTIONS = [
   'priority',
   'attemptTimeoutMs',
   'keepMs',
+  'group',
+  'maxBackoffMs',
 ] as const satisfies (keyof EnqueueOptions)[];
 const MUTATION_OPTIONS: readonly string[] = ['timeoutMs', 'signal', 'principal', 'reason'];
 
@@ -109,8 +118,9 @@ const MUTATION_OPTIONS: readonly string[] = ['timeoutMs', 'signal', 'principal',
  *     await emails.add({ to: 'ops@example.com' });
  */
 export class Queue<Data = unknown> {
+  /** @internal Also read by `job.call()`. */
+  readonly defaults: JobDefaults;
   private readonly keys: QueueKeys;
-  private readonly keepMs: number;
   private readonly addBatcher: TransactionBatcher;
 
   /** @internal */
@@ -125,21 +135,19 @@ export class Queue<Data = unknown> {
     readonly name: string,
     options: QueueOptions,
   ) {
-    const { keepMs = 0, ...unknownOptions } = checkObject('options', options);
-    const [unknownOption] = Object.keys(unknownOptions);
-    if (unknownOption !== undefined)
-      throw badRequest(`a queue has no option '${unknownOption}'; the only option is keepMs`);
+    checkOptionNames('a queue', checkObject('options', options), ['keepMs', 'group', 'maxBackoffMs']);
     this.keys = new QueueKeys(name);
-    this.keepMs = keepMs;
-    this.addBatcher = new TransactionBatcher(kv, () => AbortSignal.timeout(OUTCOME_TIMEOUT_MS));
+    this.defaults = { ...options, keepMs: options.keepMs ?? 0 };
+    this.addBatcher = new TransactionBatcher(kv, outcomeTimeout);
   }
 
   /**
    * Adds a job with JSON data, and resolves with its id. `added` is false if a job with this id already exists
-   * (deduplication). Unlike in BullMQ, a job has no name: the data is the first argument, and there is no third.
+   * (deduplication). Unlike in BullMQ, a job has no name: the data is the first argument, and there is no third. Jobs
+   * with a `group` are added in the order of this client's calls, even if the calls are not awaited.
    *
    * @throws KvdError KVD_BAD_REQUEST: the data is not JSON, or an option is unknown or invalid. KVD_LEVEL_TOO_LOW: the
-   *   cluster version is too low for `priority`, `startMs`, `attemptTimeoutMs` or `keepMs`
+   *   cluster version is too low for `priority`, `startMs`, `attemptTimeoutMs`, `keepMs`, `group` or `maxBackoffMs`
    */
   async add(
     data: Data,
@@ -153,12 +161,17 @@ export class Queue<Data = unknown> {
       const isJobOption = (ADD_OPTIONS as readonly string[]).includes(name);
       (isJobOption ? jobOptions : mutationOptions)[name] = value;
     }
-    const enqueue = op.enqueue(this.name, data, { ...jobOptions, keepMs: jobOptions.keepMs ?? this.keepMs });
+    const enqueue = op.enqueue(this.name, data, withDefaults(jobOptions, this.defaults));
     // Concurrent adds share one transaction, unless the call has its own timeout, signal, principal or reason.
     const canBatch = Object.values(mutationOptions).every((value) => value === undefined);
-    const enqueueResult = canBatch
-      ? await this.addBatcher.add(enqueue)
-      : (await this.kv.txn().then(enqueue).commit(mutationOptions)).results[0];
+    let enqueueResult: OperationDone | undefined;
+    if (enqueue.group)
+      enqueueResult = await OrderedAdds.of(this.kv, outcomeTimeout).add(
+        enqueue,
+        canBatch ? undefined : mutationOptions,
+      );
+    else if (canBatch) enqueueResult = await this.addBatcher.add(enqueue);
+    else [enqueueResult] = (await this.kv.txn().then(enqueue).commit(mutationOptions)).results;
     const { id, added } = enqueueResult as EnqueueDone;
     return { id, added };
   }
@@ -200,8 +213,8 @@ export class Queue<Data = unknown> {
       throw badRequest(`concurrency: ${concurrency} is not an integer from 1 to ${WORKER_CONCURRENCY_MAX}`);
     if (!Number.isInteger(ttlMs) || ttlMs < LEASE_TTL_MS_MIN || ttlMs > LEASE_TTL_MS_MAX)
       throw badRequest(`ttlMs: ${ttlMs} is not an integer from ${LEASE_TTL_MS_MIN} to ${LEASE_TTL_MS_MAX}`);
-    const { kv, queryJobs, keys, resources, keepMs, versionCache } = this;
-    const context = { kv, queryJobs, keys, resources, keepMs, versionCache };
+    const { kv, queryJobs, keys, resources, defaults, versionCache } = this;
+    const context = { kv, queryJobs, keys, resources, defaults, versionCache };
     const worker = new Worker<Data>(context, handler, { concurrency, ttlMs, ...(onFailed && { onFailed }) });
     if (signal?.aborted) void worker.close();
     else if (signal !== undefined) onAbort(signal, () => void worker.close());
@@ -224,7 +237,15 @@ export class Queue<Data = unknown> {
     // In a query by state, the field `name` carries the page cursor: '' for the first page, null after the last.
     for (const listedState of state === undefined ? LISTED_STATES : [state])
       for (let cursor: string | null = ''; cursor !== null; ) {
-        const page: JobsPage = await this.queryJobs({ of: listedState, name: cursor }, options);
+        const page: Pick<JobsPage, 'jobs' | 'next'> = await this.queryJobs(
+          { of: listedState, name: cursor },
+          options,
+        ).catch((error: unknown) => {
+          // A cluster that is too old to list suspended jobs has none.
+          const isTooOld = error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW';
+          if (isTooOld && listedState === 'suspended' && state === undefined) return { jobs: [], next: null };
+          throw error;
+        });
         for (const job of page.jobs) yield viewOf<Data>(job);
         cursor = page.next;
       }
@@ -244,13 +265,37 @@ export class Queue<Data = unknown> {
 
   /**
    * Removes a job from the queue, whatever its state. Returns false if there is no such job, or if it has completed. If
-   * the job is running, its `signal` fires and it can no longer complete.
+   * the job is running, its `signal` fires and it can no longer complete. Its child jobs are canceled too.
    */
   async cancel(id: string, options: MutationOptions = {}): Promise<boolean> {
     return this.checkVersionAndCommit(this.keys.cancel(id), {
       ...options,
       reason: cancellationReason(options.reason),
     });
+  }
+
+  /**
+   * Sends a signal to a job, which receives it from `job.waitFor(name)`, now or later. `data` is any JSON value, and
+   * null if it is left out. Returns false if there is no such job, or if it has completed.
+   *
+   * @throws KvdError KVD_TOO_LARGE: the job has 10,000 signals that it has not received. KVD_LEVEL_TOO_LOW: it requires
+   *   cluster version 7
+   */
+  async signal(id: string, name: string, data?: unknown, options?: MutationOptions): Promise<boolean> {
+    const { results } = await this.kv
+      .txn()
+      .then(op.signal(this.name, id, name, data))
+      .commit(options);
+    return results[0]?.type === 'job-signaled' && results[0].signaled;
+  }
+
+  /**
+   * Runs a delayed job now, or ends the earliest sleep of a suspended job. A job of a group still waits for the jobs
+   * before it. Returns false for any other job, including one that waits only for a signal or a child.
+   */
+  async runNow(id: string, options?: MutationOptions): Promise<boolean> {
+    const { results } = await commit(this.kv, this.keys.runNow(id), options);
+    return results[0]?.type === 'job-moved' && results[0].moved;
   }
 
   /**
@@ -277,18 +322,41 @@ export class Queue<Data = unknown> {
     await this.checkVersionAndCommit(this.keys.limit(limit), options);
   }
 
-  /** Returns whether the queue is paused, and its rate limit. */
-  async settings(
-    options?: ReadOptions,
-  ): Promise<{ readonly paused: boolean; readonly limit: QueueLimit | null }> {
-    const [paused, limit] = await Promise.all(
-      ['paused', 'limit'].map((key) => this.kv.get(this.keys.prefix + key, options)),
+  /**
+   * Limits how many jobs run at a time across all workers: `total` in the queue (default: no limit), and `perGroup` in
+   * each group (default: 1, which keeps the group in order). Null, or a field that is left out, restores the default.
+   * Jobs that are already in progress continue.
+   *
+   * @throws KvdError KVD_BAD_REQUEST: a limit is not a positive integer. KVD_LEVEL_TOO_LOW: it requires cluster version 7
+   */
+  async setConcurrency(
+    limits: Partial<QueueConcurrency> | null,
+    options: MutationOptions = {},
+  ): Promise<void> {
+    if (limits === undefined)
+      throw badRequest('setConcurrency takes { total, perGroup }, or null for the defaults');
+    const txn = this.keys.concurrency(limits);
+    await this.requireWorkflows('setConcurrency()', options);
+    await commit(this.kv, txn, options);
+  }
+
+  /** Returns whether the queue is paused, its rate limit, and its concurrency limits. */
+  async settings(options?: ReadOptions): Promise<QueueSettings> {
+    const [paused, limit, concurrency] = await Promise.all(
+      ['paused', 'limit', 'concurrency'].map((key) => this.kv.get(this.keys.prefix + key, options)),
     );
+    const concurrencyFields = parseJsonFields(concurrency);
+    const total = integerFieldOrZero(concurrencyFields, 'total') || null;
+    const perGroup = integerFieldOrZero(concurrencyFields, 'perGroup') || 1;
     const limitFields = parseJsonFields(limit);
     const jobs = integerFieldOrZero(limitFields, 'jobs');
     const perMs = integerFieldOrZero(limitFields, 'perMs');
     // The cluster ignores a limit that is not valid.
-    return { paused: paused !== undefined, limit: jobs > 0 && perMs > 0 ? { jobs, perMs } : null };
+    return {
+      paused: paused !== undefined,
+      limit: jobs > 0 && perMs > 0 ? { jobs, perMs } : null,
+      ...((total !== null || perGroup !== 1) && { concurrency: { total, perGroup } }),
+    };
   }
 
   /**
@@ -298,7 +366,7 @@ export class Queue<Data = unknown> {
    * starts again.
    *
    * @throws KvdError KVD_BAD_REQUEST: the expression is invalid or never matches, or the time zone is unknown or
-   *   ambiguous
+   *   ambiguous. KVD_LEVEL_TOO_LOW: `group` and `maxBackoffMs` require cluster version 7
    */
   async schedule(
     id: string,
@@ -306,8 +374,11 @@ export class Queue<Data = unknown> {
     data: Data = null as Data,
     options: ScheduleOptions = {},
   ): Promise<void> {
-    const { kv, keys, keepMs } = this;
-    const declareTxn = keys.schedule(id, timetable, data, { keepMs, ...options }, Date.now());
+    const { kv, keys } = this;
+    const jobOptions = withDefaults({ ...options }, this.defaults);
+    const declareTxn = keys.schedule(id, timetable, data, jobOptions, Date.now());
+    if (jobOptions.group !== undefined || jobOptions.maxBackoffMs !== undefined)
+      await this.requireWorkflows('a schedule with group or maxBackoffMs');
     const storedSchedule = (await kv.get(keys.keyOf('schedule', id), LINEARIZABLE))?.text();
     checkUnambiguousZone(timetable, storedSchedule);
     // Declaring an unchanged schedule is a no-op, so a schedule that has ended must be reopened first.
@@ -436,6 +507,18 @@ export class Queue<Data = unknown> {
       if ((await commit(this.kv, drop, options)).succeeded) return;
     const message = `queue '${this.name}' has no failed or finished job '${id}'`;
     throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
+  }
+
+  /** For features that are plain puts, which an older cluster would store and ignore. */
+  private async requireWorkflows(
+    feature: string,
+    { timeoutMs, signal }: MutationOptions = {},
+  ): Promise<void> {
+    await this.versionCache.refresh({
+      ...(timeoutMs !== undefined && { timeoutMs }),
+      ...(signal && { signal }),
+    });
+    this.versionCache.check(WORKFLOWS_VERSION, feature);
   }
 
   private noFailedJobError(id: string): KvdError {

@@ -2,7 +2,14 @@
  * Implements `queue.result()`: waits for a job's result by long polling. A finished job is deleted at once, unless it
  * returned a result or has `keepMs`. For a deleted job, the history of its keys shows how it ended.
  */
-import { CANCELLED, type JobsPage, jsonMembers, KvdError, type QueueKeys } from '@kvd/protocol';
+import {
+  cancellationReason,
+  CANCELLED,
+  type JobsPage,
+  jsonMembers,
+  KvdError,
+  type QueueKeys,
+} from '@kvd/protocol';
 import { checkTimeout } from '../checks.js';
 import type { HistoryRevision } from '../reads.js';
 import { viewOf } from './job-view.js';
@@ -60,26 +67,37 @@ export async function waitForResult(
 }
 
 /**
- * Finds out how a deleted job ended. A job has a `job` key, and also a `running` key while a worker holds it. If one
- * revision deleted both keys, and the reason recorded for it is not a cancellation, the job completed. An erasure
- * also deletes both, but leaves no previous value in the history.
+ * Finds out how a deleted job ended, from the revision that deleted its `job` key. A completion first deletes the
+ * `running` key. A cancellation deletes that key afterward, if the job was running at all. If a `done` or `failed` key
+ * was deleted too, the job had ended earlier. An erasure leaves no previous value in the history.
  */
 async function outcomeFromHistory(kv: QueueClient, keys: QueueKeys, id: string): Promise<undefined> {
-  const [jobDeletion, runningDeletion] = await Promise.all(
-    (['job', 'running'] as const).map(async (kind) => {
-      let last: HistoryRevision | undefined;
-      for await (const change of kv.history({ ...LINEARIZABLE, key: keys.keyOf(kind, id) }))
-        if (change.events.some(({ type }) => type === 'delete')) last = change;
-      return last;
-    }),
-  );
-  if (jobDeletion?.reason.startsWith(CANCELLED)) throw jobFailedError(id, jobDeletion.reason);
-  const isErased = jobDeletion?.events.some(
-    ({ type, previous }) => type === 'delete' && previous === undefined,
-  );
-  if (isErased === false && jobDeletion?.revision === runningDeletion?.revision) return undefined;
+  let deletion: HistoryRevision | undefined;
+  for await (const change of kv.history({ ...LINEARIZABLE, key: keys.keyOf('job', id) }))
+    if (change.events.some(({ type }) => type === 'delete')) deletion = change;
+  if (deletion?.reason.startsWith(CANCELLED)) throw jobFailedError(id, deletion.reason);
+  if (deletion?.events.every(({ previous }) => previous !== undefined)) {
+    const deleted = await keysDeletedBy(kv, keys, deletion.revision);
+    const [job = -1, running = -1, done, failed] = (['job', 'running', 'done', 'failed'] as const).map(
+      (kind) => deleted.indexOf(keys.keyOf(kind, id)),
+    );
+    if (running >= 0 && running < job) return undefined;
+    if (job >= 0 && done === -1 && failed === -1)
+      throw jobFailedError(id, cancellationReason(deletion.reason));
+  }
   const message = `queue '${keys.queue}' has no job '${id}': it never existed, or its outcome is no longer retained`;
   throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
+}
+
+/** The keys of the queue that a revision deleted, in the order of its events. */
+async function keysDeletedBy(
+  kv: QueueClient,
+  { prefix }: QueueKeys,
+  revision: number,
+): Promise<readonly string[]> {
+  for await (const { events } of kv.history({ ...LINEARIZABLE, prefix, fromRevision: revision, limit: 1 }))
+    return events.filter(({ type }) => type === 'delete').map(({ key }) => Buffer.from(key).toString());
+  return [];
 }
 
 function jobFailedError(id: string, reason: string): KvdError {

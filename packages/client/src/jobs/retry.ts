@@ -27,13 +27,20 @@ export async function pause(ms: number, signal: AbortSignal): Promise<void> {
   });
 }
 
-/** Retries a task until it succeeds, fails permanently, or the signal fires. The task must be idempotent. */
-export async function retryTransient<T>(task: () => Promise<T>, signal: AbortSignal): Promise<T> {
+/**
+ * Retries a task until it succeeds, fails permanently, or the signal fires. The task must be idempotent, unless
+ * `mayRetry` accepts only errors after which it has had no effect.
+ */
+export async function retryTransient<T>(
+  task: () => Promise<T>,
+  signal: AbortSignal,
+  mayRetry: (error: unknown) => boolean = isTransientError,
+): Promise<T> {
   for (;;) {
     try {
       return await task();
     } catch (error) {
-      if (signal.aborted || !isTransientError(error)) throw error;
+      if (signal.aborted || !mayRetry(error)) throw error;
     }
     await pause(RETRY_DELAY_MS, signal);
   }

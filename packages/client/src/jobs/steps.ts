@@ -8,9 +8,21 @@
  * Why: the call after an error may not be a retry, but the next iteration of a loop that caught the error. Suppose
  *   `send` throws for item A, and then returns for item B under the same id. Without the replay, a later attempt would
  *   give B's result to A, and every following item would get its neighbor's result.
+ *
+ * Rule: errors that the handler has caught are also stored before the job is suspended.
+ * Why: the resumed handler must take the path on which it was suspended, and must not repeat the failed calls.
  */
-import { errorMessage, isError, isQuotaError, KvdError, withCause, writeJson } from '@kvd/protocol';
+import {
+  errorMessage,
+  isError,
+  isQuotaError,
+  KvdError,
+  type TxnOperation,
+  withCause,
+  writeJson,
+} from '@kvd/protocol';
 import { type JobStore, tooManySteps } from './job-store.js';
+import { PermanentError } from './permanent-error.js';
 import { StepScope } from './step-scope.js';
 
 /** An error as it is stored: its name, its message, and its own properties that are text, numbers or booleans. */
@@ -18,7 +30,10 @@ type StoredError = Readonly<Record<string, string | number | boolean>>;
 
 /** The maximum number of characters kept of each string in a stored error. */
 const ERROR_TEXT_MAX = 1_000;
-/** The maximum number of errors stored with one result. A step may be a poll that throws until something is ready. */
+/**
+ * The maximum number of errors stored for one id. A step may be a poll that throws until something is ready. Further
+ * errors are only counted, in a number at the end of the list, and are replayed as copies of the last stored one.
+ */
 const ERRORS_MAX = 100;
 /** The maximum number of characters of a step's name quoted in a message. */
 const NAME_SHOWN_MAX = 200;
@@ -32,9 +47,17 @@ export interface StepHost {
   readonly signal: AbortSignal;
   /** Fails the job without further attempts. */
   failPermanently(error: KvdError): void;
+  /** Fails this attempt, even if the handler catches the error. */
+  failAttempt(error: unknown): void;
+  /** Applies the operations at most once, if the worker still holds the job. */
+  commitOnce(operations: readonly TxnOperation[]): Promise<unknown>;
+  /** Called when no step is running any longer. */
+  onStepsSettled(): void;
 }
 
 export class Steps {
+  /** The number of step calls that have not settled. */
+  running = 0;
   /** Numbers the step calls that the handler makes directly. Calls nested in a step have a scope of their own. */
   private rootScope = new StepScope();
   /** The copies of stored errors that were thrown to the handler, each with the step call that threw it. */
@@ -45,21 +68,82 @@ export class Steps {
   private readonly idsWithoutErrorReplay = new Set<string>();
   /** The JSON that this attempt has stored, by step id: results, and lists of errors under errorsId(). */
   private readonly storedThisAttempt = new Map<string, string>();
+  /** The ids in the handler's own scope whose latest error is not stored. */
+  private readonly idsWithUnsavedErrors = new Set<string>();
 
   constructor(
     private readonly store: JobStore,
     private readonly host: StepHost,
   ) {}
 
+  /** True if the calling code is inside the function of a running step. */
+  get isInsideStep(): boolean {
+    return this.rootScope.current() !== this.rootScope;
+  }
+
+  get hasUnsavedErrors(): boolean {
+    return this.idsWithUnsavedErrors.size > 0;
+  }
+
+  /** Returns the id of a wait. Waits are numbered together with steps. */
+  allocateId(name: string): string {
+    return this.rootScope.current().allocate(name).id;
+  }
+
   /** Runs or replays one step call. Resolves with the result, parsed anew from its stored JSON. */
-  async run(name: string, task: () => unknown): Promise<unknown> {
+  run(name: string, task: () => unknown): Promise<unknown> {
+    return this.call(name, async (scope, id) => JSON.parse(await this.replayOrRun(scope, id, name, task)));
+  }
+
+  /**
+   * Stores a step and applies the operations in one transaction, unless the step is already stored. It joins the queue
+   * of writes at once, so that it keeps its order among the calls that the handler does not await.
+   */
+  async transact(name: string, operations: readonly TxnOperation[]): Promise<void> {
+    await this.call(name, (scope, id) =>
+      this.store.serializeWrite(async () => {
+        if (this.replay(scope, id, await this.store.loadSteps()) !== undefined) return;
+        this.host.signal.throwIfAborted();
+        const steps = withErrors(id, 'null', scope.errorsOf(id));
+        try {
+          await this.store.writeStepKeys(steps, (puts) => this.host.commitOnce([...puts, ...operations]));
+        } catch (error) {
+          if (isRefusal(error)) throw this.failJob(`transaction '${shown(id)}' was refused`, error);
+          // Only the next attempt can tell whether the step is stored.
+          if (error instanceof KvdError && error.outcome === 'unknown') this.host.failAttempt(error);
+          throw error;
+        }
+        this.recordStored(id, steps);
+      }),
+    );
+  }
+
+  /** Stores the errors of the steps that have no result yet. */
+  async saveCaughtErrors(): Promise<void> {
+    const ids = [...this.idsWithUnsavedErrors];
+    this.idsWithUnsavedErrors.clear();
+    await Promise.all(
+      ids.map((id) => this.saveSteps(id, new Map([[errorsId(id), errorsJson(this.rootScope.errorsOf(id))]]))),
+    );
+  }
+
+  /** Runs `body` under the next id for this name. */
+  private async call(
+    name: string,
+    body: (scope: StepScope, id: string) => Promise<unknown>,
+  ): Promise<unknown> {
     const scope = this.rootScope.current();
-    const call = scope.allocate(name);
+    const { id, release } = scope.allocate(name);
+    this.running += 1;
     try {
-      return JSON.parse(await this.replayOrRun(scope, call.id, name, task));
+      return await body(scope, id);
     } catch (error) {
-      call.release(error);
+      release(error);
+      if (scope === this.rootScope && !this.replayedErrors.has(error)) this.idsWithUnsavedErrors.add(id);
       throw error;
+    } finally {
+      this.running -= 1;
+      if (this.running === 0) this.host.onStepsSettled();
     }
   }
 
@@ -77,6 +161,7 @@ export class Steps {
     this.rootScope = new StepScope();
     this.replayedErrors.clear();
     this.nestedNames.clear();
+    this.idsWithUnsavedErrors.clear();
     return true;
   }
 
@@ -88,17 +173,25 @@ export class Steps {
     task: () => unknown,
   ): Promise<string> {
     const earlierSteps = await this.store.loadSteps();
-    const storedResult = this.storedThisAttempt.get(id) ?? earlierSteps.get(id);
     const legacyStoredResult =
       scope === this.rootScope ? undefined : await this.legacyResult(name, earlierSteps);
-    if (storedResult !== undefined) {
-      this.replayError(scope, id, this.storedThisAttempt.get(errorsId(id)) ?? earlierSteps.get(errorsId(id)));
-      return storedResult;
-    }
-    if (legacyStoredResult !== undefined) return legacyStoredResult;
+    const storedResult = this.replay(scope, id, earlierSteps) ?? legacyStoredResult;
+    if (storedResult !== undefined) return storedResult;
     this.host.signal.throwIfAborted();
     if (this.store.isFull) throw this.failJobAsUnstorable(id, tooManySteps());
     return this.save(id, await scope.runInside(id, task), scope.errorsOf(id));
+  }
+
+  /** Throws the step's next stored error, if it has one. Otherwise returns its stored result, if it has one. */
+  private replay(
+    scope: StepScope,
+    id: string,
+    earlierSteps: ReadonlyMap<string, string>,
+  ): string | undefined {
+    const stored = (name: string): string | undefined =>
+      this.storedThisAttempt.get(name) ?? earlierSteps.get(name);
+    this.replayError(scope, id, stored(errorsId(id)));
+    return stored(id);
   }
 
   /**
@@ -122,10 +215,12 @@ export class Steps {
    */
   private replayError(scope: StepScope, id: string, json: string | undefined): void {
     if (json === undefined || this.idsWithoutErrorReplay.has(id)) return;
-    const errors: unknown = JSON.parse(json);
-    const nextError: unknown = Array.isArray(errors) ? errors[scope.errorsOf(id).length] : undefined;
+    const nextError = storedErrorAt(JSON.parse(json), scope.errorsOf(id).length);
     if (nextError === undefined) return;
-    const error = Object.assign(new Error(), nextError);
+    const error = Object.assign(
+      nextError?.['name'] === 'PermanentError' ? new PermanentError() : new Error(),
+      nextError,
+    );
     this.replayedErrors.set(error, { id, scope });
     throw error;
   }
@@ -137,17 +232,23 @@ export class Steps {
     } catch (error) {
       throw this.failJobAsUnstorable(id, error);
     }
-    const steps = new Map([[id, result]]);
-    if (errors.length > 0)
-      steps.set(errorsId(id), JSON.stringify(errors.slice(0, ERRORS_MAX).map(toStoredError)));
+    await this.saveSteps(id, withErrors(id, result, errors));
+    return result;
+  }
+
+  private async saveSteps(id: string, steps: ReadonlyMap<string, string>): Promise<void> {
     try {
       await this.store.saveSteps(steps);
     } catch (error) {
       const isTooLarge = error instanceof KvdError && error.code === 'KVD_TOO_LARGE';
       throw isTooLarge || isQuotaError(error) ? this.failJobAsUnstorable(id, error) : error;
     }
+    this.recordStored(id, steps);
+  }
+
+  private recordStored(id: string, steps: ReadonlyMap<string, string>): void {
     for (const [name, json] of steps) this.storedThisAttempt.set(name, json);
-    return result;
+    this.idsWithUnsavedErrors.delete(id);
   }
 
   /**
@@ -155,13 +256,48 @@ export class Steps {
    * would only repeat the side effects of the step, and fail in the same way.
    */
   private failJobAsUnstorable(id: string, cause: unknown): KvdError {
+    return this.failJob(`the result of step '${shown(id)}' cannot be stored`, cause);
+  }
+
+  private failJob(problem: string, cause: unknown): KvdError {
     const code = cause instanceof KvdError ? cause.code : 'KVD_BAD_REQUEST';
-    const step = `step '${id.slice(0, NAME_SHOWN_MAX)}'`;
-    const message = `the result of ${step} cannot be stored, so the job is not retried: ${errorMessage(cause)}`;
+    const message = `${problem}, so the job is not retried: ${errorMessage(cause)}`;
     const error = withCause(new KvdError(code, message), cause);
     this.host.failPermanently(error);
     return error;
   }
+}
+
+const REFUSAL_CODES: ReadonlySet<string> = new Set(['KVD_BAD_REQUEST', 'KVD_TOO_LARGE', 'KVD_FORBIDDEN']);
+
+/** True if a write was refused for what it contains, so that another attempt would be refused as well. */
+export function isRefusal(error: unknown): boolean {
+  return error instanceof KvdError && REFUSAL_CODES.has(error.code);
+}
+
+function shown(id: string): string {
+  return id.slice(0, NAME_SHOWN_MAX);
+}
+
+/** The steps to store for a result: itself, and the errors that preceded it. */
+function withErrors(id: string, result: string, errors: readonly unknown[]): ReadonlyMap<string, string> {
+  const steps = new Map([[id, result]]);
+  if (errors.length > 0) steps.set(errorsId(id), errorsJson(errors));
+  return steps;
+}
+
+function errorsJson(errors: readonly unknown[]): string {
+  const stored = errors.slice(0, ERRORS_MAX).map(toStoredError);
+  return JSON.stringify(errors.length > ERRORS_MAX ? [...stored, errors.length - ERRORS_MAX] : stored);
+}
+
+/** `errors` is the parsed result of errorsJson(). */
+function storedErrorAt(errors: unknown, index: number): StoredError | undefined {
+  if (!Array.isArray(errors)) return undefined;
+  if (index < ERRORS_MAX) return errors[index] as StoredError | undefined;
+  return index < ERRORS_MAX + Number(errors[ERRORS_MAX])
+    ? (errors[ERRORS_MAX - 1] as StoredError)
+    : undefined;
 }
 
 function toStoredError(thrown: unknown): StoredError {

@@ -12,14 +12,14 @@ const OPERATIONS_MAX = 256;
 /** The size limit of a batch. It counts job data and job results. Operations beyond it go in the next transaction. */
 const BYTES_MAX = 512 * 1024;
 
-interface Item {
+export interface BatchItem {
   readonly operation: TxnOperation;
   readonly resolve: (done: OperationDone) => void;
   readonly reject: (error: unknown) => void;
 }
 
 export class TransactionBatcher {
-  private waiting: Item[] = [];
+  private waiting: BatchItem[] = [];
 
   constructor(
     private readonly kv: QueueClient,
@@ -40,37 +40,56 @@ export class TransactionBatcher {
   private commitAll(): void {
     const { waiting } = this;
     this.waiting = [];
-    let batch: Item[] = [];
-    let bytes = 0;
-    for (const item of waiting) {
-      const size = bytesIn(item.operation);
-      if (batch.length === OPERATIONS_MAX || (batch.length > 0 && bytes + size > BYTES_MAX)) {
-        void this.commit(batch);
-        [batch, bytes] = [[], 0];
-      }
-      batch.push(item);
-      bytes += size;
-    }
-    void this.commit(batch);
+    for (const batch of splitIntoBatches(waiting)) void this.commit(batch);
   }
 
-  private async commit(items: readonly Item[]): Promise<void> {
-    const { kv, signal } = this;
+  private async commit(items: readonly BatchItem[]): Promise<void> {
     try {
-      const txn = kv.txn().then(...items.map(({ operation }) => operation));
-      const { results } = await commitResolvingOutcome(kv, () => txn.commit(), signal);
-      for (const [i, { resolve }] of items.entries()) resolve(results[i] as OperationDone);
+      await commitBatch(this.kv, items, this.signal);
     } catch (error) {
       // If one operation caused the rejection, retry each separately so that the others succeed.
-      const isRefused =
-        error instanceof KvdError &&
-        error.outcome === 'not-done' &&
-        PER_OPERATION_ERROR_CODES.has(error.code);
-      if ((isRefused || isQuotaError(error)) && items.length > 1)
+      if (isCausedByOneOperation(error) && items.length > 1)
         for (const item of items) void this.commit([item]);
       else for (const { reject } of items) reject(error);
     }
   }
+}
+
+/** Splits the items into transactions, in order. An item for which `isAlone` holds shares its transaction with none. */
+export function* splitIntoBatches<Item extends BatchItem>(
+  items: readonly Item[],
+  isAlone: (item: Item) => boolean = () => false,
+): Generator<readonly Item[]> {
+  let batch: Item[] = [];
+  let bytes = 0;
+  for (const item of items) {
+    const size = isAlone(item) ? Infinity : bytesIn(item.operation);
+    if (batch.length === OPERATIONS_MAX || (batch.length > 0 && bytes + size > BYTES_MAX)) {
+      yield batch;
+      [batch, bytes] = [[], 0];
+    }
+    batch.push(item);
+    bytes += size;
+  }
+  yield batch;
+}
+
+/** Commits the items in one transaction, and resolves each with its result. If it throws, none has been settled. */
+export async function commitBatch(
+  kv: QueueClient,
+  items: readonly BatchItem[],
+  signal: () => AbortSignal,
+): Promise<void> {
+  const txn = kv.txn().then(...items.map(({ operation }) => operation));
+  const { results } = await commitResolvingOutcome(kv, () => txn.commit(), signal);
+  for (const [i, { resolve }] of items.entries()) resolve(results[i] as OperationDone);
+}
+
+/** True if the transaction was not applied, and its other operations might succeed on their own. */
+export function isCausedByOneOperation(error: unknown): boolean {
+  const isRefused =
+    error instanceof KvdError && error.outcome === 'not-done' && PER_OPERATION_ERROR_CODES.has(error.code);
+  return isRefused || isQuotaError(error);
 }
 
 /** Errors that a single operation can cause. KVD_LEVEL_TOO_LOW: the cluster version is too old for the operation. */

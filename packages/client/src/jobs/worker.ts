@@ -30,6 +30,7 @@ import type { CloseOptions } from '../options.js';
 import { settlesWithin } from '../timeouts.js';
 import type { ClusterVersionCache } from './cluster-version.js';
 import { runIsolated } from './isolation.js';
+import type { JobDefaults } from './job-defaults.js';
 import { parseRecord } from './job-view.js';
 import { type WorkerContext, Job } from './job.js';
 import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy-claiming.js';
@@ -80,8 +81,7 @@ export interface QueueContext {
   readonly keys: QueueKeys;
   /** What the client closes when it is closed itself. */
   readonly resources: HeldResources;
-  /** How long a finished job is retained, in ms. */
-  readonly keepMs: number;
+  readonly defaults: JobDefaults;
   readonly versionCache: ClusterVersionCache;
 }
 
@@ -415,7 +415,7 @@ export class Worker<Data = unknown> {
     }
   }
 
-  /** Runs the handler once, then completes, fails or releases the job according to the outcome. */
+  /** Runs the handler once, then completes, suspends, fails or releases the job according to the outcome. */
   private async runAttempt(
     job: Job<Data>,
     context: WorkerContext,
@@ -431,6 +431,7 @@ export class Worker<Data = unknown> {
       // A job that was interrupted by close() has not failed: it goes back to the queue.
       return error === this.closedError ? job.release() : this.fail(job, error, task);
     }
+    if (job.isSuspended) return job.suspend();
     await job.complete(returned, (reason) => {
       if (!this.hasWarnedOfResult)
         warn(`job '${job.id}' is done, but its result is not kept`, reason, 'KVD_BAD_REQUEST');

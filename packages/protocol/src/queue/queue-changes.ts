@@ -160,6 +160,14 @@ export class QueueKeys {
     return txn([this.has('failed', id)], op.moveJob(this.queue, id, 'waiting'));
   }
 
+  /** Ends the delay of a delayed job, or the earliest sleep of a suspended one. The result of the move says if it did. */
+  runNow(id: string): TxnParts {
+    return txn(
+      [this.has('running', id, false), this.has('failed', id, false)],
+      op.moveJob(this.queue, id, 'waiting'),
+    );
+  }
+
   /** Applies the operations if the job is still running under `claim`, the revision at which it was dispatched. */
   ifClaimed(id: string, claim: number, ...operations: readonly TxnOperation[]): TxnParts {
     const key = Buffer.from(this.keyOf('running', id));

@@ -1,0 +1,89 @@
+/**
+ * Adds the grouped jobs of one client in call order, even if the calls are not awaited. Transactions that are in flight
+ * together may take effect in any order, so each queue has one in flight at a time. The adds that arrive in the
+ * meantime share the next one.
+ */
+import { type Enqueue, KvdError, withCause } from '@kvd/protocol';
+import type { MutationOptions } from '../options.js';
+import type { OperationDone } from '../txn.js';
+import type { QueueClient } from './operations.js';
+import {
+  type BatchItem,
+  commitBatch,
+  isCausedByOneOperation,
+  splitIntoBatches,
+} from './transaction-batcher.js';
+
+interface Add extends BatchItem {
+  /** If the call has options of its own, it needs a transaction of its own. */
+  readonly options: MutationOptions | undefined;
+}
+
+/** An application may call `kv.queue(name)` for every job, so the order belongs to the client, and not to the handle. */
+const byClient = new WeakMap<QueueClient, OrderedAdds>();
+
+export class OrderedAdds {
+  /** The adds that have not been sent, by queue. A queue has an entry for as long as drain() runs for it. */
+  private readonly waiting = new Map<string, Add[]>();
+
+  /** `signal` ends the queries for the outcome of a transaction whose response was lost. */
+  static of(kv: QueueClient, signal: () => AbortSignal): OrderedAdds {
+    const adds = byClient.get(kv) ?? new OrderedAdds(kv, signal);
+    byClient.set(kv, adds);
+    return adds;
+  }
+
+  private constructor(
+    private readonly kv: QueueClient,
+    private readonly signal: () => AbortSignal,
+  ) {}
+
+  add(operation: Enqueue, options: MutationOptions | undefined): Promise<OperationDone> {
+    return new Promise((resolve, reject) => {
+      const { queue } = operation;
+      const adds = this.waiting.get(queue) ?? [];
+      if (!this.waiting.has(queue)) setImmediate(() => void this.drain(queue, adds));
+      this.waiting.set(queue, adds);
+      adds.push({ operation, options, resolve, reject });
+    });
+  }
+
+  private async drain(queue: string, waiting: Add[]): Promise<void> {
+    while (waiting.length > 0) {
+      const adds = waiting.splice(0);
+      try {
+        for (const batch of splitIntoBatches(adds, ({ options }) => options !== undefined))
+          await this.commit(batch);
+      } catch (error) {
+        // The later adds must not overtake the one that failed, nor wait for a timeout each. Rejecting an add that has
+        // already settled has no effect.
+        const notSent = notSentError(error);
+        for (const { reject } of [...adds, ...waiting.splice(0)]) reject(notSent);
+      }
+    }
+    this.waiting.delete(queue);
+  }
+
+  /** Settles the adds. Throws if the cause of a failure would also affect later adds. */
+  private async commit(adds: readonly Add[]): Promise<void> {
+    const { operation, options, resolve, reject } = adds[0] as Add;
+    try {
+      if (options === undefined) await commitBatch(this.kv, adds, this.signal);
+      else resolve((await this.kv.txn().then(operation).commit(options)).results[0] as OperationDone);
+    } catch (error) {
+      if (options === undefined && !isCausedByOneOperation(error)) {
+        for (const add of adds) add.reject(error);
+        throw error;
+      }
+      if (adds.length === 1) reject(error);
+      else for (const add of adds) await this.commit([add]);
+    }
+  }
+}
+
+function notSentError(cause: unknown): KvdError {
+  const { code, message } =
+    cause instanceof KvdError ? cause : new KvdError('KVD_UNAVAILABLE', String(cause));
+  const text = `the job was not added, because an earlier add to its queue has failed: ${message}`;
+  return withCause(new KvdError(code, text, 'not-done'), cause);
+}
