@@ -20,6 +20,7 @@ const PROGRAMS = {
   kvd: 'packages/kvd/dist/main.js',
   kvctl: 'packages/kvctl/dist/main.js',
   'kvd-embedded': 'packages/kvd/dist/embed/main.js',
+  'kvd-manual-clock': 'packages/kvd/dist/manual-clock/main.js',
   health: 'packages/kvd/dist/health.js',
   'verify-main': 'packages/directory/dist/verify/verify-main.js',
   'inspect-main': 'packages/recovery/dist/recover/inspect-main.js',
@@ -44,7 +45,8 @@ export async function stageAll(home) {
   await bundlePrograms({ programs: PROGRAMS, home, external: DEPENDENCIES.filter((name) => name !== 'ws') });
   assertProgramsBundled(path.join(home, 'bin/dist'));
   writeVersion(home);
-  for (const name of ['kvd', 'kvctl', 'kvd-embedded']) write(home, `bin/${name}`, launcher(name), 0o755);
+  for (const name of ['kvd', 'kvctl', 'kvd-embedded', 'kvd-manual-clock'])
+    write(home, `bin/${name}`, launcher(name), 0o755);
   copy(home, 'bin/memory.cjs', 'data/sample.jsonl', 'LICENSE');
   fs.cpSync(pageDirectory, path.join(home, path.relative(root, pageDirectory)), { recursive: true });
   fs.cpSync(path.join(root, 'docs'), path.join(home, 'docs'), {

@@ -189,6 +189,7 @@ const CLASSES: readonly (readonly [file: string, name: string, instance: object,
     {
       connect: [X],
       leader: [X],
+      advance: [1, X],
       kill: [1, X],
       restart: [1, X],
       pause: [1, X],

@@ -37,6 +37,12 @@ import type {
 import { checkLimit, checkRevision, commonOptionsOf } from './checks.js';
 import { WatchEvent } from './watch/watch-event.js';
 
+export interface ClockReading {
+  readonly nowMs: number;
+  /** True in a test cluster whose clock moves only when the test advances it. */
+  readonly isManual: boolean;
+}
+
 /** The number of entries per scan page. It is small because a replica does nothing else while it builds a page. */
 const SCAN_PAGE_ENTRIES = 512;
 
@@ -113,11 +119,15 @@ export class Reads {
     return (await this.getWithRevision(ANY_KEY, options)).revision;
   }
 
+  async now(options: OperationOptions | undefined): Promise<number> {
+    return (await this.clock(options)).nowMs;
+  }
+
   /** Reads the wall-clock time on which the replicas agree. It comes with the cluster version. */
-  now(options: OperationOptions | undefined): Promise<number> {
-    const interpret = (response: Response): number => {
+  clock(options: OperationOptions | undefined): Promise<ClockReading> {
+    const interpret = (response: Response): ClockReading => {
       if (response.type !== 'cluster-version') throw unexpectedResponse(response, 'not-done');
-      return response.nowMs;
+      return { nowMs: response.nowMs, isManual: response.isClockManual };
     };
     return this.caller.submit({ type: 'cluster-version' }, interpret, options).catch(rethrowAsVersionTooLow);
   }

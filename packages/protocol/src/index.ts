@@ -140,3 +140,8 @@ export { fsErrorReason } from './text/fs-error-reason.js';
 export { parseTime } from './text/time-text.js';
 export * from './text/pasted-text.js';
 export * from './text/plain-text.js';
+export {
+  type ManualClockRequest,
+  type ManualClockResponse,
+  WORKER_REGISTRATION_CHANNEL,
+} from './manual-clock.js';

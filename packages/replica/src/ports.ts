@@ -294,6 +294,8 @@ export interface ExpiryTime {
 export interface ClockReading {
   readonly clusterMs: ClusterMs;
   readonly wallMs: number;
+  /** True if `wallMs` comes from the manual clock of a test cluster. */
+  readonly isManual?: boolean;
 }
 
 export interface DueQueueWork {

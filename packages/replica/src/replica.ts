@@ -509,6 +509,26 @@ export class Replica implements ReplicaApi, TransportHandler {
     this.loop.drain();
   }
 
+  /**
+   * For a manual clock: adopts its time, and runs the wall-clock timers without waiting for a tick. Returns true while
+   * they have work in progress.
+   */
+  runTimers(clock: HostClock): boolean {
+    if (this.stopped) return false;
+    const wallMs = clock.peekMs();
+    this.requests.setAgreedTime(wallMs, clock);
+    const { leadingBallot, isEstablished } = this.node;
+    if (leadingBallot === null || !isEstablished) return false;
+    this.loop.applyDeferredSlots();
+    const { clusterMs } = this.ports.state;
+    this.clock.startLeadership(leadingBallot, clusterMs);
+    this.keyExpirer.startRound();
+    this.queueTimers.tick({ clusterMs: this.clock.read(clusterMs), wallMs }, this.versions.current);
+    const isBusy = this.keyExpirer.isBusy || this.queueTimers.isBusy;
+    this.loop.drain();
+    return isBusy;
+  }
+
   get isIdle(): boolean {
     return this.mayBeIdle && this.idleTicks >= IDLE_TICKS;
   }

@@ -96,3 +96,4 @@ export { ExpiryTable } from './expiry/expiry-table.js';
 export { expiresMsOf } from './kv/kv-record.js';
 export { JobOperations } from './queue/job-operations.js';
 export { WaitResolver } from './queue/wait-resolver.js';
+export type { BusyWorker } from './queue/upcoming-work.js';

@@ -66,6 +66,7 @@ import { scanState } from './kv/scan.js';
 import { jobsPage } from './queue/jobs-page.js';
 import { toKeyString } from './queue/queue-keys.js';
 import { queuesPage } from './queue/queues-page.js';
+import { type BusyWorker, busyWorkersOf, timersOf } from './queue/upcoming-work.js';
 import { keyStringRangeOf } from './kv/key-range.js';
 import { entryOf, expiresMsOf } from './kv/kv-record.js';
 import type { KvStateOptions } from './kv-state-options.js';
@@ -258,6 +259,19 @@ export abstract class StateQueries {
   /** Returns the queues and schedules whose timers are due, for the leader to propose. `isWanted` filters schedules. */
   dueQueueWork(now: ClockReading, isWanted: ScheduleFilter = () => true): DueQueueWork {
     return this.model.queues.timers.nextRound(now, this.model.keySpace, isWanted);
+  }
+
+  /** The first wall-clock time after `nowMs` at which a queue's timer or a key's expiry may be due, or null. */
+  nextTimerMs(nowMs: number): number | null {
+    const { queues, expiry } = this.model;
+    const times = [...queues.values()].flatMap(timersOf);
+    if (expiry.keys > 0) times.push(expiry.index.earliestMs);
+    const nextMs = times.reduce((min, ms) => (ms > nowMs && ms < min ? ms : min), Number.POSITIVE_INFINITY);
+    return Number.isFinite(nextMs) ? nextMs : null;
+  }
+
+  *busyWorkers(): Generator<BusyWorker> {
+    for (const queue of this.model.queues.values()) yield* busyWorkersOf(queue);
   }
 
   expiredJournalEntries(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<ExpiredJournalEntries> {

@@ -14,6 +14,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { inspect } from 'node:util';
+import { ManualClock } from './manual-clock.js';
 import { PartitionProxy } from './partition-proxy.js';
 import { EXIT_PORT_IN_USE, ReplicaProcess } from './replica-process.js';
 
@@ -25,6 +27,19 @@ export interface ClusterOptions {
   readonly flags?: readonly string[];
   /** How long to wait for the cluster to become ready, in ms. Default: 30,000. */
   readonly timeoutMs?: number;
+  /** The port of the first replica. The others use the following ports. Default: free ports. */
+  readonly port?: number;
+  /** If true, the cluster's wall clock stands still, except during `advance()`. Default: false. */
+  readonly manualClock?: boolean;
+}
+
+/** Options of cluster.advance(). */
+export interface AdvanceOptions {
+  /**
+   * How long to wait for a running handler to finish or suspend before the clock moves on without it, in real ms, at
+   * most 600,000. Default: 2,000.
+   */
+  readonly handlerWaitMs?: number;
 }
 
 /** The JSON body of a replica's HTTP response, such as that of /v1/status. */
@@ -40,6 +55,9 @@ interface ProxiedLink {
 const HOST = '127.0.0.1';
 const REPLICAS_MAX = 9;
 const TIMEOUT_MS = 30_000;
+const PORT_MAX = 65_535;
+const HANDLER_WAIT_MS = 2_000;
+const HANDLER_WAIT_MS_MAX = 600_000;
 const POLL_MS = 10;
 /** The maximum number of start attempts: another process may take a port after it was found free. */
 const START_ATTEMPTS_MAX = 5;
@@ -56,24 +74,32 @@ const SINGLE_REPLICA_FLAGS = ['--election-timeout-ms', '40'];
  *
  * @throws Error A replica exited, or the cluster was not ready in time. The message includes the replicas' logs.
  *
- * @throws RangeError `replicas` is not an integer from 1 to 9
+ * @throws RangeError `replicas` is not an integer from 1 to 9, or `port` is not a valid port
+ *
+ * @throws TypeError `manualClock` is not a boolean
  */
 export async function startCluster(options: ClusterOptions = {}): Promise<TestCluster> {
-  checkOptionNames('startCluster', options, ['replicas', 'flags', 'timeoutMs']);
+  checkOptionNames('startCluster', options, ['replicas', 'flags', 'timeoutMs', 'port', 'manualClock']);
   const unsupported = unsupportedPlatformReason(process.platform);
   if (unsupported !== null) throw new Error(unsupported);
-  const { replicas = 1, flags = [], timeoutMs = TIMEOUT_MS } = options;
+  const { replicas = 1, flags = [], timeoutMs = TIMEOUT_MS, port, manualClock = false } = options;
   if (!Number.isInteger(replicas) || replicas < 1 || replicas > REPLICAS_MAX)
     throw new RangeError(`replicas: ${replicas} is not a number from 1 to ${REPLICAS_MAX}`);
+  if (port !== undefined) checkInteger('port', port, 1, PORT_MAX - replicas + 1);
+  if (typeof manualClock !== 'boolean') throw new TypeError('manualClock must be true or false');
   for (let attempt = 1; ; attempt++) {
-    const cluster = await TestCluster.create(replicas, flags);
+    const ports =
+      port === undefined
+        ? await freePorts(replicas)
+        : Array.from({ length: replicas }, (_, index) => port + index);
+    const cluster = await TestCluster.create(ports, flags, manualClock);
     try {
       await cluster.start(timeoutMs);
       return cluster;
     } catch (error) {
       const isPortInUse = cluster.exitCodes.includes(EXIT_PORT_IN_USE);
       await cluster.stop();
-      if (!isPortInUse || attempt === START_ATTEMPTS_MAX) throw error;
+      if (!isPortInUse || port !== undefined || attempt === START_ATTEMPTS_MAX) throw error;
     }
   }
 }
@@ -88,20 +114,27 @@ export class TestCluster {
   readonly #links: readonly ProxiedLink[];
   /** The data directory of each replica. If the test process is killed, each replica removes its own. */
   readonly #directories: readonly string[];
+  /** Null if the cluster uses the real clock. */
+  readonly #clock: ManualClock | null;
 
   private constructor(
     replicas: readonly ReplicaProcess[],
     links: readonly ProxiedLink[],
     directories: readonly string[],
+    hasManualClock: boolean,
   ) {
+    this.#clock = hasManualClock ? new ManualClock(replicas) : null;
     this.#replicas = replicas;
     this.#links = links;
     this.#directories = directories;
   }
 
   /** @internal For startCluster(). */
-  static async create(count: number, flags: readonly string[]): Promise<TestCluster> {
-    const ports = await freePorts(count);
+  static async create(
+    ports: readonly number[],
+    flags: readonly string[],
+    hasManualClock: boolean,
+  ): Promise<TestCluster> {
     const directories = await Promise.all(ports.map(() => mkdtemp(path.join(tmpdir(), 'kvd-test-'))));
     const ids = ports.map((_, index) => index + 1);
     const links: ProxiedLink[] = [];
@@ -117,9 +150,14 @@ export class TestCluster {
         .map(({ to, proxy }) => `${to}=${HOST}:${proxy.port}`);
       const replicaFlags = dial.length === 0 ? SINGLE_REPLICA_FLAGS : ['--dial', dial.join(',')];
       const data = directories[index] ?? '';
-      return new ReplicaProcess(id, port, ['--peers', peers, '--data', data, ...replicaFlags, ...flags]);
+      return new ReplicaProcess(
+        id,
+        port,
+        ['--peers', peers, '--data', data, ...replicaFlags, ...flags],
+        hasManualClock,
+      );
     });
-    return new TestCluster(replicas, links, directories);
+    return new TestCluster(replicas, links, directories, hasManualClock);
   }
 
   /** HOST:PORT of each replica, in the order of their ids. */
@@ -176,6 +214,29 @@ export class TestCluster {
     return leader;
   }
 
+  /**
+   * Moves the manual clock forward by `ms`, stopping at every time at which something is due: a delay, a backoff, a run
+   * of a schedule, the end of a sleep or a wait, the end of a job's retention, or the expiry of a key. At each, it lets
+   * the running handlers finish or suspend, so the timers that they set fire within the same call. Leases and rate
+   * limits run in real time, and are not affected.
+   *
+   *     await cluster.advance(14 * 24 * 60 * 60 * 1000);
+   *
+   * @throws Error The cluster was started without `manualClock`, or was stopped. Or the work that is due at one time
+   *   did not end within 30 seconds, as when there is no leader; the clock then stays at that time.
+   *
+   * @throws RangeError `ms` or `handlerWaitMs` is negative, too large, or not an integer
+   */
+  async advance(ms: number, options: AdvanceOptions = {}): Promise<void> {
+    checkOptionNames('advance', options, ['handlerWaitMs']);
+    const { handlerWaitMs = HANDLER_WAIT_MS } = options;
+    if (this.#clock === null)
+      throw new Error('advance() requires a manual clock: use startCluster({ manualClock: true })');
+    checkInteger('ms', ms, 0, Number.MAX_SAFE_INTEGER);
+    checkInteger('handlerWaitMs', handlerWaitMs, 0, HANDLER_WAIT_MS_MAX);
+    await this.#clock.advance(ms, handlerWaitMs);
+  }
+
   /** Kills a replica to simulate a crash. Its data is kept. */
   async kill(id: number): Promise<void> {
     checkNoOptions('kill', arguments[1]);
@@ -227,6 +288,7 @@ export class TestCluster {
   /** Stops all replicas and removes their data. */
   async stop(): Promise<void> {
     checkNoOptions('stop', arguments[0]);
+    this.#clock?.stop();
     await Promise.all(this.#replicas.map((replica) => replica.kill('SIGKILL')));
     await Promise.all(this.#links.map(({ proxy }) => proxy.close()));
     for (const directory of this.#directories) await rm(directory, { recursive: true, force: true });
@@ -255,6 +317,11 @@ export class TestCluster {
       await sleep(POLL_MS);
     }
   }
+}
+
+function checkInteger(name: string, value: number, min: number, max: number): void {
+  if (!Number.isInteger(value) || value < min || value > max)
+    throw new RangeError(`${name}: ${inspect(value)} is not an integer from ${min} to ${max}`);
 }
 
 async function isReady(port: number): Promise<boolean> {

@@ -5,4 +5,4 @@
  *     const kv = await cluster.connect();
  *     await cluster.kill(await cluster.leader());
  */
-export { type ClusterOptions, startCluster, TestCluster } from './cluster.js';
+export { type AdvanceOptions, type ClusterOptions, startCluster, TestCluster } from './cluster.js';

@@ -28,6 +28,7 @@ import { badRequest } from '../checks.js';
 import { onAbort } from '../abort.js';
 import type { CloseOptions } from '../options.js';
 import { settlesWithin } from '../timeouts.js';
+import { announceRegistration } from './announce-registration.js';
 import type { ClusterVersionCache } from './cluster-version.js';
 import { runIsolated } from './isolation.js';
 import type { JobDefaults } from './job-defaults.js';
@@ -209,10 +210,12 @@ export class Worker<Data = unknown> {
     const closingSignal = this.closing.signal;
     const whenAbandoned = new Promise<void>((resolve) => onAbort(this.abandoned.signal, resolve));
     while (!closingSignal.aborted) {
+      const endRegistration = announceRegistration();
       try {
         const isLegacyCluster = await this.isLegacyCluster();
-        if (closingSignal.aborted) return;
+        if (closingSignal.aborted) return endRegistration();
         const session = await this.beginSession(isLegacyCluster);
+        endRegistration();
         const context = this.contextOf(session, isLegacyCluster);
         onAbort(session.signal, () => this.markAllLost(session.signal.reason as KvdError));
         try {
@@ -225,6 +228,7 @@ export class Worker<Data = unknown> {
         }
         await session.end();
       } catch (error) {
+        endRegistration();
         // Requests aborted by close() are not failures.
         if (closingSignal.aborted && error instanceof KvdError && error.code === 'KVD_CLOSED') return;
         if (isQuotaError(error)) {

@@ -4,15 +4,17 @@
  *
  * Rule: no entry is hidden before the cluster's clock has reached its expiry time.
  * Why it holds: this machine's wall clock is never read. The cluster reports its time before the response arrives, and
- *   the monotonic clock counts from the arrival, so the estimate lags. It is renewed to limit drift.
+ *   the monotonic clock counts from the arrival, so the estimate lags. It is renewed to limit drift. A manual
+ *   clock, in a test cluster, cannot be estimated, so only the cluster's deletions remove entries then.
  */
 import type { Entry } from '../entry.js';
+import type { ClockReading } from '../reads.js';
 
 const REFRESH_MS = 60_000;
 const RETRY_DELAY_MS = 250;
 
 export class ExpiryFilter {
-  /** The cluster's clock minus the monotonic clock. Null until the cluster has reported its time. */
+  /** The cluster's clock minus the monotonic clock. Null until it is known, and for a manual clock. */
   private offsetMs: number | null = null;
   /** How many entries of the mirror have an expiry time. */
   private expiringCount = 0;
@@ -20,8 +22,8 @@ export class ExpiryFilter {
   private nextRefreshMs = 0;
   private pendingRefresh: Promise<void> | null = null;
 
-  /** @param readTimeMs asks the cluster for its wall-clock time */
-  constructor(private readonly readTimeMs: () => Promise<number>) {}
+  /** @param readClock asks the cluster for its wall-clock time */
+  constructor(private readonly readClock: () => Promise<ClockReading>) {}
 
   /** True if any entry of the mirror has an expiry time. */
   get isActive(): boolean {
@@ -51,7 +53,8 @@ export class ExpiryFilter {
 
   private async readOffset(): Promise<void> {
     try {
-      this.offsetMs = (await this.readTimeMs()) - performance.now();
+      const { nowMs, isManual } = await this.readClock();
+      this.offsetMs = isManual ? null : nowMs - performance.now();
       this.nextRefreshMs = performance.now() + REFRESH_MS;
     } catch {
       this.nextRefreshMs = performance.now() + RETRY_DELAY_MS;

@@ -76,7 +76,7 @@ export class Mirror {
   private readonly lost = new AbortController();
   /** Fires when the mirror has ended, to stop its background work. */
   private readonly stopped = new AbortController();
-  private readonly expiry = new ExpiryFilter(() => this.context.reads.now({ signal: this.stopped.signal }));
+  private readonly expiry = new ExpiryFilter(() => this.context.reads.clock({ signal: this.stopped.signal }));
   /** The copy itself: the entries, and the revision that they reflect. */
   private readonly cache = new MirrorCache((name, before, entry) => {
     this.expiry.onChange(before, entry);

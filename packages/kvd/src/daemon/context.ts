@@ -2,7 +2,7 @@
  * What the components of a daemon (the server around one replica) are built from, and how they call back into the
  * daemon.
  */
-import type { Trace } from '@kvd/replica';
+import type { HostClock, Trace } from '@kvd/replica';
 import type { KvState } from '@kvd/state';
 import type { EtcdListener } from '../etcd/etcd-listener.js';
 import type { DaemonInfo } from '../http/routes/admin-routes.js';
@@ -28,6 +28,8 @@ export interface DaemonContext {
   readonly version: string;
   /** The directory of the development cluster (`kvctl cluster`) that this replica is part of. Empty otherwise. */
   readonly localCluster: string;
+  /** Null except in a test cluster with a manual clock. */
+  readonly manualClock: HostClock | null;
   readonly lifecycle: Lifecycle;
 }
 

@@ -76,7 +76,7 @@ interface MonitorDependencies {
 }
 
 export function createMonitors(context: DaemonContext, dependencies: MonitorDependencies): Monitors {
-  const { options, directory, lifecycle } = context;
+  const { options, directory, lifecycle, manualClock } = context;
   const { replica, meters } = dependencies;
   const { wallClock, loopLag, slowness, load, recorder } = meters;
   const peerPoller = createPeerPoller(options.dataDirectory, dependencies);
@@ -115,11 +115,12 @@ export function createMonitors(context: DaemonContext, dependencies: MonitorDepe
     () => peerPoller.clockCount,
   );
   const agreedMs = (): number => {
+    if (manualClock !== null) return manualClock.peekMs();
     if (agreedClock.trust !== 'confirmed') peerPoller.pollNewPeers();
     return agreedClock.nowMs();
   };
   const tickMeters = [slowness, loopLag, wallClock, hourStats];
-  const ticker = new Ticker(options.tickMs, replica, tickMeters, agreedMs, agreedClock);
+  const ticker = new Ticker(options.tickMs, replica, tickMeters, agreedMs, manualClock ?? agreedClock);
   return { peerPoller, slotTimes, live, requestMeter, diskSpace, hourStats, ticker };
 }
 

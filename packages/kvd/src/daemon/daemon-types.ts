@@ -3,7 +3,8 @@
  * process running it provides, not network ports.
  */
 import type { DiskWaitListener } from '@kvd/directory';
-import type { ReplicaStatus } from '@kvd/replica';
+import type { HostClock, Replica, ReplicaStatus } from '@kvd/replica';
+import type { KvState } from '@kvd/state';
 import type { UpgradeHandler } from '../http/http-server.js';
 import type { Fields } from '../log/fields.js';
 import type { DaemonLog } from '../log/log.js';
@@ -21,6 +22,13 @@ export interface DaemonPorts {
   readonly isEmbedded?: boolean;
   /** Called with the reason while startup is waiting for the disk. */
   readonly onWait?: DiskWaitListener;
+  /** Replaces the wall clock of the log in a test cluster. Default: none. */
+  readonly manualClock?: ManualClockPort | undefined;
+}
+
+export interface ManualClockPort extends HostClock {
+  /** Called when the replica has started. `state` is null for a witness. */
+  attach(replica: Replica, state: KvState | null): void;
 }
 
 export interface Daemon {

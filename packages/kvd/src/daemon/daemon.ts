@@ -1,7 +1,7 @@
 /**
  * The lifecycle of a daemon, the server around one replica (its stores, listeners and background tasks): the order of
  * its startup and of its shutdown. components.ts creates its parts. Several daemons can run in one process: nothing
- * here is global, and nothing exits the process (main.ts does).
+ * here is global, and nothing exits the process (run-program.ts does).
  *
  * The `mesh` is the set of connections to the other replicas. An archiver (`kvctl archive run`) copies the Paxos log to
  * a backup, and the spool keeps on disk the truncated entries that an archiver still lacks. `DaemonPorts` are injected
@@ -101,7 +101,7 @@ class RunningDaemon implements Daemon {
 
   constructor(
     options: KvdOptions,
-    { version, localCluster = '' }: DaemonPorts,
+    { version, localCluster = '', manualClock }: DaemonPorts,
     directory: DataDirectory,
     trace: Trace,
     certificates: Certificates | null,
@@ -121,6 +121,7 @@ class RunningDaemon implements Daemon {
       log: (level, event, fields) => trace.event(level, event, fields),
       version,
       localCluster,
+      manualClock: manualClock ?? null,
       lifecycle: this.#createLifecycle(),
     };
     this.#components = createComponents(this.#context);
@@ -131,6 +132,7 @@ class RunningDaemon implements Daemon {
       this.#etcd?.renewCertificates(pems);
     });
     replica.start();
+    manualClock?.attach(replica, this.#context.state);
     this.#onChange();
   }
 

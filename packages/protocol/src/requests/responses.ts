@@ -300,8 +300,11 @@ const RESPONSES = {
   ],
   /** The revision that was looked up, and when it was created. */
   'revision-at': [12, packedVariant('revision-at', { revision: UINT, madeMs: UINT })],
-  /** `nowMs` is the agreed wall-clock time of the replicas, by which keys expire. */
-  'cluster-version': [13, packedVariant('cluster-version', { version: UINT, nowMs: UINT })],
+  /** `nowMs` is the agreed wall-clock time of the replicas, by which keys expire. Tests may set it manually. */
+  'cluster-version': [
+    13,
+    { version: uint('cluster version'), nowMs: uint('time'), isClockManual: bool('manual clock') },
+  ],
   erasures: [14, { page: erasuresPageCodec }],
   queues: [15, { queues: list('queues', QUEUE_PAGE_MAX, queueSummary), more: hasMorePages, revision }],
 } as const;

@@ -24,7 +24,8 @@ export interface KeyExpirerDependencies {
 
 export class KeyExpirer {
   private sinceRoundMs = 0;
-  private isBusy = false;
+  /** True while a search or a command is in progress. */
+  isBusy = false;
 
   constructor(private readonly deps: KeyExpirerDependencies) {}
 
@@ -34,7 +35,7 @@ export class KeyExpirer {
     if (this.sinceRoundMs >= EXPIRE_EVERY_MS) this.startRound();
   }
 
-  private startRound(): void {
+  startRound(): void {
     const { state, passedMs, isLeading, onReadFailure } = this.deps;
     if (this.isBusy || !state.hasExpiringKeys || !isLeading()) return;
     this.sinceRoundMs = 0;

@@ -57,6 +57,10 @@ export class LeaderQueueTimers {
     private readonly onReadFailure: (error: Error) => void,
   ) {}
 
+  get isBusy(): boolean {
+    return this.commandsInFlight > 0;
+  }
+
   /** Called on every tick of a leader. */
   tick(now: ClockReading, clusterVersion: number): void {
     if (this.commandsInFlight > 0 || clusterVersion < JOBS_VERSION) return;

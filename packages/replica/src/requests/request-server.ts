@@ -115,6 +115,7 @@ export class RequestServer {
   wallMs = 0;
   /** The wall-clock time that is recorded in the log, shown to users, and used to start jobs. */
   private agreedMs = 0;
+  private isClockManual = false;
 
   constructor(
     private readonly deps: RequestServerDependencies,
@@ -341,6 +342,7 @@ export class RequestServer {
           type: 'cluster-version',
           version: this.deps.versions.current,
           nowMs: Math.floor(this.agreedMs),
+          isClockManual: this.isClockManual,
         });
       else if (request.type === 'erasures') this.serveErasures(pending, request);
       else this.reader.read(pending, request, slot, this.now);
@@ -380,7 +382,11 @@ export class RequestServer {
   }
 
   private get now(): ClockReading {
-    return { clusterMs: this.deps.clock.read(this.state.clusterMs), wallMs: this.agreedMs };
+    return {
+      clusterMs: this.deps.clock.read(this.state.clusterMs),
+      wallMs: this.agreedMs,
+      isManual: this.isClockManual,
+    };
   }
 
   /** Permission check as of the last applied slot: why the request is forbidden, or null if it is allowed. */
@@ -594,14 +600,19 @@ export class RequestServer {
   tick(wallMs: number, agreedMs = wallMs, clock?: HostClock): void {
     this.nowTick += 1;
     this.wallMs = wallMs;
-    this.agreedMs = agreedMs;
-    this.expiryGate.tick(wallMs, agreedMs, clock);
+    this.setAgreedTime(agreedMs, clock);
     this.rateLimiter.tick();
     this.scheduler.tick();
     this.staleReads.tick();
     for (const pending of this.takeAwaitingLeader()) this.route(pending);
     if (this.nowTick % SWEEP_TICKS === 0) this.sweep();
     this.deferredResponses.sweep();
+  }
+
+  setAgreedTime(agreedMs: number, clock?: HostClock): void {
+    this.agreedMs = agreedMs;
+    this.isClockManual = clock?.isManual === true;
+    this.expiryGate.tick(this.wallMs, agreedMs, clock);
   }
 
   private sweep(): void {

@@ -12,6 +12,7 @@ import {
   nextPairs,
   type OrderedStore,
   type Pair,
+  readU53,
   type StoreOp,
   U53_BYTES,
   verifyChecksum,
@@ -72,6 +73,12 @@ export class ExpiryIndex {
   /** False if it is known without a search that no key is due at this time. */
   mayHaveDue(nowMs: number): boolean {
     return isDue(this.floor, nowMs);
+  }
+
+  /** No key expires before this time. It is exact after a search. */
+  get earliestMs(): number {
+    if (this.floor === END) return Number.POSITIVE_INFINITY;
+    return this.floor === '' ? 0 : readU53(keyBytes(this.floor), 0);
   }
 
   /**

@@ -33,14 +33,14 @@ interface RevisionStamp extends ClockStamp {
 export async function revisionAt(
   model: StateModel,
   { atMs, nowMs }: Pick<RevisionAtRequest, 'atMs' | 'nowMs'>,
-  { clusterMs, wallMs }: ClockReading,
+  { clusterMs, wallMs, isManual = false }: ClockReading,
 ): Promise<RevisionAt> {
   const { compactRevision } = model;
-  // `nowMs` is the client's wall clock, or 0 if the client did not send it.
-  const now = { clusterMs, wallMs: nowMs || wallMs };
+  // `nowMs` is the client's wall clock, or 0 if the client did not send it. It says nothing about a manual clock.
+  const now = isManual ? { clusterMs: wallMs, wallMs } : { clusterMs, wallMs: nowMs || wallMs };
   if (atMs > now.wallMs + CLOCK_SKEW_MAX_MS)
     throw badRequest(`${timeText(atMs)} is in the future: now it is ${timeText(now.wallMs)}`);
-  const { found, stamps, timesMs } = await searchByTime(segmentsOf(model), now, atMs);
+  const { found, stamps, timesMs } = await searchByTime(segmentsOf(model, isManual), now, atMs);
   // `found` holds indexes into `stamps`: several if the time is ambiguous, and -1 if it precedes all of them.
   const candidates = found.flatMap((index) => {
     const { revision } = stamps[index] ?? {};
@@ -62,7 +62,7 @@ export async function revisionAt(
 }
 
 /** The retained history as numbered segments, with functions that read the `first` stamp of one, or `all` of them. */
-function segmentsOf(model: StateModel) {
+function segmentsOf(model: StateModel, isClockManual: boolean) {
   const { store, compactRevision, revision: newestRevision } = model;
   const retainedRevisions = newestRevision - compactRevision;
   const segmentRevisions = Math.max(SEGMENT_REVISIONS_MIN, Math.ceil(retainedRevisions / SEGMENTS_MAX));
@@ -73,7 +73,9 @@ function segmentsOf(model: StateModel) {
     const coroutine = new RevisionPartReader(model, from).read(({ revision, note }) => {
       // The reader may start before the requested revision.
       if (revision < from) return true;
-      return visit({ revision, clusterMs: note.clusterMs ?? 0, wallMs: note.wallMs });
+      // The jumps of a manual clock are intended, so they must not be corrected by cluster time.
+      const clusterMs = isClockManual ? note.wallMs : (note.clusterMs ?? 0);
+      return visit({ revision, clusterMs, wallMs: note.wallMs });
     });
     return asPromise((done) => run(store, coroutine, done));
   }

@@ -56,6 +56,10 @@ export class QueueTable {
     return this.inOrder.skipWhile((queue) => queue.name <= name);
   }
 
+  values(): Iterable<QueueIndex> {
+    return this.queues.values();
+  }
+
   /** Must be called before each slot is applied. Reindexes the keys whose meaning changes with the cluster version. */
   setClusterVersion(clusterVersion: number, keys: { lookup(key: string): KvRecord | null }): void {
     if (this.versionDependentKeys === null) return;

@@ -150,6 +150,16 @@ function releaseJob(queue: QueueCall, { id, claim }: StoredJob, transition: JobT
   return queue.commit(keys.ifClaimed(id, claim, op.moveJob(keys.queue, id, to, options)));
 }
 
+/** Reads the clock that `startMs` was taken from. If the cluster version is too low for that, uses this machine's. */
+async function readClockMs({ call }: QueueCall): Promise<number> {
+  try {
+    return (await call.read('cluster-version', { type: 'cluster-version' })).nowMs;
+  } catch (error) {
+    if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return Date.now();
+    throw error;
+  }
+}
+
 interface ClaimedJob {
   readonly job: StoredJob;
   readonly lease: number;
@@ -170,8 +180,9 @@ export async function requireClaimedJob(queue: QueueCall, query = queue.query('c
   const [job] = (await queue.readJobs()).jobs;
   if (job?.state !== 'running' || job.claim !== Number(claim)) throw claimLostError(queue);
   const record = recordOf(job);
-  const { attemptTimeoutMs = Number.POSITIVE_INFINITY } = record;
-  if (Date.now() <= job.startMs + attemptTimeoutMs) return { job, lease: Number(lease) };
+  const { attemptTimeoutMs } = record;
+  if (attemptTimeoutMs === undefined || (await readClockMs(queue)) <= job.startMs + attemptTimeoutMs)
+    return { job, lease: Number(lease) };
   await releaseJob(
     queue,
     job,
