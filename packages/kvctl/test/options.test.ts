@@ -62,6 +62,7 @@ const KVCTL = 'test/processes/kvctl.test.ts';
 const LOAD = 'test/processes/load.test.ts';
 const QUEUE = 'test/processes/queue.test.ts';
 const TOKENS = 'test/processes/tokens.test.ts';
+const WORKFLOWS = 'test/processes/kvctl-workflows.test.ts';
 const USERS = 'test/processes/users.test.ts';
 
 /**
@@ -129,6 +130,14 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'queue add --priority': QUEUE,
   'queue add --attempt-timeout': QUEUE,
   'queue add --keep': QUEUE,
+  'queue add --group': WORKFLOWS,
+  'queue add --max-backoff': WORKFLOWS,
+  'queue schedule --group': WORKFLOWS,
+  'queue schedule --max-backoff': WORKFLOWS,
+  'queue concurrency --total': WORKFLOWS,
+  'queue concurrency --per-group': WORKFLOWS,
+  'queue work --permanent-exit-code': WORKFLOWS,
+  'queue work --workflow': WORKFLOWS,
   'queue list --state': QUEUE,
   'queue retry --all': QUEUE,
   'queue schedule --time-zone': QUEUE,
@@ -321,6 +330,9 @@ const WORKING: Readonly<Record<string, readonly string[]>> = {
   'queue list': ['queue', 'list', 'q'],
   'queue show': ['queue', 'show', 'f', 'ID'],
   'queue cancel': ['queue', 'cancel', 'f', 'ID'],
+  'queue signal': ['queue', 'signal', 'd', 'later', 'go', 'VALUE'],
+  'queue run-now': ['queue', 'run-now', 'd', 'later'],
+  'queue concurrency': ['queue', 'concurrency', 'f', '--total', '1'],
   'queue pause': ['queue', 'pause', 'f'],
   'queue resume': ['queue', 'resume', 'f'],
   'queue limit': ['queue', 'limit', 'f', '1/1'],
@@ -401,6 +413,7 @@ async function setUp(t: Test, replicas = 1): Promise<Bed> {
   bed.place('LEASE', String((await client.lease.grant({ ttlMs: 600_000 })).id));
   await client.journal('j').appendAll(['1', '2']);
   await client.queue('q').add('it fails, and is always there', { attempts: 1_000, backoffMs: 0 });
+  await client.queue('d').add(null, { id: 'later', delayMs: 3_600_000 });
   await client.close();
   bed.file('SCRIPT', 'GET o/1\nEXPECT none\nGET o/2\n');
   bed.file('READS', 'GET o/2\n');
@@ -524,6 +537,10 @@ t.test(
         } else if (name === 'principal' || name === 'reason') {
           // These commands succeed only once.
           if (['lease revoke', 'queue retry', 'queue drop', 'queue cancel'].includes(command)) continue;
+          if (command === 'queue run-now') {
+            await bed.run(['queue', 'cancel', 'd', 'later']);
+            await bed.run(['queue', 'add', 'd', '1', '--id', 'later', '--delay', '3600']);
+          }
           if (command === 'queue resume') await bed.run(['queue', 'pause', 'f']);
           if (command === 'queue unschedule') await bed.run(WORKING['queue schedule'] ?? []);
           if (command === 'del' || command === 'restore-keys') await bed.run(['put', 'KEY', 'VALUE']);

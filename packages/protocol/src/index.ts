@@ -18,6 +18,7 @@ export type * from './membership/identifiers.js';
 export { unsupportedPlatformReason } from './platforms.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';
 export * from './system-keyspace.js';
+export * from './queue/linked-keys.js';
 export * from './queue/queues.js';
 export * from './queue/queue-changes.js';
 export * from './queue/schedules.js';

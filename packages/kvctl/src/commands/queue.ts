@@ -8,18 +8,29 @@ import {
   type Job,
   type JobState,
   JsonText,
+  PermanentError,
   type Queue,
   type QueueLimit,
   type ScheduleOptions,
   type Timetable,
 } from '@kvd/client';
-import { canonicalJson, joinJsonMembers, jsonMembers, timeJson, writeJson } from '@kvd/protocol';
+import {
+  canonicalJson,
+  DEFAULT_QUEUE_CONCURRENCY,
+  errorMessage,
+  joinJsonMembers,
+  jsonMembers,
+  timeJson,
+  type WaitRecord,
+  writeJson,
+} from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import { inspect } from 'node:util';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { parseBytes } from '../io/bytes.js';
 import { inOneLine } from '../io/output.js';
+import { type ProgramEnd, runWorkflow } from '../program/job-workflow.js';
 import { runProgram } from '../program/program.js';
 import { anyAborted, stoppable } from '../stop.js';
 import { readValue } from './kv.js';
@@ -37,6 +48,8 @@ interface JobOptionArgs {
   readonly data: string;
   readonly attempts: number | undefined;
   readonly backoff: number | undefined;
+  readonly maxBackoff: number | undefined;
+  readonly group: string | undefined;
   readonly priority: number | undefined;
   readonly attemptTimeout: number | undefined;
   /** How long a finished job is kept. */
@@ -71,15 +84,27 @@ export async function queueAdd(
   });
 }
 
-function jobOptionsOf({ attempts, backoff, priority, attemptTimeout, keep }: JobOptionArgs): ScheduleOptions {
-  return { attempts, backoffMs: backoff, priority, attemptTimeoutMs: attemptTimeout, keepMs: keep };
+function jobOptionsOf(args: JobOptionArgs): ScheduleOptions {
+  const { attempts, backoff, maxBackoff, group, priority, attemptTimeout, keep } = args;
+  return {
+    attempts,
+    backoffMs: backoff,
+    maxBackoffMs: maxBackoff,
+    group,
+    priority,
+    attemptTimeoutMs: attemptTimeout,
+    keepMs: keep,
+  };
 }
 
 /**
  * Returns the job's data: as JSON if it parses, otherwise as a string. Call it before connecting, so that a slow
  * producer on stdin does not use up the operation's timeout.
  */
-async function dataOf({ encoding }: Context, { data }: JobOptionArgs): Promise<JsonText | string> {
+async function dataOf(
+  { encoding }: Context,
+  { data }: { readonly data: string },
+): Promise<JsonText | string> {
   const bytes = data === '-' ? await readValue(encoding) : parseBytes(data, encoding);
   if (!isUtf8(bytes)) throw usage('job data must be UTF-8 text');
   const text = Buffer.from(bytes).toString();
@@ -96,6 +121,8 @@ interface QueueWorkArgs extends QueueArgs {
   readonly ttlMs: number;
   /** Exit after this many attempts. */
   readonly limit: number;
+  readonly permanentExitCode: number | undefined;
+  readonly workflow: boolean;
   readonly program: readonly string[];
 }
 
@@ -104,34 +131,48 @@ interface QueueWorkArgs extends QueueArgs {
  * Exit code 0 completes the job. Any other exit code fails the attempt.
  */
 export async function queueWork(context: Context, args: QueueWorkArgs): Promise<ExitCode> {
-  const { name, concurrency, ttlMs, limit, program } = args;
+  const { name, concurrency, ttlMs, limit, permanentExitCode, workflow, program } = args;
   if (program.length === 0)
     throw usage('specify the program after --, as in: kvctl queue work mails -- ./send-mail');
   return stoppable(context.stop, (stop) =>
     context.withClient(async (client) => {
       const stopWorking = new AbortController();
       let started = 0;
-      const handle = async (job: Job): Promise<void> => {
+      const handle = async (job: Job): Promise<JsonText | void> => {
         started += 1;
         // With concurrency, more jobs may arrive after the limit is reached. release() returns a job to the queue.
         if (started > limit) return job.release();
         if (started === limit) stopWorking.abort();
-        const exitCode = await runProgram({
-          argv: program,
-          env: { KVD_JOB_ID: job.id, KVD_JOB_ATTEMPT: String(job.attempt) },
-          // A string is passed as it is, anything else as single-line JSON.
-          input: `${typeof job.data === 'string' ? job.data : inOneLine(new JsonText(job.text()))}\n`,
-          // Terminate the program if this worker loses the job.
-          permit: { signal: job.signal, ttlMs },
-          stop,
-          out: context.out,
-        });
-        if (exitCode === 0) return;
+        const run = (env = {}): Promise<number> =>
+          runProgram({
+            argv: program,
+            env: {
+              KVD_JOB_ID: job.id,
+              KVD_JOB_ATTEMPT: String(job.attempt),
+              KVD_JOB_GROUP: job.group ?? '',
+              ...env,
+            },
+            // A string is passed as it is, anything else as single-line JSON.
+            input: `${typeof job.data === 'string' ? job.data : inOneLine(new JsonText(job.text()))}\n`,
+            // Terminate the program if this worker loses the job.
+            permit: { signal: job.signal, ttlMs },
+            stop,
+            out: context.out,
+          });
+        const logFailure = (message: string): void =>
+          context.out.log(`kvctl: job ${job.id}, attempt ${job.attempt}: ${message}`);
+        const { exitCode, result }: ProgramEnd = workflow
+          ? await runWorkflow(client, name, job, run).catch((error: unknown) => {
+              logFailure(errorMessage(error));
+              throw error;
+            })
+          : { exitCode: await run() };
+        if (exitCode === 0) return result;
         // The program was interrupted together with kvctl, so this is not a failure of the job.
         if (stop.receivedSignal !== null) return job.release();
         const message = `${program[0]} exited with ${exitCode}`;
-        context.out.log(`kvctl: job ${job.id}, attempt ${job.attempt}: ${message}`);
-        throw new Error(message);
+        logFailure(message);
+        throw exitCode === permanentExitCode ? new PermanentError(message) : new Error(message);
       };
       // `onFailed` does nothing, because `handle` has already printed the failure.
       const worker = client.queue(name).work(handle, { concurrency, ttlMs, onFailed: () => undefined });
@@ -147,11 +188,18 @@ export async function queueWork(context: Context, args: QueueWorkArgs): Promise<
 }
 
 export const queueStatus = queueCommand(async (queue, _, { out }) => {
-  const [status, { paused, limit }] = await Promise.all([queue.status(), queue.settings()]);
+  const [status, { paused, limit, concurrency }] = await Promise.all([queue.status(), queue.settings()]);
   const lines = Object.entries(status).map(([state, count]) => `${state}\t${count}`);
   if (paused) lines.push('paused\tyes');
   if (limit) lines.push(`limit\t${limit.jobs}/${limit.perMs / 1_000}`);
-  await out.result({ ...status, ...(paused && { paused }), ...(limit && { limit }) }, lines.join('\n'));
+  if (concurrency)
+    lines.push(`concurrency\t${concurrency.total ?? 'unlimited'}, ${concurrency.perGroup} per group`);
+  const settings = {
+    ...(paused && { paused }),
+    ...(limit && { limit }),
+    ...(concurrency && { concurrency }),
+  };
+  await out.result({ ...status, ...settings }, lines.join('\n'));
 });
 
 /**
@@ -164,6 +212,16 @@ const fieldOf = (json: string, name: string): string | null =>
 function errorLine(error: unknown): string {
   if (typeof error === 'string') return error.split('\n', 1)[0] ?? '';
   return error === undefined ? '' : inspect(error, { breakLength: Number.POSITIVE_INFINITY, compact: true });
+}
+
+/** Says what a suspended job waits for. */
+function pendingWaitsText(waits: Readonly<Record<string, WaitRecord>> = {}): string {
+  const texts = Object.entries(waits).map(([name, { signal, child, untilMs }]) => {
+    if (child) return `child ${child.queue}/${child.id}`;
+    const until = untilMs === undefined ? '' : ` until ${timeJson(untilMs)}`;
+    return `${signal === undefined ? `sleep ${name}` : `signal ${signal}`}${until}`;
+  });
+  return texts.join(', ');
 }
 
 export async function queueList(
@@ -195,6 +253,7 @@ const listJobs = queueCommand(async (queue, { state }: { readonly state: JobStat
       progress,
       data,
       errorLine(job.error),
+      job.state === 'suspended' ? pendingWaitsText(job.waits) : '',
     ];
     await out.result(new JsonText(job.json()), columns.join('\t').trimEnd());
   }
@@ -257,6 +316,37 @@ export const queueDrop = queueCommand(async (queue, { id }: JobArgs, { out, chan
 export const queueCancel = queueCommand(async (queue, { id }: JobArgs, { out, changeOptions }) =>
   (await queue.cancel(id, changeOptions)) ? out.result({ id }, 'done') : `unfinished job '${id}'`,
 );
+
+export async function queueSignal(
+  context: Context,
+  args: JobArgs & { readonly signal: string; readonly data: string | undefined },
+): Promise<ExitCode> {
+  const { id, signal } = args;
+  const data = args.data === undefined ? null : await dataOf(context, { data: args.data });
+  return queueCommand(async (queue, _, { out, changeOptions }) =>
+    (await queue.signal(id, signal, data, changeOptions))
+      ? out.result({ id }, 'done')
+      : `unfinished job '${id}'`,
+  )(context, args);
+}
+
+export const queueRunNow = queueCommand(async (queue, { id }: JobArgs, { out, changeOptions }) =>
+  (await queue.runNow(id, changeOptions)) ? out.result({ id }, 'done') : `delayed or sleeping job '${id}'`,
+);
+
+interface ConcurrencyArgs {
+  readonly total: number | null | undefined;
+  readonly perGroup: number | undefined;
+}
+
+/** Changes only the limits that are given, so that setting one does not reset the other. */
+export const queueConcurrency = queueCommand(async (queue, args: ConcurrencyArgs, { out, changeOptions }) => {
+  const { concurrency: current = DEFAULT_QUEUE_CONCURRENCY } = await queue.settings();
+  const { total = current.total, perGroup = current.perGroup } = args;
+  if (args.total !== undefined || args.perGroup !== undefined)
+    await queue.setConcurrency({ total, perGroup }, changeOptions);
+  await out.result({ total, perGroup }, `total\t${total ?? 'none'}\nper-group\t${perGroup}`);
+});
 
 export const queuePause = queueCommand(async (queue, _, { out, changeOptions }) => {
   await queue.pause(changeOptions);

@@ -8,7 +8,9 @@ import { type KvdClient, KvdError, restoreWith } from '@kvd/client';
 import {
   type Entry,
   type Erasure,
+  isLinkedJobKey,
   type KeyToRestore,
+  LINKED_KEYS_WARNING,
   prefixEnd,
   rangeOfKey,
   restoreChangeJson,
@@ -65,12 +67,19 @@ export const RESTORE_COMMANDS: CommandRows = {
             return true;
           };
           let restoredCount = 0;
+          let hasLinkedKeys = false;
+          let hasWarned = false;
           // Called with the keys of each transaction. There are several transactions only with --in-parts.
           const onPart = async (keys: readonly KeyToRestore[]): Promise<void> => {
             if (dryRun)
               for (const keyToRestore of keys)
                 await out.result(restoreChangeJson(keyToRestore), changeText(context, keyToRestore));
             else if (restoredCount > 0) out.log(`${restoredCount + keys.length} keys so far`);
+            hasLinkedKeys ||= keys.some((each) => each.past !== null && isLinkedJobKey(each.key));
+            if (hasLinkedKeys && restoredCount > 0 && !hasWarned) {
+              out.log(`kvctl: ${LINKED_KEYS_WARNING}`);
+              hasWarned = true;
+            }
             restoredCount += keys.length;
           };
           const options = {

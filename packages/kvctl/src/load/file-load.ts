@@ -4,7 +4,14 @@
  * data.
  */
 import type { KvdClient } from '@kvd/client';
-import { checkKey, checkValue, KvdError, TextNormalizer } from '@kvd/protocol';
+import {
+  checkKey,
+  checkValue,
+  isLinkedJobKey,
+  KvdError,
+  LINKED_KEYS_WARNING,
+  TextNormalizer,
+} from '@kvd/protocol';
 import { defined } from '../context.js';
 import { refused } from '../errors.js';
 import { escaped, parseBytes, printable } from '../io/bytes.js';
@@ -41,6 +48,8 @@ export class FileLoad {
   private readonly leasedKeys = new KeySample();
   /** Skipped: entries whose expiry time has passed. */
   private readonly expiredKeys = new KeySample();
+  /** Loaded, but with a warning: keys of job groups, waits and child jobs. */
+  private readonly linkedJobKeys = new KeySample();
   /** The cluster's time when the first entry with an expiry time was read. */
   private clusterTimeMs: number | undefined;
   private readonly notes: string[] = [];
@@ -101,6 +110,7 @@ export class FileLoad {
         else {
           const key = Buffer.concat([prefix, item.key]);
           this.checkDuplicate(key, line);
+          if (isLinkedJobKey(key)) this.linkedJobKeys.add(key);
           const lifetime = defined({ lease: item.isLeased ? lease : undefined, expiresMs: item.expiresMs });
           await puts.put({ ...item, key }, { ...reasonOption, ...lifetime });
         }
@@ -142,9 +152,10 @@ export class FileLoad {
 
   /** Yields notes on how the input was interpreted, what was skipped, and how to load the skipped entries. */
   *notices(): Generator<string> {
-    const { notes, lockQueueKeys, leasedKeys, expiredKeys } = this;
+    const { notes, lockQueueKeys, leasedKeys, expiredKeys, linkedJobKeys } = this;
     yield* notes;
     if (this.noteCount > NOTES_MAX) yield `… and ${this.noteCount - NOTES_MAX} more such lines`;
+    if (linkedJobKeys.count > 0) yield `${linkedJobKeys.text}: ${LINKED_KEYS_WARNING}`;
     if (lockQueueKeys.count > 0)
       yield `skipped, because only the owner of a lock or an election can use them: ${lockQueueKeys.text}`;
     if (expiredKeys.count > 0) yield `skipped, because they have expired: ${expiredKeys.text}`;

@@ -26,6 +26,7 @@ import { CONNECTION_OPTIONS, WRITE_OPTIONS, KEY_WRITE_OPTIONS, READ_OPTIONS } fr
 const SECONDS_MAX = 366 * 86_400;
 const ATTEMPTS_MAX = 1_000_000;
 const CONCURRENCY_MAX = 1_024;
+const EXIT_CODE_MAX = 255;
 
 const queue = () => import('../../commands/queue.js');
 const name = text('the name of the queue');
@@ -41,6 +42,8 @@ const seconds = (describe: string, minMs = 0) =>
 const jobOptions = {
   attempts: number('maximum number of attempts [3]', 1, ATTEMPTS_MAX),
   backoff: seconds('seconds before the first retry; doubles with each retry [1]'),
+  'max-backoff': seconds('the longest delay between two attempts, in seconds [one day]'),
+  group: optionalText('jobs of the same group run one at a time, in the order in which they were added'),
   priority: read('jobs with a higher priority run first; may be negative [0]', (typed, option) => {
     // operands.ts prefixes a word such as -5 with NUL, so that yargs does not take it for an option.
     const input = typed.replace('\0', '');
@@ -62,6 +65,11 @@ const rate = parsedOr('JOBS/SECONDS, such as 10/1, or none', undefined, (input) 
     perMs: secondsAsMs('SECONDS', time, 1, SECONDS_MAX * 1_000),
   };
 });
+
+/** `none` is parsed as null, which removes the limit. */
+const total = read('the maximum number of running jobs, or none [unchanged]', (input, option) =>
+  input === 'none' ? null : parseInteger(option, input, 1, NUMBER_MAX),
+);
 
 export const QUEUE_COMMANDS: CommandRows = {
   'queue add <name> <data>': command({
@@ -89,9 +97,17 @@ export const QUEUE_COMMANDS: CommandRows = {
         SECONDS_MAX,
       ),
       limit: number('exit after this many attempts [no limit]', 1, NUMBER_MAX),
+      'permanent-exit-code': number(
+        'fail the job without further attempts after this exit code [none]',
+        1,
+        EXIT_CODE_MAX,
+      ),
+      workflow: flag(
+        'let the program sleep, wait for signals and call child jobs, through the file KVD_JOB_REQUESTS',
+      ),
     },
     epilogue:
-      "The job is on the program's stdin, its id in KVD_JOB_ID. Exit code 0 completes the job; after any other code it is retried later.",
+      "The job is on the program's stdin, its id in KVD_JOB_ID, and its group in KVD_JOB_GROUP. Exit code 0 completes the job; after any other code it is retried later.",
     run: (context, { ttl = 10, concurrency = 1, limit = Number.POSITIVE_INFINITY, ...args }) =>
       lazy(queue, 'queueWork')(context, { ...args, concurrency, limit, ttlMs: ttl * 1_000 }),
   }),
@@ -104,7 +120,7 @@ export const QUEUE_COMMANDS: CommandRows = {
   'queue list [name]': command({
     summary: 'list the queues, or the jobs of one',
     epilogue:
-      'A queue has the columns name, waiting, delayed, running, suspended and failed. A job has id, state, attempts, progress, data and error.',
+      'A queue has the columns name, waiting, delayed, running, suspended and failed. A job has id, state, attempts, progress, data, error, and what it waits for.',
     globalOptions: READ_OPTIONS,
     options: {
       name: optionalText('the queue whose jobs to list'),
@@ -143,6 +159,35 @@ export const QUEUE_COMMANDS: CommandRows = {
     globalOptions: WRITE_OPTIONS,
     options: { name, id },
     run: lazy(queue, 'queueCancel'),
+  }),
+  'queue signal <name> <id> <signal> [data]': command({
+    summary: 'send a signal to a job',
+    globalOptions: KEY_WRITE_OPTIONS,
+    options: {
+      name,
+      id,
+      signal: text('the name of the signal'),
+      data: optionalText('JSON or plain text; - reads it from stdin [null]'),
+    },
+    run: lazy(queue, 'queueSignal'),
+  }),
+  'queue run-now <name> <id>': command({
+    summary: 'end the delay or the sleep of a job',
+    globalOptions: WRITE_OPTIONS,
+    options: { name, id },
+    run: lazy(queue, 'queueRunNow'),
+  }),
+  'queue concurrency <name>': command({
+    summary: 'show or set the concurrency limits',
+    globalOptions: WRITE_OPTIONS,
+    options: {
+      name,
+      total,
+      'per-group': number('the maximum number of jobs of one group in progress [unchanged]', 1, NUMBER_MAX),
+    },
+    epilogue:
+      'The limits apply across all workers. A new queue has no total limit, and runs one job per group.',
+    run: lazy(queue, 'queueConcurrency'),
   }),
   'queue pause <name>': command({
     summary: 'stop dispatching jobs to workers',

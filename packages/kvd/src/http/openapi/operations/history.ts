@@ -82,6 +82,7 @@ const OPTIONAL_RESTORE_COUNTS = {
   withoutLease: integer('The number of keys that are restored without their lease.'),
   expired: integer('The number of keys that are not restored, because their expiry time has passed.'),
   erased: integer('The number of keys that are left as they are, because their past values were erased.'),
+  warning: string('Present if several transactions restore keys of job groups or workflows.'),
 };
 const RESTORE_RESULT = component(
   'RestoreResult',

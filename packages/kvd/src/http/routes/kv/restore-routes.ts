@@ -16,7 +16,10 @@ import {
   type JsonObject,
   emptyRestoreCounts,
   erasedPastFinder,
+  isLinkedJobKey,
   type KeyChange,
+  type KeyToRestore,
+  LINKED_KEYS_WARNING,
   prefixEnd,
   rangeOfKey,
   rejectField,
@@ -169,13 +172,24 @@ async function* keysChangedAfter(
 async function* planLines(source: RestoreSource, baseRevision: Revision): AsyncGenerator<Iterable<object>> {
   const counts = emptyRestoreCounts();
   let transactions = 0;
+  let hasLinkedKeys = false;
   // A dry run may always plan several transactions.
   const allowsSeveral = true;
   for await (const { keys } of restoreParts(source, counts, allowsSeveral)) {
     transactions += 1;
+    hasLinkedKeys ||= putsLinkedKey(keys);
     yield keys.map(restoreChangeJson);
   }
-  yield [{ ...restoreCountsJson(counts), transactions, ifUnchangedSince: baseRevision }];
+  const warning = warningOf(hasLinkedKeys, transactions);
+  yield [{ ...restoreCountsJson(counts), transactions, ifUnchangedSince: baseRevision, ...warning }];
+}
+
+function putsLinkedKey(keys: readonly KeyToRestore[]): boolean {
+  return keys.some(({ key, past }) => past !== null && isLinkedJobKey(key));
+}
+
+function warningOf(hasLinkedKeys: boolean, transactions: number): { readonly warning?: string } {
+  return hasLinkedKeys && transactions > 1 ? { warning: LINKED_KEYS_WARNING } : {};
 }
 
 async function applyRestore(
@@ -194,6 +208,7 @@ async function applyRestore(
   let transactions = 0;
   let latestRevision = baseRevision;
   let hasConflict = false;
+  let hasLinkedKeys = false;
   // mutate() calls this with the result of each transaction. It also updates the two variables above.
   const onResult = (result: SuccessResult): HttpResponse => {
     if (result.type !== 'txn' || !result.succeeded) {
@@ -203,7 +218,8 @@ async function applyRestore(
     latestRevision = result.revision;
     return OK;
   };
-  for await (const { txn } of restoreParts(source, counts, parts)) {
+  for await (const { txn, keys } of restoreParts(source, counts, parts)) {
+    hasLinkedKeys ||= putsLinkedKey(keys);
     let response = await mutate({ type: 'txn', ...txn }, onResult);
     // Prefer an error that names the conflicting keys to the general CONFLICT_MESSAGE.
     if (hasConflict) response = (await conflictResponse(call, range, baseRevision)) ?? response;
@@ -215,6 +231,7 @@ async function applyRestore(
     revision: latestRevision,
     ...restoreCountsJson(counts),
     ...(parts && { transactions }),
+    ...warningOf(hasLinkedKeys, transactions),
   });
 }
 
