@@ -1,5 +1,5 @@
-// node scripts/console-pictures.mjs: takes the screenshots of the console and the playground in docs/images, on a
-// temporary local cluster. Requires Chromium.
+// node scripts/console-pictures.mjs [NAME…]: takes the screenshots of the console and the playground in docs/images,
+// on a temporary local cluster: all of them, or those named, such as console-jobs. Requires Chromium.
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import fs from 'node:fs';
@@ -8,6 +8,7 @@ import os from 'node:os';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { chromium } from 'playwright-core';
+import { connect } from '../packages/client/dist/index.js';
 import { root } from './lib/run.mjs';
 
 const REPLICAS = 3;
@@ -18,6 +19,8 @@ const BYTES_MAX = 200_000;
 const CHART_MS = 100_000;
 /** The solution of the exercise in the picture of the playground. */
 const PLAYGROUND_MOVES = 'put.1 pass.accept.1.3 stand.2 pass.prepare.2.3 pass.promise.3.2 pass.accept.2.3';
+const DAY_MS = 24 * 3_600_000;
+const isWanted = (name) => process.argv.length === 2 || process.argv.slice(2).includes(name);
 const images = path.join(root, 'docs/images');
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'kvd-pictures-'));
 const kvctl = (...words) =>
@@ -57,12 +60,27 @@ try {
   await page.getByText('Which value must replica 3 propose').waitFor();
   await screenshot(page, 'console-learn');
 
+  await runSampleWorkflow();
   await page.setViewportSize({ width: 1200, height: 912 });
+  await open('jobs?queue=orders&job=order-17');
+  await page.getByText('address-changed').waitFor();
+  await screenshot(page, 'console-jobs');
+
   const run = new URLSearchParams({ broken: 'promise-hides-entries', moves: PLAYGROUND_MOVES });
   await page.goto(`http://${endpoints}/console/playground.html#${run.toString()}`);
   await page.getByText('Safety violation.').waitFor();
   await screenshot(page, 'playground');
 
+  if (isWanted('console-cluster')) await photographCluster(page);
+  if (isWanted('console-sites')) await photographSites();
+} finally {
+  for (const holder of holders) holder.kill();
+  await browser.close();
+  cluster('down');
+  fs.rmSync(directory, { recursive: true, force: true });
+}
+
+async function photographCluster(page) {
   await generateLoad(CHART_MS / 2);
   cluster('kill', 'leader');
   await generateLoad(CHART_MS / 2);
@@ -71,7 +89,9 @@ try {
   await page.getByText('Available, with warnings').waitFor({ timeout: 60_000 });
   await page.locator('.chart canvas').last().waitFor();
   await screenshot(page, 'console-cluster');
+}
 
+async function photographSites() {
   cluster('down');
   fs.rmSync(directory, { recursive: true });
   cluster('up', '--port', String(port), '--sites', SITES, '--rtt', ROUND_TRIPS);
@@ -81,14 +101,10 @@ try {
   await sitesPage.goto(`http://${endpoints}/#/cluster`);
   await sitesPage.getByRole('row', { name: /^berlin current best/ }).waitFor({ timeout: 60_000 });
   await screenshot(sitesPage, 'console-sites', { x: 0, y: 195, width: 1200, height: 1020 });
-} finally {
-  for (const holder of holders) holder.kill();
-  await browser.close();
-  cluster('down');
-  fs.rmSync(directory, { recursive: true, force: true });
 }
 
 async function screenshot(page, name, clip) {
+  if (!isWanted(name)) return;
   const file = path.join(images, `${name}.png`);
   await page.screenshot({ path: file, clip, animations: 'disabled' });
   const { size } = fs.statSync(file);
@@ -134,6 +150,29 @@ async function writeSampleData() {
   };
   hold('lock', 'nightly-backup', '--principal', 'backup@host-2');
   hold('elect', 'mail-sender', 'worker-7');
+}
+
+/** Runs a workflow until it waits for a signal, and sends it another one. */
+async function runSampleWorkflow() {
+  const kv = await connect({ endpoints: [endpoints] });
+  const orders = kv.queue('orders');
+  const workers = [
+    kv.queue('payments').work(async () => ({ receipt: 'R-1' })),
+    orders.work(async (job) => {
+      await job.step('reserve stock', () => ({ apple: 12 }));
+      await job.call('charge', 'payments', { cents: 480 }, { id: 'payment-17' });
+      await job.sleep('cancellation period', 2_000);
+      await job.waitFor('delivered', { timeoutMs: 14 * DAY_MS });
+    }),
+  ];
+  await orders.add({ apples: 12 }, { id: 'order-17', group: 'customer-4' });
+  const isWaitingForDelivery = async () =>
+    (await orders.get('order-17')).state === 'suspended' &&
+    (await kv.get('kvd/queue/orders/wait/order-17/delivered'));
+  while (!(await isWaitingForDelivery())) await setTimeout(100);
+  await orders.signal('order-17', 'address-changed', { street: '12 Harbour Street' });
+  await Promise.all(workers.map((worker) => worker.close()));
+  await kv.close();
 }
 
 async function freePort() {

@@ -19,7 +19,7 @@ const PLACES: readonly (readonly [place: string, text: string])[] = [
   ['data?at=shop/&show=find&find=green', '1 key found'],
   ['data?at=shop/&show=new', 'New key in'],
   ['coordination', 'nightly-backup'],
-  ['coordination?queue=mails', 'welcome-ann'],
+  ['jobs?queue=mails', 'welcome-ann'],
   ['learn', 'Learn Paxos'],
 ];
 

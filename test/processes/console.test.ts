@@ -184,7 +184,7 @@ t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t)
     t.equal(await drills.getByRole('alert').count(), 0, 'it is not started again');
 
     await page.setViewportSize({ width: 375, height: 700 });
-    for (const view of ['Cluster', 'Protocol', 'Data', 'Coordination']) {
+    for (const view of ['Cluster', 'Protocol', 'Data', 'Jobs', 'Coordination']) {
       await page.getByRole('link', { name: view }).click();
       await page.locator('nav [aria-current=page]', { hasText: view }).waitFor();
       t.equal(await page.evaluate('document.documentElement.scrollWidth'), 375, `${view} on a narrow screen`);
@@ -206,12 +206,12 @@ t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t)
       throw new Error('no such address');
     };
     const worker = queue.work(fail, { concurrency: 20, onFailed: () => undefined });
-    const page = await openConsole(browser, port, '#/coordination');
+    const page = await openConsole(browser, port, '#/jobs');
     page.on('dialog', (dialog) => void dialog.accept());
     const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
     const tab = (name: string) => page.getByRole('link', { name, exact: true });
-    const queues = page.getByRole('region', { name: 'Queues' });
-    await queues.getByText('0 waiting, 0 delayed, 0 running, 60 failed').waitFor();
+    const queues = page.getByRole('list', { name: 'Queues' });
+    await queues.getByText('0 waiting 0 delayed 0 running 0 suspended 60 failed').waitFor();
     await worker.close();
     await queues.getByRole('link', { name: 'mails' }).click();
     const jobs = page.getByRole('list', { name: 'Jobs' }).getByRole('listitem');

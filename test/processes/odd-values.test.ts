@@ -12,6 +12,8 @@ import t from 'tap';
 import { switchEndpoint } from '../../packages/console/src/api/call.js';
 import { readCoordination } from '../../packages/console/src/coordination/coordination.js';
 import { toEditable } from '../../packages/console/src/data/editable-text.js';
+import { listJobs } from '../../packages/console/src/jobs/jobs.js';
+import { listQueues, readQueue } from '../../packages/console/src/jobs/queues.js';
 import { reservedEntry } from '../../packages/state/test/totality/odd-values.js';
 import { jsonLines, kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
@@ -180,8 +182,11 @@ t.test(
   'the console reads queues and groups among malformed values, and bounds the size of formatted values',
   async (t) => {
     switchEndpoint(`http://${follower}`);
-    const { queues, groups } = await readCoordination(AbortSignal.timeout(60_000));
-    t.ok(queues.some(({ name }) => name === 'q'));
+    const signal = AbortSignal.timeout(60_000);
+    const { groups } = await readCoordination(signal);
+    t.ok((await listQueues(100, signal)).some(({ name }) => name === 'q'));
+    t.ok((await readQueue('q', signal)).schedules.some(({ id }) => id === 'good-schedule'));
+    t.ok((await listJobs('q', 'failed', 1_000, signal)).some(({ id }) => id === 'good-failed'));
     t.ok(groups.some(({ members }) => members.includes('good member')));
     for (const text of [DEEP, ...odd.map(({ value }) => value.toString())])
       if (toEditable(text).text.length > 200 * text.length)

@@ -4,6 +4,8 @@ import { useEffect } from 'preact/hooks';
 import { ClusterView } from './cluster/cluster-view.js';
 import { CoordinationView } from './coordination/coordination-view.js';
 import { DataView } from './data/data-view.js';
+import { JobsView } from './jobs/jobs-view.js';
+import { QUEUES_PREFIX } from './jobs/paths.js';
 import { Command } from './ui/command.js';
 import { Button, TextField, Form } from './ui/controls.js';
 import { EmptyState, HelpText, ErrorMessage } from './ui/text.js';
@@ -15,13 +17,15 @@ import { ProtocolView } from './protocol/protocol-view.js';
 import { LearnView } from './learn/learn-view.js';
 import { followCluster, problems } from './state/cluster.js';
 import { hrefOf, route } from './state/route.js';
-import { isAdmin, session, logIn, tokenName } from './state/session.js';
+import { isAdmin, mayBrowse, session, logIn, tokenName } from './state/session.js';
 import { Notices, Announcer } from './notices.js';
 
 interface View {
   readonly name: string;
   readonly title: string;
   readonly needsAdmin: boolean;
+  /** The view is left out of the navigation if the token may read no key with this prefix. */
+  readonly keyPrefix?: string;
   readonly Component: () => preact.JSX.Element;
 }
 
@@ -30,6 +34,7 @@ const VIEWS: readonly [View, ...View[]] = [
   { name: 'cluster', title: 'Cluster', needsAdmin: false, Component: ClusterView },
   { name: 'protocol', title: 'Protocol', needsAdmin: true, Component: ProtocolView },
   { name: 'data', title: 'Data', needsAdmin: false, Component: DataView },
+  { name: 'jobs', title: 'Jobs', needsAdmin: false, keyPrefix: QUEUES_PREFIX, Component: JobsView },
   { name: 'coordination', title: 'Coordination', needsAdmin: true, Component: CoordinationView },
   { name: 'learn', title: 'Learn', needsAdmin: false, Component: LearnView },
 ];
@@ -48,13 +53,16 @@ function Shell({ problem }: { readonly problem: string }) {
   // Monitors the cluster while the tab is visible. Restarts when `admin` changes, since an admin sees all replicas.
   useAbortableEffect((signal) => whileVisible(signal, followCluster), [admin]);
   const permittedViews = VIEWS.filter(({ needsAdmin }) => admin || !needsAdmin);
+  const listedViews = permittedViews.filter(
+    ({ keyPrefix }) => keyPrefix === undefined || mayBrowse(keyPrefix),
+  );
   const view = VIEWS.find(({ name }) => name === route.value.view) ?? VIEWS[0];
   useEffect(() => {
     document.title = `${view.title} · kvd`;
   }, [view]);
   return (
     <>
-      <Header views={permittedViews} now={view.name} />
+      <Header views={listedViews} now={view.name} />
       <main id="main">
         <Notices />
         <ErrorMessage text={problem} />

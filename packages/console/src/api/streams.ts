@@ -7,14 +7,19 @@ import { type CallOptions, call } from './call.js';
  * @throws ApiError
  */
 export async function* jsonLines<T>(path: string, options: CallOptions = {}): AsyncGenerator<T> {
+  for await (const line of textLines(path, options)) yield JSON.parse(line);
+}
+
+/** Like `jsonLines()`, but leaves the lines unparsed. */
+export async function* textLines(path: string, options: CallOptions = {}): AsyncGenerator<string> {
   const { body } = await call(path, options);
   let rest = '';
   for await (const text of decodeChunks(body)) {
     const lines = `${rest}${text}`.split('\n');
     rest = lines.pop() ?? '';
-    for (const line of lines) if (line !== '') yield JSON.parse(line);
+    for (const line of lines) if (line !== '') yield line;
   }
-  if (rest !== '') yield JSON.parse(rest);
+  if (rest !== '') yield rest;
 }
 
 export async function readAllLines<T>(path: string, options: CallOptions = {}): Promise<T[]> {

@@ -1,15 +1,15 @@
 /**
- * The Coordination view of kvd's web console. It has one read-only panel for each of: locks, elections, semaphores, job
- * queues, journals (append-only logs), groups (of live clients), leases, watchers, cluster members and auth tokens.
+ * The Coordination view of kvd's web console. It has one read-only panel for each of: locks, elections, semaphores,
+ * journals (append-only logs), groups (of live clients), leases, watchers, cluster members and auth tokens.
  * Each panel suggests a command for kvctl, the CLI. coordination.ts fetches the data.
  */
 import { readBytesField, escapeForDisplay } from '../api/bytes.js';
 import { Command } from '../ui/command.js';
 import { ErrorMessage } from '../ui/text.js';
 import { formatBytes, count, formatDuration, formatDateTime, plural } from '../ui/format.js';
+import { usePolling } from '../ui/polling.js';
 import { members, replicas } from '../state/cluster.js';
 import { describeRange } from '../state/key-range.js';
-import { route } from '../state/route.js';
 import { decodeRanges } from '../state/session.js';
 import {
   type ContendedResource,
@@ -19,20 +19,13 @@ import {
   readCoordination,
   type TokenInfo,
 } from './coordination.js';
-import { Panel, usePolling } from './panel.js';
-import { Queues, QueueView } from './queue-view.js';
+import { Panel } from './panel.js';
 import { Groups, Journals } from './journals-and-groups.js';
 
 const LEASES_SHOWN = 100;
 const HOLDERS_SHOWN = 5;
 
-/** Shows the overview, or the jobs of one queue if the URL names a `queue` and optionally a job `state`. */
 export function CoordinationView() {
-  const [queue, state] = ['queue', 'state'].map((name) => route.value.query.get(name));
-  return queue ? <QueueView key={`${queue}/${state}`} name={queue} state={state} /> : <Overview />;
-}
-
-function Overview() {
   const { result: all, problem } = usePolling(readCoordination);
   return (
     <>
@@ -65,7 +58,6 @@ function Overview() {
             holders="hold it"
             command="kvctl scan kvd/semaphore/"
           />
-          <Queues all={all.queues} />
           <Journals all={all.journals} />
           <Groups all={all.groups} />
           <Leases all={all.leases} />

@@ -1,44 +1,9 @@
 /**
- * Shared parts of the console's Coordination view. `Panel` lists the resources of one kind, such as all locks, with a
- * description and an example kvctl command. `usePolling()` keeps the data current.
+ * A panel of the console's Coordination view. It lists the resources of one kind, such as all locks, with a description
+ * and an example kvctl command.
  */
-import { useSignal } from '@preact/signals';
 import { type ComponentChildren, toChildArray } from 'preact';
-import { useEffect } from 'preact/hooks';
-import { isAborted, errorMessageOf } from '../api/call.js';
 import { Command } from '../ui/command.js';
-import { whileVisible } from '../ui/page-visibility.js';
-import { sleep } from '../sleep.js';
-
-const REFRESH_MS = 2_000;
-
-/**
- * Polls while the page is visible, and immediately when one of `inputs` changes. The result is null until the first
- * read completes. `problem` is the error message of the last read, or an empty string.
- */
-export function usePolling<T>(
-  read: (signal: AbortSignal) => Promise<T>,
-  inputs: readonly unknown[] = [],
-): { readonly result: T | null; readonly problem: string } {
-  const result = useSignal<T | null>(null);
-  const problem = useSignal('');
-  useEffect(() => {
-    const stop = new AbortController();
-    void whileVisible(stop.signal, async (signal) => {
-      while (!signal.aborted) {
-        try {
-          result.value = await read(signal);
-          problem.value = '';
-        } catch (error) {
-          if (!isAborted(error)) problem.value = errorMessageOf(error);
-        }
-        await sleep(REFRESH_MS);
-      }
-    });
-    return () => stop.abort();
-  }, inputs);
-  return { result: result.value, problem: problem.value };
-}
 
 interface PanelProps {
   readonly title: string;

@@ -1,10 +1,9 @@
 /**
- * Lists journals (append-only logs), job queues and groups (sets of live clients) for the console. All are stored as
+ * Lists journals (append-only logs) and groups (sets of live clients) for the console. Both are stored as
  * ordinary keys in the system keyspace, the keys below `kvd/`.
  */
 import { type Bytes, readBytesField } from '../api/bytes.js';
 import { readAllLines } from '../api/streams.js';
-import { type QueueSummary, readQueue } from './queue-counts.js';
 
 export interface JournalSummary {
   readonly name: string;
@@ -19,33 +18,20 @@ export interface GroupSummary {
 
 export interface SystemResources {
   readonly journals: readonly JournalSummary[];
-  readonly queues: readonly QueueSummary[];
   readonly groups: readonly GroupSummary[];
 }
 
-const QUEUES = 'kvd/queue/';
 const GROUPS = 'kvd/group/';
-const QUEUE_NAME_BYTES_MAX = 256;
 const SHOWN_MAX = 50;
 const MEMBERS_MAX = 1_000;
 
 export async function readSystemResources(signal: AbortSignal): Promise<SystemResources> {
   const options = { signal };
-  const [journals, queues, members] = await Promise.all([
+  const [journals, members] = await Promise.all([
     readAllLines<JournalSummary>('/v1/journals', options),
-    readAllLines<object>(`/v1/folders?prefix=${QUEUES}&limit=${SHOWN_MAX}`, options),
     readAllLines<object>(`/v1/kv?prefix=${GROUPS}&limit=${MEMBERS_MAX}`, options),
   ]);
-  // `/v1/folders` lists the direct children of a prefix, here one `kvd/queue/NAME/` for each queue. Keys written by
-  // hand can add children that are not folders, or are not valid queue names. Skip those.
-  const names = queues
-    .map((line) => readBytesField(line, 'folder').slice(QUEUES.length, -1))
-    .filter((name) => name.length > 0 && name.length <= QUEUE_NAME_BYTES_MAX);
-  return {
-    journals: journals.slice(0, SHOWN_MAX),
-    queues: await Promise.all(names.map((name) => readQueue(name, signal))),
-    groups: groupsOf(members),
-  };
+  return { journals: journals.slice(0, SHOWN_MAX), groups: groupsOf(members) };
 }
 
 /** Each member of a group has one key below `kvd/group/NAME/`. Collects the values of those keys by group name. */

@@ -32,7 +32,10 @@ export const route = computed<Route>(() => {
         value.replace(/%([0-9A-F]{2})/gi, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16))),
       ];
     });
-  return { view: path === '' ? 'cluster' : path, query: new Map(fields) };
+  const parameters = new Map(fields);
+  // Up to release 0.4.0, the page of a queue was part of the Coordination view. Links to it keep working.
+  if (path === 'coordination' && parameters.has('queue')) return { view: 'jobs', query: parameters };
+  return { view: path === '' ? 'cluster' : path, query: parameters };
 });
 
 /** Undefined values are left out. */

@@ -48,6 +48,19 @@ export function formatDateTime(atMs: number): string {
   return isToday ? formatTime(atMs) : at.toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' });
 }
 
+/** Date and time in the browser's time zone, with the name of that zone: `Mar 2, 2026, 10:30:00 GMT+1`. */
+export function formatZonedDateTime(at: Date): string {
+  return at.toLocaleString([], {
+    year: 'numeric',
+    month: 'short',
+    day: 'numeric',
+    hour: '2-digit',
+    minute: '2-digit',
+    second: '2-digit',
+    timeZoneName: 'short',
+  });
+}
+
 export function count(value: number): string {
   return value.toLocaleString('en');
 }

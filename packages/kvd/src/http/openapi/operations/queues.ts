@@ -92,7 +92,10 @@ export const QUEUE_OPERATIONS: Operations = {
     tag: 'queues',
     summary: 'Get a job, or wait until it ends',
     path: JOB_IN_PATH,
-    query: { wait_ms: integer('Wait up to this many ms for the job to end.', 1, TIMEOUT_MS_MAX) },
+    query: {
+      wait_ms: integer('Wait up to this many ms for the job to end.', 1, TIMEOUT_MS_MAX),
+      ...CONSISTENCY,
+    },
     headers: TIMEOUT_HEADER,
     responses: { 200: json('The job.', JOB) },
     errors: { ...NO_SUCH_JOB, 503: 'The job has not ended within `wait_ms`, or the replica is unavailable.' },

@@ -8,6 +8,7 @@ import {
   jsonMembers,
   JsonText,
   prefixEnd,
+  type ScanRequest,
   type StoredJob,
   waitKey,
   waitsPrefix,
@@ -23,10 +24,11 @@ const WAITS_BYTES_MAX = 64 * MIB;
 export async function omittedWaitsOf(
   { call, keys }: QueueCall,
   job: StoredJob,
+  consistency: Partial<ScanRequest> = {},
 ): Promise<{ readonly waits?: JsonText; readonly waitsOmitted?: true }> {
   if (deliveredWaitsOf(job) !== null) return {};
   const from = Buffer.from(keys.prefix + waitsPrefix(job.id));
-  const scan = scanOf(call, { from, to: prefixEnd(from) });
+  const scan = scanOf(call, { from, to: prefixEnd(from), ...consistency });
   const waits = new Map<string, string>();
   let bytes = 0;
   for await (const { entries } of followPages(call, scan, await firstPage(call, scan)))

@@ -104,10 +104,16 @@ function rejectQueryParameters(queue: QueueCall): void {
 
 /** With wait_ms, waits until the job has ended. */
 async function getJob(queue: QueueCall): Promise<HttpResponse> {
-  const waitMs = queue.query('wait_ms').integer('wait_ms', 1, TIMEOUT_MS_MAX);
+  const query = queue.query('wait_ms', ...CONSISTENCY_PARAMETERS);
+  const waitMs = query.integer('wait_ms', 1, TIMEOUT_MS_MAX);
+  const consistency = query.consistency();
   // For a single job, `after` acts as a flag: nonzero makes the read wait until the job has ended.
-  const { jobs, next } = await queue.readJobs(waitMs === undefined ? {} : { after: 1, timeoutMs: waitMs });
-  if (jobs[0] !== undefined) return rawJsonResponse(jobJson(jobs[0], await omittedWaitsOf(queue, jobs[0])));
+  const { jobs, next } = await queue.readJobs({
+    ...consistency,
+    ...(waitMs !== undefined && { after: 1, timeoutMs: waitMs }),
+  });
+  if (jobs[0] !== undefined)
+    return rawJsonResponse(jobJson(jobs[0], await omittedWaitsOf(queue, jobs[0], consistency)));
   // With no job in the result, `next` is null if the job does not exist, and set if the wait timed out.
   return next === null
     ? queue.notFound('job')

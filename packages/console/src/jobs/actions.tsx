@@ -1,0 +1,123 @@
+/** The buttons that change a queue or a job, and the message that reports what came of the latest one. */
+import { computed, useSignal } from '@preact/signals';
+import type { RefObject } from 'preact';
+import { useRef } from 'preact/hooks';
+import { type Bytes, escapeForDisplay } from '../api/bytes.js';
+import { call, errorMessageOf } from '../api/call.js';
+import { clusterVersion } from '../state/cluster.js';
+import { mayWrite } from '../state/session.js';
+import { Button } from '../ui/controls.js';
+import { ErrorMessage, HelpText } from '../ui/text.js';
+import { type Job, WORKFLOWS_VERSION } from './jobs.js';
+import { apiPath, queuePrefix } from './paths.js';
+
+export const hasWorkflows = computed(() => clusterVersion.value >= WORKFLOWS_VERSION);
+
+export interface Actions {
+  /** Whether the token may change the queue. */
+  readonly isAllowed: boolean;
+  /** How many actions have ended. Pages read their data again when it changes. */
+  readonly count: number;
+  readonly confirmation: string;
+  readonly error: string;
+  readonly messageRef: RefObject<HTMLDivElement | null>;
+  /** Sends a request and reports its outcome. It does nothing while another request is in progress. */
+  readonly run: (confirmation: string, request: () => Promise<unknown>) => Promise<void>;
+}
+
+export function useActions(queue: Bytes): Actions {
+  const outcome = useSignal({ count: 0, confirmation: '', error: '' });
+  const isBusy = useRef(false);
+  const messageRef = useRef<HTMLDivElement>(null);
+  const run: Actions['run'] = async (confirmation, request) => {
+    if (isBusy.current) return;
+    isBusy.current = true;
+    const count = outcome.value.count + 1;
+    try {
+      await request();
+      outcome.value = { count, confirmation, error: '' };
+    } catch (error) {
+      outcome.value = { count, confirmation: '', error: errorMessageOf(error) };
+    }
+    isBusy.current = false;
+  };
+  return { ...outcome.value, isAllowed: mayWrite(queuePrefix(queue)), messageRef, run };
+}
+
+export function ActionMessage({ actions }: { readonly actions: Actions }) {
+  if (!actions.isAllowed) return <HelpText>Your token can read this queue, but not change it.</HelpText>;
+  return (
+    <div class="action-message" ref={actions.messageRef} tabIndex={-1}>
+      <p role="status">{actions.confirmation}</p>
+      <ErrorMessage text={actions.error} />
+    </div>
+  );
+}
+
+interface ActionButtonProps {
+  readonly actions: Actions;
+  readonly caption: string;
+  /** What the button acts on, for screen readers and for the question before a deletion. */
+  readonly subject?: string;
+  readonly confirmation: string;
+  readonly method?: 'POST' | 'DELETE';
+  /** A function, so that a name that no URL can hold is reported like any other error. */
+  readonly path: () => string;
+  /** Set if the button is still there after its action. Otherwise the keyboard focus moves to the message. */
+  readonly keepsFocus?: boolean;
+}
+
+/** A button that sends a request. Deletions cannot be undone, so they ask first. */
+export function ActionButton(props: ActionButtonProps) {
+  const { actions, caption, subject, confirmation, method = 'POST', path, keepsFocus = false } = props;
+  if (!actions.isAllowed) return null;
+  const label = subject === undefined ? caption : `${caption} ${subject}`;
+  const send = async (): Promise<void> => {
+    if (method === 'DELETE' && !confirm(`${label}?`)) return;
+    await actions.run(confirmation, () => call(path(), { method }));
+    if (!keepsFocus) actions.messageRef.current?.focus({ preventScroll: true });
+  };
+  return (
+    <Button aria-label={label} onClick={() => void send()}>
+      {caption}
+    </Button>
+  );
+}
+
+export function JobButtons({ job, actions }: { readonly job: Job; readonly actions: Actions }) {
+  const { queue, id, state } = job;
+  const subject = escapeForDisplay(id);
+  const hasEnded = state === 'failed' || state === 'done';
+  // A delayed job that is blocked by its group is listed as waiting.
+  const isDelayed = state === 'delayed' || (state === 'waiting' && (job.startMs ?? 0) > Date.now());
+  return (
+    <>
+      {hasWorkflows.value && (isDelayed || (state === 'suspended' && job.maySleep)) && (
+        <ActionButton
+          actions={actions}
+          caption="Run now"
+          subject={subject}
+          confirmation={`Job ${subject} is due now.`}
+          path={() => apiPath('queues', queue, id, 'run-now')}
+        />
+      )}
+      {state === 'failed' && (
+        <ActionButton
+          actions={actions}
+          caption="Retry"
+          subject={subject}
+          confirmation={`Job ${subject} will be retried.`}
+          path={() => apiPath('queues', queue, id, 'retry')}
+        />
+      )}
+      <ActionButton
+        actions={actions}
+        caption={hasEnded ? 'Drop' : 'Cancel'}
+        subject={subject}
+        confirmation={`Job ${subject} was ${hasEnded ? 'dropped' : 'canceled'}.`}
+        method="DELETE"
+        path={() => apiPath('queues', queue, id)}
+      />
+    </>
+  );
+}

@@ -1,0 +1,120 @@
+/** Reads the jobs of a queue: those in one state, one job, or those whose id has a prefix. */
+import { type Bytes, percentEncode, readBytesField } from '../api/bytes.js';
+import { call, isApiError } from '../api/call.js';
+import { readAllLines, textLines } from '../api/streams.js';
+import { readEntry } from '../data/entry.js';
+import { JsonRecord } from './json-record.js';
+import { apiPath, type JobRef, queuePrefix } from './paths.js';
+
+export const JOB_STATES = ['waiting', 'delayed', 'running', 'suspended', 'failed', 'done'] as const;
+export type JobState = (typeof JOB_STATES)[number];
+
+/** The cluster version that introduced groups, concurrency limits, waits and signals. */
+export const WORKFLOWS_VERSION = 7;
+
+/** `data`, `progress`, `result` and `error` are JSON text. */
+export interface Job extends JobRef {
+  readonly state: JobState;
+  readonly group: Bytes | undefined;
+  readonly parent: JobRef | undefined;
+  /** The number of attempts made so far. `attempts` is the maximum. */
+  readonly attempt: number;
+  readonly attempts: number | undefined;
+  readonly data: string | undefined;
+  readonly progress: string | undefined;
+  readonly result: string | undefined;
+  readonly error: string | undefined;
+  readonly addedMs: number | undefined;
+  /** When the job started or, if it is waiting, delayed or suspended, when it is due. */
+  readonly startMs: number | undefined;
+  readonly endMs: number | undefined;
+  /** False if the job is known to have no pending sleep. A listing does not report the waits of its jobs. */
+  readonly maySleep: boolean;
+}
+
+export function parseJob(queue: Bytes, json: string): Job {
+  const record = new JsonRecord(json);
+  const waits = [...record.record('waits').members.values()].map((wait) => new JsonRecord(wait));
+  const isPendingSleep = ({ members }: JsonRecord): boolean =>
+    !['outcome', 'signal', 'child'].some((name) => members.has(name));
+  return {
+    queue,
+    id: record.bytes('id') ?? '',
+    state: record.bytes('state') as JobState,
+    group: record.bytes('group'),
+    parent: record.record('parent').jobRef(),
+    attempt: record.integer('attempt') ?? 0,
+    attempts: record.integer('attempts'),
+    data: record.json('data'),
+    progress: record.json('progress'),
+    result: record.json('result'),
+    error: record.json('error'),
+    addedMs: record.integer('addedMs'),
+    startMs: record.integer('startMs'),
+    endMs: record.integer('endMs'),
+    maySleep: waits.length === 0 || waits.some(isPendingSleep),
+  };
+}
+
+export async function listJobs(
+  queue: Bytes,
+  state: JobState,
+  limit: number,
+  signal: AbortSignal,
+): Promise<Job[]> {
+  const jobs: Job[] = [];
+  for await (const line of textLines(`${apiPath('queues', queue)}?state=${state}&limit=${limit}`, { signal }))
+    jobs.push(parseJob(queue, line));
+  return jobs;
+}
+
+/** Returns null if there is no such job. */
+export async function readJob({ queue, id }: JobRef, signal: AbortSignal): Promise<Job | null> {
+  try {
+    return parseJob(queue, await (await call(apiPath('queues', queue, id), { signal })).text());
+  } catch (error) {
+    if (isApiError(error, 'KVD_NOT_FOUND')) return null;
+    throw error;
+  }
+}
+
+/**
+ * The job that called this one. The link is deleted when the child ends, so it is read as of `addedRevision`, the
+ * revision that added the child. Undefined if there is no parent, or if the history no longer has that revision.
+ */
+export async function readOriginalParent(
+  { queue, id }: JobRef,
+  addedRevision: number,
+  signal: AbortSignal,
+): Promise<JobRef | undefined> {
+  try {
+    const link = await readEntry(`${queuePrefix(queue)}parent/${id}`, addedRevision, signal);
+    return JsonRecord.fromBytes(link?.value).jobRef();
+  } catch (error) {
+    if (isApiError(error, 'KVD_COMPACTED')) return undefined;
+    throw error;
+  }
+}
+
+export interface FoundJob extends JobRef {
+  readonly addedRevision: number;
+}
+
+/** The first `limit` jobs whose id begins with `idPrefix`, sorted by id. An exact match is therefore the first. */
+export async function findJobs(
+  queue: Bytes,
+  idPrefix: Bytes,
+  limit: number,
+  signal: AbortSignal,
+): Promise<FoundJob[]> {
+  const prefix = `${queuePrefix(queue)}job/`;
+  const entries = await readAllLines<{ readonly modRevision: number }>(
+    `/v1/kv?prefix=${percentEncode(prefix + idPrefix)}&keys_only&limit=${limit}`,
+    { signal },
+  );
+  return entries.map((entry) => ({
+    queue,
+    id: readBytesField(entry, 'key').slice(prefix.length),
+    addedRevision: entry.modRevision,
+  }));
+}

@@ -1,0 +1,153 @@
+/** The page of one queue: its limits, its schedules (which add jobs repeatedly), and its jobs in one state. */
+import { useSignal } from '@preact/signals';
+import { type Bytes, escapeForDisplay } from '../api/bytes.js';
+import { Command } from '../ui/command.js';
+import { shellQuote } from '../ui/command-text.js';
+import { Button } from '../ui/controls.js';
+import { count, formatDuration } from '../ui/format.js';
+import { usePolling } from '../ui/polling.js';
+import { EmptyState, ErrorMessage } from '../ui/text.js';
+import {
+  ActionButton,
+  ActionMessage,
+  type Actions,
+  hasWorkflows,
+  JobButtons,
+  useActions,
+} from './actions.js';
+import { SearchForm } from './job-search.js';
+import { JOB_STATES, type JobState, listJobs } from './jobs.js';
+import { hrefOfQueue, JobLink, JobSummary, JobValues, JsonField, PageTitle, Time } from './parts.js';
+import { apiPath } from './paths.js';
+import { QueueLimits } from './queue-limits.js';
+import { readQueue, type Schedule } from './queues.js';
+
+const JOBS_SHOWN = 50;
+
+interface QueueProps {
+  readonly queue: Bytes;
+  readonly state: JobState;
+}
+
+export function QueueView({ queue, state }: QueueProps) {
+  const actions = useActions(queue);
+  const { result, problem } = usePolling((signal) => readQueue(queue, signal), [actions.count]);
+  const states = JOB_STATES.filter((each) => each !== 'suspended' || hasWorkflows.value);
+  const total = result?.counts[state] ?? 0;
+  return (
+    <>
+      <PageTitle>
+        Queue {escapeForDisplay(queue)}
+        {result?.isPaused ? ', paused' : ''}
+      </PageTitle>
+      <SearchForm queue={queue} />
+      {result !== null && <QueueLimits queue={result} actions={actions} />}
+      <ul class="cards" aria-label="Schedules" hidden={!result?.schedules.length}>
+        {result?.schedules.map((schedule) => (
+          <ScheduleRow key={schedule.id} queue={queue} schedule={schedule} actions={actions} />
+        ))}
+      </ul>
+      <nav class="job-states" aria-label="Jobs by state">
+        {states.map((each) => (
+          <a key={each} href={hrefOfQueue(queue, each)} aria-current={each === state ? 'page' : undefined}>
+            {each} <b>{result ? count(result.counts[each]) : '…'}</b>
+          </a>
+        ))}
+        {state === 'failed' && total > 0 && (
+          <ActionButton
+            actions={actions}
+            caption="Retry all"
+            confirmation="All failed jobs will be retried."
+            path={() => apiPath('queues', queue, 'retry')}
+          />
+        )}
+        <ActionButton
+          actions={actions}
+          caption={result?.isPaused ? 'Resume' : 'Pause'}
+          confirmation={`The queue was ${result?.isPaused ? 'resumed' : 'paused'}.`}
+          path={() => apiPath('queues', queue, result?.isPaused ? 'resume' : 'pause')}
+          keepsFocus
+        />
+      </nav>
+      <ActionMessage actions={actions} />
+      {result === null && problem !== '' ? (
+        <ErrorMessage text={problem} />
+      ) : (
+        <JobList
+          key={state}
+          queue={queue}
+          state={state}
+          total={total}
+          actions={actions}
+          queueProblem={problem}
+        />
+      )}
+      <Command text={`kvctl queue list ${shellQuote(escapeForDisplay(queue))} --state ${state}`} />
+    </>
+  );
+}
+
+interface JobListProps extends QueueProps {
+  readonly total: number;
+  readonly actions: Actions;
+  /** The error of the latest read of the queue. The list usually fails for the same reason, so only one is shown. */
+  readonly queueProblem: string;
+}
+
+function JobList({ queue, state, total, actions, queueProblem }: JobListProps) {
+  const limit = useSignal(JOBS_SHOWN);
+  const { result: jobs, problem } = usePolling(
+    (signal) => listJobs(queue, state, limit.value, signal),
+    [limit.value, actions.count],
+  );
+  return (
+    <>
+      <ErrorMessage text={problem || queueProblem} />
+      {jobs?.length === 0 && <EmptyState>No {state} jobs.</EmptyState>}
+      <ul class="cards" aria-label="Jobs">
+        {jobs?.map((job) => (
+          <li key={job.id}>
+            <b>
+              <JobLink job={job} />
+            </b>
+            <JobSummary job={job} />
+            <JobButtons job={job} actions={actions} />
+            <JobValues job={job} />
+          </li>
+        ))}
+      </ul>
+      {total > limit.value && (
+        <Button onClick={() => (limit.value += JOBS_SHOWN)}>Show more of {count(total)}</Button>
+      )}
+    </>
+  );
+}
+
+interface ScheduleRowProps {
+  readonly queue: Bytes;
+  readonly schedule: Schedule;
+  readonly actions: Actions;
+}
+
+function ScheduleRow({ queue, schedule, actions }: ScheduleRowProps) {
+  const { id, cron, timeZone, everyMs, nextMs, data } = schedule;
+  const name = escapeForDisplay(id);
+  return (
+    <li>
+      <b>Schedule {name}</b>
+      <small class="help">
+        {cron ? escapeForDisplay(`${cron} in ${timeZone}`) : `every ${formatDuration(everyMs)}`}, next run{' '}
+        {nextMs ? <Time ms={nextMs} /> : 'not scheduled'}
+      </small>
+      <ActionButton
+        actions={actions}
+        caption="Delete"
+        subject={`schedule ${name}`}
+        confirmation={`The schedule ${name} was deleted.`}
+        method="DELETE"
+        path={() => apiPath('schedules', queue, id)}
+      />
+      <JsonField name="data" json={data} />
+    </li>
+  );
+}

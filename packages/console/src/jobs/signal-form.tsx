@@ -1,0 +1,73 @@
+/** The form that sends a signal to a job. It suggests the signals for which the job is waiting. */
+import { useSignal } from '@preact/signals';
+import { bytesOf, escapeForDisplay, percentEncode, textOf, toArray } from '../api/bytes.js';
+import { call, errorMessageOf } from '../api/call.js';
+import { Form, TextField } from '../ui/controls.js';
+import { ErrorMessage } from '../ui/text.js';
+import type { Actions } from './actions.js';
+import { apiPath, type JobRef } from './paths.js';
+import type { TimelineEntry } from './timeline.js';
+
+interface SignalFormProps {
+  readonly job: JobRef;
+  readonly entries: readonly TimelineEntry[];
+  readonly actions: Actions;
+}
+
+export function SignalForm({ job, entries, actions }: SignalFormProps) {
+  const awaited = new Set(
+    entries.flatMap((entry) =>
+      entry.kind === 'wait' && entry.outcome === undefined && entry.signal
+        ? [textOf(entry.signal) ?? '']
+        : [],
+    ),
+  );
+  const name = useSignal('');
+  const data = useSignal('');
+  const dataError = useSignal('');
+  const send = async (): Promise<void> => {
+    const json = data.value.trim() || 'null';
+    // The HTTP API takes a body that is not JSON as a string, so a typo would reach the job unnoticed.
+    dataError.value = syntaxErrorOf(json);
+    if (dataError.value !== '') return;
+    const signal = bytesOf(name.value);
+    await actions.run(`The signal ${escapeForDisplay(signal)} was sent.`, async () => {
+      const path = `${apiPath('queues', job.queue, job.id, 'signal')}?name=${percentEncode(signal)}`;
+      await call(path, { method: 'POST', body: toArray(bytesOf(json)) });
+      // A signal cannot be taken back, so a second press of Enter must not send it again.
+      name.value = '';
+      data.value = '';
+    });
+  };
+  return (
+    <section class="job-section" aria-label="Send a signal">
+      <h2>Send a signal</h2>
+      <Form onSend={send}>
+        <label>
+          Signal name
+          <TextField text={name} required list="awaited-signals" autocomplete="off" />
+        </label>
+        <datalist id="awaited-signals">
+          {[...awaited].map((signal) => (
+            <option key={signal} value={signal} />
+          ))}
+        </datalist>
+        <label class="wide">
+          Data, as JSON
+          <TextField text={data} placeholder="null" autocomplete="off" spellcheck={false} />
+        </label>
+        <button type="submit">Send signal</button>
+      </Form>
+      <ErrorMessage text={dataError.value} />
+    </section>
+  );
+}
+
+function syntaxErrorOf(json: string): string {
+  try {
+    JSON.parse(json);
+    return '';
+  } catch (error) {
+    return `The signal was not sent, because its data is not valid JSON: ${errorMessageOf(error)}`;
+  }
+}
