@@ -50,6 +50,14 @@ const writes = (fast: string): Series => ({
   'kvd_log_write_seconds_bucket 1 le="+Inf"': '0+100x20',
 });
 
+const AGE = 'kvd_queue_oldest_waiting_seconds';
+const STUCK = {
+  'kvd_ready 1': YES,
+  [`${AGE} 1 queue="mail"`]: '0+60x20',
+  'kvd_queue_paused 1 queue="mail"': NO,
+};
+const FAILURES = 'kvd_queue_failed_total 1 queue="mail"';
+
 const CASES: Readonly<Record<string, Cases>> = {
   KvdReplicaDown: {
     fires: {
@@ -106,6 +114,37 @@ const CASES: Readonly<Record<string, Cases>> = {
   }),
   KvdTokenCrowds: simply('kvd_token_held_back 1 token="shop"', YES, '0x15 1x4'),
   KvdClockWrong: simply('kvd_clock_offset_seconds 1', always(-6), always(2)),
+  KvdQueueStuck: {
+    fires: {
+      'no job starts': STUCK,
+      'another queue is paused': { ...STUCK, 'kvd_queue_paused 1 queue="other"': YES },
+      'a replica that is cut off has not seen the job': {
+        ...STUCK,
+        'kvd_ready 2': NO,
+        [`${AGE} 2 queue="mail"`]: NO,
+      },
+    },
+    quiet: {
+      'jobs wait briefly': { ...STUCK, [`${AGE} 1 queue="mail"`]: always(300) },
+      'the queue is paused': { ...STUCK, 'kvd_queue_paused 1 queue="mail"': YES },
+      'the queue was just resumed': { ...STUCK, 'kvd_queue_paused 1 queue="mail"': '1x18 0 0' },
+      'one replica lags': { ...STUCK, 'kvd_ready 2': YES, [`${AGE} 2 queue="mail"`]: NO },
+    },
+  },
+  KvdJobsFailing: {
+    fires: {
+      'a job fails': { [FAILURES]: '0x15 1x4' },
+      'the first job of a queue fails': { [FAILURES]: '_x15 1x5' },
+    },
+    quiet: {
+      'jobs failed long ago': { [FAILURES]: always(3) },
+      'the replica restarts': { [FAILURES]: '3x15 0x4' },
+      'attempts are retried': { [FAILURES]: NO, 'kvd_queue_failed_attempts_total 1 queue="mail"': '0+1x20' },
+    },
+  },
+  KvdQueueMetricsRefused: simply('kvd_queues_omitted 1 reason="permission"', always(2), NO, {
+    'kvd_queues_omitted 1 reason="limit"': always(7),
+  }),
   KvdArchiveBehind: {
     fires: {
       'it lags': { 'kvd_archive_behind_seconds archive': always(400) },

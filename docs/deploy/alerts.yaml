@@ -101,6 +101,32 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The clock of replica {{ $labels.replica }} is {{ $value | humanizeDuration }} off."
+      - alert: KvdQueueStuck
+        # A replica that is cut off or lags sees jobs that have long since run, so the lowest age counts.
+        expr: |
+          min by (queue) (kvd_queue_oldest_waiting_seconds and on (instance) kvd_ready == 1) > 600
+          unless on (queue) kvd_queue_paused == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A job in the queue {{ $labels.queue }} has been ready to run for {{ $value | humanizeDuration }}. Its workers are missing, stuck or too slow."
+      - alert: KvdJobsFailing
+        # The second part is for a new queue, whose first value already includes the failure.
+        expr: |
+          max by (queue) (increase(kvd_queue_failed_total[15m])) > 0
+          or (
+            max by (queue) (kvd_queue_failed_total) > 0
+            unless on (queue) last_over_time(kvd_queue_failed_total[1h] offset 15m)
+          )
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs in the queue {{ $labels.queue }} have failed and will not be retried. `kvctl queue failed` shows their errors."
+      - alert: KvdQueueMetricsRefused
+        expr: max(kvd_queues_omitted{reason="permission"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The token of Prometheus may not see {{ $value }} queues, so their alerts cannot fire. It needs `--read kvd/metrics/`."
       # These two use the metrics of `kvctl archive run --metrics`, scraped by a job named kvd-archive.
       - alert: KvdArchiveBehind
         expr: kvd_archive_behind_seconds > 300 or up{job="kvd-archive"} == 0

@@ -215,8 +215,8 @@ test('an invalid certificate is rejected with the reason, and renewed certificat
     // The archive metrics are exported by `kvctl archive run`, not by replicas.
     const own = names.filter((name) => !name.startsWith('kvd_archive_'));
     for (const name of new Set(own)) {
-      // Per-token metrics have a value only while a token is sending requests.
-      const line = name.startsWith('kvd_token_') ? `^# TYPE ${name} ` : `^${name}\\{`;
+      // Per-token metrics have a value only while a token is sending requests, and there are no queues here.
+      const line = /^kvd_(token|queue)_/.test(name) ? `^# TYPE ${name} ` : `^${name}\\{`;
       t.match(metrics, new RegExp(line, 'm'), `${file}: ${name}`);
     }
   }

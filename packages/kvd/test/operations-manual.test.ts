@@ -77,7 +77,7 @@ test('every metric that the operations pages name exists', async (t) => {
       plainConnections: 0,
     }),
   });
-  const known = [...(await metrics.text()).matchAll(/^# TYPE (kvd_\S+)/gm)].map(([, name]) => name);
+  const known = metrics.descriptions('own').map(({ name }) => name);
   metrics.close();
   const names =
     ['MONITORING', 'SIZING', 'TROUBLESHOOTING']

@@ -8,6 +8,7 @@ export { KvCommands } from './kv/apply-kv.js';
 export { LeaseCommands } from './lease/apply-lease.js';
 export { JobDispatcher } from './queue/job-dispatcher.js';
 export { QueueTimerCommands } from './queue/apply-queue-timers.js';
+export type { QueueStatistics } from './queue/queue-statistics.js';
 export { applyOffline, BackgroundFlush, flushOffline } from './apply/offline.js';
 export { compactedError, StateModel } from './apply/state-model.js';
 export { PermissionChecker } from './auth/permission-checker.js';

@@ -62,9 +62,11 @@ import { entryAt, pageForward } from './history/history-reader.js';
 import { journalPage } from './journal/journal-page.js';
 import { hashKeys, type KeysHash, type KeysHashQuery } from './kv/keys-hash.js';
 import { NO_REVISION, revisionAt } from './history/revision-at.js';
+import { timeOfRevision } from './history/revision-time.js';
 import { scanState } from './kv/scan.js';
 import { jobsPage } from './queue/jobs-page.js';
 import { toKeyString } from './queue/queue-keys.js';
+import { type QueueStatistics, queueStatistics } from './queue/queue-statistics.js';
 import { queuesPage } from './queue/queues-page.js';
 import { type BusyWorker, busyWorkersOf, timersOf } from './queue/upcoming-work.js';
 import { keyStringRangeOf } from './kv/key-range.js';
@@ -211,6 +213,11 @@ export abstract class StateQueries {
     );
   }
 
+  /** When the revision was created or, if it has been compacted, the next retained one. Null if there is none. */
+  timeOfRevision(revision: Revision, done: Done<number | null>): void {
+    this.read(timeOfRevision(this.model, revision), done);
+  }
+
   leases({ lease, after }: LeasesRequest): LeasesPage {
     return this.model.leases.page(lease, after, this.model.clusterMs, this.model.revision);
   }
@@ -232,6 +239,10 @@ export abstract class StateQueries {
     const mayRead = (name: string): boolean =>
       this.refusalOf(() => [queuePermission('read', name)], token, wallMs) === null;
     return queuesPage(this.model, request, wallMs, mayRead);
+  }
+
+  queueStatistics(wallMs: number): QueueStatistics[] {
+    return queueStatistics(this.model.queues, wallMs);
   }
 
   /**

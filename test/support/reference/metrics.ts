@@ -37,6 +37,7 @@ function replicaMetrics(): MetricDescription[] {
     recentLag: notScraped,
     diskSpace: notScraped,
     keys: notScraped,
+    queues: { scrape: notScraped },
     clockOffsetMs: notScraped,
     etcdBytes: notScraped,
     tls: notScraped,

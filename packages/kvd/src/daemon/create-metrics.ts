@@ -1,9 +1,12 @@
 /** Wires the Prometheus metrics to the components that own their values. */
 import type { Replica } from '@kvd/replica';
+import type { KvState } from '@kvd/state';
+import { asPromise } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';
 import type { Chaos } from '../faults/chaos.js';
 import type { HttpServer } from '../http/http-server.js';
 import { Metrics } from '../metrics/metrics.js';
+import { QueueMetrics } from '../metrics/queue-metrics.js';
 import type { Certificates } from '../tls/certificates.js';
 import type { TlsStatus } from '../tls/tls-settings.js';
 import type { DaemonContext, Later } from './context.js';
@@ -38,8 +41,18 @@ export function createMetrics(
     recentLag: () => meters.loopLag.recent(),
     diskSpace: () => monitors.diskSpace.read(),
     clockOffsetMs: () => monitors.peerPoller.clockOffsetMs,
-    ...(state !== null && { keys: () => state.keys }),
+    ...(state !== null && { keys: () => state.keys, queues: createQueueMetrics(state, replica, monitors) }),
     ...(certificates !== null && { tls: () => tlsStatusOf(certificates, later().http) }),
+  });
+}
+
+function createQueueMetrics(state: KvState, replica: Replica, monitors: Monitors): QueueMetrics {
+  return new QueueMetrics({
+    statistics: (nowMs) => state.queueStatistics(nowMs),
+    revision: () => state.revision,
+    timeOfRevision: (revision) => asPromise((done) => state.timeOfRevision(revision, done)),
+    nowMs: () => monitors.logClock.peekMs(),
+    isAllowed: (permission, token) => replica.refusalOf([permission], token) === null,
   });
 }
 

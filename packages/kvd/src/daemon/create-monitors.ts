@@ -48,6 +48,8 @@ export interface Monitors {
   /** The statistics of the last hour (GET /v1/hour). */
   readonly hourStats: HourStatsCollector;
   readonly ticker: Ticker;
+  /** The clock for timestamps in the log. */
+  readonly logClock: { peekMs(): number };
 }
 
 /** `later` gives components that are created after the meters. Only callbacks may call it. */
@@ -120,8 +122,9 @@ export function createMonitors(context: DaemonContext, dependencies: MonitorDepe
     return agreedClock.nowMs();
   };
   const tickMeters = [slowness, loopLag, wallClock, hourStats];
-  const ticker = new Ticker(options.tickMs, replica, tickMeters, agreedMs, manualClock ?? agreedClock);
-  return { peerPoller, slotTimes, live, requestMeter, diskSpace, hourStats, ticker };
+  const logClock = manualClock ?? agreedClock;
+  const ticker = new Ticker(options.tickMs, replica, tickMeters, agreedMs, logClock);
+  return { peerPoller, slotTimes, live, requestMeter, diskSpace, hourStats, ticker, logClock };
 }
 
 function createPeerPoller(

@@ -99,7 +99,7 @@ export interface RouteTargets {
   readonly local?: LocalRoutes | null;
   /** Fault injection: kills and restores this replica's Paxos roles. */
   readonly chaos: Chaos;
-  readonly metrics: { text(): Promise<string> };
+  readonly metrics: { text(port: 'own', token: TokenId): Promise<string> };
   readonly daemonInfo: () => DaemonInfo;
 }
 
@@ -172,7 +172,7 @@ const ROUTES: Readonly<Record<string, Route>> = {
   },
   '/metrics': {
     requiredPermissions: ANY_TOKEN,
-    GET: async (_, { metrics }) => metricsResponse(await metrics.text()),
+    GET: async ({ token }, { metrics }) => metricsResponse(await metrics.text('own', token)),
   },
   '/v1/status': {
     requiredPermissions: ANY_TOKEN,

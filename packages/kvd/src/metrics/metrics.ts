@@ -7,6 +7,7 @@
  *
  * `npm run docs:reference` copies the names, labels and help texts to docs/METRICS.md.
  */
+import { NO_TOKEN, type TokenId } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
 import type { PeerStats } from '@kvd/transport';
 import { Counter, exponentialBuckets, Gauge, Histogram, Registry } from 'prom-client';
@@ -16,6 +17,7 @@ import type { DiskSpace } from '../storage/disk-space.js';
 import type { StorageObserver } from '../storage/observed-storage.js';
 import type { TlsStatus } from '../tls/tls-settings.js';
 import type { LagSeconds } from './loop-lag.js';
+import { type QueueMetrics, queueRegistry } from './queue-metrics.js';
 import type { RequestMeter } from './request-meter.js';
 import type { ByteTotals } from './socket-bytes.js';
 
@@ -36,6 +38,8 @@ export interface MetricSources {
   readonly diskSpace: () => DiskSpace;
   /** The number of keys. Undefined on a witness, a replica that votes but stores no keys. */
   readonly keys?: () => number;
+  /** Undefined on a witness. */
+  readonly queues?: Pick<QueueMetrics, 'scrape'>;
   /** How far this machine's clock is ahead of the others. Null if no other replica has reported its time. */
   readonly clockOffsetMs: () => number | null;
   /** The traffic on the etcd API port, or undefined if there is no such port. */
@@ -83,6 +87,8 @@ export class Metrics {
   readonly #registry = new Registry();
   readonly #etcdRegistry = new Registry();
   readonly #status: MetricSources['status'];
+  readonly #queues: MetricSources['queues'];
+  readonly #defaultLabels: { readonly replica: string };
   readonly #loopLagHistogram = this.#histogram(
     'kvd_event_loop_lag_seconds',
     'Event loop lag',
@@ -119,7 +125,9 @@ export class Metrics {
   constructor(replicaId: number, version: string, meter: RequestMeter, sources: MetricSources) {
     this.#status = sources.status;
     this.#scrapedStatus = sources.status();
-    this.#registry.setDefaultLabels({ replica: String(replicaId) });
+    this.#queues = sources.queues;
+    this.#defaultLabels = { replica: String(replicaId) };
+    this.#registry.setDefaultLabels(this.#defaultLabels);
     this.#registry.registerMetric(meter.histogram);
     const counts = this.#counts;
     const { diskSpace, clients, slowMs, keys, tls, etcdBytes } = sources;
@@ -422,17 +430,22 @@ export class Metrics {
     this.#loopLagHistogram.observe(seconds);
   }
 
-  /** Renders the metrics page of kvd's own port, or of the etcd API port. */
-  text(port: 'own' | 'etcd' = 'own'): Promise<string> {
+  /** Renders the metrics page of kvd's own port, or of the etcd API port. The token decides which queues appear. */
+  async text(port: 'own' | 'etcd' = 'own', token: TokenId = NO_TOKEN): Promise<string> {
     this.#scrapedStatus = this.#status();
-    return (port === 'own' ? this.#registry : this.#etcdRegistry).metrics();
+    if (port === 'etcd') return this.#etcdRegistry.metrics();
+    const text = await this.#registry.metrics();
+    const queues = await this.#queues?.scrape(token);
+    if (queues === undefined) return text;
+    queues.setDefaultLabels(this.#defaultLabels);
+    return `${text}\n${await queues.metrics()}`;
   }
 
   /** The metrics of kvd's own port, or of the etcd API port, including those that have no samples yet. */
   descriptions(port: 'own' | 'etcd'): readonly MetricDescription[] {
     // prom-client's metrics have these fields, but its type declarations omit `labelNames`.
-    const registry = port === 'own' ? this.#registry : this.#etcdRegistry;
-    return registry.getMetricsAsArray() as unknown as MetricDescription[];
+    const registries = port === 'own' ? [this.#registry, queueRegistry()] : [this.#etcdRegistry];
+    return registries.flatMap((registry) => registry.getMetricsAsArray() as unknown as MetricDescription[]);
   }
 
   close(): void {

@@ -134,7 +134,9 @@ export class KvCommands {
         recordSequenceNumber(model, change.key, commandContext);
     }
     const note = clientNote(model, command.origin, commandContext, session);
-    return { ...result, revision: this.committer.commit(changes, note, { replaced }) };
+    const revision = this.committer.commit(changes, note, { replaced });
+    model.queues.outcomes.record(succeeded ? command.success : command.failure, results, revision);
+    return { ...result, revision };
   }
 
   /** Returns the KVD_TOO_LARGE error that the command would get if it were applied now, or null. Changes nothing. */

@@ -5,6 +5,7 @@
  * `later/TIME-POSITION`, with the job's id as the value. POSITION is its place in the queue order. Jobs in the other
  * states have the keys `running/ID`, `failed/ID` and `done/ID`.
  */
+import type { Revision } from '@kvd/protocol';
 import { compareText } from '@kvd/storage';
 import {
   type DelayedJob,
@@ -23,6 +24,11 @@ import { SortedSet } from './sorted-set.js';
 export type WaitingKey = Omit<WaitingJob, 'id'>;
 export type DelayedKey = Omit<DelayedJob, 'id'>;
 export type PendingKey = WaitingKey | DelayedKey;
+
+/** A waiting job, with the revision that made it ready to run: the `modRevision` of its key. */
+interface ReadyJob extends WaitingJob {
+  readonly revision: Revision;
+}
 
 /** The jobs in a state whose key contains the id: running, suspended, failed or done. */
 export class JobList<Job extends RunningJob | SuspendedJob | FailedJob | DoneJob> {
@@ -59,7 +65,11 @@ export class JobList<Job extends RunningJob | SuspendedJob | FailedJob | DoneJob
 /** The waiting and delayed jobs. Their keys contain a position instead of the id. */
 export class PendingJobs {
   /** In the order in which they start. */
-  readonly waiting = new SortedSet<WaitingJob, WaitingKey>(byPosition);
+  readonly waiting = new SortedSet<ReadyJob, WaitingKey>(byPosition);
+  /** The same jobs, in the order in which they became ready. Only the metrics use it. */
+  private readonly waitingByAge = new SortedSet<ReadyJob>(
+    (a, b) => a.revision - b.revision || byPosition(a, b),
+  );
   /** In the order in which they become due. */
   readonly delayed = new SortedSet<DelayedJob, DelayedKey>(byDueTime);
   /**
@@ -70,6 +80,11 @@ export class PendingJobs {
 
   get size(): number {
     return this.waiting.size + this.delayed.size;
+  }
+
+  /** The revision since which the job that has waited longest has been ready. */
+  get oldestReady(): Revision | null {
+    return this.waitingByAge.first?.revision ?? null;
   }
 
   /** If the id has several entries, returns the first in key order. */
@@ -85,20 +100,24 @@ export class PendingJobs {
     return entries instanceof SortedSet ? [...entries] : [entries];
   }
 
-  /** Records that the key now holds this id, or was deleted if `id` is null. Returns the id that it held before. */
-  set(key: PendingKey, id: string | null): string | undefined {
+  /** Records that the key holds this id since `revision`, or was deleted if `id` is null. Returns its previous id. */
+  set(key: PendingKey, id: string | null, revision: Revision): string | undefined {
     const previous = key.state === 'waiting' ? this.waiting.get(key) : this.delayed.get(key);
     if (previous !== undefined) this.remove(previous);
     if (id === null) return previous?.id;
     const { position } = key;
-    if (key.state === 'waiting') this.add({ state: 'waiting', id, position });
+    if (key.state === 'waiting') this.add({ state: 'waiting', id, position, revision });
     else this.add({ state: 'delayed', id, position, dueMs: key.dueMs });
     return previous?.id;
   }
 
-  private add(job: PendingJob): void {
-    if (job.state === 'waiting') this.waiting.add(job);
-    else this.delayed.add(job);
+  private add(job: ReadyJob | DelayedJob): void {
+    if (job.state === 'waiting') {
+      this.waiting.add(job);
+      this.waitingByAge.add(job);
+    } else {
+      this.delayed.add(job);
+    }
 
     const others = this.byId.get(job.id);
     if (others === undefined) {
@@ -113,9 +132,13 @@ export class PendingJobs {
     }
   }
 
-  private remove(job: PendingJob): void {
-    if (job.state === 'waiting') this.waiting.delete(job);
-    else this.delayed.delete(job);
+  private remove(job: ReadyJob | DelayedJob): void {
+    if (job.state === 'waiting') {
+      this.waiting.delete(job);
+      this.waitingByAge.delete(job);
+    } else {
+      this.delayed.delete(job);
+    }
 
     const entries = this.byId.get(job.id);
     if (entries instanceof SortedSet && entries.size > 1) entries.delete(job);

@@ -199,7 +199,7 @@ export class QueueIndex {
         const key = parsePendingKey(kind, rest);
         if (key === null) return;
         const id = parseValue(record, keyText);
-        this.groups.onStateChanged(this.pending.set(key, id));
+        this.groups.onStateChanged(this.pending.set(key, id, record === null ? 0 : modRevisionOf(record)));
         return this.groups.onStateChanged(id ?? undefined);
       }
 

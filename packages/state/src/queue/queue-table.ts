@@ -16,6 +16,7 @@ import { compareText } from '@kvd/storage';
 import type { DeleteSet } from '../kv/delete-set.js';
 import { type KvRecord, valueOf } from '../kv/kv-record.js';
 import { ChildLinks, type LinkedHalf } from './child-links.js';
+import { JobOutcomes } from './job-outcomes.js';
 import { isAlias, isMalformed, STRICT_KINDS } from './malformed-records.js';
 import { QueueIndex } from './queue-index.js';
 import { fromKeyString, containsQueueKeys, prefixOf, type QueueKey, parseQueueKey } from './queue-keys.js';
@@ -46,6 +47,7 @@ export class QueueTable {
   private versionDependentKeys: Set<string> | null = new Set();
   private readonly queues = new Map<string, QueueIndex>();
   private readonly inOrder = new SortedSet<QueueIndex>((a, b) => compareText(a.name, b.name));
+  readonly outcomes = new JobOutcomes(this.queues);
 
   get(name: string): QueueIndex | undefined {
     return this.queues.get(name);

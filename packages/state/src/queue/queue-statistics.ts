@@ -1,0 +1,40 @@
+/** Collects what the metrics report about each queue. It reads only the sizes and first items of in-memory indexes. */
+import type { QueueSummary, Revision } from '@kvd/protocol';
+import { dueMsOf, isDue } from './indexed-job.js';
+import type { JobOutcomeCounts } from './job-outcomes.js';
+import { QueueIndex } from './queue-index.js';
+import type { QueueTable } from './queue-table.js';
+import { isListed, summaryOf } from './queues-page.js';
+
+export interface QueueStatistics {
+  readonly name: string;
+  readonly jobs: Omit<QueueSummary, 'name'>;
+  readonly outcomes: Readonly<JobOutcomeCounts>;
+  readonly isPaused: boolean;
+  /** The revision since which the oldest job under `ready/` has been there. Null if there is no such job. */
+  readonly oldestReady: Revision | null;
+  /** When the first job under `later/` became due. Null if none is due. */
+  readonly overdueSinceMs: number | null;
+}
+
+const NO_OUTCOMES: JobOutcomeCounts = { completed: 0, failed: 0, failedAttempts: 0, lastFailure: 0 };
+
+/** Includes the queues that have no keys left, as long as their outcomes are remembered. */
+export function queueStatistics(table: QueueTable, wallMs: number): QueueStatistics[] {
+  const { byQueue } = table.outcomes;
+  const queues = [...table.after('')].filter(isListed);
+  for (const name of byQueue.keys())
+    if (table.get(name)?.isEmpty !== false) queues.push(new QueueIndex(name));
+  return queues.map((queue) => {
+    const delayed = queue.pending.delayed.first;
+    const { name, ...jobs } = summaryOf(queue, wallMs);
+    return {
+      name,
+      jobs,
+      outcomes: { ...(byQueue.get(queue.name) ?? NO_OUTCOMES) },
+      isPaused: queue.isPaused,
+      oldestReady: queue.pending.oldestReady,
+      overdueSinceMs: delayed !== undefined && isDue(delayed, wallMs) ? dueMsOf(delayed) : null,
+    };
+  });
+}
