@@ -36,8 +36,8 @@ export interface JobView<Data = unknown> {
   /** The job that waits for this one in `job.call()`. Only `queue.get()` returns it. */
   readonly parent?: { readonly queue: string; readonly id: string };
   /**
-   * The job's sleeps, waits for signals and child jobs, by name. Only `queue.get()` returns them, for a job that is not
-   * done, and only if they fit into 1 MiB.
+   * The job's sleeps, waits for signals and child jobs, by name, if they fit into 1 MiB. `queue.get()` returns them
+   * for a job that is not done. `queue.jobs()` returns only the pending waits of suspended jobs.
    */
   readonly waits?: Readonly<Record<string, WaitRecord>>;
   /** What the worker reported with setProgress(). */
