@@ -33,6 +33,7 @@ import {
   type WatchMessage,
   type WatchRequest,
   type Welcome,
+  WITH_SUSPENDED_CURSOR,
 } from '@kvd/protocol';
 import type { LogEvent, ReplySink, WatchSink } from '@kvd/replica';
 import { WebSocket } from 'ws';
@@ -225,7 +226,11 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     }
     this.unanswered.set(requestId, bytes);
     this.unansweredBytes += bytes;
-    this.listener.handler.onRequest(this, requestId, request);
+    this.listener.handler.onRequest(
+      this,
+      requestId,
+      this.isLegacyClient ? forLegacyClient(request) : request,
+    );
   }
 
   onInvalidRequest(requestId: number, error: KvdError): void {
@@ -400,4 +405,10 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.listener.logConnection('debug', 'client-closed', this, reason);
     this.listener.remove(this);
   }
+}
+
+/** A legacy client sees a suspended job as delayed, so its listing of delayed jobs must include the suspended ones. */
+function forLegacyClient(request: Request): Request {
+  const startsListing = request.type === 'jobs' && request.of === 'delayed' && request.name === '';
+  return startsListing ? { ...request, name: WITH_SUSPENDED_CURSOR } : request;
 }
