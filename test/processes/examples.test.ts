@@ -19,6 +19,10 @@ const expected: Readonly<Record<string, readonly string[]>> = {
     'sent/welcome-ann: ann@example.com',
     'sent/welcome-bob: bob@example.com',
   ],
+  'enrollment.mjs': [
+    'mail to patient@example.com: Please sign the consent form',
+    'the patient is enrolled, and gets a reminder in 7 days',
+  ],
   'registry.mjs': ['services: mail, web', 'gone: web', 'services: mail', 'web is no longer registered'],
 };
 
