@@ -17,6 +17,7 @@ import { SENDER_BUGS } from './sender-bugs.js';
 import { STALE_READ_BUGS } from './stale-read-bugs.js';
 import { STORAGE_BUGS } from './storage-bugs.js';
 import { WAL_BUGS } from './wal-bugs.js';
+import { WORKFLOW_BUGS } from './workflow-bugs.js';
 
 /** The bugs that the simulator must detect. */
 export const PLANTED_BUGS: readonly Bug[] = [
@@ -25,6 +26,7 @@ export const PLANTED_BUGS: readonly Bug[] = [
   ...WAL_BUGS,
   ...DATA_BUGS,
   ...JOB_BUGS,
+  ...WORKFLOW_BUGS,
   ...QUOTA_BUGS,
   ...MEMBER_BUGS,
   ...SENDER_BUGS,

@@ -10,7 +10,7 @@
 import type { ErasureId, Revision } from '@kvd/protocol';
 import type { MemoryDisk } from '@kvd/directory';
 import { ALL_KEYS, entryKey, StoreError } from '@kvd/storage';
-import { text } from '../reference/txn-model.js';
+import { text } from '../reference/entries.js';
 import type { ModelErasure, MvccModel } from '../reference/versions.js';
 import { markersIn } from '../workload/keys.js';
 import { safety } from './violation.js';

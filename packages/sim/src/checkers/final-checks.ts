@@ -41,7 +41,11 @@ export function checkRun(run: CheckedRun): void {
     [...history.keys].map((key) => ({ replica: String(id), key, ...observedEntryOf(state.get(bytes(key))) })),
   );
   history.check(finals, hasAllWrites);
-  for (const { id, state } of finalStates) checkFinalState(reference, state, id);
+  run.workflows.checkGroups();
+  for (const { id, state } of finalStates) {
+    run.workflows.checkFinalKeys((key) => observedEntryOf(state.get(Buffer.from(key))).value);
+    checkFinalState(reference, state, id);
+  }
   // A scenario that destroys more disks than the cluster tolerates is not expected to recover.
   if (!isUnrecoverable) assertRecovered(run);
   scenario?.expect?.(run);

@@ -14,7 +14,7 @@
  */
 import { checkHistory, type Completion, type FinalRead, HistoryRecorder } from '@kvd/checker';
 import { type CommandResult, type Entry, hasChanged, type Response } from '@kvd/protocol';
-import { text } from '../reference/txn-model.js';
+import { text } from '../reference/entries.js';
 import { safety } from './violation.js';
 
 /** If the search needs more steps than this, the result for the key is inconclusive. */

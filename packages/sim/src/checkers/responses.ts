@@ -20,7 +20,8 @@ import type {
 } from '@kvd/protocol';
 import type { StateMachine } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
-import { requestedRange, rangeOf, text } from '../reference/txn-model.js';
+import { text } from '../reference/entries.js';
+import { requestedRange, rangeOf } from '../reference/txn-model.js';
 import type { ReferenceModel } from '../reference/reference.js';
 import { hasExpired, type ModelEntry, type ModelEvent, type MvccModel } from '../reference/versions.js';
 import { bytes, ENTIRE_KEYSPACE } from '../workload/keys.js';

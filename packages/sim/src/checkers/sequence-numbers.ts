@@ -3,10 +3,11 @@
  * both stored as keys. It inspects only the history of those keys, and is independent of how numbers are assigned.
  *
  * Each journal must number its entries 1, 2, 3 and so on, in order, even after all of them were deleted. The same holds
- * for the jobs of a queue; a job keeps its number whether it is waiting or running. No value may be added twice.
+ * for the jobs of a queue; a job keeps its number whether it is waiting or running. Only a job of a group may get
+ * a second number, when it is admitted. No value may be added twice.
  */
 import type { ModelEntry, ModelRevision } from '../reference/versions.js';
-import { FUZZ_QUEUE } from '../workload/keys.js';
+import { FUZZ_QUEUE, WORKFLOW_FUZZ_QUEUE } from '../workload/keys.js';
 import { safety } from './violation.js';
 
 /** A journal entry: `kvd/journal/NAME/NUMBER`. Captures the prefix and the number. */
@@ -16,10 +17,11 @@ const ENTRY = /^(kvd\/journal\/[^/]*\/)(\d{16})$/;
  * id.
  */
 const WAITING_JOB = /^(kvd\/queue\/[^/]*\/)(?:ready\/|later\/\d{16}-)(?:[+:]\d{6}-)?(\d{16})$/;
-/** A running job: `kvd/queue/NAME/running/JOB_ID`. */
-const RUNNING = /^(kvd\/queue\/[^/]*\/)running\/(.*)$/;
+/** A running job, or a job of a group: `kvd/queue/NAME/running/JOB_ID` or `…/group/JOB_ID`. */
+const JOB_WITH_PLACE = /^(kvd\/queue\/[^/]*\/)(?:running|group)\/(.*)$/;
 /** The keys that hold what a client added: a journal entry, or a job's data under `job/`. */
 const WITH_VALUE = /^kvd\/(?:journal|queue)\/[^/]*\/(?:\d{16}$|job\/)/;
+const FUZZ_PREFIXES = [FUZZ_QUEUE, WORKFLOW_FUZZ_QUEUE].map((queue) => `kvd/queue/${queue}/`);
 
 interface NumberedItem {
   readonly prefix: string;
@@ -33,8 +35,8 @@ export function checkSequenceNumbers(revisions: readonly ModelRevision[]): void 
   const jobIds = new Map<string, string>();
   const values = new Set<string>();
   for (const { revision, events: all } of revisions) {
-    // The fuzzer writes the keys of its queue directly, so that queue follows no rules.
-    const events = all.filter(({ key }) => !key.startsWith(`kvd/queue/${FUZZ_QUEUE}/`));
+    // The fuzzers write the keys of their queues directly, so those queues follow no rules.
+    const events = all.filter(({ key }) => !FUZZ_PREFIXES.some((prefix) => key.startsWith(prefix)));
     const assigned = events.flatMap(({ after }) => (after === null ? [] : (numberedItemOf(after) ?? [])));
     // Sort, because the events of one revision need not be in the order of their sequence numbers.
     for (const { prefix, number, jobId } of assigned.sort((a, b) => a.number - b.number)) {
@@ -63,8 +65,8 @@ function numberedItemOf({ key, value }: ModelEntry): NumberedItem | null {
   if (journal !== undefined) return { prefix: journal, number: Number(entry), jobId: '' };
   const [, queue, sequence] = WAITING_JOB.exec(key) ?? [];
   if (queue !== undefined) return { prefix: queue, number: Number(sequence), jobId: value };
-  const [, prefix, jobId = ''] = RUNNING.exec(key) ?? [];
+  const [, prefix, jobId = ''] = JOB_WITH_PLACE.exec(key) ?? [];
   if (prefix === undefined) return null;
-  // The record of a running job stores its sequence number in the field `place` (JOBS.md).
+  // These records store the job's sequence number in the field `place` (JOBS.md).
   return { prefix, number: (JSON.parse(value) as { readonly place: number }).place, jobId };
 }

@@ -34,6 +34,7 @@ import { crc32 } from 'node:zlib';
 import { bytesOf, ENTIRE_KEYSPACE } from '../workload/keys.js';
 import { safety } from './violation.js';
 import { showResult } from './responses.js';
+import type { WorkflowChecker } from './workflows.js';
 
 /** The range of all keys, as bytes. It includes the system keys (below `kvd/`), which may be compacted further. */
 const ALL_BYTES = bytesOf(ENTIRE_KEYSPACE);
@@ -96,6 +97,7 @@ export class StateChecker {
     private readonly fastestClockRate: number,
     /** If null, replicas are compared only with each other. */
     private readonly reference: ReferenceModel | null = null,
+    private readonly workflows: WorkflowChecker | null = null,
   ) {}
 
   /** True if the log produced this result for the command. */
@@ -196,6 +198,9 @@ export class StateChecker {
       const result = results[i] as CommandResult;
       this.checkExactlyOnce(slot, command, result);
       this.recordResult(command, result, state);
+      if (result.type !== 'txn') continue;
+      const decoded = decodeCommand(splitToken(command).command);
+      if (decoded.type === 'txn') this.workflows?.onApplied(decoded, result);
     }
     if (this.reference !== null) checkAgainstModel(this.reference, slot, batch, results, state);
   }

@@ -1,10 +1,11 @@
 /**
- * Extends the plan of a random simulator run (plan.ts) with erasures, or with keys that expire. Scenarios use the same
- * building blocks.
+ * Extends the plan of a random simulator run (plan.ts) with erasures, with keys that expire, or with workflows.
+ * Scenarios use the same building blocks.
  */
 import { Random, times } from '../run/random.js';
 import { sortedByTime } from './fault-random.js';
 import { EXTENDED_SEEDS_FROM } from './generate-sites.js';
+import { drawWorkflows } from './generate-workflows.js';
 import type { OperationKind, Plan, PlannedOperation } from './plan.js';
 
 /** Once the faults have ended, every erasure must be complete within this time. */
@@ -13,18 +14,25 @@ export const ERASURE_DEADLINE_MS = 60_000;
 const ERASING_KINDS = ['erase', 'erase', 'erase-stored-result', 'erase-job', 'erase-journal-entry'] as const;
 const HISTORICAL_KINDS = ['get-past', 'scan-past', 'history', 'audit'] as const;
 const EXPIRY_KINDS = ['put-expiring', 'put-expiring', 'get-expiring', 'update-expiring'] as const;
+/** The share of the runs without erasures and expiry that have workflows. */
+const WORKFLOWS_PROBABILITY = 0.5;
 
-export function withErasuresOrExpiry(plan: Plan): Plan {
+export function withOptionalFeature(plan: Plan): Plan {
   if (plan.seed < EXTENDED_SEEDS_FROM) return plan;
   const random = new Random(plan.seed, 'erasures and expiry');
   const feature = random.pick(['erasures', 'expiry', 'neither']);
-  if (feature === 'neither') return plan;
+  if (feature === 'neither') return random.chance(WORKFLOWS_PROBABILITY) ? withWorkflows(random, plan) : plan;
   const added = feature === 'erasures' ? drawErasures(random, plan) : drawExpiringKeys(random, plan);
   return {
     ...plan,
     ...(feature === 'erasures' ? erasureSettings(plan) : { hasAgreedClock: true }),
     operations: sortedByTime([...plan.operations, ...added]),
   };
+}
+
+function withWorkflows(random: Random, plan: Plan): Plan {
+  const added = drawWorkflows(random, plan, random.integer(0, 2));
+  return { ...plan, operations: sortedByTime([...plan.operations, ...added]) };
 }
 
 /** The settings that every run with erasures needs. */

@@ -8,7 +8,7 @@
  */
 import { Random, times } from '../run/random.js';
 import { FaultRandom, sortedByTime } from './fault-random.js';
-import { withErasuresOrExpiry } from './generate-erasures.js';
+import { withOptionalFeature } from './generate-erasures.js';
 import { drawFaults, drawNetworkConditions } from './generate-faults.js';
 import { withMembershipChanges } from './generate-members.js';
 import { drawOperations, drawLongRunningClients } from './generate-operations.js';
@@ -48,7 +48,7 @@ export function randomPlan(seed: number, replicas: number | null): Plan {
       ? inSlowMotion(plan, random.pick(SLOW_MOTION_FACTORS))
       : withFuzzers(withTenants(plan)),
   );
-  return withErasuresOrExpiry(extended);
+  return withOptionalFeature(extended);
 }
 
 function withFuzzers(plan: Plan): Plan {

@@ -224,6 +224,7 @@ export interface ClientPlan {
  * lifecycle of an auth token. `odd-writer` is a fuzzer that writes malformed values. `tenant` is a client whose token
  * has a storage quota. `stale-get` is a stale read at a random replica, and `put-then-stale-get` sends one as soon as a
  * put has completed. workload/erasures.ts describes the kinds that erase, and expiring-keys.ts those with a TTL.
+ * workflows.ts and workflow-fuzzer.ts describe the kinds for groups and workflows.
  */
 export type OperationKind =
   | 'put'
@@ -257,7 +258,10 @@ export type OperationKind =
   | 'erase-stored-result'
   | 'put-expiring'
   | 'get-expiring'
-  | 'update-expiring';
+  | 'update-expiring'
+  | 'workflow-producer'
+  | 'workflow-worker'
+  | 'workflow-fuzzer';
 
 export interface PlannedOperation {
   /** The earliest time at which the operation starts. */

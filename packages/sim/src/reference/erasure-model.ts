@@ -3,11 +3,12 @@
  * tells the checkers which versions a replica must hide once it has applied them (rule E1).
  */
 import type { CommandResult, ErasureTarget, TxnCommand } from '@kvd/protocol';
-import { digits, text, utf8 } from './txn-model.js';
+import { digits, text, utf8 } from './entries.js';
+import { subkeyPrefix } from './job-records.js';
 import type { ModelErasure } from './versions.js';
 
-/** The keys `KIND/ID` of a queue that hold a job's data, progress, result or error. */
-const JOB_VALUE_KINDS = ['job', 'notes', 'done', 'error', 'failed'];
+/** The keys `KIND/ID` of a queue that hold a job's data, group, progress, result or error. */
+const JOB_VALUE_KINDS = ['job', 'group', 'notes', 'done', 'error', 'failed'];
 
 /** The keys whose values a transaction's result contains: those that it read, and the counters that it changed. */
 export function valueKeysOf({ success, failure }: TxnCommand, result: CommandResult): string[] {
@@ -35,9 +36,10 @@ export function coverageOf(target: ErasureTarget): ModelErasure['covers'] {
     case 'job': {
       const queue = `kvd/queue/${utf8(target.queue)}/`;
       const id = utf8(target.id);
-      const steps = `${queue}step/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
+      const prefixes = ['step', 'wait', 'signal'].map((kind) => subkeyPrefix(queue, kind, id));
       return (key) =>
-        key.startsWith(steps) || JOB_VALUE_KINDS.some((kind) => key === `${queue}${kind}/${id}`);
+        prefixes.some((prefix) => key.startsWith(prefix)) ||
+        JOB_VALUE_KINDS.some((kind) => key === `${queue}${kind}/${id}`);
     }
   }
 }

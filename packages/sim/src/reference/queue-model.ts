@@ -14,8 +14,21 @@
  * `worker/NAME` registers a worker for as long as its lease lasts; its field `room` is the worker's concurrency. A
  * claim identifies one dispatch of a job: it is the mod revision of `running/ID`. `started/NAME` holds the highest
  * claim that the worker has started. A worker with an `offline/NAME` key gets no jobs.
+ *
+ * group-model.ts and wait-model.ts add the groups and the waits of WORKFLOWS.md.
  */
 import { STRICT_QUEUES_VERSION } from '@kvd/protocol';
+import { digits, NUMBER_DIGITS, utf8 } from './entries.js';
+import { admitBlockedJobs } from './group-model.js';
+import {
+  concurrencyLimitsOf,
+  memberOf,
+  stateOf,
+  subkeyPrefix,
+  suspendedOrderOf,
+  workflowKeysOf,
+} from './job-records.js';
+import { QueueDraft } from './queue-draft.js';
 import {
   parseDoneRecord,
   type ModelEntry,
@@ -24,7 +37,7 @@ import {
   type MvccModel,
   nonNegativeInteger,
 } from './versions.js';
-import { digits, putEntry } from './txn-model.js';
+import { WaitModel } from './wait-model.js';
 
 export interface ModelTime {
   /** Cluster time: a clock in the replicated log that only the leader advances. */
@@ -46,29 +59,21 @@ interface RateWindow {
   readonly dispatchesLeft: number;
 }
 
-/** The range of all queue keys: `0` is the character after `/`. */
-const QUEUES = { from: 'kvd/queue/', to: 'kvd/queue0' };
-/** The length of the sequence number at the end of ORDER. */
-const SEQUENCE_DIGITS = 16;
-
 /**
  * Computes one revision. It starts from the stored keys (`versions`) plus the changes that a command made (`events`),
  * and adds the queues' own changes. In private methods, `queue` is the key prefix `kvd/queue/NAME/`.
  */
 export class QueueModel {
-  /** The new entry of each key changed in this revision, or null if the key is deleted. */
-  private readonly changed: Map<string, ModelEntry | null>;
+  private readonly draft: QueueDraft;
 
+  /** `lastNumbers` holds the last sequence number of each queue, by key prefix. The model advances them. */
   constructor(
-    private readonly versions: MvccModel,
-    events: readonly ModelEvent[],
+    versions: MvccModel,
+    private readonly commandEvents: readonly ModelEvent[],
     private readonly time: ModelTime,
+    lastNumbers: Map<string, number>,
   ) {
-    this.changed = new Map(events.map(({ key, after }) => [key, after]));
-  }
-
-  get events(): readonly ModelEvent[] {
-    return [...this.changed].map(([key, after]) => ({ key, before: this.versions.stored(key), after }));
+    this.draft = new QueueDraft(versions, commandEvents, lastNumbers, this.hasStrictQueues);
   }
 
   /** True from STRICT_QUEUES_VERSION on, which added crash tracking, steps, `offline/` and `started/`. */
@@ -77,42 +82,59 @@ export class QueueModel {
   }
 
   /**
-   * Runs the automatic transitions that follow the events (cleanup, timers, requeuing, dispatch), and returns all
-   * events of the revision. `dueQueues` names the queues to process even if unchanged; their due timers are processed
-   * too. `addedJobs` maps the `job/ID` key of each new job to its `ready/` or `later/` key.
+   * Runs the automatic transitions that follow the events (cleanup, waits, timers, admission, requeuing, dispatch), and
+   * returns all events of the revision. `dueQueueNames` names the queues to process even if unchanged; their due timers
+   * are processed too. `addedJobs` maps the `job/ID` key of each new job to the other keys that it begins with.
    */
   settle(
-    dueQueues: readonly string[] = [],
-    addedJobs: ReadonlyMap<string, string> = new Map(),
+    dueQueueNames: readonly string[] = [],
+    addedJobs: ReadonlyMap<string, ReadonlySet<string>> = new Map(),
   ): readonly ModelEvent[] {
-    const changed = [...this.changed];
-    const changedQueues = changed.flatMap(([key]) => /^kvd\/queue\/([^/]+)\//.exec(key)?.[1] ?? []);
+    const { draft, hasStrictQueues } = this;
+    const { wallMs } = this.time;
+    const dueQueues = dueQueueNames.map((name) => `kvd/queue/${utf8(name)}/`);
+    const queuesToProcess = (): ReadonlySet<string> => new Set([...draft.affectedQueues, ...dueQueues]);
     // A new job may reuse an id, so remove what the previous job with that id left behind.
-    if (this.hasStrictQueues)
-      for (const [jobKey, waitingKey] of addedJobs) this.deleteJobKeys(jobKey, waitingKey);
-    for (const [key, after] of changed) if (after === null) this.deleteJobKeys(key);
-    for (const queue of dueQueues) this.processDueTimers(`kvd/queue/${queue}/`);
-    for (const queue of new Set([...changedQueues, ...dueQueues])) {
-      this.requeueLostJobs(`kvd/queue/${queue}/`);
-      this.dispatch(`kvd/queue/${queue}/`);
+    if (hasStrictQueues) for (const [jobKey, newKeys] of addedJobs) this.deleteJobKeys(jobKey, newKeys);
+    for (const { key, after } of this.commandEvents) if (after === null) this.deleteJobKeys(key);
+    if (hasStrictQueues) new WaitModel(draft, wallMs, (jobKey) => this.deleteJob(jobKey)).settle(dueQueues);
+    for (const queue of dueQueues) this.processDueTimers(queue);
+    if (hasStrictQueues) for (const queue of queuesToProcess()) admitBlockedJobs(draft, queue, wallMs);
+    for (const queue of queuesToProcess()) {
+      this.requeueLostJobs(queue);
+      this.dispatch(queue);
     }
-    return this.events;
+    return draft.events;
   }
 
-  /** If `key` is a job's `job/ID` key, deletes the job's other keys, except `exceptKey`. */
-  private deleteJobKeys(key: string, exceptKey = ''): void {
+  private deleteJob(jobKey: string): void {
+    this.delete(jobKey);
+    this.deleteJobKeys(jobKey);
+  }
+
+  /** If `key` is a job's `job/ID` key, deletes the job's other keys, except `keptKeys`. */
+  private deleteJobKeys(key: string, keptKeys: ReadonlySet<string> = new Set()): void {
     const [, queue = '', id] = /^(kvd\/queue\/[^/]+\/)job\/(.+)$/.exec(key) ?? [];
     if (id === undefined) return;
+    const { draft } = this;
     const worker = parseJsonRecord(this.get(`${queue}running/${id}`)?.value)['worker'];
-    if (this.hasStrictQueues) this.delete(`${queue}crashes/${id}`);
-    for (const kind of ['done', 'error', 'notes']) this.delete(`${queue}${kind}/${id}`);
-    const stepPrefix = `${queue}step/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
-    if (this.hasStrictQueues) for (const step of this.keysUnder(stepPrefix)) this.delete(step);
-    this.delete(`${queue}tries/${id}`);
-    for (const waitingKey of [...this.keysUnder(`${queue}later/`), ...this.keysUnder(`${queue}ready/`)])
-      if (this.get(waitingKey)?.value === id && waitingKey !== exceptKey) this.delete(waitingKey);
-    this.delete(`${queue}running/${id}`);
-    this.delete(`${queue}failed/${id}`);
+    const keyOf = (kind: string): string => `${queue}${kind}/${id}`;
+    const ifStrict = (keys: readonly string[]): readonly string[] => (this.hasStrictQueues ? keys : []);
+    const waitingKeys = [...this.keysUnder(`${queue}later/`), ...this.keysUnder(`${queue}ready/`)];
+    // Watchers receive the deletions in this order.
+    const jobKeys = [
+      ...ifStrict([keyOf('crashes')]),
+      ...['done', 'error', 'notes'].map(keyOf),
+      ...ifStrict(this.keysUnder(subkeyPrefix(queue, 'step', id))),
+      keyOf('tries'),
+      ...ifStrict(workflowKeysOf(draft, queue, id)),
+      ...waitingKeys.filter((waitingKey) => this.get(waitingKey)?.value === id),
+      keyOf('running'),
+      ...ifStrict(suspendedOrderOf(draft, queue, id) === null ? [] : [keyOf('suspended')]),
+      keyOf('failed'),
+      ...ifStrict(memberOf(draft, queue, id) === null ? [] : [keyOf('group')]),
+    ];
+    for (const jobKey of jobKeys) if (!keptKeys.has(jobKey)) this.delete(jobKey);
     // If the job was running, rewrite its worker's key unchanged. The new mod revision signals that it lost a job.
     const workerEntry = this.get(`${queue}worker/${String(worker)}`);
     if (worker !== undefined && workerEntry !== null && (workerEntry.lease !== 0 || !this.hasStrictQueues))
@@ -127,17 +149,13 @@ export class QueueModel {
       if (time === undefined || Number(time) > wallMs) continue;
       const id = this.get(key)?.value ?? '';
       this.delete(key);
-      this.put(`${queue}ready/${order}`, id);
+      this.draft.addToWaiting(queue, id, order);
     }
     const expired = this.keysUnder(`${queue}done/`)
       .map((key) => ({ key, untilMs: Number(parseDoneRecord(this.get(key)?.value)['untilMs']) }))
       .filter(({ untilMs }) => untilMs <= wallMs)
       .sort((a, b) => a.untilMs - b.untilMs || (a.key < b.key ? -1 : 1));
-    for (const { key } of expired) {
-      const jobKey = key.replace('/done/', '/job/');
-      this.delete(jobKey);
-      this.deleteJobKeys(jobKey);
-    }
+    for (const { key } of expired) this.deleteJob(key.replace('/done/', '/job/'));
   }
 
   /** Requeues the running jobs of workers whose lease has ended. */
@@ -162,7 +180,7 @@ export class QueueModel {
         if (isStarted && this.hasStrictQueues) this.recordCrash(queue, job.id, attempt, wasAlone);
         this.delete(`${queue}running/${job.id}`);
         if (isStarted) this.put(`${queue}tries/${job.id}`, String(attempt));
-        this.put(`${queue}ready/${job.order}`, job.id);
+        this.draft.addToWaiting(queue, job.id, job.order);
       }
       if (this.hasStrictQueues)
         for (const kind of ['offline', 'started']) this.delete(`${queue}${kind}/${name}`);
@@ -201,26 +219,37 @@ export class QueueModel {
     return this.hasStrictQueues && isolatedAttempt === this.attemptsUsed(queue, id) + 1;
   }
 
-  /** Assigns waiting jobs to the least loaded workers, within their concurrency and the queue's rate limit. */
+  /** Assigns waiting jobs to the least loaded workers, within their concurrency and the queue's limits. */
   private dispatch(queue: string): void {
     if (this.get(`${queue}paused`) !== null) return;
     const rateWindow = this.rateWindowOf(queue);
     const dispatchesLeft = rateWindow?.dispatchesLeft ?? Number.POSITIVE_INFINITY;
+    const total = this.hasStrictQueues
+      ? concurrencyLimitsOf(this.draft, queue).total
+      : Number.POSITIVE_INFINITY;
     let dispatched = 0;
     for (const readyKey of this.keysUnder(`${queue}ready/`).filter((key) => /\d{16}$/.test(key))) {
       const worker = this.leastLoadedFreeWorker(queue);
-      if (worker === undefined || dispatched >= dispatchesLeft) break;
+      if (worker === undefined || dispatched >= dispatchesLeft || this.runningJobs(queue).length >= total)
+        break;
       const id = this.get(readyKey)?.value ?? '';
       // A job that must run alone waits for an idle worker, and holds up the jobs behind it.
       if (worker.runningCount > 0 && this.isIsolated(queue, id)) break;
       const order = readyKey.slice(`${queue}ready/`.length);
       const assignment = {
         worker: worker.name,
-        place: Number(order.slice(-SEQUENCE_DIGITS)),
+        place: Number(order.slice(-NUMBER_DIGITS)),
         // `order` is stored only if it has a priority prefix.
-        ...(order.length > SEQUENCE_DIGITS && { order }),
+        ...(order.length > NUMBER_DIGITS && { order }),
       };
       this.delete(readyKey);
+      // Only keys that a client wrote directly lead to a job that has a second state, or does not exist.
+      if (stateOf(this.draft, queue, id, this.hasStrictQueues) !== null) continue;
+      if (this.get(`${queue}job/${id}`) === null) {
+        if (this.hasStrictQueues && memberOf(this.draft, queue, id) !== null)
+          this.delete(`${queue}group/${id}`);
+        continue;
+      }
       this.put(`${queue}running/${id}`, JSON.stringify({ ...assignment, startMs: this.time.wallMs }));
       dispatched += 1;
     }
@@ -290,20 +319,18 @@ export class QueueModel {
   }
 
   private keysUnder(prefix: string): readonly string[] {
-    const keys = new Set([...this.versions.keysIn(QUEUES), ...this.changed.keys()]);
-    return [...keys].filter((key) => key.startsWith(prefix) && this.get(key) !== null).sort();
+    return this.draft.keysUnder(prefix);
   }
 
   private get(key: string): ModelEntry | null {
-    return this.changed.has(key) ? (this.changed.get(key) ?? null) : this.versions.get(key);
+    return this.draft.get(key);
   }
 
   private put(key: string, value: string, lease = 0): void {
-    this.changed.set(key, putEntry(this.versions, key, value, lease));
+    this.draft.put(key, value, lease);
   }
 
   private delete(key: string): void {
-    if (this.versions.get(key) === null) this.changed.delete(key);
-    else this.changed.set(key, null);
+    this.draft.delete(key);
   }
 }

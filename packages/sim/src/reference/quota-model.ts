@@ -30,7 +30,7 @@ export interface Charge {
  */
 const WORKER_KINDS = ['ready', 'later', 'running', 'failed', 'done', 'tries', 'error', 'notes', 'worker'];
 /** The same list for clusters at version STRICT_QUEUES_VERSION or newer. */
-const STRICT_WORKER_KINDS = [...WORKER_KINDS, 'step', 'started'];
+const STRICT_WORKER_KINDS = [...WORKER_KINDS, 'step', 'started', 'wait', 'suspended'];
 
 export class QuotaModel {
   private readonly charges = new Map<string, Charge>();

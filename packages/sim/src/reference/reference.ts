@@ -49,14 +49,9 @@ import { coverageOf, valueKeysOf } from './erasure-model.js';
 import { QueueModel } from './queue-model.js';
 import { type Charge, isQuotaExempt, QuotaModel } from './quota-model.js';
 import { scheduleOperations } from './schedule-model.js';
-import {
-  type ModelTxnContext,
-  type ModelTxnResult,
-  evaluateTxn,
-  putEntry,
-  rangeOf,
-  text,
-} from './txn-model.js';
+import type { ModelTxnContext } from './txn-branch.js';
+import { putEntry, text } from './entries.js';
+import { type ModelTxnResult, evaluateTxn, rangeOf } from './txn-model.js';
 import { type ModelEvent, type ModelRange, MvccModel } from './versions.js';
 
 /** Session activity is recorded only if the last recorded activity is at least this old. */
@@ -501,11 +496,8 @@ export class ReferenceModel {
   }
 
   private queueModelFor(events: readonly ModelEvent[], { wallMs }: RevisionNote): QueueModel {
-    return new QueueModel(this.versions, events, {
-      clusterMs: this.clusterMs,
-      wallMs,
-      clusterVersion: this.clusterVersion,
-    });
+    const time = { clusterMs: this.clusterMs, wallMs, clusterVersion: this.clusterVersion };
+    return new QueueModel(this.versions, events, time, this.lastSequenceNumbers);
   }
 
   /** Fires the due schedules (`times`), then processes the timers of `queues`. */
@@ -527,7 +519,7 @@ export class ReferenceModel {
     if (isStrict) for (const time of times) commit(this.runSchedule(time, context), []);
     const batchedOperations = isStrict
       ? []
-      : times.flatMap((time) => scheduleOperations(versions, time, context.wallMs));
+      : times.flatMap((time) => scheduleOperations(versions, time, context));
     const txnResult = this.transact(batchedOperations, context);
     if (typeof txnResult === 'string') return error(txnResult);
     this.quotas.charge(txnResult.events, context.writer);
@@ -554,13 +546,13 @@ export class ReferenceModel {
     const charge = charges.find((each) => hasQuota(tokenOf(each))) ?? charges[0];
     const chargeOf = (key: string): Charge | undefined =>
       key === scheduleKey ? quotas.chargeOf(key) : charge;
-    const operations = scheduleOperations(versions, time, context.wallMs);
+    const operations = scheduleOperations(versions, time, context);
     const txnResult = this.transact(operations, context) as ModelTxnResult;
     // A single operation only updates the schedule, and adds no job to pay for.
     const payer = charge !== undefined && operations.length > 1 && this.auth.enabled ? tokenOf(charge) : null;
     if (payer !== null && quotas.exceeds(payer, txnResult.events, this.clusterVersion, chargeOf))
       return this.transact(
-        scheduleOperations(versions, time, context.wallMs, 'quota-exceeded'),
+        scheduleOperations(versions, time, context, 'quota-exceeded'),
         context,
       ) as ModelTxnResult;
     for (const { key } of txnResult.events) quotas.setCharge(key, chargeOf(key));

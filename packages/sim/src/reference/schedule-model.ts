@@ -5,7 +5,8 @@
  * A schedule is stored in its queue's key `schedule/ID`, and the data of its jobs in `scheduled/ID`. Waiting jobs are
  * listed under `ready/`.
  */
-import { op, type ScheduleTime, type SkipReason, type TxnOperation } from '@kvd/protocol';
+import { op, type ScheduleTime, type SkipReason, type TxnOperation, WORKFLOWS_VERSION } from '@kvd/protocol';
+import { isLabel, memberOf, stateOf, viewOf } from './job-records.js';
 import { parseJsonRecord, type MvccModel, nonNegativeInteger } from './versions.js';
 
 /**
@@ -16,7 +17,7 @@ import { parseJsonRecord, type MvccModel, nonNegativeInteger } from './versions.
 export function scheduleOperations(
   versions: MvccModel,
   { queue, id, atMs, nextMs }: ScheduleTime,
-  wallMs: number,
+  { wallMs, clusterVersion }: { readonly wallMs: number; readonly clusterVersion: number },
   skipped?: SkipReason,
 ): readonly TxnOperation[] {
   const prefix = `kvd/queue/${queue}/`;
@@ -25,15 +26,22 @@ export function scheduleOperations(
   const isSchedule = nonNegativeInteger(record['everyMs']) > 0 || typeof record['cron'] === 'string';
   if (!isSchedule || nonNegativeInteger(record['nextMs']) !== atMs || atMs > wallMs) return [];
   const data = Buffer.from(versions.get(`${prefix}scheduled/${id}`)?.value ?? 'null', 'latin1');
-  const job = op.enqueue(queue, null, { id: `${id}@${new Date(atMs).toISOString()}` });
+  const hasGroups = clusterVersion >= WORKFLOWS_VERSION;
+  const { group, maxBackoffMs } = record;
+  const job = op.enqueue(queue, null, {
+    id: `${id}@${new Date(atMs).toISOString()}`,
+    ...(hasGroups && isLabel(group) && { group: Buffer.from(group, 'latin1').toString() }),
+    ...(hasGroups && typeof maxBackoffMs === 'number' && { maxBackoffMs }),
+  });
   const last = `${id}@${new Date(Number(record['lastMs'] ?? 0)).toISOString()}`;
-  const waiting = versions.keysIn({ from: `${prefix}ready/`, to: `${prefix}ready0` });
+  const keys = viewOf(versions, new Map());
+  const lastState = stateOf(keys, prefix, last, hasGroups);
+  const isLastWaiting =
+    lastState === null ? hasGroups && memberOf(keys, prefix, last) !== null : lastState.name === 'waiting';
   // A paused queue gets no new job while the schedule's previous job still waits.
-  const isBlocked =
-    versions.get(`${prefix}paused`) !== null &&
-    waiting.some((waitingKey) => versions.get(waitingKey)?.value === last);
+  const isCoalesced = versions.get(`${prefix}paused`) !== null && isLastWaiting;
   // `atMs` is 0 if the schedule has no run time yet. That firing only stores the first one.
-  const isRun = atMs > 0 && !isBlocked && skipped === undefined;
+  const isRun = atMs > 0 && !isCoalesced && skipped === undefined;
   const next = {
     ...record,
     ...(isRun && { lastMs: atMs }),

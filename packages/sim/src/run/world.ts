@@ -35,6 +35,7 @@ import { StaleReadChecker } from '../checkers/stale-reads.js';
 import { checkRun } from '../checkers/final-checks.js';
 import { asViolation, liveness, safety, type Violation } from '../checkers/violation.js';
 import { ProtocolChecker } from '../checkers/protocol.js';
+import { WorkflowChecker } from '../checkers/workflows.js';
 import { type InitialMembers, initialMembersOf } from '../machine/founding.js';
 import { Host } from '../machine/host.js';
 import { Connections } from '../network/connections.js';
@@ -112,6 +113,7 @@ export class World {
   readonly staleReads: StaleReadChecker;
   readonly rollbacks: RollbackChecker;
   readonly erasures: ErasureChecker;
+  readonly workflows = new WorkflowChecker();
   /** Records the clients' operations for the linearizability check. */
   readonly history: HistoryChecker;
   /** A simple model of the state machine, which gives the expected result of each command. */
@@ -152,7 +154,7 @@ export class World {
     const fastestClockRate = Math.max(...plan.clockRates, plan.spares > 0 ? 1 : 0);
     this.reference = new ReferenceModel((lease, ttlMs) => this.guarantees.onLeaseExpired(lease, ttlMs));
     this.erasures = new ErasureChecker(this.reference.versions);
-    this.states = new StateChecker(() => clock.nowMs, fastestClockRate, this.reference);
+    this.states = new StateChecker(() => clock.nowMs, fastestClockRate, this.reference, this.workflows);
     const time = { nowMs: () => clock.nowMs, fastestClockRate, tickMs: plan.tickMs };
     this.monotonicReads = new MonotonicReadChecker(this.states, {
       ...time,
@@ -398,6 +400,7 @@ export class World {
       network,
       this.history,
       this.guarantees,
+      this.workflows,
       this.staleReads,
       this.clock,
       this.random.fork(`client ${id}`),

@@ -19,6 +19,7 @@ import type { Scenario } from './scenario.js';
 import { SITE_SCENARIOS } from './sites.js';
 import { STALE_READS } from './stale-reads.js';
 import { WITNESSES } from './witnesses.js';
+import { WORKFLOW_SCENARIOS } from './workflows.js';
 
 export const SCENARIOS: readonly Scenario[] = [
   ...CRASHES,
@@ -31,6 +32,7 @@ export const SCENARIOS: readonly Scenario[] = [
   ...SITE_SCENARIOS,
   ...STALE_READS,
   ...ERASURES_AND_EXPIRY,
+  ...WORKFLOW_SCENARIOS,
 ];
 
 export function scenarioNamed(name: string): Scenario | undefined {

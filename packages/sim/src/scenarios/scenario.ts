@@ -9,6 +9,7 @@
  */
 import type { StaleReadChecker } from '../checkers/stale-reads.js';
 import { liveness } from '../checkers/violation.js';
+import type { WorkflowChecker } from '../checkers/workflows.js';
 import { memberChange, type FaultRandom } from '../plan/fault-random.js';
 import type {
   ClientPlan,
@@ -27,6 +28,7 @@ import type { Operator } from '../workload/operator.js';
 export interface EndedRun extends SimCluster {
   readonly operator: Operator;
   readonly staleReads: StaleReadChecker;
+  readonly workflows: WorkflowChecker;
   /** The reasons for which processes refused to start. */
   readonly refusals: readonly string[];
 }

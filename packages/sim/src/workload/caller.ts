@@ -3,6 +3,7 @@ import type { Command, ErrorCode, Origin, Request, Response, TokenId } from '@kv
 import type { VirtualClock } from '../run/clock.js';
 import type { HistoryChecker } from '../checkers/history.js';
 import type { GuaranteeChecker } from '../checkers/client-guarantees.js';
+import type { WorkflowChecker } from '../checkers/workflows.js';
 import type { ClientPlan } from '../plan/plan.js';
 
 /**
@@ -31,6 +32,8 @@ export interface WorkloadClient {
   readonly history: HistoryChecker;
   /** Checks responses against the reference model, and tracks leases, locks and counters. */
   readonly guarantees: GuaranteeChecker;
+  /** Records the jobs that workflow workers receive. */
+  readonly workflows: WorkflowChecker;
   /** True if the client starts no new operations. */
   readonly isRetired: boolean;
   reserveSequence(): SequenceReservation;

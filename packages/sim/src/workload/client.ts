@@ -43,6 +43,7 @@ import type { HistoryChecker } from '../checkers/history.js';
 import { isCheckedRead } from '../checkers/responses.js';
 import type { GuaranteeChecker } from '../checkers/client-guarantees.js';
 import type { StaleReadChecker } from '../checkers/stale-reads.js';
+import type { WorkflowChecker } from '../checkers/workflows.js';
 import type { ClientPlan, PlannedOperation } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 import { safety } from '../checkers/violation.js';
@@ -131,6 +132,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     private readonly network: ClientNetwork,
     readonly history: HistoryChecker,
     readonly guarantees: GuaranteeChecker,
+    readonly workflows: WorkflowChecker,
     private readonly staleReads: StaleReadChecker,
     readonly clock: VirtualClock,
     private readonly random: Random,

@@ -24,6 +24,7 @@ const EXPECTED_READ_ERRORS = [
 ] as const;
 /** Field names of the queue's stored JSON records (JOBS.md). */
 const FIELDS = ['room', 'jobs', 'perMs', 'everyMs', 'cron', 'nextMs', 'worker', 'place', 'count', 'keepMs'];
+export const JOB_STATES = ['waiting', 'delayed', 'running', 'failed', 'done'] as const;
 
 const nested = (depth: number): string => '['.repeat(depth) + ']'.repeat(depth);
 const WRONG_TYPES = ['[]', '{"toString":1}', '-1', '0.5', '1e21', 'true', nested(1_101)];
@@ -38,10 +39,23 @@ const MALFORMED = [
   nested(8_000),
   '['.repeat(9_000),
 ];
-const LARGE = `"${'x'.repeat(QUEUE_RECORD_BYTES_MAX)}"`;
+export const LARGE = `"${'x'.repeat(QUEUE_RECORD_BYTES_MAX)}"`;
 
 /** Obtains a lease, sends 10 to 25 random writes, and finally lists the queue's jobs. */
-export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask): void {
+export function performFuzzer(task: WorkloadTask): void {
+  fuzz(task, { queue: FUZZ_QUEUE, drawOperation, writesMin: 10, writesMax: 25, states: JOB_STATES });
+}
+
+/** What a fuzzer writes, and the job states that it lists afterward. */
+interface FuzzTarget {
+  readonly queue: string;
+  readonly drawOperation: (random: Random, lease: number) => TxnOperation;
+  readonly writesMin: number;
+  readonly writesMax: number;
+  readonly states: readonly ((typeof JOB_STATES)[number] | 'suspended')[];
+}
+
+export function fuzz({ caller, random, ttlMs = 0, done }: WorkloadTask, target: FuzzTarget): void {
   // This takes a long time, so let the client start its next operation now.
   done();
   mutateOnce(
@@ -49,7 +63,7 @@ export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask)
     (origin) => ({ type: 'lease-grant', origin, ttlMs }),
     (_, response) => {
       const lease = resultOf(response, 'lease')?.lease;
-      if (lease !== undefined) writeNext(lease, random.integer(10, 25));
+      if (lease !== undefined) writeNext(lease, random.integer(target.writesMin, target.writesMax));
     },
   );
 
@@ -57,7 +71,7 @@ export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask)
   function writeNext(lease: number, writesLeft: number): void {
     if (caller.isRetired) return;
     if (writesLeft === 0) return listJobs();
-    const txn = unconditional(drawOperation(random, lease));
+    const txn = unconditional(target.drawOperation(random, lease));
     const next = (): void =>
       caller.clock.after(random.between(0, ttlMs / 20), () => writeNext(lease, writesLeft - 1));
     mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...txn }), next, EXPECTED_WRITE_ERRORS);
@@ -69,25 +83,25 @@ export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask)
       type: 'jobs',
       timeoutMs: caller.plan.attemptMs,
       consistency: 'stale',
-      queue: FUZZ_QUEUE,
+      queue: target.queue,
     } as const;
     // `of` is the job state to list. The other fields ask for the first page.
-    for (const of of ['waiting', 'delayed', 'running', 'failed', 'done'] as const)
+    for (const of of target.states)
       caller.read({ ...read, of, name: '', after: 0, limit: 0 }, () => undefined, EXPECTED_READ_ERRORS);
   }
 }
 
 /** Draws a value that is not a JSON object at all, or an object whose fields have the wrong types. */
-function drawValue(random: Random): string {
+export function drawValue(random: Random, fieldNames: readonly string[]): string {
   if (random.chance(0.5)) return random.pick(MALFORMED);
-  const fields = random.sample(FIELDS, 4).map((field) => `"${field}":${random.pick(WRONG_TYPES)}`);
+  const fields = random.sample(fieldNames, 4).map((field) => `"${field}":${random.pick(WRONG_TYPES)}`);
   return `{${fields.join()}}`;
 }
 
 function drawOperation(random: Random, lease: number): TxnOperation {
   const id = random.pick(times(3, (i) => `job-${i}`));
   const worker = lease.toString(16);
-  const smallValue = drawValue(random);
+  const smallValue = drawValue(random, FIELDS);
   const value = bytes(random.chance(0.1) ? LARGE : smallValue);
   // The keys are deleted when the lease expires, so that the run becomes idle.
   const put = (key: string, content: string | Uint8Array) => op.put(bytes(key), content, { lease });

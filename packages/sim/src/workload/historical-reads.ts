@@ -12,7 +12,7 @@ import {
   NON_SYSTEM_RANGES,
   type ScanRequest,
 } from '@kvd/protocol';
-import { text } from '../reference/txn-model.js';
+import { text } from '../reference/entries.js';
 import type { ModelRange } from '../reference/versions.js';
 import type { WorkloadClient } from './caller.js';
 import { BANK, bytes, bytesOf, ENTIRE_KEYSPACE, keyAt } from './keys.js';

@@ -60,5 +60,9 @@ export function fencedKeyOf(lock: string): string {
 
 /** The queue whose keys are written directly, bypassing the queue API (fuzzer.ts). */
 export const FUZZ_QUEUE = 'odd';
+export const WORKFLOW_FUZZ_QUEUE = 'odd-workflows';
+/** The queues of workflows.ts. */
+export const WORKFLOW_QUEUE = 'workflows';
+export const CHILD_QUEUE = 'children';
 
 export const ENTIRE_KEYSPACE = { from: '', to: '' } as const;

@@ -23,6 +23,8 @@ import { HISTORICAL_READS } from './historical-reads.js';
 import { keyed, mutateOnce, recorded, scanOf, type WorkloadTask } from './requests.js';
 import { performTokenLifecycle } from './token-lifecycle.js';
 import { performTenant } from './tenant.js';
+import { performWorkflowFuzzer } from './workflow-fuzzer.js';
+import { WORKFLOW_OPERATIONS } from './workflows.js';
 
 /** In place of a revision: read the current state. */
 const CURRENT_REVISION = 0;
@@ -69,12 +71,14 @@ const PERFORMERS: Record<OperationKind, (task: WorkloadTask) => void> = {
   rights: performTokenLifecycle,
   tenant: performTenant,
   'odd-writer': performFuzzer,
+  'workflow-fuzzer': performWorkflowFuzzer,
   // Watchers are not part of the clients (watcher.ts).
   watch: ({ done }) => done(),
   ...DATA_OPERATIONS,
   ...HISTORICAL_READS,
   ...ERASURE_OPERATIONS,
   ...EXPIRY_OPERATIONS,
+  ...WORKFLOW_OPERATIONS,
 };
 
 /** Performs the operation at `index` in the run's plan. Calls `done` when the client may begin its next one. */

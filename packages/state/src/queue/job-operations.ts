@@ -96,6 +96,7 @@ const TOO_MANY_WAITS = errorResult(
   'KVD_TOO_LARGE',
   `a job can have at most ${JOB_WAITS_MAX} waits and child jobs`,
 );
+const CANCELS_NEW_JOB = errorResult('KVD_BAD_REQUEST', 'a transaction cannot cancel a job that it has added');
 const TOO_MANY_SIGNALS = errorResult(
   'KVD_TOO_LARGE',
   `the job already has ${JOB_SIGNALS_MAX} signals that it has not received`,
@@ -290,6 +291,8 @@ export class JobOperations {
 
   private cancel(operation: CancelJob): Outcome {
     const target = this.targetOf(operation.queue, operation.id);
+    // The job is not stored yet, so deleting its key would do nothing.
+    if (this.stateInBranch(target) === 'added') return CANCELS_NEW_JOB;
     const canceled = this.isUnfinished(target);
     return (
       (canceled ? this.branch.putOrDelete(target.jobKey, null) : null) ?? { type: 'job-canceled', canceled }

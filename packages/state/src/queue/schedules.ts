@@ -104,5 +104,7 @@ export function isTooLarge({ data }: Enqueue): boolean {
  * then, so that after a pause the schedule runs once, not once for every missed time.
  */
 function isCoalescedWhilePaused(queue: QueueIndex, id: string, lastMs: number | undefined): boolean {
-  return queue.isPaused && queue.findJob(toKeyString(scheduledJobId(id, lastMs ?? 0)))?.state === 'waiting';
+  if (!queue.isPaused) return false;
+  const state = queue.findJob(toKeyString(scheduledJobId(id, lastMs ?? 0)))?.state;
+  return state === 'waiting' || state === 'blocked';
 }

@@ -1,0 +1,143 @@
+/**
+ * The reference model of the operation `enqueue`. queue-model.ts describes the keys of a job. JOBS_VERSION and
+ * STRICT_QUEUES_VERSION are cluster versions that changed how queues behave. The model reproduces older clusters too.
+ */
+import {
+  type Enqueue as EnqueueOperation,
+  type EnqueueDone,
+  type ErrorCode,
+  JOBS_VERSION,
+} from '@kvd/protocol';
+import { digits, putEntry, text, utf8 } from './entries.js';
+import { groupValueOf, isAwaited, membersOf, placeOf, stateOf } from './job-records.js';
+import {
+  currentEntry,
+  deleteIfStored,
+  hasStrictQueues,
+  type ModelTxnContext,
+  nextNumber,
+  storedView,
+  type TxnBranchState,
+} from './txn-branch.js';
+import { parseDoneRecord } from './versions.js';
+
+/** The options of a new job. `call-job` has them too. */
+type Enqueue = Omit<EnqueueOperation, 'type'>;
+
+/** Adds a job, unless a job with this id exists. If the id is empty, one is generated. */
+export function enqueue(branch: TxnBranchState, operation: Enqueue): EnqueueDone | ErrorCode {
+  const { versions, changed, context } = branch;
+  const prefix = `kvd/queue/${utf8(operation.queue)}/`;
+  const id = operation.id === '' ? generateJobId(branch, prefix) : operation.id;
+  const encodedId = utf8(id);
+  const jobKey = `${prefix}job/${encodedId}`;
+  if (hasStrictQueues(context) && branch.added.has(jobKey)) return { type: 'enqueued', id, added: false };
+  const doneKey = `${prefix}done/${encodedId}`;
+  const hasFinishedInBranch = (changed.get(doneKey) ?? null) !== null;
+  // A job keeps its id until its parent has seen its end, unless it adds its own successor.
+  const replacesFinishedJob =
+    isRetentionExpired(branch, doneKey) &&
+    (hasFinishedInBranch || !hasStrictQueues(context) || !isAwaited(storedView(branch), prefix, encodedId));
+  if (currentEntry(branch, jobKey) !== null && !replacesFinishedJob)
+    return { type: 'enqueued', id, added: false };
+
+  const [waitingKey, waitingValue] = allocateWaitingKey(branch, prefix, encodedId, operation);
+  if (changed.has(waitingKey)) return 'KVD_BAD_REQUEST';
+  // Events follow the order of `changed`. Deleting first moves a key that is already there to the end.
+  changed.delete(jobKey);
+  changed.set(jobKey, putEntry(versions, jobKey, jobRecordOf(operation, context)));
+  changed.set(waitingKey, putEntry(versions, waitingKey, waitingValue));
+  // The successor inherits the parent.
+  branch.added.set(
+    jobKey,
+    new Set([waitingKey, ...(hasFinishedInBranch ? [`${prefix}parent/${encodedId}`] : [])]),
+  );
+  // Delete the keys of the previous job with this id. In newer clusters, queue-model.ts does that.
+  if (replacesFinishedJob && !hasStrictQueues(context))
+    for (const kind of ['done', 'error', 'notes', 'tries'])
+      deleteIfStored(branch, `${prefix}${kind}/${encodedId}`);
+  return { type: 'enqueued', id, added: true };
+}
+
+/** Tries a base id, then the same with the suffixes `.2`, `.3` and so on, until one is unused. */
+function generateJobId(branch: TxnBranchState, prefix: string): string {
+  const { clusterVersion, position, wallMs } = branch.context;
+  const baseId =
+    clusterVersion < JOBS_VERSION
+      ? String(position)
+      : ['auto', wallMs.toString(36), position.toString(36)].join('-');
+  for (;;) {
+    branch.generatedIdCount += 1;
+    const id = branch.generatedIdCount === 1 ? baseId : `${baseId}.${branch.generatedIdCount}`;
+    if (currentEntry(branch, `${prefix}job/${utf8(id)}`) === null) return id;
+  }
+}
+
+/** True if `doneKey` records a finished job whose `keepMs` has passed, so that its id can be reused. */
+function isRetentionExpired({ versions, changed, context }: TxnBranchState, doneKey: string): boolean {
+  if (context.clusterVersion < JOBS_VERSION) return false;
+  const doneEntry = (hasStrictQueues(context) ? changed.get(doneKey) : null) ?? versions.get(doneKey);
+  const { keepMs, endMs } = parseDoneRecord(doneEntry?.value);
+  return keepMs === 0 || Number(endMs) + Number(keepMs) <= context.wallMs;
+}
+
+/**
+ * Returns the key under which a new job waits, and its value. The key is `ready/ORDER` or `later/TIME-ORDER`, or
+ * `group/ID` for a job of a group. The job gets the next sequence number.
+ */
+function allocateWaitingKey(
+  branch: TxnBranchState,
+  prefix: string,
+  id: string,
+  { delayMs, terms: extendedOptions, group = null }: Enqueue,
+): readonly [key: string, value: string] {
+  const { wallMs } = branch.context;
+  const { priority = 0, startMs = 0 } = extendedOptions ?? {};
+  // 0 means that the job can run at once.
+  const dueMs = Math.max(delayMs === 0 ? 0 : wallMs + delayMs, startMs > wallMs ? startMs : 0);
+  if (group !== null) {
+    const stored = storedView(branch);
+    const blockedPlaces = membersOf(stored, prefix)
+      .filter((member) => member.group === utf8(group) && stateOf(stored, prefix, member.id) === null)
+      .map(({ order }) => placeOf(order));
+    // The new job follows the group's blocked jobs, even if a client wrote them with numbers not yet given out.
+    const number =
+      Math.max(branch.numbers.get(prefix) ?? branch.context.lastNumber(prefix), ...blockedPlaces) + 1;
+    branch.numbers.set(prefix, number);
+    return [
+      `${prefix}group/${id}`,
+      groupValueOf(utf8(group), priorityPrefixOf(priority) + digits(number), dueMs),
+    ];
+  }
+  const keySuffixOf = (number: number): string => {
+    const order = priorityPrefixOf(priority) + digits(number);
+    return dueMs === 0 ? `ready/${order}` : `later/${digits(dueMs)}-${order}`;
+  };
+  return [prefix + keySuffixOf(nextNumber(branch, prefix, keySuffixOf)), id];
+}
+
+/**
+ * Priority 5 gives `+999994-`, and -5 gives `:000005-`. `+` sorts before the digits and `:` after them, so higher
+ * priorities come first in key order.
+ */
+function priorityPrefixOf(priority: number): string {
+  if (priority === 0) return '';
+  if (priority > 0) return `+${String(999_999 - priority).padStart(6, '0')}-`;
+  return `:${String(-priority).padStart(6, '0')}-`;
+}
+
+/** The value of `job/ID`. The JSON is written by hand, because `data` is stored verbatim. */
+function jobRecordOf(
+  { data, attempts, backoffMs, terms: extendedOptions, group = null, maxBackoffMs = null }: Enqueue,
+  { clusterVersion, wallMs }: ModelTxnContext,
+): string {
+  const { attemptTimeoutMs = 0, keepMs = 0 } = extendedOptions ?? {};
+  const optionalFields = [
+    attemptTimeoutMs > 0 ? `,"attemptTimeoutMs":${attemptTimeoutMs}` : '',
+    keepMs > 0 ? `,"keepMs":${keepMs}` : '',
+    clusterVersion >= JOBS_VERSION ? `,"addedMs":${wallMs}` : '',
+  ].join('');
+  const groupField = group === null ? '' : `,"group":${JSON.stringify(utf8(group))}`;
+  const maxBackoffField = maxBackoffMs === null ? '' : `,"maxBackoffMs":${maxBackoffMs}`;
+  return `{"data":${text(data)}${groupField}${maxBackoffField},"attempts":${attempts},"backoffMs":${backoffMs}${optionalFields}}`;
+}

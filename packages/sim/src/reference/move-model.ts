@@ -1,0 +1,189 @@
+/**
+ * The reference model of the operation `move-job`. queue-model.ts describes the keys of a job, and WORKFLOWS.md the moves
+ * of suspended and blocked jobs. In this file, `queue` is the key prefix `kvd/queue/NAME/`.
+ */
+import type { ErrorCode, MoveJob, TxnOperationResult } from '@kvd/protocol';
+import { digits, putEntry, text, utf8 } from './entries.js';
+import {
+  endedWaitValueOf,
+  type GroupMember,
+  groupValueOf,
+  isPending,
+  type JobState,
+  memberOf,
+  orderFieldsOf,
+  parentOf,
+  queuePrefixOf,
+  renumbered,
+  stateOf,
+  waitsOf,
+} from './job-records.js';
+import {
+  currentView,
+  deleteIfStored,
+  hasStrictQueues,
+  nextNumber,
+  storedView,
+  type TxnBranchState,
+  writeOnce,
+} from './txn-branch.js';
+import { nonNegativeInteger, parseJsonRecord } from './versions.js';
+
+type Outcome = TxnOperationResult | ErrorCode;
+
+/** A job as it is before the move. */
+interface MovedJob {
+  readonly queue: string;
+  readonly id: string;
+  readonly state: JobState;
+  readonly member: GroupMember | null;
+}
+
+/** A job's result is kept at least this long, even if its id can be reused earlier. */
+const RESULT_KEEP_MS_MIN = 60_000;
+const MOVED = { type: 'job-moved', moved: true } as const;
+const NOT_MOVED = { type: 'job-moved', moved: false } as const;
+
+/**
+ * Moves a job to the state `operation.to`. A claim identifies one dispatch to a worker: it is the mod revision of
+ * `running/ID`. A running job moves only if `claim` matches, or is 0 (any dispatch). Other jobs can only be moved to
+ * `waiting`, and only with claim 0.
+ */
+export function moveJob(branch: TxnBranchState, operation: MoveJob): Outcome {
+  const { to, claim, delayMs } = operation;
+  const { wallMs } = branch.context;
+  const isStrict = hasStrictQueues(branch.context);
+  const queue = queuePrefixOf(utf8(operation.queue));
+  const id = utf8(operation.id);
+  if (isStrict && branch.added.has(`${queue}job/${id}`)) return NOT_MOVED;
+  const stored = storedView(branch);
+  const state = stateOf(stored, queue, id, isStrict);
+  const member = isStrict ? memberOf(stored, queue, id) : null;
+  const dueMs = delayMs === 0 ? 0 : wallMs + delayMs;
+
+  if (state?.name === 'running') {
+    const isHeld = claim === 0 || claim === state.entry.modRevision;
+    return isHeld ? leaveState(branch, { queue, id, state, member }, operation) : NOT_MOVED;
+  }
+  if (to !== 'waiting' || claim !== 0) return NOT_MOVED;
+  if (state === null) {
+    // A blocked job can only lose or change its delay.
+    if (member === null || member.dueMs <= wallMs) return NOT_MOVED;
+    return writeOnce(branch, `${queue}group/${id}`, groupValueOf(member.group, member.order, dueMs)) ?? MOVED;
+  }
+  const job = { queue, id, state, member };
+  if (state.name === 'suspended') return endSleep(branch, job, dueMs);
+  return state.name === 'delayed' || state.name === 'failed' ? leaveState(branch, job, operation) : NOT_MOVED;
+}
+
+/** Ends the earliest sleep of a suspended job, and requeues the job. */
+function endSleep(branch: TxnBranchState, job: MovedJob, dueMs: number): Outcome {
+  const { queue, id, state } = job;
+  const [sleep] = waitsOf(storedView(branch), queue, id)
+    .filter(isPending)
+    .filter(({ condition }) => condition.signal === undefined && condition.child === undefined)
+    .sort((a, b) => (a.condition.untilMs ?? 0) - (b.condition.untilMs ?? 0));
+  if (sleep === undefined) return NOT_MOVED;
+  return (
+    writeOnce(branch, sleep.key, endedWaitValueOf(sleep.condition, 'timeout', branch.context.wallMs)) ??
+    writeOnce(branch, state.entry.key, null) ??
+    writeOnce(branch, queue + waitingKeyOf(freeOrderOf(branch, job), dueMs), id) ??
+    MOVED
+  );
+}
+
+function leaveState(branch: TxnBranchState, job: MovedJob, operation: MoveJob): Outcome {
+  const { changed, context } = branch;
+  const { queue, id, state } = job;
+  const { to, value, keepMs } = operation;
+  const jobKey = `${queue}job/${id}`;
+  const keys = currentView(branch);
+  const waits = hasStrictQueues(context) ? waitsOf(keys, queue, id) : [];
+  const isWaiting = waits.some(isPending);
+  const hasParent = hasStrictQueues(context) && parentOf(keys, queue, id) !== null;
+  // A job that finishes without a result, `keepMs` or links is deleted entirely.
+  const deletesJob = to === 'done' && value.length === 0 && keepMs === 0 && !isWaiting && !hasParent;
+  if (changed.has(state.entry.key) || (deletesJob && changed.has(jobKey))) return 'KVD_BAD_REQUEST';
+  const order = freeOrderOf(branch, job);
+  changed.set(state.entry.key, null);
+  // Rule J4.
+  const hasUnseenEnd = waits.some(
+    ({ condition, revision }) => condition === null && revision > state.entry.modRevision,
+  );
+  const resumesAtOnce = to === 'suspended' && (hasUnseenEnd || !isWaiting);
+  if (deletesJob) deleteIfStored(branch, jobKey);
+  else
+    writeNewState(
+      branch,
+      job,
+      order,
+      resumesAtOnce ? { ...operation, to: 'waiting', delayMs: 0 } : operation,
+    );
+  return MOVED;
+}
+
+/** The job's own ORDER, or a new one if another job waits there. Only keys that a client wrote can cause that. */
+function freeOrderOf(branch: TxnBranchState, { queue, state: { order } }: MovedJob): string {
+  if (branch.versions.get(`${queue}ready/${order}`) === null) return order;
+  return renumbered(
+    order,
+    nextNumber(branch, queue, (number) => `ready/${renumbered(order, number)}`),
+  );
+}
+
+function waitingKeyOf(order: string, dueMs: number): string {
+  return dueMs === 0 ? `ready/${order}` : `later/${digits(dueMs)}-${order}`;
+}
+
+/** Writes the keys of the job's new state. The JSON is written by hand, because `value` is stored verbatim. */
+function writeNewState(
+  branch: TxnBranchState,
+  { queue, id, state, member }: MovedJob,
+  order: string,
+  { to, delayMs, keepMs, value }: MoveJob,
+): void {
+  const { versions, changed, context } = branch;
+  const { wallMs } = context;
+  const put = (keySuffix: string, content: string): void => {
+    changed.set(queue + keySuffix, putEntry(versions, queue + keySuffix, content));
+  };
+  const valueJson = text(value);
+  const dueMs = delayMs === 0 ? 0 : wallMs + delayMs;
+  const orderJson = JSON.stringify(orderFieldsOf(order));
+  const { startMs } = parseJsonRecord(state.entry.value);
+  const startField = startMs === undefined ? '' : `,"startMs":${Number(startMs)}`;
+  switch (to) {
+    case 'waiting': {
+      // A failed job starts over with all its attempts.
+      const isFailed = state.name === 'failed';
+      if (isFailed) deleteIfStored(branch, `${queue}tries/${id}`);
+      if (isFailed && hasStrictQueues(context)) deleteIfStored(branch, `${queue}crashes/${id}`);
+      // Rule J1: it has given up the slot of its group, so it is blocked again.
+      if (isFailed && member !== null)
+        return put(`group/${id}`, groupValueOf(member.group, member.order, dueMs));
+      // Older clusters ignore `delayMs` in this move.
+      return put(waitingKeyOf(order, hasStrictQueues(context) ? dueMs : 0), id);
+    }
+    case 'delayed': {
+      const tries = nonNegativeInteger(Number(versions.get(`${queue}tries/${id}`)?.value));
+      put(`tries/${id}`, String(tries + 1));
+      put(`error/${id}`, valueJson);
+      return put(waitingKeyOf(order, dueMs), id);
+    }
+    case 'suspended':
+      return put(`suspended/${id}`, orderJson);
+    case 'failed':
+      return put(
+        `failed/${id}`,
+        `{"error":${valueJson || 'null'},"failedMs":${wallMs},${orderJson.slice(1, -1)}${startField}}`,
+      );
+    case 'done': {
+      const untilMs = wallMs + Math.max(keepMs, RESULT_KEEP_MS_MIN);
+      const resultField = valueJson === '' ? '' : `,"result":${valueJson}`;
+      return put(
+        `done/${id}`,
+        `{"untilMs":${untilMs},"keepMs":${keepMs},"endMs":${wallMs}${startField}${resultField}}`,
+      );
+    }
+  }
+}

@@ -1,0 +1,77 @@
+/** The state of one transaction branch in the reference model (txn-model.ts), which its operations read and change. */
+import { type ErrorCode, STRICT_QUEUES_VERSION } from '@kvd/protocol';
+import { putEntry } from './entries.js';
+import { type KeyView, viewOf } from './job-records.js';
+import type { ModelEntry, MvccModel } from './versions.js';
+
+/** The context that a transaction needs besides the keys. */
+export interface ModelTxnContext {
+  /** True if the lease exists. */
+  readonly isLease: (lease: number) => boolean;
+  /** The last sequence number that the journal or queue with this key prefix has used. */
+  readonly lastNumber: (prefix: string) => number;
+  /** The command's unique position in the log, from which job ids are generated. */
+  readonly position: number;
+  readonly wallMs: number;
+  /** The cluster version of the slot. */
+  readonly clusterVersion: number;
+}
+
+/** The changes that the selected branch has made so far. `numbers` and `added` are as in `ModelTxnResult`. */
+export interface TxnBranchState {
+  readonly versions: MvccModel;
+  readonly context: ModelTxnContext;
+  /** The new entry of each key changed so far, or null if the key is deleted. */
+  readonly changed: Map<string, ModelEntry | null>;
+  readonly numbers: Map<string, number>;
+  readonly added: Map<string, Set<string>>;
+  /** The number of job ids generated so far. */
+  generatedIdCount: number;
+}
+
+export function hasStrictQueues({ clusterVersion }: ModelTxnContext): boolean {
+  return clusterVersion >= STRICT_QUEUES_VERSION;
+}
+
+/** The keys as they were before the transaction. */
+export function storedView({ versions }: TxnBranchState): KeyView {
+  return viewOf(versions, new Map());
+}
+
+/** The keys after the branch's preceding operations. */
+export function currentView({ versions, changed }: TxnBranchState): KeyView {
+  return viewOf(versions, changed);
+}
+
+/** Puts a key, or deletes it if the value is null. Fails if the branch has already changed the key. */
+export function writeOnce(
+  { versions, changed }: TxnBranchState,
+  key: string,
+  value: string | null,
+): ErrorCode | null {
+  if (changed.has(key)) return 'KVD_BAD_REQUEST';
+  changed.set(key, value === null ? null : putEntry(versions, key, value));
+  return null;
+}
+
+/** Deletes the key if it existed before the transaction. */
+export function deleteIfStored({ versions, changed }: TxnBranchState, key: string): void {
+  if (versions.get(key) !== null) changed.set(key, null);
+}
+
+/** The entry after the branch's preceding operations. */
+export function currentEntry({ versions, changed }: TxnBranchState, key: string): ModelEntry | null {
+  return changed.has(key) ? (changed.get(key) ?? null) : versions.get(key);
+}
+
+/** Allocates the next sequence number of a journal or queue, skipping any number whose key already exists. */
+export function nextNumber(
+  { numbers, context, versions }: TxnBranchState,
+  prefix: string,
+  keySuffixOf: (number: number) => string,
+): number {
+  let number = (numbers.get(prefix) ?? context.lastNumber(prefix)) + 1;
+  while (versions.get(prefix + keySuffixOf(number)) !== null) number += 1;
+  numbers.set(prefix, number);
+  return number;
+}

@@ -1,0 +1,138 @@
+/**
+ * The reference model of how the state machine ends waits, resumes suspended jobs and cancels children (WORKFLOWS.md,
+ * rules J3 and J5). It has no budget: a simulated revision never reaches the limit on moves.
+ */
+import {
+  endedWaitValueOf,
+  endOf,
+  idsOf,
+  isAwaited,
+  isDone,
+  isPending,
+  parentOf,
+  parentWaitOf,
+  type PendingWait,
+  queuePrefixOf,
+  type Signal,
+  signalsOf,
+  suspendedOrderOf,
+  waitsOf,
+} from './job-records.js';
+import type { QueueDraft } from './queue-draft.js';
+
+interface Ending {
+  readonly outcome: string;
+  readonly value?: string | undefined;
+}
+
+/** In all methods, `queue` is the key prefix `kvd/queue/NAME/`. */
+export class WaitModel {
+  constructor(
+    private readonly draft: QueueDraft,
+    private readonly wallMs: number,
+    private readonly deleteJob: (jobKey: string) => void,
+  ) {}
+
+  /** Works until nothing is left to do. Waits time out only in `dueQueues`. */
+  settle(dueQueues: readonly string[]): void {
+    let hasWorked: boolean;
+    do {
+      hasWorked = false;
+      for (const queue of dueQueues) while (this.step(queue, true)) hasWorked = true;
+      for (const queue of this.draft.affectedQueues) while (this.step(queue, false)) hasWorked = true;
+    } while (hasWorked);
+  }
+
+  /** Does one thing. Returns false if there is nothing to do. */
+  private step(queue: string, firesTimers: boolean): boolean {
+    const { draft } = this;
+    const pending = waitsOf(draft, queue).filter(isPending);
+
+    const abandoned = pending.find(({ id }) => isDone(draft, queue, id));
+    if (abandoned !== undefined) {
+      this.unlinkChild(abandoned);
+      draft.delete(abandoned.key);
+      return true;
+    }
+
+    const orphan = idsOf(draft, queue, 'parent').find(
+      (id) => parentOf(draft, queue, id) !== null && !isAwaited(draft, queue, id),
+    );
+    if (orphan !== undefined) {
+      if (endOf(draft, queue, orphan) === null) this.deleteJob(`${queue}job/${orphan}`);
+      else draft.delete(`${queue}parent/${orphan}`);
+      return true;
+    }
+
+    const untilMsOf = ({ condition }: PendingWait): number => condition.untilMs ?? Number.POSITIVE_INFINITY;
+    const timedOut = pending.filter((wait) => firesTimers && untilMsOf(wait) <= this.wallMs);
+    const next =
+      pending.find((wait) => this.canEndNow(queue, wait)) ??
+      timedOut.sort((a, b) => untilMsOf(a) - untilMsOf(b))[0];
+    if (next !== undefined) this.end(queue, next);
+    return next !== undefined;
+  }
+
+  private canEndNow(queue: string, wait: PendingWait): boolean {
+    if (wait.condition.child === undefined) return this.signalFor(queue, wait) !== undefined;
+    const child = this.linkedChildOf(wait);
+    return child === null || endOf(this.draft, child.queue, child.id) !== null;
+  }
+
+  private end(queue: string, wait: PendingWait): void {
+    const { draft } = this;
+    const { key, id, condition } = wait;
+    const { outcome, value } =
+      condition.child === undefined ? this.takeSignal(queue, wait) : this.takeChildOutcome(wait);
+    draft.put(key, endedWaitValueOf(condition, outcome, this.wallMs, value));
+    const order = suspendedOrderOf(draft, queue, id);
+    if (order === null) return;
+    draft.delete(`${queue}suspended/${id}`);
+    draft.addToWaiting(queue, id, order);
+  }
+
+  /** The job's oldest signal of the name that the wait expects, if this is the oldest wait for that name. */
+  private signalFor(queue: string, { key, id, condition: { signal } }: PendingWait): Signal | undefined {
+    if (signal === undefined) return undefined;
+    const [oldestWait] = waitsOf(this.draft, queue, id)
+      .filter(({ condition }) => condition?.signal === signal)
+      .sort((a, b) => a.revision - b.revision);
+    return oldestWait?.key === key
+      ? signalsOf(this.draft, queue, id).find(({ name }) => name === signal)
+      : undefined;
+  }
+
+  /** A signal that was sent after the deadline stays in its key. */
+  private takeSignal(queue: string, wait: PendingWait): Ending {
+    const signal = this.signalFor(queue, wait);
+    const { untilMs = Number.POSITIVE_INFINITY } = wait.condition;
+    if (signal === undefined || signal.sentMs > untilMs) return { outcome: 'timeout' };
+    this.draft.delete(signal.key);
+    return { outcome: 'signal', value: signal.data };
+  }
+
+  private takeChildOutcome(wait: PendingWait): Ending {
+    const child = this.linkedChildOf(wait);
+    if (child === null) return { outcome: 'canceled' };
+    const end = endOf(this.draft, child.queue, child.id);
+    this.unlinkChild(wait);
+    if (end === null) return { outcome: 'timeout' };
+    const valuePattern = end.name === 'done' ? /,"result":(.*)\}$/s : /^\{"error":(.*),"failedMs":/s;
+    return { outcome: end.name, value: valuePattern.exec(end.entry.value)?.[1] };
+  }
+
+  private unlinkChild(wait: PendingWait): void {
+    const child = this.linkedChildOf(wait);
+    if (child !== null) this.draft.delete(`${child.queue}parent/${child.id}`);
+  }
+
+  /** The child that the wait names, if that child names the wait too. */
+  private linkedChildOf({
+    key,
+    condition: { child },
+  }: PendingWait): { readonly queue: string; readonly id: string } | null {
+    if (child === undefined) return null;
+    const queue = queuePrefixOf(child.queue);
+    return parentWaitOf(this.draft, queue, child.id)?.key === key ? { queue, id: child.id } : null;
+  }
+}

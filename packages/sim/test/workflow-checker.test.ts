@@ -1,0 +1,100 @@
+/**
+ * Tests that the end-to-end check of workflows rejects faulty histories. In a simulation, the reference model usually
+ * reports a planted bug first.
+ */
+import {
+  NO_ORIGIN,
+  op,
+  signalKey,
+  type TxnOperation,
+  type TxnOperationResult,
+  type WaitRecord,
+} from '@kvd/protocol';
+import t from 'tap';
+import { WorkflowChecker } from '../src/checkers/workflows.js';
+import { WORKFLOW_QUEUE as queue } from '../src/workload/keys.js';
+
+/** Begins with the jobs `a` and `b` of one group. Every method is one revision. */
+class History {
+  readonly checker = new WorkflowChecker();
+  private revision = 0;
+
+  constructor() {
+    for (const id of ['a', 'b'])
+      this.apply(op.enqueue(queue, id, { id, group: 'g' }), { type: 'enqueued', id, added: true });
+  }
+
+  deliver(id: string, waits: Readonly<Record<string, WaitRecord>> = {}, dataName = id): this {
+    this.checker.onDelivered({ queue, id, claim: ++this.revision, dataName, waits });
+    return this;
+  }
+
+  move(id: string, to: 'done' | 'failed' | 'delayed'): this {
+    return this.apply(op.moveJob(queue, id, to), { type: 'job-moved', moved: true });
+  }
+
+  signal(): this {
+    return this.apply(op.signal(queue, 'a', 's', 7), { type: 'job-signaled', signaled: true });
+  }
+
+  call(): this {
+    return this.apply(op.call({ queue, id: 'a', claim: 0, name: 'w' }, op.enqueue(queue, 1)), {
+      type: 'wait-added',
+      added: true,
+    });
+  }
+
+  /** Runs the final checks. `keys` exist besides `job/a`. */
+  end(keys: Readonly<Record<string, string>> = {}): void {
+    const all: Readonly<Record<string, string>> = { 'job/a': '{}', ...keys };
+    this.checker.checkGroups();
+    this.checker.checkFinalKeys((key) => all[key.slice(`kvd/queue/${queue}/`.length)] ?? null);
+  }
+
+  private apply(operation: TxnOperation, result: TxnOperationResult): this {
+    this.checker.onApplied(
+      { type: 'txn', origin: NO_ORIGIN, compares: [], success: [operation], failure: [] },
+      { type: 'txn', revision: ++this.revision, succeeded: true, results: [result] },
+    );
+    return this;
+  }
+}
+
+const RECEIVED: WaitRecord = { outcome: 'signal', value: 7 };
+const STORED = { [signalKey('a', 's', 1)]: '{"sentMs":1,"data":7}' };
+
+t.test('the jobs of a group must run in order, one at a time', async (t) => {
+  t.doesNotThrow(() =>
+    new History().deliver('a').move('a', 'delayed').deliver('a').move('a', 'done').deliver('b').end(),
+  );
+  t.throws(() => new History().deliver('b').end(), /before the earlier job a had ended/);
+  t.throws(() => new History().deliver('a').move('a', 'delayed').deliver('b').end(), /job a was in progress/);
+  t.throws(
+    () => new History().deliver('a').move('a', 'failed').deliver('b').deliver('a').end(),
+    /job b was in progress/,
+  );
+});
+
+t.test('a signal must be received once, or still be stored', async (t) => {
+  t.doesNotThrow(() => new History().signal().end(STORED));
+  t.doesNotThrow(() =>
+    new History().signal().deliver('a', { v: RECEIVED }).deliver('a', { v: RECEIVED }).end(),
+  );
+  t.throws(() => new History().signal().end(), /0 times/);
+  t.throws(() => new History().signal().deliver('a', { v: RECEIVED }).end(STORED), /2 times/);
+  t.throws(() => new History().signal().deliver('a', { v: RECEIVED, w: RECEIVED }), /both received/);
+  t.throws(() => new History().deliver('a', { v: RECEIVED }), /never sent/);
+});
+
+t.test('a child must be added once', async (t) => {
+  t.throws(() => new History().call().call(), /again/);
+  t.throws(() => new History().deliver('c1', {}, 'child').deliver('c2', {}, 'child'), /added twice/);
+});
+
+t.test('a suspended job must have a pending wait', async (t) => {
+  t.doesNotThrow(() => new History().call().end({ 'suspended/a': '{}', 'wait/a/w': '{"sinceMs":1}' }));
+  t.throws(
+    () => new History().call().end({ 'suspended/a': '{}', 'wait/a/w': '{"outcome":"done"}' }),
+    /is suspended/,
+  );
+});

@@ -1,0 +1,137 @@
+/**
+ * Differential test of groups and workflows: the state machine and the reference model apply random transactions, and
+ * must have the same results and keys after each. Unlike the simulator's clients, these transactions combine several
+ * operations on one job, and reuse ids. The state is occasionally reloaded from disk.
+ */
+import { type Command, NO_ORIGIN, op, QueueKeys, type TxnOperation, WORKFLOWS_VERSION } from '@kvd/protocol';
+import t from 'tap';
+import { showResult } from '../src/checkers/responses.js';
+import { Random, times } from '../src/run/random.js';
+import { drawWorkflowFuzzOperation } from '../src/workload/workflow-fuzzer.js';
+import { Pair, START_MS, txn } from './support/pair.js';
+
+const QUEUES = ['q', 'ü'];
+const IDS = ['a', 'a/b', 'a-', 'é'];
+const STEPS = 150;
+const seeds =
+  process.env['SEED'] === undefined
+    ? times(Number(process.env['SEEDS'] ?? 4), (i) => i)
+    : [Number(process.env['SEED'])];
+
+function drawOperation(random: Random, queue: string, id: string): TxnOperation {
+  const delayMs = random.pick([0, 0, 300]);
+  const options = {
+    group: random.pick(['g', 'g', 'ĥ', undefined]),
+    priority: random.pick([0, 0, 5]),
+    delayMs,
+  };
+  const target = { queue, id, claim: random.pick([0, 0, 0, 0, 1]), name: random.pick(['v', 'w', 'x/ÿ']) };
+  const signal = random.pick(['s', 's', 's-2']);
+  const child = op.enqueue(random.pick(QUEUES), 'child', {
+    ...options,
+    id: random.pick([...IDS, undefined]),
+  });
+  return random.pick([
+    op.enqueue(queue, 1, { ...options, id }),
+    op.enqueue(queue, 2, { ...options, id, maxBackoffMs: 500 }),
+    op.signal(queue, id, signal, random.integer(0, 99)),
+    op.wait(target, { signal, timeoutMs: random.pick([undefined, 0, 200]) }),
+    op.wait(target, { timeoutMs: random.pick([100, 900]) }),
+    op.call(target, child),
+    op.call(target, child),
+    op.moveJob(queue, id, 'suspended'),
+    op.moveJob(queue, id, 'suspended'),
+    op.moveJob(queue, id, 'done', { keepMs: random.pick([0, 0, 300]), value: random.pick([undefined, 'ö']) }),
+    op.moveJob(queue, id, random.pick(['failed', 'delayed']), { value: 'why' }),
+    op.moveJob(queue, id, 'waiting', { delayMs }),
+    op.cancel(queue, id),
+  ]);
+}
+
+/** The command that the leader would propose for the timers that are due. */
+function timersOf({ state, clusterMs }: Pair): Command {
+  const wallMs = START_MS + clusterMs;
+  const { queues, schedules } = state.dueQueueWork({ clusterMs, wallMs });
+  return {
+    type: 'tend-queues',
+    queues,
+    times: schedules.map(({ queue, id, atMs }) => ({ queue, id, atMs, nextMs: wallMs + 900 })),
+  };
+}
+
+function drawCommand(random: Random, lease: number): Command {
+  const queue = random.pick(QUEUES);
+  const id = random.pick(IDS);
+  const { prefix } = new QueueKeys(queue);
+  const limits = { total: random.pick([null, null, 2]), perGroup: random.pick([1, 1, 2]) };
+  if (random.chance(0.8)) return txn(...times(random.integer(1, 3), () => drawOperation(random, queue, id)));
+  return random.pick<Command>([
+    ...times(3, () => txn(op.put(`${prefix}worker/w`, '{"room":4}', { lease }))),
+    txn(op.delete(`${prefix}worker/w`)),
+    txn(...new QueueKeys(queue).concurrency(limits).success),
+    txn(
+      random.pick([
+        op.put(`${prefix}paused`, ''),
+        op.delete(`${prefix}paused`),
+        op.delete(`${prefix}paused`),
+      ]),
+    ),
+    txn(op.put('kvd/queue/q/schedule/s', '{"everyMs":900,"group":"g","maxBackoffMs":7}')),
+    { type: 'erase', origin: NO_ORIGIN, target: { type: 'job', queue, id } },
+  ]);
+}
+
+async function startPair(): Promise<{ readonly pair: Pair; readonly lease: number }> {
+  const pair = new Pair();
+  await pair.found(WORKFLOWS_VERSION);
+  const [granted] = await pair.apply([{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1_000_000 }]);
+  return { pair, lease: granted?.type === 'lease' ? granted.lease : 0 };
+}
+
+const DRAWS = {
+  'ordinary operations': drawCommand,
+  'malformed records': (random: Random, lease: number) => txn(drawWorkflowFuzzOperation(random, lease)),
+};
+
+for (const [title, draw] of Object.entries(DRAWS))
+  t.test(`the state machine and the reference model agree on ${title}`, async (t) => {
+    for (const seed of seeds) {
+      const random = new Random(seed, title);
+      const { pair, lease } = await startPair();
+      for (let step = 0; step < STEPS; step += 1) {
+        // The long pause lets done jobs expire.
+        pair.clusterMs += random.chance(0.01) ? 60_000 : random.pick([0, 0, 50, 200]);
+        const command = random.chance(0.12) ? timersOf(pair) : draw(random, lease);
+        const results = await pair.apply([command]);
+        if (random.chance(0.03)) await pair.restart();
+        const found = [...results.map(showResult), ...(await pair.keys())];
+        const expected = [...pair.expectedResults.map(showResult), ...pair.expected];
+        if (found.join('\n') === expected.join('\n')) continue;
+        t.same(found, expected, `seed ${seed}, step ${step}`, { command });
+        return;
+      }
+    }
+  });
+
+t.test('a transaction that cancels a job that it has added is refused', async (t) => {
+  const { pair } = await startPair();
+  const results = await pair.apply([txn(op.enqueue('q', 1, { id: 'a' }), op.cancel('q', 'a'))]);
+  t.match(results, [{ code: 'KVD_BAD_REQUEST' }]);
+  t.same(await pair.keys(), []);
+});
+
+t.test(
+  'in a paused queue, a schedule adds no job while its previous one is blocked in a group',
+  async (t) => {
+    const { pair } = await startPair();
+    const schedule = op.put('kvd/queue/q/schedule/s', '{"everyMs":900,"group":"g"}');
+    await pair.apply([
+      txn(op.put('kvd/queue/q/paused', ''), op.enqueue('q', 1, { id: 'a', group: 'g' }), schedule),
+    ]);
+    for (let run = 0; run < 4; run += 1) {
+      await pair.apply([timersOf(pair)]);
+      pair.clusterMs += 900;
+    }
+    t.equal((await pair.keys()).filter((key) => key.startsWith('kvd/queue/q/job/s@')).length, 1);
+  },
+);
