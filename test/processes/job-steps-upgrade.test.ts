@@ -46,6 +46,22 @@ t.test('steps run only once across releases', { skip: released === null }, async
     t.equal(await stepKeys(), 0, 'a replica of 0.4.0 would never delete such keys');
     await t.rejects(job.release({ delayMs: 1 }), { code: 'KVD_LEVEL_TOO_LOW' });
   });
+  const flows = kv.queue('flows');
+  const tooLow = { code: 'KVD_LEVEL_TOO_LOW' };
+  await t.rejects(flows.add(null, { group: 'g' }), tooLow);
+  await t.rejects(flows.signal('a', 'go'), tooLow);
+  await t.rejects(flows.setConcurrency({ total: 1 }), tooLow);
+  await t.rejects(flows.schedule('s', { everyMs: 1_000 }, null, { group: 'g' }), tooLow);
+  await t.rejects(flows.jobs({ state: 'suspended' }).next(), tooLow);
+  t.equal((await flows.jobs().next()).done, true, 'listing all states still works');
+  const worker = flows.work((job) => (job.id === 'sleep' ? job.sleep('nap', 0) : job.transact('t')), {
+    onFailed: () => undefined,
+  });
+  for (const id of ['sleep', 'transact']) {
+    await flows.add(null, { id, attempts: 1 });
+    await t.rejects(flows.result(id), { message: /needs cluster version 7/ });
+  }
+  await worker.close();
 
   await cluster.kill(1);
   program = kvdBin;

@@ -96,7 +96,7 @@ async function keysDeletedBy(
   revision: number,
 ): Promise<readonly string[]> {
   for await (const { events } of kv.history({ ...LINEARIZABLE, prefix, fromRevision: revision, limit: 1 }))
-    return events.filter(({ type }) => type === 'delete').map(({ key }) => Buffer.from(key).toString());
+    return events.filter(({ type }) => type === 'delete').map((event) => event.keyText());
   return [];
 }
 
