@@ -193,7 +193,10 @@ export class Job<Data = unknown> {
    */
   transact(name: string, ...operations: readonly TxnOperation[]): Promise<void> {
     if (this.isSuspended) return never();
-    if (typeof name !== 'string' || operations.some((each) => typeof each !== 'object' || each === null || Array.isArray(each))) {
+    if (
+      typeof name !== 'string' ||
+      operations.some((each) => typeof each !== 'object' || each === null || Array.isArray(each))
+    ) {
       const error = badRequest(
         "transact takes a name and operations: job.transact('record', op.put(…), op.add(…))",
       );

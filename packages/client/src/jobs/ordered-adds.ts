@@ -19,7 +19,9 @@ interface Add extends BatchItem {
   readonly options: MutationOptions | undefined;
 }
 
-/** An application may call `kv.queue(name)` for every job, so the order belongs to the client, and not to the handle. */
+/**
+ * An application may call `kv.queue(name)` for every job, so the order belongs to the client, and not to the handle.
+ */
 const byClient = new WeakMap<QueueClient, OrderedAdds>();
 
 export class OrderedAdds {

@@ -327,7 +327,8 @@ export class Queue<Data = unknown> {
    * each group (default: 1, which keeps the group in order). Null, or a field that is left out, restores the default.
    * Jobs that are already in progress continue.
    *
-   * @throws KvdError KVD_BAD_REQUEST: a limit is not a positive integer. KVD_LEVEL_TOO_LOW: it requires cluster version 7
+   * @throws KvdError KVD_BAD_REQUEST: a limit is not a positive integer. KVD_LEVEL_TOO_LOW: it requires cluster version
+   *   7
    */
   async setConcurrency(
     limits: Partial<QueueConcurrency> | null,

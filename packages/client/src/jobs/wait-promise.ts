@@ -1,7 +1,7 @@
 /**
  * The promise of a sleep, a wait for a signal, or a child job. It knows whether anything still depends on it, which
- * decides whether the job is suspended (waits.ts). A wait that was started and not awaited must not suspend the job, and
- * neither must one that has lost a `Promise.race()`: the handler has moved on, and might never be resumed.
+ * decides whether the job is suspended (waits.ts). A wait that was started and not awaited must not suspend the job,
+ * and neither must one that has lost a `Promise.race()`: the handler has moved on, and might never be resumed.
  *
  * It relies on what the language specifies:
  * - `await promise` reads `promise.constructor`, and does not call `then()` if that is `Promise`.

@@ -1,13 +1,13 @@
 /**
- * The waits of one run of a job's handler: sleeps, waits for signals, and child jobs. A wait that had ended when the run
- * began is replayed. Any other stays pending for the whole run, and when the handler can do nothing but await it, the job
- * is suspended. The cluster dispatches it again when a wait ends (docs/internals/WORKFLOWS.md).
+ * The waits of one run of a job's handler: sleeps, waits for signals, and child jobs. A wait that had ended when the
+ * run began is replayed. Any other stays pending for the whole run, and when the handler can do nothing but await it,
+ * the job is suspended. The cluster dispatches it again when a wait ends (docs/internals/WORKFLOWS.md).
  *
  * Rule: a suspension settles no promise.
  * Why: an exception would run the handler's `catch` and `finally` blocks, although nothing has failed or finished.
  *
- * Rule: ended waits are replayed in the order in which they ended, one at a time, and only while the handler is idle: no
- *   step or write is in flight, and all microtasks have run.
+ * Rule: ended waits are replayed in the order in which they ended, one at a time, and only while the handler is idle:
+ *   no step or write is in flight, and all microtasks have run.
  * Why: the handler then sees the same sequence of events in every run, whether a step is executed or replayed. So
  *   `Promise.race()` takes the same branch, and calls with the same name get the same numbers.
  */
