@@ -80,6 +80,14 @@ export function notesForWorker(
   );
 }
 
+/** Removes the copies of a job's waits and parent that a 0.4.0 worker may have written back into `notes/ID`. */
+export function withoutCopiedWaits(storedNotes: Uint8Array): Uint8Array {
+  if (!mayContainComputedFields(asBuffer(storedNotes))) return storedNotes;
+  const fields = jsonMembers(asBuffer(storedNotes).toString());
+  const copies = ['waits', 'parent'].filter((name) => fields.delete(name));
+  return (copies.length > 0 && encodeIfFits(fields)) || storedNotes;
+}
+
 /** The notes of a suspended job in a listing: its progress, and the waits that are pending. */
 export function notesOfSuspended(
   queue: QueueIndex,

@@ -37,7 +37,7 @@ import { valueOf } from '../kv/kv-record.js';
 import { type IndexedJob, stateKeyOf } from './indexed-job.js';
 import { listingOf } from './job-cursor.js';
 import { byPosition } from './job-lists.js';
-import { notesForWorker, notesOfSuspended } from './job-notes.js';
+import { notesForWorker, notesOfSuspended, withoutCopiedWaits } from './job-notes.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, toKeyString, isId, prefixOf } from './queue-keys.js';
 import { parseJsonFields, asNonNegativeInteger, RESULT_FIELD, resultOfDone } from './records.js';
@@ -180,7 +180,7 @@ class JobReader {
     const state = indexed.state === 'blocked' ? 'waiting' : indexed.state;
     const readValue = (key: string): Uint8Array => (detail === 'no contents' ? EMPTY : this.valueOf(key));
     const { tries, hasNotes } = queue.extras.get(id);
-    const storedNotes = (): Uint8Array => (hasNotes ? readValue(`notes/${id}`) : EMPTY);
+    const storedNotes = (): Uint8Array => (hasNotes ? withoutCopiedWaits(readValue(`notes/${id}`)) : EMPTY);
     const listedNotes = (): Uint8Array =>
       state === 'suspended' ? notesOfSuspended(queue, id, storedNotes(), readValue) : storedNotes();
     const hasStarted = state !== 'waiting' && state !== 'delayed';

@@ -149,3 +149,9 @@ test('signals beyond the limit are refused', async (t) => {
   for (let sent = 0; sent < JOB_SIGNALS_MAX; sent += signals.length) await commit(...signals);
   t.match(await commit(op.signal('q', 'p', 'go')), [{ code: 'KVD_TOO_LARGE' }]);
 });
+
+test('a listing leaves out the waits that an old worker has copied into the notes', async (t) => {
+  const { commit, page } = await withRunningJob();
+  await commit(op.put('kvd/queue/q/notes/p', '{"progress":1,"waits":{"stale":{}}}'));
+  t.equal(text(page({ of: 'running' }).jobs[0]?.notes ?? bytes('')), '{"progress":1}');
+});
