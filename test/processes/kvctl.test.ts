@@ -206,6 +206,9 @@ t.test('kvctl on one replica', async (t) => {
       'cert',
       'auth',
       'token',
+      'erase',
+      'erasures',
+      'upgrade',
       'completion',
       'version',
     ];

@@ -58,6 +58,9 @@ const RECOVER = 'test/processes/recover.test.ts';
 const ROLLBACK = 'test/processes/rollback.test.ts';
 const SEED = 'packages/recovery/test/recover/recovery.test.ts';
 const ERASURE = 'test/erasure-api.test.ts';
+const ERASED_VALUES = 'test/erased-values.test.ts';
+const RESTORE_ERASURES = 'packages/kvctl/test/restore-erasures.test.ts';
+const CLUSTER_SITES = 'test/processes/kvctl-cluster-sites.test.ts';
 const KVCTL = 'test/processes/kvctl.test.ts';
 const LOAD = 'test/processes/load.test.ts';
 const QUEUE = 'test/processes/queue.test.ts';
@@ -74,6 +77,11 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'put --if-absent': { words: ['put', 'o/1', 'b'], option: ['--if-absent'] },
   'put --if-revision': { words: ['put', 'o/1', 'b'], option: ['--if-revision', '1'] },
   'put --ttl': { words: ['put', 'x', '1'], option: ['--ttl', '900'], then: ['get', 'x', '-o', 'json'] },
+  'put --ttl-ms': {
+    words: ['put', 'x', '1'],
+    option: ['--ttl-ms', '900000'],
+    then: ['get', 'x', '-o', 'json'],
+  },
   'put --keep-lease': 'test/processes/data-model.test.ts',
   'get --revision': { words: ['get', 'o/1'], option: ['--revision', 'PAST'] },
   'get --at': 'test/processes/clocks.test.ts',
@@ -222,6 +230,20 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'snapshot restore --data': 'packages/kvctl/test/snapshot.test.ts',
   'snapshot restore --peers': 'packages/kvctl/test/snapshot.test.ts',
   'snapshot restore --revision-step': 'packages/kvctl/test/snapshot.test.ts',
+  'snapshot restore --scratch': RESTORE_ERASURES,
+  ...Object.fromEntries(
+    ['restore-keys', 'snapshot status', 'snapshot restore', 'archive restore'].map((name) => [
+      `${name} --erasures`,
+      RESTORE_ERASURES,
+    ]),
+  ),
+  'recover apply --erasures': RESTORE_ERASURES,
+  ...Object.fromEntries(
+    ['erase', 'erase-queue', 'erase-journal'].flatMap((name) => [
+      [`token create --${name}`, ERASED_VALUES],
+      [`token update --${name}`, ERASED_VALUES],
+    ]),
+  ),
   'archive run --keep': ARCHIVE,
   'archive run --metrics': ARCHIVE,
   ...Object.fromEntries(
@@ -266,6 +288,9 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   ),
   'cluster up --replicas': CLUSTER,
   'cluster up --port': CLUSTER,
+  'cluster up --sites': CLUSTER_SITES,
+  'cluster up --rtt': CLUSTER_SITES,
+  'cluster add --site': CLUSTER_SITES,
   'cluster add --witness': MEMBERS,
   ...Object.fromEntries(
     ['replicas', 'seed', 'duration', 'clients', 'report'].map((name) => [`drill run --${name}`, DRILL]),
