@@ -161,3 +161,25 @@ t.test('the sites benchmark delays clients and replicas, so no latency is below 
   // Each of the four delays on the way may be half a millisecond short.
   for (const ms of others) t.ok(Number(ms) >= 108, `${ms} ms`);
 });
+
+t.test('the workflows benchmark reports the rates of each case, and the memory per job', async (t) => {
+  const tiny = [
+    '--jobs',
+    '200',
+    '--group-size',
+    '10',
+    '--concurrency',
+    '8',
+    '--rounds',
+    '2',
+    '--warm-up',
+    '10',
+  ];
+  const { code, stdout, stderr } = await run(t, ['workflows', ...tiny, '--replicas', '1']);
+  t.equal(code, 0, stderr);
+  t.match(stdout, /^\| plain( \| [\d,.]+ \(100 %\)){3} \|$/m);
+  for (const name of ['200 groups of 1', '20 groups of 10', 'plain, beside 200 sleeping'])
+    t.match(stdout, new RegExp(`^\\| ${name}( \\| [\\d,.]+ \\(\\d+ %\\)){3} \\|$`, 'm'));
+  for (const name of ['plain', '200 groups of 1', '20 groups of 10', 'sleeping'])
+    t.match(stdout, new RegExp(`^\\| ${name} \\| -?[\\d,.]+ \\|$`, 'm'));
+});

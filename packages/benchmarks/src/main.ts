@@ -35,6 +35,10 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
     summary: 'the time and CPU time that a replica takes to start with a large job queue',
     load: () => import('./suites/queue-start.js'),
   },
+  workflows: {
+    summary: 'grouped and sleeping jobs beside plain jobs: job rate, and memory per job',
+    load: () => import('./suites/workflows.js'),
+  },
   expiry: {
     summary:
       'keys with a TTL beside keys without: put rate, memory, start time, and the cost of expiring them',
