@@ -288,7 +288,9 @@ t.test('misuse fails the job in its first attempt, even if the handler catches t
     awaitedInStep: [
       (job) => {
         const nap = job.sleep('nap', 0);
-        return job.step('s', async () => void (await nap));
+        return job.step('s', async () => {
+          await nap;
+        });
       },
       /inside job.step/,
     ],

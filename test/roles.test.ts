@@ -203,7 +203,7 @@ test('a replica finishes installing a snapshot that the sender no longer has', a
 });
 
 test('a learner that was killed while it re-read a failed state trusts that state again once it is restored', async (t) => {
-  const { cluster, leader, follower, third } = await startWithRoles();
+  const { cluster, leader, follower } = await startWithRoles();
   const { disk, replica, state } = cluster.at(follower);
   disk.state?.failWrites(new StoreError('io', 'it could not be written'), 'once');
   cluster.resultOf(cluster.mutate(leader, put('a')));

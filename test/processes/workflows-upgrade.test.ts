@@ -2,6 +2,7 @@
  * Groups and workflows during an upgrade from 0.4.0: the current client against a held upgrade, and then real clients
  * and workers of 0.4.0 against the finalized cluster.
  */
+import type { TxnOperation } from '@kvd/protocol';
 import path from 'node:path';
 import { connect, type Job, type JobView, type KvdClient, op, type Queue } from '@kvd/client';
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
@@ -72,8 +73,7 @@ t.test('groups and workflows with release 0.4.0', { skip: released === null }, a
     await queue.add('now', { id: 'a' });
     await queue.add('later', { id: 'b', delayMs: HOUR_MS });
     const revision = await kv.revision();
-    const commit = (operation: Parameters<Job['finish']>[0]) =>
-      kv.txn().then(op.put('other', ''), operation).commit();
+    const commit = (operation: TxnOperation) => kv.txn().then(op.put('other', ''), operation).commit();
     const features: Record<string, () => Promise<unknown>> = {
       group: () => queue.add(null, { group: 'g' }),
       maxBackoffMs: () => queue.add(null, { maxBackoffMs: 1_000 }),

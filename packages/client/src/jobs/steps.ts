@@ -133,12 +133,12 @@ export class Steps {
     body: (scope: StepScope, id: string) => Promise<unknown>,
   ): Promise<unknown> {
     const scope = this.rootScope.current();
-    const { id, release } = scope.allocate(name);
+    const call = scope.allocate(name);
     this.running += 1;
     try {
-      return await body(scope, id);
+      return await body(scope, call.id);
     } catch (error) {
-      release(error);
+      call.release(error);
       if (scope === this.rootScope && !this.replayedErrors.has(error)) this.idsWithUnsavedErrors.add(id);
       throw error;
     } finally {

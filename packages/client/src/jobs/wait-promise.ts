@@ -30,7 +30,7 @@ export class WaitPromise<T> extends Promise<T> {
   private readonly subscriptions: Subscription[] = [];
 
   static {
-    Object.defineProperty(WaitPromise.prototype, 'constructor', {
+    void Object.defineProperty(WaitPromise.prototype, 'constructor', {
       get(this: object): PromiseConstructor {
         if (this instanceof WaitPromise) this.onConstructorRead();
         return Promise;

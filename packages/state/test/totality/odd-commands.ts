@@ -90,6 +90,9 @@ const terms = fc.record({
   attemptTimeoutMs: duration,
   keepMs: duration,
 });
+const label = one('x', 'a/b', 'é"\\', 'n'.repeat(256));
+const groupedJob = { ...job, terms, group: fc.option(label), maxBackoffMs: fc.option(duration) };
+const wait = fc.record({ queue: name, id: jobId, claim: mostly(one(0), uint, 8), name: label });
 const reservedPut = fc
   .tuple(reservedEntry, one(0, LEASE))
   .map(([entry, id]): TxnOperation => ({ type: 'put', ...entry, lease: id }));
@@ -105,16 +108,24 @@ const OPERATIONS: Record<TxnOperation['type'], fc.Arbitrary<TxnOperation>> = {
   delete: operationOf('delete', { key: anyKey }),
   'delete-range': operationOf('delete-range', range),
   append: operationOf('append', { journal, value }),
-  enqueue: fc.oneof(operationOf('enqueue', job), operationOf('enqueue', { ...job, terms })),
+  enqueue: fc.oneof(
+    operationOf('enqueue', job),
+    operationOf('enqueue', { ...job, terms }),
+    operationOf('enqueue', groupedJob),
+  ),
   'move-job': operationOf('move-job', {
     queue: name,
     id: jobId,
-    to: one('waiting', 'delayed', 'failed', 'done'),
+    to: one('waiting', 'delayed', 'failed', 'done', 'suspended'),
     claim: mostly(one(0), uint, 8),
     delayMs: duration,
     keepMs: duration,
     value: json,
   }),
+  'cancel-job': operationOf('cancel-job', { queue: name, id: jobId }),
+  'signal-job': operationOf('signal-job', { queue: name, id: jobId, name: label, data: json }),
+  'add-wait': operationOf('add-wait', { wait, signal: fc.option(label), timeoutMs: fc.option(duration) }),
+  'call-job': operationOf('call-job', { wait, ...groupedJob }),
 };
 const operation = fc.oneof(reservedPut, ...Object.values(OPERATIONS));
 

@@ -196,7 +196,21 @@ const likeRecord = (kind: string) => mostly(recordWith(RECORDS[kind] ?? []).map(
 const likeId = mostly(idPart.map(latin1), anyValue);
 const entry = (key: fc.Arbitrary<Buffer>, value = anyValue) => fc.record({ key, value });
 
-const KINDS_OF_JOB = ['tries', 'error', 'scheduled', 'step', 'started', 'crashes', 'unknown'];
+const KINDS_OF_JOB = [
+  'tries',
+  'error',
+  'scheduled',
+  'step',
+  'started',
+  'crashes',
+  'group',
+  'suspended',
+  'parent',
+  'wait',
+  'signal',
+  'concurrency',
+  'unknown',
+];
 const contender = fc.constantFrom(digits(1), `${digits(2)}-0`, `${digits(3)}-${'9'.repeat(400)}`, '-shared');
 
 /** A key of any kind under `kvd/`, with a value that is either nearly valid for it or arbitrary. */
