@@ -139,7 +139,7 @@ export class Steps {
       return await body(scope, call.id);
     } catch (error) {
       call.release(error);
-      if (scope === this.rootScope && !this.replayedErrors.has(error)) this.idsWithUnsavedErrors.add(id);
+      if (scope === this.rootScope && !this.replayedErrors.has(error)) this.idsWithUnsavedErrors.add(call.id);
       throw error;
     } finally {
       this.running -= 1;
