@@ -33,6 +33,10 @@ class History {
     return this.apply(op.moveJob(queue, id, to), { type: 'job-moved', moved: true });
   }
 
+  deleteAll(): this {
+    return this.apply(op.deleteRange({ prefix: 'kvd/' }), { type: 'deleted', deleted: 1 });
+  }
+
   signal(): this {
     return this.apply(op.signal(queue, 'a', 's', 7), { type: 'job-signaled', signaled: true });
   }
@@ -67,6 +71,7 @@ t.test('the jobs of a group must run in order, one at a time', async (t) => {
   t.doesNotThrow(() =>
     new History().deliver('a').move('a', 'delayed').deliver('a').move('a', 'done').deliver('b').end(),
   );
+  t.doesNotThrow(() => new History().deleteAll().deliver('b').end());
   t.throws(() => new History().deliver('b').end(), /before the earlier job a had ended/);
   t.throws(() => new History().deliver('a').move('a', 'delayed').deliver('b').end(), /job a was in progress/);
   t.throws(

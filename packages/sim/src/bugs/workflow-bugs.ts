@@ -23,7 +23,7 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
     name: 'order-lost-on-retry',
     title: 'the next job of a group is admitted while the previous one waits for its retry',
     scenario,
-    seed: 1,
+    seed: 2,
     ...inClass(JobDispatcher, 'admitBlockedJobs', (admit, dispatcher) => (draft, queue, wallMs) => {
       admit(draft, queue, wallMs);
       const { pending, groups, extras } = queue;

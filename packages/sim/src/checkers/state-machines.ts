@@ -12,6 +12,7 @@
 import type { Identity, Incarnation, ReplicaId, Slot, Value } from '@kvd/paxos';
 import {
   type ClusterMs,
+  type Command,
   type CommandResult,
   decodeCommand,
   encodeResult,
@@ -20,6 +21,7 @@ import {
   type Revision,
   splitToken,
   type TokenStorageUsage,
+  type TxnCommand,
 } from '@kvd/protocol';
 import {
   type Batch,
@@ -199,8 +201,8 @@ export class StateChecker {
       this.checkExactlyOnce(slot, command, result);
       this.recordResult(command, result, state);
       if (result.type !== 'txn') continue;
-      const decoded = decodeCommand(splitToken(command).command);
-      if (decoded.type === 'txn') this.workflows?.onApplied(decoded, result);
+      const txn = transactionIn(decodeCommand(splitToken(command).command));
+      if (txn !== null) this.workflows?.onApplied(txn, result);
     }
     if (this.reference !== null) checkAgainstModel(this.reference, slot, batch, results, state);
   }
@@ -272,6 +274,14 @@ export class StateChecker {
 function isSessionKeepAlive(bytes: Uint8Array): boolean {
   const command = decodeCommand(splitToken(bytes).command);
   return command.type === 'txn' && command.success.length + command.failure.length === 0;
+}
+
+/** The transaction that the command is, or that it wraps. */
+function transactionIn(command: Command): TxnCommand | null {
+  if (command.type === 'keyed' || command.type === 'noted')
+    return transactionIn(decodeCommand(command.command));
+  if (command.type === 'guarded') return transactionIn(command.command);
+  return command.type === 'txn' ? command : null;
 }
 
 function crcOf(results: readonly CommandResult[]): number {

@@ -15,6 +15,8 @@ import {
   waitKey,
   type WaitRecord,
 } from '@kvd/protocol';
+import { rangeOf } from '../reference/txn-model.js';
+import { rangeContains } from '../reference/versions.js';
 import { times } from '../run/random.js';
 import { CHILD_QUEUE, WORKFLOW_QUEUE } from '../workload/keys.js';
 import { safety } from './violation.js';
@@ -35,10 +37,10 @@ interface ObservedJob {
   readonly id: string;
   /** The revisions that dispatched it. */
   readonly claims: number[];
-  /** The revisions in which it was done, failed or was canceled. */
+  /** The revisions in which it was done, failed or was deleted. */
   readonly ends: number[];
-  /** The revision that added each wait, by name. */
-  readonly waits: Map<string, number>;
+  /** The names of the waits that were added. */
+  readonly waits: Set<string>;
   /** The name of each signal that was accepted, by its data as JSON, in the order of sending. */
   readonly signals: Map<string, string>;
   /** The name of the wait that received each signal, by its data as JSON. */
@@ -50,13 +52,17 @@ export class WorkflowChecker {
   /** The jobs of each group of WORKFLOW_QUEUE, in the order in which they were added. */
   private readonly groups = new Map<string, Set<ObservedJob>>();
   private readonly idsByDataName = new Map<string, string>();
+  private lastRevision = 0;
 
   get hasDeliveries(): boolean {
     return this.idsByDataName.size > 0;
   }
 
-  /** Called in log order. A retried transaction appears again, with its first result. */
+  /** Called in log order. */
   onApplied({ success, failure }: TxnCommand, result: Extract<CommandResult, { type: 'txn' }>): void {
+    // A retried transaction appears again, with its first result.
+    if (result.revision <= this.lastRevision) return;
+    this.lastRevision = result.revision;
     for (const [i, operation] of (result.succeeded ? success : failure).entries())
       this.onOperation(operation, result.results[i] as TxnOperationResult, result.revision);
   }
@@ -93,7 +99,7 @@ export class WorkflowChecker {
       const { queue, id } = job;
       const readJson = (key: string): unknown => JSON.parse(read(queuePrefix(queue) + key) ?? 'null');
       if (readJson(`job/${id}`) === null) continue;
-      const waits = [...job.waits.keys()].flatMap((name) => {
+      const waits = [...job.waits].flatMap((name) => {
         const wait = readJson(waitKey(id, name)) as WaitRecord | null;
         return wait === null ? [] : { name, wait };
       });
@@ -116,6 +122,11 @@ export class WorkflowChecker {
   }
 
   private onOperation(operation: TxnOperation, result: TxnOperationResult, revision: number): void {
+    if (operation.type === 'delete-range' && result.type === 'deleted' && result.deleted > 0) {
+      // Other clients sometimes delete all queues.
+      for (const { queue, id, ends } of this.jobs.values())
+        if (rangeContains(rangeOf(operation), `${queuePrefix(queue)}job/${id}`)) ends.push(revision);
+    }
     const queue = 'wait' in operation ? operation.wait.queue : 'queue' in operation && operation.queue;
     if (queue !== WORKFLOW_QUEUE && queue !== CHILD_QUEUE) return;
     if (operation.type === 'enqueue' && result.type === 'enqueued' && result.added) {
@@ -131,9 +142,9 @@ export class WorkflowChecker {
     } else if ('wait' in operation && result.type === 'wait-added' && result.added) {
       const { id, name } = operation.wait;
       const { waits } = this.jobOf(operation.wait);
-      if ((waits.get(name) ?? revision) !== revision)
+      if (waits.has(name))
         throw safety('J6', `revision ${revision} added the wait "${name}" of job ${id} again`);
-      waits.set(name, revision);
+      waits.add(name);
     }
   }
 
@@ -144,7 +155,7 @@ export class WorkflowChecker {
       id,
       claims: [],
       ends: [],
-      waits: new Map(),
+      waits: new Set(),
       signals: new Map(),
       receivers: new Map(),
     };
