@@ -240,7 +240,7 @@ t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t)
     await press('Resume');
     await page.getByRole('button', { name: 'Pause' }).waitFor();
     await press('Delete schedule digest');
-    await page.getByText('Schedule digest').waitFor({ state: 'detached' });
+    await page.getByText('Schedule digest', { exact: true }).waitFor({ state: 'detached' });
     t.match([(await queue.schedules()).length, await queue.settings()], [0, { paused: false }]);
     await page.getByRole('link', { name: 'Coordination' }).click();
     await page.getByRole('region', { name: 'Journals' }).getByText('last entry: 1').waitFor();
