@@ -244,6 +244,17 @@ t.test('transactions and calls keep their order, and are skipped on replay', asy
   t.equal(await kv.count({ prefix: 'kvd/queue/order/signal/' }), 1);
 });
 
+t.test('a transaction that fails on the stored data applies nothing, and is retried', async (t) => {
+  await kv.put('stock', 'none');
+  const queue = await start(t, async (job) => {
+    if (job.attempt === 2) await kv.put('stock', '5');
+    await job.transact('sell', op.add('sold', 1), op.add('stock', -1));
+    return job.attempt;
+  });
+  t.equal(await queue.result('a'), 2);
+  t.strictSame([await textOf('sold'), await textOf('stock')], ['1', '4']);
+});
+
 t.test('a transaction whose outcome cannot be found out is applied once', async (t) => {
   const client = await cluster.connect();
   t.teardown(() => client.close());
