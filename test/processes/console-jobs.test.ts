@@ -220,7 +220,8 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
     await open(page, ORDER_PAGE);
     await timeline.nth(4).waitFor();
     t.equal(await page.getByRole('button', { name: /^(Cancel|Send signal)/ }).count(), 0);
-    expectStatus(410);
+    // The page was open, without a token, when authentication was enabled.
+    expectStatus(401, 410);
   });
 
   await t.test('without a quorum, a job is shown as the replica last knew it', async () => {
