@@ -94,10 +94,14 @@ export class QueueModel {
     const { wallMs } = this.time;
     const dueQueues = dueQueueNames.map((name) => `kvd/queue/${utf8(name)}/`);
     const queuesToProcess = (): ReadonlySet<string> => new Set([...draft.affectedQueues, ...dueQueues]);
+    const waits = new WaitModel(draft, wallMs, (jobKey) => this.deleteJob(jobKey));
     // A new job may reuse an id, so remove what the previous job with that id left behind.
-    if (hasStrictQueues) for (const [jobKey, newKeys] of addedJobs) this.deleteJobKeys(jobKey, newKeys);
+    for (const [jobKey, newKeys] of hasStrictQueues ? addedJobs : []) {
+      waits.releaseChildren(jobKey);
+      this.deleteJobKeys(jobKey, newKeys);
+    }
     for (const { key, after } of this.commandEvents) if (after === null) this.deleteJobKeys(key);
-    if (hasStrictQueues) new WaitModel(draft, wallMs, (jobKey) => this.deleteJob(jobKey)).settle(dueQueues);
+    if (hasStrictQueues) waits.settle(dueQueues);
     for (const queue of dueQueues) this.processDueTimers(queue);
     if (hasStrictQueues) for (const queue of queuesToProcess()) admitBlockedJobs(draft, queue, wallMs);
     for (const queue of queuesToProcess()) {

@@ -43,6 +43,13 @@ export class WaitModel {
     } while (hasWorked);
   }
 
+  /** Lets the children of a done job continue, before a new job with its id replaces it. */
+  releaseChildren(jobKey: string): void {
+    const [, queue = '', id] = /^(kvd\/queue\/[^/]+\/)job\/(.+)$/.exec(jobKey) ?? [];
+    if (id === undefined || !isDone(this.draft, queue, id)) return;
+    for (const wait of waitsOf(this.draft, queue, id).filter(isPending)) this.unlinkChild(wait);
+  }
+
   /** Does one thing. Returns false if there is nothing to do. */
   private step(queue: string, firesTimers: boolean): boolean {
     const { draft } = this;

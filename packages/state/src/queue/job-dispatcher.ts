@@ -60,6 +60,10 @@ const READ_JOB_BYTES_MAX = 64 * 1024;
  */
 const STATE_MACHINE_OWNER: QuotaOwner = { owner: '', isReplica: true, clusterVersion: CLUSTER_VERSION };
 
+/** The error of a job that cannot be admitted. It is replicated, so the text must never change. */
+const NO_FREE_POSITION =
+  'the queue has no free position for this job, because its keys were written directly';
+
 /** The jobs whose ids a transaction has reused. Maps each key `job/ID` to the other keys of the new job. */
 export type ReplacedJobs = ReadonlyMap<string, ReadonlySet<string>>;
 
@@ -151,6 +155,10 @@ export class JobDispatcher {
     if (queue === undefined) return;
     const id = queueKey.rest;
     const running = queue.running.get(id);
+    // A job that has completed and is replaced by its successor was not canceled, so its children continue.
+    if (keptKeys !== undefined && queue.waits.abandoned.size > 0 && queue.done.get(id) !== undefined) {
+      for (const wait of queue.waits.pendingOf(id)) this.waitResolver.unlinkChild(draft, queue, wait);
+    }
     for (const relativeKey of queue.keysOf(id)) {
       const otherKey = keyIn(queue, relativeKey);
       if (keptKeys?.has(otherKey) !== true) draft.delete(otherKey);
@@ -214,15 +222,27 @@ export class JobDispatcher {
     for (;;) {
       const job = queue.nextToAdmit;
       if (job === undefined || !this.tryConsumeMove()) return;
-      draft.put(keyIn(queue, this.keyOnAdmission(draft, queue, job, wallMs)), Buffer.from(job.id, 'latin1'));
+      const key = this.keyOnAdmission(draft, queue, job, wallMs);
+      if (key !== null) draft.put(keyIn(queue, key), Buffer.from(job.id, 'latin1'));
+      else {
+        // Taking another job's position would block that job, and the two would evict each other forever.
+        const failure = { error: NO_FREE_POSITION, failedMs: wallMs, ...positionFields(job.position) };
+        draft.put(keyIn(queue, `failed/${job.id}`), JSON.stringify(failure));
+      }
     }
   }
 
   /**
    * Rule J2: a job that had to wait for its group joins the end of the queue, so that the groups take turns. A job that
-   * is admitted as soon as it is added, or retried, keeps its own position.
+   * is admitted as soon as it is added, or retried, keeps its own position. Returns null if no position is free, which
+   * only keys that a client has written directly can cause.
    */
-  private keyOnAdmission(draft: RevisionDraft, queue: QueueIndex, job: BlockedJob, wallMs: number): string {
+  private keyOnAdmission(
+    draft: RevisionDraft,
+    queue: QueueIndex,
+    job: BlockedJob,
+    wallMs: number,
+  ): string | null {
     const dueMs = job.dueMs > wallMs ? job.dueMs : 0;
     const keyAt = (sequence: bigint | number): string =>
       jobPositionKey(formatPosition({ rank: job.position.rank, sequence: BigInt(sequence) }), dueMs);
@@ -237,7 +257,8 @@ export class JobDispatcher {
     const sequenceNumbers = new SequenceAllocator(this.journals, STATE_MACHINE_OWNER);
     const sequence = sequenceNumbers.next(fromKeyString(prefixOf(queue.name)), isFree);
     sequenceNumbers.commit(0);
-    return keyAt(typeof sequence === 'number' ? sequence : own);
+    if (typeof sequence === 'number') return keyAt(sequence);
+    return isFree(own) ? keyAt(own) : null;
   }
 
   /** Requeues the jobs of workers whose lease has ended. BullMQ calls these stalled jobs. */

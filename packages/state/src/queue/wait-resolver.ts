@@ -105,7 +105,8 @@ export class WaitResolver {
     return endingOf(end, draft.valueOf(keyIn(childQueue, stateKeyOf(end)), VALUE_BYTES_MAX) ?? EMPTY);
   }
 
-  private unlinkChild(draft: RevisionDraft, queue: QueueIndex, wait: PendingWait): void {
+  /** If the wait is for a child, that child continues without a parent. */
+  unlinkChild(draft: RevisionDraft, queue: QueueIndex, wait: PendingWait): void {
     const childQueue = this.links.childQueueOf(queue, wait);
     if (childQueue !== undefined && wait.child !== null)
       draft.delete(keyIn(childQueue, `parent/${wait.child.id}`));

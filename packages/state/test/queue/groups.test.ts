@@ -91,3 +91,16 @@ test('a grouped job is refused if its record is too large, or the cluster is too
   t.match(await commit(large), [{ code: 'KVD_TOO_LARGE' }]);
   t.match(await (await startQueues(1, JOBS_VERSION)).commit(add('a1')), [{ type: 'error' }]);
 });
+
+test('a job for which no position is free fails, and does not evict another job forever', async (t) => {
+  const { commit, ids, advance } = await startQueues();
+  await commit(op.put('kvd/queue/q/paused', ''), add('a1'), add('a2'), add('b1'), add('b2'));
+  const member = (id: string, place: number) =>
+    op.put(`kvd/queue/q/group/${id}`, JSON.stringify({ group: id, place }));
+  // These jobs occupy every number that the allocator tries after 4.
+  await commit(member('x', 5), ...Array.from({ length: 53 }, (_, i) => member(`x${i}`, 5 + 2 ** i)));
+  await commit(op.put('kvd/queue/q/job/c', '{"data":null}'), member('c', 1));
+  await advance(0);
+  t.same(ids('failed'), ['c']);
+  t.equal(ids('waiting')[0], 'a1');
+});

@@ -155,3 +155,10 @@ test('a listing leaves out the waits that an old worker has copied into the note
   await commit(op.put('kvd/queue/q/notes/p', '{"progress":1,"waits":{"stale":{}}}'));
   t.equal(text(page({ of: 'running' }).jobs[0]?.notes ?? bytes('')), '{"progress":1}');
 });
+
+test('the children of a parent that completes by adding its successor continue', async (t) => {
+  const { commit, ids } = await withRunningJob();
+  await commit(call('earlier'));
+  await commit(call('last'), op.moveJob('q', 'p', 'done'), op.enqueue('q', null, { id: 'p' }));
+  t.same(ids('running', 'children'), ['earlier', 'last']);
+});
