@@ -152,6 +152,38 @@ t.test('a wait that has lost a race, or is not awaited, does not suspend the job
   t.match(await children.status(), { waiting: 2 });
 });
 
+t.test('a chain of then() calls suspends the job, also if it is long or ends in catch()', async (t) => {
+  const queue = await start(t, async (job) => {
+    await new Promise((resolve, reject) => void job.sleep('nap', 0).then(resolve).catch(reject));
+    let chain = job.sleep('nap', 0).then(() => 0);
+    for (let i = 0; i < 10_000; i += 1) chain = chain.then((count) => count + 1);
+    return chain;
+  });
+  t.equal(await queue.result('a', { timeoutMs: 20_000 }), 10_000);
+});
+
+t.test(
+  'a step error that is rethrown after a wait fails the attempt, and a retry runs the step',
+  async (t) => {
+    let charges = 0;
+    const queue = serve(t, async (job) => {
+      try {
+        return await job.step('charge', () =>
+          ++charges === 1 ? Promise.reject(new Error('declined')) : 'paid',
+        );
+      } catch (error) {
+        await job.sleep('undo', 0);
+        throw error;
+      }
+    });
+    await queue.add(null, { id: 'a', attempts: 1 });
+    await t.rejects(queue.result('a'), { message: /declined/ });
+    t.equal(charges, 1);
+    await queue.retry('a');
+    t.strictSame([await queue.result('a'), charges], ['paid', 2]);
+  },
+);
+
 t.test('a step error that was caught is replayed after a suspension, and not repeated', async (t) => {
   let polls = 0;
   const queue = await start(t, async (job) => {

@@ -397,7 +397,9 @@ export class Job<Data = unknown> {
       } catch (error) {
         this.waits?.close();
         const isOver = this.isStopped || this.isEnded || this.isSuspended || isPermanent(error);
-        if (isOver || !this.steps?.restartAfter(error)) throw error;
+        if (isOver || this.steps === undefined) throw error;
+        if (this.waits !== undefined && (await this.steps.failsAttempt(error))) throw error;
+        if (!this.steps.restartAfter(error)) throw error;
         this.waits = undefined;
       }
     }

@@ -40,6 +40,16 @@ const NAME_SHOWN_MAX = 200;
 
 /** The errors that preceded the result of a step are stored as a step with this name. */
 const errorsId = (id: string): string => `${id}#errors`;
+/** A step with this name records that an error of the step has failed an attempt (failsAttempt()). */
+const rethrownId = (id: string): string => `${id}#rethrown`;
+
+/** The step call that threw a copy of a stored error. */
+interface ReplayedError {
+  readonly id: string;
+  readonly scope: StepScope;
+  /** How many waits the handler had begun by then. */
+  readonly waitCount: number;
+}
 
 /** What the steps need from the job that runs them. */
 export interface StepHost {
@@ -61,7 +71,9 @@ export class Steps {
   /** Numbers the step calls that the handler makes directly. Calls nested in a step have a scope of their own. */
   private rootScope = new StepScope();
   /** The copies of stored errors that were thrown to the handler, each with the step call that threw it. */
-  private readonly replayedErrors = new Map<unknown, { readonly id: string; readonly scope: StepScope }>();
+  private readonly replayedErrors = new Map<unknown, ReplayedError>();
+  /** The number of waits that the handler has begun. */
+  private waitCount = 0;
   /** The names that nested steps have used so far. Only legacyResult() needs them. */
   private readonly nestedNames = new Set<string>();
   /** The ids whose errors are not replayed, because the handler let a replayed error escape (restartAfter()). */
@@ -87,6 +99,7 @@ export class Steps {
 
   /** Returns the id of a wait. Waits are numbered together with steps. */
   allocateId(name: string): string {
+    this.waitCount += 1;
     return this.rootScope.current().allocate(name).id;
   }
 
@@ -145,6 +158,20 @@ export class Steps {
       this.running -= 1;
       if (this.running === 0) this.host.onStepsSettled();
     }
+  }
+
+  /**
+   * True if the handler has caught this error of a step, waited, and now rethrows it for the first time, as it does
+   * after a child job has undone its earlier steps. The error is a replayed one only because of the suspension, so it
+   * must fail the attempt. That is recorded, so that the next attempt runs the step again (restartAfter()).
+   */
+  async failsAttempt(error: unknown): Promise<boolean> {
+    const step = this.replayedErrors.get(error);
+    if (step === undefined || step.waitCount === this.waitCount) return false;
+    const earlierSteps = await this.store.loadSteps();
+    if (earlierSteps.has(step.id) || earlierSteps.has(rethrownId(step.id))) return false;
+    await this.saveSteps(step.id, new Map([[rethrownId(step.id), 'null']]));
+    return true;
   }
 
   /**
@@ -221,7 +248,7 @@ export class Steps {
       nextError?.['name'] === 'PermanentError' ? new PermanentError() : new Error(),
       nextError,
     );
-    this.replayedErrors.set(error, { id, scope });
+    this.replayedErrors.set(error, { id, scope, waitCount: this.waitCount });
     throw error;
   }
 

@@ -48,7 +48,16 @@ export class WaitPromise<T> extends Promise<T> {
 
   /** True if some code continues only when this promise settles. */
   get isAwaited(): boolean {
-    return this.awaits > 0 || this.subscriptions.some((each) => WaitPromise.isLive(each));
+    // This is a loop, because a chain of then() calls can be deeper than the stack.
+    const promises: WaitPromise<unknown>[] = [this];
+    for (const { awaits, subscriptions } of promises) {
+      if (awaits > 0) return true;
+      for (const subscription of subscriptions) {
+        if (WaitPromise.isLiveEnd(subscription)) return true;
+        promises.push(subscription.derived);
+      }
+    }
+    return false;
   }
 
   /** Prevents an unhandled rejection, without counting as a use. */
@@ -91,11 +100,21 @@ export class WaitPromise<T> extends Promise<T> {
     this.onUse();
   }
 
-  private static isLive({ onFulfilled, onRejected, derived }: Subscription): boolean {
-    if (derived.awaits > 0 || derived.subscriptions.length > 0) return derived.isAwaited;
-    // The end of a chain. A catch() alone does not wait for the outcome.
-    if (typeof onFulfilled !== 'function') return false;
+  /** True for the last callback of a chain that takes the value, unless it has lost a race. A catch() takes none. */
+  private static isLiveEnd({ onFulfilled, onRejected, derived }: Subscription): boolean {
+    if (typeof onFulfilled !== 'function' || derived.isValueUsed) return false;
     return !calledResolvers.has(onFulfilled) && !calledResolvers.has(onRejected as object);
+  }
+
+  /** True if an `await` or a callback takes the value, directly or after calls of catch(). */
+  private get isValueUsed(): boolean {
+    const promises: WaitPromise<unknown>[] = [this];
+    for (const { awaits, subscriptions } of promises) {
+      if (awaits > 0 || subscriptions.some(({ onFulfilled }) => typeof onFulfilled === 'function'))
+        return true;
+      for (const { derived } of subscriptions) promises.push(derived);
+    }
+    return false;
   }
 }
 
