@@ -10,6 +10,7 @@ const PERMANENT = Symbol.for('kvd.permanentError');
  *     if (!job.data.email) throw new PermanentError('the order has no email address');
  */
 export class PermanentError extends Error {
+  /** Takes the same arguments as `Error`. */
   constructor(message?: string, options?: { readonly cause?: unknown }) {
     super(message, options);
     this.name = 'PermanentError';

@@ -35,6 +35,7 @@ export interface Erasure {
 
 /** How far a member has purged its files, as the leader knows it. */
 export interface PurgeProgress {
+  /** The id of the member. */
   readonly id: ReplicaId;
   /** The member's files contain nothing that this erasure or an earlier one has erased. Null if it has not reported. */
   readonly purgedThrough: ErasureId | null;
