@@ -18,14 +18,17 @@ export type ErasureTarget =
 
 /** The permanent record of an erasure. */
 export interface Erasure {
+  /** The id of the erasure. */
   readonly id: ErasureId;
   /** The revision that the erasure created. It has erased all earlier versions of the keys. */
   readonly revision: Revision;
+  /** What was erased. */
   readonly target: ErasureTarget;
   /** The number of keys that existed and were deleted. */
   readonly erased: number;
-  /** Who erased and why, as in the history. Empty if that was not given. */
+  /** Who erased, as in the history. Empty if that was not given. */
   readonly principal: string;
+  /** Why, as in the history. Empty if that was not given. */
   readonly reason: string;
   /** When the erasure was applied, in ms since 1970. */
   readonly wallMs: number;
