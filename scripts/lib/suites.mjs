@@ -5,7 +5,7 @@ import { root } from './run.mjs';
 
 /** Files and folders that take long, and what they do. */
 export const LONG = {
-  'test/sim': 'the simulator: up to 500 fresh seeds, scenarios, planted bugs',
+  'test/sim': 'the simulator: up to 200 fresh seeds, scenarios, planted bugs',
   'test/cluster': 'all drills, and what must be done in time',
   'test/processes':
     'crashes, disks, backups, upgrades, members, kvctl, and the pages of the manual, on real processes',

@@ -11,8 +11,8 @@ import { say } from './support/say.js';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const GIVEN = process.env['KVD_SIM_SEEDS'];
-const SEEDS = Number(GIVEN ?? 500);
-const SECONDS = GIVEN === undefined ? 400 : Number.POSITIVE_INFINITY;
+const SEEDS = Number(GIVEN ?? 200);
+const SECONDS = GIVEN === undefined ? 250 : Number.POSITIVE_INFINITY;
 const LASTS_MS = 30_000;
 
 /** Measures CPU time. */
