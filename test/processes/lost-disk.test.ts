@@ -292,7 +292,7 @@ test('the replica that bootstrapped a cluster restarts first, with an empty disk
   const founder = await loseInitialMember();
   await t.rejects(
     kv.get('a'),
-    /this is cluster .*, not /,
+    /(this is|belongs to) cluster .*, not /,
     'a client that knows its cluster refuses the new one',
   );
   const second = await start.one(2);
