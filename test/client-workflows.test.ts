@@ -254,8 +254,9 @@ t.test('result() tells a cancellation without a reason from a completion', async
   t.equal(await children.runNow('running'), false);
   await parents.cancel('a');
   await kv.txn().then(op.cancel(children.name, 'running'), op.cancel(children.name, 'delayed')).commit();
-  for (const id of ['child', 'running', 'delayed'])
+  for (const id of ['child', 'running'])
     await t.rejects(children.result(id), { code: 'KVD_JOB_FAILED', message: /cancelled/ }, id);
+  await t.rejects(children.result('delayed'), { code: 'KVD_NOT_FOUND' });
   t.equal(await children.result('ends'), undefined);
 });
 

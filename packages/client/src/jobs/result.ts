@@ -78,11 +78,12 @@ async function outcomeFromHistory(kv: QueueClient, keys: QueueKeys, id: string):
   if (deletion?.reason.startsWith(CANCELLED)) throw jobFailedError(id, deletion.reason);
   if (deletion?.events.every(({ previous }) => previous !== undefined)) {
     const deleted = await keysDeletedBy(kv, keys, deletion.revision);
-    const [job = -1, running = -1, done, failed] = (['job', 'running', 'done', 'failed'] as const).map(
-      (kind) => deleted.indexOf(keys.keyOf(kind, id)),
-    );
-    if (running >= 0 && running < job) return undefined;
-    if (job >= 0 && done === -1 && failed === -1)
+    const indexOf = (kind: string): number => deleted.indexOf(`${keys.prefix}${kind}/${id}`);
+    const wasDeleted = (kind: string): boolean => indexOf(kind) >= 0;
+    if (wasDeleted('running') && indexOf('running') < indexOf('job')) return undefined;
+    // For any other job that was deleted without the reason of a cancellation, released clients report KVD_NOT_FOUND.
+    const wasInProgress = ['running', 'suspended', 'parent'].some(wasDeleted);
+    if (wasInProgress && !['done', 'failed'].some(wasDeleted))
       throw jobFailedError(id, cancellationReason(deletion.reason));
   }
   const message = `queue '${keys.queue}' has no job '${id}': it never existed, or its outcome is no longer retained`;
