@@ -181,7 +181,7 @@ async function tokens(t: Test, users: Users): Promise<void> {
   t.match((await kvctl('token', 'create', 'cid', '--role', 'nobody')).stderr, /there is no role nobody/);
   t.match(
     (await kvctl('token', 'create', 'cid', '--range', 'red', 'b', 'd')).stderr,
-    /read, write or write-only/,
+    /read, write, write-only or erase/,
   );
 
   t.equal((await kvctl('token', 'update', 'app', '--max-keys', '1')).code, 0);
