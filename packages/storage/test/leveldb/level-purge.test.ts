@@ -142,6 +142,7 @@ test('random writes, flushes and compactions, with writes during each purge', as
     });
     return writeAll(db.store, ops);
   };
+  let roundsWithDeadValues = 0;
   for (let round = 0; round < 6; round += 1) {
     for (let step = 0; step < 15; step += 1) {
       await change(random() < 0.8 ? 'patient' : 'visit');
@@ -149,11 +150,13 @@ test('random writes, flushes and compactions, with writes during each purge', as
       if (random() < 0.1) await db.compact(rangeOf(`patient/${below(5)}`, 'patient/5'));
     }
     const markers = dead.splice(0);
-    t.not(findMarkers(db.path, markers).length, 0);
+    // LevelDB's own compactions may have removed them already.
+    if (findMarkers(db.path, markers).length > 0) roundsWithDeadValues += 1;
     await Promise.all([db.purge(), ...Array.from({ length: 10 }, () => change('visit'))]);
     t.same(findMarkers(db.path, markers), [], `round ${round}`);
     follower.liveTables();
   }
+  t.ok(roundsWithDeadValues > 0, 'the purges had values to remove');
   t.same(
     [...current].filter(([key, value]) => db.get(key) !== (value ?? undefined)),
     [],
