@@ -4,7 +4,8 @@
 // A test is what a test file declares at its top level. A file that fails without a failed test (it crashed, timed out,
 // declared none) counts as one failed test. Arguments are test files, or folders of them: `npm test -- test/sim`.
 //
-// With KVD_OTHER_NODE=26, the files of `npm test` run a second time, on that major version of Node.js.
+// With KVD_OTHER_NODE=26, the files of `npm test` run a second time, on that major version of Node.js, except for
+// those that only compute.
 //
 // The simulator is CPU-bound. It runs at low priority beside the other tests, so that no core is idle.
 import { readFileSync } from 'node:fs';
@@ -24,6 +25,9 @@ const isSlow = (file) => file.startsWith('test/') && !isSimulated(file) && !isTi
 const isQuick = (file) => !isSimulated(file) && !isTimed(file) && !isSlow(file);
 /** Long files that also run on the other version of Node.js, because signals and terminals differ between versions. */
 const DEPENDS_ON_NODE = ['test/processes/daemon.test.ts', 'test/processes/kvctl-data.test.ts'];
+/** Tests of logic without I/O, which do not run on the other version. Those that parse a user's bytes in apply do. */
+const ONLY_COMPUTES = /^packages\/(paxos|sim|checker|playground|state)\/test\/(?!totality\/|queue\/)/;
+const runsOnOtherNode = (file) => (isLong(file) ? DEPENDS_ON_NODE.includes(file) : !ONLY_COMPUTES.test(file));
 
 const totals = { passed: 0, failed: 0, skipped: 0 };
 /** The beginning of each report of a failure. They are repeated at the end, where nobody has to search for them. */
@@ -70,7 +74,7 @@ function continueFrom(output) {
 
 async function runAll(files) {
   const major = process.env.KVD_OTHER_NODE;
-  const again = major ? files.filter((file) => !isLong(file) || DEPENDS_ON_NODE.includes(file)) : [];
+  const again = major ? files.filter(runsOnOtherNode) : [];
   progress = new Progress(files.length + again.length);
   // The longest first, so that no core is idle at the end: by chance the order of their names, backwards.
   const simulated = files.filter(isSimulated).reverse();
