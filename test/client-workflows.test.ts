@@ -386,6 +386,33 @@ t.test(
   },
 );
 
+t.test(
+  'grouped adds are in flight together only if their transactions have no group in common',
+  async (t) => {
+    const client = await cluster.connect();
+    t.teardown(() => client.close());
+    const txn = client.txn.bind(client);
+    let [inFlight, inFlightMax] = [0, 0];
+    Reflect.set(client, 'txn', () => {
+      const builder = txn();
+      const run = Reflect.get(builder, 'run') as (...given: unknown[]) => Promise<unknown>;
+      Reflect.set(builder, 'run', (...given: unknown[]) => {
+        inFlightMax = Math.max(inFlightMax, ++inFlight);
+        return run(...given).finally(() => inFlight--);
+      });
+      return builder;
+    });
+    const mostInFlight = async (groups: number): Promise<number> => {
+      inFlightMax = 0;
+      const queue = client.queue(`${groups} groups`);
+      await Promise.all(Array.from({ length: 600 }, (_, i) => queue.add(i, { group: `g${i % groups}` })));
+      return inFlightMax;
+    };
+    // A transaction has 256 adds.
+    t.strictSame([await mostInFlight(600), await mostInFlight(512), await mostInFlight(256)], [3, 2, 1]);
+  },
+);
+
 t.test('setConcurrency() is validated, and settings() reports it', async (t) => {
   const queue = newQueue();
   await queue.setConcurrency({ total: 5 });

@@ -1,7 +1,7 @@
 /**
  * Adds the grouped jobs of one client in call order, even if the calls are not awaited. Transactions that are in flight
- * together may take effect in any order, so each queue has one in flight at a time. The adds that arrive in the
- * meantime share the next one.
+ * together may take effect in any order, so those of one queue are in flight together only if they have no group in
+ * common. The adds that arrive in the meantime share the next transactions.
  */
 import { type Enqueue, KvdError, withCause } from '@kvd/protocol';
 import type { MutationOptions } from '../options.js';
@@ -14,7 +14,10 @@ import {
   splitIntoBatches,
 } from './transaction-batcher.js';
 
+const TRANSACTIONS_IN_FLIGHT_MAX = 8;
+
 interface Add extends BatchItem {
+  readonly operation: Enqueue;
   /** If the call has options of its own, it needs a transaction of its own. */
   readonly options: MutationOptions | undefined;
 }
@@ -54,8 +57,11 @@ export class OrderedAdds {
     while (waiting.length > 0) {
       const adds = waiting.splice(0);
       try {
-        for (const batch of splitIntoBatches(adds, ({ options }) => options !== undefined))
-          await this.commit(batch);
+        for (const batches of independentBatches(adds)) {
+          const outcomes = await Promise.allSettled(batches.map((batch) => this.commit(batch)));
+          const failure = outcomes.find((outcome) => outcome.status === 'rejected');
+          if (failure !== undefined) throw failure.reason;
+        }
       } catch (error) {
         // The later adds must not overtake the one that failed, nor wait for a timeout each. Rejecting an add that has
         // already settled has no effect.
@@ -81,6 +87,25 @@ export class OrderedAdds {
       else for (const add of adds) await this.commit([add]);
     }
   }
+}
+
+/** Splits the adds into transactions, in order, and yields those together that have no group in common. */
+function* independentBatches(adds: readonly Add[]): Generator<readonly (readonly Add[])[]> {
+  let batches: (readonly Add[])[] = [];
+  const groups = new Set<Enqueue['group']>();
+  for (const batch of splitIntoBatches(adds, ({ options }) => options !== undefined)) {
+    if (
+      batches.length === TRANSACTIONS_IN_FLIGHT_MAX ||
+      batch.some(({ operation }) => groups.has(operation.group))
+    ) {
+      yield batches;
+      batches = [];
+      groups.clear();
+    }
+    batches.push(batch);
+    for (const { operation } of batch) groups.add(operation.group);
+  }
+  yield batches;
 }
 
 function notSentError(cause: unknown): KvdError {
