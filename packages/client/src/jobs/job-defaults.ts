@@ -16,6 +16,7 @@ export interface QueueOptions {
 export type JobDefaults = { readonly [Name in keyof QueueOptions]?: QueueOptions[Name] | undefined };
 
 export function withDefaults<Options extends JobDefaults>(options: Options, defaults: JobDefaults): Options {
+  if ((defaults.keepMs ?? defaults.group ?? defaults.maxBackoffMs) === undefined) return options;
   const { group = defaults.group, maxBackoffMs = defaults.maxBackoffMs } = options;
   return { ...options, keepMs: options.keepMs ?? defaults.keepMs, group, maxBackoffMs };
 }

@@ -525,12 +525,8 @@ export class Job<Data = unknown> {
     // If one of them has failed, finish() must not complete the job without it.
     if (caller === 'handler' && this.hasLostWrite) throw this.signal.reason;
     const { keepMs = this.context.defaults.keepMs ?? 0 } = this.record;
-    const { to, ...transitionOptions } = nextState;
-    const move = op.moveJob(keys.queue, this.id, to, {
-      ...transitionOptions,
-      claim: this.assigned.claim,
-      keepMs,
-    });
+    const { to, delayMs = 0, value } = nextState;
+    const move = op.moveJob(keys.queue, this.id, to, { delayMs, value, claim: this.assigned.claim, keepMs });
     // A move with no other operations checks the claim itself, so it can share a transaction with other jobs.
     if (!isLegacyCluster && operations.length === 0) {
       const moveResult = await completions.add(move);

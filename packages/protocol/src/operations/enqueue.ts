@@ -217,8 +217,11 @@ function buildEnqueue(queue: string, data: unknown, options: EnqueueOptions): En
   checkJobId(id);
   const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = options;
   const hasExtendedOptions = EXTENDED_OPTION_NAMES.some((each) => (options[each] ?? 0) !== 0);
-  const extendedOptions = hasExtendedOptions && { terms: { priority, startMs, attemptTimeoutMs, keepMs } };
-  const job: Enqueue = {
+  const { group, maxBackoffMs } = options;
+  if (group !== undefined) checkLabel('the name of a group', group, GROUP_NAME_BYTES_MAX);
+  const hasWorkflowOptions = group !== undefined || maxBackoffMs !== undefined;
+  // Fields are assigned, because object spread takes several microseconds in Node.js 20.
+  const job: { -readonly [Field in keyof Enqueue]: Enqueue[Field] } = {
     type: 'enqueue',
     queue,
     data: Buffer.from(json),
@@ -226,12 +229,13 @@ function buildEnqueue(queue: string, data: unknown, options: EnqueueOptions): En
     delayMs,
     attempts,
     backoffMs,
-    ...extendedOptions,
   };
-  const { group, maxBackoffMs } = options;
-  if (group === undefined && maxBackoffMs === undefined) return job;
-  if (group !== undefined) checkLabel('the name of a group', group, GROUP_NAME_BYTES_MAX);
-  return { ...withAllOptions(job), group: group ?? null, maxBackoffMs: maxBackoffMs ?? null };
+  if (hasExtendedOptions || hasWorkflowOptions) job.terms = { priority, startMs, attemptTimeoutMs, keepMs };
+  if (hasWorkflowOptions) {
+    job.group = group ?? null;
+    job.maxBackoffMs = maxBackoffMs ?? null;
+  }
+  return job;
 }
 
 /** Parses the fields of `{ "enqueue": { "queue": "mail", "data": 7 } }` in a JSON transaction. */
