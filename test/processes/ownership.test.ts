@@ -146,7 +146,7 @@ t.test(
         await permit.release();
       }),
     );
-    t.equal(permits.length, 100, 'a hundred of one process take turns');
+    t.equal(permits.length, 100, 'a hundred waiters of one process each get a permit');
   },
 );
 

@@ -1,6 +1,6 @@
 /**
  * Counts the sequential round trips of a client's operation: those between the client and the leader, and those between
- * the leader and a quorum. A real client talks over a socket to the leader of a CountedCluster, and the two take turns.
+ * the leader and a quorum. A real client talks over a socket to the leader of a CountedCluster, and the two alternate.
  * The client sends all that it can; then the cluster runs until it is idle; then the client gets all responses.
  * Requests that do not wait for each other therefore count once, and no clock is involved.
  */

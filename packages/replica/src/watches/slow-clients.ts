@@ -59,7 +59,7 @@ export class SlowClients {
 
   /**
    * Resumes watchers until the buffer is full again. A watcher that stalls again goes to the back of the set, so the
-   * watchers take turns.
+   * watchers are served round-robin.
    */
   private resumeAll(client: WatchClient): void {
     client.congestedTicks = 0;
