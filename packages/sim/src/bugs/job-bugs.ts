@@ -44,7 +44,7 @@ export const JOB_BUGS: readonly Bug[] = [
     scenario,
     seed: 5,
     ...inClass(JobDispatcher, 'dispatchWaitingJobs', (dispatch) => (draft, queue, ...rest) => {
-      const { waiting } = queue.pending;
+      const waiting = queue.ready.inOrder;
       const restore = overrideProperty(waiting, 'first', () => [...waiting].at(-1));
       dispatch(draft, queue, ...rest);
       restore();

@@ -67,6 +67,7 @@ function numberedItemOf({ key, value }: ModelEntry): NumberedItem | null {
   if (queue !== undefined) return { prefix: queue, number: Number(sequence), jobId: value };
   const [, prefix, jobId = ''] = JOB_WITH_PLACE.exec(key) ?? [];
   if (prefix === undefined) return null;
-  // These records store the job's sequence number in the field `place` (JOBS.md).
-  return { prefix, number: (JSON.parse(value) as { readonly place: number }).place, jobId };
+  // These records store the job's sequence number in the field `place`, and that of an admission in `ready`.
+  const { place, ready = place } = JSON.parse(value) as { readonly place: number; readonly ready?: number };
+  return { prefix, number: ready, jobId };
 }

@@ -9,7 +9,7 @@ import {
   JOBS_VERSION,
 } from '@kvd/protocol';
 import { digits, putEntry, text, utf8 } from './entries.js';
-import { groupValueOf, isAwaited, membersOf, placeOf, stateOf } from './job-records.js';
+import { groupValueOf, isAwaited, isBlocked, membersOf, placeOf } from './job-records.js';
 import {
   currentEntry,
   deleteIfStored,
@@ -98,7 +98,7 @@ function allocateWaitingKey(
   if (group !== null) {
     const stored = storedView(branch);
     const blockedPlaces = membersOf(stored, prefix)
-      .filter((member) => member.group === utf8(group) && stateOf(stored, prefix, member.id) === null)
+      .filter((member) => member.group === utf8(group) && isBlocked(stored, prefix, member))
       .map(({ order }) => placeOf(order));
     // The new job follows the group's blocked jobs, even if a client wrote them with numbers not yet given out.
     const number =

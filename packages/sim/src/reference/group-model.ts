@@ -4,6 +4,7 @@ import {
   compareText,
   concurrencyLimitsOf,
   type GroupMember,
+  groupValueOf,
   membersOf,
   placeOf,
   stateOf,
@@ -15,11 +16,27 @@ export function admitBlockedJobs(draft: QueueDraft, queue: string, wallMs: numbe
   for (;;) {
     const job = nextToAdmit(draft, queue);
     if (job === undefined) return;
-    const keyPrefix = job.dueMs > wallMs ? `${queue}later/${digits(job.dueMs)}-` : `${queue}ready/`;
-    const ownKey = keyPrefix + job.order;
-    const keepsNumber = draft.hasChanged(`${queue}group/${job.id}`) && draft.get(ownKey) === null;
-    draft.put(keepsNumber ? ownKey : draft.keyAtEnd(queue, keyPrefix, job.order), job.id);
+    const groupKey = `${queue}group/${job.id}`;
+    const keepsNumber = draft.hasChanged(groupKey);
+    if (job.dueMs > wallMs) {
+      const keyPrefix = `${queue}later/${digits(job.dueMs)}-`;
+      const isFree = draft.get(keyPrefix + job.order) === null;
+      draft.put(
+        keepsNumber && isFree ? keyPrefix + job.order : draft.keyAtEnd(queue, keyPrefix, job.order),
+        job.id,
+      );
+    } else {
+      const ready = keepsNumber ? placeOf(job.order) : draft.nextNumber(queue);
+      draft.put(groupKey, groupValueOf(job.group, job.order, 0, ready));
+    }
   }
+}
+
+/** The admitted jobs that have no state key, each with the ORDER at which it waits. */
+export function admittedJobs(draft: QueueDraft, queue: string): { id: string; order: string }[] {
+  return membersOf(draft, queue).flatMap(({ id, readyOrder }) =>
+    readyOrder !== null && stateOf(draft, queue, id) === null ? { id, order: readyOrder } : [],
+  );
 }
 
 /** Among the blocked jobs whose group has a free slot: the fewest active jobs in the group, then the lowest number. */
@@ -27,7 +44,7 @@ function nextToAdmit(draft: QueueDraft, queue: string): GroupMember | undefined 
   const { perGroup } = concurrencyLimitsOf(draft, queue);
   const members = membersOf(draft, queue).map((member) => ({
     ...member,
-    state: stateOf(draft, queue, member.id)?.name ?? 'blocked',
+    state: stateOf(draft, queue, member.id)?.name ?? (member.readyOrder === null ? 'blocked' : 'waiting'),
   }));
   const active = members.filter(({ state }) => !['blocked', 'done', 'failed'].includes(state));
   const activeCountOf = (job: GroupMember): number =>

@@ -31,6 +31,8 @@ export interface GroupMember {
   readonly group: string;
   readonly order: string;
   readonly dueMs: number;
+  /** The ORDER at which the job waits while it has no state key. Null if it is blocked then. */
+  readonly readyOrder: string | null;
 }
 
 /** The fields of a pending wait, in the order in which they are stored. `child.queue` is a name, not a prefix. */
@@ -151,7 +153,7 @@ function stateIn(name: JobState['name'], entry: ModelEntry | null): JobState | n
 }
 
 /**
- * Returns null if the job has no state key, as a blocked job. If a client has written several, the first one below
+ * Returns null if the job has no state key, as a new job of a group. If a client has written several, the first one below
  * counts. `hasWorkflows` is false in a cluster that is too old to know suspended jobs.
  */
 export function stateOf(keys: KeyView, queue: string, id: string, hasWorkflows = true): JobState | null {
@@ -198,18 +200,23 @@ export function concurrencyLimitsOf(
 
 export function memberOf(keys: KeyView, queue: string, id: string): GroupMember | null {
   const fields = controlFields(keys, `${queue}group/${id}`);
-  const { group, dueMs } = fields;
+  const { group, dueMs, ready } = fields;
   const order = orderIn(fields);
-  if (!isLabel(group) || !isLabel(id) || order === null) return null;
-  return { id, group, order, dueMs: nonNegativeInteger(dueMs) };
+  if (!isLabel(group) || !isLabel(id) || order === null || !isCount(placeOf(order))) return null;
+  const readyOrder = isCount(ready) ? renumbered(order, ready) : null;
+  return { id, group, order, dueMs: nonNegativeInteger(dueMs), readyOrder };
 }
 
 export function membersOf(keys: KeyView, queue: string): readonly GroupMember[] {
   return idsOf(keys, queue, 'group').flatMap((id) => memberOf(keys, queue, id) ?? []);
 }
 
-export function groupValueOf(group: string, order: string, dueMs: number): string {
-  return JSON.stringify({ group, ...orderFieldsOf(order), ...(dueMs > 0 && { dueMs }) });
+export function isBlocked(keys: KeyView, queue: string, { id, readyOrder }: GroupMember): boolean {
+  return readyOrder === null && stateOf(keys, queue, id) === null;
+}
+
+export function groupValueOf(group: string, order: string, dueMs: number, ready?: number): string {
+  return JSON.stringify({ group, ...orderFieldsOf(order), ...(dueMs > 0 && { dueMs }), ready });
 }
 
 /** The ids for which the queue has a key `KIND/ID`, in order. */

@@ -68,7 +68,7 @@ export function moveJob(branch: TxnBranchState, operation: MoveJob): Outcome {
   if (to !== 'waiting' || claim !== 0) return NOT_MOVED;
   if (state === null) {
     // A blocked job can only lose or change its delay.
-    if (member === null || member.dueMs <= wallMs) return NOT_MOVED;
+    if (member === null || member.readyOrder !== null || member.dueMs <= wallMs) return NOT_MOVED;
     return writeOnce(branch, `${queue}group/${id}`, groupValueOf(member.group, member.order, dueMs)) ?? MOVED;
   }
   const job = { queue, id, state, member };

@@ -69,11 +69,15 @@ export class QueueDraft implements KeyView {
   /** Allocates a sequence number. Returns a free key that consists of `keyPrefix` and `order` with that number. */
   keyAtEnd(queue: string, keyPrefix: string, order: string): string {
     for (;;) {
-      const number = (this.lastNumbers.get(queue) ?? 0) + 1;
-      this.lastNumbers.set(queue, number);
-      const key = keyPrefix + renumbered(order, number);
+      const key = keyPrefix + renumbered(order, this.nextNumber(queue));
       if (this.get(key) === null) return key;
     }
+  }
+
+  nextNumber(queue: string): number {
+    const number = (this.lastNumbers.get(queue) ?? 0) + 1;
+    this.lastNumbers.set(queue, number);
+    return number;
   }
 
   private change(key: string, apply: () => void): void {

@@ -19,8 +19,9 @@
  */
 import { STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import { digits, NUMBER_DIGITS, utf8 } from './entries.js';
-import { admitBlockedJobs } from './group-model.js';
+import { admitBlockedJobs, admittedJobs } from './group-model.js';
 import {
+  compareText,
   concurrencyLimitsOf,
   memberOf,
   stateOf,
@@ -232,21 +233,22 @@ export class QueueModel {
       ? concurrencyLimitsOf(this.draft, queue).total
       : Number.POSITIVE_INFINITY;
     let dispatched = 0;
-    for (const readyKey of this.keysUnder(`${queue}ready/`).filter((key) => /\d{16}$/.test(key))) {
+    for (;;) {
+      const job = this.firstReadyJob(queue);
+      if (job === undefined) break;
+      const { id, order, readyKey } = job;
       const worker = this.leastLoadedFreeWorker(queue);
       if (worker === undefined || dispatched >= dispatchesLeft || this.runningJobs(queue).length >= total)
         break;
-      const id = this.get(readyKey)?.value ?? '';
       // A job that must run alone waits for an idle worker, and holds up the jobs behind it.
       if (worker.runningCount > 0 && this.isIsolated(queue, id)) break;
-      const order = readyKey.slice(`${queue}ready/`.length);
       const assignment = {
         worker: worker.name,
         place: Number(order.slice(-NUMBER_DIGITS)),
         // `order` is stored only if it has a priority prefix.
         ...(order.length > NUMBER_DIGITS && { order }),
       };
-      this.delete(readyKey);
+      if (readyKey !== undefined) this.delete(readyKey);
       // Only keys that a client wrote directly lead to a job that has a second state, or does not exist.
       if (stateOf(this.draft, queue, id, this.hasStrictQueues) !== null) continue;
       if (this.get(`${queue}job/${id}`) === null) {
@@ -258,6 +260,21 @@ export class QueueModel {
       dispatched += 1;
     }
     if (rateWindow !== null && dispatched > 0) this.recordDispatches(queue, rateWindow, dispatched);
+  }
+
+  /** The first job under `ready/`, unless an admitted job of a group has a lower ORDER. */
+  private firstReadyJob(queue: string): { id: string; order: string; readyKey?: string } | undefined {
+    const prefix = `${queue}ready/`;
+    const withKeys = this.keysUnder(prefix)
+      .filter((key) => /\d{16}$/.test(key))
+      .map((readyKey) => ({
+        id: this.get(readyKey)?.value ?? '',
+        order: readyKey.slice(prefix.length),
+        readyKey,
+      }));
+    const admitted = this.hasStrictQueues ? admittedJobs(this.draft, queue) : [];
+    // The sort is stable, which decides between jobs with the same ORDER.
+    return [...withKeys, ...admitted].sort((a, b) => compareText(a.order, b.order))[0];
   }
 
   /** Skips workers that are at their concurrency, or run a job that must run alone. Ties go to the lowest name. */

@@ -77,6 +77,7 @@ export function drawWorkflowFuzzOperation(random: Random, lease: number): TxnOpe
     put(waitKey, JSON.stringify({ sinceMs: 1, child: { queue: QUEUE, id: otherId } })),
     put(`parent/${id}`, JSON.stringify({ queue: QUEUE, id: otherId, name })),
     put(`group/${id}`, JSON.stringify({ group: 'g', place: random.integer(0, 30) })),
+    put(`group/${id}`, JSON.stringify({ group: 'g', place: 1, ready: random.pick([0, 5, 1e16, '5']) })),
   ];
   return random.pick(random.chance(0.6) ? ordinary : malformed);
 }

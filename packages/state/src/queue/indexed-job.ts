@@ -8,7 +8,7 @@
  *                                                                 or suspended/ID, and from there back to waiting
  *
  * POSITION is the job's place in the queue order: its priority and its sequence number. A job of a group begins
- * without any of these keys, as a blocked job.
+ * without any of these keys: it is blocked, and then admitted, as its key `group/ID` records.
  */
 import { formatKeyNumber, formatPosition, type QueuePosition } from './queue-position.js';
 
@@ -44,15 +44,28 @@ export interface RunningJob {
   readonly startMs: number | undefined;
 }
 
-/** A job that waits for earlier jobs of its group. It has only the key `group/ID`. Clients see it as waiting. */
-export interface BlockedJob {
-  readonly state: 'blocked';
+/** The key `group/ID`, which a job of a group has for its whole life. */
+export interface GroupMember {
   readonly id: string;
   readonly group: string;
   /** Its priority, and the sequence number that orders it within its group. */
   readonly position: QueuePosition;
   /** The wall-clock time before which it must not start, or 0. */
   readonly dueMs: number;
+  /** The position in the queue at which it was admitted, if this key records its admission. */
+  readonly readyPosition: QueuePosition | null;
+}
+
+/** A job that waits for earlier jobs of its group. It has only the key `group/ID`. Clients see it as waiting. */
+export interface BlockedJob extends GroupMember {
+  readonly state: 'blocked';
+}
+
+/** A job of a group that waits for its first worker. Its key `group/ID` takes the place of a key under `ready/`. */
+export interface AdmittedJob {
+  readonly state: 'admitted';
+  readonly id: string;
+  readonly position: QueuePosition;
 }
 
 /** A job that runs again when one of its waits has ended. */
@@ -82,7 +95,14 @@ export interface DoneJob {
 }
 
 export type PendingJob = WaitingJob | DelayedJob;
-export type IndexedJob = PendingJob | BlockedJob | RunningJob | SuspendedJob | FailedJob | DoneJob;
+export type IndexedJob =
+  | PendingJob
+  | BlockedJob
+  | AdmittedJob
+  | RunningJob
+  | SuspendedJob
+  | FailedJob
+  | DoneJob;
 
 /** Returns the key that puts the job in its state, relative to the queue's prefix. */
 export function stateKeyOf(job: IndexedJob): string {
@@ -92,6 +112,7 @@ export function stateKeyOf(job: IndexedJob): string {
     case 'delayed':
       return `later/${formatKeyNumber(job.dueMs)}-${formatPosition(job.position)}`;
     case 'blocked':
+    case 'admitted':
       return `group/${job.id}`;
     case 'running':
     case 'suspended':

@@ -11,6 +11,7 @@ import {
   type BlockedJob,
   type DelayedJob,
   type FailedJob,
+  type GroupMember,
   type RunningJob,
   stateKeyOf,
   type SuspendedJob,
@@ -31,22 +32,31 @@ export function jobRecordOf(
 ): Buffer {
   // `terms` holds the job's further options.
   const { attemptTimeoutMs = 0, keepMs = 0 } = terms ?? {};
+  // JSON omits the fields that are undefined.
   const fields = {
     // These come first, because `parseAttempts()` reads only the end of the record.
-    ...(group !== null && { group }),
-    ...(maxBackoffMs !== null && { maxBackoffMs }),
+    group: group ?? undefined,
+    maxBackoffMs: maxBackoffMs ?? undefined,
     attempts,
     backoffMs,
-    ...(attemptTimeoutMs > 0 && { attemptTimeoutMs }),
-    ...(keepMs > 0 && { keepMs }),
-    ...(addedMs !== null && { addedMs }),
+    attemptTimeoutMs: attemptTimeoutMs > 0 ? attemptTimeoutMs : undefined,
+    keepMs: keepMs > 0 ? keepMs : undefined,
+    addedMs: addedMs ?? undefined,
   };
   return surround('{"data":', data, `,${jsonWithoutBraces(fields)}}`);
 }
 
-/** The value of `group/ID`. `group` is a key string, and `dueMs` is 0 if the job has no delay. */
-export function groupValue(group: string, position: QueuePosition, dueMs: number): Buffer {
-  const fields = { group: fromKeyString(group), ...positionFields(position), ...(dueMs > 0 && { dueMs }) };
+/** The value of `group/ID`. */
+export function groupValue({ group, position, dueMs, readyPosition }: Omit<GroupMember, 'id'>): Buffer {
+  const { place, order } = positionFields(position);
+  // JSON omits the fields that are undefined.
+  const fields = {
+    group: fromKeyString(group),
+    place,
+    order,
+    dueMs: dueMs > 0 ? dueMs : undefined,
+    ready: readyPosition === null ? undefined : Number(readyPosition.sequence),
+  };
   return Buffer.from(JSON.stringify(fields));
 }
 
@@ -64,7 +74,7 @@ export interface MovedJob {
   /** True if the cluster version at the slot is at least STRICT_QUEUES_VERSION. */
   readonly isStrict: boolean;
   /** The job's key `group/ID`, if it has a group. */
-  readonly member: BlockedJob | undefined;
+  readonly member: GroupMember | undefined;
   /** True if the job has a parent or pending waits. */
   readonly isLinked: boolean;
 }
@@ -95,7 +105,7 @@ export function changesOfMove(
       const reset = job.state === 'failed' ? counters.map((kind): KeyChange => [`${kind}/${id}`, null]) : [];
       // Rule J1: a job that holds no slot of its group stays blocked, or becomes so, until it is admitted.
       if (member !== undefined && (job.state === 'failed' || job.state === 'blocked')) {
-        const block: KeyChange = [stateKeyOf(member), groupValue(member.group, member.position, dueMs)];
+        const block: KeyChange = [`group/${id}`, groupValue({ ...member, dueMs, readyPosition: null })];
         return job.state === 'blocked' ? [block] : [leaveOldState, ...reset, block];
       }
       const requeue = requeueAt(isStrict ? dueMs : 0);

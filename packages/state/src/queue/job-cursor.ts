@@ -46,6 +46,9 @@ function cursorOf(job: IndexedJob): string {
     case 'suspended':
     case 'failed':
       return `${formatPosition(job.position)} ${job.id}`;
+    // This sorts after a job under `ready/` with the same position.
+    case 'admitted':
+      return `${formatPosition(job.position)}!${job.id}`;
     // Blocked jobs are listed after the other waiting jobs. No name contains U+0001, so shorter names sort first.
     case 'blocked':
       return `~${job.group}\x01${formatKeyNumber(job.position.sequence)} ${job.id}`;
@@ -58,7 +61,8 @@ function cursorOf(job: IndexedJob): string {
 
 /** Yields the jobs in a state, in order, from the cursor on. An empty cursor means from the beginning. */
 function* jobsFrom(queue: QueueIndex, state: JobState, cursor: string): Iterable<IndexedJob> {
-  const jobs = state === 'waiting' || state === 'delayed' ? queue.pending[state] : queue[state].inOrder;
+  const jobs =
+    state === 'delayed' ? queue.pending.delayed : queue[state === 'waiting' ? 'ready' : state].inOrder;
   const isBefore = (job: IndexedJob): boolean => cursorOf(job) < cursor;
   yield* jobs.skipWhile(isBefore);
   if (state === 'waiting') yield* queue.groups.blocked.skipWhile(isBefore);

@@ -18,7 +18,7 @@
  * POSITION is the job's place in the queue order. `tries/ID` counts the job's attempts that have ended.
  * `queues.isStrict` is false in clusters older than STRICT_QUEUES_VERSION, which must behave as release 0.4.0 does.
  */
-import { DEFAULT_JOB_ATTEMPTS, CLUSTER_VERSION, jobPositionKey } from '@kvd/protocol';
+import { DEFAULT_JOB_ATTEMPTS, CLUSTER_VERSION } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
 import { compareText } from '@kvd/storage';
 import type { QuotaOwner } from '../auth/quota-owner.js';
@@ -36,10 +36,11 @@ import {
   stateKeyOf,
   type SuspendedJob,
 } from './indexed-job.js';
+import { groupValue } from './job-changes.js';
 import { AT_ONCE } from './job-waits.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, keyIn, parseQueueKey, prefixOf } from './queue-keys.js';
-import { formatPosition, positionFields } from './queue-position.js';
+import { positionFields, type QueuePosition } from './queue-position.js';
 import type { QueueTable } from './queue-table.js';
 import { remainingJobStarts, withJobStarts } from './rate-limit.js';
 import { parseAttempts } from './records.js';
@@ -222,43 +223,57 @@ export class JobDispatcher {
     for (;;) {
       const job = queue.nextToAdmit;
       if (job === undefined || !this.tryConsumeMove()) return;
-      const key = this.keyOnAdmission(draft, queue, job, wallMs);
-      if (key !== null) draft.put(keyIn(queue, key), Buffer.from(job.id, 'latin1'));
+      if (job.dueMs > wallMs) this.admitAsDelayed(draft, queue, job, wallMs);
       else {
-        // Taking another job's position would block that job, and the two would evict each other forever.
-        const failure = { error: NO_FREE_POSITION, failedMs: wallMs, ...positionFields(job.position) };
-        draft.put(keyIn(queue, `failed/${job.id}`), JSON.stringify(failure));
+        const readyPosition = this.positionOnAdmission(draft, queue, job, () => true);
+        const { group, position } = job;
+        draft.put(keyIn(queue, stateKeyOf(job)), groupValue({ group, position, dueMs: 0, readyPosition }));
       }
     }
   }
 
+  private admitAsDelayed(draft: RevisionDraft, queue: QueueIndex, job: BlockedJob, wallMs: number): void {
+    const delayedAt = (position: QueuePosition): DelayedJob => ({
+      state: 'delayed',
+      id: job.id,
+      position,
+      dueMs: BigInt(job.dueMs),
+    });
+    const isFree = (position: QueuePosition): boolean =>
+      queue.pending.delayed.get(delayedAt(position)) === undefined;
+    const position = this.positionOnAdmission(draft, queue, job, isFree);
+    if (isFree(position))
+      draft.put(keyIn(queue, stateKeyOf(delayedAt(position))), Buffer.from(job.id, 'latin1'));
+    else {
+      // Taking another job's position would block that job, and the two would evict each other forever.
+      const failure = { error: NO_FREE_POSITION, failedMs: wallMs, ...positionFields(job.position) };
+      draft.put(keyIn(queue, `failed/${job.id}`), JSON.stringify(failure));
+    }
+  }
+
   /**
-   * Rule J2: a job that had to wait for its group joins the end of the queue, so that the groups take turns. A job that
-   * is admitted as soon as it is added, or retried, keeps its own position. Returns null if no position is free, which
-   * only keys that a client has written directly can cause.
+   * Rule J2: a job that had to wait for its group joins the end of the queue, so that the groups are served round-robin.
+   * A job that is admitted as soon as it is added, or retried, keeps its own position. So does one for which no sequence
+   * number can be allocated, which only keys that a client has written directly can cause.
    */
-  private keyOnAdmission(
+  private positionOnAdmission(
     draft: RevisionDraft,
     queue: QueueIndex,
     job: BlockedJob,
-    wallMs: number,
-  ): string | null {
-    const dueMs = job.dueMs > wallMs ? job.dueMs : 0;
-    const keyAt = (sequence: bigint | number): string =>
-      jobPositionKey(formatPosition({ rank: job.position.rank, sequence: BigInt(sequence) }), dueMs);
-    const isFree = (sequence: bigint | number): boolean => {
-      const position = { rank: job.position.rank, sequence: BigInt(sequence) };
-      return dueMs === 0
-        ? queue.isPositionFree(position)
-        : queue.pending.delayed.get({ state: 'delayed', position, dueMs: BigInt(dueMs) }) === undefined;
-    };
-    const own = job.position.sequence;
-    if (draft.hasChanged(keyIn(queue, stateKeyOf(job))) && isFree(own)) return keyAt(own);
+    isFree: (position: QueuePosition) => boolean,
+  ): QueuePosition {
+    const { position } = job;
+    if (draft.hasChanged(keyIn(queue, stateKeyOf(job))) && isFree(position)) return position;
+    const positionAt = (sequence: number): QueuePosition => ({
+      rank: position.rank,
+      sequence: BigInt(sequence),
+    });
     const sequenceNumbers = new SequenceAllocator(this.journals, STATE_MACHINE_OWNER);
-    const sequence = sequenceNumbers.next(fromKeyString(prefixOf(queue.name)), isFree);
+    const sequence = sequenceNumbers.next(fromKeyString(prefixOf(queue.name)), (each) =>
+      isFree(positionAt(each)),
+    );
     sequenceNumbers.commit(0);
-    if (typeof sequence === 'number') return keyAt(sequence);
-    return isFree(own) ? keyAt(own) : null;
+    return typeof sequence === 'number' ? positionAt(sequence) : position;
   }
 
   /** Requeues the jobs of workers whose lease has ended. BullMQ calls these stalled jobs. */
@@ -345,17 +360,17 @@ export class JobDispatcher {
       const assignment = queue.nextAssignment;
       if (assignment === undefined || !this.tryConsumeMove()) break;
       const { job, worker } = assignment;
-      draft.delete(keyIn(queue, stateKeyOf(job)));
+      if (job.state === 'waiting') draft.delete(keyIn(queue, stateKeyOf(job)));
       // A client may have written the `ready/` key by hand. If its job is also in another state, or does not exist, the
       // key is only deleted.
       if (queue.findByStateKey(job.id) !== undefined) continue;
       if (!draft.has(keyIn(queue, `job/${job.id}`))) {
-        // Otherwise the job would count as blocked, and be admitted again.
+        // Otherwise the job would still count as admitted, or be admitted again.
         if (queue.groups.memberOf(job.id) !== undefined) draft.delete(keyIn(queue, `group/${job.id}`));
         continue;
       }
-      const running = { worker, ...positionFields(job.position), startMs: wallMs };
-      draft.put(keyIn(queue, `running/${job.id}`), JSON.stringify(running));
+      const { place, order } = positionFields(job.position);
+      draft.put(keyIn(queue, `running/${job.id}`), JSON.stringify({ worker, place, order, startMs: wallMs }));
       dispatched += 1;
     }
     if (rateLimit !== null && dispatched > 0) {

@@ -1,43 +1,52 @@
 /**
  * Indexes the groups of one queue (WORKFLOWS.md, "Groups").
  *
- * A job of a group has the key `group/ID` for its whole life. While it has no state key (such as `ready/POSITION`), it
- * is *blocked*. The dispatcher *admits* it by writing one. From then until it is done or has failed, it is *active*,
- * and occupies one of its group's slots.
+ * A job of a group has the key `group/ID` for its whole life. It is *blocked* until the dispatcher *admits* it, by
+ * writing its sequence number in the queue into that key, or by writing a key under `later/`. From then until it is done or has
+ * failed, it is *active*, and occupies one of its group's slots. A state key such as `running/ID` takes precedence over
+ * what `group/ID` says.
  */
+import type { Revision } from '@kvd/protocol';
 import { compareText } from '@kvd/storage';
-import type { BlockedJob, IndexedJob } from './indexed-job.js';
+import type { AdmittedJob, BlockedJob, GroupMember, IndexedJob } from './indexed-job.js';
+import type { Ready, ReadyJobs } from './job-lists.js';
 import { compareBigInts } from './queue-position.js';
 import { SortedSet } from './sorted-set.js';
 
 interface Member extends BlockedJob {
-  /** How the member is currently counted in its group. */
-  countedAs: 'blocked' | 'active' | 'nothing';
+  /** The job's entry among the ready jobs, which applies while it has no state key. Null unless it was admitted. */
+  readonly admitted: Ready<AdmittedJob> | null;
+  /** How the member is currently counted in its group. `ready` is an active job that is listed among the ready jobs. */
+  countedAs: 'blocked' | 'ready' | 'active' | 'nothing';
+  isOutdated: boolean;
 }
 
-/** The first blocked job of a group, and how many jobs of that group are active. */
-interface Candidate {
-  readonly job: BlockedJob;
-  readonly activeCount: number;
+interface Group {
+  activeCount: number;
+  blockedCount: number;
+  /** The group's first blocked job. */
+  next: BlockedJob | undefined;
 }
 
 export class JobGroups {
   private readonly members = new Map<string, Member>();
+  /** Has no entry for a group without active or blocked jobs. */
+  private readonly groups = new Map<string, Group>();
   private readonly blockedJobs = new SortedSet<BlockedJob>(
     (a, b) => compareText(a.group, b.group) || bySequence(a, b),
   );
-  /** Has no entry for a group without active jobs. */
-  private readonly activeCounts = new Map<string, number>();
-  private readonly candidateByGroup = new Map<string, Candidate>();
-  /** Ordered so that the first can be admitted if any can, whatever the limit per group is. */
-  private readonly candidates = new SortedSet<Candidate>(
-    (a, b) => a.activeCount - b.activeCount || bySequence(a.job, b.job),
+  /** The groups with blocked jobs. The first can admit one if any can, whatever the limit per group is. */
+  private readonly candidates = new SortedSet<Group>(
+    (a, b) => a.activeCount - b.activeCount || bySequence(a.next as BlockedJob, b.next as BlockedJob),
   );
   /** Members whose state keys have changed. They are counted lazily, because a move deletes a key and adds another. */
-  private readonly outdated = new Set<Member>();
+  private readonly outdated: Member[] = [];
 
   /** @param stateOf returns the job's state according to its state key, or undefined if it has none */
-  constructor(private readonly stateOf: (id: string) => IndexedJob['state'] | undefined) {}
+  constructor(
+    private readonly ready: ReadyJobs,
+    private readonly stateOf: (id: string) => IndexedJob['state'] | undefined,
+  ) {}
 
   /** The number of jobs that belong to a group. */
   get size(): number {
@@ -50,16 +59,22 @@ export class JobGroups {
     return this.blockedJobs;
   }
 
-  /** Returns the job's key `group/ID`, whether or not the job is blocked. */
-  memberOf(id: string): BlockedJob | undefined {
+  /** Returns the job's key `group/ID`, whatever state the job is in. */
+  memberOf(id: string): GroupMember | undefined {
     return this.members.get(id);
+  }
+
+  /** Returns the job as it is if it has no state key. */
+  jobOf(id: string): BlockedJob | AdmittedJob | undefined {
+    const member = this.members.get(id);
+    return member?.admitted ?? member;
   }
 
   /** Returns a job that may be admitted if each group has this many slots. */
   nextToAdmit(slots: number): BlockedJob | undefined {
     this.refresh();
-    const candidate = this.candidates.first;
-    return candidate !== undefined && candidate.activeCount < slots ? candidate.job : undefined;
+    const group = this.candidates.first;
+    return group !== undefined && group.activeCount < slots ? group.next : undefined;
   }
 
   /** The highest sequence number among the group's blocked jobs, or 0. */
@@ -68,62 +83,91 @@ export class JobGroups {
     return last?.group === group ? last.position.sequence : 0n;
   }
 
-  /** Indexes the key `group/ID`. Null means that it was deleted. */
-  set(id: string, job: BlockedJob | null): void {
+  /** Indexes the key `group/ID`, which was written in `revision`. Null means that it was deleted. */
+  set(id: string, record: GroupMember | null, revision: Revision): void {
     const previous = this.members.get(id);
     if (previous !== undefined) {
       this.count(previous, 'nothing');
-      this.outdated.delete(previous);
-      this.members.delete(id);
+      previous.isOutdated = false;
     }
-    if (job === null) return;
-    const { state, group, position, dueMs } = job;
-    const member: Member = { state, id, group, position, dueMs, countedAs: 'nothing' };
+    if (record === null) {
+      this.members.delete(id);
+      return;
+    }
+    const { group, position, dueMs, readyPosition } = record;
+    const member: Member = {
+      state: 'blocked',
+      id,
+      group,
+      position,
+      dueMs,
+      readyPosition,
+      admitted: readyPosition && { state: 'admitted', id, position: readyPosition, revision },
+      countedAs: 'nothing',
+      isOutdated: false,
+    };
     this.members.set(id, member);
-    this.outdated.add(member);
+    this.markOutdated(member);
   }
 
   onStateChanged(id: string | undefined): void {
     const member = id === undefined || this.members.size === 0 ? undefined : this.members.get(id);
-    if (member !== undefined) this.outdated.add(member);
+    if (member !== undefined) this.markOutdated(member);
   }
 
-  private refresh(): void {
-    if (this.outdated.size === 0) return;
+  /** Counts the outdated members. This also brings the admitted jobs among the ready jobs up to date. */
+  refresh(): void {
+    if (this.outdated.length === 0) return;
     for (const member of this.outdated) {
+      if (!member.isOutdated) continue;
+      member.isOutdated = false;
       const state = this.stateOf(member.id);
-      if (state === undefined) this.count(member, 'blocked');
+      if (state === undefined) this.count(member, member.admitted === null ? 'blocked' : 'ready');
       else this.count(member, state === 'done' || state === 'failed' ? 'nothing' : 'active');
     }
-    this.outdated.clear();
+    this.outdated.length = 0;
+  }
+
+  private markOutdated(member: Member): void {
+    if (!member.isOutdated) this.outdated.push(member);
+    member.isOutdated = true;
   }
 
   private count(member: Member, countedAs: Member['countedAs']): void {
-    const { group, countedAs: before } = member;
+    const { countedAs: before, admitted } = member;
     if (countedAs === before) return;
     member.countedAs = countedAs;
+    if (admitted !== null && before === 'ready') this.ready.delete(admitted);
+    if (admitted !== null && countedAs === 'ready') this.ready.add(admitted);
     if (before === 'blocked') this.blockedJobs.delete(member);
     if (countedAs === 'blocked') this.blockedJobs.add(member);
 
-    const activeCount =
-      (this.activeCounts.get(group) ?? 0) + Number(countedAs === 'active') - Number(before === 'active');
-    if (activeCount === 0) this.activeCounts.delete(group);
-    else this.activeCounts.set(group, activeCount);
-    this.updateCandidate(group, activeCount);
+    const activeChange = Number(isActive(countedAs)) - Number(isActive(before));
+    const blockedChange = Number(countedAs === 'blocked') - Number(before === 'blocked');
+    if (activeChange !== 0 || blockedChange !== 0)
+      this.updateGroup(member.group, activeChange, blockedChange);
   }
 
-  private updateCandidate(group: string, activeCount: number): void {
-    const previous = this.candidateByGroup.get(group);
-    if (previous !== undefined) {
-      this.candidates.delete(previous);
-      this.candidateByGroup.delete(group);
+  private updateGroup(name: string, activeChange: number, blockedChange: number): void {
+    let group = this.groups.get(name);
+    if (group === undefined) {
+      group = { activeCount: 0, blockedCount: 0, next: undefined };
+      this.groups.set(name, group);
     }
-    const job = this.blockedJobs.firstAfter((each) => each.group < group);
-    if (job?.group !== group) return;
-    const candidate = { job, activeCount };
-    this.candidates.add(candidate);
-    this.candidateByGroup.set(group, candidate);
+    // The group's fields are its sort key, so it has to leave the set while they change.
+    if (group.next !== undefined) this.candidates.delete(group);
+    group.activeCount += activeChange;
+    group.blockedCount += blockedChange;
+    if (blockedChange !== 0)
+      group.next =
+        group.blockedCount === 0 ? undefined : this.blockedJobs.firstAfter((job) => job.group < name);
+    if (group.next !== undefined) this.candidates.add(group);
+    else if (group.activeCount === 0) this.groups.delete(name);
   }
+}
+
+function isActive(countedAs: Member['countedAs']): boolean {
+  return countedAs === 'ready' || countedAs === 'active';
 }
 
 function bySequence(a: BlockedJob, b: BlockedJob): number {

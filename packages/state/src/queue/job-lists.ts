@@ -8,6 +8,7 @@
 import type { Revision } from '@kvd/protocol';
 import { compareText } from '@kvd/storage';
 import {
+  type AdmittedJob,
   type DelayedJob,
   type DoneJob,
   expiryOrderOf,
@@ -25,10 +26,9 @@ export type WaitingKey = Omit<WaitingJob, 'id'>;
 export type DelayedKey = Omit<DelayedJob, 'id'>;
 export type PendingKey = WaitingKey | DelayedKey;
 
-/** A waiting job, with the revision that made it ready to run: the `modRevision` of its key. */
-interface ReadyJob extends WaitingJob {
-  readonly revision: Revision;
-}
+/** A job with the revision that made it ready to run: the `modRevision` of its key. */
+export type Ready<Job> = Job & { readonly revision: Revision };
+export type ReadyJob = Ready<WaitingJob> | Ready<AdmittedJob>;
 
 /** The jobs in a state whose key contains the id: running, suspended, failed or done. */
 export class JobList<Job extends RunningJob | SuspendedJob | FailedJob | DoneJob> {
@@ -62,14 +62,38 @@ export class JobList<Job extends RunningJob | SuspendedJob | FailedJob | DoneJob
   }
 }
 
+/** The jobs that can start: those under `ready/`, and the admitted jobs of groups. */
+export class ReadyJobs {
+  /** In the order in which they start. */
+  readonly inOrder = new SortedSet<ReadyJob, WaitingKey | AdmittedJob>(inDispatchOrder);
+  /** The same jobs, in the order in which they became ready. Only the metrics use it. */
+  private readonly byAge = new SortedSet<ReadyJob>(
+    (a, b) => a.revision - b.revision || inDispatchOrder(a, b),
+  );
+
+  /** The revision since which the job that has waited longest has been ready. */
+  get oldestRevision(): Revision | null {
+    return this.byAge.first?.revision ?? null;
+  }
+
+  /** The job of a key `ready/POSITION`. */
+  get(key: WaitingKey): Ready<WaitingJob> | undefined {
+    return this.inOrder.get(key) as Ready<WaitingJob> | undefined;
+  }
+
+  add(job: ReadyJob): void {
+    this.inOrder.add(job);
+    this.byAge.add(job);
+  }
+
+  delete(job: ReadyJob): void {
+    this.inOrder.delete(job);
+    this.byAge.delete(job);
+  }
+}
+
 /** The waiting and delayed jobs. Their keys contain a position instead of the id. */
 export class PendingJobs {
-  /** In the order in which they start. */
-  readonly waiting = new SortedSet<ReadyJob, WaitingKey>(byPosition);
-  /** The same jobs, in the order in which they became ready. Only the metrics use it. */
-  private readonly waitingByAge = new SortedSet<ReadyJob>(
-    (a, b) => a.revision - b.revision || byPosition(a, b),
-  );
   /** In the order in which they become due. */
   readonly delayed = new SortedSet<DelayedJob, DelayedKey>(byDueTime);
   /**
@@ -78,13 +102,11 @@ export class PendingJobs {
    */
   private readonly byId = new Map<string, PendingJob | SortedSet<PendingJob>>();
 
-  get size(): number {
-    return this.waiting.size + this.delayed.size;
-  }
+  constructor(private readonly ready: ReadyJobs) {}
 
-  /** The revision since which the job that has waited longest has been ready. */
-  get oldestReady(): Revision | null {
-    return this.waitingByAge.first?.revision ?? null;
+  /** The number of distinct job ids. */
+  get size(): number {
+    return this.byId.size;
   }
 
   /** If the id has several entries, returns the first in key order. */
@@ -102,7 +124,7 @@ export class PendingJobs {
 
   /** Records that the key holds this id since `revision`, or was deleted if `id` is null. Returns its previous id. */
   set(key: PendingKey, id: string | null, revision: Revision): string | undefined {
-    const previous = key.state === 'waiting' ? this.waiting.get(key) : this.delayed.get(key);
+    const previous = key.state === 'waiting' ? this.ready.get(key) : this.delayed.get(key);
     if (previous !== undefined) this.remove(previous);
     if (id === null) return previous?.id;
     const { position } = key;
@@ -111,13 +133,9 @@ export class PendingJobs {
     return previous?.id;
   }
 
-  private add(job: ReadyJob | DelayedJob): void {
-    if (job.state === 'waiting') {
-      this.waiting.add(job);
-      this.waitingByAge.add(job);
-    } else {
-      this.delayed.add(job);
-    }
+  private add(job: Ready<WaitingJob> | DelayedJob): void {
+    if (job.state === 'waiting') this.ready.add(job);
+    else this.delayed.add(job);
 
     const others = this.byId.get(job.id);
     if (others === undefined) {
@@ -132,13 +150,9 @@ export class PendingJobs {
     }
   }
 
-  private remove(job: ReadyJob | DelayedJob): void {
-    if (job.state === 'waiting') {
-      this.waiting.delete(job);
-      this.waitingByAge.delete(job);
-    } else {
-      this.delayed.delete(job);
-    }
+  private remove(job: Ready<WaitingJob> | DelayedJob): void {
+    if (job.state === 'waiting') this.ready.delete(job);
+    else this.delayed.delete(job);
 
     const entries = this.byId.get(job.id);
     if (entries instanceof SortedSet && entries.size > 1) entries.delete(job);
@@ -148,6 +162,13 @@ export class PendingJobs {
 
 export function byPosition(a: Pick<WaitingJob, 'position'>, b: Pick<WaitingJob, 'position'>): number {
   return comparePositions(a.position, b.position);
+}
+
+/** Jobs share a position only if a client has written their keys directly. The one under `ready/` then comes first. */
+function inDispatchOrder(a: WaitingKey | AdmittedJob, b: WaitingKey | AdmittedJob): number {
+  return (
+    byPosition(a, b) || compareText(a.state === 'admitted' ? a.id : '', b.state === 'admitted' ? b.id : '')
+  );
 }
 
 export function byExpiry(a: DoneJob, b: DoneJob): number {

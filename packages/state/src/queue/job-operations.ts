@@ -205,7 +205,8 @@ export class JobOperations {
     const sequence = this.context.numbers.next(queuePrefix(operation.queue), (each) => each > last);
     if (typeof sequence !== 'number') return sequence;
     const position = parsePosition(jobOrder(sequence, operation.terms?.priority)) as QueuePosition;
-    return [`group/${id}`, groupValue(toKeyString(group), position, dueMsOf(operation, this.context.wallMs))];
+    const dueMs = dueMsOf(operation, this.context.wallMs);
+    return [`group/${id}`, groupValue({ group: toKeyString(group), position, dueMs, readyPosition: null })];
   }
 
   /** Completes, fails, suspends or requeues a job. If its state does not allow the move, the result has `moved: false`. */

@@ -177,7 +177,7 @@ class JobReader {
     const { queue } = this;
     const indexed = queue.findJob(id);
     if (indexed === undefined || !isId(id)) return null;
-    const state = indexed.state === 'blocked' ? 'waiting' : indexed.state;
+    const state = indexed.state === 'blocked' || indexed.state === 'admitted' ? 'waiting' : indexed.state;
     const readValue = (key: string): Uint8Array => (detail === 'no contents' ? EMPTY : this.valueOf(key));
     const { tries, hasNotes } = queue.extras.get(id);
     const storedNotes = (): Uint8Array => (hasNotes ? withoutCopiedWaits(readValue(`notes/${id}`)) : EMPTY);
@@ -222,6 +222,7 @@ class JobReader {
     };
     switch (job.state) {
       case 'waiting':
+      case 'admitted':
         return unfinished;
       case 'blocked':
         return { ...unfinished, startMs: job.dueMs };

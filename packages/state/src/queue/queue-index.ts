@@ -24,11 +24,10 @@ import {
   type RunningJob,
   stateKeyOf,
   type SuspendedJob,
-  type WaitingJob,
 } from './indexed-job.js';
 import { JobExtrasIndex } from './job-extras.js';
 import { JobGroups } from './job-groups.js';
-import { byExpiry, byPosition, JobList, PendingJobs } from './job-lists.js';
+import { byExpiry, byPosition, JobList, PendingJobs, type ReadyJob, ReadyJobs } from './job-lists.js';
 import { JobWaits } from './job-waits.js';
 import { type QueueKey, parseStepKey } from './queue-keys.js';
 import type { QueuePosition } from './queue-position.js';
@@ -55,7 +54,7 @@ import { WorkerPool } from './worker-pool.js';
 
 /** The job that is dispatched next, and the name of the worker that gets it. */
 export interface Assignment {
-  readonly job: WaitingJob;
+  readonly job: ReadyJob;
   readonly worker: string;
 }
 
@@ -66,15 +65,16 @@ interface NextRun {
 }
 
 export class QueueIndex {
-  /** The waiting and the delayed jobs. */
-  readonly pending = new PendingJobs();
+  private readonly readyJobs = new ReadyJobs();
+  /** The jobs under `ready/` and `later/`. */
+  readonly pending = new PendingJobs(this.readyJobs);
   readonly running = new JobList<RunningJob>(byPosition);
   readonly suspended = new JobList<SuspendedJob>(byPosition);
   readonly failed = new JobList<FailedJob>(byPosition);
   readonly done = new JobList<DoneJob>(byExpiry);
   /** Each job's attempt count, crashes, last error, progress and steps. */
   readonly extras = new JobExtrasIndex();
-  readonly groups = new JobGroups((id) => this.findByStateKey(id)?.state);
+  readonly groups = new JobGroups(this.readyJobs, (id) => this.findByStateKey(id)?.state);
   readonly waits = new JobWaits((id) => this.done.get(id) !== undefined);
 
   readonly workers = new WorkerPool((id) => this.isIsolated(id));
@@ -110,9 +110,15 @@ export class QueueIndex {
     );
   }
 
+  /** The jobs that can start as soon as a worker is available. */
+  get ready(): ReadyJobs {
+    this.groups.refresh();
+    return this.readyJobs;
+  }
+
   /** Pairs the first waiting job with the least loaded worker, if it can start there. Ignores the rate limit. */
   get nextAssignment(): Assignment | undefined {
-    const job = this.pending.waiting.first;
+    const job = this.ready.inOrder.first;
     const worker = this.workers.leastLoaded;
     if (job === undefined || worker === undefined || this.isPaused) return undefined;
     const { total } = this.concurrency;
@@ -139,10 +145,10 @@ export class QueueIndex {
    * The order of the lookups below then decides.
    */
   findJob(id: string): IndexedJob | undefined {
-    return this.findByStateKey(id) ?? this.groups.memberOf(id);
+    return this.findByStateKey(id) ?? this.groups.jobOf(id);
   }
 
-  /** Like `findJob()`, but does not find a blocked job. */
+  /** Like `findJob()`, but does not find a blocked or an admitted job. */
   findByStateKey(id: string): IndexedJob | undefined {
     return this.running.get(id) ?? this.pending.get(id) ?? this.suspended.get(id) ?? this.endOf(id);
   }
@@ -152,9 +158,9 @@ export class QueueIndex {
     return this.failed.get(id) ?? this.done.get(id);
   }
 
-  /** True if no job is waiting at this position. */
+  /** True if there is no key under `ready/` with this position. */
   isPositionFree(position: QueuePosition): boolean {
-    return this.pending.waiting.get({ state: 'waiting', position }) === undefined;
+    return this.readyJobs.get({ state: 'waiting', position }) === undefined;
   }
 
   /** True if the job is done, and is no longer retained to deduplicate its id. */
@@ -181,7 +187,7 @@ export class QueueIndex {
       this.running.get(id),
       this.suspended.get(id),
       this.failed.get(id),
-      this.groups.memberOf(id),
+      this.groups.jobOf(id),
     ];
     return [
       ...this.extras.keysOf(id),
@@ -219,7 +225,11 @@ export class QueueIndex {
         this.waits.onDoneChanged(rest);
         return this.extras.update(rest, { hasDone: record !== null });
       case 'group':
-        return this.groups.set(rest, record && parseGroupMember(rest, valueOf(record)));
+        return this.groups.set(
+          rest,
+          record && parseGroupMember(rest, valueOf(record)),
+          record === null ? 0 : modRevisionOf(record),
+        );
       case 'parent': {
         const link = parseValue(record, parseParent);
         if (link === null) this.waits.parents.delete(rest);

@@ -11,7 +11,7 @@ export interface QueueStatistics {
   readonly jobs: Omit<QueueSummary, 'name'>;
   readonly outcomes: Readonly<JobOutcomeCounts>;
   readonly isPaused: boolean;
-  /** The revision since which the oldest job under `ready/` has been there. Null if there is no such job. */
+  /** The revision since which the oldest job that can start has been ready. Null if there is no such job. */
   readonly oldestReady: Revision | null;
   /** When the first job under `later/` became due. Null if none is due. */
   readonly overdueSinceMs: number | null;
@@ -33,7 +33,7 @@ export function queueStatistics(table: QueueTable, wallMs: number): QueueStatist
       jobs,
       outcomes: { ...(byQueue.get(queue.name) ?? NO_OUTCOMES) },
       isPaused: queue.isPaused,
-      oldestReady: queue.pending.oldestReady,
+      oldestReady: queue.ready.oldestRevision,
       overdueSinceMs: delayed !== undefined && isDue(delayed, wallMs) ? dueMsOf(delayed) : null,
     };
   });

@@ -49,7 +49,7 @@ export class QueueTimers {
     const hasTimers =
       pending.delayed.size + done.size + nextRuns.size + workers.lost.size + groups.size > 0 ||
       !waits.isEmpty;
-    if (hasTimers || (pending.waiting.size > 0 && workers.size > 0)) this.changed.add(queue);
+    if (hasTimers || (pending.size > 0 && workers.size > 0)) this.changed.add(queue);
     else {
       this.changed.delete(queue);
       this.dueMs.delete(queue);

@@ -32,12 +32,12 @@ export function isListed(queue: QueueIndex): boolean {
 }
 
 export function summaryOf(queue: QueueIndex, wallMs: number): QueueSummary {
-  const { waiting, delayed } = queue.pending;
+  const { delayed } = queue.pending;
   // The timers promote these jobs in a moment, except those of 0.3.0 clients, which may stay under `later/`.
   const due = delayed.countWhile((job) => isDue(job, wallMs));
   return {
     name: fromKeyString(queue.name),
-    waiting: waiting.size + due + queue.groups.blocked.size,
+    waiting: queue.ready.inOrder.size + due + queue.groups.blocked.size,
     delayed: delayed.size - due,
     running: queue.running.size,
     suspended: queue.suspended.size,

@@ -13,7 +13,7 @@
  *     failed/ID      {"error":…,"failedMs":…,"place":SEQUENCE,"order":POSITION,"startMs":…}
  *     done/ID        {"untilMs":…,"keepMs":…,"endMs":…,"startMs":…,"result":…}
  *     suspended/ID   {"place":SEQUENCE,"order":POSITION}
- *     group/ID       {"group":…,"place":SEQUENCE,"order":POSITION,"dueMs":…}
+ *     group/ID       {"group":…,"place":SEQUENCE,"order":POSITION,"dueMs":…,"ready":SEQUENCE}
  *     crashes/ID     {"count":2,"excused":2,"isolatedAttempt":3}, see crashes.ts
  *     schedule/ID    {"cron":…,"timeZone":…} or {"everyMs":…}, with `nextMs` and the options of its jobs
  */
@@ -32,7 +32,7 @@ import {
 } from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
 import { FieldScanner } from './field-scanner.js';
-import type { BlockedJob, DoneJob, FailedJob, RunningJob, SuspendedJob } from './indexed-job.js';
+import type { DoneJob, FailedJob, GroupMember, RunningJob, SuspendedJob } from './indexed-job.js';
 import type { PendingKey } from './job-lists.js';
 import { isLabel, toKeyString } from './queue-keys.js';
 import { parsePosition, type QueuePosition } from './queue-position.js';
@@ -112,13 +112,16 @@ export function parseSuspended(id: string, value: Uint8Array): SuspendedJob {
   return { state: 'suspended', id, position: positionIn(parseJsonFields(value)) ?? FIRST_POSITION };
 }
 
-/** Parses `group/ID`. The job is blocked only while it has no other state key. */
-export function parseGroupMember(id: string, value: Uint8Array): BlockedJob | null {
+export function parseGroupMember(id: string, value: Uint8Array): GroupMember | null {
   const fields = parseJsonFields(value);
   const group = groupIn(fields);
   const position = positionIn(fields);
   if (group === null || position === null) return null;
-  return { state: 'blocked', id, group, position, dueMs: asNonNegativeInteger(fields['dueMs']) ?? 0 };
+  // A larger number could not be stored in `ready`, so the job would be admitted again and again.
+  if (position.sequence > Number.MAX_SAFE_INTEGER) return null;
+  const ready = asNonNegativeInteger(fields['ready']);
+  const readyPosition = ready === undefined ? null : { rank: position.rank, sequence: BigInt(ready) };
+  return { id, group, position, dueMs: asNonNegativeInteger(fields['dueMs']) ?? 0, readyPosition };
 }
 
 /** Returns the field `group` as a key string, or null if it is not a valid name. */

@@ -106,5 +106,5 @@ export function isTooLarge({ data }: Enqueue): boolean {
 function isCoalescedWhilePaused(queue: QueueIndex, id: string, lastMs: number | undefined): boolean {
   if (!queue.isPaused) return false;
   const state = queue.findJob(toKeyString(scheduledJobId(id, lastMs ?? 0)))?.state;
-  return state === 'waiting' || state === 'blocked';
+  return state === 'waiting' || state === 'admitted' || state === 'blocked';
 }

@@ -49,7 +49,15 @@ export class SortedSet<Item extends Key, Key = Item> implements Iterable<Item> {
   }
 
   delete(key: Key): void {
-    if (this.size === 0) return;
+    const firstChunk = this.chunks[0];
+    if (firstChunk === undefined) return;
+    // Most items leave in order. `shift()` need not move the others, unlike `splice()`.
+    if (firstChunk[0] === key) {
+      firstChunk.shift();
+      this.size -= 1;
+      if (firstChunk.length === 0) this.chunks.shift();
+      return;
+    }
     const isBefore = (item: Item): boolean => this.compare(item, key) < 0;
     const chunkIndex = this.chunkIndex(isBefore);
     const chunk = this.chunks[chunkIndex];

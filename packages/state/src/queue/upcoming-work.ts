@@ -16,7 +16,7 @@ export interface BusyWorker {
 }
 
 export function* busyWorkersOf(queue: QueueIndex): Generator<BusyWorker> {
-  const hasWaitingJobs = queue.pending.waiting.size > 0 && !queue.isPaused;
+  const hasWaitingJobs = queue.ready.inOrder.size > 0 && !queue.isPaused;
   for (const { name: worker, jobs, isOffline, startedThrough } of queue.workers.values()) {
     if (isOffline && hasWaitingJobs) yield { queue: queue.name, worker, activity: 'offline', claim: 0 };
     for (const { claim } of jobs.values()) {

@@ -27,7 +27,7 @@ test('a group keeps its order through a backoff, a lost worker and a restart', a
   t.same(await jobKeys(), []);
 });
 
-test('groups take turns', async (t) => {
+test('groups are served round-robin', async (t) => {
   const { commit, ids } = await startQueues(1);
   await commit(...['a1', 'a2', 'a3', 'a4', 'b1', 'b2', 'c1'].map((id) => add(id)));
   const order: string[] = [];
@@ -67,7 +67,7 @@ test('the limits apply in total and per group', async (t) => {
 });
 
 test('the timers admit the jobs that exceed the budget of a revision, and listings page through blocked jobs', async (t) => {
-  const { commit, page, advance, jobKeys } = await startQueues(0);
+  const { commit, page, advance, addWorker } = await startQueues(0);
   for (const half of [0, 1])
     await commit(...Array.from({ length: 1_000 }, (_, i) => add(`a${1_000 * half + i}`)));
   const listed: string[] = [];
@@ -82,7 +82,53 @@ test('the timers admit the jobs that exceed the budget of a revision, and listin
   );
   await commit(...limit({ perGroup: 5_000 }));
   t.equal(await advance(0), 1);
-  t.equal((await jobKeys()).filter((key) => key.startsWith('q/ready/')).length, 2_000);
+  t.equal(await advance(0), 0);
+  await addWorker('q', 1_000);
+  t.match(page({ of: 'one', name: 'a999' }).jobs, [{ state: 'running' }]);
+});
+
+test('a job that waits for its first worker has two keys, and keeps its place among jobs without a group', async (t) => {
+  const { cluster, commit, ids, jobKeys, addWorker } = await startQueues(0);
+  const plain = (id: string) => op.enqueue('q', null, { id });
+  await commit(plain('p1'), add('a1'), add('a2'), plain('p2'), add('b1', { priority: 1 }));
+  t.same(
+    (await jobKeys()).filter((key) => !key.includes('/job/')).map((key) => key.replace(/0{15}/, '')),
+    ['q/group/a1', 'q/group/a2', 'q/group/b1', 'q/ready/1', 'q/ready/4'],
+  );
+  await cluster.reload();
+  t.same(ids('waiting'), ['b1', 'p1', 'a1', 'p2', 'a2']);
+  await addWorker('q', 3);
+  t.same(
+    [ids('running'), ids('waiting')],
+    [
+      ['b1', 'p1', 'a1'],
+      ['p2', 'a2'],
+    ],
+  );
+});
+
+test('jobs that a client has written with the same position are each listed and dispatched once', async (t) => {
+  const { commit, ids, page, advance, addWorker } = await startQueues(0);
+  const written = (id: string, fields: object) => [
+    op.put(`kvd/queue/q/job/${id}`, '{"data":null}'),
+    op.put(`kvd/queue/q/group/${id}`, JSON.stringify({ group: id, place: 1, ...fields })),
+  ];
+  await commit(
+    op.enqueue('q', null, { id: 'z' }),
+    ...written('b', { ready: 1 }),
+    ...written('a', { ready: 1 }),
+  );
+  await commit(...written('huge', { order: '+999994-9999999999999999' }), ...written('c', { ready: 1e16 }));
+  const listed: string[] = [];
+  for (let name: string | null = ''; name !== null && listed.length < 10; ) {
+    const { jobs, next } = page({ of: 'waiting', name, limit: 1 });
+    listed.push(...jobs.map(({ id }) => id));
+    name = next;
+  }
+  t.same(listed, ['z', 'a', 'b', 'c']);
+  await addWorker('q', 10);
+  t.same([ids('running'), ids('waiting')], [['a', 'b', 'c', 'z'], []]);
+  t.equal(await advance(0), 0, 'the timers have no work left');
 });
 
 test('a grouped job is refused if its record is too large, or the cluster is too old', async (t) => {
@@ -92,13 +138,17 @@ test('a grouped job is refused if its record is too large, or the cluster is too
   t.match(await (await startQueues(1, JOBS_VERSION)).commit(add('a1')), [{ type: 'error' }]);
 });
 
-test('a job for which no position is free fails, and does not evict another job forever', async (t) => {
+test('a delayed job for which no position is free fails, and does not evict another job forever', async (t) => {
   const { commit, ids, advance } = await startQueues();
   await commit(op.put('kvd/queue/q/paused', ''), add('a1'), add('a2'), add('b1'), add('b2'));
   const member = (id: string, place: number) =>
-    op.put(`kvd/queue/q/group/${id}`, JSON.stringify({ group: id, place }));
-  // These jobs occupy every number that the allocator tries after 4.
-  await commit(member('x', 5), ...Array.from({ length: 53 }, (_, i) => member(`x${i}`, 5 + 2 ** i)));
+    op.put(`kvd/queue/q/group/${id}`, JSON.stringify({ group: id, place, dueMs: 9e15 }));
+  // These jobs occupy the job's own number, and every number that the allocator tries after 4.
+  await commit(
+    member('w', 1),
+    member('x', 5),
+    ...Array.from({ length: 53 }, (_, i) => member(`x${i}`, 5 + 2 ** i)),
+  );
   await commit(op.put('kvd/queue/q/job/c', '{"data":null}'), member('c', 1));
   await advance(0);
   t.same(ids('failed'), ['c']);
