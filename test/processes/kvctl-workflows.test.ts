@@ -2,7 +2,7 @@
 /* oxlint-disable unicorn/no-thenable -- the `then` of a transaction in JSON is a list, which nobody awaits */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { op } from '@kvd/client';
+import { op, restoreWith } from '@kvd/client';
 import { TXN_OPERATIONS_MAX } from '@kvd/protocol';
 import t from 'tap';
 import { runCli } from '../../packages/kvctl/src/cli/run-cli.js';
@@ -12,6 +12,7 @@ import { Output } from '../../packages/kvctl/src/io/output.js';
 import { parseJobRequests } from '../../packages/kvctl/src/program/job-requests.js';
 import { kvdBin, startCluster } from '../support/cluster.js';
 import { startDaemonCluster } from '../support/daemon-cluster.js';
+import { until } from '../support/kvd-process.js';
 import { releasedProgram } from '../support/released.js';
 
 t.setTimeout(200_000);
@@ -166,6 +167,36 @@ t.test('copying keys of groups in several transactions is reported', async (t) =
   t.match(await overHttp({ revision: large, plan: true }), warning);
   t.notMatch(await overHttp({ revision: small, plan: true }), warning);
   t.match(await overHttp({ revision: large }), warning);
+});
+
+t.test('grouped jobs that are copied while a worker is connected all run, in order', async (t) => {
+  const prefix = 'kvd/queue/refilled/';
+  const queue = kv.queue<number>('refilled', { group: 'g' });
+  // The ids sort in the reverse order of the jobs. With the fillers, a restore has one part before the jobs' data.
+  for (const [i, id] of ['c', 'b', 'a'].entries()) await queue.add(i, { id });
+  const dump = (await kvctl(`dump ${prefix}`)).slice('0 '.length);
+  const file = path.join(t.testdir({ 'dump.jsonl': dump }), 'dump.jsonl');
+  const fillers = Array.from({ length: TXN_OPERATIONS_MAX }, (_, i) => op.put(`${prefix}h/${i}`, ''));
+  const { revision } = await kv
+    .txn()
+    .then(...fillers)
+    .commit();
+  await kv.txn().then(op.deletePrefix(prefix)).commit();
+
+  const seen: number[] = [];
+  const worker = queue.work(async (job) => {
+    await job.finish();
+    seen.push(job.data);
+  });
+  t.teardown(() => worker.close());
+  await until(async () => (await kv.count({ prefix: `${prefix}worker/` })) === 1, 'the worker');
+  t.match(await kvctl('load', file), /^0 /);
+  await until(() => seen.length === 3, 'the loaded jobs');
+  // Otherwise the restore would delete the worker's keys.
+  const isSkipped = (key: Uint8Array): boolean => /\/(worker|started)\//.test(Buffer.from(key).toString());
+  await restoreWith(kv, { prefix, revision, inParts: true }, { isSkipped });
+  await until(() => seen.length === 6, 'the restored jobs');
+  t.strictSame(seen, [0, 1, 2, 0, 1, 2]);
 });
 
 const released = releasedProgram('3929776');

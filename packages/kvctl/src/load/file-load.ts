@@ -3,10 +3,11 @@
  * for the user: how ambiguous input was interpreted, and which entries were skipped. `npm start` uses it for the sample
  * data.
  */
-import type { KvdClient } from '@kvd/client';
+import type { KvdClient, PutOptions } from '@kvd/client';
 import {
   checkKey,
   checkValue,
+  DeferredGroupKeys,
   isLinkedJobKey,
   KvdError,
   LINKED_KEYS_WARNING,
@@ -38,6 +39,8 @@ interface LoadOptions extends ReadOptions {
   /** The --reason that the history of the keys records with each put. Unrelated to the notes for the user. */
   readonly note?: { readonly reason?: string };
 }
+
+type Put = readonly [entry: LoadEntry, options: PutOptions];
 
 export class FileLoad {
   /** The number of entries stored. */
@@ -95,6 +98,7 @@ export class FileLoad {
     const puts = new PutWindow(client);
     // The first entry that could not be parsed. The reader yields three kinds of item: bad entries, notes and entries.
     let parseFailure: PutWindow['failure'] = null;
+    const groupKeys = new DeferredGroupKeys<Put>();
     try {
       const keepsLineEnds = true;
       const utf8Text = openText(file, onBytes, new TextNormalizer(keepsLineEnds));
@@ -112,10 +116,15 @@ export class FileLoad {
           this.checkDuplicate(key, line);
           if (isLinkedJobKey(key)) this.linkedJobKeys.add(key);
           const lifetime = defined({ lease: item.isLeased ? lease : undefined, expiresMs: item.expiresMs });
-          await puts.put({ ...item, key }, { ...reasonOption, ...lifetime });
+          const put: Put = [
+            { ...item, key },
+            { ...reasonOption, ...lifetime },
+          ];
+          if (!groupKeys.defer(key, item.value, put)) await puts.put(...put);
         }
         if ((puts.failure ?? parseFailure) !== null) break;
       }
+      await putLast(puts, groupKeys.inOrder());
     } finally {
       await puts.idle();
       this.loaded = puts.stored;
@@ -139,12 +148,12 @@ export class FileLoad {
   }
 
   /** Throws the error, after adding the line number and how to resume the load to its message. */
-  private throwWithAdvice({ line, error }: NonNullable<PutWindow['failure']>): never {
+  private throwWithAdvice({ line, error, resumeLine = line }: NonNullable<PutWindow['failure']>): never {
     const storedText = this.loaded === 1 ? '1 entry is' : `${this.loaded} entries are`;
     const advice =
       this.loaded === 0
         ? 'Nothing is stored.'
-        : `${storedText} stored; fix the line, then resume with: ${this.commandLine} --from-line ${line}`;
+        : `${storedText} stored; fix the line, then resume with: ${this.commandLine} --from-line ${resumeLine}`;
     if (error instanceof Error)
       error.message = `${nameOf(this.file)}: line ${line}: ${error.message}. ${advice}`;
     throw error;
@@ -177,6 +186,15 @@ export class FileLoad {
     if (earlierLine !== undefined || this.lineByKey.size < KEYS_REMEMBERED_MAX)
       this.lineByKey.set(keyString, line);
   }
+}
+
+/** Stores the deferred entries after all others. If any put has failed, the load must resume at the first of them. */
+async function putLast(puts: PutWindow, deferred: readonly Put[]): Promise<void> {
+  await puts.idle();
+  for (const put of deferred) await puts.put(...put);
+  await puts.idle();
+  if (puts.failure === null) return;
+  puts.failure.resumeLine = deferred.reduce((first, [{ line }]) => Math.min(first, line), puts.failure.line);
 }
 
 function errorOf({ problem, code }: BadEntry): Error {

@@ -16,6 +16,7 @@ import { KvdError } from '../errors.js';
 import { bytesField, entryJson, type JsonFields } from '../json/entry-json.js';
 import { REQUEST_BYTES_MAX, TXN_OPERATIONS_MAX } from '../limits.js';
 import type { TxnOperation } from '../operations/operations.js';
+import { DeferredGroupKeys } from '../queue/linked-keys.js';
 
 /** The past and current entries, in bytewise key order. */
 export interface RestoreSource {
@@ -87,7 +88,8 @@ export async function* restoreParts(
   let partBytes = 0;
   let totalBytes = 0;
   let isTooLarge = false;
-  for await (const keyToRestore of keysToRestore(source, counts)) {
+  const changes = keysToRestore(source, counts);
+  for await (const keyToRestore of inParts ? withGroupKeysLast(changes) : changes) {
     // The key appears twice: in the condition and in the operation.
     const changeBytes = 2 * keyToRestore.key.length + (keyToRestore.past?.value.length ?? 0) + OVERHEAD_BYTES;
     totalBytes += changeBytes;
@@ -103,6 +105,15 @@ export async function* restoreParts(
   }
   if (isTooLarge) throw tooLarge(counts, totalBytes);
   if (keys.length > 0 || !inParts) yield partOf(keys);
+}
+
+async function* withGroupKeysLast(
+  changes: AsyncIterable<KeyToRestore>,
+): AsyncGenerator<KeyToRestore, void, void> {
+  const groupKeys = new DeferredGroupKeys<KeyToRestore>();
+  for await (const change of changes)
+    if (change.past === null || !groupKeys.defer(change.key, change.past.value, change)) yield change;
+  yield* groupKeys.inOrder();
 }
 
 function tooLarge({ put, deleted }: RestoreCounts, bytes: number): KvdError {
