@@ -3,7 +3,7 @@
  *
  * The counts come from `GET /v1/queues`, which requires cluster version 7. Below it, the keys are counted: the
  * number of waiting jobs, for example, is the number of keys below `kvd/queue/NAME/ready/`. That would be wrong from
- * version 7 on, where a job that is blocked by its group has no such key.
+ * version 7 on, where a job of a group has no such key until it has run.
  */
 import { type Bytes, bytesOf, percentEncode, readBytesField, textOf } from '../api/bytes.js';
 import { call, callJson, isApiError } from '../api/call.js';

@@ -5,6 +5,7 @@ import {
   concurrencyLimitsOf,
   type GroupMember,
   groupValueOf,
+  memberOf,
   membersOf,
   placeOf,
   stateOf,
@@ -30,6 +31,14 @@ export function admitBlockedJobs(draft: QueueDraft, queue: string, wallMs: numbe
       draft.put(groupKey, groupValueOf(job.group, job.order, 0, ready));
     }
   }
+}
+
+/** If `key` is a `failed/ID` or a `done/ID`, removes `ready` from the job's `group/ID`. */
+export function revokeAdmission(draft: QueueDraft, key: string): void {
+  const [, queue = '', id] = /^(kvd\/queue\/[^/]+\/)(?:failed|done)\/(.+)$/s.exec(key) ?? [];
+  const member = id === undefined ? null : memberOf(draft, queue, id);
+  if (member === null || member.readyOrder === null) return;
+  draft.put(`${queue}group/${id}`, groupValueOf(member.group, member.order, member.dueMs));
 }
 
 /** The admitted jobs that have no state key, each with the ORDER at which it waits. */

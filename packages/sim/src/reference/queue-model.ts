@@ -19,7 +19,7 @@
  */
 import { STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import { digits, NUMBER_DIGITS, utf8 } from './entries.js';
-import { admitBlockedJobs, admittedJobs } from './group-model.js';
+import { admitBlockedJobs, admittedJobs, revokeAdmission } from './group-model.js';
 import {
   compareText,
   concurrencyLimitsOf,
@@ -101,7 +101,10 @@ export class QueueModel {
       waits.releaseChildren(jobKey);
       this.deleteJobKeys(jobKey, newKeys);
     }
-    for (const { key, after } of this.commandEvents) if (after === null) this.deleteJobKeys(key);
+    for (const { key, after } of this.commandEvents) {
+      if (after === null) this.deleteJobKeys(key);
+      else if (hasStrictQueues) revokeAdmission(draft, key);
+    }
     if (hasStrictQueues) waits.settle(dueQueues);
     for (const queue of dueQueues) this.processDueTimers(queue);
     if (hasStrictQueues) for (const queue of queuesToProcess()) admitBlockedJobs(draft, queue, wallMs);

@@ -99,10 +99,11 @@ export class JobDispatcher {
   ): readonly KeyRecordChange[] {
     const draft = new RevisionDraft(this.keySpace, this.queues, changes);
 
-    // 1. Clean up after the jobs that the command replaced or deleted.
+    // 1. Clean up after the jobs that the command replaced, deleted or ended.
     for (const [jobKey, newKeys] of replaced ?? []) this.cleanUpJob(draft, jobKey, newKeys);
     for (const { key, after } of changes) {
       if (after === null) this.cleanUpJob(draft, key);
+      else this.revokeAdmission(draft, key);
     }
 
     // 2. End waits. This comes before finished jobs expire, so that their parents and children see how they ended.
@@ -168,6 +169,22 @@ export class JobDispatcher {
     if (this.queues.isStrict && queue.workers.get(running.worker)?.isRegistered !== true) return;
     // Rewriting the worker's key wakes its long poll, which then lists the jobs that it still has.
     draft.touch(keyIn(queue, `worker/${running.worker}`));
+  }
+
+  /**
+   * If `key` is a `failed/ID` or a `done/ID`, removes `ready` from the job's `group/ID`. Rule J1: the job has given up its
+   * slot, so it has to be blocked, and not admitted, if a client deletes that key directly.
+   */
+  private revokeAdmission(draft: RevisionDraft, key: string): void {
+    const queueKey = parseQueueKey(key);
+    if (queueKey?.kind !== 'failed' && queueKey?.kind !== 'done') return;
+    const member = this.queues.get(queueKey.queue)?.groups.memberOf(queueKey.rest);
+    if (member === undefined || member.readyPosition === null) return;
+    const { id, group, position, dueMs } = member;
+    draft.put(
+      `${prefixOf(queueKey.queue)}group/${id}`,
+      groupValue({ group, position, dueMs, readyPosition: null }),
+    );
   }
 
   /** Moves the delayed jobs that are due to the waiting list. */

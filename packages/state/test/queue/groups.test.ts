@@ -48,6 +48,15 @@ test('a failed job lets its group continue, and when retried runs next but not a
   t.same(ids('running'), ['a1']);
 });
 
+test('a job that has ended is blocked again if a client deletes its state key', async (t) => {
+  const { commit, ids } = await startQueues();
+  await commit(add('a1'), add('a2'), add('a3'));
+  await commit(op.moveJob('q', 'a1', 'failed'));
+  await commit(op.moveJob('q', 'a2', 'done', { value: 1 }));
+  await commit(op.deletePrefix('kvd/queue/q/failed/'), op.deletePrefix('kvd/queue/q/done/'));
+  t.same([ids('running'), ids('waiting')], [['a3'], ['a1', 'a2']]);
+});
+
 test('a delayed job holds back its group, until it is due or is run now', async (t) => {
   const { commit, ids, advance } = await startQueues();
   await commit(add('a1'), add('a2', { delayMs: 100 }), add('a3', { delayMs: 500 }));
