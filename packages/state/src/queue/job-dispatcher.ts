@@ -18,29 +18,21 @@
  * POSITION is the job's place in the queue order. `tries/ID` counts the job's attempts that have ended.
  * `queues.isStrict` is false in clusters older than STRICT_QUEUES_VERSION, which must behave as release 0.4.0 does.
  */
-import { DEFAULT_JOB_ATTEMPTS, CLUSTER_VERSION } from '@kvd/protocol';
+import { DEFAULT_JOB_ATTEMPTS } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
 import { compareText } from '@kvd/storage';
-import type { QuotaOwner } from '../auth/quota-owner.js';
 import type { JournalTable } from '../journal/journal-table.js';
 import { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { KeySpace } from '../kv/key-space.js';
 import type { KeyRecordChange } from '../kv/kv-record.js';
 import { afterCrash } from './crashes.js';
-import { freePosition } from './free-position.js';
-import {
-  type BlockedJob,
-  type DelayedJob,
-  isDue,
-  type RunningJob,
-  stateKeyOf,
-  type SuspendedJob,
-} from './indexed-job.js';
-import { groupValue } from './job-changes.js';
+import { freePosition, STATE_MACHINE_OWNER } from './free-position.js';
+import { GroupAdmitter } from './group-admitter.js';
+import { type DelayedJob, isDue, type RunningJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
 import { AT_ONCE } from './job-waits.js';
 import type { QueueIndex } from './queue-index.js';
-import { fromKeyString, keyIn, parseQueueKey, prefixOf } from './queue-keys.js';
-import { positionFields, type QueuePosition } from './queue-position.js';
+import { keyIn, parseQueueKey } from './queue-keys.js';
+import { positionFields } from './queue-position.js';
 import type { QueueTable } from './queue-table.js';
 import { remainingJobStarts, withJobStarts } from './rate-limit.js';
 import { parseAttempts } from './records.js';
@@ -55,15 +47,6 @@ export const MOVES_MAX = 1_024;
  * job above this size is not read, and the default is assumed.
  */
 const READ_JOB_BYTES_MAX = 64 * 1024;
-/**
- * A requeued job needs a new sequence number if its old position is occupied. That number is allocated in the name of
- * the state machine itself, not of a client.
- */
-const STATE_MACHINE_OWNER: QuotaOwner = { owner: '', isReplica: true, clusterVersion: CLUSTER_VERSION };
-
-/** The error of a job that cannot be admitted. It is replicated, so the text must never change. */
-const NO_FREE_POSITION =
-  'the queue has no free position for this job, because its keys were written directly';
 
 /** The jobs whose ids a transaction has reused. Maps each key `job/ID` to the other keys of the new job. */
 export type ReplacedJobs = ReadonlyMap<string, ReadonlySet<string>>;
@@ -78,6 +61,7 @@ export interface DispatchTriggers {
 export class JobDispatcher {
   /** What is left of MOVES_MAX in the current revision. */
   private movesLeft = 0;
+  private readonly admitter: GroupAdmitter;
   private readonly waitResolver: WaitResolver;
 
   constructor(
@@ -85,6 +69,7 @@ export class JobDispatcher {
     private readonly journals: JournalTable,
     private readonly queues: QueueTable,
   ) {
+    this.admitter = new GroupAdmitter(journals, queues);
     this.waitResolver = new WaitResolver(queues.links, this);
   }
 
@@ -103,7 +88,7 @@ export class JobDispatcher {
     for (const [jobKey, newKeys] of replaced ?? []) this.cleanUpJob(draft, jobKey, newKeys);
     for (const { key, after } of changes) {
       if (after === null) this.cleanUpJob(draft, key);
-      else this.revokeAdmission(draft, key);
+      else this.admitter.revokeIfEnded(draft, key);
     }
 
     // 2. End waits. This comes before finished jobs expire, so that their parents and children see how they ended.
@@ -171,22 +156,6 @@ export class JobDispatcher {
     draft.touch(keyIn(queue, `worker/${running.worker}`));
   }
 
-  /**
-   * If `key` is a `failed/ID` or a `done/ID`, removes `ready` from the job's `group/ID`. Rule J1: the job has given up its
-   * slot, so it has to be blocked, and not admitted, if a client deletes that key directly.
-   */
-  private revokeAdmission(draft: RevisionDraft, key: string): void {
-    const queueKey = parseQueueKey(key);
-    if (queueKey?.kind !== 'failed' && queueKey?.kind !== 'done') return;
-    const member = this.queues.get(queueKey.queue)?.groups.memberOf(queueKey.rest);
-    if (member === undefined || member.readyPosition === null) return;
-    const { id, group, position, dueMs } = member;
-    draft.put(
-      `${prefixOf(queueKey.queue)}group/${id}`,
-      groupValue({ group, position, dueMs, readyPosition: null }),
-    );
-  }
-
   /** Moves the delayed jobs that are due to the waiting list. */
   private promoteDelayedJobs(draft: RevisionDraft, queue: QueueIndex, wallMs: number): void {
     for (;;) {
@@ -240,57 +209,8 @@ export class JobDispatcher {
     for (;;) {
       const job = queue.nextToAdmit;
       if (job === undefined || !this.tryConsumeMove()) return;
-      if (job.dueMs > wallMs) this.admitAsDelayed(draft, queue, job, wallMs);
-      else {
-        const readyPosition = this.positionOnAdmission(draft, queue, job, () => true);
-        const { group, position } = job;
-        draft.put(keyIn(queue, stateKeyOf(job)), groupValue({ group, position, dueMs: 0, readyPosition }));
-      }
+      this.admitter.admit(draft, queue, job, wallMs);
     }
-  }
-
-  private admitAsDelayed(draft: RevisionDraft, queue: QueueIndex, job: BlockedJob, wallMs: number): void {
-    const delayedAt = (position: QueuePosition): DelayedJob => ({
-      state: 'delayed',
-      id: job.id,
-      position,
-      dueMs: BigInt(job.dueMs),
-    });
-    const isFree = (position: QueuePosition): boolean =>
-      queue.pending.delayed.get(delayedAt(position)) === undefined;
-    const position = this.positionOnAdmission(draft, queue, job, isFree);
-    if (isFree(position))
-      draft.put(keyIn(queue, stateKeyOf(delayedAt(position))), Buffer.from(job.id, 'latin1'));
-    else {
-      // Taking another job's position would block that job, and the two would evict each other forever.
-      const failure = { error: NO_FREE_POSITION, failedMs: wallMs, ...positionFields(job.position) };
-      draft.put(keyIn(queue, `failed/${job.id}`), JSON.stringify(failure));
-    }
-  }
-
-  /**
-   * Rule J2: a job that had to wait for its group joins the end of the queue, so that the groups are served round-robin.
-   * A job that is admitted as soon as it is added, or retried, keeps its own position. So does one for which no sequence
-   * number can be allocated, which only keys that a client has written directly can cause.
-   */
-  private positionOnAdmission(
-    draft: RevisionDraft,
-    queue: QueueIndex,
-    job: BlockedJob,
-    isFree: (position: QueuePosition) => boolean,
-  ): QueuePosition {
-    const { position } = job;
-    if (draft.hasChanged(keyIn(queue, stateKeyOf(job))) && isFree(position)) return position;
-    const positionAt = (sequence: number): QueuePosition => ({
-      rank: position.rank,
-      sequence: BigInt(sequence),
-    });
-    const sequenceNumbers = new SequenceAllocator(this.journals, STATE_MACHINE_OWNER);
-    const sequence = sequenceNumbers.next(fromKeyString(prefixOf(queue.name)), (each) =>
-      isFree(positionAt(each)),
-    );
-    sequenceNumbers.commit(0);
-    return typeof sequence === 'number' ? positionAt(sequence) : position;
   }
 
   /** Requeues the jobs of workers whose lease has ended. BullMQ calls these stalled jobs. */
