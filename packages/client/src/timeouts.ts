@@ -3,7 +3,7 @@
 /** The longest delay that a timer supports. */
 export const TIMER_MS_MAX = 2 ** 31 - 1;
 
-/** Resolves with true as soon as `work` has settled, or with false after `timeoutMs`. The work is not cancelled. */
+/** Resolves with true as soon as `work` has settled, or with false after `timeoutMs`. The work is not canceled. */
 export async function settlesWithin(work: Promise<unknown>, timeoutMs: number): Promise<boolean> {
   let timer: NodeJS.Timeout | undefined;
   const timedOut = new Promise<boolean>((resolve) => {

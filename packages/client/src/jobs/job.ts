@@ -144,7 +144,7 @@ export class Job<Data = unknown> {
   }
 
   /**
-   * Fires when the job was cancelled, the attempt timed out, another worker may have taken the job over, or the worker
+   * Fires when the job was canceled, the attempt timed out, another worker may have taken the job over, or the worker
    * has stopped waiting for it.
    */
   get signal(): AbortSignal {

@@ -255,7 +255,7 @@ export class Queue<Data = unknown> {
    * Waits for the job to finish, and resolves with its handler's return value. The result is available for at least a
    * minute.
    *
-   * @throws KvdError KVD_JOB_FAILED: its last attempt failed, with that error as the message; or it was cancelled.
+   * @throws KvdError KVD_JOB_FAILED: its last attempt failed, with that error as the message; or it was canceled.
    *   KVD_NOT_FOUND: no job has this id, or its outcome is no longer retained. KVD_TIMEOUT: it did not finish in time.
    */
   async result(id: string, options: ResultOptions = {}): Promise<unknown> {

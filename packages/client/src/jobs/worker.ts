@@ -382,7 +382,7 @@ export class Worker<Data = unknown> {
       });
   }
 
-  /** Fetches a job that was too large to be delivered in a batch. Returns undefined if it was cancelled. */
+  /** Fetches a job that was too large to be delivered in a batch. Returns undefined if it was canceled. */
   private async fetchJob(
     { id, claim }: AssignedJob,
     { signal }: WorkerSession,
