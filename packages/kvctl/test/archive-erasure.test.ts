@@ -58,8 +58,14 @@ async function archiveUntil(t: Test, followed: Followed, cutThrough: number, las
   const stop = new AbortController();
   const events: string[] = [];
   const outstandingAt: string[] = [];
+  // The first maintenance begins together with the base snapshot, and ends after it.
+  const maintainArchive: typeof recovery.maintainArchive = async (...given) => {
+    const lastSlot = await recovery.maintainArchive(...given);
+    await until(async () => events.includes('base') || events.includes(lastEvent), 'the base snapshot');
+    return lastSlot;
+  };
   const follower: ArchiveFollower = await ArchiveFollower.open(
-    recovery,
+    { ...recovery, maintainArchive },
     new recovery.ArchiveDirectory(followed.folder.path),
     {
       endpoints: [address],

@@ -351,8 +351,10 @@ export class ArchiveFollower {
     const { keepMs, report } = this.#options;
     try {
       const { savedThrough: lastSlotWritten } = this.#log;
+      const base = this.#base;
       const lastSlotOnDisk = await this.#recovery.maintainArchive(this.#directory, keepMs);
-      if (lastSlotOnDisk < lastSlotWritten && this.#base !== null) {
+      // A base snapshot that was finished in the meantime may have been missing from the listing of the directory.
+      if (lastSlotOnDisk < lastSlotWritten && base !== null && base === this.#base) {
         this.#forgetBase();
         await report(
           'missing',
