@@ -68,6 +68,7 @@ const SEEDS: readonly (readonly [number, number | null, string | null])[] = [
   [2, null, 'leaders-take-turns'],
   [5, null, null],
   [5000000011, null, null],
+  [6165305101, null, null],
 ];
 
 t.test('the seeds that once found a bug now run without a violation', async (t) => {

@@ -94,8 +94,9 @@ export class ClusterVersionManager {
     const hasToken = request.type === 'mutate' && token !== NO_TOKEN;
     const requiredWithToken = hasToken ? Math.max(required, TOKENS_VERSION) : required;
     // The fast path: most requests need no particular cluster version.
-    if (requiredWithToken === 0 || !history.isBootstrapped || requiredWithToken <= this.current)
-      return PASSED;
+    if (requiredWithToken === 0 || requiredWithToken <= this.current) return PASSED;
+    // A new cluster gets its version with its first configuration, which the first leader has yet to get chosen.
+    if (!history.isBootstrapped) return isLeading ? UNDECIDED : PASSED;
     if (isLeading && !isEstablished) return UNDECIDED;
     if (isLeading && isFinalization(request)) return PASSED;
     if (required <= this.current || (!isLeading && this.isSupportedBy(leader, required))) return PASSED;

@@ -203,8 +203,9 @@ function readMember(reader: MsgpackReader): Member {
 }
 
 function writeConfiguration(out: MsgpackWriter, configuration: Configuration): void {
-  // A placement requires a cluster version above 0.
   const { level = 0, placement } = configuration;
+  // No replica could decode this, so it must not reach a log.
+  if (level === 0 && placement !== undefined) throw new Error('a placement requires a cluster version');
   out.array(plainConfiguration.width + (level === 0 ? 0 : 1) + (placement === undefined ? 0 : 1));
   plainConfiguration.write(out, configuration);
   if (level > 0) out.uint(level);
