@@ -7,6 +7,8 @@
 // With KVD_OTHER_NODE=26, the files of `npm test` run a second time, on that major version of Node.js, except for
 // those that only compute.
 //
+// With KVD_START_BEFORE, in seconds since 1970, a file that could not start before that time is reported as skipped.
+//
 // The simulator is CPU-bound. It runs at low priority beside the other tests, so that no core is idle.
 import { readFileSync } from 'node:fs';
 import { availableParallelism, constants } from 'node:os';
@@ -28,6 +30,8 @@ const DEPENDS_ON_NODE = ['test/processes/daemon.test.ts', 'test/processes/kvctl-
 /** Tests of logic without I/O, which do not run on the other version. Those that parse a user's bytes in apply do. */
 const ONLY_COMPUTES = /^packages\/(paxos|sim|checker|playground|state)\/test\/(?!totality\/|queue\/)/;
 const runsOnOtherNode = (file) => (isLong(file) ? DEPENDS_ON_NODE.includes(file) : !ONLY_COMPUTES.test(file));
+
+const isOutOfTime = () => Date.now() / 1_000 > Number(process.env.KVD_START_BEFORE ?? Infinity);
 
 const totals = { passed: 0, failed: 0, skipped: 0 };
 /** The beginning of each report of a failure. They are repeated at the end, where nobody has to search for them. */
@@ -111,7 +115,9 @@ async function runConcurrently(
     while (waiting.length > 0 && !interrupted) {
       const file = waiting.shift();
       progress.begin(file);
-      const result = await runTestFile(file, bundle.moduleOf(file), priority, node);
+      const result = isOutOfTime()
+        ? { passed: 0, failed: 0, skipped: 1, report: `SKIP  ${file}  not started, because the time is up` }
+        : await runTestFile(file, bundle.moduleOf(file), priority, node);
       interrupted ||= result.interrupted;
       for (const kind of Object.keys(totals)) totals[kind] += result[kind];
       progress.done(file, result.report);

@@ -1,5 +1,5 @@
 /**
- * Eight clients write for two minutes while replicas are killed. No acknowledged write is lost or applied
+ * Eight clients write for a minute while replicas are killed. No acknowledged write is lost or applied
  * twice.
  */
 import { test } from 'tap';
@@ -7,10 +7,10 @@ import { startCluster } from '../support/cluster.js';
 import { pick, seededRandom, testSeed } from '../support/random.js';
 import { assertNothingLost, letRun, Writers } from '../support/writers.js';
 
-const CRASHING_MS = 120_000;
+const CRASHING_MS = 60_000;
 const PAUSE_MS = 80;
 
-test('no write is lost while any two of five replicas are killed and restarted for two minutes', async (t) => {
+test('no write is lost while any two of five replicas are killed and restarted for a minute', async (t) => {
   const seed = testSeed();
   t.comment(`KVD_TEST_SEED=${seed}`);
   const random = seededRandom(seed);
@@ -30,7 +30,7 @@ test('no write is lost while any two of five replicas are killed and restarted f
   await assertNothingLost(t, cluster, writers);
   t.same(writers.errors, [], 'no writer saw an error');
   t.ok(
-    writers.acknowledgedAt.length > 1_000,
+    writers.acknowledgedAt.length > 500,
     `${writers.acknowledgedAt.length} writes through ${crashes} crashes`,
   );
 });

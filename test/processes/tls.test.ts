@@ -10,10 +10,13 @@ import { connect, type KvdClient, tlsFor, type TlsOptions } from '@kvd/client';
 import { type Test, test } from 'tap';
 import { type CertificateFiles, TestAuthority, tlsFlags } from '../support/certificates.js';
 import { kvctlBin, root, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
+import { letRun } from '../support/writers.js';
 
 const TIMEOUT_MS = 60_000;
 /** On a busy machine the links between replicas break now and then. */
 const JOIN_MS = 180_000;
+/** Without a pause, the load would take the CPU time that the restarting replicas need. */
+const PAUSE_MS = 80;
 const HOSTS = ['127.0.0.1', 'localhost'];
 
 interface Answer {
@@ -84,6 +87,7 @@ class Load {
         await this.client.add('count', 1);
         await this.client.get('count');
         this.done += 1;
+        await letRun(PAUSE_MS);
       } catch (error) {
         this.errors.push(error);
         return;

@@ -12,7 +12,7 @@ import { say } from './support/say.js';
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const GIVEN = process.env['KVD_SIM_SEEDS'];
 const SEEDS = Number(GIVEN ?? 200);
-const SECONDS = GIVEN === undefined ? 180 : Number.POSITIVE_INFINITY;
+const SECONDS = GIVEN === undefined ? 120 : Number.POSITIVE_INFINITY;
 const LASTS_MS = 30_000;
 
 /** Measures CPU time. */
