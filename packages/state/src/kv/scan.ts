@@ -69,10 +69,27 @@ function* scanPage(
     isPlainCount(request, model.keySpace.writeBack.layers()) && !expired?.mayHideAt(revision)
       ? yield* countPage(model, keyStringRangeOf(request), revision, countPageKeysMax)
       : null;
-  if (counted === null)
-    return pageOf(yield* findRecords(model, request, revision, expired), request, revision);
+  if (counted === null) return yield* firstNonEmptyPage(model, request, revision, expired);
   const { count, next } = counted;
   return { type: 'page', entries: [], count, next: next === null ? null : keyBytes(next), revision };
+}
+
+/**
+ * Earlier versions that have expired or were erased are dropped after their page has been filled. If that leaves nothing,
+ * the scan continues, because only the last page may be empty.
+ */
+function* firstNonEmptyPage(
+  model: StateModel,
+  request: ScanRequest,
+  revision: Revision,
+  expired?: ExpiryFilter,
+): Coroutine<ScanPage> {
+  let remaining = request;
+  for (;;) {
+    const page = pageOf(yield* findRecords(model, remaining, revision, expired), remaining, revision);
+    if (page.count > 0 || page.next === null || request.revision === 0) return page;
+    remaining = request.reverse ? { ...request, to: page.next } : { ...request, from: page.next };
+  }
 }
 
 /** Finds the records of the next keys as of `revision`, which must be readable. */
