@@ -26,6 +26,12 @@ t.test('a client at a follower’s site', async (t) => {
   const readUntilAt = async (kv: KvdClient, network: ClientNetwork, id: number): Promise<void> => {
     for (await kv.get('a', STALE); network.lastId !== id; await kv.get('a', STALE)) await sleep(10);
   };
+  // The near replica forwards the client's writes until the handshake with the leader has completed.
+  const writeUntilAtLeader = (kv: KvdClient, network: ClientNetwork): Promise<true> =>
+    cluster.waitFor('a write that is sent to the leader', async () => {
+      await kv.put('a', 'before');
+      return network.lastId === leader || undefined;
+    });
 
   await t.test('is welcomed without a round trip for its hello', async (t) => {
     const headers = { [EXTENDED_WELCOME_HEADER]: '1' };
@@ -48,9 +54,10 @@ t.test('a client at a follower’s site', async (t) => {
     await kv.get('a');
     const mirror = await kv.mirror({ prefix: 'a' });
     t.same(new Set([...network.requests.map(({ id }) => id), ...network.watched]), new Set([near]));
+    await writeUntilAtLeader(kv, network);
     for (let i = 0; i < 5; i++) {
       await kv.put('a', String(i));
-      if (i === 4) t.equal(network.lastId, leader);
+      t.equal(network.lastId, leader);
       t.equal((await kv.get('a', i % 2 === 0 ? {} : { maxStalenessMs: 5_000 }))?.text(), String(i));
       t.equal(network.lastId, near);
     }
@@ -68,8 +75,7 @@ t.test('a client at a follower’s site', async (t) => {
   await t.test('keeps reading while the leader’s site is lost, and without any leader', async (t) => {
     const network = await ClientNetwork.start(t, cluster.endpoints, roundTripsMs);
     const kv = await network.connect([near]);
-    do await kv.put('a', 'before');
-    while (network.lastId !== leader);
+    await writeUntilAtLeader(kv, network);
     await kv.get('a', STALE);
     network.requests.length = 0;
     cluster.pause(leader);
