@@ -46,7 +46,7 @@ function processesIn(directory: string): number {
 }
 
 t.test('systems that are not installed are reported and skipped, and only kvd is measured', async (t) => {
-  const short = ['--rounds', '1', '--seconds', '1', '--warm-up', '0'];
+  const short = ['--rounds', '1', '--seconds', '2', '--warm-up', '0'];
   const { code, stdout, stderr } = await run(t, ['peers', '--only', 'put', ...short, '-o', 'json']);
   t.equal(code, 0, stderr);
   const result = JSON.parse(stdout) as PeersReport;
@@ -76,7 +76,8 @@ t.test('systems that are not installed are reported and skipped, and only kvd is
 });
 
 t.test('sequential puts are reported cold and warm, with their CPU time', async (t) => {
-  const args = ['peers', '--only', 'kvd,sequential', '--rounds', '1', '--cold-puts', '50', '-o', 'json'];
+  // Linux counts CPU time in ticks of 10 ms, so each phase must use many ticks even on a fast machine.
+  const args = ['peers', '--only', 'kvd,sequential', '--rounds', '1', '--cold-puts', '200', '-o', 'json'];
   const { code, stdout, stderr } = await run(t, args);
   t.equal(code, 0, stderr);
   const { tables, skipped } = JSON.parse(stdout) as PeersReport;

@@ -106,10 +106,15 @@ t.test('one replica', async (t) => {
       await journal.append('1');
       const end = new AbortController();
       const seen: number[] = [];
-      const [bySignal, byClose] = [
-        all(kv.journal('followed').read({ follow: true, signal: end.signal })),
-        all(other.journal('followed').read({ from: 3, follow: true })),
-      ];
+      const bySignal: number[] = [];
+      const byClose: number[] = [];
+      const collect = async (entries: AsyncIterable<{ index: number }>, indexes: number[]) => {
+        for await (const { index } of entries) indexes.push(index);
+      };
+      const ended = Promise.all([
+        collect(kv.journal('followed').read({ follow: true, signal: end.signal }), bySignal),
+        collect(other.journal('followed').read({ from: 3, follow: true }), byClose),
+      ]);
       for await (const { index } of journal.read({ from: 1, follow: true })) {
         seen.push(index);
         if (index < 5) await journal.append('more');
@@ -118,17 +123,12 @@ t.test('one replica', async (t) => {
       t.same(seen, [1, 2, 3, 4, 5]);
       const last = kv.journal('followed').read({ from: 5, follow: true });
       t.match(await last.next(), { value: { index: 5 } });
-      await sleep(100);
+      await cluster.waitFor('both readers', () => (bySignal.includes(5) && byClose.includes(5)) || undefined);
       end.abort();
       await other.close();
-      t.same(
-        (await bySignal).map(({ index }) => index),
-        [1, 2, 3, 4, 5],
-      );
-      t.same(
-        (await byClose).map(({ index }) => index),
-        [3, 4, 5],
-      );
+      await ended;
+      t.same(bySignal, [1, 2, 3, 4, 5]);
+      t.same(byClose, [3, 4, 5]);
       await last.return();
     },
   );

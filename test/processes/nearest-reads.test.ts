@@ -49,7 +49,9 @@ t.test('a client at a follower’s site', async (t) => {
   });
 
   await t.test('reads, watches and mirrors locally from the start, and sees its own writes', async (t) => {
-    const network = await ClientNetwork.start(t, cluster.endpoints, roundTripsMs);
+    // The near replica must win the race of the handshakes even if its process stalls.
+    const longRoundTripsMs = roundTripsMs.map((ms) => ms && ms + 200);
+    const network = await ClientNetwork.start(t, cluster.endpoints, longRoundTripsMs);
     const kv = await network.connect([other, leader, near], STALE);
     await kv.get('a');
     const mirror = await kv.mirror({ prefix: 'a' });
