@@ -8,8 +8,11 @@ import { EXTENDED_SEEDS_FROM } from './generate-sites.js';
 import { drawWorkflows } from './generate-workflows.js';
 import type { OperationKind, Plan, PlannedOperation } from './plan.js';
 
-/** Once the faults have ended, every erasure must be complete within this time. */
-export const ERASURE_DEADLINE_MS = 60_000;
+/**
+ * Once the faults have ended, every erasure must be complete within this time, on the slowest clock. Most of it is for
+ * a replica that keeps its log for the receiver of a snapshot, until it gives up on one that has crashed.
+ */
+const ERASURE_DEADLINE_MS = 60_000;
 /** Weighted lists, in which each kind appears in proportion to its probability. */
 const ERASING_KINDS = ['erase', 'erase', 'erase-stored-result', 'erase-job', 'erase-journal-entry'] as const;
 const HISTORICAL_KINDS = ['get-past', 'scan-past', 'history', 'audit'] as const;
@@ -36,9 +39,10 @@ function withWorkflows(random: Random, plan: Plan): Plan {
 }
 
 /** The settings that every run with erasures needs. */
-export function erasureSettings({ endMs, faultsEndMs }: Plan): Partial<Plan> {
+export function erasureSettings({ endMs, faultsEndMs, clockRates }: Plan): Partial<Plan> {
+  const deadlineMs = faultsEndMs + ERASURE_DEADLINE_MS / Math.min(1, ...clockRates);
   // In slow motion, a single tick takes seconds, and the run's own deadline is the later one.
-  return { hasErasures: true, endMs: Math.max(endMs, faultsEndMs + ERASURE_DEADLINE_MS) };
+  return { hasErasures: true, endMs: Math.max(endMs, deadlineMs) };
 }
 
 /** Draws erasures, a watcher, and reads of the past. */

@@ -45,7 +45,8 @@ function during(
  * that only a purge truncates them.
  */
 function erasingWhileDown(drawn: Plan): Plan {
-  const plan = { ...drawn, ...defaultTiming(drawn), ...erasureSettings(drawn) };
+  const timed = { ...drawn, ...defaultTiming(drawn) };
+  const plan = { ...timed, ...erasureSettings(timed) };
   const operations = [
     ...during(plan, 1000, DOWN_FROM_MS - 500, 'put', 16),
     ...during(plan, DOWN_FROM_MS + 1000, DOWN_FROM_MS + 2000, 'erase', 3),
