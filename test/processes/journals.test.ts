@@ -1,5 +1,4 @@
 /** Journals on real replicas: through the client, kvctl and HTTP, and while leaders are killed and paused. */
-import { setTimeout as sleep } from 'node:timers/promises';
 import { compare, type KvdClient, KvdError, op } from '@kvd/client';
 import t, { type Test } from 'tap';
 import { jsonLines, kvctlBin, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
