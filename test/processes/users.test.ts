@@ -5,6 +5,7 @@
 import { Agent, request } from 'node:http';
 import { test, type Test } from 'tap';
 import { kvctlBin, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
+import { withWrongSignature } from '../support/forged-token.js';
 import { until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
 
@@ -104,7 +105,7 @@ async function logins(t: Test, users: Users): Promise<void> {
     t.equal((await users.put(id, 'app/1', app)).code, undefined, `replica ${id} knows the login`);
     t.match(await users.put(id, 'other', app), { code: 7, message: 'etcdserver: permission denied' });
   }
-  t.match(await users.put(one, 'app/1', `${app.slice(0, -2)}AA`), INVALID_TOKEN, 'a proof that was changed');
+  t.match(await users.put(one, 'app/1', withWrongSignature(app)), INVALID_TOKEN, 'a wrong signature');
   t.match(await users.put(one, 'app/1', 'anything'), INVALID_TOKEN, 'clients then log in again');
 
   const leader = await users.cluster.leader();

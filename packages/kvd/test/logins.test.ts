@@ -1,6 +1,7 @@
 /** Tests logins at several replicas that share a state. */
 import { decodeCommand, type Password, type Request, type Response, tokenIdOf } from '@kvd/protocol';
 import { test } from 'tap';
+import { withWrongSignature } from '../../../test/support/forged-token.js';
 import { verifyLoginToken } from '../src/auth/login-tokens.js';
 import { LoginManager, type LoginState } from '../src/auth/logins.js';
 
@@ -42,7 +43,7 @@ test('a login token is valid at every replica, and cannot be forged from the sta
   const second = await other.logIn('ann', 'secret', sender);
   t.equal(state.loginKeys.length, 64, 'each signs with a key of its own');
   t.equal(await one.idOf(second ?? ''), state.password.login);
-  const changed = `${proof?.slice(0, -3)}AAA`;
+  const changed = withWrongSignature(proof ?? '');
   t.equal(await other.idOf(changed), tokenIdOf(changed), 'the id of nobody');
   t.equal(
     verifyLoginToken(proof ?? '', state.loginKeys.subarray(32)),
