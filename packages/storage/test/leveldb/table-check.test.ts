@@ -208,21 +208,20 @@ test('killing a process during compaction causes no corruption', async (t) => {
       await new Promise((resolve) => store.batch(ops, resolve));
     }`;
   let leftovers = 0;
-  for (let round = 0; round < 5; round += 1) {
+  // A busy machine needs more rounds to write enough tables for a compaction.
+  for (let round = 0; round < 5 || liveTables(directory).size <= 5; round += 1) {
     const child = spawn(process.execPath, ['--input-type=module', '-e', script], {
       stdio: ['ignore', 'pipe', 'inherit'],
     });
     await once(child.stdout, 'data');
     await sleep(200 + Math.random() * 200);
-    // The check also passes while the database is open.
-    await checkTables(directory);
+    await t.resolves(checkTables(directory), 'the check also passes while the database is open');
     child.kill('SIGKILL');
     await once(child, 'exit');
-    await checkTables(directory);
+    await t.resolves(checkTables(directory), 'the tables are intact after the kill');
     const live = liveTables(directory);
     leftovers += tablesOf(directory).filter((name) => !live.has(name)).length;
   }
-  t.ok(liveTables(directory).size > 5);
   t.comment(`${leftovers} tables were left over`);
 });
 
