@@ -9,7 +9,8 @@
 //
 // With KVD_START_BEFORE, in seconds since 1970, a file that could not start before that time is reported as skipped.
 //
-// The simulator is CPU-bound. It runs at low priority beside the other tests, so that no core is idle.
+// The simulator and the long tests of damaged disks have no deadlines. They run at low priority beside the other tests,
+// so that no core is idle.
 import { readFileSync } from 'node:fs';
 import { availableParallelism, constants } from 'node:os';
 import path from 'node:path';
@@ -22,9 +23,13 @@ import { isIn, isLong, LONG, testFiles } from './lib/suites.mjs';
 const isSimulated = (file) => file.startsWith('test/sim/');
 /** Tests that inject faults and assert on how long recovery takes. They run alone. */
 const isTimed = (file) => file.startsWith('test/cluster/');
+/** The longest timed file. It runs last, so that a run that is short of time has started all the others. */
+const LONGEST_TIMED = 'test/cluster/drills-planted.test.ts';
+/** Long tests that only compute and use the disk. They have no timeouts that a lack of CPU time could trigger. */
+const isOffline = (file) => isLong(file) && /^packages\/(checker|directory|recovery)\//.test(file);
 /** The slowest files. They start first, so that the others fill the gaps at the end. */
 const isSlow = (file) => file.startsWith('test/') && !isSimulated(file) && !isTimed(file);
-const isQuick = (file) => !isSimulated(file) && !isTimed(file) && !isSlow(file);
+const isQuick = (file) => !isSimulated(file) && !isTimed(file) && !isSlow(file) && !isOffline(file);
 /** Long files that also run on the other version of Node.js, because signals and terminals differ between versions. */
 const DEPENDS_ON_NODE = ['test/processes/daemon.test.ts', 'test/processes/kvctl-data.test.ts'];
 /** Tests of logic without I/O, which do not run on the other version. Those that parse a user's bytes in apply do. */
@@ -85,10 +90,16 @@ async function runAll(files) {
   // A long file runs whole clusters. With less than a core for it, leaders change for lack of processor time.
   // The other files wait for a third of their time, so four of them keep two cores busy.
   const jobs = files.some(isLong) ? Math.min(3, availableParallelism()) : 4;
+  const timed = files
+    .filter(isTimed)
+    .sort((a, b) => Number(a === LONGEST_TIMED) - Number(b === LONGEST_TIMED));
+  const offline = runConcurrently(files.filter(isOffline), 1, constants.priority.PRIORITY_BELOW_NORMAL);
   const others = async () => {
     await runConcurrently([...files.filter(isSlow), ...files.filter(isQuick)], jobs);
     if (again.length > 0) await runAgain(again, jobs, major);
-    await runConcurrently(files.filter(isTimed), 1);
+    // Their disk writes would delay the syncs of the timed tests.
+    await offline;
+    await runConcurrently(timed, 1);
   };
   await Promise.all([runConcurrently(simulated, 2, constants.priority.PRIORITY_LOW), others()]);
   progress.end();
