@@ -269,7 +269,8 @@ export abstract class StateQueries {
 
   /** Returns the queues and schedules whose timers are due, for the leader to propose. `isWanted` filters schedules. */
   dueQueueWork(now: ClockReading, isWanted: ScheduleFilter = () => true): DueQueueWork {
-    return this.model.queues.timers.nextRound(now, this.model.keySpace, isWanted);
+    const { queues, keySpace } = this.model;
+    return queues.timers.nextRound(now, keySpace, isWanted, queues.isStrict);
   }
 
   /** The first wall-clock time after `nowMs` at which a queue's timer or a key's expiry may be due, or null. */

@@ -7,7 +7,7 @@
  * Rule: the cost of one round is bounded, and queues with little work never wait for those with a lot.
  * Why: a queue with 100,000 due jobs or a huge schedule must not delay any other queue.
  */
-import { QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/protocol';
+import { JOB_DATA_BYTES_MAX, QUEUE_TIMERS_PER_COMMAND_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
 import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/replica';
 import { type KvRecord, valueLengthOf, valueOf } from '../kv/kv-record.js';
 import { dueMsOf, isDue } from './indexed-job.js';
@@ -30,6 +30,11 @@ const SCHEDULES_COST_MAX = 1_024;
 const SCHEDULE_COST = 8;
 /** Running a schedule costs SCHEDULE_COST, plus one unit for this many bytes of its stored definition and job data. */
 const BYTES_PER_COST_UNIT = 1_024;
+/**
+ * Clusters older than STRICT_QUEUES_VERSION serialize a schedule's record again at each run, which can make it up to
+ * 4.4 times as long (`1e20,` becomes 21 digits and a comma). A record of this size still fits in a value afterwards.
+ */
+const LEGACY_SCHEDULE_BYTES_MAX = VALUE_BYTES_MAX / 5;
 
 /** Reads the state's keys. `lookup()` returns the whole record. `peek()` is cheaper, but may omit a large value. */
 interface KeyReader {
@@ -58,9 +63,9 @@ export class QueueTimers {
 
   /**
    * Returns the work that the leader should propose now. Only schedules that pass `isWanted` are included. The returned
-   * queues move to the end of the round-robin order.
+   * queues move to the end of the round-robin order. `isStrict` is false in clusters older than STRICT_QUEUES_VERSION.
    */
-  nextRound(now: ClockReading, keys: KeyReader, isWanted: ScheduleFilter): DueQueueWork {
+  nextRound(now: ClockReading, keys: KeyReader, isWanted: ScheduleFilter, isStrict: boolean): DueQueueWork {
     for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));
     this.changed.clear();
     const served: QueueIndex[] = [];
@@ -71,7 +76,7 @@ export class QueueTimers {
     for (const [queue, dueMs] of this.dueMs) {
       if (dueMs > now.wallMs || !isQueueName(queue.name)) continue;
       const moveCount = hasOnlyLegacyDelayedJob(queue, keys) ? 0 : countDueMoves(queue, now);
-      const dueSchedules = findDueSchedules(queue, now.wallMs, keys, isWanted);
+      const dueSchedules = findDueSchedules(queue, now.wallMs, keys, isWanted, isStrict);
       const cost = moveCount + dueSchedules.cost;
       const isHeavy = cost > LIGHT_COST_MAX;
       if (cost === 0 || (isHeavy && hasServedHeavyQueue)) continue;
@@ -133,6 +138,7 @@ function findDueSchedules(
   wallMs: number,
   keys: KeyReader,
   isWanted: ScheduleFilter,
+  isStrict: boolean,
 ): { readonly schedules: readonly DueSchedule[]; readonly cost: number } {
   const schedules: DueSchedule[] = [];
   let cost = 0;
@@ -152,7 +158,11 @@ function findDueSchedules(
       return stored === null ? 0 : valueLengthOf(stored);
     };
     // `schedule/ID` holds the timetable and options, and `scheduled/ID` the data of the jobs.
-    const runCost = SCHEDULE_COST + (sizeOf('schedule') + sizeOf('scheduled')) / BYTES_PER_COST_UNIT;
+    const recordBytes = sizeOf('schedule');
+    const dataBytes = sizeOf('scheduled');
+    // Like release 0.4.0, an older cluster would store a value above the size limit, which no client can read.
+    if (!isStrict && (recordBytes > LEGACY_SCHEDULE_BYTES_MAX || dataBytes > JOB_DATA_BYTES_MAX)) continue;
+    const runCost = SCHEDULE_COST + (recordBytes + dataBytes) / BYTES_PER_COST_UNIT;
     if (schedules.length > 0 && cost + runCost > SCHEDULES_COST_MAX) break;
     schedules.push(schedule);
     cost += runCost;

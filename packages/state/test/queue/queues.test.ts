@@ -255,6 +255,28 @@ test('a malformed record has no effect from cluster version 7 on, even if it was
   t.equal(job('a').state, 'running');
 });
 
+test('below cluster version 7, the leader runs no schedule that would store a value above the size limit', async (t) => {
+  const { cluster, commit, tend } = await start(JOBS_VERSION);
+  const padded = `{"everyMs":1,"note":"${'x'.repeat(VALUE_BYTES_MAX - 23)}"}`;
+  // Serialized again, each of these numbers has 21 digits.
+  const expanding = `{"everyMs":1,"note":[${'1e20,'.repeat(50_000)}0]}`;
+  await commit(op.put(keys.keyOf('schedule', 'padded'), padded));
+  await commit(op.put(keys.keyOf('schedule', 'expanding'), expanding));
+  await commit(
+    op.put(keys.keyOf('schedule', 'data'), '{"everyMs":1}'),
+    op.put(keys.keyOf('scheduled', 'data'), 'x'.repeat(VALUE_BYTES_MAX)),
+  );
+  await commit(op.put(keys.keyOf('schedule', 'plain'), '{"everyMs":1}'));
+  const proposed = new Set();
+  for (let round = 0; round < 12; round += 1) for (const id of (await tend()).schedules) proposed.add(id);
+  t.same([...proposed], ['q/plain']);
+  const oversized = (await scanAll(cluster.state)).filter(({ value }) => value.length > VALUE_BYTES_MAX);
+  t.same(
+    oversized.map(({ key }) => text(key)),
+    [],
+  );
+});
+
 test('a write that the dispatcher undoes leaves no gap in the history', async (t) => {
   for (const level of [JOBS_VERSION, STRICT_QUEUES_VERSION]) {
     const { cluster, commit, addWorker } = await start(level);
