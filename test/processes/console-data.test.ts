@@ -36,7 +36,7 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     await page.getByRole('link', { name: 'pear' }).waitFor();
 
     t.match(await runShownCommand(page, / get /), { stdout: '{"price":2}\n' });
-    await page.getByRole('button', { name: 'Edit' }).click();
+    await page.getByRole('button', { name: 'Edit', exact: true }).click();
     await page.getByLabel('Value').fill('{"price":4}');
     await page.getByLabel('Reason').fill('sale');
     await page.getByRole('button', { name: 'Review changes' }).click();
@@ -45,7 +45,7 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     await page.getByText('sale', { exact: true }).waitFor();
     t.equal((await kv.get('shop/prices/apple'))?.text(), '{"price":4}');
 
-    await page.getByRole('button', { name: 'Edit' }).click();
+    await page.getByRole('button', { name: 'Edit', exact: true }).click();
     await page.getByLabel('Value').fill('{"price":5}');
     await page.getByRole('button', { name: 'Review changes' }).click();
     await kv.put('shop/prices/apple', '{"price":6}');
@@ -57,7 +57,8 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     await page.getByRole('button', { name: 'Compare with the current value' }).click();
     await page.getByText('-   "price": 6').waitFor();
     await page.getByRole('button', { name: 'Save' }).click();
-    await page.getByRole('button', { name: 'Edit' }).waitFor();
+    // Without `exact`, this would match "Keep editing", which is shown before the value is saved.
+    await page.getByRole('button', { name: 'Edit', exact: true }).waitFor();
     t.equal((await kv.get('shop/prices/apple'))?.text(), '{"price":5}');
 
     await kv.delete({ prefix: 'shop/prices/' });
@@ -97,7 +98,7 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
       await page.getByLabel('Filter keys by prefix').fill('ro');
       await page.getByRole('link', { name: 'notes' }).waitFor({ state: 'detached' });
       await page.getByRole('link', { name: /^rows/ }).click();
-      await page.getByRole('button', { name: 'Edit' }).click();
+      await page.getByRole('button', { name: 'Edit', exact: true }).click();
       await page.getByLabel('Find the part containing').fill('"row 20000"');
       const field = page.getByLabel('Value', { exact: true });
       await page.waitForFunction(`document.querySelector('textarea').value.includes('"row 20000"')`);
@@ -108,7 +109,7 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
       await page.getByRole('button', { name: 'Review changes' }).click();
       await page.getByText(/^\+ +"name": "changed"/).waitFor();
       await page.getByRole('button', { name: 'Save', exact: true }).click();
-      await page.getByRole('button', { name: 'Edit' }).waitFor();
+      await page.getByRole('button', { name: 'Edit', exact: true }).waitFor();
       t.ok(
         (await kv.get('big/rows'))?.text() ===
           JSON.stringify(rows.with(20_000, { id: 20_000, name: 'changed' })),
@@ -116,12 +117,12 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
 
       await page.goto(`http://127.0.0.1:${port}/#/data?at=big/&key=big/notes`);
       await page.getByRole('heading', { name: 'big/notes' }).waitFor();
-      await page.getByRole('button', { name: 'Edit' }).click();
+      await page.getByRole('button', { name: 'Edit', exact: true }).click();
       await field.fill('mine\nb\nc\nd\ne\n');
       await kv.put('big/notes', 'a\nb\nc\nd\ntheirs\n');
       await page.getByRole('button', { name: 'Merge both changes' }).click();
       await page.getByRole('button', { name: 'Save', exact: true }).click();
-      await page.getByRole('button', { name: 'Edit' }).waitFor();
+      await page.getByRole('button', { name: 'Edit', exact: true }).waitFor();
       t.equal((await kv.get('big/notes'))?.text(), 'mine\nb\nc\nd\ntheirs\n');
 
       await kv.delete('big/notes');
@@ -166,7 +167,7 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     await page.getByRole('button', { name: 'Log in' }).click();
     await page.getByRole('link', { name: 'apple' }).click();
     await page.getByText('"price"').first().waitFor();
-    t.equal(await page.getByRole('button', { name: 'Edit' }).count(), 0);
+    t.equal(await page.getByRole('button', { name: 'Edit', exact: true }).count(), 0);
     t.same(await page.getByRole('navigation', { name: 'Views' }).getByRole('link').allInnerTexts(), [
       'Cluster',
       'Data',
@@ -198,7 +199,7 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     await page.getByRole('link', { name: 'apple' }).click();
     await page.getByText('"price"').first().waitFor();
     await page.goto(`http://127.0.0.1:${port}/#/data?at=`);
-    await page.getByRole('link', { name: 'shop/' }).waitFor();
+    await page.locator('.rows').getByRole('link', { name: 'stock/', exact: true }).waitFor();
     t.same(await page.locator('.rows a').allInnerTexts(), ['shop/', 'stock/'], 'only what it may see');
 
     t.equal((await cluster('pause', '1')).code, 0);

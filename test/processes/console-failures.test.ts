@@ -89,7 +89,11 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
     const plain = await browser.browser()?.newContext({ serviceWorkers: 'block' });
     if (plain === undefined) throw new Error('the browser has ended');
     const page = await openConsole(plain, port, '#/data?show=new');
-    await page.getByText('New key').last().waitFor();
+    // The page can fail over only after it has learned of the other replicas.
+    await page
+      .getByRole('status')
+      .getByText(/^Replica \d is the leader\.$/)
+      .waitFor();
     t.match(await cluster('kill', '1'), { code: 0, stderr: '' });
     await page.getByRole('link', { name: 'open it there' }).click();
     await page.getByRole('heading', { name: 'New key' }).waitFor();

@@ -73,7 +73,7 @@ t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) =>
   await t.test(
     "the editor warns of invalid JSON, keeps unsaved text, and preserves the value's formatting",
     async (t) => {
-      await page.getByRole('button', { name: 'Edit' }).click();
+      await page.getByRole('button', { name: 'Edit', exact: true }).click();
       const value = page.getByLabel('Value');
       t.equal(await value.inputValue(), '{\n  "colour": "green",\n  "price": 1\n}', 'as it is shown');
       await value.fill('{\n  "colour": "green",\n  "price": 2,\n}');
@@ -102,14 +102,14 @@ t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) =>
       await page.getByText('Åsa', { exact: true }).waitFor();
       t.equal((await kv.get('shop/apple'))?.text(), '{"colour":"green","price":2}', 'in one line, as before');
       await page.reload();
-      await page.getByRole('button', { name: 'Edit' }).waitFor();
+      await page.getByRole('button', { name: 'Edit', exact: true }).waitFor();
     },
   );
 
   await t.test('a binary value is replaced by a file upload, and deleted', async (t) => {
     await kv.put('files/logo', new Uint8Array([0, 255]));
     await page.evaluate(`location.hash = '#/data?at=files/&key=files/logo'`);
-    await page.getByRole('button', { name: 'Edit' }).click();
+    await page.getByRole('button', { name: 'Edit', exact: true }).click();
     const buffer = Buffer.from([0, 254, 1]);
     await page.setViewportSize({ width: 375, height: 800 });
     t.equal(await page.evaluate('document.documentElement.scrollWidth'), 375, 'on a narrow screen');
@@ -122,7 +122,7 @@ t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) =>
     await page.getByRole('button', { name: 'Save', exact: true }).click();
     await page.getByText('written 2 times').waitFor();
     t.same((await kv.get('files/logo'))?.value, new Uint8Array(buffer));
-    await page.getByRole('button', { name: 'Edit' }).click();
+    await page.getByRole('button', { name: 'Edit', exact: true }).click();
     await page.getByRole('button', { name: 'Delete the key' }).click();
     await page.getByText('This key does not exist').waitFor();
   });

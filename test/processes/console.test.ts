@@ -248,7 +248,7 @@ t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t)
     await page.goto(
       `http://127.0.0.1:${port}/#/data?key=${encodeURIComponent('kvd/queue/mails/job/welcome')}`,
     );
-    await page.getByRole('button', { name: 'Edit' }).click();
+    await page.getByRole('button', { name: 'Edit', exact: true }).click();
     await page.getByRole('alert').getByText('This key belongs to a queue').waitFor();
     await page.close();
     await kv.close();
