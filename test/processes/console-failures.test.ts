@@ -2,11 +2,20 @@
  * The console in a real browser while replicas fail: it stays available, marks stale data, and fails over to a live
  * replica.
  */
+import type { Page } from 'playwright-core';
 import t from 'tap';
 import { NO_BROWSER } from '../support/browser.js';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
 import { pageErrors, openBrowser, openConsole } from '../support/console.js';
 import { freePorts } from '../support/ports.js';
+
+/** Waits until the page knows all members, which is when it announces the leader. Only then can it fail over. */
+function waitForMembers(page: Page): Promise<void> {
+  return page
+    .getByRole('status')
+    .getByText(/^Replica \d is the leader\.$/)
+    .waitFor();
+}
 
 t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, async (t) => {
   const dir = localClusterDirectory(t);
@@ -54,6 +63,7 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
       await page.getByRole('link', { name: 'New key' }).waitFor();
     };
     await page.evaluate('navigator.serviceWorker.ready.then(() => {})');
+    await waitForMembers(page);
     for (const [fault, cure] of [
       ['kill', 'restart'],
       ['pause', 'resume'],
@@ -73,7 +83,7 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
     'a page whose replica is partitioned fails over to one that is connected to the leader',
     async (t) => {
       const page = await openConsole(browser, port, '#/data');
-      await page.getByRole('link', { name: 'New key' }).waitFor();
+      await waitForMembers(page);
       t.match(await cluster('cut-off', '1'), { code: 0, stderr: '' });
       await page.getByRole('status').getByText('The page failed over to replica').waitFor();
       await page.getByRole('link', { name: 'Cluster' }).click();
@@ -89,11 +99,7 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
     const plain = await browser.browser()?.newContext({ serviceWorkers: 'block' });
     if (plain === undefined) throw new Error('the browser has ended');
     const page = await openConsole(plain, port, '#/data?show=new');
-    // The page can fail over only after it has learned of the other replicas.
-    await page
-      .getByRole('status')
-      .getByText(/^Replica \d is the leader\.$/)
-      .waitFor();
+    await waitForMembers(page);
     t.match(await cluster('kill', '1'), { code: 0, stderr: '' });
     await page.getByRole('link', { name: 'open it there' }).click();
     await page.getByRole('heading', { name: 'New key' }).waitFor();
