@@ -123,15 +123,26 @@ export function observeState(
   onLoaded();
 }
 
-/** Shows every chunk of the snapshots that the replica sends to the erasure checker. */
+/**
+ * Shows every chunk of the snapshots that the replica sends to the erasure checker. A reload of the state undoes the
+ * erasures that were not flushed, so a snapshot that is still being opened then begins again at the reloaded revision.
+ */
 function observeSnapshots(state: StateMachine, { replicaId }: Identity, world: CheckerContext): void {
   const openSnapshot = state.openSnapshot.bind(state);
+  const reload = state.reload.bind(state);
+  const requests = new Set<{ revision: number }>();
+  state.reload = (done) =>
+    reload((error) => {
+      for (const request of requests) request.revision = Math.min(request.revision, state.revision);
+      done(error, undefined);
+    });
   state.openSnapshot = (onOpened) => {
-    const requestedRevision = state.revision;
+    const request = { revision: state.revision };
+    requests.add(request);
     openSnapshot((openError, reader) => {
+      requests.delete(request);
       if (openError !== null) return onOpened(openError, reader);
-      // The revision is lower now if the replica has reloaded its state meanwhile.
-      const revision = Math.min(requestedRevision, state.revision);
+      const revision = Math.min(request.revision, state.revision);
       const next = reader.next.bind(reader);
       reader.next = (bytesMax, done) =>
         next(bytesMax, (error, chunk) => {
