@@ -7,10 +7,11 @@
  * Rule: the cost of one round is bounded, and queues with little work never wait for those with a lot.
  * Why: a queue with 100,000 due jobs or a huge schedule must not delay any other queue.
  */
-import { JOB_DATA_BYTES_MAX, QUEUE_TIMERS_PER_COMMAND_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { JOB_DATA_BYTES_MAX, QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/protocol';
 import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/replica';
 import { type KvRecord, valueLengthOf, valueOf } from '../kv/kv-record.js';
 import { dueMsOf, isDue } from './indexed-job.js';
+import { isSafeInOldCluster } from './malformed-records.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, isQueueName, isScheduleId, keyIn } from './queue-keys.js';
 import { remainingJobStarts } from './rate-limit.js';
@@ -30,11 +31,6 @@ const SCHEDULES_COST_MAX = 1_024;
 const SCHEDULE_COST = 8;
 /** Running a schedule costs SCHEDULE_COST, plus one unit for this many bytes of its stored definition and job data. */
 const BYTES_PER_COST_UNIT = 1_024;
-/**
- * Clusters older than STRICT_QUEUES_VERSION serialize a schedule's record again at each run, which can make it up to
- * 4.4 times as long (`1e20,` becomes 21 digits and a comma). A record of this size still fits in a value afterwards.
- */
-const LEGACY_SCHEDULE_BYTES_MAX = VALUE_BYTES_MAX / 5;
 
 /** Reads the state's keys. `lookup()` returns the whole record. `peek()` is cheaper, but may omit a large value. */
 interface KeyReader {
@@ -146,6 +142,7 @@ function findDueSchedules(
     if (atMs > wallMs) break;
     const record = queue.schedules.get(id);
     if (record === undefined || !isScheduleId(id)) continue;
+    if (!isStrict && !isSafeInOldCluster(record)) continue;
     const schedule = {
       queue: fromKeyString(queue.name),
       id: fromKeyString(id),
@@ -153,16 +150,12 @@ function findDueSchedules(
       timetable: record.timetable,
     };
     if (!isWanted(schedule)) continue;
-    const sizeOf = (kind: string): number => {
-      const stored = keys.peek(keyIn(queue, `${kind}/${id}`));
-      return stored === null ? 0 : valueLengthOf(stored);
-    };
-    // `schedule/ID` holds the timetable and options, and `scheduled/ID` the data of the jobs.
-    const recordBytes = sizeOf('schedule');
-    const dataBytes = sizeOf('scheduled');
-    // Like release 0.4.0, an older cluster would store a value above the size limit, which no client can read.
-    if (!isStrict && (recordBytes > LEGACY_SCHEDULE_BYTES_MAX || dataBytes > JOB_DATA_BYTES_MAX)) continue;
-    const runCost = SCHEDULE_COST + (recordBytes + dataBytes) / BYTES_PER_COST_UNIT;
+    // `scheduled/ID` holds the data of the schedule's jobs.
+    const data = keys.peek(keyIn(queue, `scheduled/${id}`));
+    const dataBytes = data === null ? 0 : valueLengthOf(data);
+    // Like release 0.4.0, an older cluster would store a job above the size limit, which no client can read.
+    if (!isStrict && dataBytes > JOB_DATA_BYTES_MAX) continue;
+    const runCost = SCHEDULE_COST + (record.bytes + dataBytes) / BYTES_PER_COST_UNIT;
     if (schedules.length > 0 && cost + runCost > SCHEDULES_COST_MAX) break;
     schedules.push(schedule);
     cost += runCost;

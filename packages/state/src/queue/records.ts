@@ -24,6 +24,7 @@ import {
   DEFAULT_QUEUE_CONCURRENCY,
   GROUP_NAME_BYTES_MAX,
   JOB_DELAY_MS_MAX,
+  jsonDepth,
   type QueueConcurrency,
   WORKER_CONCURRENCY_MAX,
   parseRecordJson,
@@ -45,6 +46,9 @@ export interface ScheduleRecord {
   /** The time of the latest run. */
   readonly lastMs: number | undefined;
   readonly job: ScheduledJobOptions;
+  /** The size of the stored JSON, and its levels of nesting. */
+  readonly bytes: number;
+  readonly depth: number;
 }
 
 export interface ScheduledJobOptions {
@@ -247,6 +251,8 @@ export function parseSchedule(value: Uint8Array): ScheduleRecord | null {
       group: groupIn(fields) === null ? null : (fields['group'] as string),
       maxBackoffMs: asNonNegativeInteger(fields['maxBackoffMs']) ?? null,
     },
+    bytes: value.length,
+    depth: jsonDepth(asBuffer(value).toString()) ?? 0,
   };
 }
 

@@ -248,14 +248,16 @@ test('a malformed record has no effect from cluster version 7 on, even if it was
   );
   await addWorker('w', 1);
   t.equal(job('a').state, 'waiting', '0.4.0 takes paused/ for paused');
-  t.same((await tend()).schedules, ['q/large', 'q/range']);
+  const indexedSchedules = (): string[] => [...(cluster.state.model.queues.get('q')?.schedules.keys() ?? [])];
+  t.same(indexedSchedules(), ['large', 'range']);
   await cluster.setLevel(STRICT_QUEUES_VERSION);
   await commit(op.put('other', ''));
   t.same((await tend()).schedules, []);
+  t.same(indexedSchedules(), []);
   t.equal(job('a').state, 'running');
 });
 
-test('below cluster version 7, the leader runs no schedule that would store a value above the size limit', async (t) => {
+test('below cluster version 7, the leader runs no schedule that would stop 0.4.0 or store an oversized value', async (t) => {
   const { cluster, commit, tend } = await start(JOBS_VERSION);
   const padded = `{"everyMs":1,"note":"${'x'.repeat(VALUE_BYTES_MAX - 23)}"}`;
   // Serialized again, each of these numbers has 21 digits.
@@ -265,6 +267,15 @@ test('below cluster version 7, the leader runs no schedule that would store a va
   await commit(
     op.put(keys.keyOf('schedule', 'data'), '{"everyMs":1}'),
     op.put(keys.keyOf('scheduled', 'data'), 'x'.repeat(VALUE_BYTES_MAX)),
+  );
+  // JSON.stringify() overflows the stack on this record of 10 KB.
+  const nested = `{"everyMs":1,"note":${'['.repeat(5_000)}${']'.repeat(5_000)}}`;
+  await commit(op.put(keys.keyOf('schedule', 'nested'), nested));
+  const longest = Number.MAX_SAFE_INTEGER;
+  const options = { attempts: -longest, backoffMs: -longest, attemptTimeoutMs: longest, keepMs: longest };
+  await commit(
+    op.put(keys.keyOf('schedule', 'options'), JSON.stringify({ everyMs: 1, ...options })),
+    op.put(keys.keyOf('scheduled', 'options'), '1'.repeat(JOB_DATA_BYTES_MAX)),
   );
   await commit(op.put(keys.keyOf('schedule', 'plain'), '{"everyMs":1}'));
   const proposed = new Set();
