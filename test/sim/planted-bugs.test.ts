@@ -86,6 +86,7 @@ const NEEDED: readonly (readonly [string, string])[] = [
   ['a client reads an older revision than it has seen', 'read-goes-back'],
   ['a client does not read its own writes', 'floor-ignores-writes'],
   ['an erased value returns through a snapshot', 'erased-value-in-snapshot'],
+  ['a replica that has purged receives an erased value', 'purged-value-received'],
   ['a purge cuts the log too far', 'purge-cuts-too-far'],
   ['a key is returned after it has expired', 'expired-key-returned'],
   ['a disk that waits is taken for a damaged one', 'silence-is-damage'],

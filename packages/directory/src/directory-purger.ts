@@ -3,7 +3,7 @@
  * (docs/internals/ERASURE.md, "Purging the files").
  */
 import type { Incarnation } from '@kvd/paxos';
-import type { Erasure, ErasureId } from '@kvd/protocol';
+import type { Erasure, ErasureId, Revision } from '@kvd/protocol';
 import type { Done, Purger, PurgeTarget } from '@kvd/replica';
 import { type KvState, purgeState } from '@kvd/state';
 import { asPromise, asStoreError, type OrderedLogStore, StoreError } from '@kvd/storage';
@@ -14,15 +14,17 @@ interface PurgeRecord {
   /** The record says nothing about a directory that was formatted since, even by a release that does not know it. */
   readonly incarnation: Incarnation;
   readonly erasureId: ErasureId;
+  /** The revision of that erasure. It is recorded here because the state, which also knows it, may be dropped. */
+  readonly revision: Revision;
 }
 
 /**
  * Rule: `purged` stays valid when the state is dropped or replaced.
- * Why safe: the log is truncated beyond the purged erasures, so a new state can only come from a later snapshot, which
- *   contains nothing that they erased (E2).
+ * Why safe: the log is truncated beyond the purged erasures, so a new state can only come from a snapshot, and a
+ *   snapshot that has not scrubbed them is refused before any of it is written (E4).
  */
 export class DirectoryPurger implements Purger {
-  purgedThrough: ErasureId;
+  private record: PurgeRecord;
 
   /** `state` is null for a witness. */
   constructor(
@@ -30,7 +32,15 @@ export class DirectoryPurger implements Purger {
     private readonly log: OrderedLogStore,
     private readonly state: KvState | null,
   ) {
-    this.purgedThrough = readPurgedThrough(disk, log.recovered.identity.incarnation);
+    this.record = readPurgeRecord(disk, log.recovered.identity.incarnation);
+  }
+
+  get purgedThrough(): ErasureId {
+    return this.record.erasureId;
+  }
+
+  get purgedRevision(): Revision {
+    return this.record.revision;
   }
 
   get quarantined(): readonly string[] {
@@ -48,11 +58,13 @@ export class DirectoryPurger implements Purger {
   private async purgeStores({ erasureId }: PurgeTarget): Promise<void> {
     const { log, state } = this;
     await asPromise<void>((done) => log.purge(done));
-    if (state !== null) await purgeState(state, this.unpurgedErasures(state, erasureId));
+    const erasures = state === null ? [] : this.unpurgedErasures(state, erasureId);
+    if (state !== null) await purgeState(state, erasures);
     if (erasureId <= this.purgedThrough) return;
-    const record: PurgeRecord = { incarnation: log.recovered.identity.incarnation, erasureId };
+    const revision = erasures.findLast(({ id }) => id <= erasureId)?.revision ?? this.purgedRevision;
+    const record: PurgeRecord = { ...this.record, erasureId, revision };
     this.disk.writeText('purged', `${JSON.stringify(record)}\n`);
-    this.purgedThrough = erasureId;
+    this.record = record;
   }
 
   private unpurgedErasures({ erasures }: KvState, through: ErasureId): readonly Erasure[] {
@@ -64,14 +76,14 @@ export class DirectoryPurger implements Purger {
 }
 
 /** A file that is missing or unreadable counts as 0, which only makes the replica purge again. */
-function readPurgedThrough(disk: DirectoryDisk, incarnation: Incarnation): ErasureId {
+function readPurgeRecord(disk: DirectoryDisk, incarnation: Incarnation): PurgeRecord {
+  const nothingPurged = { incarnation, erasureId: 0, revision: 0 };
   try {
     const record = JSON.parse(disk.readText('purged') ?? 'null') as PurgeRecord | null;
-    return record?.incarnation === incarnation && Number.isSafeInteger(record.erasureId)
-      ? record.erasureId
-      : 0;
+    if (record?.incarnation !== incarnation) return nothingPurged;
+    return [record.erasureId, record.revision].every(Number.isSafeInteger) ? record : nothingPurged;
   } catch (error) {
-    if (error instanceof StoreError || error instanceof SyntaxError) return 0;
+    if (error instanceof StoreError || error instanceof SyntaxError) return nothingPurged;
     throw error;
   }
 }

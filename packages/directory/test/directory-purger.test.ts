@@ -3,8 +3,8 @@ import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { LogEntry, Persist } from '@kvd/paxos';
 import type { Command } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/replica';
-import { DEFAULT_STATE_OPTIONS } from '@kvd/state';
+import { type SnapshotReader, UnscrubbedSnapshotError } from '@kvd/replica';
+import { DEFAULT_STATE_OPTIONS, StateSnapshot } from '@kvd/state';
 import { SECTOR_BYTES } from '@kvd/storage';
 import t, { type Test, test } from 'tap';
 import { findMarkers } from '../../../test/support/file-search.js';
@@ -167,6 +167,41 @@ test('a state that a snapshot replaced is purged, and one that is being installe
   for (const chunk of chunks) await call<void>((done) => installer.write(chunk, done));
   await t.rejects(purge(sender.opened), /a snapshot is being installed/);
   await Promise.all([receiver.opened.close(), sender.opened.close()]);
+});
+
+test('a snapshot that has not scrubbed a purged erasure is refused before any of it is written', async (t) => {
+  const [receiver, { opened: sender }] = [await create(t), await create(t)];
+  for (const { state } of [receiver.opened, sender]) {
+    await run(state, [put('patient/17/a', SECRET), put('patient/17/b', SECRET.padEnd(2_000))]);
+    await flush(state);
+  }
+  await eraseAndScrub(receiver.opened);
+  await purge(receiver.opened);
+  // Without its state, the receiver knows the erasure only from the file `purged`.
+  receiver.opened.markStateCorrupt('a test');
+  await receiver.opened.close();
+  const dropped = await openDirectory(receiver.path, REQUEST);
+  const receive = async (reader: SnapshotReader): Promise<void> => {
+    const installer = dropped.state.createInstaller(dropped.purger.purgedRevision);
+    for (const chunk of await readSnapshot(reader)) await call<void>((done) => installer.write(chunk, done));
+    await call<void>((done) => installer.finish(reader.slot, done));
+  };
+  const openSnapshot = (): Promise<SnapshotReader> =>
+    call<SnapshotReader>((done) => sender.state.openSnapshot(done));
+
+  const beforeErasure = await openSnapshot();
+  await run(sender.state, [ERASE]);
+  sender.state.freeze();
+  const beforeScrub = await call<SnapshotReader>((done) =>
+    sender.state.writeFrozen(() => done(null, new StateSnapshot(kept(sender.state).store, 'all'))),
+  );
+  t.equal(beforeScrub.slot, sender.state.appliedThrough, 'this snapshot has the erasure');
+  await t.rejects(receive(beforeErasure), new UnscrubbedSnapshotError());
+  await t.rejects(receive(beforeScrub), new UnscrubbedSnapshotError());
+  await receive(await openSnapshot());
+  t.equal(dropped.state.appliedThrough, sender.state.appliedThrough);
+  t.same(findMarkers(receiver.path, [SECRET]), []);
+  await Promise.all([dropped.close(), sender.close()]);
 });
 
 test('the result survives a restart and a dropped state, but not a quarantine', async (t) => {

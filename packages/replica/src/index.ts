@@ -14,3 +14,4 @@ export * from './wire/batch.js';
 export * from './wire/log-codec.js';
 export * from './wire/peer-codec.js';
 export { LEADER_HOLD_DOWN_MS } from './sites/hold-down.js';
+export { UnscrubbedSnapshotError } from './erasure/unscrubbed-snapshot-error.js';

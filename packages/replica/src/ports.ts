@@ -128,6 +128,8 @@ export interface PurgeTarget {
 export interface Purger {
   /** The target of the last purge that succeeded. It survives restarts. */
   readonly purgedThrough: ErasureId;
+  /** The revision of that erasure. 0 if there is none, and on a witness. */
+  readonly purgedRevision: Revision;
   /** The quarantined directories, relative to the data directory. They are never purged. */
   readonly quarantined: readonly string[];
   /**
@@ -276,8 +278,13 @@ export interface StateMachine {
    * applied, it waits until that has been flushed and scrubbed. (E2)
    */
   openSnapshot(done: Done<SnapshotReader>): void;
-  /** Opens a writer for a peer's snapshot. The current state stays in use until finish() replaces it. (S10) */
-  createInstaller(): SnapshotInstaller;
+  /**
+   * Opens a writer for a peer's snapshot. The current state stays in use until finish() replaces it. (S10)
+   *
+   * Unless the snapshot has scrubbed the erasures through `purgedRevision`, nothing is written, and the first write()
+   * fails with an UnscrubbedSnapshotError. (E4)
+   */
+  createInstaller(purgedRevision?: Revision): SnapshotInstaller;
   /** Drops what is in memory and reads everything from disk again, as a new process would. */
   reload(done: Done<void>): void;
   close(done: Done<void>): void;

@@ -252,6 +252,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       toTicks,
       membership,
       purgeThrough: () => this.purger.truncateThrough,
+      purgedRevision: () => this.purger.purgedRevision,
       onApplied: (entry, results) => this.loop.onApplied(entry, results),
       onSkipped: (slot) => this.loop.onSkipped(slot),
       onTrustChanged: (error) => this.loop.onTrustChanged(error),

@@ -796,9 +796,9 @@ function receiverOfNothing(): { receiver: SnapshotReceiver; asked: ReplicaId[]; 
 
 test('a peer that sends no snapshot does not increase the timeout for the next peer', (t) => {
   const { receiver, asked, aborted } = receiverOfNothing();
-  receiver.start(2);
+  receiver.start(2, 0);
   while (aborted() === 0) receiver.tick();
-  receiver.start(3);
+  receiver.start(3, 0);
   for (let tick = 0; tick < 10; tick++) receiver.tick();
   t.same(asked.slice(-2), [3, 3]);
   t.end();
@@ -806,7 +806,7 @@ test('a peer that sends no snapshot does not increase the timeout for the next p
 
 test('a snapshot transfer is aborted if the peer sends long messages but no snapshot', (t) => {
   const { receiver, aborted } = receiverOfNothing();
-  receiver.start(2);
+  receiver.start(2, 0);
   for (let tick = 0; tick < 1_000; tick++) {
     if (tick % 10 === 0) receiver.onPartialFrame(2);
     receiver.tick();

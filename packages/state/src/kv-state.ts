@@ -265,14 +265,14 @@ export class KvState extends StateQueries implements StateMachine {
     for (const retry of this.waitingSnapshots.splice(0)) retry();
   }
 
-  createInstaller(): SnapshotInstaller {
+  createInstaller(purgedRevision: Revision = 0): SnapshotInstaller {
     this.lastGeneration += 1;
     const { epoch } = this;
     const target: InstallTarget = {
       store: this.store,
       commitInstall: (head, tables, done) => this.runSerially(this.commitInstall(epoch, head, tables), done),
     };
-    return new StateInstaller(target, this.lastGeneration);
+    return new StateInstaller(target, this.lastGeneration, purgedRevision);
   }
 
   /**

@@ -9,6 +9,9 @@ export function daemonPurger(stores: Purger, spool: () => Pick<ArchiveSpool, 'pu
     get purgedThrough() {
       return stores.purgedThrough;
     },
+    get purgedRevision() {
+      return stores.purgedRevision;
+    },
     get quarantined() {
       return stores.quarantined;
     },

@@ -6,6 +6,7 @@
  * Why it matters: a rewrite removes only deleted records, and its success is reported as proof that the values are gone.
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
+import type { Revision } from '@kvd/protocol';
 import type { PurgeTarget } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { StateManager } from '../state/state-manager.js';
@@ -30,6 +31,8 @@ export class ReplicaPurger {
   /** It is finished before a later target is adopted, so that new erasures cannot postpone earlier ones forever. */
   private target: PurgeTarget | null = null;
   private isRewriting = false;
+  /** The revision of the last erasure for which this process has begun to rewrite the files. */
+  private rewritingRevision: Revision = 0;
   /** The last failure to rewrite the files, until an attempt succeeds. */
   private failure: { readonly message: string; readonly retryAtTick: number } | null = null;
   /** The snapshot that was sent last: its slot, and until when the log is kept for its receiver. */
@@ -41,6 +44,18 @@ export class ReplicaPurger {
   /** The slot through which the log should be truncated regardless of its retention, or 0. */
   get truncateThrough(): Slot {
     return this.target === null || this.isKeepingLogForSnapshot(this.target) ? 0 : this.target.slot;
+  }
+
+  /**
+   * The revision of the last erasure that is purged, or is being purged.
+   *
+   * Rule: no record of a snapshot is written unless the snapshot has scrubbed that erasure. (E4)
+   * Why it matters: the sender may lag behind. Its erased values would stay in the files even if the snapshot were then
+   *   refused or scrubbed, because no erasure is purged twice.
+   * Why safe: no rewrite begins while a snapshot is being received, so this value does not grow during a transfer.
+   */
+  get purgedRevision(): Revision {
+    return Math.max(this.deps.ports.purger?.purgedRevision ?? 0, this.rewritingRevision);
   }
 
   get status(): MessageOf<'purge-status'> {
@@ -104,6 +119,7 @@ export class ReplicaPurger {
   private rewriteFiles(target: PurgeTarget): void {
     const { ports, tracer, toTicks, isStopped } = this.deps;
     this.isRewriting = true;
+    this.rewritingRevision = ports.state.erasures.list(target.erasureId - 1, 1)[0]?.revision ?? 0;
     ports.purger?.purge(target, (error) => {
       this.isRewriting = false;
       if (isStopped()) return;

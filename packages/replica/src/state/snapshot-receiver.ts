@@ -7,6 +7,8 @@
  * the receiver, then tries another peer. Time is counted in ticks of the replica's timer.
  */
 import { type ConfigurationAt, RetransmitTimer, type ReplicaId, type Slot } from '@kvd/paxos';
+import type { Revision } from '@kvd/protocol';
+import { UnscrubbedSnapshotError } from '../erasure/unscrubbed-snapshot-error.js';
 import type { MessageOf, PeerMessage } from '../wire/peer-codec.js';
 import type { SnapshotInstaller, StateMachine } from '../ports.js';
 
@@ -44,7 +46,7 @@ export interface SnapshotReceiverHandler {
    */
   beforeInstall(slot: Slot): string;
   onInstalled(slot: Slot, configurations: readonly ConfigurationAt[]): void;
-  /** The peer has no snapshot to offer. */
+  /** The peer has no usable snapshot to offer. */
   onRefused(from: ReplicaId): void;
   /** `whileInstalling` is true if our own disk failed to store the snapshot, or the snapshot was damaged. */
   onAborted(reason: string, whileInstalling: boolean): void;
@@ -79,9 +81,10 @@ export class SnapshotReceiver {
     return this.receiving;
   }
 
-  start(from: ReplicaId): void {
+  /** The snapshot must have scrubbed the erasures through `purgedRevision`. (Rule E4 of ERASURE.md) */
+  start(from: ReplicaId, purgedRevision: Revision): void {
     if (this.receiving) return;
-    const installer = this.state.createInstaller();
+    const installer = this.state.createInstaller(purgedRevision);
     const counts = { snapshotId: 0, sequence: 0, slot: 0, silentTicks: 0, ticks: 0, bytes: 0 };
     this.receiving = { from, installer, ...counts, busy: false, installing: false };
     this.retransmitTimer = new RetransmitTimer(this.resendTicks);
@@ -155,7 +158,9 @@ export class SnapshotReceiver {
     receiving.installer.write(records, (error) => {
       if (this.receiving !== receiving) return;
       if (error) {
-        this.abort(error.message, true);
+        const isUnscrubbed = error instanceof UnscrubbedSnapshotError;
+        if (isUnscrubbed) this.handler.onRefused(receiving.from);
+        this.abort(error.message, !isUnscrubbed);
         return;
       }
       receiving.busy = false;

@@ -22,7 +22,7 @@ import {
   type Slot,
   votersOf,
 } from '@kvd/paxos';
-import { type CommandResult, KvdError } from '@kvd/protocol';
+import { type CommandResult, KvdError, type Revision } from '@kvd/protocol';
 import type { ReplicaOptions, ReplicaPorts, ReplicaStatus } from '../api.js';
 import { LogTruncator } from '../log/log-truncator.js';
 import type { LogDriver } from '../log/log-driver.js';
@@ -70,6 +70,8 @@ export interface StateManagerDependencies
   readonly membership: Pick<MembershipManager, 'heldThrough'>;
   /** The slot through which a purge wants the log truncated, or 0. */
   readonly purgeThrough: () => Slot;
+  /** The revision of the last erasure that is purged or being purged, or 0. */
+  readonly purgedRevision: () => Revision;
   /** Called after a slot was applied. */
   readonly onApplied: (entry: ChosenEntry, results: readonly CommandResult[]) => void;
   /** Called when the slots through `slot` were skipped by installing a snapshot. */
@@ -276,7 +278,7 @@ export class StateManager {
         ? (this.randomPeerWithState(preferred) ?? preferred)
         : preferred;
     this.tracer.event('info', 'snapshot-wanted', { from, appliedThrough: this.ports.state.appliedThrough });
-    this.receiver.start(from);
+    this.receiver.start(from, this.deps.purgedRevision());
   }
 
   /**

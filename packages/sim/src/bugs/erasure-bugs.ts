@@ -1,5 +1,5 @@
 /**
- * Planted bugs in erasures (rules E2 and E3 of ERASURE.md) and in keys that expire (rule X4 of EXPIRY.md).
+ * Planted bugs in erasures (rules E2 to E4 of ERASURE.md) and in keys that expire (rule X4 of EXPIRY.md).
  *
  * Each is a deliberate defect that the simulator must detect. `name` is an identifier, `title` describes the defect,
  * and `scenario` names the runs that expose it (bug.ts). The last argument of `wrap()` has the form `(original) =>
@@ -43,6 +43,14 @@ export const ERASURE_BUGS: readonly Bug[] = [
         'purgeBound',
         (purgeBound) => () => purgeBound(ports.state.durableThrough - node.history.alpha),
       );
+    },
+  },
+  {
+    name: 'purged-value-received',
+    title: 'a replica that has purged writes the snapshot of a peer that has not scrubbed the erasure',
+    scenario: 'erase-with-lagging-sender',
+    state: (state) => {
+      wrap(state, 'createInstaller', (createInstaller) => () => createInstaller(0));
     },
   },
   {

@@ -3,6 +3,7 @@
  * it may erase, and this checker searches raw bytes for the markers of erased values:
  * - E1: a replica that has applied an erasure sends no client a value that it erased.
  * - E2: neither does a snapshot that is begun afterward contain one.
+ * - E4: a replica that has purged an erasure writes no snapshot that contains one.
  * - When a replica has purged, or the cluster has recorded an erasure as complete, no record on disk contains one.
  *
  * responses.ts and the watchers check the other half of E1: everything that was not erased is still returned.
@@ -49,6 +50,21 @@ export class ErasureChecker {
           'E2',
           `replica ${replicaId} sent ${marker} in a snapshot that it began after erasure ${erasure.id}`,
         );
+  }
+
+  /** E4. Called when the replica has written the chunk to its disk. */
+  checkReceivedChunk(replicaId: number, purgedThrough: ErasureId, chunk: Uint8Array): void {
+    for (const [marker, erasure] of this.erasedValuesIn(chunk))
+      if (erasure.id <= purgedThrough)
+        throw safety(
+          'E4',
+          `replica ${replicaId} wrote ${marker} from a snapshot after it had purged erasure ${erasure.id}`,
+        );
+  }
+
+  /** The revision of an erasure, or 0 if there is none with this id. */
+  revisionOf(erasureId: ErasureId): Revision {
+    return this.versions.erasures.find(({ id }) => id === erasureId)?.revision ?? 0;
   }
 
   /** Called after every event. When the log records erasures as complete, every member's disk must be clean. */

@@ -38,7 +38,12 @@ import { VirtualDisk } from './disk.js';
 import { addressOf } from './founding.js';
 import { Inbox } from './inbox.js';
 import { requiredVersionOfFrame } from './frame-version.js';
-import { observeLog, observeState, type StorageProcess } from './observed-storage.js';
+import {
+  observeLog,
+  observeReceivedSnapshots,
+  observeState,
+  type StorageProcess,
+} from './observed-storage.js';
 import type { Urgency } from '../network/network.js';
 import { SimPurger } from './purger.js';
 import { batchesReplication, replicaOptions, startsOldRelease } from './replica-options.js';
@@ -409,6 +414,7 @@ export class Host implements NetworkNode {
     this.kvState = kvState;
     this.state = opened.state;
     observeState(this.state, opened.identity, kvState !== null, world);
+    observeReceivedSnapshots(this.state, opened.identity, this.disk, world);
     const storageGuard = this.createStorageGuard(opened);
     const options = this.createReplicaOptions(opened);
     this.dialer.set(options.initialMembers ?? options.seedPeers ?? []);

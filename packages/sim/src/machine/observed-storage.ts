@@ -124,16 +124,20 @@ export function observeState(
 }
 
 /**
- * Shows every chunk of the snapshots that the replica sends to the erasure checker. A reload of the state undoes the
- * erasures that were not flushed, so a snapshot that is still being opened then begins again at the reloaded revision.
+ * Shows every chunk of the snapshots that the replica sends to the erasure checker. A reload or an install can undo
+ * erasures, so a snapshot that is still being opened then begins again at the revision of the new state.
  */
 function observeSnapshots(state: StateMachine, { replicaId }: Identity, world: CheckerContext): void {
   const openSnapshot = state.openSnapshot.bind(state);
   const reload = state.reload.bind(state);
   const requests = new Set<{ revision: number }>();
+  const onReplaced = (): void => {
+    for (const request of requests) request.revision = Math.min(request.revision, state.revision);
+  };
+  afterInstall(state, onReplaced);
   state.reload = (done) =>
     reload((error) => {
-      for (const request of requests) request.revision = Math.min(request.revision, state.revision);
+      onReplaced();
       done(error, undefined);
     });
   state.openSnapshot = (onOpened) => {
@@ -155,11 +159,33 @@ function observeSnapshots(state: StateMachine, { replicaId }: Identity, world: C
   };
 }
 
+/** Shows every chunk of a snapshot that the replica writes to its disk to the erasure checker. */
+export function observeReceivedSnapshots(
+  state: StateMachine,
+  { replicaId, incarnation }: Identity,
+  disk: VirtualDisk,
+  world: CheckerContext,
+): void {
+  const createInstaller = state.createInstaller.bind(state);
+  state.createInstaller = (purgedRevision) => {
+    const installer = createInstaller(purgedRevision);
+    const write = installer.write.bind(installer);
+    installer.write = (chunk, done) =>
+      write(chunk, (error) => {
+        const purgedThrough = disk.purgedThrough.get(incarnation) ?? 0;
+        if (error === null)
+          world.guard(() => world.erasures.checkReceivedChunk(replicaId, purgedThrough, chunk));
+        done(error, undefined);
+      });
+    return installer;
+  };
+}
+
 /** Calls `callback` after a snapshot has replaced the state. */
 export function afterInstall(state: StateMachine, callback: (slot: Slot) => void): void {
   const createInstaller = state.createInstaller.bind(state);
-  state.createInstaller = () => {
-    const installer = createInstaller();
+  state.createInstaller = (purgedRevision) => {
+    const installer = createInstaller(purgedRevision);
     const finish = installer.finish.bind(installer);
     installer.finish = (slot, done) =>
       finish(slot, (error) => {

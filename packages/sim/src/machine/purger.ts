@@ -4,7 +4,7 @@
  * really deleted every record with an erased value. A crash interrupts it.
  */
 import type { Identity } from '@kvd/paxos';
-import type { ErasureId } from '@kvd/protocol';
+import type { ErasureId, Revision } from '@kvd/protocol';
 import type { Done, Purger, PurgeTarget } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
@@ -36,6 +36,10 @@ export class SimPurger implements Purger {
   get purgedThrough(): ErasureId {
     const { disk, identity } = this.process;
     return disk.purgedThrough.get(identity.incarnation) ?? 0;
+  }
+
+  get purgedRevision(): Revision {
+    return this.world.erasures.revisionOf(this.purgedThrough);
   }
 
   get quarantined(): readonly string[] {

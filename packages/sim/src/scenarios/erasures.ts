@@ -107,6 +107,32 @@ export const ERASURES_AND_EXPIRY: readonly Scenario[] = [
     },
   },
   {
+    name: 'erase-with-lagging-sender',
+    title: 'a replica that has purged needs a snapshot, and reaches only a peer that missed the erasures',
+    shape: erasingWhileDown,
+    faults: (random) => [
+      firstReplicaIsDown(),
+      {
+        kind: 'partition',
+        isolated: [1, 2],
+        oneWay: false,
+        isDetected: true,
+        forMs: 6000,
+        atMs: DOWN_UNTIL_MS - 100,
+      },
+      {
+        kind: 'flip-bit',
+        replica: 2,
+        part: 'state',
+        position: random.between(0, 1),
+        keepsRunning: false,
+        downMs: 200,
+        atMs: DOWN_UNTIL_MS,
+      },
+    ],
+    expect: expectErased,
+  },
+  {
     name: 'keys-expire',
     title: 'an outage outlasts the TTL, and a clock is an hour off: no key is returned late or missing early',
     replicasMin: 1,

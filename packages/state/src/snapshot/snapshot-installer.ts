@@ -8,7 +8,8 @@
  * then switches to the new generation in one step.
  */
 import type { Slot } from '@kvd/paxos';
-import type { Done, SnapshotInstaller } from '@kvd/replica';
+import type { Revision } from '@kvd/protocol';
+import { type Done, type SnapshotInstaller, UnscrubbedSnapshotError } from '@kvd/replica';
 import {
   asStoreError,
   withReaders,
@@ -51,6 +52,8 @@ export class StateInstaller implements SnapshotInstaller {
   constructor(
     private readonly target: InstallTarget,
     private readonly generation: number,
+    /** The snapshot must have scrubbed the erasures through this revision. (Rule E4 of ERASURE.md) */
+    private readonly purgedRevision: Revision,
   ) {}
 
   write(chunk: Uint8Array, done: Done<void>): void {
@@ -60,7 +63,7 @@ export class StateInstaller implements SnapshotInstaller {
       if (this.ended) throw damaged('the installation has ended');
       if (this.failure === null) for (const item of decodeChunk(chunk)) this.addItem(item, ops);
     } catch (error) {
-      this.failure = asStoreError(error);
+      this.failure = error instanceof UnscrubbedSnapshotError ? error : asStoreError(error);
     }
     if (this.failure !== null || ops.length === 0) {
       store.defer(() => done(this.failure, undefined));
@@ -129,6 +132,7 @@ export class StateInstaller implements SnapshotInstaller {
       throw damaged('the head of the snapshot is missing or repeated');
     switch (item.type) {
       case 'head':
+        if (item.head.scrubbedRevision < this.purgedRevision) throw new UnscrubbedSnapshotError();
         this.head = item.head;
         return;
       case 'record':
