@@ -24,8 +24,17 @@ async function archiveWithSecret(t: Test): Promise<Followed> {
   return followed;
 }
 
-/** Runs the archiver until it reports `lastEvent`, and returns all events. The other member is down. */
-async function archiveUntil(t: Test, followed: Followed, cutThrough: number, lastEvent: string) {
+/**
+ * Runs the archiver until it reports `lastEvent`, and returns all events. The other member is down, unless `hasPeer` is
+ * false. The first streams that may start anywhere start at `laggingSlots`, as those of a lagging replica would.
+ */
+async function archiveUntil(
+  t: Test,
+  followed: Followed,
+  cutThrough: number,
+  lastEvent: string,
+  { hasPeer = true, laggingSlots = [] as number[] } = {},
+) {
   const { state, log } = followed;
   const backup = await followed.backup(HOUR + 9);
   const down = await serve(t, (request) => request.destroy());
@@ -36,14 +45,14 @@ async function archiveUntil(t: Test, followed: Followed, cutThrough: number, las
       role: 'leader',
       ready: true,
       clusterId: CLUSTER,
-      members: [{ id: 2, address: down }],
+      members: hasPeer ? [{ id: 2, address: down }] : [],
     };
     if (pathname === '/v1/status')
       return void response.end(JSON.stringify({ ...status, cutThrough, chosenThrough: log.length }));
     response.setHeader('Content-Type', 'application/octet-stream');
     if (pathname === '/v1/snapshot') return void response.end(backup);
     const send = (item: recovery.LogItem): boolean => response.write(recovery.encodeLogItem(item));
-    const firstSlot = Number(searchParams.get('from') ?? log.length + 1);
+    const firstSlot = Number(searchParams.get('from') ?? laggingSlots.shift() ?? log.length + 1);
     const origin = { type: 'origin', clusterId: CLUSTER, replicaId: 1, version: '1' } as const;
     response.write(recovery.LOG_MAGIC);
     send({ ...origin, firstSlot });
@@ -115,6 +124,17 @@ test('an archiver whose next slot was purged neither waits for a member that is 
     (await recovery.readArchive(new recovery.ArchiveDirectory(followed.folder.path))).windows.length,
     1,
   );
+});
+
+test('after a gap, a lagging replica does not bring back the slots that the archive has purged', async (t) => {
+  const followed = await archiveWithSecret(t);
+  await followed.do(5, HOUR + 1, [erase('p/')]);
+  await archiveUntil(t, followed, 0, 'purged');
+  await followed.do(5, HOUR + 2, [put('other', '2')]);
+  const laggingSlots = [2];
+  const { events } = await archiveUntil(t, followed, 4, 'base', { hasPeer: false, laggingSlots });
+  t.same(filesWith(followed.folder.path, 'SECRET'), []);
+  t.same(events, ['gap', 'waiting', 'following', 'base']);
 });
 
 test('an erase command that was rejected costs no recovery points', async (t) => {

@@ -21,7 +21,7 @@ const SEGMENT_INTERVAL_MS_MAX = 5_000;
 const SEGMENT_BYTES = 16 * 1024 * 1024;
 
 export class LogWriter {
-  /** The next expected slot. Null if any slot is acceptable because a new recovery window begins. */
+  /** The next expected slot. Null if any slot after `savedThrough` is acceptable because a new recovery window begins. */
   nextSlot: number | null;
   /** The first slot of the current recovery window (a range of the log without gaps). */
   firstSlot: number;
@@ -71,6 +71,9 @@ export class LogWriter {
         await this.flush();
         this.#segment = new this.recovery.SegmentBuilder(decoded.bytes);
         if (this.nextSlot === null) {
+          // A lagging replica could otherwise bring back slots with erased values that the archive has purged.
+          if (item.firstSlot <= this.savedThrough)
+            throw new Error(`the replica is behind the archive: its stream starts at slot ${item.firstSlot}`);
           this.nextSlot = item.firstSlot;
           this.firstSlot = item.firstSlot;
           this.savedThrough = item.firstSlot - 1;
