@@ -43,7 +43,6 @@ t.test('killed or paused members are removed, and resumed members rejoin', async
   const ids = new Map<string, string>();
   for (const name of names) ids.set(name, await start(name));
   await until(names);
-  t.same(namesOf(await group.members()), names, 'in the order in which they joined');
 
   const [killed = '', ...paused] = pick(random, names, 3);
   for (const name of paused) children.get(name)?.kill('SIGSTOP');
@@ -63,6 +62,27 @@ t.test('killed or paused members are removed, and resumed members rejoin', async
   children.get('eve')?.stdin.end();
   await until([...awake, ...paused]);
   t.pass('a client that is closed has left its groups');
+});
+
+t.test('members are listed in the order of their latest join', async (t) => {
+  const cluster = await startCluster({ replicas: 1 });
+  t.teardown(() => cluster.close());
+  const kv = await cluster.connect();
+  t.teardown(() => kv.close());
+  const group = kv.group('g');
+  // With a short TTL, a member could expire on a busy machine and rejoin at the end of the list.
+  const join = (value: string) => group.join({ value, ttlMs: LONG_MS });
+  const first = await join('ann');
+  const others = ['eve', 'bob', 'dan', 'cleo', 'fay'];
+  for (const name of others) await join(name);
+  t.same(namesOf(await group.members()), ['ann', ...others]);
+
+  await kv.delete(`kvd/group/g/${first.id}`);
+  const members = await cluster.waitFor('the member to rejoin', async () => {
+    const current = await group.members();
+    return current.some(({ id }) => id === first.id) ? current : undefined;
+  });
+  t.same(namesOf(members), [...others, 'ann']);
 });
 
 t.test('joining and leaving', async (t) => {

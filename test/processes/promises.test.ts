@@ -68,7 +68,8 @@ test('acknowledged writes survive a crash of the leader and of all replicas, and
     'each interrupted write was applied once',
   );
 
-  const lease = await kv.lease.grant({ ttlMs: 1_000 });
+  // Long enough for the put to arrive on a busy machine.
+  const lease = await kv.lease.grant({ ttlMs: 5_000 });
   const { revision } = await kv.put('held', 'by nobody soon', { lease: lease.id });
   for await (const event of kv.watch({ key: 'held', fromRevision: revision }))
     if (event.type === 'delete') break;

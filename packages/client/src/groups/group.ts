@@ -60,7 +60,7 @@ export class Group {
     );
   }
 
-  /** All members, in the order in which they joined. */
+  /** All members, in the order in which they joined. A member that rejoins moves to the end. */
   async members(options: OperationOptions = {}): Promise<Member[]> {
     const { entries } = await this.context.reads.all(
       { prefix: this.prefix, consistency: 'linearizable' },
