@@ -8,6 +8,7 @@ import type { Done, Purger, PurgeTarget } from '@kvd/replica';
 import { type KvState, purgeState } from '@kvd/state';
 import { asPromise, asStoreError, type OrderedLogStore, StoreError } from '@kvd/storage';
 import type { DirectoryDisk } from './directory-disk.js';
+import { checksumOf } from './identity-file.js';
 
 /** The content of the file `purged`. */
 interface PurgeRecord {
@@ -63,7 +64,7 @@ export class DirectoryPurger implements Purger {
     if (erasureId <= this.purgedThrough) return;
     const revision = erasures.findLast(({ id }) => id <= erasureId)?.revision ?? this.purgedRevision;
     const record: PurgeRecord = { ...this.record, erasureId, revision };
-    this.disk.writeText('purged', `${JSON.stringify(record)}\n`);
+    this.disk.writeText('purged', `${JSON.stringify({ ...record, check: checksumOf(record) })}\n`);
     this.record = record;
   }
 
@@ -75,13 +76,17 @@ export class DirectoryPurger implements Purger {
   }
 }
 
-/** A file that is missing or unreadable counts as 0, which only makes the replica purge again. */
+/**
+ * A file that is missing or damaged counts as 0, which only makes the replica purge again. The checksum matters: an
+ * erasure id that is too high would skip purges, and a revision that is too high would refuse every snapshot.
+ */
 function readPurgeRecord(disk: DirectoryDisk, incarnation: Incarnation): PurgeRecord {
   const nothingPurged = { incarnation, erasureId: 0, revision: 0 };
   try {
-    const record = JSON.parse(disk.readText('purged') ?? 'null') as PurgeRecord | null;
-    if (record?.incarnation !== incarnation) return nothingPurged;
-    return [record.erasureId, record.revision].every(Number.isSafeInteger) ? record : nothingPurged;
+    const stored = JSON.parse(disk.readText('purged') ?? 'null') as (PurgeRecord & { check: string }) | null;
+    if (stored?.incarnation !== incarnation) return nothingPurged;
+    const { check, ...record } = stored;
+    return check === checksumOf(record) ? record : nothingPurged;
   } catch (error) {
     if (error instanceof StoreError || error instanceof SyntaxError) return nothingPurged;
     throw error;

@@ -92,6 +92,6 @@ function fieldsOf(identity: Partial<Record<Field, unknown>>): (readonly [Field, 
 }
 
 /** The checksum of all fields in order. Later formats must keep this rule, so that corruption can be detected. */
-function checksumOf(storedFields: object): string {
+export function checksumOf(storedFields: object): string {
   return crc32(JSON.stringify(storedFields)).toString(16).padStart(8, '0');
 }

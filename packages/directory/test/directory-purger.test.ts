@@ -196,8 +196,9 @@ test('a snapshot that has not scrubbed a purged erasure is refused before any of
     sender.state.writeFrozen(() => done(null, new StateSnapshot(kept(sender.state).store, 'all'))),
   );
   t.equal(beforeScrub.slot, sender.state.appliedThrough, 'this snapshot has the erasure');
-  await t.rejects(receive(beforeErasure), new UnscrubbedSnapshotError());
-  await t.rejects(receive(beforeScrub), new UnscrubbedSnapshotError());
+  const refusal = new UnscrubbedSnapshotError(0, sender.state.revision);
+  await t.rejects(receive(beforeErasure), refusal);
+  await t.rejects(receive(beforeScrub), refusal);
   await receive(await openSnapshot());
   t.equal(dropped.state.appliedThrough, sender.state.appliedThrough);
   t.same(findMarkers(receiver.path, [SECRET]), []);
@@ -224,4 +225,23 @@ test('the result survives a restart and a dropped state, but not a quarantine', 
   t.notOk(existsSync(join(path, 'purged')));
   t.same(formatted.purger.quarantined, ['set-aside/1-log-lost', 'state-dropped']);
   await formatted.close();
+});
+
+test('a record of the purge with a flipped bit is ignored', async (t) => {
+  const { path, opened } = await create(t);
+  await eraseAndScrub(opened);
+  await purge(opened);
+  const { purgedThrough, purgedRevision } = opened.purger;
+  await opened.close();
+  const file = join(path, 'purged');
+  const intact = readFileSync(file, 'utf8');
+  const readAs = async (text: string): Promise<number[]> => {
+    writeFileSync(file, text);
+    const reopened = await openDirectory(path, REQUEST);
+    await reopened.close();
+    return [reopened.purger.purgedThrough, reopened.purger.purgedRevision];
+  };
+  t.same(await readAs(intact), [purgedThrough, purgedRevision]);
+  for (const [field, value] of Object.entries({ erasureId: purgedThrough, revision: purgedRevision }))
+    t.same(await readAs(intact.replace(`"${field}":${value}`, `"${field}":${value ^ 4}`)), [0, 0], field);
 });

@@ -132,7 +132,8 @@ export class StateInstaller implements SnapshotInstaller {
       throw damaged('the head of the snapshot is missing or repeated');
     switch (item.type) {
       case 'head':
-        if (item.head.scrubbedRevision < this.purgedRevision) throw new UnscrubbedSnapshotError();
+        if (item.head.scrubbedRevision < this.purgedRevision)
+          throw new UnscrubbedSnapshotError(item.head.scrubbedRevision, this.purgedRevision);
         this.head = item.head;
         return;
       case 'record':
