@@ -113,7 +113,7 @@ export class ArchiveFollower {
     this.#options = options;
     this.#sources = new SourceSelector(options);
     this.#clusterId = clusterId;
-    this.#log = new LogWriter(recovery, directory, lastWindow, progress);
+    this.#log = new LogWriter(recovery, directory, lastWindow, progress, purger.shortenedToSlot);
     this.#base = lastWindow?.bases.at(-1) ?? null;
   }
 
@@ -222,7 +222,7 @@ export class ArchiveFollower {
     return true;
   }
 
-  /** Continues from whichever slot the next replica offers, in a new recovery window. */
+  /** Begins a new recovery window, at any slot that a replica offers after those already archived. */
   #restartLog(): void {
     this.#log.nextSlot = null;
     this.#withoutBaseSinceMs = Date.now();

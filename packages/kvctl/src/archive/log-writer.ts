@@ -50,6 +50,8 @@ export class LogWriter {
     /** The last recovery window of the archive, or null for a new archive. */
     lastWindow: RecoveryWindow | null,
     progress: ArchiveProgress | null,
+    /** The slots through this one were purged. That is known even if the archive has lost all its recovery windows. */
+    private readonly purgedThroughSlot: number,
   ) {
     this.nextSlot = lastWindow === null ? null : lastWindow.lastSlot + 1;
     this.savedThrough = lastWindow?.lastSlot ?? 0;
@@ -72,7 +74,7 @@ export class LogWriter {
         this.#segment = new this.recovery.SegmentBuilder(decoded.bytes);
         if (this.nextSlot === null) {
           // A lagging replica could otherwise bring back slots with erased values that the archive has purged.
-          if (item.firstSlot <= this.savedThrough)
+          if (item.firstSlot <= Math.max(this.savedThrough, this.purgedThroughSlot))
             throw new Error(`the replica is behind the archive: its stream starts at slot ${item.firstSlot}`);
           this.nextSlot = item.firstSlot;
           this.firstSlot = item.firstSlot;

@@ -63,6 +63,11 @@ export class ArchivePurger {
     return this.#record.purgedThrough;
   }
 
+  /** The slot before which a purge has last deleted recovery points, or 0. */
+  get shortenedToSlot(): Slot {
+    return this.#record.shortenedToSlot;
+  }
+
   get isOutstanding(): boolean {
     return isPurgeOutstanding(this.#record);
   }
