@@ -9,6 +9,7 @@ import type { Compare } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
 import { KvdError } from '../errors.js';
 import { writeJson } from '../json/json-text.js';
+import { QUEUE_RECORD_BYTES_MAX } from '../limits.js';
 import type { EnqueueOptions } from '../operations/enqueue.js';
 import type { JobState, JobTarget, MoveJobOptions } from '../operations/move-job.js';
 import { op, type TxnOperation } from '../operations/operations.js';
@@ -22,6 +23,9 @@ import {
 } from './queues.js';
 import { checkTimetable, hasScheduleEnded, scheduledJobId, type Timetable } from './schedules.js';
 import { checkOptionNames } from '../text/option-names.js';
+
+/** A queue ignores a record above the limit, and each run of a schedule adds `lastMs`, `nextMs` or `skipped` to it. */
+const SCHEDULE_BYTES_MAX = QUEUE_RECORD_BYTES_MAX - 128;
 
 /** The options of the jobs that a schedule adds. */
 export type ScheduleOptions = Omit<EnqueueOptions, 'id' | 'delayMs' | 'startMs'>;
@@ -242,6 +246,12 @@ export class QueueKeys {
       maxBackoffMs,
     };
     const definition = JSON.stringify({ ...checkTimetable(timetable, nowMs), ...jobOptions });
+    const definitionBytes = Buffer.byteLength(definition);
+    if (definitionBytes > SCHEDULE_BYTES_MAX)
+      throw new KvdError(
+        'KVD_BAD_REQUEST',
+        `the cron expression and options take ${definitionBytes} bytes as JSON; the limit is ${SCHEDULE_BYTES_MAX}`,
+      );
     const putDeclaration = op.put(this.keyOf('said', id), definition);
     const putData = op.put(this.keyOf('scheduled', id), writeJson(data, 'data'));
     return {

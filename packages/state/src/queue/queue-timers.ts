@@ -31,6 +31,20 @@ const SCHEDULES_COST_MAX = 1_024;
 const SCHEDULE_COST = 8;
 /** Running a schedule costs SCHEDULE_COST, plus one unit for this many bytes of its stored definition and job data. */
 const BYTES_PER_COST_UNIT = 1_024;
+/**
+ * A schedule that the leader skips stays due, and is found again by every scan. So for each this many that a scan has
+ * skipped, the queue's schedules are left out of one round. That bounds the average cost of a round.
+ */
+const SKIPPED_SCHEDULES_PER_ROUND = 1_000;
+
+interface ScheduleScan {
+  readonly schedules: readonly DueSchedule[];
+  readonly cost: number;
+  /** The number of due schedules that were examined, but are not included. */
+  readonly skipped: number;
+}
+
+const NOT_SCANNED: ScheduleScan = { schedules: [], cost: 0, skipped: 0 };
 
 /** Reads the state's keys. `lookup()` returns the whole record. `peek()` is cheaper, but may omit a large value. */
 interface KeyReader {
@@ -43,6 +57,9 @@ export class QueueTimers {
   private readonly dueMs = new Map<QueueIndex, number>();
   /** The queues whose entry in `dueMs` has to be computed again. */
   private readonly changed = new Set<QueueIndex>();
+  /** The first round in which a queue with many skipped schedules is scanned again. */
+  private readonly nextScanRound = new WeakMap<QueueIndex, number>();
+  private round = 0;
 
   /** Called when a key of the queue has changed. Stops tracking the queue if it cannot have any timed work. */
   onChanged(queue: QueueIndex): void {
@@ -64,6 +81,7 @@ export class QueueTimers {
   nextRound(now: ClockReading, keys: KeyReader, isWanted: ScheduleFilter, isStrict: boolean): DueQueueWork {
     for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));
     this.changed.clear();
+    this.round += 1;
     const served: QueueIndex[] = [];
     const queuesWithMoves: string[] = [];
     const schedules: DueSchedule[] = [];
@@ -72,7 +90,12 @@ export class QueueTimers {
     for (const [queue, dueMs] of this.dueMs) {
       if (dueMs > now.wallMs || !isQueueName(queue.name)) continue;
       const moveCount = hasOnlyLegacyDelayedJob(queue, keys) ? 0 : countDueMoves(queue, now);
-      const dueSchedules = findDueSchedules(queue, now.wallMs, keys, isWanted, isStrict);
+      const isScanDue = this.round >= (this.nextScanRound.get(queue) ?? 0);
+      const dueSchedules = isScanDue
+        ? findDueSchedules(queue, now.wallMs, keys, isWanted, isStrict)
+        : NOT_SCANNED;
+      const roundsLeftOut = Math.floor(dueSchedules.skipped / SKIPPED_SCHEDULES_PER_ROUND);
+      if (roundsLeftOut > 0) this.nextScanRound.set(queue, this.round + 1 + roundsLeftOut);
       const cost = moveCount + dueSchedules.cost;
       const isHeavy = cost > LIGHT_COST_MAX;
       if (cost === 0 || (isHeavy && hasServedHeavyQueue)) continue;
@@ -135,11 +158,13 @@ function findDueSchedules(
   keys: KeyReader,
   isWanted: ScheduleFilter,
   isStrict: boolean,
-): { readonly schedules: readonly DueSchedule[]; readonly cost: number } {
+): ScheduleScan {
   const schedules: DueSchedule[] = [];
   let cost = 0;
+  let scanned = 0;
   for (const { scheduleId: id, atMs } of queue.nextRuns) {
     if (atMs > wallMs) break;
+    scanned += 1;
     const record = queue.schedules.get(id);
     if (record === undefined || !isScheduleId(id)) continue;
     if (!isStrict && !isSafeInOldCluster(record)) continue;
@@ -160,7 +185,7 @@ function findDueSchedules(
     schedules.push(schedule);
     cost += runCost;
   }
-  return { schedules, cost };
+  return { schedules, cost, skipped: scanned - schedules.length };
 }
 
 /**

@@ -257,6 +257,35 @@ test('a malformed record has no effect from cluster version 7 on, even if it was
   t.equal(job('a').state, 'running');
 });
 
+test('schedules that the leader skips are not examined in every round, and do not starve the others', async (t) => {
+  const { cluster, commit } = await start();
+  const schedule = (id: string) => op.put(keys.keyOf('schedule', id), '{"everyMs":1}');
+  for (let first = 0; first < 3_000; first += 100)
+    await commit(...Array.from({ length: 100 }, (_, i) => schedule(`skipped-${first + i}`)));
+  await commit(schedule('wanted'));
+  let examined = 0;
+  const isWanted = ({ id }: { id: string }): boolean => {
+    examined += 1;
+    return id === 'wanted';
+  };
+  const rounds = Array.from({ length: 8 }, () => cluster.state.dueQueueWork(cluster, isWanted));
+  t.same(
+    rounds.map(({ schedules }) => schedules.length),
+    [1, 0, 0, 0, 1, 0, 0, 0],
+  );
+  t.equal(examined, 2 * 3_001);
+});
+
+test('a schedule that would be too large for the queue is refused', async (t) => {
+  const { commit, tend } = await start();
+  // JSON takes two bytes for a tab.
+  const declare = (tabs: number) =>
+    keys.schedule('s', { cron: `0 7 * * *${'\t'.repeat(tabs)}` }, null, {}, 0);
+  t.throws(() => declare(8_200), { code: 'KVD_BAD_REQUEST', message: /the limit is 16256/ });
+  await commit(...declare(8_118).failure);
+  for (let run = 0; run < 3; run += 1) t.same((await tend()).schedules, ['q/s']);
+});
+
 test('below cluster version 7, the leader runs no schedule that would stop 0.4.0 or store an oversized value', async (t) => {
   const { cluster, commit, tend } = await start(JOBS_VERSION);
   const padded = `{"everyMs":1,"note":"${'x'.repeat(VALUE_BYTES_MAX - 23)}"}`;
