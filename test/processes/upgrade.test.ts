@@ -127,8 +127,10 @@ test('jobs keep being processed while a 0.3.0 cluster is upgraded', {
   const kv = await cluster.connect();
   t.teardown(() => kv.close());
   const queue = kv.queue<number>('q');
+  const attempts: string[] = [];
   const worker = queue.work(
     async (job) => {
+      if (job.data === 3) attempts.push(`${job.id} ${job.attempt}`);
       if (job.data === 3 && job.attempt === 1) throw new Error('once more');
       await job.finish(op.add(`done/${job.id}`, 1));
     },
@@ -150,7 +152,49 @@ test('jobs keep being processed while a 0.3.0 cluster is upgraded', {
   await cluster.restart(1);
   await add('new-');
   await allDone('new-');
+  t.same(attempts, ['old-3 1', 'old-3 2', 'new-3 1', 'new-3 2'], 'a failed attempt counts');
   for await (const entry of kv.scan({ prefix: 'done/' })) t.equal(entry.text(), '1', entry.key);
   await worker.close();
   t.same(await queue.status(), { waiting: 0, delayed: 0, running: 0, suspended: 0, failed: 0 });
+});
+
+test('a job that runs while a 0.3.0 cluster is upgraded keeps its attempts and steps', {
+  skip: before === null && 'the history of this checkout does not reach back to it',
+}, async (t) => {
+  let program = before?.kvd ?? '';
+  const cluster = await startCluster({ replicas: 1, programOf: () => program });
+  t.teardown(() => cluster.close());
+  const kv = await cluster.connect();
+  t.teardown(() => kv.close());
+  const queue = kv.queue('q');
+  const events: string[] = [];
+  const until = (event: string) => cluster.waitFor(event, () => events.includes(event) || undefined);
+  let onUpgraded = (): void => undefined;
+  const upgraded = new Promise<void>((resolve) => (onUpgraded = resolve));
+  const worker = queue.work(
+    async (job) => {
+      events.push(`attempt ${job.attempt}`);
+      await job.step('before', () => events.push('step before'));
+      await upgraded;
+      // This needs the new cluster version, so the worker has noticed the upgrade when it returns.
+      await job.transact('after', op.add('count', 1));
+      if (job.attempt === 1) throw new Error('once more');
+      events.push('done');
+    },
+    { ttlMs: 60_000 },
+  );
+  await queue.add(null, { backoffMs: 10 });
+  await until('step before');
+  await cluster.stop(1);
+  program = kvdBin;
+  await cluster.restart(1);
+  await cluster.waitFor(
+    'the upgrade',
+    async () => (await cluster.status(1))?.level === CLUSTER_VERSION || undefined,
+  );
+  onUpgraded();
+  await until('done');
+  await worker.close();
+  t.same(events, ['attempt 1', 'step before', 'attempt 2', 'done']);
+  t.equal((await kv.get('count'))?.text(), '1');
 });

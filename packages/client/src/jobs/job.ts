@@ -63,7 +63,10 @@ export interface WorkerContext {
   readonly keys: QueueKeys;
   /** The worker's registration with the queue. Its signal aborts all retries. */
   readonly session: WorkerSession;
-  /** True if the cluster is too old to dispatch jobs, so that clients claim jobs themselves. */
+  /**
+   * True if the cluster is too old to dispatch jobs, so that clients claim jobs themselves. An upgrade may make it false
+   * while a job runs.
+   */
   readonly isLegacyCluster: boolean;
   /**
    * A lower bound of the cluster version (the feature level that all replicas support), or 0 if the cluster is older

@@ -91,7 +91,8 @@ const RETRY_MS = 250;
 const QUOTA_RETRY_MS = 1_000;
 /** The polling interval for a cluster that does not dispatch jobs. */
 const POLL_INTERVAL_MS = 100;
-const POLLS_PER_VERSION_CHECK = 50;
+/** How often a worker checks whether such a cluster has been upgraded. */
+const VERSION_CHECK_INTERVAL_MS = 1_000;
 /** The timeout of one long poll for jobs. */
 const LONG_POLL_MS = 30_000;
 /**
@@ -264,7 +265,10 @@ export class Worker<Data = unknown> {
     return {
       ...this.queue,
       session,
-      isLegacyCluster,
+      // The emulated transitions of a legacy cluster would delete the step keys and waits that later versions add.
+      get isLegacyCluster(): boolean {
+        return isLegacyCluster && versionCache.known < STRICT_QUEUES_VERSION;
+      },
       completions: new TransactionBatcher(kv, () => session.signal),
       get clusterVersion(): number {
         return versionCache.known;
@@ -355,12 +359,17 @@ export class Worker<Data = unknown> {
   private async pollAndClaim(context: WorkerContext): Promise<void> {
     const { kv, keys, session } = context;
     const stopSignal = AbortSignal.any([this.closing.signal, session.signal]);
-    for (let poll = 1; !stopSignal.aborted; poll += 1) {
+    let lastCheckMs = performance.now();
+    while (!stopSignal.aborted && context.isLegacyCluster) {
+      // The check depends only on time, so that a worker that always finds jobs makes it too.
+      if (performance.now() - lastCheckMs >= VERSION_CHECK_INTERVAL_MS) {
+        if (!(await this.isLegacyCluster())) return;
+        lastCheckMs = performance.now();
+      }
       const freeSlots = this.options.concurrency - this.tasks.size;
       const jobs = freeSlots > 0 ? await claimJobs(kv, keys, session, freeSlots) : [];
       for (const job of jobs) this.startTask(context, job);
       if (jobs.length > 0) continue;
-      if (poll % POLLS_PER_VERSION_CHECK === 0 && !(await this.isLegacyCluster())) return;
       await requeueStalledJobs(kv, keys);
       await pause(POLL_INTERVAL_MS, stopSignal);
     }

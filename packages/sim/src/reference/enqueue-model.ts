@@ -47,10 +47,16 @@ export function enqueue(branch: TxnBranchState, operation: Enqueue): EnqueueDone
   changed.delete(jobKey);
   changed.set(jobKey, putEntry(versions, jobKey, jobRecordOf(operation, context)));
   changed.set(waitingKey, putEntry(versions, waitingKey, waitingValue));
-  // The successor inherits the parent.
+  // The successor inherits the parent. A job that a legacy worker requeues keeps its attempt count and its notes.
+  const isDeleted = (kind: string): boolean => changed.get(`${prefix}${kind}/${encodedId}`) === null;
+  const isLegacyRequeue = !branch.moved.has(jobKey) && isDeleted('running') && !isDeleted('tries');
+  const keptKinds = [
+    ...(hasFinishedInBranch ? ['parent'] : []),
+    ...(isLegacyRequeue ? ['tries', 'notes'] : []),
+  ];
   branch.added.set(
     jobKey,
-    new Set([waitingKey, ...(hasFinishedInBranch ? [`${prefix}parent/${encodedId}`] : [])]),
+    new Set([waitingKey, ...keptKinds.map((kind) => `${prefix}${kind}/${encodedId}`)]),
   );
   // Delete the keys of the previous job with this id. In newer clusters, queue-model.ts does that.
   if (replacesFinishedJob && !hasStrictQueues(context))

@@ -97,6 +97,7 @@ function leaveState(branch: TxnBranchState, job: MovedJob, operation: MoveJob): 
   const { queue, id, state } = job;
   const { to, value, keepMs } = operation;
   const jobKey = `${queue}job/${id}`;
+  branch.moved.add(jobKey);
   const keys = currentView(branch);
   const waits = hasStrictQueues(context) ? waitsOf(keys, queue, id) : [];
   const isWaiting = waits.some(isPending);

@@ -25,6 +25,8 @@ export interface TxnBranchState {
   readonly changed: Map<string, ModelEntry | null>;
   readonly numbers: Map<string, number>;
   readonly added: Map<string, Set<string>>;
+  /** The keys `job/ID` of the jobs whose state `move-job` has changed. */
+  readonly moved: Set<string>;
   /** The number of job ids generated so far. */
   generatedIdCount: number;
 }

@@ -48,6 +48,7 @@ export function evaluateTxn(
     changed: new Map(),
     numbers: new Map(),
     added: new Map(),
+    moved: new Set(),
     generatedIdCount: 0,
   };
   const results: TxnOperationResult[] = [];

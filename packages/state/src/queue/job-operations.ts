@@ -83,6 +83,8 @@ interface Target {
 interface JobInBranch {
   /** `finished`: completed without retaining its id. */
   state: 'unchanged' | 'added' | 'finished';
+  /** Whether `move-job` has changed the job's state. */
+  isMoved: boolean;
   pendingWaits: number;
   endedWaits: number;
   signals: number;
@@ -179,10 +181,25 @@ export class JobOperations {
       const kept = new Set([prefix + entry[0]]);
       // A child that finishes by adding its own successor passes its parent on to it.
       if (stateInBranch === 'finished') kept.add(`${prefix}parent/${target.id}`);
+      if (this.isLegacyRequeue(target))
+        kept.add(`${prefix}tries/${target.id}`).add(`${prefix}notes/${target.id}`);
       this.replaced ??= new Map();
       this.replaced.set(jobKey, kept);
     }
     return result;
+  }
+
+  /**
+   * Whether the job is added again by a worker that claims jobs itself, as in clusters older than JOBS_VERSION. Such a
+   * worker requeues a job by deleting `running/ID` and `job/ID` and enqueuing the id. The job must keep its attempt count
+   * and its steps, or one that always fails would be retried forever. To start afresh, the worker deletes `tries/ID` too.
+   */
+  private isLegacyRequeue(target: Target): boolean {
+    const isDeleted = (kind: string): boolean => {
+      const key = `${target.prefix}${kind}/${target.id}`;
+      return this.branch.isStored(key) && !this.branch.exists(key);
+    };
+    return !this.inBranch(target).isMoved && isDeleted('running') && !isDeleted('tries');
   }
 
   /** The key `ready/POSITION` of a new job, or `later/TIME-POSITION` if it is delayed. */
@@ -249,8 +266,10 @@ export class JobOperations {
       member: queue.groups.memberOf(id),
       isLinked: queue.waits.parents.has(id) || this.hasPendingWaits(target, queue),
     });
+    const jobInBranch = this.inBranch(target);
+    jobInBranch.isMoved = true;
     // A done job that is not retained frees its id for a later `enqueue` of this branch.
-    if (isStrict && to === 'done' && keepMs === 0) this.inBranch(target).state = 'finished';
+    if (isStrict && to === 'done' && keepMs === 0) jobInBranch.state = 'finished';
     return this.write(target, changes) ?? { type: 'job-moved', moved: true };
   }
 
@@ -424,7 +443,13 @@ export class JobOperations {
   }
 
   private inBranch({ jobKey }: Target): JobInBranch {
-    const job = this.jobs.get(jobKey) ?? { state: 'unchanged', pendingWaits: 0, endedWaits: 0, signals: 0 };
+    const job = this.jobs.get(jobKey) ?? {
+      state: 'unchanged',
+      isMoved: false,
+      pendingWaits: 0,
+      endedWaits: 0,
+      signals: 0,
+    };
     this.jobs.set(jobKey, job);
     return job;
   }
