@@ -137,14 +137,19 @@ test('after a gap, a lagging replica does not bring back the slots that the arch
   t.same(events, ['gap', 'waiting', 'following', 'base']);
 });
 
-test('a lagging replica does not bring back purged slots after the only base backup was lost', async (t) => {
-  const followed = await archiveWithSecret(t);
-  await followed.do(5, HOUR + 1, [erase('p/')]);
-  await archiveUntil(t, followed, 0, 'purged');
-  await followed.folder.remove((await followed.folder.list()).bases.map(({ name }) => name));
-  await archiveUntil(t, followed, 0, 'base', { hasPeer: false, laggingSlots: [2] });
-  t.same(filesWith(followed.folder.path, 'SECRET'), []);
-});
+for (const losses of [1, 2])
+  test(`a lagging replica does not bring back purged slots after the base backup was lost ${losses} times`, async (t) => {
+    const followed = await archiveWithSecret(t);
+    const loseBases = async () =>
+      followed.folder.remove((await followed.folder.list()).bases.map(({ name }) => name));
+    await followed.do(5, HOUR + 1, [erase('p/')]);
+    // The purge then deletes only log segments.
+    if (losses === 2) await loseBases();
+    await archiveUntil(t, followed, 0, 'purged');
+    await loseBases();
+    await archiveUntil(t, followed, 0, 'base', { hasPeer: false, laggingSlots: [2] });
+    t.same(filesWith(followed.folder.path, 'SECRET'), []);
+  });
 
 test('an erase command that was rejected costs no recovery points', async (t) => {
   const followed = await archiveWithSecret(t);

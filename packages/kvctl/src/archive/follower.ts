@@ -113,7 +113,7 @@ export class ArchiveFollower {
     this.#options = options;
     this.#sources = new SourceSelector(options);
     this.#clusterId = clusterId;
-    this.#log = new LogWriter(recovery, directory, lastWindow, progress, purger.shortenedToSlot);
+    this.#log = new LogWriter(recovery, directory, lastWindow, progress, purger.purgedThroughSlot);
     this.#base = lastWindow?.bases.at(-1) ?? null;
   }
 

@@ -63,9 +63,8 @@ export class ArchivePurger {
     return this.#record.purgedThrough;
   }
 
-  /** The slot before which a purge has last deleted recovery points, or 0. */
-  get shortenedToSlot(): Slot {
-    return this.#record.shortenedToSlot;
+  get purgedThroughSlot(): Slot {
+    return this.#record.purgedThroughSlot;
   }
 
   get isOutstanding(): boolean {
@@ -148,6 +147,7 @@ export class ArchivePurger {
     await directory.remove(oldSegments.map(({ name }) => name));
     await this.#update(({ eraseSlot, unpurged }) => ({
       purgedThrough: erasureId,
+      purgedThroughSlot: slot,
       eraseSlot: eraseSlot > slot ? eraseSlot : 0,
       unpurged: unpurged.filter(({ id }) => id > erasureId),
     }));

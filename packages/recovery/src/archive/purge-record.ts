@@ -12,6 +12,8 @@ const PURGE_RECORD = 'purge.json';
 export interface PurgeRecord {
   /** No file of the archive contains a value that this erasure or an earlier one has erased. */
   readonly purgedThrough: ErasureId;
+  /** The slot of the base backup up to which the archive was last purged, or 0. No earlier slot may be archived again. */
+  readonly purgedThroughSlot: Slot;
   /** The last archived slot with an erase command, until a purge has dealt with it. Otherwise 0. */
   readonly eraseSlot: Slot;
   /** The erasures that were found in a backup's erasure table and still require a purge, in ascending order. */
@@ -24,6 +26,7 @@ export interface PurgeRecord {
 
 export const EMPTY_PURGE_RECORD: PurgeRecord = {
   purgedThrough: 0,
+  purgedThroughSlot: 0,
   eraseSlot: 0,
   unpurged: [],
   missedSlot: 0,
@@ -45,8 +48,10 @@ export async function readPurgeRecord(directory: ArchiveDirectory): Promise<Purg
     for await (const chunk of directory.read(PURGE_RECORD)) chunks.push(chunk);
     const json: Record<string, unknown> = { ...JSON.parse(Buffer.concat(chunks).toString()) };
     const { purgedThrough, eraseSlot, unpurged, missedSlot, shortenedToSlot } = json;
+    const { purgedThroughSlot = shortenedToSlot } = json;
     if (
       isCount(purgedThrough) &&
+      isCount(purgedThroughSlot) &&
       isCount(eraseSlot) &&
       isCount(missedSlot) &&
       isCount(shortenedToSlot) &&
@@ -54,6 +59,7 @@ export async function readPurgeRecord(directory: ArchiveDirectory): Promise<Purg
     )
       return {
         purgedThrough,
+        purgedThroughSlot,
         eraseSlot,
         missedSlot,
         shortenedToSlot,
