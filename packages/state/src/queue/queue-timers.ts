@@ -82,7 +82,8 @@ export class QueueTimers {
     for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));
     this.changed.clear();
     this.round += 1;
-    const served: QueueIndex[] = [];
+    const movedToEnd: QueueIndex[] = [];
+    let servedCount = 0;
     const queuesWithMoves: string[] = [];
     const schedules: DueSchedule[] = [];
     let lightQueuesCost = 0;
@@ -101,13 +102,15 @@ export class QueueTimers {
       if (cost === 0 || (isHeavy && hasServedHeavyQueue)) continue;
       if (isHeavy) hasServedHeavyQueue = true;
       else lightQueuesCost += cost;
-      served.push(queue);
+      servedCount += 1;
+      // A little work does not cost a queue its place while its schedules are left out. They could otherwise starve.
+      if (isScanDue || isHeavy) movedToEnd.push(queue);
       if (moveCount > 0) queuesWithMoves.push(fromKeyString(queue.name));
       schedules.push(...dueSchedules.schedules);
-      if (lightQueuesCost >= ROUND_COST_MAX || served.length === QUEUE_TIMERS_PER_COMMAND_MAX) break;
+      if (lightQueuesCost >= ROUND_COST_MAX || servedCount === QUEUE_TIMERS_PER_COMMAND_MAX) break;
     }
     // A Map iterates in insertion order, so deleting a queue and adding it again next round puts it last.
-    for (const queue of served) {
+    for (const queue of movedToEnd) {
       this.dueMs.delete(queue);
       this.changed.add(queue);
     }

@@ -276,6 +276,26 @@ test('schedules that the leader skips are not examined in every round, and do no
   t.equal(examined, 2 * 3_001);
 });
 
+test('a queue keeps its turn while its schedules are left out', async (t) => {
+  const { cluster, commit } = await start();
+  const addSchedules = (queue: string, prefix: string, count: number) =>
+    commit(
+      ...Array.from({ length: count }, (_, i) =>
+        op.put(`kvd/queue/${queue}/schedule/${prefix}${i}`, '{"everyMs":1}'),
+      ),
+    );
+  for (let part = 0; part < 10; part += 1) await addSchedules('q', `skipped-${part}-`, 100);
+  for (const queue of ['q', 'r', 's']) await addSchedules(queue, 'wanted-', 20);
+  await commit(op.enqueue('q', null, { delayMs: 1 }));
+  cluster.wallMs += 1_000;
+  const rounds = Array.from({ length: 60 }, () =>
+    cluster.state.dueQueueWork(cluster, ({ id }) => id.startsWith('wanted')),
+  );
+  t.ok(rounds.filter(({ queues }) => queues.includes('q')).length >= 30, 'it has jobs to move');
+  const turns = rounds.filter(({ schedules }) => schedules.some(({ queue }) => queue === 'q')).length;
+  t.ok(turns >= 10, `its schedules were served in ${turns} rounds`);
+});
+
 test('a schedule that would be too large for the queue is refused', async (t) => {
   const { commit, tend } = await start();
   // JSON takes two bytes for a tab.
