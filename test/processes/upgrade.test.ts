@@ -1,8 +1,8 @@
 /** A rolling upgrade from release 0.1.0 under load, with real processes of both releases in one cluster. */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { KvdError, op } from '@kvd/client';
-import { CLUSTER_VERSION } from '@kvd/protocol';
+import { type Job, KvdError, op } from '@kvd/client';
+import { CLUSTER_VERSION, QueueKeys } from '@kvd/protocol';
 import { test } from 'tap';
 import { freePorts } from '../support/ports.js';
 import { kvctlBin, kvdBin, runProgram, startCluster } from '../support/cluster.js';
@@ -158,43 +158,74 @@ test('jobs keep being processed while a 0.3.0 cluster is upgraded', {
   t.same(await queue.status(), { waiting: 0, delayed: 0, running: 0, suspended: 0, failed: 0 });
 });
 
-test('a job that runs while a 0.3.0 cluster is upgraded keeps its attempts and steps', {
+test('jobs that run while a 0.3.0 cluster is upgraded keep their attempts, steps and delays', {
   skip: before === null && 'the history of this checkout does not reach back to it',
 }, async (t) => {
   let program = before?.kvd ?? '';
   const cluster = await startCluster({ replicas: 1, programOf: () => program });
   t.teardown(() => cluster.close());
-  const kv = await cluster.connect();
-  t.teardown(() => kv.close());
-  const queue = kv.queue('q');
   const events: string[] = [];
   const until = (event: string) => cluster.waitFor(event, () => events.includes(event) || undefined);
   let onUpgraded = (): void => undefined;
   const upgraded = new Promise<void>((resolve) => (onUpgraded = resolve));
-  const worker = queue.work(
-    async (job) => {
-      events.push(`attempt ${job.attempt}`);
-      await job.step('before', () => events.push('step before'));
-      await upgraded;
-      // This needs the new cluster version, so the worker has noticed the upgrade when it returns.
-      await job.transact('after', op.add('count', 1));
-      if (job.attempt === 1) throw new Error('once more');
-      events.push('done');
-    },
-    { ttlMs: 60_000 },
-  );
-  await queue.add(null, { backoffMs: 10 });
+  /** Each worker has its own client, and thus notices the upgrade by itself. */
+  const startWorker = async (name: string, handler: (job: Job) => Promise<void>) => {
+    const kv = await cluster.connect();
+    t.teardown(() => kv.close());
+    const queue = kv.queue(name);
+    await queue.add(null, { id: 'a', backoffMs: 10 });
+    return { kv, queue, worker: queue.work(handler, { ttlMs: 60_000 }) };
+  };
+
+  const failing = await startWorker('failing', async (job) => {
+    events.push(`attempt ${job.attempt}`);
+    await job.step('before', () => events.push('step before'));
+    await upgraded;
+    await job.transact('after', op.add('count', 1));
+    if (job.attempt === 1) throw new Error('once more');
+    events.push('done');
+  });
   await until('step before');
+  const releasing = await startWorker('releasing', async (job) => {
+    events.push('will release');
+    await upgraded;
+    await job.release({ delayMs: 3_600_000 });
+  });
+  await until('will release');
+  // A closing worker no longer checks the cluster version.
+  const closed = releasing.worker.close();
+
   await cluster.stop(1);
   program = kvdBin;
-  await cluster.restart(1);
+  await cluster.restart(1, ['--hold-upgrade']);
+  const idle = await startWorker('idle', async (job) => {
+    events.push(`${job.id} has ${await job.step('stored', () => 'no step')}`);
+  });
+  await until('a has no step');
+  const finalize = ['upgrade', 'finalize', '-e', cluster.address(1), '--timeout', '60000'];
+  t.match(await runProgram(kvctlBin, finalize), { code: 0 });
   await cluster.waitFor(
     'the upgrade',
     async () => (await cluster.status(1))?.level === CLUSTER_VERSION || undefined,
   );
+  const storeStep = op.put(new QueueKeys('idle').step('b', 1), '{"name":"stored","result":"its step"}');
+  await idle.kv
+    .txn()
+    .then(op.enqueue('idle', null, { id: 'b' }), storeStep)
+    .commit();
+  await cluster.waitFor('job b', () => events.find((event) => event.startsWith('b has')));
   onUpgraded();
   await until('done');
-  await worker.close();
-  t.same(events, ['attempt 1', 'step before', 'attempt 2', 'done']);
-  t.equal((await kv.get('count'))?.text(), '1');
+  await Promise.all([closed, failing.worker.close(), idle.worker.close()]);
+  t.same(events, [
+    'attempt 1',
+    'step before',
+    'will release',
+    'a has no step',
+    'b has its step',
+    'attempt 2',
+    'done',
+  ]);
+  t.equal((await failing.kv.get('count'))?.text(), '1');
+  t.match(await releasing.queue.get('a'), { state: 'delayed' });
 });

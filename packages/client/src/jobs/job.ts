@@ -520,13 +520,14 @@ export class Job<Data = unknown> {
     operations: readonly TxnOperation[],
     caller: 'handler' | 'worker',
   ): Promise<readonly OperationDone[]> {
-    const { keys, isLegacyCluster, completions } = this.context;
     if (nextState.to === 'waiting' && nextState.delayMs)
       await this.requireVersion(STRICT_QUEUES_VERSION, 'release({ delayMs })');
     // Progress and steps that the handler did not await are stored first.
     if (this.store.pendingWrites > 0) await this.store.flush();
     // If one of them has failed, finish() must not complete the job without it.
     if (caller === 'handler' && this.hasLostWrite) throw this.signal.reason;
+    // Read only now: either wait above may have revealed that the cluster has been upgraded.
+    const { keys, isLegacyCluster, completions } = this.context;
     const { keepMs = this.context.defaults.keepMs ?? 0 } = this.record;
     const { to, delayMs = 0, value } = nextState;
     const move = op.moveJob(keys.queue, this.id, to, { delayMs, value, claim: this.assigned.claim, keepMs });

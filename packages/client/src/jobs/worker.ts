@@ -91,7 +91,7 @@ const RETRY_MS = 250;
 const QUOTA_RETRY_MS = 1_000;
 /** The polling interval for a cluster that does not dispatch jobs. */
 const POLL_INTERVAL_MS = 100;
-/** How often a worker checks whether such a cluster has been upgraded. */
+/** How often an idle worker checks whether such a cluster has been upgraded. */
 const VERSION_CHECK_INTERVAL_MS = 1_000;
 /** The timeout of one long poll for jobs. */
 const LONG_POLL_MS = 30_000;
@@ -213,7 +213,7 @@ export class Worker<Data = unknown> {
     while (!closingSignal.aborted) {
       const endRegistration = announceRegistration();
       try {
-        const isLegacyCluster = await this.isLegacyCluster();
+        const isLegacyCluster = await this.isLegacyCluster(closingSignal);
         if (closingSignal.aborted) return endRegistration();
         const session = await this.beginSession(isLegacyCluster);
         endRegistration();
@@ -303,9 +303,8 @@ export class Worker<Data = unknown> {
   }
 
   /** Returns whether the cluster is too old to dispatch jobs. Also refreshes the cluster version. */
-  private async isLegacyCluster(): Promise<boolean> {
+  private async isLegacyCluster(signal: AbortSignal): Promise<boolean> {
     const { versionCache, queryJobs } = this.queue;
-    const { signal } = this.closing;
     try {
       // A trial query, which a legacy cluster rejects with KVD_LEVEL_TOO_LOW (cluster version too low). It also fails
       // if the auth token may not use the queue.
@@ -361,13 +360,17 @@ export class Worker<Data = unknown> {
     const stopSignal = AbortSignal.any([this.closing.signal, session.signal]);
     let lastCheckMs = performance.now();
     while (!stopSignal.aborted && context.isLegacyCluster) {
-      // The check depends only on time, so that a worker that always finds jobs makes it too.
-      if (performance.now() - lastCheckMs >= VERSION_CHECK_INTERVAL_MS) {
-        if (!(await this.isLegacyCluster())) return;
-        lastCheckMs = performance.now();
-      }
       const freeSlots = this.options.concurrency - this.tasks.size;
       const jobs = freeSlots > 0 ? await claimJobs(kv, keys, session, freeSlots) : [];
+      if (jobs.length > 0 || performance.now() - lastCheckMs >= VERSION_CHECK_INTERVAL_MS) {
+        // close() must not abort the check: an error here ends the session, and with it the running jobs.
+        if (!(await this.isLegacyCluster(session.signal))) {
+          // Another worker may have stored steps in keys that claimJobs() does not read. A job without a record is fetched.
+          for (const job of jobs) this.startTask(context, { ...job, record: new Uint8Array(0) });
+          return;
+        }
+        lastCheckMs = performance.now();
+      }
       for (const job of jobs) this.startTask(context, job);
       if (jobs.length > 0) continue;
       await requeueStalledJobs(kv, keys);
@@ -391,7 +394,7 @@ export class Worker<Data = unknown> {
       });
   }
 
-  /** Fetches a job that was too large to be delivered in a batch. Returns undefined if it was canceled. */
+  /** Fetches a job that was delivered without its record. Returns undefined if it was canceled. */
   private async fetchJob(
     { id, claim }: AssignedJob,
     { signal }: WorkerSession,
@@ -409,7 +412,7 @@ export class Worker<Data = unknown> {
     delivered: AssignedJob,
     task: JobTask<Data>,
   ): Promise<void> {
-    // An empty record means that the job was too large for the long poll's response.
+    // An empty record has to be fetched, as when the job was too large for the long poll's response.
     const assigned =
       delivered.record.length > 0 ? delivered : await this.fetchJob(delivered, context.session);
     if (assigned === undefined || context.session.signal.aborted) return;

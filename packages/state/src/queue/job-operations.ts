@@ -192,7 +192,8 @@ export class JobOperations {
   /**
    * Whether the job is added again by a worker that claims jobs itself, as in clusters older than JOBS_VERSION. Such a
    * worker requeues a job by deleting `running/ID` and `job/ID` and enqueuing the id. The job must keep its attempt count
-   * and its steps, or one that always fails would be retried forever. To start afresh, the worker deletes `tries/ID` too.
+   * and its notes, or one that always fails would be retried forever. If the job's attempt count is deleted too, the
+   * worker has finished the job, and the new one is its successor.
    */
   private isLegacyRequeue(target: Target): boolean {
     const isDeleted = (kind: string): boolean => {
