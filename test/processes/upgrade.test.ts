@@ -117,9 +117,10 @@ test('the current kvctl restores a backup of release 0.1.0', { skip }, async (t)
 });
 
 const before = releasedProgram('3e21637');
+const skipWithoutRelease = before === null && 'the history of this checkout does not reach back to it';
 
 test('jobs keep being processed while a 0.3.0 cluster is upgraded', {
-  skip: before === null && 'the history of this checkout does not reach back to it',
+  skip: skipWithoutRelease,
 }, async (t) => {
   let program = before?.kvd ?? '';
   const cluster = await startCluster({ replicas: 1, programOf: () => program });
@@ -159,7 +160,7 @@ test('jobs keep being processed while a 0.3.0 cluster is upgraded', {
 });
 
 test('jobs that run while a 0.3.0 cluster is upgraded keep their attempts, steps and delays', {
-  skip: before === null && 'the history of this checkout does not reach back to it',
+  skip: skipWithoutRelease,
 }, async (t) => {
   let program = before?.kvd ?? '';
   const cluster = await startCluster({ replicas: 1, programOf: () => program });

@@ -103,7 +103,7 @@ export class QueueTimers {
       if (isHeavy) hasServedHeavyQueue = true;
       else lightQueuesCost += cost;
       servedCount += 1;
-      // A little work does not cost a queue its place while its schedules are left out. They could otherwise starve.
+      // A light queue keeps its round-robin position until its schedules have been scanned, so that they cannot starve.
       if (isScanDue || isHeavy) movedToEnd.push(queue);
       if (moveCount > 0) queuesWithMoves.push(fromKeyString(queue.name));
       schedules.push(...dueSchedules.schedules);

@@ -24,7 +24,7 @@ for (const version of [JOBS_VERSION, STRICT_QUEUES_VERSION])
     t.same(await jobAfter(version, ...removeJob, enqueue), [2, NOTES], 'released');
   });
 
-test('any other job that reuses the id starts afresh', async (t) => {
+test('any other job that reuses the id starts without attempts or steps', async (t) => {
   const predecessorEnds = {
     'finished by a legacy worker': [...removeJob, op.delete(keyOf('tries'))],
     finished: [op.moveJob('q', 'a', 'done')],

@@ -276,7 +276,7 @@ test('schedules that the leader skips are not examined in every round, and do no
   t.equal(examined, 2 * 3_001);
 });
 
-test('a queue keeps its turn while its schedules are left out', async (t) => {
+test('a queue keeps its round-robin position while its schedules are not scanned', async (t) => {
   const { cluster, commit } = await start();
   const addSchedules = (queue: string, prefix: string, count: number) =>
     commit(
@@ -292,8 +292,8 @@ test('a queue keeps its turn while its schedules are left out', async (t) => {
     cluster.state.dueQueueWork(cluster, ({ id }) => id.startsWith('wanted')),
   );
   t.ok(rounds.filter(({ queues }) => queues.includes('q')).length >= 30, 'it has jobs to move');
-  const turns = rounds.filter(({ schedules }) => schedules.some(({ queue }) => queue === 'q')).length;
-  t.ok(turns >= 10, `its schedules were served in ${turns} rounds`);
+  const servedRounds = rounds.filter(({ schedules }) => schedules.some(({ queue }) => queue === 'q')).length;
+  t.ok(servedRounds >= 10, `its schedules were served in ${servedRounds} rounds`);
 });
 
 test('a schedule that would be too large for the queue is refused', async (t) => {
