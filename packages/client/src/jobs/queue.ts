@@ -462,15 +462,17 @@ export class Queue<Data = unknown> {
     if (!(await this.retryFailed(id, options))) throw this.noFailedJobError(id);
   }
 
-  /** Like retry(), for all jobs that have failed so far. Resolves with their number. */
+  /** Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. */
   async retryAll(options: MutationOptions = {}): Promise<number> {
     checkOptions(options);
     const prefix = this.keys.keyOf('failed');
-    const ids: string[] = [];
-    for await (const entry of this.kv.scan({ ...LINEARIZABLE, prefix, keysOnly: true })) {
+    const jobs: { readonly id: string; readonly sequence: number }[] = [];
+    for await (const entry of this.kv.scan({ ...LINEARIZABLE, prefix })) {
       const id = parseIdFromKey(entry, prefix);
-      if (id !== null) ids.push(id);
+      if (id !== null) jobs.push({ id, sequence: integerFieldOrZero(parseJsonFields(entry), 'place') });
     }
+    // The first job of a group that is retried runs first, so the order of the keys would reorder the group.
+    const ids = jobs.sort((a, b) => a.sequence - b.sequence).map(({ id }) => id);
     let count = 0;
     while (ids.length > 0) {
       const batch = ids.splice(0, RETRY_BATCH_SIZE).map((id) => this.retryFailed(id, options));
