@@ -137,6 +137,36 @@ t.test(
   },
 );
 
+t.test('a race of steps keeps its winner, also if that has several steps', async (t) => {
+  const winners: unknown[] = [];
+  const queue = await start(t, async (job) => {
+    const slow = job.step('slow', () => until(async () => winners.length > 0, 'a winner').then(() => 'slow'));
+    const fast = job.step('first', () => 1).then(() => job.step('second', () => 'fast'));
+    winners.push(await Promise.race([slow, fast]));
+    await job.sleep('nap', 1);
+    if (job.attempt === 1) throw new Error('once more');
+  });
+  await queue.result('a');
+  t.strictSame(winners, ['fast', 'fast', 'fast']);
+});
+
+t.test('retrying all failed jobs keeps the order of a group', async (t) => {
+  const ids = ['z', 'b', 'y', 'a', 'm'];
+  const retryOverHttp = ({ name }: Queue) =>
+    fetch(`http://${follower}/v1/queues/${name}/retry`, { method: 'POST' });
+  for (const retryAll of [(queue: Queue) => queue.retryAll(), retryOverHttp]) {
+    const runs: string[] = [];
+    const queue = serve(t, (job) => {
+      if (runs.push(job.id) <= ids.length) throw new PermanentError('not yet');
+    });
+    for (const id of ids) await queue.add(null, { id, group: 'g' });
+    await reaches(queue, 'failed', 'm');
+    await retryAll(queue);
+    await until(async () => runs.length === 2 * ids.length, 'all retries');
+    t.strictSame(runs, [...ids, ...ids]);
+  }
+});
+
 t.test('a wait that has lost a race, or is not awaited, does not suspend the job', async (t) => {
   const children = newQueue();
   const queue = await start(t, async (job) => {

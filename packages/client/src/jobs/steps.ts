@@ -23,6 +23,7 @@ import {
 } from '@kvd/protocol';
 import { type JobStore, tooManySteps } from './job-store.js';
 import { PermanentError } from './permanent-error.js';
+import { ReplayOrder } from './replay-order.js';
 import { StepScope } from './step-scope.js';
 
 /** An error as it is stored: its name, its message, and its own properties that are text, numbers or booleans. */
@@ -82,6 +83,8 @@ export class Steps {
   private readonly storedThisAttempt = new Map<string, string>();
   /** The ids in the handler's own scope whose latest error is not stored. */
   private readonly idsWithUnsavedErrors = new Set<string>();
+  /** Created by the first call of run(). */
+  private replayOrder: ReplayOrder | undefined;
 
   constructor(
     private readonly store: JobStore,
@@ -200,10 +203,14 @@ export class Steps {
     task: () => unknown,
   ): Promise<string> {
     const earlierSteps = await this.store.loadSteps();
+    this.replayOrder ??= new ReplayOrder(earlierSteps.keys());
     const legacyStoredResult =
       scope === this.rootScope ? undefined : await this.legacyResult(name, earlierSteps);
     const storedResult = this.replay(scope, id, earlierSteps) ?? legacyStoredResult;
-    if (storedResult !== undefined) return storedResult;
+    if (storedResult !== undefined) {
+      await this.replayOrder.waitFor(id);
+      return storedResult;
+    }
     this.host.signal.throwIfAborted();
     if (this.store.isFull) throw this.failJobAsUnstorable(id, tooManySteps());
     return this.save(id, await scope.runInside(id, task), scope.errorsOf(id));
@@ -275,6 +282,7 @@ export class Steps {
 
   private recordStored(id: string, steps: ReadonlyMap<string, string>): void {
     for (const [name, json] of steps) this.storedThisAttempt.set(name, json);
+    this.replayOrder?.append(id);
     this.idsWithUnsavedErrors.delete(id);
   }
 
