@@ -24,14 +24,14 @@ const isSimulated = (file) => file.startsWith('test/sim/');
 /** Tests that inject faults and assert on how long recovery takes. They run alone. */
 const isTimed = (file) => file.startsWith('test/cluster/');
 /** The longest timed file. It runs last, so that a run that is short of time has started all the others. */
-const LONGEST_TIMED = 'test/cluster/drills-planted.test.ts';
+const LONGEST_TIMED = 'test/drills/drills-planted.test.ts';
 /** Long tests that only compute and use the disk. They have no timeouts that a lack of CPU time could trigger. */
 const isOffline = (file) => isLong(file) && /^packages\/(checker|directory|recovery)\//.test(file);
 /** The slowest files. They start first, so that the others fill the gaps at the end. */
 const isSlow = (file) => file.startsWith('test/') && !isSimulated(file) && !isTimed(file);
 const isQuick = (file) => !isSimulated(file) && !isTimed(file) && !isSlow(file) && !isOffline(file);
 /** Long files that also run on the other version of Node.js, because signals and terminals differ between versions. */
-const DEPENDS_ON_NODE = ['test/processes/daemon.test.ts', 'test/processes/kvctl-data.test.ts'];
+const DEPENDS_ON_NODE = ['test/daemon/daemon.test.ts', 'test/kvctl/kvctl-data.test.ts'];
 /** Tests of logic without I/O, which do not run on the other version. Those that parse a user's bytes in apply do. */
 const ONLY_COMPUTES = /^packages\/(paxos|sim|checker|playground|state)\/test\/(?!totality\/|queue\/)/;
 const runsOnOtherNode = (file) => (isLong(file) ? DEPENDS_ON_NODE.includes(file) : !ONLY_COMPUTES.test(file));

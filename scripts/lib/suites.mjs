@@ -9,7 +9,7 @@ export const LONG = {
   'test/cluster': 'all drills, and what must be done in time',
   'test/processes':
     'crashes, disks, backups, upgrades, members, kvctl, and the pages of the manual, on real processes',
-  'test/leaders.test.ts': 'the work of a leader when another one takes over',
+  'test/replication/leaders.test.ts': 'the work of a leader when another one takes over',
   'packages/embed/test/replica.test.ts': 'replicas inside programs that are killed',
   'packages/kvctl/test/archive.test.ts': 'an archive that is killed under load',
   'packages/etcd/test/clients.test.ts': "programs on etcd's clients, while leaders are killed",
@@ -22,9 +22,9 @@ export const LONG = {
 
 /** Of the folders above. With them each promise is tried once on real processes. */
 const SHORT = [
-  'test/processes/clients-through-faults.test.ts',
-  'test/processes/large-requests.test.ts',
-  'test/processes/promises.test.ts',
+  'test/client/clients-through-faults.test.ts',
+  'test/keys/large-requests.test.ts',
+  'test/durability/promises.test.ts',
   'packages/directory/test/memory-disk.test.ts',
   'packages/recovery/test/recover/log-analysis.test.ts',
 ];

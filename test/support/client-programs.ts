@@ -1,5 +1,5 @@
 /**
- * A cluster, plus client programs from test/support in separate processes, for tests that kill and pause both at
+ * A cluster, plus client programs in separate processes, for tests that kill and pause both at
  * random. KVD_TEST_SEED=… reproduces a test run.
  */
 import { type ChildProcessByStdio, spawn } from 'node:child_process';
@@ -16,7 +16,7 @@ export interface ClientTestBed {
   readonly random: () => number;
   readonly cluster: TestCluster;
   readonly kv: KvdClient;
-  /** Starts `test/support/SCRIPT ENDPOINTS ARGS…`. */
+  /** Starts `test/SCRIPT ENDPOINTS ARGS…`. */
   readonly run: (script: string, ...args: readonly string[]) => ClientProgram;
 }
 
@@ -28,7 +28,7 @@ export async function startClientTestBed(t: Test): Promise<ClientTestBed> {
   const kv = await cluster.connect();
   t.teardown(() => kv.close());
   const run = (script: string, ...args: readonly string[]): ClientProgram => {
-    const words = [path.join(root, 'test/support', script), cluster.endpoints.join(','), ...args];
+    const words = [path.join(root, 'test', script), cluster.endpoints.join(','), ...args];
     const child = spawn(process.execPath, words, { stdio: ['pipe', 'pipe', 'inherit'] });
     t.teardown(() => child.kill('SIGKILL'));
     return child;

@@ -7,7 +7,7 @@ import { type SnapshotReader, UnscrubbedSnapshotError } from '@kvd/replica';
 import { DEFAULT_STATE_OPTIONS, StateSnapshot } from '@kvd/state';
 import { SECTOR_BYTES } from '@kvd/storage';
 import t, { type Test, test } from 'tap';
-import { findMarkers } from '../../../test/support/file-search.js';
+import { findMarkers } from '../../../test/erasure/support/file-search.js';
 import { until } from '../../../test/support/kvd-process.js';
 import {
   apply,

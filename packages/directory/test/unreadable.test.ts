@@ -16,7 +16,7 @@ import {
 import { basename, join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import t, { type Test, test } from 'tap';
-import { BadSectors, noBadSectors } from '../../../test/support/bad-sectors.js';
+import { BadSectors, noBadSectors } from '../../../test/durability/support/bad-sectors.js';
 import { openDirectory } from '../src/file-disk.js';
 import { withReadRetries } from '@kvd/storage';
 import {

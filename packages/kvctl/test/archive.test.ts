@@ -1,10 +1,10 @@
-/** Tests `kvctl archive` with real replicas. test/processes/archive.test.ts kills the archiver more often. */
+/** Tests `kvctl archive` with real replicas. test/backup/archive.test.ts kills the archiver more often. */
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { test } from 'tap';
-import { runArchiveScenario } from '../../../test/support/archive-scenario.js';
-import { Archiver, contentOf, restored } from '../../../test/support/archiver.js';
+import { runArchiveScenario } from '../../../test/backup/support/archive-scenario.js';
+import { Archiver, contentOf, restored } from '../../../test/backup/support/archiver.js';
 import { jsonLines, kvctlBin, kvdBin, runProgram, startCluster } from '../../../test/support/cluster.js';
 import { http, until } from '../../../test/support/kvd-process.js';
 import { freePorts } from '../../../test/support/ports.js';

@@ -1,5 +1,5 @@
 /**
- * Tests that usage errors are reported before any replica is contacted (exit 2). test/processes tests what the commands
+ * Tests that usage errors are reported before any replica is contacted (exit 2). test/kvctl tests what the commands
  * do.
  */
 import { spawnSync } from 'node:child_process';

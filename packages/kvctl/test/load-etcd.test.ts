@@ -10,7 +10,7 @@ import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import path from 'node:path';
 import t, { type Test } from 'tap';
-import { TestAuthority } from '../../../test/support/certificates.js';
+import { TestAuthority } from '../../../test/security/support/certificates.js';
 import { startDaemonCluster } from '../../../test/support/daemon-cluster.js';
 import { runCli } from '../src/cli/run-cli.js';
 import { Context } from '../src/context.js';

@@ -47,26 +47,26 @@ const GLOBALS = [
 /** Options that every command uses, if only for errors. */
 const EVERYWHERE = ['output', 'token-file', 'help', 'version'];
 
-const APPLY_FAILURE = 'test/processes/apply-failure.test.ts';
+const APPLY_FAILURE = 'test/backup/apply-failure.test.ts';
 const ARCHIVE = 'packages/kvctl/test/archive.test.ts';
 const BENCH = 'packages/kvctl/test/bench.test.ts';
 const CERT = 'packages/kvctl/test/cert.test.ts';
-const CLUSTER = 'test/processes/kvctl-cluster.test.ts';
+const CLUSTER = 'test/kvctl/kvctl-cluster.test.ts';
 const DRILL = 'packages/drills/test/drill.test.ts';
-const MEMBERS = 'test/processes/membership.test.ts';
-const RECOVER = 'test/processes/recover.test.ts';
-const ROLLBACK = 'test/processes/rollback.test.ts';
+const MEMBERS = 'test/membership/membership.test.ts';
+const RECOVER = 'test/backup/recover.test.ts';
+const ROLLBACK = 'test/upgrade/rollback.test.ts';
 const SEED = 'packages/recovery/test/recover/recovery.test.ts';
-const ERASURE = 'test/erasure-api.test.ts';
-const ERASED_VALUES = 'test/erased-values.test.ts';
+const ERASURE = 'test/erasure/erasure-api.test.ts';
+const ERASED_VALUES = 'test/erasure/erased-values.test.ts';
 const RESTORE_ERASURES = 'packages/kvctl/test/restore-erasures.test.ts';
-const CLUSTER_SITES = 'test/processes/kvctl-cluster-sites.test.ts';
-const KVCTL = 'test/processes/kvctl.test.ts';
-const LOAD = 'test/processes/load.test.ts';
-const QUEUE = 'test/processes/queue.test.ts';
-const TOKENS = 'test/processes/tokens.test.ts';
-const WORKFLOWS = 'test/processes/kvctl-workflows.test.ts';
-const USERS = 'test/processes/users.test.ts';
+const CLUSTER_SITES = 'test/sites/kvctl-cluster-sites.test.ts';
+const KVCTL = 'test/kvctl/kvctl.test.ts';
+const LOAD = 'test/kvctl/load.test.ts';
+const QUEUE = 'test/jobs/queue.test.ts';
+const TOKENS = 'test/security/tokens.test.ts';
+const WORKFLOWS = 'test/jobs/workflows/kvctl-workflows.test.ts';
+const USERS = 'test/etcd/users.test.ts';
 
 /**
  * The command-specific options. The fixture provides the keys o/1 to o/3, each written twice, the lease LEASE, and the
@@ -82,9 +82,9 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
     option: ['--ttl-ms', '900000'],
     then: ['get', 'x', '-o', 'json'],
   },
-  'put --keep-lease': 'test/processes/data-model.test.ts',
+  'put --keep-lease': 'test/keys/data-model.test.ts',
   'get --revision': { words: ['get', 'o/1'], option: ['--revision', 'PAST'] },
-  'get --at': 'test/processes/clocks.test.ts',
+  'get --at': 'test/keys/clocks.test.ts',
   'get --raw': { words: ['get', 'o/1'], option: ['--raw'] },
   'del --prefix': { words: ['del'], option: ['--prefix', 'none/'] },
   'del --if-revision': { words: ['del', 'x'], option: ['--if-revision', '1'] },
@@ -103,7 +103,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'scan --limit': { words: ['scan', 'o/'], option: ['--limit', '1'] },
   'scan --reverse': { words: ['scan', 'o/'], option: ['--reverse'] },
   'scan --revision': { words: ['scan', 'o/'], option: ['--revision', 'PAST'] },
-  'scan --at': 'test/processes/clocks.test.ts',
+  'scan --at': 'test/keys/clocks.test.ts',
   'scan --keys-only': { words: ['scan', 'o/'], option: ['--keys-only'] },
   'scan --count': { words: ['scan', 'o/'], option: ['--count'] },
   'search --prefix': { words: ['search', 'o'], option: ['--prefix', 'o/3'] },
@@ -126,9 +126,9 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
     words: ['watch', 'o/1', '--from-revision', '1', '--limit', '1'],
     option: ['--limit', '2'],
   },
-  'watch --keep-going': 'test/processes/kvctl-data.test.ts',
+  'watch --keep-going': 'test/kvctl/kvctl-data.test.ts',
   'journal read --from': { words: ['journal', 'read', 'j'], option: ['--from', '2'] },
-  'journal read --follow': 'test/processes/journals.test.ts',
+  'journal read --follow': 'test/coordination/journals.test.ts',
   'journal read --limit': { words: ['journal', 'read', 'j'], option: ['--limit', '1'] },
   'journal read --details': { words: ['journal', 'read', 'j'], option: ['--details'] },
   'queue add --id': { words: ['queue', 'add', 'q', 'x'], option: ['--id', 'mine'] },
@@ -160,13 +160,13 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'journal trim --before': { words: ['journal', 'trim', 'j'], option: ['--before', '1'] },
   'journal trim --keep-entries': { words: ['journal', 'trim', 'j'], option: ['--keep-entries', '9'] },
   'journal trim --keep-hours': { words: ['journal', 'trim', 'j'], option: ['--keep-hours', '9'] },
-  'lock --ttl': 'test/processes/kvctl-data.test.ts',
-  'lock --try': 'test/processes/kvctl-data.test.ts',
-  'elect --ttl': 'test/processes/kvctl-data.test.ts',
-  'elect --observe': 'test/processes/kvctl-data.test.ts',
+  'lock --ttl': 'test/kvctl/kvctl-data.test.ts',
+  'lock --try': 'test/kvctl/kvctl-data.test.ts',
+  'elect --ttl': 'test/kvctl/kvctl-data.test.ts',
+  'elect --observe': 'test/kvctl/kvctl-data.test.ts',
   'log --prefix': { words: ['log'], option: ['--prefix', 'o/1'] },
   'log --from-revision': { words: ['log', 'o/1'], option: ['--from-revision', 'PAST'] },
-  'log --since': 'test/processes/clocks.test.ts',
+  'log --since': 'test/keys/clocks.test.ts',
   'log --limit': { words: ['log', 'o/1'], option: ['--limit', '1'] },
   'log --last': { words: ['log', 'o/1'], option: ['--last', '1'] },
   'blame --all': { words: ['blame', 'o/1'], option: ['--all'] },
@@ -181,7 +181,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   ...Object.fromEntries(
     ['archive', 'backup', 'at', 'scratch'].map((name) => [
       `restore-keys --${name}`,
-      'test/processes/archive.test.ts',
+      'test/backup/archive.test.ts',
     ]),
   ),
   'restore-keys --in-parts': {
@@ -256,8 +256,8 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
     ['dir', 'hosts', 'also', 'client', 'days', 'overwrite'].map((name) => [`cert create --${name}`, CERT]),
   ),
   'auth recover --data': TOKENS,
-  'cluster up --secure': 'test/processes/secure.test.ts',
-  'cluster up --etcd': 'test/processes/etcdctl.test.ts',
+  'cluster up --secure': 'test/security/secure.test.ts',
+  'cluster up --etcd': 'test/etcd/etcdctl.test.ts',
   'cert renew --dir': CERT,
   'cert renew --days': CERT,
   ...Object.fromEntries(
@@ -550,7 +550,7 @@ t.test(
           if (!['del', 'restore-keys', 'run', 'journal append', 'queue add'].includes(command))
             t.equal(steady(encoded), steady(plain), shown);
         } else if (name.startsWith('tls-')) {
-          // test/processes/tls.test.ts covers valid files.
+          // test/security/tls.test.ts covers valid files.
           const { exitCode, text } = await bed.run([...values[name], ...words]);
           t.equal(exitCode, 2, `${shown}: ${text}`);
           t.match(text, `--${name}: `, shown);

@@ -1,6 +1,6 @@
 /**
  * Tests `kvctl snapshot` against fake replicas that fail: what remains on disk, failover to the next replica, and the
- * exit code. test/processes/backup.test.ts uses real replicas.
+ * exit code. test/backup/backup.test.ts uses real replicas.
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';

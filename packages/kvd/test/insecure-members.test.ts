@@ -1,7 +1,7 @@
 /** Tests that members that could be impersonated are detected by probing them without TLS. */
 import path from 'node:path';
 import { test } from 'tap';
-import { TestAuthority } from '../../../test/support/certificates.js';
+import { TestAuthority } from '../../../test/security/support/certificates.js';
 import { insecureMembers } from '../src/auth/insecure-members.js';
 import { Certificates } from '../src/tls/certificates.js';
 import { serve } from './serve.js';

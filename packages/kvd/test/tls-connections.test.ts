@@ -5,7 +5,11 @@ import https from 'node:https';
 import path from 'node:path';
 import { connect, type TLSSocket } from 'node:tls';
 import { type Test, test } from 'tap';
-import { type CertificateFiles, TestAuthority, tlsFlags } from '../../../test/support/certificates.js';
+import {
+  type CertificateFiles,
+  TestAuthority,
+  tlsFlags,
+} from '../../../test/security/support/certificates.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsFrom, ports, untilReady } from './daemons.js';
 

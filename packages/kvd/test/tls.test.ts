@@ -1,12 +1,12 @@
 /**
- * Tests certificate validation and which TLS files a replica accepts. test/processes/tls.test.ts uses real clusters.
+ * Tests certificate validation and which TLS files a replica accepts. test/security/tls.test.ts uses real clusters.
  */
 import { X509Certificate } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describeWrongEndpoint, describeCertificateError } from '@kvd/protocol';
 import { type Test, test } from 'tap';
-import { TestAuthority } from '../../../test/support/certificates.js';
+import { TestAuthority } from '../../../test/security/support/certificates.js';
 import { StartError } from '../src/process/exit-codes.js';
 import { Certificates } from '../src/tls/certificates.js';
 import {

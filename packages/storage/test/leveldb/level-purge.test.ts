@@ -2,7 +2,7 @@
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
-import { findMarkers } from '../../../../test/support/file-search.js';
+import { findMarkers } from '../../../../test/erasure/support/file-search.js';
 import { until } from '../../../../test/support/kvd-process.js';
 import { randomFrom, scratch } from '../../../state/test/helpers.js';
 import { asPromise, closeStore, writeAll } from '../../src/as-promise.js';

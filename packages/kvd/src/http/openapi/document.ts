@@ -3,7 +3,7 @@
  * request, so nothing in this directory is loaded at startup.
  *
  * The routing table decides which operations exist and who may call them, and the files in operations/ describe them.
- * Building fails if the two disagree. test/openapi.test.ts compares parameters and responses with a running cluster.
+ * Building fails if the two disagree. test/http/openapi.test.ts compares parameters and responses with a running cluster.
  */
 import type { Endpoint } from '../endpoint.js';
 import { errorCodeTable, errorResponsesOf } from './errors.js';

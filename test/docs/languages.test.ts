@@ -1,0 +1,97 @@
+/**
+ * Runs the examples of docs/LANGUAGES.md as printed. Each section is one example: a block that begins with a file name in
+ * a comment is saved as that file, and then the section's shell commands run. They install libraries from the registries.
+ *
+ * An example is skipped if its toolchain is missing. Those with etcd's Go and Java clients download and build for minutes,
+ * so they run only with KVD_ALL_LANGUAGES=1.
+ */
+import { execFile, spawnSync } from 'node:child_process';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { promisify } from 'node:util';
+import t from 'tap';
+import { root, startCluster } from '../support/cluster.js';
+import { type CodeBlock, codeBlocksOf, expectedOutput, withAddresses } from './support/manual.js';
+import { freePorts } from '../support/ports.js';
+
+const PAGE = 'docs/LANGUAGES.md';
+/** The virtual environment is kept between runs. */
+const VENV = path.join(root, 'node_modules/.cache/kvd-languages');
+/** The tested releases, so that a new one cannot break the test. */
+const PYTHON_CONSTRAINTS = 'openapi-python-client==0.29.1\netcd3==0.12.0\n';
+const TOOLCHAINS: Readonly<Record<string, string>> = {
+  python: 'python3',
+  go: 'go',
+  java: 'javac',
+  xml: 'mvn',
+};
+const SLOW_COMMANDS = /^(go mod tidy|mvn )/m;
+const REGISTRY_UNREACHABLE = /from versions: none|dial tcp|Could not transfer artifact/;
+const TIMEOUT_MS = 900_000;
+const PATH = [path.join(VENV, 'bin'), process.env.PATH, '/usr/local/go/bin'].join(path.delimiter);
+
+const env = {
+  ...process.env,
+  PATH,
+  PIP_REQUIRE_VIRTUALENV: '1',
+  PIP_CONSTRAINT: 'constraints.txt',
+  // Despite its name, 0 turns byte-compiling off, which shortens the installation.
+  PIP_NO_COMPILE: '0',
+};
+
+t.setTimeout(TIMEOUT_MS);
+const [etcdPort = 0] = await freePorts(1);
+const cluster = await startCluster({ replicas: 1, flags: ['--etcd', `127.0.0.1:${etcdPort}`] });
+t.teardown(() => cluster.close());
+
+const blocks = codeBlocksOf(PAGE).filter(({ test }) => test !== undefined);
+for (const section of readFileSync(path.join(root, PAGE), 'utf8').split(/^##+ /m)) {
+  const example = blocks.splice(0, section.split('<!-- test: ').length - 1);
+  if (example.length === 0) continue;
+  const [title = ''] = section.split('\n', 1);
+  t.test(title, { skip: skipReasonOf(example), timeout: TIMEOUT_MS }, async (t) => {
+    const cwd = t.testdir({ 'constraints.txt': PYTHON_CONSTRAINTS });
+    let script = '';
+    for (const { language, code } of example) {
+      const text = withAddresses(code, (id) => cluster.address(id)).replaceAll(
+        /(?<=:|port=)2379\b/g,
+        `${etcdPort}`,
+      );
+      const [, file = ''] = text.split(/\s/, 2);
+      if (language === 'sh') script += text;
+      else writeFileSync(path.join(cwd, file), text);
+    }
+    if (script.includes('pip install') && !hasVirtualEnvironment()) {
+      t.pass('pip', { skip: 'Python cannot create a virtual environment' });
+      return;
+    }
+    try {
+      // When its input is a socket, as here, bash reads ~/.bashrc, which may put another Python first on the PATH.
+      const { stdout } = await promisify(execFile)('bash', ['--norc', '-ec', script], {
+        cwd,
+        env,
+        timeout: TIMEOUT_MS,
+      });
+      t.match(stdout, expectedOutput(example.map(({ code }) => code)));
+      t.notMatch(stdout, /Warning\(s\) encountered/, 'the generator understands the whole OpenAPI document');
+    } catch (error) {
+      if (!REGISTRY_UNREACHABLE.test(String(error))) throw error;
+      t.pass('install', { skip: 'the registry cannot be reached' });
+    }
+  });
+}
+
+function skipReasonOf(example: readonly CodeBlock[]): string | false {
+  for (const { language, code } of example) {
+    const program = TOOLCHAINS[language];
+    if (program !== undefined && spawnSync('which', [program], { env: { PATH } }).status !== 0)
+      return `there is no ${program}`;
+    if (SLOW_COMMANDS.test(code) && process.env.KVD_ALL_LANGUAGES !== '1') return 'set KVD_ALL_LANGUAGES=1';
+  }
+  return false;
+}
+
+/** Creates the virtual environment if it is missing. */
+function hasVirtualEnvironment(): boolean {
+  return existsSync(path.join(VENV, 'bin/pip')) || spawnSync('python3', ['-m', 'venv', VENV]).status === 0;
+}

@@ -1,0 +1,61 @@
+/** The tables of docs/METRICS.md, from the metrics that a replica and `kvctl archive run` register. */
+import { metricsText } from '../../../../packages/kvctl/src/archive/metrics-port.js';
+import {
+  type MetricDescription,
+  Metrics,
+  type MetricSources,
+} from '../../../../packages/kvd/src/metrics/metrics.js';
+import { RequestMeter } from '../../../../packages/kvd/src/metrics/request-meter.js';
+import { FakeReplica } from '../../../../packages/kvd/test/fake-replica.js';
+import { type Reference, row, sentenceOf, table } from './markdown.js';
+
+export function metricsReference(): Reference {
+  const metrics = [...replicaMetrics(), ...archiveMetrics()];
+  return {
+    entries: new Map(metrics.map((metric) => [metric.name, metricRow(metric)])),
+    join: (rows) => table(['metric', 'type', 'labels', 'meaning'], rows),
+  };
+}
+
+function metricRow({ name, type, labelNames, help }: MetricDescription): string {
+  return row(`\`${name}\``, type, labelNames.map((label) => `\`${label}\``).join(', '), sentenceOf(help));
+}
+
+function replicaMetrics(): MetricDescription[] {
+  const replica = new FakeReplica();
+  const notScraped = (): never => {
+    throw new Error('the metrics are only listed');
+  };
+  // Required, because an optional source decides whether its metrics are registered.
+  const sources: Required<MetricSources> = {
+    status: () => replica.status(),
+    chaosKills: notScraped,
+    httpRequests: notScraped,
+    clients: notScraped,
+    peers: notScraped,
+    slowMs: notScraped,
+    recentLag: notScraped,
+    diskSpace: notScraped,
+    keys: notScraped,
+    queues: { scrape: notScraped },
+    clockOffsetMs: notScraped,
+    etcdBytes: notScraped,
+    tls: notScraped,
+  };
+  const metrics = new Metrics(1, '', new RequestMeter(replica), sources);
+  return [...metrics.descriptions('own'), ...metrics.descriptions('etcd')];
+}
+
+function archiveMetrics(): MetricDescription[] {
+  const text = metricsText({
+    behindMs: 0,
+    revision: 0,
+    gaps: 0,
+    baseMs: 0,
+    isPurgeOutstanding: false,
+    purgedThrough: 0,
+  });
+  return [...text.matchAll(/^# HELP (\S+) (.*)\.\n# TYPE \S+ (\w+)$/gm)].map(
+    ([, name = '', help = '', type = '']) => ({ name, type, labelNames: [], help }),
+  );
+}

@@ -1,0 +1,320 @@
+/**
+ * Keeps the OpenAPI document true. It must be valid, list the routes of the routing table, and name the query parameters
+ * that the handlers accept. Every operation is called on a real replica, and every response is validated against it.
+ */
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { tokenIdOf } from '@kvd/protocol';
+import { Validator } from '@seriousme/openapi-schema-validator';
+import t from 'tap';
+import { openApiDocument } from '../../packages/kvd/src/http/openapi/document.js';
+import { listEndpoints } from '../../packages/kvd/src/http/router.js';
+import { kvctlBin, localClusterDirectory, root, runProgram } from '../support/cluster.js';
+import { startDaemonCluster } from '../support/daemon-cluster.js';
+import { OpenApiClient, type OpenApiDocument, type Operation } from './support/openapi-client.js';
+import { freePorts } from '../support/ports.js';
+
+const BINARY = Buffer.from([0, 255, 254]);
+/** Operations whose handlers ignore the query. */
+const IGNORES_QUERY = /^\/(livez|readyz|metrics|v1\/status|v1\/local.*|v1\/chaos\/campaign)$/;
+/** Parameters that the router rewrites before the handler runs, so the handler's error does not list them. */
+const TIME_PARAMETERS = ['at', 'from_time', 'to_time'];
+
+const cluster = await startDaemonCluster(t, { replicas: 2, flagsOf: (id) => ['--site', `site-${id}`] });
+const leader = await cluster.leader();
+const follower = leader === 1 ? 2 : 1;
+const served = await fetch(`http://${cluster.address(follower)}/v1/openapi.json`);
+const documentText = await served.text();
+const api = new OpenApiClient(JSON.parse(documentText) as OpenApiDocument);
+api.address = cluster.address(follower);
+// On a busy machine, a single sync may take seconds.
+api.headers = { 'Kvd-Timeout-Ms': '60000' };
+
+/** Valid values for the path parameters of an operation. */
+function pathParamsOf({ parameters }: Operation): Record<string, string> {
+  return Object.fromEntries(parameters.filter((each) => each.in === 'path').map(({ name }) => [name, '1']));
+}
+
+t.test('the document is valid OpenAPI 3.1', async (t) => {
+  const validator = new Validator();
+  t.same(await validator.validate(JSON.parse(documentText) as Record<string, unknown>), { valid: true });
+  t.equal(validator.version, '3.1');
+  t.equal(new Set(api.operations.map(({ operationId }) => operationId)).size, listEndpoints().length);
+  for (const operation of api.operations) {
+    const placeholders = [...operation.path.matchAll(/\{(\w+)\}/g)].map(([, name]) => name);
+    t.same(Object.keys(pathParamsOf(operation)), placeholders, operation.path);
+  }
+});
+
+t.test('a route without a description, or a description without a route, is an error', async (t) => {
+  const endpoints = listEndpoints();
+  const added = { method: 'PUT', path: '/v1/queues/*/*', access: 'token' } as const;
+  t.throws(() => openApiDocument([...endpoints, added]), /no OpenAPI description: PUT \/v1\/queues/);
+  t.throws(() => openApiDocument(endpoints.slice(1)), /GET \/livez has no route/);
+});
+
+t.test('the manual names every operation', async (t) => {
+  const text = readFileSync(path.join(root, 'docs/HTTP.md'), 'utf8').replace(/(?<=\/)[A-Z]+\b/g, '*');
+  for (const operation of api.operations) {
+    const route = `${operation.method} ${operation.path.replace(/\{\w+\}/g, '*')}`;
+    t.ok(text.includes(`\`${route}\``), route);
+  }
+});
+
+for (const [role, id] of Object.entries({ leader, follower })) {
+  t.test(`keys, transactions and history at the ${role}`, async () => {
+    api.address = cluster.address(id);
+    const prefix = `${role}/`;
+    const key = `${prefix}a/b`;
+    const { lease } = await api.call<{ lease: string }>('grantLease', { body: { ttlMs: 600_000 } });
+    const note = { 'Idempotency-Key': role, 'Kvd-Principal': 'ada', 'Kvd-Reason': 'a test' };
+    const put = { params: { key, lease, ...note }, body: BINARY };
+    const { revision } = await api.call<{ revision: number }>('putKey', put);
+    await api.call('putKey', { params: { key, ...note }, status: 409 });
+    await api.call('putKey', { params: { key, if_absent: true }, status: 409 });
+    await api.call('putKey', { params: { key, lease: '7' }, status: 404 });
+    await api.call('putKey', { params: { key: 'k'.repeat(5000) }, status: 413 });
+    await api.call('getKey', { params: { key, revision } });
+    await api.call('getKey', { params: { key: 'absent', consistency: 'stale' }, status: 404 });
+    await api.call('getKey', { params: { key, max_staleness_ms: 500, min_revision: revision } });
+    await api.call('resolveOutcome', { body: { idempotencyKey: role } });
+    await api.call('resolveOutcome', { body: { operation: '65536.900000' } });
+
+    const operations = [
+      { put: { key: `${prefix}c`, value: 'some text' } },
+      { put: { keyBase64: Buffer.from(`${prefix}\xff`, 'latin1').toString('base64'), value: '', lease } },
+      { add: { key: `${prefix}n`, delta: -2 } },
+      { get: { key } },
+      { get: { key: 'absent' } },
+      { delete: { key: 'absent' } },
+      { deletePrefix: { prefix: 'x' } },
+      { deleteRange: { from: 'y', to: 'z' } },
+      { append: { journal: role, value: 'first' } },
+      { enqueue: { queue: 'other', data: { n: 1 }, priority: -1 } },
+      { moveJob: { queue: 'other', id: 'absent', to: 'waiting' } },
+      { moveJob: { queue: 'other', id: 'absent', to: 'suspended' } },
+      { signal: { queue: 'other', id: 'absent', name: 's', data: 1 } },
+      { cancel: { queue: 'other', id: 'absent' } },
+      { wait: { queue: 'other', id: 'absent', claim: 1, name: 'w', signal: 's', timeoutMs: 1 } },
+      {
+        call: {
+          queue: 'other',
+          id: 'absent',
+          claim: 1,
+          name: 'c',
+          child: { queue: 'q', data: 1, group: 'g' },
+        },
+      },
+    ];
+    const conditions = [
+      { key, exists: false },
+      { key, lease },
+      { prefix, count: 0, op: '>' },
+    ];
+    await api.call('runTransaction', { body: { if: conditions, else: operations } });
+    await api.call('runTransaction', {
+      body: { if: conditions, else: [{ add: { key, delta: '1' } }] },
+      status: 409,
+    });
+
+    await api.call('listKeys', { params: { prefix, reverse: true } });
+    await api.call('listKeys', { params: { prefix, count_only: true, at: new Date().toISOString() } });
+    await api.call('listFolder', { params: { prefix, details: true, limit: 2 } });
+    await api.call('searchKeys', { params: { text: 'e', prefix, in: 'both', limit: 2 } });
+    await api.call('getLease', { params: { lease } });
+    await api.call('listLeases');
+    await api.call('keepLeaseAlive', { params: { lease } });
+    await api.call('grantLease', { body: { ttlMs: 1000, lease }, status: 409 });
+    await api.call('revokeLease', { params: { lease } });
+    await api.call('getLease', { params: { lease }, status: 404 });
+    await api.call('deleteKey', { params: { key: `${prefix}c`, if_revision: 1 }, status: 409 });
+    await api.call('deleteKey', { params: { key: `${prefix}c` } });
+    await api.call('getHistory', { params: { prefix, from_revision: revision } });
+    await api.call('watchKeys', {
+      params: { prefix, from_revision: revision, previous: true },
+      until: '"delete"',
+    });
+    await api.call('restoreKeys', { body: { prefix, revision, plan: true } });
+    await api.call('restoreKeys', { body: { prefix, revision, ifUnchangedSince: revision }, status: 409 });
+    await api.call('restoreKeys', { body: { prefix, revision, parts: true } });
+    await api.call('deletePrefix', { params: { prefix, limit: 1 } });
+    await api.call('erase', { body: { key: `${role}-erased`, dry_run: true } });
+    await api.call('erase', { body: { prefix: `${role}-erased`, reason: 'a test' } });
+    await api.call('listErasures', { params: { after: 0, limit: 5 } });
+    await api.call('compactHistory', { body: { revision: revision + 2 } });
+    await api.call('getKey', { params: { key, revision }, status: 410 });
+    await api.call('watchKeys', { params: { key, from_revision: revision }, status: 410 });
+
+    await api.call('appendToJournal', { params: { journal: role, 'Kvd-Principal': 'ada' }, body: BINARY });
+    await api.call('readJournal', { params: { journal: role, details: true } });
+    await api.call('listJournals');
+  });
+
+  t.test(`queues and schedules at the ${role}`, async () => {
+    const queue = role;
+    const job = { queue, id: 'order/17' };
+    const take = async () => {
+      const params = { queue, wait_ms: 60_000, ttl_ms: 600_000 };
+      return { ...job, claim: (await api.call<{ claim: string }>('takeJob', { params })).claim };
+    };
+    await api.call('takeJob', { params: { queue }, status: 204 });
+    await api.call('addJob', {
+      params: { ...job, attempts: 1, keep_ms: 600_000, group: 'g' },
+      body: { to: 'ada' },
+    });
+    await api.call('getJob', { params: { ...job, wait_ms: 1 }, status: 503 });
+    const firstAttempt = await take();
+    await api.call('keepJobAlive', { params: firstAttempt });
+    await api.call('setJobProgress', { params: firstAttempt, body: 50 });
+    await api.call('storeJobStep', { params: { ...firstAttempt, name: 'charge' }, body: { paid: true } });
+    await api.call('failJob', { params: firstAttempt, body: { reason: 'no route' } });
+    await api.call('finishJob', { params: firstAttempt, status: 409 });
+    await api.call('listJobs', { params: { queue, state: 'failed' } });
+    await api.call('retryJob', { params: job });
+    const secondAttempt = await take();
+    const transact = { params: { ...secondAttempt, name: 'count' }, body: [{ add: { key: 'n', delta: 1 } }] };
+    await api.call('transactJobStep', transact);
+    await api.call('transactJobStep', transact);
+    await api.call('addJobWait', { params: { ...secondAttempt, name: 'nap', timeout_ms: 600_000 } });
+    await api.call('signalJob', { params: { ...job, name: 'go' }, body: { by: 'post' } });
+    const child = { child_queue: `${queue}-children`, child_id: 'c' };
+    await api.call('callChildJob', { params: { ...secondAttempt, name: 'child', ...child }, body: 1 });
+    await api.call('getJob', { params: { queue: child.child_queue, id: child.child_id } });
+    await api.call('suspendJob', { params: secondAttempt });
+    await api.call('listJobs', { params: { queue, state: 'suspended' } });
+    await api.call('runJobNow', { params: job });
+    const resumed = await take();
+    await api.call('addJobWait', { params: { ...resumed, name: 'go', signal: 'go' } });
+    await api.call('finishJob', { params: resumed, body: 'sent' });
+    await api.call('signalJob', { params: { ...job, name: 'go' }, status: 404 });
+    await api.call('runJobNow', { params: job, status: 404 });
+    await api.call('setQueueConcurrency', { params: { queue, total: 5 } });
+    await api.call('setQueueConcurrency', { params: { queue } });
+    await api.call('getQueueConcurrency', { params: { queue } });
+    await api.call('getJob', { params: job });
+    await api.call('removeJob', { params: job });
+    await api.call('removeJob', { params: job, status: 404 });
+    await api.call('retryFailedJobs', { params: { queue } });
+    await api.call('pauseQueue', { params: { queue } });
+    await api.call('resumeQueue', { params: { queue } });
+    await api.call('listQueues');
+    await api.call('setQueueRateLimit', { params: { queue, jobs: 10, per_ms: 1000 } });
+    await api.call('setQueueRateLimit', { params: { queue } });
+
+    await api.call('putSchedule', {
+      params: { ...job, cron: '0 7 1 1 *', time_zone: 'Europe/Berlin' },
+      body: {},
+    });
+    await api.call('putSchedule', { params: { queue, id: 'hourly', every_ms: 3_600_000 } });
+    await api.call('listSchedules', { params: { queue } });
+    await api.call('deleteSchedule', { params: job });
+    await api.call('deleteSchedule', { params: job, status: 404 });
+  });
+
+  t.test(`members, backups and status at the ${role}`, async () => {
+    for (const operationId of ['checkLiveness', 'getStatus', 'getMetrics', 'getRecentStats', 'listMembers'])
+      await api.call(operationId);
+    await api.call('changeMembers', { body: { change: { type: 'demote', id: follower }, plan: true } });
+    const preference = { type: 'prefer-leader', sites: ['site-1'] };
+    await api.call('changeMembers', { body: { change: preference, plan: true } });
+    await api.call('changeMembers', { body: { change: { type: 'finalize-upgrade' }, plan: true } });
+    await api.call('downloadSnapshot', { params: { consistency: 'stale' } });
+    await api.call('streamLog', { until: '' });
+    await api.call('traceSlots', { params: { last: 100 } });
+    await api.call('traceSlots', { params: { key: 'absent' }, status: 404 });
+    await api.call('streamActivity', { until: '}\n\n' });
+    await api.call('setChaos', { body: { failRate: 0, roles: ['learner'] } });
+    await api.call('getChaos');
+    await api.call('getLocalCluster', { status: 404 });
+  });
+}
+
+t.test('each handler accepts exactly the documented query parameters', async (t) => {
+  const time = new Date().toISOString();
+  for (const operation of api.operations) {
+    const documented = operation.parameters.filter((each) => each.in === 'query').map(({ name }) => name);
+    if (IGNORES_QUERY.test(operation.path) || operation.operationId === 'getChaos') {
+      t.same(documented, [], operation.operationId);
+      continue;
+    }
+    // The error names the first unknown parameter, and lists the accepted ones.
+    const errorFor = async (params: Record<string, string>): Promise<string> => {
+      const reply = await api.send(operation, {
+        params: { ...pathParamsOf(operation), ...params, bogus: '' },
+      });
+      return (api.checkResponse(operation, reply) as { message: string }).message;
+    };
+    const error = await errorFor({});
+    t.match(error, /^unknown query parameter "bogus"/, operation.operationId);
+    const accepted = /expected one of: (.*)/.exec(error)?.[1]?.split(', ') ?? [];
+    for (const name of operation.method === 'GET' ? TIME_PARAMETERS : [])
+      if ((await errorFor({ [name]: time })) === error) accepted.push(name);
+    t.same(documented.sort(), accepted.sort(), operation.operationId);
+  }
+});
+
+t.test('with authentication, only the operations that the document calls public need no token', async (t) => {
+  const [admin, app] = ['kvd_admin', 'kvd_app'];
+  await api.call('changeAuth', { body: { enable: { name: 'admin', id: tokenIdOf(admin) } } });
+  const anonymous = api.headers;
+  api.headers = { ...anonymous, Authorization: `Bearer ${admin}` };
+  const ranges = [{ access: 'write-only', from: 'a', to: 'c' }];
+  const settings = { read: ['prices/'], ranges, ends: Date.now() + 3_600_000, rate: 1000, maxKeys: 10 };
+  await api.call('changeAuth', { body: { create: { name: 'app', id: tokenIdOf(app), ...settings } } });
+  await api.call('changeAuth', { body: { update: { name: 'app', maxBytes: 1000 } } });
+  await api.call('changeAuth', { body: { revoke: 'absent' }, status: 404 });
+  await api.call('getAuth', { params: { tokens: true } });
+  await api.call('getStatus');
+
+  api.headers = { ...anonymous, Authorization: `Bearer ${app}` };
+  await api.call('getAuth');
+  await api.call('getKey', { params: { key: 'secret' }, status: 403 });
+
+  api.headers = anonymous;
+  for (const operation of api.operations) {
+    const reply = await api.send(operation, { params: pathParamsOf(operation) });
+    api.checkResponse(operation, reply);
+    const hasReducedResponse = ['getStatus', 'getMetrics'].includes(operation.operationId);
+    t.equal(
+      reply.status === 401,
+      operation.security === undefined && !hasReducedResponse,
+      operation.operationId,
+    );
+  }
+});
+
+t.test('the operations of a local cluster, on the bundled kvd', async (t) => {
+  const localDirectory = localClusterDirectory(t);
+  const [port = 0] = await freePorts(1);
+  await runProgram(kvctlBin, [
+    'cluster',
+    'up',
+    '--dir',
+    localDirectory,
+    '--replicas',
+    '1',
+    '--port',
+    `${port}`,
+  ]);
+  api.address = `127.0.0.1:${port}`;
+  await api.call('getOpenApiDocument');
+  await api.call('checkReadiness');
+  await api.call('getStatus');
+  await api.call('getLocalCluster');
+  await api.call('runLocalAction', { body: { do: 'slow-disk', replica: 1, ms: 0 } });
+  await api.call('setLocalFaults', { body: { mend: true, slowDiskMs: 0 } });
+  await api.call('getLocalFaults');
+  await api.call('startElection');
+});
+
+t.test('every successful response of every operation was exercised', async (t) => {
+  const documented = api.operations.flatMap(({ operationId, responses }) =>
+    Object.keys(responses)
+      .filter((status) => status.startsWith('2'))
+      .map((status) => `${operationId} ${status}`),
+  );
+  t.same(
+    documented.filter((response) => !api.exercised.has(response)),
+    [],
+  );
+});

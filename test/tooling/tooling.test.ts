@@ -1,0 +1,481 @@
+/**
+ * Checks the structure of the packages: which package may import which (ARCHITECTURE, "Packages"), that each declares
+ * what it imports, that there are no import cycles, and that the core and its driver use no clock, timer, randomness or
+ * promise.
+ */
+import { spawnSync } from 'node:child_process';
+import fs from 'node:fs';
+import { createRequire } from 'node:module';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { test } from 'tap';
+import type TypeScript from 'typescript';
+import { compilePlant, PLANTS_DIRECTORY } from '../support/plant.js';
+
+// An import would first scan the whole compiler for its exports, which takes longer than loading it.
+const ts = createRequire(import.meta.url)('typescript') as typeof TypeScript;
+
+const root = fileURLToPath(new URL('../..', import.meta.url));
+
+/** The packages that each package may import. All of them are below it in this list. */
+const arrows: Record<string, readonly string[]> = {
+  playground: ['sim', 'console', 'replica', 'protocol', 'paxos'],
+  benchmarks: ['client', 'directory', 'etcd', 'paxos', 'protocol', 'replica'],
+  test: ['client', 'protocol'],
+  embed: ['client', 'kvd', 'protocol'],
+  kvctl: ['protocol', 'client', 'checker', 'health', 'recovery', 'state', 'drills', 'bench'],
+  drills: ['protocol', 'client', 'checker', 'bench'],
+  bench: ['protocol', 'client'],
+  kvd: [
+    'paxos',
+    'protocol',
+    'replica',
+    'socket',
+    'client',
+    'storage',
+    'state',
+    'directory',
+    'recovery',
+    'transport',
+    'etcd',
+  ],
+  etcd: ['protocol', 'replica'],
+  sim: ['paxos', 'protocol', 'replica', 'client', 'storage', 'state', 'directory', 'checker'],
+  console: ['health', 'replica'],
+  level: ['protocol', 'client'],
+  client: ['protocol', 'socket'],
+  transport: ['paxos', 'protocol', 'replica', 'socket'],
+  recovery: ['paxos', 'protocol', 'replica', 'storage', 'state', 'directory'],
+  directory: ['paxos', 'protocol', 'replica', 'storage', 'state'],
+  state: ['paxos', 'protocol', 'replica', 'storage'],
+  storage: ['paxos', 'protocol', 'replica'],
+  replica: ['paxos', 'protocol'],
+  socket: ['protocol'],
+  protocol: [],
+  checker: [],
+  health: [],
+  paxos: [],
+};
+
+/** Packages that must behave alike on real and on simulated machines, with the builtins that each may use. */
+const deterministic: Record<string, readonly string[]> = {
+  paxos: [],
+  replica: ['node:assert', 'node:buffer', 'node:crypto', 'node:zlib'],
+};
+
+/** The cache of importsOf(). */
+const importsByFile = new Map<string, string[]>();
+
+const forbiddenGlobals = new Set([
+  'Date',
+  'Promise',
+  'performance',
+  'process',
+  'queueMicrotask',
+  'setImmediate',
+  'setInterval',
+  'setTimeout',
+]);
+
+test('every package may import only packages below it', (t) => {
+  const order = Object.keys(arrows);
+  for (const [name, allowed] of Object.entries(arrows)) {
+    for (const below of allowed) {
+      t.ok(order.indexOf(below) > order.indexOf(name), `${name} -> ${below} points down the list`);
+    }
+  }
+  t.end();
+});
+
+for (const name of packageNames()) {
+  test(`${name} imports only packages that it may import and declares`, (t) => {
+    const allowed = arrows[name];
+    if (!allowed) {
+      t.fail(`packages/${name} is missing in the arrows of this test`);
+      t.end();
+      return;
+    }
+    const manifest = readJson(`packages/${name}/package.json`);
+    const declared = Object.keys((manifest['dependencies'] ?? {}) as object);
+    const problems: string[] = [];
+    for (const dependency of declared) {
+      const below = /^@kvd\/(.+)$/.exec(dependency)?.[1];
+      if (below && !allowed.includes(below)) problems.push(`package.json depends on ${dependency}`);
+    }
+    for (const reference of (readJson(`packages/${name}/tsconfig.json`)['references'] ?? []) as {
+      path: string;
+    }[]) {
+      const below = path.basename(reference.path);
+      if (!allowed.includes(below)) problems.push(`tsconfig.json refers to ${below}`);
+    }
+    for (const file of sourceFiles(name)) {
+      for (const specifier of importsOf(file)) {
+        const problem = checkImport(name, allowed, declared, file, specifier);
+        if (problem) problems.push(`${file} imports ${specifier}: ${problem}`);
+      }
+    }
+    t.strictSame(problems, []);
+    t.end();
+  });
+}
+
+for (const name of packageNames()) {
+  test(`${name} has no import cycle, types included`, (t) => {
+    const imports = new Map(sourceFiles(name).map((file) => [file, relativeImportsOf(file)]));
+    t.same(cycleIn(imports), []);
+    t.end();
+  });
+}
+
+test('the cycle detector finds an import cycle', (t) => {
+  const imports = { a: ['b', 'c'], b: ['c'], c: ['d'], d: ['b'] };
+  t.strictSame(cycleIn(new Map(Object.entries(imports))), ['b', 'c', 'd', 'b']);
+  t.strictSame(cycleIn(new Map(Object.entries({ ...imports, d: [] }))), []);
+  t.end();
+});
+
+for (const name of Object.keys(deterministic)) {
+  test(`${name} uses no clock, timer, randomness or promise`, (t) => {
+    t.strictSame(sourceFiles(name).flatMap(impuritiesOf), []);
+    t.end();
+  });
+}
+
+test('the Sender uses no clock, timer, randomness or promise', (t) => {
+  const files = sourceFiles('client').filter((file) => file.includes('/core/'));
+  t.ok(files.length > 0);
+  t.strictSame(files.flatMap(impuritiesOf), []);
+  t.end();
+});
+
+test('a launcher starts the bundle, unless the modules are newer or another module was loaded first', (t) => {
+  const dir = t.testdir({
+    bin: {
+      dist: { 'kvd.mjs': 'console.log("bundle")' },
+      kvd: 'require("./launch.cjs")("kvd", "kvd/dist/main.js")',
+    },
+    packages: { kvd: { dist: { 'main.js': 'console.log("modules")', '.tsbuildinfo': '' } } },
+    'package.json': '{"type":"module"}',
+  });
+  const at = (...names: string[]): string => path.join(dir, ...names);
+  fs.copyFileSync(path.join(root, 'bin/launch.cjs'), at('bin/launch.cjs'));
+  fs.copyFileSync(path.join(root, 'bin/package.json'), at('bin/package.json'));
+  const start = (...options: string[]) =>
+    spawnSync(process.execPath, [...options, at('bin/kvd')], { encoding: 'utf8' });
+  t.match(start(), {
+    status: 2,
+    stdout: '',
+    stderr: `kvd is not built yet. Run: cd ${dir} && npm run setup`,
+  });
+  fs.mkdirSync(at('node_modules'));
+  const [before, after] = [new Date(1_000_000), new Date(2_000_000)];
+  fs.utimesSync(at('packages/kvd/dist/.tsbuildinfo'), before, before);
+  fs.utimesSync(at('bin/dist/kvd.mjs'), after, after);
+  t.match(start(), { status: 0, stdout: 'bundle\n', stderr: '' });
+  t.match(start('--import=data:text/javascript,'), { status: 0, stdout: 'modules\n' });
+  fs.utimesSync(at('packages/kvd/dist/.tsbuildinfo'), after, after);
+  t.match(start(), { status: 0, stdout: 'modules\n' });
+  fs.rmSync(at('bin/dist'), { recursive: true });
+  t.match(start(), { status: 0, stdout: 'modules\n' });
+  t.end();
+});
+
+test('in a fresh clone every script gets as far as installing the dependencies', (t) => {
+  // Outside this checkout, where its packages would be resolved.
+  const clone = fs.mkdtempSync(path.join(tmpdir(), 'kvd-clone-'));
+  t.teardown(() => fs.rmSync(clone, { recursive: true }));
+  fs.cpSync(path.join(root, 'scripts'), path.join(clone, 'scripts'), { recursive: true });
+  fs.mkdirSync(path.join(clone, 'packages'));
+  for (const name of ['setup', 'start', 'test', 'lint', 'pack', 'prepare', 'docs']) {
+    const { stdout, stderr } = spawnSync(process.execPath, [`scripts/${name}.mjs`], {
+      cwd: clone,
+      encoding: 'utf8',
+      env: { PATH: '' },
+    });
+    t.match(stdout + stderr, /spawn npx ENOENT/, name);
+    fs.rmSync(path.join(clone, '.setup'), { recursive: true, force: true });
+  }
+  t.end();
+});
+
+test('the test runner reports any kind of failure by name, then the total, and leaves no temporary directory', (t) => {
+  const checkout = linkedCheckout(t.testdir({ tmp: {}, checkout: { test: {} } }), {
+    'circular.test.ts': `
+      import { test } from 'tap';
+      test('an error that refers to itself', () => {
+        const error = new Error('round and round');
+        throw Object.assign(error, { self: error, count: 1n });
+      });
+      test('diagnostics of other types', (t) => {
+        t.fail('odd', { diff: 5, source: { a: 1 }, stack: [1], at: 'here' });
+        t.end();
+      });
+      test('an uncaught exception', () => new Promise(() => setImmediate(() => { throw new Error('thrown'); })));
+      test('an unhandled rejection', () => new Promise(() => void Promise.reject(new Error('rejected'))));`,
+    'late.test.ts': `
+      import { test } from 'tap';
+      test('an exception after the last test', async () => {
+        process.once('beforeExit', () => setTimeout(() => { throw new Error('too late'); }, 1));
+      });`,
+    'sound.test.ts': `
+      import { test } from 'tap';
+      import { statSync } from 'node:fs';
+      test('a teardown still finds the folder of its test', async (t) => {
+        const folder = t.testdir({});
+        t.teardown(() => statSync(folder));
+      });`,
+  });
+  const tmp = path.join(checkout, '../tmp');
+  const runTests = (what: string, earlier = '') =>
+    spawnSync(process.execPath, ['scripts/test.mjs', what], {
+      cwd: checkout,
+      encoding: 'utf8',
+      env: { ...process.env, TMPDIR: tmp, KVD_EARLIER_RUN: earlier, KVD_LINT_FAILED: '', KVD_OTHER_NODE: '' },
+    });
+  const { status, stdout, stderr } = runTests('test');
+  t.match(stdout, /x an error that refers to itself > round and round/, stderr);
+  t.match(stdout, /x diagnostics of other types > odd/);
+  t.match(
+    stdout,
+    /x an uncaught exception > thrown\n +at \S*test.circular\.test\.ts:11:/,
+    'with its location',
+  );
+  t.match(stdout, /x an unhandled rejection > rejected/);
+  t.match(stdout, /FAIL +test.late\.test\.ts/);
+  t.match(stdout, /\n2 passed, 5 failed\n$/);
+  t.equal(status, 1);
+  t.strictSame(fs.readdirSync(tmp), []);
+  t.notMatch(fs.readdirSync(path.join(checkout, '.tap/fixtures')).join(), /test-sound/);
+
+  const earlier = path.join(checkout, '../earlier.txt');
+  fs.writeFileSync(earlier, stdout);
+  // Without tap, which takes a second to bundle.
+  fs.writeFileSync(path.join(checkout, 'test/plain.test.ts'), String.raw`console.log('ok 1 - plain\n1..1');`);
+  const next = runTests('test/plain.test.ts', earlier);
+  t.match(
+    next.stdout,
+    /\nWhat failed:\n.*round and round.*\n3 passed, 5 failed\n$/s,
+    'a later run repeats it',
+  );
+  t.equal(next.status, 1);
+  t.end();
+});
+
+test('every bug that tests plant in processes finds its target, and only in the intended program', async (t) => {
+  const names = fs.readdirSync(PLANTS_DIRECTORY).map((file) => path.basename(file, '.ts'));
+  const plants = await Promise.all(names.map((name) => compilePlant(name)));
+  // A planted bug checks only the program's name, so the program need not run.
+  const start = (program: string) =>
+    spawnSync(process.execPath, [...plants.map(({ nodeOption }) => nodeOption), '-e', '', program], {
+      encoding: 'utf8',
+    });
+  t.equal(start('/bin/kvctl').status, 0);
+  t.notOk(plants.some((plant) => plant.wasInstalled()));
+  const { status, stderr } = start('/bin/kvd');
+  t.equal(status, 0, stderr);
+  t.ok(plants.every((plant) => plant.wasInstalled()));
+});
+
+test('the Docker image ships the version of Node.js that CI tests', (t) => {
+  const read = (file: string): string => fs.readFileSync(path.join(root, file), 'utf8');
+  const [, tested] = /KVD_OTHER_NODE=(\d+)/.exec(read('.ci/run')) ?? [];
+  const shipped = [...read('Dockerfile').matchAll(/^FROM node:(\d+)/gm)].map(([, major]) => major);
+  t.strictSame(shipped, [tested, tested]);
+  t.end();
+});
+
+test('the check for nondeterministic code finds every forbidden name', (t) => {
+  const found = (text: string) => impurities('x.ts', text).map((line) => line.split(' ').at(-1));
+  t.strictSame(found('const a = Date.now() + performance.now();'), ['Date', 'performance']);
+  t.strictSame(found('setTimeout(f, 1); setInterval(f, 1); process.exit();'), [
+    'setTimeout',
+    'setInterval',
+    'process',
+  ]);
+  t.strictSame(found('Math.random(); Math["random"](); Math.max(1, 2);'), ['Math.random', 'Math.random']);
+  t.strictSame(found('async function f() { await g(); for await (const x of y) {} }'), [
+    'async',
+    'await',
+    'await',
+  ]);
+  t.strictSame(found('let p: Promise<void>; globalThis.setTimeout;'), ['Promise', 'globalThis']);
+  t.strictSame(
+    found('import { type Promise } from "./messages.js"; let p: Promise;'),
+    [],
+    'an imported name is not the global',
+  );
+  t.strictSame(
+    found('a.process(); b.Date; const c = { performance: 1 }; // Date'),
+    [],
+    'names of members are not globals',
+  );
+  t.end();
+});
+
+/**
+ * A checkout like this one, but with different tests. Everything except the scripts is a symlink; the scripts are
+ * copied because they resolve paths relative to their own location.
+ */
+function linkedCheckout(directory: string, tests: Readonly<Record<string, string>>): string {
+  const checkout = path.join(directory, 'checkout');
+  for (const name of fs.readdirSync(root)) {
+    if (name === 'scripts') fs.cpSync(path.join(root, name), path.join(checkout, name), { recursive: true });
+    else if (name !== 'test') fs.symlinkSync(path.join(root, name), path.join(checkout, name));
+  }
+  fs.symlinkSync(path.join(root, 'test/support'), path.join(checkout, 'test/support'));
+  for (const [name, text] of Object.entries(tests)) fs.writeFileSync(path.join(checkout, 'test', name), text);
+  return checkout;
+}
+
+function checkImport(
+  name: string,
+  allowed: readonly string[],
+  declared: readonly string[],
+  file: string,
+  specifier: string,
+): string | undefined {
+  if (specifier.startsWith('.')) {
+    const target = path.join(path.dirname(file), specifier);
+    if (!target.startsWith(`packages/${name}/src/`)) return 'it is outside of src';
+    return /\.js(on)?$/.test(specifier) ? undefined : 'a relative import ends in .js or .json';
+  }
+  const builtins = deterministic[name];
+  if (specifier.startsWith('node:')) {
+    return builtins && !builtins.includes(specifier)
+      ? 'not in a package that runs in the simulator'
+      : undefined;
+  }
+  const dependency = specifier.split('/', specifier.startsWith('@') ? 2 : 1).join('/');
+  const below = /^@kvd\/(.+)$/.exec(dependency)?.[1];
+  if (below && !allowed.includes(below)) return 'this package may not import it';
+  return declared.includes(dependency) ? undefined : 'not among the dependencies in its package.json';
+}
+
+function importsOf(file: string): string[] {
+  const imports =
+    importsByFile.get(file) ??
+    ts.preProcessFile(read(file), true, true).importedFiles.map((imported) => imported.fileName);
+  importsByFile.set(file, imports);
+  return imports;
+}
+
+function relativeImportsOf(file: string): string[] {
+  const relative = importsOf(file).filter((specifier) => specifier.startsWith('.'));
+  return relative.map((specifier) => path.join(path.dirname(file), specifier.replace(/\.js$/, '.ts')));
+}
+
+/** The files of an import cycle, with the first repeated at the end; empty if there is no cycle. */
+function cycleIn(imports: ReadonlyMap<string, readonly string[]>): string[] {
+  const cleared = new Set<string>();
+  const search = (file: string, way: readonly string[]): string[] => {
+    if (way.includes(file)) return [...way.slice(way.indexOf(file)), file];
+    if (cleared.has(file)) return [];
+    for (const next of imports.get(file) ?? []) {
+      const found = search(next, [...way, file]);
+      if (found.length > 0) return found;
+    }
+    cleared.add(file);
+    return [];
+  };
+  for (const file of imports.keys()) {
+    const found = search(file, []);
+    if (found.length > 0) return found;
+  }
+  return [];
+}
+
+function impuritiesOf(file: string): string[] {
+  return impurities(file, read(file));
+}
+
+/** Uses of forbidden globals and keywords, each as `file:line name`. */
+function impurities(file: string, text: string): string[] {
+  const options = {
+    languageVersion: ts.ScriptTarget.ES2023,
+    jsDocParsingMode: ts.JSDocParsingMode.ParseNone,
+  };
+  const source = ts.createSourceFile(file, text, options, true);
+  const ours = declaredNames(source);
+  const found: string[] = [];
+  const report = (node: TypeScript.Node, what: string) => {
+    const { line } = source.getLineAndCharacterOfPosition(node.getStart());
+    found.push(`${file}:${line + 1} ${what}`);
+  };
+  const visit = (node: TypeScript.Node): void => {
+    if (ts.isAwaitExpression(node) || (ts.isForOfStatement(node) && node.awaitModifier))
+      report(node, 'await');
+    if (node.kind === ts.SyntaxKind.AsyncKeyword) report(node, 'async');
+    if (isMathRandom(node)) report(node, 'Math.random');
+    if (ts.isIdentifier(node) && !isMemberName(node) && !ours.has(node.text)) {
+      if (forbiddenGlobals.has(node.text) || node.text === 'globalThis') report(node, node.text);
+    }
+    ts.forEachChild(node, visit);
+  };
+  visit(source);
+  return found;
+}
+
+function isMathRandom(node: TypeScript.Node): boolean {
+  if (ts.isPropertyAccessExpression(node)) {
+    return node.expression.getText() === 'Math' && node.name.text === 'random';
+  }
+  return (
+    ts.isElementAccessExpression(node) &&
+    node.expression.getText() === 'Math' &&
+    ts.isStringLiteralLike(node.argumentExpression) &&
+    node.argumentExpression.text === 'random'
+  );
+}
+
+/** True for `x` in a.x, { x: 1 }, x(): void and the like, where it names a member and no variable. */
+function isMemberName(node: TypeScript.Identifier): boolean {
+  const { parent } = node;
+  if (ts.isPropertyAccessExpression(parent)) return parent.name === node;
+  if (ts.isQualifiedName(parent)) return parent.right === node;
+  if (ts.isShorthandPropertyAssignment(parent)) return false;
+  return (
+    (ts.isTypeElement(parent) || ts.isClassElement(parent) || ts.isObjectLiteralElement(parent)) &&
+    parent.name === node
+  );
+}
+
+/** Names that a file imports or declares itself, which shadow the globals of the same name. */
+function declaredNames(source: TypeScript.SourceFile): Set<string> {
+  const names = new Set<string>();
+  const visit = (node: TypeScript.Node): void => {
+    const declares =
+      ts.isImportSpecifier(node) ||
+      ts.isVariableDeclaration(node) ||
+      ts.isParameter(node) ||
+      ts.isFunctionDeclaration(node) ||
+      ts.isClassDeclaration(node) ||
+      ts.isInterfaceDeclaration(node) ||
+      ts.isTypeAliasDeclaration(node);
+    if (declares && node.name && ts.isIdentifier(node.name)) names.add(node.name.text);
+    ts.forEachChild(node, visit);
+  };
+  visit(source);
+  return names;
+}
+
+function packageNames(): string[] {
+  return fs.readdirSync(path.join(root, 'packages')).filter((name) => {
+    return fs.existsSync(path.join(root, 'packages', name, 'package.json'));
+  });
+}
+
+function sourceFiles(name: string): string[] {
+  return fs
+    .readdirSync(path.join(root, 'packages', name, 'src'), { recursive: true, encoding: 'utf8' })
+    .filter((file) => file.endsWith('.ts'))
+    .map((file) => `packages/${name}/src/${file}`);
+}
+
+function read(file: string): string {
+  return fs.readFileSync(path.join(root, file), 'utf8');
+}
+
+function readJson(file: string): Record<string, unknown> {
+  return JSON.parse(read(file)) as Record<string, unknown>;
+}
