@@ -82,7 +82,7 @@ importers:
         specifier: npm:typescript@~7.1.2
         version: typescript@7.1.2
 
-  packages/bench:
+  packages/load-generator:
     dependencies:
       '@kvd/client':
         specifier: workspace:*
@@ -103,9 +103,9 @@ importers:
       '@kvd/client':
         specifier: workspace:*
         version: link:../client
-      '@kvd/directory':
+      '@kvd/data-directory':
         specifier: workspace:*
-        version: link:../directory
+        version: link:../data-directory
       '@kvd/etcd':
         specifier: workspace:*
         version: link:../etcd
@@ -148,9 +148,9 @@ importers:
 
   packages/console:
     dependencies:
-      '@kvd/health':
+      '@kvd/diagnostics':
         specifier: workspace:*
-        version: link:../health
+        version: link:../diagnostics
       '@kvd/replica':
         specifier: workspace:*
         version: link:../replica
@@ -170,7 +170,7 @@ importers:
         specifier: ^1.6.32
         version: 1.6.32
 
-  packages/directory:
+  packages/data-directory:
     dependencies:
       '@kvd/paxos':
         specifier: workspace:*
@@ -190,9 +190,9 @@ importers:
 
   packages/drills:
     dependencies:
-      '@kvd/bench':
+      '@kvd/load-generator':
         specifier: workspace:*
-        version: link:../bench
+        version: link:../load-generator
       '@kvd/checker':
         specifier: workspace:*
         version: link:../checker
@@ -234,13 +234,13 @@ importers:
         specifier: ^1.1.2
         version: 1.1.2
 
-  packages/health: {}
+  packages/diagnostics: {}
 
   packages/kvctl:
     dependencies:
-      '@kvd/bench':
+      '@kvd/load-generator':
         specifier: workspace:*
-        version: link:../bench
+        version: link:../load-generator
       '@kvd/checker':
         specifier: workspace:*
         version: link:../checker
@@ -250,9 +250,9 @@ importers:
       '@kvd/drills':
         specifier: workspace:*
         version: link:../drills
-      '@kvd/health':
+      '@kvd/diagnostics':
         specifier: workspace:*
-        version: link:../health
+        version: link:../diagnostics
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../protocol
@@ -296,9 +296,9 @@ importers:
       '@kvd/client':
         specifier: workspace:*
         version: link:../client
-      '@kvd/directory':
+      '@kvd/data-directory':
         specifier: workspace:*
-        version: link:../directory
+        version: link:../data-directory
       '@kvd/etcd':
         specifier: workspace:*
         version: link:../etcd
@@ -406,9 +406,9 @@ importers:
 
   packages/recovery:
     dependencies:
-      '@kvd/directory':
+      '@kvd/data-directory':
         specifier: workspace:*
-        version: link:../directory
+        version: link:../data-directory
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
@@ -449,9 +449,9 @@ importers:
       '@kvd/client':
         specifier: workspace:*
         version: link:../client
-      '@kvd/directory':
+      '@kvd/data-directory':
         specifier: workspace:*
-        version: link:../directory
+        version: link:../data-directory
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos

@@ -22,11 +22,11 @@ const PROGRAMS = {
   'kvd-embedded': 'packages/kvd/dist/embed/main.js',
   'kvd-manual-clock': 'packages/kvd/dist/manual-clock/main.js',
   health: 'packages/kvd/dist/health.js',
-  'verify-main': 'packages/directory/dist/verify/verify-main.js',
+  'verify-main': 'packages/data-directory/dist/verify/verify-main.js',
   'inspect-main': 'packages/recovery/dist/recover/inspect-main.js',
   'password-thread': 'packages/kvd/dist/auth/password-thread.js',
   'end-orphans': 'packages/kvctl/dist/program/end-orphans.js',
-  'metronome-thread': 'packages/bench/dist/load/metronome-thread.js',
+  'metronome-thread': 'packages/load-generator/dist/load/metronome-thread.js',
   'lock-holder': 'packages/drills/dist/subprocess/lock-holder.js',
   'shifted-clock': 'packages/drills/dist/subprocess/shifted-clock.js',
 };

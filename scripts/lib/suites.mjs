@@ -15,7 +15,7 @@ export const LONG = {
   'packages/etcd/test/clients.test.ts': "programs on etcd's clients, while leaders are killed",
   'packages/checker/test/transactions.test.ts': 'histories of transactions, drawn at random',
   'packages/kvctl/test/options.test.ts': 'every option of every command',
-  'packages/directory/test': 'damaged directories and failing disks',
+  'packages/data-directory/test': 'damaged directories and failing disks',
   'packages/storage/test/leveldb': "what LevelDB's tables hold after months",
   'packages/recovery/test/recover': 'recovery from disks of which each has lost something else',
 };
@@ -25,7 +25,7 @@ const SHORT = [
   'test/client/clients-through-faults.test.ts',
   'test/keys/large-requests.test.ts',
   'test/durability/promises.test.ts',
-  'packages/directory/test/memory-disk.test.ts',
+  'packages/data-directory/test/memory-disk.test.ts',
   'packages/recovery/test/recover/log-analysis.test.ts',
 ];
 

@@ -6,7 +6,7 @@
 import { connect, type KvdClient } from '@kvd/client';
 import type { MemberChange, MembersQuery, MembersReport } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { sample, seededRandom } from '@kvd/bench';
+import { sample, seededRandom } from '@kvd/load-generator';
 import type { DrillCluster, ReplicaState, Condition } from './cluster/drill-cluster.js';
 import { errorOf, request } from './cluster/http.js';
 import { DrillNetwork } from './cluster/network.js';

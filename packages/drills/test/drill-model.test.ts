@@ -15,7 +15,7 @@ import { checkFencedWrites } from '../src/catalog/applications.js';
 import { DataInvariantChecker } from '../src/checks/invariant-checker.js';
 import { Ledger } from '../src/checks/ledger.js';
 import { firstDifference, type ObservedEvent, EventDigest } from '../src/checks/event-digest.js';
-import { seededRandom } from '@kvd/bench';
+import { seededRandom } from '@kvd/load-generator';
 
 const [FIRST = '', SECOND = ''] = ACCOUNT_KEYS;
 const TRANSFER: Transfer = { op: 'transfer', from: FIRST, to: SECOND, amount: 5, how: 'add' };

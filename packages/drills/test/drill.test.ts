@@ -12,7 +12,7 @@ import { SHARED_KEYS, Workload } from '../src/load/workload.js';
 import { reportPage } from '../src/report/report-html.js';
 import { resultText, summaryText } from '../src/report/report-text.js';
 import { type DrillResult, type FinishedDrill, resultLine } from '../src/report/result.js';
-import { sample, seededRandom } from '@kvd/bench';
+import { sample, seededRandom } from '@kvd/load-generator';
 import { serve } from '../../kvctl/test/serve.js';
 
 const PEER = 'GET /peer HTTP/1.1\r\n';

@@ -8,7 +8,7 @@ import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import t, { type Test, test } from 'tap';
-import { useEmptyReserve, useSmallCache } from '../../directory/test/disk-stubs.js';
+import { useEmptyReserve, useSmallCache } from '../../data-directory/test/disk-stubs.js';
 import { openState } from '../../recovery/src/recover/open-copy.js';
 import { contentOf, erase, filesWith, follow, HOUR } from '../../recovery/test/archive/followed.js';
 import { keyed, put, scratch } from '../../state/test/helpers.js';

@@ -2,7 +2,7 @@
 import type { Command, CommandResult } from '@kvd/protocol';
 import type { Test } from 'tap';
 import { LevelStore, MemoryContent, MemoryStore, type OrderedStore } from '@kvd/storage';
-import { levelDbOptions } from '@kvd/directory';
+import { levelDbOptions } from '@kvd/data-directory';
 import type { KvState } from '../src/kv-state.js';
 import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from '../src/kv-state-options.js';
 import { createMemoryState } from '../src/memory-state.js';

@@ -14,7 +14,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Test } from 'tap';
 import { KvState } from '../src/kv-state.js';
-import type { OpenedDirectory } from '@kvd/directory';
+import type { OpenedDirectory } from '@kvd/data-directory';
 import { asPromise as call } from '@kvd/storage';
 
 export { call };

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { type Durability, durabilityOf, type Runtime } from '../src/durability.js';
 import { LevelStore } from '../src/leveldb/level-store.js';
-import { levelDbOptions } from '@kvd/directory';
+import { levelDbOptions } from '@kvd/data-directory';
 import { DiskWalFile, SECTOR_BYTES } from '../src/log/wal-file.js';
 import { call, scratch } from '../../state/test/helpers.js';
 

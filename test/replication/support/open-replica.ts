@@ -7,7 +7,7 @@ import type { KvdOptions } from '@kvd/kvd';
 import { CLUSTER_VERSION } from '@kvd/protocol';
 import { Replica, type Transport } from '@kvd/replica';
 import { DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
-import { MemoryDisk, openMemoryDirectory } from '@kvd/directory';
+import { MemoryDisk, openMemoryDirectory } from '@kvd/data-directory';
 import { type Schedule, scheduleMicrotask } from '@kvd/storage';
 import { seededRandom } from '../../support/random.js';
 

@@ -8,7 +8,7 @@
  *
  * The puts have random keys and incompressible values.
  */
-import { openDirectory } from '@kvd/directory';
+import { openDirectory } from '@kvd/data-directory';
 import type { Value } from '@kvd/paxos';
 import { encodeCommand } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';

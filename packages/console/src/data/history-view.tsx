@@ -3,7 +3,7 @@
  * records the time, the author (`principal`), an optional reason, and the keys that changed (`events`). This file lists
  * the revisions newest first, filters them in the browser, and offers to restore keys to an earlier revision.
  */
-import { historySentence } from '@kvd/health';
+import { historySentence } from '@kvd/diagnostics';
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { escapeForDisplay } from '../api/bytes.js';

@@ -9,7 +9,7 @@
  * A replica is *silent* while it sends no reports. A witness is a member that votes but stores no keys. `localCluster`
  * is set for a test cluster that kvctl runs on one machine, where the console also knows the state of the processes.
  */
-import { type Finding, findings, type ReplicaHealth } from '@kvd/health';
+import { type Finding, findings, type ReplicaHealth } from '@kvd/diagnostics';
 import { computed, effect, signal } from '@preact/signals';
 import { endpointUrl, hasNoQuorum, isApiError, reachability } from '../api/call.js';
 import { readServerEvents } from '../api/streams.js';

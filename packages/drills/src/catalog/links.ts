@@ -7,7 +7,7 @@
  * connections. `mayStall` allows long pauses in service. `context.sleep(a, b)` waits a random time from a to b ms, and
  * `context.pickOne(id)` picks any replica except `id`.
  */
-import { formatSeconds } from '@kvd/bench';
+import { formatSeconds } from '@kvd/load-generator';
 import { BLOCKED } from '../cluster/network.js';
 import { type DrillDefinition, repeatedly } from '../drill.js';
 

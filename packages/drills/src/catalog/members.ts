@@ -3,7 +3,7 @@
  * are replaced. Also exports the helpers with which other drills change the membership.
  */
 import type { MemberChange, MembersReport } from '@kvd/protocol';
-import { messageOf } from '@kvd/bench';
+import { messageOf } from '@kvd/load-generator';
 import { type DrillDefinition, repeatedly } from '../drill.js';
 import type { DrillContext } from '../drill-context.js';
 

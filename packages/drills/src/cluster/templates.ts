@@ -3,7 +3,7 @@
  * bootstrapping again.
  */
 import path from 'node:path';
-import { messageOf, RunSetupError } from '@kvd/bench';
+import { messageOf, RunSetupError } from '@kvd/load-generator';
 import { DrillCluster } from './drill-cluster.js';
 import { freePorts } from './ports.js';
 

@@ -4,7 +4,7 @@
  */
 import { stderr } from 'node:process';
 import { stripVTControlCharacters } from 'node:util';
-import { formatSeconds } from '@kvd/bench';
+import { formatSeconds } from '@kvd/load-generator';
 import type { LoadGenerator } from '../load/load.js';
 import type { DrillSettings, Injection } from './result.js';
 

@@ -4,7 +4,7 @@
  * the injected faults and the results of the checks. All data from outside this program is escaped. No I/O.
  */
 import { escapeHtml, REPORT_STYLE, violationHtml } from '@kvd/checker';
-import { formatSeconds } from '@kvd/bench';
+import { formatSeconds } from '@kvd/load-generator';
 import { dataLines, type ReportLine } from './report-text.js';
 import { type DrillResult, findingsOf, type FinishedDrill } from './result.js';
 

@@ -8,7 +8,7 @@
  */
 import { violationLines } from '@kvd/checker';
 import { styleText } from 'node:util';
-import { formatNumber, formatSeconds } from '@kvd/bench';
+import { formatNumber, formatSeconds } from '@kvd/load-generator';
 import { ACCOUNT_KEYS, BANK_TOTAL } from '../load/workload.js';
 import { type DrillResult, findingsOf, type FinishedDrill, hasNoFindings } from './result.js';
 

@@ -5,7 +5,7 @@
  * position) holds a batch of commands, and a command is named SLOT:INDEX, such as 812:3. SLOT:clock names the step in
  * which the slot advances the cluster's replicated clock. `--skip failing` skips everything that fails.
  */
-import { applyErrorText, loggedCommandText } from '@kvd/health';
+import { applyErrorText, loggedCommandText } from '@kvd/diagnostics';
 import type { JsonFields } from '@kvd/protocol';
 import type { SkippedCommand, SkipRequest } from '@kvd/recovery';
 import { usage } from '../errors.js';

@@ -3,7 +3,7 @@
  * stopped replica from a paused or partitioned one, and suggest the right command.
  */
 import type { TlsDialler } from '@kvd/client';
-import type { ReplicaHealth } from '@kvd/health';
+import type { ReplicaHealth } from '@kvd/diagnostics';
 import { httpCall, objectsIn, parseObject } from '../http.js';
 import type { ReplicaReport } from '../replicas.js';
 

@@ -1,8 +1,13 @@
 /** Validates the options of `kvctl bench` and fills in defaults that depend on other options. No I/O. */
 import { VALUE_BYTES_MAX, WATCHES_PER_CONNECTION_MAX } from '@kvd/protocol';
 import { usage } from '../errors.js';
-import { workloadOf } from '@kvd/bench';
-import { type BenchSettings, TIMESTAMP_BYTES, type Workload, type WorkloadName } from '@kvd/bench/load';
+import { workloadOf } from '@kvd/load-generator';
+import {
+  type BenchSettings,
+  TIMESTAMP_BYTES,
+  type Workload,
+  type WorkloadName,
+} from '@kvd/load-generator/load';
 
 export const DURATION_MS = 10_000;
 /**

@@ -3,8 +3,8 @@
  * them afterwards.
  */
 import type { KvdClient } from '@kvd/client';
-import { RunSetupError } from '@kvd/bench';
-import { Bench, benchFields, benchText, type BenchTarget } from '@kvd/bench/load';
+import { RunSetupError } from '@kvd/load-generator';
+import { Bench, benchFields, benchText, type BenchTarget } from '@kvd/load-generator/load';
 import type { Context } from '../context.js';
 import { describeError, EXIT, type ExitCode, unavailable } from '../errors.js';
 import { fetchReplicaReports, textOf } from '../replicas.js';

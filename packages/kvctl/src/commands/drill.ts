@@ -3,7 +3,7 @@
  * real kvd processes, injects one scenario of faults while clients send requests, and checks the results that the
  * clients observed for consistency.
  */
-import { RunSetupError, SEED_MAX } from '@kvd/bench';
+import { RunSetupError, SEED_MAX } from '@kvd/load-generator';
 import {
   type Drill,
   type DrillResult,

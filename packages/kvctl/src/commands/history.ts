@@ -11,7 +11,7 @@
  * depending on --output. `defined()` drops the fields of an object that are undefined.
  */
 import { type HistoryOptions, type HistoryRevision, type KvdClient, KvdError } from '@kvd/client';
-import { historySentence } from '@kvd/health';
+import { historySentence } from '@kvd/diagnostics';
 import { DEFAULT_KEEP_MS, DEFAULT_KEEP_REVISIONS, type JsonFields, parseOperationId } from '@kvd/protocol';
 import { CONNECTION_OPTIONS, KEY_CONNECTION_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
 import { timeOption, flag, HOUR_MS, HOURS_MAX, optionalText, number, text } from '../cli/option-kinds.js';

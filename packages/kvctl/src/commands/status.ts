@@ -7,7 +7,7 @@
  * `appliedThrough` its applied index.
  */
 import { KvdError, type TlsDialler } from '@kvd/client';
-import { findings, historySentence, mebibytes } from '@kvd/health';
+import { findings, historySentence, mebibytes } from '@kvd/diagnostics';
 import type { SiteLayout } from '@kvd/protocol';
 import { fetchProcessStates, type ProcessStates, UNKNOWN_PROCESSES } from '../cluster/process-states.js';
 import type { Context } from '../context.js';

@@ -1,5 +1,5 @@
 /** Wires up the components that watch the data directory and handle its failures. */
-import { checkTablesInChild } from '@kvd/directory';
+import { checkTablesInChild } from '@kvd/data-directory';
 import type { Replica } from '@kvd/replica';
 import { EXIT } from '../process/exit-codes.js';
 import { DirectoryMarkers } from '../storage/directory-markers.js';

@@ -2,7 +2,7 @@
  * The interface of a running daemon (the server around one replica). `DaemonPorts` are the dependencies that the
  * process running it provides, not network ports.
  */
-import type { DiskWaitListener } from '@kvd/directory';
+import type { DiskWaitListener } from '@kvd/data-directory';
 import type { HostClock, Replica, ReplicaStatus } from '@kvd/replica';
 import type { KvState } from '@kvd/state';
 import type { UpgradeHandler } from '../http/http-server.js';

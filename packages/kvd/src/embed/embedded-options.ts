@@ -5,7 +5,7 @@
  */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { type DiskWaitOptions, waitUntilDiskResponds } from '@kvd/directory';
+import { type DiskWaitOptions, waitUntilDiskResponds } from '@kvd/data-directory';
 import { closestName } from '@kvd/protocol';
 import { isWildcard, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import { expandHome } from '../options/home-path.js';

@@ -3,7 +3,7 @@
  * process isolates the host from the replica's threads, memory and crashes. The process takes commands from the host
  * over IPC (messages.ts), and exits when the host exits or is killed.
  */
-import type { DiskWaitListener } from '@kvd/directory';
+import type { DiskWaitListener } from '@kvd/data-directory';
 import type { Daemon } from '../daemon/daemon-types.js';
 import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
 import { messageOf } from '../log/error-message.js';

@@ -4,7 +4,7 @@
  * does not restart the process. Every other request gets 503, with a message that says what startup is waiting for.
  */
 import { createServer } from 'node:http';
-import type { DiskWaitListener } from '@kvd/directory';
+import type { DiskWaitListener } from '@kvd/data-directory';
 import type { Trace } from '@kvd/replica';
 import { type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import type { KvdOptions } from '../options/kvd-options.js';

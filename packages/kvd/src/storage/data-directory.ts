@@ -7,10 +7,10 @@
  * - the replicas named in --join.
  *
  * This file also maps errors to exit codes, and warns about everything that was quarantined (moved aside because it is
- * corrupt). The layout of the directory and the detection of corruption are in @kvd/directory.
+ * corrupt). The layout of the directory and the detection of corruption are in @kvd/data-directory.
  */
 import { isIP } from 'node:net';
-import { openDirectory, type OpenedDirectory } from '@kvd/directory';
+import { openDirectory, type OpenedDirectory } from '@kvd/data-directory';
 import type { Configuration } from '@kvd/paxos';
 import type { InitialReplica, Trace } from '@kvd/replica';
 import { DirectoryError, type DirectoryErrorKind } from '@kvd/storage';

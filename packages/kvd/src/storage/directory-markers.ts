@@ -3,7 +3,7 @@
  * corruption, and the removal of this replica. After corruption or removal, the daemon (the running replica) also
  * stops. "The state" is the key-value data in LevelDB, which results from applying the Paxos log.
  */
-import type { OpenedDirectory } from '@kvd/directory';
+import type { OpenedDirectory } from '@kvd/data-directory';
 import type { ReplicaStatus, Trace } from '@kvd/replica';
 import { KvState } from '@kvd/state';
 import { DirectoryError, isUnreadable, StoreError } from '@kvd/storage';

@@ -6,7 +6,7 @@
 import { existsSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import type { Repair } from '@kvd/directory';
+import type { Repair } from '@kvd/data-directory';
 import { DirectorySize } from './directory-size.js';
 
 export interface DiskSpace {

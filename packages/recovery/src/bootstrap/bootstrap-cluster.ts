@@ -44,7 +44,7 @@ import {
   FORMAT_OF_CLUSTER_VERSION_0,
   FORMAT_VERSION,
   makeDirectory,
-} from '@kvd/directory';
+} from '@kvd/data-directory';
 import { initialStateOps, freshState, KvState } from '@kvd/state';
 import { convertChunk, type SnapshotConversion } from './convert-snapshot.js';
 

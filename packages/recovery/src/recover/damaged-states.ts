@@ -9,7 +9,7 @@
  */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { type DiskWaitOptions, levelDbOptions } from '@kvd/directory';
+import { type DiskWaitOptions, levelDbOptions } from '@kvd/data-directory';
 import { closeStore, LevelStore } from '@kvd/storage';
 import { openState } from './open-copy.js';
 import { extractFromCopy } from './inspect-child.js';

@@ -9,7 +9,7 @@ import { decodeConfigurations, decodeLogEntry } from '@kvd/replica';
 import { setTimeout } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { asStoreError } from '@kvd/storage';
-import { type DiskWaitOptions, runReaderProcess } from '@kvd/directory';
+import { type DiskWaitOptions, runReaderProcess } from '@kvd/data-directory';
 import { RecoverError, type RecoverErrorKind } from './recover-error.js';
 import type { SalvagedLog } from './salvage-log.js';
 

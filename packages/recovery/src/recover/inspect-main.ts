@@ -15,7 +15,7 @@ import { Level } from 'level';
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { asStoreError, DiskWalFile, LevelStore } from '@kvd/storage';
-import { levelDbOptions } from '@kvd/directory';
+import { levelDbOptions } from '@kvd/data-directory';
 import { INSPECT_HEARTBEAT_MS, type InspectMessage } from './inspect-child.js';
 import { copyPrivately } from './private-copy.js';
 import { RecoverError } from './recover-error.js';

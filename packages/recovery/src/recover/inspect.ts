@@ -21,7 +21,7 @@ import {
   type DiskWaitOptions,
   FileDisk,
   verifyInChild,
-} from '@kvd/directory';
+} from '@kvd/data-directory';
 import { loadState, type StateHead } from '@kvd/state';
 import { closeStore, DirectoryError, loadFrom, StoreError } from '@kvd/storage';
 import { openLog } from './open-copy.js';

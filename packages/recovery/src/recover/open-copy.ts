@@ -3,7 +3,7 @@
  * The boolean argument of FileDisk's `openLog()` and `openState()` means: create the database.
  */
 import { loadFrom, loadLog, OrderedLogStore, writeAll } from '@kvd/storage';
-import { FileDisk } from '@kvd/directory';
+import { FileDisk } from '@kvd/data-directory';
 import { initialStateOps, KvState, type KvStateOptions, loadState } from '@kvd/state';
 
 /** The log must have been verified, which also replayed its WAL into its database. */

@@ -21,7 +21,7 @@ import {
 import { basename, join, resolve } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import { asStoreError, isUnreadable, LevelStore, readFully } from '@kvd/storage';
-import { probeDisk } from '@kvd/directory';
+import { probeDisk } from '@kvd/data-directory';
 import { RecoverError } from './recover-error.js';
 
 /** Options of a database that is only used as a lock. */

@@ -26,7 +26,7 @@ import { type ReappliedErasures, reapplyErasures, restorePointOf } from '../eras
 import { salvageBestState, withoutDamagedHistory } from './damaged-states.js';
 import { deleteKeys } from './delete-keys.js';
 import { evidenceOf, inspect, type Survivor, withSalvage } from './inspect.js';
-import type { DiskWaitOptions } from '@kvd/directory';
+import type { DiskWaitOptions } from '@kvd/data-directory';
 import { copyInChild } from './inspect-child.js';
 import { type LogAnalysis, analyzeLogs } from './log-analysis.js';
 import { describePlan, type RecoveryPlan } from './plan.js';

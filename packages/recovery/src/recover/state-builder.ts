@@ -4,7 +4,7 @@
  * with a generation prefix, which identifies one copy of the state (state-records.ts).
  */
 import { closeStore, type Hash64, type OrderedStore, type StoreOp, writeAll } from '@kvd/storage';
-import { makeDirectory, openStateStore } from '@kvd/directory';
+import { makeDirectory, openStateStore } from '@kvd/data-directory';
 import {
   expiryIndexRecordOf,
   flushKey,

@@ -3,7 +3,7 @@ import { ERASURE_VERSION } from '@kvd/protocol';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
-import { useSmallCache } from '../../../directory/test/disk-stubs.js';
+import { useSmallCache } from '../../../data-directory/test/disk-stubs.js';
 import { put } from '../../../state/test/helpers.js';
 import { ArchiveDirectory, baseName } from '../../src/archive/archive-directory.js';
 import { ArchivePurger } from '../../src/archive/archive-purger.js';

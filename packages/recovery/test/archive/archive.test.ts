@@ -11,7 +11,7 @@ import { checkArchive, maintainArchive, readArchive } from '../../src/archive/ar
 import { restoreFromArchive } from '../../src/archive/point-in-time.js';
 import { KvCommands } from '@kvd/state';
 import { wrap } from '../../../sim/src/bugs/patch.js';
-import { useSmallCache } from '../../../directory/test/disk-stubs.js';
+import { useSmallCache } from '../../../data-directory/test/disk-stubs.js';
 import { lockArchive } from '../../src/archive/archive-lock.js';
 import { recoveryWindowsOf, planRestore } from '../../src/archive/recovery-windows.js';
 import { expiredFilesOf } from '../../src/archive/maintenance.js';

@@ -9,7 +9,7 @@ import { BackupDecoder } from '../../src/backup/backup-decoder.js';
 import { type BackupError, BLOCK_HEADER_BYTES } from '@kvd/storage';
 import { BackupWriter } from '../../src/backup/backup-writer.js';
 import { checkBackup, restoreBackup } from '../../src/backup/backup-source.js';
-import { openDirectory } from '@kvd/directory';
+import { openDirectory } from '@kvd/data-directory';
 import { createMemoryState, type KvState, type StateSnapshot } from '@kvd/state';
 import { SLOT_STEP } from '../../src/bootstrap/convert-snapshot.js';
 import { BACKUP_MAGIC, encodeBlock } from '../../src/backup/backup-format.js';
@@ -26,7 +26,7 @@ import {
   scratch,
   text,
 } from '../../../state/test/helpers.js';
-import { useEmptyReserve, useSmallCache, verifyInProcess } from '../../../directory/test/disk-stubs.js';
+import { useEmptyReserve, useSmallCache, verifyInProcess } from '../../../data-directory/test/disk-stubs.js';
 
 const CLUSTER = 'cd'.repeat(16);
 const NEW_CLUSTER = 'ef'.repeat(16);

@@ -7,7 +7,7 @@ import { cpSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } fro
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
 import type { BackupError } from '@kvd/storage';
-import { openDirectory, type OpenedDirectory } from '@kvd/directory';
+import { openDirectory, type OpenedDirectory } from '@kvd/data-directory';
 import { createMemoryState, type KvState } from '@kvd/state';
 import { type BootstrapRequest, bootstrapCluster } from '../../src/bootstrap/bootstrap-cluster.js';
 import {
@@ -22,7 +22,7 @@ import {
   scratch,
   text,
 } from '../../../state/test/helpers.js';
-import { useEmptyReserve, useSmallCache, verifyInProcess } from '../../../directory/test/disk-stubs.js';
+import { useEmptyReserve, useSmallCache, verifyInProcess } from '../../../data-directory/test/disk-stubs.js';
 
 const CLUSTER = 'cd'.repeat(16);
 const STEP = 1_000_000;

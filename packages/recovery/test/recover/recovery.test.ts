@@ -19,7 +19,7 @@ import {
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import t, { type Test } from 'tap';
-import { levelDbOptions, openDirectory, type OpenedDirectory } from '@kvd/directory';
+import { levelDbOptions, openDirectory, type OpenedDirectory } from '@kvd/data-directory';
 import { openRecovery, type Recovery } from '../../src/recover/recovery.js';
 import { RecoverError } from '../../src/recover/recover-error.js';
 import { LevelStore } from '@kvd/storage';
@@ -434,7 +434,7 @@ function truncateTail(directory: string): void {
  * directory.
  */
 async function holdOpen(t: Test, directory: string): Promise<ChildProcess> {
-  const index = fileURLToPath(new URL('../../../directory/dist/index.js', import.meta.url));
+  const index = fileURLToPath(new URL('../../../data-directory/dist/index.js', import.meta.url));
   const program = `
     const { openDirectory } = await import(${JSON.stringify(index)});
     const opened = await openDirectory(${JSON.stringify(directory)}, { replicaId: 1, initialCluster: null });

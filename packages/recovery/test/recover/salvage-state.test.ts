@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import t, { type Test } from 'tap';
 import { KIND_VERSION, type KvState, RESTORE_STEP, STATE_HEAD_KEY, stateKey } from '@kvd/state';
 import { LevelStore, numberKey, type Pair } from '@kvd/storage';
-import { levelDbOptions, openDirectory } from '@kvd/directory';
+import { levelDbOptions, openDirectory } from '@kvd/data-directory';
 import { openRecovery, type Recovery } from '../../src/recover/recovery.js';
 import {
   apply,

@@ -4,7 +4,7 @@ import { type Command, encodeCommand, CLUSTER_VERSION, NO_ORIGIN } from '@kvd/pr
 import { ApplyError } from '@kvd/replica';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
-import { openDirectory } from '@kvd/directory';
+import { openDirectory } from '@kvd/data-directory';
 import {
   CommandDispatcher,
   createMemoryState,

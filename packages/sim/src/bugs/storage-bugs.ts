@@ -8,7 +8,7 @@
  */
 import { type RecoveredLog, ZERO_BALLOT } from '@kvd/paxos';
 import { SessionTable, StateStore } from '@kvd/state';
-import { Verification } from '@kvd/directory';
+import { Verification } from '@kvd/data-directory';
 import { type Bug, inClass } from './bug.js';
 import { overrideProperty, wrap } from './patch.js';
 import { afterInstall } from '../machine/observed-storage.js';

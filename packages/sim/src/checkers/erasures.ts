@@ -9,7 +9,7 @@
  * responses.ts and the watchers check the other half of E1: everything that was not erased is still returned.
  */
 import type { ErasureId, Revision } from '@kvd/protocol';
-import type { MemoryDisk } from '@kvd/directory';
+import type { MemoryDisk } from '@kvd/data-directory';
 import { ALL_KEYS, entryKey, StoreError } from '@kvd/storage';
 import { text } from '../reference/entries.js';
 import type { ModelErasure, MvccModel } from '../reference/versions.js';

@@ -3,7 +3,7 @@
  * that a run exercises several storage layouts on the same data.
  */
 import { DEFAULT_STATE_OPTIONS } from '@kvd/state';
-import type { openMemoryDirectory } from '@kvd/directory';
+import type { openMemoryDirectory } from '@kvd/data-directory';
 import type { Random } from '../run/random.js';
 
 /**

@@ -11,7 +11,7 @@
 import type { Incarnation } from '@kvd/paxos';
 import type { ErasureId } from '@kvd/protocol';
 import { type MemoryContent, type Schedule, StoreError } from '@kvd/storage';
-import { MemoryDisk } from '@kvd/directory';
+import { MemoryDisk } from '@kvd/data-directory';
 import type { VirtualClock } from '../run/clock.js';
 import type { DamagedPart, WritesAtCrash } from '../plan/plan.js';
 import type { Random } from '../run/random.js';

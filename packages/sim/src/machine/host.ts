@@ -20,7 +20,7 @@ import {
 } from '@kvd/replica';
 import { DirectoryError, WAL_VERSION } from '@kvd/storage';
 import { KvState } from '@kvd/state';
-import { type MemoryProcessPorts, type OpenedDirectory, openMemoryDirectory } from '@kvd/directory';
+import { type MemoryProcessPorts, type OpenedDirectory, openMemoryDirectory } from '@kvd/data-directory';
 import { checkSentFrame } from '../checkers/sent-frames.js';
 import { safety } from '../checkers/violation.js';
 import { Dialer } from '../network/dialer.js';

@@ -6,7 +6,7 @@
  */
 import type { Replica, ReplicaFailure } from '@kvd/replica';
 import { KvState } from '@kvd/state';
-import type { OpenedDirectory } from '@kvd/directory';
+import type { OpenedDirectory } from '@kvd/data-directory';
 import { StoreError } from '@kvd/storage';
 
 const RECOVER_MIN_MS = 250;

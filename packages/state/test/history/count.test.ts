@@ -5,7 +5,7 @@
 import type { Command, ScanPage, TxnOperation } from '@kvd/protocol';
 import { test } from 'tap';
 import { KvState } from '../../src/kv-state.js';
-import { openDirectory } from '@kvd/directory';
+import { openDirectory } from '@kvd/data-directory';
 import { freshState } from '../../src/persistence/state-loader.js';
 import { SMALL_CACHE } from '../fresh-store.js';
 import {

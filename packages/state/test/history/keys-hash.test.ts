@@ -6,7 +6,7 @@ import type { Command } from '@kvd/protocol';
 import { test } from 'tap';
 import type { KeysHash } from '../../src/kv/keys-hash.js';
 import { KvState } from '../../src/kv-state.js';
-import { openDirectory } from '@kvd/directory';
+import { openDirectory } from '@kvd/data-directory';
 import { freshState } from '../../src/persistence/state-loader.js';
 import { SMALL_CACHE } from '../fresh-store.js';
 import { call, del, delRange, flush, kept, put, putAll, randomFrom, run, scratch } from '../helpers.js';

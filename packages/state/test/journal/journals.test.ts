@@ -19,7 +19,7 @@ import {
   withTimeMark,
 } from '../../src/journal/time-marks.js';
 import { BackupWriter, restoreBackup } from '@kvd/recovery';
-import { openDirectory } from '@kvd/directory';
+import { openDirectory } from '@kvd/data-directory';
 import { createMemoryState } from '../../src/memory-state.js';
 import type { KvState } from '../../src/kv-state.js';
 import type { StateSnapshot } from '../../src/snapshot/snapshot.js';

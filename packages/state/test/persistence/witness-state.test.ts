@@ -11,7 +11,7 @@ import {
   openDirectory,
   type OpenedDirectory,
   openMemoryDirectory,
-} from '@kvd/directory';
+} from '@kvd/data-directory';
 import { KvState } from '../../src/kv-state.js';
 import { StoreError } from '@kvd/storage';
 import { WitnessState } from '../../src/witness-state.js';

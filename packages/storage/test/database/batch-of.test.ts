@@ -2,7 +2,7 @@
 import { test } from 'tap';
 import { MemoryContent, MemoryStore } from '../../src/database/memory-store.js';
 import type { OrderedStore, StoreOp } from '../../src/database/ordered-store.js';
-import { openStateStore } from '@kvd/directory';
+import { openStateStore } from '@kvd/data-directory';
 import { LevelStore } from '../../src/leveldb/level-store.js';
 import { call, scratch } from '../../../state/test/helpers.js';
 

@@ -23,7 +23,7 @@ import { basename, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import type { Pair } from '../../src/database/ordered-store.js';
-import { checkTablesInChild, openDirectory } from '@kvd/directory';
+import { checkTablesInChild, openDirectory } from '@kvd/data-directory';
 import { liveTables, manifestPathOf } from '../../src/leveldb/level-manifest.js';
 import { LevelStore, type LevelStoreOptions } from '../../src/leveldb/level-store.js';
 import { checkTable, checkTables } from '../../src/leveldb/table-check.js';

@@ -5,7 +5,7 @@ import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'n
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import type { KeyRange, OrderedStore } from '../../src/database/ordered-store.js';
-import { createMemoryLog, levelDbOptions, verifyLogPart } from '@kvd/directory';
+import { createMemoryLog, levelDbOptions, verifyLogPart } from '@kvd/data-directory';
 import { MemoryContent, MemoryStore } from '../../src/database/memory-store.js';
 import { OrderedLogStore } from '../../src/log/log-store.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';

@@ -13,7 +13,7 @@ import {
   openDirectory,
   type OpenedDirectory,
   openMemoryDirectory,
-} from '@kvd/directory';
+} from '@kvd/data-directory';
 import { openRecovery, salvageLog } from '@kvd/recovery';
 import { StoreError } from '../../src/errors.js';
 import { WAL_VERSION } from '../../src/log/write-ahead-log.js';
@@ -33,7 +33,7 @@ import {
   scratch,
   text,
 } from '../../../state/test/helpers.js';
-import { useSmallCache, verifyInProcess } from '../../../directory/test/disk-stubs.js';
+import { useSmallCache, verifyInProcess } from '../../../data-directory/test/disk-stubs.js';
 
 const REQUEST = { replicaId: 1, initialCluster: '1=127.0.0.1:1', reserve: false };
 const CLUSTER = 'cd'.repeat(16);

@@ -8,7 +8,7 @@
  */
 import { FORMATS } from '@kvd/checker/formats';
 import { VALUE_BYTES_MAX } from '@kvd/protocol';
-import { SEED_MAX, WORKLOAD_NAMES, workloadOf } from '@kvd/bench';
+import { SEED_MAX, WORKLOAD_NAMES, workloadOf } from '@kvd/load-generator';
 import { usage } from '../../errors.js';
 import {
   flag,

@@ -5,7 +5,7 @@
  * A ReplicaStatus is the replica's view of itself and the cluster. Its `needsToken` means that authentication is
  * enabled, and a `leader` of 0 that no leader is known.
  */
-import type { Repair } from '@kvd/directory';
+import type { Repair } from '@kvd/data-directory';
 import type { ReplicaStatus } from '@kvd/replica';
 import type { DuplicateIncarnationReport } from '@kvd/transport';
 import * as v from 'valibot';

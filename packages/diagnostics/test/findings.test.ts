@@ -1,5 +1,5 @@
 /** Tests the health findings for unhealthy clusters, using statuses in the form that replicas report. */
-import { findings, type ReplicaHealth } from '@kvd/health';
+import { findings, type ReplicaHealth } from '@kvd/diagnostics';
 import { test } from 'tap';
 
 const DAY_MS = 86_400_000;

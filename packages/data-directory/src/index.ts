@@ -1,4 +1,4 @@
-/** @kvd/directory: opens, formats and verifies a replica's data directory, which holds its log and its state. */
+/** @kvd/data-directory: opens, formats and verifies a replica's data directory, which holds its log and its state. */
 export type { OpenedDirectory } from './directory.js';
 export { FileDisk, levelDbOptions, makeDirectory, openDirectory, openStateStore } from './file-disk.js';
 export {
