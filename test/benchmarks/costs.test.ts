@@ -99,6 +99,7 @@ test('a large value is written once to the log and once to the state', async (t)
   for (const [name, allowed] of Object.entries(LARGE_PER_1000)) {
     const found = Math.round((1000 * counts[name as keyof Counts]) / load.commands);
     t.ok(found <= allowed * SLACK, `${name}: ${found} for 1,000 puts, ${allowed} are allowed`);
+    t.ok(found >= allowed / 2, `${name}: ${found}, so the values are counted`);
   }
 });
 

@@ -166,10 +166,13 @@ export class FakeSink implements WatchSink {
   bufferedBytes = 0;
   /** The bytes that each message adds to the buffer; 0 means that the client reads immediately. */
   bytesAMessage = 0;
+  /** The watch of each message with events that arrived while more than 1 MiB was unread. */
+  readonly sentWhileCongested: number[] = [];
   readonly told: [watchId: number, message: WatchMessage][] = [];
 
   notify(watchId: number, message: WatchMessage): void {
     this.told.push([watchId, message]);
+    if (message.type === 'events' && this.bufferedBytes > 2 ** 20) this.sentWhileCongested.push(watchId);
     this.bufferedBytes += this.bytesAMessage;
   }
 

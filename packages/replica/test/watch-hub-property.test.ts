@@ -122,8 +122,7 @@ class World {
         this.sinkOf(s.sink).bufferedBytes = CLOGGED;
         return;
       case 'drain':
-        this.sinkOf(s.sink).bufferedBytes = 0;
-        this.sinkOf(s.sink).bytesAMessage = 0;
+        drain(this.sinkOf(s.sink));
         return;
       case 'throttle':
         this.sinkOf(s.sink).bytesAMessage = CLOGGED;
@@ -146,8 +145,7 @@ class World {
   settle(): void {
     const { state, hub } = this;
     for (let i = 0; i < 12; i += 1) {
-      for (const { bufferedBytes } of this.sinks) assert.ok(bufferedBytes >= 0);
-      for (const each of this.sinks) Object.assign(each, { bufferedBytes: 0, bytesAMessage: 0 });
+      for (const each of this.sinks) drain(each);
       state.apply({ put: NAMES[i % NAMES.length] ?? 'a' });
       hub.onRevisions();
       hub.tick(true);
@@ -179,6 +177,14 @@ class World {
   private sinkOf(index: number): FakeSink {
     return this.sinks[index] ?? assert.fail();
   }
+}
+
+/** Lets a client read everything. While it did not read, each watch may only have received a page that was in flight. */
+function drain(client: FakeSink): void {
+  const watches = client.sentWhileCongested.splice(0);
+  assert.equal(new Set(watches).size, watches.length, 'the buffer of a congested client stops growing');
+  client.bufferedBytes = 0;
+  client.bytesAMessage = 0;
 }
 
 /** Compares the messages of one watch with the log that all replicas agree on. */

@@ -187,6 +187,7 @@ export class CountedCluster {
       return set(name, content);
     };
     this.count(opened.disk.state, 'state');
+    this.count(stores.get('values'), 'state');
     return opened;
   }
 
