@@ -1,43 +1,35 @@
-// npm test: sets up, runs the test files that answer within minutes, prints a line for each, and at last `N passed, M failed`.
-// npm run test:all: these and the long ones (suites.mjs). With --rest: the long ones only.
+// Sets up, runs test files, prints the result and duration of each, and at last `N passed, M failed`.
+//
+//   npm test                    the quick tier (suites.mjs)
+//   npm test -- --ci            the files that .ci/run adds to it
+//   npm run test:all            every file at full size, and the quick tier again on the Node.js of the Docker image
+//   npm test -- test/jobs       the given files or folders, whatever their tier
+//
+//   --fail-on-skip              a skip is a failure, unless allowed-skips.mjs lists it
+//   --save-durations            updates test/durations.json, by which the longest files start first
 //
 // A test is what a test file declares at its top level. A file that fails without a failed test (it crashed, timed out,
-// declared none) counts as one failed test. Arguments are test files, or folders of them: `npm test -- test/sim`.
-//
-// With KVD_OTHER_NODE=26, the files of `npm test` run a second time, on that major version of Node.js, except for
-// those that only compute.
-//
-// With KVD_START_BEFORE, in seconds since 1970, a file that could not start before that time is reported as skipped.
-//
-// The simulator and the long tests of damaged disks have no deadlines. They run at low priority beside the other tests,
-// so that no core is idle.
+// declared none) counts as one failed test.
 import { readFileSync } from 'node:fs';
-import { availableParallelism, constants } from 'node:os';
+import { availableParallelism, constants, getPriority } from 'node:os';
 import path from 'node:path';
-import { otherNode } from './lib/other-node.mjs';
+import { parseArgs } from 'node:util';
+import { longestFirst, saveDurations } from './lib/durations.mjs';
+import { otherNode, shippedNodeVersion } from './lib/other-node.mjs';
 import { Progress } from './lib/progress.mjs';
 import { root } from './lib/run.mjs';
 import { setup, SetupError } from './setup.mjs';
-import { isIn, isLong, LONG, testFiles } from './lib/suites.mjs';
+import { isBackground, isIn, isLong, isTimed, runsOnOtherNode, testFiles, tierOf } from './lib/suites.mjs';
 
-const isSimulated = (file) => file.startsWith('test/sim/');
-/** Tests that inject faults and assert on how long recovery takes. They run alone. */
-const isTimed = (file) => file.startsWith('test/cluster/');
-/** The longest timed file. It runs last, so that a run that is short of time has started all the others. */
-const LONGEST_TIMED = 'test/drills/drills-planted.test.ts';
-/** Long tests that only compute and use the disk. They have no timeouts that a lack of CPU time could trigger. */
-const isOffline = (file) => isLong(file) && /^packages\/(checker|directory|recovery)\//.test(file);
-/** The slowest files. They start first, so that the others fill the gaps at the end. */
-const isSlow = (file) => file.startsWith('test/') && !isSimulated(file) && !isTimed(file);
-const isQuick = (file) => !isSimulated(file) && !isTimed(file) && !isSlow(file) && !isOffline(file);
-/** Long files that also run on the other version of Node.js, because signals and terminals differ between versions. */
-const DEPENDS_ON_NODE = ['test/daemon/daemon.test.ts', 'test/kvctl/kvctl-data.test.ts'];
-/** Tests of logic without I/O, which do not run on the other version. Those that parse a user's bytes in apply do. */
-const ONLY_COMPUTES = /^packages\/(paxos|sim|checker|playground|state)\/test\/(?!totality\/|queue\/)/;
-const runsOnOtherNode = (file) => (isLong(file) ? DEPENDS_ON_NODE.includes(file) : !ONLY_COMPUTES.test(file));
+const FLAGS = ['ci', 'all', 'fail-on-skip', 'save-durations'];
+const { values: flags, positionals: names } = parseArgs({
+  options: Object.fromEntries(FLAGS.map((name) => [name, { type: 'boolean' }])),
+  allowPositionals: true,
+});
+if (flags.all) process.env.KVD_TEST_FULL = '1';
 
-const isOutOfTime = () => Date.now() / 1_000 > Number(process.env.KVD_START_BEFORE ?? Infinity);
-
+/** The duration of each file that has passed on this Node.js. */
+const durationsMs = new Map();
 const totals = { passed: 0, failed: 0, skipped: 0 };
 /** The beginning of each report of a failure. They are repeated at the end, where nobody has to search for them. */
 const failures = [];
@@ -54,10 +46,11 @@ try {
   await setup();
   ({ runTestFile } = await import('./lib/test-file.mjs'));
   const { TestBundle } = await import('./lib/bundle-tests.mjs');
-  const files = chosen(testFiles(), process.argv.slice(2));
+  const files = longestFirst(chosen(testFiles()));
   bundle = new TestBundle();
   await bundle.build(files);
   await runAll(files);
+  if (flags['save-durations']) saveDurations(durationsMs, testFiles());
 } catch (error) {
   fail(error instanceof SetupError ? `setup: ${error.message}` : error.stack);
 } finally {
@@ -82,53 +75,53 @@ function continueFrom(output) {
 }
 
 async function runAll(files) {
-  const major = process.env.KVD_OTHER_NODE;
-  const again = major ? files.filter(runsOnOtherNode) : [];
+  const again = flags.all ? files.filter(runsOnOtherNode) : [];
   progress = new Progress(files.length + again.length);
-  // The longest first, so that no core is idle at the end: by chance the order of their names, backwards.
-  const simulated = files.filter(isSimulated).reverse();
-  // A long file runs whole clusters. With less than a core for it, leaders change for lack of processor time.
-  // The other files wait for a third of their time, so four of them keep two cores busy.
-  const jobs = files.some(isLong) ? Math.min(3, availableParallelism()) : 4;
-  const timed = files
-    .filter(isTimed)
-    .sort((a, b) => Number(a === LONGEST_TIMED) - Number(b === LONGEST_TIMED));
-  const offline = runConcurrently(files.filter(isOffline), 1, constants.priority.PRIORITY_BELOW_NORMAL);
-  const others = async () => {
-    await runConcurrently([...files.filter(isSlow), ...files.filter(isQuick)], jobs);
-    if (again.length > 0) await runAgain(again, jobs, major);
-    // Their disk writes would delay the syncs of the timed tests.
-    await offline;
-    await runConcurrently(timed, 1);
+  const foreground = async () => {
+    const parallel = files.filter((file) => !isBackground(file) && !isTimed(file));
+    await runByTier(parallel);
+    if (again.length > 0) await runOnOtherNode(again);
+    await runConcurrently(files.filter(isTimed), 1);
   };
-  await Promise.all([runConcurrently(simulated, 2, constants.priority.PRIORITY_LOW), others()]);
+  const background = runConcurrently(files.filter(isBackground), 2, {
+    priority: constants.priority.PRIORITY_LOW,
+  });
+  await Promise.all([background, foreground()]);
   progress.end();
   if (interrupted) fail('interrupted');
 }
 
-async function runAgain(files, jobs, major) {
+async function runOnOtherNode(files) {
+  const major = shippedNodeVersion();
   try {
-    await runConcurrently(files, jobs, constants.priority.PRIORITY_NORMAL, await otherNode(major));
+    await runByTier(files, await otherNode(major));
   } catch (error) {
     fail(`Node.js ${major}: ${error.message}`);
   }
 }
 
+async function runByTier(files, node) {
+  // Quick files wait for a third of their time, so four of them keep two cores busy.
+  await runConcurrently(
+    files.filter((file) => !isLong(file)),
+    4,
+    { node },
+  );
+  // A long file runs whole clusters. With less than a core for it, leaders change for lack of CPU time.
+  await runConcurrently(files.filter(isLong), Math.min(3, availableParallelism()), { node });
+}
+
 /** Runs the files, `jobs` at a time. */
-async function runConcurrently(
-  files,
-  jobs,
-  priority = constants.priority.PRIORITY_NORMAL,
-  node = process.execPath,
-) {
+async function runConcurrently(files, jobs, { priority = getPriority(), node } = {}) {
+  const options = { priority, node, failOnSkip: flags['fail-on-skip'] };
   const waiting = [...files];
   const work = async () => {
     while (waiting.length > 0 && !interrupted) {
       const file = waiting.shift();
       progress.begin(file);
-      const result = isOutOfTime()
-        ? { passed: 0, failed: 0, skipped: 1, report: `SKIP  ${file}  not started, because the time is up` }
-        : await runTestFile(file, bundle.moduleOf(file), priority, node);
+      const result = await runTestFile(file, bundle.moduleOf(file), options);
+      if (node === undefined && result.failed === 0 && !result.interrupted)
+        durationsMs.set(file, result.durationMs);
       interrupted ||= result.interrupted;
       for (const kind of Object.keys(totals)) totals[kind] += result[kind];
       progress.done(file, result.report);
@@ -140,16 +133,13 @@ async function runConcurrently(
   await Promise.all(Array.from({ length: jobs }, work));
 }
 
-function chosen(files, args) {
-  const names = args.filter((name) => !name.startsWith('--'));
-  if (names.length > 0) return named(files, names);
-  if (args.includes('--all')) return args.includes('--rest') ? files.filter(isLong) : files;
-  console.log('These long suites run only with `npm run test:all`:');
-  for (const [name, what] of Object.entries(LONG)) console.log(`  ${name.padEnd(44)} ${what}`);
-  return files.filter((file) => !isLong(file));
+function chosen(files) {
+  if (names.length > 0) return named(files);
+  if (flags.all) return files;
+  return files.filter((file) => tierOf(file) === (flags.ci ? 'ci' : 'quick'));
 }
 
-function named(files, names) {
+function named(files) {
   const wanted = names.map((name) => path.relative(root, path.resolve(name)).replaceAll(path.sep, '/'));
   for (const [index, name] of wanted.entries()) {
     if (!files.some((file) => isIn(file, name)))

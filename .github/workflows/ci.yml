@@ -10,11 +10,11 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
         with:
-          node-version: 20
-      - run: npm run setup
+          # The upgrade tests build earlier releases from the history.
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
       - run: .ci/run

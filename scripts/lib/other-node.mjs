@@ -6,6 +6,11 @@ import { root, run } from './run.mjs';
 
 const ATTEMPTS = 3;
 
+/** The major version of Node.js in the Docker image. */
+export function shippedNodeVersion() {
+  return /^FROM node:(\d+)/m.exec(fs.readFileSync(path.join(root, 'Dockerfile'), 'utf8'))[1];
+}
+
 /** Path of `node` in the newest release of a major version. @throws Error if it cannot be installed */
 export async function otherNode(major) {
   // The package `node` has the same binary, but needs an install script, which npm may refuse to run.

@@ -1,33 +1,59 @@
-// Which test files `npm test` runs, and which wait for `npm run test:all`.
+// Which command runs each test file, and what may run beside it (docs/internals/TESTING.md, "Test suites").
 import fs from 'node:fs';
 import path from 'node:path';
 import { root } from './run.mjs';
 
-/** Files and folders that take long, and what they do. */
-export const LONG = {
-  'test/sim': 'the simulator: up to 200 fresh seeds, scenarios, planted bugs',
-  'test/cluster': 'all drills, and what must be done in time',
-  'test/processes':
-    'crashes, disks, backups, upgrades, members, kvctl, and the pages of the manual, on real processes',
-  'test/replication/leaders.test.ts': 'the work of a leader when another one takes over',
-  'packages/embed/test/replica.test.ts': 'replicas inside programs that are killed',
-  'packages/kvctl/test/archive.test.ts': 'an archive that is killed under load',
-  'packages/etcd/test/clients.test.ts': "programs on etcd's clients, while leaders are killed",
-  'packages/checker/test/transactions.test.ts': 'histories of transactions, drawn at random',
-  'packages/kvctl/test/options.test.ts': 'every option of every command',
-  'packages/data-directory/test': 'damaged directories and failing disks',
-  'packages/storage/test/leveldb': "what LevelDB's tables hold after months",
-  'packages/recovery/test/recover': 'recovery from disks of which each has lost something else',
+/**
+ * The files and folders of each tier. The longest matching path decides. `npm test` runs `quick`, .ci/run adds `ci`, and
+ * `npm run test:all` adds `nightly`.
+ */
+const TIERS = {
+  quick: [
+    'packages',
+    'packages/data-directory/test/memory-disk.test.ts',
+    'packages/recovery/test/recover/log-analysis.test.ts',
+    'test/backup/log-readers.test.ts',
+    'test/benchmarks/costs.test.ts',
+    'test/benchmarks/round-trips.test.ts',
+    'test/client/clients-through-faults.test.ts',
+    'test/docs/docs.test.ts',
+    'test/docs/reference.test.ts',
+    'test/durability/promises.test.ts',
+    'test/erasure/erased-values.test.ts',
+    'test/erasure/erasure-api.test.ts',
+    'test/http/openapi.test.ts',
+    'test/jobs/queue-observability.test.ts',
+    'test/jobs/workflows/client-workflows.test.ts',
+    'test/jobs/workflows/http-workflows.test.ts',
+    'test/keys/large-requests.test.ts',
+    'test/monitoring/alerts.test.ts',
+    'test/replication/deferred-apply.test.ts',
+    'test/replication/followers.test.ts',
+    'test/replication/roles.test.ts',
+    'test/replication/slow-links.test.ts',
+    'test/tooling',
+  ],
+  ci: [
+    'test',
+    'packages/data-directory/test',
+    'packages/embed/test/replica.test.ts',
+    'packages/kvctl/test/archive.test.ts',
+    'packages/kvctl/test/options.test.ts',
+    'packages/recovery/test/recover',
+    'packages/storage/test/leveldb',
+  ],
+  nightly: ['packages/checker/test/transactions.test.ts', 'packages/etcd/test/clients.test.ts'],
 };
 
-/** Of the folders above. With them each promise is tried once on real processes. */
-const SHORT = [
-  'test/client/clients-through-faults.test.ts',
-  'test/keys/large-requests.test.ts',
-  'test/durability/promises.test.ts',
-  'packages/data-directory/test/memory-disk.test.ts',
-  'packages/recovery/test/recover/log-analysis.test.ts',
-];
+/** Tests that inject faults and assert on how long recovery takes. They run one at a time. */
+const TIMED = ['test/drills', 'test/replication/failover.test.ts', 'test/replication/leader-health.test.ts'];
+/** Tests without deadlines or disk writes. They run at low priority beside the others, so that no core is idle. */
+const BACKGROUND = ['test/sim', 'packages/checker/test/transactions.test.ts'];
+/** Long files that also run on the other version of Node.js, because signals and terminals differ between versions. */
+const DEPENDS_ON_NODE = ['test/daemon/daemon.test.ts', 'test/kvctl/kvctl-data.test.ts'];
+
+/** Every path above. A test checks that each of them exists. */
+export const LISTED_PATHS = [...Object.values(TIERS), TIMED, BACKGROUND, DEPENDS_ON_NODE].flat();
 
 /** All test files, from the root, with slashes. */
 export function testFiles() {
@@ -46,9 +72,17 @@ export function testFiles() {
     .sort();
 }
 
-export function isLong(file) {
-  return !SHORT.includes(file) && Object.keys(LONG).some((name) => isIn(file, name));
+export function tierOf(file) {
+  const matches = Object.entries(TIERS).flatMap(([tier, names]) =>
+    names.filter((name) => isIn(file, name)).map((name) => ({ tier, name })),
+  );
+  return matches.sort((a, b) => b.name.length - a.name.length)[0].tier;
 }
+
+export const isLong = (file) => tierOf(file) !== 'quick';
+export const isTimed = (file) => TIMED.some((name) => isIn(file, name));
+export const isBackground = (file) => BACKGROUND.some((name) => isIn(file, name));
+export const runsOnOtherNode = (file) => !isLong(file) || DEPENDS_ON_NODE.includes(file);
 
 /** Is it the file `name`, or in the folder `name`? */
 export function isIn(file, name) {

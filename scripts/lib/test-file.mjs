@@ -7,6 +7,7 @@ import { Parser } from 'tap-parser';
 import { root, run } from './run.mjs';
 import { Scratch } from './scratch.mjs';
 import { withSourceLocations } from './source-locations.mjs';
+import { isAllowedSkip } from './allowed-skips.mjs';
 import { isLong } from './suites.mjs';
 
 const slowMs = 2_000;
@@ -14,7 +15,7 @@ const slowMs = 2_000;
  * Limit for a whole file. A hanging test ends earlier, by its own deadline; this must not end a slow run. On a
  * busy machine the simulator gets its processor time only when the other files are done.
  */
-const fileS = 4_500;
+const fileS = 10_800;
 /**
  * tap itself ends a file at the limit and reports what it waited for. If it fails to, the process is killed
  * this much later.
@@ -39,16 +40,26 @@ function prioritize(pid, priority) {
  * Runs a test file. Resolves with the numbers of passed, failed and skipped tests and a report.
  *
  * @param bundle the compiled file (bundle-tests.mjs)
- * @param node the Node.js that runs the file and the programs that it starts
+ * @param options.node the Node.js that runs the file and the programs that it starts
+ * @param options.failOnSkip whether a skip that allowed-skips.mjs does not list is a failure
  */
-export async function runTestFile(file, bundle, priority, node = process.execPath) {
+export async function runTestFile(file, bundle, { priority, node = process.execPath, failOnSkip }) {
   const counts = { passed: 0, failed: 0, skipped: 0 };
   const notes = [];
   const failures = [];
   const parser = new Parser();
   parser.on('assert', (result) => {
-    counts[result.skip || result.todo ? 'skipped' : result.ok ? 'passed' : 'failed']++;
+    if (!result.skip && !result.todo) counts[result.ok ? 'passed' : 'failed']++;
     if (result.time > slowMs) notes.push(`      ${seconds(result.time)}  ${result.name}\n`);
+  });
+  onSkip(parser, (name, reason) => {
+    if (failOnSkip && !isAllowedSkip(file, reason)) {
+      counts.failed++;
+      failures.push(`    x ${name}: skipped (${reason}), which scripts/lib/allowed-skips.mjs does not allow`);
+    } else {
+      counts.skipped++;
+      notes.push(`      skipped: ${name} (${reason})\n`);
+    }
   });
   collectFailures(parser, failures, []);
   parser.on('bailout', (reason) => failures.push(`    x bail out: ${reason}`));
@@ -77,12 +88,18 @@ export async function runTestFile(file, bundle, priority, node = process.execPat
   const where = node === process.execPath ? '' : ' on the LTS release of Node.js';
   const state = counts.failed > 0 ? 'FAIL' : interrupted ? 'stop' : 'ok  ';
   const title = `${state}  ${file}${where}  ${told.join(', ')}`;
+  const durationMs = performance.now() - startedAt;
   const report = [
     notes.join('').trimEnd(),
-    `${title}  ${seconds(performance.now() - startedAt)}`,
+    `${title}  ${seconds(durationMs)}`,
     ...(counts.failed > 0 ? failures : []),
   ];
-  return { ...counts, interrupted, report: withSourceLocations(report.filter(Boolean).join('\n')) };
+  return {
+    ...counts,
+    interrupted,
+    durationMs,
+    report: withSourceLocations(report.filter(Boolean).join('\n')),
+  };
 }
 
 /** Runs the file with a temporary folder of its own, which goes in any case. */
@@ -125,6 +142,15 @@ function endGroup(pid) {
 /** Removes the settings of an outer tap, which would change how this one runs. */
 function withoutTap(env) {
   return Object.fromEntries(Object.entries(env).filter(([name]) => !/^TAP(_|$)/.test(name)));
+}
+
+/** Reports every test or assertion that is skipped or marked as to do, however deeply it is nested. */
+function onSkip(parser, listener) {
+  parser.on('child', (child) => onSkip(child, listener));
+  parser.on('assert', ({ name, skip, todo }) => {
+    const reason = skip || todo;
+    if (reason) listener(name, reason === true ? 'no reason given' : reason);
+  });
 }
 
 /** Collects the innermost failures, each with the names of the tests around it. */

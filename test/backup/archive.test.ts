@@ -26,14 +26,11 @@ test('an archive has every revision although the archiver is killed repeatedly u
   await runArchiveScenario(t, { seed: testSeed(), kills: 8, revisions: 10, writes: 400 });
 });
 
-const RELEASE = '293d463';
-const released = releasedProgram(RELEASE);
+const released = releasedProgram('0.2.0');
 
-test('archiving continues through a rolling upgrade under load', {
-  skip: released === null && `the history of this checkout does not reach back to ${RELEASE}`,
-}, async (t) => {
+test('archiving continues through a rolling upgrade under load', async (t) => {
   const upgraded = new Set<number>();
-  const programOf = (id: number): string => (upgraded.has(id) ? kvdBin : (released?.kvd ?? ''));
+  const programOf = (id: number): string => (upgraded.has(id) ? kvdBin : released.kvd);
   const cluster = await startCluster({ replicas: 3, programOf });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();

@@ -10,9 +10,10 @@ import { connect } from '@kvd/client';
 import t from 'tap';
 import { type ClientProgram, startClientTestBed } from '../support/client-programs.js';
 import { startCluster } from '../support/cluster.js';
+import { scaled } from '../support/scale.js';
 
 const TTL_MS = 800;
-const FAULTS = 5;
+const FAULTS = scaled(5, 6);
 const KINDS = [
   'writer',
   'old-writer',

@@ -3,9 +3,9 @@
  * a comment is saved as that file, and then the section's shell commands run. They install libraries from the registries.
  *
  * An example is skipped if its toolchain is missing. Those with etcd's Go and Java clients download and build for minutes,
- * so they run only with KVD_ALL_LANGUAGES=1.
+ * so they run only in `npm run test:all`.
  */
-import { execFile, spawnSync } from 'node:child_process';
+import { execFile, execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { promisify } from 'node:util';
@@ -13,6 +13,7 @@ import t from 'tap';
 import { root, startCluster } from '../support/cluster.js';
 import { type CodeBlock, codeBlocksOf, expectedOutput, withAddresses } from './support/manual.js';
 import { freePorts } from '../support/ports.js';
+import { IS_FULL_RUN } from '../support/scale.js';
 
 const PAGE = 'docs/LANGUAGES.md';
 /** The virtual environment is kept between runs. */
@@ -26,7 +27,6 @@ const TOOLCHAINS: Readonly<Record<string, string>> = {
   xml: 'mvn',
 };
 const SLOW_COMMANDS = /^(go mod tidy|mvn )/m;
-const REGISTRY_UNREACHABLE = /from versions: none|dial tcp|Could not transfer artifact/;
 const TIMEOUT_MS = 900_000;
 const PATH = [path.join(VENV, 'bin'), process.env.PATH, '/usr/local/go/bin'].join(path.delimiter);
 
@@ -61,37 +61,28 @@ for (const section of readFileSync(path.join(root, PAGE), 'utf8').split(/^##+ /m
       if (language === 'sh') script += text;
       else writeFileSync(path.join(cwd, file), text);
     }
-    if (script.includes('pip install') && !hasVirtualEnvironment()) {
-      t.pass('pip', { skip: 'Python cannot create a virtual environment' });
-      return;
-    }
-    try {
-      // When its input is a socket, as here, bash reads ~/.bashrc, which may put another Python first on the PATH.
-      const { stdout } = await promisify(execFile)('bash', ['--norc', '-ec', script], {
-        cwd,
-        env,
-        timeout: TIMEOUT_MS,
-      });
-      t.match(stdout, expectedOutput(example.map(({ code }) => code)));
-      t.notMatch(stdout, /Warning\(s\) encountered/, 'the generator understands the whole OpenAPI document');
-    } catch (error) {
-      if (!REGISTRY_UNREACHABLE.test(String(error))) throw error;
-      t.pass('install', { skip: 'the registry cannot be reached' });
-    }
+    if (script.includes('pip install')) createVirtualEnvironment();
+    // When its input is a socket, as here, bash reads ~/.bashrc, which may put another Python first on the PATH.
+    const { stdout } = await promisify(execFile)('bash', ['--norc', '-ec', script], {
+      cwd,
+      env,
+      timeout: TIMEOUT_MS,
+    });
+    t.match(stdout, expectedOutput(example.map(({ code }) => code)));
+    t.notMatch(stdout, /Warning\(s\) encountered/, 'the generator understands the whole OpenAPI document');
   });
 }
 
 function skipReasonOf(example: readonly CodeBlock[]): string | false {
-  for (const { language, code } of example) {
+  if (!IS_FULL_RUN && example.some(({ code }) => SLOW_COMMANDS.test(code))) return 'only test:all runs it';
+  for (const { language } of example) {
     const program = TOOLCHAINS[language];
     if (program !== undefined && spawnSync('which', [program], { env: { PATH } }).status !== 0)
       return `there is no ${program}`;
-    if (SLOW_COMMANDS.test(code) && process.env.KVD_ALL_LANGUAGES !== '1') return 'set KVD_ALL_LANGUAGES=1';
   }
   return false;
 }
 
-/** Creates the virtual environment if it is missing. */
-function hasVirtualEnvironment(): boolean {
-  return existsSync(path.join(VENV, 'bin/pip')) || spawnSync('python3', ['-m', 'venv', VENV]).status === 0;
+function createVirtualEnvironment(): void {
+  if (!existsSync(path.join(VENV, 'bin/pip'))) execFileSync('python3', ['-m', 'venv', VENV]);
 }

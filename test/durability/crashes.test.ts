@@ -1,16 +1,17 @@
 /**
- * Eight clients write for a minute while replicas are killed. No acknowledged write is lost or applied
+ * Eight clients write while replicas are killed. No acknowledged write is lost or applied
  * twice.
  */
 import { test } from 'tap';
 import { startCluster } from '../support/cluster.js';
 import { pick, seededRandom, testSeed } from '../support/random.js';
 import { assertNothingLost, letRun, Writers } from '../support/writers.js';
+import { scaled } from '../support/scale.js';
 
-const CRASHING_MS = 60_000;
+const CRASHING_MS = scaled(60_000, 120_000);
 const PAUSE_MS = 80;
 
-test('no write is lost while any two of five replicas are killed and restarted for a minute', async (t) => {
+test('no write is lost while any two of five replicas are killed and restarted', async (t) => {
   const seed = testSeed();
   t.comment(`KVD_TEST_SEED=${seed}`);
   const random = seededRandom(seed);
@@ -30,7 +31,7 @@ test('no write is lost while any two of five replicas are killed and restarted f
   await assertNothingLost(t, cluster, writers);
   t.same(writers.errors, [], 'no writer saw an error');
   t.ok(
-    writers.acknowledgedAt.length > 500,
+    writers.acknowledgedAt.length > scaled(500, 1_000),
     `${writers.acknowledgedAt.length} writes through ${crashes} crashes`,
   );
 });

@@ -1,10 +1,8 @@
 /**
  * Runs etcdctl, built from its Go modules, against a cluster started by `kvctl cluster up --etcd`: every command that
- * docs/ETCD.md lists, and that page's examples. Go's downloads and build output stay outside the repository.
+ * docs/ETCD.md lists, and that page's examples.
  */
 import { spawn, spawnSync } from 'node:child_process';
-import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
-import { homedir } from 'node:os';
 import path from 'node:path';
 import { test } from 'tap';
 import {
@@ -17,10 +15,9 @@ import {
 import { until } from '../support/kvd-process.js';
 import { runPageWithReplica } from '../docs/support/manual-with-replica.js';
 import { freePorts } from '../support/ports.js';
+import { goProgram, NO_GO } from './support/go.js';
 
 const VERSION = 'v3.7.4';
-/** Go caches what it has built, so a later run resumes from there. */
-const BUILD_MS = 240_000;
 const MAIN = `package main
 
 import "go.etcd.io/etcd/etcdctl/v3/ctlv3"
@@ -28,34 +25,15 @@ import "go.etcd.io/etcd/etcdctl/v3/ctlv3"
 func main() { ctlv3.MustStart() }
 `;
 
-/** Returns the path of the binary, or the reason why it is unavailable. */
-function buildEtcdctl(): { readonly program: string } | { readonly missing: string } {
-  const cache = process.env['XDG_CACHE_HOME'] ?? path.join(homedir(), '.cache');
-  const dir = path.join(cache, 'kvd-test', `etcdctl-${VERSION}`);
-  const program = path.join(dir, 'etcdctl');
-  if (existsSync(program)) return { program };
-  const env = { ...process.env, PATH: `${process.env['PATH']}:/usr/local/go/bin` };
-  const go = (...args: string[]) =>
-    spawnSync('go', args, { cwd: dir, env, encoding: 'utf8', timeout: BUILD_MS });
-  mkdirSync(dir, { recursive: true });
-  if (go('version').status !== 0) return { missing: 'Go is not installed' };
-  writeFileSync(path.join(dir, 'main.go'), MAIN);
-  writeFileSync(
-    path.join(dir, 'go.mod'),
-    // Without a Go version, it would download hundreds of modules that only the tests of dependencies need.
-    `module etcdctl\n\ngo 1.26.0\n\nrequire go.etcd.io/etcd/etcdctl/v3 ${VERSION}\n`,
-  );
-  const { status, stderr } = go('build', '-mod=mod', '-o', 'building', '.');
-  if (status !== 0) return { missing: `etcdctl cannot be built here: ${stderr.slice(-300)}` };
-  spawnSync('mv', [path.join(dir, 'building'), program]);
-  return { program };
+/** Without a Go version, it would download hundreds of modules that only the tests of dependencies need. */
+const GO_MOD = `module etcdctl\n\ngo 1.26.0\n\nrequire go.etcd.io/etcd/etcdctl/v3 ${VERSION}\n`;
+
+function buildEtcdctl(): string {
+  return goProgram('etcdctl', ['-mod=mod', '.'], { 'main.go': MAIN, 'go.mod': GO_MOD });
 }
 
-const built = buildEtcdctl();
-const skip = 'missing' in built ? built.missing : false;
-
-test('etcdctl works against a kvd cluster', { skip }, async (t) => {
-  const program = 'program' in built ? built.program : '';
+test('etcdctl works against a kvd cluster', { skip: NO_GO }, async (t) => {
+  const program = buildEtcdctl();
   const [port = 0, , , etcdPort = 0] = await freePorts(6);
   const dir = localClusterDirectory(t);
   const kvctl = (...words: string[]): Promise<RunResult> => runProgram(kvctlBin, words);
@@ -166,7 +144,7 @@ test('etcdctl works against a kvd cluster', { skip }, async (t) => {
   await is('auth disable --user=root:known', /Authentication Disabled/);
 });
 
-test('the commands of the etcd page work as written', { skip }, async (t) => {
+test('the commands of the etcd page work as written', { skip: NO_GO }, async (t) => {
   const [port = 0, etcdPort = 0] = await freePorts(2);
   const address = `127.0.0.1:${port}`;
   const etcdAddress = `127.0.0.1:${etcdPort}`;
@@ -185,6 +163,6 @@ test('the commands of the etcd page work as written', { skip }, async (t) => {
       'kvctl load': `kvctl -e ${target.address(1)} load`,
     },
     isReady: `etcdctl --endpoints ${etcdAddress} endpoint health`,
-    programs: path.dirname('program' in built ? built.program : ''),
+    programs: path.dirname(buildEtcdctl()),
   });
 });

@@ -6,9 +6,7 @@ import { kvdBin, startCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
 import { releasedProgram } from '../support/released.js';
 
-const RELEASE = '293d463';
-const released = releasedProgram(RELEASE);
-const skip = released === null && `the history of this checkout does not reach back to ${RELEASE}`;
+const released = releasedProgram('0.2.0');
 const OPERATIONS = 128;
 
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
@@ -28,15 +26,13 @@ interface Answer {
   }[];
 }
 
-test('one transaction accepts 128 operations of any kind, once all replicas are upgraded', {
-  skip,
-}, async (t) => {
+test('one transaction accepts 128 operations of any kind, once all replicas are upgraded', async (t) => {
   const etcdPorts = await freePorts(3);
   const upgraded = new Set<number>();
   const cluster = await startCluster({
     replicas: 3,
     flagsOf: (id) => ['--etcd', `127.0.0.1:${etcdPorts[id - 1]}`],
-    programOf: (id) => (upgraded.has(id) ? kvdBin : (released?.kvd ?? '')),
+    programOf: (id) => (upgraded.has(id) ? kvdBin : released.kvd),
   });
   t.teardown(() => cluster.close());
   const txn = async (id: number, success: readonly object[], compare: readonly object[] = []) => {

@@ -10,7 +10,7 @@ import { releasedProgram } from '../support/released.js';
 
 t.setTimeout(200_000);
 
-const released = releasedProgram('3929776');
+const released = releasedProgram('0.4.0');
 
 /** Runs the handler for one attempt, and then releases the job. */
 async function takeTurn<T>(kv: KvdClient, handler: (job: Job) => Promise<T>): Promise<T> {
@@ -26,8 +26,8 @@ async function takeTurn<T>(kv: KvdClient, handler: (job: Job) => Promise<T>): Pr
   return result;
 }
 
-t.test('steps run only once across releases', { skip: released === null }, async (t) => {
-  let program = released?.kvd ?? '';
+t.test('steps run only once across releases', async (t) => {
+  let program = released.kvd;
   const cluster = await startCluster({ replicas: 1, programOf: () => program });
   t.teardown(() => cluster.close());
   const options = { endpoints: cluster.endpoints, timeoutMs: 60_000 };

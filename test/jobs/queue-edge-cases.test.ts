@@ -260,10 +260,10 @@ t.test('the examples of the manual', async (t) => {
   });
 });
 
-const before = releasedProgram('3e21637');
+const before = releasedProgram('0.3.0');
 
-t.test('a 0.3.0 client and a current client share a queue', { skip: before === null }, async (t) => {
-  const file = path.join(before?.kvd ?? '', '../../packages/client/dist/index.js');
+t.test('a 0.3.0 client and a current client share a queue', async (t) => {
+  const file = path.join(before.kvd, '../../packages/client/dist/index.js');
   const old = await ((await import(file)) as { connect: typeof connect }).connect({ endpoints: follower });
   t.teardown(() => old.close());
   const queues = [old, kv].map((client) => client.queue<number>('mixed'));

@@ -9,7 +9,7 @@ import { releasedProgram } from '../support/released.js';
 t.setTimeout(200_000);
 
 const HOUR_MS = 3_600_000;
-const released = releasedProgram('3929776');
+const released = releasedProgram('0.4.0');
 
 async function connectTo(t: Test, endpoints: string, token = '', connectWith = connect): Promise<KvdClient> {
   const kv = await connectWith({ endpoints, token, timeoutMs: 60_000 });
@@ -118,8 +118,8 @@ t.test('keys with a TTL in a cluster of three', async (t) => {
     t.equal((await kv.get('s/long'))?.expiresMs, expiresMs);
   });
 
-  await t.test('a client of 0.4.0 reads and watches such keys', { skip: released === null }, async (t) => {
-    const file = path.join(released?.kvd ?? '', '../../packages/client/dist/index.js');
+  await t.test('a client of 0.4.0 reads and watches such keys', async (t) => {
+    const file = path.join(released.kvd, '../../packages/client/dist/index.js');
     const old = await connectTo(
       t,
       follower,
@@ -174,8 +174,8 @@ t.test('keys with a TTL in a cluster of three', async (t) => {
   );
 });
 
-t.test('a cluster of 0.4.0 refuses a TTL, and stores nothing', { skip: released === null }, async (t) => {
-  const cluster = await startCluster({ replicas: 1, programOf: () => released?.kvd ?? '' });
+t.test('a cluster of 0.4.0 refuses a TTL, and stores nothing', async (t) => {
+  const cluster = await startCluster({ replicas: 1, programOf: () => released.kvd });
   t.teardown(() => cluster.close());
   const kv = await connectTo(t, cluster.address(1));
   await t.rejects(kv.put('a', '1', { ttlMs: HOUR_MS }), { code: 'KVD_LEVEL_TOO_LOW' });

@@ -5,8 +5,9 @@
 import { type Test, test } from 'tap';
 import { startCluster, type TestCluster } from '../support/cluster.js';
 import { assertNothingLost, letRun, Writers } from '../support/writers.js';
+import { scaled } from '../support/scale.js';
 
-const RUN_MS = 30_000;
+const RUN_MS = scaled(30_000, 60_000);
 const PAUSE_MS = 80;
 const STRETCH_MS = 10_000;
 const COMPETE_EVERY_MS = 1_000;

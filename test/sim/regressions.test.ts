@@ -72,6 +72,7 @@ const SEEDS: readonly (readonly [number, number | null, string | null])[] = [
   [6857158118, null, null],
   [7000000982, null, null],
   [8263745746, null, null],
+  [9100000199, null, null],
 ];
 
 t.test('the seeds that once found a bug now run without a violation', async (t) => {

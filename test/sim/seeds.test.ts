@@ -1,18 +1,16 @@
 /**
  * Runs fresh seeds for every commit. The first seed is derived from the commit hash, so every commit tries new seeds,
- * and a run is reproducible. KVD_SIM_FROM and KVD_SIM_SEEDS set the first seed and the number of seeds. If no number is
- * given, a slow machine runs as many as it can in SECONDS of CPU time.
+ * and a run is reproducible. KVD_SIM_FROM and KVD_SIM_SEEDS set the first seed and the number of seeds.
  */
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { EXTENDED_SEEDS_FROM, type ReplicaOverrides, planOf, runSeeds, simulate } from '@kvd/sim';
 import { test } from 'tap';
 import { say } from './support/say.js';
+import { scaled } from '../support/scale.js';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
-const GIVEN = process.env['KVD_SIM_SEEDS'];
-const SEEDS = Number(GIVEN ?? 200);
-const SECONDS = GIVEN === undefined ? 120 : Number.POSITIVE_INFINITY;
+const SEEDS = Number(process.env['KVD_SIM_SEEDS'] ?? scaled(100, 500));
 const LASTS_MS = 30_000;
 
 /** Measures CPU time. */
@@ -67,13 +65,15 @@ test('fresh seeds find no violation, and each run lasts at least thirty virtual 
         ofThree.runs += 1;
         ofThree.seconds += seconds;
       }
-      return all.seconds < SECONDS;
+      return true;
     },
   );
   const rate = (runs: number, seconds: number): string => `${(runs / seconds).toFixed(1)} a second`;
   say(`seeds ${from} to ${from + done - 1}: ${rate(done, all.seconds)} of processor time`);
   if (ofThree.runs > 0) say(`those with three replicas: ${rate(ofThree.runs, ofThree.seconds)}`);
   t.strictSame(found, []);
+  t.equal(done, SEEDS, 'every seed has run');
+  t.ok(done > 0);
 });
 
 test('the same seed gives the same run, event by event, and different seeds give different runs', async (t) => {

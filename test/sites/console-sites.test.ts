@@ -17,7 +17,7 @@ import { until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
 import { releasedProgram } from '../support/released.js';
 
-const released = releasedProgram('3929776');
+const released = releasedProgram('0.4.0');
 
 function portOf(address: string): number {
   return Number(address.split(':')[1]);
@@ -126,11 +126,10 @@ t.test('the console shows sites', { skip: NO_BROWSER }, async (t) => {
     await page.close();
   });
 
-  const skip = released === null && 'the history does not contain release 0.4.0';
-  await t.test('a held upgrade, in which one replica still runs 0.4.0', { skip }, async (t) => {
+  await t.test('a held upgrade, in which one replica still runs 0.4.0', async (t) => {
     const cluster = await startCluster({
       replicas: 2,
-      programOf: (id) => (id === 1 ? kvdBin : (released?.kvd ?? '')),
+      programOf: (id) => (id === 1 ? kvdBin : released.kvd),
       flagsOf: (id) => (id === 1 ? ['--site', 'berlin', '--hold-upgrade'] : []),
     });
     t.teardown(() => cluster.close());

@@ -97,11 +97,10 @@ t.test('a client at a follower’s site', async (t) => {
   });
 });
 
-const released = releasedProgram('3929776');
-const skip = released === null && 'the history of this checkout does not reach back to 0.4.0';
+const released = releasedProgram('0.4.0');
 
-t.test('a replica of 0.4.0 serves stale reads, and bounded ones linearizably', { skip }, async (t) => {
-  const cluster = await startCluster({ replicas: 1, programOf: () => released?.kvd ?? '' });
+t.test('a replica of 0.4.0 serves stale reads, and bounded ones linearizably', async (t) => {
+  const cluster = await startCluster({ replicas: 1, programOf: () => released.kvd });
   t.teardown(() => cluster.close());
   const network = await ClientNetwork.start(t, cluster.endpoints, [0]);
   const kv = await network.connect([1], STALE);

@@ -20,11 +20,25 @@ import { root } from './cluster.js';
 
 const cache = path.join(root, 'node_modules/.cache/kvd-releases');
 
-/** Paths of kvd and kvctl of the release at `commit`; null if the history does not contain it. */
-export function releasedProgram(commit: string): { readonly kvd: string; readonly kvctl: string } | null {
+/** The commit of each release. */
+const RELEASES = {
+  '0.1.0': '8ece245',
+  '0.2.0': '293d463',
+  '0.3.0': '3e21637',
+  '0.4.0': '3929776',
+  '0.5.0': 'b5e8f12',
+} as const;
+
+/** Paths of kvd and kvctl of a release. @throws Error if the git history does not contain it */
+export function releasedProgram(version: keyof typeof RELEASES): {
+  readonly kvd: string;
+  readonly kvctl: string;
+} {
+  const commit = RELEASES[version];
   const directory = path.join(cache, commit);
   if (!existsSync(directory)) {
-    if (!hasCommit(commit)) return null;
+    if (!hasCommit(commit))
+      throw new Error(`the git history lacks release ${version} (${commit}); run \`git fetch --unshallow\``);
     mkdirSync(cache, { recursive: true });
     const made = mkdtempSync(`${directory}-`);
     make(commit, made);

@@ -227,11 +227,11 @@ test('the test runner reports any kind of failure by name, then the total, and l
       });`,
   });
   const tmp = path.join(checkout, '../tmp');
-  const runTests = (what: string, earlier = '') =>
-    spawnSync(process.execPath, ['scripts/test.mjs', what], {
+  const runTests = (what: string, earlier = '', ...flags: string[]) =>
+    spawnSync(process.execPath, ['scripts/test.mjs', what, ...flags], {
       cwd: checkout,
       encoding: 'utf8',
-      env: { ...process.env, TMPDIR: tmp, KVD_EARLIER_RUN: earlier, KVD_LINT_FAILED: '', KVD_OTHER_NODE: '' },
+      env: { ...process.env, TMPDIR: tmp, KVD_EARLIER_RUN: earlier, KVD_LINT_FAILED: '' },
     });
   const { status, stdout, stderr } = runTests('test');
   t.match(stdout, /x an error that refers to itself > round and round/, stderr);
@@ -259,6 +259,14 @@ test('the test runner reports any kind of failure by name, then the total, and l
     'a later run repeats it',
   );
   t.equal(next.status, 1);
+
+  const nestedSkip = '# Subtest: outer\n    ok 1 - inner # SKIP no tool\n    1..1\nok 1 - outer\n1..1';
+  fs.writeFileSync(path.join(checkout, 'test/skip.test.ts'), `console.log(${JSON.stringify(nestedSkip)});`);
+  t.match(runTests('test/skip.test.ts'), { status: 0, stdout: /\n1 passed, 0 failed, 1 skipped\n$/ });
+  t.match(runTests('test/skip.test.ts', '', '--fail-on-skip'), {
+    status: 1,
+    stdout: /x inner: skipped \(no tool\).*\n1 passed, 1 failed\n$/s,
+  });
   t.end();
 });
 
@@ -277,12 +285,23 @@ test('every bug that tests plant in processes finds its target, and only in the 
   t.ok(plants.every((plant) => plant.wasInstalled()));
 });
 
-test('the Docker image ships the version of Node.js that CI tests', (t) => {
+test('the tiers name only tests that exist, and CI runs tests of every feature', async (t) => {
+  const { LISTED_PATHS, testFiles, tierOf } = await import(path.join(root, 'scripts/lib/suites.mjs'));
+  t.strictSame(
+    LISTED_PATHS.filter((name: string) => !fs.existsSync(path.join(root, name))),
+    [],
+  );
+  const files: string[] = testFiles();
+  const foldersOf = (some: string[]) => new Set(some.map((file) => path.dirname(file)));
+  t.strictSame(foldersOf(files.filter((file) => tierOf(file) !== 'nightly')), foldersOf(files));
+});
+
+test('the Docker image ships the version of Node.js that test:all uses', async (t) => {
   const read = (file: string): string => fs.readFileSync(path.join(root, file), 'utf8');
-  const [, tested] = /KVD_OTHER_NODE=(\d+)/.exec(read('.ci/run')) ?? [];
+  const { shippedNodeVersion } = await import(path.join(root, 'scripts/lib/other-node.mjs'));
+  const tested = shippedNodeVersion();
   const shipped = [...read('Dockerfile').matchAll(/^FROM node:(\d+)/gm)].map(([, major]) => major);
   t.strictSame(shipped, [tested, tested]);
-  t.end();
 });
 
 test('the check for nondeterministic code finds every forbidden name', (t) => {

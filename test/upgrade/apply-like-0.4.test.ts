@@ -12,8 +12,7 @@ import { startCluster, kvdBin } from '../support/cluster.js';
 import { seededRandom, testSeed } from '../support/random.js';
 import { releasedProgram } from '../support/released.js';
 
-const released = releasedProgram('3929776');
-const skip = released === null && 'the history of this checkout does not reach back to 0.4.0';
+const released = releasedProgram('0.4.0');
 const RUNS = Number(process.env['KVD_TEST_RUNS'] ?? 30);
 const START_MS = 1_700_000_000_000;
 const nested = (levels: number): string => '['.repeat(levels) + ']'.repeat(levels);
@@ -138,12 +137,11 @@ async function reload(state: KvState): Promise<void> {
 }
 
 test('below cluster version 7, queue commands are applied exactly as 0.4.0 applies them', {
-  skip,
   timeout: 600_000,
 }, async (t) => {
   const seed = testSeed();
   t.comment(`KVD_TEST_SEED=${seed}`);
-  const store = path.join(released?.kvd ?? '', '../../packages/store/dist/index.js');
+  const store = path.join(released.kvd, '../../packages/store/dist/index.js');
   const before = (await import(pathToFileURL(store).href)) as { createMemoryState: () => KvState };
   const random = seededRandom(seed);
   const members = [
@@ -195,10 +193,9 @@ test('below cluster version 7, queue commands are applied exactly as 0.4.0 appli
 });
 
 test('a cluster of 0.4.0 that is stuck on a nested schedule starts after the upgrade', {
-  skip,
   timeout: 200_000,
 }, async (t) => {
-  let program = released?.kvd ?? '';
+  let program = released.kvd;
   const cluster = await startCluster({ replicas: 3, programOf: () => program });
   t.teardown(() => cluster.close());
   await cluster.waitFor(

@@ -7,14 +7,12 @@ import { MixedWorkload } from './support/mixed-workload.js';
 import { releasedProgram } from '../support/released.js';
 import { assertNothingLost, Writers } from '../support/writers.js';
 
-const RELEASE = '3929776';
 const OLD_VERSION = 6;
-const released = releasedProgram(RELEASE);
-const skip = released === null && `the history of this checkout does not reach back to ${RELEASE}`;
+const released = releasedProgram('0.4.0');
 const HOLD = ['--hold-upgrade'];
 const TIMEOUT = ['--timeout', '60000'];
 
-test('a held upgrade can be rolled back with all data, until it is finalized', { skip }, async (t) => {
+test('a held upgrade can be rolled back with all data, until it is finalized', async (t) => {
   /** The flags of each replica that runs the current release. */
   const upgraded = new Map<number, readonly string[]>();
   const cluster = await startCluster({
@@ -22,7 +20,7 @@ test('a held upgrade can be rolled back with all data, until it is finalized', {
     // The log is truncated all the time, so a replica that restarts may need a snapshot from the other release.
     flags: ['--snapshot-slots', '20'],
     flagsOf: (id) => upgraded.get(id) ?? [],
-    programOf: (id) => (upgraded.has(id) ? kvdBin : (released?.kvd ?? '')),
+    programOf: (id) => (upgraded.has(id) ? kvdBin : released.kvd),
   });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
@@ -103,10 +101,10 @@ test('a held upgrade can be rolled back with all data, until it is finalized', {
   t.match(await cluster.statuses(), Array(3).fill({ level: OLD_VERSION, ownLevel: OLD_VERSION }));
   await workload.assertComplete(t, kv);
   const env = { KVCTL_ENDPOINTS: cluster.address(1), KVCTL_TOKEN: token.trim() };
-  t.match(await runProgram(released?.kvctl ?? '', [...TIMEOUT, 'auth', 'status'], { env }), {
+  t.match(await runProgram(released.kvctl, [...TIMEOUT, 'auth', 'status'], { env }), {
     stdout: /is app/,
   });
-  t.match(await runProgram(released?.kvctl ?? '', ['snapshot', 'status', backup]), { code: 0 });
+  t.match(await runProgram(released.kvctl, ['snapshot', 'status', backup]), { code: 0 });
 
   // Upgrade again. This time only replica 3 holds the upgrade, which the leader knows only from the handshake.
   await install(1, []);

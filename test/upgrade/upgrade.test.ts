@@ -9,17 +9,13 @@ import { kvctlBin, kvdBin, runProgram, startCluster } from '../support/cluster.j
 import { releasedProgram } from '../support/released.js';
 import { assertNothingLost, Writers } from '../support/writers.js';
 
-const RELEASE = '8ece245';
-const released = releasedProgram(RELEASE);
-const skip = released === null && `the history of this checkout does not reach back to ${RELEASE}`;
+const released = releasedProgram('0.1.0');
 
-test('0.1.0 and current replicas serve together, and new features are rejected until all are upgraded', {
-  skip,
-}, async (t) => {
+test('0.1.0 and current replicas serve together, and new features are rejected until all are upgraded', async (t) => {
   const upgraded = new Set<number>();
   const cluster = await startCluster({
     replicas: 3,
-    programOf: (id) => (upgraded.has(id) ? kvdBin : (released?.kvd ?? '')),
+    programOf: (id) => (upgraded.has(id) ? kvdBin : released.kvd),
   });
   t.teardown(() => cluster.close());
   const writers = new Writers(cluster, 4, 5);
@@ -77,7 +73,7 @@ test('0.1.0 and current replicas serve together, and new features are rejected u
   t.match(await cluster.waitSameState(), /^[0-9a-f]{16}$/, 'the older program left the directory as it was');
 });
 
-test('a 0.1.0 replica cannot join a cluster with a newer cluster version', { skip }, async (t) => {
+test('a 0.1.0 replica cannot join a cluster with a newer cluster version', async (t) => {
   let program = kvdBin;
   const cluster = await startCluster({ replicas: 1, programOf: () => program });
   t.teardown(() => cluster.close());
@@ -86,7 +82,7 @@ test('a 0.1.0 replica cannot join a cluster with a newer cluster version', { ski
     { level: CLUSTER_VERSION, ownLevel: CLUSTER_VERSION },
     'a new cluster has the newest level at once',
   );
-  program = released?.kvd ?? '';
+  program = released.kvd;
   const id = await cluster.join();
   await cluster.waitFor('the refusal in the log', () =>
     cluster
@@ -101,28 +97,25 @@ test('a 0.1.0 replica cannot join a cluster with a newer cluster version', { ski
   t.match(await cluster.status(id), { appliedThrough: 0 }, 'it learns nothing');
 });
 
-test('the current kvctl restores a backup of release 0.1.0', { skip }, async (t) => {
-  const cluster = await startCluster({ replicas: 1, programOf: () => released?.kvd ?? '' });
+test('the current kvctl restores a backup of release 0.1.0', async (t) => {
+  const cluster = await startCluster({ replicas: 1, programOf: () => released.kvd });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
   await kv.put('a', 'as it was');
   await kv.close();
   const file = path.join(cluster.dir, 'backup');
   const env = { KVCTL_ENDPOINTS: cluster.address(1) };
-  t.equal((await runProgram(released?.kvctl ?? '', ['snapshot', 'save', file], { env })).code, 0);
+  t.equal((await runProgram(released.kvctl, ['snapshot', 'save', file], { env })).code, 0);
   const [port = 0] = await freePorts(1);
   const data = path.join(cluster.dir, 'restored');
   const restore = ['snapshot', 'restore', file, '--data', data, '--peers', `1=127.0.0.1:${port}`];
   t.match(await runProgram(kvctlBin, restore), { code: 0 });
 });
 
-const before = releasedProgram('3e21637');
-const skipWithoutRelease = before === null && 'the history of this checkout does not reach back to it';
+const before = releasedProgram('0.3.0');
 
-test('jobs keep being processed while a 0.3.0 cluster is upgraded', {
-  skip: skipWithoutRelease,
-}, async (t) => {
-  let program = before?.kvd ?? '';
+test('jobs keep being processed while a 0.3.0 cluster is upgraded', async (t) => {
+  let program = before.kvd;
   const cluster = await startCluster({ replicas: 1, programOf: () => program });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
@@ -159,10 +152,8 @@ test('jobs keep being processed while a 0.3.0 cluster is upgraded', {
   t.same(await queue.status(), { waiting: 0, delayed: 0, running: 0, suspended: 0, failed: 0 });
 });
 
-test('jobs that run while a 0.3.0 cluster is upgraded keep their attempts, steps and delays', {
-  skip: skipWithoutRelease,
-}, async (t) => {
-  let program = before?.kvd ?? '';
+test('jobs that run while a 0.3.0 cluster is upgraded keep their attempts, steps and delays', async (t) => {
+  let program = before.kvd;
   const cluster = await startCluster({ replicas: 1, programOf: () => program });
   t.teardown(() => cluster.close());
   const events: string[] = [];

@@ -12,6 +12,7 @@ import {
 } from '@kvd/checker';
 import { test } from 'tap';
 import { bruteForce, type Kind, linearizableHistory, Random, type Shape, spoil } from './support/random.js';
+import { scaled } from '../../../test/support/scale.js';
 
 const baseSeed = Number(process.env['KVD_CHECKER_SEED'] ?? 1);
 
@@ -43,7 +44,7 @@ function shapeOf(random: Random, operations: number, keys: number): Shape {
 const REGRESSIONS = [90093];
 
 test('every history of a linearizable store is accepted', (t) => {
-  const seeds = Array.from({ length: 150 }, (_, i) => baseSeed + i);
+  const seeds = Array.from({ length: scaled(150, 400) }, (_, i) => baseSeed + i);
   for (const seed of [...REGRESSIONS, ...seeds]) {
     const random = new Random(seed);
     const shape = shapeOf(random, 300, 1 + random.below(4));
@@ -56,7 +57,7 @@ test('every history of a linearizable store is accepted', (t) => {
 
 test('corrupted histories, and their reported counterexamples, get the same verdict as from brute force', (t) => {
   const verdicts = { linearizable: 0, violated: 0, undecided: 0 };
-  for (let seed = baseSeed; seed < baseSeed + 2_000; seed++) {
+  for (let seed = baseSeed; seed < baseSeed + scaled(2_000, 4_000); seed++) {
     const random = new Random(seed);
     const shape = shapeOf(random, 4 + random.below(7), 1);
     const history = spoil(random, linearizableHistory(random, shape), 1 + random.below(4));
@@ -92,7 +93,7 @@ test('corrupted histories, and their reported counterexamples, get the same verd
 
 test('final values get the same verdict as from brute force with a final read appended', (t) => {
   const verdicts = { ok: 0, violated: 0, undecided: 0 };
-  for (let seed = baseSeed; seed < baseSeed + 1_000; seed++) {
+  for (let seed = baseSeed; seed < baseSeed + scaled(1_000, 2_000); seed++) {
     const random = new Random(seed);
     const { operations } = linearizableHistory(random, shapeOf(random, 3 + random.below(6), 1));
     const value = random.pick([null, 'v0', 'v1', `v${random.below(8)}`]);

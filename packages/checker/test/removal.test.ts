@@ -10,6 +10,7 @@ import { effectOf, withoutKeys, withoutUnobserved } from '../src/search/removal.
 import { search } from '../src/search/search.js';
 import { linearizableHistory, Random } from './support/random.js';
 import { transactionalHistory } from './support/transactions.js';
+import { scaled } from '../../../test/support/scale.js';
 
 const baseSeed = Number(process.env['KVD_CHECKER_SEED'] ?? 1);
 const unlimited = { spend: () => true };
@@ -22,7 +23,7 @@ function stretch(random: Random, length: number): [number, number] {
 
 test('removing removable steps of a single key preserves linearizability', (t) => {
   let removed = 0;
-  for (let seed = baseSeed; seed < baseSeed + 1_500; seed++) {
+  for (let seed = baseSeed; seed < baseSeed + scaled(1_500, 3_000); seed++) {
     const random = new Random(seed);
     const { operations } = linearizableHistory(random, {
       operations: 4 + random.below(20),
@@ -51,7 +52,7 @@ test('removing removable steps of a single key preserves linearizability', (t) =
 
 test('removing removable steps, preconditions and keys of a group preserves linearizability', (t) => {
   let removed = 0;
-  for (let seed = baseSeed; seed < baseSeed + 2_100; seed++) {
+  for (let seed = baseSeed; seed < baseSeed + scaled(2_100, 3_000); seed++) {
     const random = new Random(seed);
     const history = transactionalHistory(random, {
       operations: 4 + random.below(20),

@@ -17,6 +17,7 @@ import {
   transactionalHistory,
   type TxnShape,
 } from './support/transactions.js';
+import { scaled } from '../../../test/support/scale.js';
 
 const baseSeed = Number(process.env['KVD_CHECKER_SEED'] ?? 1);
 
@@ -36,7 +37,7 @@ function shapeOf(random: Random, operations: number, versions: boolean): TxnShap
 
 test('every history of a correct store with transactions is accepted', (t) => {
   let undecided = 0;
-  for (let seed = baseSeed; seed < baseSeed + 150; seed++) {
+  for (let seed = baseSeed; seed < baseSeed + scaled(150, 300); seed++) {
     const random = new Random(seed);
     const shape = shapeOf(random, 100, true);
     const result = checkLinearizability(transactionalHistory(random, shape), { stepLimit: 20_000 });

@@ -5,11 +5,13 @@
  * applied.
  */
 import { spawn } from 'node:child_process';
+import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { Etcd3 } from 'etcd3';
-import t, { type Test } from 'tap';
+import t from 'tap';
 import { startCluster, type TestCluster } from '../../../test/support/cluster.js';
 import { freePorts } from '../../../test/support/ports.js';
+import { goProgram, NO_GO } from '../../../test/etcd/support/go.js';
 
 interface Count {
   readonly done: number;
@@ -24,12 +26,6 @@ type Counts = Readonly<Record<string, Count>>;
 
 const SECONDS = 12;
 const PROGRAMS = path.join(import.meta.dirname, 'programs');
-/** Go's default installation directory, which is not on every shell's PATH. */
-const GO_PATH = `${process.env.PATH}${path.delimiter}/usr/local/go/bin`;
-/** Only the first build takes long. */
-const BUILD_MS_MAX = 300_000;
-
-t.setTimeout(BUILD_MS_MAX + 120_000);
 
 interface Ended {
   /** Null if the executable does not exist. */
@@ -41,8 +37,7 @@ interface Ended {
 function run(command: string, args: readonly string[], timeoutMs: number): Promise<Ended> {
   return new Promise((resolve) => {
     let [stdout, stderr] = ['', ''];
-    const env = { ...process.env, PATH: GO_PATH };
-    const child = spawn(command, args, { cwd: PROGRAMS, env, timeout: timeoutMs, killSignal: 'SIGKILL' });
+    const child = spawn(command, args, { cwd: PROGRAMS, timeout: timeoutMs, killSignal: 'SIGKILL' });
     child.stdout.on('data', (text: Buffer) => (stdout += text.toString()));
     child.stderr.on('data', (text: Buffer) => (stderr += text.toString()));
     child.on('error', (error) => resolve({ code: null, stdout, stderr: error.message }));
@@ -93,16 +88,11 @@ async function killLeaders(cluster: TestCluster): Promise<void> {
   }
 }
 
-/** Returns the command that runs the Go program, or the reason why it is unavailable. */
-async function buildGo(t: Test): Promise<readonly string[] | string> {
-  const program = path.join(t.testdir(), 'count');
-  const { code, stderr } = await run('go', ['build', '-o', program, '.'], BUILD_MS_MAX);
-  if (code === null) return 'Go is not installed';
-  // If the Go modules cannot be downloaded, there is nothing to test.
-  if (/dial tcp|no such host|proxyconnect|module lookup disabled|SIGKILL/.test(stderr))
-    return `Go cannot build: ${stderr}`;
-  t.equal(code, 0, stderr);
-  return [program];
+function buildGo(): string {
+  const sources = readdirSync(PROGRAMS)
+    .filter((name) => /^go\.|\.go$/.test(name))
+    .map((name) => [name, readFileSync(path.join(PROGRAMS, name), 'utf8')] as const);
+  return goProgram('etcd', ['.'], Object.fromEntries(sources));
 }
 
 async function findPython(): Promise<readonly string[] | string> {
@@ -111,7 +101,7 @@ async function findPython(): Promise<readonly string[] | string> {
 }
 
 t.test('counters are correct after leaders were killed, with every client library', async (t) => {
-  const programs = { 'Go, clientv3': await buildGo(t), 'Python, JSON': await findPython() };
+  const programs = { 'Go, clientv3': NO_GO || [buildGo()], 'Python, JSON': await findPython() };
   const ports = await freePorts(3);
   const endpoints = ports.map((port) => `127.0.0.1:${port}`);
   const flagsOf = (id: number) => ['--etcd', endpoints[id - 1] ?? ''];

@@ -5,8 +5,9 @@
  */
 import { test } from 'tap';
 import { runStorm, weatherOf } from './support/storm.js';
+import { scaled } from '../../../test/support/scale.js';
 
-const SEEDS = 180;
+const SEEDS = scaled(180, 360);
 const chosenSeed = process.env.KVD_SEED;
 const seeds =
   chosenSeed === undefined ? Array.from({ length: SEEDS }, (_, i) => i + 1) : [Number(chosenSeed)];

@@ -6,6 +6,7 @@ import { Random } from '../../sim/src/run/random.js';
 import { EXERCISES } from '../src/exercises.js';
 import { messageNameOf, type GameSnapshot } from '../src/game.js';
 import { replayRun } from '../src/link.js';
+import { scaled } from '../../../test/support/scale.js';
 
 for (const [broken, exercise] of Object.entries(EXERCISES)) {
   test(`${broken}: the "show me" moves cause a violation, all of them are needed, and they are harmless with the rule intact`, async (t) => {
@@ -22,7 +23,7 @@ for (const [broken, exercise] of Object.entries(EXERCISES)) {
 }
 
 test('all rules hold under random moves, and the same moves give the same run', async (t) => {
-  for (const seed of [1, 2, 3]) {
+  for (let seed = 1; seed <= scaled(3, 6); seed++) {
     const random = new Random(seed, 'player');
     const replicas = [3, 5, 7][seed % 3] ?? 3;
     const game = await replayRun({ replicas, broken: '', moves: [] });

@@ -8,12 +8,13 @@ import t from 'tap';
 import { text } from '../src/reference/entries.js';
 import { Random } from '../src/run/random.js';
 import { Pair, START_MS, txn } from './support/pair.js';
+import { scaled } from '../../../test/support/scale.js';
 
 const QUEUE = 'kvd/queue/q/';
 const IDS = ['a', 'b', 'c', 'd', 'e', 'f'];
 const seeds =
   process.env['SEED'] === undefined
-    ? [...Array(Number(process.env['SEEDS'] ?? 24)).keys()]
+    ? [...Array(Number(process.env['SEEDS'] ?? scaled(24, 60))).keys()]
     : [Number(process.env['SEED'])];
 
 /** Picks a random command for the current state. */

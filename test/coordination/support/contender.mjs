@@ -10,7 +10,7 @@ const ttlMs = Number(ttl);
 const kv = await connect({ endpoints, timeoutMs: 60_000 });
 const name = 'shared/thing';
 
-/** What clients of release 293d463 do: the first of all keys that end in a lease has the lock. */
+/** What clients of release 0.2.0 do: the first of all keys that end in a lease has the lock. */
 async function acquireByOldRule() {
   const prefix = `kvd/lock/${name}/`;
   const lease = await kv.lease.grant({ ttlMs, keepAlive: true });

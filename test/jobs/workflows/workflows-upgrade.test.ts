@@ -13,7 +13,7 @@ import { releasedProgram } from '../../support/released.js';
 
 t.setTimeout(200_000);
 
-const released = releasedProgram('3929776');
+const released = releasedProgram('0.4.0');
 const TOO_LOW = { code: 'KVD_LEVEL_TOO_LOW' };
 /** The ways in which a job's first attempt can end. */
 const PLANS = ['finish', 'release', 'throw'];
@@ -40,8 +40,8 @@ async function runOneJob(queue: Queue, handler: (job: Job) => unknown): Promise<
   await closed;
 }
 
-t.test('groups and workflows with release 0.4.0', { skip: released === null }, async (t) => {
-  let program = released?.kvd ?? '';
+t.test('groups and workflows with release 0.4.0', async (t) => {
+  let program = released.kvd;
   const cluster = await startCluster({ replicas: 1, programOf: () => program });
   t.teardown(() => cluster.close());
   const until = (what: string, holds: () => unknown) =>

@@ -52,6 +52,7 @@ import {
   scanPage,
   text,
 } from '../helpers.js';
+import { scaled } from '../../../../test/support/scale.js';
 
 /** Most values in the fuzz test are stored out of line, and some inline. */
 const OPTIONS = {
@@ -203,7 +204,7 @@ for (const kind of KINDS) {
     };
 
     // Both stores get the same steps. Only the store differs, so LevelDB, which is slower, stops earlier.
-    const steps = kind === 'LevelDB' ? 80 : 160;
+    const steps = scaled(kind === 'LevelDB' ? 80 : 160, 300);
     const unseen = new Set(['one-order', 'spans', 'compact', 'compact-programs', 'install']);
     // The run continues until all of these have happened, and ends with a step that checks the historical reads.
     for (let step = 0; step < steps || unseen.size > 0 || step % 10 !== 1; step += 1) {

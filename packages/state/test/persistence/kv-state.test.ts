@@ -46,6 +46,7 @@ import {
   scanPage,
   text,
 } from '../helpers.js';
+import { scaled } from '../../../../test/support/scale.js';
 
 /** Most values in the fuzz test are stored out of line, and some inline. */
 const OPTIONS = {
@@ -99,7 +100,7 @@ for (const kind of KINDS) {
     const model = new Map<string, string>();
     const log: Value[] = [];
     // Both stores get the same steps. Only the store differs, so LevelDB, which is slower, stops earlier.
-    const steps = kind === 'LevelDB' ? 100 : 200;
+    const steps = scaled(kind === 'LevelDB' ? 100 : 200, 400);
     let reloads = 0;
     for (let step = 0; step < steps || reloads < 3; step += 1) {
       const commands: Command[] = [];

@@ -29,6 +29,7 @@ import {
 } from '../../src/persistence/state-records.js';
 import { StateStore } from '../../src/persistence/state-store.js';
 import { bytes, call, randomFrom, scratch } from '../helpers.js';
+import { scaled } from '../../../../test/support/scale.js';
 
 const OUTDATED_MAX = 5;
 const GENERATION = 1;
@@ -319,7 +320,7 @@ function same(found: readonly string[], wanted: readonly string[], what: string)
 
 test('a batch is atomic, for readers and after a crash at any point', async (t) => {
   const first = Number(process.env.SEED ?? 1);
-  const seeds = process.env.SEED === undefined ? 100 : 1;
+  const seeds = process.env.SEED === undefined ? scaled(100, 250) : 1;
   const seen = { unfinished: 0, swept: 0, midway: 0, landed: 0 };
   for (let seed = first; seed < first + seeds; seed += 1) {
     const random = randomFrom(seed);
