@@ -151,6 +151,9 @@ importers:
       '@kvd/diagnostics':
         specifier: workspace:*
         version: link:../diagnostics
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
       '@kvd/replica':
         specifier: workspace:*
         version: link:../replica

@@ -42,7 +42,7 @@ const arrows: Record<string, readonly string[]> = {
   ],
   etcd: ['protocol', 'replica'],
   sim: ['paxos', 'protocol', 'replica', 'client', 'storage', 'state', 'data-directory', 'checker'],
-  console: ['diagnostics', 'replica'],
+  console: ['diagnostics', 'protocol', 'replica'],
   level: ['protocol', 'client'],
   client: ['protocol', 'socket'],
   transport: ['paxos', 'protocol', 'replica', 'socket'],

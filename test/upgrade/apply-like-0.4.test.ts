@@ -4,7 +4,7 @@
  */
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { type Command, encodeCommand, JOBS_VERSION, NO_ORIGIN, op, type TxnOperation } from '@kvd/protocol';
+import { type Command, encodeCommand, NO_ORIGIN, op, type TxnOperation, versionOf } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
 import { createMemoryState, type KvState } from '@kvd/state';
 import { test } from 'tap';
@@ -153,7 +153,7 @@ test('below cluster version 7, queue commands are applied exactly as 0.4.0 appli
     replaces: 0,
     members,
     acceptQuorum: 0,
-    level: JOBS_VERSION,
+    level: versionOf('jobs'),
   };
   let compared = 0;
   for (let run = 0; run < RUNS; run += 1) {

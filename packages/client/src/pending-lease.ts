@@ -9,7 +9,7 @@
  *   sequence number in the session, so a retry after a lost response gets the stored result. Neither needs more
  *   permissions than it would alone.
  * The id is one of 2^51 random numbers above those that the cluster assigns. If it is in use all the same, the grant
- *   fails with KVD_LEASE_EXISTS, and so does write(). A cluster that is too old for client-chosen ids (RANGES_VERSION)
+ *   fails with KVD_LEASE_EXISTS, and so does write(). A cluster that is too old for client-chosen ids
  *   assigns one, and the write is then sent again with that.
  * The tests that catch a violation: pending-lease.test.ts.
  */

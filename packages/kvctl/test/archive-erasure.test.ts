@@ -1,5 +1,5 @@
 /** The archiver of `kvctl archive run` learns of erasures from a fake replica, which serves a state in memory. */
-import { ERASURE_VERSION, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
+import { encodeCommand, NO_ORIGIN, versionOf } from '@kvd/protocol';
 import * as recovery from '@kvd/recovery';
 import { type Test, test } from 'tap';
 import { until } from '../../../test/support/kvd-process.js';
@@ -17,7 +17,7 @@ import { serve } from './serve.js';
 
 /** An archive whose base backup and log have the secret. */
 async function archiveWithSecret(t: Test): Promise<Followed> {
-  const followed = await follow(t, ERASURE_VERSION);
+  const followed = await follow(t, versionOf('erasure'));
   await followed.do(5, HOUR, [put('p/1', 'SECRET'), put('other', '1')]);
   await followed.base(HOUR);
   await followed.save(HOUR);

@@ -1,6 +1,6 @@
 /** `--erasures` in the commands that restore a backup or an archive. */
 import { clusterVersionOf } from '@kvd/paxos';
-import { ERASURE_VERSION, erasureJson, NO_ORIGIN } from '@kvd/protocol';
+import { erasureJson, NO_ORIGIN, versionOf } from '@kvd/protocol';
 import { ArchiveDirectory, ArchivePurger } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
 import { closeStore } from '@kvd/storage';
@@ -31,7 +31,7 @@ async function restore(t: Test, ...words: readonly string[]): Promise<{ state: K
 
 /** A cluster with a backup, and an archive that ends before the secrets are erased. */
 async function erasedCluster(t: Test) {
-  const followed = await follow(t, ERASURE_VERSION);
+  const followed = await follow(t, versionOf('erasure'));
   const [backup, list] = [join(scratch(t), 'kvd.backup'), join(scratch(t), 'erasures.jsonl')];
   const success = [{ type: 'get', key: Buffer.from('p/1') }] as const;
   await followed.do(5, HOUR, [
@@ -115,7 +115,7 @@ test('a backup of format 1 gets the cluster version that erasures require', asyn
   writeFileSync(list, JSON.stringify({ id: 3, revision: 900, key, erased: 1, time: '2026-01-31T12:00:00Z' }));
   const { state } = await restore(t, 'snapshot', 'restore', backup, '--erasures', list);
   t.same(await contentOf(state), others);
-  t.equal(clusterVersionOf(state.configurations.at(-1)?.configuration), ERASURE_VERSION);
+  t.equal(clusterVersionOf(state.configurations.at(-1)?.configuration), versionOf('erasure'));
   await closeStore(state);
 });
 

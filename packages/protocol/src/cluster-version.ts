@@ -2,109 +2,90 @@
  * Cluster versions (`level` in JSON and on disk). A cluster version defines which commands and configurations a release
  * supports (PROTOCOL, "Cluster versions"). A cluster runs at the highest version that all its members support, which is
  * recorded in the configuration. The configuration is the member list, which is stored in the log. A command that
- * requires a version enters the log only once a configuration with that version is in effect. The table lists each
- * cluster version, the kvd release that introduced it, and what it added:
+ * requires a version enters the log only once a configuration with that version is in effect.
  *
- *     0   0.1.0   the features of the first release
- *     1   0.2.0   a put that keeps the key's lease
- *     2   0.2.0   tokens and permissions
- *     3   0.2.0   replicas report their work to each other, and read the history in reverse
- *     4   0.2.0   client-chosen lease ids, range compares
- *     5   0.3.0   replies that report how far slots are chosen, transactions with many ranges, numbered tokens,
- *                 priority heartbeats, journals and queues, roles and passwords
- *     6   0.4.0   job dispatch in the state machine, quotas, a week of history
- *     7   0.5.0   everything since then: each constant of this version documents what requires it
+ * Every version gate is a named capability in the table below. Other code asks for it by name, and never compares a
+ * cluster version with a number.
  */
 
-/** The cluster version that auth tokens require. */
-export const TOKENS_VERSION = 2;
+/** The cluster version that introduced each capability. Release 0.1.0 has version 0. Released numbers never change. */
+const CAPABILITIES = {
+  // Release 0.2.0
+  /** A put can keep the key's lease. */
+  'keep-lease': 1,
+  /** Auth tokens and permissions. */
+  tokens: 2,
+  /** Replicas relay messages between their hosts (the code that runs each replica). */
+  'host-messages': 3,
+  /** The history can be read in reverse. */
+  'reverse-history': 3,
+  /** Transactions can compare key ranges. */
+  ranges: 4,
+  /** A client can choose the id of a lease. */
+  'client-lease-ids': 4,
 
-/** From this cluster version on, replicas relay messages between their hosts (the code that runs each replica). */
-export const HOST_MESSAGES_VERSION = 3;
+  // Release 0.3.0
+  /** Replies between replicas carry the commit index, and a follower can ask to be notified when it advances. */
+  'chosen-notification': 5,
+  /** Replicas accept heartbeats on the connection that they dialed themselves. */
+  'priority-heartbeat': 5,
+  /** Transactions with many ranges, and batches with more than 16 ranges. */
+  'many-ranges': 5,
+  /** Each token has a unique number, and cannot use up all sessions or leases (capacity-reserve.ts). */
+  'token-identity': 5,
+  /** Sequence numbers: journals (append-only lists), and the order of jobs in queues. */
+  journals: 5,
+  /** Roles, passwords, and permissions on key ranges. */
+  roles: 5,
+  /** Backups use format 2, whose header states the cluster version. */
+  'backup-format-2': 5,
 
-/** The cluster version that reading the history in reverse requires. */
-export const REVERSE_HISTORY_VERSION = 3;
+  // Release 0.4.0
+  /** The state machine dispatches jobs, and generates job ids that a client will not choose by accident. */
+  jobs: 6,
+  /** The history of the system keyspace (the keys below `kvd/`) has its own compact revision. */
+  'system-history': 6,
+  /** The history records the cluster's time, and revisions can be looked up by time. */
+  'time-index': 6,
+  /** A put that keeps the key's value, leases for tokens without write permission, and the auth revision. */
+  'etcd-compat': 6,
+  /** The state machine counts the keys of each token, and tokens can have a quota. */
+  quotas: 6,
+  /** The write-ahead log is used. Older releases would not read it, but refuse a data directory of this version. */
+  wal: 6,
 
-/** The cluster version of range compares, and of client-chosen lease ids. */
-export const RANGES_VERSION = 4;
+  // Release 0.5.0
+  /** A client can query the cluster version. */
+  'version-query': 7,
+  /** Queues ignore malformed records, store a key per step, count only started attempts, and apply quotas to schedules. */
+  'strict-queues': 7,
+  /** Guarded commands, whose preconditions are checked when they are applied. */
+  guards: 7,
+  /** Replicas measure round trips, and the configuration records sites and a leader preference. */
+  sites: 7,
+  /** A replica accepts bounds on stale reads, and exchanges proofs of freshness. */
+  'bounded-reads': 7,
+  /** A leader can finalize an upgrade that was held. */
+  'held-upgrades': 7,
+  /** Erasures, and the permission to erase. */
+  erasure: 7,
+  /** Keys that expire without a lease. */
+  'expiring-keys': 7,
+  /** Job groups, concurrency limits, waits, signals and child jobs. */
+  workflows: 7,
+} as const;
 
-/**
- * From this cluster version on, replies between replicas carry the commit index (the last chosen log slot), and a
- * follower can ask to be notified at once when it advances.
- */
-export const CHOSEN_NOTIFICATION_VERSION = 5;
-
-/** From this cluster version on, replicas accept heartbeats on the connection that they dialed themselves. */
-export const PRIORITY_HEARTBEAT_VERSION = 5;
-
-/** The cluster version of transactions with many ranges, and of batches with more than 16 ranges. */
-export const MANY_RANGES_VERSION = 5;
-
-/**
- * From this cluster version on, each token has a unique number, which tells it apart from an earlier token with the
- * same name. Also, one token cannot use up all sessions or leases (capacity-reserve.ts).
- */
-export const TOKEN_IDENTITY_VERSION = 5;
-
-/**
- * The cluster version of everything that assigns sequence numbers: journals (append-only lists), and the order of jobs
- * in queues.
- */
-export const JOURNALS_VERSION = 5;
-
-/** The cluster version of roles, passwords, and permissions on key ranges. */
-export const ROLES_VERSION = 5;
-
-/** From this cluster version on, a client can query the cluster version. */
-export const VERSION_QUERY_VERSION = 7;
-
-/** The cluster version of queues whose jobs the state machine dispatches, and of generated job ids. */
-export const JOBS_VERSION = 6;
-
-/**
- * From this cluster version on, the history of the system keyspace (the keys below `kvd/`, which hold queues, journals
- * and locks) has its own compact revision.
- */
-export const SYSTEM_HISTORY_VERSION = 6;
-
-/** From this cluster version on, the history records the cluster's time, and revisions can be looked up by time. */
-export const TIME_INDEX_VERSION = 6;
-
-/**
- * The cluster version of features for etcd compatibility: a put that keeps the key's value, leases for tokens without
- * write permission, and a counter of permission changes.
- */
-export const ETCD_COMPAT_VERSION = 6;
-
-/** From this cluster version on, the state machine counts the keys of each token, and tokens can have a quota. */
-export const QUOTAS_VERSION = 6;
-
-/**
- * From this cluster version on, queues ignore malformed records, each step of a job has its own key, an attempt counts
- * only once its handler has started, and the jobs of a schedule count against a quota (JOBS.md).
- */
-export const STRICT_QUEUES_VERSION = 7;
-
-/** The cluster version of guarded commands, whose preconditions are checked when they are applied. */
-export const GUARDS_VERSION = 7;
-
-/** From this cluster version on, replicas measure round trips, and the configuration records sites and a preference. */
-export const SITES_VERSION = 7;
-
-/** A replica that supports this cluster version accepts bounds on stale reads, and exchanges proofs of freshness. */
-export const BOUNDED_READS_VERSION = 7;
-
-/** A leader must support this cluster version to finalize an upgrade that was held. */
-export const HELD_UPGRADES_VERSION = 7;
-
-/** The cluster version of erasures, and of the permission to erase. */
-export const ERASURE_VERSION = 7;
-
-/** The cluster version of keys that expire without a lease. */
-export const EXPIRING_KEYS_VERSION = 7;
-
-/** The cluster version of job groups, concurrency limits, waits, signals and child jobs. */
-export const WORKFLOWS_VERSION = 7;
+export type Capability = keyof typeof CAPABILITIES;
 
 /** The highest cluster version that this release supports. */
-export const CLUSTER_VERSION = 7;
+export const CLUSTER_VERSION: number = Math.max(...Object.values(CAPABILITIES));
+
+/** True if a cluster that runs at this version, or a replica that supports it, has the capability. */
+export function supports(clusterVersion: number, capability: Capability): boolean {
+  return clusterVersion >= CAPABILITIES[capability];
+}
+
+/** The cluster version that introduced the capability, for codec tables and messages. To gate code, use supports(). */
+export function versionOf(capability: Capability): number {
+  return CAPABILITIES[capability];
+}

@@ -69,7 +69,7 @@ export const TXN_OPERATIONS_MAX = 1024;
  */
 export const TXN_RANGES_MAX = 256;
 export const TXN_RANGE_COMPARES_MAX = 256;
-/** The same two limits in clusters older than MANY_RANGES_VERSION. */
+/** The same two limits in clusters without capability `many-ranges`. */
 export const FEW_TXN_RANGES_MAX = 4;
 export const FEW_TXN_RANGE_COMPARES_MAX = 8;
 /**
@@ -172,7 +172,7 @@ export const JOURNAL_PAGE_MAX = 1024;
 export const DEFAULT_KEEP_REVISIONS = 100_000;
 export const DEFAULT_KEEP_MS = 300_000;
 /**
- * In clusters of SYSTEM_HISTORY_VERSION or later, a retention equal to the two defaults above means that no operator
+ * In clusters with capability `system-history`, a retention equal to the two defaults above means that no operator
  * has set one. The history is then kept for this long, as far as it fits into DEFAULT_HISTORY_BYTES.
  */
 export const DEFAULT_HISTORY_MS = 7 * 86_400_000;

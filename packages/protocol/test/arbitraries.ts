@@ -9,7 +9,7 @@ import type {
   RangeCompare,
   TxnCommand,
 } from '../src/commands/commands.js';
-import { RANGES_VERSION } from '../src/cluster-version.js';
+import { supports } from '../src/cluster-version.js';
 import { clusterVersionOfTxn } from '../src/commands/txn-codec.js';
 import type { Erasure, ErasureTarget } from '../src/erasure/erasures.js';
 import { FEW_TXN_RANGES_MAX } from '../src/limits.js';
@@ -83,9 +83,9 @@ function isDisjoint(operations: readonly TxnOperation[]): boolean {
   }
 }
 
-/** From RANGES_VERSION on, a decoded command has a list of ranges, even if it is empty. */
+/** From capability `ranges` on, a decoded command has a list of ranges, even if it is empty. */
 function asDecoded(txn: TxnCommand): TxnCommand {
-  return clusterVersionOfTxn(txn) >= RANGES_VERSION ? { ...txn, ranges: [] } : txn;
+  return supports(clusterVersionOfTxn(txn), 'ranges') ? { ...txn, ranges: [] } : txn;
 }
 
 const erasureTarget: fc.Arbitrary<ErasureTarget> = fc.oneof(

@@ -22,7 +22,6 @@ import {
   errorResponse,
   CLUSTER_VERSION,
   type RequiredPermission,
-  HOST_MESSAGES_VERSION,
   type Refusal,
   type Request,
   type Revision,
@@ -666,7 +665,7 @@ export class Replica implements ReplicaApi, TransportHandler {
   }
 
   sendToHost(to: ReplicaId, topic: string, body: Uint8Array): boolean {
-    if (this.stopped || !this.neighbors.supports(to, HOST_MESSAGES_VERSION)) return false;
+    if (this.stopped || !this.neighbors.supports(to, 'host-messages')) return false;
     return this.traffic.send(to, { type: 'owner-message', topic, body });
   }
 

@@ -3,7 +3,7 @@
  * releases, ending leases and direct writes to queue keys. The state is occasionally reloaded from disk. The keys must
  * be the same after each slot.
  */
-import { type Command, NO_ORIGIN, op, STRICT_QUEUES_VERSION } from '@kvd/protocol';
+import { type Command, NO_ORIGIN, op, supports, versionOf } from '@kvd/protocol';
 import t from 'tap';
 import { text } from '../src/reference/entries.js';
 import { Random } from '../src/run/random.js';
@@ -39,7 +39,7 @@ function draw(random: Random, pair: Pair, leases: readonly number[]): Command {
       ]);
     case -2: {
       // The reference does not model how 0.4.0 handles this.
-      if (pair.level < STRICT_QUEUES_VERSION) return txn(op.get('x'));
+      if (!supports(pair.level, 'strict-queues')) return txn(op.get('x'));
       const end = op.moveJob('q', id, 'done', { claim, value: random.pick([undefined, id]) });
       const again = op.enqueue('q', 'again', { id, attempts: random.integer(1, 3) });
       return txn(random.pick([end, op.delete(`${QUEUE}job/${id}`)]), again);
@@ -123,7 +123,7 @@ t.test('the state machine and the reference model have the same jobs', async (t)
     const leases: number[] = [];
     const upgradeStep = random.pick([0, 0, 60, 120]);
     for (let step = 0; step < 120; step += 1) {
-      if (step === upgradeStep) await pair.found(STRICT_QUEUES_VERSION);
+      if (step === upgradeStep) await pair.found(versionOf('strict-queues'));
       pair.clusterMs += random.pick([0, 0, 50, 200]);
       const isGrant = step < 3 || random.chance(0.05);
       const command: Command = isGrant

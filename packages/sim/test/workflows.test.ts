@@ -3,7 +3,7 @@
  * must have the same results and keys after each. Unlike the simulator's clients, these transactions combine several
  * operations on one job, and reuse ids. The state is occasionally reloaded from disk.
  */
-import { type Command, NO_ORIGIN, op, QueueKeys, type TxnOperation, WORKFLOWS_VERSION } from '@kvd/protocol';
+import { type Command, NO_ORIGIN, op, QueueKeys, type TxnOperation, versionOf } from '@kvd/protocol';
 import t from 'tap';
 import { showResult } from '../src/checkers/responses.js';
 import { Random, times } from '../src/run/random.js';
@@ -83,7 +83,7 @@ function drawCommand(random: Random, lease: number): Command {
 
 async function startPair(): Promise<{ readonly pair: Pair; readonly lease: number }> {
   const pair = new Pair();
-  await pair.found(WORKFLOWS_VERSION);
+  await pair.found(versionOf('workflows'));
   const [granted] = await pair.apply([{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1_000_000 }]);
   return { pair, lease: granted?.type === 'lease' ? granted.lease : 0 };
 }

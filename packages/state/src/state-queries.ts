@@ -33,8 +33,8 @@ import {
   type RevisionAtRequest,
   type ScanPage,
   type ScanRequest,
-  STRICT_QUEUES_VERSION,
   type TokenId,
+  supports,
 } from '@kvd/protocol';
 import type {
   Done,
@@ -255,13 +255,13 @@ export abstract class StateQueries {
 
   /**
    * Whether a queue's worker is registered, and whether its connection is open. `absent` is also returned where
-   * connections are not tracked: in clusters older than STRICT_QUEUES_VERSION, and for workers of release 0.3.0, which
-   * register no concurrency.
+   * connections are not tracked: in clusters without capability `strict-queues`, and for workers of release 0.3.0,
+   * which register no concurrency.
    */
   presenceOf(queue: string, worker: string): WorkerPresenceState {
     const { queues } = this.model;
     const found = queues.get(toKeyString(queue))?.workers.get(toKeyString(worker));
-    const isSupported = this.model.clusterVersionAt(this.model.appliedThrough + 1) >= STRICT_QUEUES_VERSION;
+    const isSupported = supports(this.model.clusterVersionAt(this.model.appliedThrough + 1), 'strict-queues');
     if (!isSupported || found === undefined || !found.isRegistered || found.concurrency === 0)
       return 'absent';
     return found.isOffline ? 'offline' : 'online';

@@ -3,10 +3,10 @@ import {
   type Command,
   type CommandResult,
   encodeCommand,
-  TOKEN_IDENTITY_VERSION,
   NO_ORIGIN,
   INTERNAL_TOKEN,
   tokenIdOf,
+  versionOf,
 } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
 import type { MemoryStore } from '@kvd/storage';
@@ -27,7 +27,7 @@ export class Cluster {
     this.state = new KvState(store, freshState(), SMALL_CACHE);
   }
 
-  static async start(level = TOKEN_IDENTITY_VERSION): Promise<Cluster> {
+  static async start(level = versionOf('token-identity')): Promise<Cluster> {
     const cluster = new Cluster(await freshMemoryStore());
     await cluster.setLevel(level);
     const enable = {

@@ -116,6 +116,6 @@ export {
 export { type DurableProgress, OrderedLogStore } from './log/log-store.js';
 export { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from './log/ack-file.js';
 export { DiskWalFile, SECTOR_BYTES, type WalFile, decodeWalWrites } from './log/wal-file.js';
-export { WAL_VERSION, WriteAheadLog } from './log/write-ahead-log.js';
+export { WriteAheadLog } from './log/write-ahead-log.js';
 export { checkReadable, isUnreadable, readFully, readText, withFile, withReadRetries } from './read-retry.js';
 export { CAN_SYNC_DIRECTORIES, syncDirectory, writeSynced } from './synced-files.js';

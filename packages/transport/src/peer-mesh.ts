@@ -16,13 +16,7 @@
 import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
 import type { ClusterId, Identity, Incarnation, ReplicaId } from '@kvd/paxos';
-import {
-  PRIORITY_HEARTBEAT_VERSION,
-  KvdError,
-  CLUSTER_VERSION,
-  PEER_FRAME_BYTES_MAX,
-  PROTOCOL_VERSION,
-} from '@kvd/protocol';
+import { KvdError, CLUSTER_VERSION, PEER_FRAME_BYTES_MAX, PROTOCOL_VERSION, supports } from '@kvd/protocol';
 import {
   CLUSTER_VERSION_HEADER,
   type PeerAddresses,
@@ -147,7 +141,7 @@ export class PeerMesh implements Transport {
     const link = this.links.get(to);
     if (link?.isBacklogged !== true) return false;
     const commonVersion = Math.min(link.peer?.supportedVersion ?? 0, this.host.hello().supportedVersion);
-    return commonVersion >= PRIORITY_HEARTBEAT_VERSION;
+    return supports(commonVersion, 'priority-heartbeat');
   }
 
   /**
@@ -328,7 +322,7 @@ export class PeerMesh implements Transport {
       onFrame: (peer, bytes) => this.onFrame(peer, bytes),
       // A frame that the peer's sendPriority() sent backward over our outbound link.
       onPriorityFrame: ({ replicaId, incarnation, supportedVersion }, bytes) => {
-        if (supportedVersion < PRIORITY_HEARTBEAT_VERSION)
+        if (!supports(supportedVersion, 'priority-heartbeat'))
           throw new KvdError('KVD_BAD_FRAME', 'the peer sent a message on a connection that only we send on');
         // Drop the message if the peer's normal connection to us is dead, or the peer would still look healthy.
         const inbound = this.inboundsOf(replicaId).get(incarnation);

@@ -3,7 +3,7 @@
  * after a rolling upgrade. Job queues use it to choose between old and new formats. The version never decreases, so the
  * cached value is a lower bound.
  */
-import { KvdError, CLUSTER_VERSION } from '@kvd/protocol';
+import { KvdError, CLUSTER_VERSION, type Capability, supports, versionOf } from '@kvd/protocol';
 import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
 import type { OperationOptions } from '../options.js';
 
@@ -45,12 +45,12 @@ export class ClusterVersionCache {
   }
 
   /**
-   * Checks that the cluster has this version, for a feature that an older cluster would ignore. Call refresh() first.
+   * Checks that the cluster has this capability, for a feature that an older cluster would ignore. Call refresh() first.
    * @throws KvdError KVD_LEVEL_TOO_LOW
    */
-  check(version: number, feature: string): void {
-    if (this.known >= version) return;
-    const message = `${feature} needs cluster version ${version}: upgrade all replicas, and finalize the upgrade if it is held. Nothing was done`;
+  check(capability: Capability, feature: string): void {
+    if (supports(this.known, capability)) return;
+    const message = `${feature} needs cluster version ${versionOf(capability)}: upgrade all replicas, and finalize the upgrade if it is held. Nothing was done`;
     throw new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done');
   }
 

@@ -3,7 +3,7 @@
  * (docs/internals/JOBS.md, "Keys"). A step is a part of the handler, `job.step(name, task)`, whose result is stored so
  * that a later attempt can skip it. Values are held as JSON text, so a handler cannot mutate them.
  *
- * The progress is stored in the job's "notes", the key `notes/ID`. From cluster version 7 (STRICT_QUEUES_VERSION) on,
+ * The progress is stored in the job's "notes", the key `notes/ID`. From capability `strict-queues` on,
  * each step has its own key, `step/ID/NNNNN`. In older clusters the steps are stored "inline" in the notes:
  * `{"progress":…,"steps":{"NAME":…}}`. A job that lived through an upgrade can have steps in both places.
  */
@@ -15,9 +15,9 @@ import {
   KvdError,
   parseRecordJson,
   type QueueKeys,
-  STRICT_QUEUES_VERSION,
   type TxnOperation,
   VALUE_BYTES_MAX,
+  supports,
 } from '@kvd/protocol';
 import { op } from '../txn.js';
 import { parseJsonFields } from './job-view.js';
@@ -122,7 +122,7 @@ export class JobStore {
   saveSteps(steps: StepResults): Promise<void> {
     return this.serializeWrite(async () => {
       // A job that has step keys proves that the cluster supports them.
-      if (this.context.clusterVersion < STRICT_QUEUES_VERSION && this.stepKeyCount === 0)
+      if (!supports(this.context.clusterVersion, 'strict-queues') && this.stepKeyCount === 0)
         return this.writeNotes(this.storedProgress, steps);
       await this.writeStepKeys(steps, this.commit);
     });

@@ -23,11 +23,10 @@ import {
   KvdError,
   type JobTransition,
   type QueueKeys,
-  STRICT_QUEUES_VERSION,
   type TxnOperation,
   type WaitTarget,
-  WORKFLOWS_VERSION,
   writeJson,
+  type Capability,
 } from '@kvd/protocol';
 import type { TaskRunner } from '../awaiters.js';
 import { badRequest } from '../checks.js';
@@ -275,7 +274,7 @@ export class Job<Data = unknown> {
     if (this.waits !== undefined) return this.waits;
     const { context, id, store } = this;
     const waitStore = new WaitStore(context, id, store, async (operations) => {
-      await this.requireVersion(WORKFLOWS_VERSION, 'waiting in a job');
+      await this.requireCapability('workflows', 'waiting in a job');
       await retryTransient(() => this.commitIfHeld(operations), context.session.signal);
     });
     this.waits = new Waits(waitStore, this.ensureSteps(), {
@@ -521,7 +520,7 @@ export class Job<Data = unknown> {
     caller: 'handler' | 'worker',
   ): Promise<readonly OperationDone[]> {
     if (nextState.to === 'waiting' && nextState.delayMs)
-      await this.requireVersion(STRICT_QUEUES_VERSION, 'release({ delayMs })');
+      await this.requireCapability('strict-queues', 'release({ delayMs })');
     // Progress and steps that the handler did not await are stored first.
     if (this.store.pendingWrites > 0) await this.store.flush();
     // If one of them has failed, finish() must not complete the job without it.
@@ -545,17 +544,17 @@ export class Job<Data = unknown> {
   }
 
   /** @throws KvdError KVD_LEVEL_TOO_LOW */
-  private requireVersion(version: number, feature: string): Promise<void> {
+  private requireCapability(capability: Capability, feature: string): Promise<void> {
     const { versionCache, session } = this.context;
     const { signal } = session;
     return retryTransient(() => versionCache.refresh({ signal }), signal).then(() =>
-      versionCache.check(version, feature),
+      versionCache.check(capability, feature),
     );
   }
 
   /** Like commitIfHeld(), and retries, but only while the operations have definitely not been applied. */
   private async commitOnce(operations: readonly TxnOperation[]): Promise<void> {
-    await this.requireVersion(WORKFLOWS_VERSION, 'job.transact()');
+    await this.requireCapability('workflows', 'job.transact()');
     await retryTransient(
       () => this.commitIfHeld(operations),
       this.context.session.signal,

@@ -14,7 +14,6 @@ import {
   type EnqueueDone,
   type EnqueueOptions,
   WORKER_CONCURRENCY_MAX,
-  JOBS_VERSION,
   type JobsPage,
   type JobState,
   KvdError,
@@ -29,7 +28,8 @@ import {
   type Timetable,
   type TxnParts,
   cancellationReason,
-  WORKFLOWS_VERSION,
+  supports,
+  versionOf,
 } from '@kvd/protocol';
 import type { HeldResources } from '../held-resources.js';
 import { badRequest, checkObject, checkSignal } from '../checks.js';
@@ -521,7 +521,7 @@ export class Queue<Data = unknown> {
       ...(timeoutMs !== undefined && { timeoutMs }),
       ...(signal && { signal }),
     });
-    this.versionCache.check(WORKFLOWS_VERSION, feature);
+    this.versionCache.check('workflows', feature);
   }
 
   private noFailedJobError(id: string): KvdError {
@@ -534,9 +534,9 @@ export class Queue<Data = unknown> {
    * @throws KvdError KVD_LEVEL_TOO_LOW: older replicas would ignore the change
    */
   private async checkVersionAndCommit(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {
-    if (this.versionCache.known < JOBS_VERSION) {
+    if (!supports(this.versionCache.known, 'jobs')) {
       await this.queryJobs({ of: 'waiting', limit: 1 }, { ...options, ...LINEARIZABLE });
-      this.versionCache.raiseTo(JOBS_VERSION);
+      this.versionCache.raiseTo(versionOf('jobs'));
     }
     return (await commit(this.kv, parts, options)).succeeded;
   }

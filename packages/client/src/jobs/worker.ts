@@ -19,8 +19,8 @@ import {
   KvdError,
   LAST_WORKER_GONE,
   type QueueKeys,
-  STRICT_QUEUES_VERSION,
   WORKER_GONE,
+  supports,
 } from '@kvd/protocol';
 import { awaitingTaskName, TaskRunner } from '../awaiters.js';
 import type { HeldResources } from '../held-resources.js';
@@ -254,7 +254,7 @@ export class Worker<Data = unknown> {
       // Null: the worker claims its jobs itself, so the cluster must not dispatch any to it.
       concurrency: isLegacyCluster ? null : concurrency,
       // From this cluster version on, an attempt counts only if the worker reported its start (start-reporter.ts).
-      reportsStarts: !isLegacyCluster && versionCache.known >= STRICT_QUEUES_VERSION,
+      reportsStarts: !isLegacyCluster && supports(versionCache.known, 'strict-queues'),
     };
     return WorkerSession.begin(kv, keys, sessionOptions, this.abandoned.signal);
   }
@@ -267,7 +267,7 @@ export class Worker<Data = unknown> {
       session,
       // The emulated transitions of a legacy cluster would delete the step keys and waits that later versions add.
       get isLegacyCluster(): boolean {
-        return isLegacyCluster && versionCache.known < STRICT_QUEUES_VERSION;
+        return isLegacyCluster && !supports(versionCache.known, 'strict-queues');
       },
       completions: new TransactionBatcher(kv, () => session.signal),
       get clusterVersion(): number {
@@ -466,7 +466,7 @@ export class Worker<Data = unknown> {
     else await new Promise<void>((resolve) => this.waitingForHandler.push(resolve));
     try {
       if (this.closing.signal.aborted || job.isEnded) throw this.closedError;
-      if (!context.isLegacyCluster && context.clusterVersion >= STRICT_QUEUES_VERSION) {
+      if (!context.isLegacyCluster && supports(context.clusterVersion, 'strict-queues')) {
         const { session } = context;
         await session.starts.report(claim).catch((error: unknown) => session.end(error));
         if (job.isStopped) throw this.closedError;

@@ -1,4 +1,5 @@
 /** The buttons that change a queue or a job, and the message that reports what came of the latest one. */
+import { supports } from '@kvd/protocol/cluster-version';
 import { computed, useSignal } from '@preact/signals';
 import type { RefObject } from 'preact';
 import { useRef } from 'preact/hooks';
@@ -8,10 +9,10 @@ import { clusterVersion } from '../state/cluster.js';
 import { mayWrite } from '../state/session.js';
 import { Button } from '../ui/controls.js';
 import { ErrorMessage, HelpText } from '../ui/text.js';
-import { type Job, WORKFLOWS_VERSION } from './jobs.js';
+import { type Job } from './jobs.js';
 import { apiPath, queuePrefix } from './paths.js';
 
-export const hasWorkflows = computed(() => clusterVersion.value >= WORKFLOWS_VERSION);
+export const hasWorkflows = computed(() => supports(clusterVersion.value, 'workflows'));
 
 export interface Actions {
   /** Whether the token may change the queue. */

@@ -9,9 +9,6 @@ import { apiPath, type JobRef, queuePrefix } from './paths.js';
 export const JOB_STATES = ['waiting', 'delayed', 'running', 'suspended', 'failed', 'done'] as const;
 export type JobState = (typeof JOB_STATES)[number];
 
-/** The cluster version that introduced groups, concurrency limits, waits and signals. */
-export const WORKFLOWS_VERSION = 7;
-
 /** `data`, `progress`, `result` and `error` are JSON text. */
 export interface Job extends JobRef {
   readonly state: JobState;

@@ -4,7 +4,7 @@
  * etcd allows deletions to overlap, but kvd allows only one change per key. So keys covered by an earlier deletion are
  * cut out of later ones: after deleting [b, c), a deletion of [a, d) becomes two operations, [a, b) and [c, d).
  */
-import { ETCD_COMPAT_VERSION, type TxnOperation, type TxnOperationResult } from '@kvd/protocol';
+import { type TxnOperation, type TxnOperationResult, supports } from '@kvd/protocol';
 import type { DeleteRangeRequest, PutRequest, RequestOp } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { leaseNumberOf } from '../services/id-mapping.js';
@@ -20,7 +20,7 @@ export function preservesValueOrLease(put: PutRequest): boolean {
  */
 export function mustReadBeforePut({ ports }: Caller, put: PutRequest): boolean {
   // `level` is the cluster version.
-  return preservesValueOrLease(put) && ports.replica.status().level < ETCD_COMPAT_VERSION;
+  return preservesValueOrLease(put) && !supports(ports.replica.status().level, 'etcd-compat');
 }
 
 /** In `deletionIndexes`: the operation is a put. */
@@ -106,8 +106,8 @@ class DisjointDeletions {
 function putOf(put: PutRequest, preservedValue: Uint8Array | undefined): TxnOperation {
   const { key, value, ignore_value: keepsValue, ignore_lease: keepsLease } = put;
   const operation = { type: 'put', key, value, lease: leaseNumberOf(put.lease) } as const;
-  // Below ETCD_COMPAT_VERSION the key was read first, and its value is written again. From that version on, the state
-  // machine keeps the value or the lease itself, as the field `keeps` tells it to.
+  // Without capability `etcd-compat` the key was read first, and its value is written again. From that version on, the
+  // state machine keeps the value or the lease itself, as the field `keeps` tells it to.
   if (preservedValue !== undefined)
     return {
       ...operation,

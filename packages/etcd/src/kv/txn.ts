@@ -10,7 +10,7 @@
  *   nothing that was read has changed. Otherwise the attempt is repeated. An unreadable past revision is thus detected
  *   before anything is written.
  *
- * In clusters older than version `ETCD_COMPAT_VERSION`, a put with `ignore_value` or `ignore_lease` also uses the
+ * In clusters without capability `etcd-compat`, a put with `ignore_value` or `ignore_lease` also uses the
  * optimistic strategy, and so requires read permission.
  *
  * A transaction's `path` lists the branches that it took, including those of nested transactions, with their

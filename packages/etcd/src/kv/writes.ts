@@ -11,12 +11,12 @@ import {
   encodeCommand,
   type GuardableCommand,
   type GuardedCommand,
-  GUARDS_VERSION,
   type LeaseId,
   NO_ORIGIN,
   type Origin,
   type Revision,
   type TxnOperation,
+  supports,
 } from '@kvd/protocol';
 import type { Caller } from '../ports.js';
 import { status } from '../services/status.js';
@@ -59,7 +59,7 @@ type Preconditions = Partial<Pick<GuardedCommand, 'historyFrom' | 'authRevision'
  * applied. Until it does, preconditions are checked only before a command is sent.
  */
 export function supportsGuardedCommands({ ports }: Caller): boolean {
-  return ports.replica.status().level >= GUARDS_VERSION;
+  return supports(ports.replica.status().level, 'guards');
 }
 
 /** Wraps `command` so that it is applied only if the preconditions hold at its position in the log. */

@@ -3,7 +3,7 @@
  * `kvd --hold-upgrade` (UPGRADING.md).
  */
 import { KvdError } from '@kvd/client';
-import { HELD_UPGRADES_VERSION, type MemberChange } from '@kvd/protocol';
+import { type MemberChange, versionOf } from '@kvd/protocol';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, unavailable } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';
@@ -73,7 +73,7 @@ export async function upgradeFinalize(
  * So older releases are detected here. The leader decides about members that cannot be reached.
  */
 function refuseOlderReleases({ members, targetLevel }: UpgradeStatus): void {
-  const required = Math.max(targetLevel, HELD_UPGRADES_VERSION);
+  const required = Math.max(targetLevel, versionOf('held-upgrades'));
   const reasons = members
     .filter(({ ownLevel }) => ownLevel !== null && ownLevel < required)
     .map(({ id }) => `replica ${id} runs an older release`);

@@ -28,7 +28,7 @@ export interface ReportedToken extends Token {
   readonly more?: ExtendedPermissions;
   /** Whether the token has a password. */
   readonly hasPassword?: boolean;
-  /** The token's quota, and in `used` its usage. Both are absent in clusters older than QUOTAS_VERSION. */
+  /** The token's quota, and in `used` its usage. Both are absent in clusters without capability `quotas`. */
   readonly quota?: Quota;
   readonly used?: TokenStorageUsage;
 }

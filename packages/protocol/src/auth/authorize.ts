@@ -6,7 +6,7 @@
  * A refusal can become the result of a command, which is replicated state. All releases must agree on its message byte
  * for byte, so the messages in this file must not be reworded.
  */
-import { ETCD_COMPAT_VERSION, CLUSTER_VERSION } from '../cluster-version.js';
+import { CLUSTER_VERSION, supports } from '../cluster-version.js';
 import type { LeaseId, SessionId } from '../commands/base-types.js';
 import type { ErrorCode } from '../errors.js';
 import { prefixEnd } from '../prefix.js';
@@ -122,7 +122,7 @@ export function refusalOf(
   if (principal.admin) return null;
   for (const permission of requiredPermissions) {
     // From this version on, any token may grant a lease, as in etcd. In older clusters it needs some write permission.
-    if (permission.type === 'new-lease' && clusterVersion >= ETCD_COMPAT_VERSION) continue;
+    if (permission.type === 'new-lease' && supports(clusterVersion, 'etcd-compat')) continue;
     const refusal = checkPermission(permission, principal, owners);
     if (refusal !== null) return refusal;
   }

@@ -26,8 +26,8 @@ export type RequiredPermission =
   /** Permission to erase at least one key. */
   | { readonly type: 'some-erase' }
   /**
-   * Permission to grant a lease: like `some-write` in clusters older than ETCD_COMPAT_VERSION, and any token from that
-   * version on.
+   * Permission to grant a lease: like `some-write` in clusters without capability `etcd-compat`, and any token from
+   * that version on.
    */
   | { readonly type: 'new-lease' }
   /** Ownership of the client session, which deduplicates retried writes: the token must have opened it. */

@@ -130,7 +130,7 @@ export type Role = Decoded<typeof roleCodec>;
 
 const roleNames = list('roles', TOKEN_ROLES_MAX, storedName);
 
-/** Permissions that clusters older than ROLES_VERSION do not support. Commands and reports call this field `more`. */
+/** Permissions that clusters without capability `roles` do not support. Commands and reports call this field `more`. */
 export const extendedPermissionsCodec = record('more rights', {
   ranges: list('ranges', TOKEN_GRANTS_MAX, tokenRangeGrant),
   /** Role names. The token has all permissions of each role. */

@@ -4,7 +4,7 @@
  * instead. Sessions and leases refer to it by an *owner* string, built from its name.
  */
 import { createHash } from 'node:crypto';
-import { TOKEN_IDENTITY_VERSION } from '../cluster-version.js';
+import { supports } from '../cluster-version.js';
 import { TOKEN_NAME_BYTES_MAX } from '../limits.js';
 import type { Token } from './token-records.js';
 
@@ -26,7 +26,7 @@ export const TOKEN_PREFIX = 'kvd_';
 /**
  * The owner of sessions, leases and Idempotency-Keys: a token, identified by its name and by `identity`, a number
  * unique to the token. A later token with the same name therefore owns nothing of the earlier one. Tokens created in
- * clusters older than TOKEN_IDENTITY_VERSION have the number 0, and are identified by name alone.
+ * clusters without capability `token-identity` have the number 0, and are identified by name alone.
  */
 export function ownerOf(name: string, identity: number): string {
   return identity === 0 ? name : `${name}${OWNER_SEPARATOR}${identity}`;
@@ -72,14 +72,14 @@ export function datedCertificateIdOf(name: string, validFromMs: number): TokenId
 
 /**
  * Shortens a 44-digit certificate id to the 32 digits that are sent to other replicas: 20 digits of the name's hash,
- * then the date. Clusters older than TOKEN_IDENTITY_VERSION do not support the date, and get the whole hash instead.
+ * then the date. Clusters without capability `token-identity` do not support the date, and get the whole hash instead.
  * Other ids are returned unchanged.
  */
 export function wireIdOf(id: TokenId, clusterVersion: number): TokenId {
   if (id.length <= ID_DIGITS) return id;
-  return clusterVersion < TOKEN_IDENTITY_VERSION
-    ? id.slice(0, ID_DIGITS)
-    : id.slice(0, NAME_DIGITS) + id.slice(ID_DIGITS);
+  return supports(clusterVersion, 'token-identity')
+    ? id.slice(0, NAME_DIGITS) + id.slice(ID_DIGITS)
+    : id.slice(0, ID_DIGITS);
 }
 
 /** Splits an id that was sent with a date into the same id with the date zeroed (1970), and the date. */

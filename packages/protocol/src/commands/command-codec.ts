@@ -65,20 +65,7 @@ import type { Command, GuardableCommand, Origin, ScheduleTime, TxnCommand } from
 import { leaseIdCodec } from './lease-id.js';
 import { jobId } from '../operations/enqueue.js';
 import { journalName, nameCodec } from '../journal/journals.js';
-import {
-  ERASURE_VERSION,
-  EXPIRING_KEYS_VERSION,
-  GUARDS_VERSION,
-  SYSTEM_HISTORY_VERSION,
-  TOKEN_IDENTITY_VERSION,
-  JOBS_VERSION,
-  JOURNALS_VERSION,
-  MANY_RANGES_VERSION,
-  QUOTAS_VERSION,
-  RANGES_VERSION,
-  ROLES_VERSION,
-  TOKENS_VERSION,
-} from '../cluster-version.js';
+import { versionOf } from '../cluster-version.js';
 import { type QuotaUpdate, quotaUpdateCodec, UNCHANGED_QUOTA } from '../auth/quotas.js';
 import { NO_TOKEN, type TokenId } from '../auth/tokens.js';
 import {
@@ -195,7 +182,9 @@ const permissionsWithErase: Codec<ExtendedPermissions> = {
     extendedPermissionsCodec.write(out, permissions);
   },
 };
-/** The forms below ERASURE_VERSION must not carry a permission to erase, which older replicas could not apply. */
+/**
+ * The forms older than capability `erasure` must not carry a permission to erase, which older replicas could not apply.
+ */
 const extendedPermissions: Codec<ExtendedPermissions> = {
   ...permissionsWithErase,
   read: (reader) => permissionsWithoutEraseCodec.read(reader),
@@ -279,53 +268,53 @@ const TYPES: readonly (CommandType | undefined)[] = [
   defineType('outcome', 'safe', outcome),
   defineType('keyed-outcome', 'safe', { idempotencyKey }),
   defineType('txn', 'session', txnCodec(1), 1),
-  defineType('asked', 'inner', { token, command: commandInsideTokenWrapper() }, TOKENS_VERSION),
+  defineType('asked', 'inner', { token, command: commandInsideTokenWrapper() }, versionOf('tokens')),
   defineType(
     'token-create',
     'session',
     { origin, name: tokenName, token, rights: tokenPermissionsCodec },
-    TOKENS_VERSION,
+    versionOf('tokens'),
   ),
-  defineType('token-rotate', 'session', { origin, name: tokenName, token }, TOKENS_VERSION),
-  defineType('token-revoke', 'session', { origin, name: tokenName }, TOKENS_VERSION),
-  defineType('auth-enable', 'session', { origin, name: tokenName, token }, TOKENS_VERSION),
-  defineType('auth-disable', 'session', { origin }, TOKENS_VERSION),
-  defineType('txn', 'session', txnCodec(RANGES_VERSION), RANGES_VERSION),
-  defineType('lease-grant', 'session', leaseGrantWithId, RANGES_VERSION),
-  defineType('txn', 'session', txnCodec(MANY_RANGES_VERSION), MANY_RANGES_VERSION),
+  defineType('token-rotate', 'session', { origin, name: tokenName, token }, versionOf('tokens')),
+  defineType('token-revoke', 'session', { origin, name: tokenName }, versionOf('tokens')),
+  defineType('auth-enable', 'session', { origin, name: tokenName, token }, versionOf('tokens')),
+  defineType('auth-disable', 'session', { origin }, versionOf('tokens')),
+  defineType('txn', 'session', txnCodec(versionOf('ranges')), versionOf('ranges')),
+  defineType('lease-grant', 'session', leaseGrantWithId, versionOf('client-lease-ids')),
+  defineType('txn', 'session', txnCodec(versionOf('many-ranges')), versionOf('many-ranges')),
   defineType(
     'token-update',
     'session',
     { origin, name: tokenName, rights: permissionsUpdateCodec },
-    TOKEN_IDENTITY_VERSION,
+    versionOf('token-identity'),
   ),
   defineType(
     'keep-journal',
     'session',
     { origin, journal: journalName, keepEntries: uint('entries to keep'), keepMs: uint('ms to keep') },
-    JOURNALS_VERSION,
+    versionOf('journals'),
   ),
-  defineType('token-create', 'session', tokenCreateWithRolesFields, ROLES_VERSION),
-  defineType('token-update', 'session', tokenUpdateWithRolesFields, ROLES_VERSION),
-  defineType('token-password', 'session', { origin, name: tokenName, password }, ROLES_VERSION),
+  defineType('token-create', 'session', tokenCreateWithRolesFields, versionOf('roles')),
+  defineType('token-update', 'session', tokenUpdateWithRolesFields, versionOf('roles')),
+  defineType('token-password', 'session', { origin, name: tokenName, password }, versionOf('roles')),
   // Here and in `role-grant`, `given` is true for a grant and false for a revocation.
   defineType(
     'token-role',
     'session',
     { origin, name: tokenName, role: tokenName, given: bool('given') },
-    ROLES_VERSION,
+    versionOf('roles'),
   ),
-  defineType('role-create', 'session', { origin, role: tokenName }, ROLES_VERSION),
-  defineType('role-delete', 'session', { origin, role: tokenName }, ROLES_VERSION),
+  defineType('role-create', 'session', { origin, role: tokenName }, versionOf('roles')),
+  defineType('role-delete', 'session', { origin, role: tokenName }, versionOf('roles')),
   defineType(
     'role-grant',
     'session',
     { origin, role: tokenName, grant: rangeGrant, given: bool('given') },
-    ROLES_VERSION,
+    versionOf('roles'),
   ),
-  defineType('auth-resume', 'session', { origin }, ROLES_VERSION),
-  defineType('login-key', 'session', { origin, key: bin('login key', LOGIN_KEY_BYTES) }, ROLES_VERSION),
-  defineType('txn', 'session', txnCodec(JOBS_VERSION), JOBS_VERSION),
+  defineType('auth-resume', 'session', { origin }, versionOf('roles')),
+  defineType('login-key', 'session', { origin, key: bin('login key', LOGIN_KEY_BYTES) }, versionOf('roles')),
+  defineType('txn', 'session', txnCodec(versionOf('jobs')), versionOf('jobs')),
   // Runs the timers of job queues.
   defineType(
     'tend-queues',
@@ -343,27 +332,27 @@ const TYPES: readonly (CommandType | undefined)[] = [
         }),
       ),
     },
-    JOBS_VERSION,
+    versionOf('jobs'),
   ),
   // Compacts the history of the system keyspace, the keys below `kvd/`.
-  defineType('compact-programs', 'safe', { revision: uint('revision') }, SYSTEM_HISTORY_VERSION),
+  defineType('compact-programs', 'safe', { revision: uint('revision') }, versionOf('system-history')),
   defineType(
     'token-create',
     'session',
     { ...tokenCreateWithRolesFields, quota: quotaUpdateCodec },
-    QUOTAS_VERSION,
+    versionOf('quotas'),
   ),
   defineType(
     'token-update',
     'session',
     { ...tokenUpdateWithRolesFields, quota: quotaUpdateCodec },
-    QUOTAS_VERSION,
+    versionOf('quotas'),
   ),
   defineType(
     'token-limit',
     'session',
     { origin, name: tokenName, limits: limitsUpdate, quota: quotaUpdateCodec },
-    QUOTAS_VERSION,
+    versionOf('quotas'),
   ),
   defineType(
     'guarded',
@@ -374,23 +363,28 @@ const TYPES: readonly (CommandType | undefined)[] = [
       authRevision: uint('auth revision'),
       command: guardableCommandCodec(),
     },
-    GUARDS_VERSION,
+    versionOf('guards'),
   ),
-  defineType('erase', 'session', { origin, target: erasureTargetCodec }, ERASURE_VERSION),
-  defineType('complete-erasures', 'safe', { through: erasureIdCodec }, ERASURE_VERSION),
-  defineType('txn', 'session', txnCodec(EXPIRING_KEYS_VERSION), EXPIRING_KEYS_VERSION),
-  defineType('expire-keys', 'safe', { keys: list('keys', EXPIRE_KEYS_MAX, keyCodec) }, EXPIRING_KEYS_VERSION),
+  defineType('erase', 'session', { origin, target: erasureTargetCodec }, versionOf('erasure')),
+  defineType('complete-erasures', 'safe', { through: erasureIdCodec }, versionOf('erasure')),
+  defineType('txn', 'session', txnCodec(versionOf('expiring-keys')), versionOf('expiring-keys')),
+  defineType(
+    'expire-keys',
+    'safe',
+    { keys: list('keys', EXPIRE_KEYS_MAX, keyCodec) },
+    versionOf('expiring-keys'),
+  ),
   defineType(
     'token-create',
     'session',
     { ...tokenCreateWithRolesFields, more: permissionsWithErase, quota: optionalQuota },
-    ERASURE_VERSION,
+    versionOf('erasure'),
   ),
   defineType(
     'token-update',
     'session',
     { ...tokenUpdateWithRolesFields, more: permissionsWithErase, quota: optionalQuota },
-    ERASURE_VERSION,
+    versionOf('erasure'),
   ),
 ];
 /** The type number of the newest, most expressive form of a command. */
@@ -511,11 +505,11 @@ function typeNumberOf(command: Command): number {
   if (command.type === 'lease-grant' && (command.id ?? command.leftMs) !== undefined)
     return LEASE_GRANT_WITH_ID;
   if (command.type === 'token-create' || command.type === 'token-update') {
-    if (grantsErase(command.more)) return typeNumberAt(command.type, ERASURE_VERSION);
-    if (command.quota) return typeNumberAt(command.type, QUOTAS_VERSION);
-    // Range permissions, roles (both in `more`) and passwords need the form of ROLES_VERSION.
+    if (grantsErase(command.more)) return typeNumberAt(command.type, versionOf('erasure'));
+    if (command.quota) return typeNumberAt(command.type, versionOf('quotas'));
+    // Range permissions, roles (both in `more`) and passwords need the form of capability `roles`.
     if (command.more ?? (command.type === 'token-create' && command.password))
-      return typeNumberAt(command.type, ROLES_VERSION);
+      return typeNumberAt(command.type, versionOf('roles'));
   }
   const number = OLDEST_TYPE_NUMBERS.get(command.type);
   if (number === undefined) throw new KvdError('KVD_BAD_REQUEST', `unknown command type '${command.type}'`);
@@ -597,7 +591,7 @@ function innerCommandExcept(...forbiddenTypes: readonly Command['type'][]): Code
  */
 function guardableCommandCodec(): Codec<GuardableCommand> {
   const check = ({ name, clusterVersion }: CommandType): void => {
-    if (clusterVersion > GUARDS_VERSION || !GUARDABLE_TYPES.some((each) => each === name))
+    if (clusterVersion > versionOf('guards') || !GUARDABLE_TYPES.some((each) => each === name))
       throw new KvdError('KVD_BAD_REQUEST', `a ${name} command cannot be guarded`);
   };
   return codec(

@@ -27,7 +27,7 @@ import { checkDisjoint, rangesWritten } from '../operations/disjoint.js';
 import { clusterVersionOfOperation, operationCodec, type TxnOperation } from '../operations/operations.js';
 import { checkKey, checkSize, checkValue, readKey, valueCodec } from './command-fields.js';
 import type { Compare, Comparison, RangeCompare, TxnCommand } from './commands.js';
-import { MANY_RANGES_VERSION, RANGES_VERSION } from '../cluster-version.js';
+import { supports, versionOf } from '../cluster-version.js';
 
 /** The estimated encoded size of a condition or operation, without its keys and values. */
 const ITEM_OVERHEAD_BYTES = 48;
@@ -99,7 +99,7 @@ interface RangeLimits {
   readonly compares: number;
 }
 
-/** The limits in clusters older than MANY_RANGES_VERSION, and those from that version on. */
+/** The limits in clusters without capability `many-ranges`, and those from that version on. */
 const FEW_RANGES: RangeLimits = { deletions: FEW_TXN_RANGES_MAX, compares: FEW_TXN_RANGE_COMPARES_MAX };
 const MANY_RANGES: RangeLimits = { deletions: TXN_RANGES_MAX, compares: TXN_RANGE_COMPARES_MAX };
 
@@ -107,7 +107,7 @@ const MANY_RANGES: RangeLimits = { deletions: TXN_RANGES_MAX, compares: TXN_RANG
  * The limits of a cluster version never change, because members running an older release reject anything beyond them.
  */
 function limitsOf(clusterVersion: number): RangeLimits {
-  return clusterVersion >= MANY_RANGES_VERSION ? MANY_RANGES : FEW_RANGES;
+  return supports(clusterVersion, 'many-ranges') ? MANY_RANGES : FEW_RANGES;
 }
 
 /** The codec for the conditions and branches of a transaction, in the format of this cluster version. */
@@ -130,7 +130,7 @@ export function txnFields(clusterVersion: number): Codec<TxnParts> {
   );
   return fields<TxnParts>({
     compares: list('compares', TXN_COMPARES_MAX, compare),
-    ...(clusterVersion >= RANGES_VERSION && { ranges }),
+    ...(supports(clusterVersion, 'ranges') && { ranges }),
     success: branch,
     failure: branch,
   });
@@ -181,15 +181,15 @@ export function checkTxn(
 
 /** The lowest cluster version whose command format can encode the transaction. */
 export function clusterVersionOfTxn({ ranges = [], success, failure }: TxnParts): number {
-  let clusterVersion = ranges.length === 0 ? 0 : RANGES_VERSION;
-  if (ranges.length > FEW_RANGES.compares) clusterVersion = MANY_RANGES_VERSION;
+  let clusterVersion = ranges.length === 0 ? 0 : versionOf('ranges');
+  if (ranges.length > FEW_RANGES.compares) clusterVersion = versionOf('many-ranges');
   for (const branch of [success, failure]) {
     for (const operation of branch)
       clusterVersion = Math.max(clusterVersion, clusterVersionOfOperation(operation));
     // The length check only saves counting the range deletions of a short branch.
     const hasManyRangeDeletions =
       branch.length > FEW_RANGES.deletions && rangesWritten(branch) > FEW_RANGES.deletions;
-    if (hasManyRangeDeletions) clusterVersion = Math.max(clusterVersion, MANY_RANGES_VERSION);
+    if (hasManyRangeDeletions) clusterVersion = Math.max(clusterVersion, versionOf('many-ranges'));
   }
   return clusterVersion;
 }

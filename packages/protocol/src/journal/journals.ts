@@ -7,7 +7,7 @@
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
  * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
-import { JOBS_VERSION } from '../cluster-version.js';
+import { supports } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
 import { JOURNAL_NAME_BYTES_MAX } from '../limits.js';
 import { type Codec, codec } from '../msgpack/codec.js';
@@ -88,7 +88,7 @@ const QUEUE_POSITION = /^(kvd\/queue\/([^/]+)\/)(?:ready\/|later\/\d{16}-)([+:]\
 /**
  * The state machine numbers the entries of each journal and the jobs of each queue. If `key` has the form of such a
  * numbered key, returns the number and the key prefix of its journal or queue. Otherwise returns null. Keys with a
- * priority count only in clusters whose version is at least JOBS_VERSION.
+ * priority count only in clusters with capability `jobs`.
  */
 export function numberInKey(
   key: string,
@@ -101,7 +101,7 @@ export function numberInKey(
   }
   const [, queuePrefix = '', queue = '', priority, jobNumber] = QUEUE_POSITION.exec(key) ?? [];
   if (jobNumber === undefined) return null;
-  const isFormSupported = priority === undefined || clusterVersion >= JOBS_VERSION;
+  const isFormSupported = priority === undefined || supports(clusterVersion, 'jobs');
   return isFormSupported && isName('queue', queue)
     ? { prefix: queuePrefix, number: Number(jobNumber) }
     : null;

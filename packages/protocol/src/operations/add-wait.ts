@@ -3,7 +3,7 @@
  * `call-job` for a child job. Neither frees the worker: a move to `suspended` does. See operation.ts.
  */
 import { newKeyPermission } from '../auth/required-permission.js';
-import { WORKFLOWS_VERSION } from '../cluster-version.js';
+import { versionOf } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
 import { checkName, nameCodec } from '../journal/journals.js';
 import { JsonObject } from '../json/json-object.js';
@@ -122,7 +122,7 @@ export const addWait = {
   encodings: [
     {
       number: 18,
-      clusterVersion: WORKFLOWS_VERSION,
+      clusterVersion: versionOf('workflows'),
       fields: {
         wait: waitTarget,
         signal: optional(labelCodec('the name of a signal', SIGNAL_NAME_BYTES_MAX)),
@@ -149,7 +149,7 @@ export const addWait = {
 
 export const callJob = {
   encodings: [
-    { number: 19, clusterVersion: WORKFLOWS_VERSION, fields: { wait: waitTarget, ...allJobFields } },
+    { number: 19, clusterVersion: versionOf('workflows'), fields: { wait: waitTarget, ...allJobFields } },
   ],
   requiredPermissions: ({ wait, queue }) => [
     newKeyPermission(queuePrefix(wait.queue)),

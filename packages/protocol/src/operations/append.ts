@@ -4,7 +4,7 @@
  */
 import { type Bytes, ownedBytes } from './arguments.js';
 import { valueCodec } from '../commands/command-fields.js';
-import { JOURNALS_VERSION } from '../cluster-version.js';
+import { versionOf } from '../cluster-version.js';
 import type { JsonObject } from '../json/json-object.js';
 import { rejectField } from '../json/json-object.js';
 import { readValue } from '../json/txn-fields.js';
@@ -41,7 +41,7 @@ const result: ResultDescription<AppendDone> = {
 
 export const append = {
   encodings: [
-    { number: 7, clusterVersion: JOURNALS_VERSION, fields: { journal: journalName, value: valueCodec } },
+    { number: 7, clusterVersion: versionOf('journals'), fields: { journal: journalName, value: valueCodec } },
   ],
   requiredPermissions: ({ journal }) => [newKeyPermission(journalPrefix(journal))],
   result,

@@ -1,6 +1,6 @@
 /** The `cancel-job` operation of a transaction: deletes a job that is not done. See operation.ts. */
 import { newKeyPermission } from '../auth/required-permission.js';
-import { WORKFLOWS_VERSION } from '../cluster-version.js';
+import { versionOf } from '../cluster-version.js';
 import { checkName, nameCodec } from '../journal/journals.js';
 import { bool } from '../msgpack/codec.js';
 import { queuePrefix } from '../queue/queues.js';
@@ -33,7 +33,7 @@ function buildCancelJob(queue: string, id: string): CancelJob {
 
 export const cancelJob = {
   encodings: [
-    { number: 17, clusterVersion: WORKFLOWS_VERSION, fields: { queue: nameCodec('queue'), id: jobId } },
+    { number: 17, clusterVersion: versionOf('workflows'), fields: { queue: nameCodec('queue'), id: jobId } },
   ],
   requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],
   result: {

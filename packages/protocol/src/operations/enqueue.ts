@@ -7,7 +7,7 @@
  * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import { checkText, boundedBytes } from '../commands/command-fields.js';
-import { JOBS_VERSION, JOURNALS_VERSION, WORKFLOWS_VERSION } from '../cluster-version.js';
+import { versionOf } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
 import { type JsonObject, rejectField } from '../json/json-object.js';
 import { writeJson } from '../json/json-text.js';
@@ -294,17 +294,17 @@ export const enqueue = {
   encodings: [
     {
       number: 14,
-      clusterVersion: WORKFLOWS_VERSION,
+      clusterVersion: versionOf('workflows'),
       fields: allJobFields,
       matches: (operation) => operation.group !== undefined,
     },
     {
       number: 9,
-      clusterVersion: JOBS_VERSION,
+      clusterVersion: versionOf('jobs'),
       fields: { ...baseFields, terms: extendedOptionsCodec },
       matches: (operation) => operation.terms !== undefined,
     },
-    { number: 8, clusterVersion: JOURNALS_VERSION, fields: baseFields },
+    { number: 8, clusterVersion: versionOf('journals'), fields: baseFields },
   ],
   // The state machine chooses the job's keys, so the client needs write permission for the queue's whole prefix.
   requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],

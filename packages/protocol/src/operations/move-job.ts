@@ -4,7 +4,7 @@
  * type number), permissions, JSON form and client builder; see operation.ts.
  */
 import { boundedBytes } from '../commands/command-fields.js';
-import { JOBS_VERSION, WORKFLOWS_VERSION } from '../cluster-version.js';
+import { versionOf } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
 import { type JsonObject, rejectField } from '../json/json-object.js';
 import { writeJson } from '../json/json-text.js';
@@ -31,7 +31,7 @@ export type JobState = 'waiting' | 'delayed' | 'running' | 'suspended' | 'failed
  */
 export type JobTarget = Exclude<JobState, 'running'>;
 
-// A state's index is its number on the wire. '' marks an unused number. `suspended` requires WORKFLOWS_VERSION.
+// A state's index is its number on the wire. '' marks an unused number. `suspended` requires capability `workflows`.
 export const OLD_JOB_STATES = ['', 'waiting', 'delayed', 'running', 'failed', 'done'] as const;
 const STATES = [...OLD_JOB_STATES, 'suspended'] as const;
 const OLD_TARGETS = ['', 'waiting', 'delayed', 'failed', 'done'] as const;
@@ -128,11 +128,11 @@ export const moveJob = {
   encodings: [
     {
       number: 15,
-      clusterVersion: WORKFLOWS_VERSION,
+      clusterVersion: versionOf('workflows'),
       fields: { ...moveFields, to: stringEnum<JobTarget>('target of a job', TARGETS) },
       matches: ({ to }) => to === 'suspended',
     },
-    { number: 10, clusterVersion: JOBS_VERSION, fields: moveFields },
+    { number: 10, clusterVersion: versionOf('jobs'), fields: moveFields },
   ],
   requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],
   result,

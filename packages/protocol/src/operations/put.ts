@@ -6,7 +6,7 @@
  */
 import { checkKeepLease, checkLease, checkOptions, type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec, valueCodec } from '../commands/command-fields.js';
-import { ETCD_COMPAT_VERSION, EXPIRING_KEYS_VERSION } from '../cluster-version.js';
+import { versionOf } from '../cluster-version.js';
 import type { LeaseId } from '../commands/base-types.js';
 import { KvdError } from '../errors.js';
 import { rejectField } from '../json/json-object.js';
@@ -150,23 +150,28 @@ export const put = {
   encodings: [
     {
       number: 12,
-      clusterVersion: EXPIRING_KEYS_VERSION,
+      clusterVersion: versionOf('expiring-keys'),
       fields: expiringPutCodec('ttlMs'),
       matches: ({ ttlMs }) => ttlMs !== undefined,
     },
     {
       number: 13,
-      clusterVersion: EXPIRING_KEYS_VERSION,
+      clusterVersion: versionOf('expiring-keys'),
       fields: expiringPutCodec('expiresMs'),
       matches: ({ expiresMs }) => expiresMs !== undefined,
     },
     {
       number: 11,
-      clusterVersion: ETCD_COMPAT_VERSION,
+      clusterVersion: versionOf('etcd-compat'),
       fields: keptFieldsCodec as Codec<Put>,
       matches: ({ keeps }) => keeps !== undefined,
     },
-    { number: 6, clusterVersion: 1, fields: keepLeaseCodec, matches: ({ keepLease }) => keepLease === true },
+    {
+      number: 6,
+      clusterVersion: versionOf('keep-lease'),
+      fields: keepLeaseCodec,
+      matches: ({ keepLease }) => keepLease === true,
+    },
     { number: 1, clusterVersion: 0, fields: plainPutCodec },
   ],
   requiredPermissions: ({ key, lease }) => [writePermission(key), ...leasePermissions(lease)],

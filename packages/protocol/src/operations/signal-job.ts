@@ -1,6 +1,6 @@
 /** The `signal-job` operation of a transaction: sends a signal to a job (WORKFLOWS.md). See operation.ts. */
 import { newKeyPermission } from '../auth/required-permission.js';
-import { WORKFLOWS_VERSION } from '../cluster-version.js';
+import { versionOf } from '../cluster-version.js';
 import { boundedBytes } from '../commands/command-fields.js';
 import { checkName, nameCodec } from '../journal/journals.js';
 import { writeJson } from '../json/json-text.js';
@@ -44,7 +44,7 @@ export const signalJob = {
   encodings: [
     {
       number: 16,
-      clusterVersion: WORKFLOWS_VERSION,
+      clusterVersion: versionOf('workflows'),
       fields: {
         queue: nameCodec('queue'),
         id: jobId,

@@ -21,7 +21,7 @@ export interface JobRecord {
   readonly attemptTimeoutMs?: number;
   /** How long the job and its id are retained after it has finished. */
   readonly keepMs?: number;
-  /** When the job was added, in ms since 1970. Missing if the cluster was older than JOBS_VERSION then. */
+  /** When the job was added, in ms since 1970. Missing if the cluster was older than capability `jobs` then. */
   readonly addedMs?: number;
 }
 

@@ -87,7 +87,7 @@ const noteFields = {
  * given.
  */
 export interface RevisionNote extends Decoded<typeof noteFields> {
-  /** The time on the cluster's replicated clock. Only replicas see it, in clusters of TIME_INDEX_VERSION or later. */
+  /** The time on the cluster's replicated clock. Only replicas see it, in clusters with capability `time-index`. */
   readonly clusterMs?: ClusterMs;
 }
 

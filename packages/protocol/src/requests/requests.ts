@@ -14,19 +14,7 @@ import { decodeCommand } from '../commands/command-codec.js';
 import { readKey } from '../commands/command-fields.js';
 import { clusterVersionOfCommand } from '../commands/command-peek.js';
 import type { Revision } from '../commands/commands.js';
-import {
-  ERASURE_VERSION,
-  REVERSE_HISTORY_VERSION,
-  VERSION_QUERY_VERSION,
-  HELD_UPGRADES_VERSION,
-  SITES_VERSION,
-  JOBS_VERSION,
-  WORKFLOWS_VERSION,
-  JOURNALS_VERSION,
-  CHOSEN_NOTIFICATION_VERSION,
-  TIME_INDEX_VERSION,
-  TOKENS_VERSION,
-} from '../cluster-version.js';
+import { versionOf } from '../cluster-version.js';
 import { journalName, nameCodec } from '../journal/journals.js';
 import { membersQueryJson, parseMembersQuery } from '../json/members-json.js';
 import {
@@ -233,26 +221,26 @@ const REQUESTS = {
     7,
     { ...readFields, list: bool('list') },
     ({ list }) => (list ? ADMIN : NO_PERMISSIONS),
-    TOKENS_VERSION,
+    versionOf('tokens'),
   ),
   /** Like `history`, but newest first. Returns the events before `before`, or all if `before.revision` is 0. */
   'history-back': defineRequest(
     8,
     { ...readFields, from, to, before: positionCodec, limit },
     rangeReadPermissions,
-    REVERSE_HISTORY_VERSION,
+    versionOf('reverse-history'),
   ),
   /**
    * Requests the cluster's current revision: one that covers everything acknowledged earlier, and nothing proposed
    * later. The response has the form of a get without an entry.
    */
-  now: defineRequest(9, { timeoutMs }, () => ANY_TOKEN, CHOSEN_NOTIFICATION_VERSION),
+  now: defineRequest(9, { timeoutMs }, () => ANY_TOKEN, versionOf('chosen-notification')),
   /** Lists one page of the journals (applications' append-only logs) whose names come after `after`. */
   journals: defineRequest(
     10,
     { ...readFields, after: str('after', JOURNAL_NAME_BYTES_MAX) },
     () => [journalPermission('read', '')],
-    JOURNALS_VERSION,
+    versionOf('journals'),
   ),
   /**
    * Reads one page of a journal, starting at the entry with index `from`, or at the oldest retained entry if that is 0.
@@ -262,7 +250,7 @@ const REQUESTS = {
     11,
     { ...readFields, journal: journalName, from: uint('from'), limit },
     ({ journal }) => [journalPermission('read', journal)],
-    JOURNALS_VERSION,
+    versionOf('journals'),
   ),
   /** Reads jobs of a queue. `of` selects one of three modes, which give `name` and `after` their meaning. */
   jobs: defineRequest(
@@ -287,7 +275,7 @@ const REQUESTS = {
       limit,
     },
     ({ queue }) => [queuePermission('read', queue)],
-    JOBS_VERSION,
+    versionOf('jobs'),
   ),
   /**
    * Looks up the last revision at or before `atMs`. Rejected if that is ambiguous; the message then lists the candidate
@@ -297,15 +285,20 @@ const REQUESTS = {
     13,
     { ...readFields, atMs: uint('time'), nowMs: uint('present') },
     () => ANY_TOKEN,
-    TIME_INDEX_VERSION,
+    versionOf('time-index'),
   ),
   /** Asks the leader for the cluster version. A cluster below version 7 refuses with KVD_LEVEL_TOO_LOW. */
-  'cluster-version': defineRequest(14, { timeoutMs }, () => ANY_TOKEN, VERSION_QUERY_VERSION),
+  'cluster-version': defineRequest(14, { timeoutMs }, () => ANY_TOKEN, versionOf('version-query')),
   /**
    * Asks the leader for one page of the erasures with ids above `after`, and for how far each member has purged its
    * files. A page has at most ERASURES_PAGE_MAX erasures, and only those whose targets the token may erase.
    */
-  erasures: defineRequest(15, { timeoutMs, after: uint('after'), limit }, () => ANY_ERASE, ERASURE_VERSION),
+  erasures: defineRequest(
+    15,
+    { timeoutMs, after: uint('after'), limit },
+    () => ANY_ERASE,
+    versionOf('erasure'),
+  ),
   /**
    * Counts the jobs of the queue `name`. If that is null, lists one page of the queues whose names come after `after`,
    * and only those that the token may read.
@@ -314,7 +307,7 @@ const REQUESTS = {
     16,
     { ...readFields, name: optional(nameCodec('queue')), after: str('after', JOURNAL_NAME_BYTES_MAX) },
     ({ name }) => (name === null ? ANY_TOKEN : [queuePermission('read', name)]),
-    WORKFLOWS_VERSION,
+    versionOf('workflows'),
   ),
 };
 
@@ -377,9 +370,9 @@ function rangeReadPermissions(keys: {
 /** The cluster version that the request requires. */
 export function clusterVersionOfRequest(request: Request): number {
   if (request.type === 'mutate') return clusterVersionOfCommand(request.command);
-  if (request.type === 'members' && request.change?.type === 'prefer-leader') return SITES_VERSION;
-  if (request.type === 'jobs' && request.of === 'suspended') return WORKFLOWS_VERSION;
-  if (isFinalization(request)) return HELD_UPGRADES_VERSION;
+  if (request.type === 'members' && request.change?.type === 'prefer-leader') return versionOf('sites');
+  if (request.type === 'jobs' && request.of === 'suspended') return versionOf('workflows');
+  if (isFinalization(request)) return versionOf('held-upgrades');
   const [, , , clusterVersion] = REQUESTS[request.type];
   return clusterVersion;
 }

@@ -29,6 +29,7 @@ import {
   packed,
   REPLICA_ID_MAX,
   type Revision,
+  supports,
 } from '@kvd/protocol';
 import { type LeaderBallot, NO_LEADER } from '@kvd/replica';
 import { BackupError, type BlockFile, encodeBlockFrame, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
@@ -46,12 +47,6 @@ export const BACKUP_FILE: BlockFile = {
 };
 /** The highest format that this program reads. */
 const BACKUP_FORMAT = 2;
-/**
- * Releases that read only format 1 support cluster versions up to 4. They would mistake a higher cluster version for
- * corruption. So from this cluster version on, backups use format 2, which those releases report as too new. From
- * format 2 on, the header states the cluster version.
- */
-const FORMAT_2_VERSION = 5;
 
 export const TRAILER_BYTES = 2 * U53_BYTES + SHA256_BYTES;
 /** The length of the header's array, by format. */
@@ -104,7 +99,9 @@ export function encodeBlock(kind: BlockKind, body: Uint8Array): Buffer {
 export function encodeBackupHeader(header: BackupHeader, forArchive = false): Uint8Array {
   writer.begin();
   const clusterVersion = clusterVersionOf(header.head.configurations.at(-1)?.configuration);
-  const format = clusterVersion >= FORMAT_2_VERSION || forArchive ? 2 : 1;
+  // Releases that read only format 1 would mistake a cluster version above theirs for corruption. They report format 2
+  // as too new.
+  const format = supports(clusterVersion, 'backup-format-2') || forArchive ? 2 : 1;
   writer.array(HEADER_FIELDS[format]);
   writer.uint(format);
   if (format === 2) {

@@ -3,7 +3,7 @@
  * reason. The new cluster is then created from the current records only, so no erased byte reaches its directories.
  */
 import { type Configuration, clusterVersionOf } from '@kvd/paxos';
-import { type Erasure, ERASURE_VERSION, type ErasureTarget } from '@kvd/protocol';
+import { type Erasure, type ErasureTarget, supports, versionOf } from '@kvd/protocol';
 import { applyOffline, eraseOffline, flushOffline, type KvState, storedKeysIn } from '@kvd/state';
 import { type MissingErasure, missingErasures, type RestorePoint } from './missing-erasures.js';
 
@@ -57,7 +57,7 @@ export async function reapplyErasures(
       if (state.dirtyKeys >= FLUSH_KEYS) await flushOffline(state);
     }
   }
-  const raisedFromVersion = missing.length > 0 && version < ERASURE_VERSION ? version : null;
+  const raisedFromVersion = missing.length > 0 && !supports(version, 'erasure') ? version : null;
   return { applied: missing.length, erasedKeys: keysBefore - state.keys, keptKeys, raisedFromVersion };
 }
 
@@ -67,16 +67,16 @@ export async function reapplyErasures(
  */
 async function enableErasures(state: KvState): Promise<void> {
   const latest = state.configurations.at(-1);
-  if (clusterVersionOf(latest?.configuration) < ERASURE_VERSION) {
+  if (!supports(clusterVersionOf(latest?.configuration), 'erasure')) {
     const configuration: Configuration = {
       ...(latest?.configuration ?? LOST_CONFIGURATION),
       replaces: latest?.slot ?? 0,
-      level: ERASURE_VERSION,
+      level: versionOf('erasure'),
     };
     const slot = state.appliedThrough + 1;
     await applyOffline(state, { slot, value: { type: 'configuration', configuration } });
   }
-  while (state.model.clusterVersionAt(state.appliedThrough + 1) < ERASURE_VERSION)
+  while (!supports(state.model.clusterVersionAt(state.appliedThrough + 1), 'erasure'))
     await applyOffline(state, { slot: state.appliedThrough + 1, value: { type: 'noop' } });
 }
 

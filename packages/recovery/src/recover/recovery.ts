@@ -10,7 +10,7 @@
  * 4. Describe the result, and what may be lost, in the plan. `bootstrap()` then creates the new data directories.
  */
 import { clusterVersionOf } from '@kvd/paxos';
-import { type Erasure, ERASURE_VERSION } from '@kvd/protocol';
+import { type Erasure, versionOf } from '@kvd/protocol';
 import { randomBytes } from 'node:crypto';
 import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -249,7 +249,7 @@ async function bootstrap(
     // A salvaged state may have lost its configuration, and still have an erasure table.
     clusterVersion: Math.max(
       clusterVersionOf(state.configurations.at(-1)?.configuration),
-      state.erasures.lastId > 0 ? ERASURE_VERSION : 0,
+      state.erasures.lastId > 0 ? versionOf('erasure') : 0,
     ),
   });
   return { ...cluster, ...(reapplied && { reapplied }) };

@@ -22,7 +22,7 @@
  *   notified that it has ended.
  */
 import { clusterVersionOf, type Slot } from '@kvd/paxos';
-import { type ClusterMs, JOURNALS_VERSION, type Revision } from '@kvd/protocol';
+import { type ClusterMs, type Revision, supports } from '@kvd/protocol';
 import {
   decodeRevisions,
   emptyHead,
@@ -172,7 +172,7 @@ class StateSalvager {
     const clusterVersion = clusterVersionOf(damagedHead?.configurations.at(-1)?.configuration);
     // Without the head the cluster version is unknown, and the entries may be the only evidence of journals.
     const hasJournalEntriesWithoutHead = damagedHead === null && this.highestNumber > 0;
-    if (clusterVersion >= JOURNALS_VERSION || this.journals.size > 0 || hasJournalEntriesWithoutHead)
+    if (supports(clusterVersion, 'journals') || this.journals.size > 0 || hasJournalEntriesWithoutHead)
       this.journals.skipPastLostNumbers(this.highestNumber);
     // Write the records of the rebuilt tables. 0 is the flush number that the records carry.
     for (const table of [leases, this.journals, this.auth, this.expiry])

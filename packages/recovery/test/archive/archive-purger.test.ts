@@ -1,5 +1,5 @@
 /** Purging an archive after an erasure: what remains in its files, and what can be restored after a crash. */
-import { ERASURE_VERSION } from '@kvd/protocol';
+import { versionOf } from '@kvd/protocol';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
@@ -16,7 +16,7 @@ useSmallCache(t);
 
 /** Two base backups and two segments have the secret. The second segment spans the base backup at slot 6. */
 async function archiveWithErasure(t: Test): Promise<Followed> {
-  const followed = await follow(t, ERASURE_VERSION);
+  const followed = await follow(t, versionOf('erasure'));
   await followed.do(5, HOUR, [put('p/1', 'SECRET'), put('other', '1')]);
   await followed.base(HOUR);
   await followed.do(5, HOUR + 1, [put('other', '2')]);

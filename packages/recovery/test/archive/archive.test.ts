@@ -2,7 +2,7 @@
  * Point-in-time recovery: which states can be restored from an archive directory, and that they match what the replicas
  * had.
  */
-import { type Command, STRICT_QUEUES_VERSION } from '@kvd/protocol';
+import { type Command, versionOf } from '@kvd/protocol';
 import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
@@ -70,7 +70,7 @@ test('a revision can be restored when leases expired in its slot, each with its 
 
 test('a revision can be restored when several schedules ran in one command, each with its own revision', async (t) => {
   const followed = await follow(t);
-  const configuration = { ...INITIAL_CONFIGURATION, alpha: 1, level: STRICT_QUEUES_VERSION };
+  const configuration = { ...INITIAL_CONFIGURATION, alpha: 1, level: versionOf('strict-queues') };
   await followed.take({ type: 'configuration', configuration: { ...configuration, replaces: 1 } });
   // The new cluster version takes effect after alpha slots.
   for (let slot = 0; slot < INITIAL_CONFIGURATION.alpha; slot += 1) await followed.do(5, HOUR, []);

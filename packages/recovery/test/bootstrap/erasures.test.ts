@@ -1,5 +1,5 @@
 /** Which erasures a restore applies again, and which keys they erase. */
-import { type Erasure, ERASURE_VERSION } from '@kvd/protocol';
+import { type Erasure, versionOf } from '@kvd/protocol';
 import { test } from 'tap';
 import { put } from '../../../state/test/helpers.js';
 import { missingErasures } from '../../src/erasure/missing-erasures.js';
@@ -12,7 +12,7 @@ function erasureOf(prefix: string, revision: number, wallMs: number): Erasure {
 }
 
 test('an erasure that the state contains is not repeated, but another one with the same id is applied', async (t) => {
-  const followed = await follow(t, ERASURE_VERSION);
+  const followed = await follow(t, versionOf('erasure'));
   const { state } = followed;
   await followed.do(5, HOUR, [put('p/1', 'old'), put('q/1', 'old'), erase('p/'), put('p/1', 'new')]);
   const list = [...state.erasures.list(0, 1), erasureOf('q/', 1_000_000_007, 2 * HOUR)];
@@ -25,7 +25,7 @@ test('an erasure that the state contains is not repeated, but another one with t
 });
 
 test('a state that is newer than a missing erasure keeps what was written after it', async (t) => {
-  const followed = await follow(t, ERASURE_VERSION);
+  const followed = await follow(t, versionOf('erasure'));
   const { state } = followed;
   await followed.do(5, HOUR, [put('p/1', 'old'), put('other', '1'), put('p/2', 'new')]);
   const reapplied = await reapplyErasures(state, restorePointOf(state, HOUR), [erasureOf('p/', 2, HOUR - 1)]);

@@ -6,7 +6,7 @@
  * A new leader starts without reports, and asks again.
  */
 import type { Identity, Incarnation, Member, Slot } from '@kvd/paxos';
-import { encodeCommand, ERASURE_VERSION, type ErasureId, type PurgeProgress } from '@kvd/protocol';
+import { encodeCommand, type ErasureId, type PurgeProgress, supports } from '@kvd/protocol';
 import type { MembershipManager } from '../membership/membership.js';
 import type { PurgeTarget } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
@@ -113,7 +113,7 @@ export class PurgeCoordinator {
   /** Includes replicas that are not members yet, since they have copied the log too. */
   private get peers(): readonly Identity[] {
     return this.deps.neighbors.all
-      .filter(({ supportedVersion }) => supportedVersion >= ERASURE_VERSION)
+      .filter(({ supportedVersion }) => supports(supportedVersion, 'erasure'))
       .map(({ identity }) => identity);
   }
 

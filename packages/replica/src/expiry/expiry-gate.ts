@@ -2,7 +2,7 @@
  * Keeps a wrong machine clock from expiring keys early (EXPIRY.md, X5). It derives from the host's clock the time by
  * which reads hide keys, and tells the leader when it may propose batches and puts with a TTL.
  */
-import { clusterVersionOfCommand, EXPIRING_KEYS_VERSION } from '@kvd/protocol';
+import { clusterVersionOfCommand, supports } from '@kvd/protocol';
 import type { ClockTrust, HostClock } from '../api.js';
 import type { ExpiryTime } from '../ports.js';
 import { operationsOf } from '../requests/client-commands.js';
@@ -98,7 +98,7 @@ export class ExpiryGate {
 }
 
 function setsTtl(command: Uint8Array): boolean {
-  if (clusterVersionOfCommand(command) < EXPIRING_KEYS_VERSION) return false;
+  if (!supports(clusterVersionOfCommand(command), 'expiring-keys')) return false;
   return operationsOf(command).some(
     (operation) => operation.type === 'put' && ('ttlMs' in operation || 'expiresMs' in operation),
   );

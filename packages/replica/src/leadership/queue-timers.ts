@@ -10,10 +10,10 @@
 import {
   encodeCommand,
   errorIn,
-  JOBS_VERSION,
   type NextTime,
   type Response,
   type ScheduleTime,
+  supports,
 } from '@kvd/protocol';
 import type { ClockReading, DueQueueWork, DueSchedule, StateMachine } from '../ports.js';
 import type { Tracer } from '../tracer.js';
@@ -63,7 +63,7 @@ export class LeaderQueueTimers {
 
   /** Called on every tick of a leader. */
   tick(now: ClockReading, clusterVersion: number): void {
-    if (this.commandsInFlight > 0 || clusterVersion < JOBS_VERSION) return;
+    if (this.commandsInFlight > 0 || !supports(clusterVersion, 'jobs')) return;
     for (const [queue, untilMs] of this.backoffUntilMs)
       if (untilMs <= now.clusterMs) this.backoffUntilMs.delete(queue);
     const work = this.workByQueue(now);

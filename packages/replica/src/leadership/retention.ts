@@ -14,9 +14,9 @@ import {
   DEFAULT_HISTORY_MS,
   DEFAULT_KEEP_MS,
   DEFAULT_KEEP_REVISIONS,
-  SYSTEM_HISTORY_VERSION,
   rangeOfKey,
   type Revision,
+  supports,
 } from '@kvd/protocol';
 import type { HistoryMark, StateMachine } from '../ports.js';
 
@@ -68,8 +68,8 @@ export function compactionTargets(
   clusterVersion: number,
   bounds: HistoryBounds,
 ): CompactionTargets {
-  // Clusters older than SYSTEM_HISTORY_VERSION cannot compact system keys separately.
-  if (hasCustomRetention(state) || clusterVersion < SYSTEM_HISTORY_VERSION)
+  // Clusters without capability `system-history` cannot compact system keys separately.
+  if (hasCustomRetention(state) || !supports(clusterVersion, 'system-history'))
     return { all: targetByRetention(state, nowMs), system: 0 };
   const { user, system } = state.marks;
   return {

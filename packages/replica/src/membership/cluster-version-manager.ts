@@ -7,10 +7,10 @@ import {
   clusterVersionOfRequest,
   isFinalization,
   NO_TOKEN,
-  CHOSEN_NOTIFICATION_VERSION,
   type Request,
   type TokenId,
-  TOKENS_VERSION,
+  supports,
+  versionOf,
 } from '@kvd/protocol';
 import type { Neighbors } from '../peers/neighbors.js';
 import type { InitialReplica } from '../api.js';
@@ -76,7 +76,7 @@ export class ClusterVersionManager {
     const peers = this.neighbors.withId(peer);
     const versions =
       peers.length === 0 ? [this.current] : peers.map(({ supportedVersion }) => supportedVersion);
-    return Math.min(...versions) >= CHOSEN_NOTIFICATION_VERSION;
+    return supports(Math.min(...versions), 'chosen-notification');
   }
 
   /**
@@ -89,10 +89,10 @@ export class ClusterVersionManager {
   checkRequest(request: Request, token: TokenId): VersionCheck {
     const required = clusterVersionOfRequest(request);
     const { history, isLeading, isEstablished, leader } = this.node();
-    // A write with an auth token needs TOKENS_VERSION to be logged with it. In older clusters it is not refused, but
-    // logged without the token. So a new leader must first be sure of the version.
+    // A write with an auth token needs capability `tokens` to be logged with it. In older clusters it is not refused,
+    // but logged without the token. So a new leader must first be sure of the version.
     const hasToken = request.type === 'mutate' && token !== NO_TOKEN;
-    const requiredWithToken = hasToken ? Math.max(required, TOKENS_VERSION) : required;
+    const requiredWithToken = hasToken ? Math.max(required, versionOf('tokens')) : required;
     // The fast path: most requests need no particular cluster version.
     if (requiredWithToken === 0 || requiredWithToken <= this.current) return PASSED;
     // A new cluster gets its version with its first configuration, which the first leader has yet to get chosen.

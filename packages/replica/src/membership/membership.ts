@@ -40,7 +40,7 @@ import {
   withPlacement,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import { type MemberChange, type MembersQuery, SITES_VERSION } from '@kvd/protocol';
+import { type MemberChange, type MembersQuery, supports } from '@kvd/protocol';
 import type { MessageOf, ProgressReport } from '../wire/peer-codec.js';
 import type { PendingRequest } from '../requests/pending-request.js';
 import { readmitted, type ChangePlan, planChange } from './change-planner.js';
@@ -439,7 +439,7 @@ export class MembershipManager {
   private recordSites(latest: ConfigurationAt): boolean {
     const { sites } = this.deps;
     const { configuration } = latest;
-    if (clusterVersionOf(configuration) < SITES_VERSION) return false;
+    if (!supports(clusterVersionOf(configuration), 'sites')) return false;
     const placement = { sites: sites.sitesOf(configuration), preferredSites: sites.preferredSites };
     if (sameConfiguration(configuration, withPlacement(configuration, placement))) return false;
     const next = withPlacement(nextConfiguration(latest, configuration.members), placement);

@@ -6,6 +6,7 @@
  * configuration is a member list from the log, with each member's address.
  */
 import type { Configuration, Identity, Incarnation, Member, ReplicaId } from '@kvd/paxos';
+import { type Capability, supports } from '@kvd/protocol';
 import type { ReplicaOptions } from '../api.js';
 import type { PeerAddresses } from '../ports.js';
 
@@ -86,9 +87,9 @@ export class Neighbors {
   }
 
   /** True if the replica is connected, and every process with its id supports the cluster version. */
-  supports(id: ReplicaId, clusterVersion: number): boolean {
+  supports(id: ReplicaId, capability: Capability): boolean {
     const peers = this.withId(id);
-    return peers.length > 0 && peers.every(({ supportedVersion }) => supportedVersion >= clusterVersion);
+    return peers.length > 0 && peers.every(({ supportedVersion }) => supports(supportedVersion, capability));
   }
 
   find({ replicaId, incarnation }: Identity): Neighbor | undefined {

@@ -12,7 +12,7 @@ import {
   wireIdOf,
   splitToken,
   type TokenId,
-  TOKENS_VERSION,
+  supports,
 } from '@kvd/protocol';
 
 interface BadRequest {
@@ -49,12 +49,12 @@ export function refusalOfCommand(request: Request): BadRequest | null {
 
 /**
  * The command as it is written to the log: wrapped in an `asked` command, which carries the client's auth token. In
- * clusters older than `TOKENS_VERSION` authentication cannot be enabled, and the token is omitted.
+ * clusters without capability `tokens` authentication cannot be enabled, and the token is omitted.
  *
  * @throws KvdError KVD_TOO_LARGE: the command is too large to add the token
  */
 export function commandWithToken(command: Uint8Array, token: TokenId, clusterVersion: number): Uint8Array {
-  if (token === NO_TOKEN || clusterVersion < TOKENS_VERSION) return command;
+  if (token === NO_TOKEN || !supports(clusterVersion, 'tokens')) return command;
   return encodeCommand({ type: 'asked', token: wireIdOf(token, clusterVersion), command });
 }
 

@@ -17,7 +17,7 @@ import {
   responseBytesHint,
   wireIdOf,
   type TokenId,
-  TOKENS_VERSION,
+  supports,
 } from '@kvd/protocol';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
 import type { PendingRequest } from './pending-request.js';
@@ -116,7 +116,7 @@ export class RequestForwarder {
     const { traffic, versions, neighbors } = this.deps;
     if (
       token === NO_TOKEN ||
-      neighbors.withId(to).some(({ supportedVersion }) => supportedVersion < TOKENS_VERSION)
+      neighbors.withId(to).some(({ supportedVersion }) => !supports(supportedVersion, 'tokens'))
     )
       return traffic.send(to, { type: 'forward', forwardId, request });
     const sentToken = wireIdOf(token, versions.current);

@@ -22,7 +22,6 @@ import {
   type CommandResult,
   type ErrorCode,
   errorResponse,
-  EXPIRING_KEYS_VERSION,
   type JobsRequest,
   KvdError,
   requiredPermissionsOfRequest,
@@ -37,7 +36,7 @@ import {
   type Request,
   type Response,
   type TokenId,
-  TOKENS_VERSION,
+  supports,
 } from '@kvd/protocol';
 import type { SiteTracker } from '../sites/site-tracker.js';
 import type { FreshnessTracker } from '../stale-reads/freshness-tracker.js';
@@ -131,7 +130,7 @@ export class RequestServer {
     this.batcher = new Batcher(limits, deps.clock, this.scheduler);
     this.expiryGate = new ExpiryGate({
       hasExpiringKeys: () => this.state.hasExpiringKeys,
-      isUnsupported: () => this.node.isEstablished && deps.versions.current < EXPIRING_KEYS_VERSION,
+      isUnsupported: () => this.node.isEstablished && !supports(deps.versions.current, 'expiring-keys'),
       isOnlyVoter: () => this.isOnlyVoter,
       leadership: () => this.node.leadingBallot?.counter ?? 0,
       isCaughtUp: () => this.state.appliedThrough >= this.node.claimedThrough,
@@ -284,7 +283,7 @@ export class RequestServer {
    * are authorized again when they are applied, but membership changes are not, so they wait for a read round.
    */
   private get mayRequireAuth(): boolean {
-    return this.state.authState.enabled || this.deps.versions.current >= TOKENS_VERSION;
+    return this.state.authState.enabled || supports(this.deps.versions.current, 'tokens');
   }
 
   private enqueue(pending: PendingRequest, command: Uint8Array): void {

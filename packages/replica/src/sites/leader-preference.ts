@@ -13,7 +13,6 @@
  * or the preference is set again.
  */
 import { type Identity, type Incarnation, isPhase1Quorum, type Member, type ReplicaId } from '@kvd/paxos';
-import { SITES_VERSION } from '@kvd/protocol';
 import { isMuchSlower } from '../leadership/leader-health.js';
 import type { MembershipDependencies } from '../membership/dependencies.js';
 import type { ProgressTracker } from '../membership/progress-tracker.js';
@@ -82,7 +81,7 @@ export class LeaderPreference {
   /** Called before an operator's `move-leader` is carried out, so that the successor does not undo it. */
   announceManualTransfer(successor: ReplicaId): void {
     const { sites, neighbors, traffic } = this.deps;
-    if (sites.preferredSites.length > 0 && neighbors.supports(successor, SITES_VERSION))
+    if (sites.preferredSites.length > 0 && neighbors.supports(successor, 'sites'))
       traffic.send(successor, { type: 'manual-transfer' });
   }
 

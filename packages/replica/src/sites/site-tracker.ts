@@ -14,7 +14,7 @@ import {
   type Placement,
   type ReplicaId,
 } from '@kvd/paxos';
-import { describeLayout, type SiteLayout, SITES_VERSION, whyInvalidSite } from '@kvd/protocol';
+import { describeLayout, type SiteLayout, whyInvalidSite } from '@kvd/protocol';
 import type { ReplicaContext } from '../replica-context.js';
 import { SendTimes } from '../peers/send-times.js';
 import { type MessageOf, PING_ROUND_TRIPS_MAX } from '../wire/peer-codec.js';
@@ -174,7 +174,7 @@ export class SiteTracker {
       syncMicroseconds: Math.round(this.syncMsOf(identity.replicaId) * MICROSECONDS_PER_MS),
       roundTrips,
     } as const;
-    for (const id of neighbors.ids) if (neighbors.supports(id, SITES_VERSION)) traffic.send(id, ping);
+    for (const id of neighbors.ids) if (neighbors.supports(id, 'sites')) traffic.send(id, ping);
   }
 
   private heardFrom(id: ReplicaId): PeerMeasurements {

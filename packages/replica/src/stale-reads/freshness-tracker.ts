@@ -8,7 +8,6 @@
  *   is paused. A delayed message, or a deposed leader, only makes the state seem older than it is.
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
-import { BOUNDED_READS_VERSION } from '@kvd/protocol';
 import { SendTimes } from '../peers/send-times.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { MessageOf } from '../wire/peer-codec.js';
@@ -69,7 +68,7 @@ export class FreshnessTracker {
   /** The request travels together with the response to the heartbeat. */
   onHeartbeat(leader: ReplicaId): void {
     const { options, neighbors } = this.deps;
-    if (!options.witness && neighbors.supports(leader, BOUNDED_READS_VERSION)) this.requestProof(leader);
+    if (!options.witness && neighbors.supports(leader, 'bounded-reads')) this.requestProof(leader);
   }
 
   onProof({ id, slot }: MessageOf<'freshness-proof'>): void {

@@ -8,8 +8,9 @@
  * runs that expose it (bug.ts). `inClass()` and `wrap()` replace a method: their last argument has the form `(original,
  * instance) => replacement`.
  */
+import { versionOf } from '@kvd/protocol';
 import type { LogStore } from '@kvd/replica';
-import { OrderedLogStore, WAL_VERSION, WriteAheadLog, decodeWalWrites } from '@kvd/storage';
+import { OrderedLogStore, WriteAheadLog, decodeWalWrites } from '@kvd/storage';
 import { type Bug, inClass } from './bug.js';
 import { overrideProperty, PlantError, wrap } from './patch.js';
 
@@ -61,11 +62,11 @@ export const WAL_BUGS: readonly Bug[] = [
     ...inClass(WriteAheadLog, 'opsToReplay', () => () => []),
   },
   {
-    // Releases older than cluster version WAL_VERSION do not read the WAL, so a downgrade would lose its writes.
+    // Releases older than capability `wal` do not read the WAL, so a downgrade would lose its writes.
     name: 'file-before-level',
     title: 'the WAL is used while a downgrade is still possible',
     scenario: 'rolling-upgrade',
-    log: (log) => writeAsAtClusterVersion(log, WAL_VERSION),
+    log: (log) => writeAsAtClusterVersion(log, versionOf('wal')),
   },
   {
     name: 'earlier-round-replayed',

@@ -4,30 +4,24 @@
  * closes the connection; a simulated one simply does not receive the frame.
  */
 import { type Configuration, clusterVersionOf, type Value } from '@kvd/paxos';
-import {
-  HOST_MESSAGES_VERSION,
-  CHOSEN_NOTIFICATION_VERSION,
-  BOUNDED_READS_VERSION,
-  SITES_VERSION,
-  TOKENS_VERSION,
-} from '@kvd/protocol';
+import { versionOf } from '@kvd/protocol';
 import { decodePeerFrame, type PeerMessage } from '@kvd/replica';
 
 /** The version that introduced each message type. The types that are not listed have always existed. */
 const VERSION_OF_MESSAGE: Partial<Record<PeerMessage['type'], number>> = {
   // A forwarded client request that carries the client's auth token.
-  'forward-asked': TOKENS_VERSION,
+  'forward-asked': versionOf('tokens'),
   // A message between the daemons that host the replicas.
-  'owner-message': HOST_MESSAGES_VERSION,
+  'owner-message': versionOf('host-messages'),
   // With these three, replicas tell each other promptly that slots have been chosen.
-  'eager-answer': CHOSEN_NOTIFICATION_VERSION,
-  notice: CHOSEN_NOTIFICATION_VERSION,
-  'forward-answer': CHOSEN_NOTIFICATION_VERSION,
-  ping: SITES_VERSION,
-  pong: SITES_VERSION,
-  'manual-transfer': SITES_VERSION,
-  'freshness-request': BOUNDED_READS_VERSION,
-  'freshness-proof': BOUNDED_READS_VERSION,
+  'eager-answer': versionOf('chosen-notification'),
+  notice: versionOf('chosen-notification'),
+  'forward-answer': versionOf('chosen-notification'),
+  ping: versionOf('sites'),
+  pong: versionOf('sites'),
+  'manual-transfer': versionOf('sites'),
+  'freshness-request': versionOf('bounded-reads'),
+  'freshness-proof': versionOf('bounded-reads'),
 };
 
 /** The highest version required by any message type, or any membership configuration, in the frame. 0 if none is. */

@@ -9,7 +9,7 @@
  * `world.awaitAsyncWork()` makes the simulator let pending promises run before its next event.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
-import { BOUNDED_READS_VERSION, CLUSTER_VERSION, ERASURE_VERSION, type TokenId } from '@kvd/protocol';
+import { CLUSTER_VERSION, type TokenId, supports } from '@kvd/protocol';
 import {
   type HostClock,
   Replica,
@@ -18,7 +18,7 @@ import {
   type ReplySink,
   type StateMachine,
 } from '@kvd/replica';
-import { DirectoryError, WAL_VERSION } from '@kvd/storage';
+import { DirectoryError } from '@kvd/storage';
 import { KvState } from '@kvd/state';
 import { type MemoryProcessPorts, type OpenedDirectory, openMemoryDirectory } from '@kvd/data-directory';
 import { checkSentFrame } from '../checkers/sent-frames.js';
@@ -446,7 +446,7 @@ export class Host implements NetworkNode {
       if (!this.disk.isTampered)
         throw safety('false-alarm', `damage was reported on an intact disk: ${notice}`);
     }
-    if (this.supportedVersion < WAL_VERSION && this.disk.memory.wal !== undefined)
+    if (!supports(this.supportedVersion, 'wal') && this.disk.memory.wal !== undefined)
       throw safety('older', `replica ${id} has a WAL file, which its release cannot read`);
     const { recovered } = opened.log;
     world.protocol.onOpened(recovered);
@@ -509,8 +509,8 @@ export class Host implements NetworkNode {
       }),
       random: this.random.fork(`life ${this.processNumber}`).next,
       ...(world.plan.hasSteadyClocks === true &&
-        this.supportedVersion >= BOUNDED_READS_VERSION && { steadyMs: this.createSteadyClock() }),
-      ...(this.supportedVersion >= ERASURE_VERSION && { purger: this.createPurger(opened) }),
+        supports(this.supportedVersion, 'bounded-reads') && { steadyMs: this.createSteadyClock() }),
+      ...(supports(this.supportedVersion, 'erasure') && { purger: this.createPurger(opened) }),
       endOfTurn: (task) => this.after(0, task),
       ...(overrides.core && { createCore: overrides.core }),
       listeners: {

@@ -2,7 +2,7 @@
  * Builds the options of a simulated replica. Most are copied from the plan, which holds the settings that the seed of a
  * simulator run determines. plan/plan.ts describes each of them.
  */
-import { SITES_VERSION } from '@kvd/protocol';
+import { supports } from '@kvd/protocol';
 import type { ReplicaOptions } from '@kvd/replica';
 import type { Plan } from '../plan/plan.js';
 import type { MachineContext } from './machine-context.js';
@@ -62,7 +62,7 @@ export function replicaOptions(
     supportedVersion,
     holdUpgrade: holdsUpgrade,
     ...(sites !== undefined &&
-      supportedVersion >= SITES_VERSION && {
+      supports(supportedVersion, 'sites') && {
         site: sites.names[sites.placement[id - 1] ?? 0] ?? '',
         leaderHoldDownMs: sites.holdDownMs,
       }),

@@ -13,7 +13,7 @@
  * changes when that process restarts.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
-import { PRIORITY_HEARTBEAT_VERSION } from '@kvd/protocol';
+import { supports } from '@kvd/protocol';
 import { SEND_DELAY_MS } from '@kvd/replica';
 import type { NetworkNode } from './network-node.js';
 import type { VirtualClock } from '../run/clock.js';
@@ -114,7 +114,7 @@ export class Network {
    */
   isBacklogged(from: NetworkNode, to: NetworkNode): boolean {
     // Older releases cannot send or receive urgent frames.
-    if (Math.min(from.supportedVersion, to.supportedVersion) < PRIORITY_HEARTBEAT_VERSION) return false;
+    if (!supports(Math.min(from.supportedVersion, to.supportedVersion), 'priority-heartbeat')) return false;
     const end = this.byPair.get(pairKey(from.number, to.number))?.ends.find(({ node }) => node === from);
     return end !== undefined && end.open && end.bytesInFlight > LONG_BYTES;
   }

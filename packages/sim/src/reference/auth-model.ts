@@ -11,7 +11,7 @@
  *   wall-clock time at which the token expires (`endsMs`; 0 means never).
  * - `more`: permissions on arbitrary key ranges, and roles. The model stores them as `rangesAndRoles`.
  *
- * The cluster version is the feature level that all members support. Before version TOKEN_IDENTITY_VERSION, a token
+ * The cluster version is the feature level that all members support. Before capability `token-identity`, a token
  * expires by the wall clock. From that version on, its expiry is converted to cluster time: a clock in the replicated
  * log that only the leader advances.
  */
@@ -21,7 +21,6 @@ import {
   type Command,
   type ErrorCode,
   hasSecret,
-  TOKEN_IDENTITY_VERSION,
   type ExtendedPermissions,
   requiredPermissionsOfCommand,
   NO_EXTENDED_PERMISSIONS,
@@ -39,13 +38,14 @@ import {
   type Token,
   type TokenId,
   type TokenPermissions,
+  supports,
 } from '@kvd/protocol';
 
 interface ModelToken extends Token {
   rights: TokenPermissions;
   /**
    * The log position at which the token was created, which distinguishes it from earlier tokens of the same name. 0 in
-   * clusters older than version TOKEN_IDENTITY_VERSION.
+   * clusters without capability `token-identity`.
    */
   readonly identity: number;
   /** `rights.endsMs` converted to cluster time. 0 if the token never expires, or the expiry is not converted yet. */
@@ -110,7 +110,7 @@ export class AuthModel {
   }
 
   /**
-   * Converts wall-clock expiries to cluster time. Called once the cluster has reached version TOKEN_IDENTITY_VERSION.
+   * Converts wall-clock expiries to cluster time. Called once the cluster has reached capability `token-identity`.
    */
   expireByClusterTime(wallMs: number): void {
     for (const token of this.tokens.values()) if (token.expiryClusterMs === 0) this.setExpiry(token, wallMs);
@@ -140,7 +140,7 @@ export class AuthModel {
   run(command: AuthCommand, context: AuthCommandContext): ErrorCode | null {
     const { createdMs, principalName, clusterVersion, position } = context;
     const newToken = (name: string, id: TokenId, rights: TokenPermissions): ModelToken => {
-      const identity = clusterVersion >= TOKEN_IDENTITY_VERSION ? position : 0;
+      const identity = supports(clusterVersion, 'token-identity') ? position : 0;
       const token = {
         name,
         id,
@@ -152,7 +152,7 @@ export class AuthModel {
         password: null,
         quota: NO_QUOTA,
       };
-      if (clusterVersion >= TOKEN_IDENTITY_VERSION) this.setExpiry(token, createdMs);
+      if (supports(clusterVersion, 'token-identity')) this.setExpiry(token, createdMs);
       return token;
     };
     switch (command.type) {

@@ -1,13 +1,8 @@
 /**
- * The reference model of the operation `enqueue`. queue-model.ts describes the keys of a job. JOBS_VERSION and
- * STRICT_QUEUES_VERSION are cluster versions that changed how queues behave. The model reproduces older clusters too.
+ * The reference model of the operation `enqueue`. queue-model.ts describes the keys of a job. The capabilities `jobs`
+ * and `strict-queues` changed how queues behave. The model reproduces older clusters too.
  */
-import {
-  type Enqueue as EnqueueOperation,
-  type EnqueueDone,
-  type ErrorCode,
-  JOBS_VERSION,
-} from '@kvd/protocol';
+import { type Enqueue as EnqueueOperation, type EnqueueDone, type ErrorCode, supports } from '@kvd/protocol';
 import { digits, putEntry, text, utf8 } from './entries.js';
 import { groupValueOf, isAwaited, isBlocked, membersOf, placeOf } from './job-records.js';
 import {
@@ -68,10 +63,9 @@ export function enqueue(branch: TxnBranchState, operation: Enqueue): EnqueueDone
 /** Tries a base id, then the same with the suffixes `.2`, `.3` and so on, until one is unused. */
 function generateJobId(branch: TxnBranchState, prefix: string): string {
   const { clusterVersion, position, wallMs } = branch.context;
-  const baseId =
-    clusterVersion < JOBS_VERSION
-      ? String(position)
-      : ['auto', wallMs.toString(36), position.toString(36)].join('-');
+  const baseId = supports(clusterVersion, 'jobs')
+    ? ['auto', wallMs.toString(36), position.toString(36)].join('-')
+    : String(position);
   for (;;) {
     branch.generatedIdCount += 1;
     const id = branch.generatedIdCount === 1 ? baseId : `${baseId}.${branch.generatedIdCount}`;
@@ -81,7 +75,7 @@ function generateJobId(branch: TxnBranchState, prefix: string): string {
 
 /** True if `doneKey` records a finished job whose `keepMs` has passed, so that its id can be reused. */
 function isRetentionExpired({ versions, changed, context }: TxnBranchState, doneKey: string): boolean {
-  if (context.clusterVersion < JOBS_VERSION) return false;
+  if (!supports(context.clusterVersion, 'jobs')) return false;
   const doneEntry = (hasStrictQueues(context) ? changed.get(doneKey) : null) ?? versions.get(doneKey);
   const { keepMs, endMs } = parseDoneRecord(doneEntry?.value);
   return keepMs === 0 || Number(endMs) + Number(keepMs) <= context.wallMs;
@@ -141,7 +135,7 @@ function jobRecordOf(
   const optionalFields = [
     attemptTimeoutMs > 0 ? `,"attemptTimeoutMs":${attemptTimeoutMs}` : '',
     keepMs > 0 ? `,"keepMs":${keepMs}` : '',
-    clusterVersion >= JOBS_VERSION ? `,"addedMs":${wallMs}` : '',
+    supports(clusterVersion, 'jobs') ? `,"addedMs":${wallMs}` : '',
   ].join('');
   const groupField = group === null ? '' : `,"group":${JSON.stringify(utf8(group))}`;
   const maxBackoffField = maxBackoffMs === null ? '' : `,"maxBackoffMs":${maxBackoffMs}`;

@@ -17,7 +17,7 @@
  *
  * group-model.ts and wait-model.ts add the groups and the waits of WORKFLOWS.md.
  */
-import { STRICT_QUEUES_VERSION } from '@kvd/protocol';
+import { supports } from '@kvd/protocol';
 import { digits, NUMBER_DIGITS, utf8 } from './entries.js';
 import { admitBlockedJobs, admittedJobs, revokeAdmission } from './group-model.js';
 import {
@@ -77,9 +77,9 @@ export class QueueModel {
     this.draft = new QueueDraft(versions, commandEvents, lastNumbers, this.hasStrictQueues);
   }
 
-  /** True from STRICT_QUEUES_VERSION on, which added crash tracking, steps, `offline/` and `started/`. */
+  /** True from capability `strict-queues` on, which added crash tracking, steps, `offline/` and `started/`. */
   private get hasStrictQueues(): boolean {
-    return this.time.clusterVersion >= STRICT_QUEUES_VERSION;
+    return supports(this.time.clusterVersion, 'strict-queues');
   }
 
   /**

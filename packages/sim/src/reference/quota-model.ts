@@ -9,9 +9,9 @@
 import {
   type Principal,
   type KeyRange,
-  STRICT_QUEUES_VERSION,
   type TxnOperation,
   type TokenStorageUsage,
+  supports,
 } from '@kvd/protocol';
 import type { ModelEntry, ModelEvent, MvccModel } from './versions.js';
 
@@ -29,7 +29,7 @@ export interface Charge {
  * such keys may use twice the quota.
  */
 const WORKER_KINDS = ['ready', 'later', 'running', 'failed', 'done', 'tries', 'error', 'notes', 'worker'];
-/** The same list for clusters at version STRICT_QUEUES_VERSION or newer. */
+/** The same list for clusters with capability `strict-queues`. */
 const STRICT_WORKER_KINDS = [...WORKER_KINDS, 'step', 'started', 'wait', 'suspended'];
 
 export class QuotaModel {
@@ -103,7 +103,7 @@ export class QuotaModel {
  */
 export function isQuotaExempt(operations: readonly TxnOperation[], clusterVersion: number): boolean {
   const nonExempt = operations.filter((each) => each.type !== 'move-job' || each.value.length > 512);
-  return clusterVersion >= STRICT_QUEUES_VERSION && nonExempt.length === 0;
+  return supports(clusterVersion, 'strict-queues') && nonExempt.length === 0;
 }
 
 function chargeFor(writer: Principal | null, key: string): Charge | undefined {
@@ -127,6 +127,6 @@ function sizeOf(entries: readonly (ModelEntry | null)[]): TokenStorageUsage {
 
 function isWorkerKey(key: string, clusterVersion: number): boolean {
   const [top, queues, queue, kind = '', ...rest] = key.split('/');
-  const kinds = clusterVersion >= STRICT_QUEUES_VERSION ? STRICT_WORKER_KINDS : WORKER_KINDS;
+  const kinds = supports(clusterVersion, 'strict-queues') ? STRICT_WORKER_KINDS : WORKER_KINDS;
   return top === 'kvd' && queues === 'queue' && queue !== '' && kinds.includes(kind) && rest.length > 0;
 }

@@ -23,25 +23,19 @@ import {
   decodeCommand,
   type ErrorCode,
   IDEMPOTENCY_TTL_MS,
-  ERASURE_VERSION,
-  ETCD_COMPAT_VERSION,
-  TOKEN_IDENTITY_VERSION,
-  JOBS_VERSION,
   clusterVersionOfCommand,
-  MANY_RANGES_VERSION,
   nameOfOwner,
   NO_ORIGIN,
   type OperationOutcome,
   type Origin,
   INTERNAL_TOKEN,
-  QUOTAS_VERSION,
   type RevisionNote,
   type ScheduleTime,
   SESSION_TTL_MS,
   splitToken,
-  STRICT_QUEUES_VERSION,
   type TxnOperation,
   type TokenStorageUsage,
+  supports,
 } from '@kvd/protocol';
 import type { Batch } from '@kvd/replica';
 import { AuthModel } from './auth-model.js';
@@ -58,7 +52,7 @@ import { type ModelEvent, type ModelRange, MvccModel } from './versions.js';
 const ACTIVITY_GRAIN_MS = 10_000;
 /** The number of key ranges that one slot's commands may read. */
 const RANGES_MAX = 1024;
-/** The same limit in clusters older than MANY_RANGES_VERSION. */
+/** The same limit in clusters without capability `many-ranges`. */
 const OLD_RANGES_MAX = 16;
 /**
  * A command's position is slot * POSITIONS_PER_SLOT + its index in the batch. Sessions and leases use it as their id.
@@ -187,8 +181,8 @@ export class ReferenceModel {
     this.versions.advanceExpiryClock(wallMs);
     const clusterVersion = this.clusterVersionAt(slot);
     this.clusterVersion = clusterVersion;
-    if (clusterVersion >= TOKEN_IDENTITY_VERSION && wallMs > 0) this.auth.expireByClusterTime(wallMs);
-    const rangesMax = clusterVersion >= MANY_RANGES_VERSION ? RANGES_MAX : OLD_RANGES_MAX;
+    if (supports(clusterVersion, 'token-identity') && wallMs > 0) this.auth.expireByClusterTime(wallMs);
+    const rangesMax = supports(clusterVersion, 'many-ranges') ? RANGES_MAX : OLD_RANGES_MAX;
     let slotRanges = 0;
     return commands.map((bytes, index) => {
       if (clusterVersionOfCommand(bytes) > clusterVersion) return error('KVD_LEVEL_TOO_LOW');
@@ -206,7 +200,7 @@ export class ReferenceModel {
         idempotencyKey: new Uint8Array(0),
         tokenName: name,
         owner: requester?.owner ?? '',
-        writer: clusterVersion >= QUOTAS_VERSION && token !== INTERNAL_TOKEN ? requester : null,
+        writer: supports(clusterVersion, 'quotas') && token !== INTERNAL_TOKEN ? requester : null,
         clusterVersion,
         isAdmin: requester?.admin ?? false,
         author: name,
@@ -408,7 +402,7 @@ export class ReferenceModel {
     const result = { type: 'txn', revision, succeeded, results } as const;
     // An older cluster stores a sum without its key.
     const hasUnknownKey =
-      this.clusterVersion < ERASURE_VERSION && results.some(({ type }) => type === 'added');
+      !supports(this.clusterVersion, 'erasure') && results.some(({ type }) => type === 'added');
     this.valueKeys.set(result, hasUnknownKey ? null : valueKeysOf(command, result));
     return result;
   }
@@ -450,9 +444,9 @@ export class ReferenceModel {
     const revokedOwner = command.type === 'token-revoke' ? this.auth.ownerNamed(command.name) : undefined;
     const code = this.auth.run(command, { position, createdMs, principalName, clusterVersion });
     if (code !== null) return error(code);
-    if (clusterVersion >= ETCD_COMPAT_VERSION && command.type !== 'login-key') this.authRevision += 1;
+    if (supports(clusterVersion, 'etcd-compat') && command.type !== 'login-key') this.authRevision += 1;
     if (revokedOwner !== undefined) this.quotas.forgetOwner(revokedOwner);
-    if (clusterVersion >= TOKEN_IDENTITY_VERSION)
+    if (supports(clusterVersion, 'token-identity'))
       for (const [id, session] of this.sessions) if (session.owner === revokedOwner) this.sessions.delete(id);
     return DONE;
   }
@@ -488,7 +482,7 @@ export class ReferenceModel {
     if (events.length === 0) return this.revision;
     this.quotas.charge(events, writer);
     this.versions.commit(
-      this.clusterVersion < JOBS_VERSION ? events : this.queueModelFor(events, note).settle([], addedJobs),
+      supports(this.clusterVersion, 'jobs') ? this.queueModelFor(events, note).settle([], addedJobs) : events,
       note,
     );
     this.quotas.forgetDeleted();
@@ -515,7 +509,7 @@ export class ReferenceModel {
       this.quotas.forgetDeleted();
     };
     // In newer clusters, each schedule gets its own revision. In older ones, all share one transaction.
-    const isStrict = this.clusterVersion >= STRICT_QUEUES_VERSION;
+    const isStrict = supports(this.clusterVersion, 'strict-queues');
     if (isStrict) for (const time of times) commit(this.runSchedule(time, context), []);
     const batchedOperations = isStrict
       ? []

@@ -5,7 +5,7 @@
  * A schedule is stored in its queue's key `schedule/ID`, and the data of its jobs in `scheduled/ID`. Waiting jobs are
  * listed under `ready/`.
  */
-import { op, type ScheduleTime, type SkipReason, type TxnOperation, WORKFLOWS_VERSION } from '@kvd/protocol';
+import { op, type ScheduleTime, type SkipReason, type TxnOperation, supports } from '@kvd/protocol';
 import { isLabel, memberOf, stateOf, viewOf } from './job-records.js';
 import { parseJsonRecord, type MvccModel, nonNegativeInteger } from './versions.js';
 
@@ -26,7 +26,7 @@ export function scheduleOperations(
   const isSchedule = nonNegativeInteger(record['everyMs']) > 0 || typeof record['cron'] === 'string';
   if (!isSchedule || nonNegativeInteger(record['nextMs']) !== atMs || atMs > wallMs) return [];
   const data = Buffer.from(versions.get(`${prefix}scheduled/${id}`)?.value ?? 'null', 'latin1');
-  const hasGroups = clusterVersion >= WORKFLOWS_VERSION;
+  const hasGroups = supports(clusterVersion, 'workflows');
   const { group, maxBackoffMs } = record;
   const job = op.enqueue(queue, null, {
     id: `${id}@${new Date(atMs).toISOString()}`,

@@ -1,5 +1,5 @@
 /** The state of one transaction branch in the reference model (txn-model.ts), which its operations read and change. */
-import { type ErrorCode, STRICT_QUEUES_VERSION } from '@kvd/protocol';
+import { type ErrorCode, supports } from '@kvd/protocol';
 import { putEntry } from './entries.js';
 import { type KeyView, viewOf } from './job-records.js';
 import type { ModelEntry, MvccModel } from './versions.js';
@@ -32,7 +32,7 @@ export interface TxnBranchState {
 }
 
 export function hasStrictQueues({ clusterVersion }: ModelTxnContext): boolean {
-  return clusterVersion >= STRICT_QUEUES_VERSION;
+  return supports(clusterVersion, 'strict-queues');
 }
 
 /** The keys as they were before the transaction. */

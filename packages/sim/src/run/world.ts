@@ -10,14 +10,7 @@
  *
  * A `Host` is a simulated machine. Components receive the world itself, and reach each other through its fields.
  */
-import {
-  BOUNDED_READS_VERSION,
-  NO_TOKEN,
-  INTERNAL_TOKEN,
-  CHOSEN_NOTIFICATION_VERSION,
-  type Revision,
-  type TokenId,
-} from '@kvd/protocol';
+import { NO_TOKEN, INTERNAL_TOKEN, type Revision, type TokenId, supports } from '@kvd/protocol';
 import { clusterVersionOf, type ReplicaId } from '@kvd/paxos';
 import { DirectoryError, StoreError } from '@kvd/storage';
 import { DiskBudget } from '../faults/disk-budget.js';
@@ -158,7 +151,7 @@ export class World {
     const time = { nowMs: () => clock.nowMs, fastestClockRate, tickMs: plan.tickMs };
     this.monotonicReads = new MonotonicReadChecker(this.states, {
       ...time,
-      runsOldRelease: () => this.lowestClusterVersion < CHOSEN_NOTIFICATION_VERSION,
+      runsOldRelease: () => !supports(this.lowestClusterVersion, 'chosen-notification'),
       isInOrder: deliversInOrder(plan),
     });
     this.guarantees = new GuaranteeChecker(this.reference, this.states, {
@@ -387,7 +380,7 @@ export class World {
   ): SimClient {
     const network = {
       replicaIds,
-      supportsBounds: (id: ReplicaId) => (this.hosts[id - 1]?.supportedVersion ?? 0) >= BOUNDED_READS_VERSION,
+      supportsBounds: (id: ReplicaId) => supports(this.hosts[id - 1]?.supportedVersion ?? 0, 'bounded-reads'),
       send: (client: SimClient, to: ReplicaId, frame: Uint8Array, token?: TokenId) =>
         this.connections.request(client, to, frame, token),
       watch: (client: SimClient, at: ReplicaId, fromRevision: Revision, random: Random) =>

@@ -3,9 +3,9 @@ import {
   type Command,
   type CommandResult,
   encodeCommand,
-  JOBS_VERSION,
   NO_ORIGIN,
   type TxnOperation,
+  versionOf,
 } from '@kvd/protocol';
 import { type Batch, encodeBatch } from '@kvd/replica';
 import { createMemoryState, DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
@@ -29,7 +29,7 @@ export class Pair {
   expectedResults: readonly CommandResult[] = [];
 
   /** Founds the cluster, or raises its version. */
-  async found(level = JOBS_VERSION): Promise<void> {
+  async found(level = versionOf('jobs')): Promise<void> {
     const member = {
       replicaId: 1,
       role: 'voter',

@@ -18,8 +18,8 @@ import {
   type RangeCompare,
   splitToken,
   type TokenId,
-  TOKENS_VERSION,
   type TxnOperation,
+  versionOf,
 } from '@kvd/protocol';
 import { decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/replica';
 import { readsOfErasure } from '../erasure/erasure-reads.js';
@@ -125,7 +125,7 @@ export function isCompare(range: RangeRead): range is RangeCompare {
 /** Returns the cluster version that a command in a batch requires, or 0 for an error. */
 export function requiredVersionAt({ commands, tokens }: DecodedBatch, index: number): number {
   const token = tokens[index] ?? NO_TOKEN;
-  return Math.max(requiredVersionOf(commands[index]), token === NO_TOKEN ? 0 : TOKENS_VERSION);
+  return Math.max(requiredVersionOf(commands[index]), token === NO_TOKEN ? 0 : versionOf('tokens'));
 }
 
 function requiredVersionOf(decoded: DecodedCommand | undefined): number {

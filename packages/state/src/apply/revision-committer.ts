@@ -10,9 +10,9 @@
 import {
   type CommandResult,
   DELETED_STEPS_MAX,
-  JOBS_VERSION,
   type Revision,
   type RevisionNote,
+  supports,
 } from '@kvd/protocol';
 import { DeleteSet } from '../kv/delete-set.js';
 import type { KeyRecordChange } from '../kv/kv-record.js';
@@ -79,7 +79,7 @@ export class RevisionCommitter {
     const bulkDeletesJobs = changes.some(
       (change) => change instanceof DeleteSet && containsQueueKeys(change),
     );
-    // `isStrict` is true from cluster version STRICT_QUEUES_VERSION on. Older clusters never dispatch jobs in a
+    // `isStrict` is true from capability `strict-queues` on. Older clusters never dispatch jobs in a
     // revision with a bulk deletion, and all replicas must behave alike.
     if (this.model.queues.isStrict && !bulkDeletesJobs) {
       const completed = this.withQueueChanges(changes.filter(isSingleKeyChange), note, triggers);
@@ -98,13 +98,13 @@ export class RevisionCommitter {
     { wallMs }: RevisionNote,
     triggers: DispatchTriggers,
   ): readonly KeyRecordChange[] {
-    if (this.model.slotClusterVersion >= JOBS_VERSION)
+    if (supports(this.model.slotClusterVersion, 'jobs'))
       return this.jobDispatcher.completeRevision(
         changes,
         { clusterMs: this.model.clusterMs, wallMs },
         triggers,
       );
-    // In clusters older than JOBS_VERSION, the state machine dispatches no jobs. Only update the in-memory indexes.
+    // In clusters without capability `jobs`, the state machine dispatches no jobs. Only update the in-memory indexes.
     for (const { key, after } of changes) this.model.queues.update(key, after);
     return changes;
   }

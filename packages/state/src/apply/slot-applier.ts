@@ -10,14 +10,7 @@
  * `…_VERSION` constants are the versions that introduced each feature.
  */
 import type { Slot, Value } from '@kvd/paxos';
-import {
-  type ClusterMs,
-  type CommandResult,
-  TOKEN_IDENTITY_VERSION,
-  NO_TOKEN,
-  INTERNAL_TOKEN,
-  QUOTAS_VERSION,
-} from '@kvd/protocol';
+import { type ClusterMs, type CommandResult, NO_TOKEN, INTERNAL_TOKEN, supports } from '@kvd/protocol';
 import { compareLeaders, type LeaderBallot } from '@kvd/replica';
 import type { PreparedRanges } from '../kv/delete-ranges.js';
 import type { KvStateOptions } from '../kv-state-options.js';
@@ -70,7 +63,7 @@ export class SlotApplier {
     model.slotClusterVersion = model.clusterVersionAt(slot);
     model.queues.setClusterVersion(model.slotClusterVersion, model.keySpace);
     // Older tokens expire by the wall clock. From this cluster version on, all expire by cluster time.
-    if (model.slotClusterVersion >= TOKEN_IDENTITY_VERSION && batch.wallMs > 0)
+    if (supports(model.slotClusterVersion, 'token-identity') && batch.wallMs > 0)
       model.auth.convertExpiryToClusterTime(batch.wallMs);
 
     const results = this.runCommands(slot, batch, ranges, lastRevision);
@@ -116,7 +109,7 @@ export class SlotApplier {
         tokenName: principal?.name ?? '',
         isAdmin: principal?.admin ?? false,
         // INTERNAL_TOKEN marks commands that a replica issued itself. They are charged to no quota.
-        chargedPrincipal: clusterVersion >= QUOTAS_VERSION && token !== INTERNAL_TOKEN ? principal : null,
+        chargedPrincipal: supports(clusterVersion, 'quotas') && token !== INTERNAL_TOKEN ? principal : null,
         quotaOwner: { owner: principal?.owner ?? '', isReplica: token === INTERNAL_TOKEN, clusterVersion },
         author: principal?.name ?? '',
         reason: '',
@@ -165,7 +158,8 @@ export class SlotApplier {
     for (const value of [slot, revision, clusterMs, content.a, content.b, latest])
       model.runningHash.mix(value);
     for (const value of [compactRevision, keepRevisions, keepMs]) model.runningHash.mix(value);
-    // In clusters older than SYSTEM_HISTORY_VERSION this is always 0. Older releases do not hash it, so 0 is left out.
+    // In clusters without capability `system-history` this is always 0. Older releases do not hash it, so 0 is left
+    // out.
     if (model.systemCompactRevision > 0) model.runningHash.mix(model.systemCompactRevision);
   }
 }

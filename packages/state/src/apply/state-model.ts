@@ -9,12 +9,11 @@
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import {
   type ClusterMs,
-  SYSTEM_HISTORY_VERSION,
   KvdError,
   CLUSTER_VERSION,
   overlapsSystemKeys,
   type Revision,
-  TIME_INDEX_VERSION,
+  supports,
 } from '@kvd/protocol';
 import type { LeaderBallot } from '@kvd/replica';
 import type { Hash64, OrderedStore, Coroutine } from '@kvd/storage';
@@ -164,9 +163,9 @@ export class StateModel {
     const { generation, appliedThrough, revision, clusterMs, configurations, compactRevision, retention } =
       this;
     const { user, system } = this.keySpace.meters;
-    // Marks are samples of the history's size (history-meter.ts). Releases older than SYSTEM_HISTORY_VERSION would not
-    // understand them.
-    const hasMarks = this.clusterVersionAt(appliedThrough + 1) >= SYSTEM_HISTORY_VERSION;
+    // Marks are samples of the history's size (history-meter.ts). Releases older than capability `system-history` would
+    // not understand them.
+    const hasMarks = supports(this.clusterVersionAt(appliedThrough + 1), 'system-history');
     const marks = {
       user: hasMarks ? [...user.marks] : [],
       system: hasMarks ? [...system.marks] : [],
@@ -198,7 +197,7 @@ export class StateModel {
 
   /** The cluster time to record in the history. 0 if members running earlier releases could not read it. */
   get historyClusterMs(): ClusterMs {
-    return this.slotClusterVersion >= TIME_INDEX_VERSION ? this.clusterMs : 0;
+    return supports(this.slotClusterVersion, 'time-index') ? this.clusterMs : 0;
   }
 }
 

@@ -1,5 +1,5 @@
 /** Applies the commands that manage tokens, roles and authentication. */
-import { type CommandResult, TOKEN_IDENTITY_VERSION, type AuthCommand } from '@kvd/protocol';
+import { type CommandResult, type AuthCommand, supports } from '@kvd/protocol';
 import type { CommandContext, CommandOf } from '../apply/command-context.js';
 import type { StateModel } from '../apply/state-model.js';
 
@@ -26,7 +26,7 @@ export function revokeToken(
   // Sessions belong to the token's owner name, which can be looked up only while the token still exists.
   const owner = model.auth.ownerOfName(command.name);
   const result = applyAuthCommand(model, command, context);
-  if (result.type !== 'error' && context.quotaOwner.clusterVersion >= TOKEN_IDENTITY_VERSION)
+  if (result.type !== 'error' && supports(context.quotaOwner.clusterVersion, 'token-identity'))
     model.sessions.closeAllOf(owner);
   return result;
 }

@@ -30,7 +30,7 @@ import { extendedRecord } from '@kvd/storage';
 
 /**
  * A token as stored in the state. The three numbers are 0 in tokens created before the cluster reached
- * TOKEN_IDENTITY_VERSION.
+ * capability `token-identity`.
  */
 export interface StoredToken extends Token {
   /** A number assigned to each new token. It is preserved when the token's secret or permissions change. */

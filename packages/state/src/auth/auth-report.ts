@@ -2,13 +2,7 @@
  * Builds the response to a request for tokens, roles and permissions. The field names are released: `rights` holds a
  * token's permissions, `used` its storage usage, and `held` counts its sessions, leases and idempotency keys.
  */
-import {
-  type AuthReport,
-  type HeldResourceCounts,
-  QUOTAS_VERSION,
-  ROLES_VERSION,
-  type TokenId,
-} from '@kvd/protocol';
+import { type AuthReport, type HeldResourceCounts, type TokenId, supports } from '@kvd/protocol';
 import type { StateModel } from '../apply/state-model.js';
 
 /**
@@ -20,7 +14,7 @@ export function authReport(model: StateModel, token: TokenId, wallMs: number, li
   const clusterVersion = model.clusterVersionAt(model.appliedThrough + 1);
   const tokens = report.tokens.map((each) => {
     const { name, id, rights, createdMs, quota, used, ...rest } = each;
-    if (clusterVersion < ROLES_VERSION) return { name, id, rights, createdMs };
+    if (!supports(clusterVersion, 'roles')) return { name, id, rights, createdMs };
     const held = list && { held: resourcesHeldBy(model, name) };
     return {
       name,
@@ -29,10 +23,10 @@ export function authReport(model: StateModel, token: TokenId, wallMs: number, li
       createdMs,
       ...rest,
       ...held,
-      ...(clusterVersion >= QUOTAS_VERSION && quota && used && { quota, used }),
+      ...(supports(clusterVersion, 'quotas') && quota && used && { quota, used }),
     };
   });
-  return clusterVersion < ROLES_VERSION ? { ...report, tokens } : { ...report, roles, tokens };
+  return supports(clusterVersion, 'roles') ? { ...report, roles, tokens } : { ...report, tokens };
 }
 
 function resourcesHeldBy(model: StateModel, name: string): HeldResourceCounts {

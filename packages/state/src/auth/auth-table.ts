@@ -27,8 +27,6 @@ import {
   type ClusterMs,
   type CommandResult,
   encodeAs,
-  ETCD_COMPAT_VERSION,
-  TOKEN_IDENTITY_VERSION,
   isBuiltInRole,
   LOGIN_KEY_BYTES,
   LOGIN_KEYS_MAX,
@@ -42,7 +40,6 @@ import {
   type QuotaUpdate,
   type AuthChange,
   type AuthCommand,
-  ROLES_VERSION,
   ROOT_ROLE,
   wireIdOf,
   splitWireId,
@@ -51,6 +48,8 @@ import {
   type TokenPermissions,
   TOKENS_MAX,
   updatedQuota,
+  supports,
+  versionOf,
 } from '@kvd/protocol';
 import { decodeRecord, recordHash, verifyChecksum } from '@kvd/storage';
 import { KIND_AUTH } from '../persistence/state-records.js';
@@ -104,8 +103,8 @@ export class AuthTable extends Table {
   /** Incremented whenever the table changes, so that open watches are authorized again. */
   version = 0;
   /**
-   * The number of commands that have changed tokens, roles or `enabled`, counted from ETCD_COMPAT_VERSION on. Identical
-   * on all replicas.
+   * The number of commands that have changed tokens, roles or `enabled`, counted from capability `etcd-compat` on.
+   * Identical on all replicas.
    */
   changeCount = 0;
   private isEnabled = false;
@@ -161,7 +160,7 @@ export class AuthTable extends Table {
    * certificate was issued for an earlier token of the same name, which has been revoked.
    */
   private find(presentedId: TokenId): TokenEntry | undefined {
-    const id = wireIdOf(presentedId, TOKEN_IDENTITY_VERSION);
+    const id = wireIdOf(presentedId, versionOf('token-identity'));
     const tokenEntry = this.byId.get(id);
     if (tokenEntry === undefined) return this.findByDatedCertificate(id);
     const { token } = tokenEntry;
@@ -246,7 +245,7 @@ export class AuthTable extends Table {
     const result = this.change(command, context);
     if (
       result.type !== 'error' &&
-      context.clusterVersion >= ETCD_COMPAT_VERSION &&
+      supports(context.clusterVersion, 'etcd-compat') &&
       command.type !== 'login-key'
     ) {
       this.changeCount += 1;
@@ -260,9 +259,9 @@ export class AuthTable extends Table {
   }
 
   /**
-   * Converts token expiry to cluster time. Tokens created before TOKEN_IDENTITY_VERSION expire by the wall clock. From
-   * that cluster version on, all tokens expire by cluster time, which never moves backward and is not affected by one
-   * machine with a wrong clock.
+   * Converts token expiry to cluster time. Tokens created before capability `token-identity` expire by the wall clock.
+   * From that cluster version on, all tokens expire by cluster time, which never moves backward and is not affected by
+   * one machine with a wrong clock.
    */
   convertExpiryToClusterTime(wallMs: number): void {
     for (const { token } of this.byName.values())
@@ -407,8 +406,8 @@ export class AuthTable extends Table {
     const tokenEntry = this.byName.get(name);
     if (tokenEntry === undefined) return tokenNotFound(name);
     const token = { ...tokenEntry.token, ...change(tokenEntry.token) };
-    // Passing ROLES_VERSION selects the stricter form of the check (last-admin.ts).
-    return this.lastAdminRefusal(tokenEntry, token, ROLES_VERSION) ?? this.put(token);
+    // The version of `roles` selects the stricter form of the check (last-admin.ts).
+    return this.lastAdminRefusal(tokenEntry, token, versionOf('roles')) ?? this.put(token);
   }
 
   private newToken(
@@ -419,7 +418,7 @@ export class AuthTable extends Table {
   ): StoredToken {
     const { position, wallMs, clusterVersion } = context;
     const token = { ...LEGACY_TOKEN_DEFAULTS, name, id, rights, createdMs: wallMs };
-    if (clusterVersion < TOKEN_IDENTITY_VERSION) return token;
+    if (!supports(clusterVersion, 'token-identity')) return token;
     return {
       ...token,
       identity: position,
@@ -488,7 +487,7 @@ export class AuthTable extends Table {
     if (refusal !== null) return refusal;
     this.remove(tokenEntry);
     this.accounts.close(tokenEntry.principal.owner);
-    if (clusterVersion >= TOKEN_IDENTITY_VERSION) this.recordRevocation(name, { position, wallMs });
+    if (supports(clusterVersion, 'token-identity')) this.recordRevocation(name, { position, wallMs });
     return DONE;
   }
 

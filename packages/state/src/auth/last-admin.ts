@@ -1,5 +1,5 @@
 /** Prevents lockout: while authentication is enabled, the last admin can be neither revoked nor demoted. */
-import { type CommandResult, hasSecret, ROLES_VERSION } from '@kvd/protocol';
+import { type CommandResult, hasSecret, supports } from '@kvd/protocol';
 import { errorResult } from '../apply/batches.js';
 import type { StoredToken } from './auth-records.js';
 import { isAdmin } from './token-entry.js';
@@ -30,7 +30,7 @@ export function hasPermanentAdmin(tokens: readonly StoredToken[]): boolean {
 /**
  * Returns an error if changing or revoking `token` would lock the admins out. `remaining` holds all tokens as they
  * would be afterward. A certificate-only admin is no substitute for one with a secret or a password, because the
- * certificate may not be in anyone's possession. In clusters older than ROLES_VERSION, any remaining admin that does
+ * certificate may not be in anyone's possession. In clusters without capability `roles`, any remaining admin that does
  * not expire is enough.
  */
 export function checkLastAdmin(
@@ -39,10 +39,9 @@ export function checkLastAdmin(
   clusterVersion: number,
 ): CommandResult | null {
   const bestRemaining = bestAdminOf(remaining);
-  const isReplaced =
-    clusterVersion < ROLES_VERSION
-      ? bestRemaining !== 'none'
-      : moreDependable(bestRemaining, adminKindOf(token)) === bestRemaining;
+  const isReplaced = supports(clusterVersion, 'roles')
+    ? moreDependable(bestRemaining, adminKindOf(token)) === bestRemaining
+    : bestRemaining !== 'none';
   if (isReplaced || adminKindOf(token) === 'none') return null;
   // These texts are replicated, so they must never change.
   return errorResult(

@@ -3,14 +3,14 @@
  * that a new resource is charged to. Once a limit is reached, owners that hold few such resources may still exceed it
  * by a small reserve, so that one client cannot lock out the others (capacity-reserve.ts in protocol).
  */
-import { hasCapacityFor, TOKEN_IDENTITY_VERSION } from '@kvd/protocol';
+import { hasCapacityFor, supports } from '@kvd/protocol';
 
 export interface QuotaOwner {
   /** The owner of whatever the command creates (`Principal.owner`). Empty if there is no token. */
   readonly owner: string;
   /** True for a replica acting on its own behalf, which always counts as holding nothing. */
   readonly isReplica: boolean;
-  /** The cluster version when the command is applied. Clusters older than TOKEN_IDENTITY_VERSION have no reserve. */
+  /** The cluster version when the command is applied. Clusters without capability `token-identity` have no reserve. */
   readonly clusterVersion: number;
 }
 
@@ -21,7 +21,7 @@ export function isWithinSharedLimit(
   totalUsage: number,
   max: number,
 ): boolean {
-  return clusterVersion >= TOKEN_IDENTITY_VERSION
+  return supports(clusterVersion, 'token-identity')
     ? hasCapacityFor(isReplica ? 0 : ownerUsage, totalUsage, max)
     : totalUsage < max;
 }

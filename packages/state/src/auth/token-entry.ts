@@ -9,12 +9,12 @@ import {
   principalOf,
   certificateIdOf,
   datedCertificateIdOf,
-  TOKEN_IDENTITY_VERSION,
   type ExtendedPermissions,
   NO_EXTENDED_PERMISSIONS,
   ROOT_ROLE,
   wireIdOf,
   type TokenId,
+  versionOf,
 } from '@kvd/protocol';
 import type { RoleTable } from './roles.js';
 import type { StoredToken } from './auth-records.js';
@@ -58,7 +58,7 @@ export function idsOf({ name, id, password: storedPassword }: StoredToken): read
     id,
     ...logins,
     certificateIdOf(name),
-    wireIdOf(datedCertificateIdOf(name, 0), TOKEN_IDENTITY_VERSION),
+    wireIdOf(datedCertificateIdOf(name, 0), versionOf('token-identity')),
   ];
 }
 

@@ -8,7 +8,7 @@
  *     h + key' + revision (8)      the same, in older directories (identity-file.ts)
  *     w + revision (8) + index (4) body: [part, …], a part
  *                                  [revision, note, index, more, [kind, key, previousRevision, …]]
- *                                  and, from TIME_INDEX_VERSION on, the cluster time
+ *                                  and, from capability `time-index` on, the cluster time
  *
  * Versions: a span is a partition that covers a fixed number of revisions (version-spans.ts). key' is the key with 00
  * escaped as 00 FF, followed by 00 00. The versions of a key are therefore adjacent, and keys sort in byte order. A
@@ -232,7 +232,7 @@ export function decodeRevisions(unprefixedKey: Buffer, body: Buffer): RevisionPa
 }
 
 /**
- * The longest key that can be stored. In clusters older than STRICT_QUEUES_VERSION, a queue can build an internal key
+ * The longest key that can be stored. In clusters without capability `strict-queues`, a queue can build an internal key
  * from a key that a client wrote directly, and the result can exceed KEY_BYTES_MAX by a few bytes.
  */
 export const STORED_KEY_BYTES_MAX = 2 * KEY_BYTES_MAX;

@@ -3,7 +3,7 @@
  *
  * A journal is an append-only log for clients, whose entries are keys with consecutive sequence numbers.
  */
-import { type CommandResult, journalPrefix, JOURNALS_VERSION } from '@kvd/protocol';
+import { type CommandResult, journalPrefix, supports } from '@kvd/protocol';
 import { DONE } from '../apply/batches.js';
 import type { CommandContext, CommandOf } from '../apply/command-context.js';
 import type { StateModel } from '../apply/state-model.js';
@@ -25,7 +25,8 @@ export function setJournalRetention(
  * directly, with a sequence number of its own choice. That number must not be allocated later.
  */
 export function recordSequenceNumber(model: StateModel, key: string, { quotaOwner }: CommandContext): void {
-  const found =
-    quotaOwner.clusterVersion < JOURNALS_VERSION ? null : sequenceNumberIn(key, quotaOwner.clusterVersion);
+  const found = supports(quotaOwner.clusterVersion, 'journals')
+    ? sequenceNumberIn(key, quotaOwner.clusterVersion)
+    : null;
   if (found !== null) model.journals.recordExplicitNumber(found, quotaOwner, model.clusterMs);
 }

@@ -9,16 +9,16 @@
  * have deleted, which is limited.
  *
  * All replicas must compute the same result, so behavior that a release changed depends on the cluster version of the
- * slot (`slotClusterVersion`). STRICT_QUEUES_VERSION is one such version.
+ * slot (`slotClusterVersion`). The capability `strict-queues` is one such change.
  */
 import {
   type CommandResult,
   isExemptFromQuota,
   CLUSTER_VERSION,
-  STRICT_QUEUES_VERSION,
   TXN_STORED_RESULT_BYTES_MAX,
   TXN_RESULT_BYTES_MAX,
   type TxnCommand,
+  supports,
 } from '@kvd/protocol';
 import { keyText } from '@kvd/storage';
 import { type DecodedCommand, errorResult, plainCommandOf } from '../apply/batches.js';
@@ -120,7 +120,7 @@ export class KvCommands {
     if (changes.length === 0) return result;
     // A transaction that only moves jobs between states, with small values, is never refused by a quota.
     const isExempt =
-      model.slotClusterVersion >= STRICT_QUEUES_VERSION &&
+      supports(model.slotClusterVersion, 'strict-queues') &&
       isExemptFromQuota(succeeded ? command.success : command.failure);
     const quotaRefusal = isExempt ? null : this.checkQuota(changes, commandContext);
     const refusal = quotaRefusal ?? this.committer.checkDeletedSteps(changes, replaced);
@@ -191,7 +191,7 @@ export class KvCommands {
       if (refusal) return refusal;
       // Whether `live` has the keys' records depends on what this replica had flushed to disk. Newer clusters load the
       // missing ones, so that this cannot affect how the keys are deleted.
-      return model.slotClusterVersion >= STRICT_QUEUES_VERSION ? model.keySpace.withAllRecords(live) : live;
+      return supports(model.slotClusterVersion, 'strict-queues') ? model.keySpace.withAllRecords(live) : live;
     };
   }
 

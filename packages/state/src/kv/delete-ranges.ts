@@ -17,9 +17,9 @@
 import {
   FEW_TXN_RANGES_MAX,
   type LeaseId,
-  MANY_RANGES_VERSION,
   RANGE_COMPARE_KEYS_MAX,
   TXN_COMPARED_KEYS_MAX,
+  supports,
 } from '@kvd/protocol';
 import {
   compareText,
@@ -55,8 +55,8 @@ export const DELETE_RANGE_KEYS_MAX = 100_000;
 const DELETE_RANGE_BYTES_MAX = 64 * 1024 * 1024;
 /**
  * The combined limits for all range deletions in one transaction, and in one slot. Releases older than
- * MANY_RANGES_VERSION do not implement these limits, but cannot exceed them: they accept 4 ranges per transaction and
- * 16 per slot.
+ * capability `many-ranges` do not implement these limits, but cannot exceed them: they accept 4 ranges per transaction
+ * and 16 per slot.
  */
 const TXN_DELETED_KEYS_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_KEYS_MAX;
 const TXN_DELETED_BYTES_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_BYTES_MAX;
@@ -71,7 +71,7 @@ const LEASED_KEYS_PAGE = 512;
  * `clusterVersion` is the cluster version at the slot, so that all replicas reject the same commands.
  */
 export function rangesPerSlotMax(clusterVersion: number): number {
-  return clusterVersion >= MANY_RANGES_VERSION ? 1024 : LEGACY_RANGES_PER_SLOT_MAX;
+  return supports(clusterVersion, 'many-ranges') ? 1024 : LEGACY_RANGES_PER_SLOT_MAX;
 }
 
 /** Where a state is stored. */

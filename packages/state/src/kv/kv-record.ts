@@ -14,7 +14,7 @@
  *
  * The three numbers after the hash take 53 bits each. The 11 bits above each of them hold the key's quota **account**,
  * lowest bits first (quota-accounts.ts). It is 0 in all records written before the cluster reached
- * QUOTAS_VERSION. The account says which token's storage quota the key counts against.
+ * capability `quotas`. The account says which token's storage quota the key counts against.
  *
  * A key with a time to live has no lease. Its `lease` field holds the expiry time instead, marked by the highest bit,
  * which no lease id uses.

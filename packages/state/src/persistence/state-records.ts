@@ -178,7 +178,7 @@ interface RetainedHistory {
   readonly hash: Hash64;
 }
 
-/** The values of these head fields in clusters older than SYSTEM_HISTORY_VERSION, which do not record them. */
+/** The values of these head fields in clusters without capability `system-history`, which do not record them. */
 export const NO_HISTORY_METRICS: Pick<StateHead, 'systemCompactRevision' | 'systemHistoryFrom' | 'marks'> = {
   systemCompactRevision: 0,
   systemHistoryFrom: { revision: 0, index: 0 },
@@ -444,7 +444,7 @@ export const stateHeadCodec: Codec<StateHead> = extendedRecord(
       systemHistoryFrom: positionCodec,
       marks: record<HistoryMarks>('marks', { user: HISTORY_SIZE_SAMPLES, system: HISTORY_SIZE_SAMPLES }),
     },
-    // Absent in clusters older than SYSTEM_HISTORY_VERSION.
+    // Absent in clusters without capability `system-history`.
     defaults: () => NO_HISTORY_METRICS,
     omitsFields: (head) =>
       head.systemCompactRevision + head.marks.user.length + head.marks.system.length === 0,

@@ -40,7 +40,7 @@ export class QueueTimerCommands {
 
   run(command: CommandOf<'tend-queues'>, commandContext: CommandContext): CommandResult {
     const { keySpace, queues } = this.model;
-    // `isStrict` is false in clusters older than STRICT_QUEUES_VERSION.
+    // `isStrict` is false in clusters without capability `strict-queues`.
     if (!queues.isStrict) return this.runInOneRevision(command, commandContext);
     // Each run is its own revision, so that a failing run does not block the others.
     for (const scheduleTime of command.times) {
@@ -55,7 +55,7 @@ export class QueueTimerCommands {
   }
 
   /**
-   * The behavior of release 0.4.0, for clusters older than STRICT_QUEUES_VERSION: all schedules and timers share one
+   * The behavior of release 0.4.0, for clusters without capability `strict-queues`: all schedules and timers share one
    * revision, or fail together.
    */
   private runInOneRevision(command: CommandOf<'tend-queues'>, commandContext: CommandContext): CommandResult {

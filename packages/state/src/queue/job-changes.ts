@@ -6,7 +6,7 @@
  * (JOBS.md, "Keys"). A move deletes the old state key and writes the new one. POSITION is the job's place in the
  * queue order.
  */
-import { type Enqueue, jobPositionKey, type MoveJob, STRICT_QUEUES_VERSION } from '@kvd/protocol';
+import { type Enqueue, jobPositionKey, type MoveJob, supports } from '@kvd/protocol';
 import {
   type BlockedJob,
   type DelayedJob,
@@ -71,7 +71,7 @@ export interface MovedJob {
   /** The number of attempts that have ended so far. */
   readonly tries: number;
   readonly wallMs: number;
-  /** True if the cluster version at the slot is at least STRICT_QUEUES_VERSION. */
+  /** True if the cluster version at the slot supports capability `strict-queues`. */
   readonly isStrict: boolean;
   /** The job's key `group/ID`, if it has a group. */
   readonly member: GroupMember | undefined;
@@ -169,6 +169,6 @@ const WORKER_WRITTEN_KEYS_WHEN_STRICT = /^kvd\/queue\/[^/]+\/(step|started|wait|
 export function isWorkerWrittenKey(key: string, clusterVersion: number): boolean {
   return (
     WORKER_WRITTEN_KEYS.test(key) ||
-    (clusterVersion >= STRICT_QUEUES_VERSION && WORKER_WRITTEN_KEYS_WHEN_STRICT.test(key))
+    (supports(clusterVersion, 'strict-queues') && WORKER_WRITTEN_KEYS_WHEN_STRICT.test(key))
   );
 }

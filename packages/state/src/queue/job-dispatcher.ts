@@ -16,7 +16,7 @@
  * A queue's keys are below `kvd/queue/NAME/`. `job/ID` holds a job's data, and a state key such as `ready/POSITION` or
  * `running/ID` gives its state. `worker/NAME` is attached to a worker's lease; the worker is lost when that lease ends.
  * POSITION is the job's place in the queue order. `tries/ID` counts the job's attempts that have ended.
- * `queues.isStrict` is false in clusters older than STRICT_QUEUES_VERSION, which must behave as release 0.4.0 does.
+ * `queues.isStrict` is false in clusters without capability `strict-queues`, which must behave as release 0.4.0 does.
  */
 import { DEFAULT_JOB_ATTEMPTS } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';

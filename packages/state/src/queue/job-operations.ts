@@ -17,7 +17,6 @@ import {
   JOB_WAITS_MAX,
   jobOrder,
   jobPositionKey,
-  JOBS_VERSION,
   type MoveJob,
   queuePrefix,
   type SignalJob,
@@ -26,6 +25,7 @@ import {
   VALUE_BYTES_MAX,
   waitKey,
   type WaitTarget,
+  supports,
 } from '@kvd/protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import type { SequenceAllocator } from '../journal/sequence-allocator.js';
@@ -143,7 +143,7 @@ export class JobOperations {
     const target = this.targetOf(operation.queue, id);
     const { jobKey, prefix } = target;
     // The queue's in-memory index knows whether a finished job still reserves the id.
-    const queue = clusterVersion < JOBS_VERSION ? undefined : target.queue;
+    const queue = supports(clusterVersion, 'jobs') ? target.queue : undefined;
     const isIdReusable =
       queue?.isIdReusable(target.id, wallMs) === true && !queues.links.isAwaited(queue, target.id);
     const stateInBranch = this.stateInBranch(target);
@@ -154,7 +154,7 @@ export class JobOperations {
     const result = { type: 'enqueued', id, added } as const;
     if (!added) return result;
 
-    const record = jobRecordOf(operation, clusterVersion < JOBS_VERSION ? null : wallMs);
+    const record = jobRecordOf(operation, supports(clusterVersion, 'jobs') ? wallMs : null);
     if (operation.group !== undefined && record.length > VALUE_BYTES_MAX) return JOB_TOO_LARGE;
     const entry = operation.group
       ? this.groupEntry(operation, operation.group, target)
@@ -165,7 +165,7 @@ export class JobOperations {
     const failure = this.branch.putOrDelete(jobKey, record) ?? this.write(target, [entry]);
     if (failure !== null) return failure;
 
-    // An earlier job with this id may have left keys. In clusters older than STRICT_QUEUES_VERSION (`isStrict` is
+    // An earlier job with this id may have left keys. In clusters without capability `strict-queues` (`isStrict` is
     // false) they are deleted here. In newer clusters the job dispatcher deletes them, as told by `replaced`.
     if (!queues.isStrict) {
       const retained = isIdReusable ? queue.keysOf(target.id) : [];
@@ -190,10 +190,10 @@ export class JobOperations {
   }
 
   /**
-   * Whether the job is added again by a worker that claims jobs itself, as in clusters older than JOBS_VERSION. Such a
-   * worker requeues a job by deleting `running/ID` and `job/ID` and enqueuing the id. The job must keep its attempt count
-   * and its notes, or one that always fails would be retried forever. If the job's attempt count is deleted too, the
-   * worker has finished the job, and the new one is its successor.
+   * Whether the job is added again by a worker that claims jobs itself, as in clusters without capability `jobs`. Such
+   * a worker requeues a job by deleting `running/ID` and `job/ID` and enqueuing the id. The job must keep its attempt
+   * count and its notes, or one that always fails would be retried forever. If the job's attempt count is deleted too,
+   * the worker has finished the job, and the new one is its successor.
    */
   private isLegacyRequeue(target: Target): boolean {
     const isDeleted = (kind: string): boolean => {
@@ -470,8 +470,9 @@ export class JobOperations {
    */
   private generateJobId(queue: string): string {
     const { clusterVersion, position, wallMs } = this.context;
-    const baseId =
-      clusterVersion < JOBS_VERSION ? `${position}` : `auto-${wallMs.toString(36)}-${position.toString(36)}`;
+    const baseId = supports(clusterVersion, 'jobs')
+      ? `auto-${wallMs.toString(36)}-${position.toString(36)}`
+      : `${position}`;
     for (;;) {
       this.generatedIds += 1;
       const id = this.generatedIds === 1 ? baseId : `${baseId}.${this.generatedIds}`;

@@ -256,7 +256,7 @@ class JobReader {
 
   /**
    * Returns the value of a key relative to the queue's prefix. It is empty if the key is missing or the value is too
-   * large to send. In clusters older than STRICT_QUEUES_VERSION, a schedule can add such a large job.
+   * large to send. In clusters without capability `strict-queues`, a schedule can add such a large job.
    */
   private valueOf(key: string): Uint8Array {
     const record = this.model.keySpace.lookup(prefixOf(this.queue.name) + key);

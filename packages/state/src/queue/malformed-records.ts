@@ -20,7 +20,7 @@ import { keyText } from '@kvd/storage';
 import { isId, isQueueName, isScheduleId, type QueueKey, parseStepKey } from './queue-keys.js';
 import { parseSchedule, type ScheduledJobOptions, type ScheduleRecord } from './records.js';
 
-/** The kinds of key that clusters older than STRICT_QUEUES_VERSION ignore. */
+/** The kinds of key that clusters without capability `strict-queues` ignore. */
 export const STRICT_KINDS: ReadonlySet<string> = new Set([
   'crashes',
   'offline',
@@ -45,8 +45,8 @@ export function isAlias({ kind, rest, hasRest }: QueueKey): boolean {
 }
 
 /**
- * True for a record that no kvd client writes and that could make the state exceed a limit. From STRICT_QUEUES_VERSION
- * on, the queue treats such a key as absent.
+ * True for a record that no kvd client writes and that could make the state exceed a limit. From capability
+ * `strict-queues` on, the queue treats such a key as absent.
  */
 export function isMalformed(key: QueueKey, value: Uint8Array): boolean {
   const { queue, kind, rest } = key;
@@ -91,8 +91,8 @@ export function isMalformed(key: QueueKey, value: Uint8Array): boolean {
 }
 
 /**
- * True if a cluster older than STRICT_QUEUES_VERSION can run the schedule. Such a cluster ignores no record, and may have
- * replicas of release 0.4.0. A run there serializes the record again, which can make it several times as long, and
+ * True if a cluster without capability `strict-queues` can run the schedule. Such a cluster ignores no record, and may
+ * have replicas of release 0.4.0. A run there serializes the record again, which can make it several times as long, and
  * overflows the stack of 0.4.0 if it is deeply nested. Options that are out of range can make the job too large to read.
  */
 export function isSafeInOldCluster({ bytes, depth, job }: ScheduleRecord): boolean {

@@ -10,7 +10,7 @@
  * A client can write anything to these keys (malformed-records.ts). A key is *malformed* if no kvd client would have
  * written it. An *alias* is a key with a missing or superfluous slash, such as `paused/` for `paused`.
  */
-import { STRICT_QUEUES_VERSION } from '@kvd/protocol';
+import { supports } from '@kvd/protocol';
 import { longPollKeyOf } from '@kvd/replica';
 import { compareText } from '@kvd/storage';
 import type { DeleteSet } from '../kv/delete-set.js';
@@ -35,14 +35,14 @@ export class QueueTable {
    */
   private wakeups: Set<string> | null = null;
   /**
-   * True if the cluster version is at least STRICT_QUEUES_VERSION. Malformed keys then count as absent, and the newer
+   * True if the cluster version supports capability `strict-queues`. Malformed keys then count as absent, and the newer
    * kinds of key (STRICT_KINDS) are indexed. In older clusters every key is indexed exactly as release 0.4.0 does it,
    * because replicas of both releases apply the same log. Assumed true until `setClusterVersion()` is first called.
    */
   isStrict = true;
   /**
    * The existing keys that are malformed or of STRICT_KINDS, and so must be reindexed when `isStrict` changes. Null
-   * once the cluster has reached STRICT_QUEUES_VERSION, since the cluster version never decreases.
+   * once the cluster has reached capability `strict-queues`, since the cluster version never decreases.
    */
   private versionDependentKeys: Set<string> | null = new Set();
   private readonly queues = new Map<string, QueueIndex>();
@@ -65,7 +65,7 @@ export class QueueTable {
   /** Must be called before each slot is applied. Reindexes the keys whose meaning changes with the cluster version. */
   setClusterVersion(clusterVersion: number, keys: { lookup(key: string): KvRecord | null }): void {
     if (this.versionDependentKeys === null) return;
-    const isStrict = clusterVersion >= STRICT_QUEUES_VERSION;
+    const isStrict = supports(clusterVersion, 'strict-queues');
     if (isStrict !== this.isStrict) {
       const keysToReindex = [...new Set([...this.versionDependentKeys].flatMap(withAliases))].sort();
       // Remove the keys from the index under the old rules, then add them again under the new rules.

@@ -76,7 +76,8 @@ export class QueueTimers {
 
   /**
    * Returns the work that the leader should propose now. Only schedules that pass `isWanted` are included. The returned
-   * queues move to the end of the round-robin order. `isStrict` is false in clusters older than STRICT_QUEUES_VERSION.
+   * queues move to the end of the round-robin order. `isStrict` is false in clusters without capability
+   * `strict-queues`.
    */
   nextRound(now: ClockReading, keys: KeyReader, isWanted: ScheduleFilter, isStrict: boolean): DueQueueWork {
     for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));

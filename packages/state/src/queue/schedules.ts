@@ -79,7 +79,7 @@ export function scheduledRunOf(
     if (skipReason !== undefined) jsonFields.set('skipped', JSON.stringify(skipReason));
     else if (addsJob && table.isStrict) jsonFields.delete('skipped');
     const text = joinJsonMembers(jsonFields);
-    // Clusters older than STRICT_QUEUES_VERSION (`isStrict` is false) may have replicas of release 0.4.0, which parse
+    // Clusters without capability `strict-queues` (`isStrict` is false) may have replicas of release 0.4.0, which parse
     // the record and serialize it again. All replicas must store the same bytes.
     const value = table.isStrict ? text : (canonicalJson(text) as string);
     return op.put(`kvd/queue/${queueName}/schedule/${id}`, value, { keepLease: true });

@@ -17,10 +17,10 @@ import {
   type ClusterMs,
   type Command,
   type CommandResult,
-  ERASURE_VERSION,
   nameOfOwner,
   type Origin,
   type SessionId,
+  supports,
 } from '@kvd/protocol';
 import { type DecodedCommand, DONE, errorResult, plainCommandOf } from '../apply/batches.js';
 import type { CommandContext } from '../apply/command-context.js';
@@ -293,7 +293,7 @@ function storedFormOf(
   command: Command | undefined,
   { quotaOwner }: CommandContext,
 ): StoredResult {
-  if (result.type !== 'txn' || command?.type !== 'txn' || quotaOwner.clusterVersion < ERASURE_VERSION)
+  if (result.type !== 'txn' || command?.type !== 'txn' || !supports(quotaOwner.clusterVersion, 'erasure'))
     return result;
   return withCounterKeys(result, command);
 }

@@ -25,7 +25,7 @@ type TxnResult = Extract<CommandResult, { readonly type: 'txn' }>;
 export type StoredResult = CommandResult & {
   /**
    * The keys of a transaction's `add` operations, as key strings. A sum is a key's value, but its result does not name
-   * the key. Absent below ERASURE_VERSION, and if there was no space for them.
+   * the key. Absent without capability `erasure`, and if there was no space for them.
    */
   readonly counterKeys?: readonly string[];
 };

@@ -8,8 +8,8 @@ import {
   encodeCommand,
   type GuardableCommand,
   type GuardedCommand,
-  GUARDS_VERSION,
   NO_ORIGIN,
+  versionOf,
 } from '@kvd/protocol';
 import { test } from 'tap';
 import { createMemoryState } from '../../src/memory-state.js';
@@ -40,7 +40,7 @@ async function stateAt(level: number): Promise<KvState> {
 }
 
 test('only the first compaction at a revision succeeds, and its retry does, too', async (t) => {
-  const state = await stateAt(GUARDS_VERSION);
+  const state = await stateAt(versionOf('guards'));
   const { session } = (await one(state, { type: 'open-session' })) as { readonly session: number };
   const compact = (sequence: number): Command =>
     guarded(
@@ -57,7 +57,7 @@ test('only the first compaction at a revision succeeds, and its retry does, too'
 });
 
 test('a guarded transaction is rejected if a compaction precedes it, even in the same batch', async (t) => {
-  const state = await stateAt(GUARDS_VERSION);
+  const state = await stateAt(versionOf('guards'));
   const success = [{ type: 'delete-range', from: bytes('a'), to: bytes('z') }] as const;
   const txn: Command = { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] };
   const commands = [guarded(txn, { historyFrom: 2 }), guarded(txn, { historyFrom: 3 })];
@@ -69,7 +69,7 @@ test('a guarded transaction is rejected if a compaction precedes it, even in the
 });
 
 test('a guarded role change is rejected if another role change precedes it', async (t) => {
-  const state = await stateAt(GUARDS_VERSION);
+  const state = await stateAt(versionOf('guards'));
   const create = (role: string, authRevision: number): Command =>
     guarded({ type: 'role-create', origin: NO_ORIGIN, role }, { authRevision });
   t.match(await run(state, [create('a', 1), create('b', 1), create('b', 2)]), [
@@ -80,7 +80,7 @@ test('a guarded role change is rejected if another role change precedes it', asy
 });
 
 test('a guarded command is rejected until all members support it', async (t) => {
-  const state = await stateAt(GUARDS_VERSION - 1);
+  const state = await stateAt(versionOf('guards') - 1);
   t.match(await one(state, guarded({ type: 'compact', revision: 2 })), { code: 'KVD_LEVEL_TOO_LOW' });
   t.equal(state.compactRevision, 0);
 });

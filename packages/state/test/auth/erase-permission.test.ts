@@ -5,14 +5,13 @@ import {
   type Command,
   decodeCommand,
   encodeCommand,
-  ERASURE_VERSION,
   erasuresVisibleTo,
   type ErasureTarget,
   NO_ORIGIN,
   prefixEnd,
-  QUOTAS_VERSION,
   type TokenAccess,
   tokenIdOf,
+  versionOf,
 } from '@kvd/protocol';
 import { test } from 'tap';
 import { Cluster, WALL } from '../auth-cluster.js';
@@ -40,7 +39,7 @@ const erase = (target: ErasureTarget): Command => ({ type: 'erase', origin: NO_O
 const prefix = (text: string): ErasureTarget => ({ type: 'prefix', prefix: bytes(text) });
 
 test('a token may erase, and see erasures of, only what its permission covers entirely', async (t) => {
-  const cluster = await Cluster.start(ERASURE_VERSION);
+  const cluster = await Cluster.start(versionOf('erasure'));
   await cluster.as(
     'root',
     create('writer', 'write', ''),
@@ -96,7 +95,7 @@ test('a token may erase, and see erasures of, only what its permission covers en
 });
 
 test('an update grants and removes the permission, and keeps the quota', async (t) => {
-  const cluster = await Cluster.start(ERASURE_VERSION);
+  const cluster = await Cluster.start(versionOf('erasure'));
   const { more = { ranges: [], roles: [] } } = create('app', 'erase', 'a/');
   const update = { type: 'token-update', origin: NO_ORIGIN, name: 'app', rights: RIGHTS } as const;
   const quota = { maxKeys: 5, maxBytes: null, rateBytes: null };
@@ -111,8 +110,8 @@ test('only a command of the cluster version of erasures can grant the permission
   const quota = { maxKeys: 5, maxBytes: null, rateBytes: null };
   const withErase = encodeCommand({ ...create('app', 'erase', 'a/'), quota });
   const withWrite = encodeCommand({ ...create('app', 'write', 'a/'), quota });
-  t.equal(clusterVersionOfCommand(withErase), ERASURE_VERSION);
-  t.equal(clusterVersionOfCommand(withWrite), QUOTAS_VERSION);
+  t.equal(clusterVersionOfCommand(withErase), versionOf('erasure'));
+  t.equal(clusterVersionOfCommand(withWrite), versionOf('quotas'));
   // The second byte is the type number.
   const inOlderForm = Uint8Array.from(withErase).fill(withWrite[1] as number, 1, 2);
   t.throws(() => decodeCommand(inOlderForm), { message: /no such access/ });

@@ -1,17 +1,17 @@
 /**
- * Token identity from TOKEN_IDENTITY_VERSION on: each created token gets a new number, which owns everything that the token
- * creates.
+ * Token identity from capability `token-identity` on: each created token gets a new number, which owns everything that
+ * the token creates.
  */
 import {
   type Command,
   datedCertificateIdOf,
-  TOKEN_IDENTITY_VERSION,
   NO_ORIGIN,
   wireIdOf,
   SESSIONS_MAX,
   type TokenId,
   tokenIdOf,
   type TokenPermissions,
+  versionOf,
 } from '@kvd/protocol';
 import { test } from 'tap';
 import { bytes, keyed, put } from '../helpers.js';
@@ -93,7 +93,7 @@ test('a token that revokes itself ends the session in which it does so', async (
 test('a certificate issued before its name was revoked is rejected', async (t) => {
   const cluster = await Cluster.start();
   const of = (validFromMs: number): TokenId =>
-    wireIdOf(datedCertificateIdOf('app', validFromMs), TOKEN_IDENTITY_VERSION);
+    wireIdOf(datedCertificateIdOf('app', validFromMs), versionOf('token-identity'));
   await cluster.as('root', create('app'));
   t.match(await cluster.as(of(WALL - DAY), put('a', '1')), { type: 'put' }, 'it may be older than the token');
   cluster.wallMs += DAY;
@@ -121,14 +121,14 @@ test("tokens expire by cluster time, regardless of any machine's wall clock", as
   t.match(await cluster.as('guest', put('a', '1')), UNAUTHENTICATED);
 });
 
-test('tokens created before TOKEN_IDENTITY_VERSION keep their expiry and what they own', async (t) => {
-  const cluster = await Cluster.start(TOKEN_IDENTITY_VERSION - 1);
+test('tokens created before tokens had numbers keep their expiry and what they own', async (t) => {
+  const cluster = await Cluster.start(versionOf('token-identity') - 1);
   await cluster.as('root', create('guest', 'guest', { endsMs: WALL + DAY }));
   const lease = await cluster.as('guest', grant);
   if (lease.type !== 'lease') throw new Error('no lease');
   t.match(await cluster.as('root', update('guest', '')), { code: 'KVD_LEVEL_TOO_LOW' });
   cluster.wallMs += DAY / 2;
-  await cluster.setLevel(TOKEN_IDENTITY_VERSION);
+  await cluster.setLevel(versionOf('token-identity'));
   t.match(await cluster.as('guest', { type: 'lease-keep-alive', lease: lease.lease }), { type: 'lease' });
   t.equal(cluster.state.authState.nextExpiryMs, 1_000 + DAY / 2);
   await cluster.reload();

@@ -5,12 +5,12 @@ import {
   isOverQuota,
   NO_ORIGIN,
   op,
-  QUOTAS_VERSION,
   type QuotaUpdate,
-  STRICT_QUEUES_VERSION,
   tokenIdOf,
   type TxnOperation,
   type TokenStorageUsage,
+  supports,
+  versionOf,
 } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
 import { test } from 'tap';
@@ -80,7 +80,7 @@ test('a record stores its quota account alongside the largest possible revision'
 });
 
 test('a token at its quota cannot add keys, but can replace and delete them', async (t) => {
-  const cluster = await Cluster.start(QUOTAS_VERSION);
+  const cluster = await Cluster.start(versionOf('quotas'));
   await cluster.as('root', create('app', ['a/']));
   await cluster.as('app', put('a/1', 'one'), put('a/2', 'two'), put('a/3', 'six'));
   await cluster.as('root', put('a/of-root', 'x'), limit('app', { maxKeys: 2, maxBytes: 100 }));
@@ -111,18 +111,18 @@ test('a token at its quota cannot add keys, but can replace and delete them', as
 });
 
 test('below the cluster version for quotas, usage is not counted and no quota can be set', async (t) => {
-  const cluster = await Cluster.start(QUOTAS_VERSION - 1);
+  const cluster = await Cluster.start(versionOf('quotas') - 1);
   await cluster.as('root', create('app', ['']));
   await cluster.as('app', put('old', 'x'));
   t.equal(usedBy(cluster, 'app'), undefined);
   t.match(await cluster.as('root', limit('app', { maxKeys: 1 })), { code: 'KVD_LEVEL_TOO_LOW' });
-  await cluster.setLevel(QUOTAS_VERSION);
+  await cluster.setLevel(versionOf('quotas'));
   await cluster.as('app', del('old'), put('new', 'x'));
   t.same(usedBy(cluster, 'app'), { keys: 1, bytes: 4 });
 });
 
 test('jobs can still be processed when the queue has filled the quota', async (t) => {
-  const cluster = await Cluster.start(QUOTAS_VERSION);
+  const cluster = await Cluster.start(versionOf('quotas'));
   await cluster.as('root', create('app', ['kvd/queue/q/', 'kvd/journal/j/'], { maxKeys: 4 }));
   const add = (id: string): Promise<CommandResult> => cluster.as('app', txn(op.enqueue('q', {}, { id })));
   await add('1');
@@ -148,7 +148,7 @@ test('jobs can still be processed when the queue has filled the quota', async (t
   t.ok(isRefused(await cluster.as('app', txn(...notes))), 'workers have a bound, too');
 });
 
-for (const level of [QUOTAS_VERSION, STRICT_QUEUES_VERSION]) {
+for (const level of [versionOf('quotas'), versionOf('strict-queues')]) {
   test(`a token far over its quota can finish a job only from cluster version 7 on (version ${level})`, async (t) => {
     const cluster = await Cluster.start(level);
     await cluster.as('root', create('app', ['kvd/queue/q/']));
@@ -164,7 +164,7 @@ for (const level of [QUOTAS_VERSION, STRICT_QUEUES_VERSION]) {
       isRefused(await cluster.as('app', txn(fail(1), op.put('kvd/queue/q/notes/1', '{}')))),
       'another write',
     );
-    t.equal(isRefused(await cluster.as('app', txn(fail(510)))), level < STRICT_QUEUES_VERSION);
+    t.equal(isRefused(await cluster.as('app', txn(fail(510)))), !supports(level, 'strict-queues'));
   });
 }
 
@@ -174,7 +174,7 @@ for (const seed of [1, 2]) {
     const below = (count: number): number => Math.floor(random() * count);
     const pick = <T>(all: readonly T[]): T => all[below(all.length)] as T;
     const [prefixes, names, quota] = [['a/', 'b/'], ['ann', 'bob'], { maxKeys: 400, maxBytes: 30_000 }];
-    let cluster = await Cluster.start(QUOTAS_VERSION);
+    let cluster = await Cluster.start(versionOf('quotas'));
     const rights = new Map(names.map((name) => [name, prefixes]));
     for (const name of names) await cluster.as('root', create(name, prefixes, quota));
     /** The last writer of each key, and the length of its value. */
@@ -238,7 +238,7 @@ for (const seed of [1, 2]) {
     };
     const move = async (): Promise<void> => {
       await cluster.reload();
-      const other = await Cluster.start(QUOTAS_VERSION);
+      const other = await Cluster.start(versionOf('quotas'));
       const reader = await call<SnapshotReader>((done) => cluster.state.openSnapshot(done));
       await install(other.state, await readSnapshot(reader, 100_000), cluster.state.appliedThrough);
       cluster = other;

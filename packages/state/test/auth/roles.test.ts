@@ -7,10 +7,9 @@ import {
   NO_EXTENDED_PERMISSIONS,
   NO_ORIGIN,
   INTERNAL_TOKEN,
-  RANGES_VERSION,
-  ROLES_VERSION,
   type TokenId,
   tokenIdOf,
+  versionOf,
 } from '@kvd/protocol';
 import { test } from 'tap';
 import { bytes, put } from '../helpers.js';
@@ -128,7 +127,7 @@ test('a certificate-only admin does not count as a replacement for the last admi
 });
 
 test('below the cluster version for roles, a certificate-only admin counts as a replacement, as on members of that version', async (t) => {
-  const cluster = await Cluster.start(ROLES_VERSION - 1);
+  const cluster = await Cluster.start(versionOf('roles') - 1);
   const rights = { admin: true, grants: [], endsMs: 0, rate: 0 };
   const bare: Command = {
     type: 'token-create',
@@ -161,7 +160,7 @@ test('only replicas may add login keys, and only the most recent keys are kept',
 });
 
 test('roles, passwords and login keys are unavailable at lower cluster versions', async (t) => {
-  const cluster = await Cluster.start(RANGES_VERSION);
+  const cluster = await Cluster.start(versionOf('ranges'));
   const changes = [user('ann', 'x'), role('app'), setKey('k'), { type: 'auth-resume', origin }] as const;
   for (const change of changes)
     t.match(await cluster.as('root', change), { code: 'KVD_LEVEL_TOO_LOW' }, change.type);

@@ -3,12 +3,12 @@ import {
   type Command,
   encodeCommand,
   type Erasure,
-  ERASURE_VERSION,
   type JournalPage,
   NO_ORIGIN,
   op,
   QueueKeys,
   type TxnOperation,
+  versionOf,
 } from '@kvd/protocol';
 import { encodeBatch, type SnapshotReader } from '@kvd/replica';
 import { test } from 'tap';
@@ -81,7 +81,7 @@ test('an erasure is recorded once, completed, and survives a restart and a backu
 });
 
 test('below its cluster version, an erasure is refused', async (t) => {
-  const { state } = await erasableState({}, ERASURE_VERSION - 1);
+  const { state } = await erasableState({}, versionOf('erasure') - 1);
   await one(state, put('k', 'v'));
   t.match(await one(state, eraseKey('k')), { code: 'KVD_LEVEL_TOO_LOW' });
   t.same([await keysOf(state), state.erasures.lastId], [['k'], 0]);

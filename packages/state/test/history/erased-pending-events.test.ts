@@ -1,11 +1,11 @@
 /** Revisions that an erasure changes before watchers have received them. */
-import { ERASURE_VERSION, NO_ORIGIN } from '@kvd/protocol';
+import { NO_ORIGIN, versionOf } from '@kvd/protocol';
 import { test } from 'tap';
 import { Cluster } from '../auth-cluster.js';
 import { bytes, putAll } from '../helpers.js';
 
 test('a revision that loses some events is read from the history, where the others keep their indexes', async (t) => {
-  const cluster = await Cluster.start(ERASURE_VERSION);
+  const cluster = await Cluster.start(versionOf('erasure'));
   cluster.state.watchRevisions(true);
   const erase = { type: 'erase', origin: NO_ORIGIN, target: { type: 'key', key: bytes('a') } } as const;
   await cluster.as('root', putAll(['a', 'c', 'b']), putAll(['a']), putAll(['d']), erase);

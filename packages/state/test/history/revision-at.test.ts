@@ -1,6 +1,6 @@
 /** Looking up the last revision at or before a given time in the history of a state. */
 import type { Value } from '@kvd/paxos';
-import { encodeCommand, CLUSTER_VERSION, type RevisionAt, TIME_INDEX_VERSION } from '@kvd/protocol';
+import { encodeCommand, CLUSTER_VERSION, type RevisionAt, supports, versionOf } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
 import { type Test, test } from 'tap';
 import { createMemoryState } from '../../src/memory-state.js';
@@ -55,13 +55,13 @@ function finder(
 }
 
 test('the last revision at or before a time is found even if the clock was temporarily wrong', async (t) => {
-  for (const level of [TIME_INDEX_VERSION - 1, CLUSTER_VERSION]) {
+  for (const level of [versionOf('time-index') - 1, CLUSTER_VERSION]) {
     const state = await changed(2_000, level);
     const find = finder(t, state, 2_000);
     for (const i of [1, 599, 600, 602, 603, 650, 900, 901, 1_999]) {
       const found = await find(BEGIN + (i + 0.5) * MINUTE);
       // Earlier releases recorded only the wall clock.
-      if (level < TIME_INDEX_VERSION && i >= 599 && i < 603) continue;
+      if (!supports(level, 'time-index') && i >= 599 && i < 603) continue;
       t.equal(found.revision, i, `level ${level}`);
       t.ok(Math.abs(found.madeMs - BEGIN - i * MINUTE) < 10, `made ${found.madeMs}`);
     }

@@ -1,5 +1,5 @@
 /** Groups and concurrency limits in the state machine (WORKFLOWS.md, J1 and J2). */
-import { type EnqueueOptions, JOB_DATA_BYTES_MAX, JOBS_VERSION, op, QueueKeys } from '@kvd/protocol';
+import { type EnqueueOptions, JOB_DATA_BYTES_MAX, op, QueueKeys, versionOf } from '@kvd/protocol';
 import { test } from 'tap';
 import { startQueues } from './workflow-fixture.js';
 
@@ -144,7 +144,7 @@ test('a grouped job is refused if its record is too large, or the cluster is too
   const { commit } = await startQueues();
   const large = op.enqueue('q', 'x'.repeat(JOB_DATA_BYTES_MAX - 2), { group: 'g'.repeat(200) });
   t.match(await commit(large), [{ code: 'KVD_TOO_LARGE' }]);
-  t.match(await (await startQueues(1, JOBS_VERSION)).commit(add('a1')), [{ type: 'error' }]);
+  t.match(await (await startQueues(1, versionOf('jobs'))).commit(add('a1')), [{ type: 'error' }]);
 });
 
 test('a delayed job for which no position is free fails, and does not evict another job forever', async (t) => {

@@ -1,5 +1,5 @@
 /** Workers that claim jobs themselves requeue a job by deleting it and adding it again (JOBS.md). */
-import { JOBS_VERSION, op, STRICT_QUEUES_VERSION, type TxnOperation } from '@kvd/protocol';
+import { op, type TxnOperation, versionOf } from '@kvd/protocol';
 import { test } from 'tap';
 import { bytes, text } from '../helpers.js';
 import { startQueues } from './workflow-fixture.js';
@@ -18,7 +18,7 @@ async function jobAfter(version: number, ...operations: readonly TxnOperation[])
   return [job('a')?.attempt, text(job('a')?.notes ?? bytes(''))];
 }
 
-for (const version of [JOBS_VERSION, STRICT_QUEUES_VERSION])
+for (const version of [versionOf('jobs'), versionOf('strict-queues')])
   test(`a requeued job keeps its attempts and steps at cluster version ${version}`, async (t) => {
     t.same(await jobAfter(version, ...removeJob, op.add(keyOf('tries'), 1), enqueue), [3, NOTES], 'failed');
     t.same(await jobAfter(version, ...removeJob, enqueue), [2, NOTES], 'released');
@@ -33,5 +33,5 @@ test('any other job that reuses the id starts without attempts or steps', async 
     'failed and deleted': [op.moveJob('q', 'a', 'failed'), op.delete(keyOf('job'))],
   };
   for (const [how, operations] of Object.entries(predecessorEnds))
-    t.same(await jobAfter(STRICT_QUEUES_VERSION, ...operations, enqueue), [1, ''], how);
+    t.same(await jobAfter(versionOf('strict-queues'), ...operations, enqueue), [1, ''], how);
 });

@@ -1,12 +1,5 @@
 /** The list of queues and their statistics, before and after a restart. */
-import {
-  NO_ORIGIN,
-  op,
-  QUEUE_PAGE_MAX,
-  tokenIdOf,
-  type TxnOperation,
-  WORKFLOWS_VERSION,
-} from '@kvd/protocol';
+import { NO_ORIGIN, op, QUEUE_PAGE_MAX, tokenIdOf, type TxnOperation, versionOf } from '@kvd/protocol';
 import { test } from 'tap';
 import { Cluster } from '../auth-cluster.js';
 import { call } from '../helpers.js';
@@ -14,7 +7,7 @@ import { call } from '../helpers.js';
 const DAY_MS = 86_400_000;
 
 async function start() {
-  const cluster = await Cluster.start(WORKFLOWS_VERSION);
+  const cluster = await Cluster.start(versionOf('workflows'));
   const commit = (...success: readonly TxnOperation[]) =>
     cluster.as('root', { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] });
   const list = (after = '') =>

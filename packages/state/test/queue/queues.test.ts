@@ -7,7 +7,6 @@ import {
   encodeAs,
   JOB_DATA_BYTES_MAX,
   JOB_STEPS_MAX,
-  JOBS_VERSION,
   type JobsPage,
   type JobsRequest,
   JsonText,
@@ -16,10 +15,10 @@ import {
   QueueKeys,
   responseCodec,
   type StoredJob,
-  STRICT_QUEUES_VERSION,
   tokenIdOf,
   type TxnOperation,
   VALUE_BYTES_MAX,
+  versionOf,
 } from '@kvd/protocol';
 import { test } from 'tap';
 import { bytes, call, scanAll, text } from '../helpers.js';
@@ -30,7 +29,7 @@ const txn = (...success: readonly TxnOperation[]): Command => {
   return { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] };
 };
 
-async function start(level = STRICT_QUEUES_VERSION) {
+async function start(level = versionOf('strict-queues')) {
   const cluster = await Cluster.start(level);
   const commit = (...operations: readonly TxnOperation[]) => cluster.as('root', txn(...operations));
   const page = (asked: Partial<JobsRequest>) => {
@@ -239,7 +238,7 @@ test('each round of the queue timers serves every light queue, and the heavy one
 });
 
 test('a malformed record has no effect from cluster version 7 on, even if it was written earlier', async (t) => {
-  const { cluster, commit, job, addWorker, tend } = await start(JOBS_VERSION);
+  const { cluster, commit, job, addWorker, tend } = await start(versionOf('jobs'));
   await commit(
     op.put(`${keys.prefix}paused/`, ''),
     op.put(keys.keyOf('schedule', 'large'), JSON.stringify({ everyMs: 1, note: 'x'.repeat(20_000) })),
@@ -250,7 +249,7 @@ test('a malformed record has no effect from cluster version 7 on, even if it was
   t.equal(job('a').state, 'waiting', '0.4.0 takes paused/ for paused');
   const indexedSchedules = (): string[] => [...(cluster.state.model.queues.get('q')?.schedules.keys() ?? [])];
   t.same(indexedSchedules(), ['large', 'range']);
-  await cluster.setLevel(STRICT_QUEUES_VERSION);
+  await cluster.setLevel(versionOf('strict-queues'));
   await commit(op.put('other', ''));
   t.same((await tend()).schedules, []);
   t.same(indexedSchedules(), []);
@@ -307,7 +306,7 @@ test('a schedule that would be too large for the queue is refused', async (t) =>
 });
 
 test('below cluster version 7, the leader runs no schedule that would stop 0.4.0 or store an oversized value', async (t) => {
-  const { cluster, commit, tend } = await start(JOBS_VERSION);
+  const { cluster, commit, tend } = await start(versionOf('jobs'));
   const padded = `{"everyMs":1,"note":"${'x'.repeat(VALUE_BYTES_MAX - 23)}"}`;
   // Serialized again, each of these numbers has 21 digits.
   const expanding = `{"everyMs":1,"note":[${'1e20,'.repeat(50_000)}0]}`;
@@ -338,7 +337,7 @@ test('below cluster version 7, the leader runs no schedule that would stop 0.4.0
 });
 
 test('a write that the dispatcher undoes leaves no gap in the history', async (t) => {
-  for (const level of [JOBS_VERSION, STRICT_QUEUES_VERSION]) {
+  for (const level of [versionOf('jobs'), versionOf('strict-queues')]) {
     const { cluster, commit, addWorker } = await start(level);
     await addWorker('w', 1);
     await commit(op.put(keys.keyOf('ready', '0'.repeat(16)), 'no such job'));

@@ -8,7 +8,7 @@ import {
   type TxnOperation,
   type WaitRecord,
   type WaitTarget,
-  WORKFLOWS_VERSION,
+  versionOf,
 } from '@kvd/protocol';
 import { Cluster } from '../auth-cluster.js';
 import { bytes, scanAll, text } from '../helpers.js';
@@ -19,7 +19,7 @@ export const txn = (...success: readonly TxnOperation[]): Command => {
 
 export const waitOf = (id: string, name: string, queue = 'q'): WaitTarget => ({ queue, id, claim: 0, name });
 
-export async function startQueues(concurrency = 10, level = WORKFLOWS_VERSION) {
+export async function startQueues(concurrency = 10, level = versionOf('workflows')) {
   const cluster = await Cluster.start(level);
   const commit = async (...operations: readonly TxnOperation[]) => {
     const result = await cluster.as('root', txn(...operations));

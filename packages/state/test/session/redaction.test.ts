@@ -4,11 +4,11 @@ import {
   type CommandResult,
   decodeResult,
   encodeResult,
-  ERASURE_VERSION,
   NO_ORIGIN,
   op,
   type Origin,
   type TxnOperation,
+  versionOf,
 } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
 import { test } from 'tap';
@@ -56,7 +56,7 @@ for (const [size, value] of [
 ] as const)
   for (const restarts of [false, true])
     test(`a ${size} value that transactions read is erased${restarts ? ' after a restart' : ''}`, async (t) => {
-      const cluster = await Cluster.start(ERASURE_VERSION);
+      const cluster = await Cluster.start(versionOf('erasure'));
       const origin = await openSession(cluster);
       await cluster.as('root', put('patient/1', value), put('patient0', 'other'));
       const reads = [op.get('patient/1'), op.add('runs', 1)];
@@ -84,7 +84,7 @@ for (const [size, value] of [
     });
 
 test('a sum is erased with its counter, and not with another', async (t) => {
-  const cluster = await Cluster.start(ERASURE_VERSION);
+  const cluster = await Cluster.start(versionOf('erasure'));
   const origin = await openSession(cluster);
   // These keys make the stored result too large for a block.
   const many = Array.from({ length: 30 }, (_, i) => op.add(`visits/${'x'.repeat(200)}${i}`, 1));
@@ -128,13 +128,13 @@ test('a sum is erased with its counter, and not with another', async (t) => {
 });
 
 test('a sum from before the upgrade is stored without its key, so any erasure removes it', async (t) => {
-  const cluster = await Cluster.start(ERASURE_VERSION - 1);
+  const cluster = await Cluster.start(versionOf('erasure') - 1);
   const origin = await openSession(cluster);
   const request = txn([op.add('visits', 5)], origin(1));
   const result = await cluster.as('root', request);
   const stored = cluster.state.model.sessions.get(origin(1).session)?.results.get(1) as CommandResult;
   t.same(encodeStoredResult(stored), encodeResult(result));
-  await cluster.setLevel(ERASURE_VERSION);
+  await cluster.setLevel(versionOf('erasure'));
   await cluster.as('root', erase('elsewhere'));
   t.match(await cluster.as('root', request), REDACTED);
   t.equal(valueOf(cluster, 'visits'), '5');
@@ -142,7 +142,7 @@ test('a sum from before the upgrade is stored without its key, so any erasure re
 
 for (const restarts of [false, true])
   test(`a block is rewritten if it has a discarded result${restarts ? ', also after a restart' : ''}`, async (t) => {
-    const cluster = await Cluster.start(ERASURE_VERSION);
+    const cluster = await Cluster.start(versionOf('erasure'));
     const origin = await openSession(cluster);
     await cluster.as(
       'root',

@@ -3,13 +3,13 @@ import {
   type Command,
   decodeCommand,
   encodeCommand,
-  JOBS_VERSION,
   CLUSTER_VERSION,
   type TxnParts,
   NO_ORIGIN,
   op,
   INTERNAL_TOKEN,
   tokenIdOf,
+  versionOf,
 } from '@kvd/protocol';
 import t from 'tap';
 import { RecordCache } from '../../src/persistence/record-cache.js';
@@ -32,13 +32,16 @@ t.test('a replica restarts with a stored result whose job ids take three bytes p
     op.enqueue('q', 1, { id: `${i}${'名'.repeat(340)}` }),
   );
   const command = keyed('k', { type: 'txn', origin, compares: [], success, failure: [] });
-  t.equal(await applyAndRestart(await Replicas.start(JOBS_VERSION, false), encodeCommand(command)), 'txn');
+  t.equal(
+    await applyAndRestart(await Replicas.start(versionOf('jobs'), false), encodeCommand(command)),
+    'txn',
+  );
 });
 
 t.test(
   'the history can be read across a revision in which a queue removed the only key that was put',
   async (t) => {
-    const replicas = await Replicas.start(JOBS_VERSION, false);
+    const replicas = await Replicas.start(versionOf('jobs'), false);
     const success = [op.put('kvd/queue/r/worker/w', '{"room":1}', { lease: 7 })];
     await replicas.run([encodeCommand({ type: 'txn', origin, compares: [], success, failure: [] })]);
     const key = 'kvd/queue/r/ready/0000000000000001';
@@ -51,7 +54,7 @@ t.test(
 t.test(
   'a token with a far-future expiry can be created while the wall clock is behind cluster time',
   async (t) => {
-    const replicas = await Replicas.start(JOBS_VERSION, false);
+    const replicas = await Replicas.start(versionOf('jobs'), false);
     replicas.wallMs = 1;
     const far = { ...rights, endsMs: Number.MAX_SAFE_INTEGER };
     const command: Command = {
@@ -76,7 +79,7 @@ t.test(
     bytes.write(unassigned, bytes.indexOf('XXXX'));
     t.throws(() => decodeCommand(bytes), { code: 'KVD_BAD_REQUEST' });
 
-    const replicas = await Replicas.start(JOBS_VERSION, false);
+    const replicas = await Replicas.start(versionOf('jobs'), false);
     t.equal(await applyAndRestart(replicas, bytes), 'done');
     t.ok(replicas.first.authReport(INTERNAL_TOKEN, 0, true).tokens.some(({ name }) => name === unassigned));
   },

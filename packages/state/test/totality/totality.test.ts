@@ -5,7 +5,7 @@
  */
 import { randomInt } from 'node:crypto';
 import { inspect } from 'node:util';
-import { BATCH_BYTES_MAX, JOBS_VERSION, CLUSTER_VERSION } from '@kvd/protocol';
+import { BATCH_BYTES_MAX, CLUSTER_VERSION, versionOf } from '@kvd/protocol';
 import fc from 'fast-check';
 import t from 'tap';
 import { type LoggedCommand, loggedCommand } from './odd-commands.js';
@@ -79,7 +79,7 @@ t.test('the second replica has so little stack that recursion on user data would
   t.throws(() => withLittleStack(() => depthOf(5_000)), RangeError);
 });
 
-for (const level of [JOBS_VERSION, CLUSTER_VERSION])
+for (const level of [versionOf('jobs'), CLUSTER_VERSION])
   t.test(
     `at cluster version ${level}, any log is applied identically on the replicas, and the state is readable`,
     { timeout: 0 },

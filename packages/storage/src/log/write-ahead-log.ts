@@ -11,6 +11,7 @@
  *   earlier writes, so the database never has a gap, and the file is overwritten only when nothing depends on it.
  */
 import type { MarkerNumber } from '@kvd/paxos';
+import { supports } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
 import { keyText } from '../bytes/bytes.js';
 import { addChecksum } from '../bytes/record-envelope.js';
@@ -19,11 +20,6 @@ import { asStoreError, damaged } from '../errors.js';
 import { WAL_KEY, type WalFile, encodeWalWrite, decodeWalWrites } from './wal-file.js';
 import { readHead } from './log-loader.js';
 
-/**
- * The cluster version from which the WAL file is used. Older releases do not read the file, but they refuse a data
- * directory that is at this cluster version, so they cannot miss writes.
- */
-export const WAL_VERSION = 6;
 /**
  * A write larger than this fraction of the file goes straight to the database, because it is not worth writing twice.
  */
@@ -80,7 +76,7 @@ export class WriteAheadLog {
    * So that record exists only if the file does, and before anything is written to the file.
    */
   checkpoint(number: MarkerNumber, ops: readonly StoreOp[], clusterVersion: number, done: Done<void>): void {
-    const file = clusterVersion >= WAL_VERSION ? this.file : undefined;
+    const file = supports(clusterVersion, 'wal') ? this.file : undefined;
     const all = [...this.pendingOps.values(), ...ops];
     if (file !== undefined && this.position === null && this.store.get(WAL_KEY) === undefined) {
       file.create();

@@ -14,9 +14,9 @@ import {
   type OpenedDirectory,
   openMemoryDirectory,
 } from '@kvd/data-directory';
+import { versionOf } from '@kvd/protocol';
 import { openRecovery, salvageLog } from '@kvd/recovery';
 import { StoreError } from '../../src/errors.js';
-import { WAL_VERSION } from '../../src/log/write-ahead-log.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
 import { HEAD_KEY } from '../../src/log/log-records.js';
 import { DiskWalFile, SECTOR_BYTES, encodeWalWrite, decodeWalWrites } from '../../src/log/wal-file.js';
@@ -53,7 +53,7 @@ const inMemory = (disk: MemoryDisk): Promise<OpenedDirectory> =>
   openMemoryDirectory(disk, { ...REQUEST, newIncarnation: () => INCARNATION });
 
 /** The write of an initial configuration with the given cluster version, in slot 1. */
-function initialMembers({ identity }: OpenedDirectory, level = WAL_VERSION): Persist {
+function initialMembers({ identity }: OpenedDirectory, level = versionOf('wal')): Persist {
   const members = [{ ...identity, role: 'voter' as const, address: '127.0.0.1:1' }];
   const configuration = { clusterId: CLUSTER, alpha: 16, replaces: 0, members, acceptQuorum: 0, level };
   const entries = [{ ...entry(1, ''), value: { type: 'configuration' as const, configuration } }];
@@ -107,11 +107,11 @@ async function start(path: string): Promise<{ slots: number[]; setAside: string 
 test('no WAL file is created until the identity file records its cluster version, so a downgrade remains possible', async (t) => {
   const path = scratch(t);
   const opened = await openDirectory(path, REQUEST);
-  await write(opened, initialMembers(opened, WAL_VERSION - 1));
+  await write(opened, initialMembers(opened, versionOf('wal') - 1));
   await write(opened, persist([entry(2, 'a')]));
   t.equal(existsSync(fileOf(path)), false);
   await write(opened, initialMembers(opened));
-  t.match(JSON.parse(readFileSync(join(path, 'identity.json'), 'utf8')), { level: WAL_VERSION });
+  t.match(JSON.parse(readFileSync(join(path, 'identity.json'), 'utf8')), { level: versionOf('wal') });
   t.same(numbersIn(path), [], 'the write that notes the file goes to the database');
   const number = await write(opened, persist([entry(3, 'b')]));
   t.same(numbersIn(path), [number]);

@@ -3,7 +3,7 @@
  * named checkpoint: later attempts receive its stored result and need not repeat the work.
  *
  * A job's "notes" are a JSON object in the queue's key `notes/ID`, and hold the job's `progress`. In clusters whose
- * version is older than STRICT_QUEUES_VERSION they also hold `steps`, an object of results by step name. In newer
+ * version is older than capability `strict-queues` they also hold `steps`, an object of results by step name. In newer
  * clusters each step has its own numbered key, with the value {"name":…,"result":…}.
  *
  * When the replica returns a job, it adds to `job.notes` the number of step keys (`storedSteps`), and either their
@@ -18,7 +18,6 @@ import {
   op,
   parseRecordJson,
   prefixEnd,
-  STRICT_QUEUES_VERSION,
   type StoredJob,
   type TxnOperation,
   type TxnParts,
@@ -80,7 +79,7 @@ export async function storeStep(
   for (let takenNumber = 0; ; ) {
     const job = await readJob();
     if ((await stepsOf(queue, job)).has(name)) return null;
-    if (!(await queue.hasClusterVersion(STRICT_QUEUES_VERSION))) {
+    if (!(await queue.clusterSupports('strict-queues'))) {
       await updateNotes(queue, job, (notes) => {
         const steps = jsonMembers(notes.get('steps') ?? '');
         if (!steps.has(name)) notes.set('steps', joinJsonMembers(steps.set(name, result)));

@@ -12,7 +12,9 @@ import {
   QueueKeys,
   readPlainText,
   type TxnParts,
-  WORKFLOWS_VERSION,
+  type Capability,
+  supports,
+  versionOf,
 } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';
 import { type Mutation, prepareMutation, sendMutation, type SuccessResult } from '../../mutations.js';
@@ -72,9 +74,10 @@ export class QueueCall {
   }
 
   /** Whether the cluster has at least this version, which must be 7 or higher. */
-  async hasClusterVersion(version: number): Promise<boolean> {
+  async clusterSupports(capability: Capability): Promise<boolean> {
     try {
-      return (await this.call.read('cluster-version', { type: 'cluster-version' })).version >= version;
+      const { version } = await this.call.read('cluster-version', { type: 'cluster-version' });
+      return supports(version, capability);
     } catch (error) {
       // The cluster version is too old even for this request.
       if (isVersionTooLow(error)) return false;
@@ -87,10 +90,10 @@ export class QueueCall {
    * @throws KvdError KVD_LEVEL_TOO_LOW
    */
   async requireWorkflows(feature: string): Promise<void> {
-    if (await this.hasClusterVersion(WORKFLOWS_VERSION)) return;
+    if (await this.clusterSupports('workflows')) return;
     throw new KvdError(
       'KVD_LEVEL_TOO_LOW',
-      `${feature} requires cluster version ${WORKFLOWS_VERSION}: upgrade all replicas, and finalize the upgrade`,
+      `${feature} requires cluster version ${versionOf('workflows')}: upgrade all replicas, and finalize the upgrade`,
       'not-done',
     );
   }
