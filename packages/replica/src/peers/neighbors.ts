@@ -86,7 +86,7 @@ export class Neighbors {
     return this.withId(id).length > 0;
   }
 
-  /** True if the replica is connected, and every process with its id supports the cluster version. */
+  /** True if the replica is connected, and every process with its id supports the capability. */
   supports(id: ReplicaId, capability: Capability): boolean {
     const peers = this.withId(id);
     return peers.length > 0 && peers.every(({ supportedVersion }) => supports(supportedVersion, capability));

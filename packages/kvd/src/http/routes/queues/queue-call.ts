@@ -73,7 +73,7 @@ export class QueueCall {
     return call.read('jobs', request, call.request.socket);
   }
 
-  /** Whether the cluster has at least this version, which must be 7 or higher. */
+  /** Whether the cluster has this capability, whose version must be 7 or higher. */
   async clusterSupports(capability: Capability): Promise<boolean> {
     try {
       const { version } = await this.call.read('cluster-version', { type: 'cluster-version' });
