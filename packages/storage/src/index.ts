@@ -90,7 +90,7 @@ export {
 } from './errors.js';
 export { liveTables, liveLevelLogFiles } from './leveldb/level-manifest.js';
 export { LevelStore, type LevelStoreOptions } from './leveldb/level-store.js';
-export { mustCheckState, markStateChecked } from './leveldb/misordered-versions.js';
+export { mustCheckState, markStateChecked } from './leveldb/legacy/misordered-versions.js';
 export { firstRangeFrom, normalizeRanges } from './leveldb/table-ranges.js';
 export { checkTables } from './leveldb/table-check.js';
 export {

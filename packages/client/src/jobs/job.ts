@@ -36,7 +36,7 @@ import type { ClusterVersionCache } from './cluster-version.js';
 import type { JobDefaults } from './job-defaults.js';
 import { JobStore } from './job-store.js';
 import type { Jsonified, StepResult } from './json-types.js';
-import { type AssignedJob, transitionOperations } from './legacy-claiming.js';
+import { type AssignedJob, transitionOperations } from './legacy/claiming.js';
 import { commit, type QueueClient } from './operations.js';
 import { isPermanent } from './permanent-error.js';
 import { retryTransient, commitResolvingOutcome, isTransientError } from './retry.js';

@@ -50,7 +50,7 @@ import {
   withJson,
 } from './job-view.js';
 import type { Jsonified } from './json-types.js';
-import { requeueOperations } from './legacy-claiming.js';
+import { requeueOperations } from './legacy/claiming.js';
 import type { QueueStatus } from './list-queues.js';
 import { type QueryJobs, commit, type QueueClient } from './operations.js';
 import { OrderedAdds } from './ordered-adds.js';

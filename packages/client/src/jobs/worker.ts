@@ -34,7 +34,7 @@ import { runIsolated } from './isolation.js';
 import type { JobDefaults } from './job-defaults.js';
 import { parseRecord } from './job-view.js';
 import { type WorkerContext, Job } from './job.js';
-import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy-claiming.js';
+import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy/claiming.js';
 import type { QueryJobs, QueueClient } from './operations.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
 import { WorkerSession } from './worker-session.js';

@@ -13,12 +13,11 @@ import {
   JOB_DELAY_MS_MAX,
   JOB_PRIORITY_MAX,
   JOB_STEPS_MAX,
-  JSON_DEPTH_MAX,
   QUEUE_RECORD_BYTES_MAX,
 } from '@kvd/protocol';
 import { keyText } from '@kvd/storage';
 import { isId, isQueueName, isScheduleId, type QueueKey, parseStepKey } from './queue-keys.js';
-import { parseSchedule, type ScheduledJobOptions, type ScheduleRecord } from './records.js';
+import { parseSchedule, type ScheduledJobOptions } from './records.js';
 
 /** The kinds of key that clusters without capability `strict-queues` ignore. */
 export const STRICT_KINDS: ReadonlySet<string> = new Set([
@@ -90,17 +89,8 @@ export function isMalformed(key: QueueKey, value: Uint8Array): boolean {
   }
 }
 
-/**
- * True if a cluster without capability `strict-queues` can run the schedule. Such a cluster ignores no record, and may
- * have replicas of release 0.4.0. A run there serializes the record again, which can make it several times as long, and
- * overflows the stack of 0.4.0 if it is deeply nested. Options that are out of range can make the job too large to read.
- */
-export function isSafeInOldCluster({ bytes, depth, job }: ScheduleRecord): boolean {
-  return bytes <= QUEUE_RECORD_BYTES_MAX && depth <= JSON_DEPTH_MAX && areInRange(job);
-}
-
 /** True if these options would be valid for `enqueue`. */
-function areInRange({
+export function areInRange({
   attempts,
   priority,
   backoffMs,

@@ -9,13 +9,12 @@
  */
 import { JOB_DATA_BYTES_MAX, QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/protocol';
 import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/replica';
-import { type KvRecord, valueLengthOf, valueOf } from '../kv/kv-record.js';
+import { type KvRecord, valueLengthOf } from '../kv/kv-record.js';
 import { dueMsOf, isDue } from './indexed-job.js';
-import { isSafeInOldCluster } from './malformed-records.js';
+import { hasOnlyLegacyDelayedJob, isSafeInOldCluster } from './legacy/timer-conditions.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, isQueueName, isScheduleId, keyIn } from './queue-keys.js';
 import { remainingJobStarts } from './rate-limit.js';
-import { isJobOfOldRelease } from './records.js';
 
 // Costs are estimates, in units of one job move.
 
@@ -190,18 +189,4 @@ function findDueSchedules(
     cost += runCost;
   }
   return { schedules, cost, skipped: scanned - schedules.length };
-}
-
-/**
- * True if the queue's first delayed job was written by release 0.3.0, no registered worker can take a job, and there
- * are no lost workers or done jobs to clean up. The job then stays delayed, so that an upgrade alone changes no key.
- */
-function hasOnlyLegacyDelayedJob(queue: QueueIndex, keys: KeyReader): boolean {
-  const { pending, done, workers } = queue;
-  const job = pending.delayed.first;
-  if (job === undefined || workers.leastLoaded !== undefined || workers.lost.size + done.size > 0)
-    return false;
-  if (queue.groups.size > 0 || !queue.waits.isEmpty) return false;
-  const record = keys.lookup(keyIn(queue, `job/${job.id}`));
-  return record !== null && isJobOfOldRelease(valueOf(record));
 }

@@ -22,12 +22,12 @@ import {
   type StoredJob,
   type TxnOperation,
 } from '@kvd/protocol';
-import type { Entry } from '../entry.js';
-import { compare, op } from '../txn.js';
-import { parseRecord } from './job-view.js';
-import { commit, type QueueClient } from './operations.js';
-import { LINEARIZABLE, commitResolvingOutcome } from './retry.js';
-import type { WorkerSession } from './worker-session.js';
+import type { Entry } from '../../entry.js';
+import { compare, op } from '../../txn.js';
+import { parseRecord } from '../job-view.js';
+import { commit, type QueueClient } from '../operations.js';
+import { LINEARIZABLE, commitResolvingOutcome } from '../retry.js';
+import type { WorkerSession } from '../worker-session.js';
 
 /** A job as it is delivered to a worker. */
 export type AssignedJob = Pick<StoredJob, 'id' | 'attempt' | 'claim' | 'record' | 'notes'>;
