@@ -481,12 +481,22 @@ export class ReferenceModel {
   ): number {
     if (events.length === 0) return this.revision;
     this.quotas.charge(events, writer);
+    for (const { key, after } of events) if (after !== null) this.reserveNumberIn(key);
     this.versions.commit(
       supports(this.clusterVersion, 'jobs') ? this.queueModelFor(events, note).settle([], addedJobs) : events,
       note,
     );
     this.quotas.forgetDeleted();
     return this.revision;
+  }
+
+  /** A number at which a command has placed a waiting job is never allocated later, even if a client chose it. */
+  private reserveNumberIn(key: string): void {
+    const [, queue, priority, number] =
+      /^(kvd\/queue\/[^/]+\/)(?:ready\/|later\/\d{16}-)([+:]\d{6}-)?(0\d{15})$/.exec(key) ?? [];
+    if (queue === undefined || !supports(this.clusterVersion, priority === undefined ? 'journals' : 'jobs'))
+      return;
+    this.lastSequenceNumbers.set(queue, Math.max(this.lastSequenceNumbers.get(queue) ?? 0, Number(number)));
   }
 
   private queueModelFor(events: readonly ModelEvent[], { wallMs }: RevisionNote): QueueModel {
