@@ -1,6 +1,6 @@
 /** `npm run bench -- NAME [options]` runs one benchmark. Without a name it lists them. See BENCHMARKS.md. */
+import { messageOf } from '@kvd/protocol';
 import { type Benchmark, parseOptions, UsageError, usageOf } from './benchmark.js';
-import { messageOf } from './harness/errors.js';
 import { Sandbox } from './harness/sandbox.js';
 
 const EXIT = { ok: 0, failed: 1, usage: 2, interrupted: 130, terminated: 143 } as const;

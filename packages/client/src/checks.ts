@@ -4,6 +4,7 @@ import {
   CLIENT_NAME_BYTES_MAX,
   type Consistency,
   KvdError,
+  messageOf,
   PRINCIPAL_BYTES_MAX,
   REASON_BYTES_MAX,
   TIMEOUT_MS_MAX,
@@ -147,7 +148,7 @@ export function tlsFor({ endpoints, tls }: Pick<ConnectOptions, 'endpoints' | 't
     return tlsDialer(options);
   } catch (error) {
     // The message of tlsDialer() begins with the name of the option.
-    throw badRequest(`tls.${error instanceof Error ? error.message : String(error)}`);
+    throw badRequest(`tls.${messageOf(error)}`);
   }
 }
 

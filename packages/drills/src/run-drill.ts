@@ -13,7 +13,7 @@ import { checkHistory, formatFinal, formatHeader, formatOperation, type History 
 import { mkdirSync, rmSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import path from 'node:path';
-import { messageOf } from '@kvd/load-generator';
+import { messageOf } from '@kvd/protocol';
 import { DrillCluster } from './cluster/drill-cluster.js';
 import { EFFECTS } from './cluster/link-proxy.js';
 import type { Templates } from './cluster/templates.js';

@@ -1,4 +1,4 @@
-/** Formats numbers, durations and errors for the output of benchmarks and drills (fault tests of a real cluster). */
+/** Formats numbers and durations for the output of benchmarks and drills (fault tests of a real cluster). */
 
 /** As in `1,200`. */
 export function formatNumber(value: number): string {
@@ -8,8 +8,4 @@ export function formatNumber(value: number): string {
 /** As in `1.2 s`. */
 export function formatSeconds(ms: number): string {
   return `${(ms / 1000).toFixed(1)} s`;
-}
-
-export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

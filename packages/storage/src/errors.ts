@@ -76,7 +76,7 @@ const DISK_UNREACHABLE =
 /** Converts any error to a StoreError of the matching kind. */
 export function asStoreError(error: unknown): StoreError {
   if (error instanceof StoreError) return error;
-  const text = messageOf(error);
+  const text = innermostMessage(error);
   if (NO_SPACE.test(text)) return new StoreError('no-space', text);
   if (DISK_UNREACHABLE.test(text)) return new StoreError('away', text);
   const code = codeOf(error);
@@ -85,10 +85,10 @@ export function asStoreError(error: unknown): StoreError {
   return new StoreError('io', text);
 }
 
-/** The innermost message. LevelDB wraps the actual cause. */
-function messageOf(error: unknown): string {
+/** LevelDB wraps the actual cause. */
+function innermostMessage(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
-  return error.cause instanceof Error ? messageOf(error.cause) : error.message;
+  return error.cause instanceof Error ? innermostMessage(error.cause) : error.message;
 }
 
 function codeOf(error: unknown): string {

@@ -5,7 +5,7 @@
  */
 import type { ChildProcess } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import { messageOf } from './errors.js';
+import { messageOf } from '@kvd/protocol';
 import { hasExited, killAndWait, type Sandbox } from './sandbox.js';
 import type { Member, System } from './system.js';
 import { waitFor } from './wait.js';

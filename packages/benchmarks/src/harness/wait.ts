@@ -1,6 +1,6 @@
 /** Polling and timeouts. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { messageOf } from './errors.js';
+import { messageOf } from '@kvd/protocol';
 
 /**
  * Polls until `probe` returns something other than undefined or false. A probe that throws is retried.

@@ -2,8 +2,8 @@
  * The state of one run of the `peers` benchmark, which compares kvd with other systems. All its measurements (parts/)
  * share it.
  */
+import { messageOf } from '@kvd/protocol';
 import { type Cluster, withCluster } from '../harness/cluster.js';
-import { messageOf } from '../harness/errors.js';
 import type { Sandbox } from '../harness/sandbox.js';
 import type { System } from '../harness/system.js';
 import type { PeersOptions } from './options.js';

@@ -6,7 +6,7 @@
  */
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
-import { writeJson } from '@kvd/protocol';
+import { messageOf, writeJson } from '@kvd/protocol';
 import { Immer } from 'immer';
 import { type ApplyResult, ApplyResultCache, type ApplyResultCacheJson } from './result-cache.js';
 import { freezeState } from './freeze-state.js';
@@ -113,7 +113,7 @@ export class ObjectStateMachine {
       return { code: 'done', text, ...(problem !== undefined && { problem }) };
     } catch (error) {
       this.current = { ...this.current, trail: crc32('refused', resultHash) };
-      return { code: 'KVD_REJECTED', text: error instanceof Error ? error.message : String(error) };
+      return { code: 'KVD_REJECTED', text: messageOf(error) };
     }
   }
 }

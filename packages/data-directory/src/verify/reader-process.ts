@@ -9,6 +9,7 @@
  */
 import { type ChildProcess, type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
+import { messageOf } from '@kvd/protocol';
 import { StoreError } from '@kvd/storage';
 
 /**
@@ -84,7 +85,7 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
     if (child.pid === undefined) await spawnFailure;
     spawnFailure.catch(() => undefined);
   } catch (error) {
-    const reason = error instanceof Error ? error.message : String(error);
+    const reason = messageOf(error);
     if (RESOURCE_EXHAUSTION.test(reason)) return { type: 'stopped', timedOut: false, reason };
     throw new StoreError('io', `cannot start a child process to read the disk: ${reason}`);
   }

@@ -4,8 +4,8 @@
  * The replicas are spread over three sites with delayed links: five as 2 + 2 + 1. A lost site is a black hole. Its links
  * are blocked and its processes are paused, so neither replicas nor clients get a response or see a connection close.
  */
-import { messageOf } from '@kvd/load-generator';
 import type { KvdClient } from '@kvd/client';
+import { messageOf } from '@kvd/protocol';
 import type { DrillDefinition } from '../drill.js';
 import type { DrillContext } from '../drill-context.js';
 import { StaleReader } from '../load/stale-reader.js';

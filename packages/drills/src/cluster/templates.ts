@@ -3,7 +3,8 @@
  * bootstrapping again.
  */
 import path from 'node:path';
-import { messageOf, RunSetupError } from '@kvd/load-generator';
+import { RunSetupError } from '@kvd/load-generator';
+import { messageOf } from '@kvd/protocol';
 import { DrillCluster } from './drill-cluster.js';
 import { freePorts } from './ports.js';
 

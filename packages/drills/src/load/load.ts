@@ -9,9 +9,9 @@
  */
 import { type Completion, HistoryRecorder, type Operation } from '@kvd/checker';
 import { connect, type ConnectOptions, type HistoryRevision, type KvdClient } from '@kvd/client';
-import { parseTxnJson } from '@kvd/protocol';
+import { messageOf, parseTxnJson } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { messageOf, seededRandom } from '@kvd/load-generator';
+import { seededRandom } from '@kvd/load-generator';
 import { DataInvariantChecker, type DataReport } from '../checks/invariant-checker.js';
 import { Ledger } from '../checks/ledger.js';
 import {

@@ -2,7 +2,7 @@
  * Maps errors to the form that etcd's clients expect: gRPC status codes, and the messages of etcd's rpctypes, which
  * clients match exactly.
  */
-import { type ErrorCode, isOverQuota, KvdError, NO_TOKEN, type TokenId } from '@kvd/protocol';
+import { type ErrorCode, isOverQuota, KvdError, messageOf, NO_TOKEN, type TokenId } from '@kvd/protocol';
 import { ProtoError } from '../codec/proto-reader.js';
 
 /** The status codes of gRPC. */
@@ -143,5 +143,5 @@ export function asStatus(error: unknown, userId: TokenId = NO_TOKEN): StatusErro
   if (error instanceof StatusError) return error;
   if (error instanceof KvdError) return statusOf(error, userId);
   if (error instanceof ProtoError) return new StatusError(CODE.invalidArgument, error.message);
-  return new StatusError(CODE.internal, error instanceof Error ? error.message : String(error));
+  return new StatusError(CODE.internal, messageOf(error));
 }

@@ -14,7 +14,7 @@
  * --join. A witness is a member that votes but stores no keys.
  */
 import type { TlsDialler } from '@kvd/client';
-import { type JsonFields, MEMORY_SETTINGS } from '@kvd/protocol';
+import { type JsonFields, MEMORY_SETTINGS, messageOf } from '@kvd/protocol';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, existsSync, openSync, readFileSync, rmSync } from 'node:fs';
@@ -273,7 +273,7 @@ export class LocalCluster {
         if (starting === true) onStillStarting();
         reason = response.status === 200 ? 'the cluster is being bootstrapped' : response.body.trim();
       } catch (error) {
-        reason = error instanceof Error ? error.message : String(error);
+        reason = messageOf(error);
         // A refused connection means that the replica does not listen yet.
         if (error instanceof HttpError && error.isRefused) onStillStarting();
       }

@@ -21,6 +21,7 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { messageOf } from '@kvd/protocol';
 import type { Context } from '../context.js';
 import { CliError, describeError, EXIT, type ExitCode, usage } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';
@@ -109,7 +110,7 @@ async function checkReportWritable(file: string | undefined): Promise<void> {
   try {
     await writeFile(file, '');
   } catch (error) {
-    throw usage(`--report: cannot write ${file}: ${error instanceof Error ? error.message : String(error)}`);
+    throw usage(`--report: cannot write ${file}: ${messageOf(error)}`);
   }
 }
 

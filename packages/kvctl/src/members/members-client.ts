@@ -9,6 +9,7 @@ import {
   type MembersQuery,
   type MembersReport,
   membersQueryJson,
+  messageOf,
   parseMembersReport,
   readErrorJson,
 } from '@kvd/protocol';
@@ -124,7 +125,7 @@ function mayRetry(query: MembersQuery | null, error: KvdError): boolean {
 
 /** The error for a request without a response. The outcome of a change is indeterminate if a connection was made. */
 function connectionErrorOf(error: unknown, address: string, isChange: boolean): KvdError {
-  const message = `${address}: ${error instanceof Error ? error.message : String(error)}`;
+  const message = `${address}: ${messageOf(error)}`;
   const isRefused = error instanceof HttpError && error.isRefused;
   if (isRefused || !isChange) return new NoResponseError('KVD_UNAVAILABLE', message);
   return new NoResponseError('KVD_OUTCOME_UNKNOWN', `${message}; it is safe to run the same command again`);

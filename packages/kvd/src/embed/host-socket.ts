@@ -7,8 +7,8 @@ import { mkdirSync, rmSync, utimes } from 'node:fs';
 import { createServer, type Server } from 'node:http';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { messageOf } from '@kvd/protocol';
 import type { UpgradeHandler } from '../http/http-server.js';
-import { messageOf } from '../log/error-message.js';
 import { listen } from '../network/listen.js';
 
 /** A socket path is limited to 103 bytes on macOS and 107 on Linux. */

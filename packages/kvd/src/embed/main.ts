@@ -4,9 +4,9 @@
  * over IPC (messages.ts), and exits when the host exits or is killed.
  */
 import type { DiskWaitListener } from '@kvd/data-directory';
+import { messageOf } from '@kvd/protocol';
 import type { Daemon } from '../daemon/daemon-types.js';
 import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
-import { messageOf } from '../log/error-message.js';
 import { createLog } from '../log/log.js';
 import { NO_ADDRESS } from '../options/addresses.js';
 import { EXIT, type ExitCode, StartError } from '../process/exit-codes.js';

@@ -8,6 +8,7 @@ import {
   ERRORS,
   JsonObject,
   KvdError,
+  messageOf,
   parseJson,
   readPlainText,
   type Request,
@@ -16,7 +17,6 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import * as v from 'valibot';
-import { messageOf } from '../log/error-message.js';
 import type { Requester } from '../requests/requester.js';
 import { readBody } from './body.js';
 import { badRequest, Query, timeoutOf } from './query.js';

@@ -19,7 +19,7 @@ import {
 } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { ANY_TOKEN, KvdError, type TokenId } from '@kvd/protocol';
+import { ANY_TOKEN, KvdError, messageOf, type TokenId } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
 import { RefusalLog } from '@kvd/transport';
 import { tokenOf } from '../auth/identity.js';
@@ -27,7 +27,6 @@ import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
 import { ConcurrencyGate } from '../flow-control/concurrency-gate.js';
 import type { ConnectionLimiter } from '../flow-control/connection-limiter.js';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
-import { messageOf } from '../log/error-message.js';
 import type { Fields } from '../log/fields.js';
 import { listen } from '../network/listen.js';
 import type { HostPort } from '../options/addresses.js';

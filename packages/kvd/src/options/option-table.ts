@@ -9,12 +9,12 @@ import {
   DEFAULT_HISTORY_BYTES,
   DEFAULT_HISTORY_MS,
   MEMBERS_MAX,
+  messageOf,
   REQUEST_BYTES_MAX,
   whyInvalidSite,
 } from '@kvd/protocol';
 import { LEADER_HOLD_DOWN_MS, type PaxosRole } from '@kvd/replica';
 import * as v from 'valibot';
-import { messageOf } from '../log/error-message.js';
 import {
   formatAddress,
   type HostPort,

@@ -4,10 +4,10 @@
  * the log level is debug.
  */
 import { constants } from 'node:os';
+import { messageOf } from '@kvd/protocol';
 import type { Daemon, ManualClockPort } from '../daemon/daemon-types.js';
 import { startDaemon } from '../daemon/daemon.js';
 import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
-import { messageOf } from '../log/error-message.js';
 import { createLog, type DaemonLog } from '../log/log.js';
 import type { KvdOptions } from '../options/kvd-options.js';
 import { parseCommandLine } from '../options/options.js';

@@ -12,6 +12,7 @@
 import { isIP } from 'node:net';
 import { openDirectory, type OpenedDirectory } from '@kvd/data-directory';
 import type { Configuration } from '@kvd/paxos';
+import { messageOf } from '@kvd/protocol';
 import type { InitialReplica, Trace } from '@kvd/replica';
 import { DirectoryError, type DirectoryErrorKind } from '@kvd/storage';
 import type { StartupListener } from '../http/startup-listener.js';
@@ -249,7 +250,7 @@ async function clusterToJoin(
 }
 
 function startError(error: unknown, options: KvdOptions): StartError {
-  const reason = error instanceof Error ? error.message : String(error);
+  const reason = messageOf(error);
   if (!(error instanceof DirectoryError)) {
     return new StartError(EXIT.storage, `the data directory cannot be used: ${reason}`, { cause: error });
   }

@@ -6,10 +6,9 @@
 import type { X509Certificate } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { type ConnectionOptions, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
-import { fsErrorReason, describeCertificateError } from '@kvd/protocol';
+import { fsErrorReason, describeCertificateError, messageOf } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
 import type { PeerTls } from '@kvd/transport';
-import { messageOf } from '../log/error-message.js';
 import { warnAndPrint } from '../log/warn.js';
 import { parseAddress } from '../options/addresses.js';
 import { badUsage } from '../process/exit-codes.js';

@@ -1,6 +1,7 @@
 /**
  * Turns a thrown value and its causes into text for messages and log lines. Node.js often has the real reason only in
- * `cause` (fetch) or in `errors` (a host with several addresses). No I/O, and never throws.
+ * `cause` (fetch) or in `errors` (a host with several addresses). No I/O. `errorMessage()` and `errorReport()` never
+ * throw.
  */
 import { inspect } from 'node:util';
 
@@ -11,6 +12,11 @@ const MESSAGE_LENGTH_MAX = 1_000;
 /** Bounds the walk along `cause`, which may form a cycle, or be generated endlessly by a getter. */
 const CHAIN_LINKS_MAX = 100_000;
 const UNREADABLE = 'an error that cannot be described';
+
+/** The message of an error, without its causes. */
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
 
 /** The message of an error, followed by those of its causes: `fetch failed: connect ECONNREFUSED 127.0.0.1:80`. */
 export function errorMessage(thrown: unknown): string {

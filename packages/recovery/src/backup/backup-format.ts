@@ -24,6 +24,7 @@ import { type ClusterId, clusterVersionOf, type ReplicaId } from '@kvd/paxos';
 import {
   ID,
   CLUSTER_VERSION,
+  messageOf,
   MsgpackReader,
   MsgpackWriter,
   packed,
@@ -150,5 +151,5 @@ export function damagedBackup(message: string): BackupError {
 /** Reports any error from decoding a backup as damage, unless it is a BackupError already. */
 export function asDamage(error: unknown): BackupError {
   if (error instanceof BackupError) return error;
-  return damagedBackup(error instanceof Error ? error.message : String(error));
+  return damagedBackup(messageOf(error));
 }

@@ -20,6 +20,7 @@ import {
 } from 'node:fs';
 import { basename, join, resolve } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
+import { messageOf } from '@kvd/protocol';
 import { asStoreError, isUnreadable, LevelStore, readFully } from '@kvd/storage';
 import { probeDisk } from '@kvd/data-directory';
 import { RecoverError } from './recover-error.js';
@@ -144,8 +145,4 @@ async function holdLock(directory: string, lock: string, lockDirectory: string):
     if (kind === 'locked') throw new RecoverError('locked', `${directory} is in use by another process`);
     throw new RecoverError('io', `${directory} cannot be locked: ${message}`);
   }
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

@@ -3,6 +3,7 @@
  * options are errors.
  */
 import { parseArgs } from 'node:util';
+import { messageOf } from '@kvd/protocol';
 import { SCENARIOS, scenarioNamed } from '../scenarios/index.js';
 import { times } from '../run/random.js';
 import type { PlanSelection } from '../plan/plan.js';
@@ -123,7 +124,7 @@ function parse(args: readonly string[]) {
       },
     }).values;
   } catch (error) {
-    throw new UsageError(error instanceof Error ? error.message : String(error));
+    throw new UsageError(messageOf(error));
   }
 }
 

@@ -1,4 +1,5 @@
 /** A state stored in two databases: a batch is atomic, wherever a crash interrupts it. */
+import { messageOf } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
@@ -339,7 +340,7 @@ test('a batch is atomic, for readers and after a crash at any point', async (t) 
         lives.crash();
       }
     } catch (error) {
-      t.fail(`SEED=${seed}: ${error instanceof Error ? error.message : String(error)}`);
+      t.fail(`SEED=${seed}: ${messageOf(error)}`);
       return;
     }
     for (const name of ['unfinished', 'swept', 'midway', 'landed'] as const) seen[name] += lives.seen[name];

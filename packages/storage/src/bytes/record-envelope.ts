@@ -8,7 +8,7 @@
  * So the marker number tells which write stored the record. The CRC covers the key, the marker number and the body, so
  * it also detects a record stored under the wrong key.
  */
-import { type Codec, decodeAs } from '@kvd/protocol';
+import { type Codec, decodeAs, messageOf } from '@kvd/protocol';
 import { damaged } from '../errors.js';
 import { asBuffer, readU53, U53_BYTES, writeU32, writeU53 } from './bytes.js';
 import { crc32Of } from './crc32.js';
@@ -70,9 +70,7 @@ export function decodeBody<T>(key: Buffer, body: Uint8Array, decode: (bytes: Uin
   try {
     return decode(body);
   } catch (error) {
-    throw damaged(
-      `record ${formatKey(key)} cannot be decoded: ${error instanceof Error ? error.message : String(error)}`,
-    );
+    throw damaged(`record ${formatKey(key)} cannot be decoded: ${messageOf(error)}`);
   }
 }
 

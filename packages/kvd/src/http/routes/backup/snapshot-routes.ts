@@ -11,12 +11,11 @@
  */
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { KvdError, type ScanRequest } from '@kvd/protocol';
+import { KvdError, messageOf, type ScanRequest } from '@kvd/protocol';
 import { BackupWriter } from '@kvd/recovery';
 import type { ReplicaStatus } from '@kvd/replica';
 import { type KvState, PLAIN_SCAN, type StateSnapshot } from '@kvd/state';
 import { asPromise } from '@kvd/storage';
-import { messageOf } from '../../../log/error-message.js';
 import type { Requester } from '../../../requests/requester.js';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { drained } from '../../json-lines.js';

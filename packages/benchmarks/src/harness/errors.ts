@@ -1,5 +1,0 @@
-/** Error formatting. */
-
-export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
-}
