@@ -82,22 +82,6 @@ importers:
         specifier: npm:typescript@~7.1.2
         version: typescript@7.1.2
 
-  packages/load-generator:
-    dependencies:
-      '@kvd/client':
-        specifier: workspace:*
-        version: link:../client
-      cli-progress:
-        specifier: ^3.12.0
-        version: 3.12.0
-      cli-table3:
-        specifier: ^0.6.5
-        version: 0.6.5
-    devDependencies:
-      '@types/cli-progress':
-        specifier: ^3.11.6
-        version: 3.11.6
-
   packages/benchmarks:
     dependencies:
       '@kvd/client':
@@ -109,6 +93,9 @@ importers:
       '@kvd/etcd':
         specifier: workspace:*
         version: link:../etcd
+      '@kvd/processes':
+        specifier: workspace:*
+        version: link:../processes
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
@@ -191,17 +178,22 @@ importers:
         specifier: workspace:*
         version: link:../storage
 
+  packages/diagnostics: {}
+
   packages/drills:
     dependencies:
-      '@kvd/load-generator':
-        specifier: workspace:*
-        version: link:../load-generator
       '@kvd/checker':
         specifier: workspace:*
         version: link:../checker
       '@kvd/client':
         specifier: workspace:*
         version: link:../client
+      '@kvd/processes':
+        specifier: workspace:*
+        version: link:../processes
+      '@kvd/load-generator':
+        specifier: workspace:*
+        version: link:../load-generator
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../protocol
@@ -237,25 +229,26 @@ importers:
         specifier: ^1.1.2
         version: 1.1.2
 
-  packages/diagnostics: {}
-
   packages/kvctl:
     dependencies:
-      '@kvd/load-generator':
-        specifier: workspace:*
-        version: link:../load-generator
       '@kvd/checker':
         specifier: workspace:*
         version: link:../checker
       '@kvd/client':
         specifier: workspace:*
         version: link:../client
-      '@kvd/drills':
-        specifier: workspace:*
-        version: link:../drills
       '@kvd/diagnostics':
         specifier: workspace:*
         version: link:../diagnostics
+      '@kvd/drills':
+        specifier: workspace:*
+        version: link:../drills
+      '@kvd/processes':
+        specifier: workspace:*
+        version: link:../processes
+      '@kvd/load-generator':
+        specifier: workspace:*
+        version: link:../load-generator
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../protocol
@@ -351,6 +344,8 @@ importers:
         specifier: ^18.2.0
         version: 18.2.0
 
+  packages/processes: {}
+
   packages/level:
     dependencies:
       '@kvd/client':
@@ -362,6 +357,22 @@ importers:
       abstract-level:
         specifier: ^3.1.1
         version: 3.1.1
+
+  packages/load-generator:
+    dependencies:
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../client
+      cli-progress:
+        specifier: ^3.12.0
+        version: 3.12.0
+      cli-table3:
+        specifier: ^0.6.5
+        version: 0.6.5
+    devDependencies:
+      '@types/cli-progress':
+        specifier: ^3.11.6
+        version: 3.11.6
 
   packages/paxos: {}
 
@@ -529,6 +540,9 @@ importers:
       '@kvd/client':
         specifier: workspace:*
         version: link:../client
+      '@kvd/processes':
+        specifier: workspace:*
+        version: link:../processes
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../protocol

@@ -1,14 +1,13 @@
 // node scripts/console-pictures.mjs [NAME…]: takes the screenshots of the console and the playground in docs/images,
 // on a temporary local cluster: all of them, or those named, such as console-jobs. Requires Chromium.
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
-import { once } from 'node:events';
 import fs from 'node:fs';
-import { createServer } from 'node:net';
 import os from 'node:os';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { chromium } from 'playwright-core';
 import { connect } from '../packages/client/dist/index.js';
+import { ephemeralPorts } from '../packages/processes/dist/index.js';
 import { root } from './lib/run.mjs';
 
 const REPLICAS = 3;
@@ -27,7 +26,7 @@ const kvctl = (...words) =>
   execFileSync(process.execPath, [path.join(root, 'bin/kvctl'), ...words], { encoding: 'utf8' });
 const cluster = (...words) => kvctl('cluster', '--dir', directory, ...words);
 
-const port = await freePort();
+const [port] = await ephemeralPorts(1);
 const endpoints = `127.0.0.1:${port}`;
 const holders = [];
 cluster('up', '--replicas', String(REPLICAS), '--port', String(port));
@@ -173,13 +172,4 @@ async function runSampleWorkflow() {
   await orders.signal('order-17', 'address-changed', { street: '12 Harbour Street' });
   await Promise.all(workers.map((worker) => worker.close()));
   await kv.close();
-}
-
-async function freePort() {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port: free } = server.address();
-  server.close();
-  await once(server, 'close');
-  return free;
 }

@@ -6,11 +6,11 @@
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { test } from 'tap';
+import { isPortFree } from '@kvd/processes';
 import { root } from '../support/cluster.js';
 
 /** The input files of the setup script. */
@@ -150,16 +150,8 @@ async function run(
 /** The first of `count` consecutive free ports. */
 async function freeRange(count: number): Promise<number> {
   for (let base = 21_000 + (process.pid % 500) * 10; base < 60_000; base += count) {
-    const taken = await Promise.all(Array.from({ length: count }, (_, index) => isTaken(base + index)));
-    if (!taken.includes(true)) return base;
+    const free = await Promise.all(Array.from({ length: count }, (_, index) => isPortFree(base + index)));
+    if (free.every(Boolean)) return base;
   }
   throw new Error(`no ${count} free ports in a row`);
-}
-
-function isTaken(port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    const server = createServer();
-    server.once('error', () => resolve(true));
-    server.listen(port, '127.0.0.1', () => server.close(() => resolve(false)));
-  });
 }

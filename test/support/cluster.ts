@@ -10,14 +10,13 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { open } from 'node:fs/promises';
-import http from 'node:http';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import type { Test } from 'tap';
 import { connect, type KvdClient } from '@kvd/client';
+import { getJson, hasExited, readLogTail, spawnWithLog } from '@kvd/processes';
 import type { MembersReport } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
 import { freePorts } from './ports.js';
@@ -105,7 +104,7 @@ export class TestCluster {
 
   isRunning(id: number): boolean {
     const child = this.children.get(id);
-    return child !== undefined && child.exitCode === null && child.signalCode === null;
+    return child !== undefined && !hasExited(child);
   }
 
   get running(): number[] {
@@ -136,17 +135,10 @@ export class TestCluster {
     if (this.isRunning(id)) throw new Error(`replica ${id} runs already`);
     const own = this.options.flagsOf?.(id) ?? [];
     const args = ['--id', String(id), ...this.discoveryFlags(id), '--data', this.dataDir(id)];
-    const log = await open(this.logFile(id), 'a');
-    const child = spawn(
-      process.execPath,
-      [this.options.programOf?.(id) ?? kvdBin, ...args, ...(this.options.flags ?? []), ...own, ...flags],
-      {
-        env: { ...process.env, ...this.options.env },
-        stdio: ['ignore', log.fd, log.fd],
-      },
-    );
-    this.children.set(id, child);
-    await log.close();
+    const program = this.options.programOf?.(id) ?? kvdBin;
+    const argv = [program, ...args, ...(this.options.flags ?? []), ...own, ...flags];
+    const env = { ...process.env, ...this.options.env };
+    this.children.set(id, spawnWithLog(process.execPath, argv, this.logFile(id), { env }));
   }
 
   /** Starts a stopped replica and waits until it is ready. */
@@ -177,7 +169,7 @@ export class TestCluster {
   async ended(id: number): Promise<Ended> {
     const child = this.children.get(id);
     if (child === undefined) throw new Error(`replica ${id} was never started`);
-    if (child.exitCode === null && child.signalCode === null) await once(child, 'exit');
+    if (!hasExited(child)) await once(child, 'exit');
     return { code: child.exitCode, signal: child.signalCode };
   }
 
@@ -193,9 +185,8 @@ export class TestCluster {
   }
 
   /** Status of a replica; null if it does not respond. */
-  async status(id: number): Promise<ReplicaStatus | null> {
-    const answer = await get(this.address(id), '/v1/status');
-    return answer?.status === 200 ? (JSON.parse(answer.body) as ReplicaStatus) : null;
+  status(id: number): Promise<ReplicaStatus | null> {
+    return getJson(this.address(id), '/v1/status');
   }
 
   /** Status of every replica that responds. */
@@ -207,8 +198,8 @@ export class TestCluster {
   /** The members as the leader reports them; null if there is no leader. */
   async members(): Promise<MembersReport | null> {
     for (const id of this.running) {
-      const answer = await get(this.address(id), '/v1/members');
-      if (answer?.status === 200) return JSON.parse(answer.body) as MembersReport;
+      const report = await getJson<MembersReport>(this.address(id), '/v1/members');
+      if (report !== null) return report;
     }
     return null;
   }
@@ -227,8 +218,8 @@ export class TestCluster {
     await Promise.all(
       ids.map((id) =>
         this.waitFor(`replica ${id} to be ready`, async () => {
-          if (!this.isRunning(id)) throw new Error(`replica ${id} ended:\n${tail(this.log(id))}`);
-          if ((await get(this.address(id), '/readyz'))?.status !== 200) return undefined;
+          if (!this.isRunning(id)) throw new Error(`replica ${id} ended:\n${this.logTail(id)}`);
+          if ((await getJson(this.address(id), '/readyz')) === null) return undefined;
           // A replica in the role 'founding' has not learned slot 1 yet. Until it has, no initial member may be killed.
           return (await this.status(id))?.role === 'founding' ? undefined : true;
         }),
@@ -304,8 +295,12 @@ export class TestCluster {
     return path.join(this.dir, `replica-${id}.log`);
   }
 
+  private logTail(id: number): string {
+    return readLogTail(this.logFile(id), 5);
+  }
+
   private tails(): string {
-    return this.ids.map((id) => `replica ${id}:\n${tail(this.log(id))}`).join('\n');
+    return this.ids.map((id) => `replica ${id}:\n${this.logTail(id)}`).join('\n');
   }
 }
 
@@ -352,23 +347,4 @@ export async function runProgram(
   child.stdin.end(options.input ?? '');
   const [code] = (await once(child, 'close')) as [number | null];
   return { code, stdout: Buffer.concat(stdout).toString(), stderr: Buffer.concat(stderr).toString() };
-}
-
-function get(address: string, url: string): Promise<{ status: number; body: string } | null> {
-  return new Promise((resolve) => {
-    const request = http.get(`http://${address}${url}`, { agent: false, timeout: 1_000 }, (response) => {
-      const chunks: Buffer[] = [];
-      response.on('data', (chunk: Buffer) => chunks.push(chunk));
-      response.on('error', () => resolve(null));
-      response.on('end', () => {
-        resolve({ status: response.statusCode ?? 0, body: Buffer.concat(chunks).toString() });
-      });
-    });
-    request.on('timeout', () => request.destroy());
-    request.on('error', () => resolve(null));
-  });
-}
-
-function tail(log: string): string {
-  return log.trimEnd().split('\n').slice(-5).join('\n');
 }

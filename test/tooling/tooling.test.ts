@@ -21,11 +21,21 @@ const root = fileURLToPath(new URL('../..', import.meta.url));
 /** The packages that each package may import. All of them are below it in this list. */
 const arrows: Record<string, readonly string[]> = {
   playground: ['sim', 'console', 'replica', 'protocol', 'paxos'],
-  benchmarks: ['client', 'data-directory', 'etcd', 'paxos', 'protocol', 'replica'],
-  test: ['client', 'protocol'],
+  benchmarks: ['client', 'data-directory', 'etcd', 'paxos', 'protocol', 'replica', 'processes'],
+  test: ['client', 'protocol', 'processes'],
   embed: ['client', 'kvd', 'protocol'],
-  kvctl: ['protocol', 'client', 'checker', 'diagnostics', 'recovery', 'state', 'drills', 'load-generator'],
-  drills: ['protocol', 'client', 'checker', 'load-generator'],
+  kvctl: [
+    'protocol',
+    'client',
+    'checker',
+    'diagnostics',
+    'recovery',
+    'state',
+    'drills',
+    'load-generator',
+    'processes',
+  ],
+  drills: ['protocol', 'client', 'checker', 'load-generator', 'processes'],
   'load-generator': ['protocol', 'client'],
   kvd: [
     'paxos',
@@ -53,6 +63,7 @@ const arrows: Record<string, readonly string[]> = {
   replica: ['paxos', 'protocol'],
   socket: ['protocol'],
   protocol: [],
+  processes: [],
   checker: [],
   diagnostics: [],
   paxos: [],

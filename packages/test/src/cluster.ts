@@ -6,13 +6,11 @@
  * The calls of `checkNoOptions()` reject an options object that is passed to a method that takes none.
  */
 import { connect, type ConnectOptions, type KvdClient } from '@kvd/client';
+import { ephemeralPorts, getJson, HOST } from '@kvd/processes';
 import { checkNoOptions, checkOptionNames, unsupportedPlatformReason } from '@kvd/protocol';
 import { mkdtemp, rm } from 'node:fs/promises';
-import { get } from 'node:http';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { inspect } from 'node:util';
 import { ManualClock } from './manual-clock.js';
@@ -52,7 +50,6 @@ interface ProxiedLink {
   readonly proxy: PartitionProxy;
 }
 
-const HOST = '127.0.0.1';
 const REPLICAS_MAX = 9;
 const TIMEOUT_MS = 30_000;
 const PORT_MAX = 65_535;
@@ -90,7 +87,7 @@ export async function startCluster(options: ClusterOptions = {}): Promise<TestCl
   for (let attempt = 1; ; attempt++) {
     const ports =
       port === undefined
-        ? await freePorts(replicas)
+        ? await ephemeralPorts(replicas)
         : Array.from({ length: replicas }, (_, index) => port + index);
     const cluster = await TestCluster.create(ports, flags, manualClock);
     try {
@@ -200,7 +197,9 @@ export class TestCluster {
     let leader = 0;
     await this.#until(TIMEOUT_MS, 'a leader', async () => {
       const running = this.#replicas.filter(({ isRunning }) => isRunning);
-      const statuses = await Promise.all(running.map(({ port }) => getJson(port, '/v1/status')));
+      const statuses = await Promise.all(
+        running.map(({ port }) => getJson<Status>(`${HOST}:${port}`, '/v1/status')),
+      );
       // A partitioned replica may briefly still consider itself the leader. The others report a higher ballot.
       // A ballot is formatted as ROUND.REPLICA, so parseInt() returns its round.
       const roundOf = (status: Status | null): number => Number.parseInt(String(status?.['ballot']), 10) || 0;
@@ -240,7 +239,7 @@ export class TestCluster {
   /** Kills a replica to simulate a crash. Its data is kept. */
   async kill(id: number): Promise<void> {
     checkNoOptions('kill', arguments[1]);
-    await this.#replica(id).kill('SIGKILL');
+    await this.#replica(id).kill();
   }
 
   /**
@@ -289,7 +288,7 @@ export class TestCluster {
   async stop(): Promise<void> {
     checkNoOptions('stop', arguments[0]);
     this.#clock?.stop();
-    await Promise.all(this.#replicas.map((replica) => replica.kill('SIGKILL')));
+    await Promise.all(this.#replicas.map((replica) => replica.kill()));
     await Promise.all(this.#links.map(({ proxy }) => proxy.close()));
     for (const directory of this.#directories) await rm(directory, { recursive: true, force: true });
   }
@@ -325,42 +324,5 @@ function checkInteger(name: string, value: number, min: number, max: number): vo
 }
 
 async function isReady(port: number): Promise<boolean> {
-  return (await getJson(port, '/readyz')) !== null;
-}
-
-/**
- * Resolves with null unless the response has status 200. Uses node:http, because loading Node's `fetch` would take
- * longer than the request.
- */
-function getJson(port: number, target: string): Promise<Status | null> {
-  return new Promise((resolve) => {
-    const request = get({ host: HOST, port, path: target, agent: false, timeout: 1_000 }, (response) => {
-      const isOk = response.statusCode === 200;
-      json(response).then(
-        (body) => resolve(isOk ? (body as Status) : null),
-        () => resolve(null),
-      );
-    });
-    request.on('error', () => resolve(null));
-    request.on('timeout', () => request.destroy());
-  });
-}
-
-/** Returns ports that are currently free. */
-async function freePorts(count: number): Promise<number[]> {
-  const servers = Array.from({ length: count }, () => createServer());
-  const ports = await Promise.all(
-    servers.map(
-      (server) =>
-        new Promise<number>((resolve, reject) => {
-          server.once('error', reject);
-          server.listen(0, HOST, () => {
-            const address = server.address();
-            resolve(typeof address === 'object' && address !== null ? address.port : 0);
-          });
-        }),
-    ),
-  );
-  await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
-  return ports;
+  return (await getJson(`${HOST}:${port}`, '/readyz')) !== null;
 }

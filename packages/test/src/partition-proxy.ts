@@ -2,8 +2,7 @@
  * A TCP proxy that carries the connections from one replica to another, and can be cut to simulate a network partition.
  */
 import { connect, createServer, type Server, type Socket } from 'node:net';
-
-const HOST = '127.0.0.1';
+import { HOST } from '@kvd/processes';
 
 export class PartitionProxy {
   readonly #server: Server;

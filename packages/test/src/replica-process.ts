@@ -1,7 +1,7 @@
 /** One kvd process of a test cluster. It exits with the test process, however that ends. */
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
-import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
+import { hasExited, killAndWait } from '@kvd/processes';
 import type { ManualClockRequest, ManualClockResponse } from '@kvd/protocol';
 
 const PROGRAM = fileURLToPath(new URL('../../../bin/kvd', import.meta.url));
@@ -32,7 +32,7 @@ export class ReplicaProcess {
   ) {}
 
   get isRunning(): boolean {
-    return this.#child !== null && this.#child.exitCode === null && this.#child.signalCode === null;
+    return this.#child !== null && !hasExited(this.#child);
   }
 
   /** False until the replica accepts connections. Polling it earlier would slow down its startup. */
@@ -104,14 +104,9 @@ export class ReplicaProcess {
     if (this.#isPaused) this.#onUnresponsive();
   }
 
-  async kill(name: 'SIGTERM' | 'SIGKILL'): Promise<void> {
-    const child = this.#child;
-    if (child === null || !this.isRunning) return;
-    const exited = once(child, 'exit');
-    child.ref();
-    child.kill(name);
-    // A paused process receives SIGTERM only when it is resumed.
-    if (name === 'SIGTERM') child.kill('SIGCONT');
-    await exited;
+  async kill(): Promise<void> {
+    if (this.#child === null || !this.isRunning) return;
+    this.#child.ref();
+    await killAndWait(this.#child);
   }
 }

@@ -5,8 +5,9 @@
  */
 import type { ChildProcess } from 'node:child_process';
 import { readFileSync } from 'node:fs';
+import { hasExited, killAndWait, stopGracefully } from '@kvd/processes';
 import { messageOf } from '@kvd/protocol';
-import { hasExited, killAndWait, type Sandbox } from './sandbox.js';
+import type { Sandbox } from './sandbox.js';
 import type { Member, System } from './system.js';
 import { waitFor } from './wait.js';
 
@@ -88,10 +89,7 @@ export class Cluster {
 
   /** Stops a member gracefully and starts it again. Returns the ms from its start until it serves requests. */
   async restart(member: Member): Promise<number> {
-    const child = this.processOf(member);
-    const timer = setTimeout(() => child.kill('SIGKILL'), STOP_TIMEOUT_MS);
-    await killAndWait(child, 'SIGTERM');
-    clearTimeout(timer);
+    await stopGracefully(this.processOf(member), STOP_TIMEOUT_MS);
     const startMs = performance.now();
     this.spawn(member);
     await this.waitUntilReady(member, RESTART_POLL_MS);

@@ -2,12 +2,11 @@
  * Owns the temporary directory, the child processes and the ports of a benchmark run. It kills the processes and
  * removes the directory whether the run finishes, fails or is interrupted. It provides no security isolation.
  */
-import { type ChildProcess, execFile, fork, spawn } from 'node:child_process';
-import { once } from 'node:events';
-import { closeSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
+import { type ChildProcess, execFile, fork } from 'node:child_process';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { isPortFree, killAndWait, spawnWithLog } from '@kvd/processes';
 
 /**
  * The ports for servers. They lie below the ephemeral port range, so that no outgoing connection takes the port of a
@@ -50,11 +49,9 @@ export class Sandbox {
    * such as ETCD_… and KVD_… cannot change its settings.
    */
   spawnServer({ command, args }: CommandLine, directory: string): ChildProcess {
-    const log = openSync(path.join(directory, LOG_FILE), 'a');
     const env = { PATH: process.env['PATH'], HOME: directory };
-    const child = spawn(command, args, { cwd: directory, env, stdio: ['ignore', log, log] });
-    closeSync(log);
-    return this.track(child);
+    const logFile = path.join(directory, LOG_FILE);
+    return this.track(spawnWithLog(command, args, logFile, { cwd: directory, env }));
   }
 
   /** The last output of the server in `directory`. */
@@ -85,7 +82,7 @@ export class Sandbox {
     for (;;) {
       if (this.nextPort >= PORT_MAX) this.nextPort = PORT_MIN;
       const port = this.nextPort++;
-      if (await isFree(port)) return port;
+      if (await isPortFree(port)) return port;
     }
   }
 
@@ -110,23 +107,4 @@ export class Sandbox {
     for (const child of this.children) child.kill('SIGKILL');
     this.remove(this.root);
   }
-}
-
-export function hasExited(child: ChildProcess): boolean {
-  return child.exitCode !== null || child.signalCode !== null;
-}
-
-export async function killAndWait(child: ChildProcess, signal: NodeJS.Signals = 'SIGKILL'): Promise<void> {
-  if (hasExited(child) || child.pid === undefined) return;
-  const exited = once(child, 'exit');
-  child.kill(signal);
-  await exited;
-}
-
-function isFree(port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    const server = createServer();
-    server.once('error', () => resolve(false));
-    server.listen(port, '127.0.0.1', () => server.close(() => resolve(true)));
-  });
 }

@@ -4,8 +4,8 @@
  * gets a new process, so that V8's optimization of one client library is not affected by another library.
  */
 import type { ChildProcess } from 'node:child_process';
+import { killAndWait } from '@kvd/processes';
 import type { Cluster } from '../harness/cluster.js';
-import { killAndWait } from '../harness/sandbox.js';
 import { withTimeout } from '../harness/wait.js';
 import type {
   Dataset,

@@ -1,6 +1,7 @@
 /** Starts the process of the client at one site (client-process.ts), and runs tasks in it, one at a time. */
 import type { ChildProcess } from 'node:child_process';
-import { killAndWait, type Sandbox } from '../harness/sandbox.js';
+import { killAndWait } from '@kvd/processes';
+import type { Sandbox } from '../harness/sandbox.js';
 import type { ClientTasks } from './client-tasks.js';
 import type { Site } from './layouts.js';
 

@@ -2,14 +2,14 @@
  * Manages the kvd processes of a drill (a fault-injection test) in a scratch directory: starts, kills, pauses and stops
  * them, and reads their status. Detects unexpected exits. The processes are killed when this process exits.
  */
+import { hasExited, HOST, killAndWait, readLogTail, spawnWithLog, stopGracefully } from '@kvd/processes';
 import { MEMORY_SETTINGS } from '@kvd/protocol';
-import { type ChildProcess, spawn } from 'node:child_process';
-import { once } from 'node:events';
-import { closeSync, cpSync, mkdirSync, openSync, readFileSync } from 'node:fs';
+import type { ChildProcess } from 'node:child_process';
+import { cpSync, mkdirSync, readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { request } from './http.js';
-import { freePorts, HOST } from './ports.js';
+import { freePorts } from './ports.js';
 import path from 'node:path';
 
 const KVD = fileURLToPath(new URL('../../../../bin/kvd', import.meta.url));
@@ -92,7 +92,7 @@ export class DrillCluster {
 
   /** Expects a replica to be removed and to exit. `successor` takes its place in the endpoints. */
   expectRemoval(id: number, successor?: number): void {
-    this.expectedExits.add(this.child(id));
+    this.expectExit(id);
     this.ids = this.ids.filter((other) => other !== id);
     const at = this.endpoints.indexOf(this.address(id));
     if (at >= 0 && successor !== undefined) this.endpoints[at] = this.address(successor);
@@ -129,9 +129,7 @@ export class DrillCluster {
       Object.entries(process.env).filter(([name]) => !name.startsWith('KVD_')),
     );
     const env = { ...MEMORY_SETTINGS, ...inherited, KVD_LOG_LEVEL: 'info', ...this.environment?.(id) };
-    const log = openSync(this.logFile(id), 'a');
-    const child = spawn(process.execPath, args, { env, stdio: ['ignore', log, log] });
-    closeSync(log);
+    const child = spawnWithLog(process.execPath, args, this.logFile(id), { env });
     this.children.set(id, child);
     this.paused.delete(id);
     child.on('error', (error) =>
@@ -147,7 +145,7 @@ export class DrillCluster {
 
   isRunning(id: number): boolean {
     const child = this.children.get(id);
-    return child?.pid !== undefined && child.exitCode === null && child.signalCode === null;
+    return child?.pid !== undefined && !hasExited(child);
   }
 
   /** How the process of a replica ended, as in `SIGKILL` or `exit 0`. */
@@ -162,14 +160,12 @@ export class DrillCluster {
 
   /** Kills replicas (kill -9). */
   async kill(...ids: readonly number[]): Promise<void> {
-    await Promise.all(ids.map((id) => this.terminate(id, 'SIGKILL')));
+    await Promise.all(ids.map((id) => killAndWait(this.expectExit(id))));
   }
 
   /** Stops a replica with SIGTERM. Kills it when it has not ended within 10 s. */
   async stop(id: number): Promise<void> {
-    const deadline = setTimeout(() => this.child(id).kill('SIGKILL'), STOP_MS);
-    await this.terminate(id, 'SIGTERM');
-    clearTimeout(deadline);
+    await stopGracefully(this.expectExit(id), STOP_MS);
   }
 
   /** Freezes a replica (SIGSTOP). */
@@ -239,12 +235,10 @@ export class DrillCluster {
     return child;
   }
 
-  private async terminate(id: number, signal: NodeJS.Signals): Promise<void> {
+  private expectExit(id: number): ChildProcess {
     const child = this.child(id);
     this.expectedExits.add(child);
-    if (!this.isRunning(id)) return;
-    child.kill(signal);
-    await once(child, 'exit');
+    return child;
   }
 
   private readonly killAll = (): void => {
@@ -256,10 +250,6 @@ export class DrillCluster {
   }
 
   private logTail(id: number): string {
-    try {
-      return this.log(id).trimEnd().split('\n').slice(-LOG_TAIL_LINES).join('\n');
-    } catch {
-      return '';
-    }
+    return readLogTail(this.logFile(id), LOG_TAIL_LINES);
   }
 }

@@ -10,8 +10,8 @@
  */
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
+import { HOST } from '@kvd/processes';
 
-const HOST = '127.0.0.1';
 /** Bytes buffered in one direction before the proxy stops reading from that side. */
 const BUFFER_BYTES_MAX = 4 * 1024 * 1024;
 /** The buffer limit for a bandwidth-limited link, which would otherwise accept data as fast as an unlimited one. */

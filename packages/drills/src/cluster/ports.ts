@@ -1,5 +1,5 @@
 /** Finds free loopback ports for the replicas of a drill. */
-import { createServer } from 'node:net';
+import { isPortFree } from '@kvd/processes';
 
 /** Below the ephemeral port range, so that no other program takes the port of a replica that is down. */
 const PORT_MIN = 20_000;
@@ -10,17 +10,8 @@ const ATTEMPTS = 100;
 export async function freePorts(count: number): Promise<number> {
   for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
     const first = PORT_MIN + Math.floor(Math.random() * (PORT_SPAN - count));
-    const free = await Promise.all(Array.from({ length: count }, (_, index) => isFree(first + index)));
+    const free = await Promise.all(Array.from({ length: count }, (_, index) => isPortFree(first + index)));
     if (free.every(Boolean)) return first;
   }
   throw new Error(`there are no ${count} consecutive free ports from ${PORT_MIN} to ${PORT_MIN + PORT_SPAN}`);
 }
-
-function isFree(port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    const server = createServer().once('error', () => resolve(false));
-    server.listen(port, HOST, () => server.close(() => resolve(true)));
-  });
-}
-
-export const HOST = '127.0.0.1';

@@ -14,11 +14,11 @@
  * --join. A witness is a member that votes but stores no keys.
  */
 import type { TlsDialler } from '@kvd/client';
+import { hasExited, listenError, readLogTail, spawnWithLog } from '@kvd/processes';
 import { type JsonFields, MEMORY_SETTINGS, messageOf } from '@kvd/protocol';
-import { type ChildProcess, spawn } from 'node:child_process';
+import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, existsSync, openSync, readFileSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
+import { existsSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { CliError, refused, unavailable, usage } from '../errors.js';
@@ -360,21 +360,15 @@ export class LocalCluster {
     const { etcd: firstEtcdPort } = this.layout;
     const etcdFlags = firstEtcdPort === 0 ? [] : ['--etcd', `${HOST}:${firstEtcdPort + id - 1}`];
     const flags = [...identityFlags, ...(this.secrets?.kvdFlags ?? []), ...etcdFlags, ...extraFlags];
-    const log = openSync(this.pathOf(id, '.log'), 'a');
-    try {
-      const child = spawn(process.execPath, [kvdBin, ...flags], {
-        detached: true,
-        // MEMORY_SETTINGS tune malloc. The user's environment overrides them.
-        env: { ...MEMORY_SETTINGS, ...process.env, [LOCAL_CLUSTER_VARIABLE]: this.dir },
-        stdio: ['ignore', log, log],
-      });
-      child.unref();
-      this.children.set(id, child);
-      if (child.pid === undefined) throw refused(`replica ${id}: cannot run ${kvdBin}`);
-      writeProcessFile(this.pathOf(id, '.pid'), child.pid);
-    } finally {
-      closeSync(log);
-    }
+    const child = spawnWithLog(process.execPath, [kvdBin, ...flags], this.pathOf(id, '.log'), {
+      detached: true,
+      // MEMORY_SETTINGS tune malloc. The user's environment overrides them.
+      env: { ...MEMORY_SETTINGS, ...process.env, [LOCAL_CLUSTER_VARIABLE]: this.dir },
+    });
+    child.unref();
+    this.children.set(id, child);
+    if (child.pid === undefined) throw refused(`replica ${id}: cannot run ${kvdBin}`);
+    writeProcessFile(this.pathOf(id, '.pid'), child.pid);
   }
 
   /** The flags by which a replica finds its peers. */
@@ -412,27 +406,15 @@ export class LocalCluster {
   private async exitError(id: number): Promise<CliError> {
     const child = this.children.get(id);
     // Node.js reports the exit code a moment after the process has ended.
-    if (child?.exitCode === null && child.signalCode === null)
+    if (child !== undefined && !hasExited(child))
       await Promise.race([once(child, 'exit'), sleep(STATUS_TIMEOUT_MS)]);
     const code = child?.exitCode ?? null;
     const exitCause =
       child?.signalCode ??
       (code === null ? 'for an unknown reason' : `exit ${code} (${EXIT_MEANINGS[code] ?? 'failed'})`);
-    const tail = this.logTail(id);
+    const tail = readLogTail(this.pathOf(id, '.log'), LOG_TAIL_LINES);
     const message = `replica ${id} exited: ${exitCause}${tail && `; the end of ${this.pathOf(id, '.log')}:\n${tail}`}`;
     return code === BAD_USAGE ? usage(message) : unavailable(message);
-  }
-
-  private logTail(id: number): string {
-    try {
-      return readFileSync(this.pathOf(id, '.log'), 'utf8')
-        .trimEnd()
-        .split('\n')
-        .slice(-LOG_TAIL_LINES)
-        .join('\n');
-    } catch {
-      return '';
-    }
   }
 
   /** The data directory of a replica, or one of the files beside it. */
@@ -451,13 +433,4 @@ function withoutBootstrapOptions(flags: readonly string[]): string[] {
       !BOOTSTRAP_OPTIONS.includes(flag.split('=', 1)[0] ?? '') &&
       !BOOTSTRAP_OPTIONS.includes(flags[index - 1] ?? ''),
   );
-}
-
-/** Returns why the port cannot be used, or null. */
-function listenError(port: number): Promise<NodeJS.ErrnoException | null> {
-  return new Promise((resolve) => {
-    const server = createServer();
-    server.once('error', resolve);
-    server.listen(port, HOST, () => server.close(() => resolve(null)));
-  });
 }

@@ -2,7 +2,7 @@
  * The `kill` part of the `peers` benchmark: the time from killing the leader (kill -9) until the next acknowledged
  * write, with each system's default timeouts and usual client. All members are running again before the next kill.
  */
-import { killAndWait } from '../../harness/sandbox.js';
+import { killAndWait } from '@kvd/processes';
 import type { Comparison } from '../comparison.js';
 import { DEFAULT_DATASET, withLoadGenerator } from '../load-generator.js';
 

@@ -1,6 +1,6 @@
 /** Kills the leader repeatedly, and measures how long it takes until the leader is at the preferred site again. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { killAndWait } from '../../harness/sandbox.js';
+import { killAndWait } from '@kvd/processes';
 import { median } from '../../harness/statistics.js';
 import { formatNumber, markdownTable } from '../../harness/table.js';
 import type { Deployment } from '../deployment.js';

@@ -1,0 +1,3 @@
+/** What the launchers of local clusters share. Each chooses its own flags, port range and condition for readiness. */
+export * from './loopback.js';
+export * from './child-process.js';
