@@ -73,6 +73,22 @@ const CAPABILITIES = {
   'expiring-keys': 7,
   /** Job groups, concurrency limits, waits, signals and child jobs. */
   workflows: 7,
+
+  // Release 0.6.0
+  /** The log decides when a key expires. */
+  'ordered-expiry': 8,
+  /** An archive keeps its recovery points through an erasure. */
+  'redacted-archives': 8,
+  /** A restore cannot write an erased value, and erasures count against quotas. */
+  'erasure-guards': 8,
+  /** An erasure of the user's keys leaves the system keyspace alone, and that of a job covers its children. */
+  'scoped-erasure': 8,
+  /** Idempotency keys are stored on disk, not in memory. */
+  'stored-idempotency-keys': 8,
+  /** Queues that are unused do not count against a limit. */
+  'reusable-names': 8,
+  /** A journal entry stores its time and author. */
+  'journal-metadata': 8,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;
