@@ -75,6 +75,8 @@ const CAPABILITIES = {
   workflows: 7,
 
   // Release 0.6.0
+  /** A replica tells its peers how far it has caught up, and when it cannot lead. */
+  'follower-status': 8,
   /** The log decides when a key expires. */
   'ordered-expiry': 8,
   /** An archive keeps its recovery points through an erasure. */

@@ -153,6 +153,7 @@ t.test('the documented type numbers of peer messages match the codec', async (t)
     { type: 'freshness-proof', id: 1, slot: 1 },
     { type: 'purge', erasureId: 1, slot: 1 },
     { type: 'purge-status', purgedThrough: 1, waitingFor: '', quarantined: [] },
+    { type: 'catch-up-progress', slot: 1, snapshotBytes: 0, isBehind: true },
   ];
   for (const message of messages) {
     t.equal(documented.get(message.type), encodePeerMessage(0, message)[1], message.type);

@@ -73,6 +73,7 @@ export type LogEvent =
   | 'peer-twins'
   | 'peer-unreachable'
   | 'plain-refused'
+  | 'purge-delayed'
   | 'purge-failed'
   | 'purged'
   | 'read'

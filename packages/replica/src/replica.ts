@@ -48,6 +48,7 @@ import { SlowLeaderMonitor } from './leadership/leader-health.js';
 import { PurgeCoordinator } from './erasure/purge-coordinator.js';
 import { ReplicaPurger } from './erasure/replica-purger.js';
 import { CatchUpServer } from './log/catch-up.js';
+import { CatchUpReporter } from './log/catch-up-reporter.js';
 import { LogDriver } from './log/log-driver.js';
 import { ClusterVersionManager } from './membership/cluster-version-manager.js';
 import { MembershipManager } from './membership/membership.js';
@@ -131,6 +132,7 @@ export class Replica implements ReplicaApi, TransportHandler {
   readonly watchAuthorizer: WatchAuthorizer;
   readonly purger: ReplicaPurger;
   readonly purgeCoordinator: PurgeCoordinator;
+  private readonly catchUpReporter: CatchUpReporter;
   private readonly maintenance: LeaderMaintenance;
   private readonly journalTrimmer: JournalTrimmer;
   private readonly queueTimers: LeaderQueueTimers;
@@ -279,6 +281,15 @@ export class Replica implements ReplicaApi, TransportHandler {
       stateManager,
     });
     const { purger } = this;
+    this.catchUpReporter = new CatchUpReporter({
+      node,
+      logDriver,
+      neighbors,
+      versions,
+      traffic,
+      toTicks,
+      receiver: stateManager.receiver,
+    });
 
     // Requests and watches
     // Random, so that a late response to a request forwarded before a restart matches no new request.
@@ -500,6 +511,7 @@ export class Replica implements ReplicaApi, TransportHandler {
     this.slowLeader.tick();
     this.serving.tick();
     this.stateManager.tick();
+    this.catchUpReporter.tick();
     this.purger.tick();
     this.purgeCoordinator.tick();
     this.requests.tick(wallMs, agreedMs, clock);

@@ -5,7 +5,7 @@
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import type { KvdOptions } from '@kvd/kvd';
 import { CLUSTER_VERSION } from '@kvd/protocol';
-import { Replica, type Transport } from '@kvd/replica';
+import { type LogEvent, type Purger, Replica, type Transport } from '@kvd/replica';
 import { DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
 import { MemoryDisk, openMemoryDirectory } from '@kvd/data-directory';
 import { type Schedule, scheduleMicrotask } from '@kvd/storage';
@@ -31,6 +31,8 @@ export interface OpenedReplica {
   readonly replica: Replica;
   readonly state: KvState;
   readonly disk: MemoryDisk;
+  /** What the replica has logged. */
+  readonly events: readonly LogEvent[];
 }
 
 export async function openReplica(
@@ -52,6 +54,7 @@ export async function openReplica(
     (task, kind) => schedule(task, kind),
   );
   schedule = (task) => wiring.completed(task);
+  const events: LogEvent[] = [];
   const replica = new Replica(
     {
       ...options,
@@ -73,13 +76,30 @@ export async function openReplica(
         setPeers: () => undefined,
         setCluster: () => undefined,
       },
-      trace: { event: () => undefined },
+      purger: memoryPurger(state as KvState, wiring),
+      trace: { event: (_level, event) => void events.push(event) },
       random: seededRandom(id),
       endOfTurn: wiring.endOfTurn,
     },
   );
   replica.start();
-  return { identity, replica, state: state as KvState, disk };
+  return { identity, replica, state: state as KvState, disk, events };
+}
+
+/** An in-memory disk keeps no deleted bytes, so a purge only has to be recorded. */
+function memoryPurger(state: KvState, wiring: Wiring): Purger {
+  return {
+    purgedThrough: 0,
+    purgedRevision: 0,
+    quarantined: [],
+    purge({ erasureId }, done) {
+      const purgedRevision = state.erasures.list(erasureId - 1, 1)[0]?.revision ?? 0;
+      wiring.completed(() => {
+        Object.assign(this, { purgedThrough: erasureId, purgedRevision });
+        done(null, undefined);
+      });
+    },
+  };
 }
 
 /** Notifies each replica that it is connected to every other one. */

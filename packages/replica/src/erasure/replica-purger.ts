@@ -11,11 +11,12 @@ import type { PurgeTarget } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { StateManager } from '../state/state-manager.js';
 import { type MessageOf, QUARANTINED_MAX } from '../wire/peer-codec.js';
+import { LaggingPeers } from './lagging-peers.js';
 
 const RETRY_MS = 5_000;
 /**
  * After sending a snapshot, the log is kept for this long, so that the receiver can fetch the slots that follow it.
- * Otherwise, with a steady stream of erasures, it would need one snapshot after the other.
+ * This covers a receiver that has not reported its progress yet, or whose cluster version has no such reports.
  */
 const SNAPSHOT_GRACE_MS = 10_000;
 
@@ -28,6 +29,7 @@ export interface ReplicaPurgerDependencies
 }
 
 export class ReplicaPurger {
+  readonly laggingPeers = new LaggingPeers();
   /** It is finished before a later target is adopted, so that new erasures cannot postpone earlier ones forever. */
   private target: PurgeTarget | null = null;
   private isRewriting = false;
@@ -37,13 +39,15 @@ export class ReplicaPurger {
   private failure: { readonly message: string; readonly retryAtTick: number } | null = null;
   /** The snapshot that was sent last: its slot, and until when the log is kept for its receiver. */
   private sentSnapshot = { slot: 0, keepUntilTick: 0 };
+  /** The last target for which `purge-delayed` was logged. */
+  private delayedTarget: PurgeTarget | null = null;
   private ticks = 0;
 
   constructor(private readonly deps: ReplicaPurgerDependencies) {}
 
   /** The slot through which the log should be truncated regardless of its retention, or 0. */
   get truncateThrough(): Slot {
-    return this.target === null || this.isKeepingLogForSnapshot(this.target) ? 0 : this.target.slot;
+    return this.target === null || this.whyLogIsKept(this.target) !== '' ? 0 : this.target.slot;
   }
 
   /**
@@ -77,12 +81,14 @@ export class ReplicaPurger {
   tick(): void {
     const { stateManager, toTicks } = this.deps;
     this.ticks += 1;
+    this.laggingPeers.tick(this.deps.options.tickMs);
     const slot = stateManager.sender.logNeededFrom;
     if (Number.isFinite(slot))
       this.sentSnapshot = { slot, keepUntilTick: this.ticks + toTicks(SNAPSHOT_GRACE_MS) };
     const { target, failure } = this;
     if (target === null || this.isRewriting || (failure !== null && this.ticks < failure.retryAtTick)) return;
     if (this.whyNotReady(target) === '') this.rewriteFiles(target);
+    else this.logDelay(target);
   }
 
   /** Why the files cannot be rewritten for this target yet, or '' if they can. */
@@ -105,15 +111,30 @@ export class ReplicaPurger {
   }
 
   private whyNotTruncated(target: PurgeTarget): string {
-    if (this.isKeepingLogForSnapshot(target))
-      return 'its log is kept for a replica to which it has sent a snapshot';
+    if (this.deps.node.chosenThrough < target.slot) return 'it is catching up';
+    const reason = this.whyLogIsKept(target);
+    if (reason !== '') return reason;
     return this.deps.stateManager.truncator.witnessBound() < target.slot
       ? 'its log is kept until every voter has caught up, because the cluster has a witness'
       : 'its log is being truncated';
   }
 
-  private isKeepingLogForSnapshot({ slot }: PurgeTarget): boolean {
-    return this.ticks < this.sentSnapshot.keepUntilTick && this.sentSnapshot.slot <= slot;
+  /** For which reader of the log the purge postpones the truncation, or '' if for none. */
+  private whyLogIsKept({ slot }: PurgeTarget): string {
+    const peer = this.laggingPeers.needing(slot);
+    if (peer !== null)
+      return `its log is kept for replica ${peer.id}, which is catching up (at slot ${peer.slot} of ${slot})`;
+    const hasSentSnapshot = this.ticks < this.sentSnapshot.keepUntilTick && this.sentSnapshot.slot <= slot;
+    return hasSentSnapshot ? 'its log is kept for a replica to which it has sent a snapshot' : '';
+  }
+
+  private logDelay(target: PurgeTarget): void {
+    const { logDriver, tracer } = this.deps;
+    if (this.delayedTarget === target || logDriver.truncatedThrough >= target.slot) return;
+    const reason = this.whyLogIsKept(target);
+    if (reason === '') return;
+    this.delayedTarget = target;
+    tracer.event('info', 'purge-delayed', { erasure: target.erasureId, reason });
   }
 
   private rewriteFiles(target: PurgeTarget): void {

@@ -83,6 +83,9 @@ export class PeerInbox {
         purger.onTarget(from.replicaId, message);
         traffic.send(from.replicaId, purger.status);
         return;
+      case 'catch-up-progress':
+        purger.laggingPeers.onProgress(from, message);
+        return;
       case 'purge-status':
         this.deps.purgeCoordinator.onStatus(from, message);
         return;

@@ -77,7 +77,7 @@ export class SnapshotReceiver {
   }
 
   /** The bytes received so far and the ticks elapsed, or null if no snapshot is being received. */
-  get progress(): Pick<IncomingSnapshot, 'from' | 'bytes' | 'ticks'> | null {
+  get progress(): Pick<IncomingSnapshot, 'from' | 'slot' | 'bytes' | 'ticks'> | null {
     return this.receiving;
   }
 

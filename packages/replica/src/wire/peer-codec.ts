@@ -391,6 +391,11 @@ const REPLICA_MESSAGES = {
       ),
     },
   ],
+  /**
+   * The sender lags behind, and needs the slots after `slot`. It has stored `snapshotBytes` of the snapshot that it is
+   * receiving, if any. Once it has caught up, it sends a last report without `isBehind`. Requires cluster version 8.
+   */
+  'catch-up-progress': [34, { slot, snapshotBytes: uint('snapshot bytes'), isBehind: bool('behind') }],
 } as const;
 
 export type PeerMessage = Message | OneOf<typeof REPLICA_MESSAGES>;

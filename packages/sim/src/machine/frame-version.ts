@@ -22,6 +22,7 @@ const VERSION_OF_MESSAGE: Partial<Record<PeerMessage['type'], number>> = {
   'manual-transfer': versionOf('sites'),
   'freshness-request': versionOf('bounded-reads'),
   'freshness-proof': versionOf('bounded-reads'),
+  'catch-up-progress': versionOf('follower-status'),
 };
 
 /** The highest version required by any message type, or any membership configuration, in the frame. 0 if none is. */

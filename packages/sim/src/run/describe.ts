@@ -25,6 +25,8 @@ function describeMessage(message: PeerMessage): string {
       return `purge erasure ${message.erasureId}, through slot ${message.slot}`;
     case 'purge-status':
       return `purged through erasure ${message.purgedThrough}`;
+    case 'catch-up-progress':
+      return `${message.isBehind ? 'catching up' : 'caught up'} at slot ${message.slot}`;
     case 'pong':
     case 'manual-transfer':
     case 'freshness-request':

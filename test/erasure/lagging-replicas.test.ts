@@ -1,0 +1,89 @@
+/** A purge waits for a replica that is catching up, but not for one that has stopped. Time advances manually. */
+import { type Command, NO_ORIGIN } from '@kvd/protocol';
+import { test } from 'tap';
+import { type ClusterRoles, commit, startWithRoles } from '../replication/support/cluster-roles.js';
+
+const VALUE_BYTES = 200_000;
+const LINK_BYTES_PER_S = 100_000;
+
+function write({ cluster, leader }: ClusterRoles, count: number): void {
+  for (let i = 0; i < count; i += 1) {
+    const value = Buffer.alloc(VALUE_BYTES, i);
+    commit(cluster, leader, { type: 'put', origin: NO_ORIGIN, key: Buffer.from(`photo/${i}`), value });
+  }
+}
+
+function erase({ cluster, leader }: ClusterRoles): void {
+  const command: Command = {
+    type: 'erase',
+    origin: NO_ORIGIN,
+    target: { type: 'key', key: Buffer.from('a') },
+  };
+  commit(cluster, leader, command);
+}
+
+function purgedThrough({ cluster, leader, follower }: ClusterRoles): number {
+  return Math.min(...[leader, follower].map((id) => cluster.at(id).replica.purger.status.purgedThrough));
+}
+
+/** The third replica returns over slow links, and needs about 40 seconds for what it has missed. */
+async function startLagging(needs: 'log' | 'snapshot'): Promise<ClusterRoles> {
+  const roles = await startWithRoles();
+  const { cluster, third } = roles;
+  cluster.isolate(third);
+  write(roles, 20);
+  if (needs === 'snapshot') {
+    erase(roles);
+    cluster.until(() => purgedThrough(roles) === 1);
+  }
+  for (const id of cluster.others(third)) {
+    cluster.slowDown(id, third, LINK_BYTES_PER_S);
+    cluster.reconnect(id, third);
+  }
+  cluster.advance(2_000);
+  return roles;
+}
+
+for (const needs of ['log', 'snapshot'] as const)
+  test(`regular erasures cost a replica that is fetching the ${needs} no further snapshot`, async (t) => {
+    const roles = await startLagging(needs);
+    const { cluster, leader, follower, third } = roles;
+    write(roles, 15);
+    const reasons = new Set<string>();
+    for (let i = 0; i < 12; i += 1) {
+      erase(roles);
+      cluster.advance(10_000);
+      for (const { id, waitingFor } of cluster.at(leader).replica.purgeCoordinator.progress)
+        reasons.add(`${id}: ${waitingFor}`);
+    }
+    cluster.until(() => {
+      const { completedThrough, lastId } = cluster.at(leader).state.erasures;
+      return completedThrough === lastId;
+    });
+    const snapshots = cluster.at(third).events.filter((event) => event === 'snapshot-wanted');
+    t.equal(snapshots.length, needs === 'snapshot' ? 1 : 0);
+    for (const id of [leader, follower]) {
+      t.match([...reasons].join('\n'), `${id}: its log is kept for replica ${third}, which is catching up`);
+      t.ok(cluster.at(id).events.includes('purge-delayed'));
+    }
+  });
+
+for (const [fault, withinMs] of [
+  ['is partitioned', 15_000],
+  ['has a disk that hangs', 65_000],
+] as const)
+  test(`a purge stops waiting for a replica that ${fault}`, async (t) => {
+    const roles = await startLagging('snapshot');
+    const { cluster, leader, follower, third } = roles;
+    // The sender also keeps its log until the transfer has timed out.
+    const bystander = cluster.at(
+      cluster.at(third).replica.status().copying?.from === leader ? follower : leader,
+    );
+    erase(roles);
+    cluster.until(() => bystander.events.includes('purge-delayed'));
+    if (fault === 'is partitioned') cluster.isolate(third);
+    else cluster.at(third).hangs = true;
+    cluster.advance(withinMs);
+    t.equal(bystander.replica.purger.status.purgedThrough, 2);
+    cluster.until(() => purgedThrough(roles) === 2);
+  });
