@@ -66,7 +66,7 @@ test('the log is not quarantined when the disk rejects writes', { skip }, async 
   const first = await openDirectory(path, REQUEST);
   await first.close();
   const script = `
-    import { openDirectory } from '${PACKAGES}directory/dist/index.js';
+    import { openDirectory } from '${PACKAGES}data-directory/dist/index.js';
     await openDirectory(${JSON.stringify(path)}, ${JSON.stringify(REQUEST)}).then(
       () => console.log('opened'),
       (error) => console.log(error.name, error.kind, error.message.replace(/ .*:/, '')));`;

@@ -86,7 +86,7 @@ function fileOf(folder: string, pattern: RegExp): string {
  */
 function openThere(path: string, bad: BadSectors, onWait = ''): Record<string, unknown> {
   const script = `
-    import { openDirectory } from '${PACKAGES}directory/dist/index.js';
+    import { openDirectory } from '${PACKAGES}data-directory/dist/index.js';
     import { rmSync, writeFileSync } from 'node:fs';
     const waits = [];
     const onWait = (reason) => {
