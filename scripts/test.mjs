@@ -26,7 +26,6 @@ const { values: flags, positionals: names } = parseArgs({
   options: Object.fromEntries(FLAGS.map((name) => [name, { type: 'boolean' }])),
   allowPositionals: true,
 });
-if (flags.all) process.env.KVD_TEST_FULL = '1';
 
 /** The duration of each file that has passed on this Node.js. */
 const durationsMs = new Map();
@@ -113,7 +112,9 @@ async function runByTier(files, node) {
 
 /** Runs the files, `jobs` at a time. */
 async function runConcurrently(files, jobs, { priority = getPriority(), node } = {}) {
-  const options = { priority, node, failOnSkip: flags['fail-on-skip'] };
+  // More seeds on the second Node.js would show nothing new.
+  const isFullSize = flags.all && node === undefined;
+  const options = { priority, node, isFullSize, failOnSkip: flags['fail-on-skip'] };
   const waiting = [...files];
   const work = async () => {
     while (waiting.length > 0 && !interrupted) {

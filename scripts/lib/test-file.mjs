@@ -41,9 +41,14 @@ function prioritize(pid, priority) {
  *
  * @param bundle the compiled file (bundle-tests.mjs)
  * @param options.node the Node.js that runs the file and the programs that it starts
+ * @param options.isFullSize whether randomized tests use their larger size (test/support/scale.ts)
  * @param options.failOnSkip whether a skip that allowed-skips.mjs does not list is a failure
  */
-export async function runTestFile(file, bundle, { priority, node = process.execPath, failOnSkip }) {
+export async function runTestFile(
+  file,
+  bundle,
+  { priority, node = process.execPath, isFullSize, failOnSkip },
+) {
   const counts = { passed: 0, failed: 0, skipped: 0 };
   const notes = [];
   const failures = [];
@@ -66,7 +71,7 @@ export async function runTestFile(file, bundle, { priority, node = process.execP
   parser.on('extra', (text) => failures.push(indent(text.trimEnd(), 6)));
 
   const startedAt = performance.now();
-  const { exitCode, interrupted } = await runInScratch(node, file, bundle, (child) => {
+  const { exitCode, interrupted } = await runInScratch(file, bundle, { node, isFullSize }, (child) => {
     prioritize(child.pid, priority);
     child.stdout.pipe(parser);
     child.stderr.on('data', (text) => notes.push(text));
@@ -103,7 +108,7 @@ export async function runTestFile(file, bundle, { priority, node = process.execP
 }
 
 /** Runs the file with a temporary folder of its own, which goes in any case. */
-async function runInScratch(node, file, bundle, onSpawn) {
+async function runInScratch(file, bundle, { node, isFullSize }, onSpawn) {
   const scratch = new Scratch(file);
   let killer;
   try {
@@ -113,6 +118,7 @@ async function runInScratch(node, file, bundle, onSpawn) {
         // Loading extra CA certificates doubles the startup time of Node.js. Only long files reach a registry.
         ...(isLong(file) ? {} : { NODE_EXTRA_CA_CERTS: undefined }),
         PATH: `${path.dirname(node)}${path.delimiter}${process.env.PATH}`,
+        KVD_TEST_FULL: isFullSize ? '1' : undefined,
         TAP: '1',
         // tap would remove a test's folder before the teardown that stops the replica which writes there.
         TAP_SAVE_FIXTURE: '1',
