@@ -44,6 +44,10 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
       'keys with a TTL beside keys without: put rate, memory, start time, and the cost of expiring them',
     load: () => import('./suites/expiry.js'),
   },
+  idempotency: {
+    summary: 'memory and start time of a replica, by the number of idempotency keys',
+    load: () => import('./suites/idempotency.js'),
+  },
   erasure: {
     summary: 'what erasures cost other clients in latency, and the replicas in disk writes',
     load: () => import('./suites/erasure.js'),

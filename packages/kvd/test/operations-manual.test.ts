@@ -130,7 +130,7 @@ test('LIMITS matches the limits in the code', async (t) => {
     'keys attached to one lease': [count(protocol.LEASE_KEYS_MAX)],
     'sessions (one for each client that writes)': [count(protocol.SESSIONS_MAX)],
     'idempotency keys (the HTTP header `Idempotency-Key`)': [
-      count(protocol.IDEMPOTENCY_KEYS_MAX),
+      `${protocol.STORED_RESULTS_BYTES_MAX / 1024 ** 3} GiB`,
       `${protocol.IDEMPOTENCY_KEY_BYTES_MAX} bytes`,
     ],
     'principal (the author of a change)': [`${protocol.PRINCIPAL_BYTES_MAX} bytes`],

@@ -87,6 +87,10 @@ const CAPABILITIES = {
   'scoped-erasure': 8,
   /** Idempotency keys are stored on disk, not in memory. */
   'stored-idempotency-keys': 8,
+  /** Idle sessions are paged out to disk when memory is short. */
+  'paged-sessions': 8,
+  /** At the limit on tokens, a new token replaces an expired one. */
+  'token-eviction': 8,
   /** Queues that are unused do not count against a limit. */
   'reusable-names': 8,
   /** A journal entry stores its time and author. */

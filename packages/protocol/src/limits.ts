@@ -41,7 +41,7 @@ export const MEMBERS_JSON_BYTES_MAX = 128 * 1024;
 export const ADDRESS_BYTES_MAX = 256;
 export const IDEMPOTENCY_KEY_BYTES_MAX = 256;
 export const MESSAGE_TEXT_BYTES_MAX = 1024;
-/** Sessions that a cluster keeps at once. Opening one more is refused with KVD_OVERLOADED. */
+/** Sessions that a cluster keeps in memory. Beyond it, the least recently used ones are paged out to disk. */
 export const SESSIONS_MAX = 20_000;
 /** In-flight commands of one session. */
 export const SESSION_IN_FLIGHT_MAX = 16_384;
@@ -49,7 +49,9 @@ export const SESSION_IN_FLIGHT_MAX = 16_384;
 export const SESSION_TTL_MS = 600_000;
 /** How long the result under an Idempotency-Key is kept, on the cluster's clock. */
 export const IDEMPOTENCY_TTL_MS = 3_600_000;
-/** Idempotency-Keys that a cluster keeps at once. One more is refused with KVD_OVERLOADED. */
+/** The disk space for one token's Idempotency-Keys and idle sessions. Beyond it, a new key gets KVD_OVERLOADED. */
+export const STORED_RESULTS_BYTES_MAX = 4 * 1024 ** 3;
+/** Idempotency-Keys that a cluster without capability `stored-idempotency-keys` keeps at once. */
 export const IDEMPOTENCY_KEYS_MAX = 100_000;
 export const TIMEOUT_MS_MAX = 3_600_000;
 /** Limit for the name that a client gives when it connects. */

@@ -218,6 +218,8 @@ export interface StateMachine {
   /** Describes the authentication state to the holder of `token`. */
   authReport(token: TokenId, wallMs: number, list: boolean): AuthReport;
   readonly hasLeases: boolean;
+  /** True if more stored results have expired than the last slot could delete. Any slot deletes some more. */
+  readonly hasExpiredResults: boolean;
   /** At most `max` leases that have expired by `nowMs`, selected fairly among their owners. */
   dueLeases(nowMs: ClusterMs, max: number): readonly LeaseId[];
 

@@ -104,6 +104,7 @@ test('the cluster time is proposed only while there are leases and no writes, an
   const state = {
     dueLeases: () => [],
     hasLeases: true,
+    hasExpiredResults: false,
     authState,
     clusterMs: 0,
     retention: KEEP_ALL,
@@ -130,6 +131,11 @@ test('the cluster time is proposed only while there are leases and no writes, an
   state.hasLeases = false;
   run(5_000);
   t.equal(told.length, 3, 'the time is not needed');
+  state.hasExpiredResults = true;
+  run(200);
+  t.equal(told.splice(3).length, 2, 'expired results are deleted without writes');
+  state.hasExpiredResults = false;
+  state.clusterMs = 3_000;
   Object.defineProperty(authState, 'nextExpiryMs', {
     get: () => (state.clusterMs < 100_000 ? 100_000 : null),
   });

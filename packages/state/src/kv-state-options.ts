@@ -33,6 +33,8 @@ export interface KvStateOptions {
    * The highest supported cluster version. Default: CLUSTER_VERSION. The simulator uses it to emulate older releases.
    */
   readonly supportedVersion?: number;
+  /** Only for tests, because all replicas must agree on it. Default: STORED_RESULTS_BYTES_MAX. */
+  readonly storedResultsBytesMax?: number;
   /**
    * Only for `kvctl recover`, never for a replica. A recovery may skip commands of the log. It replaces each with a
    * placeholder, an outcome query, which stores an error for clients that retry the command. This function returns true

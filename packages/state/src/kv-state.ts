@@ -130,7 +130,7 @@ export class KvState extends StateQueries implements StateMachine {
   }
 
   get dirtyBytes(): number {
-    return this.model.keySpace.writeBack.activeBytes;
+    return this.model.keySpace.writeBack.activeBytes + this.model.tables.results.dirtyBytes;
   }
 
   prepare(value: Value, done: Done<void>): boolean {
@@ -384,6 +384,7 @@ export class KvState extends StateQueries implements StateMachine {
     yield* wait((done) => this.writePages(inPages(ops), headAfter, done));
     this.model.keySpace.writeBack.releaseFrozen();
     this.model.keySpace.history.releaseFrozen();
+    this.model.tables.results.releaseFrozen();
     this.durableThrough = frozen.head.appliedThrough;
     this.frozen = null;
   }

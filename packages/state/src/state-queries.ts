@@ -312,6 +312,10 @@ export abstract class StateQueries {
     return authReport(this.model, token, wallMs, list);
   }
 
+  get hasExpiredResults(): boolean {
+    return this.model.results.hasBacklog;
+  }
+
   get hasLeases(): boolean {
     return this.model.leases.size > 0;
   }

@@ -60,6 +60,7 @@ export class WitnessState implements StateMachine {
     takeAuditEvents: () => [],
   };
   readonly erasures: ErasureState = { lastId: 0, completedThrough: 0, scrubbedThrough: 0, list: () => [] };
+  readonly hasExpiredResults = false;
   readonly hasLeases = false;
   readonly hasExpiringKeys = false;
   readonly dirtyBytes = 0;

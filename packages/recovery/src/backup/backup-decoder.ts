@@ -81,14 +81,14 @@ export class BackupDecoder {
     const { header } = this;
     if (!this.blocks.hasMagic) throw BACKUP_FILE.wrongFormatError();
     if (header === null || !this.hasTrailer) throw damagedBackup('it is truncated');
-    const { sessions, idempotency, leases } = this.state;
+    const { sessions, results, legacyIdempotency, leases } = this.state;
     return {
       header,
       records: this.records,
       bytes: this.bytes,
       sessions: sessions.size,
       leases: leases.size,
-      idempotencyKeys: idempotency.size,
+      idempotencyKeys: results.idempotencyKeys + legacyIdempotency.size,
       erasures: this.erasures,
     };
   }

@@ -34,7 +34,7 @@ import {
   generationOf,
   generationRanges,
   ErasureTable,
-  IdempotencyTable,
+  MemoryIdempotencyTable,
   JournalTable,
   KIND_ERASURE,
   KIND_EXPIRY_SUMMARY,
@@ -47,6 +47,7 @@ import {
   leaseOf,
   LeaseTable,
   modRevisionOf,
+  salvageResults,
   sequenceNumberIn,
   PREFIX_BYTES,
   currentRecordsRanges,
@@ -158,11 +159,12 @@ class StateSalvager {
   /** Adds every record that can be kept to the new state, and returns the head for that state. */
   async fill(builder: StateBuilder): Promise<StateHead> {
     const { damagedHead, generation, leases } = this;
-    const latestIdempotencyMs = await this.keepIdempotency(builder);
+    const latestIdempotencyMs = await this.keepLegacyIdempotency(builder);
     await this.keepPermissions(builder);
     await this.keepErasures(builder);
+    const latestResultMs = await this.keepResults(builder);
     // Cluster time is the replicated clock by which leases expire. Without the head, use the latest known reading.
-    const clusterMs = damagedHead?.clusterMs ?? latestIdempotencyMs;
+    const clusterMs = Math.max(damagedHead?.clusterMs ?? latestIdempotencyMs, latestResultMs);
     for await (const pair of this.recordsOfKind(KIND_JOURNAL)) this.journals.load(...stripPrefix(pair));
     for await (const pair of this.recordsOfKind(KIND_LEASE)) regrantLease(leases, pair, clusterMs);
     for await (const pair of this.recordsOfKind(KIND_EXPIRY_SUMMARY)) this.expiry.load(...stripPrefix(pair));
@@ -207,8 +209,24 @@ class StateSalvager {
   }
 
   /** Keeps the idempotency keys. Returns the time at which the newest one was stored. */
-  private async keepIdempotency(builder: StateBuilder): Promise<ClusterMs> {
-    const table = new IdempotencyTable();
+  private async keepResults(builder: StateBuilder): Promise<ClusterMs> {
+    const { extracted, generation, erasures } = this;
+    const { clusterMs, revision } = await salvageResults(
+      {
+        generation,
+        erasures,
+        scan: (range) => scanRange(extracted, range),
+        get: (key) => extracted.get(key),
+      },
+      (key, record) => builder.add(key, record),
+    );
+    this.revision = Math.max(this.revision, revision);
+    return clusterMs;
+  }
+
+  /** Like `keepResults()`, for the keys from before capability `stored-idempotency-keys`. */
+  private async keepLegacyIdempotency(builder: StateBuilder): Promise<ClusterMs> {
+    const table = new MemoryIdempotencyTable();
     for await (const pair of this.recordsOfKind(KIND_IDEMPOTENCY)) {
       if (table.isFull) break;
       table.load(...stripPrefix(pair));

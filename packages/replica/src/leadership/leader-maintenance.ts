@@ -71,7 +71,7 @@ export class LeaderMaintenance {
     });
   }
 
-  /** Proposes an otherwise empty batch, only for its timestamp. */
+  /** Proposes an otherwise empty batch, for its timestamp or so that expired results are deleted. */
   private advanceTime(nowMs: ClusterMs): void {
     if (this.advancingTime || !this.shouldAdvanceTime(nowMs)) return;
     this.advancingTime = true;
@@ -81,6 +81,7 @@ export class LeaderMaintenance {
   }
 
   private shouldAdvanceTime(nowMs: ClusterMs): boolean {
+    if (this.state.hasExpiredResults) return true;
     const { clusterMs, hasLeases, authState } = this.state;
     const sinceMs = nowMs - clusterMs;
     if (hasLeases && sinceMs >= ADVANCE_TIME_EVERY_MS) return true;

@@ -7,7 +7,7 @@
  * `run()` or `mutate()`.
  */
 import type { CommandResult } from '@kvd/protocol';
-import { applyAuthCommand, revokeToken } from '../auth/apply-auth.js';
+import { applyAuthCommand, createToken, revokeToken } from '../auth/apply-auth.js';
 import { ErasureCommands } from '../erasure/apply-erasure.js';
 import { expireKeys } from '../expiry/apply-expiry.js';
 import { compact, setRetention } from '../history/apply-history.js';
@@ -35,7 +35,7 @@ export class CommandDispatcher {
     readonly model: StateModel,
     options: KvStateOptions,
   ) {
-    this.exactlyOnce = new ExactlyOnce(model.tables, {
+    this.exactlyOnce = new ExactlyOnce(model, {
       nowMs: () => model.clusterMs,
       run: (decoded, context) => this.run(decoded, context),
       mutate: (command, context, session) => this.mutate(command, context, session),
@@ -76,9 +76,9 @@ export class CommandDispatcher {
       case 'open-session':
         return this.exactlyOnce.openSession(context, command.principal ?? '');
       case 'keep-alive':
-        return this.exactlyOnce.keepAlive(command.session);
+        return this.exactlyOnce.keepAlive(command.session, context);
       case 'close-session':
-        return this.exactlyOnce.closeSession(command.session);
+        return this.exactlyOnce.closeSession(command.session, context);
       case 'lease-keep-alive':
         return this.leases.keepAlive(command.lease);
       case 'expire-leases':
@@ -142,6 +142,7 @@ export class CommandDispatcher {
       case 'keep-journal':
         return setJournalRetention(model, command, context);
       case 'token-create':
+        return createToken(model, command, context);
       case 'token-rotate':
       case 'token-update':
       case 'token-limit':

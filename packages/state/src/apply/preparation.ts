@@ -20,6 +20,7 @@ import { asApplyError } from './apply-errors.js';
 import {
   decodeSlotCommand,
   type DecodedBatch,
+  type DecodedCommand,
   decodeSlot,
   rangeGroupsOf,
   requiredVersionAt,
@@ -134,7 +135,7 @@ export class SlotPreparer {
     // The name under which the command's auth token owns sessions and idempotency keys.
     const owner = model.auth.ownerOf(splitToken(command).token);
     // The result of a retry does not depend on any keys, so nothing has to be read.
-    if (dispatcher.exactlyOnce.hasFixedResult(decoded, owner)) return model.store.defer(() => done(null));
+    if (mayHaveFixedResult(dispatcher, decoded, owner)) return model.store.defer(() => done(null));
     // `disk` holds the on-disk contents of each range. It is null if the state was replaced during the read.
     this.prefetcher.read(model, rangeGroupsOf(plainCommandOf(decoded)), (error, disk) => {
       try {
@@ -166,6 +167,19 @@ function supportedRangeGroupsOf(batch: DecodedBatch, clusterVersion: number) {
     .filter((_, index) => requiredVersionAt(batch, index) <= clusterVersion)
     .map(plainCommandOf)
     .flatMap(rangeGroupsOf);
+}
+
+function mayHaveFixedResult(
+  { exactlyOnce }: CommandDispatcher,
+  decoded: DecodedCommand,
+  owner: string,
+): boolean {
+  try {
+    return exactlyOnce.hasFixedResult(decoded, owner);
+  } catch {
+    // A record cannot be read. Apply will also encounter it and report it.
+    return true;
+  }
 }
 
 /** Attributes an error to the slot as a whole (`index: null`), not to one of its commands. */

@@ -65,6 +65,9 @@ export class SlotApplier {
     // Older tokens expire by the wall clock. From this cluster version on, all expire by cluster time.
     if (supports(model.slotClusterVersion, 'token-identity') && batch.wallMs > 0)
       model.auth.convertExpiryToClusterTime(batch.wallMs);
+    model.results.deleteExpired(batch.commands.length);
+    if (supports(model.slotClusterVersion, 'paged-sessions'))
+      model.sessionPager.makeRoom(batch.commands.length);
 
     const results = this.runCommands(slot, batch, ranges, lastRevision);
 
@@ -142,7 +145,7 @@ export class SlotApplier {
     model.clusterMs = clusterMs;
     model.auth.clusterMs = clusterMs;
     model.sessions.expire(clusterMs);
-    model.idempotency.expire(clusterMs);
+    model.idempotency.legacy.expire(clusterMs);
   }
 
   /**

@@ -31,7 +31,9 @@ import type { LeaseTable } from '../lease/lease-table.js';
 import type { LoadedState, Tables } from '../persistence/state-loader.js';
 import { type Retention, type StateHead, stateKey } from '../persistence/state-records.js';
 import type { QueueTable } from '../queue/queue-table.js';
-import type { IdempotencyTable } from '../session/idempotency-table.js';
+import { ResultStore } from '../result-store/result-store.js';
+import { IdempotencyTable } from '../session/idempotency-table.js';
+import { SessionPager } from '../session/session-pager.js';
 import type { SessionTable } from '../session/session-table.js';
 import { clusterVersionAt } from './configurations.js';
 
@@ -43,6 +45,8 @@ export class StateModel {
   readonly spans: VersionSpans;
   readonly compactedRevision = new CompactedRevision();
   readonly sessions: SessionTable;
+  readonly sessionPager: SessionPager = new SessionPager(this);
+  readonly results: ResultStore;
   readonly idempotency: IdempotencyTable;
   readonly leases: LeaseTable;
   readonly auth: AuthTable;
@@ -78,11 +82,12 @@ export class StateModel {
     { head, tables, queues }: LoadedState,
     options: KvStateOptions,
   ) {
-    const { sessions, idempotency, leases, auth, journals } = tables;
+    const { sessions, leases, auth, journals } = tables;
     this.tables = tables;
     this.generation = head.generation;
     this.sessions = sessions;
-    this.idempotency = idempotency;
+    this.results = new ResultStore(tables.results, this, options.storedResultsBytesMax);
+    this.idempotency = new IdempotencyTable(this.results, tables.legacyIdempotency);
     this.leases = leases;
     this.auth = auth;
     this.journals = journals;

@@ -17,6 +17,19 @@ export function applyAuthCommand(
   });
 }
 
+/** Creates a token. At the limit on tokens, it takes the place of the one that expired first. */
+export function createToken(
+  model: StateModel,
+  command: CommandOf<'token-create'>,
+  context: CommandContext,
+): CommandResult {
+  const name = model.auth.tokenToEvict(context.quotaOwner.clusterVersion);
+  const result = applyAuthCommand(model, command, context);
+  if (result.type !== 'error' && name !== null)
+    revokeToken(model, { type: 'token-revoke', origin: command.origin, name }, context);
+  return result;
+}
+
 /** Revokes a token and closes its sessions. */
 export function revokeToken(
   model: StateModel,

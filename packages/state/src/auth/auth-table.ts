@@ -51,7 +51,7 @@ import {
   supports,
   versionOf,
 } from '@kvd/protocol';
-import { decodeRecord, recordHash, verifyChecksum } from '@kvd/storage';
+import { compareText, decodeRecord, recordHash, verifyChecksum } from '@kvd/storage';
 import { KIND_AUTH } from '../persistence/state-records.js';
 import { QuotaAccounts } from './quota-accounts.js';
 import { DONE, errorResult } from '../apply/batches.js';
@@ -323,12 +323,15 @@ export class AuthTable extends Table {
   private change(command: AuthCommand, context: AuthCommandContext): CommandResult {
     switch (command.type) {
       case 'token-create':
-        return this.create({
-          ...this.newToken(command.name, command.token, command.rights, context),
-          more: copyExtendedPermissions(command.more),
-          password: command.password ?? null,
-          quota: updatedQuota(NO_QUOTA, command.quota),
-        });
+        return this.create(
+          {
+            ...this.newToken(command.name, command.token, command.rights, context),
+            more: copyExtendedPermissions(command.more),
+            password: command.password ?? null,
+            quota: updatedQuota(NO_QUOTA, command.quota),
+          },
+          context.clusterVersion,
+        );
       case 'token-rotate':
         return this.rotate(command.name, command.token, context.wallMs);
       case 'token-update':
@@ -427,13 +430,23 @@ export class AuthTable extends Table {
     };
   }
 
-  private create(token: StoredToken): CommandResult {
+  /** If the table is full, the name of the token that expired first. Creating a token revokes it (apply-auth.ts). */
+  tokenToEvict(clusterVersion: number): string | null {
+    if (this.byName.size < TOKENS_MAX || !supports(clusterVersion, 'token-eviction')) return null;
+    const [oldest] = [...this.byName.values()]
+      .filter(({ token }) => token.endsAtMs > 0 && token.endsAtMs <= this.clusterMs)
+      .sort(({ token: a }, { token: b }) => a.endsAtMs - b.endsAtMs || compareText(a.name, b.name));
+    // A token that expires never counts as the last admin, so it can always be revoked.
+    return oldest?.token.name ?? null;
+  }
+
+  private create(token: StoredToken, clusterVersion: number): CommandResult {
     if (this.byName.has(token.name))
       return errorResult(
         'KVD_CONDITION_FALSE',
         `there is a token ${token.name}; rotate it, or revoke it first`,
       );
-    if (this.byName.size >= TOKENS_MAX)
+    if (this.byName.size >= TOKENS_MAX && this.tokenToEvict(clusterVersion) === null)
       return errorResult('KVD_OVERLOADED', `there are ${TOKENS_MAX} tokens`);
     const unknownRole = this.missingRole(token.more);
     if (unknownRole !== undefined) return roleNotFound(unknownRole);

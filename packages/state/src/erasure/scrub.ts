@@ -8,7 +8,8 @@
  *   so none can appear after the scrub.
  * Persists: `scrubbedRevision` in the head. After a restart, an unfinished erasure is scrubbed again from its first key.
  *
- * Revision records are kept. They hold keys and revisions, but no values.
+ * Revision records are kept. They hold keys and revisions, but no values. In the result store, the payloads that contain
+ * an erased value are emptied.
  */
 import { type Erasure, rangesOfErasure, type Revision } from '@kvd/protocol';
 import {
@@ -31,7 +32,8 @@ import {
   unwrapHistoryRecord,
 } from '../history/history-records.js';
 import { keyStringRangeOf } from '../kv/key-range.js';
-import type { StateHead } from '../persistence/state-records.js';
+import { KIND_RESULT_STORE, PREFIX_BYTES, type StateHead } from '../persistence/state-records.js';
+import { erasureIndexRanges, scrubPayload } from '../result-store/erased-payloads.js';
 
 /** The most erasures that one page works on, and the most versions that it reads. */
 const PAGE_ERASURES_MAX = 64;
@@ -67,26 +69,31 @@ export function* scrubPage(
   let { scrubbedRevision } = head;
   let from = resumeKey;
   for (const erasure of unscrubbedErasures(model, head, PAGE_ERASURES_MAX)) {
-    const reader = model.store.range(...startingAt(versionRangesOf(model, head, erasure), from));
+    const reader = model.store.range(...startingAt(rangesToScrub(model, head, erasure), from));
     from = yield* withReaders([reader], page.removeVersions(reader, erasure.revision));
     if (from !== null) break;
     scrubbedRevision = erasure.revision;
   }
   const { ops, valueDeletions, records, hash } = page.removals;
   const retainedHistory = { ...head.retainedHistory, records, hash };
-  return { ops: [...ops, ...valueDeletions], retainedHistory, scrubbedRevision, resumeKey: from };
+  return {
+    ops: [...ops, ...page.scrubbedPayloads, ...valueDeletions],
+    retainedHistory,
+    scrubbedRevision,
+    resumeKey: from,
+  };
 }
 
-/** The disk ranges that can hold the erasure's versions, in ascending order. All were superseded by its revision. */
-function versionRangesOf(
-  { spans }: StateModel,
+/** The disk ranges of the erasure's versions, which its revision superseded, and of its stored results, in order. */
+function rangesToScrub(
+  { spans, tables }: StateModel,
   { generation, retainedHistory }: StateHead,
   { target, revision }: Erasure,
 ): KeyRange[] {
-  return rangesOfErasure(target)
-    .flatMap((range) =>
-      spans.rangesOf(generation, keyStringRangeOf(range), retainedHistory.compactedThrough, revision),
-    )
+  const ranges = rangesOfErasure(target).map(keyStringRangeOf);
+  return ranges
+    .flatMap((range) => spans.rangesOf(generation, range, retainedHistory.compactedThrough, revision))
+    .concat(tables.results.wasEverUsed ? erasureIndexRanges(generation, ranges) : [])
     .sort((a, b) => a.gte.compare(b.gte));
 }
 
@@ -99,6 +106,7 @@ function startingAt(ranges: readonly KeyRange[], from: Buffer | null): readonly 
 
 class ScrubPageBuilder {
   readonly removals: HistoryRemovals;
+  readonly scrubbedPayloads: StoreOp[] = [];
   private versionsLeft = PAGE_VERSIONS_MAX;
   /** The disk keys of the removed versions. Several erasures of a page may cover the same one. */
   private readonly removed = new Set<string>();
@@ -120,6 +128,11 @@ class ScrubPageBuilder {
   }
 
   private removeIfErased(pair: Pair, erasedAt: Revision): void {
+    if (pair[0][PREFIX_BYTES] === KIND_RESULT_STORE) {
+      const op = scrubPayload(pair, erasedAt);
+      if (op !== null) this.scrubbedPayloads.push(op);
+      return;
+    }
     const [unprefixedKey, body] = unwrapHistoryRecord(pair);
     const name = keyText(unprefixedKey);
     if (revisionOfVersion(unprefixedKey) >= erasedAt || this.removed.has(name)) return;

@@ -118,11 +118,11 @@ export function spanEnd(span: Span): Buffer {
 
 /** Where the versions of `key` and later keys begin in a span. */
 export function versionsFrom(span: Span, key: string): Buffer {
-  return Buffer.concat([spanKey(span), keyBytes(escape(key))]);
+  return Buffer.concat([spanKey(span), keyBytes(escapeKey(key))]);
 }
 
 export function versionKey(span: Span, key: string, revision: number): Buffer {
-  const escaped = escape(key);
+  const escaped = escapeKey(key);
   const start = span === null ? 1 : 1 + SPAN_BYTES;
   const end = start + escaped.length;
   const unprefixedKey = Buffer.allocUnsafe(end + 2 + U53_BYTES);
@@ -149,7 +149,8 @@ export function keyOfVersion(unprefixedKey: Buffer): string {
   return escaped.includes('\0') ? escaped.replaceAll('\0\xff', '\0') : escaped;
 }
 
-function escape(key: string): string {
+/** Escapes zero bytes and keeps the order of keys, so that a terminator can follow. */
+export function escapeKey(key: string): string {
   return key.includes('\0') ? key.replaceAll('\0', '\0\xff') : key;
 }
 

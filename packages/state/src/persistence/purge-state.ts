@@ -12,6 +12,7 @@ import {
 } from '@kvd/storage';
 import { diskRangesOfErasures } from '../erasure/disk-ranges.js';
 import type { KvState } from '../kv-state.js';
+import { payloadsRange } from '../result-store/result-records.js';
 import {
   ALL_VALUES,
   GENERATION_MAX,
@@ -37,6 +38,7 @@ export async function purgeState(state: KvState, erasures: readonly Erasure[]): 
   const { records, versions } = diskRangesOfErasures(model.spans, state.diskHead, erasures);
   const storedResults = [
     kindRange(generation, KIND_IDEMPOTENCY, KIND_IDEMPOTENCY),
+    payloadsRange(generation),
     kindRange(generation, KIND_SESSION, KIND_RESULT),
   ];
   const otherGenerations = [

@@ -31,7 +31,9 @@ import {
 } from '@kvd/storage';
 import { ExpiryTable } from '../expiry/expiry-table.js';
 import { ExpiryIndexVerifier } from '../expiry/index-verifier.js';
-import { IdempotencyTable } from '../session/idempotency-table.js';
+import { resultRecordHash } from '../result-store/result-records.js';
+import { ResultTable } from '../result-store/result-table.js';
+import { MemoryIdempotencyTable } from '../session/legacy/memory-idempotency-table.js';
 import { JournalTable } from '../journal/journal-table.js';
 import { LeaseTable } from '../lease/lease-table.js';
 import { AuthTable } from '../auth/auth-table.js';
@@ -58,6 +60,8 @@ import {
   KIND_LEASE_ATTACHMENT,
   KIND_OLD_VERSION,
   KIND_RESULT,
+  KIND_RESULT_STORE,
+  KIND_RESULT_SUMMARY,
   KIND_RESULTS,
   KIND_REVISION,
   KIND_AUTH,
@@ -111,7 +115,8 @@ export function freshState(): LoadedState {
 
 /** Everything in the state except the keys. */
 export class Tables {
-  readonly idempotency = new IdempotencyTable();
+  readonly results = new ResultTable();
+  readonly legacyIdempotency = new MemoryIdempotencyTable();
   readonly sessions = new SessionTable();
   readonly leases = new LeaseTable();
   readonly auth = new AuthTable();
@@ -120,7 +125,8 @@ export class Tables {
   readonly expiry = new ExpiryTable();
   readonly all = [
     this.expiry,
-    this.idempotency,
+    this.results,
+    this.legacyIdempotency,
     this.sessions,
     this.leases,
     this.auth,
@@ -145,6 +151,7 @@ export class StateRecords extends Tables {
   /** Only a state on disk has the index, so `check()` leaves it to the caller. */
   readonly expiryIndex = new ExpiryIndexVerifier();
   private readonly kvHash = new Hash64();
+  private readonly resultsHash = new Hash64();
   private historyRecords = 0;
   private readonly historyHash = new Hash64();
   private readonly values = new ValueBalance();
@@ -165,8 +172,14 @@ export class StateRecords extends Tables {
         return this.sessions.loadResults(unprefixedKey, record);
       case KIND_RESULT:
         return this.sessions.loadResult(unprefixedKey, record);
+      case KIND_RESULT_SUMMARY:
+        return this.results.load(unprefixedKey, record);
+      case KIND_RESULT_STORE:
+        return this.resultsHash.add(
+          resultRecordHash(unprefixedKey, verifyChecksum(unprefixedKey, record).body),
+        );
       case KIND_IDEMPOTENCY:
-        return this.idempotency.load(unprefixedKey, record);
+        return this.legacyIdempotency.load(unprefixedKey, record);
       case KIND_LEASE_ATTACHMENT:
         return this.leases.loadKey(unprefixedKey, record);
       case KIND_LEASE:
@@ -206,7 +219,7 @@ export class StateRecords extends Tables {
    */
   finish(): void {
     this.sessions.finishLoading();
-    this.idempotency.finishLoading();
+    this.legacyIdempotency.finishLoading();
     this.leases.finishLoading();
     this.auth.finishLoading();
   }
@@ -228,6 +241,8 @@ export class StateRecords extends Tables {
    * @throws StoreError damaged
    */
   checkCurrent(head: Pick<StateHead, 'contentHash' | 'keys'>): void {
+    if (!this.resultsHash.equals(this.results.recordsHash))
+      throw damaged('the stored results are not those that were written');
     const found = this.contentHash();
     if (this.keys === head.keys && found.equals(head.contentHash)) return;
     const expected = `${head.keys} keys with hash ${head.contentHash.toString()}`;
@@ -288,11 +303,12 @@ function* loadTables(store: OrderedStore): Coroutine<Omit<LoadedState, 'queues'>
   const { generation } = head;
   yield* checkFlushes(store, flush);
   const tables = new StateRecords();
-  // Separate ranges, to skip the earlier versions and KIND_KEY, which sort between them.
+  // Separate ranges, to skip the earlier versions, KIND_KEY and KIND_RESULT_STORE, which sort between them.
   const ranges = [
     kindRange(generation, KIND_ERASURE, KIND_ERASURE),
     kindRange(generation, KIND_IDEMPOTENCY, KIND_LEASE_ATTACHMENT),
-    kindRange(generation, KIND_LEASE, KIND_RESULT),
+    kindRange(generation, KIND_LEASE, KIND_RESULT_SUMMARY),
+    kindRange(generation, KIND_AUTH, KIND_RESULT),
   ];
   for (const range of ranges) yield* eachPair(store.range(range), tables.addPair);
   tables.finish();

@@ -10,12 +10,14 @@
  *     G + generation (4) + g + span + key' + revision
  *                                                 an earlier version of a key (history-records.ts)
  *     G + generation (4) + h + key' + revision    the same, in older directories (identity-file.ts)
- *     G + generation (4) + i + idempotency key    the result stored under an idempotency key
+ *     G + generation (4) + i + idempotency key    an idempotency key of an older cluster version
  *     G + generation (4) + j + lease + key        a key's attachment to a lease
  *     G + generation (4) + k + key                a key's record (kv-record.ts)
  *     G + generation (4) + l + lease              a lease
  *     G + generation (4) + m                      the summary of the keys with an expiry time (expiry-table.ts)
  *     G + generation (4) + n + prefix             the prefix's last allocated sequence number (journal-table.ts)
+ *     G + generation (4) + p + …                  the summary of the result store (result-records.ts)
+ *     G + generation (4) + q + …                  its entries and indexes: idempotency keys and idle sessions
  *     G + generation (4) + r + name               a token, role or other auth record (auth-records.ts)
  *     G + generation (4) + s + session            a session
  *     G + generation (4) + t + session + block    a session's stored results for RESULTS_PER_BLOCK sequence numbers
@@ -106,6 +108,8 @@ export const KIND_KEY = 0x6b;
 export const KIND_LEASE = 0x6c;
 export const KIND_EXPIRY_SUMMARY = 0x6d;
 export const KIND_JOURNAL = 0x6e;
+export const KIND_RESULT_SUMMARY = 0x70;
+export const KIND_RESULT_STORE = 0x71;
 export const KIND_AUTH = 0x72;
 export const KIND_SESSION = 0x73;
 export const KIND_RESULTS = 0x74;

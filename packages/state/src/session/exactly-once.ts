@@ -27,6 +27,7 @@ import type { CommandContext } from '../apply/command-context.js';
 import { keyStringRangeOf } from '../kv/key-range.js';
 import type { IdempotencyTable } from './idempotency-table.js';
 import type { AuthTable } from '../auth/auth-table.js';
+import type { SessionPager } from './session-pager.js';
 import { largeBytesOf, type Session, type SessionTable } from './session-table.js';
 import { isRedacted, type StoredResult, withCounterKeys, withoutCounterKeys } from './stored-result.js';
 
@@ -59,19 +60,30 @@ interface CommandExecutor {
 
 export class ExactlyOnce {
   readonly sessions: SessionTable;
+  private readonly pager: SessionPager;
   private readonly idempotency: IdempotencyTable;
   private readonly auth: AuthTable;
 
   constructor(
-    tables: { sessions: SessionTable; idempotency: IdempotencyTable; auth: AuthTable },
+    tables: {
+      sessions: SessionTable;
+      sessionPager: SessionPager;
+      idempotency: IdempotencyTable;
+      auth: AuthTable;
+    },
     private readonly executor: CommandExecutor,
   ) {
     this.sessions = tables.sessions;
+    this.pager = tables.sessionPager;
     this.idempotency = tables.idempotency;
     this.auth = tables.auth;
   }
 
-  /** True if the command was already applied or never will be, so that its result does not depend on any keys. */
+  /**
+   * True if the command was already applied or never will be, so that its result does not depend on any keys. Also true
+   * if its session is paged out, because it may then be a retry.
+   * @throws StoreError
+   */
   hasFixedResult(decoded: DecodedCommand, owner: string): boolean {
     if (decoded.type === 'error') return true;
     if (decoded.type === 'keyed') {
@@ -106,34 +118,41 @@ export class ExactlyOnce {
     if (stored !== undefined) return withoutCounterKeys(stored);
     if (!this.idempotency.hasCapacity(context.quotaOwner)) return TOO_MANY_KEYS;
     // The result of a retry within a session was produced by an earlier command, which may have had other keys.
-    const storedInSession = this.storedInSession(inner);
+    const storedInSession = this.storedInSession(inner, context);
     const result = this.executor.run(inner, { ...context, idempotencyKey });
     // A session stores the results of its own commands, so nothing is lost if this table has no space for one.
     const allowsLarge = this.idempotency.hasCapacityForLargeResult(context.quotaOwner);
     const skipsStoring = hasSequenceNumber(inner) && !allowsLarge && largeBytesOf(result) > 0;
     if (result.type === 'error' || skipsStoring) return result;
     const toStore = storedInSession ?? storedFormOf(result, plainCommandOf(inner), context);
-    this.idempotency.store(key, bytes, fitted(toStore, allowsLarge), this.executor.nowMs());
+    this.idempotency.store(
+      key,
+      bytes,
+      fitted(toStore, allowsLarge),
+      this.executor.nowMs(),
+      context.quotaOwner,
+    );
     return result;
   }
 
-  private storedInSession(decoded: DecodedCommand): StoredResult | undefined {
+  private storedInSession(decoded: DecodedCommand, context: CommandContext): StoredResult | undefined {
     if (decoded.type !== 'plain' || !('origin' in decoded.command)) return undefined;
-    const { session, sequence } = decoded.command.origin;
-    return this.sessions.get(session)?.results.get(sequence);
+    const { session: id, sequence } = decoded.command.origin;
+    const session = id === 0 ? undefined : this.pager.get(id, context);
+    return session === 'no-room' ? undefined : session?.results.get(sequence);
   }
 
   /**
-   * Removes the values of the keys in these ranges from all stored results, for an erasure (rule E1 of ERASURE.md). The
+   * Removes the values of the keys in these ranges from the results in memory, for an erasure (rule E1 of ERASURE.md). The
    * requests are still never executed again: a retry gets an error that says that it was applied. After the next flush,
-   * no record of a session or an idempotency key has the values.
+   * their records no longer have the values. The result store needs no call, because it consults the erasure table.
    *
    * The time that it takes depends on the results that it replaces, not on how many are stored.
    */
   redact(ranges: readonly { readonly from: Uint8Array; readonly to: Uint8Array }[]): void {
     const keyRanges = ranges.map(keyStringRangeOf);
     this.sessions.redact(keyRanges);
-    this.idempotency.redact(keyRanges);
+    this.idempotency.legacy.redact(keyRanges);
   }
 
   /**
@@ -166,21 +185,22 @@ export class ExactlyOnce {
    * is used only if it has no token.
    */
   openSession({ position, quotaOwner }: CommandContext, principal: string): CommandResult {
-    if (!this.sessions.mayOpen(quotaOwner))
-      return errorResult('KVD_OVERLOADED', 'too many sessions are open');
+    if (!this.sessions.mayOpen(quotaOwner)) return TOO_MANY_SESSIONS;
     this.sessions.open(position, this.executor.nowMs(), quotaOwner.owner || principal);
     return { type: 'session', session: position };
   }
 
-  keepAlive(id: SessionId): CommandResult {
-    const session = this.sessions.get(id);
+  keepAlive(id: SessionId, context: CommandContext): CommandResult {
+    const session = this.pager.get(id, context);
+    if (session === 'no-room') return TOO_MANY_SESSIONS;
     if (session === undefined) return sessionExpired(id);
     this.sessions.touch(session, this.executor.nowMs());
     return DONE;
   }
 
-  closeSession(id: SessionId): CommandResult {
-    const session = this.sessions.get(id);
+  closeSession(id: SessionId, context: CommandContext): CommandResult {
+    const session = this.pager.get(id, context);
+    if (session === 'no-room') return TOO_MANY_SESSIONS;
     if (session !== undefined) this.sessions.remove(session);
     return DONE;
   }
@@ -191,7 +211,8 @@ export class ExactlyOnce {
    */
   mutateOnce(command: Mutation, context: CommandContext): CommandResult {
     const { session: id, sequence, lowestUnanswered } = command.origin;
-    const session = this.sessions.get(id);
+    const session = this.pager.get(id, context);
+    if (session === 'no-room') return TOO_MANY_SESSIONS;
     if (session === undefined) return sessionExpired(id);
     this.sessions.touch(session, this.executor.nowMs());
     if (sequence < session.lowest) {
@@ -232,8 +253,10 @@ export class ExactlyOnce {
    * - `answered`: the client has acknowledged the result, or an erasure has removed it.
    * - `forgotten`: the session is gone, so the outcome is unknown.
    */
-  outcome(id: number, sequence: number, { quotaOwner, position }: CommandContext): CommandResult {
-    const session = this.sessions.get(id);
+  outcome(id: number, sequence: number, context: CommandContext): CommandResult {
+    const { quotaOwner, position } = context;
+    const session = this.pager.get(id, context);
+    if (session === 'no-room') return TOO_MANY_SESSIONS;
     if (session === undefined) return outcomeOf({ status: 'forgotten' });
     const stored = session.results.get(sequence);
     if (stored !== undefined) return outcomeFromStored(stored);
@@ -256,7 +279,7 @@ export class ExactlyOnce {
     const stored = this.idempotency.resultOf(key);
     if (stored !== undefined) return outcomeFromStored(stored);
     if (!this.idempotency.hasCapacity(quotaOwner)) return TOO_MANY_KEYS;
-    this.idempotency.fence(key, this.fenceAt(position), this.executor.nowMs());
+    this.idempotency.fence(key, this.fenceAt(position), this.executor.nowMs(), quotaOwner);
     return outcomeOf({ status: 'never' });
   }
 
@@ -265,6 +288,7 @@ export class ExactlyOnce {
   }
 }
 
+const TOO_MANY_SESSIONS = errorResult('KVD_OVERLOADED', 'too many sessions are open');
 const TOO_MANY_KEYS = errorResult('KVD_OVERLOADED', 'too many Idempotency-Keys are in use');
 
 const KEY_PREDATES_AUTH = errorResult(

@@ -1,127 +1,42 @@
 /**
  * Stores the results of requests that had an Idempotency-Key, so that a retry gets the same result instead of being
- * applied again (PROTOCOL, "Exactly once"). A result is retained for IDEMPOTENCY_TTL_MS of cluster time, the replicated
- * clock. Errors are not stored: they changed nothing, so the key stays available for another attempt.
+ * applied again (PROTOCOL, "Exactly once"). A result is retained for IDEMPOTENCY_TTL_MS of cluster time. Errors are not
+ * stored: they changed nothing, so the key stays available for another attempt.
  *
- * The table is part of the replicated state and is held in memory. The base class's `rewrite(key, before, after)`
- * queues a changed record for the next write to disk, and updates the hash of the table's contents.
- *
- * The limits on keys and bytes are shared among owners (auth tokens). Beyond each limit there is a small reserve for
- * owners that use little, so that one client cannot lock out the others.
+ * The keys are on disk, in the result store. Those from before capability `stored-idempotency-keys` stay in the legacy
+ * table until they expire.
  */
 import { createHash } from 'node:crypto';
-import {
-  bin,
-  type ClusterMs,
-  type CommandResult,
-  decodeAs,
-  encodeAs,
-  UsageByOwner,
-  IDEMPOTENCY_KEYS_MAX,
-  IDEMPOTENCY_TTL_MS,
-  OWNER_BYTES_MAX,
-  record,
-  TXN_STORED_RESULT_BYTES_MAX,
-  uint,
-  withReserve,
-} from '@kvd/protocol';
-import {
-  compareText,
-  damaged,
-  decodeBody,
-  keyBytes,
-  keyText,
-  recordHash,
-  verifyChecksum,
-} from '@kvd/storage';
-import { KIND_IDEMPOTENCY } from '../persistence/state-records.js';
-import { largeBytesOf } from './session-table.js';
-import { unprefixedKeyOf, sortMap, Table } from '../apply/table.js';
-import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
-import type { KeyStringRange } from '../kv/key-range.js';
-import { ResultIndex } from './result-index.js';
-import {
-  COUNTER_KEYS_BYTES_MAX,
-  decodeStoredResult,
-  encodeStoredResult,
-  redacted,
-  type StoredResult,
-} from './stored-result.js';
+import { type ClusterMs, type CommandResult, supports } from '@kvd/protocol';
+import { keyText } from '@kvd/storage';
+import type { QuotaOwner } from '../auth/quota-owner.js';
+import { NAMESPACES } from '../result-store/result-records.js';
+import type { ResultEntry, ResultStore } from '../result-store/result-store.js';
+import type { MemoryIdempotencyTable } from './legacy/memory-idempotency-table.js';
+import { DIGEST_BYTES, type StoredResult } from './stored-result.js';
 
-const DIGEST_BYTES = 16;
-/**
- * The limit on an encoded result. The limit on a transaction's result counts job ids in UTF-16 code units, each of
- * which takes up to three bytes when encoded. The factor of four covers that and the overhead.
- */
-const STORED_RESULT_BYTES_MAX = 4 * TXN_STORED_RESULT_BYTES_MAX + COUNTER_KEYS_BYTES_MAX;
-/** The limit on the total size of large results. Beyond it, a further large result is rejected as overloaded. */
-const LARGE_BYTES_MAX = 64 * 1024 * 1024;
 /** A wildcard digest that matches every command. */
-const ANY_COMMAND = '0'.repeat(2 * DIGEST_BYTES);
+const ANY_COMMAND = Buffer.alloc(DIGEST_BYTES);
 
-interface IdempotencyEntry {
-  readonly createdMs: ClusterMs;
-  /** A hash of the command, which detects reuse of the key for a different one. */
-  readonly digest: string;
-  readonly result: StoredResult;
-  /** The encoded size of the result if it is large (`largeBytesOf()`), otherwise 0. */
-  readonly largeBytes: number;
-}
-
-const IDEMPOTENCY_ENTRY = record<{ createdMs: ClusterMs; digest: Uint8Array; result: Uint8Array }>(
-  'kept result',
-  {
-    createdMs: uint('creation'),
-    digest: bin('digest', DIGEST_BYTES),
-    result: bin('result', STORED_RESULT_BYTES_MAX),
-  },
-);
-
-export class IdempotencyTable extends Table {
-  /** Indexed by key string, in creation order, which is also expiry order. */
-  private readonly entries = new Map<string, IdempotencyEntry>();
-  /** A result's location is its key in `entries`. */
-  private readonly index = new ResultIndex<string>();
-
-  private largeBytes = 0;
-  private readonly keysByOwner = new UsageByOwner();
-  private readonly largeBytesByOwner = new UsageByOwner();
-
-  get size(): number {
-    return this.entries.size;
-  }
-
-  /** True if even the reserve for owners with low usage is exhausted. */
-  get isFull(): boolean {
-    return this.entries.size >= withReserve(IDEMPOTENCY_KEYS_MAX);
-  }
+/** An entry's metadata is the digest of its command, which detects reuse of the key for a different one. */
+export class IdempotencyTable {
+  constructor(
+    private readonly results: ResultStore,
+    readonly legacy: MemoryIdempotencyTable,
+  ) {}
 
   hasCapacity(quotaOwner: QuotaOwner): boolean {
-    return isWithinSharedLimit(
-      quotaOwner,
-      this.keysByOwner.get(quotaOwner.owner),
-      this.entries.size,
-      IDEMPOTENCY_KEYS_MAX,
-    );
+    if (!usesDisk(quotaOwner)) return this.legacy.hasCapacity(quotaOwner);
+    return quotaOwner.isReplica || this.results.hasCapacity(quotaOwner.owner);
+  }
+
+  hasCapacityForLargeResult(quotaOwner: QuotaOwner): boolean {
+    return usesDisk(quotaOwner) || this.legacy.hasCapacityForLargeResult(quotaOwner);
   }
 
   /** Returns the number of the owner's keys that have a stored result. */
   countOf(owner: string): number {
-    return this.keysByOwner.get(owner);
-  }
-
-  /** When the newest result was stored, or 0 if there is none. Valid only after `finishLoading()`. */
-  get latestMs(): ClusterMs {
-    return [...this.entries.values()].at(-1)?.createdMs ?? 0;
-  }
-
-  hasCapacityForLargeResult(quotaOwner: QuotaOwner): boolean {
-    return isWithinSharedLimit(
-      quotaOwner,
-      this.largeBytesByOwner.get(quotaOwner.owner),
-      this.largeBytes,
-      LARGE_BYTES_MAX,
-    );
+    return this.results.table.usageOf(owner).idempotencyKeys + this.legacy.countOf(owner);
   }
 
   /**
@@ -129,128 +44,53 @@ export class IdempotencyTable extends Table {
    * new key.
    */
   find(key: Uint8Array, command: Uint8Array): StoredResult | 'conflict' | undefined {
-    const entry = this.entries.get(keyText(key));
+    const entry = this.get(key);
     if (entry === undefined) return undefined;
-    return entry.digest === ANY_COMMAND || entry.digest === digestOf(command) ? entry.result : 'conflict';
+    const matches = ANY_COMMAND.equals(entry.metadata) || digestOf(command).equals(entry.metadata);
+    return matches ? entry.result : 'conflict';
   }
 
   /** Returns the result stored under this key, regardless of the command. */
   resultOf(key: Uint8Array): StoredResult | undefined {
-    return this.entries.get(keyText(key))?.result;
+    return this.get(key)?.result;
   }
 
   /**
    * Blocks the key: any command that uses it gets `result`, an error, instead of being applied. Called after a client
    * was told that its request was never applied, so that a delayed copy cannot take effect.
    */
-  fence(key: Uint8Array, result: CommandResult, now: ClusterMs): void {
-    this.add(key, { createdMs: now, digest: ANY_COMMAND, result, largeBytes: 0 });
+  fence(key: Uint8Array, result: CommandResult, now: ClusterMs, quotaOwner: QuotaOwner): void {
+    this.set(key, { metadata: ANY_COMMAND, result }, now, quotaOwner);
   }
 
-  store(key: Uint8Array, command: Uint8Array, result: StoredResult, now: ClusterMs): void {
-    // The index needs a copy, because retries within a session can store one result under several keys.
-    this.add(key, {
-      createdMs: now,
-      digest: digestOf(command),
-      result: { ...result },
-      largeBytes: largeBytesOf(result),
-    });
+  store(
+    key: Uint8Array,
+    command: Uint8Array,
+    result: StoredResult,
+    now: ClusterMs,
+    quotaOwner: QuotaOwner,
+  ): void {
+    this.set(key, { metadata: digestOf(command), result }, now, quotaOwner);
   }
 
-  /** Replaces the results that contain a value of a key in the ranges. They expire when they would have. */
-  redact(ranges: readonly KeyStringRange[]): void {
-    for (const [result, key] of this.index.find(ranges)) {
-      const before = this.entries.get(key) as IdempotencyEntry;
-      const after = { ...before, result: redacted(result), largeBytes: 0 };
-      this.index.delete(result);
-      this.entries.set(key, after);
-      this.updateUsage(key, before, -1);
-      this.updateUsage(key, after, 1);
-      this.rewrite(unprefixedKeyOf(KIND_IDEMPOTENCY, keyBytes(key)), encodeEntry(before), encodeEntry(after));
-    }
+  private get(key: Uint8Array): ResultEntry | undefined {
+    return this.legacy.get(key) ?? this.results.get(nameOf(key));
   }
 
-  private add(key: Uint8Array, entry: IdempotencyEntry): void {
-    const keyString = keyText(key);
-    const before = this.entries.get(keyString);
-    if (before !== undefined) this.remove(keyString, before);
-    this.entries.set(keyString, entry);
-    this.index.add(entry.result, keyString);
-    this.updateUsage(keyString, entry, 1);
-    this.rewrite(unprefixedKeyOf(KIND_IDEMPOTENCY, key), null, encodeEntry(entry));
-  }
-
-  expire(now: ClusterMs): void {
-    for (const [key, entry] of this.entries) {
-      if (now - entry.createdMs < IDEMPOTENCY_TTL_MS) return;
-      this.remove(key, entry);
-    }
-  }
-
-  private remove(key: string, entry: IdempotencyEntry): void {
-    this.entries.delete(key);
-    this.index.delete(entry.result);
-    this.updateUsage(key, entry, -1);
-    this.rewrite(unprefixedKeyOf(KIND_IDEMPOTENCY, keyBytes(key)), encodeEntry(entry), null);
-  }
-
-  /** Updates the usage counters for an entry that is added (`sign` is 1) or removed (-1). */
-  private updateUsage(key: string, { largeBytes }: IdempotencyEntry, sign: 1 | -1): void {
-    const owner = ownerIn(key);
-    this.keysByOwner.add(owner, sign);
-    this.largeBytes += sign * largeBytes;
-    if (largeBytes > 0) this.largeBytesByOwner.add(owner, sign * largeBytes);
-  }
-
-  /**
-   * Loads one record, given its unprefixed key (state-records.ts) and its checksummed bytes.
-   * @throws StoreError damaged
-   */
-  load(unprefixedKey: Buffer, checksummed: Buffer): void {
-    const { body } = verifyChecksum(unprefixedKey, checksummed);
-    if (this.isFull) throw damaged('too many idempotency keys');
-    const entry = decodeBody(unprefixedKey, body, decodeEntry);
-    const keyString = keyText(unprefixedKey.subarray(1));
-    this.entries.set(keyString, entry);
-    this.index.add(entry.result, keyString);
-    this.updateUsage(keyString, entry, 1);
-    this.hash.add(recordHash(unprefixedKey, encodeEntry(entry)));
-  }
-
-  /** Must be called after the last record has been loaded. Sorts the results by expiry. */
-  finishLoading(): void {
-    sortMap(this.entries, ([keyA, a], [keyB, b]) => a.createdMs - b.createdMs || compareText(keyA, keyB));
+  private set(key: Uint8Array, entry: ResultEntry, now: ClusterMs, quotaOwner: QuotaOwner): void {
+    if (usesDisk(quotaOwner)) this.results.set(nameOf(key), quotaOwner.owner, entry);
+    else this.legacy.set(key, entry, now);
   }
 }
 
-/**
- * With authentication, keys are stored as `OWNER\0KEY` (`scopedKey()` in exactly-once.ts). Returns the OWNER part, or
- * an empty string if there is none.
- */
-function ownerIn(keyString: string): string {
-  const end = keyString.indexOf('\0');
-  return end > 0 && end <= OWNER_BYTES_MAX
-    ? Buffer.from(keyString.slice(0, end), 'latin1').toString('utf8')
-    : '';
+function usesDisk({ clusterVersion }: QuotaOwner): boolean {
+  return supports(clusterVersion, 'stored-idempotency-keys');
 }
 
-function encodeEntry({ createdMs, digest, result }: IdempotencyEntry): Uint8Array {
-  return encodeAs(IDEMPOTENCY_ENTRY, {
-    createdMs,
-    digest: Buffer.from(digest, 'hex'),
-    result: encodeStoredResult(result),
-  });
+function nameOf(key: Uint8Array): string {
+  return NAMESPACES.idempotencyKey + keyText(key);
 }
 
-function decodeEntry(bytes: Uint8Array): IdempotencyEntry {
-  const { createdMs, digest, result: encoded } = decodeAs(IDEMPOTENCY_ENTRY, bytes, 'kept result');
-  const result = decodeStoredResult(encoded);
-  return { createdMs, digest: Buffer.from(digest).toString('hex'), result, largeBytes: largeBytesOf(result) };
-}
-
-function digestOf(command: Uint8Array): string {
-  return createHash('sha256')
-    .update(command)
-    .digest('hex')
-    .slice(0, 2 * DIGEST_BYTES);
+function digestOf(command: Uint8Array): Buffer {
+  return createHash('sha256').update(command).digest().subarray(0, DIGEST_BYTES);
 }

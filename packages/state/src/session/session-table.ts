@@ -105,6 +105,8 @@ const NUMERIC_RESULT_TYPES: ReadonlySet<TxnOperationResult['type']> = new Set([
 ]);
 /** The limit on the total size of large results across all sessions. */
 const LARGE_RESULTS_BYTES_MAX = 64 * 1024 * 1024;
+/** Above this fraction of either limit on results, sessions are paged out (session-pager.ts). */
+const PAGING_THRESHOLD = 0.75;
 
 const SESSION = record<Pick<Session, 'activeMs' | 'lowest' | 'principal'>>('session', {
   activeMs: uint('activity'),
@@ -149,7 +151,25 @@ export class SessionTable {
     );
   }
 
-  /** How many sessions the owner has open. */
+  /** True if there is room for a session from disk whose large results have this size. */
+  mayPageIn(quotaOwner: QuotaOwner, largeBytes: number): boolean {
+    const ownerResults = this.resultsByOwner.get(quotaOwner.owner);
+    return (
+      this.mayOpen(quotaOwner) &&
+      isWithinSharedLimit(quotaOwner, ownerResults, this.resultCount, RESULTS_MAX) &&
+      (largeBytes === 0 || this.largeBytes < LARGE_RESULTS_BYTES_MAX)
+    );
+  }
+
+  get isShortOfResults(): boolean {
+    return this.resultCount > PAGING_THRESHOLD * RESULTS_MAX;
+  }
+
+  get isShortOfLargeResults(): boolean {
+    return this.largeBytes > PAGING_THRESHOLD * LARGE_RESULTS_BYTES_MAX;
+  }
+
+  /** How many of the owner's sessions are in memory. */
   countOf(owner: string): number {
     return this.sessionsByOwner.get(owner);
   }
@@ -164,10 +184,11 @@ export class SessionTable {
     return this.sessions.get(id);
   }
 
-  open(id: SessionId, now: ClusterMs, principal = ''): void {
+  open(id: SessionId, now: ClusterMs, principal = ''): Session {
     const session = newSession(id, now, FIRST_SEQUENCE, principal);
     this.insert(session);
     this.dirty.add(session);
+    return session;
   }
 
   /** Records that the session was active, and moves it to the end of the expiry order. */
@@ -249,7 +270,7 @@ export class SessionTable {
   /** Removes sessions that were inactive for too long. */
   expire(now: ClusterMs): void {
     for (const session of this.sessions.values()) {
-      if (now - session.activeMs < SESSION_TTL_MS + ACTIVITY_GRANULARITY_MS) return;
+      if (!isSessionExpired(session, now)) return;
       this.remove(session);
     }
   }
@@ -378,6 +399,10 @@ export class SessionTable {
     this.resultsByOwner.add(session.principal, -1);
     this.hash.subtract(resultHash(session.id, sequence, result));
   }
+}
+
+export function isSessionExpired({ activeMs }: Pick<Session, 'activeMs'>, now: ClusterMs): boolean {
+  return now - activeMs >= SESSION_TTL_MS + ACTIVITY_GRANULARITY_MS;
 }
 
 function blockNumberOf(sequence: number): number {

@@ -33,6 +33,9 @@ export type StoredResult = CommandResult & {
 /** The limit on the total length of one result's `counterKeys`. */
 export const COUNTER_KEYS_BYTES_MAX = 64 * 1024;
 
+/** The length of the hash of a command that is stored with its idempotency key. */
+export const DIGEST_BYTES = 16;
+
 /** Stands for the key of a sum that was stored without it. No real key is empty. */
 export const UNKNOWN_KEY = '';
 

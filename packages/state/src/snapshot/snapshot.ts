@@ -43,6 +43,7 @@ import {
   stateHeadCodec,
 } from '../persistence/state-records.js';
 import { loadValues } from '../persistence/out-of-line-values.js';
+import { withoutErasedPayload } from '../result-store/erased-payloads.js';
 
 const HEAD = 1;
 const RECORD = 2;
@@ -115,7 +116,8 @@ export class StateSnapshot implements SnapshotReader {
         const unprefixedKey = diskKey.subarray(PREFIX_BYTES);
         this.verifier.add(unprefixedKey, record);
         size += this.itemBytes(unprefixedKey, record);
-        chunkPairs.push([unprefixedKey, record]);
+        // A backup does not wait for the scrub. The erasures sort before the payloads, so they are all known. (E2)
+        chunkPairs.push([unprefixedKey, withoutErasedPayload(unprefixedKey, record, this.verifier.erasures)]);
       }
       this.recordsSent += chunkPairs.length;
       parts.push(encodeRecords(yield* this.withValues(chunkPairs)));

@@ -50,82 +50,86 @@ const valueOf = (cluster: Cluster, key: string): string =>
 /** A result as a client receives it. */
 const received = (result: CommandResult): CommandResult => decodeResult(encodeResult(result));
 
+const VERSIONS = [versionOf('erasure'), versionOf('stored-idempotency-keys')];
+
 for (const [size, value] of [
   ['small', MARKER],
   ['large', MARKER.repeat(200)],
 ] as const)
   for (const restarts of [false, true])
-    test(`a ${size} value that transactions read is erased${restarts ? ' after a restart' : ''}`, async (t) => {
-      const cluster = await Cluster.start(versionOf('erasure'));
-      const origin = await openSession(cluster);
-      await cluster.as('root', put('patient/1', value), put('patient0', 'other'));
-      const reads = [op.get('patient/1'), op.add('runs', 1)];
-      // The last two store one result under two keys.
-      const inSession = txn(reads, origin(1));
-      const requests = [inSession, keyed('a', txn(reads)), keyed('b', inSession), keyed('c', inSession)];
-      await cluster.as('root', ...requests);
-      const unrelated = txn([op.get('patient0'), op.get('patient/2'), op.add('other-runs', 1)], origin(2));
-      const first = await cluster.as('root', unrelated);
-      t.ok(await diskHas(cluster, MARKER));
-      if (restarts) await cluster.reload();
+    for (const version of VERSIONS)
+      test(`version ${version}: a ${size} value that transactions read is erased${restarts ? ' after a restart' : ''}`, async (t) => {
+        const cluster = await Cluster.start(version);
+        const origin = await openSession(cluster);
+        await cluster.as('root', put('patient/1', value), put('patient0', 'other'));
+        const reads = [op.get('patient/1'), op.add('runs', 1)];
+        // The last two store one result under two keys.
+        const inSession = txn(reads, origin(1));
+        const requests = [inSession, keyed('a', txn(reads)), keyed('b', inSession), keyed('c', inSession)];
+        await cluster.as('root', ...requests);
+        const unrelated = txn([op.get('patient0'), op.get('patient/2'), op.add('other-runs', 1)], origin(2));
+        const first = await cluster.as('root', unrelated);
+        t.ok(await diskHas(cluster, MARKER));
+        if (restarts) await cluster.reload();
 
-      await cluster.as('root', erase('patient/'));
-      t.notOk(await diskHas(cluster, MARKER));
-      await cluster.reload();
-      for (const request of requests) t.match(await cluster.as('root', request), REDACTED);
-      for (const query of [
-        { type: 'outcome', session: origin(1).session, sequence: 1 },
-        { type: 'keyed-outcome', idempotencyKey: bytes('a') },
-      ] as const)
-        t.same(await cluster.as('root', query), { type: 'outcome', outcome: { status: 'answered' } });
-      t.equal(valueOf(cluster, 'runs'), '2');
-      t.match(await cluster.as('root', keyed('a', put('x', ''))), { code: 'KVD_IDEMPOTENCY_CONFLICT' });
-      t.same(received(await cluster.as('root', unrelated)), received(first));
-    });
+        await cluster.as('root', erase('patient/'));
+        t.notOk(await diskHas(cluster, MARKER));
+        await cluster.reload();
+        for (const request of requests) t.match(await cluster.as('root', request), REDACTED);
+        for (const query of [
+          { type: 'outcome', session: origin(1).session, sequence: 1 },
+          { type: 'keyed-outcome', idempotencyKey: bytes('a') },
+        ] as const)
+          t.same(await cluster.as('root', query), { type: 'outcome', outcome: { status: 'answered' } });
+        t.equal(valueOf(cluster, 'runs'), '2');
+        t.match(await cluster.as('root', keyed('a', put('x', ''))), { code: 'KVD_IDEMPOTENCY_CONFLICT' });
+        t.same(received(await cluster.as('root', unrelated)), received(first));
+      });
 
-test('a sum is erased with its counter, and not with another', async (t) => {
-  const cluster = await Cluster.start(versionOf('erasure'));
-  const origin = await openSession(cluster);
-  // These keys make the stored result too large for a block.
-  const many = Array.from({ length: 30 }, (_, i) => op.add(`visits/${'x'.repeat(200)}${i}`, 1));
-  const failing = [{ key: bytes('absent'), target: 'exists', exists: true }] as const;
-  const requests: Command[] = [
-    txn([op.add('visits/1', 5)], origin(1)),
-    txn(many, origin(2)),
-    keyed('a', txn([op.add('visits/2', 5)])),
-    keyed('b', {
-      type: 'txn',
-      origin: NO_ORIGIN,
-      compares: failing,
-      success: [],
-      failure: [op.add('visits/3', 1)],
-    }),
-    {
-      type: 'guarded',
-      origin: origin(3),
-      historyFrom: 0,
-      authRevision: 0,
-      command: {
+for (const version of VERSIONS)
+  test(`version ${version}: a sum is erased with its counter, and not with another`, async (t) => {
+    const cluster = await Cluster.start(version);
+    const origin = await openSession(cluster);
+    // These keys make the stored result too large for a block.
+    const many = Array.from({ length: 30 }, (_, i) => op.add(`visits/${'x'.repeat(200)}${i}`, 1));
+    const failing = [{ key: bytes('absent'), target: 'exists', exists: true }] as const;
+    const requests: Command[] = [
+      txn([op.add('visits/1', 5)], origin(1)),
+      txn(many, origin(2)),
+      keyed('a', txn([op.add('visits/2', 5)])),
+      keyed('b', {
         type: 'txn',
         origin: NO_ORIGIN,
-        compares: [],
-        success: [op.add('visits/4', 1)],
-        failure: [],
+        compares: failing,
+        success: [],
+        failure: [op.add('visits/3', 1)],
+      }),
+      {
+        type: 'guarded',
+        origin: origin(3),
+        historyFrom: 0,
+        authRevision: 0,
+        command: {
+          type: 'txn',
+          origin: NO_ORIGIN,
+          compares: [],
+          success: [op.add('visits/4', 1)],
+          failure: [],
+        },
       },
-    },
-    // A retry with other operations gets the sum of the first attempt.
-    keyed('c', txn([op.add('elsewhere', 5)], origin(1))),
-  ];
-  const results: CommandResult[] = [];
-  for (const request of requests) results.push(await cluster.as('root', request));
-  await cluster.reload();
-  await cluster.as('root', erase('elsewhere'));
-  for (const [i, request] of requests.entries()) t.same(await cluster.as('root', request), results[i]);
-  await cluster.as('root', erase('visits/'));
-  for (const request of requests) t.match(await cluster.as('root', request), REDACTED);
-  t.equal(valueOf(cluster, 'visits/1'), 'absent');
-  await cluster.reload();
-});
+      // A retry with other operations gets the sum of the first attempt.
+      keyed('c', txn([op.add('elsewhere', 5)], origin(1))),
+    ];
+    const results: CommandResult[] = [];
+    for (const request of requests) results.push(await cluster.as('root', request));
+    await cluster.reload();
+    await cluster.as('root', erase('elsewhere'));
+    for (const [i, request] of requests.entries()) t.same(await cluster.as('root', request), results[i]);
+    await cluster.as('root', erase('visits/'));
+    for (const request of requests) t.match(await cluster.as('root', request), REDACTED);
+    t.equal(valueOf(cluster, 'visits/1'), 'absent');
+    await cluster.reload();
+  });
 
 test('a sum from before the upgrade is stored without its key, so any erasure removes it', async (t) => {
   const cluster = await Cluster.start(versionOf('erasure') - 1);
