@@ -152,6 +152,12 @@ t.test('the storage benchmark reports the cost of each stage', async (t) => {
     t.match(stdout, new RegExp(`^\\| ${stage} \\| \\d+\\.\\d+ `, 'm'));
 });
 
+t.test('the idempotency benchmark reports memory and start time by the number of keys', async (t) => {
+  const { code, stdout, stderr } = await run(t, ['idempotency', '--keys', '100', '--steps', '1']);
+  t.equal(code, 0, stderr);
+  t.match(stdout, /^\| 100( \| [\d,.]+){4} \|$/m);
+});
+
 t.test('the sites benchmark delays clients and replicas, so no latency is below the minimum', async (t) => {
   const args = ['sites', '--only', 'latency', '--layouts', 'witness', '--samples', '1'];
   const { code, stdout, stderr } = await run(t, args);
