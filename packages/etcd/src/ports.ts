@@ -95,10 +95,10 @@ export interface EtcdPorts {
   /** Called when the client of this connection has authenticated as a valid user, or does not need to. */
   onAuthenticated(socket: Socket, userId: TokenId): void;
   /**
-   * Called when a client was denied access to a method. `isAuthenticated` is true if its user is valid but lacks the
-   * permission.
+   * Called when a client was denied access to a method. `userId` is its user if that is valid but lacks the
+   * permission, and null if the client is not authenticated.
    */
-  onRefused(remoteAddress: string, method: string, reason: string, isAuthenticated: boolean): void;
+  onRefused(remoteAddress: string, method: string, reason: string, userId: TokenId | null): void;
   /** The number of changes to users, roles and permissions that this replica has applied. */
   authChangeCount(): number;
   /** The id of the last erasure that this replica has applied, or 0. */

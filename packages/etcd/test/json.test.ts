@@ -222,6 +222,18 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     await curious.send(watch);
     t.match(await curious.next(), { result: { canceled: true } });
     await logged('the token ben may not read');
+    const eve = await issueToken(cluster.address(1), 'create', { name: 'eve', read: ['e'] }, token);
+    for (const secret of [ben, eve])
+      await fetch(`http://${address}/v3/kv/deleterange`, {
+        method: 'POST',
+        headers: { authorization: secret },
+        body: JSON.stringify({ key: base64('a') }),
+      }).then((response) => response.text());
+    await logged('the token eve');
+    const refusedTokens = lines(cluster.log(1), 'request-refused').flatMap(
+      (line) => /\bby\W+(ben|eve)/.exec(line)?.[1] ?? [],
+    );
+    t.same(refusedTokens, ['ben', 'ben', 'eve'], 'each refusal names its token, and hides none of another');
     const headers = { authorization: `Bearer ${ben}` };
     const range = await send(`http://${address}/v3/kv/range`, { key: base64('c') }, headers);
     t.equal(range.resume().statusCode, 403);

@@ -10,7 +10,7 @@ import { bearerOf, NO_TOKEN, type TokenId, tokenIdOf } from '@kvd/protocol';
 import type { Socket } from 'node:net';
 import type { Caller, EtcdPorts } from '../ports.js';
 import { ResponseHeaders } from '../services/id-mapping.js';
-import { CODE, isStatus, StatusError, statusOf } from '../services/status.js';
+import { CODE, StatusError, statusOf } from '../services/status.js';
 
 /** The same as etcd's default request timeout. */
 const TIMEOUT_MS = 7_000;
@@ -31,8 +31,7 @@ export function logRefusal(
   method: string,
   error: StatusError,
 ): void {
-  if (error.refusal !== null)
-    ports.onRefused(remoteAddress, method, error.refusal, isStatus(error, 'permissionDenied'));
+  if (error.refusal !== null) ports.onRefused(remoteAddress, method, error.refusal, error.refusedUserId);
 }
 
 export class CallAuthenticator {

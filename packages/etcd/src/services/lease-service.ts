@@ -131,7 +131,7 @@ async function renew(caller: Caller, id: Int64): Promise<number | StatusError> {
     );
     return Math.ceil(ttlMs / SECOND_MS);
   } catch (error) {
-    return isStatus(error, 'leaseNotFound') ? 0 : asStatus(error);
+    return isStatus(error, 'leaseNotFound') ? 0 : asStatus(error, caller.userId);
   }
 }
 

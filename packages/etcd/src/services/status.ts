@@ -24,6 +24,9 @@ export const CODE = {
 } as const;
 
 export class StatusError extends Error {
+  /** The valid user that lacked the permission or exceeded its quota. Null for all other errors. */
+  refusedUserId: TokenId | null = null;
+
   constructor(
     readonly code: number,
     message: string,
@@ -116,7 +119,6 @@ const STATUS_BY_ERROR_CODE: Partial<Readonly<Record<ErrorCode, StatusName>>> = {
   KVD_LEASE_EXISTS: 'leaseExists',
   // The cluster version is too old for the request.
   KVD_LEVEL_TOO_LOW: 'notCapable',
-  KVD_FORBIDDEN: 'permissionDenied',
   KVD_UNAUTHENTICATED: 'invalidToken',
   // A membership change was rejected.
   KVD_MEMBERS_REFUSED: 'notEnoughMembers',
@@ -130,8 +132,14 @@ export function statusOf(
   { code, message }: Pick<KvdError, 'code' | 'message'>,
   userId: TokenId,
 ): StatusError {
-  if (isOverQuota({ code, message })) return new StatusError(CODE.resourceExhausted, message, message);
-  const refusal = code === 'KVD_UNAUTHENTICATED' || code === 'KVD_FORBIDDEN' ? message : null;
+  if (code === 'KVD_FORBIDDEN') {
+    const error = isOverQuota({ code, message })
+      ? new StatusError(CODE.resourceExhausted, message, message)
+      : status('permissionDenied', message);
+    error.refusedUserId = userId;
+    return error;
+  }
+  const refusal = code === 'KVD_UNAUTHENTICATED' ? message : null;
   if (code === 'KVD_UNAUTHENTICATED' && userId === NO_TOKEN) return status('userEmpty', refusal);
   const name = STATUS_BY_ERROR_CODE[code];
   if (name !== undefined) return status(name, refusal);

@@ -19,11 +19,10 @@ import type { Caller } from '../ports.js';
 import { kvdRevision } from './id-mapping.js';
 import { type ResponseStream, type StreamListener, stream } from './method.js';
 import { status } from './status.js';
-import { EtcdWatch, type WatchResponseBody } from './watch.js';
+import { EtcdWatch, WATCH, type WatchResponseBody } from './watch.js';
 
 type Response = DraftOf<typeof WatchResponse>;
 
-const WATCH = 'etcdserverpb.Watch/Watch';
 /** The watch id that stands for no watch, or for all watches of the stream. */
 const NO_WATCH = -1;
 
@@ -71,9 +70,13 @@ class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
 
   notify(internalId: number, message: ReplicaMessage): void {
     const isForbidden = message.type === 'ended' && message.code === 'KVD_FORBIDDEN';
-    // Report the denied access. `true`: the client is authenticated, but lacks the permission.
     if (isForbidden)
-      this.#caller.ports.onRefused(this.#caller.remoteAddress, `/${WATCH}`, message.message, true);
+      this.#caller.ports.onRefused(
+        this.#caller.remoteAddress,
+        `/${WATCH}`,
+        message.message,
+        this.#caller.userId,
+      );
     this.#byInternalId.get(internalId)?.onMessage(message);
   }
 

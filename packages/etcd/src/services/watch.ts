@@ -10,9 +10,12 @@ import type { DraftOf } from '../codec/message.js';
 import { keyValue } from '../kv/range.js';
 import type { Event, WatchCreateRequest, WatchResponse } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
+import { logRefusal } from '../server/call-authenticator.js';
 import { etcdRevision } from './id-mapping.js';
 import { isStatus, StatusError, statusOf } from './status.js';
 import { EVENT, replayCompactRevision } from './watch-replay.js';
+
+export const WATCH = 'etcdserverpb.Watch/Watch';
 
 type EventDraft = DraftOf<typeof Event>;
 type WatchMessageOf<Type> = Extract<WatchMessage, { type: Type }>;
@@ -205,8 +208,10 @@ export class EtcdWatch {
       // Clients retry at the reported revision. Report `revision + 1`, because `revision` would be rejected again.
       if (isStatus(error, 'compacted')) this.#sendCompacted(revision + 1);
       // `refusal` is set if access was denied.
-      else if (error instanceof StatusError && error.refusal !== null) this.#sendCanceled(error.message);
-      else this.#stream.abortStream();
+      else if (error instanceof StatusError && error.refusal !== null) {
+        logRefusal(this.#caller.ports, this.#caller, `/${WATCH}`, error);
+        this.#sendCanceled(error.message);
+      } else this.#stream.abortStream();
     }
   }
 

@@ -199,21 +199,28 @@ function authDependencies(ports: EtcdListenerPorts, logins: LoginManager, tls: T
     // The first argument is the required permission. ANY_TOKEN: any valid token will do.
     refusalOf: (token) => ports.authorizer.refusalOf(ANY_TOKEN, token),
     adminRefusalOf: (token) => ports.authorizer.refusalOf(ADMIN, token),
-    onRefused: createRefusalLogger(ports.trace),
+    onRefused: createRefusalLogger(ports),
     onAuthenticated: (socket, token) => ports.connections.markAuthenticated(socket, token),
     authChangeCount: () => ports.state?.authState.changeCount ?? 0,
   } satisfies Partial<ServerDependencies>;
 }
 
-/** Logs denied requests. The log is rate-limited for each address and, for authenticated clients, for each method. */
-function createRefusalLogger(trace: Trace): ServerDependencies['onRefused'] {
+/** Logs denied requests. The log is rate-limited for each address and, for authenticated clients, for each token and method. */
+function createRefusalLogger({ trace, state }: EtcdListenerPorts): ServerDependencies['onRefused'] {
   const limiter = new LogLimiter(REFUSAL_LOG_INTERVAL_MS);
-  return (remoteAddress, method, reason, isAuthenticated) => {
+  return (remoteAddress, method, reason, token) => {
     // Null if this line must be skipped, or else the number of lines that were skipped since the last one.
-    const suppressed = limiter.admit(isAuthenticated ? `${remoteAddress} ${method}` : remoteAddress);
+    const suppressed = limiter.admit(token === null ? remoteAddress : `${remoteAddress} ${token} ${method}`);
     if (suppressed === null) return;
     const methodName = method.slice(0, LOGGED_METHOD_MAX);
-    trace.event('warn', 'request-refused', { remoteAddress, method: methodName, reason, suppressed });
+    const author = token === null ? {} : { by: state?.authState.nameOf(token) ?? '' };
+    trace.event('warn', 'request-refused', {
+      ...author,
+      remoteAddress,
+      method: methodName,
+      reason,
+      suppressed,
+    });
   };
 }
 
