@@ -168,6 +168,11 @@ export interface GetOptions extends ReadOptions {
    * is read.
    */
   readonly revision?: number;
+  /**
+   * Read the state as it was at this time: a Date, or ms since 1970. Before the cluster's first write, nothing is found.
+   * It cannot be combined with `revision`, and has the errors of `kv.revisionAt()`.
+   */
+  readonly at?: Date | number;
 }
 
 /** Options of `kv.scan()` and `kv.list()`. Without `prefix`, `from` and `to`, they read every key. */

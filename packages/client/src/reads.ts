@@ -3,6 +3,7 @@
  * Ranges and the history are fetched page by page. All pages of a range are read at the revision of the first page, so
  * the result is a consistent snapshot.
  */
+import { isDate } from 'node:util/types';
 import {
   checkKey,
   checkOptions,
@@ -34,7 +35,7 @@ import type {
   ReadOptions,
   ScanOptions,
 } from './options.js';
-import { checkLimit, checkRevision, commonOptionsOf } from './checks.js';
+import { badRequest, checkLimit, checkRevision, commonOptionsOf } from './checks.js';
 import { WatchEvent } from './watch/watch-event.js';
 
 export interface ClockReading {
@@ -79,7 +80,7 @@ interface ScanCursor {
  * The options that each kind of read supports, besides those common to all calls (see checkOptions()). `lease` and
  * `keepLease` are accepted and ignored, so that an application can pass one options object to a put and a read.
  */
-const GET_OPTIONS = ['revision', 'lease', 'keepLease'];
+const GET_OPTIONS = ['revision', 'at', 'lease', 'keepLease'];
 const COUNT_OPTIONS = [...GET_OPTIONS, ...RANGE_OPTIONS, 'reverse'];
 const SCAN_OPTIONS = [...COUNT_OPTIONS, 'limit'];
 const HISTORY_OPTIONS = [...RANGE_OPTIONS, 'key', 'fromRevision', 'limit', 'lease'];
@@ -90,11 +91,29 @@ const LIST_MAX = 10_000;
 const ANY_KEY = new Uint8Array([0]);
 
 export class Reads {
+  /** True if the last call of `revisionAt()` returned revision 0, which a read takes for the present. */
+  private hasReturnedRevisionZero = false;
+
   constructor(private readonly caller: Caller) {}
 
   get(key: Bytes, options: GetOptions | undefined): Promise<Entry | undefined> {
+    if (hasTime(options)) return this.getAtTime(ownedBytes(key), options);
+    return this.getAtRevision(key, this.requestedRevision(options), options);
+  }
+
+  private async getAtTime(key: Uint8Array, options: TimeOptions): Promise<Entry | undefined> {
+    checkKey(key);
+    checkOptions(options, GET_OPTIONS);
+    const revision = await this.revisionOfTime(options);
+    return revision === null ? undefined : this.getAtRevision(key, revision, options);
+  }
+
+  private getAtRevision(
+    key: Bytes,
+    revision: number,
+    options: GetOptions | undefined,
+  ): Promise<Entry | undefined> {
     const consistency = this.caller.consistency(options);
-    const revision = checkRevision('revision', options?.revision);
     const task = { type: 'get', consistency, key: ownedBytes(key), revision } as const;
     checkKey(task.key);
     // Avoid decoding the key from its bytes again.
@@ -133,9 +152,40 @@ export class Reads {
   }
 
   /** Finds the revision that was current at a wall-clock time. `madeMs` is when that revision was written. */
-  revisionAt(
+  async revisionAt(
     time: Date | number,
     options: ReadOptions | undefined,
+  ): Promise<{ revision: number; madeMs: number }> {
+    const found = await this.lookUpTime(time, options);
+    this.hasReturnedRevisionZero = found.revision === 0;
+    return found;
+  }
+
+  /** Returns the option `revision`, or 0 for the present. */
+  private requestedRevision(options: GetOptions | undefined): number {
+    if (options?.revision === 0 && this.hasReturnedRevisionZero) {
+      this.hasReturnedRevisionZero = false;
+      process.emitWarning(
+        "revisionAt() returned 0, and a read at revision 0 returns the current state: pass 'at' to the read instead",
+        'KvdWarning',
+      );
+    }
+    return checkRevision('revision', options?.revision);
+  }
+
+  /** Returns the revision that the option `at` selects, or null if nothing had been stored yet. */
+  private async revisionOfTime(options: TimeOptions): Promise<number | null> {
+    const { at } = options;
+    if (options.revision !== undefined) throw badRequest('at and revision cannot be combined');
+    if (typeof at !== 'number' && !isDate(at)) throw badRequest('at: expected a Date, or ms since 1970');
+    const { revision } = await this.lookUpTime(at, options, SCAN_OPTIONS);
+    return revision === 0 ? null : revision;
+  }
+
+  private lookUpTime(
+    time: Date | number,
+    options: ReadOptions | undefined,
+    supportedOptions?: readonly string[],
   ): Promise<{ revision: number; madeMs: number }> {
     const atMs = Math.floor(Number(time));
     if (!Number.isSafeInteger(atMs) || atMs < 0)
@@ -150,7 +200,7 @@ export class Reads {
       const { revision, madeMs } = response;
       return { revision, madeMs };
     };
-    return this.caller.submit(task, interpret, options);
+    return this.caller.submit(task, interpret, options, supportedOptions);
   }
 
   async *scan(options: ScanOptions): AsyncGenerator<Entry, void, void> {
@@ -190,7 +240,8 @@ export class Reads {
     checkOptions(options, SCAN_OPTIONS);
     let remaining = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
     const { keysOnly = false, reverse = false } = options;
-    const cursor = this.newCursor(options);
+    const cursor = hasTime(options) ? await this.cursorAtTime(options) : this.newCursor(options);
+    if (cursor === null) return;
     while (remaining > 0 && !isEmptyRange(cursor.range)) {
       const limit = Math.min(remaining, SCAN_PAGE_ENTRIES);
       const page = await this.readPage(cursor, options, { limit, keysOnly, countOnly: false, reverse });
@@ -202,7 +253,8 @@ export class Reads {
 
   async count(options: CountOptions): Promise<number> {
     checkOptions(options, COUNT_OPTIONS);
-    const cursor = this.newCursor(options);
+    const cursor = hasTime(options) ? await this.cursorAtTime(options) : this.newCursor(options);
+    if (cursor === null) return 0;
     let count = 0;
     while (!isEmptyRange(cursor.range)) {
       // A limit of 0 means no limit.
@@ -274,8 +326,15 @@ export class Reads {
     }
   }
 
+  /** Returns null if nothing had been stored yet at the time. */
+  private async cursorAtTime(options: CountOptions & TimeOptions): Promise<ScanCursor | null> {
+    const cursor = this.newCursor(options);
+    const revision = await this.revisionOfTime(options);
+    return revision === null ? null : { ...cursor, revision };
+  }
+
   private newCursor(options: GetOptions & CountOptions): ScanCursor {
-    const revision = checkRevision('revision', options.revision);
+    const revision = this.requestedRevision(options);
     return {
       range: toRange(options),
       revision,
@@ -300,6 +359,14 @@ export class Reads {
     }
     return page;
   }
+}
+
+type TimeOptions = GetOptions & { readonly at: Date | number };
+
+/** As in `checkOptions()`, an option that is false counts as not set. */
+function hasTime(options: GetOptions | undefined): options is TimeOptions {
+  const at: unknown = options?.at;
+  return at !== undefined && at !== false;
 }
 
 function asEntry(response: Response, key?: string): Entry | undefined {
