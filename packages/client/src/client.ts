@@ -78,7 +78,7 @@ import { type AddResult, asDone, type DeleteResult, type PutResult } from './res
 /**
  * The history retention policy. A revision is kept as long as either bound covers it; older revisions are compacted in
  * the background. If both bounds are 0, nothing is compacted. Until a policy is set, a cluster keeps one week of
- * history, subject to a size limit.
+ * history. The size limit of the history (`kvd --history-mib`) takes precedence, unless both bounds are 0.
  */
 export interface Retention {
   /** Number of latest revisions to keep. 0: no bound of this kind. */
@@ -324,6 +324,7 @@ export class KvdClient {
   /**
    * Finds the last revision at or before a time, for point-in-time reads. The lookup allows for clocks that were wrong.
    * Revision 0 means that nothing had been stored yet. `madeMs` is when the revision was created, in ms since 1970.
+   * To read as of a time, pass `at` to the read instead.
    *
    * @throws KvdError KVD_COMPACTED: the history does not go back that far. KVD_BAD_REQUEST: the time is ambiguous; the
    *   message lists the candidate revisions

@@ -91,10 +91,14 @@ const CAPABILITIES = {
   'paged-sessions': 8,
   /** At the limit on tokens, a new token replaces an expired one. */
   'token-eviction': 8,
-  /** Queues that are unused do not count against a limit. */
+  /** Unused queues, and journals without a retention policy, do not count against a limit. */
   'reusable-names': 8,
   /** A journal entry stores its time and author. */
   'journal-metadata': 8,
+  /** The size limit of the history also applies to a retention policy that is set at run time. */
+  'size-limited-retention': 8,
+  /** The list of the keys that the compact revision changed is kept on disk. */
+  'stored-compact-revision': 8,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

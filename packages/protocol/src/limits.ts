@@ -119,10 +119,7 @@ export const LOGIN_KEYS_MAX = 32;
 export const TOKEN_NAME_BYTES_MAX = 128;
 /** The highest rate limit that can be set for a token, in requests per second. */
 export const TOKEN_RATE_MAX = 1_000_000;
-/**
- * The maximum number of journals and queues in a cluster, together. The cluster permanently remembers the last sequence
- * number that it assigned in each.
- */
+/** The maximum number of queues in use and journals with a retention policy in a cluster, together. */
 export const JOURNALS_MAX = 100_000;
 export const JOURNAL_NAME_BYTES_MAX = 256;
 export const JOB_ID_BYTES_MAX = 1024;

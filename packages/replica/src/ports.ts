@@ -198,6 +198,8 @@ export interface StateMachine {
   readonly marks: HistoryMarks;
   /** How much history is kept; 0 disables a bound. */
   readonly retention: { readonly keepRevisions: number; readonly keepMs: number };
+  /** True if `retention` was set in a cluster with capability `size-limited-retention`, and has a bound. */
+  readonly isRetentionSizeLimited: boolean;
   /**
    * The changes made by each slot since the last call, in order. Empty unless `watchRevisions(true)` was called. After
    * a reload, revisions may be repeated.
@@ -249,7 +251,7 @@ export interface StateMachine {
   leases(request: LeasesRequest): LeasesPage;
   /** Reads a page of a journal: an append-only stream of entries that clients write. */
   journal(request: JournalRequest, done: Done<JournalPage>): void;
-  journals(request: JournalsRequest): JournalsPage;
+  journals(request: JournalsRequest, done: Done<JournalsPage>): void;
   /** Returns null if a long poll has no result yet. takeJobChanges() reports when to retry. */
   jobs(request: JobsRequest): JobsPage | null;
   /** Lists the queues that the token may read, with the number of jobs in each state at the time `wallMs`. */

@@ -167,7 +167,10 @@ test('history is retained as configured, by default for a week within a size lim
   t.same(at(stateOf(...usual, 8)), { all: 176_000, system: 176_000 }, 'what fits into 512 MiB');
   t.same(at(stateOf(...usual, 1_000)), { all: 239_000, system: 239_000 }, 'the latest change always stays');
   t.same(at(stateOf(...usual), 5), { all: 140_000, system: 0 }, 'older members go on as they did');
-  t.same(at(stateOf(50_000, 0, 1_000)), { all: 190_000, system: 0 }, 'what is set has no other bound');
+  t.same(at(stateOf(50_000, 0, 1_000)), { all: 190_000, system: 0 }, 'an old policy has no size limit');
+  const limited = (state: StateMachine) => at(Object.assign(state, { isRetentionSizeLimited: true }));
+  t.same(limited(stateOf(0, 720 * HOUR, 8)), { all: 176_000, system: 176_000 }, 'a new one has');
+  t.same(limited(stateOf(0, 200 * HOUR)), { all: 40_000, system: 0 }, 'and within it, the policy decides');
   t.same(at(stateOf(0, 24 * HOUR, 1_000)), { all: 216_000, system: 0 });
   t.same(at(stateOf(50_000, 100 * HOUR)), { all: 140_000, system: 0 }, 'what either covers');
   t.same(at(stateOf(0, 0, 1_000)), { all: 0, system: 0 }, 'everything');

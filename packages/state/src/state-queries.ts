@@ -108,6 +108,10 @@ export abstract class StateQueries {
     return this.model.retention;
   }
 
+  get isRetentionSizeLimited(): boolean {
+    return this.model.isRetentionSizeLimited;
+  }
+
   get appliedThrough(): Slot {
     return this.model.appliedThrough;
   }
@@ -226,8 +230,8 @@ export abstract class StateQueries {
     this.read(journalPage(this.model, request), done);
   }
 
-  journals(request: JournalsRequest): JournalsPage {
-    return journalsPage(this.model.journals, request, this.revision);
+  journals(request: JournalsRequest, done: Done<JournalsPage>): void {
+    this.read(journalsPage(this.model, request), done);
   }
 
   /** Returns null if the request is a long poll that has nothing to return yet. */

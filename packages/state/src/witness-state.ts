@@ -66,6 +66,7 @@ export class WitnessState implements StateMachine {
   readonly dirtyBytes = 0;
   readonly compactRevision = 0;
   readonly retention = { keepRevisions: 0, keepMs: 0 };
+  readonly isRetentionSizeLimited = false;
   readonly marks = { user: [], system: [] };
   appliedThrough: Slot;
   /** Configurations that were applied and may not be on disk yet. */
@@ -142,7 +143,6 @@ export class WitnessState implements StateMachine {
   readonly queues: StateMachine['queues'] = reject;
   readonly authReport: StateMachine['authReport'] = reject;
   readonly leases: StateMachine['leases'] = reject;
-  readonly journals: StateMachine['journals'] = reject;
 
   private readonly rejectLater = <T>(_request: unknown, done: Done<T>): void => {
     this.log.defer(() => done(noStateError(), undefined as T));
@@ -152,6 +152,7 @@ export class WitnessState implements StateMachine {
   readonly scan: StateMachine['scan'] = this.rejectLater;
   readonly history: StateMachine['history'] = this.rejectLater;
   readonly historyBack: StateMachine['historyBack'] = this.rejectLater;
+  readonly journals: StateMachine['journals'] = this.rejectLater;
   readonly journal: StateMachine['journal'] = this.rejectLater;
 
   expiredKeys(nowMs: number, _max: number, done: Done<readonly Uint8Array[]>): void {

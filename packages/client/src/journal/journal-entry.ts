@@ -10,12 +10,13 @@ export class JournalEntry implements Value {
   /** The value as bytes. */
   readonly value: Uint8Array;
   /**
-   * The leader's wall-clock time in ms since 1970, for display only. 0 if that part of the history has been compacted.
+   * The leader's wall-clock time in ms since 1970, for display only. It lasts as long as the entry. For an entry
+   * from before cluster version 8, it is 0 once the history has been compacted.
    */
   readonly wallMs: number;
   /**
    * The author of the entry: the name of the writer's auth token, or else the writer's unverified `principal` option.
-   * Empty if there was neither, or if that part of the history has been compacted.
+   * Empty if there was neither, or if `wallMs` is 0.
    */
   readonly principal: string;
 

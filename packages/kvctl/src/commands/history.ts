@@ -161,9 +161,9 @@ export const HISTORY_COMMANDS: CommandRows = {
     globalOptions: CONNECTION_OPTIONS,
     options: {
       revision: number('delete the history up to this revision'),
-      'keep-revisions': number('always keep this many revisions; 0 disables this bound', 0),
-      'keep-ms': number('always keep the history of this many milliseconds', 0),
-      'keep-hours': number('always keep the history of this many hours', 0, HOURS_MAX),
+      'keep-revisions': number('keep this many revisions, within the size limit; 0 disables this bound', 0),
+      'keep-ms': number('keep the history of this many milliseconds, within the size limit', 0),
+      'keep-hours': number('keep the history of this many hours, within the size limit', 0, HOURS_MAX),
       'keep-default': flag("reset the retention to the one set by kvd's options"),
     },
     run: async (context, { revision, keepRevisions, keepMs, keepHours, keepDefault }) => {

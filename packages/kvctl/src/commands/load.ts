@@ -2,7 +2,7 @@
  * Import and export. `kvctl load` imports entries from a file or from etcd, and `kvctl dump` prints entries in a format
  * that load reads.
  */
-import { bytesField, leaseField } from '@kvd/protocol';
+import { DEFAULT_KEEP_REVISIONS, bytesField, leaseField } from '@kvd/protocol';
 import { readFileSync, statSync } from 'node:fs';
 import { AUTO, KEY_WRITE_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
 import { flag, lease, optionalText, number, oneOf } from '../cli/option-kinds.js';
@@ -105,21 +105,20 @@ const HISTORY_CHECK_BYTES_MIN = 256 * 1024;
 
 /**
  * Warns if loading a file of this size may push older revisions out of the cluster's history of changes. The
- * history is limited by size (`bytesMax`, of which `bytes` are used), or else by `keepRevisions`. 0 means no limit. The
+ * history is limited by size (`bytesMax`, of which `bytes` are used), and by a policy's `keepRevisions`. 0 means no limit. The
  * check is an estimate, which assumes that the history grows by twice the size of the file.
  */
 async function warnIfHistoryEvicted(context: Context, fileBytes: number): Promise<void> {
   if (fileBytes < HISTORY_CHECK_BYTES_MIN) return;
   const { history = {} } = await anyStatus(context);
   const { bytes = 0, bytesMax = 0, keepRevisions = 0 } = history as Record<string, number>;
-  const mayEvict =
-    bytesMax > 0
-      ? bytes + 2 * fileBytes > bytesMax
-      : keepRevisions > 0 && fileBytes / BYTES_PER_KEY_MIN > keepRevisions;
-  const retention =
-    bytesMax > 0
-      ? `${bytesMax / 2 ** 20} MiB (kvd --history-mib)`
-      : `${keepRevisions} revisions (kvctl compact)`;
+  const exceedsSize = bytesMax > 0 && bytes + 2 * fileBytes > bytesMax;
+  // Under the default policy, revisions beyond this number are kept until they are old.
+  const isCounted = keepRevisions > 0 && (bytesMax === 0 || keepRevisions !== DEFAULT_KEEP_REVISIONS);
+  const mayEvict = exceedsSize || (isCounted && fileBytes / BYTES_PER_KEY_MIN > keepRevisions);
+  const retention = exceedsSize
+    ? `${bytesMax / 2 ** 20} MiB (kvd --history-mib)`
+    : `${keepRevisions} revisions (kvctl compact)`;
   if (mayEvict)
     context.out.log(
       `kvctl: the history keeps ${retention}, so this load may evict older changes, which then cannot be undone`,

@@ -146,9 +146,9 @@ const authReport = extensibleRecord<AuthReport>(
 const journalEntry = record('entry of a journal', {
   index: uint('number'),
   value: bin('value', VALUE_BYTES_MAX),
-  /** The leader's wall-clock time, for display only. 0 if that part of the history has been compacted. */
+  /** The leader's wall-clock time, for display only. 0 if it is unknown. */
   wallMs: uint('wall time'),
-  /** The author of the entry. Empty if none was given, or if that part of the history has been compacted. */
+  /** The author of the entry. Empty if none was given, or if it is unknown. */
   principal: str('principal', PRINCIPAL_BYTES_MAX),
 });
 export type JournalEntry = Decoded<typeof journalEntry>;

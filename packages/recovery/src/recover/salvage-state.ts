@@ -165,6 +165,7 @@ class StateSalvager {
     const latestResultMs = await this.keepResults(builder);
     // Cluster time is the replicated clock by which leases expire. Without the head, use the latest known reading.
     const clusterMs = Math.max(damagedHead?.clusterMs ?? latestIdempotencyMs, latestResultMs);
+    this.journals.disableEviction();
     for await (const pair of this.recordsOfKind(KIND_JOURNAL)) this.journals.load(...stripPrefix(pair));
     for await (const pair of this.recordsOfKind(KIND_LEASE)) regrantLease(leases, pair, clusterMs);
     for await (const pair of this.recordsOfKind(KIND_EXPIRY_SUMMARY)) this.expiry.load(...stripPrefix(pair));

@@ -34,7 +34,7 @@ export class LeaderMaintenance {
   // Each flag is true while a command of that kind is in flight. Only one of each kind is proposed at a time.
   private expiring = false;
   private advancingTime = false;
-  private compacting = false;
+  private pendingCompactions = 0;
 
   constructor(
     private readonly state: StateMachine,
@@ -90,20 +90,21 @@ export class LeaderMaintenance {
   }
 
   private compact(nowMs: ClusterMs): void {
-    if (this.compacting) return;
+    if (this.pendingCompactions > 0) return;
     const { state } = this;
     // `all` is the revision to compact all keys through. `system` is the same for kvd's own keys, below `kvd/`.
     const { all, system } = compactionTargets(state, nowMs, this.clusterVersion(), this.bounds);
-    if (all > state.compactRevision) this.proposeCompaction('compact', all);
-    else if (system > state.compactRevisionOf(SYSTEM_KEYSPACE_RANGE))
+    // A retention policy can advance `all` at every check, which must not keep the system keys above their size limit.
+    if (system > Math.max(all, state.compactRevisionOf(SYSTEM_KEYSPACE_RANGE)))
       this.proposeCompaction('compact-programs', system);
+    if (all > state.compactRevision) this.proposeCompaction('compact', all);
   }
 
   /** `compact-programs` is the wire name of the command that compacts only the system keyspace. */
   private proposeCompaction(type: 'compact' | 'compact-programs', revision: Revision): void {
-    this.compacting = true;
+    this.pendingCompactions += 1;
     this.propose(encodeCommand({ type, revision }), () => {
-      this.compacting = false;
+      this.pendingCompactions -= 1;
     });
   }
 }

@@ -1,9 +1,9 @@
 /**
  * History retention: decides up to which revision the leader compacts the history of keys. No I/O.
  *
- * If an operator has set a retention (`kvctl compact`: keep N revisions, or a period), that applies. Otherwise this
- * replica's default bounds on age and size apply, separately to user keys and to system keys (kvd's own keys below
- * `kvd/`, such as those of queues and locks).
+ * If an operator has set a retention (`kvctl compact`: keep N revisions, or a period), it replaces this replica's bound
+ * on age. The replica's bounds apply separately to user keys and to system keys (kvd's own keys below `kvd/`, such as
+ * those of queues and locks).
  *
  * Ages and sizes come from history marks: samples that the state machine takes, each with a revision, its time, and
  * running totals of revisions and bytes. Times are in cluster time, the replicated clock that the leader advances.
@@ -20,7 +20,7 @@ import {
 } from '@kvd/protocol';
 import type { HistoryMark, StateMachine } from '../ports.js';
 
-/** How much history is kept, by age and by size, as long as no operator has set a retention. */
+/** How much history is kept, by age and by size. The age applies only until an operator sets a retention. */
 export interface HistoryBounds {
   readonly ms: number;
   /** The maximum size of the history of user keys. The history of system keys may be as large again. */
@@ -34,7 +34,7 @@ export interface RetainedHistory {
   /** The history reaches back at least this far, in cluster time. */
   readonly ms: number;
   readonly bytes: number;
-  /** 0 if a retention has been set, which has no size limit. */
+  /** 0 if there is no size limit. */
   readonly bytesMax: number;
   readonly keepRevisions: number;
   /** The history of the system keys (below kvd/) is compacted through this revision. */
@@ -69,9 +69,16 @@ export function compactionTargets(
   bounds: HistoryBounds,
 ): CompactionTargets {
   // Clusters without capability `system-history` cannot compact system keys separately.
-  if (hasCustomRetention(state) || !supports(clusterVersion, 'system-history'))
+  if (!isSizeLimited(state) || !supports(clusterVersion, 'system-history'))
     return { all: targetByRetention(state, nowMs), system: 0 };
   const { user, system } = state.marks;
+  if (hasCustomRetention(state)) {
+    const sizeOnly = { ...bounds, ms: Number.POSITIVE_INFINITY };
+    return {
+      all: Math.max(targetByRetention(state, nowMs), targetByBounds(user, nowMs, sizeOnly)),
+      system: targetByBounds(system, nowMs, sizeOnly),
+    };
+  }
   return {
     all: targetByBounds(user, nowMs, bounds),
     system: targetByBounds(system, nowMs, { ...bounds, ms: DEFAULT_KEEP_MS }),
@@ -84,10 +91,14 @@ export function describeHistory(state: StateMachine, bounds = DEFAULT_HISTORY_BO
   return {
     ms: state.clusterMs - (first?.clusterMs ?? state.clusterMs),
     bytes: (last?.bytes ?? 0) - (first?.bytes ?? 0),
-    bytesMax: hasCustomRetention(state) ? 0 : bounds.bytes,
+    bytesMax: isSizeLimited(state) ? bounds.bytes : 0,
     keepRevisions: state.retention.keepRevisions,
     programsCompactRevision: state.compactRevisionOf(SYSTEM_KEYSPACE_RANGE),
   };
+}
+
+function isSizeLimited(state: StateMachine): boolean {
+  return !hasCustomRetention(state) || state.isRetentionSizeLimited;
 }
 
 /** True if a retention other than the default has been set. */

@@ -26,7 +26,7 @@ export type StateRequest = Exclude<
 >;
 type LongRequest = Extract<
   StateRequest,
-  { type: 'get' | 'scan' | 'journal' | 'history' | 'history-back' | 'revision-at' }
+  { type: 'get' | 'scan' | 'journal' | 'journals' | 'history' | 'history-back' | 'revision-at' }
 >;
 
 /** A placeholder response that accompanies an error. */
@@ -79,8 +79,6 @@ export class StateReader {
       }
       case 'leases':
         return pending.reply(state.leases(request));
-      case 'journals':
-        return pending.reply(state.journals(request));
       case 'queues':
         return pending.reply(state.queues(request, pending.token, now.wallMs));
       case 'auth':
@@ -132,6 +130,8 @@ export class StateReader {
           return state.scan(request, reply, this.handler.expiryTime);
         case 'journal':
           return state.journal(request, reply);
+        case 'journals':
+          return state.journals(request, reply);
         case 'history':
           return state.history({ ...request, previous: true }, reply);
         case 'history-back':

@@ -14,6 +14,7 @@ import {
   type RevisionNote,
   supports,
 } from '@kvd/protocol';
+import { withEntryAuthorship } from '../journal/entry-authorship.js';
 import { DeleteSet } from '../kv/delete-set.js';
 import type { KeyRecordChange } from '../kv/kv-record.js';
 import { type DispatchTriggers, JobDispatcher, type ReplacedJobs } from '../queue/job-dispatcher.js';
@@ -30,10 +31,13 @@ export class RevisionCommitter {
 
   /** `triggers` gives the job dispatcher further reasons to act, such as queue timers that have fired. */
   commit(
-    changes: readonly (KeyRecordChange | DeleteSet)[],
+    requested: readonly (KeyRecordChange | DeleteSet)[],
     note: RevisionNote,
     triggers: DispatchTriggers = {},
   ): Revision {
+    const changes = supports(this.model.slotClusterVersion, 'journal-metadata')
+      ? requested.map((change) => withEntryAuthorship(change, note))
+      : requested;
     if (!changes.every(isSingleKeyChange)) return this.commitWithBulkDeletions(changes, note, triggers);
     const touchesQueue = changes.some(({ key }) => key.startsWith(QUEUES_PREFIX));
     return this.model.keySpace.commit(

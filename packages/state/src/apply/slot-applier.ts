@@ -12,6 +12,7 @@
 import type { Slot, Value } from '@kvd/paxos';
 import { type ClusterMs, type CommandResult, NO_TOKEN, INTERNAL_TOKEN, supports } from '@kvd/protocol';
 import { compareLeaders, type LeaderBallot } from '@kvd/replica';
+import { releaseUnusedNames } from '../journal/apply-journal.js';
 import type { PreparedRanges } from '../kv/delete-ranges.js';
 import type { KvStateOptions } from '../kv-state-options.js';
 import { type DecodedBatch, DONE, errorResult, requiredVersionAt, NO_BATCH } from './batches.js';
@@ -62,6 +63,7 @@ export class SlotApplier {
     model.expiry.beginSlot(batch.wallMs);
     model.slotClusterVersion = model.clusterVersionAt(slot);
     model.queues.setClusterVersion(model.slotClusterVersion, model.keySpace);
+    releaseUnusedNames(model);
     // Older tokens expire by the wall clock. From this cluster version on, all expire by cluster time.
     if (supports(model.slotClusterVersion, 'token-identity') && batch.wallMs > 0)
       model.auth.convertExpiryToClusterTime(batch.wallMs);
@@ -113,7 +115,12 @@ export class SlotApplier {
         isAdmin: principal?.admin ?? false,
         // INTERNAL_TOKEN marks commands that a replica issued itself. They are charged to no quota.
         chargedPrincipal: supports(clusterVersion, 'quotas') && token !== INTERNAL_TOKEN ? principal : null,
-        quotaOwner: { owner: principal?.owner ?? '', isReplica: token === INTERNAL_TOKEN, clusterVersion },
+        quotaOwner: {
+          owner: principal?.owner ?? '',
+          isReplica: token === INTERNAL_TOKEN,
+          clusterVersion,
+          quota: principal?.quota,
+        },
         author: principal?.name ?? '',
         reason: '',
       });
@@ -164,5 +171,6 @@ export class SlotApplier {
     // In clusters without capability `system-history` this is always 0. Older releases do not hash it, so 0 is left
     // out.
     if (model.systemCompactRevision > 0) model.runningHash.mix(model.systemCompactRevision);
+    if (model.isRetentionSizeLimited) model.runningHash.mix(1);
   }
 }

@@ -21,7 +21,7 @@ import type { AuthTable } from '../auth/auth-table.js';
 import { PermissionChecker } from '../auth/permission-checker.js';
 import type { ErasureTable } from '../erasure/erasure-table.js';
 import type { ExpiryTable } from '../expiry/expiry-table.js';
-import { CompactedRevision } from '../history/compacted-revision.js';
+import { CompactedRevisionCache } from '../history/legacy/compacted-revision-cache.js';
 import { VersionSpans } from '../history/version-spans.js';
 import type { JournalTable } from '../journal/journal-table.js';
 import type { KeyStringRange } from '../kv/key-range.js';
@@ -43,7 +43,7 @@ export class StateModel {
   readonly keySpace: KeySpace;
   /** Locates the superseded versions of keys on disk, for reads at past revisions. */
   readonly spans: VersionSpans;
-  readonly compactedRevision = new CompactedRevision();
+  readonly compactedRevision = new CompactedRevisionCache();
   readonly sessions: SessionTable;
   readonly sessionPager: SessionPager = new SessionPager(this);
   readonly results: ResultStore;
@@ -63,6 +63,7 @@ export class StateModel {
   systemCompactRevision: Revision;
   /** How much history to keep. */
   retention: Retention;
+  isRetentionSizeLimited: boolean;
   /** The membership configuration in effect for the next slot, and all later ones. */
   configurations: readonly ConfigurationAt[];
   /** The highest ballot of any applied batch. */
@@ -96,6 +97,8 @@ export class StateModel {
     this.permissionChecker = new PermissionChecker(auth, sessions, leases);
     this.keySpace = new KeySpace(store, head, leases, auth.accounts, options, tables.expiry);
     this.queues = queues;
+    journals.readFromDisk = this.readFromDisk;
+    queues.onEmpty = (prefix) => journals.onQueueEmpty(prefix);
     this.spans = new VersionSpans(options.spanRevisions, options.versionLayout);
     // The stored content hash covers keys and tables. Subtracting the tables leaves the hash of the keys alone.
     for (const { hash } of tables.all) this.keySpace.hash.subtract(hash);
@@ -105,6 +108,7 @@ export class StateModel {
     this.compactRevision = head.compactRevision;
     this.systemCompactRevision = head.systemCompactRevision;
     this.retention = head.retention;
+    this.isRetentionSizeLimited = head.isRetentionSizeLimited;
     this.configurations = head.configurations;
     this.leader = head.leader;
     this.runningHash = head.runningHash.clone();
@@ -189,6 +193,7 @@ export class StateModel {
       configurations,
       compactRevision,
       retention,
+      isRetentionSizeLimited: this.isRetentionSizeLimited,
       retainedHistory,
       scrubbedRevision,
       leader: this.leader,

@@ -3,7 +3,7 @@
  * that a new resource is charged to. Once a limit is reached, owners that hold few such resources may still exceed it
  * by a small reserve, so that one client cannot lock out the others (capacity-reserve.ts in protocol).
  */
-import { hasCapacityFor, supports } from '@kvd/protocol';
+import { hasCapacityFor, type Quota, supports } from '@kvd/protocol';
 
 export interface QuotaOwner {
   /** The owner of whatever the command creates (`Principal.owner`). Empty if there is no token. */
@@ -12,6 +12,8 @@ export interface QuotaOwner {
   readonly isReplica: boolean;
   /** The cluster version when the command is applied. Clusters without capability `token-identity` have no reserve. */
   readonly clusterVersion: number;
+  /** The token's own limits. Absent if there is no token. */
+  readonly quota?: Quota | undefined;
 }
 
 /** True if the owner may acquire one more unit of a resource that is limited to `max`. */

@@ -1,5 +1,5 @@
 /** Applies the commands that limit how much history is retained. */
-import type { CommandResult } from '@kvd/protocol';
+import { type CommandResult, supports } from '@kvd/protocol';
 import { DONE, errorResult } from '../apply/batches.js';
 import type { CommandOf } from '../apply/command-context.js';
 import type { StateModel } from '../apply/state-model.js';
@@ -31,5 +31,8 @@ export function setRetention(
   { keepRevisions, keepMs }: CommandOf<'set-retention'>,
 ): CommandResult {
   model.retention = { keepRevisions, keepMs };
+  // This is decided when the policy is set, so that an upgrade discards no history. Without bounds, all is to be kept.
+  model.isRetentionSizeLimited =
+    supports(model.slotClusterVersion, 'size-limited-retention') && (keepRevisions > 0 || keepMs > 0);
   return DONE;
 }

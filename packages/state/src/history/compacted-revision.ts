@@ -1,27 +1,48 @@
 /**
- * Caches the events of the compact revision itself after the compactor has removed them from disk. etcd clients may
- * start a watch at that revision (key-changes.ts). The events are held in parts, as they were stored: a part is a run
- * of consecutive events of one revision.
+ * The records that list the events of the compact revision itself, because etcd clients may start a watch there
+ * (key-changes.ts). The compactor writes them in the batch that removes the revision from the history, and deletes them
+ * when the compact revision advances. They count as history, so snapshots include them and backups do not.
+ *
+ * Each record holds one part, a run of consecutive events, in the format of a revision record.
  */
 import type { Revision } from '@kvd/protocol';
-import type { RevisionPart } from './history-records.js';
+import { addChecksum, type Pair, verifyChecksum } from '@kvd/storage';
+import { NO_IDEMPOTENCY_KEY } from '../apply/command-context.js';
+import type { StateModel } from '../apply/state-model.js';
+import { KIND_COMPACT_REVISION } from '../persistence/state-records.js';
+import {
+  decodeRevisions,
+  encodePart,
+  recordBody,
+  revisionKey,
+  type RevisionPart,
+} from './history-records.js';
 
-/** A revision with more events than this is not kept in memory, and not returned. */
+/** A revision with more events than this is not kept completely, and not returned. */
 export const EVENTS_MAX = 10_000;
 
-export class CompactedRevision {
-  private revision: Revision = 0;
-  private readonly byIndex = new Map<number, RevisionPart>();
+/** The unprefixed key of the part that begins with this event. */
+export function compactRevisionKey(revision: Revision, index = 0): Buffer {
+  const key = revisionKey(revision, index);
+  key[0] = KIND_COMPACT_REVISION;
+  return key;
+}
 
-  /** Must be called before the part is removed, so that a reader finds it in at least one of the two places. */
-  retain(part: RevisionPart): void {
-    if (part.revision !== this.revision) this.byIndex.clear();
-    this.revision = part.revision;
-    if (part.index < EVENTS_MAX) this.byIndex.set(part.index, part);
-  }
+/** Returns the unprefixed key and the record. It omits what clients wrote in the note, which compaction must remove. */
+export function encodeCompactedPart(part: RevisionPart, flush: number): Pair {
+  const key = compactRevisionKey(part.revision, part.index);
+  const note = { ...part.note, principal: '', reason: '', idempotencyKey: NO_IDEMPOTENCY_KEY };
+  return [key, addChecksum(key, flush, recordBody(1, encodePart({ ...part, note })))];
+}
 
-  /** The parts that are kept of this revision, in order. */
-  partsOf(revision: Revision): readonly RevisionPart[] {
-    return revision === this.revision ? [...this.byIndex.values()] : [];
-  }
+/** Returns the part that begins with this event, if the compactor has kept it. @throws StoreError damaged */
+export function readCompactedPart(
+  model: StateModel,
+  revision: Revision,
+  index: number,
+): RevisionPart | undefined {
+  const key = compactRevisionKey(revision, index);
+  const stored = model.readFromDisk(key);
+  if (stored === undefined) return model.compactedRevision.partAt(revision, index);
+  return decodeRevisions(key, verifyChecksum(key, stored).body)[0];
 }

@@ -18,9 +18,10 @@
  * A disk key is a prefix for the `generation` (one copy of the state) followed by the `unprefixedKey`. `checksummed` is
  * a record's value as it is stored, with its checksum.
  */
-import { type HistoryPosition, isSystemKey, type Revision } from '@kvd/protocol';
+import { type HistoryPosition, isSystemKey, type Revision, supports } from '@kvd/protocol';
 import {
   addRecordToHash,
+  eachPair,
   firstPairs,
   addChecksum,
   type Coroutine,
@@ -28,8 +29,10 @@ import {
   type StoreOp,
   subtractRecordFromHash,
 } from '@kvd/storage';
+import { clusterVersionAt } from '../apply/configurations.js';
 import type { StateModel } from '../apply/state-model.js';
 import { type StateHead, stateKey } from '../persistence/state-records.js';
+import { compactRevisionKey, encodeCompactedPart, EVENTS_MAX } from './compacted-revision.js';
 import {
   decodeRevisions,
   encodePart,
@@ -88,6 +91,13 @@ export function* compactPage(
     lt: stateKey(generation, revisionKey(through + 1)),
   });
   const page = new PageBuilder(model, head, flush, isRemoved);
+  // The version of the state on disk decides, because an older release may still open that state.
+  const diskVersion = Math.min(
+    model.supportedVersion,
+    clusterVersionAt(head.configurations, head.appliedThrough),
+  );
+  const storesCompactRevision = supports(diskVersion, 'stored-compact-revision');
+  if (storesCompactRevision && !systemKeysOnly) yield* page.removeCompactRevisionsBefore(through);
   let { compactedThrough } = retainedHistory;
   let { systemHistoryFrom } = head;
   let isLast = pairs.length < PAGE_RECORDS_READ_MAX;
@@ -101,8 +111,11 @@ export function* compactPage(
       break;
     }
     page.removeSupersededVersions(parts);
-    // etcd clients may start a watch at the compact revision itself, so keep its events in memory.
-    if (!systemKeysOnly && revision === through) model.compactedRevision.retain(lastPart);
+    // etcd clients may start a watch at the compact revision itself, so keep its events.
+    if (!systemKeysOnly && revision === through && lastPart.index < EVENTS_MAX) {
+      if (storesCompactRevision) page.keepCompactedPart(lastPart);
+      else model.compactedRevision.retain(lastPart);
+    }
     page.removeEvents(pair, unprefixedKey, parts);
     // Record the progress. If `more` parts follow, this record's last revision is not completely removed yet.
     if (systemKeysOnly) systemHistoryFrom = positionAfter(lastPart);
@@ -146,6 +159,20 @@ class PageBuilder extends HistoryRemovals {
     private readonly isRemoved: CompactionPass['isRemoved'],
   ) {
     super(head);
+  }
+
+  keepCompactedPart(part: RevisionPart): void {
+    const [key, value] = encodeCompactedPart(part, this.flush);
+    addRecordToHash(this.hash, value);
+    this.records += 1;
+    this.ops.push({ key: stateKey(this.generation, key), value });
+  }
+
+  /** Removes the parts that were kept of earlier compact revisions. */
+  *removeCompactRevisionsBefore(revision: Revision): Coroutine {
+    const gte = stateKey(this.generation, compactRevisionKey(0));
+    const lt = stateKey(this.generation, compactRevisionKey(revision));
+    yield* eachPair(this.model.store.range({ gte, lt }), (pair) => this.deleteRecord(pair));
   }
 
   /** Removes the earlier versions of keys that the removed events of these parts overwrote or deleted. */

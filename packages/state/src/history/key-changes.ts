@@ -3,14 +3,14 @@
  * history starts after it.
  *
  * The result comes from the revision's record while that is still stored, and afterwards from a copy that the compactor
- * leaves in memory. Neither is part of the replicated state, so a replica may lack the events: after a restart or a
- * snapshot install, or if the revision is very large. `keyChangesAt()` then returns null, never an incomplete result.
+ * leaves (compacted-revision.ts). If events are missing, as when the revision is very large, `keyChangesAt()` returns
+ * null, never an incomplete result.
  */
 import { overlapsSystemKeys, type Revision, type ScanRequest } from '@kvd/protocol';
 import { keyBytes, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { isInRange, keyStringRangeOf } from '../kv/key-range.js';
-import { EVENTS_MAX } from './compacted-revision.js';
+import { EVENTS_MAX, readCompactedPart } from './compacted-revision.js';
 import type { RevisionPart, StoredEvent } from './history-records.js';
 import { RevisionPartReader } from './revision-parts.js';
 
@@ -43,9 +43,15 @@ export function* keyChangesAt(
     }
     return part.revision <= revision && !isComplete && events.length <= EVENTS_MAX;
   };
-  // Try the copy in memory first. If more parts are needed, continue with the stored history.
-  if (model.compactedRevision.partsOf(revision).every(take))
-    yield* new RevisionPartReader(model, revision, events.length).read(take);
+  // The history is opened before the copy is read, so a part that the compactor moves meanwhile is in one of them.
+  const history = new RevisionPartReader(model, revision);
+  try {
+    let part = readCompactedPart(model, revision, 0);
+    while (part !== undefined && take(part)) part = readCompactedPart(model, revision, events.length);
+    if (part === undefined) yield* history.read(take);
+  } finally {
+    history.close();
+  }
   // System keys (below `kvd/`) are compacted earlier than other keys, which leaves no trace in the record.
   const mayLackSome = overlapsSystemKeys(range) && model.mayLackSystemEvents(revision);
   if (!isComplete || events.length > EVENTS_MAX || mayLackSome) return null;

@@ -7,7 +7,9 @@ import { type CommandResult, journalPrefix, supports } from '@kvd/protocol';
 import { DONE } from '../apply/batches.js';
 import type { CommandContext, CommandOf } from '../apply/command-context.js';
 import type { StateModel } from '../apply/state-model.js';
-import { sequenceNumberIn, TOO_MANY_JOURNALS } from './journal-table.js';
+import { QUEUES_PREFIX, toKeyString } from '../queue/queue-keys.js';
+import { keepsAll } from './journal-records.js';
+import { sequenceNumberIn } from './journal-table.js';
 
 export function setJournalRetention(
   model: StateModel,
@@ -15,9 +17,23 @@ export function setJournalRetention(
   { quotaOwner }: CommandContext,
 ): CommandResult {
   const prefix = journalPrefix(journal);
-  if (!model.journals.has(prefix) && !model.journals.mayCreate(quotaOwner)) return TOO_MANY_JOURNALS;
-  model.journals.setRetention(prefix, { keepEntries, keepMs }, quotaOwner, model.clusterMs);
+  const { journals } = model;
+  const retention = { keepEntries, keepMs };
+  const isNewPolicy = keepsAll(journals.retentionOf(prefix)) && !keepsAll(retention);
+  const nameRefusal = journals.has(prefix) ? null : journals.limits.checkNewName(prefix, quotaOwner);
+  const refusal = nameRefusal ?? (isNewPolicy ? journals.limits.checkNewPolicy(quotaOwner) : null);
+  if (refusal !== null) return refusal;
+  journals.setRetention(prefix, retention, quotaOwner, model.clusterMs);
   return DONE;
+}
+
+/** Must be called before the commands of each slot. Frees the names of queues that have no jobs, workers or settings. */
+export function releaseUnusedNames({ journals, queues, slotClusterVersion }: StateModel): void {
+  journals.limits.clusterVersion = slotClusterVersion;
+  journals.releaseUnusedQueues((prefix) => {
+    const name = toKeyString(prefix.slice(QUEUES_PREFIX.length, -1));
+    return queues.get(name)?.isEmpty ?? true;
+  });
 }
 
 /**

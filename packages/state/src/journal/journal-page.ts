@@ -2,11 +2,10 @@
  * Reads a page of a journal, an append-only log whose entries are numbered keys. For example, entry 7 of journal
  * `orders` is the key `kvd/journal/orders/0000000000000007`. `last` is the highest number allocated so far.
  *
- * The author (`principal`) and time of an entry come from the note, the metadata that the history stores with each
- * revision. They are '' and 0 once that revision has been compacted.
+ * The author (`principal`) and time of an entry are in its record (entry-authorship.ts). If the record lacks them, they
+ * come from the history, and are '' and 0 once that is compacted.
  */
 import {
-  type Entry,
   JOURNAL_END,
   sortableDigits,
   journalIndex,
@@ -15,21 +14,19 @@ import {
   type JournalRequest,
   KvdError,
   type Revision,
-  type RevisionNote,
-  type ScanPage,
 } from '@kvd/protocol';
-import type { Coroutine } from '@kvd/storage';
+import { type Coroutine, keyBytes } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { PLAIN_SCAN } from '../kv/key-range.js';
-import { RevisionPartReader } from '../history/revision-parts.js';
-import { scanState } from '../kv/scan.js';
-import { toKeyString } from '../queue/queue-keys.js';
+import { authorshipOf, type KvRecord, modRevisionOf, valueOf } from '../kv/kv-record.js';
+import { findRecords } from '../kv/scan.js';
+import { fromKeyString, toKeyString } from '../queue/queue-keys.js';
+import { notesOf } from './legacy/revision-notes.js';
 
-/** Scanning across this many revisions is cheaper than seeking to the next one. */
-const SEEK_THRESHOLD_REVISIONS = 256;
-
-interface JournalScanPage extends ScanPage {
-  readonly numberedEntries: readonly { readonly index: number; readonly entry: Entry }[];
+interface JournalScanPage {
+  readonly numberedEntries: readonly { readonly index: number; readonly record: KvRecord }[];
+  readonly more: boolean;
+  readonly revision: Revision;
 }
 
 export function* journalPage(
@@ -38,7 +35,7 @@ export function* journalPage(
 ): Coroutine<JournalPage> {
   const prefix = journalPrefix(journal);
   const last = model.journals.lastOf(prefix);
-  const { numberedEntries, next, revision } = yield* findEntries(
+  const { numberedEntries, more, revision } = yield* findEntries(
     model,
     prefix,
     Buffer.from(prefix + sortableDigits(from)),
@@ -57,15 +54,16 @@ export function* journalPage(
     }
   }
   const compactRevision = model.compactRevisionOf({ from: prefix, to: prefix + JOURNAL_END });
-  const retainedRevisions = [...new Set(numberedEntries.map(({ entry }) => entry.modRevision))]
+  const withoutAuthorship = numberedEntries.filter(({ record }) => authorshipOf(record) === null);
+  const retainedRevisions = [...new Set(withoutAuthorship.map(({ record }) => modRevisionOf(record)))]
     .filter((modRevision) => modRevision > compactRevision)
     .sort((a, b) => a - b);
   const notes = yield* notesOf(model, retainedRevisions);
-  const entries = numberedEntries.map(({ index, entry: { value, modRevision } }) => {
-    const { wallMs = 0, principal = '' } = notes.get(modRevision) ?? {};
-    return { index, value, wallMs, principal };
+  const entries = numberedEntries.map(({ index, record }) => {
+    const { wallMs = 0, principal = '' } = authorshipOf(record) ?? notes.get(modRevisionOf(record)) ?? {};
+    return { index, value: valueOf(record), wallMs, principal };
   });
-  return { type: 'journal', entries, last, more: next !== null, revision };
+  return { type: 'journal', entries, last, more, revision };
 }
 
 /** Returns the first index from `from` on whose entry was not erased, but at most `end`. */
@@ -93,47 +91,15 @@ function* findEntries(
   limit: number,
 ): Coroutine<JournalScanPage> {
   for (let from = firstKey; ; ) {
-    const page = yield* scanState(model, {
-      ...PLAIN_SCAN,
-      from,
-      to: Buffer.from(prefix + scanEndSuffixOf(model.journals.lastOf(prefix))),
-      limit,
-    });
-    const numberedEntries = page.entries.flatMap((entry) => {
-      const index = journalIndex(prefix, Buffer.from(entry.key).toString('utf8'));
-      return index === null ? [] : [{ index, entry }];
+    const { revision } = model;
+    const to = Buffer.from(prefix + scanEndSuffixOf(model.journals.lastOf(prefix)));
+    const { items, end } = yield* findRecords(model, { ...PLAIN_SCAN, from, to, limit }, revision);
+    const numberedEntries = items.flatMap(([key, record]) => {
+      const index = journalIndex(prefix, fromKeyString(key));
+      return index === null ? [] : [{ index, record }];
     });
     // A client may have written other keys under the prefix.
-    if (numberedEntries.length > 0 || page.next === null) return { ...page, numberedEntries };
-    from = page.next;
+    if (numberedEntries.length > 0 || end === null) return { numberedEntries, more: end !== null, revision };
+    from = keyBytes(end);
   }
-}
-
-/**
- * Finds the author and time of these revisions, which must be in ascending order. One sequential read of the history
- * serves revisions that are close together: for 10, 12 and 5000, one read finds 10 and 12, and a second starts at 5000.
- */
-function* notesOf(
-  model: StateModel,
-  revisions: readonly Revision[],
-): Coroutine<ReadonlyMap<Revision, RevisionNote>> {
-  const notes = new Map<Revision, RevisionNote>();
-  // The index in `revisions` of the next one to find.
-  let nextIndex = 0;
-  const nextWantedRevision = (): Revision => revisions[nextIndex] ?? Number.POSITIVE_INFINITY;
-  for (const [i, startRevision] of revisions.entries()) {
-    // An earlier read has already passed this revision.
-    if (i < nextIndex) continue;
-    nextIndex = i;
-    yield* new RevisionPartReader(model, startRevision).read(({ revision, note }) => {
-      while (nextWantedRevision() < revision) nextIndex += 1;
-      if (nextWantedRevision() === revision) {
-        notes.set(revision, note);
-        nextIndex += 1;
-      }
-      // Keep reading only if the next wanted revision is near.
-      return nextWantedRevision() - Math.max(revision, startRevision) < SEEK_THRESHOLD_REVISIONS;
-    });
-  }
-  return notes;
 }

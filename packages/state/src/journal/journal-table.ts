@@ -2,8 +2,8 @@
  * Sequence number allocation and retention for journals (append-only logs whose entries are numbered keys). The table
  * holds the last number allocated in each journal, and in every other numbered key sequence, such as a queue's. Entries
  * are ordinary keys that any client with permission may delete; allocation continues from this table, so no number is
- * reused. The table is part of the replicated state and depends only on the log. It is held in memory, and each flush
- * writes the changed records to disk. A journal is identified by its key prefix, such as `kvd/journal/orders/`.
+ * reused. The table is part of the replicated state and depends only on the log. Each flush writes the changed
+ * records to disk. A journal is identified by its key prefix, such as `kvd/journal/orders/`.
  *
  * **The floor** is the number just below the first one that this cluster allocates. It is 0, except in a cluster that
  * was restored from a backup or recovered from the remains of a lost cluster. The old cluster may have allocated more
@@ -14,40 +14,32 @@
  * - If it has none, the old cluster may still have created one later. The floor is then derived from the log slot,
  *   because a new cluster's slots are offset by the same amount (SLOT_STEP).
  *
- * The number of journals is limited, and the limit is shared among owners (auth tokens). A `QuotaOwner` identifies the
- * owner on whose behalf a command runs.
+ * Names that are no longer used take no memory (ARCHITECTURE, "Sequence numbers"). A journal's record is evicted, and
+ * read from disk when it is needed. A queue's record is deleted (`releaseUnusedQueues()`).
  */
-import { crc32 } from 'node:zlib';
 import type { ClusterId, Slot } from '@kvd/paxos';
-import {
-  type ClusterMs,
-  encodeAs,
-  UsageByOwner,
-  type JournalRetention,
-  JOURNALS_MAX,
-  CLUSTER_VERSION,
-  list,
-  numberInKey,
-  OWNER_BYTES_MAX,
-  record,
-  str,
-  uint,
-} from '@kvd/protocol';
+import { type ClusterMs, encodeAs, type JournalRetention, CLUSTER_VERSION, numberInKey } from '@kvd/protocol';
 import type { ExpiredJournalEntries } from '@kvd/replica';
+import { decodeRecord, Hash64, keyBytes, addChecksum, type StoreOp, verifyChecksum } from '@kvd/storage';
+import type { QuotaOwner } from '../auth/quota-owner.js';
+import { QUEUES_PREFIX } from '../queue/queue-keys.js';
 import {
-  decodeRecord,
-  extendedRecord,
-  Hash64,
-  keyBytes,
-  addChecksum,
-  type StoreOp,
-  verifyChecksum,
-} from '@kvd/storage';
-import { KIND_JOURNAL } from '../persistence/state-records.js';
-import { errorResult } from '../apply/batches.js';
-import { unprefixedKeyOf } from '../apply/table.js';
-import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
-import { type JournalTimeMark, lastAllocatedBy, MARKS_MAX, withTimeMark } from './time-marks.js';
+  decodeJournal,
+  hashOf,
+  hashOfBase,
+  type Journal,
+  JOURNAL_CODEC,
+  journalRecordKey,
+  KEEP_ALL,
+  keepsAll,
+  newJournal,
+  prefixOfRecordKey,
+  SEQUENCE_BASE_CODEC,
+  SEQUENCE_BASE_KEY,
+  type SequenceBase,
+} from './journal-records.js';
+import { isQueuePrefix, NameLimits } from './name-limits.js';
+import { lastAllocatedBy, withTimeMark } from './time-marks.js';
 
 /**
  * The offset of a restored cluster's sequence numbers above the old ones. Its slots and revisions have the same offset.
@@ -58,82 +50,32 @@ export const RESTORE_STEP = 1_000_000_000;
  * every slot.
  */
 const FLOOR_GRANULARITY = RESTORE_STEP / 1000;
-const CLUSTER_ID_BYTES = 32;
-const KEEP_ALL: JournalRetention = { keepEntries: 0, keepMs: 0 };
-
-interface StoredJournal {
-  /** The last sequence number allocated. */
-  readonly last: number;
-  /** The token that created the journal (`Principal.owner`). Empty if there was no token. */
-  readonly owner: string;
-  readonly retention: JournalRetention;
-  /**
-   * The end of the last jump in the numbering, caused by a client that wrote an entry directly with a higher number, or
-   * 0 if there was none. If entry 100 is written after entry 7, it is 99. Entries above it are contiguous. The number
-   * of entries below it is unknown.
-   */
-  readonly gap: number;
-  /** Samples of when numbers were allocated (time-marks.ts). Empty unless `retention.keepMs` is greater than 0. */
-  readonly marks: readonly JournalTimeMark[];
-}
-
-interface Journal extends Omit<StoredJournal, 'last'> {
-  last: number;
-  /** The prefix of its keys. */
-  readonly prefix: string;
-  /** Hash of the prefix and the owner, neither of which ever changes. */
-  readonly nameHash: number;
-}
-
+/** The number of evictable records that stay in memory. */
+export const CACHED_JOURNALS_MAX = 10_000;
 /**
- * A journal's record: the original fields, those added later, their defaults, and the test for omitting the added
- * fields. The strings are labels for decoding errors.
+ * Unused queues are released once this many names are in use. Below it, a queue that is drained keeps its record, and
+ * so its consecutive numbers. It affects the replicated state, so it must never change.
  */
-const JOURNAL_CODEC = extendedRecord<
-  Pick<StoredJournal, 'last' | 'owner'>,
-  Pick<StoredJournal, 'retention' | 'gap' | 'marks'>
->(
-  'journal',
-  { last: uint('last number'), owner: str('owner', OWNER_BYTES_MAX) },
-  {
-    retention: record<JournalRetention>('retention', {
-      keepEntries: uint('entries to keep'),
-      keepMs: uint('ms to keep'),
-    }),
-    gap: uint('end of the last gap'),
-    marks: list(
-      'marks',
-      MARKS_MAX,
-      record<JournalTimeMark>('mark', { last: uint('number'), clusterMs: uint('time') }),
-    ),
-  },
-  () => ({ retention: KEEP_ALL, gap: 0, marks: [] }),
-  ({ retention, gap }) => keepsAll(retention) && gap === 0,
-);
-
-/** The cluster that allocates the sequence numbers, and the number just below the first one it allocates. */
-interface SequenceBase {
-  readonly cluster: ClusterId;
-  readonly floor: number;
-}
-
-const SEQUENCE_BASE_CODEC = record<SequenceBase>('home of the journals', {
-  cluster: str('cluster', CLUSTER_ID_BYTES),
-  floor: uint('floor'),
-});
-/** The base record is stored under the empty prefix. It exists as soon as any journal does. */
-const SEQUENCE_BASE_KEY = '';
-
-export const TOO_MANY_JOURNALS = errorResult(
-  'KVD_OVERLOADED',
-  `there are ${JOURNALS_MAX} journals and queues`,
-);
+export const RELEASE_THRESHOLD = 10_000;
+/** The record under this prefix holds the highest number of any released queue. New queues start above it. */
+const RELEASED_QUEUES = QUEUES_PREFIX;
 
 export class JournalTable {
   /** The table's contribution to the content hash. */
   readonly hash = new Hash64();
+  /** The records that are in memory. They take precedence over those on disk. */
   readonly journals = new Map<string, Journal>();
-  private readonly journalsByOwner = new UsageByOwner();
+  readonly limits = new NameLimits();
+  /** Reads an evicted record. The state that owns the table sets it. */
+  readFromDisk = (_unprefixedKey: Buffer): Buffer | undefined => {
+    throw new Error('the journal table is not attached to a state');
+  };
+  /** The prefixes of the records in memory that may be evicted, oldest first. */
+  private readonly evictable = new Set<string>();
+  /** The highest number of any evicted record, or null if all records are in memory. */
+  private highestEvicted: number | null = null;
+  /** Includes the prefix of every unused queue that has a record. */
+  private readonly releaseCandidates = new Set<string>();
   /** The prefixes of journals that have a retention limit. */
   private readonly prefixesWithRetention = new Set<string>();
   private base: SequenceBase = { cluster: '', floor: 0 };
@@ -142,8 +84,15 @@ export class JournalTable {
   /** The prefixes of the journals to write in the next flush, and SEQUENCE_BASE_KEY if `base` has changed. */
   private readonly dirty = new Set<string>();
 
+  private cachedMax = CACHED_JOURNALS_MAX;
+
+  /** For a table whose changes are not written to the disk that it reads from. */
+  disableEviction(): void {
+    this.cachedMax = Number.POSITIVE_INFINITY;
+  }
+
   get size(): number {
-    return this.journals.size;
+    return this.limits.all.total;
   }
 
   get dirtySize(): number {
@@ -166,39 +115,56 @@ export class JournalTable {
   }
 
   has(prefix: string): boolean {
-    return this.journals.has(prefix);
+    return this.find(prefix) !== undefined;
   }
 
   /** Returns the last number allocated under the prefix. For a new prefix, returns the number before its first one. */
   lastOf(prefix: string): number {
-    return Math.max(this.journals.get(prefix)?.last ?? 0, this.base.floor);
+    const released = isQueuePrefix(prefix) ? this.journals.get(RELEASED_QUEUES) : undefined;
+    return Math.max((this.find(prefix) ?? released)?.last ?? 0, this.floor);
+  }
+
+  get floor(): number {
+    return this.base.floor;
   }
 
   retentionOf(prefix: string): JournalRetention {
     return this.journals.get(prefix)?.retention ?? KEEP_ALL;
   }
 
-  /** Returns up to `max` prefixes that start with `within` and sort after `after`, in order. */
-  prefixes(within: string, after: string, max: number): readonly string[] {
-    const found = [...this.journals.keys()].filter((prefix) => prefix.startsWith(within) && prefix > after);
-    return found.sort().slice(0, max);
+  /** Must be called whenever a queue may have become unused. */
+  onQueueEmpty(prefix: string): void {
+    if (isQueuePrefix(prefix) && this.journals.has(prefix)) this.releaseCandidates.add(prefix);
   }
 
-  /** True if the quota owner may create another journal, after creating `createdInCommand` in the current command. */
-  mayCreate(quotaOwner: QuotaOwner, createdInCommand = 0): boolean {
-    return isWithinSharedLimit(
-      quotaOwner,
-      this.journalsByOwner.get(quotaOwner.owner) + createdInCommand,
-      this.size + createdInCommand,
-      JOURNALS_MAX,
-    );
+  /**
+   * Rule: once RELEASE_THRESHOLD names are in use, each slot begins by deleting the records of all unused queues.
+   * Why safe: a queue without a record starts above the numbers of all released ones. The candidates differ after a
+   *   restart, but always include every unused queue, so all replicas delete the same records.
+   */
+  releaseUnusedQueues(isUnused: (prefix: string) => boolean): void {
+    if (!this.limits.areNamesReusable || this.limits.inUse.total < RELEASE_THRESHOLD) return;
+    let highest = 0;
+    for (const prefix of this.releaseCandidates) {
+      const queue = this.journals.get(prefix);
+      if (queue === undefined || !isUnused(prefix)) continue;
+      // A number that a client chose may be huge, and must not affect the queues of others.
+      if (queue.gap === 0) highest = Math.max(highest, queue.last);
+      this.count(queue, -1);
+      this.journals.delete(prefix);
+      this.dirty.add(prefix);
+    }
+    this.releaseCandidates.clear();
+    if (highest > this.lastOf(RELEASED_QUEUES))
+      this.recordAllocated(RELEASED_QUEUES, highest, { owner: '' }, 0);
   }
 
   /** Records the last number allocated under the prefix. */
   recordAllocated(prefix: string, last: number, { owner }: Pick<QuotaOwner, 'owner'>, now: ClusterMs): void {
-    const journal = this.journals.get(prefix) ?? newJournal(prefix, owner);
+    const cached = this.journals.get(prefix);
+    const journal = cached ?? this.find(prefix) ?? newJournal(prefix, owner);
     const { keepMs } = journal.retention;
-    if (journal.last > 0 && keepMs === 0) {
+    if (cached !== undefined && journal.last > 0 && keepMs === 0) {
       // Fast path, taken by nearly all entries: update in place without copying.
       this.hash.subtract(hashOf(journal));
       journal.last = last;
@@ -214,9 +180,10 @@ export class JournalTable {
    */
   recordExplicitNumber({ prefix, number }: NumberedKey, quotaOwner: QuotaOwner, now: ClusterMs): void {
     const last = this.lastOf(prefix);
-    if (number <= last || !(this.has(prefix) || this.mayCreate(quotaOwner))) return;
+    if (number <= last) return;
+    if (!this.has(prefix) && this.limits.checkNewName(prefix, quotaOwner) !== null) return;
     if (number > last + 1)
-      this.put({ ...(this.journals.get(prefix) ?? newJournal(prefix, quotaOwner.owner)), gap: number - 1 });
+      this.put({ ...(this.find(prefix) ?? newJournal(prefix, quotaOwner.owner)), gap: number - 1 });
     this.recordAllocated(prefix, number, quotaOwner, now);
   }
 
@@ -227,7 +194,7 @@ export class JournalTable {
     { owner }: Pick<QuotaOwner, 'owner'>,
     now: ClusterMs,
   ): void {
-    const journal = this.journals.get(prefix) ?? newJournal(prefix, owner);
+    const journal = this.find(prefix) ?? newJournal(prefix, owner);
     const { last } = journal;
     this.put({ ...journal, retention, marks: withTimeMark([], { last, clusterMs: now }, retention.keepMs) });
   }
@@ -267,19 +234,21 @@ export class JournalTable {
     for (const prefix of this.journals.keys()) this.dirty.add(prefix);
   }
 
-  /** Returns the changes since the last call, as store operations whose records carry the flush number `flush`. */
+  /**
+   * Returns the changes since the last call, as store operations whose records carry the flush number `flush`. Those of
+   * the last call must be on disk by now, because their records may be evicted.
+   */
   takeChanges(flush: number): StoreOp[] {
+    for (const prefix of this.evictable) {
+      if (this.evictable.size <= this.cachedMax) break;
+      if (!this.dirty.has(prefix)) this.evict(this.journals.get(prefix) as Journal);
+    }
     const ops = [...this.dirty].map((prefix) => {
-      const key = unprefixedKeyOf(KIND_JOURNAL, Buffer.from(prefix));
+      const key = journalRecordKey(prefix);
+      if (prefix === SEQUENCE_BASE_KEY)
+        return { key, value: addChecksum(key, flush, encodeAs(SEQUENCE_BASE_CODEC, this.base)) };
       const journal = this.journals.get(prefix);
-      return {
-        key,
-        value: addChecksum(
-          key,
-          flush,
-          journal ? encodeAs(JOURNAL_CODEC, journal) : encodeAs(SEQUENCE_BASE_CODEC, this.base),
-        ),
-      };
+      return { key, value: journal ? addChecksum(key, flush, encodeAs(JOURNAL_CODEC, journal)) : null };
     });
     this.dirty.clear();
     return ops;
@@ -287,31 +256,60 @@ export class JournalTable {
 
   /** Loads one record. @throws StoreError damaged */
   load(unprefixedKey: Buffer, checksummed: Buffer): void {
-    const { body } = verifyChecksum(unprefixedKey, checksummed);
-    // The key is the byte KIND_JOURNAL, followed by the journal's prefix.
-    const prefix = unprefixedKey.toString('utf8', 1);
-    if (prefix === SEQUENCE_BASE_KEY) {
+    if (prefixOfRecordKey(unprefixedKey) === SEQUENCE_BASE_KEY) {
+      const { body } = verifyChecksum(unprefixedKey, checksummed);
       this.base = decodeRecord(unprefixedKey, body, SEQUENCE_BASE_CODEC);
       this.hasBase = true;
       this.hash.add(hashOfBase(this.base));
-    } else this.insert(asJournal(prefix, decodeRecord(unprefixedKey, body, JOURNAL_CODEC)));
+      return;
+    }
+    const journal = decodeJournal(unprefixedKey, checksummed);
+    this.insert(journal);
+    if (this.evictable.size > this.cachedMax) this.evict(journal);
+  }
+
+  /** @throws StoreError damaged */
+  private find(prefix: string): Journal | undefined {
+    const cached = this.journals.get(prefix);
+    if (cached !== undefined || this.highestEvicted === null) return cached;
+    // Queues are never evicted, and the disk may still have the record of a released one.
+    if (prefix.startsWith(QUEUES_PREFIX)) return undefined;
+    const key = journalRecordKey(prefix);
+    const stored = this.readFromDisk(key);
+    return stored === undefined ? undefined : decodeJournal(key, stored);
+  }
+
+  private evict({ prefix, last }: Journal): void {
+    this.journals.delete(prefix);
+    this.evictable.delete(prefix);
+    this.highestEvicted = Math.max(this.highestEvicted ?? 0, last);
   }
 
   /** Stores a new or changed journal in memory, and marks it for the next flush. */
   private put(journal: Journal): void {
     if (!this.hasBase) this.setBase(this.base);
+    const before = this.find(journal.prefix);
+    if (before !== undefined) this.count(before, -1);
     this.insert(journal);
     this.dirty.add(journal.prefix);
   }
 
-  /** Stores a journal in memory only, and updates the hash and the indexes. */
+  /** Adds a record to the hash and the limits (1), or removes it from them (-1). */
+  private count(journal: Journal, sign: 1 | -1): void {
+    this.limits.count(journal, sign);
+    if (sign === 1) this.hash.add(hashOf(journal));
+    else this.hash.subtract(hashOf(journal));
+  }
+
+  /** Stores a journal in memory only, and adds it to the hash and the indexes. */
   private insert(journal: Journal): void {
-    const { prefix, owner, retention } = journal;
-    const before = this.journals.get(prefix);
-    if (before === undefined) this.journalsByOwner.add(owner, 1);
-    else this.hash.subtract(hashOf(before));
+    const { prefix, retention, gap } = journal;
     this.journals.set(prefix, journal);
-    this.hash.add(hashOf(journal));
+    this.count(journal, 1);
+    if (isQueuePrefix(prefix)) this.releaseCandidates.add(prefix);
+    // Trimming visits all journals with a retention policy, and a restore all those with a gap.
+    if (keepsAll(retention) && gap === 0 && !prefix.startsWith(QUEUES_PREFIX)) this.evictable.add(prefix);
+    else this.evictable.delete(prefix);
     if (keepsAll(retention)) this.prefixesWithRetention.delete(prefix);
     else this.prefixesWithRetention.add(prefix);
   }
@@ -326,10 +324,11 @@ export class JournalTable {
 
   /**
    * The highest number that the state machine itself allocated. Numbers in keys that clients wrote directly may be far
-   * higher, and affect only their own journal.
+   * higher, and affect only their own journal. It is needed only in the first slot after a restored state was loaded,
+   * when no evicted record has changed yet.
    */
   private highestAllocated(): number {
-    let highest = this.base.floor;
+    let highest = Math.max(this.base.floor, this.highestEvicted ?? 0);
     for (const { last, gap } of this.journals.values()) if (gap === 0) highest = Math.max(highest, last);
     return highest;
   }
@@ -348,46 +347,4 @@ export function sequenceNumberIn(key: string, clusterVersion = CLUSTER_VERSION):
 /** Returns the number before the first one of a journal that is created at this slot. */
 function floorAt(slot: Slot): number {
   return slot < RESTORE_STEP ? 0 : slot - (slot % FLOOR_GRANULARITY);
-}
-
-function keepsAll({ keepEntries, keepMs }: JournalRetention): boolean {
-  return keepEntries === 0 && keepMs === 0;
-}
-
-function newJournal(prefix: string, owner: string): Journal {
-  return asJournal(prefix, { last: 0, owner, retention: KEEP_ALL, gap: 0, marks: [] });
-}
-
-function asJournal(prefix: string, stored: StoredJournal): Journal {
-  // Not a spread: V8 would give each copy with added fields a hidden class of its own, which makes every access slow.
-  const { last, owner, retention, gap, marks } = stored;
-  return { last, owner, retention, gap, marks, prefix, nameHash: crc32(`${prefix}\0${owner}`) };
-}
-
-// Reused, because hashOf runs twice for every append.
-const scratch = new Hash64();
-
-function hashOf({ nameHash, last, retention, gap, marks }: Journal): Hash64 {
-  // `a` and `b` are the halves of the hash. Their seed differs from that in hashOfBase().
-  scratch.a = 3;
-  scratch.b = 3;
-  scratch.mix(nameHash);
-  scratch.mix(last);
-  scratch.mix(gap);
-  if (keepsAll(retention)) return scratch;
-  scratch.mix(retention.keepEntries);
-  scratch.mix(retention.keepMs);
-  for (const mark of marks) {
-    scratch.mix(mark.last);
-    scratch.mix(mark.clusterMs);
-  }
-  return scratch;
-}
-
-function hashOfBase({ cluster, floor }: SequenceBase): Hash64 {
-  scratch.a = 4;
-  scratch.b = 4;
-  scratch.mix(crc32(cluster));
-  scratch.mix(floor);
-  return scratch;
 }

@@ -6,7 +6,7 @@
 import type { ClusterMs } from '@kvd/protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import type { QuotaOwner } from '../auth/quota-owner.js';
-import { type JournalTable, TOO_MANY_JOURNALS } from './journal-table.js';
+import type { JournalTable } from './journal-table.js';
 
 /**
  * The error when every number that was tried is occupied by a key that a client wrote directly. The text means "delete
@@ -35,7 +35,8 @@ export class SequenceAllocator {
   next(prefix: string, isFree: (number: number) => boolean): number | ErrorResult {
     const before = this.last.get(prefix);
     if (before === undefined && !this.table.has(prefix)) {
-      if (!this.table.mayCreate(this.quotaOwner, this.created)) return TOO_MANY_JOURNALS;
+      const refusal = this.table.limits.checkNewName(prefix, this.quotaOwner, this.created);
+      if (refusal !== null) return refusal;
       this.created += 1;
     }
     const number = firstFree((before ?? this.table.lastOf(prefix)) + 1, isFree);

@@ -19,6 +19,9 @@
  * A key with a time to live has no lease. Its `lease` field holds the expiry time instead, marked by the highest bit,
  * which no lease id uses.
  *
+ * A journal entry stores its **authorship**. Its `lease` field is marked by the two highest bits, and holds the length
+ * of the author's name (9 bits) and the time (53 bits). The name precedes the value, and is stored and checked with it.
+ *
  * The check is a checksum: the CRC-32 of the value, mixed with its length. The hash covers the key, the numbers and
  * the value, wherever the value is stored. The hash is the record's share of the hash of the whole state, and its
  * on-disk checksum. It detects any burst of up to 32 flipped bits in the key or the value.
@@ -27,7 +30,7 @@
  * single flipped bit can cause that where LevelDB has compressed text that the key and the value share. The checksums
  * of LevelDB's tables detect such a bit (table-check.ts).
  */
-import type { Entry, LeaseId } from '@kvd/protocol';
+import type { Entry, LeaseId, RevisionNote } from '@kvd/protocol';
 import { damaged, mixA, mixB, formatKey, crc32Of, writeU32 } from '@kvd/storage';
 import { type LeaseIdentity, longLeaseId, readLease, writeLease } from '../lease/lease-name.js';
 
@@ -54,6 +57,10 @@ const HIGH_BITS = 21;
 const SPARE_BITS = 32 - HIGH_BITS;
 /** Set in the first byte of the lease field if the field holds an expiry time. */
 const EXPIRY_FLAG = 0x80;
+/** Set in the first byte of the lease field if the field holds authorship. */
+const AUTHORSHIP_FLAGS = 0xc0;
+/** The largest length that fits beside the flags. It exceeds the limits on the names of principals and tokens. */
+const AUTHOR_BYTES_MAX = 0x1ff;
 const NO_VALUE = new Uint8Array(0);
 
 /**
@@ -113,8 +120,13 @@ export function putRecord(
   if (expiresMs === 0) writeLease(record, lease, LEASE_OFFSET);
   else writeNumber(record, LEASE_OFFSET, expiresMs, EXPIRY_FLAG << (SPARE_BITS - 8));
   record.set(value, start);
+  return seal(key, record, value);
+}
+
+/** Writes the checksums of a record whose other fields are complete. `value` is everything after those fields. */
+function seal(key: Uint8Array, record: Buffer, value: Uint8Array): KvRecord {
   const crc = crc32Of(value);
-  if (isOutOfLine) {
+  if (isOutOfLine(record)) {
     writeU32(record, value.length, VALUE_LENGTH_OFFSET);
     record.writeUInt8(VALUE_FORMAT, VALUE_RECORD_OFFSET);
     writeU32(record, mixWithLength(crc, value.length), CHECK_OFFSET);
@@ -122,6 +134,35 @@ export function putRecord(
   writeHash(record, crc32Of(key), crc);
   return record;
 }
+
+/** When a record was written, and by whom. */
+export type Authorship = Pick<RevisionNote, 'wallMs' | 'principal'>;
+
+/** Returns a copy of a record with its authorship. It must have its value, and neither a lease nor an expiry time. */
+export function withAuthorship(
+  key: Uint8Array,
+  record: KvRecord,
+  { wallMs, principal }: Authorship,
+): KvRecord {
+  const author = Buffer.from(principal).subarray(0, AUTHOR_BYTES_MAX);
+  const start = headerBytesOf(record);
+  const copy = Buffer.concat([record.subarray(0, start), author, valueOf(record)]);
+  writeNumber(copy, LEASE_OFFSET, wallMs, (AUTHORSHIP_FLAGS << (SPARE_BITS - 8)) | author.length);
+  return seal(key, copy, copy.subarray(start));
+}
+
+/** Returns null if the record has none. It must not be a stub. */
+export function authorshipOf(record: KvRecord): Authorship | null {
+  if (!hasAuthorship(record)) return null;
+  const start = headerBytesOf(record);
+  const principal = record.toString('utf8', start, start + authorBytesOf(record));
+  return { wallMs: numberAt(record, LEASE_OFFSET), principal };
+}
+
+const hasAuthorship = (record: KvRecord): boolean => (record[LEASE_OFFSET] as number) >= AUTHORSHIP_FLAGS;
+const authorBytesOf = (record: KvRecord): number =>
+  hasAuthorship(record) ? spareAt(record, LEASE_OFFSET) & AUTHOR_BYTES_MAX : 0;
+const headerBytesOf = (record: KvRecord): number => (isOutOfLine(record) ? STUB_BYTES : INLINE_VALUE_OFFSET);
 
 /** Writes a number, and above it the lowest SPARE_BITS of `spare`. */
 function writeNumber(record: Buffer, offset: number, value: number, spare: number): void {
@@ -154,33 +195,38 @@ export function entryOf(key: Uint8Array, record: KvRecord, keysOnly = false): En
     lease: leaseOf(record),
   };
   if (hasExpiry(record)) return { ...entry, expiresMs: expiresMsOf(record) };
+  if (hasAuthorship(record)) return entry;
   const leaseId = longLeaseId(record, LEASE_OFFSET);
   return leaseId === undefined ? entry : { ...entry, leaseId };
 }
 
 export const modRevisionOf = (record: KvRecord): number => numberAt(record, MOD_REVISION_OFFSET);
-const hasExpiry = (record: KvRecord): boolean => (record[LEASE_OFFSET] as number) >= EXPIRY_FLAG;
+const hasExpiry = (record: KvRecord): boolean =>
+  ((record[LEASE_OFFSET] as number) & AUTHORSHIP_FLAGS) === EXPIRY_FLAG;
 export const leaseOf = (record: KvRecord): LeaseId =>
-  hasExpiry(record) ? 0 : readLease(record, LEASE_OFFSET);
+  hasExpiry(record) || hasAuthorship(record) ? 0 : readLease(record, LEASE_OFFSET);
 /** When the key expires, in milliseconds since 1970. 0 if it has no time to live, or if there is no record. */
 export const expiresMsOf = (record: KvRecord | null): number =>
   record !== null && hasExpiry(record) ? numberAt(record, LEASE_OFFSET) : 0;
 /** The record must not be a stub. */
 export const valueOf = (record: KvRecord): Buffer =>
-  record.subarray(isOutOfLine(record) ? STUB_BYTES : INLINE_VALUE_OFFSET);
+  record.subarray(headerBytesOf(record) + authorBytesOf(record));
 
 /**
  * The offset of the value in a record read from disk, or null if it is stored separately. The record may be corrupt.
  */
 export const valueStart = (record: Buffer): number | null =>
-  isOutOfLine(record) ? null : INLINE_VALUE_OFFSET;
+  isOutOfLine(record) || record.length < INLINE_VALUE_OFFSET
+    ? null
+    : INLINE_VALUE_OFFSET + authorBytesOf(record);
 
 /** Size of record and value, wherever the value is stored. The same on all replicas. */
 export function sizeOf(record: KvRecord): number {
   return isOutOfLine(record) ? INLINE_VALUE_OFFSET + record.readUInt32BE(VALUE_LENGTH_OFFSET) : record.length;
 }
 
-export const valueLengthOf = (record: KvRecord): number => sizeOf(record) - INLINE_VALUE_OFFSET;
+export const valueLengthOf = (record: KvRecord): number =>
+  sizeOf(record) - INLINE_VALUE_OFFSET - authorBytesOf(record);
 
 /** True if the value is stored separately on disk. */
 export const isOutOfLine = (record: KvRecord): boolean => record[0] === OUT_OF_LINE;
@@ -225,7 +271,7 @@ export function joinRecord(key: Uint8Array, stub: KvRecord, valueRecord: Buffer)
 /** Converts a record whose value is stored separately to one with the value inline. */
 export function inlineRecord(record: KvRecord): KvRecord {
   if (!isOutOfLine(record)) return record;
-  const inline = Buffer.concat([record.subarray(0, INLINE_VALUE_OFFSET), valueOf(record)]);
+  const inline = Buffer.concat([record.subarray(0, INLINE_VALUE_OFFSET), record.subarray(STUB_BYTES)]);
   inline.writeUInt8(INLINE, 0);
   return inline;
 }

@@ -50,6 +50,7 @@ import {
   GENERATION_MAX,
   generationOf,
   generationRanges,
+  KIND_COMPACT_REVISION,
   KIND_ERASURE,
   KIND_EXPIRY_INDEX,
   KIND_EXPIRY_SUMMARY,
@@ -199,6 +200,7 @@ export class StateRecords extends Tables {
       case KIND_VERSION:
       case KIND_OLD_VERSION:
       case KIND_REVISION:
+      case KIND_COMPACT_REVISION:
         return this.addHistory(unprefixedKey, record);
       default:
         throw damaged('a record has an unknown kind');
@@ -251,7 +253,8 @@ export class StateRecords extends Tables {
 
   private addHistory(unprefixedKey: Buffer, record: Buffer): void {
     const { body } = verifyChecksum(unprefixedKey, record);
-    if (unprefixedKey.readUInt8(0) === KIND_REVISION) decodeRevisions(unprefixedKey, body);
+    const kind = unprefixedKey.readUInt8(0);
+    if (kind === KIND_REVISION || kind === KIND_COMPACT_REVISION) decodeRevisions(unprefixedKey, body);
     else
       this.values.addRecord(keyBytes(keyOfVersion(unprefixedKey)), decodeVersion(unprefixedKey, body).record);
     addRecordToHash(this.historyHash, record);

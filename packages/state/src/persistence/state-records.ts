@@ -6,6 +6,7 @@
  * literal bytes and sizes in bytes are in parentheses. `key'` is the user's key as history-records.ts encodes it, and
  * `span` numbers a range of revisions.
  *
+ *     G + generation (4) + c + revision + part    the events of the compact revision (compacted-revision.ts)
  *     G + generation (4) + e + id                 an erasure (erasure-table.ts)
  *     G + generation (4) + g + span + key' + revision
  *                                                 an earlier version of a key (history-records.ts)
@@ -40,6 +41,7 @@
  */
 import type { ConfigurationAt, MarkerNumber, Slot } from '@kvd/paxos';
 import {
+  bool,
   type ClusterMs,
   type Codec,
   codec,
@@ -98,7 +100,8 @@ export const FLUSHES_END = Buffer.from('N');
  */
 export const MARKERS_RETAINED = 1024;
 
-// The ASCII codes of the lowercase letters in the table above, from `e` (0x65) to `x` (0x78).
+// The ASCII codes of the lowercase letters in the table above, from `c` (0x63) to `x` (0x78).
+export const KIND_COMPACT_REVISION = 0x63;
 export const KIND_ERASURE = 0x65;
 export const KIND_VERSION = 0x67;
 export const KIND_OLD_VERSION = 0x68;
@@ -143,6 +146,8 @@ export interface StateHead {
   /** Reads below this revision are refused. */
   readonly compactRevision: Revision;
   readonly retention: Retention;
+  /** True if `retention` was set in a cluster with capability `size-limited-retention`, and has a bound. */
+  readonly isRetentionSizeLimited: boolean;
   readonly retainedHistory: RetainedHistory;
   /** The highest ballot of any applied batch. */
   readonly leader: LeaderBallot;
@@ -201,6 +206,7 @@ export function emptyHead(generation: number): StateHead {
     configurations: [],
     compactRevision: 0,
     retention: { keepRevisions: DEFAULT_KEEP_REVISIONS, keepMs: DEFAULT_KEEP_MS },
+    isRetentionSizeLimited: false,
     retainedHistory: { compactedThrough: 0, records: 0, hash: new Hash64() },
     leader: NO_LEADER,
     ...NO_HISTORY_METRICS,
@@ -414,7 +420,7 @@ const HISTORY_SIZE_SAMPLES = list(
   }),
 );
 
-/** The head's schema was extended three times. Fields that were added are left out while they have their default values. */
+/** The head's schema was extended four times. Fields that were added are left out while they have their default values. */
 export const stateHeadCodec: Codec<StateHead> = extendedRecord(
   'state head',
   // The original fields.
@@ -458,6 +464,12 @@ export const stateHeadCodec: Codec<StateHead> = extendedRecord(
     added: { scrubbedRevision: uint('scrubbed revision') },
     defaults: () => ({ scrubbedRevision: 0 }),
     omitsFields: (head) => head.scrubbedRevision === 0,
+  },
+  // The fourth extension.
+  {
+    added: { isRetentionSizeLimited: bool('retention is limited by size') },
+    defaults: () => ({ isRetentionSizeLimited: false }),
+    omitsFields: (head) => !head.isRetentionSizeLimited,
   },
 );
 

@@ -48,6 +48,8 @@ export class QueueTable {
   private readonly queues = new Map<string, QueueIndex>();
   private readonly inOrder = new SortedSet<QueueIndex>((a, b) => compareText(a.name, b.name));
   readonly outcomes = new JobOutcomes(this.queues);
+  /** Called with a queue's key prefix after each change that leaves the queue empty. */
+  onEmpty: ((prefix: string) => void) | null = null;
 
   get(name: string): QueueIndex | undefined {
     return this.queues.get(name);
@@ -103,6 +105,7 @@ export class QueueTable {
 
     if (this.wakeups !== null) this.recordWakeup(queue, queueKey);
     if (recordToIndex === null && queue.isEmpty) this.remove(queue);
+    if (queue.isEmpty) this.onEmpty?.(fromKeyString(prefixOf(name)));
     affected?.add(queue);
     this.links.refreshOwnHalf(queue, queueKey);
     this.refreshLinked(linkedBefore, affected);

@@ -1,11 +1,14 @@
 /** What a state returns for its compact revision: either all of that revision's changes in order, or nothing. */
-import { type Command, NO_ORIGIN } from '@kvd/protocol';
+import { type Command, NO_ORIGIN, versionOf } from '@kvd/protocol';
+import type { SnapshotReader } from '@kvd/replica';
 import { test } from 'tap';
 import { KvState } from '../../src/kv-state.js';
 import type { KeyChange } from '../../src/history/key-changes.js';
 import { freshState } from '../../src/persistence/state-loader.js';
+import { createMemoryState } from '../../src/memory-state.js';
+import { setClusterVersion } from '../cluster-version.js';
 import { freshStore, one } from '../fresh-store.js';
-import { bytes, call, delRange, flush, put, run, text } from '../helpers.js';
+import { bytes, call, delRange, flush, install, put, putAll, readSnapshot, run, text } from '../helpers.js';
 
 async function changesAt(state: KvState, revision: number, from = 'a', to = 'c'): Promise<string[] | null> {
   const query = { from: bytes(from), to: bytes(to), revision };
@@ -13,7 +16,7 @@ async function changesAt(state: KvState, revision: number, from = 'a', to = 'c')
   return changes?.map(({ type, key, hadPrevious }) => `${type} ${text(key)} ${hadPrevious}`) ?? null;
 }
 
-test('the changes of the compact revision are available until the state is reloaded', async (t) => {
+test('in an older cluster, the changes of the compact revision are available until the state is reloaded', async (t) => {
   const state = new KvState(await freshStore(t, 'a memory store'), freshState());
   await run(state, [put('a', '1'), put('b', '1')]);
   const success = [
@@ -53,3 +56,27 @@ for (const [keys, isKnown] of [
     }
   });
 }
+
+test('the changes of the compact revision survive a reload and a snapshot, until the next compaction', async (t) => {
+  const state = createMemoryState();
+  await setClusterVersion(state, versionOf('stored-compact-revision'));
+  const names = Array.from({ length: 1_000 }, (_, i) => `a${1_000 + i}`);
+  const expected = names.map((name) => `delete ${name} true`).join();
+  await run(state, [putAll(names)]);
+  await run(state, [delRange('a', 'b'), { type: 'compact', revision: 2 }]);
+  while (state.diskHead.retainedHistory.compactedThrough < 2) {
+    t.ok((await changesAt(state, 2))?.join() === expected, 'while it is being compacted');
+    await flush(state);
+  }
+  await call<void>((done) => state.reload(done));
+  const copy = createMemoryState();
+  const snapshot = await call<SnapshotReader>((done) => state.openSnapshot(done));
+  await install(copy, await readSnapshot(snapshot), state.appliedThrough);
+  for (const each of [state, copy]) {
+    t.ok((await changesAt(each, 2))?.join() === expected);
+    await run(each, [put('b', '1'), { type: 'compact', revision: 3 }]);
+    while (each.diskHead.retainedHistory.compactedThrough < 3) await flush(each);
+    t.same([await changesAt(each, 2), await changesAt(each, 3)], [null, ['put b false']]);
+    t.equal(each.diskHead.retainedHistory.records, 1);
+  }
+});

@@ -7,10 +7,13 @@ import {
   type JournalPage,
   journalPrefix,
   JOURNALS_MAX,
+  type JournalsPage,
+  NO_QUOTA,
+  versionOf,
   type TxnOperation,
 } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/replica';
-import { JournalTable, RESTORE_STEP } from '../../src/journal/journal-table.js';
+import { encodeBatch, type SnapshotReader } from '@kvd/replica';
+import { CACHED_JOURNALS_MAX, JournalTable, RESTORE_STEP } from '../../src/journal/journal-table.js';
 import { SequenceAllocator } from '../../src/journal/sequence-allocator.js';
 import {
   type JournalTimeMark,
@@ -83,8 +86,14 @@ async function numbersOf(state: KvState, ...success: readonly TxnOperation[]): P
   return result.results.flatMap((each) => (each.type === 'appended' ? [each.index] : []));
 }
 
-function journalsOf(state: KvState, after = '') {
-  return state.journals({ type: 'journals', timeoutMs: 1, consistency: 'stale', after }).journals;
+function listPage(state: KvState, after = ''): Promise<JournalsPage> {
+  return call((done) =>
+    state.journals({ type: 'journals', timeoutMs: 1, consistency: 'stale', after }, done),
+  );
+}
+
+async function journalsOf(state: KvState, after = '') {
+  return (await listPage(state, after)).journals;
 }
 
 function pageOf(state: KvState, from = 0, limit = 0): Promise<JournalPage> {
@@ -136,9 +145,28 @@ t.test('a token that creates too many journals leaves room for others', async (t
   const taker = (owner: string) => ({ owner, isReplica: false, clusterVersion: 5 });
   for (let i = 0; i < JOURNALS_MAX; i += 1)
     table.recordAllocated(journalPrefix(`${i}`), 1, { owner: 'greedy' }, 0);
-  t.notOk(table.mayCreate(taker('greedy')));
-  t.ok(table.mayCreate(taker('modest')));
+  t.match(table.limits.checkNewName(A, taker('greedy')), { code: 'KVD_OVERLOADED' });
+  t.equal(table.limits.checkNewName(A, taker('modest')), null);
   t.ok(table.has(journalPrefix('5')), 'and a journal that has begun goes on');
+
+  table.limits.clusterVersion = versionOf('reusable-names');
+  t.equal(
+    table.limits.checkNewName(A, taker('greedy')),
+    null,
+    'after the upgrade, these journals do not count',
+  );
+  const withQuota = (maxKeys: number) => ({ ...taker('greedy'), quota: { ...NO_QUOTA, maxKeys } });
+  t.match(table.limits.checkNewName(A, withQuota(10)), { code: 'KVD_FORBIDDEN' }, 'except against a quota');
+  t.equal(table.limits.checkNewName(A, withQuota(JOURNALS_MAX + 1)), null);
+  for (let i = 0; i < JOURNALS_MAX; i += 1)
+    table.setRetention(journalPrefix(`${i}`), { keepEntries: 1, keepMs: 0 }, OWNER, 0);
+  t.match(
+    table.limits.checkNewPolicy(taker('greedy')),
+    { code: 'KVD_OVERLOADED' },
+    'retention policies count',
+  );
+  table.setRetention(journalPrefix('5'), { keepEntries: 0, keepMs: 0 }, OWNER, 0);
+  t.equal(table.limits.checkNewPolicy(taker('greedy')), null, 'until they are removed');
 });
 
 t.test('entries are surplus only if neither retention limit covers them', async (t) => {
@@ -253,11 +281,11 @@ t.test(
       { name: 'a', last: 2, keepEntries: 0, keepMs: 0 },
       { name: 'b', last: 1, keepEntries: 5, keepMs: 0 },
     ];
-    t.same([journalsOf(state), journalsOf(state, 'a')], [all, all.slice(1)]);
+    t.same([await journalsOf(state), await journalsOf(state, 'a')], [all, all.slice(1)]);
     const reader = await call<SnapshotReader>((done) => state.openSnapshot(done));
     const other = await bootstrapped();
     await install(other, await readSnapshot(reader), reader.slot);
-    t.same([other.contentHash, journalsOf(other)], [hash, all]);
+    t.same([other.contentHash, await journalsOf(other)], [hash, all]);
     for (const each of [state, other]) {
       await run(each, [delRange('', '')]);
       t.same(await numbersOf(each, append('a', 'three')), [3], 'also after everything was deleted');
@@ -272,8 +300,8 @@ t.test('a restored cluster never reuses a number', async (t) => {
   await flush(state);
   const copy = await restored(t, state);
   t.same(
-    [copy.contentHash, journalsOf(copy)],
-    [state.contentHash, journalsOf(state)],
+    [copy.contentHash, await journalsOf(copy)],
+    [state.contentHash, await journalsOf(state)],
     'it has the same content',
   );
   t.same(await numbersOf(copy, append('a', 'three'), append('new', '1')), [
@@ -346,10 +374,10 @@ t.test('keys that are invalid for a journal or queue do not create one', async (
   for (const name of names) await run(state, [put(`kvd/journal/${name}/${'1'.padStart(16, '0')}`, 'x')]);
   await run(state, [put(`kvd/journal/a/ready/${'1'.padStart(16, '0')}`, 'x')]);
   t.same(
-    journalsOf(state).map(({ name }) => name),
+    (await journalsOf(state)).map(({ name }) => name),
     ['ä'.repeat(128)],
   );
-  const page = state.journals({ type: 'journals', timeoutMs: 1, consistency: 'stale', after: '' });
+  const page = await listPage(state);
   t.doesNotThrow(() => encodeResponse(1, page), 'and the list can be sent');
 });
 
@@ -417,4 +445,86 @@ t.test('pages list the entries in order, with their principal and time', async (
   t.match(await pageOf(state), { entries: [], last: 700 });
   await t.rejects(pageOf(state, 700), { code: 'KVD_COMPACTED' });
   t.match(await pageOf(state, 701), { entries: [], last: 700, more: false });
+});
+
+async function snapshotCopyOf(state: KvState): Promise<KvState> {
+  const copy = createMemoryState();
+  const snapshot = await call<SnapshotReader>((done) => state.openSnapshot(done));
+  await install(copy, await readSnapshot(snapshot, 100_000), state.appliedThrough);
+  return copy;
+}
+
+t.test(
+  'entries keep their time and author through compaction, a reload, a snapshot and a backup',
+  async (t) => {
+    const state = await bootstrapped(versionOf('journal-metadata'));
+    const expected = [
+      { value: '', principal: '' },
+      { value: 'small', principal: 'ä'.repeat(128) },
+      { value: 'large'.repeat(1_000), principal: 'ann' },
+    ].map((entry, i) => ({ ...entry, index: i + 1, wallMs: 1_800_000_000_000 + i }));
+    for (const { value, principal, wallMs } of expected) {
+      const command = encodeCommand({
+        type: 'txn',
+        origin: NO_ORIGIN,
+        compares: [],
+        success: [append('a', value)],
+        failure: [],
+      });
+      const commands = [encodeCommand({ type: 'noted', principal, reason: '', command })];
+      const ballot = { counter: 1, replicaId: 1 };
+      await apply(state, { type: 'batch', bytes: encodeBatch({ ballot, clusterMs: 0, wallMs, commands }) });
+    }
+    await run(state, [{ type: 'compact', revision: state.revision }]);
+    await flush(state);
+    await call<void>((done) => state.reload(done));
+    for (const each of [state, await snapshotCopyOf(state), await restored(t, state)]) {
+      t.same(
+        (await pageOf(each)).entries.map((entry) => ({ ...entry, value: text(entry.value) })),
+        expected,
+      );
+      t.strictSame(
+        (await scanAll(each)).map(({ value, lease, leaseId, expiresMs }) => [
+          text(value),
+          lease,
+          leaseId,
+          expiresMs,
+        ]),
+        expected.map(({ value }) => [value, 0, undefined, undefined]),
+        'as keys, they have only their values',
+      );
+    }
+    await run(state, [put(`${A}0000000000000003`, 'forged')]);
+    t.equal(
+      (await pageOf(state, 3)).entries[0]?.principal,
+      '',
+      'an overwritten entry loses its former author',
+    );
+  },
+);
+
+t.test('emptied journals that do not fit in memory are listed, and never repeat an index', async (t) => {
+  const state = await bootstrapped(versionOf('reusable-names'));
+  const names = Array.from({ length: CACHED_JOURNALS_MAX + 2_000 }, (_, i) => `j${100_000 + i}`);
+  for (let i = 0; i < names.length; i += 1_000) {
+    await numbersOf(state, ...names.slice(i, i + 1_000).map((name) => append(name, '')));
+    await run(state, [delRange('kvd/', 'kvd0')]);
+    await flush(state);
+  }
+  t.equal(state.model.journals.journals.size, CACHED_JOURNALS_MAX);
+  const copy = await snapshotCopyOf(state);
+  const appends = ['j100000', 'j111999', 'j111999', 'new'].map((name) => append(name, ''));
+  for (const each of [state, copy]) {
+    t.same(await numbersOf(each, ...appends), [2, 2, 3, 1]);
+    const listed: string[] = [];
+    for (let more = true; more; ) {
+      const page = await listPage(each, listed.at(-1));
+      listed.push(...page.journals.map(({ name }) => name));
+      more = page.more;
+    }
+    t.ok(listed.join() === [...names, 'new'].join());
+  }
+  t.equal(copy.contentHash, state.contentHash);
+  await flush(state);
+  t.same(await numbersOf(await restored(t, state), append('j111999', '')), [RESTORE_STEP + 4]);
 });

@@ -9,6 +9,7 @@ import {
   jobJson,
   type JobsRequest,
   type JournalPage,
+  type JournalsPage,
   KvdError,
   LISTED_STATES,
   INTERNAL_TOKEN,
@@ -103,7 +104,9 @@ async function readPast(state: KvState): Promise<void> {
 }
 
 async function readJournals(state: KvState, note: (response: Response) => void): Promise<void> {
-  const listed = state.journals({ type: 'journals', ...READ, after: '' });
+  const listed = await call<JournalsPage>((done) =>
+    state.journals({ type: 'journals', ...READ, after: '' }, done),
+  );
   note(listed);
   for (const journal of [...listed.journals.map(({ name }) => name), 'object/q'])
     await eachPage(0, async (from) => {

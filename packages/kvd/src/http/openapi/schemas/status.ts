@@ -42,7 +42,7 @@ const RETAINED_HISTORY = component(
   object({
     ms: number('The history reaches back at least this far.'),
     bytes: integer(),
-    bytesMax: integer('0 if a retention policy is set, which has no size limit.'),
+    bytesMax: integer('0 if there is no size limit, as under a policy that keeps everything.'),
     keepRevisions: integer(),
     programsCompactRevision: integer(
       'The history of the keys below `kvd/` is compacted up to this revision.',
