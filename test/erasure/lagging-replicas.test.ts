@@ -87,3 +87,16 @@ for (const [fault, withinMs] of [
     t.equal(bystander.replica.purger.status.purgedThrough, 2);
     cluster.until(() => purgedThrough(roles) === 2);
   });
+
+test('a purge waits for an archiver that is behind, but not forever', async (t) => {
+  const roles = await startWithRoles();
+  const { cluster, follower } = roles;
+  const { replica } = cluster.at(follower);
+  replica.activeArchiveNeedsFrom = () => 1;
+  erase(roles);
+  cluster.advance(9 * 60_000);
+  t.equal(replica.status().cutThrough, 0);
+  t.match(replica.purger.status, { purgedThrough: 0, waitingFor: /archiver/ });
+  cluster.advance(70_000);
+  t.equal(purgedThrough(roles), 1);
+});

@@ -220,6 +220,7 @@ for (const [role, id] of Object.entries({ leader, follower })) {
     await api.call('changeMembers', { body: { change: { type: 'finalize-upgrade' }, plan: true } });
     await api.call('downloadSnapshot', { params: { consistency: 'stale' } });
     await api.call('streamLog', { until: '' });
+    await api.call('acknowledgeLog', { params: { reader: 'test', from: 1_000_000 } });
     await api.call('traceSlots', { params: { last: 100 } });
     await api.call('traceSlots', { params: { key: 'absent' }, status: 404 });
     await api.call('streamActivity', { until: '}\n\n' });

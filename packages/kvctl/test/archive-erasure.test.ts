@@ -47,6 +47,7 @@ async function archiveUntil(
       clusterId: CLUSTER,
       members: hasPeer ? [{ id: 2, address: down }] : [],
     };
+    if (request.method === 'POST') return void response.writeHead(405).end();
     if (pathname === '/v1/status')
       return void response.end(JSON.stringify({ ...status, cutThrough, chosenThrough: log.length }));
     response.setHeader('Content-Type', 'application/octet-stream');
@@ -102,7 +103,7 @@ async function archiveUntil(
   return { events, outstandingAt, metrics: follower.metrics };
 }
 
-test('erasures in the log share one base backup, which replaces everything before it', async (t) => {
+test('erasures in the log share one base backup and one purge', async (t) => {
   const followed = await archiveWithSecret(t);
   await followed.do(5, HOUR + 1, [put('q/1', 'SECRET'), erase('p/')]);
   await followed.do(5, HOUR + 2, [erase('q/')]);
@@ -113,16 +114,16 @@ test('erasures in the log share one base backup, which replaces everything befor
   t.same(filesWith(followed.folder.path, 'SECRET'), []);
 });
 
-test('an archiver whose next slot was purged neither waits for a member that is down nor reports a gap', async (t) => {
+test('an archiver whose next slot was purged reports the gap, and keeps the points before it', async (t) => {
   const followed = await archiveWithSecret(t);
   await followed.do(5, HOUR + 1, [erase('p/')]);
-  const { events, metrics } = await archiveUntil(t, followed, 3, 'purged');
-  t.same(events, ['erasure', 'following', 'base', 'purged']);
-  t.match(metrics, { purgedThrough: 1, gaps: 0, isPurgeOutstanding: false });
+  const { events, metrics } = await archiveUntil(t, followed, 3, 'purged', { hasPeer: false });
+  t.same(events, ['gap', 'following', 'base', 'purged']);
+  t.match(metrics, { purgedThrough: 1, gaps: 1, isPurgeOutstanding: false });
   t.same(filesWith(followed.folder.path, 'SECRET'), []);
   t.equal(
     (await recovery.readArchive(new recovery.ArchiveDirectory(followed.folder.path))).windows.length,
-    1,
+    2,
   );
 });
 

@@ -245,6 +245,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
     ]),
   ),
   'archive run --keep': ARCHIVE,
+  'archive run --purge-within': 'test/erasure/archive-purge.test.ts',
   'archive run --metrics': ARCHIVE,
   ...Object.fromEntries(
     ['at', 'revision', 'scratch', 'data', 'peers', 'revision-step'].map((name) => [

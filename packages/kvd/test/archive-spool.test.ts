@@ -96,6 +96,19 @@ class Scene {
 const range = (first: number, last: number): number[] =>
   Array.from({ length: last - first + 1 }, (_, i) => first + i);
 
+test('a purge spares the whole spool for an archiver that reads it, until it has been absent for long', async (t) => {
+  const scene = new Scene(t);
+  scene.readers.setPosition('archive', 101);
+  await scene.kept.start();
+  scene.slot = 200;
+  await scene.until(() => scene.cutThrough > 180, 'a shorter log');
+  scene.readers.setPosition('archive', 150);
+  t.equal(scene.kept.activeReadersNeedFrom, 101);
+  scene.readers.setPosition('other', 201);
+  scene.clock.pass(91_000);
+  t.equal(scene.kept.activeReadersNeedFrom, Number.POSITIVE_INFINITY);
+});
+
 test('the log is spooled while an archive is offline, also across a restart, and only as long as needed', async (t) => {
   const scene = new Scene(t);
   scene.readers.setPosition('archive', 101);

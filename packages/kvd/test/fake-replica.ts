@@ -38,6 +38,7 @@ export class FakeReplica implements ReplicaApi {
   leader = 1;
   slowMs = 0;
   isDiskFull = false;
+  activeArchiveNeedsFrom = (): number => Number.POSITIVE_INFINITY;
   logNeededFrom = (): number => Number.POSITIVE_INFINITY;
   reason = '';
   revision = 0;

@@ -29,7 +29,7 @@ export {
   type LogItem,
 } from './archive/log-format.js';
 export { readSegmentBlocks, SegmentBuilder } from './archive/segments.js';
-export type { BaseBackup, RecoveryWindow } from './archive/recovery-windows.js';
+export { type BaseBackup, isLogWorthABase, type RecoveryWindow } from './archive/recovery-windows.js';
 export { BackupDecoder, type CheckedBackup } from './backup/backup-decoder.js';
 export {
   type BackupProgress,

@@ -323,6 +323,8 @@ export interface ReplicaApi {
    * them needs, or Infinity if there is none. Log truncation is postponed accordingly.
    */
   logNeededFrom: () => Slot;
+  /** Like `logNeededFrom`, but only for the archives that were active recently. Even a purge waits for those. */
+  activeArchiveNeedsFrom: () => Slot;
   /**
    * Chaos testing: drops the role's in-memory state. The role receives nothing until restoreRole rebuilds it from disk.
    */

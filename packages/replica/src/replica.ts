@@ -139,11 +139,12 @@ export class Replica implements ReplicaApi, TransportHandler {
   private readonly keyExpirer: KeyExpirer;
   private readonly slowLeader: SlowLeaderMonitor;
   private readonly statusSources: StatusSources;
-  // The host sets these three: the latency of a synced write, whether the disk is full, and the next slot that an
+  // The host sets these: the latency of a synced write, whether the disk is full, and the next slot that an
   // archive (a continuous backup) needs.
   slowMs = 0;
   isDiskFull = false;
   logNeededFrom = (): Slot => Number.POSITIVE_INFINITY;
+  activeArchiveNeedsFrom = (): Slot => Number.POSITIVE_INFINITY;
   stopped = false;
   /** The callback passed to stop(). Non-null from the moment that shutdown begins. */
   private onStopped: (() => void) | null = null;
@@ -279,6 +280,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       toTicks,
       isStopped,
       stateManager,
+      activeArchiveNeedsFrom: () => this.activeArchiveNeedsFrom(),
     });
     const { purger } = this;
     this.catchUpReporter = new CatchUpReporter({

@@ -11,11 +11,13 @@ export { QueueTimerCommands } from './queue/apply-queue-timers.js';
 export type { QueueStatistics } from './queue/queue-statistics.js';
 export { applyOffline, BackgroundFlush, flushOffline } from './apply/offline.js';
 export { compactedError, StateModel } from './apply/state-model.js';
+export { EffectRecorder, isRecordedInEffects } from './effects/effect-recorder.js';
 export { PermissionChecker } from './auth/permission-checker.js';
 export { QuotaAccounts } from './auth/quota-accounts.js';
 export { AuthTable } from './auth/auth-table.js';
 export { ErasureCommands } from './erasure/apply-erasure.js';
 export { eraseOffline, type RepeatedErasure, scrubOffline, storedKeysIn } from './erasure/erase-offline.js';
+export { ErasureIndex } from './erasure/erasure-index.js';
 export { ErasureTable } from './erasure/erasure-table.js';
 export { decodeRevisions } from './history/history-records.js';
 export type { ClockStamp } from './history/time-index.js';
@@ -33,6 +35,7 @@ export {
   type KvRecord,
   leaseOf,
   modRevisionOf,
+  withBlankValue,
 } from './kv/kv-record.js';
 export { KeySpace } from './kv/key-space.js';
 export { readLease } from './lease/lease-name.js';

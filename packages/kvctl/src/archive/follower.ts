@@ -7,7 +7,7 @@
  * replicas truncate slots before they are archived, the archive has a gap. A recovery window is a range of the log
  * without gaps, together with its base snapshots, so each gap starts a new window.
  *
- * After an erasure, the follower takes a new base snapshot, and `ArchivePurger` deletes everything before it.
+ * After an erasure, the follower takes a new base snapshot, and `ArchivePurger` redacts everything before it.
  */
 import { KvdError } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
@@ -24,6 +24,7 @@ import { fetchBytes } from '../backup/fetch-bytes.js';
 import type { RecoveryModule } from '../backup/with-recovery.js';
 import { fsErrorReason, refused, unavailable } from '../errors.js';
 import type { ClusterAccess } from '../replicas.js';
+import { Acknowledger } from './acknowledger.js';
 import { LogWriter } from './log-writer.js';
 import type { ArchiveMetrics } from './metrics-port.js';
 import { type Source, SourceSelector } from './sources.js';
@@ -40,10 +41,6 @@ const MAINTENANCE_INTERVAL_MS = 60_000;
  * truncated. The others keep truncating, so a longer wait may widen the gap.
  */
 const GAP_TIMEOUT_MS = 20_000;
-/**
- * Log growth triggers a new base snapshot only above this size. A log of this size is replayed within a minute or two.
- */
-const LOG_BYTES_MIN = 128 * 1024 * 1024;
 /** Interval between attempts to take a base snapshot. All erasures in this interval share one. */
 const BASE_RETRY_MS = 30_000;
 /** How often to check whether the archived log has reached a new base snapshot. */
@@ -63,6 +60,8 @@ export interface FollowerOptions extends ClusterAccess {
   readonly report: ReportArchiveEvent;
   /** Retention period: recovery points older than this may be deleted. */
   readonly keepMs: number;
+  /** How long the archive may keep erased values. Default: 0, which purges at once. */
+  readonly purgeWithinMs?: number;
 }
 
 export class ArchiveFollower {
@@ -95,6 +94,8 @@ export class ArchiveFollower {
   #lastMaintenanceMs = Number.NEGATIVE_INFINITY;
   /** The earliest time for the next attempt to purge. */
   #nextPurgeMs = 0;
+  /** True while a purge runs or waits for a retry. More base snapshots for erasures would only fill the disk then. */
+  #isPurging = false;
   /** True if the `erasure` event has been reported since the last purge. */
   #hasReportedErasure = false;
 
@@ -125,7 +126,8 @@ export class ArchiveFollower {
   ): Promise<ArchiveFollower> {
     await directory.removeUnfinished();
     const clusterId = (await directory.clusterId()) ?? '';
-    const lastWindow = clusterId === '' ? undefined : (await recovery.readArchive(directory)).windows.at(-1);
+    const lastWindow =
+      clusterId === '' ? undefined : (await recovery.readArchive(directory)).logWindows.at(-1);
     return new ArchiveFollower(
       recovery,
       directory,
@@ -161,7 +163,7 @@ export class ArchiveFollower {
     const { signal } = this.#options;
     while (!signal.aborted) {
       // A purge that has its base snapshot, as after a crash, is finished even if no replica responds.
-      if (this.#maintenance === null && this.#isPurgeDue()) await this.#purge();
+      if (this.#maintenance === null && this.#isPurgeDue()) this.#maintenance = this.#purge();
       const selection = await this.#sources.find(this.#log.nextSlot, this.#clusterId);
       if (signal.aborted) break;
       // `nobody`: no replica can serve as the source of the log right now.
@@ -170,8 +172,7 @@ export class ArchiveFollower {
         continue;
       }
       await this.#checkCluster(selection.source);
-      if (selection.type === 'cut' && !(await this.#skipTruncatedSlots(selection.source, selection.missing)))
-        continue;
+      if (selection.type === 'cut' && !(await this.#skipTruncatedSlots(selection.missing))) continue;
       this.#truncatedSinceMs = null;
       await this.#follow(selection.source);
     }
@@ -195,24 +196,7 @@ export class ArchiveFollower {
    * Every reachable replica has truncated the next slot. Returns true if the archive now continues without it, and
    * false after waiting, because one of the `unreachable` replicas may still have it.
    */
-  async #skipTruncatedSlots({ address }: Source, unreachable: readonly string[]): Promise<boolean> {
-    // Replicas that purge do not wait for an archive, and that is no reason for a delay or an alert. The erasure table
-    // is read from the beginning of a backup, because the archiver's token may have no other permission.
-    try {
-      const backup = fetchBytes(address, '/v1/snapshot?consistency=stale', this.#options);
-      const erasures = await this.#recovery.erasuresOfBackup(backup);
-      const { nextSlot, progress } = this.#log;
-      if (await this.#purger.onTruncated(nextSlot ?? 0, erasures, progress?.completeMs ?? 0)) {
-        this.#restartLog();
-        await this.#reportErasure();
-        return true;
-      }
-    } catch (error) {
-      this.#sources.recordFailure(address);
-      if (!this.#options.signal.aborted)
-        await this.#wait(`cannot check for erasures: ${fsErrorReason(error)}`);
-      return false;
-    }
+  async #skipTruncatedSlots(unreachable: readonly string[]): Promise<boolean> {
     this.#truncatedSinceMs ??= performance.now();
     if (unreachable.length > 0 && performance.now() - this.#truncatedSinceMs < GAP_TIMEOUT_MS) {
       await this.#wait(`only ${unreachable.join(', ')} may still have slot ${this.#log.nextSlot}`);
@@ -254,9 +238,11 @@ export class ArchiveFollower {
     const timer = setTimeout(onIdleTimeout, IDLE_TIMEOUT_MS);
     const { nextSlot } = this.#log;
     // `reader` names this archive. Replicas retain the entries that a named archive has not received yet.
-    const path = `/v1/log?reader=${await this.#directory.name()}${nextSlot === null ? '' : `&from=${nextSlot}`}`;
+    const reader = await this.#directory.name();
+    const path = `/v1/log?reader=${reader}${nextSlot === null ? '' : `&from=${nextSlot}`}`;
     const options = { timeoutMs, tls, signal: AbortSignal.any([signal, idleAbort.signal]) };
     const decoder = new this.#recovery.LogDecoder();
+    const acknowledger = new Acknowledger(source.address, reader, options);
     let version = '';
     try {
       for await (const bytes of fetchBytes(source.address, path, options)) {
@@ -269,6 +255,7 @@ export class ArchiveFollower {
           if (decoded.item.type === 'origin') version = decoded.item.version;
           if (decoded.item.type === 'complete') await this.#onHeartbeat(source, version);
         }
+        if (this.#log.nextSlot !== null) acknowledger.onProgress(this.#log.savedThrough);
       }
       throw new Error('the replica closed the log stream');
     } catch (error) {
@@ -303,45 +290,64 @@ export class ArchiveFollower {
     this.#lastWaitReason = '';
     const hasNewErasure = this.#purger.hasEraseAfter(this.#base?.slot ?? 0);
     if (hasNewErasure) await this.#reportErasure();
-    const baseReason =
-      newBaseReason(this.#base, version, this.#log.bytes) || (hasNewErasure ? ERASURE_REASON : '');
+    const needsPurgeBase = hasNewErasure && !this.#isPurging && !this.#mayPurgeWait();
+    const baseReason = this.#newBaseReason(version) || (needsPurgeBase ? ERASURE_REASON : '');
     if (baseReason !== '' && !this.#isTakingBase && performance.now() >= this.#nextBaseMs)
       void this.#takeBase(source, baseReason);
     // Both replace segments, so they never overlap.
     if (this.#maintenance !== null) return;
-    if (this.#isPurgeDue()) this.#maintenance = this.#purge();
-    else if (performance.now() - this.#lastMaintenanceMs >= MAINTENANCE_INTERVAL_MS)
+    if (performance.now() - this.#lastMaintenanceMs >= MAINTENANCE_INTERVAL_MS)
       this.#maintenance = this.#maintain();
+    else if (this.#isPurgeDue()) this.#maintenance = this.#purge();
+  }
+
+  /** Returns the reason that a new base snapshot is needed, or '' if none is. `version` is the replica's version. */
+  #newBaseReason(version: string): string {
+    const base = this.#base;
+    if (base === null) return 'the archived log starts here';
+    // A release with a bug fix may compute a different state from the same log.
+    if (base.version !== version) return `the kvd version changed from ${base.version} to ${version}`;
+    return this.#recovery.isLogWorthABase(this.#log.bytes, base)
+      ? 'the log has grown larger than a snapshot'
+      : '';
+  }
+
+  #mayPurgeWait(): boolean {
+    return this.#purger.mayWait(this.#options.purgeWithinMs ?? 0);
   }
 
   async #reportErasure(): Promise<void> {
     if (this.#hasReportedErasure) return;
     this.#hasReportedErasure = true;
-    const message = 'an erasure must be purged: a new base snapshot will replace all earlier recovery points';
+    const message = 'an erasure must be purged: until then, restores omit the erased values';
     await this.#options.report('erasure', {}, message);
   }
 
   #isPurgeDue(): boolean {
     if (this.#base === null || this.#isTakingBase || performance.now() < this.#nextPurgeMs) return false;
-    return this.#purger.isDue(this.#base.slot);
+    return this.#purger.isDue(this.#base.slot) && !this.#mayPurgeWait();
   }
 
-  /** Deletes the files from before the base snapshot that contains the erasures. */
+  /** Redacts the files from before the base snapshot that contains the erasures. */
   async #purge(): Promise<void> {
-    const { report } = this.#options;
+    const { report, signal } = this.#options;
     try {
-      const outcome = await this.#purger.purge();
+      this.#isPurging = true;
+      const outcome = await this.#purger.purge(signal);
+      this.#isPurging = false;
       if (outcome.type === 'needs-base') this.#forgetBase();
       else this.#hasReportedErasure = false;
       if (outcome.type === 'purged') {
-        const { erasureId, slot, files } = outcome;
-        const message = `purged through erasure ${erasureId}: deleted ${files} files, so the archive now starts at slot ${slot}`;
+        const { erasureId, slot, files, losses } = outcome;
+        for (const reason of losses)
+          await report('trouble', { reason }, `the purge has discarded unusable data: ${reason}`);
+        const message = `purged through erasure ${erasureId}: replaced ${files} files up to slot ${slot} with redacted ones`;
         await report('purged', { erasure: erasureId, slot, files }, message);
       }
     } catch (error) {
       this.#nextPurgeMs = performance.now() + PURGE_RETRY_MS;
       const reason = fsErrorReason(error);
-      await report('trouble', { reason }, `cannot purge the archive: ${reason}`);
+      if (!signal.aborted) await report('trouble', { reason }, `cannot purge the archive: ${reason}`);
     }
     this.#maintenance = null;
   }
@@ -452,18 +458,4 @@ export class ArchiveFollower {
 /** Returns true for an error of the archive's disk. Network errors arrive wrapped in kvctl's own errors. */
 function isDiskError(error: unknown): boolean {
   return error instanceof Error && 'syscall' in error;
-}
-
-/**
- * Returns the reason that a new base snapshot is needed, or '' if none is. `version` is the replica's version;
- * `logBytes` is the size of the log since the last snapshot.
- */
-function newBaseReason(latestBase: BaseBackup | null, version: string, logBytes: number): string {
-  if (latestBase === null) return 'the archived log starts here';
-  // A release with a bug fix may compute a different state from the same log.
-  if (latestBase.version !== version)
-    return `the kvd version changed from ${latestBase.version} to ${version}`;
-  return logBytes > Math.max(LOG_BYTES_MIN, latestBase.bytes)
-    ? 'the log has grown larger than a snapshot'
-    : '';
 }

@@ -79,12 +79,7 @@ export function metricsText(metrics: ArchiveMetrics): string {
       '1 while the archive may contain erased values',
       Number(isPurgeOutstanding),
     ],
-    [
-      'purged_erasure',
-      'gauge',
-      'The last erasure that was purged, with all recovery points before it',
-      purgedThrough,
-    ],
+    ['purged_erasure', 'gauge', 'The last erasure whose values were purged from the archive', purgedThrough],
   ] as const;
   return lines
     .map(([name, type, help, value]) => {

@@ -32,6 +32,16 @@ function parseRetention(input: string): number {
   throw usage(`--keep: expected a duration such as 30d, 12h or 90m, got '${input}'`);
 }
 
+function parsePurgePeriod(input: string): number {
+  if (parseDurationMs(input) > 0) return parseDurationMs(input);
+  throw usage(`--purge-within: expected a duration such as 7d, 12h or 90m, got '${input}'`);
+}
+
+/** What a recovery point from before a purge lacks, as JSON and as text. */
+const OMITTED = ['sessions', 'idempotencyKeys'];
+const OMITTED_TEXT =
+  'sessions and idempotency keys are not restored, because this point precedes a purge: a retry of an earlier write is applied again';
+
 export const ARCHIVE_COMMANDS: CommandRows = {
   'archive run <directory>': command({
     summary: 'archive the cluster continuously until stopped',
@@ -39,9 +49,13 @@ export const ARCHIVE_COMMANDS: CommandRows = {
     options: {
       directory,
       keep: read('retention period, such as 30d, 12h or 90m [forever]', parseRetention),
+      'purge-within': read(
+        'how long the archive may keep erased values, such as 7d [purge at once]',
+        parsePurgePeriod,
+      ),
       metrics: read('serve Prometheus metrics on this loopback PORT, or on HOST:PORT', parseMetricsAddress),
     },
-    run: (context, { directory: archivePath, keep = Number.POSITIVE_INFINITY, metrics }) =>
+    run: (context, { directory: archivePath, keep = Number.POSITIVE_INFINITY, purgeWithin = 0, metrics }) =>
       withRecoveryModule(async (recovery) => {
         const { endpoints, timeoutMs, tls, out } = context;
         const { ArchiveFollower: Follower } = await import('../archive/follower.js');
@@ -60,6 +74,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
             tls,
             signal: stop.signal,
             keepMs: keep,
+            purgeWithinMs: purgeWithin,
             report: (event, fields, message) =>
               out.result({ time: timeOf(Date.now()), event, ...fields }, `kvctl: ${message}`),
           });
@@ -163,6 +178,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
               revision: oldRevision,
               changed: timeOf(changedMs),
               comparedThrough,
+              ...(restored.isRedacted && { omitted: OMITTED }),
             };
             const verificationText =
               comparedThrough >= slot
@@ -171,6 +187,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
             await printRestored(context, cluster, { archive, ...erased.fields, ms }, [
               `restored ${cluster.keys} keys as of ${pointInTimeText(oldRevision, changedMs, atMs)}`,
               `${verificationText}, in ${elapsedText}`,
+              ...(restored.isRedacted ? [OMITTED_TEXT] : []),
               ...erased.lines,
               `new cluster ${cluster.clusterId}, revision ${cluster.revision}`,
             ]);
@@ -190,7 +207,7 @@ async function printArchiveReport(
   { out }: Context,
   recovery: RecoveryModule,
   archiveDirectory: ArchiveDirectory,
-  { clusterId, windows, segments, bytes, damagedFiles }: ArchiveReport,
+  { clusterId, windows, redactedWindows, segments, bytes, damagedFiles }: ArchiveReport,
 ): Promise<ExitCode> {
   const last = windows.at(-1);
   const fields = {
@@ -206,6 +223,7 @@ async function printArchiveReport(
   const purge = {
     purgedThrough: purgeRecord.purgedThrough,
     purgeOutstanding: recovery.isPurgeOutstanding(purgeRecord),
+    redactedThroughRevision: redactedWindows.at(-1)?.revision ?? null,
     // False again once retention has deleted the base backup of that purge.
     shortenedByErasure: windows[0]?.bases[0]?.slot === purgeRecord.shortenedToSlot,
   };
@@ -215,10 +233,13 @@ async function printArchiveReport(
     ...(purge.shortenedByErasure
       ? [`SHORTENED: an erasure has removed the recovery points before ${fields.from}`]
       : []),
+    ...(purge.redactedThroughRevision === null
+      ? []
+      : [
+          `redacted: points up to revision ${purge.redactedThroughRevision} are restored without erased keys, sessions and idempotency keys`,
+        ]),
     ...(purge.purgeOutstanding
-      ? [
-          'PURGE OUTSTANDING: the files may contain erased values until archive run has replaced them with a new base snapshot',
-        ]
+      ? ['PURGE OUTSTANDING: the files may contain erased values until archive run has purged them']
       : []),
     ...gaps.map(({ from, to, afterRevision, beforeRevision }) =>
       beforeRevision === null

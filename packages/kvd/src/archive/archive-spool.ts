@@ -43,6 +43,8 @@ const READER_LAG_MS_MAX = 45_000;
 const READER_LAG_FACTOR = 5;
 /** Spooling does not start with less free disk space than this. */
 const FREE_BYTES_MIN = 256 * 1024 * 1024;
+/** A purge waits for a reader that was seen this recently. It is less than the default timeout of `erase({ wait })`. */
+const READER_ACTIVE_MS = 90_000;
 const POLL_MS = 1_000;
 /** The delay before the next attempt after the disk was full or failed. */
 const RETRY_DELAY_MS = 60_000;
@@ -108,6 +110,16 @@ export class ArchiveSpool {
   get #readersNeedFrom(): Slot {
     const { readers, storedSlots } = this.#ports;
     return readers.firstNeededFrom(Math.min(this.firstSpooledSlot, storedSlots().cutThrough + 1));
+  }
+
+  /** The first slot that a purge must spare. A purge deletes the whole spool, so a reader of the spool needs all of it. */
+  get activeReadersNeedFrom(): Slot {
+    const firstLogSlot = this.#ports.storedSlots().cutThrough + 1;
+    const from = this.#ports.readers.firstNeededFrom(
+      Math.min(this.firstSpooledSlot, firstLogSlot),
+      READER_ACTIVE_MS,
+    );
+    return from < firstLogSlot ? this.firstSpooledSlot : from;
   }
 
   has(slot: Slot): boolean {

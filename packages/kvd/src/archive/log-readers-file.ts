@@ -31,7 +31,8 @@ export function persistLogReaders(logReaders: LogReaders, path: string, clock: C
   return every(clock, WRITE_INTERVAL_MS, async () => {
     const readers = logReaders.report();
     const positions = JSON.stringify(readers.map(({ name, from }) => [name, from]));
-    if (positions === written) return;
+    // After a restart, a purge needs to know which readers were active, even if the cluster was idle.
+    if (positions === written && readers.every(({ agoMs }) => agoMs > 3 * WRITE_INTERVAL_MS)) return;
     try {
       await writeFile(`${path}.new`, JSON.stringify({ wallMs: Date.now(), readers } satisfies ReadersFile));
       await rename(`${path}.new`, path);

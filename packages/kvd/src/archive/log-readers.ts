@@ -26,8 +26,10 @@ export class LogReaders {
   constructor(private readonly nowMs: () => number) {}
 
   /** The first slot at or after `slot` that some reader still needs, or Infinity if there is none. */
-  firstNeededFrom(slot: Slot): Slot {
-    return Math.min(...this.report().flatMap(({ from }) => (from >= slot ? [from] : [])));
+  firstNeededFrom(slot: Slot, seenWithinMs = READER_TTL_MS): Slot {
+    return Math.min(
+      ...this.report().flatMap(({ from, agoMs }) => (from >= slot && agoMs <= seenWithinMs ? [from] : [])),
+    );
   }
 
   /** The first slot that the named reader needs, or Infinity if the reader is unknown. */

@@ -44,6 +44,9 @@ export function createArchive(
     logEvent: (event, fields) => log('info', event, fields),
   });
   // A witness has no log readers.
-  if (state !== null) replica.logNeededFrom = () => spool.logNeededFrom;
+  if (state !== null) {
+    replica.logNeededFrom = () => spool.logNeededFrom;
+    replica.activeArchiveNeedsFrom = () => spool.activeReadersNeedFrom;
+  }
   return { source, readers, spool };
 }

@@ -213,6 +213,7 @@ const ROUTES: Readonly<Record<string, Route>> = {
       auditLog?.onBackup(call.token, call.remoteAddress);
       return log.serve(call);
     },
+    POST: (call, { log }) => log.acknowledge(call),
   },
   '/v1/local': {
     requiredPermissions: ADMIN,

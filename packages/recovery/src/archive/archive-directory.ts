@@ -7,6 +7,10 @@
  *     archive.json                 the cluster id, and a unique name for this archive
  *     base-SLOT.backup             base backup: the state after this slot (backup-format.ts)
  *     log-FIRST-LAST.part          log segment: the values chosen in these slots (log-format.ts)
+ *     base-SLOT.redacted           what a purge keeps of a base backup (redaction/effects-format.ts)
+ *     log-FIRST-LAST.redacted      what a purge keeps of the log: the effects of these slots
+ *     erasures.redacted            the erasures that the redacted files have placeholders for (redaction/redactor.ts)
+ *     scratch/                     a copy of the state, only during a purge
  *     progress.json                the time up to which the archive is complete; rewritten often, and optional
  *     purge.json                   which erasures have been purged, and which have not (purge-record.ts)
  *     lock/                        held by the writing process
@@ -37,6 +41,9 @@ const DIGITS = 16;
 const CHUNK_BYTES_MAX = 1024 * 1024;
 const BASE = /^base-(\d{16})\.backup$/;
 const SEGMENT = /^log-(\d{16})-(\d{16})\.part$/;
+const REDACTED_BASE = /^base-(\d{16})\.redacted$/;
+const REDACTED_SEGMENT = /^log-(\d{16})-(\d{16})\.redacted$/;
+const SCRATCH = 'scratch';
 /** Only the owner may read the archive, because it holds all of the cluster's data. */
 const OWNER_ONLY = { file: 0o600, directory: 0o700 };
 
@@ -51,6 +58,12 @@ export interface SegmentName {
   readonly last: Slot;
 }
 
+/** Base backups and log segments, each in ascending order. */
+interface Listing {
+  readonly bases: readonly BaseBackupName[];
+  readonly segments: readonly SegmentName[];
+}
+
 /** The progress of `archive run` when it last wrote `progress.json`. */
 export interface ArchiveProgress {
   /** Everything chosen up to this time is in the archive, or will be within seconds. */
@@ -61,6 +74,10 @@ export interface ArchiveProgress {
 
 export const baseName = (slot: Slot): string => `base-${padded(slot)}.backup`;
 export const segmentName = (first: Slot, last: Slot): string => `log-${padded(first)}-${padded(last)}.part`;
+export const redactedBaseName = (slot: Slot): string => `base-${padded(slot)}.redacted`;
+export const redactedSegmentName = (first: Slot, last: Slot): string =>
+  `log-${padded(first)}-${padded(last)}.redacted`;
+export const isRedacted = ({ name }: { readonly name: string }): boolean => name.endsWith('.redacted');
 
 export class ArchiveDirectory {
   constructor(readonly path: string) {}
@@ -106,16 +123,22 @@ export class ArchiveDirectory {
     return readFile(join(this.path, IDENTITY), 'utf8').catch(ifMissing(null));
   }
 
-  /** Base backups and log segments, each in ascending order. */
-  async list(): Promise<{
-    readonly bases: readonly BaseBackupName[];
-    readonly segments: readonly SegmentName[];
-  }> {
+  /** The files that are as the replicas sent them. */
+  list(): Promise<Listing> {
+    return this.#list(BASE, SEGMENT);
+  }
+
+  /** The files that a purge has written. */
+  listRedacted(): Promise<Listing> {
+    return this.#list(REDACTED_BASE, REDACTED_SEGMENT);
+  }
+
+  async #list(basePattern: RegExp, segmentPattern: RegExp): Promise<Listing> {
     const bases: BaseBackupName[] = [];
     const segments: SegmentName[] = [];
     for (const name of (await readdir(this.path)).sort()) {
-      const base = BASE.exec(name);
-      const segment = SEGMENT.exec(name);
+      const base = basePattern.exec(name);
+      const segment = segmentPattern.exec(name);
       if (base !== null) bases.push({ name, slot: Number(base[1]) });
       if (segment !== null) segments.push({ name, first: Number(segment[1]), last: Number(segment[2]) });
     }
@@ -193,6 +216,23 @@ export class ArchiveDirectory {
   async removeUnfinished(): Promise<void> {
     for (const name of await readdir(this.path))
       if (name.endsWith(UNFINISHED)) await rm(join(this.path, name), { force: true });
+    await this.removeScratch();
+  }
+
+  /** Runs `work` with an empty directory. It is inside the archive, so that erased values reach no other volume. */
+  async withScratch(work: (path: string) => Promise<void>): Promise<void> {
+    const path = join(this.path, SCRATCH);
+    await this.removeScratch();
+    await mkdir(path, { mode: OWNER_ONLY.directory });
+    try {
+      await work(path);
+    } finally {
+      await this.removeScratch();
+    }
+  }
+
+  removeScratch(): Promise<void> {
+    return rm(join(this.path, SCRATCH), { recursive: true, force: true });
   }
 
   async create(): Promise<void> {
@@ -272,7 +312,7 @@ export function isMissing(error: unknown): boolean {
 }
 
 /** Returns a `catch` handler that turns ENOENT into `value`, and rethrows any other error. */
-function ifMissing<T>(value: T): (error: unknown) => T {
+export function ifMissing<T>(value: T): (error: unknown) => T {
   return (error) => {
     if (isMissing(error)) return value;
     throw error;

@@ -1,9 +1,9 @@
 /**
  * Removes erased values from an archive (docs/internals/ARCHIVE.md, "Purging after an erasure"). The log cannot be
- * edited, because a replay must reach the replicas' state hashes. So a purge deletes everything that precedes a base
- * backup with the erasure. Only the holder of the archive's lock may do this.
+ * edited, because a replay must reach the replicas' state hashes. So a purge replaces everything before a base
+ * backup that includes the erasure with redacted effects. Only the holder of the archive's lock may do this.
  *
- * Rule: files are deleted only once a base backup that contains the erasure is on disk and has been read back intact.
+ * Rule: files are deleted only once that base backup and the redacted files are on disk and have been read back intact.
  * Rule: the old base backups are deleted before their log.
  * Why safe: a recovery window starts at a base backup, so after a crash at any step, every reported window still has
  *   its log. The purge is recorded as done last, so the next run repeats what is left of it.
@@ -11,9 +11,11 @@
 import type { Slot, Value } from '@kvd/paxos';
 import type { Erasure, ErasureId } from '@kvd/protocol';
 import { decodeSlot, plainCommandOf } from '@kvd/state';
-import { ArchiveError, BackupError } from '@kvd/storage';
 import { checkBackup, erasuresOfBackup } from '../backup/backup-source.js';
 import type { ArchiveDirectory, BaseBackupName, SegmentName } from './archive-directory.js';
+import { readBase } from './archive.js';
+import { ifDamaged } from './damage.js';
+import { stampOf } from './log-format.js';
 import {
   EMPTY_PURGE_RECORD,
   isPurgeOutstanding,
@@ -21,15 +23,21 @@ import {
   readPurgeRecord,
   writePurgeRecord,
 } from './purge-record.js';
+import { redactArchive } from './redaction/redact-archive.js';
+import { readErasureList } from './redaction/redactor.js';
 import { readSegment, writeSegmentTail } from './segments.js';
 
-/** The replicas truncate their logs at most this long after an erasure, unless one of them is down. */
-const REPLICA_PURGE_MS = 60_000;
-
 export type PurgeOutcome =
-  /** Nothing was to be deleted: the archive began after the erasures, or the erase commands were rejected. */
+  /** Nothing was to be replaced: the archive began after the erasures, or the erase commands were rejected. */
   | { readonly type: 'unchanged' }
-  | { readonly type: 'purged'; readonly erasureId: ErasureId; readonly slot: Slot; readonly files: number }
+  | {
+      readonly type: 'purged';
+      readonly erasureId: ErasureId;
+      readonly slot: Slot;
+      readonly files: number;
+      /** What could not be kept, because it was unusable before the purge. */
+      readonly losses: readonly string[];
+    }
   /** No intact base backup contains the erasures. */
   | { readonly type: 'needs-base' };
 
@@ -51,11 +59,12 @@ export class ArchivePurger {
     const purger = new ArchivePurger(directory, record ?? EMPTY_PURGE_RECORD);
     const { bases, segments } = await directory.list();
     const base = bases.at(-1);
-    if (record !== null || (base === undefined && segments.length === 0)) return purger;
-    // A release that does not know about erasures has written the archive, or the record has been deleted.
+    if (record === null ? base === undefined && segments.length === 0 : await isCurrent(directory, record))
+      return purger;
+    // An earlier release has written to the archive, or the record or the list of erasures has been lost.
     const eraseSlot = await lastEraseSlot(directory, segments, base?.slot ?? 0);
     const unpurged = base === undefined ? [] : await erasuresOfBase(directory, base);
-    await purger.#update(() => ({ eraseSlot, unpurged }));
+    await purger.#update(() => ({ eraseSlot, unpurged, purgedThrough: 0, outstandingSinceMs: 0 }));
     return purger;
   }
 
@@ -71,6 +80,15 @@ export class ArchivePurger {
     return isPurgeOutstanding(this.#record);
   }
 
+  /**
+   * True if the outstanding purge may still wait. It begins after half of `withinMs`, which leaves the other half for the
+   * work and for retries.
+   */
+  mayWait(withinMs: number, nowMs = Date.now()): boolean {
+    const waitedMs = nowMs - this.#record.outstandingSinceMs;
+    return waitedMs >= 0 && waitedMs < withinMs / 2;
+  }
+
   /** True if the log has an erase command that a base backup at this slot does not include. */
   hasEraseAfter(slot: Slot): boolean {
     return this.#record.eraseSlot > slot;
@@ -84,7 +102,11 @@ export class ArchivePurger {
 
   /** Call this before the entry is written to the archive. */
   async onEntry(slot: Slot, value: Value): Promise<void> {
-    if (hasEraseCommand(value)) await this.#update(() => ({ eraseSlot: slot }));
+    if (!hasEraseCommand(value)) return;
+    await this.#update((record) => ({
+      eraseSlot: slot,
+      ...outstandingSince(record, stampOf(value)?.wallMs),
+    }));
   }
 
   /**
@@ -94,28 +116,11 @@ export class ArchivePurger {
   async onErasureTable(erasures: readonly Erasure[]): Promise<boolean> {
     const lastId = erasures.at(-1)?.id ?? 0;
     if (lastId <= this.purgedThrough) return false;
-    await this.#update(({ purgedThrough, unpurged }) =>
-      lastId > (unpurged.at(-1)?.id ?? 0)
-        ? { unpurged: erasures.filter(({ id }) => id > purgedThrough) }
-        : {},
-    );
-    return true;
-  }
-
-  /**
-   * Call this when no replica has the next slot any longer. Returns true if the replicas' purge explains that. The
-   * archive is then purged up to its next base backup, so it has no gap. If it had already purged the last erasure, it
-   * loses at most REPLICA_PURGE_MS of recovery points that way.
-   *
-   * @param erasures the erasure table of a replica that has truncated the slot
-   * @param completeMs the time up to which the archive is complete
-   */
-  async onTruncated(missedSlot: Slot, erasures: readonly Erasure[], completeMs: number): Promise<boolean> {
-    const last = erasures.at(-1);
-    if (last === undefined) return false;
-    const isRecent = Math.abs(completeMs - last.wallMs) <= REPLICA_PURGE_MS;
-    if (!(await this.onErasureTable(erasures)) && !isRecent) return false;
-    await this.#update(({ unpurged }) => ({ missedSlot, unpurged: unpurged.length > 0 ? unpurged : [last] }));
+    await this.#update((record) => {
+      const knownThrough = record.unpurged.at(-1)?.id ?? record.purgedThrough;
+      const unpurged = [...record.unpurged, ...erasures.filter(({ id }) => id > knownThrough)];
+      return { unpurged, ...outstandingSince(record, unpurged[0]?.wallMs) };
+    });
     return true;
   }
 
@@ -124,8 +129,8 @@ export class ArchivePurger {
     return this.#update(({ eraseSlot }) => (eraseSlot <= slot ? { eraseSlot: 0 } : {}));
   }
 
-  /** Must not run while segments are being merged. */
-  async purge(): Promise<PurgeOutcome> {
+  /** Must not run while segments are being merged. If the signal aborts, it throws, and can be repeated later. */
+  async purge(signal?: AbortSignal): Promise<PurgeOutcome> {
     const { directory } = this;
     const { bases, segments } = await directory.list();
     const erasureId = this.#record.unpurged.at(-1)?.id;
@@ -133,13 +138,15 @@ export class ArchivePurger {
       await this.onNothingErased(bases.at(-1)?.slot ?? 0);
       return { type: 'unchanged' };
     }
-    const candidates = bases.filter(({ slot }) => slot >= this.#record.missedSlot);
-    const base = await firstIntactBaseWith(directory, candidates, erasureId);
+    const base = await firstIntactBaseWith(directory, bases, erasureId);
     if (base === undefined) return { type: 'needs-base' };
     const { slot } = base;
     const oldBases = bases.filter((each) => each.slot < slot);
     const oldSegments = segments.filter(({ first }) => first <= slot);
-    if (oldBases.length > 0) await this.#update(() => ({ shortenedToSlot: slot }));
+    const erasures = [...this.#record.unpurged, ...(await erasuresOfBase(directory, base))];
+    const losses = await redactArchive(directory, slot, erasures, signal);
+    await directory.removeScratch();
+    const { wallMs } = await readBase(directory, base);
     // A damaged segment is deleted all the same. The archiver then finds the log incomplete, and takes a new base.
     for (const segment of oldSegments)
       if (segment.last > slot) await writeSegmentTail(directory, segment, slot).catch(ifDamaged(undefined));
@@ -147,12 +154,17 @@ export class ArchivePurger {
     await directory.remove(oldSegments.map(({ name }) => name));
     await this.#update(({ eraseSlot, unpurged }) => ({
       purgedThrough: erasureId,
+      redactedThrough: erasureId,
       purgedThroughSlot: slot,
+      // The erasures that remain came after the base backup.
+      outstandingSinceMs: wallMs,
       eraseSlot: eraseSlot > slot ? eraseSlot : 0,
       unpurged: unpurged.filter(({ id }) => id > erasureId),
     }));
     const files = oldBases.length + oldSegments.length;
-    return files === 0 ? { type: 'unchanged' } : { type: 'purged', erasureId, slot, files };
+    return files + losses.length === 0
+      ? { type: 'unchanged' }
+      : { type: 'purged', erasureId, slot, files, losses };
   }
 
   #update(change: (record: PurgeRecord) => Partial<PurgeRecord>): Promise<void> {
@@ -166,7 +178,21 @@ export class ArchivePurger {
   }
 }
 
-/** The oldest such base backup, so that as many recovery points as possible remain. */
+/** False if the record counts an erasure as purged that the redacted files or their list may not reflect. */
+async function isCurrent(directory: ArchiveDirectory, record: PurgeRecord): Promise<boolean> {
+  const { bases, segments } = await directory.listRedacted();
+  if (bases.length + segments.length === 0) return true;
+  const listedThrough = (await readErasureList(directory)).at(-1)?.id ?? 0;
+  return Math.min(listedThrough, record.redactedThrough) >= record.purgedThrough;
+}
+
+/** Neither a later erasure nor a leader's fast clock postpones a purge. */
+function outstandingSince(record: PurgeRecord, erasedMs = 0): Pick<PurgeRecord, 'outstandingSinceMs'> {
+  const knownMs = isPurgeOutstanding(record) ? record.outstandingSinceMs : Date.now();
+  return { outstandingSinceMs: Math.min(knownMs, erasedMs) };
+}
+
+/** The oldest such base backup, so that as little of the log as possible is converted. */
 async function firstIntactBaseWith(
   directory: ArchiveDirectory,
   bases: readonly BaseBackupName[],
@@ -206,12 +232,4 @@ async function lastEraseSlot(
 function hasEraseCommand(value: Value): boolean {
   if (value.type !== 'batch') return false;
   return decodeSlot(value.bytes).commands.some((command) => plainCommandOf(command)?.type === 'erase');
-}
-
-/** Returns a `catch` handler that turns the error for an unusable file into `value`, and rethrows any other error. */
-function ifDamaged<T>(value: T): (error: unknown) => T {
-  return (error) => {
-    if (error instanceof ArchiveError || error instanceof BackupError) return value;
-    throw error;
-  };
 }

@@ -18,12 +18,16 @@ import {
 import { endOfSegment, readSegment } from './segments.js';
 import {
   type BaseBackup,
+  inRestoreOrder,
+  joinWindows,
   maxOf,
   type ArchiveSegment,
   type RecoveryWindow,
   recoveryWindowsOf,
 } from './recovery-windows.js';
 import { mergeSegments, segmentsToMerge, expiredFilesOf } from './maintenance.js';
+import { readEffects, readRedactedHeader } from './redaction/effects-format.js';
+import { ERASURE_LIST, readErasureList } from './redaction/redactor.js';
 
 interface DamagedFile {
   readonly name: string;
@@ -32,7 +36,12 @@ interface DamagedFile {
 
 export interface ArchiveReport {
   readonly clusterId: ClusterId;
+  /** Everything that can be restored: the two kinds of windows below, joined. */
   readonly windows: readonly RecoveryWindow[];
+  /** What is restored by replaying the log. */
+  readonly logWindows: readonly RecoveryWindow[];
+  /** What is restored from the files that purges have written. */
+  readonly redactedWindows: readonly RecoveryWindow[];
   /** Unusable files. `readArchive()` detects damage only at the start or end of a file. */
   readonly damagedFiles: readonly DamagedFile[];
   readonly bytes: number;
@@ -63,7 +72,9 @@ export async function retryIfFileRemoved<T>(read: () => Promise<T>): Promise<T> 
 async function readOnce(directory: ArchiveDirectory): Promise<ArchiveReport> {
   const clusterId = await directory.clusterId();
   if (clusterId === null) throw new ArchiveError('no-archive', `there is no archive in ${directory.path}`);
+  // In this order, because a purge writes the redacted files before it deletes the others.
   const names = await directory.list();
+  const redactedNames = await directory.listRedacted();
   const damagedFiles: DamagedFile[] = [];
   const readUsable = async <N extends { name: string }, T>(
     files: readonly N[],
@@ -80,11 +91,17 @@ async function readOnce(directory: ArchiveDirectory): Promise<ArchiveReport> {
     }
     return usable;
   };
-  const bases = await readUsable(names.bases, readBase);
-  const segments = await readUsable(names.segments, readSegmentSummary);
+  const logBases = await readUsable(names.bases, readBase);
+  const logSegments = await readUsable(names.segments, readSegmentSummary);
+  const redactedBases = await readUsable(redactedNames.bases, readRedactedBase);
+  const redactedSegments = await readUsable(redactedNames.segments, readSegmentSummary);
+  const bases = [...redactedBases, ...logBases];
+  const segments = [...redactedSegments, ...logSegments];
   const bytes = [...bases, ...segments].reduce((sum, each) => sum + each.bytes, 0);
-  const windows = recoveryWindowsOf(bases, segments, await directory.readProgress());
-  return { clusterId, windows, damagedFiles, bytes, bases, segments };
+  const logWindows = recoveryWindowsOf(logBases, logSegments, await directory.readProgress());
+  const redactedWindows = recoveryWindowsOf(redactedBases, redactedSegments);
+  const windows = joinWindows(inRestoreOrder(logWindows, redactedWindows));
+  return { clusterId, windows, logWindows, redactedWindows, damagedFiles, bytes, bases, segments };
 }
 
 /**
@@ -97,15 +114,15 @@ export async function maintainArchive(
   keepMs: number,
   nowMs = Date.now(),
 ): Promise<Slot> {
-  const { bases, segments, windows } = await readArchive(directory);
+  const { bases, segments, logWindows } = await readArchive(directory);
   const newestMs = Math.max(maxOf(bases, 'wallMs'), maxOf(segments, 'latestMs'));
   const expired = expiredFilesOf(bases, segments, Math.min(nowMs, newestMs) - keepMs);
   if (expired.length > 0) await directory.remove(expired);
-  for (const window of windows) {
+  for (const window of logWindows) {
     const mergeable = segmentsToMerge(window).filter(({ name }) => !expired.includes(name));
     if (mergeable.length > 1) await mergeSegments(directory, mergeable);
   }
-  return windows.at(-1)?.lastSlot ?? 0;
+  return logWindows.at(-1)?.lastSlot ?? 0;
 }
 
 /**
@@ -119,7 +136,17 @@ export async function checkArchive(
   const report = await readArchive(directory);
   const { bases, segments } = await directory.list();
   const damagedFiles: DamagedFile[] = [];
+  const redacted = await directory.listRedacted();
+  if (redacted.bases.length > 0 && (await readErasureList(directory)).length === 0)
+    damagedFiles.push({
+      name: ERASURE_LIST,
+      reason: 'it is missing or damaged; restart archive run to rebuild it',
+    });
   const fileChecks = [
+    ...[...redacted.bases, ...redacted.segments].map(({ name }) => ({
+      name,
+      check: () => readToEnd(readEffects(directory, name)),
+    })),
     ...bases.map(({ name }) => ({ name, check: () => checkBackup(directory.read(name)) })),
     ...segments.map((segment) => ({
       name: segment.name,
@@ -165,6 +192,14 @@ export async function readBase(
     );
   const { wallMs, version, head } = header;
   return { name, slot, wallMs, version, revision: head.revision, bytes: await directory.size(name) };
+}
+
+async function readRedactedBase(directory: ArchiveDirectory, base: BaseBackupName): Promise<BaseBackup> {
+  return {
+    ...base,
+    ...(await readRedactedHeader(directory, base.name)),
+    bytes: await directory.size(base.name),
+  };
 }
 
 /** Describes a segment from its last block, which summarizes the file. */

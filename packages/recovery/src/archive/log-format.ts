@@ -201,6 +201,6 @@ export function damagedLog(message: string): ArchiveError {
   return new ArchiveError('damaged', message);
 }
 
-function newerFormatError(what: string): ArchiveError {
+export function newerFormatError(what: string): ArchiveError {
   return new ArchiveError('newer-format', `a newer version of kvd wrote it: it has ${what}`);
 }

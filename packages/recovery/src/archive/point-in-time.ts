@@ -22,11 +22,20 @@ import {
 } from '../bootstrap/bootstrap-cluster.js';
 import { DEFAULT_REVISION_STEP, SLOT_STEP } from '../bootstrap/convert-snapshot.js';
 import { restorePointOf } from '../erasure/reapply-erasures.js';
-import { ArchiveDirectory } from './archive-directory.js';
+import { ArchiveDirectory, isMissing, isRedacted } from './archive-directory.js';
 import { readPurgeRecord } from './purge-record.js';
+import { readErasureList } from './redaction/redactor.js';
+import { restoreEffects } from './redaction/restore-effects.js';
 import { slotsAt } from './time-lookup.js';
 import { replayArchive, type ArchiveReplayResult } from './replay.js';
-import { maxOf, type RecoveryTarget, type RestorePlan, planRestore } from './recovery-windows.js';
+import {
+  type BaseBackup,
+  inRestoreOrder,
+  maxOf,
+  type RecoveryTarget,
+  type RestorePlan,
+  planRestore,
+} from './recovery-windows.js';
 import { type ArchiveReport, readArchive, retryIfFileRemoved } from './archive.js';
 
 interface ReplayOptions {
@@ -43,7 +52,7 @@ interface RequestedTarget {
   readonly atMs?: number | undefined;
 }
 
-/** A state that was restored from an archive. */
+/** A state that was restored from an archive. The erasures of `unpurgedErasures()` must be applied to it before use. */
 interface RestoredState extends Omit<ArchiveReplayResult, 'revisionStamp'> {
   readonly clusterId: ClusterId;
   /** The end of the archive. The old cluster has used all slots and revisions up to this point. */
@@ -52,6 +61,8 @@ interface RestoredState extends Omit<ArchiveReplayResult, 'revisionStamp'> {
   readonly changedMs: number | null;
   /** No key of the state was written after this time. */
   readonly wallMs: number;
+  /** True if the point precedes a purge. The state then has no sessions and no idempotency keys. */
+  readonly isRedacted: boolean;
   /** Closes the state and removes it. */
   close(): Promise<void>;
 }
@@ -63,19 +74,17 @@ export async function restoreFromArchive(
   options: ReplayOptions = {},
 ): Promise<RestoredState> {
   const directory = new ArchiveDirectory(path);
-  if (atMs === undefined)
-    return restoreToTarget(directory, await readArchive(directory), { revision }, options);
-  const { report, at: lookup } = await retryIfFileRemoved(async () => {
-    const report = await readArchive(directory);
-    return { report, at: await slotsAt(directory, report.windows, atMs) };
-  });
+  if (atMs === undefined) return restoreToTarget(directory, { revision }, options);
+  const lookup = await retryIfFileRemoved(async () =>
+    slotsAt(directory, (await readArchive(directory)).windows, atMs),
+  );
   // If a leader's clock was wrong, several slots may match the time. Restore each candidate. The time is unambiguous
   // only if all of them yield the same revision, and no other candidate lies outside the archive (`mayBeOlder`).
   const changeTimeByRevision = new Map<Revision, number | null>();
   let restored: RestoredState | undefined;
   for (const slot of lookup.slots) {
     await restored?.close();
-    restored = await restoreToTarget(directory, report, { slot }, options, lookup.timeOf);
+    restored = await restoreToTarget(directory, { slot }, options, lookup.timeOf);
     changeTimeByRevision.set(restored.state.revision, restored.changedMs);
   }
   if (restored !== undefined && changeTimeByRevision.size === 1 && !lookup.mayBeOlder) return restored;
@@ -85,8 +94,9 @@ export async function restoreFromArchive(
 }
 
 /**
- * Returns the erasures that the archive knows of, but has not purged yet. A restore must apply them, so that no
- * recovery point has an erased value. Those that are only in the log are found by replaying it.
+ * Returns the erasures that a restore must apply, so that no recovery point has an erased key: those that the archive has
+ * not purged yet, and those for which a purge has left placeholders. Those that are only in the log are found by
+ * replaying it.
  * @param afterSlot the slot of the restored state, which includes the erasures of all earlier slots
  * @throws ArchiveError, BackupError, StoreError
  */
@@ -97,11 +107,12 @@ export async function unpurgedErasures(
 ): Promise<readonly Erasure[]> {
   const directory = new ArchiveDirectory(path);
   const record = await readPurgeRecord(directory);
-  if (record === null) return [];
-  const { eraseSlot, unpurged } = record;
+  const eraseSlot = record?.eraseSlot ?? 0;
+  // The list is read last, because a purge adds an erasure to it before it removes that erasure from the record.
+  const unpurged = [...(record?.unpurged ?? []), ...(await readErasureList(directory))];
   // A restore to a revision may stop in the middle of `afterSlot`.
   if (eraseSlot === 0 || eraseSlot < afterSlot) return unpurged;
-  const later = await restoreToTarget(directory, await readArchive(directory), { slot: eraseSlot }, options);
+  const later = await restoreToTarget(directory, { slot: eraseSlot }, options);
   const { erasures } = restorePointOf(later.state, null);
   await later.close();
   return [...erasures, ...unpurged];
@@ -113,22 +124,16 @@ export async function unpurgedErasures(
  */
 async function restoreToTarget(
   directory: ArchiveDirectory,
-  { windows, clusterId }: ArchiveReport,
   target: RecoveryTarget,
   { scratch = tmpdir(), onProgress }: ReplayOptions,
   timeOf = ({ wallMs }: ClockStamp): number => wallMs,
 ): Promise<RestoredState> {
-  const restorePlan = planRestore(windows, target);
   const scratchPath = mkdtempSync(join(scratch, 'kvd-archive-'));
   const removeScratch = (): void => rmSync(scratchPath, { recursive: true, force: true });
   try {
-    const { revisionStamp, ...replayed } = await replayFrom(
-      directory,
-      restorePlan,
-      target,
-      scratchPath,
-      onProgress,
-    );
+    const { report, base, result } = await replayToTarget(directory, target, scratchPath, onProgress);
+    const { windows, clusterId } = report;
+    const { revisionStamp, ...replayed } = result;
     const close = async (): Promise<void> => {
       await asPromise<void>((done) => replayed.state.close(done));
       removeScratch();
@@ -138,10 +143,46 @@ async function restoreToTarget(
       revision: maxOf(windows, 'revision'),
     };
     const changedMs = revisionStamp === undefined ? null : timeOf(revisionStamp);
-    return { ...replayed, clusterId, newest, changedMs, wallMs: changedMs ?? restorePlan.base.wallMs, close };
+    return {
+      ...replayed,
+      clusterId,
+      newest,
+      changedMs,
+      wallMs: changedMs ?? base.wallMs,
+      isRedacted: isRedacted(base),
+      close,
+    };
   } catch (error) {
     removeScratch();
     throw error;
+  }
+}
+
+/** Plans the restore and carries it out. Starts again if a concurrent purge replaces one of its files. */
+async function replayToTarget(
+  directory: ArchiveDirectory,
+  target: RecoveryTarget,
+  scratchPath: string,
+  onProgress: BackupProgress | undefined,
+): Promise<{
+  readonly report: ArchiveReport;
+  readonly base: BaseBackup;
+  readonly result: ArchiveReplayResult;
+}> {
+  for (;;) {
+    const report = await readArchive(directory);
+    const plan = planRestore(inRestoreOrder(report.logWindows, report.redactedWindows), target);
+    const attemptPath = mkdtempSync(join(scratchPath, 'attempt-'));
+    try {
+      return {
+        report,
+        base: plan.base,
+        result: await replayFrom(directory, plan, target, attemptPath, onProgress),
+      };
+    } catch (error) {
+      if (!isMissing(error)) throw error;
+      rmSync(attemptPath, { recursive: true, force: true });
+    }
   }
 }
 
@@ -156,13 +197,9 @@ async function replayFrom(
   const bases = window.bases.filter(({ slot }) => slot <= plannedBase.slot).reverse();
   for (const [i, base] of bases.entries()) {
     try {
-      return await replayArchive(
-        directory,
-        { base, window },
-        target,
-        join(scratchPath, String(i)),
-        onProgress,
-      );
+      const path = join(scratchPath, String(i));
+      if (isRedacted(base)) return await restoreEffects(directory, { base, window }, target, path);
+      return await replayArchive(directory, { base, window }, target, path, onProgress);
     } catch (error) {
       if (!(error instanceof BackupError) || i === bases.length - 1) throw error;
     }

@@ -18,9 +18,11 @@ export interface PurgeRecord {
   readonly eraseSlot: Slot;
   /** The erasures that were found in a backup's erasure table and still require a purge, in ascending order. */
   readonly unpurged: readonly Erasure[];
-  /** The last slot that the replicas purged before it was archived, or 0. A purge keeps no base backup before it. */
-  readonly missedSlot: Slot;
-  /** The slot of the base backup before which a purge has last deleted recovery points. 0 if none has. */
+  /** While a purge is outstanding: the time of the oldest erasure that needs it, or earlier. */
+  readonly outstandingSinceMs: number;
+  /** The last erasure that was purged from the redacted files too. Release 0.5.0 ignores those, and drops this field. */
+  readonly redactedThrough: ErasureId;
+  /** The slot of the base backup before which a purge by release 0.5.0 has deleted all recovery points, or 0. */
   readonly shortenedToSlot: Slot;
 }
 
@@ -29,7 +31,8 @@ export const EMPTY_PURGE_RECORD: PurgeRecord = {
   purgedThroughSlot: 0,
   eraseSlot: 0,
   unpurged: [],
-  missedSlot: 0,
+  outstandingSinceMs: 0,
+  redactedThrough: 0,
   shortenedToSlot: 0,
 };
 
@@ -47,13 +50,14 @@ export async function readPurgeRecord(directory: ArchiveDirectory): Promise<Purg
     const chunks: Buffer[] = [];
     for await (const chunk of directory.read(PURGE_RECORD)) chunks.push(chunk);
     const json: Record<string, unknown> = { ...JSON.parse(Buffer.concat(chunks).toString()) };
-    const { purgedThrough, eraseSlot, unpurged, missedSlot, shortenedToSlot } = json;
-    const { purgedThroughSlot = shortenedToSlot } = json;
+    const { purgedThrough, eraseSlot, unpurged, shortenedToSlot } = json;
+    const { purgedThroughSlot = shortenedToSlot, outstandingSinceMs = 0, redactedThrough = 0 } = json;
     if (
       isCount(purgedThrough) &&
       isCount(purgedThroughSlot) &&
       isCount(eraseSlot) &&
-      isCount(missedSlot) &&
+      isCount(outstandingSinceMs) &&
+      isCount(redactedThrough) &&
       isCount(shortenedToSlot) &&
       Array.isArray(unpurged)
     )
@@ -61,7 +65,8 @@ export async function readPurgeRecord(directory: ArchiveDirectory): Promise<Purg
         purgedThrough,
         purgedThroughSlot,
         eraseSlot,
-        missedSlot,
+        outstandingSinceMs,
+        redactedThrough,
         shortenedToSlot,
         unpurged: unpurged.map((each) => readErasure(each)),
       };
@@ -76,7 +81,8 @@ export async function readPurgeRecord(directory: ArchiveDirectory): Promise<Purg
 }
 
 export function writePurgeRecord(directory: ArchiveDirectory, record: PurgeRecord): Promise<void> {
-  const json = { ...record, unpurged: record.unpurged.map((erasure) => erasureJson(erasure)) };
+  // Release 0.5.0 requires `missedSlot`.
+  const json = { ...record, missedSlot: 0, unpurged: record.unpurged.map((erasure) => erasureJson(erasure)) };
   return directory.write(PURGE_RECORD, [Buffer.from(`${JSON.stringify(json)}\n`)]);
 }
 

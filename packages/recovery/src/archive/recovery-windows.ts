@@ -82,6 +82,50 @@ export function recoveryWindowsOf(
     });
 }
 
+/**
+ * Sorts the windows of redacted files among those of the log, and omits those that add nothing. After an interrupted
+ * purge they overlap. The log is preferred then, because it also restores sessions.
+ */
+export function inRestoreOrder(
+  logWindows: readonly RecoveryWindow[],
+  redactedWindows: readonly RecoveryWindow[],
+): RecoveryWindow[] {
+  const sorted = [...logWindows, ...redactedWindows].sort((a, b) => firstSlotOf(a) - firstSlotOf(b));
+  const useful: RecoveryWindow[] = [];
+  for (const window of sorted) {
+    const addedSlots = window.lastSlot - (useful.at(-1)?.lastSlot ?? -1);
+    if (addedSlots > 0 || (addedSlots === 0 && logWindows.includes(window))) useful.push(window);
+  }
+  return useful;
+}
+
+/** Joins the windows of `inRestoreOrder()` that have no gap between them. */
+export function joinWindows(windows: readonly RecoveryWindow[]): RecoveryWindow[] {
+  const joined: RecoveryWindow[] = [];
+  for (const window of windows) {
+    const previous = joined.at(-1);
+    if (previous === undefined || firstSlotOf(window) > previous.lastSlot) joined.push(window);
+    else
+      joined[joined.length - 1] = {
+        ...window,
+        bases: [...previous.bases.filter(({ slot }) => slot < firstSlotOf(window)), ...window.bases],
+        segments: [...previous.segments, ...window.segments.filter(({ last }) => last > previous.lastSlot)],
+        completeMs: Math.max(previous.completeMs, window.completeMs),
+      };
+  }
+  return joined;
+}
+
+const firstSlotOf = ({ bases }: RecoveryWindow): Slot => bases[0]?.slot ?? 0;
+
+/** A log of this size is replayed within a minute or two. */
+const LOG_BYTES_MIN = 128 * 1024 * 1024;
+
+/** True if a restore is faster from another base of this size than by replaying this much log. */
+export function isLogWorthABase(logBytes: number, base: BaseBackup): boolean {
+  return logBytes > Math.max(LOG_BYTES_MIN, base.bytes);
+}
+
 /** A run of segments without gaps, covering the slots `first` to `last`. It is a window if it has a base backup. */
 interface Chain {
   readonly first: Slot;
@@ -126,7 +170,7 @@ export function planRestore(windows: readonly RecoveryWindow[], target: Recovery
   const window = windows.findLast((each) => startsAtOrBefore(each, target));
   if (window === undefined || endsBefore(window, target))
     throw notInArchive(
-      windows,
+      joinWindows(windows),
       target.revision === undefined ? `slot ${target.slot ?? 0}` : `revision ${target.revision}`,
     );
   // Start from the latest backup strictly before the target, or else from the window's first backup.

@@ -28,8 +28,8 @@ import { readSegment } from './segments.js';
 import type { RecoveryTarget, RestorePlan } from './recovery-windows.js';
 
 /** The state is flushed when this many keys, or FLUSH_BYTES bytes, have changed in memory. */
-const FLUSH_KEYS = 20_000;
-const FLUSH_BYTES = 32 * 1024 * 1024;
+export const FLUSH_KEYS = 20_000;
+export const FLUSH_BYTES = 32 * 1024 * 1024;
 /** Maximum number of log bytes replayed past the target, only for verification. */
 const BYTES_PAST_TARGET_MAX = 32 * 1024 * 1024;
 
@@ -74,7 +74,7 @@ export async function replayArchive(
 }
 
 /** Yields the items of the archived log that follow the base backup, each slot once. */
-async function* itemsAfter(
+export async function* itemsAfter(
   directory: ArchiveDirectory,
   { base, window }: RestorePlan,
 ): AsyncGenerator<LogItem> {
@@ -100,7 +100,10 @@ async function* itemsAfter(
     } catch (error) {
       // `archive run` (the archiving process) may have merged the segment into a larger file. List the files again.
       if (!isMissing(error)) throw error;
-      ({ segments } = await directory.list());
+      const listing = await directory.list();
+      // A purge has replaced the base backup too, so the restore must be planned again.
+      if (!listing.bases.some(({ slot }) => slot === base.slot)) throw error;
+      ({ segments } = listing);
     }
   }
 }

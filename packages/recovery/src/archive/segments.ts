@@ -158,7 +158,7 @@ export async function* readSegmentBlocks(
 }
 
 /** Adds the name of the file to an error about its content. A wrong magic number (`no-archive`) becomes `damaged`. */
-function withFileName({ name }: SegmentName, error: unknown): unknown {
+export function withFileName({ name }: { readonly name: string }, error: unknown): unknown {
   if (!(error instanceof ArchiveError)) return error;
   return new ArchiveError(error.kind === 'no-archive' ? 'damaged' : error.kind, `${name}: ${error.message}`);
 }

@@ -10,8 +10,9 @@
 import type { Slot } from '@kvd/paxos';
 import { type ClockStamp, searchByTime, timeText } from '@kvd/state';
 import { ArchiveError } from '@kvd/storage';
-import type { ArchiveDirectory } from './archive-directory.js';
+import { type ArchiveDirectory, isRedacted } from './archive-directory.js';
 import { stampOf } from './log-format.js';
+import { readEffects } from './redaction/effects-format.js';
 import { readSegment } from './segments.js';
 import { notInArchive, type ArchiveSegment, type RecoveryWindow } from './recovery-windows.js';
 
@@ -146,7 +147,15 @@ class StampReader {
   /** The timestamps of a segment's batches, excluding those that the previous segment also contains. */
   private async *stampsOf(segmentIndex: number): AsyncGenerator<SlotStamp> {
     const previousLastSlot = this.lastSlotBefore(segmentIndex);
-    for await (const item of readSegment(this.directory, this.segments[segmentIndex] as ArchiveSegment)) {
+    const segment = this.segments[segmentIndex] as ArchiveSegment;
+    if (isRedacted(segment)) {
+      for await (const items of readEffects(this.directory, segment.name))
+        for (const item of items)
+          if (item.type === 'point' && item.stamp !== null && item.slot > previousLastSlot)
+            yield { slot: item.slot, ...item.stamp };
+      return;
+    }
+    for await (const item of readSegment(this.directory, segment)) {
       if (item.type !== 'entry' || item.slot <= previousLastSlot) continue;
       const stamp = stampOf(item.value);
       if (stamp) yield { slot: item.slot, clusterMs: stamp.clusterMs, wallMs: stamp.wallMs };

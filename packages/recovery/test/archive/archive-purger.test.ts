@@ -1,13 +1,20 @@
 /** Purging an archive after an erasure: what remains in its files, and what can be restored after a crash. */
+import type { Value } from '@kvd/paxos';
 import { versionOf } from '@kvd/protocol';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
 import { useSmallCache } from '../../../data-directory/test/disk-stubs.js';
 import { put } from '../../../state/test/helpers.js';
-import { ArchiveDirectory, baseName } from '../../src/archive/archive-directory.js';
+import {
+  ArchiveDirectory,
+  baseName,
+  type PendingArchiveFile,
+  redactedBaseName,
+  segmentName,
+} from '../../src/archive/archive-directory.js';
 import { ArchivePurger } from '../../src/archive/archive-purger.js';
-import { checkArchive, readArchive } from '../../src/archive/archive.js';
+import { checkArchive, maintainArchive, readArchive } from '../../src/archive/archive.js';
 import { restoreFromArchive, unpurgedErasures } from '../../src/archive/point-in-time.js';
 import { reapplyErasures, restorePointOf } from '../../src/erasure/reapply-erasures.js';
 import { contentOf, erase, filesWith, follow, type Followed, HOUR } from './followed.js';
@@ -36,9 +43,9 @@ async function archiveWithErasure(t: Test): Promise<Followed> {
 class CrashingDirectory extends ArchiveDirectory {
   changesLeft = Number.POSITIVE_INFINITY;
 
-  override async write(name: string, chunks: readonly Uint8Array[]): Promise<void> {
+  override async createFile(name: string): Promise<PendingArchiveFile> {
     this.#beforeChange();
-    await super.write(name, chunks);
+    return super.createFile(name);
   }
 
   override async remove(names: readonly string[]): Promise<void> {
@@ -70,7 +77,6 @@ async function restoredContent(path: string, revision: number): Promise<string[]
 test('a purge that crashes at any step leaves a restorable archive, and the next run finishes it', async (t) => {
   const { folder, state } = await archiveWithErasure(t);
   t.equal(filesWith(folder.path, 'SECRET').length, 4);
-  const oldestContent: Record<number, string[]> = { 2: ['other=1'], 3: ['other=2'], 6: ['other=3'] };
   const directory = new CrashingDirectory(folder.path);
   const original = new Map(
     filesWith(folder.path, '').map((name) => [name, readFileSync(join(folder.path, name))]),
@@ -89,19 +95,22 @@ test('a purge that crashes at any step leaves a restorable archive, and the next
 
     const { windows } = await readArchive(folder);
     t.match(windows, { length: 1, 0: { revision: state.revision } }, `no gap after ${crashes} steps`);
-    const oldest = windows[0]?.bases[0]?.revision ?? 0;
-    t.same(await restoredContent(folder.path, oldest), oldestContent[oldest]);
+    t.same(await restoredContent(folder.path, 2), ['other=1']);
     const next = await ArchivePurger.open(folder);
     t.equal(next.isOutstanding, hasCrashed);
     await next.purge();
     t.same(filesWith(folder.path, 'SECRET'), []);
+    t.match((await readArchive(folder)).windows, { length: 1, 0: { bases: [{ slot: 2 }] } });
     t.match(next, { isOutstanding: false, purgedThrough: 1 });
   }
-  t.equal(crashes, 8);
+  t.ok(crashes > 10);
   t.match(await checkArchive(folder, () => undefined), {
     damagedFiles: { length: 0 },
-    bases: [{ slot: 6 }],
-    segments: [{ first: 7, last: 7, completeMs: HOUR + 6 }],
+    bases: [{ slot: 2 }, { slot: 6 }],
+    segments: [
+      { first: 3, last: 6 },
+      { first: 7, last: 7, completeMs: HOUR + 6 },
+    ],
   });
   const latest = await restoreFromArchive(folder.path, {});
   t.match([latest.state.stateHash, latest.comparedThrough], [state.stateHash, 7]);
@@ -119,18 +128,81 @@ test('nothing is deleted while the base backup with the erasure is damaged', asy
   t.ok(purger.isOutstanding);
 });
 
-test('a truncated log is put down to an erasure only if that is new or recent', async (t) => {
-  const { folder, state } = await archiveWithErasure(t);
-  const purger = await ArchivePurger.open(folder);
-  await purger.purge();
-  const erasures = state.erasures.list(0, 1);
-  t.notOk(await purger.onTruncated(8, [], HOUR));
-  t.notOk(await purger.onTruncated(8, erasures, 2 * HOUR));
-  t.notOk(purger.isOutstanding);
-  t.ok(await purger.onTruncated(8, erasures, HOUR + 15_000));
+const purge = async (folder: ArchiveDirectory) => (await ArchivePurger.open(folder)).purge();
+
+/** Erases the prefix, and purges as the archiver does. */
+async function eraseAndPurge(followed: Followed, prefix: string) {
+  await followed.do(5, 2 * HOUR, [erase(prefix)]);
+  return followed.purge(2 * HOUR);
+}
+
+function damage(folder: ArchiveDirectory, name: string): void {
+  const bytes = readFileSync(join(folder.path, name));
+  bytes.writeUInt8(bytes.readUInt8(bytes.length - 1) ^ 1, bytes.length - 1);
+  writeFileSync(join(folder.path, name), bytes);
+}
+
+test('a purge replays across a damaged base backup', async (t) => {
+  const { folder } = await archiveWithErasure(t);
+  damage(folder, baseName(3));
+  t.match(await purge(folder), { losses: [/base-0+3.backup is damaged/] });
+  t.same(await restoredContent(folder.path, 4), ['other=2']);
+  t.same(filesWith(folder.path, 'SECRET'), []);
+});
+
+test('a log whose replay differs from the replicas is kept only as far as it was verified', async (t) => {
+  const followed = await archiveWithErasure(t);
+  await followed.do(5, HOUR + 7, [put('other', 'unverified')]);
+  followed.mark('0'.repeat(16));
+  t.match(await eraseAndPurge(followed, 'q/'), { losses: [/slot 8 to 9 is unusable/] });
+  t.same(await restoredContent(followed.folder.path, 7), ['other=3', 'p/1=new']);
+  await t.rejects(restoredContent(followed.folder.path, 8), { kind: 'out-of-range' });
+});
+
+test('a damaged redacted file is reported, and the next purge keeps what does not depend on it', async (t) => {
+  const followed = await archiveWithErasure(t);
+  const { folder } = followed;
+  await purge(folder);
+  damage(folder, redactedBaseName(2));
+  t.match((await checkArchive(folder, () => undefined)).damagedFiles, [{ name: redactedBaseName(2) }]);
+  await t.rejects(restoredContent(folder.path, 4), { kind: 'damaged' });
+  t.match(await eraseAndPurge(followed, 'other'), { losses: { length: 1 } });
+  t.same(await restoredContent(folder.path, 7), ['p/1=new']);
+});
+
+test('without the list of erasures, a restore refuses to return placeholders until the list is rebuilt', async (t) => {
+  const { folder } = await archiveWithErasure(t);
+  await purge(folder);
+  await folder.remove(['erasures.redacted']);
+  await t.rejects(restoredContent(folder.path, 4), /erasures.redacted is missing/);
+  await purge(folder);
+  t.same(await restoredContent(folder.path, 4), ['other=2']);
+});
+
+test('the points before a gap are redacted too, and retention deletes them', async (t) => {
+  const { folder } = await archiveWithErasure(t);
+  await folder.remove([segmentName(4, 7)]);
+  await purge(folder);
+  t.same(filesWith(folder.path, 'SECRET'), []);
+  await maintainArchive(folder, HOUR);
+  t.same(await restoredContent(folder.path, 3), ['other=2']);
+  await maintainArchive(folder, 0);
+  t.same(await folder.listRedacted(), { bases: [], segments: [] });
+});
+
+test('neither a restart nor a later erasure postpones a purge', async (t) => {
+  const followed = await archiveWithErasure(t);
+  await purge(followed.folder);
+  for (const wallMs of [2 * HOUR, 3 * HOUR]) {
+    await followed.do(5, wallMs, [erase('q/')]);
+    await (await ArchivePurger.open(followed.folder)).onEntry(
+      followed.log.length,
+      followed.log.at(-1) as Value,
+    );
+  }
+  const purger = await ArchivePurger.open(followed.folder);
   t.same(
-    await purger.purge(),
-    { type: 'needs-base' },
-    'the base backup before the missed slot does not count',
+    [3 * HOUR, 4 * HOUR].map((nowMs) => purger.mayWait(4 * HOUR, nowMs)),
+    [true, false],
   );
 });

@@ -8,6 +8,7 @@ import { join, relative } from 'node:path';
 import type { Test } from 'tap';
 import { apply, call, flush, scanAll, scratch, text } from '../../../state/test/helpers.js';
 import { ArchiveDirectory, baseName } from '../../src/archive/archive-directory.js';
+import { ArchivePurger, type PurgeOutcome } from '../../src/archive/archive-purger.js';
 import { encodeLogItem, type LogItem } from '../../src/archive/log-format.js';
 import { SegmentBuilder } from '../../src/archive/segments.js';
 import { BackupWriter } from '../../src/backup/backup-writer.js';
@@ -66,6 +67,16 @@ export class Followed {
 
   async base(wallMs: number): Promise<void> {
     await this.folder.write(baseName(this.state.appliedThrough), [await this.backup(wallMs)]);
+  }
+
+  /** Saves the log, takes a base backup, and purges its erasures. */
+  async purge(wallMs: number): Promise<PurgeOutcome> {
+    this.mark();
+    await this.save(wallMs);
+    const purger = await ArchivePurger.open(this.folder);
+    await purger.onErasureTable(this.state.erasures.list(0, this.state.erasures.lastId));
+    await this.base(wallMs);
+    return purger.purge();
   }
 
   async backup(wallMs: number): Promise<Buffer> {

@@ -13,6 +13,8 @@ import type { StateManager } from '../state/state-manager.js';
 import { type MessageOf, QUARANTINED_MAX } from '../wire/peer-codec.js';
 import { LaggingPeers } from './lagging-peers.js';
 
+/** An archiver that never catches up must not keep erased values in the files forever. */
+const ARCHIVE_WAIT_MS_MAX = 10 * 60_000;
 const RETRY_MS = 5_000;
 /**
  * After sending a snapshot, the log is kept for this long, so that the receiver can fetch the slots that follow it.
@@ -26,12 +28,14 @@ export interface ReplicaPurgerDependencies
     'options' | 'ports' | 'tracer' | 'node' | 'logDriver' | 'toTicks' | 'isStopped'
   > {
   readonly stateManager: Pick<StateManager, 'unusableReason' | 'copying' | 'truncator' | 'sender'>;
+  readonly activeArchiveNeedsFrom: () => Slot;
 }
 
 export class ReplicaPurger {
   readonly laggingPeers = new LaggingPeers();
   /** It is finished before a later target is adopted, so that new erasures cannot postpone earlier ones forever. */
   private target: PurgeTarget | null = null;
+  private targetSinceTick = 0;
   private isRewriting = false;
   /** The revision of the last erasure for which this process has begun to rewrite the files. */
   private rewritingRevision: Revision = 0;
@@ -74,6 +78,7 @@ export class ReplicaPurger {
 
   onTarget(from: ReplicaId, { erasureId, slot }: PurgeTarget): void {
     const { node, ports } = this.deps;
+    if (this.target === null) this.targetSinceTick = this.ticks;
     if (from === node.leader && erasureId > (ports.purger?.purgedThrough ?? Number.POSITIVE_INFINITY))
       this.target ??= { erasureId, slot };
   }
@@ -98,6 +103,8 @@ export class ReplicaPurger {
     if (stateManager.unusableReason !== '') return 'its state is being repaired';
     // The snapshot may be older than the erasure.
     if (stateManager.copying !== null) return 'it is receiving a snapshot';
+    // Even if the log is truncated, the archiver may need the spool, which the rewrite deletes.
+    if (this.isKeepingLogForArchive(target.slot)) return this.whyLogIsKept(target);
     if (logDriver.truncatedThrough < target.slot) return this.whyNotTruncated(target);
     const isScrubbed = options.witness === true || ports.state.erasures.scrubbedThrough >= target.erasureId;
     return isScrubbed ? '' : 'the erased values are being deleted from its state';
@@ -121,6 +128,7 @@ export class ReplicaPurger {
 
   /** For which reader of the log the purge postpones the truncation, or '' if for none. */
   private whyLogIsKept({ slot }: PurgeTarget): string {
+    if (this.isKeepingLogForArchive(slot)) return 'its log is kept until an archiver has saved it';
     const peer = this.laggingPeers.needing(slot);
     if (peer !== null)
       return `its log is kept for replica ${peer.id}, which is catching up (at slot ${peer.slot} of ${slot})`;
@@ -135,6 +143,17 @@ export class ReplicaPurger {
     if (reason === '') return;
     this.delayedTarget = target;
     tracer.event('info', 'purge-delayed', { erasure: target.erasureId, reason });
+  }
+
+  /**
+   * Rule: a purge waits, for a limited time, until every active archiver has saved the slots through its target. (E9)
+   * Why: those slots also hold the recovery points of all other keys.
+   */
+  private isKeepingLogForArchive(slot: Slot): boolean {
+    const { toTicks, activeArchiveNeedsFrom } = this.deps;
+    return (
+      this.ticks < this.targetSinceTick + toTicks(ARCHIVE_WAIT_MS_MAX) && activeArchiveNeedsFrom() <= slot
+    );
   }
 
   private rewriteFiles(target: PurgeTarget): void {

@@ -31,6 +31,8 @@ export class SlotApplier {
   readonly commands: CommandDispatcher;
   /** The index in its batch of the command being applied, or null outside any command. */
   commandIndex: number | null = null;
+  /** Called after each command, while effects are recorded (effect-recorder.ts). */
+  onCommandApplied: (() => void) | null = null;
 
   constructor(
     readonly model: StateModel,
@@ -104,7 +106,7 @@ export class SlotApplier {
       const refusal = model.permissionChecker.authorizeCommand(command, principal, clusterVersion);
       if (refusal !== null) return errorResult(refusal.code, refusal.message);
       const position = slot * COMMANDS_PER_SLOT + index;
-      return this.commands.run(command, {
+      const result = this.commands.run(command, {
         position,
         wallMs,
         ranges,
@@ -124,6 +126,8 @@ export class SlotApplier {
         author: principal?.name ?? '',
         reason: '',
       });
+      this.onCommandApplied?.();
+      return result;
     });
     this.commandIndex = null;
     return results;

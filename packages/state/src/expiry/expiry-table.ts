@@ -52,10 +52,15 @@ export class ExpiryTable extends Table {
     if (wallMs > this.clockMs) this.clockMs = wallMs;
   }
 
-  /** Stores the summary if it has changed. */
   endSlot(): void {
     if (this.keys === 0) this.clockMs = 0;
-    const { keys, clockMs, stored } = this;
+    this.storeSummary();
+  }
+
+  /** Stores the summary as it would be if the slot ended now, if it has changed. */
+  storeSummary(): void {
+    const { keys, stored } = this;
+    const clockMs = keys === 0 ? 0 : this.clockMs;
     const before = stored ?? NO_KEYS;
     if (keys !== before.keys || clockMs !== before.clockMs) this.store({ keys, clockMs });
   }

@@ -66,6 +66,8 @@ export class KeySpace {
   readonly meters: { readonly user: HistoryMeter; readonly system: HistoryMeter };
   /** No version with an expiry time was overwritten or deleted after this revision. */
   expiringSupersededAt: Revision;
+  /** Called with the changes of each new revision, while effects are recorded (effect-recorder.ts). */
+  onCommit: ((changes: readonly (KeyRecordChange | DeleteSet)[]) => void) | null = null;
   /** True while new revisions are collected in `pendingRevisions`. */
   private watched = false;
   private pendingRevisions: AppliedRevision[] = [];
@@ -188,6 +190,7 @@ export class KeySpace {
     this.recordHistoryBytes(changes[0]?.key ?? '', bytesOfNote(note));
     this.history.active.revisions.add({ revision: this.revision, note, events });
     if (this.watched) this.queueEvents(changes, note);
+    this.onCommit?.(changes);
     return this.revision;
   }
 
@@ -205,6 +208,7 @@ export class KeySpace {
     // The events are too many to queue. Watchers get only the affected key range, and read them from the history.
     if (this.watched)
       this.pendingRevisions.push({ revision, note, events: [], overflowRange: boundingRangeOf(changes) });
+    this.onCommit?.(changes);
     return revision;
   }
 

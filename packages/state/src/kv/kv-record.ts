@@ -276,6 +276,13 @@ export function inlineRecord(record: KvRecord): KvRecord {
   return inline;
 }
 
+/** A copy of an inline record in which zeros replace the value. Its size stays, so quota totals remain correct. */
+export function withBlankValue(key: Uint8Array, record: KvRecord): KvRecord {
+  const blank = Buffer.from(record).fill(0, INLINE_VALUE_OFFSET);
+  writeHash(blank, crc32Of(key), crc32Of(blank, INLINE_VALUE_OFFSET));
+  return blank;
+}
+
 /**
  * Checks a record that was read from disk or a snapshot: one with its value, or a stub.
  * @throws StoreError damaged

@@ -1,8 +1,13 @@
 /** Describes the operations of member-routes.ts, snapshot-routes.ts and log-routes.ts. */
-import { boolean, integer, string } from '../json-schema.js';
+import { boolean, integer, object, string } from '../json-schema.js';
 import { binary, json, type Operations } from '../operation.js';
 import { CONSISTENCY, REVISION_HEADER, TIMEOUT_HEADER } from '../parameters.js';
 import { MEMBERS_REPORT, MEMBERS_REQUEST } from '../schemas/members.js';
+
+const READER = {
+  ...string('A name under which the replica retains the entries that this client still needs.'),
+  pattern: '^[A-Za-z0-9_-]{1,64}$',
+};
 
 export const CLUSTER_OPERATIONS: Operations = {
   'GET /v1/members': {
@@ -45,12 +50,17 @@ export const CLUSTER_OPERATIONS: Operations = {
     description: '`kvctl archive run` reads this stream.',
     query: {
       from: integer('The first slot. Default: the next slot.', 1),
-      reader: {
-        ...string('A name under which the replica retains the entries that this client still needs.'),
-        pattern: '^[A-Za-z0-9_-]{1,64}$',
-      },
+      reader: READER,
     },
     responses: { 200: binary('An endless stream in the format of an archive.') },
     errors: { 410: 'The log of this replica no longer includes the slot.' },
+  },
+  'POST /v1/log': {
+    operationId: 'acknowledgeLog',
+    tag: 'cluster',
+    summary: 'Report how much of the log a reader has saved',
+    description: 'The purge after an erasure waits for the readers that have reported recently.',
+    requiredQuery: { reader: READER, from: integer('The first slot that the reader has not saved.', 1) },
+    responses: { 200: json('The position is recorded.', object({ status: string('Always `ok`.') })) },
   },
 };

@@ -2,7 +2,7 @@
  * Log shipping, for continuous backup (`kvctl archive run`). GET /v1/log?from=SLOT streams the chosen log entries from
  * that slot on, indefinitely, in the archive format (log-format.ts). Without `from` it starts at the next slot. A
  * client that names itself with `reader=NAME` has its position recorded, and the entries that it still needs are
- * retained while it is offline.
+ * retained while it is offline. It reports that position with POST /v1/log. Until it does, the position is estimated.
  *
  * Rule: a slot is sent only if this log knows it to be chosen and its effects are in the on-disk state. (Safety rule
  *   S4 of PROTOCOL.md: a replica serves only values that are durably known to be chosen.)
@@ -32,7 +32,7 @@ import { readLog } from '../../../storage/read-log.js';
 import { every, systemClock } from '../../../time/clock.js';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { drained, writeChunk } from '../../json-lines.js';
-import { COMMON_HEADERS } from '../../respond.js';
+import { COMMON_HEADERS, type HttpResponse, OK } from '../../respond.js';
 import { LIST_MEMBERS } from '../member-routes.js';
 import { MINIMAL_READ, requireState } from './snapshot-routes.js';
 
@@ -60,7 +60,7 @@ interface LogPorts extends LogSource {
 }
 
 export class LogStreams {
-  #openStreams = 0;
+  readonly #openStreams = new Set<{ readonly reader: string | undefined; isAcknowledged: boolean }>();
 
   constructor(private readonly ports: LogPorts) {}
 
@@ -78,7 +78,7 @@ export class LogStreams {
     // A trivial read, made only because it fails if this replica's state may be corrupt.
     expectResponse(await request({ ...MINIMAL_READ, timeoutMs: LEADER_CHECK_TIMEOUT_MS }), 'page');
     // Checked after the `await`, so that simultaneous requests see each other.
-    if (this.#openStreams >= READERS_MAX)
+    if (this.#openStreams.size >= READERS_MAX)
       throw new KvdError('KVD_OVERLOADED', `too many concurrent log readers (limit: ${READERS_MAX})`);
     const firstSlot = from ?? state.durable.slot + 1;
     const { cutThrough } = storedSlots();
@@ -90,18 +90,32 @@ export class LogStreams {
     const recordedPosition =
       from === undefined || reader === undefined ? firstSlot : readers.positionOf(reader);
     const checkpoint = new ReaderCheckpoint(Math.min(firstSlot, recordedPosition), performance.now());
+    const stream = { reader, isAcknowledged: false };
     const savePosition = (): void => {
-      if (reader !== undefined) readers.setPosition(reader, checkpoint.savedPosition);
+      if (reader !== undefined && !stream.isAcknowledged)
+        readers.setPosition(reader, checkpoint.savedPosition);
     };
     response.writeHead(200, { ...COMMON_HEADERS, 'Content-Type': 'application/octet-stream' });
     response.write(LOG_MAGIC);
-    this.#openStreams += 1;
+    this.#openStreams.add(stream);
     try {
       await new LogStream(response, this.ports, state, firstSlot, token, checkpoint, savePosition).run();
     } finally {
-      this.#openStreams -= 1;
+      this.#openStreams.delete(stream);
       savePosition();
     }
+  }
+
+  /** Records that the reader has saved all slots before `from`. */
+  acknowledge(call: HttpCall): HttpResponse {
+    const query = call.query('from', 'reader');
+    const from = query.integer('from');
+    const reader = query.name('reader');
+    if (from === undefined || reader === undefined)
+      throw new KvdError('KVD_BAD_REQUEST', 'the parameters from and reader are required');
+    for (const stream of this.#openStreams) if (stream.reader === reader) stream.isAcknowledged = true;
+    this.ports.readers.setPosition(reader, from);
+    return OK;
   }
 }
 
