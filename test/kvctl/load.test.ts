@@ -37,7 +37,7 @@ t.test('loading a dump that was taken while a lock was held leaves the lock free
   t.match(said, /loaded 1 entries/);
   t.match(
     said,
-    /skipped, because only the owner of a lock or an election can use them: 2 keys \(kvd\/lock\/nightly\//,
+    /skipped, because they belong to a lock holder, a worker or another running process: 2 keys \(kvd\/lock\/nightly\//,
   );
   t.equal(await run(t, 0, ['lock', 'nightly', '--try', '--', 'echo', 'free']), 'free\n');
   t.equal(await run(t, 0, ['elect', 'boss', 'db2', '--timeout', '5000', '--', 'echo', 'led']), 'led\n');

@@ -23,6 +23,7 @@ import {
   toErasureTarget,
   waitForPurge,
 } from './erasures.js';
+import { eraseJob } from './jobs/erase-job.js';
 import { ClusterVersionCache } from './jobs/cluster-version.js';
 import { countJobs, listQueues, type QueueSummary } from './jobs/list-queues.js';
 import { jobQueryFor } from './jobs/operations.js';
@@ -424,13 +425,13 @@ export class KvdClient {
   /** Returns a handle for the job queue with this name. No request is sent yet. */
   queue<Data = unknown>(name: string, options: QueueOptions = {}): Queue<Data> {
     const { caller, resources, clusterVersion } = this;
-    const eraseJob = (id: string, eraseOptions: EraseOptions): Promise<EraseResult> =>
-      erase(caller, { type: 'job', queue: name, id }, eraseOptions);
+    const eraseById = (id: string, eraseOptions: EraseOptions): Promise<EraseResult> =>
+      eraseJob(caller, this, { type: 'job', queue: name, id }, eraseOptions);
     return new Queue<Data>(
       this,
       jobQueryFor(caller, name),
       (keys, readOptions) => countJobs(caller, this, keys, readOptions),
-      eraseJob,
+      eraseById,
       resources,
       clusterVersion,
       name,

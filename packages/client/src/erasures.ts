@@ -8,6 +8,7 @@ import {
   type ErasuresPage,
   type ErasureTarget,
   KvdError,
+  partialObjectRefusal,
   pendingMembers,
   pendingMembersText,
   type PurgeProgress,
@@ -72,14 +73,22 @@ export function toErasureTarget(target: EraseTarget): ErasureTarget {
   throw badRequest(hint);
 }
 
+/** @throws KvdError KVD_BAD_REQUEST */
+export function checkEraseOptions(options: EraseOptions): void {
+  checkOptionNames('erase', options, ['wait', 'timeoutMs', 'signal', 'principal', 'reason']);
+  checkFlag('wait', options.wait);
+}
+
 export async function erase(
   caller: Caller,
   target: ErasureTarget,
   options: EraseOptions,
 ): Promise<EraseResult> {
-  checkOptionNames('erase', options, ['wait', 'timeoutMs', 'signal', 'principal', 'reason']);
+  checkEraseOptions(options);
+  const refusal = partialObjectRefusal(target);
+  if (refusal !== null) throw badRequest(refusal);
   const { wait, ...mutationOptions } = options;
-  if (!checkFlag('wait', wait)) return caller.mutate({ type: 'erase', target }, asErased, mutationOptions);
+  if (!wait) return caller.mutate({ type: 'erase', target }, asErased, mutationOptions);
   const timeoutMs = checkTimeout('timeoutMs', options.timeoutMs ?? DEFAULT_WAIT_MS);
   const deadlineMs = performance.now() + timeoutMs;
   const result = await caller.mutate({ type: 'erase', target }, asErased, { ...mutationOptions, timeoutMs });

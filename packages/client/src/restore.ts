@@ -31,7 +31,7 @@ import type { Transact } from './txn.js';
 export interface RestoreOptions extends MutationOptions {
   /** The single key to restore. */
   readonly key?: Bytes;
-  /** Restore all keys that begin with this prefix. */
+  /** Restore all keys that begin with this prefix. Jobs and journals are restored only if it begins with `kvd/`. */
   readonly prefix?: Bytes;
   /** Restore the keys to their state as of this revision. */
   readonly revision?: number;
@@ -113,7 +113,7 @@ export async function restoreWith(
       yield* events.map(({ key }) => key);
   }
   const rejectIfChanged = async (): Promise<void> => {
-    const changedMessage = await changedKeysMessage(presentRevision, keysChangedAfterPresent());
+    const changedMessage = await changedKeysMessage(presentRevision, keysChangedAfterPresent(), range);
     if (changedMessage !== null)
       throw new KvdError('KVD_CONDITION_FALSE', `${changedMessage}; nothing was done`);
   };
@@ -133,6 +133,7 @@ export async function restoreWith(
   const counts = emptyRestoreCounts();
   // restoreParts() compares the two scans. It yields one "part" for each transaction, and adds up `counts` as it goes.
   const source = {
+    range,
     past: suppliedEntries ?? scanAt(pastRevision),
     present: scanAt(presentRevision),
     hasLease,

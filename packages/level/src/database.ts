@@ -26,7 +26,7 @@ export interface KvdLevelOptions<K = string, V = string>
     Pick<AbstractDatabaseOptions<K, V>, 'keyEncoding' | 'valueEncoding'> {
   /**
    * Text (UTF-8) or bytes that all keys of the database begin with in the cluster; less than 4 KiB. Default:
-   * none, and then every key of the cluster belongs to the database. Databases can share a cluster if no
+   * none, and then every key outside `kvd/` belongs to the database. Databases can share a cluster if no
    * prefix begins with another one: end them with the same separator, as in 'users/' and 'orders/'.
    */
   readonly prefix?: string | Uint8Array;

@@ -4,7 +4,7 @@
  * have 1 to 4,096 bytes. In Level each bound may be included or excluded and have any length. Each Level bound is
  * therefore converted to the next possible kvd key.
  */
-import { checkKey, KEY_BYTES_MAX, prefixEnd } from '@kvd/protocol';
+import { checkKey, KEY_BYTES_MAX, prefixEnd, scopedRanges } from '@kvd/protocol';
 import { concat, type Encoded, toBytes } from './bytes.js';
 import { LevelError } from './errors.js';
 
@@ -74,6 +74,15 @@ export class Keyspace {
 
 export function onlyKey(key: Uint8Array): Range {
   return { from: key, to: firstAfter(key) };
+}
+
+/** The parts of a range that belong to the database. Jobs and locks do not, unless the whole range is below `kvd/`. */
+export function partsOf({ from, to }: Range): readonly Range[] {
+  if (isEmpty({ from, to })) return [];
+  return scopedRanges({ from, to: to ?? new Uint8Array(0) }).map((part) => ({
+    from: part.from,
+    to: part.to.length === 0 ? null : part.to,
+  }));
 }
 
 export function isEmpty({ from, to }: Range): boolean {

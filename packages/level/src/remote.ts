@@ -8,7 +8,7 @@
 import { connect, type ConnectOptions, type Entry, type KvdClient, KvdError, op } from '@kvd/client';
 import { TXN_OPERATIONS_MAX } from '@kvd/protocol';
 import { LevelError, toLevelError } from './errors.js';
-import { onlyKey, type Range } from './keyspace.js';
+import { onlyKey, partsOf, type Range } from './keyspace.js';
 
 /** The revision to read at. Undefined means a linearizable read of the current state. */
 export type ReadRevision = number | undefined;
@@ -59,10 +59,17 @@ export class Remote {
   /** Fetches pages as the entries are consumed. */
   async *scan({ range, at, limit, signal, ...order }: RemoteScan): AsyncGenerator<Entry, void, void> {
     if (at === EMPTY_REVISION) return;
-    const bounded = Number.isFinite(limit) ? { limit } : {};
-    const options = { ...toOptions(range), ...order, ...bounded, ...revisionOf(at), ...withSignal(signal) };
+    const options = { ...order, ...revisionOf(at), ...withSignal(signal) };
+    let remaining = limit;
     try {
-      yield* this.#client.scan(options);
+      for (const part of order.reverse ? partsOf(range).toReversed() : partsOf(range)) {
+        if (remaining === 0) return;
+        const bounded = Number.isFinite(remaining) ? { limit: remaining } : {};
+        for await (const entry of this.#client.scan({ ...toOptions(part), ...bounded, ...options })) {
+          remaining -= 1;
+          yield entry;
+        }
+      }
     } catch (error) {
       throw toLevelError(error, signal);
     }
@@ -88,7 +95,8 @@ export class Remote {
   /** Returns false when the range is too large for one deletion. In that case no key was deleted. */
   async deleteRange(range: Range): Promise<boolean> {
     try {
-      await this.#client.deleteRange(toOptions(range));
+      const success = partsOf(range).map((part) => op.deleteRange(toOptions(part)));
+      await this.#client.transact({ compares: [], success, failure: [] });
       return true;
     } catch (error) {
       if (isTooLarge(error)) return false;

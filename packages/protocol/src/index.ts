@@ -13,12 +13,14 @@ export type * from './erasure/erasures.js';
 export * from './erasure/erasure-codec.js';
 export * from './erasure/erasure-json.js';
 export * from './erasure/erasure-ranges.js';
+export * from './erasure/job-relatives.js';
+export * from './erasure/legacy/unscoped-prefix.js';
+export * from './erasure/partial-object.js';
 export * from './erasure/purge-status.js';
 export type * from './membership/identifiers.js';
 export { unsupportedPlatformReason } from './platforms.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';
 export * from './system-keyspace.js';
-export * from './queue/linked-keys.js';
 export * from './queue/queues.js';
 export * from './queue/queue-changes.js';
 export * from './queue/schedules.js';
@@ -129,6 +131,9 @@ export { membersQueryJson, parseMembersReport, readMembersQuery } from './json/m
 export * from './json/txn-json.js';
 
 export * from './restore/erased-past.js';
+export * from './restore/pack-parts.js';
+export * from './restore/presence-keys.js';
+export * from './restore/queue-copy.js';
 export * from './restore/restore.js';
 
 export * from './text/certificates.js';

@@ -142,6 +142,8 @@ export const SIGNAL_NAME_BYTES_MAX = 256;
 export const WAIT_NAME_BYTES_MAX = 512;
 /** Steps, waits and signals that one command may delete together with their jobs. */
 export const DELETED_STEPS_MAX = 100_000;
+/** The most descendants that are erased together with a job. */
+export const ERASED_DESCENDANTS_MAX = 10_000;
 /** For the records that control a queue, such as a schedule or a worker. A larger one is malformed. */
 export const QUEUE_RECORD_BYTES_MAX = 16 * 1024;
 /** Levels of arrays and objects in the data, result, progress or step of a job. */

@@ -83,7 +83,7 @@ function drawCommand(random: Random, lease: number): Command {
 
 async function startPair(): Promise<{ readonly pair: Pair; readonly lease: number }> {
   const pair = new Pair();
-  await pair.found(versionOf('workflows'));
+  await pair.found(versionOf('scoped-erasure'));
   const [granted] = await pair.apply([{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1_000_000 }]);
   return { pair, lease: granted?.type === 'lease' ? granted.lease : 0 };
 }

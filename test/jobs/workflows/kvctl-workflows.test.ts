@@ -2,7 +2,7 @@
 /* oxlint-disable unicorn/no-thenable -- the `then` of a transaction in JSON is a list, which nobody awaits */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { op, restoreWith } from '@kvd/client';
+import { op } from '@kvd/client';
 import { TXN_OPERATIONS_MAX } from '@kvd/protocol';
 import t from 'tap';
 import { runCli } from '../../../packages/kvctl/src/cli/run-cli.js';
@@ -138,37 +138,6 @@ t.test('a transaction prints the results of the operations on jobs', async (t) =
   );
 });
 
-t.test('copying keys of groups in several transactions is reported', async (t) => {
-  const warning = /may run out of order/;
-  await kv.queue('copied').add(null, { id: 'a', group: 'g' });
-  const dump = (await kvctl('dump kvd/queue/copied/')).slice('0 '.length);
-  const file = path.join(t.testdir({ 'dump.jsonl': dump }), 'dump.jsonl');
-  t.match(await kvctl('load', file), warning);
-  t.notMatch(await kvctl('load --under elsewhere', file), warning);
-
-  const prefix = 'kvd/queue/copied/';
-  const small = await kv.revision();
-  const fillers = Array.from({ length: TXN_OPERATIONS_MAX }, (_, i) => op.put(`${prefix}x/${i}`, ''));
-  const { revision: large } = await kv
-    .txn()
-    .then(...fillers)
-    .commit();
-  await kv.txn().then(op.deletePrefix(prefix)).commit();
-  const overHttp = async (request: object) =>
-    (
-      await fetch(`http://${follower}/v1/restore`, {
-        method: 'POST',
-        headers: { 'Kvd-Timeout-Ms': '60000' },
-        body: JSON.stringify({ prefix, parts: true, ...request }),
-      })
-    ).text();
-  t.match(await kvctl(`restore-keys ${prefix} --in-parts --dry-run --revision ${large}`), warning);
-  t.notMatch(await kvctl(`restore-keys ${prefix} --in-parts --dry-run --revision ${small}`), warning);
-  t.match(await overHttp({ revision: large, plan: true }), warning);
-  t.notMatch(await overHttp({ revision: small, plan: true }), warning);
-  t.match(await overHttp({ revision: large }), warning);
-});
-
 t.test('grouped jobs that are copied while a worker is connected all run, in order', async (t) => {
   const prefix = 'kvd/queue/refilled/';
   const queue = kv.queue<number>('refilled', { group: 'g' });
@@ -192,9 +161,7 @@ t.test('grouped jobs that are copied while a worker is connected all run, in ord
   await until(async () => (await kv.count({ prefix: `${prefix}worker/` })) === 1, 'the worker');
   t.match(await kvctl('load', file), /^0 /);
   await until(() => seen.length === 3, 'the loaded jobs');
-  // Otherwise the restore would delete the worker's keys.
-  const isSkipped = (key: Uint8Array): boolean => /\/(worker|started)\//.test(Buffer.from(key).toString());
-  await restoreWith(kv, { prefix, revision, inParts: true }, { isSkipped });
+  await kv.restore({ prefix, revision, inParts: true });
   await until(() => seen.length === 6, 'the restored jobs');
   t.strictSame(seen, [0, 1, 2, 0, 1, 2]);
 });

@@ -301,7 +301,7 @@ export class Queue<Data = unknown> {
   /**
    * Erases a job with its data, steps, progress, result and errors, also from the history, as `kv.erase()` does for
    * keys. The job may be in any state, or long gone. If it is running, its `signal` fires and it can no longer
-   * complete. The id stays on record.
+   * complete. Its descendants are erased too, and so is its parent's copy of its result. The ids stay on record.
    */
   async erase(id: string, options: EraseOptions = {}): Promise<EraseResult> {
     return this.eraseJob(id, options);

@@ -182,6 +182,8 @@ function byEnd(a: EndedWait, b: EndedWait): number {
     record.outcome === 'timeout' ? (record.untilMs ?? 0) : 0;
   return (
     a.record.revision - b.record.revision ||
+    // A load or a restore writes waits in one revision that had ended in several.
+    (a.record.endMs ?? 0) - (b.record.endMs ?? 0) ||
     deadlineOf(a) - deadlineOf(b) ||
     (a.wait.name < b.wait.name ? -1 : 1)
   );

@@ -59,7 +59,7 @@ export function contenders<E extends { readonly key: string; readonly createRevi
 }
 
 /**
- * False for a key that was created without a lease, as `kvctl restore-keys` does when the lease has expired. Such a key
+ * False for a key that was created without a lease, as a restore by release 0.5.0 or earlier can do. Such a key
  * has no owner, and would block the queue forever.
  *
  * Why this is safe: a contender creates its key with a lease. If the key was overwritten without one, its version is

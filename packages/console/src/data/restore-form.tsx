@@ -24,6 +24,8 @@ interface Totals {
   readonly expired?: number;
   /** Keys that are left as they are, because their past values were erased. Absent if there are none. */
   readonly erased?: number;
+  /** Keys of locks, workers or jobs that differ, but are left as they are. Absent if there are none. */
+  readonly system?: number;
 }
 
 const LISTED_KEYS_MAX = 20;
@@ -71,6 +73,7 @@ export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
     });
   }, [selectedIndex.value]);
   const changes = (plan.value ?? []).filter((line) => 'key' in line || 'keyBase64' in line);
+  const systemChanges = changes.filter((line) => readBytesField(line, 'key').startsWith('kvd/'));
   const needsSeveralTransactions = isTooLarge.value || changes.length > TXN_KEYS_MAX;
   const restore = async (): Promise<void> => {
     // The dry run returns `ifUnchangedSince`. Sending it back makes the restore fail if the keys have changed since the
@@ -107,6 +110,12 @@ export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
             ))}
           </ul>
           <OtherKeys count={changes.length - LISTED_KEYS_MAX} />
+          {systemChanges.length > 0 && (
+            <p>
+              This changes or deletes {plural(systemChanges.length, 'key')} below kvd/, where jobs and
+              journals are stored.
+            </p>
+          )}
           {needsSeveralTransactions && (
             <p>
               This is too large for one transaction, so it will use several. Other clients may see a partial
@@ -134,7 +143,8 @@ function describeTotals(lines: readonly object[]): string {
   const expired = totals.expired === undefined ? '' : `, ${totals.expired} expired and not restored`;
   const erased =
     totals.erased === undefined ? '' : `, ${totals.erased} skipped because their past was erased`;
-  return `${plural(totals.put, 'key')} put, ${totals.deleted} deleted, ${totals.same} unchanged${expired}${erased}`;
+  const system = totals.system === undefined ? '' : `, ${plural(totals.system, 'system key')} left alone`;
+  return `${plural(totals.put, 'key')} put, ${totals.deleted} deleted, ${totals.same} unchanged${expired}${erased}${system}`;
 }
 
 function operationOf(line: object): string {

@@ -1,5 +1,5 @@
 /** The option --erasures of the commands that restore old data: reads its file, and reports what was erased again. */
-import { type Erasure, type JsonFields, KvdError, readErasure, versionOf } from '@kvd/protocol';
+import { type Erasure, type JsonFields, KvdError, readErasure } from '@kvd/protocol';
 import type { ReappliedErasures } from '@kvd/recovery';
 import { optionalText, single } from '../cli/option-kinds.js';
 import { refused, usage } from '../errors.js';
@@ -45,12 +45,12 @@ export function reappliedOutput(reapplied: ReappliedErasures | undefined): {
   readonly lines: readonly string[];
 } {
   if (reapplied === undefined) return { fields: {}, lines: [] };
-  const { applied, erasedKeys, keptKeys, raisedFromVersion } = reapplied;
+  const { applied, erasedKeys, keptKeys, raisedFromVersion, requiredVersion } = reapplied;
   const lines = [`applied ${applied} erasures again, which erased ${erasedKeys} keys`];
   if (keptKeys > 0) lines.push(`kept ${keptKeys} keys that were written after their erasure`);
   if (raisedFromVersion !== null)
     lines.push(
-      `raised the cluster version from ${raisedFromVersion} to ${versionOf('erasure')}, which erasures require`,
+      `raised the cluster version from ${raisedFromVersion} to ${requiredVersion}, which erasures require`,
     );
   return { fields: { erasures: { ...reapplied } }, lines };
 }

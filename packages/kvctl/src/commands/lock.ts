@@ -14,7 +14,6 @@ import { command, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { describeError, EXIT, type ExitCode, usage } from '../errors.js';
 import { parseName, printable } from '../io/bytes.js';
-import { isLockQueueKey } from '../load/entry.js';
 import { runProgram } from '../program/program.js';
 import { anyAborted, type StopHandler } from '../stop.js';
 
@@ -24,6 +23,9 @@ const HOLDER_LOOKUP_MS = 1_000;
 const DEFAULT_LOCK_TTL = '10';
 const lockName = text('the name of the lock or the election');
 const TTL_HELP = `release the lock or leadership this many seconds after kvctl dies [${DEFAULT_LOCK_TTL}]`;
+
+/** The key of a client that holds or waits for a lock or an election (wait-queue.ts in @kvd/client). */
+const CONTENDER_KEY = /^kvd\/(lock|election)\/.+\/[0-9a-f]{16}$/s;
 
 export const LOCK_COMMANDS: CommandRows = {
   'lock <name> [program]': command({
@@ -204,7 +206,7 @@ async function lockHolderOf(client: KvdClient, queuePrefix: string): Promise<Uin
   let oldest: Entry | undefined;
   for await (const entry of client.scan({ prefix: queuePrefix, timeoutMs: HOLDER_LOOKUP_MS })) {
     const isEarlier = oldest === undefined || entry.createRevision < oldest.createRevision;
-    if (isEarlier && isLockQueueKey(entry.keyBytes)) oldest = entry;
+    if (isEarlier && CONTENDER_KEY.test(entry.key)) oldest = entry;
   }
   return oldest?.value;
 }

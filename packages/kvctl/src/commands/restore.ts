@@ -8,9 +8,7 @@ import { type KvdClient, KvdError, restoreWith } from '@kvd/client';
 import {
   type Entry,
   type Erasure,
-  isLinkedJobKey,
   type KeyToRestore,
-  LINKED_KEYS_WARNING,
   prefixEnd,
   rangeOfKey,
   restoreChangeJson,
@@ -67,19 +65,12 @@ export const RESTORE_COMMANDS: CommandRows = {
             return true;
           };
           let restoredCount = 0;
-          let hasLinkedKeys = false;
-          let hasWarned = false;
           // Called with the keys of each transaction. There are several transactions only with --in-parts.
           const onPart = async (keys: readonly KeyToRestore[]): Promise<void> => {
             if (dryRun)
               for (const keyToRestore of keys)
                 await out.result(restoreChangeJson(keyToRestore), changeText(context, keyToRestore));
             else if (restoredCount > 0) out.log(`${restoredCount + keys.length} keys so far`);
-            hasLinkedKeys ||= keys.some((each) => each.past !== null && isLinkedJobKey(each.key));
-            if (hasLinkedKeys && restoredCount > 0 && !hasWarned) {
-              out.log(`kvctl: ${LINKED_KEYS_WARNING}`);
-              hasWarned = true;
-            }
             restoredCount += keys.length;
           };
           const options = {
@@ -145,6 +136,7 @@ async function printResult(
     same,
     withoutLease,
     expired = 0,
+    system = 0,
     transactions,
     ifUnchangedSince: comparedAtRevision,
   } = result;
@@ -156,7 +148,12 @@ async function printResult(
     withoutLease,
     expired,
     ...(erased > 0 && { erased }),
+    ...(system > 0 && { system }),
   });
+  if (system > 0)
+    out.log(
+      `kvctl: system keys left as they are: ${system}. Locks and workers are never restored, and jobs and journals only by a prefix that begins with kvd/`,
+    );
   const erasedText = erased === 0 ? '' : `, ${erased} left as they are because their past was erased`;
   const lostLeaseText = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
   const expiredText = expired === 0 ? '' : `, ${expired} expired and not restored`;

@@ -131,17 +131,6 @@ export function typographicQuotes(text: string): string {
 /** etcdctl prints no values with --keys-only. Loading such output must not overwrite keys with empty values. */
 export const KEYS_ONLY = 'no key has a value: run etcdctl without --keys-only';
 
-/**
- * True for a key that a client created to hold or wait for a lock or an election (wait-queue.ts in @kvd/client). Loaded
- * without its lease, such a key would never expire and would block all other clients. Old `kvctl dump` output has no
- * "lease" field, so these keys must be recognized by name.
- */
-export function isLockQueueKey(key: Uint8Array): boolean {
-  return LOCK_QUEUE_KEY.test(Buffer.from(key).toString('latin1'));
-}
-
-const LOCK_QUEUE_KEY = /^kvd\/(lock|election)\/.+\/[0-9a-f]{16}$/s;
-
 const KEYS_SHOWN_MAX = 3;
 
 /** Counts keys, and keeps the first ones for a message. */

@@ -4,11 +4,12 @@
  * later changes in etcd. At the end, both stores are read again and compared.
  */
 import { type Entry, type KvdClient, KvdError } from '@kvd/client';
-import { KEY_BYTES_MAX, leaseNumber, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { isOutOfScope, KEY_BYTES_MAX, leaseNumber, prefixEnd, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { refused } from '../errors.js';
 import { printable } from '../io/bytes.js';
 import { KeySample } from './entry.js';
 import { PutWindow } from './put-window.js';
+import { QueuePuts } from './queue-puts.js';
 import type { EtcdEntry, EtcdGateway } from './etcd-gateway.js';
 
 /** The target size of a page from etcd. etcd limits pages by key count, which is estimated from the previous page. */
@@ -71,13 +72,17 @@ export class EtcdMigration {
     // A full migration copies all leases, even those without keys. With a prefix, a lease is copied when a key needs
     // it.
     if (this.options.prefix.length === 0) await this.migrateLeases();
+    const queuePuts = new QueuePuts();
     for await (const difference of this.differences()) {
-      await this.store(difference.missing);
+      await this.store(difference.missing, queuePuts);
       if (!this.options.deletes) continue;
       for (const { keyBytes } of difference.extra) {
         this.deleted += (await this.client.delete(keyBytes, this.options.requestOptions)).deleted;
       }
     }
+    await queuePuts
+      .store(this.client, this.options.requestOptions)
+      .finally(() => (this.moved += queuePuts.stored));
   }
 
   /** Verifies the migration by reading both stores again. */
@@ -140,10 +145,15 @@ export class EtcdMigration {
       if (kvdEntry === undefined || kvdEntry.lease !== leaseNumber(entry.lease)) return true;
       return Buffer.compare(kvdEntry.value, entry.value) !== 0;
     });
-    return { missing, extra: [...kvdEntries.values()] };
+    // kvd's own jobs and locks are not expected to be in etcd.
+    const scope = { from: prefix, to: prefixEnd(prefix) };
+    return {
+      missing,
+      extra: [...kvdEntries.values()].filter(({ keyBytes }) => !isOutOfScope(scope, keyBytes)),
+    };
   }
 
-  private async store(entries: readonly EtcdEntry[]): Promise<void> {
+  private async store(entries: readonly EtcdEntry[], queuePuts: QueuePuts): Promise<void> {
     // PutWindow runs many puts concurrently and records a failure. It was made for files, so it identifies an entry by
     // `line`, which here is the index in `entries`.
     const puts = new PutWindow(this.client);
@@ -151,6 +161,7 @@ export class EtcdMigration {
     for (const [line, entry] of entries.entries()) {
       const { key, value, lease } = entry;
       if (isTooLarge(entry)) this.tooLarge.add(key);
+      else if (lease === 0n && queuePuts.defer(entry)) continue;
       // A key whose lease has expired in the meantime is gone from etcd as well.
       else if (await this.ensureLease(entry)) {
         const options = lease === 0n ? requestOptions : { ...requestOptions, lease: leaseNumber(lease) };

@@ -3,22 +3,15 @@
  * for the user: how ambiguous input was interpreted, and which entries were skipped. `npm start` uses it for the sample
  * data.
  */
-import type { KvdClient, PutOptions } from '@kvd/client';
-import {
-  checkKey,
-  checkValue,
-  DeferredGroupKeys,
-  isLinkedJobKey,
-  KvdError,
-  LINKED_KEYS_WARNING,
-  TextNormalizer,
-} from '@kvd/protocol';
+import type { KvdClient } from '@kvd/client';
+import { checkKey, checkValue, isPresenceKey, KvdError, TextNormalizer } from '@kvd/protocol';
 import { defined } from '../context.js';
 import { refused } from '../errors.js';
 import { escaped, parseBytes, printable } from '../io/bytes.js';
 import { nameOf, openText } from '../io/input.js';
-import { type BadEntry, isBadEntry, isLockQueueKey, KeySample, type LoadEntry } from './entry.js';
+import { type BadEntry, isBadEntry, KeySample, type LoadEntry } from './entry.js';
 import { PutWindow } from './put-window.js';
+import { QueuePuts } from './queue-puts.js';
 import { readEntries, type ReadOptions } from './read.js';
 
 /** The most keys that are remembered to report duplicates. */
@@ -40,19 +33,15 @@ interface LoadOptions extends ReadOptions {
   readonly note?: { readonly reason?: string };
 }
 
-type Put = readonly [entry: LoadEntry, options: PutOptions];
-
 export class FileLoad {
   /** The number of entries stored. */
   loaded = 0;
-  /** Skipped: keys in the wait queue of a lock or an election. A KeySample keeps a count and a few examples. */
-  private readonly lockQueueKeys = new KeySample();
+  /** Skipped: keys of lock holders, workers and the like. A KeySample keeps a count and a few examples. */
+  private readonly presenceKeys = new KeySample();
   /** Skipped: entries that had a lease, if no new one was given. */
   private readonly leasedKeys = new KeySample();
   /** Skipped: entries whose expiry time has passed. */
   private readonly expiredKeys = new KeySample();
-  /** Loaded, but with a warning: keys of job groups, waits and child jobs. */
-  private readonly linkedJobKeys = new KeySample();
   /** The cluster's time when the first entry with an expiry time was read. */
   private clusterTimeMs: number | undefined;
   private readonly notes: string[] = [];
@@ -67,7 +56,7 @@ export class FileLoad {
 
   /** The number of entries that were skipped. */
   get skippedCount(): number {
-    return this.lockQueueKeys.count + this.leasedKeys.count + this.expiredKeys.count;
+    return this.presenceKeys.count + this.leasedKeys.count + this.expiredKeys.count;
   }
 
   /** The command line that produces the same keys again. */
@@ -86,8 +75,10 @@ export class FileLoad {
     const { file, options } = this;
     const { lease, stop, note: reasonOption } = options;
     const prefix = this.keyPrefix();
+    const isPresence = (key: Uint8Array): boolean =>
+      isPresenceKey(key) || isPresenceKey(Buffer.concat([prefix, key]));
     const validate = ({ key, value, isLeased }: LoadEntry): void => {
-      const willBeSkipped = isLockQueueKey(key) || (isLeased && lease === undefined);
+      const willBeSkipped = isPresence(key) || (isLeased && lease === undefined);
       if (willBeSkipped) return;
       if (key.length === 0 && prefix.length === 0)
         throw new KvdError('KVD_BAD_REQUEST', 'the name is empty, but a key has at least one byte');
@@ -98,7 +89,8 @@ export class FileLoad {
     const puts = new PutWindow(client);
     // The first entry that could not be parsed. The reader yields three kinds of item: bad entries, notes and entries.
     let parseFailure: PutWindow['failure'] = null;
-    const groupKeys = new DeferredGroupKeys<Put>();
+    const queuePuts = new QueuePuts();
+    let firstDeferredLine = Number.POSITIVE_INFINITY;
     try {
       const keepsLineEnds = true;
       const utf8Text = openText(file, onBytes, new TextNormalizer(keepsLineEnds));
@@ -107,31 +99,34 @@ export class FileLoad {
         const { line } = item;
         if (isBadEntry(item)) parseFailure = { line, error: errorOf(item) };
         else if ('note' in item) this.addNote(line, item.note);
-        else if (isLockQueueKey(item.key)) this.lockQueueKeys.add(item.key);
+        else if (isPresence(item.key)) this.presenceKeys.add(item.key);
         else if (item.isLeased && lease === undefined) this.leasedKeys.add(item.key);
         else if (item.expiresMs !== undefined && (await this.hasPassed(item.expiresMs, client)))
           this.expiredKeys.add(item.key);
         else {
           const key = Buffer.concat([prefix, item.key]);
           this.checkDuplicate(key, line);
-          if (isLinkedJobKey(key)) this.linkedJobKeys.add(key);
           const lifetime = defined({ lease: item.isLeased ? lease : undefined, expiresMs: item.expiresMs });
-          const put: Put = [
-            { ...item, key },
-            { ...reasonOption, ...lifetime },
-          ];
-          if (!groupKeys.defer(key, item.value, put)) await puts.put(...put);
+          const isPermanent = !item.isLeased && item.expiresMs === undefined;
+          if (isPermanent && queuePuts.defer({ ...item, key }))
+            firstDeferredLine = Math.min(firstDeferredLine, line);
+          else await puts.put({ ...item, key }, { ...reasonOption, ...lifetime });
         }
         if ((puts.failure ?? parseFailure) !== null) break;
       }
-      await putLast(puts, groupKeys.inOrder());
     } finally {
       await puts.idle();
       this.loaded = puts.stored;
     }
     // A failed put is always on an earlier line than an entry that could not be parsed.
     const firstFailure = puts.failure ?? parseFailure;
-    if (firstFailure !== null) this.throwWithAdvice(firstFailure);
+    // After a failure the deferred keys are not stored, because the rest of the file may belong to the same jobs.
+    if (firstFailure !== null)
+      this.throwWithAdvice(firstFailure, Math.min(firstFailure.line, firstDeferredLine));
+    await queuePuts
+      .store(client, { ...reasonOption, ...defined({ signal: stop }) })
+      .finally(() => (this.loaded += queuePuts.stored))
+      .catch((error: unknown) => this.throwWithAdvice({ line: firstDeferredLine, error }, firstDeferredLine));
   }
 
   /** A key that expires during the load is still put. It keeps its expiry time, so no read returns it. */
@@ -148,7 +143,7 @@ export class FileLoad {
   }
 
   /** Throws the error, after adding the line number and how to resume the load to its message. */
-  private throwWithAdvice({ line, error, resumeLine = line }: NonNullable<PutWindow['failure']>): never {
+  private throwWithAdvice({ line, error }: NonNullable<PutWindow['failure']>, resumeLine: number): never {
     const storedText = this.loaded === 1 ? '1 entry is' : `${this.loaded} entries are`;
     const advice =
       this.loaded === 0
@@ -161,12 +156,11 @@ export class FileLoad {
 
   /** Yields notes on how the input was interpreted, what was skipped, and how to load the skipped entries. */
   *notices(): Generator<string> {
-    const { notes, lockQueueKeys, leasedKeys, expiredKeys, linkedJobKeys } = this;
+    const { notes, presenceKeys, leasedKeys, expiredKeys } = this;
     yield* notes;
     if (this.noteCount > NOTES_MAX) yield `… and ${this.noteCount - NOTES_MAX} more such lines`;
-    if (linkedJobKeys.count > 0) yield `${linkedJobKeys.text}: ${LINKED_KEYS_WARNING}`;
-    if (lockQueueKeys.count > 0)
-      yield `skipped, because only the owner of a lock or an election can use them: ${lockQueueKeys.text}`;
+    if (presenceKeys.count > 0)
+      yield `skipped, because they belong to a lock holder, a worker or another running process: ${presenceKeys.text}`;
     if (expiredKeys.count > 0) yield `skipped, because they have expired: ${expiredKeys.text}`;
     if (leasedKeys.count > 0)
       yield `skipped, because they had a lease: ${leasedKeys.text}; to load them with a new lease: ${this.commandLine} --lease "$(kvctl lease grant SECONDS)"`;
@@ -186,15 +180,6 @@ export class FileLoad {
     if (earlierLine !== undefined || this.lineByKey.size < KEYS_REMEMBERED_MAX)
       this.lineByKey.set(keyString, line);
   }
-}
-
-/** Stores the deferred entries after all others. If any put has failed, the load must resume at the first of them. */
-async function putLast(puts: PutWindow, deferred: readonly Put[]): Promise<void> {
-  await puts.idle();
-  for (const put of deferred) await puts.put(...put);
-  await puts.idle();
-  if (puts.failure === null) return;
-  puts.failure.resumeLine = deferred.reduce((first, [{ line }]) => Math.min(first, line), puts.failure.line);
 }
 
 function errorOf({ problem, code }: BadEntry): Error {

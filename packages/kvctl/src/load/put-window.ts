@@ -19,11 +19,8 @@ const TIMEOUT_CODES: ReadonlySet<string> = new Set(['KVD_OUTCOME_UNKNOWN', 'KVD_
 export class PutWindow {
   /** The number of puts that were acknowledged. */
   stored = 0;
-  /**
-   * The first line that could not be stored. After idle() everything before it is stored, unless the caller has held
-   * back entries, in which case it sets `resumeLine`.
-   */
-  failure: { readonly error: unknown; readonly line: number; resumeLine?: number } | null = null;
+  /** The first line that could not be stored. After idle(), every earlier put is stored. */
+  failure: { readonly error: unknown; readonly line: number } | null = null;
   /** The keys of the puts in flight. */
   private readonly keysInFlight = new Set<string>();
   private bytesInFlight = 0;

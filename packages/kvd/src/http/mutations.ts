@@ -36,10 +36,12 @@ const renderFullResult: ResultRenderer = (result) =>
  * Validates the headers of a write before its body is read, and returns a function that submits the command. That
  * function's `render` converts a successful result to a response; errors are converted here.
  * @param reasonOf maps the client's Kvd-Reason header to the reason that the history records for the change
+ * @param usesIdempotencyKey false for the preliminary writes of a request, because a key identifies only one command
  */
 export function prepareMutation(
   { requester, request }: HttpCall,
   reasonOf = (clientReason: string): string => clientReason,
+  usesIdempotencyKey = true,
 ): (command: Mutation, render?: ResultRenderer) => Promise<HttpResponse> {
   rejectConditionalHeaders(request);
   const timeoutMs = timeoutOf(request);
@@ -55,7 +57,7 @@ export function prepareMutation(
         ? command
         : encodeCommand({ type: 'noted', principal, reason, command });
     };
-    if (idempotencyKey === undefined)
+    if (idempotencyKey === undefined || !usesIdempotencyKey)
       return renderOutcome(await requester.session.mutate(timeoutMs, encode, clientSocket), render);
     // A `keyed` command wraps the write with its idempotency key, so the write needs no session (NO_ORIGIN).
     const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encode(NO_ORIGIN) });

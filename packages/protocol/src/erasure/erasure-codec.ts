@@ -13,9 +13,21 @@ import {
   PRINCIPAL_BYTES_MAX,
   REASON_BYTES_MAX,
 } from '../limits.js';
-import { type Codec, codec, list, message, optional, record, str, uint, Union } from '../msgpack/codec.js';
+import {
+  type Codec,
+  codec,
+  list,
+  message,
+  optional,
+  record,
+  str,
+  uint,
+  Union,
+  type Variants,
+} from '../msgpack/codec.js';
 import { bounded, jobId } from '../operations/enqueue.js';
 import type { Erasure, ErasuresPage, ErasureTarget, PurgeProgress } from './erasures.js';
+import { omitsSystemKeys, unscopedTarget } from './legacy/unscoped-prefix.js';
 
 /** The most quarantined directories that a response names for one member. */
 const QUARANTINED_MAX = 1_000;
@@ -39,16 +51,36 @@ const prefix: Codec<Uint8Array> = codec(
   },
 );
 
-export const erasureTargetCodec: Codec<ErasureTarget> = new Union<ErasureTarget>('erasure target', {
+const TARGETS: Variants<ErasureTarget> = {
   key: [1, { key: keyCodec }],
   prefix: [2, { prefix }],
   job: [3, { queue: nameCodec('queue'), id: jobId }],
   'journal-entry': [4, { journal: journalName, index: bounded('index', 1, Number.MAX_SAFE_INTEGER) }],
-});
+};
+
+export const erasureTargetCodec: Codec<ErasureTarget> = new Union<ErasureTarget>('erasure target', TARGETS);
+
+const storedTargets = new Union<
+  ErasureTarget | { readonly type: 'scoped-prefix'; readonly prefix: Uint8Array }
+>('erasure target', { ...TARGETS, 'scoped-prefix': [5, { prefix }] });
+
+/** A target on disk. There, type 2 covers every key with the prefix, as it always has. Clients never receive type 5. */
+export const storedErasureTargetCodec: Codec<ErasureTarget> = codec<ErasureTarget>(
+  (out, target) => {
+    const isScoped = target.type === 'prefix' && omitsSystemKeys(target);
+    storedTargets.write(out, isScoped ? { type: 'scoped-prefix', prefix: target.prefix } : target);
+  },
+  (reader) => {
+    const target = storedTargets.read(reader);
+    return target.type === 'scoped-prefix'
+      ? { type: 'prefix', prefix: target.prefix }
+      : unscopedTarget(target);
+  },
+);
 
 export const erasureIdCodec: Codec<number> = uint('erasure id');
 
-export const erasureCodec: Codec<Erasure> = record<Erasure>('erasure', {
+const ERASURE_FIELDS = {
   id: erasureIdCodec,
   revision: uint('revision'),
   target: erasureTargetCodec,
@@ -57,6 +89,12 @@ export const erasureCodec: Codec<Erasure> = record<Erasure>('erasure', {
   reason: str('reason', REASON_BYTES_MAX),
   wallMs: uint('wall time'),
   completedMs: optional(uint('time of completion')),
+};
+
+/** An erasure on disk. */
+export const erasureCodec: Codec<Erasure> = record<Erasure>('erasure', {
+  ...ERASURE_FIELDS,
+  target: storedErasureTargetCodec,
 });
 
 const directories = list('directories', QUARANTINED_MAX, message('directory', MESSAGE_TEXT_BYTES_MAX));
@@ -72,7 +110,7 @@ const purgeProgress = record<PurgeProgress>('purge progress', {
 });
 
 export const erasuresPageCodec: Codec<ErasuresPage> = record<ErasuresPage>('page of erasures', {
-  erasures: list('erasures', ERASURES_PAGE_MAX, erasureCodec),
+  erasures: list('erasures', ERASURES_PAGE_MAX, record<Erasure>('erasure', ERASURE_FIELDS)),
   next: optional(erasureIdCodec),
   members: list('members', MEMBERS_MAX, purgeProgress),
 });

@@ -4,6 +4,7 @@ import type { KeyRange } from '../operations/arguments.js';
 import { prefixEnd, rangeOfKey } from '../prefix.js';
 import { queuePrefix, stepsPrefix } from '../queue/queues.js';
 import { signalsPrefix, waitsPrefix } from '../queue/waits.js';
+import { scopedRanges } from '../system-keyspace.js';
 import type { ErasureTarget } from './erasures.js';
 
 /** The keys `KIND/ID` of a queue that can hold a job's data, group, progress, result or error (JOBS.md, "Keys"), in order. */
@@ -19,8 +20,11 @@ export function rangesOfErasure(target: ErasureTarget): readonly KeyRange[] {
   switch (target.type) {
     case 'key':
       return [rangeOfKey(target.key)];
-    case 'prefix':
-      return [rangeOfPrefix(target.prefix)];
+    case 'prefix': {
+      const range = rangeOfPrefix(target.prefix);
+      // Rule K1.
+      return target.includesSystemKeys ? [range] : scopedRanges(range);
+    }
     case 'job': {
       const prefix = queuePrefix(target.queue);
       const keys = JOB_KEY_KINDS.map((kind) => rangeOfKey(Buffer.from(`${prefix}${kind}/${target.id}`)));

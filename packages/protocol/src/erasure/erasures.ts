@@ -10,8 +10,13 @@ export type ErasureId = number & { readonly _flavour?: 'ErasureId' };
 
 export type ErasureTarget =
   | { readonly type: 'key'; readonly key: Uint8Array }
-  /** All keys that begin with the prefix, which is not empty. */
-  | { readonly type: 'prefix'; readonly prefix: Uint8Array }
+  /** All keys that begin with the prefix, which is not empty. Keys below `kvd/` match only if it begins with that. */
+  | {
+      readonly type: 'prefix';
+      readonly prefix: Uint8Array;
+      /** Set only in a replica's own records of erasures that an older cluster version has applied. */
+      readonly includesSystemKeys?: true;
+    }
   /** A job in any state, or one that has ended: its data, steps, progress, result and error. */
   | { readonly type: 'job'; readonly queue: string; readonly id: string }
   | { readonly type: 'journal-entry'; readonly journal: string; readonly index: number };

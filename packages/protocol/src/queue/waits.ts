@@ -5,6 +5,8 @@
 import { checkText } from '../commands/command-fields.js';
 import { KvdError } from '../errors.js';
 import { sortableDigits } from '../journal/journals.js';
+import { parseRecordJson } from '../json/json-scan.js';
+import { QUEUE_RECORD_BYTES_MAX } from '../limits.js';
 import { type Codec, codec } from '../msgpack/codec.js';
 import { escapeJobId } from './queues.js';
 
@@ -30,6 +32,15 @@ export interface WaitRecord {
   readonly child?: { readonly queue: string; readonly id: string };
   /** The signal's data, or the child's result or error. */
   readonly value?: unknown;
+}
+
+/** Parses the fields of a WaitRecord that precede `value`, which comes last. A malformed record has none. */
+export function waitWithoutValue(record: Uint8Array): Readonly<Record<string, unknown>> {
+  const head = Buffer.from(record.buffer, record.byteOffset, Math.min(record.length, QUEUE_RECORD_BYTES_MAX));
+  // Inside a JSON string, these quotes would be escaped.
+  const end = head.indexOf(',"value":');
+  const text = end < 0 ? head.toString() : `${head.toString('utf8', 0, end)}}`;
+  return (parseRecordJson(text) ?? {}) as Record<string, unknown>;
 }
 
 export const waitsPrefix = (id: string): string => `wait/${escapeJobId(id)}/`;

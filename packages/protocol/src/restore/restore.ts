@@ -14,12 +14,18 @@ import type { Compare, Entry, LeaseId, Revision } from '../commands/commands.js'
 import type { TxnParts } from '../commands/txn-codec.js';
 import { KvdError } from '../errors.js';
 import { bytesField, entryJson, type JsonFields } from '../json/entry-json.js';
-import { REQUEST_BYTES_MAX, TXN_OPERATIONS_MAX } from '../limits.js';
+import { TXN_OPERATIONS_MAX } from '../limits.js';
+import type { KeyRange } from '../operations/arguments.js';
 import type { TxnOperation } from '../operations/operations.js';
-import { DeferredGroupKeys } from '../queue/linked-keys.js';
+import { isOutOfScope } from '../system-keyspace.js';
+import { packParts, PART_BYTES_MAX } from './pack-parts.js';
+import { isPresenceEntry, isPresenceKey } from './presence-keys.js';
+import { QueueCopy } from './queue-copy.js';
 
 /** The past and current entries, in bytewise key order. */
 export interface RestoreSource {
+  /** The keys that were scanned. Default: every entry is in scope. */
+  readonly range?: KeyRange;
   readonly past: AsyncIterable<Entry>;
   readonly present: AsyncIterable<Entry>;
   /** Whether keys may be attached to this lease. Called once for each lease. */
@@ -56,6 +62,11 @@ export interface RestoreCounts {
   expired?: number;
   /** Keys that were erased and then written again. Their past is unknown, so they are left as they are. Absent if 0. */
   erased?: number;
+  /**
+   * Keys that differ, but are left as they are: those of lock holders, workers and other running processes, and all
+   * keys below `kvd/` unless the prefix begins with that. Absent if 0.
+   */
+  system?: number;
 }
 
 export const emptyRestoreCounts = (): RestoreCounts => ({ put: 0, deleted: 0, same: 0, withoutLease: 0 });
@@ -66,11 +77,6 @@ export interface RestorePart {
   readonly txn: TxnParts;
 }
 
-/**
- * The maximum size of one part's conditions and operations. The rest of the request limit is reserved for the enclosing
- * command, with its author and reason.
- */
-const PART_BYTES_MAX = REQUEST_BYTES_MAX - 8 * 1024;
 /** Size of a condition and an operation, without key and value. */
 const OVERHEAD_BYTES = 64;
 
@@ -84,36 +90,41 @@ export async function* restoreParts(
   counts: RestoreCounts,
   inParts: boolean,
 ): AsyncGenerator<RestorePart, void, void> {
-  let keys: KeyToRestore[] = [];
-  let partBytes = 0;
-  let totalBytes = 0;
-  let isTooLarge = false;
-  const changes = keysToRestore(source, counts);
-  for await (const keyToRestore of inParts ? withGroupKeysLast(changes) : changes) {
-    // The key appears twice: in the condition and in the operation.
-    const changeBytes = 2 * keyToRestore.key.length + (keyToRestore.past?.value.length ?? 0) + OVERHEAD_BYTES;
-    totalBytes += changeBytes;
-    if (keys.length >= TXN_OPERATIONS_MAX || partBytes + changeBytes > PART_BYTES_MAX) {
-      // If the restore is too large, keep going anyway, so that the error can report the totals.
-      if (inParts) yield partOf(keys);
-      else isTooLarge = true;
-      keys = [];
-      partBytes = 0;
-    }
-    keys.push(keyToRestore);
-    partBytes += changeBytes;
+  const parts = packParts(unitsOf(keysToRestore(source, counts), inParts), bytesOf);
+  if (inParts) {
+    for await (const keys of parts) yield partOf(keys);
+    return;
   }
-  if (isTooLarge) throw tooLarge(counts, totalBytes);
-  if (keys.length > 0 || !inParts) yield partOf(keys);
+  let lastPart: readonly KeyToRestore[] = [];
+  let partCount = 0;
+  let totalBytes = 0;
+  // If the restore is too large, keep going anyway, so that the error can report the totals.
+  for await (const keys of parts) {
+    lastPart = keys;
+    partCount += 1;
+    for (const each of keys) totalBytes += bytesOf(each);
+  }
+  if (partCount > 1) throw tooLarge(counts, totalBytes);
+  yield partOf(lastPart);
 }
 
-async function* withGroupKeysLast(
+/** The key appears twice: in the condition and in the operation. */
+function bytesOf({ key, past }: KeyToRestore): number {
+  return 2 * key.length + (past?.value.length ?? 0) + OVERHEAD_BYTES;
+}
+
+/** Yields the changes in an order that keeps queues intact. Those of one unit belong in the same transaction. */
+async function* unitsOf(
   changes: AsyncIterable<KeyToRestore>,
-): AsyncGenerator<KeyToRestore, void, void> {
-  const groupKeys = new DeferredGroupKeys<KeyToRestore>();
-  for await (const change of changes)
-    if (change.past === null || !groupKeys.defer(change.key, change.past.value, change)) yield change;
-  yield* groupKeys.inOrder();
+  inParts: boolean,
+): AsyncGenerator<readonly KeyToRestore[], void, void> {
+  const queues = new QueueCopy<KeyToRestore>();
+  for await (const change of changes) {
+    const { key, value } = change.past ?? (change.present as Entry);
+    const type = change.past === null ? 'delete' : 'put';
+    if (!inParts || !queues.defer({ type, key, value }, change)) yield [change];
+  }
+  yield* queues.units();
 }
 
 function tooLarge({ put, deleted }: RestoreCounts, bytes: number): KvdError {
@@ -142,7 +153,7 @@ function partOf(keys: readonly KeyToRestore[]): RestorePart {
 
 /** Merges the two sorted lists, and yields the keys that differ. */
 async function* keysToRestore(
-  { past, present, hasLease, readTimeMs, isPastErased, isSkipped }: RestoreSource,
+  { range, past, present, hasLease, readTimeMs, isPastErased, isSkipped }: RestoreSource,
   counts: RestoreCounts,
 ): AsyncGenerator<KeyToRestore, void, void> {
   const existsByLease = new Map<LeaseId, boolean>();
@@ -156,7 +167,14 @@ async function* keysToRestore(
     nowMs ??= await readTimeMs();
     return expiresMs <= nowMs;
   };
+  const isLeftAlone = (entry: Entry | null): boolean =>
+    entry !== null && (isPresenceEntry(entry) || (range !== undefined && isOutOfScope(range, entry.key)));
   for await (const [pastEntry, presentEntry] of joinByKey(past, present)) {
+    if (isLeftAlone(pastEntry) || isLeftAlone(presentEntry)) {
+      if (pastEntry !== null && presentEntry !== null && isSame(pastEntry, presentEntry)) counts.same += 1;
+      else counts.system = (counts.system ?? 0) + 1;
+      continue;
+    }
     if (isSkipped?.((pastEntry ?? (presentEntry as Entry)).key, pastEntry) === true) continue;
     const isExpired = pastEntry?.expiresMs !== undefined && (await hasExpired(pastEntry.expiresMs));
     if (isExpired) counts.expired = (counts.expired ?? 0) + 1;
@@ -243,14 +261,17 @@ const NAME_LENGTH_MAX = 100;
  * Returns a message that names the first few `changed` keys, or null if there are none. Callers use it to reject a
  * restore because other clients have written to the range.
  * @param since The revision at which the present entries were read
- * @param changed The keys of the range that were changed after that revision
+ * @param changed The keys of the range that were changed after that revision. Those that a restore leaves alone are
+ *   ignored
  */
 export async function changedKeysMessage(
   since: Revision,
   changed: AsyncIterable<Uint8Array>,
+  range: KeyRange,
 ): Promise<string | null> {
   const names = new Set<string>();
   for await (const key of changed) {
+    if (isOutOfScope(range, key) || isPresenceKey(key)) continue;
     names.add(nameOfKey(key));
     if (names.size > LISTED_KEYS_MAX) break;
   }

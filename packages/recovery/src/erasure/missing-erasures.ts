@@ -2,7 +2,16 @@
  * Decides which erasures of a list an old state has not applied, and which of its keys they erase. No I/O. The list may
  * come from another cluster than the state, as it does after an earlier restore (docs/internals/ERASURE.md).
  */
-import { type Entry, type Erasure, erasureTargetJson, type Revision, rangesOfErasure } from '@kvd/protocol';
+import {
+  type Entry,
+  type Erasure,
+  erasureTargetJson,
+  isSystemKey,
+  omitsSystemKeys,
+  type Revision,
+  rangesOfErasure,
+  unscopedTarget,
+} from '@kvd/protocol';
 
 /** A state that is being restored. */
 export interface RestorePoint {
@@ -60,9 +69,12 @@ export function erasedKeyFilter(
   // Each range is a single key or a prefix, so a key is looked up once for each distinct length of a prefix.
   const byKey = new Map<string, Revision>();
   const byPrefix = new Map<string, Revision>();
+  // These prefixes do not cover the system keyspace (K1).
+  const byScopedPrefix = new Map<string, Revision>();
   for (const { erasure, erasesBelow } of missing) {
-    for (const { from, to } of rangesOfErasure(erasure.target)) {
-      const bounds = to.length > from.length ? byKey : byPrefix;
+    const prefixes = omitsSystemKeys(erasure.target) ? byScopedPrefix : byPrefix;
+    for (const { from, to } of rangesOfErasure(unscopedTarget(erasure.target))) {
+      const bounds = to.length > from.length ? byKey : prefixes;
       bounds.set(latin1(from), Math.max(erasesBelow, bounds.get(latin1(from)) ?? 0));
     }
   }
@@ -71,6 +83,8 @@ export function erasedKeyFilter(
     const text = latin1(key);
     const isBelow = (bound: Revision | undefined): boolean =>
       bound !== undefined && (past === null ? bound === Number.POSITIVE_INFINITY : past.modRevision < bound);
+    for (const [prefix, bound] of byScopedPrefix)
+      if (text.startsWith(prefix) && !isSystemKey(text) && isBelow(bound)) return true;
     return (
       isBelow(byKey.get(text)) || prefixLengths.some((length) => isBelow(byPrefix.get(text.slice(0, length))))
     );

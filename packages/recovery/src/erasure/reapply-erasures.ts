@@ -3,7 +3,14 @@
  * reason. The new cluster is then created from the current records only, so no erased byte reaches its directories.
  */
 import { type Configuration, clusterVersionOf } from '@kvd/paxos';
-import { type Erasure, type ErasureTarget, supports, versionOf } from '@kvd/protocol';
+import {
+  type Capability,
+  type Erasure,
+  type ErasureTarget,
+  omitsSystemKeys,
+  supports,
+  versionOf,
+} from '@kvd/protocol';
 import { applyOffline, eraseOffline, flushOffline, type KvState, storedKeysIn } from '@kvd/state';
 import { type MissingErasure, missingErasures, type RestorePoint } from './missing-erasures.js';
 
@@ -28,6 +35,8 @@ export interface ReappliedErasures {
   readonly keptKeys: number;
   /** The cluster version that the state had, if it was too low for erasures and has been raised. Otherwise null. */
   readonly raisedFromVersion: number | null;
+  /** The cluster version that the erasures require. */
+  readonly requiredVersion: number;
 }
 
 /** @param wallMs as in RestorePoint */
@@ -46,7 +55,10 @@ export async function reapplyErasures(
 ): Promise<ReappliedErasures> {
   const missing = missingErasures(point, ...lists);
   const version = clusterVersionOf(state.configurations.at(-1)?.configuration);
-  if (missing.length > 0) await enableErasures(state);
+  const capability = missing.some(({ erasure }) => omitsSystemKeys(erasure.target))
+    ? 'scoped-erasure'
+    : 'erasure';
+  if (missing.length > 0) await enableErasures(state, capability);
   const keysBefore = state.keys;
   let keptKeys = 0;
   for (const each of missing) {
@@ -57,26 +69,32 @@ export async function reapplyErasures(
       if (state.dirtyKeys >= FLUSH_KEYS) await flushOffline(state);
     }
   }
-  const raisedFromVersion = missing.length > 0 && !supports(version, 'erasure') ? version : null;
-  return { applied: missing.length, erasedKeys: keysBefore - state.keys, keptKeys, raisedFromVersion };
+  const raisedFromVersion = missing.length > 0 && !supports(version, capability) ? version : null;
+  return {
+    applied: missing.length,
+    erasedKeys: keysBefore - state.keys,
+    keptKeys,
+    raisedFromVersion,
+    requiredVersion: versionOf(capability),
+  };
 }
 
 /**
  * Raises the cluster version as an upgrade does, by a configuration that takes effect after alpha slots.
- * Why safe: the cluster that made the erasure already had this version, and the new cluster has no members yet.
+ * Why safe: the new cluster has no members yet.
  */
-async function enableErasures(state: KvState): Promise<void> {
+async function enableErasures(state: KvState, capability: Capability): Promise<void> {
   const latest = state.configurations.at(-1);
-  if (!supports(clusterVersionOf(latest?.configuration), 'erasure')) {
+  if (!supports(clusterVersionOf(latest?.configuration), capability)) {
     const configuration: Configuration = {
       ...(latest?.configuration ?? LOST_CONFIGURATION),
       replaces: latest?.slot ?? 0,
-      level: versionOf('erasure'),
+      level: versionOf(capability),
     };
     const slot = state.appliedThrough + 1;
     await applyOffline(state, { slot, value: { type: 'configuration', configuration } });
   }
-  while (!supports(state.model.clusterVersionAt(state.appliedThrough + 1), 'erasure'))
+  while (!supports(state.model.clusterVersionAt(state.appliedThrough + 1), capability))
     await applyOffline(state, { slot: state.appliedThrough + 1, value: { type: 'noop' } });
 }
 

@@ -2,10 +2,20 @@
  * The simulator's reference model of erasures (ERASURE.md). It removes nothing: it keeps the list of erasures, and
  * tells the checkers which versions a replica must hide once it has applied them (rule E1).
  */
-import type { CommandResult, ErasureTarget, TxnCommand } from '@kvd/protocol';
+import type { CommandResult, ErasureTarget, JobErasureTarget, TxnCommand } from '@kvd/protocol';
 import { digits, text, utf8 } from './entries.js';
-import { subkeyPrefix } from './job-records.js';
-import type { ModelErasure } from './versions.js';
+import {
+  endOf,
+  isLabel,
+  isPending,
+  type KeyView,
+  parentWaitOf,
+  queuePrefixOf,
+  subkeyPrefix,
+  waitAt,
+  waitsOf,
+} from './job-records.js';
+import { type ModelErasure, parseJsonRecord } from './versions.js';
 
 /** The keys `KIND/ID` of a queue that hold a job's data, group, progress, result or error. */
 const JOB_VALUE_KINDS = ['job', 'group', 'notes', 'done', 'error', 'failed'];
@@ -21,7 +31,7 @@ export function valueKeysOf({ success, failure }: TxnCommand, result: CommandRes
 }
 
 /** Returns a predicate for the keys that the target covers. */
-export function coverageOf(target: ErasureTarget): ModelErasure['covers'] {
+export function coverageOf(target: ErasureTarget, isScoped: boolean): ModelErasure['covers'] {
   switch (target.type) {
     case 'key': {
       const erasedKey = text(target.key);
@@ -29,7 +39,8 @@ export function coverageOf(target: ErasureTarget): ModelErasure['covers'] {
     }
     case 'prefix': {
       const prefix = text(target.prefix);
-      return (key) => key.startsWith(prefix);
+      const sparesSystemKeys = isScoped && !prefix.startsWith('kvd/');
+      return (key) => key.startsWith(prefix) && !(sparesSystemKeys && key.startsWith('kvd/'));
     }
     case 'journal-entry':
       return (key) => key === `kvd/journal/${utf8(target.journal)}/${digits(target.index)}`;
@@ -42,4 +53,64 @@ export function coverageOf(target: ErasureTarget): ModelErasure['covers'] {
         JOB_VALUE_KINDS.some((kind) => key === `${queue}${kind}/${id}`);
     }
   }
+}
+
+export function isPartOfObject(target: ErasureTarget): boolean {
+  if (target.type === 'job') return false;
+  if (target.type === 'journal-entry') return target.journal.startsWith('object/');
+  return /^kvd\/object\/[^/]+\/./s.test(text(target.type === 'key' ? target.key : target.prefix));
+}
+
+/** The job and all its descendants, parents first (rule K4). */
+export function familyOf(keys: KeyView, root: JobErasureTarget): JobErasureTarget[] {
+  const family = [root];
+  for (const parent of family) {
+    const waits = waitsOf(keys, queuePrefixOf(utf8(parent.queue)), utf8(parent.id));
+    for (const wait of [...waits.filter(isPending), ...waits.filter(({ condition }) => condition === null)]) {
+      const { outcome, child } = callAt(keys, wait.key);
+      if (child === null || family.some((job) => isSameJob(job, child))) continue;
+      const queue = queuePrefixOf(utf8(child.queue));
+      const id = utf8(child.id);
+      const record = keys.get(`${queue}job/${id}`);
+      const isOver =
+        record === null || (record.modRevision <= wait.revision && endOf(keys, queue, id) !== null);
+      const isChild =
+        wait.condition === null
+          ? outcome !== null && isOver
+          : parentWaitOf(keys, queue, id)?.key === wait.key;
+      if (isChild) family.push(child);
+    }
+  }
+  return family;
+}
+
+/** The keys of the waits that have received the job's result or error. */
+export function copiesOfResult(keys: KeyView, job: JobErasureTarget): string[] {
+  return keys.keysUnder('kvd/queue/').filter((key) => {
+    const { outcome, child } = callAt(keys, key);
+    return (outcome === 'done' || outcome === 'failed') && child !== null && isSameJob(child, job);
+  });
+}
+
+/** The child that the wait under this key names, and how that child has ended. */
+export function callAt(
+  keys: KeyView,
+  key: string,
+): { readonly outcome: string | null; readonly child: JobErasureTarget | null } {
+  const wait = waitAt(keys, key);
+  if (wait === null) return { outcome: null, child: null };
+  const fields = parseJsonRecord(keys.get(key)?.value.replace(/,"value":.*/s, '}'));
+  const { queue, id } = (fields['child'] ?? {}) as Record<string, unknown>;
+  const decoded = (label: string): string => Buffer.from(label, 'latin1').toString();
+  const isJob = isLabel(queue) && isLabel(id) && !queue.includes('/');
+  return {
+    outcome:
+      ['done', 'failed', 'canceled'].find((each) => wait.condition === null && each === fields['outcome']) ??
+      null,
+    child: isJob ? { type: 'job', queue: decoded(queue), id: decoded(id) } : null,
+  };
+}
+
+function isSameJob(a: JobErasureTarget, b: JobErasureTarget): boolean {
+  return a.queue === b.queue && a.id === b.id;
 }

@@ -39,7 +39,15 @@ import {
 } from '@kvd/protocol';
 import type { Batch } from '@kvd/replica';
 import { AuthModel } from './auth-model.js';
-import { coverageOf, valueKeysOf } from './erasure-model.js';
+import {
+  callAt,
+  copiesOfResult,
+  coverageOf,
+  familyOf,
+  isPartOfObject,
+  valueKeysOf,
+} from './erasure-model.js';
+import { viewOf } from './job-records.js';
 import { QueueModel } from './queue-model.js';
 import { type Charge, isQuotaExempt, QuotaModel } from './quota-model.js';
 import { scheduleOperations } from './schedule-model.js';
@@ -576,22 +584,51 @@ export class ReferenceModel {
     return { type: 'deleted', revision: this.commit(events, note), deleted: keys.length };
   }
 
-  /** Deletes the target's keys in a revision of its own, even if there are none, and records the erasure. */
+  /** Deletes the target's keys in a revision of its own, even if there are none, and records each erasure. */
   private erase(
-    { target }: CommandOf<'erase'>,
+    { origin, target }: CommandOf<'erase'>,
     context: ModelCommandContext,
     note: RevisionNote,
   ): CommandResult {
     const { versions } = this;
-    const covers = coverageOf(target);
-    const keys = versions.storedKeys().filter(covers);
-    if (keys.length === 0) versions.commit([], note);
-    else this.delete(keys, note);
-    const id = versions.erasures.length + 1;
+    const isScoped = supports(context.clusterVersion, 'scoped-erasure');
+    if (isScoped && isPartOfObject(target)) return error('KVD_BAD_REQUEST');
+    const view = viewOf(versions, new Map());
+    const hasFamily = isScoped && target.type === 'job';
+    const family = hasFamily ? familyOf(view, target) : [target];
+    const keys = family.flatMap((each) => versions.storedKeys().filter(coverageOf(each, isScoped)));
+    const copies = (hasFamily ? copiesOfResult(view, target) : [])
+      .filter((key) => !keys.includes(key))
+      .map((key) => ({ type: 'key', key: Buffer.from(key, 'latin1') }) as const);
+    const targets = [...family, ...copies];
+    for (const relative of context.isAdmin ? [] : targets.slice(1)) {
+      const refusal = this.auth.refusalOf(
+        { type: 'erase', origin, target: relative },
+        context.writer,
+        context.clusterVersion,
+      );
+      if (refusal !== null) return error(refusal);
+    }
+    const result = { type: 'erased', id: versions.erasures.length + 1, revision: this.revision + 1 } as const;
     const slot = Math.floor(context.position / POSITIONS_PER_SLOT);
-    versions.erasures.push({ id, slot, revision: this.revision, covers });
-    this.redactStoredResults(covers);
-    return { type: 'erased', id, revision: this.revision, erased: keys.length };
+    let erased = 0;
+    for (const each of targets) {
+      const key = each.type === 'key' ? text(each.key) : '';
+      if (isScoped && callAt(view, key).outcome !== null) {
+        const after = putEntry(versions, key, `{"endMs":${note.wallMs},"outcome":"canceled"}`, 0);
+        versions.commit(
+          this.queueModelFor([{ key, before: versions.stored(key), after }], note).settle([]),
+          note,
+        );
+      } else if (each === target && keys.length > 0) {
+        this.delete(keys, note);
+        erased = keys.length;
+      } else versions.commit([], note);
+      const covers = coverageOf(each, isScoped);
+      versions.erasures.push({ id: versions.erasures.length + 1, slot, revision: this.revision, covers });
+      this.redactStoredResults(covers);
+    }
+    return { ...result, erased };
   }
 
   private redactStoredResults(covers: (key: string) => boolean): void {

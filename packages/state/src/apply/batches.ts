@@ -8,6 +8,7 @@
  * The cluster version is the feature level that all members support. Each command requires some minimum version.
  */
 import {
+  CLUSTER_VERSION,
   type Command,
   type CommandResult,
   decodeLoggedCommand,
@@ -101,10 +102,13 @@ export function decodeSlot(bytes: Uint8Array): DecodedBatch {
  * Returns a command's ranges in groups: the compares of a transaction, and the deletions of each branch. Apply
  * processes the ranges of a group in order, until one is rejected.
  */
-export function rangeGroupsOf(command: PlainCommand | undefined): readonly RangeGroup[] {
+export function rangeGroupsOf(
+  command: PlainCommand | undefined,
+  clusterVersion: number,
+): readonly RangeGroup[] {
   if (command?.type === 'delete-range') return [[command]];
   if (command?.type === 'erase')
-    return [readsOfErasure(command.target).ranges].filter(({ length }) => length > 0);
+    return [readsOfErasure(command.target, clusterVersion).ranges].filter(({ length }) => length > 0);
   if (command?.type !== 'txn') return [];
   const { ranges = [], success, failure } = command;
   const deletions = [success, failure].map((branch) => branch.filter(({ type }) => type === 'delete-range'));
@@ -138,7 +142,7 @@ export function readsRanges(command: Uint8Array): boolean {
   try {
     return (
       MAY_HOLD_RANGES.has(peekCommand(command).type) &&
-      rangeGroupsOf(plainCommandOf(decodeSlotCommand(command))).length > 0
+      rangeGroupsOf(plainCommandOf(decodeSlotCommand(command)), CLUSTER_VERSION).length > 0
     );
   } catch {
     return false;

@@ -113,7 +113,8 @@ export class CommandDispatcher {
     const { model } = this;
     // A slot may delete or compare only so many ranges; `refused` holds the excess. This is checked only after the
     // lookup of stored results, so that a retry always gets its original response.
-    if (rangeGroupsOf(command).some((group) => group.some((range) => context.ranges.refused.has(range))))
+    const rangeGroups = rangeGroupsOf(command, model.slotClusterVersion);
+    if (rangeGroups.some((group) => group.some((range) => context.ranges.refused.has(range))))
       return errorResult('KVD_OVERLOADED', 'too many ranges are deleted or compared at once');
     switch (command.type) {
       case 'put':

@@ -136,8 +136,9 @@ export class SlotPreparer {
     const owner = model.auth.ownerOf(splitToken(command).token);
     // The result of a retry does not depend on any keys, so nothing has to be read.
     if (mayHaveFixedResult(dispatcher, decoded, owner)) return model.store.defer(() => done(null));
+    const rangeGroups = rangeGroupsOf(plainCommandOf(decoded), model.slotClusterVersion);
     // `disk` holds the on-disk contents of each range. It is null if the state was replaced during the read.
-    this.prefetcher.read(model, rangeGroupsOf(plainCommandOf(decoded)), (error, disk) => {
+    this.prefetcher.read(model, rangeGroups, (error, disk) => {
       try {
         const ranges = error !== null || disk === null ? null : { ...NO_RANGES, disk };
         done(
@@ -166,7 +167,7 @@ function supportedRangeGroupsOf(batch: DecodedBatch, clusterVersion: number) {
   return batch.commands
     .filter((_, index) => requiredVersionAt(batch, index) <= clusterVersion)
     .map(plainCommandOf)
-    .flatMap(rangeGroupsOf);
+    .flatMap((command) => rangeGroupsOf(command, clusterVersion));
 }
 
 function mayHaveFixedResult(

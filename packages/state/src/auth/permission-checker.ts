@@ -46,6 +46,11 @@ export class PermissionChecker {
     return principal?.admin ? null : refusalOf(requiredPermissions(), principal, this.owners);
   }
 
+  /** Whether a command's principal has permissions that turn out to be required only while it is applied. */
+  allows(principal: Principal | null, permissions: readonly RequiredPermission[]): boolean {
+    return !this.auth.enabled || refusalOf(permissions, principal, this.owners) === null;
+  }
+
   /** Returns the reason for denying a decoded command, or null if it is allowed. */
   authorizeCommand(
     decoded: DecodedCommand,

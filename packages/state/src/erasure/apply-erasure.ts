@@ -7,10 +7,14 @@
  */
 import {
   type CommandResult,
+  erasePermissions,
   type ErasureId,
   type ErasureTarget,
+  erasureTargetAt,
+  partialObjectRefusal,
   rangesOfErasure,
   type RevisionNote,
+  supports,
 } from '@kvd/protocol';
 import {
   type DecodedCommand,
@@ -31,12 +35,21 @@ import type { ExactlyOnce } from '../session/exactly-once.js';
 import type { Session } from '../session/session-table.js';
 import { pendingWithoutErasedVersions } from './erased-events.js';
 import { readsOfErasure } from './erasure-reads.js';
+import { familyOf, type JobFamily, NO_FAMILY, redactedWaitOf } from './job-family.js';
 
 type Deletions = readonly (KeyRecordChange | DeleteSet)[];
 
 const TOO_LARGE = errorResult(
   'KVD_TOO_LARGE',
   'the erasure covers more keys or bytes than one deletion may, and nothing was erased: delete the keys in parts, then erase them',
+);
+const FAMILY_TOO_LARGE = errorResult(
+  'KVD_TOO_LARGE',
+  'the job has too many descendants for one erasure, and nothing was erased: erase some of its children first',
+);
+const FAMILY_FORBIDDEN = errorResult(
+  'KVD_FORBIDDEN',
+  'the job has a child or a parent in a queue that this token may not erase, so nothing was erased',
 );
 
 export class ErasureCommands {
@@ -52,24 +65,40 @@ export class ErasureCommands {
     context: CommandContext,
     session: Session | null,
   ): CommandResult {
+    const { model } = this;
+    const isScoped = supports(model.slotClusterVersion, 'scoped-erasure');
+    const objectRefusal = isScoped ? partialObjectRefusal(target) : null;
+    if (objectRefusal !== null) return errorResult('KVD_BAD_REQUEST', objectRefusal);
     const deletions = this.deletionsOf(target, context.ranges, context.slotTally);
     if ('type' in deletions) return deletions;
     if (this.committer.checkDeletedSteps(deletions) !== null) return TOO_LARGE;
-    const note = clientNote(this.model, origin, context, session);
-    return this.commit(this.model.erasures.lastId + 1, target, deletions, note);
+    const family = this.familyOf(target, context);
+    if ('type' in family) return family;
+    const note = clientNote(model, origin, context, session);
+    const id = model.erasures.lastId + 1;
+    const ownChanges = (isScoped ? redactedWaitOf(model, target, note.wallMs) : null) ?? deletions;
+    // The whole family is deleted in one revision, so that no job of it reacts to the loss of another.
+    const changes = [...ownChanges, ...family.descendants.flatMap((each) => each.deletions)];
+    this.record(id, erasureTargetAt(target, model.slotClusterVersion), changes, countOf(ownChanges), note);
+    const { revision } = model;
+    // Each relative gets an ordinary record, so that a restore can erase it again without knowing the family.
+    for (const each of family.descendants) {
+      if (model.revision >= context.lastRevision) break;
+      this.record(model.erasures.lastId + 1, each.target, [], each.deletions.length, note);
+    }
+    for (const copy of family.copies) {
+      if (model.revision >= context.lastRevision) break;
+      this.record(model.erasures.lastId + 1, copy, redactedWaitOf(model, copy, note.wallMs) ?? [], 0, note);
+    }
+    this.hidePendingEvents();
+    return { type: 'erased', id, revision, erased: countOf(changes) };
   }
 
-  /** Creates the erasure's revision and its record. `deletions` must delete every existing key of the target. */
-  commit(id: ErasureId, target: ErasureTarget, deletions: Deletions, note: RevisionNote): CommandResult {
-    const { erasures, keySpace } = this.model;
-    let erased = 0;
-    for (const deletion of deletions) erased += deletion instanceof DeleteSet ? deletion.length : 1;
-    const revision = this.committer.commit(deletions, note);
-    const { principal, reason, wallMs } = note;
-    erasures.add({ id, revision, target, erased, principal, reason, wallMs, completedMs: null });
-    keySpace.editPendingRevisions((pending) => pendingWithoutErasedVersions(pending, erasures));
-    this.exactlyOnce.redact(rangesOfErasure(target));
-    return { type: 'erased', id, revision, erased };
+  /** Repeats a recorded erasure, without its relatives. `deletions` must delete every existing key of the target. */
+  commit(id: ErasureId, target: ErasureTarget, deletions: Deletions, note: RevisionNote): void {
+    const changes = redactedWaitOf(this.model, target, note.wallMs) ?? deletions;
+    this.record(id, target, changes, countOf(changes), note);
+    this.hidePendingEvents();
   }
 
   /** Ids beyond the last erasure are ignored, so that no later erasure can count as complete. */
@@ -85,13 +114,46 @@ export class ErasureCommands {
     return this.deletionsOf(command.target, ranges, { deleted: 0 }) === TOO_LARGE ? TOO_LARGE : null;
   }
 
+  /** Creates an erasure's revision and its record. After `changes`, no key of the target may have an older version. */
+  private record(
+    id: ErasureId,
+    target: ErasureTarget,
+    changes: Deletions,
+    erased: number,
+    note: RevisionNote,
+  ): void {
+    const revision = this.committer.commit(changes, note);
+    const { principal, reason, wallMs } = note;
+    this.model.erasures.add({ id, revision, target, erased, principal, reason, wallMs, completedMs: null });
+    this.exactlyOnce.redact(rangesOfErasure(target));
+  }
+
+  private hidePendingEvents(): void {
+    const { erasures, keySpace } = this.model;
+    keySpace.editPendingRevisions((pending) => pendingWithoutErasedVersions(pending, erasures));
+  }
+
+  private familyOf(
+    target: ErasureTarget,
+    { isAdmin, chargedPrincipal }: CommandContext,
+  ): JobFamily | ErrorResult {
+    const { model } = this;
+    if (target.type !== 'job' || !supports(model.slotClusterVersion, 'scoped-erasure')) return NO_FAMILY;
+    const family = familyOf(model, target);
+    if (family === null) return FAMILY_TOO_LARGE;
+    const relatives = [...family.descendants.map((each) => each.target), ...family.copies];
+    const mayErase = (relative: ErasureTarget): boolean =>
+      model.permissionChecker.allows(chargedPrincipal, erasePermissions(relative));
+    return isAdmin || relatives.every(mayErase) ? family : FAMILY_FORBIDDEN;
+  }
+
   private deletionsOf(
     target: ErasureTarget,
     prepared: PreparedRanges,
     slotTally: SlotTally,
   ): Deletions | ErrorResult {
     const { keySpace } = this.model;
-    const { keys, ranges } = readsOfErasure(target);
+    const { keys, ranges } = readsOfErasure(target, this.model.slotClusterVersion);
     let deletions: Deletions = keys
       .map((key) => ({ key, before: keySpace.recordToSupersede(key), after: null }))
       .filter(({ before }) => before !== null);
@@ -106,4 +168,12 @@ export class ErasureCommands {
     }
     return deletions;
   }
+}
+
+/** The number of keys that are deleted. */
+function countOf(changes: Deletions): number {
+  let count = 0;
+  for (const change of changes)
+    count += change instanceof DeleteSet ? change.length : Number(change.after === null);
+  return count;
 }

@@ -10,7 +10,7 @@
 import { JOB_SIGNALS_MAX, JOB_WAITS_MAX, signalKey, waitKey } from '@kvd/protocol';
 import { compareText } from '@kvd/storage';
 import { SortedSet } from './sorted-set.js';
-import type { EndedWait, JobItem, ParentLink, PendingWait, Signal } from './wait-records.js';
+import type { EndedWait, JobItem, JobRef, ParentLink, PendingWait, Signal } from './wait-records.js';
 
 /** The due time of a wait that can end now, whatever the time is. */
 export const AT_ONCE = -1;
@@ -19,6 +19,9 @@ export interface DueWait {
   readonly wait: PendingWait;
   readonly dueMs: number;
 }
+
+/** An ended wait that may contain the result or the error of a child. */
+type WaitWithResult = EndedWait & { readonly child: JobRef };
 
 export class JobWaits {
   /** The waits that can end now or have a timeout, earliest first. */
@@ -32,6 +35,7 @@ export class JobWaits {
 
   private readonly pending = new SortedSet<PendingWait, JobItem>(byName);
   private readonly ended = new SortedSet<EndedWait, JobItem>(byName);
+  private readonly results = new SortedSet<WaitWithResult>((a, b) => byJob(a.child, b.child) || byName(a, b));
   /** The pending waits for signals, in the order in which they receive them. */
   private readonly receivers = new SortedSet<PendingWait>(
     (a, b) =>
@@ -83,6 +87,20 @@ export class JobWaits {
     return this.pending.get(wait);
   }
 
+  getEnded(wait: JobItem): EndedWait | undefined {
+    return this.ended.get(wait);
+  }
+
+  /** The waits into which this job's result or error was copied. */
+  withResultOf(child: JobRef): readonly EndedWait[] {
+    const waits: EndedWait[] = [];
+    for (const wait of this.results.skipWhile((each) => byJob(each.child, child) < 0)) {
+      if (byJob(wait.child, child) > 0) break;
+      waits.push(wait);
+    }
+    return waits;
+  }
+
   firstPendingOf(id: string): PendingWait | undefined {
     const wait = this.waitCounts.has(id) ? this.pending.firstAfter((each) => each.id < id) : undefined;
     return wait?.id === id ? wait : undefined;
@@ -129,6 +147,8 @@ export class JobWaits {
     else if (previous !== undefined) this.ended.delete(previous);
     if (wait?.state === 'pending') this.addPending(wait);
     else if (wait !== null) this.ended.add(wait);
+    if (previous !== undefined && hasResult(previous)) this.results.delete(previous);
+    if (wait !== null && hasResult(wait)) this.results.add(wait);
     addTo(this.waitCounts, key.id, Number(wait !== null) - Number(previous !== undefined));
     this.onDoneChanged(key.id);
   }
@@ -192,6 +212,14 @@ export class JobWaits {
     );
     return wait?.id === id && wait.signal === name ? wait : undefined;
   }
+}
+
+function hasResult(wait: PendingWait | EndedWait): wait is WaitWithResult {
+  return wait.state === 'ended' && wait.child !== null && wait.childOutcome !== 'canceled';
+}
+
+function byJob(a: JobRef, b: JobRef): number {
+  return compareText(a.queue, b.queue) || compareText(a.id, b.id);
 }
 
 function byName(a: JobItem, b: JobItem): number {

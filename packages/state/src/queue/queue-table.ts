@@ -22,9 +22,12 @@ import { QueueIndex } from './queue-index.js';
 import { fromKeyString, containsQueueKeys, prefixOf, type QueueKey, parseQueueKey } from './queue-keys.js';
 import { QueueTimers } from './queue-timers.js';
 import { SortedSet } from './sorted-set.js';
+import { parseSentMs, parseSignalKey, parseWaitKey } from './wait-records.js';
 
 /** A change to a key of one of these kinds can end a job. */
 const JOB_END_KINDS: ReadonlySet<string> = new Set(['job', 'failed', 'done']);
+/** A job can have many keys of each of these kinds. */
+const SUBKEY_KINDS: ReadonlySet<string> = new Set(['step', 'wait', 'signal']);
 
 export class QueueTable {
   readonly timers = new QueueTimers();
@@ -47,6 +50,7 @@ export class QueueTable {
   private versionDependentKeys: Set<string> | null = new Set();
   private readonly queues = new Map<string, QueueIndex>();
   private readonly inOrder = new SortedSet<QueueIndex>((a, b) => compareText(a.name, b.name));
+  private readonly malformedSubkeys = new SortedSet<string>(compareText);
   readonly outcomes = new JobOutcomes(this.queues);
   /** Called with a queue's key prefix after each change that leaves the queue empty. */
   onEmpty: ((prefix: string) => void) | null = null;
@@ -62,6 +66,14 @@ export class QueueTable {
 
   values(): Iterable<QueueIndex> {
     return this.queues.values();
+  }
+
+  /** The keys of steps, waits and signals with from <= key < to that no index has. An erasure must delete them too. */
+  *malformedSubkeysIn(from: string, to: string): Iterable<string> {
+    for (const key of this.malformedSubkeys.skipWhile((each) => each < from)) {
+      if (key >= to) return;
+      yield key;
+    }
   }
 
   /** Must be called before each slot is applied. Reindexes the keys whose meaning changes with the cluster version. */
@@ -102,6 +114,11 @@ export class QueueTable {
     const queue = this.queues.get(name) ?? this.add(name);
     const linkedBefore = this.links.halfNamedBy(queue, queueKey);
     if (!isIgnored) queue.update(queueKey, recordToIndex);
+    if (SUBKEY_KINDS.has(kind)) {
+      this.malformedSubkeys.delete(key);
+      if (newRecord !== null && (isMalformedKey || isRejectedByParser(queue, queueKey, newRecord)))
+        this.malformedSubkeys.add(key);
+    }
 
     if (this.wakeups !== null) this.recordWakeup(queue, queueKey);
     if (recordToIndex === null && queue.isEmpty) this.remove(queue);
@@ -163,6 +180,14 @@ export class QueueTable {
         longPollKeyOf({ of: 'one', queue: fromKeyString(queue.name), name: fromKeyString(rest) }),
       );
   }
+}
+
+/** True for a wait or a signal that the queue has just been given, and has not indexed. */
+function isRejectedByParser(queue: QueueIndex, { kind, rest }: QueueKey, record: KvRecord): boolean {
+  if (kind === 'signal') return parseSignalKey(rest) === null || parseSentMs(valueOf(record)) === null;
+  if (kind !== 'wait') return false;
+  const wait = parseWaitKey(rest);
+  return wait === null || !queue.waits.has(wait);
 }
 
 /** Returns the key together with any key that shares its entry in the index, as `paused` and `paused/` do. */

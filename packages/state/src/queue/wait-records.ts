@@ -9,6 +9,7 @@ import {
   VALUE_BYTES_MAX,
   WAIT_NAME_BYTES_MAX,
   type WaitOutcome,
+  waitWithoutValue,
 } from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
 import { FieldScanner } from './field-scanner.js';
@@ -44,6 +45,10 @@ export interface EndedWait extends JobItem {
   readonly state: 'ended';
   /** The revision that ended the wait. */
   readonly revision: number;
+  /** Null unless the job had added a child. */
+  readonly childOutcome: (typeof CHILD_OUTCOMES)[number] | null;
+  /** That child, if the record names it. */
+  readonly child: JobRef | null;
 }
 
 export interface Signal extends JobItem {
@@ -58,6 +63,7 @@ export interface ParentLink extends JobRef {
 
 /** The first field of a wait or a signal, with its time, fits in this many bytes. */
 const HEAD_BYTES = 40;
+const CHILD_OUTCOMES = ['done', 'failed', 'canceled'] as const;
 const TIME_DIGITS_MAX = 15;
 const DATA_FIELD = ',"data":';
 /** A signal's name and number. The leading zeros keep the number, and the one after it, a safe integer. */
@@ -76,7 +82,18 @@ export function parseWait(
   value: Uint8Array,
   revision: number,
 ): PendingWait | EndedWait | null {
-  if (headOf(value).digitsAfter('{"endMs":') !== null) return { state: 'ended', id, name, revision };
+  if (headOf(value).digitsAfter('{"endMs":') !== null) {
+    const ended = waitWithoutValue(value);
+    const childOutcome = CHILD_OUTCOMES.find((outcome) => outcome === ended['outcome']) ?? null;
+    return {
+      state: 'ended',
+      id,
+      name,
+      revision,
+      childOutcome,
+      child: childOutcome && jobRefIn(ended['child']),
+    };
+  }
   if (value.length > QUEUE_RECORD_BYTES_MAX) return null;
   const fields = parseJsonFields(value);
   const sinceMs = asNonNegativeInteger(fields['sinceMs']);

@@ -3,23 +3,32 @@
  * erasures as JSON lines, each with the members that have purged it from their files. See docs/PERSONAL-DATA.md.
  */
 import {
+  erasePermissions,
   type ErasuresPage,
   erasureStatusJson,
   type ErasureTarget,
+  erasureTargetAt,
+  findJobRelatives,
+  type HistoryPage,
+  type HistoryPosition,
   INTERNAL_TOKEN,
-  NO_ORIGIN,
+  KvdError,
+  partialObjectRefusal,
   rangesOfErasure,
   readErasureTarget,
   rejectField,
-  requiredPermissionsOfCommand,
+  resultJson,
   type Revision,
+  type ScanPage,
+  supports,
+  type VersionReader,
 } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';
 import { DELETE_RANGE_KEYS_MAX } from '@kvd/state';
 import type { RequesterCache } from '../../../requests/requester-cache.js';
 import { expectResponse, type HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
-import { prepareMutation } from '../../mutations.js';
+import { prepareMutation, type ResultRenderer } from '../../mutations.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 import { scanOf } from './scan-routes.js';
 
@@ -36,29 +45,94 @@ export async function postErase(call: HttpCall, targets: ErasureRouteTargets): P
   const isDryRun = fields.has('dry_run') ? fields.take('dry_run') : false;
   if (typeof isDryRun !== 'boolean') rejectField('dry_run', 'must be true or false');
   fields.end('key, prefix, queue and job, journal and index, reason, dry_run');
-  const mutate = prepareMutation(call, (headerReason) => {
+  const reasonOf = (headerReason: string): string => {
     if (reason !== '' && headerReason !== '') rejectField('reason', 'cannot be combined with Kvd-Reason');
     return reason || headerReason;
-  });
-  return isDryRun ? dryRun(call, targets, target) : mutate({ type: 'erase', target });
+  };
+  const mutate = prepareMutation(call, reasonOf);
+  if (isDryRun) return dryRun(call, targets, target);
+  // The state machine refuses a token that may not erase the job itself.
+  if (target.type !== 'job' || targets.replica.refusalOf(erasePermissions(target), call.token) !== null)
+    return mutate({ type: 'erase', target });
+
+  const relatives = await findJobRelatives(versionReaderOf(call, targets), target);
+  for (const relative of relatives) checkPermission(call, targets, relative.target);
+  let erased = 0;
+  const withTotal: ResultRenderer = (result) => {
+    if (result.type === 'erased') erased += result.erased;
+    return jsonResponse(200, { ...resultJson(result), erased });
+  };
+  const mutateFirst = prepareMutation(call, reasonOf, false);
+  for (const relative of relatives.filter(({ isLinked }) => !isLinked)) {
+    const response = await mutateFirst({ type: 'erase', target: relative.target }, withTotal);
+    if (response.status !== 200) return response;
+  }
+  return mutate({ type: 'erase', target }, withTotal);
+}
+
+function checkPermission(call: HttpCall, { replica }: ErasureRouteTargets, target: ErasureTarget): void {
+  const refusal = replica.refusalOf(erasePermissions(target), call.token);
+  if (refusal !== null) throw new KvdError(refusal.code, refusal.message);
+}
+
+/** Reads with the replica's own token, because a token that may erase need not be allowed to read. */
+function versionReaderOf(call: HttpCall, { requesters }: ErasureRouteTargets): VersionReader {
+  const requester = requesters.forToken(INTERNAL_TOKEN);
+  const { socket } = call.request;
+  return {
+    async *current(range) {
+      for (let from: Uint8Array | null = range.from; from !== null; ) {
+        const page: ScanPage = expectResponse(
+          await requester.request(scanOf(call, { ...range, from }), socket),
+          'page',
+        );
+        yield* page.entries;
+        from = page.next;
+      }
+    },
+    async *former(range) {
+      const request = {
+        type: 'history',
+        timeoutMs: call.timeoutMs,
+        consistency: 'linearizable',
+        ...range,
+        limit: 0,
+      } as const;
+      for (let start: HistoryPosition | null = { revision: 0, index: 0 }; start !== null; ) {
+        const page: HistoryPage = expectResponse(
+          await requester.request({ ...request, start }, socket),
+          'history',
+        );
+        for (const { events } of page.revisions) yield* events.flatMap(({ previous }) => previous ?? []);
+        start = page.next;
+      }
+    },
+  };
 }
 
 /** Counts the keys that the erasure would delete. It fails as the erasure would for want of a permission or version. */
 async function dryRun(
   call: HttpCall,
-  { replica, requesters }: ErasureRouteTargets,
+  targets: ErasureRouteTargets,
   target: ErasureTarget,
 ): Promise<HttpResponse> {
   // This request requires the same cluster version as an erasure.
-  await call.read('cluster-version', { type: 'cluster-version' });
-  const permissions = requiredPermissionsOfCommand({ type: 'erase', origin: NO_ORIGIN, target });
-  const refusal = replica.refusalOf(permissions, call.token);
-  if (refusal !== null) return httpErrorResponse(refusal.code, refusal.message);
+  const { version } = await call.read('cluster-version', { type: 'cluster-version' });
+  checkPermission(call, targets, target);
+  const refusal = supports(version, 'scoped-erasure') ? partialObjectRefusal(target) : null;
+  if (refusal !== null) return httpErrorResponse('KVD_BAD_REQUEST', refusal);
+  const covered = [erasureTargetAt(target, version)];
+  const relatives =
+    target.type === 'job' ? await findJobRelatives(versionReaderOf(call, targets), target) : [];
+  for (const relative of relatives) {
+    checkPermission(call, targets, relative.target);
+    if (!relative.isLinked || supports(version, 'scoped-erasure')) covered.push(relative.target);
+  }
   // A token that may erase need not be allowed to read. The real erasure would tell it the same number.
-  const requester = requesters.forToken(INTERNAL_TOKEN);
+  const requester = targets.requesters.forToken(INTERNAL_TOKEN);
   let wouldErase = 0;
   let revision: Revision = 0;
-  for (const { from: first, to } of rangesOfErasure(target)) {
+  for (const { from: first, to } of covered.flatMap(rangesOfErasure)) {
     for (let from: Uint8Array | null = first; from !== null; ) {
       const scan = scanOf(call, { from, to, revision, keysOnly: true, countOnly: true });
       const page = expectResponse(await requester.request(scan, call.request.socket), 'page');

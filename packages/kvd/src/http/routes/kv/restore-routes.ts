@@ -16,10 +16,7 @@ import {
   type JsonObject,
   emptyRestoreCounts,
   erasedPastFinder,
-  isLinkedJobKey,
   type KeyChange,
-  type KeyToRestore,
-  LINKED_KEYS_WARNING,
   prefixEnd,
   rangeOfKey,
   rejectField,
@@ -118,6 +115,7 @@ async function openSource(
     return expectResponse(response, 'leases').leases.length > 0;
   };
   const scanBoth = (): RestoreSource => ({
+    range,
     past: entriesOf(followPages(call, scanAt(revision), targetPage)),
     present: entriesOf(followPages(call, scanAt(basePage.revision), basePage)),
     hasLease,
@@ -172,24 +170,13 @@ async function* keysChangedAfter(
 async function* planLines(source: RestoreSource, baseRevision: Revision): AsyncGenerator<Iterable<object>> {
   const counts = emptyRestoreCounts();
   let transactions = 0;
-  let hasLinkedKeys = false;
   // A dry run may always plan several transactions.
   const allowsSeveral = true;
   for await (const { keys } of restoreParts(source, counts, allowsSeveral)) {
     transactions += 1;
-    hasLinkedKeys ||= putsLinkedKey(keys);
     yield keys.map(restoreChangeJson);
   }
-  const warning = warningOf(hasLinkedKeys, transactions);
-  yield [{ ...restoreCountsJson(counts), transactions, ifUnchangedSince: baseRevision, ...warning }];
-}
-
-function putsLinkedKey(keys: readonly KeyToRestore[]): boolean {
-  return keys.some(({ key, past }) => past !== null && isLinkedJobKey(key));
-}
-
-function warningOf(hasLinkedKeys: boolean, transactions: number): { readonly warning?: string } {
-  return hasLinkedKeys && transactions > 1 ? { warning: LINKED_KEYS_WARNING } : {};
+  yield [{ ...restoreCountsJson(counts), transactions, ifUnchangedSince: baseRevision }];
 }
 
 async function applyRestore(
@@ -208,7 +195,6 @@ async function applyRestore(
   let transactions = 0;
   let latestRevision = baseRevision;
   let hasConflict = false;
-  let hasLinkedKeys = false;
   // mutate() calls this with the result of each transaction. It also updates the two variables above.
   const onResult = (result: SuccessResult): HttpResponse => {
     if (result.type !== 'txn' || !result.succeeded) {
@@ -218,8 +204,7 @@ async function applyRestore(
     latestRevision = result.revision;
     return OK;
   };
-  for await (const { txn, keys } of restoreParts(source, counts, parts)) {
-    hasLinkedKeys ||= putsLinkedKey(keys);
+  for await (const { txn } of restoreParts(source, counts, parts)) {
     let response = await mutate({ type: 'txn', ...txn }, onResult);
     // Prefer an error that names the conflicting keys to the general CONFLICT_MESSAGE.
     if (hasConflict) response = (await conflictResponse(call, range, baseRevision)) ?? response;
@@ -231,7 +216,6 @@ async function applyRestore(
     revision: latestRevision,
     ...restoreCountsJson(counts),
     ...(parts && { transactions }),
-    ...warningOf(hasLinkedKeys, transactions),
   });
 }
 
@@ -241,7 +225,11 @@ async function conflictResponse(
   range: KeyRange,
   baseRevision: Revision,
 ): Promise<HttpResponse | null> {
-  const conflictMessage = await changedKeysMessage(baseRevision, keysChangedAfter(call, range, baseRevision));
+  const conflictMessage = await changedKeysMessage(
+    baseRevision,
+    keysChangedAfter(call, range, baseRevision),
+    range,
+  );
   if (conflictMessage === null) return null;
   return httpErrorResponse('KVD_CONDITION_FALSE', `${conflictMessage}; nothing was done`);
 }

@@ -1,0 +1,66 @@
+/** Implements `queue.erase()`. It first erases the relatives that only the history links to the job (job-relatives.ts). */
+import {
+  findJobRelatives,
+  type JobRelative,
+  type JobErasureTarget,
+  jobTargetOf,
+  KvdError,
+  type VersionReader,
+  withCause,
+} from '@kvd/protocol';
+import { commonOptionsOf } from '../checks.js';
+import { checkEraseOptions, erase, type EraseOptions, type EraseResult } from '../erasures.js';
+import type { Reads } from '../reads.js';
+import type { Caller } from '../requests/caller.js';
+import { warn } from './warn.js';
+
+type HistoryReads = Pick<Reads, 'scan' | 'history'>;
+
+export async function eraseJob(
+  caller: Caller,
+  reads: HistoryReads,
+  job: JobErasureTarget,
+  options: EraseOptions,
+): Promise<EraseResult> {
+  checkEraseOptions(options);
+  // erase() reports what is wrong with an invalid id.
+  const relatives = jobTargetOf(job) === null ? [] : await relativesOf(reads, job, options);
+  const earlier: EraseResult[] = [];
+  try {
+    for (const { target, isLinked } of relatives)
+      if (!isLinked) earlier.push(await erase(caller, target, { ...options, wait: false }));
+    const result = await erase(caller, job, options);
+    return { ...result, erased: earlier.reduce((sum, { erased }) => sum + erased, result.erased) };
+  } catch (error) {
+    if (earlier.length === 0 || !(error instanceof KvdError) || error.outcome === 'unknown') throw error;
+    const message = `${error.message}; some related jobs were erased before: repeat the call for the rest`;
+    throw withCause(new KvdError(error.code, message, 'unknown'), error);
+  }
+}
+
+async function relativesOf(
+  reads: HistoryReads,
+  job: JobErasureTarget,
+  options: EraseOptions,
+): Promise<readonly JobRelative[]> {
+  const readOptions = { ...commonOptionsOf(options), consistency: 'linearizable' } as const;
+  const reader: VersionReader = {
+    current: (range) => reads.scan({ ...range, ...readOptions }),
+    async *former(range) {
+      for await (const { events } of reads.history({ ...range, ...readOptions }))
+        yield* events.flatMap(({ previous }) => previous ?? []);
+    },
+  };
+  try {
+    return await findJobRelatives(reader, job);
+  } catch (error) {
+    if (!(error instanceof KvdError && error.code === 'KVD_FORBIDDEN')) throw error;
+    // The permission to erase does not include reading.
+    warn(
+      `the history cannot be searched for former children and parents of job '${job.id}'`,
+      error,
+      error.code,
+    );
+    return [];
+  }
+}

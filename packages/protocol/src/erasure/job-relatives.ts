@@ -1,0 +1,153 @@
+/**
+ * Finds what must be erased together with a job, by reading keys and their history (SYSTEM-KEYS.md). The state machine
+ * follows the links in the current keys. The links of a deleted job are only in the history, which apply cannot read,
+ * so the client or the HTTP route erases those relatives first.
+ *
+ * Rule: a relative is listed after its own descendants.
+ * Why: erasing a job hides its links. In this order, a call that is interrupted finds the rest when it is repeated.
+ */
+import type { Entry } from '../commands/commands.js';
+import { KvdError } from '../errors.js';
+import { parseRecordJson } from '../json/json-scan.js';
+import { KEY_BYTES_MAX } from '../limits.js';
+import { decodeAs, encodeAs } from '../msgpack/codec.js';
+import type { KeyRange } from '../operations/arguments.js';
+import { prefixEnd, rangeOfKey } from '../prefix.js';
+import { queuePrefix } from '../queue/queues.js';
+import { waitKey, waitsPrefix, waitWithoutValue } from '../queue/waits.js';
+import { erasureTargetCodec } from './erasure-codec.js';
+import type { ErasureTarget } from './erasures.js';
+
+export type JobErasureTarget = Extract<ErasureTarget, { readonly type: 'job' }>;
+
+type Version = Pick<Entry, 'value' | 'modRevision'>;
+
+export interface VersionReader {
+  current(range: KeyRange): AsyncIterable<Version>;
+  /** The versions that were overwritten or deleted, as far as the history has them. */
+  former(range: KeyRange): AsyncIterable<Version>;
+}
+
+export interface JobRelative {
+  /** A descendant, or the key in which a parent has the job's result. */
+  readonly target: ErasureTarget;
+  /** Whether a current key links it to its parent, so that the state machine erases it with that parent. */
+  readonly isLinked: boolean;
+}
+
+export async function findJobRelatives(
+  reader: VersionReader,
+  root: JobErasureTarget,
+): Promise<readonly JobRelative[]> {
+  const relatives = await copiesOfResult(reader, root);
+  // A Map's iterator also visits the entries that are added meanwhile.
+  const family = new Map([[nameOf(root), root]]);
+  for (const parent of family.values()) {
+    for (const link of await linksOf(reader, parent)) {
+      if (family.has(nameOf(link.child)) || !(await isStillChild(reader, parent, link))) continue;
+      family.set(nameOf(link.child), link.child);
+      relatives.push({ target: link.child, isLinked: link.isCurrent });
+    }
+  }
+  return relatives.reverse();
+}
+
+/** Returns the job that a stored record names, or null if no job can have that queue and id. */
+export function jobTargetOf(record: unknown): JobErasureTarget | null {
+  const { queue, id } = (record ?? {}) as { readonly queue?: unknown; readonly id?: unknown };
+  if (typeof queue !== 'string' || typeof id !== 'string' || id === '') return null;
+  try {
+    const bytes = encodeAs<ErasureTarget>(erasureTargetCodec, { type: 'job', queue, id });
+    return decodeAs(erasureTargetCodec, bytes, 'job') as JobErasureTarget;
+  } catch (error) {
+    if (error instanceof KvdError) return null;
+    throw error;
+  }
+}
+
+interface Link {
+  readonly child: JobErasureTarget;
+  readonly revision: number;
+  readonly isCurrent: boolean;
+}
+
+/** The latest wait for each child. */
+async function linksOf(reader: VersionReader, { queue, id }: JobErasureTarget): Promise<Iterable<Link>> {
+  const from = Buffer.from(queuePrefix(queue) + waitsPrefix(id));
+  const links = new Map<string, Link>();
+  // The current keys are read first, so that a wait that is deleted in between is not missed.
+  for (const source of ['current', 'former'] as const) {
+    for await (const wait of reader[source]({ from, to: prefixEnd(from) })) {
+      const child = childOf(wait);
+      if (child === null || wait.modRevision < (links.get(nameOf(child))?.revision ?? 0)) continue;
+      links.set(nameOf(child), { child, revision: wait.modRevision, isCurrent: source === 'current' });
+    }
+  }
+  return links.values();
+}
+
+/** Rule K4: a later job with the child's id is left alone, and so is an unfinished job that never named this parent. */
+async function isStillChild(
+  reader: VersionReader,
+  parent: JobErasureTarget,
+  { child, revision }: Link,
+): Promise<boolean> {
+  const [record] = await all(reader.current(keyOf(child, 'job')));
+  if (record === undefined) return true;
+  if (record.modRevision > revision) return false;
+  const ends = await all(reader.current(keyOf(child, 'done')), reader.current(keyOf(child, 'failed')));
+  return (
+    ends.length > 0 || (await parentsOf(reader, child)).some(({ job }) => nameOf(job) === nameOf(parent))
+  );
+}
+
+/** The parents' waits for this job that the state machine cannot find. */
+async function copiesOfResult(reader: VersionReader, child: JobErasureTarget): Promise<JobRelative[]> {
+  const parents = await parentsOf(reader, child);
+  const copies: JobRelative[] = [];
+  for (const text of new Set(
+    parents.map(({ job, name }) => queuePrefix(job.queue) + waitKey(job.id, name)),
+  )) {
+    const key = Buffer.from(text);
+    if (key.length > KEY_BYTES_MAX) continue;
+    const [current] = await all(reader.current(rangeOfKey(key)));
+    // A wait names its child, unless a result of the maximum size has displaced `sinceMs` and `child`.
+    if (current !== undefined && waitWithoutValue(current.value)['sinceMs'] !== undefined) continue;
+    const children = (await all(reader.former(rangeOfKey(key)))).map(childOf);
+    if (children.some((each) => each !== null && nameOf(each) === nameOf(child)))
+      copies.push({ target: { type: 'key', key }, isLinked: false });
+  }
+  return copies;
+}
+
+/** The jobs that `parent/ID` names or has named, each with the name of its wait. */
+async function parentsOf(
+  reader: VersionReader,
+  child: JobErasureTarget,
+): Promise<readonly { readonly job: JobErasureTarget; readonly name: string }[]> {
+  const range = keyOf(child, 'parent');
+  return (await all(reader.current(range), reader.former(range))).flatMap(({ value }) => {
+    const record = (parseRecordJson(Buffer.from(value).toString()) ?? {}) as { readonly name?: unknown };
+    const job = jobTargetOf(record);
+    return job !== null && typeof record.name === 'string' ? { job, name: record.name } : [];
+  });
+}
+
+function childOf(wait: Version): JobErasureTarget | null {
+  const { outcome, child } = waitWithoutValue(wait.value);
+  return outcome === 'duplicate' ? null : jobTargetOf(child);
+}
+
+function nameOf({ queue, id }: JobErasureTarget): string {
+  return `${queue}/${id}`;
+}
+
+function keyOf({ queue, id }: JobErasureTarget, kind: string): KeyRange {
+  return rangeOfKey(Buffer.from(`${queuePrefix(queue)}${kind}/${id}`));
+}
+
+async function all(...sources: readonly AsyncIterable<Version>[]): Promise<Version[]> {
+  const versions: Version[] = [];
+  for (const source of sources) for await (const version of source) versions.push(version);
+  return versions;
+}
