@@ -26,6 +26,7 @@ import {
   type ReplicaId,
   type Slot,
   whyInvalid,
+  withPlacement,
 } from '@kvd/paxos';
 import { PAGE_BYTES_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
 import type { Done, SnapshotReader } from '@kvd/replica';
@@ -46,7 +47,7 @@ import {
   makeDirectory,
 } from '@kvd/data-directory';
 import { initialStateOps, freshState, KvState } from '@kvd/state';
-import { convertChunk, type SnapshotConversion } from './convert-snapshot.js';
+import { convertChunk, preferredSitesIn, type SnapshotConversion } from './convert-snapshot.js';
 
 const CREATE_IF_MISSING = true;
 
@@ -150,7 +151,14 @@ async function createDirectories(
     };
   });
   const incarnations = replicas.map(({ identity }) => identity.incarnation);
-  const configurations = [{ slot, configuration: configurationOf(request, incarnations) }];
+  for (const { disk, identity } of replicas)
+    disk.createAckFile(formatAckFile(emptyLog(identity).recovered.marker));
+  const firstChunk = await nextChunk(request);
+  // The members' sites are not carried over: the new members may be elsewhere, and announce their own.
+  const placement = { sites: [], preferredSites: firstChunk === null ? [] : preferredSitesIn(firstChunk) };
+  const configurations = [
+    { slot, configuration: withPlacement(configurationOf(request, incarnations), placement) },
+  ];
   const states: KvState[] = [];
   try {
     for (const { disk, identity, witness } of replicas) {
@@ -162,7 +170,7 @@ async function createDirectories(
       await asPromise<void>((done) => store.batch(initialStateOps(), done));
       states.push(new KvState(store, freshState()));
     }
-    await installSnapshot(request, { slot, configurations, revisionStep }, states);
+    await installSnapshot(request, firstChunk, { slot, configurations, revisionStep }, states);
   } finally {
     for (const state of states) await asPromise<void>((done) => state.close(done));
   }
@@ -200,7 +208,6 @@ async function formatLog(
   firstWrite: Parameters<OrderedLogStore['write']>[0],
 ): Promise<void> {
   const initialLog = emptyLog(identity);
-  disk.createAckFile(formatAckFile(initialLog.recovered.marker));
   // Create the reserve file (space held back for a full disk) now, not with the identity. The identities must be
   // written in quick succession: a crash between two of them would leave only some members able to start.
   disk.setReserve(true);
@@ -222,14 +229,13 @@ async function formatLog(
  * verifies the whole snapshot.
  */
 async function installSnapshot(
-  { snapshot }: BootstrapRequest,
+  request: BootstrapRequest,
+  firstChunk: Uint8Array | null,
   conversion: SnapshotConversion,
   states: readonly KvState[],
 ): Promise<void> {
   const installers = states.map((state) => state.createInstaller());
-  for (;;) {
-    const chunk = await asPromise<Uint8Array | null>((done) => snapshot.next(PAGE_BYTES_MAX, done));
-    if (chunk === null) break;
+  for (let chunk = firstChunk; chunk !== null; chunk = await nextChunk(request)) {
     const converted = convertChunk(chunk, conversion);
     await Promise.all(
       installers.map((installer) => asPromise<void>((done) => installer.write(converted, done))),
@@ -237,6 +243,10 @@ async function installSnapshot(
   }
   for (const installer of installers)
     await asPromise<void>((done) => installer.finish(conversion.slot, done));
+}
+
+function nextChunk({ snapshot }: BootstrapRequest): Promise<Uint8Array | null> {
+  return asPromise((done) => snapshot.next(PAGE_BYTES_MAX, done));
 }
 
 function configurationOf(request: BootstrapRequest, incarnations: readonly string[]): Configuration {

@@ -53,6 +53,13 @@ export function convertChunk(chunk: Uint8Array, conversion: SnapshotConversion):
   return Buffer.concat(decodeChunk(chunk).map(convert).map(encodeItem));
 }
 
+/** The old cluster's leader preference, from the first chunk of its snapshot. @throws StoreError damaged */
+export function preferredSitesIn(firstChunk: Uint8Array): readonly string[] {
+  const [item] = decodeChunk(firstChunk);
+  if (item?.type !== 'head') return [];
+  return item.head.configurations.at(-1)?.configuration.placement?.preferredSites ?? [];
+}
+
 /**
  * Returns the head (the state's metadata record) without history and leader. Nothing below its revision can be read.
  */

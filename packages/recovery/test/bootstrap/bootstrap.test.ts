@@ -11,6 +11,7 @@ import { openDirectory, type OpenedDirectory } from '@kvd/data-directory';
 import { createMemoryState, type KvState } from '@kvd/state';
 import { type BootstrapRequest, bootstrapCluster } from '../../src/bootstrap/bootstrap-cluster.js';
 import {
+  apply,
   call,
   flush,
   kept,
@@ -241,3 +242,27 @@ function readerOf(
     close() {},
   };
 }
+
+test('the new cluster keeps the leader preference, but not the sites of the old members', async (t) => {
+  verifyInProcess(t);
+  const state = await lived();
+  const members = MEMBERS.slice(0, 1).map((member) => ({ ...member, incarnation: CLUSTER }));
+  const preferredSites = ['berlin', 'paris'];
+  const placement = { sites: [{ replicaId: 3, site: 'paris' }], preferredSites };
+  const configuration = {
+    clusterId: CLUSTER,
+    alpha: 16,
+    replaces: 0,
+    members,
+    acceptQuorum: 0,
+    level: 7,
+    placement,
+  };
+  await apply(state, { type: 'configuration', configuration });
+  await flush(state);
+  const root = join(scratch(t), 'new');
+  await bootstrapCluster(root, await requestOf(state, { clusterVersion: 7 }));
+  const { log, state: restored } = await opened(t, root, 1);
+  t.same(log.recovered.configurations[0]?.configuration.placement, { sites: [], preferredSites });
+  t.same(restored.configurations, log.recovered.configurations);
+});
