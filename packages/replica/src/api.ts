@@ -147,6 +147,8 @@ export interface ReplicaPorts {
    * round trips are measured, and every read with a staleness bound is linearizable.
    */
   readonly steadyMs?: () => number;
+  /** The clock for staleness bounds, which in doubt must run fast. Default: `steadyMs`. */
+  readonly stalenessClockMs?: () => number;
   /** Evaluates cron expressions for job schedules. If absent, cron schedules add no jobs. */
   readonly nextTime?: NextTime;
   /**

@@ -25,9 +25,10 @@ const SOURCES: ClockSources = {
 
 const CHECK_EVERY_MS = 1_000;
 /** If the wall clock moves by more than this relative to the monotonic clock, the machine may have slept. */
-const WALL_DRIFT_MS = 50;
-/** Without /proc, uptime has a resolution of one second. A smaller difference is not a sleep. */
-const SLEEP_MS_MIN = 1_100;
+const WALL_DRIFT_MS = 10;
+/** Uptime has a resolution of 10 ms, or of one second without /proc. A difference that this explains is not a sleep. */
+const SLEEP_MS_MIN = 30;
+const COARSE_SLEEP_MS_MIN = 1_100;
 
 export class SteadyClock {
   /** The total time that the machine has slept, which is added to the monotonic clock. */
@@ -36,6 +37,8 @@ export class SteadyClock {
   private checkedMs = Number.NEGATIVE_INFINITY;
   /** The wall clock minus the monotonic clock, at that check. */
   private wallAheadMs = 0;
+  /** True once the uptime has shown a fraction of a second. */
+  private isUptimeFine = false;
   /** The offset of uptime from the monotonic clock at startup, or null if uptime is not used. */
   private readonly uptimeAheadMs: number | null;
 
@@ -70,7 +73,9 @@ export class SteadyClock {
     const uptimeMs = this.uptimeAheadMs === null ? null : this.uptime();
     if (uptimeMs === null) return;
     const sleptMs = uptimeMs - this.sources.monotonicMs() - (this.uptimeAheadMs ?? 0);
-    if (sleptMs - this.sleptMs >= SLEEP_MS_MIN) this.sleptMs = sleptMs;
+    this.isUptimeFine ||= uptimeMs % 1_000 !== 0;
+    if (sleptMs - this.sleptMs >= (this.isUptimeFine ? SLEEP_MS_MIN : COARSE_SLEEP_MS_MIN))
+      this.sleptMs = sleptMs;
   }
 
   private uptime(): number | null {

@@ -41,6 +41,8 @@ t.test('every system suspend counts as elapsed time', async (t) => {
   pass(50);
   sleep(8_000);
   t.ok(Math.abs(passed() - 68_150) <= 10, `${passed()}`);
+  sleep(200);
+  t.ok(Math.abs(passed() - 68_350) <= 10, `${passed()} after a short one`);
 });
 
 t.test(

@@ -9,6 +9,7 @@ import type { Metrics } from '../metrics/metrics.js';
 import { daemonPurger } from '../storage/daemon-purger.js';
 import type { DirectoryMarkers } from '../storage/directory-markers.js';
 import { ObservedLog, stateListener, type StorageObserver } from '../storage/observed-storage.js';
+import { createStalenessClock } from '../time/staleness-clock.js';
 import type { StorageGuard } from '../storage/storage-guard.js';
 import type { TableScrubber } from '../storage/table-scrubber.js';
 import type { DaemonContext, Later } from './context.js';
@@ -54,6 +55,7 @@ export function createReplica(
     recorder: meters.recorder,
     random: Math.random,
     steadyMs: exactSteadyMs,
+    stalenessClockMs: createStalenessClock(exactSteadyMs, () => Date.now()),
     nextTime,
     // Runs a task at the end of the current turn of the event loop.
     endOfTurn: (task) => void setImmediate(task),

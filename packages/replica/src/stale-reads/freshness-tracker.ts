@@ -49,9 +49,9 @@ export class FreshnessTracker {
 
   /** True if the state includes every write that was acknowledged more than `maxStalenessMs` ago. */
   isWithin(maxStalenessMs: number): boolean {
-    const { steadyMs, state } = this.deps.ports;
-    if (steadyMs === undefined) return false;
-    const nowMs = steadyMs();
+    const { state } = this.deps.ports;
+    const nowMs = this.readClock();
+    if (nowMs === undefined) return false;
     this.lastReadMs = nowMs;
     return this.proofs.some(
       ({ atMs, slot }) => slot <= state.appliedThrough && nowMs - atMs < maxStalenessMs,
@@ -81,9 +81,14 @@ export class FreshnessTracker {
     if (this.proofs.length < PROOFS_MAX) this.proofs.push({ atMs, slot });
   }
 
+  private readClock(): number | undefined {
+    const { stalenessClockMs, steadyMs } = this.deps.ports;
+    return (stalenessClockMs ?? steadyMs)?.();
+  }
+
   private requestProof(leader: ReplicaId): void {
-    const { ports, options, identity, traffic } = this.deps;
-    const nowMs = ports.steadyMs?.();
+    const { options, identity, traffic } = this.deps;
+    const nowMs = this.readClock();
     if (nowMs === undefined || nowMs - this.lastRequestMs < REQUEST_SPACING * options.heartbeatMs) return;
     this.lastRequestMs = nowMs;
     const isUrgent = nowMs - this.lastReadMs < URGENT_MS;
