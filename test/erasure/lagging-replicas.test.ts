@@ -1,8 +1,10 @@
-/** A purge waits for a replica that is catching up, but not for one that has stopped. Time advances manually. */
+/** How a replica that lags behind or needs repair catches up while keys are erased. Time advances manually. */
 import { type Command, NO_ORIGIN } from '@kvd/protocol';
 import { test } from 'tap';
 import { type ClusterRoles, commit, startWithRoles } from '../replication/support/cluster-roles.js';
 
+/** Few no-ops per purge and few ticks per second keep the tests quick. */
+const OPTIONS = { alpha: 16, tickMs: 100, heartbeatMs: 200, electionTimeoutMs: 1_000 };
 const VALUE_BYTES = 200_000;
 const LINK_BYTES_PER_S = 100_000;
 
@@ -28,7 +30,7 @@ function purgedThrough({ cluster, leader, follower }: ClusterRoles): number {
 
 /** The third replica returns over slow links, and needs about 40 seconds for what it has missed. */
 async function startLagging(needs: 'log' | 'snapshot'): Promise<ClusterRoles> {
-  const roles = await startWithRoles();
+  const roles = await startWithRoles(OPTIONS);
   const { cluster, third } = roles;
   cluster.isolate(third);
   write(roles, 20);
@@ -99,4 +101,35 @@ test('a purge waits for an archiver that is behind, but not forever', async (t) 
   t.match(replica.purger.status, { purgedThrough: 0, waitingFor: /archiver/ });
   cluster.advance(70_000);
   t.equal(purgedThrough(roles), 1);
+});
+
+for (const needs of ['log', 'snapshot'] as const)
+  test(`a replica that is fetching the ${needs} is not ready until it has caught up, however few slots it lacks`, async (t) => {
+    const roles = await startLagging(needs);
+    const { cluster, leader, third } = roles;
+    const { replica, state } = cluster.at(third);
+    write(roles, 10);
+    if (needs === 'log') cluster.advance(4_000);
+    else t.equal(replica.status().catchingUp, 'it is receiving a snapshot');
+    cluster.until(() => {
+      const { ready, catchingUp } = replica.status();
+      return ready && catchingUp === undefined;
+    });
+    t.equal(state.revision, cluster.at(leader).state.revision);
+  });
+
+test('a replica that recorded a wrong revision for its purge repairs itself from a snapshot', async (t) => {
+  const roles = await startWithRoles(OPTIONS);
+  const { cluster, leader, third } = roles;
+  const { replica, state, events } = cluster.at(third);
+  erase(roles);
+  cluster.until(() => state.erasures.completedThrough === 1);
+  Object.assign(replica.ports.purger ?? {}, { purgedRevision: 1_000 });
+  replica.stateManager.trust.onDiverged('injected', leader);
+  cluster.until(() => events.includes('snapshot-installed'));
+  t.ok(events.includes('snapshot-aborted'));
+  write(roles, 1);
+  erase(roles);
+  cluster.until(() => state.erasures.completedThrough === 2);
+  t.equal(state.stateHash, cluster.at(leader).state.stateHash);
 });

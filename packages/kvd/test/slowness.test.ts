@@ -58,11 +58,13 @@ test('the number of writes does not change how slow the disk appears', (t) => {
   t.end();
 });
 
-test('the slowness estimate decays after a replica stops writing', (t) => {
+test('a slow disk counts as slow until a faster write shows otherwise', (t) => {
   const writer = new Writer();
   writer.writeFor(10_000, 100, 10);
   writer.pass(10_000);
-  t.equal(writer.read(), 1);
+  t.ok(writer.read() > 90, `${writer.read()} after a pause`);
+  writer.write(1);
+  t.ok(writer.read() <= 2, `${writer.read()} after a fast write`);
   t.end();
 });
 

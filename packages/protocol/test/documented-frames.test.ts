@@ -149,6 +149,7 @@ t.test('the documented type numbers of peer messages match the codec', async (t)
     { type: 'ping', id: 1, site: 'a', syncMicroseconds: 1, roundTrips: [] },
     { type: 'pong', id: 1 },
     { type: 'manual-transfer' },
+    { type: 'cannot-lead' },
     { type: 'freshness-request', id: 1, isUrgent: false },
     { type: 'freshness-proof', id: 1, slot: 1 },
     { type: 'purge', erasureId: 1, slot: 1 },

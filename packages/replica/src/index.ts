@@ -13,5 +13,6 @@ export { Replica } from './replica.js';
 export * from './wire/batch.js';
 export * from './wire/log-codec.js';
 export * from './wire/peer-codec.js';
+export { SLOW_WRITE_MS } from './log/disk-prober.js';
 export { LEADER_HOLD_DOWN_MS } from './sites/hold-down.js';
 export { UnscrubbedSnapshotError } from './erasure/unscrubbed-snapshot-error.js';

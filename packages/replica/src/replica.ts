@@ -49,6 +49,7 @@ import { PurgeCoordinator } from './erasure/purge-coordinator.js';
 import { ReplicaPurger } from './erasure/replica-purger.js';
 import { CatchUpServer } from './log/catch-up.js';
 import { CatchUpReporter } from './log/catch-up-reporter.js';
+import { DiskProber } from './log/disk-prober.js';
 import { LogDriver } from './log/log-driver.js';
 import { ClusterVersionManager } from './membership/cluster-version-manager.js';
 import { MembershipManager } from './membership/membership.js';
@@ -97,6 +98,7 @@ const ROUTINE_MESSAGES: ReadonlySet<PeerMessage['type']> = new Set([
   'owner-message',
   'ping',
   'pong',
+  'cannot-lead',
   'freshness-request',
   'freshness-proof',
 ]);
@@ -133,6 +135,7 @@ export class Replica implements ReplicaApi, TransportHandler {
   readonly purger: ReplicaPurger;
   readonly purgeCoordinator: PurgeCoordinator;
   private readonly catchUpReporter: CatchUpReporter;
+  private readonly diskProber: DiskProber;
   private readonly maintenance: LeaderMaintenance;
   private readonly journalTrimmer: JournalTrimmer;
   private readonly queueTimers: LeaderQueueTimers;
@@ -236,11 +239,19 @@ export class Replica implements ReplicaApi, TransportHandler {
       slowMs,
       isDiskFull,
       toTicks,
+      canLead: () => this.onStopped === null && !this.isDiskFull && this.serving.canLead,
       durableThrough: () => this.stateManager.durableThrough,
       retryRequest: (pending, why) => this.requests.retry(pending, why),
       onFailure: (failure) => this.loop.onFailure(failure),
     });
     const { membership } = this;
+    this.diskProber = new DiskProber({
+      node,
+      logDriver,
+      slowMs,
+      toTicks,
+      isPreferredToLeader: () => membership.preference.isPreferredToLeader,
+    });
     this.stateManager = new StateManager({
       options,
       ports,
@@ -255,6 +266,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       membership,
       purgeThrough: () => this.purger.truncateThrough,
       purgedRevision: () => this.purger.purgedRevision,
+      onUnscrubbedSnapshot: (snapshot) => this.purger.onUnscrubbedSnapshot(snapshot),
       onApplied: (entry, results) => this.loop.onApplied(entry, results),
       onSkipped: (slot) => this.loop.onSkipped(slot),
       onTrustChanged: (error) => this.loop.onTrustChanged(error),
@@ -511,6 +523,7 @@ export class Replica implements ReplicaApi, TransportHandler {
     this.sites.tick();
     this.membership.tick();
     this.slowLeader.tick();
+    this.diskProber.tick();
     this.serving.tick();
     this.stateManager.tick();
     this.catchUpReporter.tick();

@@ -13,6 +13,8 @@ import type { StateManager } from './state/state-manager.js';
 const FAR_BEHIND_SLOTS = 1_024;
 /** It counts as keeping up again when it lags by no more than this. */
 const CAUGHT_UP_SLOTS = 512;
+/** Nor is a replica keeping up if it needs this long to apply a slot that it knows to be chosen: slots can be large. */
+const FAR_BEHIND_MS = 5_000;
 
 /** Why a replica serves nothing, or not from its state. */
 export interface ServingRefusal {
@@ -22,28 +24,67 @@ export interface ServingRefusal {
 
 export interface ServingStatusDependencies
   extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'logDriver' | 'killedRoles'> {
-  readonly stateManager: Pick<StateManager, 'unusableReason'>;
+  readonly stateManager: Pick<StateManager, 'unusableReason' | 'copying'>;
 }
 
 export class ServingStatus {
-  private wasFarBehind = true;
+  private wasManySlotsBehind = true;
+  /**
+   * Lag is timed in rounds. A round ends when the state reaches the slot that the leader had chosen when it began. Null
+   * until a leader has reported its progress.
+   */
+  private round: { readonly slot: Slot; elapsedMs: number } | null = null;
+  /** True after a start, a snapshot or a slow round, until a round ends in time. */
+  private isCatchingUp = true;
 
   constructor(private readonly deps: ServingStatusDependencies) {}
 
   tick(): void {
-    this.wasFarBehind = this.isFarBehind;
+    this.wasManySlotsBehind = this.isManySlotsBehind;
+    const { round, leaderChosenThrough } = this;
+    const isCopying = this.deps.stateManager.copying !== null;
+    const isSlow = isCopying || (round !== null && round.elapsedMs >= FAR_BEHIND_MS);
+    if (round !== null && !isCopying && this.slotsBehind(round.slot) > 0) {
+      round.elapsedMs += this.deps.options.tickMs;
+      this.isCatchingUp ||= isSlow;
+    } else if (leaderChosenThrough > 0) {
+      this.isCatchingUp = isSlow || round === null;
+      this.round = { slot: leaderChosenThrough, elapsedMs: 0 };
+    }
   }
 
   /**
-   * True if the state lags so far that no response should wait for it. Also true until a leader has reported its
-   * progress.
+   * True if the state lags so far, in slots or in time, that clients should use another replica. Also true until a
+   * leader has reported its progress.
    */
   get isFarBehind(): boolean {
-    const { node, identity } = this.deps;
+    const { node, identity, stateManager } = this.deps;
     if (node.leader === identity.replicaId) return false;
-    const chosenThrough = node.peerChosenThrough(node.leader);
-    if (chosenThrough === 0) return this.wasFarBehind;
-    return this.slotsBehind(chosenThrough) > (this.wasFarBehind ? CAUGHT_UP_SLOTS : FAR_BEHIND_SLOTS);
+    if (stateManager.copying !== null || this.isManySlotsBehind) return true;
+    return (
+      this.isCatchingUp && this.slotsBehind(Math.max(this.leaderChosenThrough, this.round?.slot ?? 0)) > 0
+    );
+  }
+
+  /** True if this replica's log and state would let it serve at once if it were elected. */
+  get canLead(): boolean {
+    const { node, logDriver, killedRoles } = this.deps;
+    if (!logDriver.isWritable || node.rolledBack || killedRoles.size > 0) return false;
+    // Before the first election, nobody is known to be ahead.
+    const isBehind = this.round !== null && this.isFarBehind;
+    return !isBehind && !this.isUnreadable && !this.isStateBehindLog;
+  }
+
+  /** 0 if it is unknown. */
+  private get leaderChosenThrough(): Slot {
+    const { node, identity } = this.deps;
+    return node.leader === identity.replicaId ? node.chosenThrough : node.peerChosenThrough(node.leader);
+  }
+
+  private get isManySlotsBehind(): boolean {
+    const { leaderChosenThrough, wasManySlotsBehind } = this;
+    if (leaderChosenThrough === 0) return wasManySlotsBehind;
+    return this.slotsBehind(leaderChosenThrough) > (wasManySlotsBehind ? CAUGHT_UP_SLOTS : FAR_BEHIND_SLOTS);
   }
 
   /** The number of slots by which the state lags behind `slot`. */

@@ -152,7 +152,7 @@ function isReady(deps: StatusSources, leader: number): boolean {
  * the next replica, even if this replica is ready. A lost disk counts only for a voter or witness: the cluster does not
  * depend on a learner's vote.
  */
-function catchingUpReason({ serving, node, identity, ports }: StatusSources): string {
+function catchingUpReason({ serving, stateManager, node, identity, ports }: StatusSources): string {
   const { history, leader } = node;
   const listed = history.latest?.configuration.members.find(
     ({ replicaId }) => replicaId === identity.replicaId,
@@ -161,6 +161,7 @@ function catchingUpReason({ serving, node, identity, ports }: StatusSources): st
     return 'it lost its disk, and cannot vote yet';
   if (leader === 0 || !serving.isFarBehind) return '';
   if (ports.state.appliedThrough === 0) return 'it has no data yet';
+  if (stateManager.copying !== null) return 'it is receiving a snapshot';
   return `it is ${serving.slotsBehind(node.peerChosenThrough(leader))} slots behind the leader`;
 }
 

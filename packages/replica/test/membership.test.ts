@@ -120,6 +120,7 @@ class Stage {
       options: { readmit, heartbeatMs: REPORT_TICKS, electionTimeoutMs: ELECTION_TICKS },
       toTicks: (ms: number) => ms,
       slowMs: () => 0,
+      canLead: () => true,
       isDiskFull: () => this.isDiskFull,
       node,
       neighbors: this.neighbours,

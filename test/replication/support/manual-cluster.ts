@@ -55,9 +55,10 @@ export class ManualCluster {
 
   private constructor(private readonly options: KvdOptions) {}
 
-  static async start(options: KvdOptions): Promise<ManualCluster> {
+  /** `sites` has the sites of replicas 1, 2 and 3. */
+  static async start(options: KvdOptions, sites: readonly string[] = []): Promise<ManualCluster> {
     const cluster = new ManualCluster(options);
-    for (const id of REPLICAS) cluster.members.set(id, await cluster.open(id));
+    for (const id of REPLICAS) cluster.members.set(id, await cluster.open(id, sites[id - 1]));
     connectAll(cluster.members.values());
     cluster.until(() => cluster.leaders().length > 0);
     // Bootstrap needs all three replicas; this gives each of them time to learn that it is complete.
@@ -177,7 +178,7 @@ export class ManualCluster {
     if (link.frames.length === 0) link.passed = 0;
   }
 
-  private async open(id: ReplicaId): Promise<Member> {
+  private async open(id: ReplicaId, site: string | undefined): Promise<Member> {
     const ends: (() => void)[] = [];
     const completions: (() => void)[] = [];
     const wiring: Wiring = {
@@ -191,11 +192,17 @@ export class ManualCluster {
         if (this.isLate(id, to)) this.frames.push({ from: id, to, bytes: new Uint8Array(bytes) });
         return this.isLate(id, to);
       },
+      ...(site !== undefined && { steadyMs: () => this.nowMs }),
       arriving: () => this.others(id).filter((from) => this.isArriving(`${from} ${id}`)),
       endOfTurn: (task) => void ends.push(task),
       completed: (task) => void completions.push(task),
     };
-    const opened = await openReplica(id, this.options, wiring, STATE_OPTIONS);
+    const opened = await openReplica(
+      id,
+      { ...this.options, ...(site !== undefined && { site }) },
+      wiring,
+      STATE_OPTIONS,
+    );
     return { ...opened, hangs: false, ends, completions };
   }
 }

@@ -20,6 +20,8 @@ export interface Wiring {
   readonly isLate?: Transport['isBacklogged'];
   readonly sendAhead?: Transport['sendPriority'];
   readonly arriving: Transport['peersWithPartialFrames'];
+  /** If absent, the replica sends no pings and proves no freshness. */
+  readonly steadyMs?: () => number;
   /** Runs a task at the end of the turn. */
   readonly endOfTurn: (task: () => void) => void;
   /** Takes the callback of a completed write, to be called when the caller chooses. */
@@ -79,6 +81,7 @@ export async function openReplica(
       purger: memoryPurger(state as KvState, wiring),
       trace: { event: (_level, event) => void events.push(event) },
       random: seededRandom(id),
+      ...(wiring.steadyMs && { steadyMs: wiring.steadyMs }),
       endOfTurn: wiring.endOfTurn,
     },
   );

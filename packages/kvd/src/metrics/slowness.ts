@@ -4,6 +4,7 @@
  * replica. The leader decides what is too slow.
  */
 import { performance } from 'node:perf_hooks';
+import { SLOW_WRITE_MS } from '@kvd/replica';
 
 /**
  * The time constant of the exponential moving average: a measurement of this age has about a third of the weight of a
@@ -36,6 +37,10 @@ export class Slowness {
     this.#sampledAtMs = nowMs;
   }
 
+  get isDiskSlow(): boolean {
+    return this.#averageMs >= SLOW_WRITE_MS;
+  }
+
   onWriteStart(nowMs: number): void {
     this.#writeStartMs = nowMs;
   }
@@ -64,11 +69,15 @@ export class Slowness {
   }
 
   /**
-   * Returns the largest of three durations: the average write latency, which decays without new writes; the age of the
-   * write in flight, because a hung disk completes none; and the longest recent stall.
+   * Returns the largest of three durations: the average write latency; the age of the write in flight, because a hung
+   * disk completes none; and the longest recent stall.
+   *
+   * Without new writes the average decays, unless the disk is slow: only a faster write shows that it has recovered.
+   * An idle replica makes such writes (disk-prober.ts).
    */
   read(nowMs: number): number {
-    const averageMs = this.#averageMs * Math.exp(-(nowMs - this.#averagedAtMs) / DECAY_MS);
+    const decay = this.isDiskSlow ? 1 : Math.exp(-(nowMs - this.#averagedAtMs) / DECAY_MS);
+    const averageMs = decay * this.#averageMs;
     const inFlightMs = this.#writeStartMs === null ? 0 : nowMs - this.#writeStartMs;
     return Math.max(averageMs, inFlightMs, ...this.#stalls.map(({ ms }) => ms));
   }
@@ -102,6 +111,9 @@ export class SlownessMeter {
   }
 
   onWriteEnd(): void {
-    this.#slowness.onWriteEnd(performance.now());
+    const nowMs = performance.now();
+    this.#slowness.onWriteEnd(nowMs);
+    // The leader must not learn that this write is stored before it learns how slow it was.
+    if (this.#slowness.isDiskSlow) this.#report(Math.round(this.#slowness.read(nowMs)));
   }
 }

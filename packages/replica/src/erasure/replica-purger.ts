@@ -9,6 +9,7 @@ import type { ReplicaId, Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
 import type { PurgeTarget } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
+import type { UnscrubbedSnapshot } from '../state/snapshot-receiver.js';
 import type { StateManager } from '../state/state-manager.js';
 import { type MessageOf, QUARANTINED_MAX } from '../wire/peer-codec.js';
 import { LaggingPeers } from './lagging-peers.js';
@@ -39,6 +40,10 @@ export class ReplicaPurger {
   private isRewriting = false;
   /** The revision of the last erasure for which this process has begun to rewrite the files. */
   private rewritingRevision: Revision = 0;
+  /** Replaces the recorded revision once a peer has proven that wrong, until the next purge. */
+  private correctedRevision: Revision | null = null;
+  /** By peer, the id of its last snapshot that was refused although it includes all purged erasures. */
+  private readonly refusedSnapshotIds = new Map<ReplicaId, number>();
   /** The last failure to rewrite the files, until an attempt succeeds. */
   private failure: { readonly message: string; readonly retryAtTick: number } | null = null;
   /** The snapshot that was sent last: its slot, and until when the log is kept for its receiver. */
@@ -63,7 +68,25 @@ export class ReplicaPurger {
    * Why safe: no rewrite begins while a snapshot is being received, so this value does not grow during a transfer.
    */
   get purgedRevision(): Revision {
-    return Math.max(this.deps.ports.purger?.purgedRevision ?? 0, this.rewritingRevision);
+    return (
+      this.correctedRevision ?? Math.max(this.deps.ports.purger?.purgedRevision ?? 0, this.rewritingRevision)
+    );
+  }
+
+  /**
+   * A state that had diverged before the purge may have supplied too high a revision, which no snapshot can satisfy.
+   *
+   * Rule: if two successive snapshots of one peer include all our truncated slots, the revision that the second has
+   *   scrubbed is sufficient.
+   * Why safe: every purged erasure is in a truncated slot, and slots do not depend on the state. The first snapshot
+   *   shows that the peer had applied those erasures. The second was begun after that, so it has scrubbed them (E2).
+   */
+  onUnscrubbedSnapshot({ from, snapshotId, slot, scrubbedRevision }: UnscrubbedSnapshot): void {
+    const previousId = this.refusedSnapshotIds.get(from) ?? Number.POSITIVE_INFINITY;
+    this.refusedSnapshotIds.delete(from);
+    if (slot < this.deps.logDriver.truncatedThrough) return;
+    if (snapshotId > previousId) this.correctedRevision = scrubbedRevision;
+    else this.refusedSnapshotIds.set(from, snapshotId);
   }
 
   get status(): MessageOf<'purge-status'> {
@@ -159,6 +182,8 @@ export class ReplicaPurger {
   private rewriteFiles(target: PurgeTarget): void {
     const { ports, tracer, toTicks, isStopped } = this.deps;
     this.isRewriting = true;
+    this.correctedRevision = null;
+    this.refusedSnapshotIds.clear();
     this.rewritingRevision = ports.state.erasures.list(target.erasureId - 1, 1)[0]?.revision ?? 0;
     ports.purger?.purge(target, (error) => {
       this.isRewriting = false;

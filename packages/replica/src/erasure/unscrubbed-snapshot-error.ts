@@ -2,9 +2,12 @@ import type { Revision } from '@kvd/protocol';
 
 /** The refusal of a snapshot under rule E4 of ERASURE.md. Neither the snapshot nor the receiver's disk is damaged. */
 export class UnscrubbedSnapshotError extends Error {
-  constructor(scrubbedRevision: Revision, purgedRevision: Revision) {
+  constructor(
+    readonly scrubbedRevision: Revision,
+    purgedRevision: Revision,
+  ) {
     super(
-      `the snapshot may contain erased values, so none of it was written: this replica has purged the erasures through revision ${purgedRevision}, and the sender has scrubbed them through revision ${scrubbedRevision}; if this repeats, see RECOVERY.md, "A replica refuses every snapshot"`,
+      `the snapshot may contain erased values, so none of it was written: this replica has purged the erasures through revision ${purgedRevision}, and the sender has scrubbed them through revision ${scrubbedRevision}`,
     );
   }
 }

@@ -105,7 +105,7 @@ export class LeaderHealth {
   }
 }
 
-export function isMuchSlower(latencyMs: number, otherLatencyMs: number): boolean {
+function isMuchSlower(latencyMs: number, otherLatencyMs: number): boolean {
   return latencyMs > SLOWER_FACTOR * otherLatencyMs && latencyMs > otherLatencyMs + SLOWER_BY_MS;
 }
 

@@ -22,6 +22,8 @@ export interface MembershipDependencies
     | 'toTicks'
   > {
   readonly sites: SiteTracker;
+  /** True if this replica could serve as the leader now. */
+  readonly canLead: () => boolean;
   /** The slot through which this replica has every chosen value on its disk. */
   readonly durableThrough: () => Slot;
   /** Retries a request, here or at the next leader. */

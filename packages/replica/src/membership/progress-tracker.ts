@@ -15,6 +15,7 @@ import type {
   ReplicaId,
   Slot,
 } from '@kvd/paxos';
+import { isSlower, LeaderEligibility } from '../sites/leader-eligibility.js';
 import { ReportTable } from './reports.js';
 import type { MembershipDependencies } from './dependencies.js';
 
@@ -35,6 +36,7 @@ export class ProgressTracker {
   readonly electionTicks: number;
   private readonly node: PaxosNode;
   readonly reports: ReportTable;
+  readonly eligibility: LeaderEligibility;
   /** Ticks for which this replica has been an established leader: one that knows all that older ballots chose. */
   leadingTicks = 0;
   /** The last chosen slot at each of the last KEEP_UP_REPORTS report intervals, oldest first. */
@@ -46,10 +48,12 @@ export class ProgressTracker {
     this.electionTicks = deps.toTicks(deps.options.electionTimeoutMs);
     // A report stays fresh for four report intervals.
     this.reports = new ReportTable(this.reportTicks * 4);
+    this.eligibility = new LeaderEligibility(deps);
   }
 
   tick(): void {
     this.reports.tick();
+    this.eligibility.tick();
     for (const { identity } of this.deps.neighbors.all) this.reports.markSeen(identity);
   }
 
@@ -139,20 +143,27 @@ export class ProgressTracker {
   }
 
   /**
-   * The best target for a leadership transfer: a voter that has caught up at the most preferred site, and otherwise the
-   * reachable voter with the most on disk. Null if there is none. Witnesses are excluded, because a replica without a
-   * state cannot lead.
+   * The best target for a leadership transfer: a voter at the most preferred site that has caught up and is not slower
+   * than the others, and otherwise the reachable voter with the most on disk. Null if there is none. Witnesses are
+   * excluded, because a replica without a state cannot lead.
    */
   get successor(): ReplicaId | null {
     const { sites } = this.deps;
-    const rankOf = (member: Member): number =>
-      this.whyBehind(member) === '' ? sites.rankOf(member) : sites.preferredSites.length;
+    const voters = (this.node.history.latest?.configuration.members ?? []).filter(
+      (member) => member.role === 'voter' && !this.isSelf(member) && this.whyCannotVote(member) === '',
+    );
+    const latencyOf = (member: Member): number => this.reports.freshReportOf(member)?.slowMs ?? 0;
+    const ready = voters.filter(
+      (member) => this.eligibility.canLead(member) && this.whyBehind(member) === '',
+    );
+    const fastestMs = Math.min(...ready.map(latencyOf));
+    const fast = ready.filter((member) => !isSlower(latencyOf(member), fastestMs));
     const durableOf = (member: Member): Slot => this.durableThrough(member) ?? 0;
-    const [best] = (this.node.history.latest?.configuration.members ?? [])
-      .filter(
-        (member) => member.role === 'voter' && !this.isSelf(member) && this.whyCannotVote(member) === '',
-      )
-      .sort((a, b) => rankOf(a) - rankOf(b) || durableOf(b) - durableOf(a));
+    const byProgress = (a: Member, b: Member): number => durableOf(b) - durableOf(a);
+    const [best] =
+      sites.preferredSites.length > 0 && fast.length > 0
+        ? fast.sort((a, b) => sites.rankOf(a) - sites.rankOf(b) || byProgress(a, b))
+        : voters.sort(byProgress);
     return best?.replicaId ?? null;
   }
 

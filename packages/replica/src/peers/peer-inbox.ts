@@ -73,6 +73,9 @@ export class PeerInbox {
       case 'manual-transfer':
         membership.preference.onManualTransfer();
         return;
+      case 'cannot-lead':
+        membership.progress.eligibility.onCannotLead(from);
+        return;
       case 'freshness-request':
         freshness.prover.onRequest(from.replicaId, message);
         return;

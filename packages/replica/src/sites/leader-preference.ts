@@ -13,10 +13,10 @@
  * or the preference is set again.
  */
 import { type Identity, type Incarnation, isPhase1Quorum, type Member, type ReplicaId } from '@kvd/paxos';
-import { isMuchSlower } from '../leadership/leader-health.js';
 import type { MembershipDependencies } from '../membership/dependencies.js';
 import type { ProgressTracker } from '../membership/progress-tracker.js';
 import { HoldDown, LEADER_HOLD_DOWN_MS } from './hold-down.js';
+import { isSlower } from './leader-eligibility.js';
 
 /** An announced manual transfer pins the receiver if it becomes leader within this many election timeouts. */
 const MANUAL_TRANSFER_ELECTIONS = 5;
@@ -46,24 +46,42 @@ export class LeaderPreference {
     return this.isPinnedHere && this.deps.sites.rankOf(this.deps.identity) > 0;
   }
 
+  /** True if this replica is a voter at a better site than the leader's. */
+  get isPreferredToLeader(): boolean {
+    const { sites, identity } = this.deps;
+    const { lastLeader } = this;
+    if (lastLeader === undefined || sites.rankOf(identity) >= sites.rankOf(lastLeader)) return false;
+    return this.voters.some(({ incarnation }) => incarnation === identity.incarnation);
+  }
+
   /**
-   * By how many ticks this replica should postpone its campaign, to let a voter at a better site go first. If the last
-   * leader went silent without closing its connection, its whole site may be gone, so nobody waits for that site.
+   * By how many ticks this replica should postpone its campaign, to let a better voter go first. If the last leader
+   * went silent without closing its connection, its whole site may be gone, so nobody waits for that site.
    */
   get campaignDelayTicks(): number {
-    const { sites, identity, neighbors } = this.deps;
-    const ownRank = sites.rankOf(identity);
-    if (ownRank === 0) return 0;
+    const { sites, neighbors } = this.deps;
+    if (sites.preferredSites.length === 0) return 0;
     const { lastLeader } = this;
     const silentSite =
       lastLeader !== undefined && neighbors.find(lastLeader) ? sites.siteOf(lastLeader) : null;
     const hasBetterCandidate = this.voters.some(
       (voter) =>
-        sites.rankOf(voter) < ownRank &&
         neighbors.find(voter) !== undefined &&
-        sites.siteOf(voter) !== silentSite,
+        sites.siteOf(voter) !== silentSite &&
+        this.wouldLeadBetter(voter),
     );
     return hasBetterCandidate ? this.progress.electionTicks : 0;
+  }
+
+  /** Compares another voter with this replica. Their sites decide only if both would serve equally well. */
+  private wouldLeadBetter(voter: Member): boolean {
+    const { sites, identity } = this.deps;
+    const { eligibility } = this.progress;
+    const ownMs = sites.syncMsOf(identity.replicaId);
+    const voterMs = sites.syncMsOf(voter.replicaId);
+    if (!eligibility.canLead(voter)) return false;
+    if (!eligibility.canLead(identity) || isSlower(ownMs, voterMs)) return true;
+    return !isSlower(voterMs, ownMs) && sites.rankOf(voter) < sites.rankOf(identity);
   }
 
   /** `mayTransfer` is false while a membership change is in progress. */
@@ -160,8 +178,8 @@ export class LeaderPreference {
   }
 
   /**
-   * A healthy voter reports regularly, can write, and is connected to enough voters to be elected. It must not be much
-   * slower than this leader either, or it would soon transfer leadership away again (leader-health.ts).
+   * A healthy voter reports regularly, can write and serve, is connected to enough voters to be elected, and is not
+   * slower than this leader.
    */
   private isHealthy(voter: Member): boolean {
     const report = this.progress.reports.freshReportOf(voter);
@@ -171,7 +189,8 @@ export class LeaderPreference {
     );
     return (
       isPhase1Quorum(this.progress.latest.configuration, reached) &&
-      !isMuchSlower(report.slowMs, this.deps.slowMs())
+      this.progress.eligibility.canLead(voter) &&
+      !isSlower(report.slowMs, this.deps.slowMs())
     );
   }
 
@@ -190,6 +209,8 @@ export class LeaderPreference {
   private mayTakeOver(voter: Member): boolean {
     const healthySinceMs = this.healthySinceMs.get(voter.incarnation);
     if (healthySinceMs === undefined || this.progress.whyBehind(voter) !== '') return false;
+    // If the preference was just set in an idle cluster, storing it is the voter's only recent write to be judged by.
+    if ((this.progress.durableThrough(voter) ?? 0) < this.progress.latest.slot) return false;
     return this.nowMs - healthySinceMs >= this.holdDown.durationMs(this.deps.sites.siteOf(voter), this.nowMs);
   }
 }

@@ -194,7 +194,7 @@ export class SiteTracker {
   }
 
   /** Each replica reports the median of its samples, because a single stall says nothing about the next write. */
-  private syncMsOf(id: ReplicaId): number {
+  syncMsOf(id: ReplicaId): number {
     const { syncSamples } = this;
     if (id === this.deps.identity.replicaId)
       return syncSamples.toSorted((a, b) => a - b)[Math.floor((syncSamples.length - 1) / 2)] ?? 0;

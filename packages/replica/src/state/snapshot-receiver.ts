@@ -37,6 +37,11 @@ interface IncomingSnapshot {
  */
 const DISCONNECTED_RESENDS_MAX = 4;
 
+/** A snapshot that was refused because it may contain values that this replica has purged. */
+export interface UnscrubbedSnapshot extends Readonly<Pick<IncomingSnapshot, 'from' | 'snapshotId' | 'slot'>> {
+  readonly scrubbedRevision: Revision;
+}
+
 export interface SnapshotReceiverHandler {
   send(to: ReplicaId, message: PeerMessage): void;
   isConnected(peer: ReplicaId): boolean;
@@ -47,7 +52,7 @@ export interface SnapshotReceiverHandler {
   beforeInstall(slot: Slot): string;
   onInstalled(slot: Slot, configurations: readonly ConfigurationAt[]): void;
   /** The peer has no usable snapshot to offer. */
-  onRefused(from: ReplicaId): void;
+  onRefused(from: ReplicaId, unscrubbed?: UnscrubbedSnapshot): void;
   /** `whileInstalling` is true if our own disk failed to store the snapshot, or the snapshot was damaged. */
   onAborted(reason: string, whileInstalling: boolean): void;
 }
@@ -159,7 +164,9 @@ export class SnapshotReceiver {
       if (this.receiving !== receiving) return;
       if (error) {
         const isUnscrubbed = error instanceof UnscrubbedSnapshotError;
-        if (isUnscrubbed) this.handler.onRefused(receiving.from);
+        const { from, snapshotId, slot } = receiving;
+        if (isUnscrubbed)
+          this.handler.onRefused(from, { from, snapshotId, slot, scrubbedRevision: error.scrubbedRevision });
         this.abort(error.message, !isUnscrubbed);
         return;
       }

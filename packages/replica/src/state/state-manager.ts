@@ -32,7 +32,7 @@ import { Applier, type ApplierHandler } from './applier.js';
 import { ApplyError, type ApplyFailure, ApplyFailureTracker } from './apply-failure.js';
 import { StateDigests } from './state-digests.js';
 import { StateTrust } from './state-trust.js';
-import { SnapshotReceiver } from './snapshot-receiver.js';
+import { SnapshotReceiver, type UnscrubbedSnapshot } from './snapshot-receiver.js';
 import { SnapshotSender } from './snapshot-sender.js';
 import type { PeerMessage } from '../wire/peer-codec.js';
 import type { MembershipManager } from '../membership/membership.js';
@@ -72,6 +72,7 @@ export interface StateManagerDependencies
   readonly purgeThrough: () => Slot;
   /** The revision of the last erasure that is purged or being purged, or 0. */
   readonly purgedRevision: () => Revision;
+  readonly onUnscrubbedSnapshot: (snapshot: UnscrubbedSnapshot) => void;
   /** Called after a slot was applied. */
   readonly onApplied: (entry: ChosenEntry, results: readonly CommandResult[]) => void;
   /** Called when the slots through `slot` were skipped by installing a snapshot. */
@@ -154,8 +155,9 @@ export class StateManager {
       {
         send,
         isConnected: (peer) => deps.neighbors.has(peer),
-        onRefused: (from) => {
+        onRefused: (from, unscrubbed) => {
           this.lastPeerWithoutSnapshot = from;
+          if (unscrubbed !== undefined) deps.onUnscrubbedSnapshot(unscrubbed);
         },
         beforeInstall: (slot) => this.pauseIfInstallable(slot),
         onInstalled: (slot, configurations) => this.onSnapshotInstalled(slot, configurations),

@@ -396,6 +396,8 @@ const REPLICA_MESSAGES = {
    * receiving, if any. Once it has caught up, it sends a last report without `isBehind`. Requires cluster version 8.
    */
   'catch-up-progress': [34, { slot, snapshotBytes: uint('snapshot bytes'), isBehind: bool('behind') }],
+  /** The sender is a voter that could not serve as the leader now (leader-eligibility.ts). Requires cluster version 8. */
+  'cannot-lead': [35, {}],
 } as const;
 
 export type PeerMessage = Message | OneOf<typeof REPLICA_MESSAGES>;

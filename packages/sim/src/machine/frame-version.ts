@@ -22,6 +22,7 @@ const VERSION_OF_MESSAGE: Partial<Record<PeerMessage['type'], number>> = {
   'manual-transfer': versionOf('sites'),
   'freshness-request': versionOf('bounded-reads'),
   'freshness-proof': versionOf('bounded-reads'),
+  'cannot-lead': versionOf('follower-status'),
   'catch-up-progress': versionOf('follower-status'),
 };
 

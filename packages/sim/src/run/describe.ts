@@ -28,6 +28,7 @@ function describeMessage(message: PeerMessage): string {
     case 'catch-up-progress':
       return `${message.isBehind ? 'catching up' : 'caught up'} at slot ${message.slot}`;
     case 'pong':
+    case 'cannot-lead':
     case 'manual-transfer':
     case 'freshness-request':
       return message.type;
