@@ -1,6 +1,8 @@
 /** A replica without I/O: drives the Paxos core, applies the log, and serves requests and watches (replica.ts). */
 export type * from './api.js';
 export type * from './leadership/retention.js';
+export { journalTrimCommand } from './leadership/journal-trimmer.js';
+export { LeaderQueueTimers } from './leadership/queue-timers.js';
 export type { LogEvent } from './log-events.js';
 export * from './ports.js';
 export * from './live-trace/step.js';

@@ -47,7 +47,7 @@ export function skippedText(skipped: readonly SkippedCommand[]): string[] {
   // The leader itself proposes these two commands, to run queue timers and to expire leases.
   if (skipped.some(({ command }) => command?.type === 'tend-queues' || command?.type === 'expire-leases'))
     lines.push(
-      'The leader proposed such a command by itself, and the next leader will do so again unless --delete-key removes the key that causes it.',
+      'The leader proposed such a command by itself, and the next leader will do so again unless --delete-key removes the key that causes it. kvctl recover apply checks that before it creates the cluster.',
     );
   return lines;
 }

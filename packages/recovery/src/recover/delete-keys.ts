@@ -3,9 +3,10 @@
  * starts from it. This is for keys that trigger a bug in the state machine, and so would make the new cluster fail
  * again (APPLY-FAILURES, "Skipping a command").
  */
-import { encodeCommand, NO_ORIGIN, INTERNAL_TOKEN } from '@kvd/protocol';
-import { ApplyError, encodeBatch, NO_LEADER } from '@kvd/replica';
-import { applyOffline, type KvState } from '@kvd/state';
+import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
+import { ApplyError } from '@kvd/replica';
+import type { KvState } from '@kvd/state';
+import { applyInternal } from './apply-internal.js';
 import { RecoverError } from './recover-error.js';
 
 /**
@@ -17,15 +18,8 @@ export async function deleteKeys(state: KvState, keys: readonly Uint8Array[]): P
   if (missing !== undefined)
     throw new RecoverError('bad-key', `the recovered state has no key ${quoted(missing)}`);
   for (const key of keys) {
-    const plain = encodeCommand({ type: 'delete', origin: NO_ORIGIN, key });
-    // `asked` is the envelope that attaches an auth token to a command. INTERNAL_TOKEN is kvd's own.
-    const command = state.authState.enabled
-      ? encodeCommand({ type: 'asked', token: INTERNAL_TOKEN, command: plain })
-      : plain;
-    // No leader proposes this batch. Cluster time never goes back, so 0 leaves it unchanged.
-    const bytes = encodeBatch({ ballot: NO_LEADER, clusterMs: 0, wallMs: Date.now(), commands: [command] });
     try {
-      await applyOffline(state, { slot: state.appliedThrough + 1, value: { type: 'batch', bytes } });
+      await applyInternal(state, encodeCommand({ type: 'delete', origin: NO_ORIGIN, key }));
     } catch (error) {
       if (!(error instanceof ApplyError)) throw error;
       throw new RecoverError('apply-failed', `the key ${quoted(key)} cannot be deleted: ${error.message}`);

@@ -28,6 +28,7 @@ import { deleteKeys } from './delete-keys.js';
 import { evidenceOf, inspect, type Survivor, withSalvage } from './inspect.js';
 import type { DiskWaitOptions } from '@kvd/data-directory';
 import { copyInChild } from './inspect-child.js';
+import { dryRunLeaderCommands } from './leader-dry-run.js';
 import { type LogAnalysis, analyzeLogs } from './log-analysis.js';
 import { describePlan, type RecoveryPlan } from './plan.js';
 import { RecoverError } from './recover-error.js';
@@ -231,6 +232,7 @@ async function bootstrap(
   );
   await deleteKeys(state, keys);
   const reapplied = erasures && (await reapplyErasures(state, point, erasures));
+  if (plan.skipped.length > 0) await dryRunLeaderCommands(state);
   // 'present': only the current records, without the history.
   const snapshot = await asPromise<Parameters<typeof bootstrapCluster>[1]['snapshot']>((done) =>
     state.openFlushed('present', done),

@@ -241,9 +241,38 @@ test('a failing queue timer command reports its schedule key, and deleting that 
   const recovery = await recover(t, directory, 'failing');
   t.match(recovery.plan.skipped, [{ command: { type: 'tend-queues', keys: [{ key: schedule }] } }]);
   await t.rejects(newState(t, recovery, 'a', 'missing'), { kind: 'bad-key', message: /no key "missing"/ });
+  await t.rejects(newState(t, recovery), {
+    kind: 'apply-failed',
+    message: /would stop again.*schedule\/nightly/,
+  });
   const state = await newState(t, recovery, schedule);
   t.same(await keysOf(state), ['a']);
   t.same(await run(state, [tend]), [{ type: 'done' }]);
+});
+
+test('a lease whose expiry would stop the new cluster is reported with its key, and the dry run leaves no trace', async (t) => {
+  const hasPoison = new WeakSet<StateModel>();
+  plant(t, SlotApplier, 'advanceClock', (model) => {
+    if (model.keySpace.lookup('poison') === null) hasPoison.delete(model);
+    else hasPoison.add(model);
+  });
+  plant(t, CommandDispatcher, 'runPlain', (model, command) => {
+    if ((command as Command).type === 'expire-leases' && hasPoison.has(model))
+      throw new RangeError('planted');
+  });
+  const lease = 2 * 65_536;
+  const leased = (key: string) =>
+    ({ type: 'put', key: Buffer.from(key), value: Buffer.from('1'), lease }) as const;
+  const directory = await directoryWith(t, [
+    batch([{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 5_000 }]),
+    batch([
+      { type: 'txn', origin: NO_ORIGIN, compares: [], success: [leased('poison'), leased('a')], failure: [] },
+    ]),
+    batch([{ type: 'expire-leases', leases: [lease] }], 60_000),
+  ]);
+  const recovery = await recover(t, directory, 'failing');
+  await t.rejects(newState(t, recovery), { kind: 'apply-failed', message: /would stop again.*"poison"/ });
+  t.same(await keysOf(await newState(t, recovery, 'poison')), ['a']);
 });
 
 test('a skip that matches no command is rejected, and a state that has already applied the command keeps it', async (t) => {

@@ -66,7 +66,7 @@ export class JournalTrimmer {
     this.isBusy = entries !== null;
     if (entries === null) return;
     const { prefix, first, to } = entries;
-    this.propose(deletionOf(entries), (response) => {
+    this.propose(journalTrimCommand(entries), (response) => {
       const error = errorIn(response);
       const count = to - first;
       if (error === null) {
@@ -102,7 +102,7 @@ export class JournalTrimmer {
   }
 }
 
-function deletionOf({ prefix, first, to }: EntryRange): Uint8Array {
+export function journalTrimCommand({ prefix, first, to }: EntryRange): Uint8Array {
   const keyOf = (index: number): Buffer => Buffer.from(prefix + sortableDigits(index));
   const range = { from: keyOf(first), to: keyOf(to) };
   const command = encodeCommand({ type: 'delete-range', origin: NO_ORIGIN, ...range });
