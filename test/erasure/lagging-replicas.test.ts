@@ -3,8 +3,8 @@ import { type Command, NO_ORIGIN } from '@kvd/protocol';
 import { test } from 'tap';
 import { type ClusterRoles, commit, startWithRoles } from '../replication/support/cluster-roles.js';
 
-/** Few no-ops per purge and few ticks per second keep the tests quick. */
-const OPTIONS = { alpha: 16, tickMs: 100, heartbeatMs: 200, electionTimeoutMs: 1_000 };
+/** Few no-ops per purge keep the tests quick. */
+const OPTIONS = { alpha: 16 };
 const VALUE_BYTES = 200_000;
 const LINK_BYTES_PER_S = 100_000;
 
@@ -132,4 +132,16 @@ test('a replica that recorded a wrong revision for its purge repairs itself from
   erase(roles);
   cluster.until(() => state.erasures.completedThrough === 2);
   t.equal(state.stateHash, cluster.at(leader).state.stateHash);
+});
+
+test('a purge waits for a replica that does not know of its lag, because the news is queued on its link', async (t) => {
+  const roles = await startWithRoles(OPTIONS);
+  const { cluster, leader, third } = roles;
+  cluster.slowDown(leader, third, LINK_BYTES_PER_S);
+  write(roles, 10);
+  erase(roles);
+  cluster.advance(15_000);
+  t.equal(purgedThrough(roles), 0);
+  cluster.until(() => cluster.at(leader).state.erasures.completedThrough === 1);
+  t.notOk(cluster.at(third).events.includes('snapshot-wanted'));
 });

@@ -440,6 +440,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       freshness,
       purger,
       purgeCoordinator,
+      catchUpReporter: this.catchUpReporter,
     });
     this.statusSources = {
       identity,

@@ -19,14 +19,22 @@ export class CatchUpReporter {
   /** What the peers knew to be chosen one interval ago. Messages in flight do not explain a lag behind this slot. */
   private expectedThrough: Slot = 0;
   private wasBehind = false;
+  private isLinkBacklogged = false;
 
   constructor(private readonly deps: CatchUpReporterDependencies) {}
+
+  /** The news of chosen slots is queued on the link from the leader, so this replica lags by more than it knows. */
+  onLinkBacklogged(): void {
+    this.isLinkBacklogged = true;
+  }
 
   tick(): void {
     const { node, neighbors, toTicks } = this.deps;
     this.ticks += 1;
     if (this.ticks % toTicks(REPORT_INTERVAL_MS) !== 0) return;
-    const isBehind = node.chosenThrough < this.expectedThrough || this.isInLongTransfer;
+    const isBehind =
+      node.chosenThrough < this.expectedThrough || this.isInLongTransfer || this.isLinkBacklogged;
+    this.isLinkBacklogged = false;
     if (isBehind || this.wasBehind) this.report(isBehind);
     this.wasBehind = isBehind;
     this.expectedThrough = Math.max(0, ...neighbors.ids.map((id) => node.peerChosenThrough(id)));

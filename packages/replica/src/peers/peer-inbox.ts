@@ -5,6 +5,8 @@ import type { ReplicaComponents } from '../components.js';
 import type { MessageOf, PeerMessage } from '../wire/peer-codec.js';
 import type { ChangeNotifier } from '../change-notifier.js';
 import { ForwardDeduplicator } from '../requests/forward-deduplicator.js';
+import type { CatchUpReporter } from '../log/catch-up-reporter.js';
+import { NO_MARKER } from './peer-traffic.js';
 
 export interface PeerInboxDependencies
   extends Pick<
@@ -22,6 +24,7 @@ export interface PeerInboxDependencies
     | 'purgeCoordinator'
   > {
   readonly notifier: Pick<ChangeNotifier, 'updatePeers'>;
+  readonly catchUpReporter: Pick<CatchUpReporter, 'onLinkBacklogged'>;
 }
 
 export class PeerInbox {
@@ -108,6 +111,8 @@ export class PeerInbox {
     if (message.type === 'heartbeat') {
       membership.onHeartbeat();
       freshness.onHeartbeat(from.replicaId);
+      // Only a heartbeat that has overtaken a backlog has no marker (peer-traffic.ts).
+      if (marker === NO_MARKER) this.deps.catchUpReporter.onLinkBacklogged();
     }
     if (message.type === 'heartbeat-answer' || message.type === 'eager-answer')
       freshness.prover.onHeartbeatResponse();

@@ -14,7 +14,7 @@ import type { LogDriver } from '../log/log-driver.js';
 import type { Transport } from '../ports.js';
 
 /** A marker that asserts nothing about the sender's disk. */
-const NO_MARKER = 0;
+export const NO_MARKER = 0;
 
 export class PeerTraffic {
   private readonly forwardSinks = new Map<ReplicaId, ReplySink>();
