@@ -23,6 +23,7 @@ import {
   toErasureTarget,
   waitForPurge,
 } from './erasures.js';
+import { ErasureRecords } from './erasure-records.js';
 import { eraseJob } from './jobs/erase-job.js';
 import { ClusterVersionCache } from './jobs/cluster-version.js';
 import { countJobs, listQueues, type QueueSummary } from './jobs/list-queues.js';
@@ -118,6 +119,8 @@ export class KvdClient {
   readonly lease: Leases;
   /** Locks with fencing tokens. */
   readonly lock: Locks;
+  /** @internal */
+  readonly erasureRecords: ErasureRecords;
   private readonly caller: Caller;
   private readonly reads: Reads;
   private readonly writes: Writes;
@@ -129,6 +132,7 @@ export class KvdClient {
   private constructor(caller: Caller) {
     this.caller = caller;
     this.clusterVersion = new ClusterVersionCache(caller);
+    this.erasureRecords = new ErasureRecords(caller, this.clusterVersion);
     this.reads = new Reads(caller);
     this.writes = new Writes(caller, this.reads);
     this.lease = new Leases(caller);
@@ -296,7 +300,7 @@ export class KvdClient {
    * changed or deleted since then are restored, and keys that were created since then are deleted.
    *
    * @throws KvdError KVD_COMPACTED: the history does not go back that far. KVD_CONDITION_FALSE: one of the keys was
-   *   changed concurrently. KVD_TOO_LARGE: the changes do not fit in one transaction; see `inParts`
+   *   changed or erased concurrently. KVD_TOO_LARGE: the changes do not fit in one transaction; see `inParts`
    */
   async restore(options: RestoreOptions): Promise<RestoreResult> {
     return restoreWith(this, checkObject('restore', options));

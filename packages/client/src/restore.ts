@@ -15,10 +15,12 @@ import {
   type RestoreCounts,
   restoreParts,
   restoreReason,
+  supports,
 } from '@kvd/protocol';
 import { type Bytes, toKeys, utf8 } from './bytes.js';
 import { badRequest, checkFlag, checkRevision, commonOptionsOf } from './checks.js';
 import { Entry } from './entry.js';
+import type { ErasureRecords } from './erasure-records.js';
 import type { Leases } from './lease.js';
 import type { MutationOptions } from './options.js';
 import type { Reads } from './reads.js';
@@ -68,6 +70,8 @@ export interface RestoreOverrides {
   readonly past?: AsyncIterable<WireEntry> | undefined;
   /** True if the entries come from another cluster, whose lease ids refer to different leases. */
   readonly isForeign?: boolean;
+  /** When the entries were copied from another cluster, in ms since 1970. Erasures after this time apply to them. */
+  readonly copiedMs?: number | null;
   /** Whether to leave a key as it is now, given its past entry. */
   readonly isSkipped?: (key: Uint8Array, past: WireEntry | null) => boolean;
   /** Called after each transaction with its keys. If this is set, a dry run does not list the changes. */
@@ -78,10 +82,17 @@ export interface RestoreOverrides {
 export async function restoreWith(
   kv: Pick<Reads, 'scan' | 'history' | 'revision' | 'revisionAt' | 'now'> & {
     readonly lease: Leases;
+    readonly erasureRecords: ErasureRecords;
     readonly transact: Transact;
   },
   options: RestoreOptions,
-  { past: suppliedEntries, isForeign: isFromOtherCluster = false, isSkipped, onPart }: RestoreOverrides = {},
+  {
+    past: suppliedEntries,
+    isForeign: isFromOtherCluster = false,
+    copiedMs = null,
+    isSkipped,
+    onPart,
+  }: RestoreOverrides = {},
 ): Promise<RestoreResult> {
   checkOptions(options, ['key', 'prefix', 'revision', 'at', 'dryRun', 'ifUnchangedSince']);
   const dryRun = checkFlag('dryRun', options.dryRun);
@@ -128,6 +139,14 @@ export async function restoreWith(
   const hasLease = async (lease: number): Promise<boolean> =>
     !isFromOtherCluster &&
     (await kv.lease.show(lease, requestOptions).catch(ignoreForbiddenError)) !== undefined;
+  const isGuarded = supports(
+    await kv.erasureRecords.clusterVersion(commonOptionsOf(options)),
+    'erasure-guards',
+  );
+  const findErased = async (keys: readonly KeyToRestore[]): Promise<readonly boolean[]> => {
+    const versions = keys.map(({ key, past }) => ({ key, revision: past?.modRevision ?? pastRevision }));
+    return (await kv.erasureRecords.check({ versions, copiedMs }, commonOptionsOf(options))).erased;
+  };
 
   if (ifUnchangedSince !== undefined && !dryRun) await rejectIfChanged();
   const counts = emptyRestoreCounts();
@@ -139,6 +158,9 @@ export async function restoreWith(
     hasLease,
     readTimeMs: () => kv.now(commonOptionsOf(options)),
     isPastErased: suppliedEntries === undefined ? erasedPastFinder(changesAfterPast()) : undefined,
+    guard: isGuarded ? { copiedMs } : undefined,
+    // A scan of the history omits erased values by itself.
+    findErased: isGuarded && suppliedEntries !== undefined ? findErased : undefined,
     isSkipped,
   };
   const reason = options.reason ?? restoreReason(pastRevision);

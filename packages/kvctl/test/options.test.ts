@@ -59,6 +59,7 @@ const ROLLBACK = 'test/upgrade/rollback.test.ts';
 const SEED = 'packages/recovery/test/recover/recovery.test.ts';
 const ERASURE = 'test/erasure/erasure-api.test.ts';
 const ERASED_VALUES = 'test/erasure/erased-values.test.ts';
+const RESTORE_GUARDS = 'test/erasure/restore-guards.test.ts';
 const RESTORE_ERASURES = 'packages/kvctl/test/restore-erasures.test.ts';
 const CLUSTER_SITES = 'test/sites/kvctl-cluster-sites.test.ts';
 const KVCTL = 'test/kvctl/kvctl.test.ts';
@@ -89,6 +90,9 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'del --prefix': { words: ['del'], option: ['--prefix', 'none/'] },
   'del --if-revision': { words: ['del', 'x'], option: ['--if-revision', '1'] },
   'erase --prefix': ERASURE,
+  'erasures --save': RESTORE_GUARDS,
+  'erasures --forget-before': RESTORE_GUARDS,
+  'load --skip-erased': RESTORE_GUARDS,
   ...Object.fromEntries(
     ['erase', 'queue erase', 'journal erase'].flatMap((name) => [
       [`${name} --dry-run`, ERASURE],

@@ -192,3 +192,9 @@ export const MEMORY_SETTINGS = { MALLOC_ARENA_MAX: '2', MALLOC_MMAP_THRESHOLD_: 
 
 /** The maximum number of erasures in one page of the list. */
 export const ERASURES_PAGE_MAX = 256;
+/** The maximum number of keys in one request `erased-keys`. */
+export const ERASED_KEYS_MAX = 256;
+/** The maximum size of all erasure records together, as erasureRecordBytes() counts it. */
+export const ERASURE_RECORDS_BYTES_MAX = 64 * 1024 * 1024;
+/** The maximum number of records that one command `forget-erasures` removes. */
+export const FORGET_ERASURES_MAX = 10_000;

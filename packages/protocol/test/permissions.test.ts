@@ -101,6 +101,7 @@ const COMMANDS = {
   'compact-programs': [{ type: 'compact-programs', revision: 1 }, 'admin'],
   'set-retention': [{ type: 'set-retention', origin: NO_ORIGIN, keepRevisions: 1, keepMs: 1 }, 'admin'],
   erase: [{ type: 'erase', origin: NO_ORIGIN, target: { type: 'key', key: utf8('a/1') } }, 'admin'],
+  'forget-erasures': [{ type: 'forget-erasures', origin: NO_ORIGIN, through: 1 }, 'admin'],
   'complete-erasures': [{ type: 'complete-erasures', through: 1 }, 'admin'],
   'tend-queues': [{ type: 'tend-queues', queues: ['a'], times: [] }, 'admin'],
   'keep-journal': [
@@ -202,6 +203,16 @@ const REQUESTS = {
   auth: [{ ...how, type: 'auth', list: true }, 'admin'],
   now: [{ type: 'now', timeoutMs: 1_000 }, ANY_TOKEN],
   erasures: [{ type: 'erasures', timeoutMs: 1_000, after: 0, limit: 0 }, 'admin'],
+  'erased-keys': [
+    {
+      type: 'erased-keys',
+      timeoutMs: 1_000,
+      access: 'write',
+      versions: [{ key: utf8('a/1'), revision: 1 }],
+      copiedMs: null,
+    },
+    'writer admin',
+  ],
   'cluster-version': [{ type: 'cluster-version', timeoutMs: 1_000 }, ANY_TOKEN],
   'revision-at': [
     { type: 'revision-at', timeoutMs: 1_000, consistency: 'stale', atMs: 1, nowMs: 2 },

@@ -23,7 +23,9 @@ import type {
   ClusterMs,
   CommandResult,
   Entry,
+  ErasedKeysRequest,
   Erasure,
+  ResponseOf,
   ErasureId,
   GetRequest,
   HistoryBackRequest,
@@ -116,6 +118,8 @@ export interface ErasureState {
   readonly scrubbedThrough: ErasureId;
   /** At most `limit` erasures with ids above `after`, in ascending order. */
   list(after: ErasureId, limit: number): readonly Erasure[];
+  /** Tells which versions may not be restored (E5). */
+  check(request: ErasedKeysRequest): ResponseOf<'erased-keys'>;
 }
 
 /** What a purge removes: the values that the erasures through `erasureId` have erased, and the log through `slot`. */

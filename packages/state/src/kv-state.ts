@@ -36,6 +36,7 @@ import {
   StoreError,
   type StoreOp,
   wait,
+  keyText,
 } from '@kvd/storage';
 import { asApplyError } from './apply/apply-errors.js';
 import { readsRanges } from './apply/batches.js';
@@ -113,6 +114,12 @@ export class KvState extends StateQueries implements StateMachine {
       completedThrough: erasures.completedThrough,
       scrubbedThrough: this.discardsPending > 0 ? 0 : erasures.lastIdAt(this.diskHead.scrubbedRevision),
       list: (after, limit) => erasures.list(after, limit),
+      check: ({ versions, copiedMs }) => ({
+        type: 'erased-keys',
+        erased: versions.map(({ key, revision }) => erasures.isCopyErased(keyText(key), revision, copiedMs)),
+        records: erasures.size,
+        forgottenMs: erasures.forgotten?.wallMs ?? null,
+      }),
     };
   }
 

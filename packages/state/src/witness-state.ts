@@ -59,8 +59,16 @@ export class WitnessState implements StateMachine {
     nextExpiryMs: null,
     takeAuditEvents: () => [],
   };
-  readonly erasures: ErasureState = { lastId: 0, completedThrough: 0, scrubbedThrough: 0, list: () => [] };
   readonly hasExpiredResults = false;
+  readonly erasures: ErasureState = {
+    lastId: 0,
+    completedThrough: 0,
+    scrubbedThrough: 0,
+    list: () => [],
+    check: () => {
+      throw new Error('a witness has no erasure table');
+    },
+  };
   readonly hasLeases = false;
   readonly hasExpiringKeys = false;
   readonly dirtyBytes = 0;

@@ -40,7 +40,16 @@ type WithoutOrigin<C> = C extends { readonly origin: Origin } ? Omit<C, 'origin'
 export type SequencedCommand = WithoutOrigin<
   Extract<
     Command,
-    { type: 'txn' | 'lease-grant' | 'lease-revoke' | 'set-retention' | 'keep-journal' | 'erase' }
+    {
+      type:
+        | 'txn'
+        | 'lease-grant'
+        | 'lease-revoke'
+        | 'set-retention'
+        | 'keep-journal'
+        | 'erase'
+        | 'forget-erasures';
+    }
   >
 >;
 

@@ -1,14 +1,28 @@
-/** The option --erasures of the commands that restore old data: reads its file, and reports what was erased again. */
-import { type Erasure, type JsonFields, KvdError, readErasure } from '@kvd/protocol';
+/**
+ * The saved list of erasures. `kvctl erasures --save` writes it. The commands that restore old data read it with
+ * --erasures, say why it may be incomplete, and report what was erased again.
+ */
+import {
+  type Erasure,
+  erasureJson,
+  type ExportedErasure,
+  type JsonFields,
+  KvdError,
+  readErasure,
+  timeJson,
+} from '@kvd/protocol';
+import { existsSync, realpathSync, statSync } from 'node:fs';
 import type { ReappliedErasures } from '@kvd/recovery';
 import { optionalText, single } from '../cli/option-kinds.js';
+import type { Context } from '../context.js';
 import { refused, usage } from '../errors.js';
+import { AtomicFileWriter } from '../io/files.js';
 import { nameOf, openText, readLines } from '../io/input.js';
 
 const LINE_BYTES_MAX = 1024 * 1024;
 
 export const erasuresOption = single(
-  optionalText('apply these erasures again; the file is the output of kvctl erasures -o json'),
+  optionalText('apply these erasures again; kvctl erasures --save writes the file'),
 );
 
 /**
@@ -19,11 +33,11 @@ export const erasuresOption = single(
 export async function readErasuresFile(
   file: string | undefined,
   otherInput?: string,
-): Promise<readonly Erasure[] | undefined> {
+): Promise<readonly ExportedErasure[] | undefined> {
   if (file === undefined) return undefined;
   if (file === '-' && otherInput === '-')
     throw usage('the backup and --erasures cannot both be read from stdin');
-  const erasures: Erasure[] = [];
+  const erasures: ExportedErasure[] = [];
   for await (const { line, bytes } of readLines(openText(file), LINE_BYTES_MAX)) {
     try {
       // Invalid bytes must not be replaced: the erasure would then name another key.
@@ -37,6 +51,60 @@ export async function readErasuresFile(
     }
   }
   return erasures;
+}
+
+/**
+ * Adds the erasures to the file, which keeps all that it has, and is replaced atomically.
+ * @throws CliError usage, refused: the file is unchanged
+ */
+export async function saveErasures(
+  file: string,
+  cluster: string,
+  erasures: readonly Erasure[],
+): Promise<{ readonly erasures: number; readonly added: number }> {
+  const existing = existsSync(file) ? statSync(file) : undefined;
+  if (existing?.isFile() === false) throw usage(`${file} is not a regular file`);
+  const lines = new Map<string, string>();
+  const add = (erasure: Erasure, clusterId: string | null): void => {
+    const identity = JSON.stringify(erasureJson({ ...erasure, completedMs: null }, clusterId));
+    lines.set(identity, `${JSON.stringify(erasureJson(erasure, clusterId))}\n`);
+  };
+  for (const saved of (existing && (await readErasuresFile(file))) ?? []) add(saved, saved.cluster);
+  const savedCount = lines.size;
+  for (const erasure of erasures) add(erasure, cluster);
+  const writer = await AtomicFileWriter.open(existing ? realpathSync(file) : file, true, existing?.mode);
+  try {
+    await writer.write(Buffer.concat([...lines.values()].map((line) => Buffer.from(line))));
+    await writer.commit();
+  } finally {
+    await writer.close();
+  }
+  return { erasures: lines.size, added: lines.size - savedCount };
+}
+
+/**
+ * Says which erased values a restore may bring back, if `listed` is all that it knows of the erasures after its source.
+ * No list can prove that it is complete, so there is always something to say.
+ */
+export function reportUnknownErasures(
+  { out }: Pick<Context, 'out'>,
+  listed: readonly Erasure[] | undefined,
+): void {
+  const defect = defectOf(listed);
+  const latestMs = listed?.reduce((latest, { wallMs }) => Math.max(latest, wallMs), 0) ?? 0;
+  out.log(
+    defect === null
+      ? `kvctl: the list of erasures ends at ${timeJson(latestMs)}; repeat any later erasure`
+      : `kvctl: warning: ${defect}, so values that were erased after this copy was made may come back`,
+  );
+}
+
+function defectOf(listed: readonly Erasure[] | undefined): string | null {
+  if (listed === undefined) return 'no list of erasures was given with --erasures';
+  if (listed.length === 0) return 'the list of erasures is empty, as a failed export would leave it';
+  const ids = new Set(listed.map(({ id }) => id));
+  for (let id = 1; id <= ids.size; id += 1) if (!ids.has(id)) return `the list lacks erasure ${id}`;
+  return null;
 }
 
 /** The JSON fields and the lines of text that a restore adds to its output. Both are empty for undefined. */

@@ -9,7 +9,12 @@
  */
 import type { ArchiveDirectory, ArchiveReport } from '@kvd/recovery';
 import { parseMetricsAddress, serveMetrics } from '../archive/metrics-port.js';
-import { erasuresOption, readErasuresFile, reappliedOutput } from '../backup/erasures-file.js';
+import {
+  erasuresOption,
+  readErasuresFile,
+  reappliedOutput,
+  reportUnknownErasures,
+} from '../backup/erasures-file.js';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
 import { printRestored } from '../backup/print-restored.js';
@@ -184,6 +189,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
               comparedThrough >= slot
                 ? "verified against the replicas' state"
                 : `verified against the replicas' state up to slot ${comparedThrough} of ${slot}`;
+            reportUnknownErasures(context, listed);
             await printRestored(context, cluster, { archive, ...erased.fields, ms }, [
               `restored ${cluster.keys} keys as of ${pointInTimeText(oldRevision, changedMs, atMs)}`,
               `${verificationText}, in ${elapsedText}`,

@@ -8,12 +8,15 @@ import {
   erasureStatusJson,
   type ErasureTarget,
   erasureTargetJson,
+  FORGET_ERASURES_MAX,
   pendingMembers,
   pendingMembersText,
   type PurgeProgress,
   TIMEOUT_MS_MAX,
   timeJson,
+  supports,
 } from '@kvd/protocol';
+import { saveErasures } from '../backup/erasures-file.js';
 import { type Args, command, type CommandRows } from '../cli/command-table.js';
 import { CONNECTION_OPTIONS, KEY_WRITE_OPTIONS, WRITE_OPTIONS } from '../cli/define/globals.js';
 import {
@@ -26,9 +29,10 @@ import {
   secondsAsMs,
   single,
   text,
+  timeOption,
 } from '../cli/option-kinds.js';
 import { type Context, defined } from '../context.js';
-import { EXIT, type ExitCode, usage } from '../errors.js';
+import { EXIT, type ExitCode, refused, usage } from '../errors.js';
 import { plural, printable } from '../io/bytes.js';
 import { requestCluster } from '../replicas.js';
 
@@ -66,16 +70,22 @@ export const ERASE_COMMANDS: CommandRows = {
   erasures: command({
     summary: 'list erasures, and who has purged them',
     globalOptions: CONNECTION_OPTIONS,
-    epilogue: 'With -o json, the output is the file that --erasures takes in a restore.',
-    run: (context) =>
-      context.withClient(async (client) => {
-        const { out } = context;
-        const { cluster, erasures, members } = await client.erasures(defined({ signal: context.stop }));
-        if (erasures.length === 0) return out.hint('no erasures');
-        for (const erasure of erasures)
-          await out.result(erasureStatusJson(erasure, cluster, members), erasureText(erasure, members));
-        if (out.format === 'text') for (const line of quarantineLines(members)) await out.write(`${line}\n`);
-      }),
+    options: {
+      save: single(optionalText('add the erasures to this file, which --erasures takes in a restore')),
+      'forget-before': timeOption(
+        "with --save: then remove the cluster's records of erasures before this time",
+      ),
+    },
+    epilogue: 'If --save fails, the file is left as it was.',
+    run: (context, { save: file, forgetBefore }) => {
+      if (file === '' || file === '-') throw usage('--save needs the name of a file');
+      if (file === undefined && forgetBefore !== undefined) throw usage('--forget-before needs --save FILE');
+      return context.withClient((client) =>
+        file === undefined
+          ? printErasures(context, client)
+          : saveAndForget(context, client, file, forgetBefore),
+      );
+    },
   }),
 };
 
@@ -105,6 +115,58 @@ export const JOURNAL_ERASE_COMMANDS: CommandRows = {
       runErase(context, { type: 'journal-entry', journal: name, index }, args),
   }),
 };
+
+/** Lists the erasures. `isPartial` is true if the token may not see some of them, and null if the cluster cannot tell. */
+async function readErasures({ stop }: Context, client: KvdClient) {
+  const { erasureRecords } = client;
+  const options = defined({ signal: stop });
+  const hasGuards = supports(await erasureRecords.clusterVersion(options), 'erasure-guards');
+  // The records are counted first, so that a concurrent erasure does not make the list seem partial.
+  const table = hasGuards ? await erasureRecords.check({}, options) : null;
+  const report = await client.erasures(options);
+  return { ...report, isPartial: table && report.erasures.length < table.records };
+}
+
+async function printErasures(context: Context, client: KvdClient): Promise<void> {
+  const { out } = context;
+  const { cluster, erasures, members, isPartial } = await readErasures(context, client);
+  if (isPartial) out.log('kvctl: warning: this token may not see all erasures, so the list is incomplete');
+  if (erasures.length === 0) return out.hint('no erasures');
+  for (const erasure of erasures)
+    await out.result(erasureStatusJson(erasure, cluster, members), erasureText(erasure, members));
+  if (out.format === 'text') for (const line of quarantineLines(members)) await out.write(`${line}\n`);
+}
+
+async function saveAndForget(
+  context: Context,
+  client: KvdClient,
+  file: string,
+  beforeMs: number | undefined,
+): Promise<void> {
+  const { out } = context;
+  const { cluster, erasures, isPartial } = await readErasures(context, client);
+  if (isPartial)
+    throw refused(`this token may not see all erasures; use an admin's token. ${file} was not changed`);
+  if (isPartial === null) out.log('kvctl: the list has only the erasures that this token may see');
+  const counts = await saveErasures(file, cluster, erasures);
+  const savedText = `${file} has ${plural(counts.erasures, 'erasure')}, ${counts.added} of them new`;
+  if (beforeMs === undefined) return out.result({ file, ...counts }, savedText);
+
+  const firstKept = erasures.findIndex(({ wallMs }) => wallMs >= beforeMs);
+  const old = firstKept < 0 ? erasures : erasures.slice(0, firstKept);
+  const through = old.at(-1)?.id ?? 0;
+  for (let i = 0; i < old.length; i += FORGET_ERASURES_MAX) await client.erasureRecords.forget(through);
+  const kept = (await client.erasures()).erasures.filter(({ id }) => id <= through).length;
+  if (kept > 0)
+    out.log(
+      `kvctl: kept ${plural(kept, 'record')}: each stays until the history is compacted beyond it and a later erasure is purged`,
+    );
+  const forgotten = old.length - kept;
+  await out.result(
+    { file, ...counts, forgotten },
+    `${savedText}; removed ${plural(forgotten, 'record')} from the cluster`,
+  );
+}
 
 async function runErase(
   context: Context,

@@ -16,7 +16,7 @@ import { FORMATS } from '../load/formats.js';
 import { anyStatus } from '../replicas.js';
 
 /** Options that apply only to loading a file. ETCD_OPTIONS apply only to migrating from etcd with --from. */
-const FILE_OPTIONS = ['format', 'under', 'lease', 'fromLine'] as const;
+const FILE_OPTIONS = ['format', 'under', 'lease', 'fromLine', 'skipErased'] as const;
 const ETCD_OPTIONS = ['fromUser', 'fromCa', 'fromCert', 'fromKey', 'prefix', 'delete'] as const;
 const LINES_MAX = 2 ** 31 - 1;
 
@@ -33,6 +33,7 @@ const loadOptions = {
   under: optionalText('store all keys under this prefix, followed by a slash'),
   lease: lease('attach this lease to keys that had a lease [such keys are skipped]'),
   'from-line': number('skip entries that begin before this line [1]', 1, LINES_MAX),
+  'skip-erased': flag('skip keys that have ever been erased, instead of warning about them'),
   from: optionalText('migrate keys and leases from the etcd at this address, http://HOST:2379'),
   prefix: optionalText('with --from: only keys with this prefix [all]'),
   delete: flag('with --from: delete keys that etcd does not have'),
@@ -128,7 +129,7 @@ async function warnIfHistoryEvicted(context: Context, fileBytes: number): Promis
 async function loadFile(
   context: Context,
   file: string,
-  { format, under, lease, fromLine }: Args<typeof loadOptions>,
+  { format, under, lease, fromLine, skipErased }: Args<typeof loadOptions>,
 ): Promise<void> {
   const { encoding, changeOptions, stop, out } = context;
   // In a script, an empty prefix usually comes from an unset variable.
@@ -141,7 +142,7 @@ async function loadFile(
   const { FileLoad } = await import('../load/file-load.js');
   const fileLoad = new FileLoad(
     file,
-    defined({ format, under, lease, fromLine, encoding, note: changeOptions, stop }),
+    defined({ format, under, lease, fromLine, skipErased, encoding, note: changeOptions, stop }),
   );
   let bytesRead = 0;
   try {
@@ -151,10 +152,15 @@ async function loadFile(
   } finally {
     for (const notice of fileLoad.notices()) out.log(`kvctl: ${notice}`);
   }
-  const { loaded, skippedCount } = fileLoad;
+  const { loaded, skippedCount, erasedCount } = fileLoad;
   const [ms, elapsedText] = elapsed();
   await out.result(
-    { loaded, ...(skippedCount > 0 && { leftOut: skippedCount }), ms },
+    {
+      loaded,
+      ...(skippedCount > 0 && { leftOut: skippedCount }),
+      ...(erasedCount > 0 && { erased: erasedCount }),
+      ms,
+    },
     `loaded ${loaded} entries in ${elapsedText}`,
   );
 }
@@ -167,6 +173,7 @@ async function migrateFromEtcd(
   const { out, changeOptions } = context;
   const { EtcdGateway } = await import('../load/etcd-gateway.js');
   const { EtcdMigration } = await import('../load/etcd-migration.js');
+  const { ErasedKeys } = await import('../load/erased-keys.js');
   const tls = {
     ca: readPem('ca', args.fromCa),
     cert: readPem('cert', args.fromCert),
@@ -184,7 +191,19 @@ async function migrateFromEtcd(
   const { revision, keys, moved, leases, deleted, tooLarge, different, extra } = await withProgress(
     'migrating',
     'keys',
-    (onPage) => context.withClient((client) => new EtcdMigration(etcd, client, { ...options, onPage }).run()),
+    (onPage) =>
+      context.withClient(async (client) => {
+        const erasedKeys = new ErasedKeys(client);
+        try {
+          return await new EtcdMigration(etcd, client, {
+            ...options,
+            onPage,
+            erasedKeys,
+          }).run();
+        } finally {
+          for (const notice of await erasedKeys.finish()) out.log(`kvctl: ${notice}`);
+        }
+      }),
   ).finally(() => etcd.close());
   if (tooLarge.count > 0)
     out.log(`kvctl: skipped, because kvd accepts keys up to 4 KiB and values up to 1 MiB: ${tooLarge.text}`);

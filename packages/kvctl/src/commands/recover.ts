@@ -6,7 +6,12 @@
  * Recovery also helps when a command in the log fails to apply and so stops the replicas: --skip leaves it out.
  */
 import type { Recovery } from '@kvd/recovery';
-import { erasuresOption, readErasuresFile, reappliedOutput } from '../backup/erasures-file.js';
+import {
+  erasuresOption,
+  readErasuresFile,
+  reappliedOutput,
+  reportUnknownErasures,
+} from '../backup/erasures-file.js';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { parseSkip, skippedJson } from '../backup/skipped-commands.js';
 import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
@@ -80,6 +85,8 @@ export const RECOVER_COMMANDS: CommandRows = {
           reapplied,
           ...newState
         } = await recovery.bootstrap({ directory, members, revisionStep, deleteKeys, erasures });
+        if (!nothingLost || skipped.length > 0 || erasures !== undefined)
+          reportUnknownErasures(context, erasures);
         const erased = reappliedOutput(reapplied);
         // An incarnation is the identity of a data directory, like a member ID in etcd.
         const directories = createdDirectories.map(({ replicaId, incarnation, path }) => ({

@@ -4,7 +4,7 @@
  * own history of revisions, from a backup file, or from an archive (a continuous backup, which can be read as of any
  * time).
  */
-import { type KvdClient, KvdError, restoreWith } from '@kvd/client';
+import { type KvdClient, restoreWith } from '@kvd/client';
 import {
   type Entry,
   type Erasure,
@@ -13,9 +13,11 @@ import {
   rangeOfKey,
   restoreChangeJson,
   restoreCountsJson,
+  supports,
 } from '@kvd/protocol';
 import type { RestorePoint } from '@kvd/recovery';
-import { erasuresOption, readErasuresFile } from '../backup/erasures-file.js';
+import { erasuresOption, readErasuresFile, reportUnknownErasures } from '../backup/erasures-file.js';
+import { listedErasures } from '../backup/legacy/listed-erasures.js';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { withRecoveryModule } from '../backup/with-recovery.js';
 import { KEY_WRITE_OPTIONS } from '../cli/define/globals.js';
@@ -44,7 +46,7 @@ export const RESTORE_COMMANDS: CommandRows = {
       'if-unchanged-since': number('do nothing if any of the keys changed after this revision [now]'),
       'in-parts': flag('use several transactions if one is not enough'),
     },
-    epilogue: 'Runs as one transaction. Exits with 1 when one of the keys is changed concurrently.',
+    epilogue: 'Runs as one transaction. Exits with 1 when one of the keys is changed or erased concurrently.',
     run: async (context, { prefix, key, inParts, dryRun, ifUnchangedSince, ...args }) => {
       const { out } = context;
       const { selector, bounds } = selectKeys(context, key, prefix);
@@ -58,6 +60,8 @@ export const RESTORE_COMMANDS: CommandRows = {
           // True if the backup or archive comes from another cluster, whose lease ids refer to different leases.
           const isFromOtherCluster = source !== null && source.clusterId !== (await clusterIdOf(context));
           const isErased = await erasedKeyFilterOf(context, client, source, revision, listed);
+          if (listed !== undefined || isFromOtherCluster || (await hasForgottenSince(client, source)))
+            reportUnknownErasures(context, listed);
           let erasedCount = 0;
           const isSkipped = (keyBytes: Uint8Array, past: Entry | null): boolean => {
             if (!isErased(keyBytes, past)) return false;
@@ -85,6 +89,7 @@ export const RESTORE_COMMANDS: CommandRows = {
           const result = await restoreWith(client, options, {
             past: source?.entries,
             isForeign: isFromOtherCluster,
+            copiedMs: isFromOtherCluster ? source.point.wallMs : null,
             isSkipped,
             onPart,
           });
@@ -171,8 +176,8 @@ async function printResult(
 }
 
 /**
- * Returns a predicate for the keys that were erased after the restored point. A backup or an archive is checked against
- * the cluster's own erasures too, so that forgetting --erasures brings back no erased value.
+ * Returns a predicate for the keys that --erasures or the archive show to be erased after the restored point. The
+ * cluster checks its own erasures itself.
  */
 async function erasedKeyFilterOf(
   context: Context,
@@ -182,28 +187,23 @@ async function erasedKeyFilterOf(
   listed: readonly Erasure[] | undefined,
 ): Promise<(key: Uint8Array, past: Entry | null) => boolean> {
   if (source === null && listed === undefined) return () => false;
-  const own = source === null ? [] : await erasuresOfCluster(context, client, listed !== undefined);
+  const version = await client.erasureRecords.clusterVersion();
+  const isLegacy = supports(version, 'erasure') && !supports(version, 'erasure-guards');
+  const own = source !== null && isLegacy ? await listedErasures(context, client) : [];
   const point = source?.point ?? { revision, wallMs: null, erasures: [] };
   return withRecoveryModule(async ({ erasedKeyFilter, missingErasures }) =>
     erasedKeyFilter(missingErasures(point, source?.unpurged ?? [], listed ?? [], own)),
   );
 }
 
-/** The erasures that the token may see. A cluster whose version is too low for erasures has none. */
-async function erasuresOfCluster(
-  { out, stop }: Context,
-  client: KvdClient,
-  hasList: boolean,
-): Promise<readonly Erasure[]> {
-  try {
-    return (await client.erasures(defined({ signal: stop }))).erasures;
-  } catch (error) {
-    if (!(error instanceof KvdError)) throw error;
-    if (error.code !== 'KVD_FORBIDDEN' && error.code !== 'KVD_LEVEL_TOO_LOW') throw error;
-    if (error.code === 'KVD_FORBIDDEN' && !hasList)
-      out.log('kvctl: this token may not list erasures, so erased values may be restored; use --erasures');
-    return [];
-  }
+/** True if the cluster has removed the record of an erasure that may be later than the backup or archive. */
+async function hasForgottenSince(
+  { erasureRecords }: KvdClient,
+  source: KeyRestoreSource | null,
+): Promise<boolean> {
+  if (source === null || !supports(await erasureRecords.clusterVersion(), 'erasure-guards')) return false;
+  const { forgottenMs } = await erasureRecords.check();
+  return forgottenMs !== null && forgottenMs >= (source.point.wallMs ?? 0);
 }
 
 async function clusterIdOf(context: Context): Promise<string | undefined> {

@@ -6,7 +6,12 @@
 import { KvdError } from '@kvd/client';
 import type { CheckedBackup } from '@kvd/recovery';
 import { randomBytes } from 'node:crypto';
-import { erasuresOption, readErasuresFile, reappliedOutput } from '../backup/erasures-file.js';
+import {
+  erasuresOption,
+  readErasuresFile,
+  reappliedOutput,
+  reportUnknownErasures,
+} from '../backup/erasures-file.js';
 import { fetchBytes } from '../backup/fetch-bytes.js';
 import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
 import { printRestored } from '../backup/print-restored.js';
@@ -71,6 +76,7 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
     run: ({ out }, { file, ...args }) =>
       withRecoveryModule(async (recovery) => {
         const listed = await readErasuresFile(args.erasures, file);
+        if (listed !== undefined) reportUnknownErasures({ out }, listed);
         try {
           const checked = await withProgress('checking', 'keys', async (show) =>
             recovery.checkBackup(await openInput(file), show),
@@ -121,6 +127,7 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
         const [ms, time] = elapsed();
         const erased = reappliedOutput(restored.reapplied);
         const isUnchanged = cluster.contentHash === read.header.head.contentHash.toString();
+        reportUnknownErasures(context, erasures);
         await printRestored(context, cluster, { backup: backupJson(read), ...erased.fields, ms }, [
           `restored ${cluster.keys} keys, content hash ${cluster.contentHash}${isUnchanged ? ' as in the backup' : ''}, in ${time}`,
           ...erased.lines,

@@ -8,6 +8,7 @@ import { isOutOfScope, KEY_BYTES_MAX, leaseNumber, prefixEnd, VALUE_BYTES_MAX } 
 import { refused } from '../errors.js';
 import { printable } from '../io/bytes.js';
 import { KeySample } from './entry.js';
+import type { ErasedKeys } from './erased-keys.js';
 import { PutWindow } from './put-window.js';
 import { QueuePuts } from './queue-puts.js';
 import type { EtcdEntry, EtcdGateway } from './etcd-gateway.js';
@@ -24,6 +25,8 @@ export interface EtcdMigrationOptions {
   readonly deletes: boolean;
   /** Options for each kvd operation. `reason` is recorded in the history. */
   readonly requestOptions: { readonly reason?: string; readonly timeoutMs: number };
+  /** Stores the keys, and notes those that have been erased. */
+  readonly erasedKeys: ErasedKeys;
   readonly onPage?: (done: number, total: number) => void;
 }
 
@@ -81,7 +84,7 @@ export class EtcdMigration {
       }
     }
     await queuePuts
-      .store(this.client, this.options.requestOptions)
+      .store(this.options.erasedKeys, this.options.requestOptions)
       .finally(() => (this.moved += queuePuts.stored));
   }
 
@@ -156,7 +159,7 @@ export class EtcdMigration {
   private async store(entries: readonly EtcdEntry[], queuePuts: QueuePuts): Promise<void> {
     // PutWindow runs many puts concurrently and records a failure. It was made for files, so it identifies an entry by
     // `line`, which here is the index in `entries`.
-    const puts = new PutWindow(this.client);
+    const puts = new PutWindow(this.options.erasedKeys.target);
     const { requestOptions } = this.options;
     for (const [line, entry] of entries.entries()) {
       const { key, value, lease } = entry;

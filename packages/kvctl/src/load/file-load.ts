@@ -10,6 +10,7 @@ import { refused } from '../errors.js';
 import { escaped, parseBytes, printable } from '../io/bytes.js';
 import { nameOf, openText } from '../io/input.js';
 import { type BadEntry, isBadEntry, KeySample, type LoadEntry } from './entry.js';
+import { ErasedKeys } from './erased-keys.js';
 import { PutWindow } from './put-window.js';
 import { QueuePuts } from './queue-puts.js';
 import { readEntries, type ReadOptions } from './read.js';
@@ -28,6 +29,8 @@ interface LoadOptions extends ReadOptions {
   readonly lease?: number;
   /** The prefix for all keys, as typed by the user. With `--under app`, the key `port` becomes `app/port`. */
   readonly under?: string;
+  /** Skip the keys that have been erased, instead of reporting them. */
+  readonly skipErased?: boolean;
   readonly stop?: AbortSignal;
   /** The --reason that the history of the keys records with each put. Unrelated to the notes for the user. */
   readonly note?: { readonly reason?: string };
@@ -36,6 +39,9 @@ interface LoadOptions extends ReadOptions {
 export class FileLoad {
   /** The number of entries stored. */
   loaded = 0;
+  /** The number of entries whose key has been erased before. */
+  erasedCount = 0;
+  private erasureNotices: readonly string[] = [];
   /** Skipped: keys of lock holders, workers and the like. A KeySample keeps a count and a few examples. */
   private readonly presenceKeys = new KeySample();
   /** Skipped: entries that had a lease, if no new one was given. */
@@ -56,13 +62,18 @@ export class FileLoad {
 
   /** The number of entries that were skipped. */
   get skippedCount(): number {
-    return this.presenceKeys.count + this.leasedKeys.count + this.expiredKeys.count;
+    return (
+      this.presenceKeys.count +
+      this.leasedKeys.count +
+      this.expiredKeys.count +
+      (this.options.skipErased ? this.erasedCount : 0)
+    );
   }
 
   /** The command line that produces the same keys again. */
   private get commandLine(): string {
-    const { format = 'auto', under } = this.options;
-    return `kvctl load ${this.file}${format === 'auto' ? '' : ` --format ${format}`}${under ? ` --under ${under}` : ''}`;
+    const { format = 'auto', under, skipErased } = this.options;
+    return `kvctl load ${this.file}${format === 'auto' ? '' : ` --format ${format}`}${under ? ` --under ${under}` : ''}${skipErased ? ' --skip-erased' : ''}`;
   }
 
   /**
@@ -85,8 +96,14 @@ export class FileLoad {
       checkKey(Buffer.concat([prefix, key]));
       checkValue(value);
     };
+    const erasedKeys = new ErasedKeys(client, options.skipErased);
+    const finishChecks = async (stored: number): Promise<void> => {
+      this.erasureNotices = await erasedKeys.finish();
+      this.erasedCount = erasedKeys.keys.count;
+      this.loaded = Math.max(0, stored - (erasedKeys.skips ? this.erasedCount : 0));
+    };
     // Keeps several puts in flight, and remembers the first that failed.
-    const puts = new PutWindow(client);
+    const puts = new PutWindow(erasedKeys.target);
     // The first entry that could not be parsed. The reader yields three kinds of item: bad entries, notes and entries.
     let parseFailure: PutWindow['failure'] = null;
     const queuePuts = new QueuePuts();
@@ -116,7 +133,7 @@ export class FileLoad {
       }
     } finally {
       await puts.idle();
-      this.loaded = puts.stored;
+      await finishChecks(puts.stored);
     }
     // A failed put is always on an earlier line than an entry that could not be parsed.
     const firstFailure = puts.failure ?? parseFailure;
@@ -124,8 +141,8 @@ export class FileLoad {
     if (firstFailure !== null)
       this.throwWithAdvice(firstFailure, Math.min(firstFailure.line, firstDeferredLine));
     await queuePuts
-      .store(client, { ...reasonOption, ...defined({ signal: stop }) })
-      .finally(() => (this.loaded += queuePuts.stored))
+      .store(erasedKeys, { ...reasonOption, ...defined({ signal: stop }) })
+      .finally(() => finishChecks(puts.stored + queuePuts.stored))
       .catch((error: unknown) => this.throwWithAdvice({ line: firstDeferredLine, error }, firstDeferredLine));
   }
 
@@ -159,6 +176,7 @@ export class FileLoad {
     const { notes, presenceKeys, leasedKeys, expiredKeys } = this;
     yield* notes;
     if (this.noteCount > NOTES_MAX) yield `… and ${this.noteCount - NOTES_MAX} more such lines`;
+    yield* this.erasureNotices;
     if (presenceKeys.count > 0)
       yield `skipped, because they belong to a lock holder, a worker or another running process: ${presenceKeys.text}`;
     if (expiredKeys.count > 0) yield `skipped, because they have expired: ${expiredKeys.text}`;

@@ -16,6 +16,10 @@ const IN_FLIGHT_BYTES_MIN = 64 * 1024;
 /** Error codes of puts that timed out. */
 const TIMEOUT_CODES: ReadonlySet<string> = new Set(['KVD_OUTCOME_UNKNOWN', 'KVD_TIMEOUT']);
 
+export interface PutTarget extends Pick<KvdClient, 'outcome'> {
+  put(key: Uint8Array, value: Uint8Array, options: PutOptions): Promise<unknown>;
+}
+
 export class PutWindow {
   /** The number of puts that were acknowledged. */
   stored = 0;
@@ -31,7 +35,7 @@ export class PutWindow {
   /** Resolves the promise of nextCompletion(). */
   private wakeWaiter: (() => void) | null = null;
 
-  constructor(private readonly client: KvdClient) {}
+  constructor(private readonly client: PutTarget) {}
 
   /** Waits for room in the window and starts the put. Does not wait for its result. Does nothing after a failure. */
   async put({ key, value, line }: LoadEntry, options: PutOptions): Promise<void> {

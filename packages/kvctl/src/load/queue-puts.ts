@@ -1,6 +1,7 @@
 /** Holds back the keys of queues that a load must store last and in order (queue-copy.ts in @kvd/protocol). */
-import { type KvdClient, type MutationOptions, op } from '@kvd/client';
+import { type MutationOptions, op } from '@kvd/client';
 import { packParts, QueueCopy } from '@kvd/protocol';
+import type { ErasedKeys } from './erased-keys.js';
 
 interface Put {
   readonly key: Uint8Array;
@@ -8,7 +9,7 @@ interface Put {
 }
 
 /** The size of an operation, without key and value. */
-const OVERHEAD_BYTES = 32;
+const OVERHEAD_BYTES = 48;
 
 export class QueuePuts {
   /** The number of keys that were stored. */
@@ -21,11 +22,11 @@ export class QueuePuts {
   }
 
   /** Call this once all other keys are stored. */
-  async store(client: KvdClient, options: MutationOptions): Promise<void> {
+  async store(target: ErasedKeys, options: MutationOptions): Promise<void> {
     const bytesOf = ({ key, value }: Put): number => key.length + value.length + OVERHEAD_BYTES;
     for await (const part of packParts(this.copy.units(), bytesOf)) {
-      const success = part.map(({ key, value }) => op.put(key, value));
-      await client.transact({ compares: [], success, failure: [] }, options);
+      const puts = part.map(({ key, value }) => op.put(key, value));
+      await target.putAll(puts, options);
       this.stored += part.length;
     }
   }

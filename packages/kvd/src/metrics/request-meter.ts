@@ -28,6 +28,7 @@ const TYPES = [
   'cluster-version',
   'erasures',
   'queues',
+  'erased-keys',
 ] as const satisfies Request['type'][];
 /** The values of the label `result`. `refused` means that the request definitely had no effect. */
 const RESULTS = ['ok', 'refused', 'unknown'] as const;

@@ -62,6 +62,7 @@ const RULES: Rules = {
   erase: ({ origin, target }) => [...sessionPermissions(origin.session), ...erasePermissions(target)],
   // Only the leader sends this. Replicas refuse it from every client, even an admin.
   'complete-erasures': () => ADMIN,
+  'forget-erasures': () => ADMIN,
   // Sets the retention of a journal, an append-only list of entries.
   'keep-journal': ({ origin, journal }) => [
     ...sessionPermissions(origin.session),

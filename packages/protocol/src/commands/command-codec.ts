@@ -386,6 +386,8 @@ const TYPES: readonly (CommandType | undefined)[] = [
     { ...tokenUpdateWithRolesFields, more: permissionsWithErase, quota: optionalQuota },
     versionOf('erasure'),
   ),
+  defineType('txn', 'session', txnCodec(versionOf('erasure-guards')), versionOf('erasure-guards')),
+  defineType('forget-erasures', 'session', { origin, through: erasureIdCodec }, versionOf('erasure-guards')),
 ];
 /** The type number of the newest, most expressive form of a command. */
 const newestTypeNumber = (name: Command['type']): number =>

@@ -171,6 +171,8 @@ type UnguardedCommand =
   | { readonly type: 'erase'; readonly origin: Origin; readonly target: ErasureTarget }
   /** Proposed by the leader when all members have purged their files of the erasures up to and including `through`. */
   | { readonly type: 'complete-erasures'; readonly through: ErasureId }
+  /** Removes the oldest erasure records, up to and including `through`, as far as rule E6 allows. */
+  | { readonly type: 'forget-erasures'; readonly origin: Origin; readonly through: ErasureId }
   /** Sets how much history the cluster keeps. 0: no bound of that kind. */
   | {
       readonly type: 'set-retention';

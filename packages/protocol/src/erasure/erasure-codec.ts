@@ -16,6 +16,8 @@ import {
 import {
   type Codec,
   codec,
+  encodeAs,
+  type Fields,
   list,
   message,
   optional,
@@ -92,10 +94,22 @@ const ERASURE_FIELDS = {
 };
 
 /** An erasure on disk. */
-export const erasureCodec: Codec<Erasure> = record<Erasure>('erasure', {
-  ...ERASURE_FIELDS,
-  target: storedErasureTargetCodec,
-});
+export const erasureFields: Fields<Erasure> = { ...ERASURE_FIELDS, target: storedErasureTargetCodec };
+export const erasureCodec: Codec<Erasure> = record<Erasure>('erasure', erasureFields);
+
+/** Stands for the id, the revision, the count and the times of a record. */
+const RECORD_NUMBERS_BYTES = 32;
+
+/** What the record of an erasure counts toward quotas and limits. Apply uses it, so it must never change. */
+export function erasureRecordBytes({
+  target,
+  principal,
+  reason,
+}: Pick<Erasure, 'target' | 'principal' | 'reason'>): number {
+  return (
+    RECORD_NUMBERS_BYTES + encodeAs(erasureTargetCodec, target).length + Buffer.byteLength(principal + reason)
+  );
+}
 
 const directories = list('directories', QUARANTINED_MAX, message('directory', MESSAGE_TEXT_BYTES_MAX));
 

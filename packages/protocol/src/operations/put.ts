@@ -1,8 +1,8 @@
 /**
  * The `put` operation of a transaction. This file describes its wire formats (`number` is a type number), permissions,
- * JSON form and client builder; see operation.ts. There are five wire formats: the original, and four that later
- * cluster versions added for `keepLease`, `keeps`, `ttlMs` and `expiresMs`. The last argument of each `codec()` is its
- * number of fields.
+ * JSON form and client builder; see operation.ts. There are six wire formats: the original, and five that later
+ * cluster versions added for `keepLease`, `keeps`, `ttlMs`, `expiresMs` and `copyOf`. The last argument of each
+ * `codec()` is its number of fields.
  */
 import { checkKeepLease, checkLease, checkOptions, type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec, valueCodec } from '../commands/command-fields.js';
@@ -12,7 +12,7 @@ import { KvdError } from '../errors.js';
 import { rejectField } from '../json/json-object.js';
 import { readKey, readLease, readValue } from '../json/txn-fields.js';
 import { EXPIRES_MS_MAX, KEY_TTL_MS_MAX } from '../limits.js';
-import { bool, type Codec, codec, record, typed, uint } from '../msgpack/codec.js';
+import { bool, type Codec, codec, optional, record, typed, uint } from '../msgpack/codec.js';
 import { isSystemKey } from '../system-keyspace.js';
 import { leasePermissions, writePermission } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
@@ -38,6 +38,12 @@ export interface Put {
   readonly ttlMs?: number;
   /** Instead of `ttlMs`: when the key expires, in milliseconds since 1970. */
   readonly expiresMs?: number;
+  /**
+   * @internal Marks the value as a copy of an earlier one. The transaction fails with KVD_CONDITION_FALSE if that value
+   * has been erased (rule E5). `revision` wrote the original. `copiedMs` is when the copy was taken, if it comes from
+   * another cluster, whose revisions alone do not tell which erasures came later.
+   */
+  readonly copyOf?: { readonly revision: number; readonly copiedMs: number | null };
 }
 
 /** The fields of an existing key that a put leaves unchanged. */
@@ -146,8 +152,36 @@ function expiringPutCodec(field: ExpiryField): Codec<Put> {
   );
 }
 
+const optionalExpiry = optional(uint('expiresMs'));
+const copyOfCodec = record('original', {
+  revision: uint('revision'),
+  copiedMs: optional(uint('time of the copy')),
+});
+
+const copyingPutCodec: Codec<Put> = codec(
+  (out, operation) => {
+    const { copyOf, keepLease, keeps, ttlMs, expiresMs } = operation;
+    if (!copyOf || (keepLease ?? keeps ?? ttlMs) !== undefined)
+      throw new KvdError('KVD_BAD_REQUEST', 'copyOf can be combined only with lease or expiresMs');
+    plainPutCodec.write(out, operation);
+    optionalExpiry.write(out, expiresMs === undefined ? null : checkedExpiryOf(operation, 'expiresMs'));
+    copyOfCodec.write(out, copyOf);
+  },
+  (reader) => ({
+    ...withExpiry(plainPutCodec.read(reader), 'expiresMs', optionalExpiry.read(reader) ?? undefined),
+    copyOf: copyOfCodec.read(reader),
+  }),
+  5,
+);
+
 export const put = {
   encodings: [
+    {
+      number: 20,
+      clusterVersion: versionOf('erasure-guards'),
+      fields: copyingPutCodec,
+      matches: ({ copyOf }) => copyOf !== undefined,
+    },
     {
       number: 12,
       clusterVersion: versionOf('expiring-keys'),

@@ -11,13 +11,14 @@
  * of an etcd user; ANY_TOKEN means that every authenticated client is allowed.
  */
 import { decodeCommand } from '../commands/command-codec.js';
-import { readKey } from '../commands/command-fields.js';
+import { keyCodec, readKey } from '../commands/command-fields.js';
 import { clusterVersionOfCommand } from '../commands/command-peek.js';
 import type { Revision } from '../commands/commands.js';
 import { versionOf } from '../cluster-version.js';
 import { journalName, nameCodec } from '../journal/journals.js';
 import { membersQueryJson, parseMembersQuery } from '../json/members-json.js';
 import {
+  ERASED_KEYS_MAX,
   JOB_ID_BYTES_MAX,
   JOURNAL_NAME_BYTES_MAX,
   KEY_BYTES_MAX,
@@ -34,7 +35,9 @@ import {
   codec,
   type Decoded,
   type OneOf,
+  list,
   optional,
+  record,
   str,
   uint,
   Union,
@@ -53,6 +56,7 @@ import {
   queuePermission,
   rangePermission,
   readPermission,
+  writePermission,
 } from '../auth/required-permission.js';
 import { positionCodec, revision, type WatchRequest } from './history.js';
 
@@ -309,6 +313,24 @@ const REQUESTS = {
     ({ name }) => (name === null ? ANY_TOKEN : [queuePermission('read', name)]),
     versionOf('workflows'),
   ),
+  /**
+   * Asks the leader which of these versions a put with `copyOf` could not restore. It serves dry runs, which only read,
+   * and imports, which only write, so `access` says which of the two permissions the token has for the keys.
+   */
+  'erased-keys': defineRequest(
+    17,
+    {
+      timeoutMs,
+      access: stringEnum<'read' | 'write'>('access', ['', 'read', 'write']),
+      versions: list('versions', ERASED_KEYS_MAX, record('version', { key: keyCodec, revision })),
+      copiedMs: optional(uint('time of the copy')),
+    },
+    ({ access, versions }) => [
+      ...ANY_TOKEN,
+      ...versions.map((each) => (access === 'read' ? readPermission(each.key) : writePermission(each.key))),
+    ],
+    versionOf('erasure-guards'),
+  ),
 };
 
 type RequestOf<Type extends keyof typeof REQUESTS> = OneOf<typeof REQUESTS, Type>;
@@ -325,6 +347,7 @@ export type JournalRequest = RequestOf<'journal'>;
 export type JobsRequest = RequestOf<'jobs'>;
 export type QueuesRequest = RequestOf<'queues'>;
 export type RevisionAtRequest = RequestOf<'revision-at'>;
+export type ErasedKeysRequest = RequestOf<'erased-keys'>;
 export type ErasuresRequest = RequestOf<'erasures'>;
 
 export interface ScanRequest extends RequestOf<'scan'> {
@@ -391,5 +414,7 @@ export function isMutation(request: Request): boolean {
 
 /** About how many bytes a request takes. */
 export function requestBytesHint(request: Request): number {
+  if (request.type === 'erased-keys')
+    return request.versions.reduce((bytes, each) => bytes + each.key.length + OVERHEAD_BYTES, OVERHEAD_BYTES);
   return (request.type === 'mutate' ? request.command.length : 0) + OVERHEAD_BYTES;
 }

@@ -13,6 +13,7 @@ import { erasuresPageCodec } from '../erasure/erasure-codec.js';
 import { type ErrorCode, ERRORS, type Outcome } from '../errors.js';
 import { parseMembersReport } from '../json/members-json.js';
 import {
+  ERASED_KEYS_MAX,
   JOB_ID_BYTES_MAX,
   WORKER_CONCURRENCY_MAX,
   JOURNAL_NAME_BYTES_MAX,
@@ -307,6 +308,18 @@ const RESPONSES = {
   ],
   erasures: [14, { page: erasuresPageCodec }],
   queues: [15, { queues: list('queues', QUEUE_PAGE_MAX, queueSummary), more: hasMorePages, revision }],
+  /**
+   * `erased` has an element for each version of the request. `records` is the size of the erasure table, and
+   * `forgottenMs` the time of the latest erasure whose record was removed from it, if any.
+   */
+  'erased-keys': [
+    16,
+    {
+      erased: list('erased', ERASED_KEYS_MAX, bool('erased')),
+      records: uint('records'),
+      forgottenMs: optional(uint('time')),
+    },
+  ],
 } as const;
 
 export type Response = OneOf<typeof RESPONSES>;

@@ -9,12 +9,15 @@
  * Rule: for each key that it changes, a transaction is conditional on the modRevision seen in the `present` scan.
  * Why safe: a key that was changed concurrently is not overwritten. Changes to other keys make no difference: the
  *   outcome is the same as if they had happened after the restore.
+ *
+ * Erasing a key that does not exist changes no modRevision. So each put also names the version that it copies, and
+ * apply refuses it if that version has been erased (E5).
  */
 import type { Compare, Entry, LeaseId, Revision } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
 import { KvdError } from '../errors.js';
 import { bytesField, entryJson, type JsonFields } from '../json/entry-json.js';
-import { TXN_OPERATIONS_MAX } from '../limits.js';
+import { ERASED_KEYS_MAX, TXN_OPERATIONS_MAX } from '../limits.js';
 import type { KeyRange } from '../operations/arguments.js';
 import type { TxnOperation } from '../operations/operations.js';
 import { isOutOfScope } from '../system-keyspace.js';
@@ -34,6 +37,10 @@ export interface RestoreSource {
   readonly readTimeMs: () => Promise<number>;
   /** Whether `past` may lack this key because it was erased. Such a key is left as it is. Default: none was erased. */
   readonly isPastErased?: ((key: Uint8Array) => Promise<boolean>) | undefined;
+  /** Makes each put a checked copy, with this `copiedMs` (put.ts). Absent without the capability `erasure-guards`. */
+  readonly guard?: { readonly copiedMs: number | null } | undefined;
+  /** Tells which changes an erasure forbids. Only a source that may still contain erased values needs it. */
+  readonly findErased?: ((changes: readonly KeyToRestore[]) => Promise<readonly boolean[]>) | undefined;
   /** Whether to leave a key as it is now, given its past entry. By default, no key is skipped. */
   readonly isSkipped?: ((key: Uint8Array, past: Entry | null) => boolean) | undefined;
 }
@@ -90,9 +97,10 @@ export async function* restoreParts(
   counts: RestoreCounts,
   inParts: boolean,
 ): AsyncGenerator<RestorePart, void, void> {
-  const parts = packParts(unitsOf(keysToRestore(source, counts), inParts), bytesOf);
+  const changes = countedUnlessErased(keysToRestore(source, counts), source, counts);
+  const parts = packParts(unitsOf(changes, inParts), bytesOf);
   if (inParts) {
-    for await (const keys of parts) yield partOf(keys);
+    for await (const keys of parts) yield partOf(keys, source);
     return;
   }
   let lastPart: readonly KeyToRestore[] = [];
@@ -105,7 +113,45 @@ export async function* restoreParts(
     for (const each of keys) totalBytes += bytesOf(each);
   }
   if (partCount > 1) throw tooLarge(counts, totalBytes);
-  yield partOf(lastPart);
+  yield partOf(lastPart, source);
+}
+
+/** Leaves out the changes that an erasure forbids, so that erased values are not even sent, and counts all changes. */
+async function* countedUnlessErased(
+  changes: AsyncIterable<KeyToRestore>,
+  { findErased }: RestoreSource,
+  counts: RestoreCounts,
+): AsyncGenerator<KeyToRestore, void, void> {
+  for await (const batch of inBatches(changes, findErased === undefined ? 1 : ERASED_KEYS_MAX)) {
+    const erased = await findErased?.(batch);
+    for (const [i, change] of batch.entries()) {
+      if (erased?.[i] === true) {
+        counts.erased = (counts.erased ?? 0) + 1;
+        continue;
+      }
+      counts[change.past === null ? 'deleted' : 'put'] += 1;
+      if (change.lostLease !== 0) counts.withoutLease += 1;
+      yield change;
+    }
+  }
+}
+
+/** A batch also ends when its values would fill a transaction, which bounds the memory. */
+async function* inBatches(
+  changes: AsyncIterable<KeyToRestore>,
+  keysMax: number,
+): AsyncGenerator<KeyToRestore[]> {
+  let batch: KeyToRestore[] = [];
+  let bytes = 0;
+  for await (const change of changes) {
+    batch.push(change);
+    bytes += (change.past?.value.length ?? 0) + (change.present?.value.length ?? 0);
+    if (batch.length < keysMax && bytes < PART_BYTES_MAX) continue;
+    yield batch;
+    batch = [];
+    bytes = 0;
+  }
+  if (batch.length > 0) yield batch;
 }
 
 /** The key appears twice: in the condition and in the operation. */
@@ -134,7 +180,7 @@ function tooLarge({ put, deleted }: RestoreCounts, bytes: number): KvdError {
   return new KvdError('KVD_TOO_LARGE', message, 'not-done');
 }
 
-function partOf(keys: readonly KeyToRestore[]): RestorePart {
+function partOf(keys: readonly KeyToRestore[], { guard }: RestoreSource): RestorePart {
   const compares = keys.map(
     ({ key, present }): Compare => ({
       key,
@@ -146,7 +192,14 @@ function partOf(keys: readonly KeyToRestore[]): RestorePart {
   const success = keys.map(({ key, past }): TxnOperation => {
     if (past === null) return { type: 'delete', key };
     const { value, lease, expiresMs } = past;
-    return { type: 'put', key, value, lease, ...(expiresMs !== undefined && { expiresMs }) };
+    return {
+      type: 'put',
+      key,
+      value,
+      lease,
+      ...(expiresMs !== undefined && { expiresMs }),
+      ...(guard && { copyOf: { revision: past.modRevision, ...guard } }),
+    };
   });
   return { keys, txn: { compares, success, failure: [] } };
 }
@@ -184,7 +237,6 @@ async function* keysToRestore(
         counts.erased = (counts.erased ?? 0) + 1;
         continue;
       }
-      counts.deleted += 1;
       yield { key: presentEntry.key, past: null, present: presentEntry, lostLease: 0 };
       continue;
     }
@@ -194,8 +246,6 @@ async function* keysToRestore(
       counts.same += 1;
       continue;
     }
-    counts.put += 1;
-    if (isLeaseLost) counts.withoutLease += 1;
     yield {
       key: pastEntry.key,
       past: restoredEntry,

@@ -46,7 +46,7 @@ export function missingErasures(
   const knownCounts = new Map<string, number>();
   for (const erasure of point.erasures) increment(knownCounts, identityOf(erasure));
   const missing: MissingErasure[] = [];
-  for (const list of lists) {
+  for (const list of lists.flatMap(splitByCluster)) {
     const listedCounts = new Map<string, number>();
     for (const erasure of distinctByRevision(list)) {
       const identity = identityOf(erasure);
@@ -89,6 +89,12 @@ export function erasedKeyFilter(
       isBelow(byKey.get(text)) || prefixLengths.some((length) => isBelow(byPrefix.get(text.slice(0, length))))
     );
   };
+}
+
+/** A saved list has an erasure once for each cluster that has applied it. These are not several equal erasures. */
+function splitByCluster(list: readonly Erasure[]): (readonly Erasure[])[] {
+  const clusterOf = (erasure: Erasure): unknown => ('cluster' in erasure ? erasure.cluster : null);
+  return [...new Set(list.map(clusterOf))].map((id) => list.filter((erasure) => clusterOf(erasure) === id));
 }
 
 /** In ascending order. A file that was concatenated from several exports lists the same erasure repeatedly. */

@@ -8,6 +8,7 @@ import {
   type Erasure,
   type ErasureTarget,
   omitsSystemKeys,
+  rangesOfErasure,
   supports,
   versionOf,
 } from '@kvd/protocol';
@@ -61,13 +62,22 @@ export async function reapplyErasures(
   if (missing.length > 0) await enableErasures(state, capability);
   const keysBefore = state.keys;
   let keptKeys = 0;
+  const earlier: Erasure[] = [];
   for (const each of missing) {
     const { targets, kept } = await targetsOf(state, each);
     keptKeys += kept;
+    if (kept > 0) earlier.push(each.erasure);
     for (const target of targets) {
       await eraseOffline(state, { ...each.erasure, target });
       if (state.dirtyKeys >= FLUSH_KEYS) await flushOffline(state);
     }
+  }
+  // A record at a new revision would cover the kept keys (E1), so these erasures are recorded at their own.
+  if (earlier.length > 0) {
+    state.model.erasures.insertEarlier(earlier, state.revision);
+    state.slotApplier.commands.exactlyOnce.redact(earlier.flatMap(({ target }) => rangesOfErasure(target)));
+    // This creates no revision, so a snapshot would not flush it by itself.
+    await flushOffline(state);
   }
   const raisedFromVersion = missing.length > 0 && !supports(version, capability) ? version : null;
   return {

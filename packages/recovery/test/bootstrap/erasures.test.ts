@@ -48,3 +48,34 @@ test('of two equal erasures in one millisecond, the second is missing from a sta
     [second],
   );
 });
+
+test('an erasure that keeps a later key is recorded all the same, also among the erasures of the state', async (t) => {
+  const followed = await follow(t, versionOf('erasure'));
+  const { state } = followed;
+  await followed.do(5, HOUR, [put('p/1', 'old'), erase('q/'), put('p/1', 'new'), erase('r/')]);
+  const list = [erasureOf('p/', 2, HOUR - 1)];
+  await reapplyErasures(state, restorePointOf(state, HOUR), list);
+  t.equal(state.model.erasures.dirtySize, 0, 'the record is on disk');
+  t.same(await contentOf(state), ['p/1=new']);
+  t.same(
+    [1, 3].map((revision) => state.model.erasures.isCopyErased('p/1', revision, null)),
+    [true, false],
+  );
+  t.same(
+    state.erasures.list(0, 9).map(({ id, revision }) => [id, revision]),
+    [
+      [1, 2],
+      [2, 3],
+      [3, 4],
+    ],
+  );
+  t.match(await reapplyErasures(state, restorePointOf(state, HOUR), list), { applied: 0 });
+});
+
+test('an erasure that is listed for two clusters is one erasure', async (t) => {
+  const list = [
+    { ...erasureOf('p/', 2, HOUR), cluster: 'a' },
+    { ...erasureOf('p/', 9, HOUR), cluster: 'b' },
+  ];
+  t.same(missingErasures({ revision: 3, wallMs: HOUR, erasures: [erasureOf('p/', 2, HOUR)] }, list), []);
+});

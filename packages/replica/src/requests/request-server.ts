@@ -344,6 +344,7 @@ export class RequestServer {
           isClockManual: this.isClockManual,
         });
       else if (request.type === 'erasures') this.serveErasures(pending, request);
+      else if (request.type === 'erased-keys') pending.reply(this.state.erasures.check(request));
       else this.reader.read(pending, request, slot, this.now);
     } catch (error) {
       this.reader.fail(pending, error as Error);

@@ -22,7 +22,7 @@ import { RevisionsBySlot } from './revisions-by-slot.js';
 /** The requests that can be served from the state alone. */
 export type StateRequest = Exclude<
   Request,
-  MutateRequest | MembersRequest | JobsRequest | { type: 'cluster-version' | 'erasures' }
+  MutateRequest | MembersRequest | JobsRequest | { type: 'cluster-version' | 'erasures' | 'erased-keys' }
 >;
 type LongRequest = Extract<
   StateRequest,

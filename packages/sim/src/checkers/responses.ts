@@ -43,6 +43,7 @@ const UNCHECKED_TYPES = [
   'queues',
   'now',
   'erasures',
+  'erased-keys',
 ] as const;
 export type CheckedRead = Exclude<Request, { type: (typeof UNCHECKED_TYPES)[number] }>;
 

@@ -34,6 +34,8 @@ const STRICT_WORKER_KINDS = [...WORKER_KINDS, 'step', 'started', 'wait', 'suspen
 
 export class QuotaModel {
   private readonly charges = new Map<string, Charge>();
+  /** Each erasure record counts as a key of the token that erased. */
+  readonly erasureRecords: { readonly owner: string; readonly bytes: number }[] = [];
 
   constructor(private readonly versions: MvccModel) {}
 
@@ -66,7 +68,23 @@ export class QuotaModel {
 
   usageOf(token: Principal): TokenStorageUsage {
     const ownCharges = [...this.charges].filter(([, charge]) => countsToward(token, charge));
-    return sizeOf(ownCharges.map(([key]) => this.versions.stored(key)));
+    const { keys, bytes } = sizeOf(ownCharges.map(([key]) => this.versions.stored(key)));
+    const records = this.erasureRecords.filter(({ owner }) => owner === token.owner);
+    return { keys: keys + records.length, bytes: records.reduce((sum, each) => sum + each.bytes, bytes) };
+  }
+
+  /** True if erasing these keys increases the token's usage, and leaves it above twice its quota. */
+  erasureExceeds(writer: Principal, keys: readonly string[], recordSizes: readonly number[]): boolean {
+    const recordBytes = recordSizes.reduce((sum, bytes) => sum + bytes, 0);
+    const used = this.usageOf(writer);
+    const ownKeys = keys.filter((key) => countsToward(writer, this.charges.get(key)));
+    const freed = sizeOf(ownKeys.map((key) => this.versions.stored(key)));
+    const isOver = (before: number, growth: number, max: number): boolean =>
+      max > 0 && growth > 0 && before + growth > 2 * max;
+    return (
+      isOver(used.keys, recordSizes.length - freed.keys, writer.quota.maxKeys) ||
+      isOver(used.bytes, recordBytes - freed.bytes, writer.quota.maxBytes)
+    );
   }
 
   /**

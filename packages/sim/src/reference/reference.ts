@@ -36,6 +36,7 @@ import {
   type TxnOperation,
   type TokenStorageUsage,
   supports,
+  erasureRecordBytes,
 } from '@kvd/protocol';
 import type { Batch } from '@kvd/replica';
 import { AuthModel } from './auth-model.js';
@@ -361,6 +362,8 @@ export class ReferenceModel {
       }
       case 'delete-range':
         return this.delete(versions.keysIn(rangeOf(command)), note);
+      case 'forget-erasures':
+        throw new Error('simulated clients never remove erasure records');
       case 'erase':
         return this.erase(command, context, note);
       case 'txn':
@@ -610,6 +613,12 @@ export class ReferenceModel {
       if (refusal !== null) return error(refusal);
     }
     const result = { type: 'erased', id: versions.erasures.length + 1, revision: this.revision + 1 } as const;
+    const { writer } = context;
+    if (writer !== null && supports(this.clusterVersion, 'erasure-guards')) {
+      const sizes = targets.map((each) => erasureRecordBytes({ ...note, target: each }));
+      if (this.auth.enabled && this.quotas.erasureExceeds(writer, keys, sizes)) return error('KVD_FORBIDDEN');
+      for (const bytes of sizes) this.quotas.erasureRecords.push({ owner: writer.owner, bytes });
+    }
     const slot = Math.floor(context.position / POSITIONS_PER_SLOT);
     let erased = 0;
     for (const each of targets) {

@@ -86,6 +86,13 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
       const { keeps, keepLease = keeps?.lease } = operation;
       const key = text(operation.key);
       const before = versions.get(key);
+      // There is only one simulated cluster, so no copy has a `copiedMs`.
+      const { copyOf } = operation;
+      if (
+        copyOf &&
+        versions.erasures.some(({ revision, covers }) => revision > copyOf.revision && covers(key))
+      )
+        return 'KVD_CONDITION_FALSE';
       if (keeps && before === null) return 'KVD_NOT_FOUND';
       if (operation.lease !== 0 && !context.isLease(operation.lease)) return 'KVD_LEASE_NOT_FOUND';
       if (isAlreadyWritten) return 'KVD_BAD_REQUEST';

@@ -137,6 +137,8 @@ export class CommandDispatcher {
         );
       case 'erase':
         return this.erasures.erase(command, context, session);
+      case 'forget-erasures':
+        return this.erasures.forget(command);
       case 'set-retention':
         return setRetention(model, command);
       // Sets the retention policy of a journal (an append-only stream).

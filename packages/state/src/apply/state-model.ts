@@ -94,6 +94,7 @@ export class StateModel {
     this.journals = journals;
     this.expiry = tables.expiry;
     this.erasures = tables.erasures;
+    auth.accounts.erasureUsageOf = (owner) => this.erasures.usageOf(owner);
     this.permissionChecker = new PermissionChecker(auth, sessions, leases);
     this.keySpace = new KeySpace(store, head, leases, auth.accounts, options, tables.expiry);
     this.queues = queues;

@@ -47,8 +47,11 @@ const LAST_ACCOUNT_NUMBER = uint('last account');
 /** Queue workers may use this multiple of a quota, because they have to write in order to drain a queue. */
 const WORKER_QUOTA_FACTOR = 2;
 const QUOTA_UNITS = ['keys', 'bytes'] as const;
+const NO_USAGE: TokenStorageUsage = { keys: 0, bytes: 0 };
 
 export class QuotaAccounts {
+  /** What a token's erasure records add to its usage. The erasure table counts them. */
+  erasureUsageOf: (owner: string) => TokenStorageUsage = () => NO_USAGE;
   private readonly byNumber = new Map<number, Account>();
   private readonly byOwner = new Map<string, readonly Account[]>();
   /**
@@ -112,7 +115,7 @@ export class QuotaAccounts {
   }
 
   usedBy(principal: Principal): TokenStorageUsage {
-    const used = { keys: 0, bytes: 0 };
+    const used = { ...this.erasureUsageOf(principal.owner) };
     for (const { keys, bytes } of this.activeAccountsOf(principal)) {
       used.keys += keys;
       used.bytes += bytes;
@@ -123,11 +126,15 @@ export class QuotaAccounts {
   /**
    * Returns an error if these changes would exceed the token's quota, otherwise null. Changes that do not increase its
    * keys or bytes are never rejected.
+   *
+   * @param erasureRecord what an erasure adds. Its changes are all deletions, so it gets the allowance of workers, and a
+   *   token that has filled its quota can still erase.
    */
   checkQuota(
     principal: Principal,
     changes: readonly (KeyRecordChange | DeleteSet)[],
     clusterVersion: number,
+    erasureRecord = NO_USAGE,
   ): ErrorResult | null {
     const { maxKeys, maxBytes } = principal.quota;
     if (maxKeys === 0 && maxBytes === 0) return null;
@@ -137,13 +144,15 @@ export class QuotaAccounts {
     for (const unit of QUOTA_UNITS) {
       // A limit of 0 means unlimited.
       const max = unit === 'keys' ? maxKeys : maxBytes;
-      const increase = growth[unit];
+      const increase = growth[unit] + erasureRecord[unit];
       const exceedsQuota = max !== 0 && increase > 0 && used[unit] + increase > max * quotaFactor;
       if (!exceedsQuota) continue;
+      const records = this.erasureUsageOf(principal.owner).keys;
       return errorResult(
         'KVD_FORBIDDEN',
         `${QUOTA_EXCEEDED}: the token ${principal.name} has ${used[unit]} ${unit}, this adds ${increase}, and --max-${unit} is ${max}. ` +
-          'Nothing was changed. Delete keys, or let an admin raise the quota',
+          'Nothing was changed. Delete keys, or let an admin raise the quota' +
+          (records === 0 ? '' : ` or remove the token's ${records} erasure records`),
       );
     }
     return null;

@@ -1,5 +1,5 @@
 /**
- * Applies the commands `erase` and `complete-erasures` (ERASURE.md).
+ * Applies the commands `erase`, `complete-erasures` and `forget-erasures` (ERASURE.md).
  *
  * An erasure deletes the current keys as a range deletion does, with the same limits and the same consequences for
  * leases, quotas and queues. Its record in the erasure table then hides their earlier versions (E1), which scrub.ts
@@ -14,6 +14,9 @@ import {
   partialObjectRefusal,
   rangesOfErasure,
   type RevisionNote,
+  ERASURE_RECORDS_BYTES_MAX,
+  erasureRecordBytes,
+  hasCapacityFor,
   supports,
 } from '@kvd/protocol';
 import {
@@ -52,6 +55,11 @@ const FAMILY_FORBIDDEN = errorResult(
   'the job has a child or a parent in a queue that this token may not erase, so nothing was erased',
 );
 
+const TABLE_FULL = errorResult(
+  'KVD_TOO_LARGE',
+  'the cluster has too many erasure records, and nothing was erased: remove old ones with kvctl erasures --save FILE --forget-before TIME',
+);
+
 export class ErasureCommands {
   constructor(
     readonly model: StateModel,
@@ -79,16 +87,35 @@ export class ErasureCommands {
     const ownChanges = (isScoped ? redactedWaitOf(model, target, note.wallMs) : null) ?? deletions;
     // The whole family is deleted in one revision, so that no job of it reacts to the loss of another.
     const changes = [...ownChanges, ...family.descendants.flatMap((each) => each.deletions)];
-    this.record(id, erasureTargetAt(target, model.slotClusterVersion), changes, countOf(ownChanges), note);
+    const isCharged = supports(model.slotClusterVersion, 'erasure-guards');
+    const targets = [target, ...family.descendants.map((each) => each.target), ...family.copies];
+    const refusal = isCharged ? this.checkSpace(targets, note, changes, context) : null;
+    if (refusal !== null) return refusal;
+    const owner = isCharged ? context.chargedPrincipal?.owner : '';
+    this.record(
+      id,
+      erasureTargetAt(target, model.slotClusterVersion),
+      changes,
+      countOf(ownChanges),
+      note,
+      owner,
+    );
     const { revision } = model;
     // Each relative gets an ordinary record, so that a restore can erase it again without knowing the family.
     for (const each of family.descendants) {
       if (model.revision >= context.lastRevision) break;
-      this.record(model.erasures.lastId + 1, each.target, [], each.deletions.length, note);
+      this.record(model.erasures.lastId + 1, each.target, [], each.deletions.length, note, owner);
     }
     for (const copy of family.copies) {
       if (model.revision >= context.lastRevision) break;
-      this.record(model.erasures.lastId + 1, copy, redactedWaitOf(model, copy, note.wallMs) ?? [], 0, note);
+      this.record(
+        model.erasures.lastId + 1,
+        copy,
+        redactedWaitOf(model, copy, note.wallMs) ?? [],
+        0,
+        note,
+        owner,
+      );
     }
     this.hidePendingEvents();
     return { type: 'erased', id, revision, erased: countOf(changes) };
@@ -101,9 +128,32 @@ export class ErasureCommands {
     this.hidePendingEvents();
   }
 
+  /** Returns an error unless the records fit into the table and into the token's quota. */
+  private checkSpace(
+    targets: readonly ErasureTarget[],
+    note: RevisionNote,
+    deletions: Deletions,
+    { chargedPrincipal }: CommandContext,
+  ): ErrorResult | null {
+    const { auth, erasures, slotClusterVersion } = this.model;
+    const heldBytes = erasures.usageOf(chargedPrincipal?.owner ?? '').bytes;
+    if (!hasCapacityFor(heldBytes, erasures.bytes, ERASURE_RECORDS_BYTES_MAX)) return TABLE_FULL;
+    if (chargedPrincipal === null || !auth.enabled) return null;
+    const bytes = targets.reduce((sum, target) => sum + erasureRecordBytes({ ...note, target }), 0);
+    return auth.accounts.checkQuota(chargedPrincipal, deletions, slotClusterVersion, {
+      keys: targets.length,
+      bytes,
+    });
+  }
+
   /** Ids beyond the last erasure are ignored, so that no later erasure can count as complete. */
   complete({ through }: CommandOf<'complete-erasures'>, { wallMs }: CommandContext): CommandResult {
     this.model.erasures.complete(through, wallMs);
+    return DONE;
+  }
+
+  forget({ through }: CommandOf<'forget-erasures'>): CommandResult {
+    this.model.erasures.forget(through, this.model.compactRevision);
     return DONE;
   }
 
@@ -121,10 +171,22 @@ export class ErasureCommands {
     changes: Deletions,
     erased: number,
     note: RevisionNote,
+    owner = '',
   ): void {
     const revision = this.committer.commit(changes, note);
     const { principal, reason, wallMs } = note;
-    this.model.erasures.add({ id, revision, target, erased, principal, reason, wallMs, completedMs: null });
+    this.model.erasures.add({
+      id,
+      revision,
+      target,
+      erased,
+      principal,
+      reason,
+      wallMs,
+      completedMs: null,
+      owner,
+      forgotten: null,
+    });
     this.exactlyOnce.redact(rangesOfErasure(target));
   }
 

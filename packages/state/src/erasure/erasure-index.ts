@@ -55,6 +55,19 @@ export class ErasureIndex {
     blocks.splice(firstBlock, lastBlock - firstBlock + 1, ...newBlocks);
   }
 
+  /** Uncovers the keys whose latest erasure has at most this revision. */
+  removeThrough(lastRevision: Revision): void {
+    const remaining: Boundary[] = [];
+    for (const block of this.blocks.splice(0)) {
+      for (const boundary of block) {
+        if (boundary.revision > lastRevision) remaining.push(boundary);
+        else if (remaining.at(-1)?.revision !== 0) remaining.push({ key: boundary.key, revision: 0 });
+      }
+    }
+    for (let i = 0; i < remaining.length; i += BLOCK_BOUNDARIES_MAX)
+      this.blocks.push(remaining.slice(i, i + BLOCK_BOUNDARIES_MAX));
+  }
+
   private blockIndexOf(key: string): number {
     return lastNotAbove(this.blocks, key, keyOfBlock);
   }

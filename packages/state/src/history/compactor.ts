@@ -203,7 +203,7 @@ class PageBuilder extends HistoryRemovals {
     if (previousRevision === 0) return;
     const { generation, model } = this;
     // `spans` is the index that locates earlier versions on disk.
-    const version = model.erasures.isErased(key, previousRevision)
+    const version = model.erasures.mayBeErased(key, previousRevision)
       ? model.spans.tryFind(model.readFromDisk, key, previousRevision, supersededAt)
       : model.spans.find(model.readFromDisk, key, previousRevision, supersededAt);
     // An erased version may have been scrubbed, or never written.

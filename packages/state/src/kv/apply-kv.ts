@@ -165,6 +165,7 @@ export class KvCommands {
       liveKeysIn: this.unexpiredKeysResolver(commandContext.ranges, commandContext.slotTally),
       numbers: new SequenceAllocator(model.journals, commandContext.quotaOwner),
       queues: model.queues,
+      erasures: model.erasures,
       accountFor: (key) => model.auth.accounts.accountNumberFor(commandContext.chargedPrincipal, key),
       clusterVersion: model.slotClusterVersion,
       bytesMax,

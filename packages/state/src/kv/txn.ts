@@ -35,6 +35,7 @@ import {
 import { toKeyString } from '../queue/queue-keys.js';
 import { type KeyRecordChange, entryOf, expiresMsOf, type KvRecord, leaseOf, valueOf } from './kv-record.js';
 import { errorResult, type ErrorResult, type RangeRead } from '../apply/batches.js';
+import type { ErasureTable } from '../erasure/erasure-table.js';
 import type { KeySpace } from './key-space.js';
 import { isDeletedIn, DeleteSet } from './delete-set.js';
 
@@ -50,6 +51,11 @@ type OperationOf<Type> = Extract<TxnOperation, { readonly type: Type }>;
 
 const CHANGED_TWICE = errorResult('KVD_BAD_REQUEST', 'a transaction changes a key at most once');
 
+const COPY_ERASED = errorResult(
+  'KVD_CONDITION_FALSE',
+  'a value was erased while it was being restored, so this transaction did nothing',
+);
+
 const NONE_REPLACED: ReplacedJobs = new Map();
 
 /** Returns the live keys in a range, or the reason why they cannot be deleted or compared. */
@@ -62,6 +68,7 @@ export function isFailure(outcome: TxnEvaluation | DeleteSet | ErrorResult): out
 /** The context that a transaction needs besides the keys. */
 export interface TxnEvaluationContext extends JobContext {
   readonly liveKeysIn: LiveKeysResolver;
+  readonly erasures: Pick<ErasureTable, 'isCopyErased'>;
   /** Returns the number of the account (one per auth token) whose storage quota a written key counts against. */
   readonly accountFor: (key: Uint8Array) => number;
   /** The limit on the total size of the results. Reading stops once it is exceeded. */
@@ -205,8 +212,10 @@ class TxnBranch implements JobBranch {
   private put(operation: OperationOf<'put'>): ErrorResult | null {
     // `keeps` is etcd's ignore_value and ignore_lease: the key must exist, and keeps its value or its lease.
     // `keepLease` also keeps the lease, but does not require the key to exist.
-    const { keeps, keepLease = keeps?.lease } = operation;
+    const { copyOf, keeps, keepLease = keeps?.lease } = operation;
     const key = keyText(operation.key);
+    if (copyOf && this.context.erasures.isCopyErased(key, copyOf.revision, copyOf.copiedMs))
+      return COPY_ERASED;
     // `recordToSupersede()` may omit a large value, so `lookup()` is needed if the value is kept.
     const before = keeps?.value ? this.keySpace.lookup(key) : this.keySpace.recordToSupersede(key);
     if (keeps && before === null) return errorResult('KVD_NOT_FOUND', 'there is no such key');

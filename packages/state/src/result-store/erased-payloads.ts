@@ -31,7 +31,7 @@ export function hasErasedPayload({ valueKeys, revision }: EntryRecord, erasures:
 
 /** A sum that was stored without its key may belong to any erasure. */
 function isErased(key: string, revision: Revision, erasures: ErasureTable): boolean {
-  return key === UNKNOWN_KEY ? revision < erasures.lastRevision : erasures.isErased(key, revision);
+  return key === UNKNOWN_KEY ? revision < erasures.lastRevision : erasures.mayBeErased(key, revision);
 }
 
 /** The disk ranges of the erasure index that the scrub of these keys reads. */

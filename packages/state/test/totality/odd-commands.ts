@@ -227,6 +227,7 @@ const COMMANDS: Record<
       fc.record({ type: one('journal-entry' as const), journal, index: positive }),
     ),
   }),
+  'forget-erasures': commandOf('forget-erasures', { origin, through: uint }),
   'complete-erasures': commandOf('complete-erasures', { through: uint }),
   outcome: commandOf('outcome', { session, sequence: positive }),
   'keyed-outcome': commandOf('keyed-outcome', { idempotencyKey }),

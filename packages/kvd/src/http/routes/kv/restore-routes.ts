@@ -28,6 +28,7 @@ import {
   type Revision,
   type ScanPage,
   type ScanRequest,
+  supports,
 } from '@kvd/protocol';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
@@ -114,15 +115,23 @@ async function openSource(
     if (response.type === 'error' && response.code === 'KVD_FORBIDDEN') return false;
     return expectResponse(response, 'leases').leases.length > 0;
   };
+  const guard = (await hasErasureGuards(call)) ? { copiedMs: null } : undefined;
   const scanBoth = (): RestoreSource => ({
     range,
     past: entriesOf(followPages(call, scanAt(revision), targetPage)),
     present: entriesOf(followPages(call, scanAt(basePage.revision), basePage)),
     hasLease,
+    guard,
     readTimeMs: async () => (await call.read('cluster-version', { type: 'cluster-version' })).nowMs,
     isPastErased: erasedPastFinder(changesAfter(call, range, revision)),
   });
   return { scanBoth, baseRevision: basePage.revision };
+}
+
+async function hasErasureGuards({ requester, timeoutMs }: HttpCall): Promise<boolean> {
+  const response = await requester.request({ type: 'cluster-version', timeoutMs });
+  if (response.type === 'error' && response.code === 'KVD_LEVEL_TOO_LOW') return false;
+  return supports(expectResponse(response, 'cluster-version').version, 'erasure-guards');
 }
 
 async function* changesAfter(call: HttpCall, range: KeyRange, revision: Revision): AsyncGenerator<KeyChange> {

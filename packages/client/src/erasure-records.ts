@@ -1,0 +1,39 @@
+/** What restores, imports and kvctl need from the cluster's erasure table besides its list. Not part of the public API. */
+import type { ErasedKeysRequest, Response, ResponseOf } from '@kvd/protocol';
+import type { ClusterVersionCache } from './jobs/cluster-version.js';
+import type { OperationOptions } from './options.js';
+import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from './requests/caller.js';
+import { asDone } from './results.js';
+
+/** @internal */
+export class ErasureRecords {
+  constructor(
+    private readonly caller: Caller,
+    private readonly versionCache: ClusterVersionCache,
+  ) {}
+
+  /** The cluster version, or 0 if it is too low for erasures. The other methods need the capability `erasure-guards`. */
+  async clusterVersion(options: OperationOptions = {}): Promise<number> {
+    await this.versionCache.refresh(options);
+    return this.versionCache.known;
+  }
+
+  /** Tells which versions have been erased. Without any, it only describes the table. */
+  check(
+    { access = 'read', versions = [], copiedMs = null }: Partial<ErasedKeysRequest> = {},
+    options: OperationOptions = {},
+  ): Promise<ResponseOf<'erased-keys'>> {
+    const request = { type: 'erased-keys', access, versions, copiedMs } as const;
+    return this.caller.submit(request, asErasedKeys, options).catch(rethrowAsVersionTooLow);
+  }
+
+  /** Removes the oldest records, up to and including `through`, as far as rule E6 allows. */
+  forget(through: number): Promise<void> {
+    return this.caller.mutate({ type: 'forget-erasures', through }, asDone, undefined);
+  }
+}
+
+function asErasedKeys(response: Response): ResponseOf<'erased-keys'> {
+  if (response.type !== 'erased-keys') throw unexpectedResponse(response, 'not-done');
+  return response;
+}
