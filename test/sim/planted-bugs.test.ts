@@ -89,6 +89,8 @@ const NEEDED: readonly (readonly [string, string])[] = [
   ['a replica that has purged receives an erased value', 'purged-value-received'],
   ['a purge cuts the log too far', 'purge-cuts-too-far'],
   ['a key is returned after it has expired', 'expired-key-returned'],
+  ['a key comes back after a read found it expired', 'expired-key-comes-back'],
+  ['a scan omits keys that were renewed', 'scan-omits-renewed-keys'],
   ['a disk that waits is taken for a damaged one', 'silence-is-damage'],
   ['room of the write-ahead file is used again too early', 'room-reused-early'],
   ['reads of the log do not see the write-ahead file', 'reads-miss-the-file'],

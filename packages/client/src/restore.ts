@@ -11,6 +11,7 @@ import {
   KvdError,
   emptyRestoreCounts,
   erasedPastFinder,
+  expiredKeyFinder,
   type KeyChange,
   type RestoreCounts,
   restoreParts,
@@ -116,8 +117,9 @@ export async function restoreWith(
     for await (const entry of kv.scan({ ...range, revision })) yield { ...entry, key: entry.keyBytes };
   }
   async function* changesAfterPast(): AsyncGenerator<KeyChange> {
-    for await (const { events } of kv.history({ ...range, fromRevision: pastRevision + 1 }))
-      for (const { type, key, previous } of events) yield { type, key, hasPrevious: previous !== undefined };
+    for await (const { events, reason } of kv.history({ ...range, fromRevision: pastRevision + 1 }))
+      for (const { type, key, previous } of events)
+        yield { type, key, hasPrevious: previous !== undefined, reason };
   }
   async function* keysChangedAfterPresent(): AsyncGenerator<Uint8Array> {
     for await (const { events } of kv.history({ ...range, fromRevision: presentRevision + 1 }))
@@ -156,6 +158,7 @@ export async function restoreWith(
     past: suppliedEntries ?? scanAt(pastRevision),
     present: scanAt(presentRevision),
     hasLease,
+    hasExpiredSince: suppliedEntries === undefined ? expiredKeyFinder(changesAfterPast()) : undefined,
     readTimeMs: () => kv.now(commonOptionsOf(options)),
     isPastErased: suppliedEntries === undefined ? erasedPastFinder(changesAfterPast()) : undefined,
     guard: isGuarded ? { copiedMs } : undefined,

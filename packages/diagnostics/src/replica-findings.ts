@@ -28,7 +28,8 @@ export const LAG_SLOTS_MAX = 100;
 const FREE_BYTES_ALARM = 512 * 1024 * 1024;
 const FREE_BYTES_WARNING = 4 * 1024 * 1024 * 1024;
 const SLOW_SYNC_MS = 200;
-const CLOCK_WARNING_MS = 5_000;
+/** Two clocks that are each this far from their median disagree, so that short TTLs are refused. */
+const CLOCK_WARNING_MS = 500;
 const DAY_MS = 86_400_000;
 const EXPIRY_WARNING_DAYS = 30;
 const EXPIRY_ALARM_DAYS = 3;
@@ -209,7 +210,7 @@ function* checkDisk(replica: ReplicaHealth, { availableVoters }: ClusterHealthCo
 function checkClockSkew({ id, status }: ReplicaHealth): Finding[] {
   const offsetMs = numberIn(status, 'clockOffsetMs');
   if (Math.abs(offsetMs) < CLOCK_WARNING_MS) return [];
-  const message = `The clock of replica ${id} is ${formatDuration(Math.abs(offsetMs))} ${offsetMs > 0 ? 'ahead of' : 'behind'} those of the others. Times in the history may be wrong, and certificates may appear expired or not yet valid. Correct the clock, and keep it synchronized with NTP.`;
+  const message = `The clock of replica ${id} is ${formatDuration(Math.abs(offsetMs))} ${offsetMs > 0 ? 'ahead of' : 'behind'} those of the others. Times in the history may be wrong, short TTLs may be refused, and certificates may appear expired or not yet valid. Correct the clock, and keep it synchronized with NTP.`;
   return [warning(id, message)];
 }
 

@@ -103,6 +103,8 @@ export interface EtcdPorts {
   authChangeCount(): number;
   /** The id of the last erasure that this replica has applied, or 0. */
   lastErasureId(): number;
+  /** True if kvd's own API has ever given a key a TTL, as far as this replica has applied. */
+  hasUsedKeyTtls(): boolean;
   /** The replica's metrics under etcd's names, in the Prometheus text format. */
   metrics(): Promise<string>;
   /** The size of the data directory, or 0 if it has not been measured yet. */

@@ -77,8 +77,8 @@ const CAPABILITIES = {
   // Release 0.6.0
   /** A replica tells its peers how far it has caught up, and when it cannot lead. */
   'follower-status': 8,
-  /** The log decides when a key expires. */
-  'ordered-expiry': 8,
+  /** The leader can set the expiry clock back after a wrong clock has advanced it. */
+  'expiry-clock-rewind': 8,
   /** An archive keeps its recovery points through an erasure. */
   'redacted-archives': 8,
   /** A restore cannot write an erased value, and erasures count against quotas. */

@@ -23,6 +23,11 @@ export function isSystemKey(key: string): boolean {
   return key.startsWith(FROM);
 }
 
+/** Whether the range from <= k < to can contain only system keys. */
+export function hasOnlySystemKeys({ from, to }: { readonly from: string; readonly to: string }): boolean {
+  return from >= FROM && to !== '' && to <= TO;
+}
+
 /** Whether the range from <= k < to can contain a system key. An empty `to` means no upper bound. */
 export function overlapsSystemKeys({ from, to }: { readonly from: string; readonly to: string }): boolean {
   return from < TO && (to === '' || to > FROM);

@@ -27,15 +27,23 @@ t.test(
   },
 );
 
-t.test('a restore keeps expiry times, and treats an expired key as absent', async (t) => {
+t.test('a restore keeps expiry times, omits an expired key, and expires no renewed key', async (t) => {
   const source = {
     past: inOrder(
       entryOf('expired', 100),
-      entryOf('live', 101),
+      entryOf('live', 5_000),
+      entryOf('permanent', 50),
+      entryOf('renewed', 101),
       entryOf('rewritten', 50),
       entryOf('same', 200),
     ),
-    present: inOrder(entryOf('live'), entryOf('rewritten'), entryOf('same', 200)),
+    present: inOrder(
+      entryOf('live'),
+      entryOf('permanent'),
+      { ...entryOf('renewed', 9_000), value: Buffer.from('mistake') },
+      { ...entryOf('rewritten'), createRevision: 2 },
+      entryOf('same', 200),
+    ),
     hasLease: async () => false,
     readTimeMs: async () => 100,
   };
@@ -43,8 +51,8 @@ t.test('a restore keeps expiry times, and treats an expired key as absent', asyn
   const operations: object[] = [];
   for await (const { txn } of restoreParts(source, counts, false)) operations.push(...txn.success);
   t.strictSame(operations, [
-    { type: 'put', key: Buffer.from('live'), value: Buffer.from('v'), lease: 0, expiresMs: 101 },
-    { type: 'delete', key: Buffer.from('rewritten') },
+    { type: 'put', key: Buffer.from('live'), value: Buffer.from('v'), lease: 0, expiresMs: 5_000 },
+    { type: 'put', key: Buffer.from('renewed'), value: Buffer.from('v'), lease: 0, expiresMs: 9_000 },
   ]);
-  t.strictSame(counts, { put: 1, deleted: 1, same: 1, withoutLease: 0, expired: 2 });
+  t.strictSame(counts, { put: 2, deleted: 0, same: 2, withoutLease: 0, expired: 2 });
 });

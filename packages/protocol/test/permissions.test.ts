@@ -85,6 +85,7 @@ const COMMANDS = {
   'lease-grant': [{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1_000 }, 'elsewhere reader writer admin'],
   'lease-revoke': [{ type: 'lease-revoke', origin: NO_ORIGIN, lease: 70 }, 'writer admin'],
   'lease-keep-alive': [{ type: 'lease-keep-alive', lease: 80 }, 'admin'],
+  'rewind-expiry-clock': [{ type: 'rewind-expiry-clock', fromMs: 1 }, 'admin'],
   'expire-keys': [{ type: 'expire-keys', keys: [utf8('a/1')] }, 'admin'],
   'expire-leases': [{ type: 'expire-leases', leases: [70] }, EVERYBODY],
   compact: [{ type: 'compact', revision: 1 }, 'admin'],

@@ -361,6 +361,8 @@ export type ClockTrust = 'unchecked' | 'disputed' | 'confirmed';
 /** The host's agreed clock, by which keys expire. */
 export interface HostClock {
   readonly trust: ClockTrust;
+  /** While the clock is disputed: how far the two clocks are apart. */
+  readonly disputedMs?: number;
   /** True in a test cluster whose clock moves only when the test advances it. */
   readonly isManual?: boolean;
   /** The agreed time now, between two ticks. */

@@ -5,6 +5,7 @@ export { journalTrimCommand } from './leadership/journal-trimmer.js';
 export { LeaderQueueTimers } from './leadership/queue-timers.js';
 export type { LogEvent } from './log-events.js';
 export * from './ports.js';
+export * from './expiry/expiry-time.js';
 export * from './live-trace/step.js';
 export { StepOrder } from './live-trace/step-order.js';
 export type { ReportedStep } from './live-trace/happens-before.js';

@@ -55,6 +55,7 @@ import type {
   Timetable,
   TokenId,
 } from '@kvd/protocol';
+import type { ExpiryTime } from './expiry/expiry-time.js';
 import type { SlotStage, Step } from './live-trace/step.js';
 import type { LeaderBallot } from './wire/batch.js';
 import type { LogEvent } from './log-events.js';
@@ -231,6 +232,10 @@ export interface StateMachine {
 
   /** True if any key has an expiry time. */
   readonly hasExpiringKeys: boolean;
+  /** The time by which commands see keys expire, or 0 if no key has an expiry time. (X2) */
+  readonly expiryClockMs: number;
+  /** True if it is known without reading the disk that the current revision contains no key that is due by then. */
+  isExpiryDecided(dueMs: number): boolean;
   /** False if it is known without reading the disk that no key has expired by `nowMs`. */
   mayHaveExpiredKeys(nowMs: number): boolean;
   /** At most `max` keys that have expired by `nowMs` and are not deleted yet, earliest first. */
@@ -238,14 +243,14 @@ export interface StateMachine {
 
   /**
    * Reads from memory or disk; throws if the record is damaged. Like `getAt()` and `scan()`, it hides the keys that have
-   * expired by `time` or by the state's own expiry clock, and fails with KVD_UNAVAILABLE if `time` leaves that in doubt.
+   * expired at the revision that it reads. With `time`, it may fail with an ExpiryUndecidedError.
    */
   get(key: Uint8Array, time?: () => ExpiryTime): Entry | null;
   /**
    * Historical reads, which are not affected by later changes. KVD_COMPACTED and KVD_FUTURE_REVISION are the caller's
    * errors; any other error means that the state failed.
    */
-  getAt(request: GetRequest, done: Done<Entry | null>, time?: () => ExpiryTime): void;
+  getAt(request: GetRequest, done: Done<Entry | null>): void;
   /** Reads one page, of the current state or at a revision. */
   scan(request: ScanRequest, done: Done<ScanPage>, time?: () => ExpiryTime): void;
   history(request: HistoryQuery, done: Done<HistoryPage>): void;
@@ -296,14 +301,6 @@ export interface StateMachine {
   /** Drops what is in memory and reads everything from disk again, as a new process would. */
   reload(done: Done<void>): void;
   close(done: Done<void>): void;
-}
-
-/** What a replica knows about the wall-clock time, for hiding expired keys. The two are equal if its clock is confirmed. */
-export interface ExpiryTime {
-  /** This time has certainly passed. */
-  readonly passedMs: number;
-  /** This time may have passed. */
-  readonly maybePassedMs: number;
 }
 
 export interface ClockReading {

@@ -326,6 +326,7 @@ export class Replica implements ReplicaApi, TransportHandler {
         stateManager,
         serving,
         sendInternal: (command, done) => this.internalRequests.send(command, done),
+        expireNow: () => this.keyExpirer.startRound(),
         purgeProgress: () => this.purgeCoordinator.progress,
         drain: () => this.loop.drain(),
       },
@@ -349,12 +350,12 @@ export class Replica implements ReplicaApi, TransportHandler {
     this.keyExpirer = new KeyExpirer({
       state,
       tickMs,
-      passedMs: () => this.requests.expiryGate.time().passedMs,
+      clock: requests.leaderClock,
+      clusterVersion: () => versions.current,
+      hasWaitingReads: () => requests.expiryBarrier.hasWaitingReads,
       isLeading: () => !this.stopped && this.node.isEstablished,
-      propose: (command, done) => {
-        this.internalRequests.propose(command, done);
-        this.loop.drain();
-      },
+      propose: this.internalRequests.propose,
+      drain: () => this.loop.drain(),
       onReadFailure: (error) => this.stateManager.onReadFailure(error),
     });
     this.queueTimers = new LeaderQueueTimers(

@@ -43,6 +43,7 @@ import { StateReader } from '../src/requests/state-reader.js';
 import { SnapshotReceiver } from '../src/state/snapshot-receiver.js';
 import { StepTracer } from '../src/live-trace/step-tracer.js';
 import { ForwardDeduplicator } from '../src/requests/forward-deduplicator.js';
+import { NO_EXPIRY } from './no-expiry.js';
 
 const KEEP_ALL = { keepRevisions: 0, keepMs: 0 };
 const NOT_COMPACTED = { compactRevision: 0, compactRevisionOf: () => 0 };
@@ -481,7 +482,7 @@ test('a storage error during a read counts as a state failure, but a request tha
       {
         isReadable: () => true,
         retry: () => t.fail('it is answered'),
-        expiryTime: () => ({ passedMs: 0, maybePassedMs: 0 }),
+        expiry: NO_EXPIRY,
         onFailure: (error) => failed.push(error),
       },
       new FairScheduler(20),

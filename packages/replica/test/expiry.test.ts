@@ -2,49 +2,90 @@
 import { decodeCommand, encodeCommand, op, type Response, type TxnOperation } from '@kvd/protocol';
 import { test } from 'tap';
 import type { ClockTrust } from '../src/api.js';
-import { ExpiryGate } from '../src/expiry/expiry-gate.js';
+import { LeaderClock } from '../src/expiry/leader-clock.js';
 import { KeyExpirer } from '../src/expiry/key-expirer.js';
 import { refusalOfCommand } from '../src/requests/client-commands.js';
 
+const LEADING = {
+  tickMs: 100,
+  clock: { nowMs: 1_000, trust: 'confirmed' },
+  clusterVersion: () => 8,
+  isLeading: () => true,
+  hasWaitingReads: () => false,
+  drain: () => undefined,
+} as const;
 const origin = { session: 0, sequence: 0, lowestUnanswered: 0 };
 const txn = (operation: TxnOperation): Uint8Array =>
   encodeCommand({ type: 'txn', origin, compares: [], success: [], failure: [operation] });
 const keyed = (command: Uint8Array): Uint8Array =>
   encodeCommand({ type: 'keyed', idempotencyKey: Buffer.from('k'), command });
 
-test('an unconfirmed clock neither expires keys nor sets a TTL', async (t) => {
-  const facts = { hasKeys: true, isOnlyVoter: false, isCaughtUp: false, leadership: 1 };
-  const gate = new ExpiryGate({
-    hasExpiringKeys: () => facts.hasKeys,
-    isUnsupported: () => false,
+const withTtl = (ttlMs: number): Uint8Array => keyed(txn(op.put('a', '', { ttlMs })));
+
+test('the leader proposes, and accepts a TTL, only as far as its clock can be trusted', async (t) => {
+  const facts = { isOnlyVoter: false, leadership: 1 };
+  const state = { hasExpiringKeys: false, expiryClockMs: 0, appliedThrough: 4 };
+  const node = { isEstablished: true, claimedThrough: 5 };
+  const clock = new LeaderClock({
+    state,
+    node,
+    clusterVersion: () => 7,
     isOnlyVoter: () => facts.isOnlyVoter,
     leadership: () => facts.leadership,
-    isCaughtUp: () => facts.isCaughtUp,
   });
-  const tick = (trust: ClockTrust): void => gate.tick(9_000, 1_000, { trust, peekMs: () => 1_007 });
-  const withTtl = keyed(txn(op.put('a', '', { ttlMs: 1 })));
-  t.same(gate.time(), { passedMs: 0, maybePassedMs: Number.MAX_SAFE_INTEGER }, 'before the first tick');
+  const tick = (trust: ClockTrust, disputedMs = 0): void =>
+    clock.tick(1_000, { trust, disputedMs, peekMs: () => 1_007 });
 
   tick('unchecked');
-  t.same(gate.time(), { passedMs: 0, maybePassedMs: 1_007 });
-  t.same([gate.mayPropose, gate.admits(withTtl), gate.admits(txn(op.put('a', '')))], [false, false, true]);
-  facts.hasKeys = false;
-  t.notOk(gate.mayPropose, 'a slot that is not applied yet may set a TTL');
-  facts.isCaughtUp = true;
-  t.ok(gate.mayPropose);
-  facts.isCaughtUp = false;
-  t.ok(gate.mayPropose, 'its own proposals set no TTL');
+  t.match(clock.admit(withTtl(86_400_000)), /confirmed/);
+  t.equal(clock.admit(txn(op.put('a', ''))), null);
+  t.same([clock.mayPropose, clock.canJudge(withTtl(1))], [false, false], 'an inherited slot may set a TTL');
+  state.appliedThrough = 5;
+  node.claimedThrough = 6;
+  t.same([clock.mayPropose, clock.canJudge(withTtl(1))], [true, true], 'its own proposals set none');
+  state.hasExpiringKeys = true;
+  t.notOk(clock.mayPropose);
+  state.hasExpiringKeys = false;
   facts.leadership = 2;
-  t.notOk(gate.mayPropose, "another leader's may have");
+  t.notOk(clock.mayPropose, "another leader's proposals may set a TTL");
 
-  tick('disputed');
-  t.same(gate.time(), { passedMs: 1_007, maybePassedMs: 9_000 });
-  t.same([gate.mayPropose, gate.admits(withTtl), gate.batchMs], [true, false, 1_000]);
+  tick('disputed', 2_000);
+  t.same([clock.mayPropose, clock.batchMs], [true, 1_000]);
+  t.equal(clock.admit(withTtl(60_000)), null);
+  t.match(clock.admit(withTtl(5_000)), /uncertain by 2000 ms/);
 
   tick('unchecked');
   facts.isOnlyVoter = true;
-  t.same(gate.time(), { passedMs: 1_007, maybePassedMs: 1_007 });
-  t.same([gate.mayPropose, gate.admits(withTtl), gate.batchMs], [true, true, 1_007]);
+  t.same([clock.mayPropose, clock.admit(withTtl(1)), clock.batchMs], [true, null, 1_007]);
+  state.expiryClockMs = 3_601_007;
+  t.match(clock.admit(withTtl(60_000)), /uncertain by 3600000 ms/);
+  t.match(clock.admit(txn(op.put('a', '', { expiresMs: 60_000 }))), /uncertain/);
+});
+
+test('an expiry clock that is ahead is set back, after the keys that it has expired are deleted', async (t) => {
+  const expired = [Buffer.from('a')];
+  const proposed: string[] = [];
+  let clusterVersion = 8;
+  const expirer = new KeyExpirer({
+    state: {
+      hasExpiringKeys: true,
+      expiryClockMs: 9_000,
+      mayHaveExpiredKeys: () => expired.length > 0,
+      expiredKeys: (_nowMs, _max, done) => done(null, expired.splice(0)),
+    },
+    ...LEADING,
+    clusterVersion: () => clusterVersion,
+    propose: (bytes, done) => {
+      proposed.push(decodeCommand(bytes).type);
+      done({ type: 'result', result: { type: 'done' } });
+    },
+    onReadFailure: (error) => t.error(error),
+  });
+  expirer.tick();
+  expirer.tick();
+  clusterVersion = 7;
+  expirer.tick();
+  t.same(proposed, ['expire-keys', 'rewind-expiry-clock']);
 });
 
 test('the leader works off a backlog one bounded command at a time', async (t) => {
@@ -56,10 +97,9 @@ test('the leader works off a backlog one bounded command at a time', async (t) =
       hasExpiringKeys: true,
       mayHaveExpiredKeys: () => expired.length > 0,
       expiredKeys: (_nowMs, max, done) => done(null, expired.slice(0, max)),
+      expiryClockMs: 0,
     },
-    tickMs: 100,
-    passedMs: () => 1_000,
-    isLeading: () => true,
+    ...LEADING,
     propose: (bytes, done) => {
       const command = decodeCommand(bytes);
       if (command.type === 'expire-keys') sizes.push(expired.splice(0, command.keys.length).length);

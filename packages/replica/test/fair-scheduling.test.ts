@@ -18,6 +18,7 @@ import { ReadRoundQueue } from '../src/requests/read-round-queue.js';
 import { StateReader, type StateRequest } from '../src/requests/state-reader.js';
 import { RoundRobinQueue } from '../src/flow-control/round-robin-queue.js';
 import { refusalOfCommand } from '../src/requests/client-commands.js';
+import { NO_EXPIRY } from './no-expiry.js';
 
 const [SMALL, ADMIN] = ['small', 'admin'] as const;
 const SCAN: StateRequest = {
@@ -68,7 +69,7 @@ test('scan concurrency is limited, another token is served next, and abandoned s
     {
       isReadable: () => isReadable,
       retry: (pending) => void retried.push(pending),
-      expiryTime: () => ({ passedMs: 0, maybePassedMs: 0 }),
+      expiry: NO_EXPIRY,
       onFailure: (error) => t.fail(error),
     },
     new FairScheduler(20),

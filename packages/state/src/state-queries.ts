@@ -12,6 +12,7 @@ import {
   type ClusterMs,
   type Entry,
   type GetRequest,
+  hasOnlySystemKeys,
   type HistoryPage,
   type JobsPage,
   type JobsRequest,
@@ -153,20 +154,37 @@ export abstract class StateQueries {
   get(key: Uint8Array, time?: () => ExpiryTime): Entry | null {
     const record = this.model.keySpace.lookup(keyText(key));
     if (record === null) return null;
-    return expiresMsOf(record) !== 0 && this.expiryFilter(time)?.hides(record) ? null : entryOf(key, record);
+    if (expiresMsOf(record) === 0) return entryOf(key, record);
+    const expired = new ExpiryFilter(this.model.keySpace.revisionMs, time?.() ?? this.logTime(0));
+    return expired.hides(record) ? null : entryOf(key, record);
   }
 
-  getAt({ key, revision }: GetRequest, done: Done<Entry | null>, time?: () => ExpiryTime): void {
-    this.read(entryAt(this.model, key, revision, this.expiryFilter(time)), done);
+  getAt({ key, revision }: GetRequest, done: Done<Entry | null>): void {
+    this.read(entryAt(this.model, key, revision), done);
   }
 
   scan(request: ScanRequest, done: Done<ScanPage>, time?: () => ExpiryTime): void {
-    this.read(scanState(this.model, request, this.options.countPageKeysMax, this.expiryFilter(time)), done);
+    const mayMeetTtl = this.model.expiry.wasEverUsed && !hasOnlySystemKeys(keyStringRangeOf(request));
+    const expiryTime = mayMeetTtl ? (time?.() ?? this.logTime(request.revision)) : undefined;
+    this.read(scanState(this.model, request, this.options.countPageKeysMax, expiryTime), done);
   }
 
-  /** Undefined if no key ever had an expiry time. */
-  private expiryFilter(time?: () => ExpiryTime): ExpiryFilter | undefined {
-    return this.model.expiry.wasEverUsed ? new ExpiryFilter(this.model, time?.()) : undefined;
+  /** A reader without a clock, such as an offline tool, sees the current state as the last command saw it. */
+  private logTime(revision: Revision): ExpiryTime {
+    return { expiredMs: revision === 0 ? this.expiryClockMs : 0, dueMs: 0 };
+  }
+
+  /** True if any key ever had an expiry time. */
+  get hasUsedKeyTtls(): boolean {
+    return this.model.expiry.wasEverUsed;
+  }
+
+  get expiryClockMs(): number {
+    return this.model.expiry.clockMs;
+  }
+
+  isExpiryDecided(dueMs: number): boolean {
+    return this.model.keySpace.revisionMs >= dueMs || !this.model.expiry.mayHaveDue(dueMs);
   }
 
   get hasExpiringKeys(): boolean {
@@ -174,8 +192,7 @@ export abstract class StateQueries {
   }
 
   mayHaveExpiredKeys(nowMs: number): boolean {
-    const { keys, index, clockMs } = this.model.expiry;
-    return keys > 0 && index.mayHaveDue(Math.max(nowMs, clockMs));
+    return this.model.expiry.mayHaveDue(Math.max(nowMs, this.expiryClockMs));
   }
 
   expiredKeys(nowMs: number, max: number, done: Done<readonly Uint8Array[]>): void {

@@ -71,6 +71,7 @@ export class WitnessState implements StateMachine {
   };
   readonly hasLeases = false;
   readonly hasExpiringKeys = false;
+  readonly expiryClockMs = 0;
   readonly dirtyBytes = 0;
   readonly compactRevision = 0;
   readonly retention = { keepRevisions: 0, keepMs: 0 };
@@ -140,6 +141,10 @@ export class WitnessState implements StateMachine {
 
   dueLeases(): readonly LeaseId[] {
     return [];
+  }
+
+  isExpiryDecided(): boolean {
+    return true;
   }
 
   mayHaveExpiredKeys(): boolean {

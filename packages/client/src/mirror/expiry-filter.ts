@@ -3,12 +3,13 @@
  * deletion late, and not at all while it is disconnected.
  *
  * Rule: no entry is hidden before the cluster's clock has reached its expiry time.
- * Why it holds: this machine's wall clock is never read. The cluster reports its time before the response arrives, and
+ * Why it holds: this machine's wall clock is not trusted. The cluster reports its time before the response arrives, and
  *   the monotonic clock counts from the arrival, so the estimate lags. It is renewed to limit drift. A manual
  *   clock, in a test cluster, cannot be estimated, so only the cluster's deletions remove entries then.
  */
 import type { Entry } from '../entry.js';
 import type { ClockReading } from '../reads.js';
+import { ElapsedClock } from './elapsed-clock.js';
 
 const REFRESH_MS = 60_000;
 const RETRY_DELAY_MS = 250;
@@ -21,6 +22,11 @@ export class ExpiryFilter {
   /** The monotonic time from which the cluster's time is read again. */
   private nextRefreshMs = 0;
   private pendingRefresh: Promise<void> | null = null;
+  /** A virtual machine may not count a pause as uptime, so the cluster is asked again after any jump. */
+  private readonly clock = new ElapsedClock(() => {
+    this.nextRefreshMs = 0;
+    void this.refresh();
+  });
 
   /** @param readClock asks the cluster for its wall-clock time */
   constructor(private readonly readClock: () => Promise<ClockReading>) {}
@@ -38,7 +44,7 @@ export class ExpiryFilter {
 
   /** Reads the cluster's time if it is needed and not recent. Never rejects: the earlier estimate remains in use. */
   async refresh(): Promise<void> {
-    if (!this.isActive || performance.now() < this.nextRefreshMs) return;
+    if (!this.isActive || this.clock.nowMs() < this.nextRefreshMs) return;
     this.pendingRefresh ??= this.readOffset().finally(() => {
       this.pendingRefresh = null;
     });
@@ -47,17 +53,17 @@ export class ExpiryFilter {
 
   /** Returns a test for whether an entry is visible. It uses one time for all entries. */
   visibleNow(): (entry: Entry) => boolean {
-    const nowMs = this.offsetMs === null ? 0 : this.offsetMs + performance.now();
+    const nowMs = this.offsetMs === null ? 0 : this.offsetMs + this.clock.nowMs();
     return ({ expiresMs }) => expiresMs === undefined || expiresMs > nowMs;
   }
 
   private async readOffset(): Promise<void> {
     try {
       const { nowMs, isManual } = await this.readClock();
-      this.offsetMs = isManual ? null : nowMs - performance.now();
-      this.nextRefreshMs = performance.now() + REFRESH_MS;
+      this.offsetMs = isManual ? null : nowMs - this.clock.nowMs();
+      this.nextRefreshMs = this.clock.nowMs() + REFRESH_MS;
     } catch {
-      this.nextRefreshMs = performance.now() + RETRY_DELAY_MS;
+      this.nextRefreshMs = this.clock.nowMs() + RETRY_DELAY_MS;
     }
   }
 }

@@ -114,6 +114,7 @@ export class FakeCluster {
       case 'keyed-outcome':
       case 'expire-leases':
       case 'expire-keys':
+      case 'rewind-expiry-clock':
       case 'complete-erasures':
       case 'tend-queues':
       case 'compact-programs':

@@ -41,6 +41,7 @@ const KINDS: Readonly<Record<string, string>> = {
   'lease-keep-alive': 'lease keep-alive',
   'expire-leases': 'expire leases',
   'expire-keys': 'expire keys',
+  'rewind-expiry-clock': 'set the expiry clock back',
   outcome: 'outcome query',
   'keyed-outcome': 'outcome query',
 };

@@ -20,6 +20,7 @@ import { etcdRevision } from '../services/id-mapping.js';
 import { filterAndSort, findRange, keyValue, rangeResponse } from './range.js';
 import { containsKey, isSingleKey, type KeyRange, rangesOverlap, rangeOf } from './ranges.js';
 import { type RangeResult, readKey, readRange } from './reads.js';
+import { entriesBeforeWrite } from './state-before-write.js';
 
 /** The branch that a transaction took (`success` if `succeeded`, else `failure`), with its operations as `steps`. */
 export interface TxnPath {
@@ -133,7 +134,7 @@ export class TxnResponseBuilder {
 
   /** The entries that a deletion removed, without those that an earlier one had removed. */
   async #entriesDeletedBy(deletion: DeleteRangeRequest): Promise<readonly Entry[]> {
-    const { entries } = await readRange(this.#caller, rangeOf(deletion), this.#revisionBeforeTxn);
+    const entries = await entriesBeforeWrite(this.#caller, rangeOf(deletion), this.#revisionAfterTxn);
     return entries.filter((entry) => !this.#wasKeyWritten(entry));
   }
 
@@ -151,20 +152,18 @@ export class TxnResponseBuilder {
     const isWrittenLater = this.#allWrites
       .slice(this.#earlierWrites.length)
       .some((written) => rangesOverlap(written, range));
-    // If no earlier operation wrote to the range, read it before the transaction. If only earlier ones did, read it
-    // after. Otherwise merge the two states, key by key.
-    if (!isWrittenEarlier || !isWrittenLater)
-      return findRange(
-        this.#caller,
-        request,
-        isWrittenEarlier ? this.#revisionAfterTxn : this.#revisionBeforeTxn,
-      );
-    const before = await readRange(this.#caller, range, this.#revisionBeforeTxn);
-    const after = await readRange(this.#caller, range, this.#revisionAfterTxn);
-    const entries = [
-      ...before.entries.filter((entry) => !this.#wasKeyWritten(entry)),
-      ...after.entries.filter((entry) => this.#wasKeyWritten(entry)),
-    ];
+    if (!isWrittenLater) return findRange(this.#caller, request, this.#revisionAfterTxn);
+    if (!isWrittenEarlier && !this.#caller.ports.hasUsedKeyTtls())
+      return findRange(this.#caller, request, this.#revisionBeforeTxn);
+    // Merge the states before and after the transaction, key by key. Later steps may run meanwhile.
+    const earlierWrites = [...this.#earlierWrites];
+    const wasWritten = ({ key }: Entry): boolean =>
+      earlierWrites.some((written) => containsKey(written, key));
+    const before = await entriesBeforeWrite(this.#caller, range, this.#revisionAfterTxn);
+    const after = isWrittenEarlier
+      ? (await readRange(this.#caller, range, this.#revisionAfterTxn)).entries
+      : [];
+    const entries = [...before.filter((entry) => !wasWritten(entry)), ...after.filter(wasWritten)];
     const sorted = entries.toSorted((a, b) => Buffer.compare(a.key, b.key));
     return {
       entries: filterAndSort(sorted, request),

@@ -76,10 +76,18 @@ async function write(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
     nestedTxn !== null ||
     (put !== null && mustReadBeforePut(caller, put)) ||
     (range !== null && range.revision !== 0);
-  return operations.some(needsOptimisticWrite)
-    ? writeOptimistically(caller, request)
-    : writeDirectly(caller, request);
+  if (operations.some(needsOptimisticWrite)) return writeOptimistically(caller, request);
+  const outcome = await writeDirectly(caller, request);
+  if (outcome.changed || !operationsOf(outcome.path).some(isRange) || !caller.ports.hasUsedKeyTtls())
+    return outcome;
+  // The command created no revision, so the one that it names may contain keys that it found expired (EXPIRY.md, X4).
+  // It had no effect, and can be evaluated again at a revision without such keys.
+  const repeated = await readOnly(caller, request);
+  if (repeated.revision === outcome.revision) return outcome;
+  return operationsOf(repeated.path).every(isRange) ? repeated : writeOptimistically(caller, request);
 }
+
+const isRange = (operation: RequestOp): boolean => operation.request_range !== null;
 
 async function writeDirectly(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
   const success = writesOf(request.success);

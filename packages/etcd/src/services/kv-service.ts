@@ -23,7 +23,8 @@ import { define, type DraftOf, safeInteger } from '../codec/message.js';
 import { rangeStream } from '../kv/range-stream.js';
 import { keyValue, range } from '../kv/range.js';
 import { isEmpty, isSingleKey, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
-import { checkReadable, currentRevision, readKey, readRange, readRevisionBounds } from '../kv/reads.js';
+import { checkReadable, currentRevision, readKey, readRevisionBounds } from '../kv/reads.js';
+import { entriesBeforeWrite } from '../kv/state-before-write.js';
 import { checkPut } from '../kv/txn-validation.js';
 import { preservesValueOrLease } from '../kv/txn-writes.js';
 import { txn } from '../kv/txn.js';
@@ -129,6 +130,6 @@ export async function deleteRange(
   );
   const header = caller.headers.at(revision);
   if (!request.prev_kv || deleted === 0) return { header, deleted };
-  const { entries } = await readAfterChange(readRange(caller, keys, revision - 1));
+  const entries = await readAfterChange(entriesBeforeWrite(caller, keys, revision));
   return { header, deleted, prev_kvs: entries.map((entry) => keyValue(entry)) };
 }

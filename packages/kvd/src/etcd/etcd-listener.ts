@@ -53,7 +53,10 @@ export interface EtcdListenerPorts {
   readonly trace: Trace;
   readonly dataDirectory: string;
   /** The state machine. Null on a witness, a member that votes but stores no keys. */
-  readonly state: Pick<KvState, 'hashKeys' | 'keyChangesAt' | 'logins' | 'authState' | 'erasures'> | null;
+  readonly state: Pick<
+    KvState,
+    'hashKeys' | 'keyChangesAt' | 'logins' | 'authState' | 'erasures' | 'hasUsedKeyTtls'
+  > | null;
   readonly isDiskFull: () => boolean;
   /** Renders the /metrics page. */
   readonly metrics: () => Promise<string>;
@@ -130,6 +133,7 @@ export class EtcdListener {
       hashKeys: (revision, isWanted) => hashKeys(ports.state, { revision, isWanted }),
       keyChangesAt: (query) => keyChangesAt(ports.state, query),
       lastErasureId: () => ports.state?.erasures.lastId ?? 0,
+      hasUsedKeyTtls: () => ports.state?.hasUsedKeyTtls ?? true,
       peerUrlOf: (peerAddress) => `${scheme}://${peerAddress}`,
       checkOrigin: (request, response) => enforceOriginCheck(request, response, pathOf(request), originRules),
       log: (level, event, fields) => trace.event(level, event, fields),

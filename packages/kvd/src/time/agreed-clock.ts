@@ -49,6 +49,11 @@ export class AgreedClock implements HostClock {
     return this.#trust;
   }
 
+  get disputedMs(): number {
+    // The median of two clocks lies halfway between them.
+    return this.#trust === 'disputed' ? 2 * Math.abs(this.#skewMs() ?? 0) : 0;
+  }
+
   peekMs(): number {
     return Math.round(this.#clocks.monotonicMs() + this.#offsetMs);
   }

@@ -53,6 +53,7 @@ const RULES: Rules = {
   // sender.
   'expire-leases': () => NO_PERMISSIONS,
   'expire-keys': () => ADMIN,
+  'rewind-expiry-clock': () => ADMIN,
   // Runs the timers of job queues.
   'tend-queues': () => ADMIN,
   compact: () => ADMIN,

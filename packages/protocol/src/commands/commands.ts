@@ -150,6 +150,8 @@ type UnguardedCommand =
   | { readonly type: 'expire-leases'; readonly leases: readonly LeaseId[] }
   /** Proposed by the leader when the TTL of these keys has run out. The state machine checks each key again. */
   | { readonly type: 'expire-keys'; readonly keys: readonly Uint8Array[] }
+  /** Proposed by the leader to set the expiry clock back to the time of the batch, if it still shows `fromMs`. */
+  | { readonly type: 'rewind-expiry-clock'; readonly fromMs: number }
   /**
    * Runs the queue timers. Proposed by the leader when a timer is due or work is left over in these queues. The state
    * machine checks again what is due. `times`: the schedules that are due at `atMs`, each with the time of its next

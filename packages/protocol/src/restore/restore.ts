@@ -4,7 +4,7 @@
  * exist then is deleted. `kvctl restore-keys` and POST /v1/restore both use this, and do the reading and committing.
  * Each transaction of a restore is called a "part".
  *
- * A restored key keeps its expiry time. If that time has passed, the key is treated as if it had not existed.
+ * A restored key gets its former expiry time, unless that has passed (restored-expiry.ts).
  *
  * Rule: for each key that it changes, a transaction is conditional on the modRevision seen in the `present` scan.
  * Why safe: a key that was changed concurrently is not overwritten. Changes to other keys make no difference: the
@@ -24,6 +24,7 @@ import { isOutOfScope } from '../system-keyspace.js';
 import { packParts, PART_BYTES_MAX } from './pack-parts.js';
 import { isPresenceEntry, isPresenceKey } from './presence-keys.js';
 import { QueueCopy } from './queue-copy.js';
+import { RestoredExpiry } from './restored-expiry.js';
 
 /** The past and current entries, in bytewise key order. */
 export interface RestoreSource {
@@ -33,7 +34,9 @@ export interface RestoreSource {
   readonly present: AsyncIterable<Entry>;
   /** Whether keys may be attached to this lease. Called once for each lease. */
   readonly hasLease: (lease: LeaseId) => Promise<boolean>;
-  /** Returns the cluster's wall-clock time. Called once, and only if a past entry has an expiry time. */
+  /** Whether the history shows that this key has expired. A newer key of that name is then deleted. Default: no. */
+  readonly hasExpiredSince?: ((key: Uint8Array) => Promise<boolean>) | undefined;
+  /** Returns the cluster's wall-clock time. Called only if a past entry has an expiry time. */
   readonly readTimeMs: () => Promise<number>;
   /** Whether `past` may lack this key because it was erased. Such a key is left as it is. Default: none was erased. */
   readonly isPastErased?: ((key: Uint8Array) => Promise<boolean>) | undefined;
@@ -206,7 +209,7 @@ function partOf(keys: readonly KeyToRestore[], { guard }: RestoreSource): Restor
 
 /** Merges the two sorted lists, and yields the keys that differ. */
 async function* keysToRestore(
-  { range, past, present, hasLease, readTimeMs, isPastErased, isSkipped }: RestoreSource,
+  { range, past, present, hasLease, hasExpiredSince, readTimeMs, isPastErased, isSkipped }: RestoreSource,
   counts: RestoreCounts,
 ): AsyncGenerator<KeyToRestore, void, void> {
   const existsByLease = new Map<LeaseId, boolean>();
@@ -215,13 +218,9 @@ async function* keysToRestore(
     existsByLease.set(lease, exists);
     return exists;
   };
-  let nowMs: number | undefined;
-  const hasExpired = async (expiresMs: number): Promise<boolean> => {
-    nowMs ??= await readTimeMs();
-    return expiresMs <= nowMs;
-  };
   const isLeftAlone = (entry: Entry | null): boolean =>
     entry !== null && (isPresenceEntry(entry) || (range !== undefined && isOutOfScope(range, entry.key)));
+  const expiry = new RestoredExpiry(readTimeMs);
   for await (const [pastEntry, presentEntry] of joinByKey(past, present)) {
     if (isLeftAlone(pastEntry) || isLeftAlone(presentEntry)) {
       if (pastEntry !== null && presentEntry !== null && isSame(pastEntry, presentEntry)) counts.same += 1;
@@ -229,10 +228,12 @@ async function* keysToRestore(
       continue;
     }
     if (isSkipped?.((pastEntry ?? (presentEntry as Entry)).key, pastEntry) === true) continue;
-    const isExpired = pastEntry?.expiresMs !== undefined && (await hasExpired(pastEntry.expiresMs));
+    const unexpired = pastEntry && (await expiry.entryToRestore(pastEntry, presentEntry));
+    const isExpired = pastEntry !== null && unexpired === null;
     if (isExpired) counts.expired = (counts.expired ?? 0) + 1;
-    if (pastEntry === null || isExpired) {
+    if (pastEntry === null || unexpired === null) {
       if (presentEntry === null) continue;
+      if (isExpired && !(await hasExpiredSince?.(presentEntry.key))) continue;
       if (pastEntry === null && (await isPastErased?.(presentEntry.key))) {
         counts.erased = (counts.erased ?? 0) + 1;
         continue;
@@ -241,7 +242,7 @@ async function* keysToRestore(
       continue;
     }
     const isLeaseLost = pastEntry.lease !== 0 && !(await leaseExists(pastEntry.lease));
-    const restoredEntry = isLeaseLost ? { ...pastEntry, lease: 0 } : pastEntry;
+    const restoredEntry = isLeaseLost ? { ...unexpired, lease: 0 } : unexpired;
     if (presentEntry !== null && isSame(restoredEntry, presentEntry)) {
       counts.same += 1;
       continue;

@@ -28,6 +28,7 @@ const TOKEN_IN_COMMAND: BadRequest = {
 const LEADER_COMMANDS: ReadonlyMap<Command['type'], string> = new Map([
   ['expire-leases', 'only the leader may expire leases'],
   ['expire-keys', 'only the leader may expire keys'],
+  ['rewind-expiry-clock', 'only the leader may set the expiry clock back'],
   ['complete-erasures', 'only the leader may record that erasures are complete'],
 ]);
 

@@ -55,6 +55,8 @@ export class PendingRequest {
   private heldResponse: Response | null = null;
   /** True for a stale read that has become linearizable, because this replica could not meet its bounds. */
   needsLeader = false;
+  /** A read must not return a key that expires by this time. It is set when it is first needed (expiry-barrier.ts). */
+  dueMs = Number.POSITIVE_INFINITY;
   /** What the request is waiting for, or '' if nothing is known. */
   waitReason = '';
   /** The id under which the request is in flight to the leader, or 0 if it is not. */
@@ -91,6 +93,11 @@ export class PendingRequest {
 
   get token(): TokenId {
     return this.sink.token ?? NO_TOKEN;
+  }
+
+  /** True for a read that is served from this replica's state, without the leader. */
+  get isStaleRead(): boolean {
+    return 'consistency' in this.request && this.request.consistency === 'stale' && !this.needsLeader;
   }
 
   /** May the request be sent again after an attempt with an unknown outcome? */

@@ -42,7 +42,8 @@ import type { SiteTracker } from '../sites/site-tracker.js';
 import type { FreshnessTracker } from '../stale-reads/freshness-tracker.js';
 import { erasuresPage } from '../erasure/erasures-page.js';
 import type { HostClock, ReplySink } from '../api.js';
-import { ExpiryGate } from '../expiry/expiry-gate.js';
+import { ExpiryBarrier } from '../expiry/expiry-barrier.js';
+import { LeaderClock } from '../expiry/leader-clock.js';
 import type { ClockReading, StateMachine } from '../ports.js';
 import { RateLimiter } from '../flow-control/rate-limiter.js';
 import { Batcher } from './batcher.js';
@@ -80,6 +81,8 @@ export interface RequestServerDependencies
   readonly sendInternal: (command: Uint8Array, done: (response: Response) => void) => void;
   /** On the leader: how far each member has purged its files. */
   readonly purgeProgress: () => readonly PurgeProgress[];
+  /** On the leader: expires the keys that are due. */
+  readonly expireNow: () => void;
   /** Runs the main loop. */
   readonly drain: () => void;
 }
@@ -90,7 +93,8 @@ export class RequestServer {
   readonly forwarder: RequestForwarder;
   readonly deferredResponses: DeferredResponses;
   readonly staleReads: StaleReadGate;
-  readonly expiryGate: ExpiryGate;
+  readonly leaderClock: LeaderClock;
+  readonly expiryBarrier: ExpiryBarrier;
   /** Number of commands in the slot that was applied last. */
   lastSlotCommands = 0;
   private readonly outstanding: OutstandingCounter = { count: 0 };
@@ -128,12 +132,19 @@ export class RequestServer {
     this.scheduler = new FairScheduler(tickMs, () => deps.steps.nowMs());
     const limits = { batchBytes, batchCommands, queueBytesMax: QUEUE_BYTES_MAX };
     this.batcher = new Batcher(limits, deps.clock, this.scheduler);
-    this.expiryGate = new ExpiryGate({
-      hasExpiringKeys: () => this.state.hasExpiringKeys,
-      isUnsupported: () => this.node.isEstablished && !supports(deps.versions.current, 'expiring-keys'),
+    this.leaderClock = new LeaderClock({
+      state: this.state,
+      node: this.node,
+      clusterVersion: () => deps.versions.current,
       isOnlyVoter: () => this.isOnlyVoter,
       leadership: () => this.node.leadingBallot?.counter ?? 0,
-      isCaughtUp: () => this.state.appliedThrough >= this.node.claimedThrough,
+    });
+    this.expiryBarrier = new ExpiryBarrier({
+      state: this.state,
+      clock: this.leaderClock,
+      hasLeader: () => this.node.leader !== 0,
+      expireNow: deps.expireNow,
+      serve: this.serve,
     });
     this.reader = new StateReader(
       this.state,
@@ -143,7 +154,7 @@ export class RequestServer {
           this.state.appliedThrough >= slot,
         retry: (pending, reason) => this.retry(pending, reason),
         onFailure: (error) => deps.stateManager.onReadFailure(error),
-        expiryTime: this.expiryGate.time,
+        expiry: this.expiryBarrier,
       },
       this.scheduler,
     );
@@ -217,8 +228,7 @@ export class RequestServer {
     // `undecided`: a new leader does not know the cluster version yet. The request is routed again on the next tick.
     if (version.type === 'undecided') this.awaitingLeader.push(pending);
     else if (version.type === 'too-low') pending.fail('KVD_LEVEL_TOO_LOW', version.message);
-    else if ('consistency' in request && request.consistency === 'stale' && !pending.needsLeader)
-      this.routeStale(pending);
+    else if (pending.isStaleRead) this.routeStale(pending);
     else if (this.node.isLeading) this.handleAsLeader(pending);
     else if (pending.forwarded)
       pending.fail('KVD_UNAVAILABLE', `replica ${identity.replicaId} is not the leader`);
@@ -248,6 +258,7 @@ export class RequestServer {
     // A write that looks forbidden is checked again on an up-to-date state, rather than proposed: unauthorized clients
     // must not be able to fill the log.
     else if (this.refusalOf(pending) !== null) this.readRoundQueue.add(pending);
+    else if (!this.leaderClock.canJudge(request.command)) this.readRoundQueue.add(pending);
     else if (this.mayPrefetchInFlight(request.command)) this.proposeAndPrefetch(pending, request.command);
     else this.prefetch(pending, request.command, () => this.readRoundQueue.add(pending));
   }
@@ -291,13 +302,8 @@ export class RequestServer {
       pending.fail('KVD_OVERLOADED', 'too many writes are waiting; try again');
       return;
     }
-    if (!this.expiryGate.admits(command)) {
-      pending.fail(
-        'KVD_UNAVAILABLE',
-        "a TTL cannot be set until other replicas confirm the leader's clock; check the machines' clocks",
-      );
-      return;
-    }
+    const clockProblem = this.leaderClock.admit(command);
+    if (clockProblem !== null) return pending.fail('KVD_UNAVAILABLE', clockProblem);
     const logged = this.commandToLog(pending, command);
     if (logged === null) return;
     pending.loggedCommand = logged;
@@ -452,7 +458,7 @@ export class RequestServer {
   private get wantsToPropose(): boolean {
     const { batcher, node } = this;
     if (!batcher.hasNext || !node.canPropose || this.deps.membership.wantsProposalPause) return false;
-    if (!this.expiryGate.mayPropose) return false;
+    if (!this.leaderClock.mayPropose) return false;
     // Waiting for a distant quorum to choose the previous slot would cost a command more than a slot of its own.
     const isWorthASlot = batcher.isWorthASlot || this.deps.sites.isQuorumDistant;
     return (node.isDiskIdle && isWorthASlot) || batcher.isFull;
@@ -465,7 +471,7 @@ export class RequestServer {
       const ballot = this.node.leadingBallot as Ballot;
       const { clusterMs } = this.state;
       clock.startLeadership(ballot, clusterMs);
-      const batch = this.batcher.takeBatch(ballot, clusterMs, this.expiryGate.batchMs);
+      const batch = this.batcher.takeBatch(ballot, clusterMs, this.leaderClock.batchMs);
       if (!batch) return;
       const slot = this.node.propose(batch.value);
       steps.onBatch(slot, batch.requests);
@@ -498,6 +504,9 @@ export class RequestServer {
     else this.pumpInNextTurn();
     this.deferredResponses.pump();
     this.staleReads.pump();
+    if (this.node.isLeading) this.expiryBarrier.pump();
+    else if (this.expiryBarrier.hasWaitingReads)
+      this.retryAll(this.expiryBarrier.takeWaiting(), 'no longer the leader');
     this.jobLongPoll.onApplied();
   }
 
@@ -513,6 +522,7 @@ export class RequestServer {
   }
 
   onStateDistrusted(): void {
+    this.retryAll(this.expiryBarrier.takeWaiting(), 'the state of this replica is not trusted');
     this.retryAll(this.readRoundQueue.takeConfirmed(), 'the state of this replica is not trusted');
   }
 
@@ -612,7 +622,7 @@ export class RequestServer {
   setAgreedTime(agreedMs: number, clock?: HostClock): void {
     this.agreedMs = agreedMs;
     this.isClockManual = clock?.isManual === true;
-    this.expiryGate.tick(this.wallMs, agreedMs, clock);
+    this.leaderClock.tick(agreedMs, clock);
   }
 
   private sweep(): void {

@@ -12,8 +12,11 @@ import {
   type MutateRequest,
   type Request,
   type Response,
+  type ScanRequest,
 } from '@kvd/protocol';
-import type { ClockReading, ExpiryTime, StateMachine } from '../ports.js';
+import type { ExpiryBarrier } from '../expiry/expiry-barrier.js';
+import { ExpiryUndecidedError } from '../expiry/expiry-time.js';
+import type { ClockReading, StateMachine } from '../ports.js';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
 import type { PendingRequest } from './pending-request.js';
 import { ConcurrencyLimiter } from '../flow-control/concurrency-limiter.js';
@@ -37,13 +40,16 @@ const LONG_READS_MAX = 8;
 /** The same limit for the clients of one auth token, while other tokens are active. */
 const LONG_READS_PER_TOKEN_MAX = 2;
 
+/** Clients ask for the current revision, as for a snapshot, with a get of the lowest key. */
+const asksForRevision = (key: Uint8Array): boolean => key.length === 1 && key[0] === 0;
+
 export interface StateReaderHandler {
   /** Can the state be read, and has it applied the slot? */
   isReadable(slot: Slot): boolean;
   /** Retries a request elsewhere or later, because the state was replaced while the request waited. */
   retry(pending: PendingRequest, reason: string): void;
   onFailure(error: Error): void;
-  readonly expiryTime: () => ExpiryTime;
+  readonly expiry: Pick<ExpiryBarrier, 'timeOf' | 'mayBeginSnapshot' | 'onFirstPage' | 'wait'>;
 }
 
 export class StateReader {
@@ -73,7 +79,9 @@ export class StateReader {
       case 'get': {
         // Revision 0 means the current value.
         if (request.revision !== 0) return this.readLong(pending, request, slot, now);
-        const entry = state.get(request.key, this.handler.expiryTime);
+        const { expiry } = this.handler;
+        if (asksForRevision(request.key) && !expiry.mayBeginSnapshot(pending)) return expiry.wait(pending);
+        const entry = state.get(request.key, () => expiry.timeOf(pending, 0));
         this.scheduler.onRead(pending.token, entry?.value.length ?? 0);
         return pending.reply({ type: 'entry', entry, revision: state.revision });
       }
@@ -104,7 +112,7 @@ export class StateReader {
         else pending.reply(response);
       };
       if (this.handler.isReadable(slot)) {
-        this.queryState(request, now, reply);
+        this.queryState(pending, request, now, reply);
         return;
       }
       release();
@@ -113,6 +121,7 @@ export class StateReader {
   }
 
   private queryState(
+    pending: PendingRequest,
     request: LongRequest,
     now: ClockReading,
     reply: (error: Error | null, response: Response) => void,
@@ -121,13 +130,11 @@ export class StateReader {
     try {
       switch (request.type) {
         case 'get':
-          return state.getAt(
-            request,
-            (error, entry) => reply(error, { type: 'entry', entry, revision: request.revision }),
-            this.handler.expiryTime,
+          return state.getAt(request, (error, entry) =>
+            reply(error, { type: 'entry', entry, revision: request.revision }),
           );
         case 'scan':
-          return state.scan(request, reply, this.handler.expiryTime);
+          return this.scan(pending, request, reply);
         case 'journal':
           return state.journal(request, reply);
         case 'journals':
@@ -144,8 +151,31 @@ export class StateReader {
     }
   }
 
-  /** Ends a request for which the state could not be read. */
+  private scan(
+    pending: PendingRequest,
+    request: ScanRequest,
+    reply: (error: Error | null, response: Response) => void,
+  ): void {
+    const { expiry } = this.handler;
+    const time = () => expiry.timeOf(pending, request.revision);
+    if (request.revision !== 0) return this.state.scan(request, reply, time);
+    const mayHaveMorePages = expiry.mayBeginSnapshot(pending, request);
+    this.state.scan(
+      request,
+      (error, page) => {
+        if (error !== null || page.next === null) return reply(error, page);
+        if (!mayHaveMorePages) return reply(new ExpiryUndecidedError(), NO_RESPONSE);
+        expiry.onFirstPage(pending, page.revision);
+        reply(null, page);
+      },
+      time,
+    );
+  }
+
+  /** Ends a request for which the state could not be read, unless it only has to wait for a key to expire. */
   fail(pending: PendingRequest, error: Error): void {
+    if (error instanceof ExpiryUndecidedError && !pending.isStaleRead)
+      return this.handler.expiry.wait(pending);
     // The request itself is at fault. Any other error means that the state failed.
     if (error instanceof KvdError && error.code !== 'KVD_STORAGE') {
       pending.fail(error.code, error.message);

@@ -1,5 +1,5 @@
 /**
- * Planted bugs in erasures (rules E2 to E4 of ERASURE.md) and in keys that expire (rule X4 of EXPIRY.md).
+ * Planted bugs in erasures (rules E2 to E4 of ERASURE.md) and in keys that expire (rules X4 and X6 of EXPIRY.md).
  *
  * Each is a deliberate defect that the simulator must detect. `name` is an identifier, `title` describes the defect,
  * and `scenario` names the runs that expose it (bug.ts). The last argument of `wrap()` has the form `(original) =>
@@ -51,6 +51,31 @@ export const ERASURE_BUGS: readonly Bug[] = [
     scenario: 'erase-with-lagging-sender',
     state: (state) => {
       wrap(state, 'createInstaller', (createInstaller) => () => createInstaller(0));
+    },
+  },
+  {
+    name: 'expired-key-comes-back',
+    title: "a linearizable read hides a key by the leader's clock, although its renewal is in flight",
+    scenario: 'keys-renewed',
+    seed: 2,
+    replica: ({ requests }) => {
+      wrap(requests.expiryBarrier, 'timeOf', (timeOf) => (pending, revision) => {
+        const { dueMs } = timeOf(pending, revision);
+        return { expiredMs: dueMs, dueMs };
+      });
+    },
+  },
+  {
+    name: 'scan-omits-renewed-keys',
+    title: 'the later pages of a scan hide the versions whose expiry time has passed since its revision',
+    scenario: 'keys-renewed',
+    replica: ({ requests }) => {
+      wrap(
+        requests.expiryBarrier,
+        'timeOf',
+        (timeOf) => (pending, revision) =>
+          revision === 0 ? timeOf(pending, 0) : { expiredMs: requests.leaderClock.nowMs, dueMs: 0 },
+      );
     },
   },
   {

@@ -15,6 +15,7 @@
 import { checkHistory, type Completion, type FinalRead, HistoryRecorder } from '@kvd/checker';
 import { type CommandResult, type Entry, hasChanged, type Response } from '@kvd/protocol';
 import { text } from '../reference/entries.js';
+import { ExpiryHistory } from './expiry-history.js';
 import { safety } from './violation.js';
 
 /** If the search needs more steps than this, the result for the key is inconclusive. */
@@ -57,6 +58,7 @@ export class HistoryChecker {
   readonly operations: { readonly client: number; outcome: CallOutcome | 'open' }[] = [];
   /** Every key that an operation has accessed. */
   readonly keys = new Set<string>();
+  readonly expiring: ExpiryHistory;
   private readonly recorder: HistoryRecorder;
   /** The completed operation with the highest revision. */
   private latest: CompletedOperation = { revision: 0, description: '' };
@@ -65,6 +67,7 @@ export class HistoryChecker {
 
   constructor(private readonly nowMs: () => number) {
     this.recorder = new HistoryRecorder({ now: nowMs });
+    this.expiring = new ExpiryHistory(nowMs);
   }
 
   /**
@@ -142,6 +145,7 @@ export class HistoryChecker {
    * `isComplete` means that the history contains every mutation, so that revisions can be counted.
    */
   check(finals: readonly FinalRead[], isComplete = true): void {
+    this.expiring.check();
     const { operations } = this.recorder.history();
     const failedPutValues = new Set<unknown>(
       operations.flatMap((put) => (put.op === 'put' && put.outcome === 'fail' ? put.value : [])),

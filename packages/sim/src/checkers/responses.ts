@@ -10,6 +10,7 @@
 import type {
   CommandResult,
   Entry,
+  GetRequest,
   KvEvent,
   HistoryRequest,
   ScanRequest,
@@ -77,13 +78,18 @@ export function checkRead(
   checkInSomeErasureView(versions, 'revision' in response ? response.revision : 0, (replicaRevision) => {
     if (request.type === 'get' && response.type === 'entry') {
       const stored = versions.at(text(request.key), response.revision, replicaRevision);
-      checkInSomeView(unexpiredViewsOf(stored === null ? [] : [stored], clock), ([entry = null]) =>
-        assertSame(showEntry(response.entry), showEntry(entry), fail),
+      checkInSomeView(
+        unexpiredViewsOf(
+          stored === null ? [] : [stored],
+          expiryWindowOf(reference, request, response.revision, clock),
+        ),
+        ([entry = null]) => assertSame(showEntry(response.entry), showEntry(entry), fail),
       );
     } else if (request.type === 'scan' && response.type === 'page') {
       const stored = versions.scan(rangeOf(request), response.revision, replicaRevision);
-      checkInSomeView(unexpiredViewsOf(stored, clock), (entries) =>
-        checkPage(entries, request, response, fail),
+      checkInSomeView(
+        unexpiredViewsOf(stored, expiryWindowOf(reference, request, response.revision, clock)),
+        (entries) => checkPage(entries, request, response, fail),
       );
     } else if (request.type === 'history' && response.type === 'history')
       checkHistoryPage(reference, replicaRevision, request, response, fail);
@@ -105,7 +111,27 @@ export function checkInSomeErasureView(
 }
 
 /**
- * Rule X4 of EXPIRY.md: what remains of the entries, for each time in the window at which that changes. No view has a
+ * The times that a read may show. A read of the present shows a moment between its request and its response. A read
+ * of a revision shows the moment of that revision, however much later it is made.
+ */
+function expiryWindowOf(
+  reference: ReferenceModel,
+  request: GetRequest | ScanRequest,
+  revision: number,
+  clock: ClockWindow,
+): ClockWindow {
+  if (request.revision === 0) return clock;
+  const revisionMs = reference.versions.revisions[revision - 1]?.note.wallMs ?? 0;
+  return {
+    // The time of a revision is compacted with its events.
+    earliestMs: revision <= reference.compactRevisionOf(ENTIRE_KEYSPACE) ? 0 : revisionMs,
+    // This may be a later page of a stale scan, which shows the moment of its first page.
+    latestMs: request.type === 'scan' && request.consistency === 'stale' ? clock.latestMs : revisionMs,
+  };
+}
+
+/**
+ * What remains of the entries, for each time in the window at which that changes. No view has a
  * key that expired before the window, or lacks one that expires after it.
  */
 function unexpiredViewsOf(

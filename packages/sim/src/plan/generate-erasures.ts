@@ -25,7 +25,10 @@ export function withOptionalFeature(plan: Plan): Plan {
   const random = new Random(plan.seed, 'erasures and expiry');
   const feature = random.pick(['erasures', 'expiry', 'neither']);
   if (feature === 'neither') return random.chance(WORKFLOWS_PROBABILITY) ? withWorkflows(random, plan) : plan;
-  const added = feature === 'erasures' ? drawErasures(random, plan) : drawExpiringKeys(random, plan);
+  const added =
+    feature === 'erasures'
+      ? drawErasures(random, plan)
+      : [...drawExpiringKeys(random, plan), ...drawRenewals(random, plan, 10)];
   return {
     ...plan,
     ...(feature === 'erasures' ? erasureSettings(plan) : { hasAgreedClock: true }),
@@ -62,6 +65,15 @@ export function drawExpiringKeys(random: Random, plan: Plan): PlannedOperation[]
     ttlMs: Math.round(plan.electionTimeoutMs * random.pick([0.1, 0.7, 2, 5])),
   }));
   return [...operations, drawOperation(random, plan, 'watch')];
+}
+
+/** Draws renewals that race with the expiry of their keys. Requires `hasAgreedClock`. */
+export function drawRenewals(random: Random, plan: Plan, count: number): PlannedOperation[] {
+  return times(count, () => ({
+    ...drawOperation(random, plan, 'renew-expiring'),
+    key: random.integer(0, 7),
+    ttlMs: Math.round(plan.electionTimeoutMs * random.pick([0.7, 2])),
+  }));
 }
 
 /** Draws an operation, which more often than not starts close to a fault. */

@@ -258,6 +258,7 @@ export type OperationKind =
   | 'erase-stored-result'
   | 'put-expiring'
   | 'get-expiring'
+  | 'renew-expiring'
   | 'update-expiring'
   | 'workflow-producer'
   | 'workflow-worker'

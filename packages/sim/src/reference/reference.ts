@@ -288,6 +288,9 @@ export class ReferenceModel {
       case 'expire-leases':
         for (const lease of command.leases) this.expire(lease, context);
         return DONE;
+      case 'rewind-expiry-clock':
+        if (this.versions.expiryClockMs === command.fromMs) this.versions.expiryClockMs = context.wallMs;
+        return { type: 'done' };
       case 'expire-keys':
         this.deleteExpired(command.keys, context);
         return DONE;

@@ -5,7 +5,13 @@
  */
 import { liveness, safety } from '../checkers/violation.js';
 import { crash, wipe } from '../plan/fault-random.js';
-import { drawErasures, drawExpiringKeys, drawOperation, erasureSettings } from '../plan/generate-erasures.js';
+import {
+  drawErasures,
+  drawExpiringKeys,
+  drawOperation,
+  drawRenewals,
+  erasureSettings,
+} from '../plan/generate-erasures.js';
 import type { Fault, OperationKind, Plan, PlannedOperation } from '../plan/plan.js';
 import { Random, times } from '../run/random.js';
 import {
@@ -131,6 +137,19 @@ export const ERASURES_AND_EXPIRY: readonly Scenario[] = [
       },
     ],
     expect: expectErased,
+  },
+  {
+    name: 'keys-renewed',
+    title: 'keys are renewed and read at the moment of their expiry, on slow disks: none comes back',
+    replicasMin: 1,
+    shape: (drawn) => {
+      const plan = { ...drawn, ...defaultTiming(drawn), hasAgreedClock: true };
+      return { ...plan, operations: drawRenewals(new Random(plan.seed, 'renewals'), plan, 40) };
+    },
+    faults: (random) => [
+      { kind: 'slow-disk', replica: 'leader', factor: 10, forMs: 8000, atMs: 2000 },
+      crash('leader', random.electionTimeouts(1, 4), 'some', null, random.between(10_000, 15_000)),
+    ],
   },
   {
     name: 'keys-expire',

@@ -4,6 +4,7 @@
  */
 import { op, type TxnOperation } from '@kvd/protocol';
 import { bytes, bytesOf } from './keys.js';
+import { renewExpiringKey } from './renewed-keys.js';
 import { mutateOnce, type Performers, recorded, scanOf, type WorkloadTask } from './requests.js';
 import { type TxnParts, unconditional } from './transactions.js';
 
@@ -25,6 +26,7 @@ export const EXPIRY_OPERATIONS = {
       task.done();
     });
   },
+  'renew-expiring': renewExpiringKey,
   'get-expiring': (task) => read(task, task.done),
   'update-expiring': (task) => {
     const { random } = task;

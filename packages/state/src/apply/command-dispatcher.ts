@@ -86,6 +86,9 @@ export class CommandDispatcher {
         return DONE;
       case 'expire-keys':
         return expireKeys(this.model, command.keys, context);
+      case 'rewind-expiry-clock':
+        this.model.expiry.rewind(command.fromMs, context.wallMs);
+        return DONE;
       // Proposed by the leader to fire queue timers and run schedules.
       case 'tend-queues':
         return this.queueTimers.run(command, context);

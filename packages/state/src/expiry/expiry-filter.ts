@@ -1,48 +1,64 @@
-/** Decides which versions a read must hide because their expiry time has passed (EXPIRY.md, X4 and X5). */
-import { KvdError, type Revision } from '@kvd/protocol';
-import type { ExpiryTime } from '@kvd/replica';
+/**
+ * Decides which versions a read hides because they have expired.
+ *
+ * Rule: a revision contains the versions that expire after the time at which it was created. (X4 in EXPIRY.md)
+ * Why: that depends only on the log, so all pages of a scan agree, whenever and wherever they are read.
+ */
+import type { Revision } from '@kvd/protocol';
+import { type ExpiryTime, ExpiryUndecidedError } from '@kvd/replica';
 import type { Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
+import { readPartsBefore } from '../history/revision-parts.js';
 import { expiresMsOf, type KvRecord } from '../kv/kv-record.js';
 
-const CLOCK_NOT_CONFIRMED =
-  'a key may have expired, but too few replicas have confirmed the clock of this one; try again, or try another replica';
-
 export class ExpiryFilter {
-  private readonly passedMs: number;
-  private readonly maybePassedMs: number;
+  private readonly expiredMs: number;
+  private readonly dueMs: number;
 
-  /** Without `time`, only the state's own expiry clock counts. */
-  constructor(
-    private readonly model: StateModel,
-    time?: ExpiryTime,
-  ) {
-    this.passedMs = Math.max(model.expiry.clockMs, time?.passedMs ?? 0);
-    this.maybePassedMs = Math.max(this.passedMs, time?.maybePassedMs ?? 0);
+  /** `revisionMs` is the time of the revision that is read. */
+  constructor(revisionMs: number, { expiredMs, dueMs }: ExpiryTime) {
+    this.expiredMs = Math.max(revisionMs, expiredMs);
+    this.dueMs = Math.max(this.expiredMs, dueMs);
   }
 
-  /** @throws KvdError KVD_UNAVAILABLE: this replica cannot tell */
+  /** @throws ExpiryUndecidedError */
   hides(record: KvRecord): boolean {
     const expiresMs = expiresMsOf(record);
-    if (expiresMs === 0 || expiresMs > this.maybePassedMs) return false;
-    if (expiresMs > this.passedMs) throw new KvdError('KVD_UNAVAILABLE', CLOCK_NOT_CONFIRMED);
+    if (expiresMs === 0 || expiresMs > this.dueMs) return false;
+    if (expiresMs > this.expiredMs) throw new ExpiryUndecidedError();
     return true;
-  }
-
-  /** Looks at the head of the index if necessary, so that `mayHideAt()` has fewer false positives. */
-  *refreshIndex(): Coroutine {
-    const { store, generation, expiry } = this.model;
-    if (expiry.keys > 0 && expiry.index.mayHaveDue(this.maybePassedMs))
-      yield* expiry.index.findDue(store, generation, this.maybePassedMs, 1);
   }
 
   /**
    * False if nothing is hidden at this revision, so that keys can be counted without reading their records. A version
    * of that revision is either still current, and so in the index, or was superseded after it.
    */
-  mayHideAt(revision: Revision): boolean {
-    const { expiry, keySpace } = this.model;
-    if (keySpace.expiringSupersededAt > revision) return true;
-    return expiry.keys > 0 && expiry.index.mayHaveDue(this.maybePassedMs);
+  mayHideAt({ expiry, keySpace }: StateModel, revision: Revision): boolean {
+    return keySpace.expiringSupersededAt > revision || expiry.mayHaveDue(this.dueMs);
   }
+}
+
+/** The filter for a read at this revision. For 0, the current revision, it does not wait for the disk. */
+export function* expiryFilterAt(
+  model: StateModel,
+  revision: Revision,
+  time: ExpiryTime,
+): Coroutine<ExpiryFilter> {
+  const { revisionMs } = model.keySpace;
+  if (revision === 0 || (revision === model.revision && revisionMs > 0))
+    return new ExpiryFilter(revisionMs, time);
+  // If the revision's own note has been compacted, an earlier time stands in for it, which hides no live key.
+  let notedMs = 0;
+  yield* readPartsBefore(model, { revision, index: 1 }, (part) => {
+    if (part.revision > revision) return true;
+    if (part.revision >= model.compactRevision) notedMs = part.note.wallMs;
+    return false;
+  });
+  return new ExpiryFilter(notedMs, time);
+}
+
+/** Looks at the head of the index if necessary, so that `mayHideAt()` has fewer false positives. */
+export function* refreshExpiryIndex({ store, generation, expiry }: StateModel, time: ExpiryTime): Coroutine {
+  const dueMs = Math.max(time.dueMs, expiry.clockMs);
+  if (expiry.mayHaveDue(dueMs)) yield* expiry.index.findDue(store, generation, dueMs, 1);
 }

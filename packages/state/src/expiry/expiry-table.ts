@@ -45,11 +45,24 @@ export class ExpiryTable extends Table {
   }
 
   /**
-   * Rule: the expiry clock never goes backward while any key has an expiry time. (X2)
+   * Rule: no batch moves the expiry clock backward while any key has an expiry time. (X2)
    * Why: a new leader's clock may be behind, and a key that one command found absent must not come back.
    */
   beginSlot(wallMs: number): void {
     if (wallMs > this.clockMs) this.clockMs = wallMs;
+  }
+
+  /**
+   * Rule: the clock is set back only if it still shows `fromMs`. (X7)
+   * Why safe: the leader found no key that had expired by that time, and every key that was stored since expires later.
+   */
+  rewind(fromMs: number, toMs: number): void {
+    if (this.clockMs === fromMs) this.clockMs = toMs;
+  }
+
+  /** False if it is known without reading the disk that no stored key expires at or before this time. */
+  mayHaveDue(timeMs: number): boolean {
+    return this.keys > 0 && this.index.mayHaveDue(timeMs);
   }
 
   endSlot(): void {

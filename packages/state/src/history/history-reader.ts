@@ -8,12 +8,12 @@
  * called spans (version-spans.ts).
  */
 import type { Entry, HistoryPage, HistoryPosition, Revision } from '@kvd/protocol';
-import type { HistoryQuery } from '@kvd/replica';
+import { BY_REVISION, type HistoryQuery } from '@kvd/replica';
 import { keyBytes, keyText, nextPairs, type Coroutine } from '@kvd/storage';
 import { compactedError, type StateModel } from '../apply/state-model.js';
-import type { ExpiryFilter } from '../expiry/expiry-filter.js';
+import { expiryFilterAt } from '../expiry/expiry-filter.js';
 import { keyStringRangeOf } from '../kv/key-range.js';
-import { entryOf, type KvRecord, modRevisionOf } from '../kv/kv-record.js';
+import { entryOf, expiresMsOf, type KvRecord, modRevisionOf } from '../kv/kv-record.js';
 import { loadValues } from '../persistence/out-of-line-values.js';
 import { findRangeChanges } from './changes-of-range.js';
 import {
@@ -31,21 +31,22 @@ import {
 import { RevisionPartReader } from './revision-parts.js';
 
 /** Returns the entry of a key as of `revision`. */
-export function* entryAt(
-  model: StateModel,
-  key: Uint8Array,
-  revision: Revision,
-  expired?: ExpiryFilter,
-): Coroutine<Entry | null> {
+export function* entryAt(model: StateModel, key: Uint8Array, revision: Revision): Coroutine<Entry | null> {
   const text = keyText(key);
   const record = yield* model.asOf(
     revision,
     { from: text, to: `${text}\0` },
-    recordAt(model, text, revision),
+    unexpiredRecordAt(model, text, revision),
   );
-  if (record !== null && expired?.hides(record)) return null;
   // The key may have been erased during the read.
   return record === null || model.erasures.isErased(text, revision) ? null : entryOf(key, record);
+}
+
+function* unexpiredRecordAt(model: StateModel, key: string, revision: Revision): Coroutine<KvRecord | null> {
+  const record = yield* recordAt(model, key, revision);
+  if (record === null || expiresMsOf(record) === 0) return record;
+  const expired = yield* expiryFilterAt(model, revision, BY_REVISION);
+  return expired.hides(record) ? null : record;
 }
 
 function* recordAt(model: StateModel, key: string, revision: Revision): Coroutine<KvRecord | null> {

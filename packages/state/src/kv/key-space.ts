@@ -57,6 +57,8 @@ export class KeySpace {
   readonly writeBack: WriteBack;
   readonly history = new HistoryBuffer();
   revision: Revision;
+  /** The wall-clock time of `revision`, or 0 if it was created before the state was loaded. */
+  revisionMs = 0;
   keyCount: number;
   /** The sum of the hashes of all current records. It is part of the hash of the whole state. */
   readonly hash: Hash64;
@@ -185,6 +187,7 @@ export class KeySpace {
   commit(changes: readonly KeyRecordChange[], note: RevisionNote): Revision {
     this.recentHashes.add(this.hash);
     this.revision += 1;
+    this.revisionMs = note.wallMs;
     const events: StoredEvent[] = [];
     for (const change of changes) events.push(this.applyChange(change));
     this.recordHistoryBytes(changes[0]?.key ?? '', bytesOfNote(note));
@@ -198,6 +201,7 @@ export class KeySpace {
   commitLarge(changes: readonly (KeyRecordChange | DeleteSet)[], note: RevisionNote): Revision {
     this.recentHashes.add(this.hash);
     this.revision += 1;
+    this.revisionMs = note.wallMs;
     const { revision } = this;
     const events = changes.map((change) => {
       if (!(change instanceof DeleteSet)) return this.applyChange(change);

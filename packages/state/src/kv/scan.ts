@@ -20,9 +20,10 @@ import {
   type ScanRequest,
   type ScanPrefilter,
 } from '@kvd/protocol';
+import type { ExpiryTime } from '@kvd/replica';
 import { keyBytes, keyText, type Pair, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
-import type { ExpiryFilter } from '../expiry/expiry-filter.js';
+import { type ExpiryFilter, expiryFilterAt, refreshExpiryIndex } from '../expiry/expiry-filter.js';
 import { isDeletedIn } from './delete-set.js';
 import { diskRange, keyStringRangeOf } from './key-range.js';
 import { entryOf, type KvRecord, modRevisionOf, valueStart } from './kv-record.js';
@@ -43,16 +44,16 @@ import { PastVersions } from '../history/version-stream.js';
 import { isPlainCount, countPage } from './count.js';
 
 /**
- * Without `expired`, the page includes expired keys.
+ * Without `time`, the page includes expired keys.
  * @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read; also disk errors
  */
 export function scanState(
   model: StateModel,
   request: ScanRequest,
   countPageKeysMax?: number,
-  expired?: ExpiryFilter,
+  time?: ExpiryTime,
 ): Coroutine<ScanPage> {
-  const page = scanPage(model, request, countPageKeysMax, expired);
+  const page = scanPage(model, request, countPageKeysMax, time);
   return request.revision === 0 ? page : model.asOf(request.revision, keyStringRangeOf(request), page);
 }
 
@@ -60,13 +61,14 @@ function* scanPage(
   model: StateModel,
   request: ScanRequest,
   countPageKeysMax?: number,
-  expired?: ExpiryFilter,
+  time?: ExpiryTime,
 ): Coroutine<ScanPage> {
-  if (request.countOnly && expired !== undefined) yield* expired.refreshIndex();
+  if (request.countOnly && time !== undefined) yield* refreshExpiryIndex(model, time);
+  const expired = time && (yield* expiryFilterAt(model, request.revision, time));
   const revision = request.revision || model.revision;
   // A request for only a count has a faster path (count.ts), which may decline by returning null.
   const counted =
-    isPlainCount(request, model.keySpace.writeBack.layers()) && !expired?.mayHideAt(revision)
+    isPlainCount(request, model.keySpace.writeBack.layers()) && !expired?.mayHideAt(model, revision)
       ? yield* countPage(model, keyStringRangeOf(request), revision, countPageKeysMax)
       : null;
   if (counted === null) return yield* firstNonEmptyPage(model, request, revision, expired);

@@ -51,7 +51,7 @@ async function newState(): Promise<KvState> {
   return state;
 }
 
-const at = (nowMs: number) => (): ExpiryTime => ({ passedMs: nowMs, maybePassedMs: nowMs });
+const at = (nowMs: number) => (): ExpiryTime => ({ expiredMs: nowMs, dueMs: nowMs });
 const txn = (success: TxnCommand['success'], more: Partial<TxnCommand> = {}): Command => ({
   type: 'txn',
   origin: NO_ORIGIN,
@@ -89,7 +89,9 @@ async function scan(
   const found = { entries: [] as Entry[], count: 0 };
   for (let from: Uint8Array | null = bytes(''); from !== null; ) {
     const request = scanRequest({ ...more, from });
-    const page: ScanPage = await call((done) => state.scan(request, done, at(nowMs)));
+    const page: ScanPage = await call((done) =>
+      state.scan(request, done, more.revision ? undefined : at(nowMs)),
+    );
     found.entries.push(...page.entries);
     found.count += page.count;
     from = page.next;
@@ -114,6 +116,8 @@ class Model {
   readonly revisions = [new Map<string, Version>()];
   events: string[] = [];
   clockMs = 0;
+  /** When each revision was created. */
+  readonly revisionTimesMs = [0];
 
   beginSlot(wallMs: number): void {
     this.clockMs = Math.max(this.readClockMs, wallMs);
@@ -212,16 +216,17 @@ async function copyBySnapshot(state: KvState): Promise<KvState> {
 async function checkReads(state: KvState, model: Model, readMs: number, revision: number): Promise<void> {
   const nowMs = Math.max(readMs, model.readClockMs);
   const keys = revision === 0 ? model.keys : model.revisions[revision];
-  const expected = KEYS.flatMap((key) => model.live(key, nowMs, keys) ?? []);
-  assert.deepEqual((await scan(state, readMs, { revision, limit: 3 })).entries.map(versionOf), expected);
-  assert.equal((await scan(state, readMs, { revision, countOnly: true })).count, expected.length);
+  const shownMs = revision === 0 ? nowMs : model.revisionTimesMs[revision];
+  const expected = KEYS.flatMap((key) => model.live(key, shownMs, keys) ?? []);
+  assert.deepEqual((await scan(state, nowMs, { revision, limit: 3 })).entries.map(versionOf), expected);
+  assert.equal((await scan(state, nowMs, { revision, countOnly: true })).count, expected.length);
   for (const key of KEYS) {
     const request = { type: 'get', timeoutMs: 1, consistency: 'stale', key: bytes(key), revision } as const;
     const entry =
       revision === 0
-        ? state.get(request.key, at(readMs))
-        : await call<Entry | null>((done) => state.getAt(request, done, at(readMs)));
-    assert.deepEqual(versionOf(entry), model.live(key, nowMs, keys));
+        ? state.get(request.key, at(nowMs))
+        : await call<Entry | null>((done) => state.getAt(request, done));
+    assert.deepEqual(versionOf(entry), model.live(key, shownMs, keys));
   }
   const due = KEYS.filter((key) => model.keys.has(key) && !model.live(key, nowMs));
   due.sort((a, b) => (model.keys.get(a)?.expiresMs ?? 0) - (model.keys.get(b)?.expiresMs ?? 0));
@@ -243,6 +248,7 @@ test('keys expire as in the model, under flushes, reloads, snapshots and clocks 
       model.beginSlot(wallMs);
       model.events = [];
       const [command, expected] = randomCommand(model, below);
+      while (model.revisionTimesMs.length < model.revisions.length) model.revisionTimesMs.push(wallMs);
       const result = await runAt(state, wallMs, command);
       assert.deepEqual(result, { ...result, ...expected }, `seed ${seed}, step ${step}`);
       await runAt(neverFlushed, wallMs, command);
@@ -306,16 +312,36 @@ test('a key that is stored during a search is found by the next one', async (t) 
 test('a read fails if the time leaves in doubt whether the key has expired', async (t) => {
   const state = await newState();
   await runAt(state, 1_000, putFor('a', 100));
-  const inDoubt = (): ExpiryTime => ({ passedMs: 0, maybePassedMs: 1_100 });
+  const inDoubt = (): ExpiryTime => ({ expiredMs: 0, dueMs: 1_100 });
   t.throws(() => state.get(bytes('a'), inDoubt), { code: 'KVD_UNAVAILABLE' });
   await t.rejects(
     call((done) => state.scan(scanRequest({ countOnly: true }), done, inDoubt)),
     { code: 'KVD_UNAVAILABLE' },
   );
   t.match(
-    state.get(bytes('a'), () => ({ passedMs: 0, maybePassedMs: 1_099 })),
+    state.get(bytes('a'), () => ({ expiredMs: 0, dueMs: 1_099 })),
     { expiresMs: 1_100, lease: 0 },
   );
+});
+
+test('one revision expires a whole backlog for readers, and earlier revisions keep it', async (t) => {
+  const state = await newState();
+  await runAt(state, 1_000, txn(KEYS.map((key) => op.put(key, '', { ttlMs: 100 }))));
+  t.notOk(state.isExpiryDecided(1_100));
+  await runAt(state, 1_100, { type: 'expire-keys', keys: [bytes('a')] });
+  t.ok(state.isExpiryDecided(1_100));
+  t.equal((await scan(state, 0, { countOnly: true })).count, 0);
+  t.equal((await scan(state, 0, { countOnly: true, revision: 1 })).count, KEYS.length);
+});
+
+test('the expiry clock is set back only from the time that the leader has checked', async (t) => {
+  const state = await newState();
+  await runAt(state, 9_000, putFor('a', 100));
+  await runAt(state, 1_000, { type: 'rewind-expiry-clock', fromMs: 8_000 });
+  t.equal(state.expiryClockMs, 9_000);
+  await runAt(state, 1_000, { type: 'rewind-expiry-clock', fromMs: 9_000 });
+  await runAt(state, 1_000, putFor('b', 100));
+  t.equal(state.get(bytes('b'))?.expiresMs, 1_100);
 });
 
 test('a point-in-time restore can stop between the deletion of an expired key and its replacement', async (t) => {

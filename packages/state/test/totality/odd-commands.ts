@@ -208,6 +208,7 @@ const COMMANDS: Record<
   ),
   'lease-revoke': commandOf('lease-revoke', { origin, lease }),
   'lease-keep-alive': commandOf('lease-keep-alive', { lease }),
+  'rewind-expiry-clock': commandOf('rewind-expiry-clock', { fromMs: uint }),
   'expire-keys': commandOf('expire-keys', { keys: list(anyKey) }),
   'expire-leases': commandOf('expire-leases', { leases: list(lease) }),
   'tend-queues': commandOf('tend-queues', {

@@ -53,7 +53,7 @@ export interface DaemonInfo {
 }
 
 /** A smaller offset is ordinary clock drift, and is not reported. */
-const REPORTED_CLOCK_OFFSET_MS_MIN = 1_000;
+const REPORTED_CLOCK_OFFSET_MS_MIN = 500;
 
 const CHAOS_SETTINGS = v.strictObject({
   failRate: v.exactOptional(v.pipe(v.number(), v.minValue(0), v.maxValue(1))),

@@ -16,6 +16,7 @@ import {
   type JsonObject,
   emptyRestoreCounts,
   erasedPastFinder,
+  expiredKeyFinder,
   type KeyChange,
   prefixEnd,
   rangeOfKey,
@@ -122,6 +123,7 @@ async function openSource(
     present: entriesOf(followPages(call, scanAt(basePage.revision), basePage)),
     hasLease,
     guard,
+    hasExpiredSince: expiredKeyFinder(changesAfter(call, range, revision)),
     readTimeMs: async () => (await call.read('cluster-version', { type: 'cluster-version' })).nowMs,
     isPastErased: erasedPastFinder(changesAfter(call, range, revision)),
   });
@@ -137,12 +139,14 @@ async function hasErasureGuards({ requester, timeoutMs }: HttpCall): Promise<boo
 async function* changesAfter(call: HttpCall, range: KeyRange, revision: Revision): AsyncGenerator<KeyChange> {
   for (let start: HistoryPosition | null = { revision: revision + 1, index: 0 }; start !== null; ) {
     const page: HistoryPage = await call.read('history', { type: 'history', ...range, start, limit: 0 });
-    for (const event of page.revisions.flatMap(({ events }) => events))
-      yield {
-        type: event.type,
-        key: event.type === 'put' ? event.entry.key : event.key,
-        hasPrevious: event.previous !== null,
-      };
+    for (const { events, note } of page.revisions)
+      for (const event of events)
+        yield {
+          type: event.type,
+          key: event.type === 'put' ? event.entry.key : event.key,
+          hasPrevious: event.previous !== null,
+          reason: note.reason,
+        };
     start = page.next;
   }
 }

@@ -1,0 +1,104 @@
+/**
+ * Orders reads and the expiry of keys.
+ *
+ * Rule: a linearizable read neither returns nor hides a key that is due. It waits until the log has expired or renewed
+ *   that key, and then begins again. (X6 in EXPIRY.md)
+ * Why safe: it returns the contents of a revision, so the clock decides only how long it waits.
+ *
+ * A stale read must work without a leader, so it hides due keys by this replica's clock.
+ */
+import type { Slot } from '@kvd/paxos';
+import { hasOnlySystemKeys, type Revision, type ScanRequest } from '@kvd/protocol';
+import type { StateMachine } from '../ports.js';
+import type { PendingRequest } from '../requests/pending-request.js';
+import { BY_REVISION, type ExpiryTime } from './expiry-time.js';
+import type { LeaderClock } from './leader-clock.js';
+
+export interface ExpiryBarrierDependencies {
+  readonly state: Pick<
+    StateMachine,
+    'hasExpiringKeys' | 'expiryClockMs' | 'isExpiryDecided' | 'appliedThrough'
+  >;
+  readonly clock: Pick<LeaderClock, 'nowMs' | 'trust'>;
+  readonly hasLeader: () => boolean;
+  /** Makes the leader expire the due keys without waiting for its timer. */
+  readonly expireNow: () => void;
+  readonly serve: (pending: PendingRequest, slot: Slot) => void;
+}
+
+export class ExpiryBarrier {
+  private waiting: PendingRequest[] = [];
+  /** Without a leader, the log's time stands still. The later pages of a stale scan then use the time of its first. */
+  private leaderlessScan: { readonly revision: Revision; readonly dueMs: number } | null = null;
+
+  constructor(private readonly deps: ExpiryBarrierDependencies) {}
+
+  get hasWaitingReads(): boolean {
+    return this.waiting.length > 0;
+  }
+
+  /** The time for a read of this revision, where 0 is the current one. */
+  timeOf(pending: PendingRequest, revision: Revision): ExpiryTime {
+    if (revision === 0) {
+      const dueMs = this.dueMsOf(pending);
+      return pending.isStaleRead ? this.staleTime(dueMs) : { expiredMs: 0, dueMs };
+    }
+    const scan = this.leaderlessScan;
+    if (!pending.isStaleRead || scan?.revision !== revision) return BY_REVISION;
+    return this.staleTime(Math.min(scan.dueMs, this.dueMsOf(pending)));
+  }
+
+  /** An unchecked clock hides nothing, so the read fails on a key that only this clock says is due. */
+  private staleTime(dueMs: number): ExpiryTime {
+    const { clock, state } = this.deps;
+    return { expiredMs: clock.trust === 'unchecked' ? Math.min(dueMs, state.expiryClockMs) : dueMs, dueMs };
+  }
+
+  /**
+   * Whether the client may continue to read at the current revision, which then must contain no due key at all.
+   * Without `range`, it may read any key.
+   */
+  mayBeginSnapshot(pending: PendingRequest, range?: Pick<ScanRequest, 'from' | 'to'>): boolean {
+    const { state } = this.deps;
+    if (pending.isStaleRead || !state.hasExpiringKeys || state.isExpiryDecided(this.dueMsOf(pending)))
+      return true;
+    return range !== undefined && hasOnlySystemKeys({ from: latin1(range.from), to: latin1(range.to) });
+  }
+
+  /** Called when a scan of the current state has more pages, which will be read at `revision`. */
+  onFirstPage(pending: PendingRequest, revision: Revision): void {
+    if (pending.isStaleRead && !this.deps.hasLeader())
+      this.leaderlessScan = { revision, dueMs: this.dueMsOf(pending) };
+  }
+
+  wait(pending: PendingRequest): void {
+    this.waiting.push(pending);
+    this.deps.expireNow();
+  }
+
+  /** Serves the reads for which the log has decided. */
+  pump(): void {
+    if (!this.hasWaitingReads) return;
+    const { state, serve } = this.deps;
+    for (const pending of this.takeWaiting()) {
+      if (state.isExpiryDecided(this.dueMsOf(pending))) serve(pending, state.appliedThrough);
+      else this.waiting.push(pending);
+    }
+  }
+
+  takeWaiting(): readonly PendingRequest[] {
+    return this.waiting.splice(0).filter(({ answered }) => !answered);
+  }
+
+  /**
+   * A read's time never advances, so keys that keep becoming due cannot starve it. It includes the expiry clock, because
+   * a command may have found a key absent without creating a revision.
+   */
+  private dueMsOf(pending: PendingRequest): number {
+    const { clock, state } = this.deps;
+    pending.dueMs = Math.min(pending.dueMs, Math.max(clock.nowMs, state.expiryClockMs));
+    return pending.dueMs;
+  }
+}
+
+const latin1 = (key: Uint8Array): string => Buffer.from(key).toString('latin1');
