@@ -20,7 +20,10 @@ import type { ErasureTarget } from './erasures.js';
 
 export type JobErasureTarget = Extract<ErasureTarget, { readonly type: 'job' }>;
 
-type Version = Pick<Entry, 'value' | 'modRevision'>;
+type Version = Pick<Entry, 'value' | 'modRevision'> & { readonly key: string | Uint8Array };
+
+/** Every read of the history has a high fixed cost. After this many jobs of a queue, all its waits are read at once. */
+const SINGLE_READS_MAX = 16;
 
 export interface VersionReader {
   current(range: KeyRange): AsyncIterable<Version>;
@@ -40,10 +43,11 @@ export async function findJobRelatives(
   root: JobErasureTarget,
 ): Promise<readonly JobRelative[]> {
   const relatives = await copiesOfResult(reader, root);
+  const linksOf = linkFinder(reader);
   // A Map's iterator also visits the entries that are added meanwhile.
   const family = new Map([[nameOf(root), root]]);
   for (const parent of family.values()) {
-    for (const link of await linksOf(reader, parent)) {
+    for (const link of await linksOf(parent)) {
       if (family.has(nameOf(link.child)) || !(await isStillChild(reader, parent, link))) continue;
       family.set(nameOf(link.child), link.child);
       relatives.push({ target: link.child, isLinked: link.isCurrent });
@@ -71,19 +75,40 @@ interface Link {
   readonly isCurrent: boolean;
 }
 
-/** The latest wait for each child. */
-async function linksOf(reader: VersionReader, { queue, id }: JobErasureTarget): Promise<Iterable<Link>> {
-  const from = Buffer.from(queuePrefix(queue) + waitsPrefix(id));
-  const links = new Map<string, Link>();
+/** The latest wait for each child, by the prefix of the parent's waits and then by the child's name. */
+type LinksByParent = Map<string, Map<string, Link>>;
+
+function linkFinder(reader: VersionReader): (parent: JobErasureTarget) => Promise<Iterable<Link>> {
+  const readCounts = new Map<string, number>();
+  const wholeQueues = new Map<string, LinksByParent>();
+  return async ({ queue, id }) => {
+    const count = readCounts.get(queue) ?? 0;
+    readCounts.set(queue, count + 1);
+    if (count === SINGLE_READS_MAX)
+      wholeQueues.set(queue, await readLinks(reader, `${queuePrefix(queue)}wait/`));
+    const prefix = queuePrefix(queue) + waitsPrefix(id);
+    const links = wholeQueues.get(queue) ?? (await readLinks(reader, prefix));
+    return links.get(prefix)?.values() ?? [];
+  };
+}
+
+async function readLinks(reader: VersionReader, prefix: string): Promise<LinksByParent> {
+  const from = Buffer.from(prefix);
+  const byParent: LinksByParent = new Map();
   // The current keys are read first, so that a wait that is deleted in between is not missed.
   for (const source of ['current', 'former'] as const) {
     for await (const wait of reader[source]({ from, to: prefixEnd(from) })) {
       const child = childOf(wait);
-      if (child === null || wait.modRevision < (links.get(nameOf(child))?.revision ?? 0)) continue;
-      links.set(nameOf(child), { child, revision: wait.modRevision, isCurrent: source === 'current' });
+      if (child === null) continue;
+      const key = typeof wait.key === 'string' ? wait.key : Buffer.from(wait.key).toString();
+      const parent = /^kvd\/queue\/[^/]+\/wait\/[^/]+\//.exec(key)?.[0] ?? '';
+      const links = byParent.get(parent) ?? new Map<string, Link>();
+      byParent.set(parent, links);
+      if (wait.modRevision >= (links.get(nameOf(child))?.revision ?? 0))
+        links.set(nameOf(child), { child, revision: wait.modRevision, isCurrent: source === 'current' });
     }
   }
-  return links.values();
+  return byParent;
 }
 
 /** Rule K4: a later job with the child's id is left alone, and so is an unfinished job that never named this parent. */
@@ -92,6 +117,9 @@ async function isStillChild(
   parent: JobErasureTarget,
   { child, revision }: Link,
 ): Promise<boolean> {
+  const [half] = await all(reader.current(keyOf(child, 'parent')));
+  const named = half === undefined ? null : jobTargetOf(parseRecordJson(Buffer.from(half.value).toString()));
+  if (named !== null) return nameOf(named) === nameOf(parent);
   const [record] = await all(reader.current(keyOf(child, 'job')));
   if (record === undefined) return true;
   if (record.modRevision > revision) return false;
