@@ -48,7 +48,7 @@ t.test('groups and workflows with release 0.4.0', async (t) => {
     cluster.waitFor(what, async () => ((await holds()) ? true : undefined));
   const untilState = (queue: Queue, id: string, state: string) =>
     until(`job ${id} to be ${state}`, async () => (await queue.get(id))?.state === state);
-  const oldClient = path.join(program, '../../../packages/client/dist/index.js');
+  const oldClient = path.join(program, '../../packages/client/dist/index.js');
   const options = { endpoints: cluster.endpoints, timeoutMs: 60_000 };
   const old = await ((await import(oldClient)) as { connect: typeof connect }).connect(options);
   t.teardown(() => old.close());
