@@ -12,6 +12,7 @@ export type { QueueStatistics } from './queue/queue-statistics.js';
 export { applyOffline, BackgroundFlush, flushOffline } from './apply/offline.js';
 export { compactedError, StateModel } from './apply/state-model.js';
 export { EffectRecorder, isRecordedInEffects } from './effects/effect-recorder.js';
+export { placeholderOf } from './effects/placeholder.js';
 export { PermissionChecker } from './auth/permission-checker.js';
 export { QuotaAccounts } from './auth/quota-accounts.js';
 export { AuthTable } from './auth/auth-table.js';
@@ -35,7 +36,6 @@ export {
   type KvRecord,
   leaseOf,
   modRevisionOf,
-  withBlankValue,
 } from './kv/kv-record.js';
 export { KeySpace } from './kv/key-space.js';
 export { readLease } from './lease/lease-name.js';

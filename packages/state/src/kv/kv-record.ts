@@ -276,9 +276,9 @@ export function inlineRecord(record: KvRecord): KvRecord {
   return inline;
 }
 
-/** A copy of an inline record in which zeros replace the value. Its size stays, so quota totals remain correct. */
-export function withBlankValue(key: Uint8Array, record: KvRecord): KvRecord {
-  const blank = Buffer.from(record).fill(0, INLINE_VALUE_OFFSET);
+/** A copy of an inline record in which `filler` replaces the value. Its size stays, so quota totals remain correct. */
+export function withBlankValue(key: Uint8Array, record: KvRecord, filler: Uint8Array | 0 = 0): KvRecord {
+  const blank = Buffer.from(record).fill(filler, INLINE_VALUE_OFFSET);
   writeHash(blank, crc32Of(key), crc32Of(blank, INLINE_VALUE_OFFSET));
   return blank;
 }

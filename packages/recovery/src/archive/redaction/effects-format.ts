@@ -46,7 +46,7 @@ interface ItemFields {
   };
   /** A record by its unprefixed key. Null deletes it. */
   readonly write: { readonly key: Uint8Array; readonly value: Uint8Array | null };
-  /** A key's record in which zeros replace the value, because of the erasure with the revision `erasedAt`. */
+  /** A key's record without its value (`placeholderOf()`), because of the erasure with the revision `erasedAt`. */
   readonly placeholder: { readonly key: Uint8Array; readonly value: Uint8Array; readonly erasedAt: Revision };
   /** The replay that produced the effects matched the replicas' state hash after this slot. */
   readonly compared: { readonly slot: Slot };

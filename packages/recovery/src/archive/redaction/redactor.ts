@@ -5,7 +5,7 @@
  * Why: a restore applies the listed erasures, which deletes the placeholders together with what depends on them.
  */
 import { type Erasure, type ErasureId, rangesOfErasure, type Revision } from '@kvd/protocol';
-import { ErasureIndex, KIND_KEY, modRevisionOf, withBlankValue } from '@kvd/state';
+import { ErasureIndex, KIND_KEY, modRevisionOf, placeholderOf } from '@kvd/state';
 import { asBuffer, keyText } from '@kvd/storage';
 import { type ArchiveDirectory, ifMissing } from '../archive-directory.js';
 import { ifDamaged } from '../damage.js';
@@ -72,7 +72,7 @@ export class Redactor {
     const record = asBuffer(item.value);
     const erasedAt = this.#index.at(keyText(key));
     if (modRevisionOf(record) >= erasedAt) return item;
-    return { type: 'placeholder', key: item.key, value: withBlankValue(key, record), erasedAt };
+    return { type: 'placeholder', key: item.key, value: placeholderOf(key, record), erasedAt };
   };
 
   /**
