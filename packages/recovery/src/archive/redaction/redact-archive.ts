@@ -34,7 +34,7 @@ export async function redactArchive(
     await redaction.convertThrough(baseSlot);
     await redaction.redactFiles();
   }
-  await redaction.dropBeforeUnknownErasures();
+  await redaction.dropBeforeUnknownErasures(baseSlot);
   await redaction.mergeLastSegments();
   return [...redaction.losses];
 }
@@ -117,10 +117,11 @@ class Redaction {
   }
 
   /** During a gap, the cluster may have made an erasure and forgotten its record. Any earlier value may be erased then. */
-  async dropBeforeUnknownErasures(): Promise<void> {
+  async dropBeforeUnknownErasures(baseSlot: Slot): Promise<void> {
     const { completeFrom } = this.redactor;
-    const { bases, segments, windows } = await readArchive(this.directory);
-    const keptFrom = windows.find(({ revision }) => revision >= completeFrom)?.bases[0]?.slot ?? 0;
+    // The original log is ignored, because it would bridge a part that could not be replayed.
+    const { bases, segments, redactedWindows: windows } = await readArchive(this.directory);
+    const keptFrom = windows.find(({ revision }) => revision >= completeFrom)?.bases[0]?.slot ?? baseSlot;
     const earlier = [
       ...bases.filter(({ slot }) => slot < keptFrom),
       ...segments.filter(({ first }) => first <= keptFrom),
