@@ -1,18 +1,23 @@
-/** Held upgrades: real processes of release 0.4.0 are upgraded, rolled back, upgraded again and finalized, under load. */
+/** Held upgrades: real processes of an old release are upgraded, rolled back, upgraded again and finalized, under load. */
 import path from 'node:path';
 import { CLUSTER_VERSION } from '@kvd/protocol';
-import { test } from 'tap';
+import { type Test, test } from 'tap';
 import { jsonLines, kvctlBin, kvdBin, runProgram, startCluster } from '../support/cluster.js';
 import { MixedWorkload } from './support/mixed-workload.js';
 import { releasedProgram } from '../support/released.js';
 import { assertNothingLost, Writers } from '../support/writers.js';
+import { IS_FULL_RUN } from '../support/scale.js';
 
-const OLD_VERSION = 6;
-const released = releasedProgram('0.4.0');
 const HOLD = ['--hold-upgrade'];
 const TIMEOUT = ['--timeout', '60000'];
 
-test('a held upgrade can be rolled back with all data, until it is finalized', async (t) => {
+test('a held upgrade from 0.5.0 can be rolled back with all data, until it is finalized', (t) =>
+  upgradeAndRollBack(t, '0.5.0', 7));
+
+if (IS_FULL_RUN) test('so can an upgrade that skips a release', (t) => upgradeAndRollBack(t, '0.4.0', 6));
+
+async function upgradeAndRollBack(t: Test, release: '0.4.0' | '0.5.0', oldVersion: number): Promise<void> {
+  const released = releasedProgram(release);
   /** The flags of each replica that runs the current release. */
   const upgraded = new Map<number, readonly string[]>();
   const cluster = await startCluster({
@@ -31,7 +36,7 @@ test('a held upgrade can be rolled back with all data, until it is finalized', a
   const kvctlAt = (id: number, ...args: string[]) =>
     runProgram(kvctlBin, ['--endpoints', cluster.address(id), ...TIMEOUT, ...args]);
   const upgradeStatus = async () => jsonLines(await kvctlAt(1, 'upgrade', 'status', '-o', 'json'))[0];
-  /** Restarts a replica with the current release and these flags, or with 0.4.0 if `flags` is null. */
+  /** Restarts a replica with the current release and these flags, or with the old one if `flags` is null. */
   const install = async (id: number, flags: readonly string[] | null): Promise<void> => {
     if (cluster.isRunning(id)) await cluster.stop(id);
     if (flags === null) upgraded.delete(id);
@@ -61,10 +66,12 @@ test('a held upgrade can be rolled back with all data, until it is finalized', a
   };
 
   await workload.advance(1);
-  t.match(await kvctlAt(1, 'upgrade', 'finalize'), {
-    code: 4,
-    stderr: /cannot be finalized: replica 1 runs an older release, replica 2 .*, replica 3 /,
-  });
+  // Release 0.4.0 does not know the request.
+  if (release === '0.4.0')
+    t.match(await kvctlAt(1, 'upgrade', 'finalize'), {
+      code: 4,
+      stderr: /cannot be finalized: replica 1 runs an older release, replica 2 .*, replica 3 /,
+    });
 
   // Upgrade all replicas with the hold.
   await install(1, [...HOLD, '--site', 'berlin']);
@@ -76,29 +83,32 @@ test('a held upgrade can be rolled back with all data, until it is finalized', a
     canRollBack: true,
     blockers: ['replica 3 runs an older release'],
     members: [
-      { ownLevel: CLUSTER_VERSION, dataLevel: OLD_VERSION, holdsUpgrade: true },
-      { ownLevel: CLUSTER_VERSION, dataLevel: OLD_VERSION, holdsUpgrade: true },
-      { ownLevel: OLD_VERSION, dataLevel: null, holdsUpgrade: false },
+      { ownLevel: CLUSTER_VERSION, dataLevel: oldVersion, holdsUpgrade: true },
+      { ownLevel: CLUSTER_VERSION, dataLevel: oldVersion, holdsUpgrade: true },
+      { ownLevel: oldVersion, dataLevel: release === '0.4.0' ? null : oldVersion, holdsUpgrade: false },
     ],
   });
   for (const result of await Promise.all([1, 3].map((id) => kvctlAt(id, 'upgrade', 'finalize'))))
     t.match(result, { code: 4, stderr: /cannot be finalized: replica 3 runs an older release/ });
   await install(3, [...HOLD, '--site', 'boston']);
-  t.equal(await settledVersion(), OLD_VERSION, 'the cluster version stays');
+  t.equal(await settledVersion(), oldVersion, 'the cluster version stays');
 
   // Write what the workload does not.
   const backup = path.join(cluster.dir, 'held.backup');
   const token = (await kvctlAt(1, 'token', 'create', 'app', '--write', 'app/', '--max-keys', '9')).stdout;
   await kv.compact((await kv.put('compacted', 'while held')).revision);
   t.match(await kvctlAt(1, 'snapshot', 'save', backup), { code: 0 });
-  t.match(await kvctlAt(2, 'upgrade', 'finalize', '--dry-run'), { code: 0, stdout: /would raise .* from 6/ });
-  t.match(await kvctlAt(2, 'status'), { stdout: /The upgrade is held at cluster version 6/ });
+  t.match(await kvctlAt(2, 'upgrade', 'finalize', '--dry-run'), {
+    code: 0,
+    stdout: new RegExp(`would raise .* from ${oldVersion}`),
+  });
+  t.match(await kvctlAt(2, 'status'), { stdout: `The upgrade is held at cluster version ${oldVersion}` });
   await workload.advance(3);
 
-  // Roll back. Replica 1 crashes first, so that 0.4.0 has to recover the current release's write-ahead log.
+  // Roll back. Replica 1 crashes first, so that the old release has to recover the current release's write-ahead log.
   await cluster.kill(1);
   for (const id of cluster.ids) await install(id, null);
-  t.match(await cluster.statuses(), Array(3).fill({ level: OLD_VERSION, ownLevel: OLD_VERSION }));
+  t.match(await cluster.statuses(), Array(3).fill({ level: oldVersion, ownLevel: oldVersion }));
   await workload.assertComplete(t, kv);
   const env = { KVCTL_ENDPOINTS: cluster.address(1), KVCTL_TOKEN: token.trim() };
   t.match(await runProgram(released.kvctl, [...TIMEOUT, 'auth', 'status'], { env }), {
@@ -113,8 +123,8 @@ test('a held upgrade can be rolled back with all data, until it is finalized', a
   t.match(await kvctlAt(2, 'upgrade', 'finalize'), { code: 4, stderr: /replica 3 cannot be reached/ });
   await install(3, HOLD);
   await changeMembers({ type: 'move-leader', id: 1 });
-  t.equal(await settledVersion(), OLD_VERSION, 'one follower holds the whole cluster');
-  t.match(await upgradeStatus(), { phase: 'held', level: OLD_VERSION, canRollBack: true });
+  t.equal(await settledVersion(), oldVersion, 'one follower holds the whole cluster');
+  t.match(await upgradeStatus(), { phase: 'held', level: oldVersion, canRollBack: true });
 
   t.match(jsonLines(await kvctlAt(2, 'upgrade', 'finalize', '--wait', '60', '-o', 'json')), [
     { level: CLUSTER_VERSION, changed: true },
@@ -133,8 +143,8 @@ test('a held upgrade can be rolled back with all data, until it is finalized', a
   await cluster.stop(3);
   upgraded.delete(3);
   await cluster.start(3);
-  t.equal((await cluster.ended(3)).code, 3, '0.4.0 now refuses the directory');
-});
+  t.equal((await cluster.ended(3)).code, 3, 'the old release now refuses the directory');
+}
 
 test('a new cluster has nothing to hold, and finalizing needs an admin token', async (t) => {
   const cluster = await startCluster({ replicas: 1, flags: HOLD });
