@@ -136,7 +136,7 @@ t.test('erasing a job erases its descendants, and the copy of its result', async
       await job.waitFor('end');
       return outcome;
     }),
-    children.work(async (job) => `${await job.call('leaf', 'leaves', job.data)}-result`),
+    children.work(async (job) => `${String(await job.call('leaf', 'leaves', job.data))}-result`),
     kv.queue<string>('leaves').work((job) => job.data),
   ];
   t.teardown(() => Promise.all(workers.map((worker) => worker.close())));

@@ -140,10 +140,13 @@ export class FileLoad {
     // After a failure the deferred keys are not stored, because the rest of the file may belong to the same jobs.
     if (firstFailure !== null)
       this.throwWithAdvice(firstFailure, Math.min(firstFailure.line, firstDeferredLine));
-    await queuePuts
-      .store(erasedKeys, { ...reasonOption, ...defined({ signal: stop }) })
-      .finally(() => finishChecks(puts.stored + queuePuts.stored))
-      .catch((error: unknown) => this.throwWithAdvice({ line: firstDeferredLine, error }, firstDeferredLine));
+    try {
+      await queuePuts.store(erasedKeys, { ...reasonOption, ...defined({ signal: stop }) });
+    } catch (error) {
+      this.throwWithAdvice({ line: firstDeferredLine, error }, firstDeferredLine);
+    } finally {
+      await finishChecks(puts.stored + queuePuts.stored);
+    }
   }
 
   /** A key that expires during the load is still put. It keeps its expiry time, so no read returns it. */

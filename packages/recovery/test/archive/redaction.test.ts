@@ -40,7 +40,8 @@ async function restoredLines(
   { folder }: Followed,
   target: { revision: number } | { atMs: number },
 ): Promise<string[]> {
-  const { state, wallMs, close } = await restoreFromArchive(folder.path, target);
+  const restored = await restoreFromArchive(folder.path, target);
+  const { state, wallMs } = restored;
   try {
     await reapplyErasures(
       state,
@@ -49,7 +50,7 @@ async function restoredLines(
     );
     return (await scanAll(state)).map(lineOf);
   } finally {
-    await close();
+    await restored.close();
   }
 }
 
