@@ -619,7 +619,10 @@ export class ReferenceModel {
     const { writer } = context;
     if (writer !== null && supports(this.clusterVersion, 'erasure-guards')) {
       const sizes = targets.map((each) => erasureRecordBytes({ ...note, target: each }));
-      if (this.auth.enabled && this.quotas.erasureExceeds(writer, keys, sizes)) return error('KVD_FORBIDDEN');
+      const isRewritten =
+        isScoped && target.type === 'key' && callAt(view, text(target.key)).outcome !== null;
+      if (this.auth.enabled && this.quotas.erasureExceeds(writer, isRewritten ? [] : keys, sizes))
+        return error('KVD_FORBIDDEN');
       for (const bytes of sizes) this.quotas.erasureRecords.push({ owner: writer.owner, bytes });
     }
     const slot = Math.floor(context.position / POSITIONS_PER_SLOT);
