@@ -11,6 +11,7 @@
 import type { Slot, Value } from '@kvd/paxos';
 import type { Erasure, ErasureId } from '@kvd/protocol';
 import { decodeSlot, plainCommandOf } from '@kvd/state';
+import { ArchiveError } from '@kvd/storage';
 import { checkBackup, erasuresOfBackup } from '../backup/backup-source.js';
 import type { ArchiveDirectory, BaseBackupName, SegmentName } from './archive-directory.js';
 import { readBase } from './archive.js';
@@ -143,6 +144,14 @@ export class ArchivePurger {
     const { slot } = base;
     const oldBases = bases.filter((each) => each.slot < slot);
     const oldSegments = segments.filter(({ first }) => first <= slot);
+    const redacted = await directory.listRedacted();
+    // A dangling link must not be deleted as a damaged file, because its target may still have erased values.
+    for (const { name } of [...oldBases, ...oldSegments, ...redacted.bases, ...redacted.segments])
+      if ((await directory.size(name).catch(ifDamaged(null))) === null)
+        throw new ArchiveError(
+          'damaged',
+          `nothing was purged: ${name} is a symbolic link to a missing file; replace the link with that file, or delete both`,
+        );
     const erasures = [...this.#record.unpurged, ...(await erasuresOfBase(directory, base))];
     const losses = await redactArchive(directory, slot, erasures, signal);
     await directory.removeScratch();
