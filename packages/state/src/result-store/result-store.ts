@@ -18,7 +18,7 @@ import {
   keyText,
   verifyChecksum,
 } from '@kvd/storage';
-import type { StateModel } from '../apply/state-model.js';
+import type { ErasureTable } from '../erasure/erasure-table.js';
 import {
   decodeStoredResult,
   encodeStoredResult,
@@ -47,6 +47,13 @@ export interface ResultEntry {
   readonly result: StoredResult;
 }
 
+/** What the store needs of the state model. */
+interface ResultStoreContext {
+  readonly clusterMs: ClusterMs;
+  readonly erasures: ErasureTable;
+  readonly readFromDisk: (unprefixedKey: Buffer) => Buffer | undefined;
+}
+
 export class ResultStore {
   /** True if the last slot may have left expired entries for later slots to delete. */
   hasBacklog = false;
@@ -55,7 +62,7 @@ export class ResultStore {
 
   constructor(
     readonly table: ResultTable,
-    private readonly model: Pick<StateModel, 'clusterMs' | 'erasures' | 'readFromDisk'>,
+    private readonly model: ResultStoreContext,
     private readonly ownerBytesMax = STORED_RESULTS_BYTES_MAX,
   ) {}
 
