@@ -81,7 +81,9 @@ export class Oracle {
       if (isLasting(old, when)) return [restored];
       const renewed = at(current && { ...current, value: old.value }, when);
       const original = at(restored, when).filter((each) => each !== undefined);
-      if (current?.lifetime === old.lifetime && original.length === 0) return renewed;
+      // A key that was moved to a lease must stay too, but nothing is promised about its value.
+      if (current?.lifetime === old.lifetime && original.length === 0)
+        return current.lease === 0 ? renewed : [...renewed, ...unchanged];
       return [...renewed, ...original, ...unchanged, undefined];
     };
   }
