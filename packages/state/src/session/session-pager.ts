@@ -7,6 +7,7 @@
  *   than an idle session lives.
  */
 import {
+  type ClusterMs,
   bin,
   decodeAs,
   encodeAs,
@@ -22,10 +23,16 @@ import {
 } from '@kvd/protocol';
 import { damaged } from '@kvd/storage';
 import { DONE } from '../apply/batches.js';
-import type { CommandContext } from '../apply/command-context.js';
-import type { StateModel } from '../apply/state-model.js';
+import type { AuthTable } from '../auth/auth-table.js';
+import type { QuotaOwner } from '../auth/quota-owner.js';
+import type { ResultStore } from '../result-store/result-store.js';
 import { NAMESPACES } from '../result-store/result-records.js';
-import { ACTIVITY_GRANULARITY_MS, isSessionExpired, type Session } from './session-table.js';
+import {
+  ACTIVITY_GRANULARITY_MS,
+  isSessionExpired,
+  type Session,
+  type SessionTable,
+} from './session-table.js';
 import { decodeStoredResult, encodeStoredResult, valueKeysOf } from './stored-result.js';
 
 /** A slot pages out this many sessions more than it must, so that few slots have to sort the sessions. */
@@ -53,8 +60,16 @@ const PAGED_SESSION = record('session', {
   separate: list('results', SESSION_IN_FLIGHT_MAX, uint('sequence')),
 });
 
+/** What the pager needs of the state model. */
+interface PagerContext {
+  readonly sessions: SessionTable;
+  readonly results: ResultStore;
+  readonly auth: AuthTable;
+  readonly clusterMs: ClusterMs;
+}
+
 export class SessionPager {
-  constructor(private readonly model: Pick<StateModel, 'sessions' | 'results' | 'auth' | 'clusterMs'>) {}
+  constructor(private readonly model: PagerContext) {}
 
   /** Pages out the least recently used sessions as needed, at the start of a slot with this many commands. */
   makeRoom(commands: number): void {
@@ -72,7 +87,10 @@ export class SessionPager {
    * the table cannot take it now.
    * @throws StoreError
    */
-  get(id: SessionId, { quotaOwner, isAdmin }: CommandContext): Session | 'no-room' | undefined {
+  get(
+    id: SessionId,
+    { quotaOwner, isAdmin }: { readonly quotaOwner: QuotaOwner; readonly isAdmin: boolean },
+  ): Session | 'no-room' | undefined {
     const { sessions, results, auth, clusterMs } = this.model;
     const inMemory = sessions.get(id);
     if (inMemory !== undefined) return inMemory;
