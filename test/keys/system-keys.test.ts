@@ -167,6 +167,12 @@ t.test('erasing a job erases its descendants, and the copy of its result', async
       }
     }
   }
+  const reused = 'http-roots-deleted';
+  await start(reused);
+  for (const each of ['roots', 'children']) await kv.delete(`kvd/queue/${each}/job/${reused}`);
+  const before = await kv.revision();
+  t.match(await erasers.http('roots', reused), { erased: Number });
+  t.equal(await kv.revision(), before, 'a retry erases no relative of a new job with the same id');
   t.ok(await historyHas('secret-unrelated-result'));
   await roots.signal('http-children-current', 'end');
   t.match(

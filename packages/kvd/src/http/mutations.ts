@@ -6,19 +6,22 @@
  * on behalf of its HTTP clients (gateway-session.ts). The outcome is unknown (504) only if this replica never learns
  * the result.
  */
+import { createHash } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import {
   type Command,
   type CommandResult,
   encodeCommand,
   ERRORS,
+  KvdError,
   type MutateRequest,
   NO_ORIGIN,
   type Origin,
   type Response,
   resultJson,
+  type Revision,
 } from '@kvd/protocol';
-import type { HttpCall } from './call.js';
+import { expectResponse, type HttpCall } from './call.js';
 import { badRequest, idempotencyKeyOf, noteOf, timeoutOf } from './query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from './respond.js';
 
@@ -66,6 +69,28 @@ export function prepareMutation(
       render,
     );
   };
+}
+
+/**
+ * For a request that consists of several writes: the revision at which its Idempotency-Key was first seen, or infinity
+ * if it has none. An empty transaction under a derived key stores that revision.
+ * @throws KvdError
+ */
+export async function revisionOfFirstAttempt({ requester, timeoutMs, request }: HttpCall): Promise<Revision> {
+  const key = idempotencyKeyOf(request);
+  if (key === undefined) return Number.POSITIVE_INFINITY;
+  const command = encodeCommand({
+    type: 'keyed',
+    idempotencyKey: createHash('sha256').update('first attempt of ').update(key).digest(),
+    command: encodeCommand({ type: 'txn', origin: NO_ORIGIN, compares: [], success: [], failure: [] }),
+  });
+  const { result } = expectResponse(
+    await requester.request({ type: 'mutate', timeoutMs, command }, request.socket),
+    'result',
+  );
+  if (result.type === 'error') throw new KvdError(result.code, result.message);
+  if (result.type !== 'txn') throw new Error(`unexpected result of a transaction: "${result.type}"`);
+  return result.revision;
 }
 
 /** Submits a command, deduplicated by a sequence number in this process's session. */

@@ -36,6 +36,8 @@ export interface JobRelative {
   readonly target: ErasureTarget;
   /** Whether a current key links it to its parent, so that the state machine erases it with that parent. */
   readonly isLinked: boolean;
+  /** The revision of the last wait that shows the relationship. */
+  readonly revision: number;
 }
 
 export async function findJobRelatives(
@@ -50,7 +52,7 @@ export async function findJobRelatives(
     for (const link of await linksOf(parent)) {
       if (family.has(nameOf(link.child)) || !(await isStillChild(reader, parent, link))) continue;
       family.set(nameOf(link.child), link.child);
-      relatives.push({ target: link.child, isLinked: link.isCurrent });
+      relatives.push({ target: link.child, isLinked: link.isCurrent, revision: link.revision });
     }
   }
   return relatives.reverse();
@@ -141,9 +143,12 @@ async function copiesOfResult(reader: VersionReader, child: JobErasureTarget): P
     const [current] = await all(reader.current(rangeOfKey(key)));
     // A wait names its child, unless a result of the maximum size has displaced `sinceMs` and `child`.
     if (current !== undefined && waitWithoutValue(current.value)['sinceMs'] !== undefined) continue;
-    const children = (await all(reader.former(rangeOfKey(key)))).map(childOf);
-    if (children.some((each) => each !== null && nameOf(each) === nameOf(child)))
-      copies.push({ target: { type: 'key', key }, isLinked: false });
+    const wait = (await all(reader.former(rangeOfKey(key)))).findLast((version) => {
+      const named = childOf(version);
+      return named !== null && nameOf(named) === nameOf(child);
+    });
+    if (wait !== undefined)
+      copies.push({ target: { type: 'key', key }, isLinked: false, revision: wait.modRevision });
   }
   return copies;
 }

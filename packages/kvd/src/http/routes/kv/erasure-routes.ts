@@ -28,7 +28,12 @@ import { DELETE_RANGE_KEYS_MAX } from '@kvd/state';
 import type { RequesterCache } from '../../../requests/requester-cache.js';
 import { expectResponse, type HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
-import { prepareMutation, type ResultRenderer } from '../../mutations.js';
+import {
+  prepareMutation,
+  type ResultRenderer,
+  revisionOfFirstAttempt,
+  type SuccessResult,
+} from '../../mutations.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 import { scanOf } from './scan-routes.js';
 
@@ -57,17 +62,32 @@ export async function postErase(call: HttpCall, targets: ErasureRouteTargets): P
 
   const relatives = await findJobRelatives(versionReaderOf(call, targets), target);
   for (const relative of relatives) checkPermission(call, targets, relative.target);
-  let erased = 0;
-  const withTotal: ResultRenderer = (result) => {
-    if (result.type === 'erased') erased += result.erased;
-    return jsonResponse(200, { ...resultJson(result), erased });
+  const results: Extract<SuccessResult, { type: 'erased' }>[] = [];
+  const collect: ResultRenderer = (result) => {
+    if (result.type === 'erased') results.push(result);
+    return jsonResponse(200, {});
   };
-  const mutateFirst = prepareMutation(call, reasonOf, false);
-  for (const relative of relatives.filter(({ isLinked }) => !isLinked)) {
-    const response = await mutateFirst({ type: 'erase', target: relative.target }, withTotal);
-    if (response.status !== 200) return response;
-  }
-  return mutate({ type: 'erase', target }, withTotal);
+  const mutateRelative = prepareMutation(call, reasonOf, false);
+  /** Erases the relatives that apply cannot find, from this range of revisions. Returns the first failure. */
+  const eraseUnlinked = async (after: Revision, through: Revision): Promise<HttpResponse | null> => {
+    for (const relative of relatives) {
+      if (relative.isLinked || relative.revision <= after || relative.revision > through) continue;
+      const response = await mutateRelative({ type: 'erase', target: relative.target }, collect);
+      if (response.status !== 200) return response;
+    }
+    return null;
+  };
+
+  // A retry may find the relatives of a new job with the same id. So those that are newer than the first attempt are
+  // erased only once the job's own erasure, which is applied once, has turned out to be newer still.
+  const firstAttempt = await revisionOfFirstAttempt(call);
+  const response =
+    (await eraseUnlinked(0, firstAttempt)) ?? (await mutate({ type: 'erase', target }, collect));
+  const own = results.at(-1);
+  if (response.status !== 200 || own === undefined) return response;
+  const failure = await eraseUnlinked(firstAttempt, own.revision);
+  const erased = results.reduce((sum, result) => sum + result.erased, 0);
+  return failure ?? jsonResponse(200, { ...resultJson(own), erased });
 }
 
 function checkPermission(call: HttpCall, { replica }: ErasureRouteTargets, target: ErasureTarget): void {
