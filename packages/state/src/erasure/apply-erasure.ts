@@ -138,9 +138,8 @@ export class ErasureCommands {
     const { auth, erasures, slotClusterVersion } = this.model;
     const heldBytes = erasures.usageOf(chargedPrincipal?.owner ?? '').bytes;
     if (!hasCapacityFor(heldBytes, erasures.bytes, ERASURE_RECORDS_BYTES_MAX)) return TABLE_FULL;
-    const bytes = targets.reduce((sum, target) => sum + erasureRecordBytes({ ...note, target }), 0);
-    if (erasures.bytes + bytes > ERASURE_RECORDS_BYTES_MAX) return TABLE_FULL;
     if (chargedPrincipal === null || !auth.enabled) return null;
+    const bytes = targets.reduce((sum, target) => sum + erasureRecordBytes({ ...note, target }), 0);
     return auth.accounts.checkQuota(chargedPrincipal, deletions, slotClusterVersion, {
       keys: targets.length,
       bytes,
