@@ -156,7 +156,7 @@ test('a log whose replay differs from the replicas is kept only as far as it was
   followed.mark('0'.repeat(16));
   t.match(await eraseAndPurge(followed, 'q/'), { losses: [/slot 8 to 9 is unusable/] });
   t.same(await restoredContent(followed.folder.path, 7), ['other=3', 'p/1=new']);
-  await t.rejects(restoredContent(followed.folder.path, 8), { kind: 'out-of-range' } as object);
+  await t.rejects(restoredContent(followed.folder.path, 8), { kind: 'out-of-range', message: /./ });
 });
 
 test('a damaged redacted file is reported, and the next purge keeps what does not depend on it', async (t) => {
@@ -165,7 +165,7 @@ test('a damaged redacted file is reported, and the next purge keeps what does no
   await purge(folder);
   damage(folder, redactedBaseName(2));
   t.match((await checkArchive(folder, () => undefined)).damagedFiles, [{ name: redactedBaseName(2) }]);
-  await t.rejects(restoredContent(folder.path, 4), { kind: 'damaged' } as object);
+  await t.rejects(restoredContent(folder.path, 4), { kind: 'damaged', message: /./ });
   t.match(await eraseAndPurge(followed, 'other'), { losses: { length: 1 } });
   t.same(await restoredContent(folder.path, 7), ['p/1=new']);
 });

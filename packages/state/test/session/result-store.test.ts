@@ -183,7 +183,7 @@ test('a start reads no stored result, and a verification finds any that is lost 
     for (const value of [null, Buffer.from('corrupt')]) {
       await call<void>((done) => cluster.store.batch([{ key, value }], done));
       await cluster.reload();
-      await t.rejects(verify(cluster), { kind: 'damaged' } as object);
+      await t.rejects(verify(cluster), { kind: 'damaged', message: /./ });
     }
     await call<void>((done) => cluster.store.batch([{ key, value: intact }], done));
   }
