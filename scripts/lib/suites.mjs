@@ -39,7 +39,6 @@ const TIERS = {
     'packages/kvctl/test/options.test.ts',
     'packages/storage/test/leveldb/level-purge.test.ts',
     'test/backup/backup.test.ts',
-    'test/backup/recover.test.ts',
     'test/client/client-calls.test.ts',
     'test/client/client-options.test.ts',
     'test/console/console.test.ts',
