@@ -35,6 +35,7 @@ const TIERS = {
   ],
   ci: [
     'packages/data-directory/test/failing-disk.test.ts',
+    'packages/embed/test/replica.test.ts',
     'packages/kvctl/test/archive.test.ts',
     'packages/kvctl/test/options.test.ts',
     'packages/storage/test/leveldb/level-purge.test.ts',
@@ -79,7 +80,6 @@ const TIERS = {
   nightly: [
     'packages/checker/test/transactions.test.ts',
     'packages/data-directory/test',
-    'packages/embed/test/replica.test.ts',
     'packages/etcd/test/clients.test.ts',
     'packages/recovery/test/recover',
     'packages/storage/test/leveldb',
