@@ -6,6 +6,7 @@
 //   npm test -- test/jobs       the given files or folders, whatever their tier
 //
 //   --fail-on-skip              a skip is a failure, unless allowed-skips.mjs lists it
+//   --timeout SECONDS           the time limit of each file, in place of that of its tier
 //   --save-durations            updates test/durations.json, by which the longest files start first
 //
 // A test is what a test file declares at its top level. A file that fails without a failed test (it crashed, timed out,
@@ -19,11 +20,23 @@ import { otherNode, shippedNodeVersion } from './lib/other-node.mjs';
 import { Progress } from './lib/progress.mjs';
 import { root } from './lib/run.mjs';
 import { setup, SetupError } from './setup.mjs';
-import { isBackground, isIn, isLong, isTimed, runsOnOtherNode, testFiles, tierOf } from './lib/suites.mjs';
+import {
+  isBackground,
+  isIn,
+  isLong,
+  isTimed,
+  runsOnOtherNode,
+  testFiles,
+  tierOf,
+  timeoutSecondsOf,
+} from './lib/suites.mjs';
 
 const FLAGS = ['ci', 'all', 'fail-on-skip', 'save-durations'];
 const { values: flags, positionals: names } = parseArgs({
-  options: Object.fromEntries(FLAGS.map((name) => [name, { type: 'boolean' }])),
+  options: {
+    ...Object.fromEntries(FLAGS.map((name) => [name, { type: 'boolean' }])),
+    timeout: { type: 'string' },
+  },
   allowPositionals: true,
 });
 
@@ -120,7 +133,8 @@ async function runConcurrently(files, jobs, { priority = getPriority(), node } =
     while (waiting.length > 0 && !interrupted) {
       const file = waiting.shift();
       progress.begin(file);
-      const result = await runTestFile(file, bundle.moduleOf(file), options);
+      const timeoutS = Number(flags.timeout ?? timeoutSecondsOf(file, isFullSize));
+      const result = await runTestFile(file, bundle.moduleOf(file), { ...options, timeoutS });
       if (node === undefined && result.failed === 0 && !result.interrupted)
         durationsMs.set(file, result.durationMs);
       interrupted ||= result.interrupted;

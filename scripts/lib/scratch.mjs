@@ -17,8 +17,8 @@ export class Scratch {
     this.fixtureName = file.replace(/[^\w.-]+/g, '-');
   }
 
-  /** Kills the processes that still use this directory as TMPDIR, then removes it and the file's tap fixtures. */
-  remove() {
+  /** Kills the processes that still use this directory as TMPDIR. */
+  killProcesses() {
     for (const pid of processesIn(this.directory)) {
       try {
         process.kill(pid, 'SIGKILL');
@@ -26,6 +26,11 @@ export class Scratch {
         // The process has already exited.
       }
     }
+  }
+
+  /** Kills those processes, then removes the directory and the file's tap fixtures. */
+  remove() {
+    this.killProcesses();
     const fixtures = (fs.existsSync(FIXTURES) ? fs.readdirSync(FIXTURES) : [])
       .filter((name) => name.startsWith(this.fixtureName))
       .map((name) => path.join(FIXTURES, name));

@@ -126,6 +126,13 @@ export const isTimed = (file) => TIMED.some((name) => isIn(file, name));
 export const isBackground = (file) => BACKGROUND.some((name) => isIn(file, name));
 export const runsOnOtherNode = (file) => !isLong(file) || DEPENDS_ON_NODE.includes(file);
 
+/** The time after which a file counts as hanging. It is several times what the slowest file of its kind needs. */
+export function timeoutSecondsOf(file, isFullSize) {
+  // On a busy machine, a background file gets its CPU time only when the other files are done.
+  if (isBackground(file)) return isFullSize ? 10_800 : 3_000;
+  return (isLong(file) ? 900 : 300) * (isFullSize ? 2 : 1);
+}
+
 /** Is it the file `name`, or in the folder `name`? */
 export function isIn(file, name) {
   return file === name || name === '' || file.startsWith(`${name}/`);

@@ -11,16 +11,8 @@ import { isAllowedSkip } from './allowed-skips.mjs';
 import { isLong } from './suites.mjs';
 
 const slowMs = 2_000;
-/**
- * Limit for a whole file. A hanging test ends earlier, by its own deadline; this must not end a slow run. On a
- * busy machine the simulator gets its processor time only when the other files are done.
- */
-const fileS = 10_800;
-/**
- * tap itself ends a file at the limit and reports what it waited for. If it fails to, the process is killed
- * this much later.
- */
-const graceS = 60;
+/** At its time limit, a file is asked to report what it waits for. If it does not end, it is killed this much later. */
+const graceMs = 10_000;
 const main = path.join(root, 'scripts/lib/test-main.mjs');
 
 /**
@@ -42,12 +34,13 @@ function prioritize(pid, priority) {
  * @param bundle the compiled file (bundle-tests.mjs)
  * @param options.node the Node.js that runs the file and the programs that it starts
  * @param options.isFullSize whether randomized tests use their larger size (test/support/scale.ts)
+ * @param options.timeoutS the time after which the file fails
  * @param options.failOnSkip whether a skip that allowed-skips.mjs does not list is a failure
  */
 export async function runTestFile(
   file,
   bundle,
-  { priority, node = process.execPath, isFullSize, failOnSkip },
+  { priority, node = process.execPath, isFullSize, timeoutS, failOnSkip },
 ) {
   const counts = { passed: 0, failed: 0, skipped: 0 };
   const notes = [];
@@ -71,7 +64,8 @@ export async function runTestFile(
   parser.on('extra', (text) => failures.push(indent(text.trimEnd(), 6)));
 
   const startedAt = performance.now();
-  const { exitCode, interrupted } = await runInScratch(file, bundle, { node, isFullSize }, (child) => {
+  const options = { node, isFullSize, timeoutS };
+  const { exitCode, interrupted, isTimedOut } = await runInScratch(file, bundle, options, (child) => {
     prioritize(child.pid, priority);
     child.stdout.pipe(parser);
     child.stderr.on('data', (text) => notes.push(text));
@@ -80,6 +74,10 @@ export async function runTestFile(
     failures.push(`    x the file could not be run\n${indent(error.stack, 8)}`);
     return { exitCode: 1, interrupted: false };
   });
+  if (isTimedOut) {
+    counts.failed++;
+    failures.unshift(`    x the file did not end within ${timeoutS} s`);
+  }
   const isEmpty = Object.values(counts).every((count) => count === 0);
   if (!interrupted && counts.failed === 0 && (isEmpty || exitCode !== 0)) {
     counts.failed++;
@@ -108,11 +106,12 @@ export async function runTestFile(
 }
 
 /** Runs the file with a temporary folder of its own, which goes in any case. */
-async function runInScratch(file, bundle, { node, isFullSize }, onSpawn) {
+async function runInScratch(file, bundle, { node, isFullSize, timeoutS }, onSpawn) {
   const scratch = new Scratch(file);
-  let killer;
+  let timer;
+  let isTimedOut = false;
   try {
-    return await run(node, [main, file, bundle], {
+    const result = await run(node, [main, file, bundle], {
       env: {
         ...withoutTap(process.env),
         // Loading extra CA certificates doubles the startup time of Node.js. Only long files reach a registry.
@@ -122,17 +121,28 @@ async function runInScratch(file, bundle, { node, isFullSize }, onSpawn) {
         TAP: '1',
         // tap would remove a test's folder before the teardown that stops the replica which writes there.
         TAP_SAVE_FIXTURE: '1',
-        TAP_TIMEOUT: String(fileS),
+        // The runner's timer also covers a file that is stuck in a loop, or stays alive after its last test.
+        TAP_TIMEOUT: '0',
         TMPDIR: scratch.directory,
       },
       stdio: ['ignore', 'pipe', 'pipe'],
       onSpawn(child) {
         onSpawn(child);
-        killer = setTimeout(() => endGroup(child.pid), (fileS + graceS) * 1000);
+        timer = setTimeout(() => {
+          isTimedOut = true;
+          child.kill('SIGALRM');
+          timer = setTimeout(() => child.kill('SIGKILL'), graceMs);
+        }, timeoutS * 1000);
+        // A process that the file left behind may hold its output open, and the runner would wait for that forever.
+        child.on('exit', () => {
+          endGroup(child.pid);
+          scratch.killProcesses();
+        });
       },
     });
+    return { ...result, isTimedOut };
   } finally {
-    clearTimeout(killer);
+    clearTimeout(timer);
     scratch.remove();
   }
 }

@@ -281,6 +281,30 @@ test('the test runner reports any kind of failure by name, then the total, and l
   t.end();
 });
 
+test('the test runner fails a file that hangs, and does not wait for a process that a file leaves behind', (t) => {
+  const checkout = linkedCheckout(t.testdir({ checkout: { test: {} } }), {
+    'hangs.test.ts': String.raw`
+      console.log('ok 1 - passes, and then keeps the process alive\n1..1');
+      setInterval(() => {}, 1_000);`,
+    'leaves.test.ts': String.raw`
+      import { spawn } from 'node:child_process';
+      spawn('sleep', ['600'], { stdio: 'inherit' }).unref();
+      console.log('ok 1 - leaves a process that holds its output open\n1..1');`,
+  });
+  const runTests = (...args: string[]) =>
+    spawnSync(process.execPath, ['scripts/test.mjs', ...args], {
+      cwd: checkout,
+      encoding: 'utf8',
+      env: { ...process.env, KVD_EARLIER_RUN: '', KVD_LINT_FAILED: '' },
+    });
+  t.match(runTests('test/hangs.test.ts', '--timeout', '1'), {
+    status: 1,
+    stdout: /FAIL +test.hangs\.test\.ts.*x the file did not end within 1 s/s,
+  });
+  t.match(runTests('test/leaves.test.ts'), { status: 0, stdout: /\n1 passed, 0 failed\n$/ });
+  t.end();
+});
+
 test('every bug that tests plant in processes finds its target, and only in the intended program', async (t) => {
   const names = fs.readdirSync(PLANTS_DIRECTORY).map((file) => path.basename(file, '.ts'));
   const plants = await Promise.all(names.map((name) => compilePlant(name)));
