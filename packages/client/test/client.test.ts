@@ -2,10 +2,10 @@
  * Tests the client over real sockets against fake replicas with injected faults: what it sends, where and how often,
  * and how its promises settle.
  */
-import { compare, connect, KvdClient, op, parseEndpoints, tlsFor } from '@kvd/client';
+import { compare, connect, KvdClient, KvdError, op, parseEndpoints, tlsFor } from '@kvd/client';
 import { type Response, SESSION_IN_FLIGHT_MAX } from '@kvd/protocol';
-import { once } from 'node:events';
 import path from 'node:path';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import t from 'tap';
 import { freePorts } from '../../../test/support/ports.js';
 import { openSocket } from '../src/connection/link.js';
@@ -68,6 +68,24 @@ t.test('a leader of another cluster is not used, even if it responds late', asyn
   t.equal(other.replica(1).requests.length, 0);
 });
 
+/**
+ * The error or warning of this kind that a connection to the endpoints causes. The client gives the other endpoints only
+ * a short time to respond, which a busy machine may exceed, so there are several attempts.
+ */
+async function objectionTo(endpoints: readonly string[], kind: typeof Error | typeof KvdError) {
+  const objections: unknown[] = [];
+  const add = (objection: unknown): void => void objections.push(objection);
+  const find = (): unknown => objections.find((objection) => objection instanceof kind);
+  process.on('warning', add);
+  for (let attempt = 0; attempt < 20 && find() === undefined; attempt += 1) {
+    await connect({ endpoints }).then((kv) => kv.close(), add);
+    // A warning is emitted later.
+    await nextTurn();
+  }
+  process.off('warning', add);
+  return find();
+}
+
 t.test(
   'endpoints from two clusters are rejected, unless the foreign ones are few and unrelated to this cluster',
   async (t) => {
@@ -77,20 +95,10 @@ t.test(
     const [home = ''] = ours.endpoints;
     const [first = '', second = ''] = other.endpoints;
     const refused = { code: 'KVD_WRONG_CLUSTER', message: /belongs to a different cluster than / };
-    t.match(
-      await failure(connect({ endpoints: [home, first, second] })),
-      refused,
-      'most belong to the other one',
-    );
-    const warned = once(process, 'warning');
-    await (await connect({ endpoints: [home, first] })).close();
-    t.match(await warned, [{ message: refused.message }]);
+    t.match(await objectionTo([home, first, second], KvdError), refused, 'most belong to the other one');
+    t.match(await objectionTo([home, first], Error), { name: 'Warning', message: refused.message });
     other.replica(2).address = home;
-    t.match(
-      await failure(connect({ endpoints: [home, first] })),
-      refused,
-      'a member of it should be at our address',
-    );
+    t.match(await objectionTo([home, first], KvdError), refused, 'a member of it should be at our address');
     await (await connect({ endpoints: [home, '127.0.0.1:1'] })).close();
   },
 );

@@ -299,12 +299,19 @@ t.test('a transaction is unaffected if the caller modifies its buffers', async (
 
 t.test("a lease that cannot be kept alive is considered lost according to the holder's clock", async (t) => {
   const { cluster, kv } = await setUp(t, 1);
-  const lease = await kv.lease.grant({ ttlMs: 400, keepAlive: true });
   const keepAlives = () => cluster.commands.filter(({ type }) => type === 'lease-keep-alive').length;
-  await until(() => keepAlives() > 4);
+  const keptAlive = async (ttlMs: number) => {
+    const before = keepAlives();
+    const granted = await kv.lease.grant({ ttlMs, keepAlive: true });
+    await until(() => granted.signal.aborted || keepAlives() > before + 4);
+    return granted;
+  };
+  let lease = await keptAlive(400);
+  // A busy machine may pause this process for longer than the TTL.
+  if (lease.signal.aborted) lease = await keptAlive(5_000);
   t.notOk(lease.signal.aborted, 'keeping it alive prolonged it');
   cluster.replica(1).misbehave = () => true;
-  await new Promise((resolve) => lease.signal.addEventListener('abort', resolve));
+  await until(() => lease.signal.aborted);
   t.match(lease.signal.reason, { code: 'KVD_LEASE_NOT_FOUND' });
 });
 

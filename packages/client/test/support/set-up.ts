@@ -26,6 +26,11 @@ export async function failure(promise: Promise<unknown>): Promise<KvdError> {
   throw new Error('it was fulfilled');
 }
 
+/** @throws Error if the condition is still false after a minute */
 export async function until(condition: () => boolean): Promise<void> {
-  while (!condition()) await new Promise((resolve) => setTimeout(resolve, 5));
+  const deadlineMs = performance.now() + 60_000;
+  while (!condition()) {
+    if (performance.now() > deadlineMs) throw new Error(`waited a minute for ${condition.toString()}`);
+    await new Promise((resolve) => setTimeout(resolve, 5));
+  }
 }
