@@ -16,6 +16,7 @@ test('acknowledged writes survive a crash of the leader and of all replicas, and
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
+  t.teardown(() => kv.close());
   const watch = kv.watch({ prefix: 'w' });
   const versions = new Map<string, number>();
   const missed: string[] = [];
@@ -80,5 +81,4 @@ test('acknowledged writes survive a crash of the leader and of all replicas, and
   t.equal((await runProgram(kvctlBin, [...endpoints, 'snapshot', 'save', file])).code, 0);
   const { stdout } = await runProgram(kvctlBin, ['snapshot', 'status', file, '-o', 'json']);
   t.match(JSON.parse(stdout), { whole: true, keys: versions.size + 1 });
-  await kv.close();
 });

@@ -178,7 +178,10 @@ async function startOn(t: Test, ports: number[], options: DaemonClusterOptions):
   configureHeapGrowth();
   const cluster = new DaemonCluster(ports, options);
   t.teardown(() => cluster.close());
-  await Promise.all(cluster.ids.map((id) => cluster.start(id)));
+  const starts = cluster.ids.map((id) => cluster.start(id));
+  // If one start fails, the teardown must still find the other daemons, or they would keep the process alive.
+  await Promise.allSettled(starts);
+  await Promise.all(starts);
   await cluster.waitReady();
   return cluster;
 }

@@ -18,6 +18,7 @@ test('three daemons run in one process, each with its own metrics, and leave not
   const daemons = await Promise.all(
     found.map(async (_, i) => startDaemon(await optionsOf(i + 1, peers, join(directory, `${i}`)), ports)),
   );
+  t.teardown(() => Promise.all(daemons.map((daemon) => daemon.stop())));
   for (const daemon of daemons) await untilReady(t, daemon);
   const put = await fetch(`http://${daemons[0]?.address}/v1/kv/a`, { method: 'PUT', body: 'x' });
   t.strictSame(await put.json(), { revision: 1 });
