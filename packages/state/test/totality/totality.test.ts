@@ -15,6 +15,8 @@ import { scaled } from '../../../../test/support/scale.js';
 
 const seed = Number(process.env['KVD_TEST_SEED'] ?? randomInt(2 ** 31));
 const numRuns = Number(process.env['KVD_TOTALITY_RUNS'] ?? scaled(12, 25));
+/** Shrinking a failed log completely may take hours, and the failure would be reported only after that. */
+const SHRINK_MS = 60_000;
 
 type Step =
   | { readonly type: 'batch'; readonly commands: readonly LoggedCommand[] }
@@ -86,9 +88,15 @@ for (const level of [versionOf('jobs'), CLUSTER_VERSION])
     async (t) => {
       t.comment(`KVD_TEST_SEED=${seed}`);
       const log = fc.array(step, { minLength: 1, maxLength: 30, size: 'max' }).map(printable);
-      const property = fc.asyncProperty(fc.boolean(), log, (withAuth, steps) =>
-        replay(level, withAuth, steps),
-      );
+      let shrinkUntilMs = Number.POSITIVE_INFINITY;
+      const property = fc.asyncProperty(fc.boolean(), log, async (withAuth, steps) => {
+        const interrupts = true;
+        if (performance.now() > shrinkUntilMs) throw new fc.PreconditionFailure(interrupts);
+        await replay(level, withAuth, steps).catch((error: unknown) => {
+          shrinkUntilMs = Math.min(shrinkUntilMs, performance.now() + SHRINK_MS);
+          throw error;
+        });
+      });
       const outcome = await fc.check(property, { seed: seed + level, numRuns });
       t.notOk(
         outcome.failed,
