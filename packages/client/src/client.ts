@@ -3,7 +3,7 @@
  * module that implements it. A "mutation" is any write. All requests go through a `Caller`, which hands them to a
  * `SenderDriver`; the driver owns the connections, the timers and the retries.
  */
-import { checkNoOptions, closeTimeoutOf } from '@kvd/protocol';
+import { checkNoOptions, closeTimeoutOf, type QueueOptions } from '@kvd/protocol';
 import type { PurgeProgress, TxnParts } from '@kvd/protocol';
 import { HeldResources } from './held-resources.js';
 import type { Bytes } from './bytes.js';
@@ -28,7 +28,6 @@ import { eraseJob } from './jobs/erase-job.js';
 import { ClusterVersionCache } from './jobs/cluster-version.js';
 import { countJobs, listQueues, type QueueSummary } from './jobs/list-queues.js';
 import { jobQueryFor } from './jobs/operations.js';
-import type { QueueOptions } from './jobs/job-defaults.js';
 import { Queue } from './jobs/queue.js';
 import { Leases } from './lease.js';
 import { type OpenSocket, openSocket as openClientSocket } from './connection/link.js';

@@ -23,7 +23,14 @@ export {
   type ErasureTarget,
   ERRORS,
   type ErrorCode,
+  type AttemptOptions,
+  type CompleteOptions,
+  type FailOptions,
   type JobCanceled,
+  type JobChanged,
+  type JobChangeOptions,
+  type QueueOptions,
+  type ReleaseJobOptions,
   type JobSignaled,
   type JobState,
   type QueueConcurrency,
@@ -46,10 +53,9 @@ export {
 export type { TlsDialler, TlsOptions } from '@kvd/socket';
 export type { Bytes } from './bytes.js';
 export type { QueueStatus, QueueSummary } from './jobs/list-queues.js';
-export type { QueueOptions } from './jobs/job-defaults.js';
 export { PermanentError } from './jobs/permanent-error.js';
 export type { ChildQueue, WaitForOptions } from './jobs/wait-requests.js';
-export type { FailedJob, Queue, QueueSettings } from './jobs/queue.js';
+export type { ClearOptions, FailedJob, Queue, QueueSettings } from './jobs/queue.js';
 export type { JobView, Schedule } from './jobs/job-view.js';
 export type { ResultOptions } from './jobs/result.js';
 export type { Job, ReleaseOptions } from './jobs/job.js';

@@ -113,8 +113,8 @@ export interface GetDone {
 type Done<Result> = Result extends { readonly type: 'entry' } ? GetDone : Result;
 
 /**
- * The result of one operation of a transaction: PutDone, AddDone, DeleteDone, GetDone, AppendDone, EnqueueDone or
- * JobMoved. Its `type` says which.
+ * The result of one operation of a transaction: PutDone, AddDone, DeleteDone, GetDone, AppendDone, EnqueueDone, JobChanged
+ * and so on. Its `type` says which.
  */
 export type OperationDone = Done<TxnOperationResult>;
 

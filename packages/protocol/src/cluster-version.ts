@@ -99,6 +99,8 @@ const CAPABILITIES = {
   'size-limited-retention': 8,
   /** The list of the keys that the compact revision changed is kept on disk. */
   'stored-compact-revision': 8,
+  /** The state machine decides a job's backoff, timeout, final failure and retention. */
+  'job-life-cycle': 8,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

@@ -22,6 +22,10 @@ export { unsupportedPlatformReason } from './platforms.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';
 export * from './system-keyspace.js';
 export * from './queue/queues.js';
+export * from './queue/bulk-changes.js';
+export * from './queue/job-options.js';
+export * from './queue/jobs-query.js';
+export * from './queue/legacy/moves.js';
 export * from './queue/queue-changes.js';
 export * from './queue/schedules.js';
 export * from './queue/waits.js';
@@ -61,9 +65,31 @@ export {
 export type { AddDone } from './operations/add.js';
 export type { AppendDone } from './operations/append.js';
 export type { DeleteDone } from './operations/delete.js';
-export type { Enqueue, EnqueueDone, EnqueueOptions } from './operations/enqueue.js';
+export type { Enqueue, EnqueueDone } from './operations/enqueue.js';
 export type { JobMoved, JobState, JobTarget, MoveJob, MoveJobOptions } from './operations/move-job.js';
 export type { AddWait, CallJob, WaitAdded, WaitOptions, WaitTarget } from './operations/add-wait.js';
+export {
+  type AttemptEnd,
+  attemptEnd,
+  type AttemptOptions,
+  type AttemptReference,
+  type CompleteJob,
+  type CompleteOptions,
+  type FailJob,
+  type FailOptions,
+  type JobChanged,
+  type JobChangeOptions,
+  type JobEventOperation,
+  type JobReference,
+  type ReleaseJob,
+  type ReleaseJobOptions,
+  type RemoveJob,
+  type RetryJob,
+  type RunJobNow,
+  type SuspendJob,
+} from './operations/job-events.js';
+export { type RecordStep, recordStepOperation, type StepRecorded } from './operations/record-step.js';
+export { checkChildGroup, waitDurationOf } from './operations/add-wait.js';
 export type { CancelJob, JobCanceled } from './operations/cancel-job.js';
 export type { JobSignaled, SignalJob } from './operations/signal-job.js';
 export type { PutDone } from './operations/put.js';
@@ -118,7 +144,7 @@ export { MsgpackWriter } from './msgpack/msgpack-writer.js';
 export * from './msgpack/packed.js';
 
 export { commandSummary, requestSummary } from './json/command-json.js';
-export { countedAttempt, jobDataOf, isIsolated, jobJson } from './json/job-json.js';
+export { countedAttempt, hasLostWorker, jobDataOf, isIsolated, jobJson } from './json/job-json.js';
 export * from './json/entry-json.js';
 export * from './json/json.js';
 export * from './commands/operation-id.js';

@@ -54,6 +54,23 @@ const waitAdded = {
   anyResult: record({ type: ofType('wait-added'), added: fc.boolean() }),
 } as const;
 
+const theJob = { queue: 'q', id: 'i', required: true };
+const theAttempt = { ...theJob, claim: 7 };
+const attemptJson = { queue: 'q', id: 'i', claim: 7 };
+const anyChange = { ...anyJob, required: fc.boolean() };
+const anyAttempt = { ...anyChange, claim: uint };
+const jobChanged = {
+  results: [
+    { result: { type: 'job-changed', state: 'delayed' }, json: { jobState: 'delayed' }, bytes: '92 0b 02' },
+    { result: { type: 'job-changed', state: 'removed' }, json: { jobState: 'removed' }, bytes: '92 0b 07' },
+    { result: { type: 'job-changed', state: null }, json: { jobState: null }, bytes: '92 0b c0' },
+  ],
+  anyResult: record({
+    type: ofType('job-changed'),
+    state: fc.constantFrom(null, 'done', 'failed', 'removed'),
+  }),
+} as const;
+
 export const SAMPLES: {
   readonly [Type in keyof Operations]: Sample<Operations[Type][0], Operations[Type][1]>;
 } = {
@@ -158,6 +175,12 @@ export const SAMPLES: {
   },
   enqueue: {
     operations: [
+      {
+        operation: { type: 'enqueue', ...groupedJob, named: { jitter: 0.25, keepFailedMs: 9 } },
+        json: { enqueue: { ...groupedJobJson, jitter: 0.25, keepFailedMs: 9 } },
+        bytes: `9e 15 ${GROUPED_JOB_BYTES} 94 a66a6974746572 ce0003d090 ac6b6565704661696c65644d73 09`,
+        level: 8,
+      },
       {
         operation: {
           type: 'enqueue',
@@ -300,6 +323,128 @@ export const SAMPLES: {
         data: fc.json({ maxDepth: 1 }).map(utf8),
       }),
     anyResult: record({ type: ofType('job-signaled'), signaled: fc.boolean() }),
+  },
+  'complete-job': {
+    operations: [
+      {
+        operation: {
+          type: 'complete-job',
+          ...theAttempt,
+          result: utf8('1'),
+          resultError: '',
+          defaultKeepMs: 0,
+        },
+        json: { complete: { ...attemptJson, result: 1 } },
+        bytes: '98 17 a171 a169 c3 07 c40131 a0 00',
+        level: 8,
+      },
+    ],
+    any: () =>
+      record({
+        type: ofType('complete-job'),
+        ...anyAttempt,
+        result: value,
+        resultError: anyName,
+        defaultKeepMs: fc.nat(100_000),
+      }),
+    ...jobChanged,
+  },
+  'fail-job': {
+    operations: [
+      {
+        operation: { type: 'fail-job', ...theAttempt, error: utf8('"e"'), permanent: false },
+        json: { fail: { ...attemptJson, error: 'e' } },
+        bytes: '97 18 a171 a169 c3 07 c403226522 c2',
+        level: 8,
+      },
+    ],
+    any: () => record({ type: ofType('fail-job'), ...anyAttempt, error: value, permanent: fc.boolean() }),
+    ...jobChanged,
+  },
+  'release-job': {
+    operations: [
+      {
+        operation: { type: 'release-job', ...theAttempt, delayMs: 5 },
+        json: { release: { ...attemptJson, delayMs: 5 } },
+        bytes: '96 19 a171 a169 c3 07 05',
+        level: 8,
+      },
+    ],
+    any: () => record({ type: ofType('release-job'), ...anyAttempt, delayMs: fc.nat(100_000) }),
+    ...jobChanged,
+  },
+  'suspend-job': {
+    operations: [
+      { operation: { type: 'suspend-job', ...theAttempt }, bytes: '95 1a a171 a169 c3 07', level: 8 },
+    ],
+    any: () => record({ type: ofType('suspend-job'), ...anyAttempt }),
+    ...jobChanged,
+  },
+  'retry-job': {
+    operations: [
+      {
+        operation: { type: 'retry-job', ...theJob, required: false },
+        json: { retry: { queue: 'q', id: 'i', required: false } },
+        bytes: '94 1b a171 a169 c2',
+        level: 8,
+      },
+    ],
+    any: () => record({ type: ofType('retry-job'), ...anyChange }),
+    ...jobChanged,
+  },
+  'run-job-now': {
+    operations: [
+      {
+        operation: { type: 'run-job-now', ...theJob },
+        json: { runNow: { queue: 'q', id: 'i' } },
+        bytes: '94 1c a171 a169 c3',
+        level: 8,
+      },
+    ],
+    any: () => record({ type: ofType('run-job-now'), ...anyChange }),
+    ...jobChanged,
+  },
+  'remove-job': {
+    operations: [
+      {
+        operation: { type: 'remove-job', ...theJob, state: 'ended', addedByRevision: 9 },
+        bytes: '96 1d a171 a169 c3 07 09',
+        level: 8,
+      },
+    ],
+    any: () =>
+      record({
+        type: ofType('remove-job'),
+        ...anyChange,
+        state: fc.constantFrom('any', 'ended', 'failed'),
+        addedByRevision: fc.option(uint),
+      }),
+    ...jobChanged,
+  },
+  'record-step': {
+    operations: [
+      {
+        operation: {
+          type: 'record-step',
+          ...theAttempt,
+          name: utf8('"n"'),
+          result: utf8('1'),
+          replaces: false,
+        },
+        bytes: '98 1e a171 a169 c3 07 c403226e22 c40131 c2',
+        level: 8,
+      },
+    ],
+    results: [{ result: { type: 'step-recorded', recorded: true }, json: { step: true }, bytes: '92 0c c3' }],
+    any: () =>
+      record({
+        type: ofType('record-step'),
+        ...anyAttempt,
+        name: value,
+        result: value,
+        replaces: fc.boolean(),
+      }),
+    anyResult: record({ type: ofType('step-recorded'), recorded: fc.boolean() }),
   },
   'cancel-job': {
     operations: [

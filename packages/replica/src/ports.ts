@@ -272,6 +272,8 @@ export interface StateMachine {
    */
   takeJobChanges(isWanted: boolean): Iterable<string> | null;
   presenceOf(queue: string, worker: string): WorkerPresenceState;
+  /** The highest claim that this replica may report as started for a worker that has received its jobs up to a revision. */
+  unreportedStartOf(queue: string, worker: string, receivedRevision: Revision): Revision | null;
   /**
    * The job queues that have timed work due, such as delayed jobs and schedules. The amount is bounded, and shared
    * fairly among the queues. Schedules that `isWanted` rejects are left out.

@@ -7,6 +7,8 @@ export { SlotApplier } from './apply/slot-applier.js';
 export { KvCommands } from './kv/apply-kv.js';
 export { LeaseCommands } from './lease/apply-lease.js';
 export { JobDispatcher } from './queue/job-dispatcher.js';
+export { JobEvents } from './queue/job-events.js';
+export { LostAttempts } from './queue/lost-attempts.js';
 export { QueueTimerCommands } from './queue/apply-queue-timers.js';
 export type { QueueStatistics } from './queue/queue-statistics.js';
 export { applyOffline, BackgroundFlush, flushOffline } from './apply/offline.js';

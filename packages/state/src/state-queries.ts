@@ -74,6 +74,7 @@ import { keyStringRangeOf } from './kv/key-range.js';
 import { entryOf, expiresMsOf } from './kv/kv-record.js';
 import type { KvStateOptions } from './kv-state-options.js';
 import type { Retention } from './persistence/state-records.js';
+import { unreportedStartOf } from './queue/start-reports.js';
 
 const STATE_REPLACED_MESSAGE = 'the state was replaced during the read, which must begin again';
 
@@ -263,7 +264,7 @@ export abstract class StateQueries {
   }
 
   queueStatistics(wallMs: number): QueueStatistics[] {
-    return queueStatistics(this.model.queues, wallMs);
+    return queueStatistics(this.model, wallMs);
   }
 
   /**
@@ -286,6 +287,10 @@ export abstract class StateQueries {
     if (!isSupported || found === undefined || !found.isRegistered || found.concurrency === 0)
       return 'absent';
     return found.isOffline ? 'offline' : 'online';
+  }
+
+  unreportedStartOf(queue: string, worker: string, receivedRevision: Revision): Revision | null {
+    return unreportedStartOf(this.model, queue, worker, receivedRevision);
   }
 
   /** Returns the queues and schedules whose timers are due, for the leader to propose. `isWanted` filters schedules. */

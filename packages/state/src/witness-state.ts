@@ -180,6 +180,10 @@ export class WitnessState implements StateMachine {
     return 'absent';
   }
 
+  unreportedStartOf(): null {
+    return null;
+  }
+
   dueQueueWork(): DueQueueWork {
     return { queues: [], schedules: [] };
   }

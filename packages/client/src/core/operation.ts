@@ -218,6 +218,9 @@ export function usesNearest(task: Task): boolean {
   return 'bounds' in task && task.type !== 'leases' && !(task.type === 'jobs' && task.after > 0);
 }
 
+/** The errors with which the state machine has refused a command, which every replica has therefore understood. */
+export const REFUSALS_BY_APPLY = new WeakSet<KvdError>();
+
 /** The error for a response of a type that the request cannot have. */
 export function unexpectedResponse(response: Response, outcome: Outcome): KvdError {
   const type = response.type === 'result' ? response.result.type : response.type;

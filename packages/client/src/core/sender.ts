@@ -27,7 +27,7 @@ import {
   withCause,
 } from '@kvd/protocol';
 import { Backlog, type BacklogBounds } from './backlog.js';
-import { Operation, unexpectedResponse } from './operation.js';
+import { Operation, REFUSALS_BY_APPLY, unexpectedResponse } from './operation.js';
 import type { Task } from './task.js';
 import { RevisionFloor } from './revision-floor.js';
 import { type SequenceNumber, Session } from './session.js';
@@ -249,7 +249,9 @@ export class Sender<L extends SenderLink> {
     } else {
       // The cluster may be overloaded by the results that it retains for this client.
       if (response.type === 'result' && error.code === 'KVD_OVERLOADED') this.acknowledge(false);
-      this.onRefusal(operation, link, new KvdError(error.code, error.message, error.outcome));
+      const refusal = new KvdError(error.code, error.message, error.outcome);
+      if (response.type === 'result') REFUSALS_BY_APPLY.add(refusal);
+      this.onRefusal(operation, link, refusal);
     }
     if (this.backlog.length > 0) this.drainBacklog();
   }

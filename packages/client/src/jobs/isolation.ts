@@ -1,25 +1,32 @@
 /**
- * Runs the isolated jobs of this process one at a time. A job is isolated when it is suspected of crashing its workers:
- * it must run alone, so that another crash can be attributed to it. The cluster dispatches such a job to an idle
- * worker, but it cannot know that workers of several queues share a process and would crash together.
+ * Keeps apart the jobs of this process that are suspected of crashing their workers. An isolated job must run alone, so
+ * that another crash can be attributed to it. The cluster dispatches such a job to an idle worker, but it cannot know
+ * which workers of other queues share the process and would crash with it.
  */
+import { ISOLATION_WAIT_MS_MAX } from '@kvd/protocol';
 import { pause } from './retry.js';
 
-/** The wait is bounded, because one isolated job may be waiting for the result of another. */
-const WAIT_MS_MAX = 60_000;
-
-/** Resolves when all isolated jobs queued so far have ended. */
-let allQueuedDone: Promise<unknown> = Promise.resolve();
+/** Resolves when all suspects queued so far have ended. */
+let allDone: Promise<unknown> = Promise.resolve();
+/** Resolves when the isolated ones among them have ended. */
+let isolatedDone: Promise<unknown> = Promise.resolve();
 
 /**
- * Runs `task` when the earlier isolated jobs have ended, or after WAIT_MS_MAX. It also runs `task` as soon as one of
- * the signals fires, so the task has to check the signals itself.
+ * Runs the `task` of a job that has lost a worker before. Like a writer and the readers of a lock, an isolated job waits
+ * for all earlier ones, and the others only for the isolated ones. The wait is bounded, because one job may be waiting for
+ * the result of another. It also ends when one of the signals fires, so the task has to check the signals itself.
  */
-export function runIsolated<T>(task: () => Promise<T>, signals: AbortSignal[]): Promise<T> {
-  const before = allQueuedDone;
+export function runSuspect<T>(
+  task: () => Promise<T>,
+  isIsolated: boolean,
+  signals: AbortSignal[],
+): Promise<T> {
   const previousDone = new AbortController();
-  void before.then(() => previousDone.abort());
-  const result = pause(WAIT_MS_MAX, AbortSignal.any([previousDone.signal, ...signals])).then(task);
-  allQueuedDone = Promise.allSettled([before, result]).then(() => undefined);
+  void (isIsolated ? allDone : isolatedDone).then(() => previousDone.abort());
+  const result = pause(ISOLATION_WAIT_MS_MAX, AbortSignal.any([previousDone.signal, ...signals])).then(task);
+  const alsoThis = (before: Promise<unknown>): Promise<unknown> =>
+    Promise.allSettled([before, result]).then(() => undefined);
+  allDone = alsoThis(allDone);
+  if (isIsolated) isolatedDone = alsoThis(isolatedDone);
   return result;
 }

@@ -8,6 +8,7 @@
  * `{"progress":…,"steps":{"NAME":…}}`. A job that lived through an upgrade can have steps in both places.
  */
 import {
+  type AttemptReference,
   ifNonNegativeInteger,
   JOB_STEPS_MAX,
   joinJsonMembers,
@@ -15,9 +16,10 @@ import {
   KvdError,
   parseRecordJson,
   type QueueKeys,
+  recordStepOperation,
+  supports,
   type TxnOperation,
   VALUE_BYTES_MAX,
-  supports,
 } from '@kvd/protocol';
 import { op } from '../txn.js';
 import { parseJsonFields } from './job-view.js';
@@ -78,7 +80,7 @@ export class JobStore {
    */
   constructor(
     private readonly context: JobStoreContext,
-    private readonly id: string,
+    private readonly attempt: AttemptReference,
     notes: Uint8Array,
     private readonly commit: (operations: readonly TxnOperation[]) => Promise<unknown>,
   ) {
@@ -128,16 +130,19 @@ export class JobStore {
     });
   }
 
-  /** Passes the puts of the steps' keys to `commit`. Call it only inside serializeWrite(). */
+  /** Passes the operations that store the steps to `commit`. Call it only inside serializeWrite(). */
   async writeStepKeys(
     steps: StepResults,
     commit: (puts: readonly TxnOperation[]) => Promise<unknown>,
   ): Promise<void> {
     if (this.stepKeyCount + steps.size > JOB_STEPS_MAX) throw tooManySteps();
-    // Step keys are numbered from 1, in the order in which they are stored.
     const puts = [...steps].map(([name, result], i) => {
-      const value = `{"name":${JSON.stringify(name)},"result":${result}}`;
-      return op.put(this.context.keys.step(this.id, this.stepKeyCount + i + 1), checkSize('it takes', value));
+      const value = checkSize('it takes', `{"name":${JSON.stringify(name)},"result":${result}}`);
+      // The list of a step's errors grows, so a step may replace an earlier one.
+      if (supports(this.context.clusterVersion, 'job-life-cycle'))
+        return recordStepOperation(this.attempt, name, result, true);
+      // In older clusters, the worker numbers the steps itself.
+      return op.put(this.context.keys.step(this.attempt.id, this.stepKeyCount + i + 1), value);
     });
     try {
       await commit(puts);
@@ -195,7 +200,7 @@ export class JobStore {
     const fields = { progress, steps: steps.size === 0 ? undefined : joinJsonMembers(steps) };
     const json = joinJsonMembers(Object.entries(fields));
     const value = checkSize('the progress and the steps stored with it take', json);
-    await this.commit([op.put(keys.keyOf('notes', this.id), value)]);
+    await this.commit([op.put(keys.keyOf('notes', this.attempt.id), value)]);
     this.inlineSteps = steps;
     this.storedProgress = progress;
   }
@@ -204,14 +209,14 @@ export class JobStore {
     // Without step keys, the replica has delivered `notes/ID` as it is.
     if (this.deliveredState.storedSteps === 0) return this.deliveredState.steps;
     const { kv, keys } = this.context;
-    const entry = await kv.get(keys.keyOf('notes', this.id), LINEARIZABLE);
+    const entry = await kv.get(keys.keyOf('notes', this.attempt.id), LINEARIZABLE);
     return entry === undefined ? new Map() : parseNotes(entry.value).steps;
   }
 
   private async scanSteps(): Promise<StepResults> {
     const { kv, keys } = this.context;
     const steps = new Map(await this.readInlineSteps());
-    for await (const entry of kv.scan({ ...LINEARIZABLE, prefix: keys.steps(this.id) })) {
+    for await (const entry of kv.scan({ ...LINEARIZABLE, prefix: keys.steps(this.attempt.id) })) {
       const step = parseJsonFields(entry);
       const name = parseRecordJson(step.get('name') ?? '');
       if (typeof name === 'string') steps.set(name, step.get('result') ?? 'null');

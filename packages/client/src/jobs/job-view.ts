@@ -44,6 +44,8 @@ export interface JobView<Data = unknown> {
   readonly progress?: unknown;
   /** What the handler returned. */
   readonly result?: unknown;
+  /** Why the value that the handler returned could not be stored. Missing if it could, or if there was none. */
+  readonly resultError?: string;
   /** What the last attempt threw. */
   readonly error?: string;
   /** When the job was added, in ms since 1970. Missing if unknown. */
@@ -52,6 +54,8 @@ export interface JobView<Data = unknown> {
   readonly startMs?: number;
   /** When the job completed or failed, in ms since 1970. Missing if it has not ended, or if unknown. */
   readonly endMs?: number;
+  /** Identifies the running attempt, for `op.complete()` and the like. Undefined if the job is not running. */
+  readonly claim: number | undefined;
   /** Returns the data as the JSON text that was sent. */
   readonly text: () => string;
   /** The whole view as JSON, with no number rounded. */
@@ -87,7 +91,10 @@ export function withJson<View>(json: string, others: PropertyDescriptorMap = {})
 }
 
 export function viewOf<Data>(job: StoredJob): JobView<Data> {
-  return withJson(jobJson(job), { text: { value: () => jobDataOf(job.record).text } });
+  return withJson(jobJson(job), {
+    claim: { value: job.claim || undefined },
+    text: { value: () => jobDataOf(job.record).text },
+  });
 }
 
 /**

@@ -7,33 +7,40 @@
  * write for the job is conditional on that claim, so a worker that has lost the job to another worker cannot change it.
  */
 import {
-  afterFailure,
-  countedAttempt,
+  type AttemptEnd,
+  attemptEnd,
+  type AttemptReference,
+  attemptTimeoutMessage,
+  type Capability,
   checkNoOptions,
   checkOptionNames,
-  jobDataOf,
+  countedAttempt,
   type EnqueueOptions,
+  errorMessage,
   errorReport,
   failWithinQuota,
+  hasChangedJob,
+  hasLostWorker,
   isQuotaError,
   JOB_DATA_BYTES_MAX,
-  JOB_DELAY_MS_MAX,
+  jobDataOf,
   type JobRecord,
-  JsonText,
   KvdError,
-  type JobTransition,
+  moveOf,
+  needsStartReport,
   type QueueKeys,
+  type QueueOptions,
+  stateAfter,
+  supports,
   type TxnOperation,
   type WaitTarget,
   writeJson,
-  type Capability,
 } from '@kvd/protocol';
 import type { TaskRunner } from '../awaiters.js';
 import { badRequest } from '../checks.js';
 import { TIMER_MS_MAX } from '../timeouts.js';
-import { op, type OperationDone, type TxnResult } from '../txn.js';
+import type { OperationDone, TxnResult } from '../txn.js';
 import type { ClusterVersionCache } from './cluster-version.js';
-import type { JobDefaults } from './job-defaults.js';
 import { JobStore } from './job-store.js';
 import type { Jsonified, StepResult } from './json-types.js';
 import { type AssignedJob, transitionOperations } from './legacy/claiming.js';
@@ -74,9 +81,15 @@ export interface WorkerContext {
   readonly clusterVersion: number;
   readonly versionCache: ClusterVersionCache;
   /** The options of the worker's queue. Its `keepMs` applies to the jobs that have none of their own. */
-  readonly defaults: JobDefaults;
+  readonly defaults: QueueOptions;
   /** Combines the transitions of several jobs into one transaction. */
   readonly completions: TransactionBatcher;
+}
+
+/** What a committed transition tells the job. `results` are those of the handler's own operations. */
+interface Transitioned {
+  readonly results: readonly OperationDone[];
+  readonly hasFailed: boolean;
 }
 
 /** Options of `job.release()`. */
@@ -113,6 +126,8 @@ export class Job<Data = unknown> {
   private resolveRun: (returned: unknown) => void = () => undefined;
   /** The latest transition. Settles when it is known whether the transition was applied. */
   private pendingTransition: Promise<unknown> = Promise.resolve();
+  /** Names this attempt in operations. */
+  private readonly reference: AttemptReference;
   /** Persists the job's progress and step results. */
   private readonly store: JobStore;
   /** Created by the first step or wait. */
@@ -140,7 +155,8 @@ export class Job<Data = unknown> {
     this.data = record.data as Jsonified<Data>;
     this.attempt = assigned.attempt;
     this.group = typeof record.group === 'string' ? record.group : undefined;
-    this.store = new JobStore(context, assigned.id, assigned.notes, (operations) =>
+    this.reference = { queue: context.keys.queue, id: assigned.id, required: false, claim: assigned.claim };
+    this.store = new JobStore(context, this.reference, assigned.notes, (operations) =>
       retryTransient(() => this.commitIfHeld(operations), context.session.signal),
     );
   }
@@ -356,7 +372,35 @@ export class Job<Data = unknown> {
   async finish(...operations: readonly TxnOperation[]): Promise<readonly OperationDone[]> {
     if (this.isSuspended) return never();
     if (this.hasEndedItself) return this.rejectAsEnded();
-    return this.transition({ to: 'done' }, operations, 'handler');
+    return (await this.transition(this.completion(''), operations, 'handler')).results;
+  }
+
+  /**
+   * Like `finish()`, and also stores the job's result, which may be any JSON value.
+   *
+   * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the result is not JSON, or exceeds 1 MiB. KVD_LOCK_LOST: this worker
+   *   no longer holds the job. In all cases, nothing was done.
+   */
+  async finishWith(
+    result: unknown,
+    ...operations: readonly TxnOperation[]
+  ): Promise<readonly OperationDone[]> {
+    if (this.isSuspended) return never();
+    if (this.hasEndedItself) return this.rejectAsEnded();
+    return (await this.transition(this.completion(resultJsonOf(result)), operations, 'handler')).results;
+  }
+
+  private completion(result: string, resultError = ''): AttemptEnd {
+    return attemptEnd.complete(this.reference, result, this.context.defaults.keepMs, resultError);
+  }
+
+  /** @internal Rule J7. */
+  get needsStartReport(): boolean {
+    return needsStartReport(
+      hasLostWorker(this.assigned),
+      countedAttempt(this.assigned),
+      this.record.attempts,
+    );
   }
 
   /**
@@ -365,10 +409,8 @@ export class Job<Data = unknown> {
    */
   async run(handler: (job: this) => unknown): Promise<unknown> {
     const { attemptTimeoutMs } = this.record;
-    const onTimeout = (): void =>
-      this.stop(
-        new KvdError('KVD_TIMEOUT', `the attempt took longer than ${attemptTimeoutMs} ms`, 'unknown'),
-      );
+    // The cluster times the attempt too. This timer stops the handler on time, and also without a connection.
+    const onTimeout = (): void => this.stop(attemptTimeoutError(this.record));
     const timer =
       attemptTimeoutMs === undefined
         ? undefined
@@ -409,50 +451,51 @@ export class Job<Data = unknown> {
 
   /**
    * @internal Completes the job after its handler has returned, retrying until that is confirmed. If the result cannot
-   *   be stored, the job completes without it, and `onResultDropped` receives the reason.
+   *   be stored, the job completes with the reason in its place, which `onResultDropped` also receives.
    */
   async complete(returned: unknown, onResultDropped: (reason: unknown) => void): Promise<void> {
     if (await this.waitForTransition()) return;
-    let value: JsonText | undefined;
-    try {
-      if (returned !== undefined) value = asResult(returned);
-    } catch (error) {
-      onResultDropped(error);
-    }
     const { signal } = this.context.session;
+    const completeWithout = async (reason: unknown): Promise<void> => {
+      const resultError = `its result cannot be stored: ${errorMessage(reason)}`;
+      await retryTransient(() => this.transition(this.completion('', resultError)), signal);
+      onResultDropped(reason);
+    };
+    let result: string;
     try {
-      await retryTransient(() => this.transition({ to: 'done', value }), signal);
+      result = resultJsonOf(returned);
     } catch (error) {
-      if (value === undefined || !isQuotaError(error)) throw error;
-      // The result exceeds the token's quota. Complete the job without it, because another attempt would repeat the
-      // work.
-      await retryTransient(() => this.transition({ to: 'done' }), signal);
-      onResultDropped(error);
+      return completeWithout(error);
+    }
+    try {
+      await retryTransient(() => this.transition(this.completion(result)), signal);
+    } catch (error) {
+      if (result === '' || !isQuotaError(error)) throw error;
+      // The result exceeds the token's quota. Another attempt would only repeat the work.
+      await completeWithout(error);
     }
   }
 
   /** @internal Frees the worker after the handler was abandoned. The cluster resumes the job when a wait ends. */
   async suspend(): Promise<void> {
     if (await this.waitForTransition()) return;
-    await retryTransient(() => this.transition({ to: 'suspended' }), this.context.session.signal);
+    await retryTransient(
+      () => this.transition(attemptEnd.suspend(this.reference)),
+      this.context.session.signal,
+    );
   }
 
-  /** @internal Records a failed attempt. Returns true if it was the last one. */
-  async fail(error: unknown): Promise<boolean> {
+  /** @internal Records a failed attempt. Returns true if it was the last one, which it is in any case with `isFinal`. */
+  async fail(error: unknown, isFinal: boolean): Promise<boolean> {
     if (await this.waitForTransition()) return false;
-    // After a fatal error, `attempts: 0` makes afterFailure() fail the job instead of scheduling a retry.
-    const isFatal = this.fatalError !== undefined || isPermanent(error);
-    const record = isFatal ? { ...this.record, attempts: 0 } : this.record;
-    const nextState = afterFailure(
-      record,
-      countedAttempt(this.assigned),
-      errorReport(this.fatalError ?? error),
+    const permanent = isFinal || this.fatalError !== undefined || isPermanent(error);
+    const { hasFailed } = await failWithinQuota(errorReport(this.fatalError ?? error), (text) =>
+      retryTransient(
+        () => this.transition(attemptEnd.fail(this.reference, text, permanent)),
+        this.context.session.signal,
+      ),
     );
-    // If the error text exceeds the token's quota, only its beginning is stored.
-    await failWithinQuota(nextState, (transitionOptions) =>
-      retryTransient(() => this.transition(transitionOptions), this.context.session.signal),
-    );
-    return nextState.to === 'failed';
+    return hasFailed;
   }
 
   /**
@@ -463,11 +506,12 @@ export class Job<Data = unknown> {
    */
   async release(options: ReleaseOptions = {}): Promise<void> {
     if (this.isSuspended) return never();
-    const { delayMs = 0 } = checkOptionNames('release', options, ['delayMs']);
-    if (typeof delayMs !== 'number' || !(delayMs >= 0 && delayMs <= JOB_DELAY_MS_MAX))
-      throw badRequest(`delayMs: ${String(delayMs)} is not a number of ms from 0 to ${JOB_DELAY_MS_MAX}`);
+    const release = attemptEnd.release(
+      this.reference,
+      checkOptionNames('release', options, ['delayMs']).delayMs,
+    );
     if (this.isTransitioning) await this.waitForTransition();
-    if (!this.isEnded) await this.transition({ to: 'waiting', delayMs: Math.ceil(delayMs) });
+    if (!this.isEnded) await this.transition(release);
   }
 
   /** Waits for any in-flight transaction that ends the hold on the job, then returns whether the hold has ended. */
@@ -488,6 +532,17 @@ export class Job<Data = unknown> {
     this.rejectRun(reason);
   }
 
+  /** @internal The cluster has taken the job away, because it was canceled or its attempt has timed out. */
+  async markTaken(): Promise<void> {
+    const { kv, session } = this.context;
+    const { attemptTimeoutMs } = this.record;
+    const nowMs =
+      attemptTimeoutMs && session.isCurrent ? await kv.now({ signal: session.signal }).catch(() => 0) : 0;
+    if (this.isEnded) return;
+    const hasTimedOut = attemptTimeoutMs !== undefined && nowMs >= this.assigned.startMs + attemptTimeoutMs;
+    this.markLost(hasTimedOut ? attemptTimeoutError(this.record) : undefined);
+  }
+
   /** @internal Marks the job as lost: another worker may hold it. */
   markLost(
     reason = new KvdError('KVD_LOCK_LOST', `job '${this.id}' is no longer held by this worker`, 'not-done'),
@@ -502,12 +557,12 @@ export class Job<Data = unknown> {
    * transaction.
    */
   private transition(
-    nextState: JobTransition,
+    end: AttemptEnd,
     operations: readonly TxnOperation[] = [],
     caller: 'handler' | 'worker' = 'worker',
-  ): Promise<readonly OperationDone[]> {
+  ): Promise<Transitioned> {
     this.isTransitioning = true;
-    const committed = this.commitTransition(nextState, operations, caller).finally(() => {
+    const committed = this.commitTransition(end, operations, caller).finally(() => {
       this.isTransitioning = false;
     });
     this.pendingTransition = committed;
@@ -515,32 +570,36 @@ export class Job<Data = unknown> {
   }
 
   private async commitTransition(
-    nextState: JobTransition,
+    end: AttemptEnd,
     operations: readonly TxnOperation[],
     caller: 'handler' | 'worker',
-  ): Promise<readonly OperationDone[]> {
-    if (nextState.to === 'waiting' && nextState.delayMs)
+  ): Promise<Transitioned> {
+    if (end.type === 'release-job' && end.delayMs > 0)
       await this.requireCapability('strict-queues', 'release({ delayMs })');
     // Progress and steps that the handler did not await are stored first.
     if (this.store.pendingWrites > 0) await this.store.flush();
     // If one of them has failed, finish() must not complete the job without it.
     if (caller === 'handler' && this.hasLostWrite) throw this.signal.reason;
     // Read only now: either wait above may have revealed that the cluster has been upgraded.
-    const { keys, isLegacyCluster, completions } = this.context;
-    const { keepMs = this.context.defaults.keepMs ?? 0 } = this.record;
-    const { to, delayMs = 0, value } = nextState;
-    const move = op.moveJob(keys.queue, this.id, to, { delayMs, value, claim: this.assigned.claim, keepMs });
-    // A move with no other operations checks the claim itself, so it can share a transaction with other jobs.
+    const { keys, isLegacyCluster, clusterVersion, completions } = this.context;
+    const change = supports(clusterVersion, 'job-life-cycle') ? end : moveOf(end, this.assigned, this.record);
+    let changed: OperationDone | undefined;
+    let results: readonly OperationDone[] = [];
+    // An operation on its own checks the claim itself, so it can share a transaction with those of other jobs.
     if (!isLegacyCluster && operations.length === 0) {
-      const moveResult = await completions.add(move);
-      if (moveResult.type !== 'job-moved' || !moveResult.moved) throw this.markLost();
-      this.isEnded = true;
-      return [];
+      changed = await completions.add(change);
+      if (!hasChangedJob({ succeeded: true, results: [changed] })) throw this.markLost();
+    } else {
+      const changes =
+        isLegacyCluster && change.type === 'move-job'
+          ? transitionOperations(keys, this.assigned, change)
+          : [change];
+      const committed = await this.commitIfHeld([...changes, ...operations]);
+      changed = committed.results[0];
+      results = committed.results.slice(changes.length);
     }
-    const moves = isLegacyCluster ? transitionOperations(keys, this.assigned, nextState) : [move];
-    const { results } = await this.commitIfHeld([...moves, ...operations]);
     this.isEnded = true;
-    return results.slice(moves.length);
+    return { results, hasFailed: stateAfter(change, changed) === 'failed' };
   }
 
   /** @throws KvdError KVD_LEVEL_TOO_LOW */
@@ -587,9 +646,17 @@ function handled<T>(promise: Promise<T>): Promise<T> {
   return promise;
 }
 
-/** @throws KvdError: the value is not JSON, or is too large */
-function asResult(returned: unknown): JsonText {
+export function attemptTimeoutError({ attemptTimeoutMs = 0 }: JobRecord): KvdError {
+  return new KvdError('KVD_TIMEOUT', attemptTimeoutMessage(attemptTimeoutMs), 'unknown');
+}
+
+/**
+ * Returns a result as JSON, or the empty string for none.
+ * @throws KvdError: the value is not JSON, or is too large
+ */
+function resultJsonOf(returned: unknown): string {
+  if (returned === undefined) return '';
   const text = writeJson(returned, 'the result');
-  if (Buffer.byteLength(text) <= JOB_DATA_BYTES_MAX) return new JsonText(text);
+  if (Buffer.byteLength(text) <= JOB_DATA_BYTES_MAX) return text;
   throw new KvdError('KVD_TOO_LARGE', `the result has more than ${JOB_DATA_BYTES_MAX} bytes`);
 }

@@ -1,5 +1,5 @@
 /** The client operations that queues and workers use, and the query for the jobs of a queue. */
-import type { JobsPage, JobsRequest, TxnParts } from '@kvd/protocol';
+import { type JobsPage, type JobsQuery, type TxnParts, wireFieldsOf } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
 import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
 import type { Entry } from '../entry.js';
@@ -11,7 +11,9 @@ import type { TxnResult } from '../txn.js';
 import type { Writes } from '../writes.js';
 
 /** The subset of the client that queues use. It is an interface to avoid an import cycle: the client imports queues. */
-export interface QueueClient extends Pick<Reads, 'count' | 'history' | 'scan'>, Pick<Writes, 'put' | 'txn'> {
+export interface QueueClient
+  extends Pick<Reads, 'count' | 'history' | 'now' | 'scan'>,
+    Pick<Writes, 'put' | 'txn'> {
   readonly lease: Leases;
   get(key: Bytes, options?: GetOptions): Promise<Entry | undefined>;
   delete(key: Bytes, options?: MutationOptions): Promise<unknown>;
@@ -33,22 +35,16 @@ export function commit(
 }
 
 /**
- * `of` selects the jobs: those in a state, a single job (`one`), or those of a `worker`. `name` is then the page
- * cursor, the job id or the worker's name, respectively. See `jobs` in requests.ts of @kvd/protocol.
- */
-type JobsQuery = Pick<JobsRequest, 'of'> & Partial<Pick<JobsRequest, 'name' | 'after' | 'limit'>>;
-
-/**
  * Queries the jobs of a queue.
  * @throws KvdError KVD_LEVEL_TOO_LOW: the cluster is too old to dispatch jobs
  */
 export type QueryJobs = (query: JobsQuery, options?: ReadOptions) => Promise<JobsPage>;
 
 export function jobQueryFor(caller: Caller, queue: string): QueryJobs {
-  return ({ of, name = '', after = 0, limit = 0 }, options) =>
+  return (query, options) =>
     caller
       .submit(
-        { type: 'jobs', queue, of, name, after, limit, consistency: caller.consistency(options) },
+        { type: 'jobs', queue, ...wireFieldsOf(query), consistency: caller.consistency(options) },
         (response) => {
           if (response.type === 'jobs') return response;
           throw unexpectedResponse(response, 'not-done');

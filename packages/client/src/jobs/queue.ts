@@ -7,38 +7,49 @@
  * transactions that change them. KVD_LEVEL_TOO_LOW means that some replica is too old for a feature.
  */
 import {
+  cancellationReason,
+  type Capability,
   checkOptionNames,
   checkOptions,
-  checkUnambiguousZone,
-  jobDataOf,
+  clearJobs,
   type EnqueueDone,
   type EnqueueOptions,
-  WORKER_CONCURRENCY_MAX,
+  hasChangedJob,
+  JOB_OPTION_NAMES,
+  type JobChanged,
+  type JobCommand,
+  jobDataOf,
   type JobsPage,
   type JobState,
   KvdError,
   LEASE_TTL_MS_MAX,
   LEASE_TTL_MS_MIN,
   LISTED_STATES,
+  newestOptionOf,
+  QUEUE_OPTION_NAMES,
+  type QueueAccess,
   type QueueConcurrency,
   QueueKeys,
   type QueueLimit,
+  type QueueOptions,
+  retryInOrder,
   scheduleJson,
   type ScheduleOptions,
-  type Timetable,
-  type TxnParts,
-  cancellationReason,
   supports,
+  type Timetable,
+  TRIAL_JOBS_QUERY,
+  type TxnParts,
   versionOf,
+  WORKER_CONCURRENCY_MAX,
 } from '@kvd/protocol';
 import type { HeldResources } from '../held-resources.js';
 import { badRequest, checkObject, checkSignal } from '../checks.js';
 import { onAbort } from '../abort.js';
 import type { EraseOptions, EraseResult } from '../erasures.js';
-import type { MutationOptions, ReadOptions } from '../options.js';
+import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
 import { op, type OperationDone } from '../txn.js';
 import type { ClusterVersionCache } from './cluster-version.js';
-import { type JobDefaults, type QueueOptions, withDefaults } from './job-defaults.js';
+import { withDefaults } from './job-defaults.js';
 import {
   parseIdFromKey,
   type JobView,
@@ -85,6 +96,12 @@ export interface FailedJob<Data = unknown> {
   readonly failedMs: number;
 }
 
+/** Options of `queue.clear()`. */
+export interface ClearOptions extends MutationOptions {
+  /** Removes only the jobs in this state. Default: all jobs. */
+  readonly state?: JobState | undefined;
+}
+
 /** The default TTL of a worker's lease. When the lease expires, the worker's jobs go to other workers. */
 const DEFAULT_WORKER_TTL_MS = 10_000;
 /** After a lost response, add() keeps querying for this long whether the job was added. */
@@ -93,20 +110,6 @@ const outcomeTimeout = (): AbortSignal => AbortSignal.timeout(OUTCOME_TIMEOUT_MS
 /** How long schedule() waits for the leader to compute the next run, and how often it polls. */
 const NEXT_RUN_TIMEOUT_MS = 10_000;
 const NEXT_RUN_POLL_MS = 25;
-/** How many jobs retryAll() requeues concurrently. */
-const RETRY_BATCH_SIZE = 512;
-const ADD_OPTIONS = [
-  'id',
-  'delayMs',
-  'startMs',
-  'attempts',
-  'backoffMs',
-  'priority',
-  'attemptTimeoutMs',
-  'keepMs',
-  'group',
-  'maxBackoffMs',
-] as const satisfies (keyof EnqueueOptions)[];
 const MUTATION_OPTIONS: readonly string[] = ['timeoutMs', 'signal', 'principal', 'reason'];
 
 /**
@@ -119,7 +122,7 @@ const MUTATION_OPTIONS: readonly string[] = ['timeoutMs', 'signal', 'principal',
  */
 export class Queue<Data = unknown> {
   /** @internal Also read by `job.call()`. */
-  readonly defaults: JobDefaults;
+  readonly defaults: QueueOptions;
   private readonly keys: QueueKeys;
   private readonly addBatcher: TransactionBatcher;
 
@@ -135,9 +138,13 @@ export class Queue<Data = unknown> {
     readonly name: string,
     options: QueueOptions,
   ) {
-    checkOptionNames('a queue', checkObject('options', options), ['keepMs', 'group', 'maxBackoffMs']);
+    checkOptionNames(
+      'a queue',
+      checkObject('options', options),
+      QUEUE_OPTION_NAMES as readonly (keyof QueueOptions)[],
+    );
     this.keys = new QueueKeys(name);
-    this.defaults = { ...options, keepMs: options.keepMs ?? 0 };
+    this.defaults = { ...options };
     this.addBatcher = new TransactionBatcher(kv, outcomeTimeout);
   }
 
@@ -147,7 +154,7 @@ export class Queue<Data = unknown> {
    * with a `group` are added in the order of this client's calls, even if the calls are not awaited.
    *
    * @throws KvdError KVD_BAD_REQUEST: the data is not JSON, or an option is unknown or invalid. KVD_LEVEL_TOO_LOW: the
-   *   cluster version is too low for `priority`, `startMs`, `attemptTimeoutMs`, `keepMs`, `group` or `maxBackoffMs`
+   *   cluster version is too low for an option
    */
   async add(
     data: Data,
@@ -158,7 +165,7 @@ export class Queue<Data = unknown> {
     const jobOptions: Record<string, unknown> & EnqueueOptions = {};
     const mutationOptions: Record<string, unknown> & MutationOptions = {};
     for (const [name, value] of Object.entries(checkObject('options', options))) {
-      const isJobOption = (ADD_OPTIONS as readonly string[]).includes(name);
+      const isJobOption = (JOB_OPTION_NAMES as readonly string[]).includes(name);
       (isJobOption ? jobOptions : mutationOptions)[name] = value;
     }
     const enqueue = op.enqueue(this.name, data, withDefaults(jobOptions, this.defaults));
@@ -178,7 +185,7 @@ export class Queue<Data = unknown> {
 
   /** Rejects BullMQ-style calls, add(name, data, options), whose second argument would be lost here. */
   private rejectNamedJob(data: unknown, options: object, extraArguments: number): void {
-    const knownOptions = [...ADD_OPTIONS, ...MUTATION_OPTIONS];
+    const knownOptions = [...JOB_OPTION_NAMES, ...MUTATION_OPTIONS];
     const unknownOption = Object.keys(options ?? {}).find((name) => !knownOptions.includes(name));
     if (typeof data === 'string' && (extraArguments > 0 || unknownOption !== undefined))
       throw badRequest(
@@ -186,7 +193,9 @@ export class Queue<Data = unknown> {
           `kv.queue('${data}').add({ … }), or queue.add({ name: '${data}', … })`,
       );
     if (unknownOption !== undefined)
-      throw badRequest(`add has no option '${unknownOption}'; expected one of ${ADD_OPTIONS.join(', ')}`);
+      throw badRequest(
+        `add has no option '${unknownOption}'; expected one of ${JOB_OPTION_NAMES.join(', ')}`,
+      );
   }
 
   /**
@@ -223,7 +232,7 @@ export class Queue<Data = unknown> {
 
   /** Returns the job with this id, in any state, or undefined if there is none. */
   async get(id: string, options?: ReadOptions): Promise<JobView<Data> | undefined> {
-    const { jobs } = await this.queryJobs({ of: 'one', name: id }, options);
+    const { jobs } = await this.queryJobs({ type: 'job', id, waitsForEnd: false }, options);
     return jobs[0] && viewOf<Data>(jobs[0]);
   }
 
@@ -234,11 +243,10 @@ export class Queue<Data = unknown> {
   }: { readonly state?: JobState } & ReadOptions = {}): AsyncGenerator<JobView<Data>, void, void> {
     if (state !== undefined && !LISTED_STATES.includes(state))
       throw badRequest(`state: '${state}' is not one of ${LISTED_STATES.join(', ')}`);
-    // In a query by state, the field `name` carries the page cursor: '' for the first page, null after the last.
     for (const listedState of state === undefined ? LISTED_STATES : [state])
       for (let cursor: string | null = ''; cursor !== null; ) {
         const page: Pick<JobsPage, 'jobs' | 'next'> = await this.queryJobs(
-          { of: listedState, name: cursor },
+          { type: 'list', state: listedState, cursor, limit: 0 },
           options,
         ).catch((error: unknown) => {
           // A cluster that is too old to list suspended jobs has none.
@@ -268,10 +276,28 @@ export class Queue<Data = unknown> {
    * the job is running, its `signal` fires and it can no longer complete. Its child jobs are canceled too.
    */
   async cancel(id: string, options: MutationOptions = {}): Promise<boolean> {
-    return this.checkVersionAndCommit(this.keys.cancel(id), {
-      ...options,
-      reason: cancellationReason(options.reason),
-    });
+    await this.requireDispatch(options);
+    return this.changeJob('cancel', id, { ...options, reason: cancellationReason(options.reason) });
+  }
+
+  /**
+   * Removes all jobs, or those in one state, however many there are, and resolves with their number. Unfinished jobs are
+   * canceled. Jobs that are added during the call stay. It takes several transactions, so call it again after an error.
+   *
+   * @throws KvdError KVD_LEVEL_TOO_LOW: it requires cluster version 8
+   */
+  async clear(options: ClearOptions = {}): Promise<number> {
+    const { state, ...mutationOptions } = checkObject('options', options);
+    checkOptions(mutationOptions);
+    await this.requireCapability('job-life-cycle', 'clear()', mutationOptions);
+    const access: QueueAccess = {
+      queue: this.name,
+      read: (query) => this.queryJobs(query, { ...waitOptionsOf(mutationOptions), ...LINEARIZABLE }),
+      commit: async (success) =>
+        (await commit(this.kv, { compares: [], success, failure: [] }, mutationOptions))
+          .results as readonly JobChanged[],
+    };
+    return clearJobs(access, state);
   }
 
   /**
@@ -293,9 +319,8 @@ export class Queue<Data = unknown> {
    * Runs a delayed job now, or ends the earliest sleep of a suspended job. A job of a group still waits for the jobs
    * before it. Returns false for any other job, including one that waits only for a signal or a child.
    */
-  async runNow(id: string, options?: MutationOptions): Promise<boolean> {
-    const { results } = await commit(this.kv, this.keys.runNow(id), options);
-    return results[0]?.type === 'job-moved' && results[0].moved;
+  async runNow(id: string, options: MutationOptions = {}): Promise<boolean> {
+    return this.changeJob('run-now', id, options);
   }
 
   /**
@@ -337,7 +362,7 @@ export class Queue<Data = unknown> {
     if (limits === undefined)
       throw badRequest('setConcurrency takes { total, perGroup }, or null for the defaults');
     const txn = this.keys.concurrency(limits);
-    await this.requireWorkflows('setConcurrency()', options);
+    await this.requireCapability('workflows', 'setConcurrency()', options);
     await commit(this.kv, txn, options);
   }
 
@@ -363,11 +388,11 @@ export class Queue<Data = unknown> {
   /**
    * Schedules a recurring job: `{ cron: '0 7 * * 1-5', timeZone: 'Europe/Berlin' }`, or `{ everyMs }`. One job is added
    * for each scheduled time, however many processes declare the schedule. Calling it again with the same id updates the
-   * schedule. If only the data differs, or nothing does, the schedule keeps its next run; a schedule that has ended
-   * starts again.
+   * schedule. If only the data differs, or nothing does, the schedule keeps its next run; one whose times have all
+   * passed stays as it is.
    *
    * @throws KvdError KVD_BAD_REQUEST: the expression is invalid or never matches, or the time zone is unknown or
-   *   ambiguous. KVD_LEVEL_TOO_LOW: `group` and `maxBackoffMs` require cluster version 7
+   *   ambiguous. KVD_LEVEL_TOO_LOW: the cluster version is too low for an option
    */
   async schedule(
     id: string,
@@ -377,15 +402,13 @@ export class Queue<Data = unknown> {
   ): Promise<void> {
     const { kv, keys } = this;
     const jobOptions = withDefaults({ ...options }, this.defaults);
-    const declareTxn = keys.schedule(id, timetable, data, jobOptions, Date.now());
-    if (jobOptions.group !== undefined || jobOptions.maxBackoffMs !== undefined)
-      await this.requireWorkflows('a schedule with group or maxBackoffMs');
-    const storedSchedule = (await kv.get(keys.keyOf('schedule', id), LINEARIZABLE))?.text();
-    checkUnambiguousZone(timetable, storedSchedule);
-    // Declaring an unchanged schedule is a no-op, so a schedule that has ended must be reopened first.
-    const reopenTxn = keys.reopenSchedule(id, storedSchedule);
-    if (reopenTxn !== null) await this.checkVersionAndCommit(reopenTxn);
-    await this.checkVersionAndCommit(declareTxn);
+    const stored = (await kv.get(keys.keyOf('schedule', String(id)), LINEARIZABLE))?.text();
+    const txns = keys.schedule(id, timetable, data, jobOptions, { stored, nowMs: Date.now() });
+    if (txns.length === 0) return;
+    const newest = newestOptionOf(jobOptions);
+    if (newest !== undefined)
+      await this.requireCapability(newest.capability, `a schedule with ${newest.name}`);
+    for (const txn of txns) await this.checkVersionAndCommit(txn);
     // Waits for the leader to store the next run: `nextMs` is undefined until then, and null if there is none. A
     // schedule that was removed in the meantime counts as 0, which ends the wait.
     for (
@@ -459,34 +482,31 @@ export class Queue<Data = unknown> {
    * @throws KvdError KVD_NOT_FOUND: no failed job has this id
    */
   async retry(id: string, options: MutationOptions = {}): Promise<void> {
+    await this.versionCache.refresh(waitOptionsOf(options));
     if (!(await this.retryFailed(id, options))) throw this.noFailedJobError(id);
   }
 
   /** Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. */
   async retryAll(options: MutationOptions = {}): Promise<number> {
     checkOptions(options);
-    const prefix = this.keys.keyOf('failed');
-    const jobs: { readonly id: string; readonly sequence: number }[] = [];
-    for await (const entry of this.kv.scan({ ...LINEARIZABLE, prefix })) {
-      const id = parseIdFromKey(entry, prefix);
-      if (id !== null) jobs.push({ id, sequence: integerFieldOrZero(parseJsonFields(entry), 'place') });
+    const { kv, keys } = this;
+    async function* failedJobs(): AsyncGenerator<{ id: string; record: string }> {
+      for await (const entry of kv.scan({ ...LINEARIZABLE, prefix: keys.keyOf('failed') })) {
+        const id = parseIdFromKey(entry, keys.keyOf('failed'));
+        if (id !== null) yield { id, record: entry.text() };
+      }
     }
-    // The first job of a group that is retried runs first, so the order of the keys would reorder the group.
-    const ids = jobs.sort((a, b) => a.sequence - b.sequence).map(({ id }) => id);
-    let count = 0;
-    while (ids.length > 0) {
-      const batch = ids.splice(0, RETRY_BATCH_SIZE).map((id) => this.retryFailed(id, options));
-      count += (await Promise.all(batch)).filter(Boolean).length;
-    }
-    return count;
+    // The version is read once, because concurrent queries could reorder the retries.
+    await this.versionCache.refresh(waitOptionsOf(options));
+    return retryInOrder(failedJobs(), (id) => this.retryFailed(id, options));
   }
 
   /** Returns false if no failed job has this id. */
   private async retryFailed(id: string, options: MutationOptions): Promise<boolean> {
     const { kv, keys } = this;
-    const retry = keys.retry(id);
+    const [retry] = keys.change('retry', id, this.versionCache.known) as readonly [TxnParts];
     try {
-      return (await commit(kv, retry, options)).succeeded;
+      return hasChangedJob(await commit(kv, retry, options));
     } catch (error) {
       if (!(error instanceof KvdError) || error.code !== 'KVD_LEVEL_TOO_LOW') throw error;
     }
@@ -506,38 +526,48 @@ export class Queue<Data = unknown> {
    * @throws KvdError KVD_NOT_FOUND: no such job has this id
    */
   async drop(id: string, options: MutationOptions = {}): Promise<void> {
-    for (const drop of [this.keys.removeFailed(id), this.keys.removeDone(id)])
-      if ((await commit(this.kv, drop, options)).succeeded) return;
+    if (await this.changeJob('drop', id, options)) return;
     const message = `queue '${this.name}' has no failed or finished job '${id}'`;
     throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
   }
 
-  /** For features that are plain puts, which an older cluster would store and ignore. */
-  private async requireWorkflows(
+  /** Returns false if the job does not exist, or its state does not allow the change. */
+  private async changeJob(command: JobCommand, id: string, options: MutationOptions): Promise<boolean> {
+    await this.versionCache.refresh(waitOptionsOf(options));
+    for (const txn of this.keys.change(command, id, this.versionCache.known))
+      if (hasChangedJob(await commit(this.kv, txn, options))) return true;
+    return false;
+  }
+
+  /** For features that an older cluster would ignore, or carry out only in part. */
+  private async requireCapability(
+    capability: Capability,
     feature: string,
-    { timeoutMs, signal }: MutationOptions = {},
+    options: MutationOptions = {},
   ): Promise<void> {
-    await this.versionCache.refresh({
-      ...(timeoutMs !== undefined && { timeoutMs }),
-      ...(signal && { signal }),
-    });
-    this.versionCache.check('workflows', feature);
+    await this.versionCache.refresh(waitOptionsOf(options));
+    this.versionCache.check(capability, feature);
   }
 
   private noFailedJobError(id: string): KvdError {
     return new KvdError('KVD_NOT_FOUND', `queue '${this.name}' has no failed job '${id}'`, 'not-done');
   }
 
-  /**
-   * Commits a transaction and returns whether its conditions held. Unless the cluster is known to be new enough to
-   * dispatch jobs, it first sends a jobs query to check that.
-   * @throws KvdError KVD_LEVEL_TOO_LOW: older replicas would ignore the change
-   */
+  /** Commits a transaction and returns whether its conditions held. */
   private async checkVersionAndCommit(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {
-    if (!supports(this.versionCache.known, 'jobs')) {
-      await this.queryJobs({ of: 'waiting', limit: 1 }, { ...options, ...LINEARIZABLE });
-      this.versionCache.raiseTo(versionOf('jobs'));
-    }
+    await this.requireDispatch(options);
     return (await commit(this.kv, parts, options)).succeeded;
   }
+
+  /** @throws KvdError KVD_LEVEL_TOO_LOW: the cluster is too old to dispatch jobs, so it would ignore a change */
+  private async requireDispatch(options: MutationOptions): Promise<void> {
+    if (supports(this.versionCache.known, 'jobs')) return;
+    await this.queryJobs(TRIAL_JOBS_QUERY, { ...options, ...LINEARIZABLE });
+    this.versionCache.raiseTo(versionOf('jobs'));
+  }
+}
+
+/** The options of a write that also apply to the reads which precede it. */
+function waitOptionsOf({ timeoutMs, signal }: MutationOptions): OperationOptions {
+  return { ...(timeoutMs !== undefined && { timeoutMs }), ...(signal && { signal }) };
 }

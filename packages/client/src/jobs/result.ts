@@ -1,20 +1,24 @@
 /**
  * Implements `queue.result()`: waits for a job's result by long polling. A finished job is deleted at once, unless it
- * returned a result or has `keepMs`. For a deleted job, the history of its keys shows how it ended.
+ * returned a result or has `keepMs`. For a deleted job, the history records how it ended.
  */
 import {
   cancellationReason,
   CANCELLED,
+  isStillUnfinished,
   type JobsPage,
   jsonMembers,
   KvdError,
+  parseRecordJson,
   type QueueKeys,
 } from '@kvd/protocol';
 import { checkTimeout } from '../checks.js';
 import type { HistoryRevision } from '../reads.js';
 import { viewOf } from './job-view.js';
+import { wasCompletedWithoutRecord } from './legacy/completion.js';
 import type { QueryJobs, QueueClient } from './operations.js';
 import { LINEARIZABLE } from './retry.js';
+import { warn } from './warn.js';
 
 /** Options of `queue.result()`. */
 export interface ResultOptions {
@@ -23,6 +27,8 @@ export interface ResultOptions {
   /** Aborts the wait. The job is not affected. */
   readonly signal?: AbortSignal;
 }
+
+type HistoryEvent = HistoryRevision['events'][number];
 
 const LONG_POLL_MS = 30_000;
 /** The response to assume when a long poll times out. A `next` other than null means that the job is still pending. */
@@ -46,58 +52,74 @@ export async function waitForResult(
     const leftMs = Math.min(LONG_POLL_MS, untilMs - performance.now());
     if (leftMs <= 0) throw timeoutError;
     const options = { ...LINEARIZABLE, timeoutMs: leftMs, ...(signal && { signal }) };
-    // The query asks for one job by its id. A nonzero `after` makes it a long poll for the end of that job.
-    const { jobs, next } = await queryJobs({ of: 'one', name: id, after: 1 }, options).catch(
-      (error: unknown) => {
-        if (error instanceof KvdError && error.code === 'KVD_TIMEOUT') return NOT_FINISHED;
-        throw error;
-      },
-    );
-    const job = jobs[0] && viewOf(jobs[0]);
+    const page = await queryJobs({ type: 'job', id, waitsForEnd: true }, options).catch((error: unknown) => {
+      if (error instanceof KvdError && error.code === 'KVD_TIMEOUT') return NOT_FINISHED;
+      throw error;
+    });
+    if (isStillUnfinished(page)) continue;
+    const job = page.jobs[0] && viewOf(page.jobs[0]);
     if (job?.state === 'failed')
       throw jobFailedError(
         id,
         typeof job.error === 'string' ? job.error : (jsonMembers(job.json()).get('error') ?? ''),
       );
-    if (job !== undefined) return job.result;
-    // The job has not ended yet.
-    if (next !== null) continue;
-    return outcomeFromHistory(kv, keys, id);
+    if (job === undefined) return outcomeFromHistory(kv, keys, id);
+    if (job.resultError !== undefined)
+      warn(`job '${id}' is done, but result() has no value for it`, job.resultError, 'KVD_BAD_REQUEST');
+    return job.result;
   }
 }
 
 /**
- * Finds out how a deleted job ended, from the revision that deleted its `job` key. A completion first deletes the
- * `running` key. A cancellation deletes that key afterward, if the job was running at all. If a `done` or `failed` key
- * was deleted too, the job had ended earlier. An erasure leaves no previous value in the history.
+ * Finds out how a deleted job ended, from the revision that deleted it. That revision records a completion (rule J10). If it
+ * deleted a `done` or `failed` key, the job had ended earlier. Any other job was canceled. An erasure leaves no previous
+ * value in the history.
  */
 async function outcomeFromHistory(kv: QueueClient, keys: QueueKeys, id: string): Promise<undefined> {
   let deletion: HistoryRevision | undefined;
   for await (const change of kv.history({ ...LINEARIZABLE, key: keys.keyOf('job', id) }))
     if (change.events.some(({ type }) => type === 'delete')) deletion = change;
-  if (deletion?.reason.startsWith(CANCELLED)) throw jobFailedError(id, deletion.reason);
-  if (deletion?.events.every(({ previous }) => previous !== undefined)) {
-    const deleted = await keysDeletedBy(kv, keys, deletion.revision);
-    const indexOf = (kind: string): number => deleted.indexOf(`${keys.prefix}${kind}/${id}`);
-    const wasDeleted = (kind: string): boolean => indexOf(kind) >= 0;
-    if (wasDeleted('running') && indexOf('running') < indexOf('job')) return undefined;
-    // For any other job that was deleted without the reason of a cancellation, released clients report KVD_NOT_FOUND.
-    const wasInProgress = ['running', 'suspended', 'parent'].some(wasDeleted);
-    if (wasInProgress && !['done', 'failed'].some(wasDeleted))
+  if (
+    deletion?.events.every(({ previous }) => previous !== undefined) ||
+    deletion?.reason.startsWith(CANCELLED)
+  ) {
+    const events = await eventsOf(kv, keys, deletion.revision);
+    const deleted = (kind: 'running' | 'done' | 'failed'): HistoryEvent | undefined =>
+      events.find((event) => event.type === 'delete' && event.keyText() === keys.keyOf(kind, id));
+    if (isRecordedAsCompleted(keys, events, deleted('running'))) return undefined;
+    if (deletion.reason.startsWith(CANCELLED)) throw jobFailedError(id, deletion.reason);
+    if (wasCompletedWithoutRecord(keys, events, id)) return undefined;
+    if (deleted('done') === undefined && deleted('failed') === undefined)
       throw jobFailedError(id, cancellationReason(deletion.reason));
   }
   const message = `queue '${keys.queue}' has no job '${id}': it never existed, or its outcome is no longer retained`;
   throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
 }
 
-/** The keys of the queue that a revision deleted, in the order of its events. */
-async function keysDeletedBy(
+/** True if the job's sequence number is among those that the revision lists as completed by its worker. */
+function isRecordedAsCompleted(
+  keys: QueueKeys,
+  events: readonly HistoryEvent[],
+  running: HistoryEvent | undefined,
+): boolean {
+  const { worker, place } = (parseRecordJson(running?.previous?.text() ?? '') ?? {}) as Record<
+    string,
+    unknown
+  >;
+  if (typeof worker !== 'string') return false;
+  const record = events.find((event) => event.keyText() === keys.keyOf('completed', worker));
+  const completed = parseRecordJson(record?.type === 'put' ? record.text() : '');
+  return Array.isArray(completed) && completed.includes(place);
+}
+
+/** The events of a revision in this queue. */
+async function eventsOf(
   kv: QueueClient,
   { prefix }: QueueKeys,
   revision: number,
-): Promise<readonly string[]> {
+): Promise<readonly HistoryEvent[]> {
   for await (const { events } of kv.history({ ...LINEARIZABLE, prefix, fromRevision: revision, limit: 1 }))
-    return events.filter(({ type }) => type === 'delete').map((event) => event.keyText());
+    return events;
   return [];
 }
 

@@ -3,10 +3,12 @@
  * claim: the revision at which it was dispatched to the worker. The worker writes the highest claim among the jobs it
  * has started to the queue's key `started/WORKER`.
  *
- * Rule: a handler starts only after its report is committed.
+ * Rule J7: a job for which a crash would matter starts only after its report is committed. The worker's replica reports
+ *   the others, once the worker's next long poll has confirmed that it has received them.
  * Why: an unreported attempt is not counted when the worker is lost. A handler that crashes the process immediately
  *   would otherwise be retried forever.
  */
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { sortableDigits, KvdError, type QueueKeys, type TxnOperation } from '@kvd/protocol';
 import { compare, op } from '../txn.js';
 import type { QueueClient } from './operations.js';
@@ -21,6 +23,7 @@ interface Report {
 
 export class StartReporter {
   private latest: Report | undefined;
+  private nextPollSent: Promise<void> | undefined;
   /** Whether the key `started/WORKER` has been written. */
   private hasKey = false;
 
@@ -58,6 +61,15 @@ export class StartReporter {
     };
     this.latest = report;
     return report.committed;
+  }
+
+  /** Resolves when the long poll that follows a delivery has been written to the socket, which takes one turn. */
+  afterNextPoll(): Promise<void> {
+    this.nextPollSent ??= nextTurn().then(() => {
+      this.nextPollSent = undefined;
+      return nextTurn();
+    });
+    return this.nextPollSent;
   }
 
   private async send(report: Report): Promise<void> {

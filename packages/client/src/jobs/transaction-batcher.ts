@@ -3,7 +3,7 @@
  * result of its own operation. If the cluster rejects a batch because of one operation, the operations are resent one
  * by one.
  */
-import { isQuotaError, KvdError, type TxnOperation } from '@kvd/protocol';
+import { isQuotaError, KvdError, movedValueOf, type TxnOperation } from '@kvd/protocol';
 import type { OperationDone } from '../txn.js';
 import type { QueueClient } from './operations.js';
 import { commitResolvingOutcome } from './retry.js';
@@ -102,5 +102,5 @@ const PER_OPERATION_ERROR_CODES: ReadonlySet<string> = new Set([
 /** The size of the payload: the data of a new job, or the value (such as a result) of a job that changes state. */
 function bytesIn(operation: TxnOperation): number {
   if (operation.type === 'enqueue') return operation.data.length;
-  return operation.type === 'move-job' ? operation.value.length : 0;
+  return movedValueOf(operation)?.length ?? 0;
 }

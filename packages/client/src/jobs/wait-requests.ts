@@ -5,17 +5,19 @@
 import {
   type AddWait,
   type CallJob,
+  checkChildGroup,
   checkNoOptions,
   checkOptionNames,
   type EnqueueOptions,
-  JOB_DELAY_MS_MAX,
   KvdError,
+  type QueueOptions,
+  waitDurationOf,
   type WaitRecord,
   type WaitTarget,
 } from '@kvd/protocol';
 import { badRequest, checkObject } from '../checks.js';
 import { op } from '../txn.js';
-import { type JobDefaults, withDefaults } from './job-defaults.js';
+import { withDefaults } from './job-defaults.js';
 import { markPermanent } from './permanent-error.js';
 
 /** Options of `job.waitFor()`. */
@@ -34,19 +36,19 @@ export type WaitOperation = AddWait | CallJob;
 /** What `job.call()` needs to know about the calling job. */
 export interface Parent {
   readonly group: string | undefined;
-  readonly defaults: JobDefaults;
+  readonly defaults: QueueOptions;
 }
 
 export function sleepOperation(target: WaitTarget, ms: number, options: unknown): AddWait {
   checkNoOptions('sleep', options);
-  return op.wait(target, { timeoutMs: durationOf('the duration', ms) });
+  return op.wait(target, { timeoutMs: waitDurationOf('the duration', ms) });
 }
 
 export function waitForOperation(target: WaitTarget, signal: string, options: WaitForOptions): AddWait {
   const { timeoutMs = Infinity } = checkOptionNames('waitFor', options, ['timeoutMs']);
   return op.wait(target, {
     signal,
-    timeoutMs: timeoutMs === Infinity ? undefined : durationOf('timeoutMs', timeoutMs),
+    timeoutMs: timeoutMs === Infinity ? undefined : waitDurationOf('timeoutMs', timeoutMs),
   });
 }
 
@@ -61,19 +63,10 @@ export function callOperation(
   if (typeof name !== 'string')
     throw badRequest("a call has a name, a queue and data: job.call('resize', 'images', { … })");
   const isOwnQueue = name === target.queue;
-  const { defaults = isOwnQueue ? parent.defaults : {} } = queue as { readonly defaults?: JobDefaults };
+  const { defaults = isOwnQueue ? parent.defaults : {} } = queue as { readonly defaults?: QueueOptions };
   const child = op.enqueue(name, data, withDefaults(checkObject('options', options), defaults));
-  if (isOwnQueue && parent.group !== undefined && child.group === parent.group)
-    throw badRequest(
-      `a child in its parent's queue and group '${parent.group}' would wait for the parent forever; use another group or queue`,
-    );
+  checkChildGroup({ queue: target.queue, group: parent.group }, child);
   return op.call(target, child);
-}
-
-/** A duration is often computed from a deadline, so a negative one counts as 0, and a fraction is rounded up. */
-function durationOf(what: string, ms: number): number {
-  if (typeof ms === 'number' && ms <= JOB_DELAY_MS_MAX) return Math.max(0, Math.ceil(ms));
-  throw badRequest(`${what}: ${String(ms)} is not a number of ms up to ${JOB_DELAY_MS_MAX} (366 days)`);
 }
 
 /** The outcome decides where it can, because a record with a very large value has no other fields. */

@@ -2,10 +2,18 @@
  * A worker session: a queue worker's registration with the cluster, which consists of a lease and a key attached to it.
  * When the key is deleted, the worker's jobs are reassigned to other workers.
  */
-import { KvdError, type QueueKeys, type TxnOperation, withCause } from '@kvd/protocol';
+import {
+  KvdError,
+  type QueueKeys,
+  supports,
+  type TxnOperation,
+  withCause,
+  type WorkerRecord,
+} from '@kvd/protocol';
 import type { Lease } from '../lease.js';
 import { op } from '../txn.js';
 import type { QueueClient } from './operations.js';
+import { retryTransient } from './retry.js';
 import { StartReporter } from './start-reporter.js';
 
 export interface WorkerSessionOptions {
@@ -15,9 +23,12 @@ export interface WorkerSessionOptions {
    * that the worker polls and takes jobs itself.
    */
   readonly concurrency: number | null;
-  /** Whether the cluster counts only the attempts that the worker reports as started. */
-  readonly reportsStarts: boolean;
+  /** The cluster version as far as the client knows it. The session follows its rules, also after an upgrade. */
+  readonly clusterVersion: number;
 }
+
+/** The sessions of all workers in this process. A job of any of them may crash it. */
+const sessionsOfProcess = new Set<WorkerSession>();
 
 export class WorkerSession {
   /** Fires when other workers may have taken over the jobs of this session. */
@@ -27,14 +38,21 @@ export class WorkerSession {
   /** The revision that created the worker's key. */
   createRevision = 0;
   readonly starts: StartReporter;
+  /** Whether the cluster times this worker's attempts, and lets most of its jobs start without a report (rule J7). */
+  readonly isCurrent: boolean;
   private readonly ended = new AbortController();
+  private concurrency: number | null;
+  private sharesProcess = false;
 
   private constructor(
     private readonly kv: QueueClient,
     private readonly keys: QueueKeys,
     private readonly lease: Lease,
+    private readonly options: WorkerSessionOptions,
     abandoned: AbortSignal,
   ) {
+    this.concurrency = options.concurrency;
+    this.isCurrent = supports(options.clusterVersion, 'job-life-cycle');
     this.name = lease.id.toString(16);
     this.signal = AbortSignal.any([lease.signal, this.ended.signal, abandoned]);
     this.starts = new StartReporter(kv, keys, this.name, this.signal);
@@ -44,11 +62,17 @@ export class WorkerSession {
   static async begin(
     kv: QueueClient,
     keys: QueueKeys,
-    { ttlMs, concurrency, reportsStarts }: WorkerSessionOptions,
+    options: WorkerSessionOptions,
     abandoned: AbortSignal,
   ): Promise<WorkerSession> {
+    const { ttlMs, concurrency, clusterVersion } = options;
+    // From this cluster version on, an attempt counts only if its start is reported (start-reporter.ts).
+    const reportsStarts = concurrency !== null && supports(clusterVersion, 'strict-queues');
     const lease = await kv.lease.grant({ ttlMs, keepAlive: true, signal: abandoned });
-    const session = new WorkerSession(kv, keys, lease, abandoned);
+    const session = new WorkerSession(kv, keys, lease, options, abandoned);
+    for (const other of sessionsOfProcess) other.announceSharedProcess();
+    session.sharesProcess = sessionsOfProcess.size > 0;
+    sessionsOfProcess.add(session);
     try {
       session.createRevision = await session.writeKey(
         concurrency,
@@ -61,6 +85,15 @@ export class WorkerSession {
     }
   }
 
+  /** Tells the cluster that a crash of this process need not be the fault of this worker's jobs. */
+  private announceSharedProcess(): void {
+    if (this.sharesProcess) return;
+    this.sharesProcess = true;
+    if (!this.isCurrent || this.signal.aborted) return;
+    // If this fails for good, so does the session.
+    retryTransient(() => this.writeKey(this.concurrency), this.signal).catch(() => undefined);
+  }
+
   /** The worker's key. */
   get key(): string {
     return this.keys.keyOf('worker', this.name);
@@ -68,8 +101,15 @@ export class WorkerSession {
 
   /** Writes the worker's key, in one transaction with the operations `others`, and returns the revision. */
   async writeKey(concurrency: number | null, others: readonly TxnOperation[] = []): Promise<number> {
-    // `room` is the stored name of the concurrency.
-    const value = concurrency === null ? '' : JSON.stringify({ room: concurrency });
+    this.concurrency = concurrency;
+    const record: WorkerRecord = {
+      room: concurrency ?? 0,
+      ...(this.isCurrent && {
+        version: this.options.clusterVersion,
+        shared: this.sharesProcess || undefined,
+      }),
+    };
+    const value = concurrency === null ? '' : JSON.stringify(record);
     const put = op.put(this.key, value, { lease: this.lease.id });
     const txn = this.kv.txn().then(put, ...others);
     return (await txn.commit({ signal: this.signal })).revision;
@@ -81,6 +121,7 @@ export class WorkerSession {
    */
   async end(cause?: unknown): Promise<void> {
     if (this.ended.signal.aborted) return;
+    sessionsOfProcess.delete(this);
     // If the lease has expired, its abort reason explains why and takes precedence.
     this.lease.checkExpiry();
     const reason = new KvdError('KVD_LOCK_LOST', "the worker's session has ended", 'unknown');

@@ -10,17 +10,20 @@
  */
 import { getEventListeners } from 'node:events';
 import {
+  closeTimeoutOf,
   countedAttempt,
+  hasLostWorker,
   hasValidOptions,
   isIsolated,
   isQuotaError,
-  closeTimeoutOf,
   type JobRecord,
   KvdError,
   LAST_WORKER_GONE,
   type QueueKeys,
-  WORKER_GONE,
+  type QueueOptions,
   supports,
+  TRIAL_JOBS_QUERY,
+  WORKER_PAGE,
 } from '@kvd/protocol';
 import { awaitingTaskName, TaskRunner } from '../awaiters.js';
 import type { HeldResources } from '../held-resources.js';
@@ -30,10 +33,9 @@ import type { CloseOptions } from '../options.js';
 import { settlesWithin } from '../timeouts.js';
 import { announceRegistration } from './announce-registration.js';
 import type { ClusterVersionCache } from './cluster-version.js';
-import { runIsolated } from './isolation.js';
-import type { JobDefaults } from './job-defaults.js';
+import { runSuspect } from './isolation.js';
 import { parseRecord } from './job-view.js';
-import { type WorkerContext, Job } from './job.js';
+import { attemptTimeoutError, Job, type WorkerContext } from './job.js';
 import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy/claiming.js';
 import type { QueryJobs, QueueClient } from './operations.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
@@ -82,7 +84,7 @@ export interface QueueContext {
   readonly keys: QueueKeys;
   /** What the client closes when it is closed itself. */
   readonly resources: HeldResources;
-  readonly defaults: JobDefaults;
+  readonly defaults: QueueOptions;
   readonly versionCache: ClusterVersionCache;
 }
 
@@ -249,12 +251,11 @@ export class Worker<Data = unknown> {
   private beginSession(isLegacyCluster: boolean): Promise<WorkerSession> {
     const { kv, keys, versionCache } = this.queue;
     const { concurrency, ttlMs } = this.options;
+    // Null: the worker claims its jobs itself, so the cluster must not dispatch any to it.
     const sessionOptions = {
       ttlMs,
-      // Null: the worker claims its jobs itself, so the cluster must not dispatch any to it.
       concurrency: isLegacyCluster ? null : concurrency,
-      // From this cluster version on, an attempt counts only if the worker reported its start (start-reporter.ts).
-      reportsStarts: !isLegacyCluster && supports(versionCache.known, 'strict-queues'),
+      clusterVersion: versionCache.known,
     };
     return WorkerSession.begin(kv, keys, sessionOptions, this.abandoned.signal);
   }
@@ -308,7 +309,7 @@ export class Worker<Data = unknown> {
     try {
       // A trial query, which a legacy cluster rejects with KVD_LEVEL_TOO_LOW (cluster version too low). It also fails
       // if the auth token may not use the queue.
-      const trial = queryJobs({ of: 'waiting', limit: 1 }, { ...LINEARIZABLE, signal });
+      const trial = queryJobs(TRIAL_JOBS_QUERY, { ...LINEARIZABLE, signal });
       await Promise.all([trial, versionCache.refresh({ signal })]);
       return false;
     } catch (error) {
@@ -325,16 +326,16 @@ export class Worker<Data = unknown> {
     // The revision up to which dispatches have been seen. A job with a higher claim is new.
     let seenRevision = session.createRevision - 1;
     const longPoll = async (consistency: 'stale' | 'linearizable', signal: AbortSignal): Promise<void> => {
-      const query = { of: 'worker', name: session.name, after: seenRevision } as const;
+      const query = { type: 'worker', worker: session.name, seenRevision } as const;
       const { jobs, next, revision } = await retryTransient(
         () => queryJobs(query, { consistency, timeoutMs: LONG_POLL_MS, signal }),
         signal,
       );
-      if (next === WORKER_GONE) throw new KvdError('KVD_LOCK_LOST', "the worker's key was deleted");
+      if (next === WORKER_PAGE.workerGone)
+        throw new KvdError('KVD_LOCK_LOST', "the worker's key was deleted");
       if (jobs.length > 0) await versionCache.refreshIfStale({ signal });
-      // Here `next` is a status, not a cursor. Null means that the response lists all jobs that the worker still holds,
-      // not only the new ones. The cluster sends that full list when the worker may have lost a job.
-      if (next === null) this.markUnlistedJobsLost(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
+      if (next === WORKER_PAGE.allJobs)
+        this.markUnlistedJobsLost(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
       for (const job of jobs) if (job.claim > seenRevision) this.startTask(context, job);
       seenRevision = Math.max(seenRevision, revision);
     };
@@ -351,7 +352,7 @@ export class Worker<Data = unknown> {
   /** Marks as lost the jobs that the cluster no longer lists for this worker. `held` has "CLAIM ID" for each job. */
   private markUnlistedJobsLost(held: ReadonlySet<string>): void {
     for (const [job, claim] of this.claimByJob)
-      if (!held.has(`${claim} ${job.id}`) && !job.isTransitioning && !job.isEnded) job.markLost();
+      if (!held.has(`${claim} ${job.id}`) && !job.isTransitioning && !job.isEnded) void job.markTaken();
   }
 
   /** Polls for jobs and claims them, until the cluster is upgraded to a version that dispatches jobs. */
@@ -396,14 +397,18 @@ export class Worker<Data = unknown> {
 
   /** Fetches a job that was delivered without its record. Returns undefined if it was canceled. */
   private async fetchJob(
-    { id, claim }: AssignedJob,
+    { id, claim, state }: AssignedJob,
     { signal }: WorkerSession,
   ): Promise<AssignedJob | undefined> {
     const { jobs } = await retryTransient(
-      () => this.queue.queryJobs({ of: 'one', name: id }, { ...LINEARIZABLE, signal }),
+      () => this.queue.queryJobs({ type: 'job', id, waitsForEnd: false }, { ...LINEARIZABLE, signal }),
       signal,
     );
-    return jobs.find((job) => job.claim === claim);
+    // The offer of a failure has a claim of its own.
+    const [job] = jobs;
+    return job !== undefined && (state === 'failed' ? job.state === state : job.claim === claim)
+      ? { ...job, claim }
+      : undefined;
   }
 
   /** Turns a delivery into a `Job` and runs one attempt, or fails the job at once if it cannot run (readJob()). */
@@ -425,7 +430,7 @@ export class Worker<Data = unknown> {
     try {
       await (problem === undefined
         ? this.runAttempt(job, context, assigned, task)
-        : this.fail(job, problem, task));
+        : this.fail(job, problem, task, true));
     } finally {
       this.claimByJob.delete(job);
     }
@@ -441,8 +446,9 @@ export class Worker<Data = unknown> {
     let returned: unknown;
     try {
       const run = (): Promise<unknown> => this.runWithinConcurrency(job, context, assigned.claim, task);
-      // A job that is suspected of crashing its workers runs in isolation (isolation.ts).
-      returned = await (isIsolated(assigned) ? runIsolated(run, [this.closing.signal, job.signal]) : run());
+      returned = await (hasLostWorker(assigned)
+        ? runSuspect(run, isIsolated(assigned), [this.closing.signal, job.signal])
+        : run());
     } catch (error) {
       // A job that was interrupted by close() has not failed: it goes back to the queue.
       return error === this.closedError ? job.release() : this.fail(job, error, task);
@@ -466,11 +472,11 @@ export class Worker<Data = unknown> {
     else await new Promise<void>((resolve) => this.waitingForHandler.push(resolve));
     try {
       if (this.closing.signal.aborted || job.isEnded) throw this.closedError;
-      if (!context.isLegacyCluster && supports(context.clusterVersion, 'strict-queues')) {
-        const { session } = context;
+      const { session } = context;
+      if (session.isCurrent && !job.needsStartReport) await session.starts.afterNextPoll();
+      else if (!context.isLegacyCluster && supports(context.clusterVersion, 'strict-queues'))
         await session.starts.report(claim).catch((error: unknown) => session.end(error));
-        if (job.isStopped) throw this.closedError;
-      }
+      if (job.isStopped) throw this.closedError;
       const { handler } = this;
       return await job.run(() => task.runner.run(() => handler(job)));
     } finally {
@@ -482,8 +488,8 @@ export class Worker<Data = unknown> {
   }
 
   /** Records a failed attempt. If the job has thereby failed for good, calls `onFailed`. */
-  private async fail(job: Job<Data>, error: unknown, task: JobTask<Data>): Promise<void> {
-    if (!(await job.fail(error))) return;
+  private async fail(job: Job<Data>, error: unknown, task: JobTask<Data>, isFinal = false): Promise<void> {
+    if (!(await job.fail(error, isFinal))) return;
     const { onFailed } = this.options;
     try {
       if (onFailed === undefined)
@@ -502,9 +508,9 @@ function isFatal(error: unknown): boolean {
 }
 
 /**
- * Parses a job's record: its data and options. Also returns a `problem` if the job must fail without running: its
- * stored JSON is invalid, or its last allowed attempt was lost with a worker. The parameter `cause` says why this
- * worker lost the job earlier, if it did.
+ * Parses a job's record: its data and options. Also returns a `problem` if the job must not run: its stored JSON is
+ * invalid, or its last attempt has timed out or was lost with a worker, which leaves only `onFailed` to be called (rule
+ * J8). The parameter `cause` says why this worker lost the job earlier, if it did.
  */
 function readJob(
   assigned: AssignedJob,
@@ -521,12 +527,9 @@ function readJob(
     if (assigned.notes.length > 0) parseRecord({ key, value: assigned.notes });
     if (!hasValidOptions(record))
       throw new Error(`${key} has options that are not valid: was it edited by hand?`);
-    return {
-      record,
-      ...(countedAttempt(assigned) > record.attempts && {
-        problem: new Error(LAST_WORKER_GONE, cause && { cause }),
-      }),
-    };
+    if (countedAttempt(assigned) > record.attempts)
+      return { record, problem: new Error(LAST_WORKER_GONE, cause && { cause }) };
+    return assigned.state === 'failed' ? { record, problem: attemptTimeoutError(record) } : { record };
   } catch (problem) {
     return { record: { data: null, attempts: 0, backoffMs: 0 }, problem };
   }

@@ -18,7 +18,7 @@ import {
   type Response,
   withCause,
 } from '@kvd/protocol';
-import { Operation, usesNearest } from '../core/operation.js';
+import { Operation, REFUSALS_BY_APPLY, usesNearest } from '../core/operation.js';
 import type { Task } from '../core/task.js';
 import { utf8 } from '../bytes.js';
 import type { SenderDriver } from './sender-driver.js';
@@ -247,10 +247,11 @@ function encodeOrReject(command: Command): Uint8Array {
 
 /**
  * Converts KVD_BAD_REQUEST into KVD_LEVEL_TOO_LOW (version too low). The client has already validated the request, so a
- * replica that rejects it as a bad request is too old to support it.
+ * replica that rejects it as a bad request before applying it is too old to support it.
  */
 export function rethrowAsVersionTooLow(error: unknown): never {
-  if (!(error instanceof KvdError) || error.code !== 'KVD_BAD_REQUEST') throw error;
+  if (!(error instanceof KvdError) || error.code !== 'KVD_BAD_REQUEST' || REFUSALS_BY_APPLY.has(error))
+    throw error;
   const message = 'the replica runs an older version that does not support this request; nothing was done';
   throw withCause(new KvdError('KVD_LEVEL_TOO_LOW', message), error);
 }

@@ -11,21 +11,23 @@ import {
   PermanentError,
   type Queue,
   type QueueLimit,
-  type ScheduleOptions,
   type Timetable,
 } from '@kvd/client';
 import {
   canonicalJson,
   DEFAULT_QUEUE_CONCURRENCY,
   errorMessage,
+  JOB_OPTION_NAMES,
   joinJsonMembers,
   jsonMembers,
+  SCHEDULE_OPTION_NAMES,
   timeJson,
   type WaitRecord,
   writeJson,
 } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import { inspect } from 'node:util';
+import { jobOptionsOf } from '../cli/job-flags.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { parseBytes } from '../io/bytes.js';
@@ -43,17 +45,9 @@ interface JobArgs extends QueueArgs {
   readonly id: string;
 }
 
-/** Times are in ms. */
+/** The arguments also have the flags of the job's options. */
 interface JobOptionArgs {
   readonly data: string;
-  readonly attempts: number | undefined;
-  readonly backoff: number | undefined;
-  readonly maxBackoff: number | undefined;
-  readonly group: string | undefined;
-  readonly priority: number | undefined;
-  readonly attemptTimeout: number | undefined;
-  /** How long a finished job is kept. */
-  readonly keep: number | undefined;
 }
 
 /**
@@ -70,31 +64,15 @@ const queueCommand =
       return EXIT.negative;
     });
 
-export async function queueAdd(
-  context: Context,
-  args: QueueArgs & JobOptionArgs & { readonly id: string | undefined; readonly delay: number | undefined },
-): Promise<ExitCode> {
+export async function queueAdd(context: Context, args: QueueArgs & JobOptionArgs): Promise<ExitCode> {
   const data = await dataOf(context, args);
-  const options = { id: args.id, delayMs: args.delay, ...jobOptionsOf(args), ...context.changeOptions };
+  const options = { ...jobOptionsOf(args, JOB_OPTION_NAMES), ...context.changeOptions };
   return context.withClient(async (client) => {
     const job = await client.queue(args.name).add(data, options);
     if (job.added) await context.out.result({ ...job }, job.id);
     else context.out.negative('KVD_CONDITION_FALSE', `job ${job.id} already exists`);
     return job.added ? EXIT.done : EXIT.negative;
   });
-}
-
-function jobOptionsOf(args: JobOptionArgs): ScheduleOptions {
-  const { attempts, backoff, maxBackoff, group, priority, attemptTimeout, keep } = args;
-  return {
-    attempts,
-    backoffMs: backoff,
-    maxBackoffMs: maxBackoff,
-    group,
-    priority,
-    attemptTimeoutMs: attemptTimeout,
-    keepMs: keep,
-  };
 }
 
 /**
@@ -313,6 +291,17 @@ export const queueDrop = queueCommand(async (queue, { id }: JobArgs, { out, chan
   await out.result({ id }, 'done');
 });
 
+export async function queueClear(
+  context: Context,
+  { name, state, all }: QueueArgs & { readonly state: JobState | undefined; readonly all: boolean },
+): Promise<ExitCode> {
+  if (all === (state !== undefined)) throw usage('specify either --state or --all');
+  return queueCommand(async (queue, _, { out, changeOptions }) => {
+    const removed = await queue.clear({ state, ...changeOptions });
+    await out.result({ removed }, `removed ${removed}`);
+  })(context, { name });
+}
+
 export const queueCancel = queueCommand(async (queue, { id }: JobArgs, { out, changeOptions }) =>
   (await queue.cancel(id, changeOptions)) ? out.result({ id }, 'done') : `unfinished job '${id}'`,
 );
@@ -374,7 +363,12 @@ export async function queueSchedule(
   // The `cron` argument is either an interval in seconds, such as 30s, or a cron expression.
   const when = /^[\d.]+s$/.test(cron) ? { everyMs: Math.round(Number.parseFloat(cron) * 1_000) } : { cron };
   return queueCommand(async (queue) => {
-    await queue.schedule(id, { ...when, timeZone } as Timetable, data, jobOptionsOf(args));
+    await queue.schedule(
+      id,
+      { ...when, timeZone } as Timetable,
+      data,
+      jobOptionsOf(args, SCHEDULE_OPTION_NAMES),
+    );
     await printSchedules(queue, context, id);
   })(context, args);
 }

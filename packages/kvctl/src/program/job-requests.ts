@@ -5,14 +5,14 @@
 import {
   type EnqueueOptions,
   errorMessage,
-  JOB_DELAY_MS_MAX,
-  JsonObject,
   jsonMembers,
+  JsonObject,
   JsonText,
   op,
   parseTxnBody,
   readOperationsJson,
   rejectField,
+  waitDurationOf,
 } from '@kvd/protocol';
 
 export type WaitRequest =
@@ -58,8 +58,9 @@ function parseLine(line: string): JobRequest {
   // The builder validates the name, so that a request is not stored and then refused in every attempt.
   op.signal('queue', 'id', name);
   const durationOf = (field: string): number => {
-    const ms = fields.nonNegativeInteger(field);
-    return ms <= JOB_DELAY_MS_MAX ? ms : rejectField(field, `must be at most ${JOB_DELAY_MS_MAX}`);
+    const ms = fields.take(field);
+    fields.validate(field, () => waitDurationOf(field, ms));
+    return waitDurationOf(field, ms);
   };
   switch (type) {
     case 'sleep': {

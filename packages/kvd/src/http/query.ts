@@ -164,6 +164,14 @@ export class Query {
     return value === undefined ? 0 : leaseOf(value);
   }
 
+  /** A decimal number, which may be negative or have a fraction. */
+  number(name: string): number | undefined {
+    const value = this.text(name);
+    if (value === undefined) return undefined;
+    if (/^-?\d{1,16}(\.\d+)?([eE][-+]?\d{1,2})?$/.test(value)) return Number(value);
+    throw badRequest(`${name} must be a number`);
+  }
+
   /** Like text(), but rejects bytes that are not UTF-8, because replacing them could make two names equal. */
   utf8(name: string): string | undefined {
     const bytes = this.#values.get(name);

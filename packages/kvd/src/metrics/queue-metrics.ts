@@ -80,10 +80,13 @@ export class QueueMetrics {
       : all.filter(({ name }) => sources.isAllowed(queuePermission('read', name), token));
     const selected = selectQueues(visible);
 
+    // Read before the wait below, during which the state may change or be closed.
+    const addedMs = new Map(selected.map((queue) => [queue, queue.oldestReadyMs()]));
     this.#times.mark(sources.revision(), nowMs, new Set(readyRevisionsOf(all)));
     await withTimeout(HISTORY_TIMEOUT_MS, this.#times.lookUp(readyRevisionsOf(selected)));
     const reported = selected.map((queue): ReportedQueue => {
-      const readyMs = queue.oldestReady === null ? nowMs : this.#times.estimate(queue.oldestReady);
+      const readyMs =
+        queue.oldestReady === null ? nowMs : (addedMs.get(queue) ?? this.#times.estimate(queue.oldestReady));
       const sinceMs = Math.min(nowMs, readyMs, queue.overdueSinceMs ?? nowMs);
       return { ...queue, oldestWaitingSeconds: Math.round(nowMs - sinceMs) / 1e3 };
     });

@@ -8,32 +8,42 @@
  *   exempt.
  */
 import type { TxnOperation } from '../operations/operations.js';
-import type { JobTransition } from '../queue/queue-changes.js';
 import { isQuotaError } from './quotas.js';
 
 /** The size of an error or a result, as JSON, that a quota never refuses. */
 export const EXEMPT_JOB_VALUE_BYTES_MAX = 512;
+const NO_VALUE = new Uint8Array(0);
 
 export function isExemptFromQuota(operations: readonly TxnOperation[]): boolean {
-  return operations.every(
-    (each) => each.type === 'move-job' && each.value.length <= EXEMPT_JOB_VALUE_BYTES_MAX,
-  );
+  return operations.every((each) => (movedValueOf(each)?.length ?? Infinity) <= EXEMPT_JOB_VALUE_BYTES_MAX);
 }
 
-/**
- * Commits a job's failed attempt, whose error message is `transition.value`. If the quota rejects the write, retries
- * with the message truncated to the exempt size.
- */
-export async function failWithinQuota<T>(
-  transition: JobTransition,
-  commit: (transition: JobTransition) => Promise<T>,
-): Promise<T> {
+/** The result or error that an operation stores when it moves a job to another state. Null for any other operation. */
+export function movedValueOf(operation: TxnOperation): Uint8Array | null {
+  switch (operation.type) {
+    case 'move-job':
+      return operation.value;
+    case 'complete-job':
+      return operation.result;
+    case 'fail-job':
+      return operation.error;
+    case 'release-job':
+    case 'suspend-job':
+    case 'retry-job':
+    case 'run-job-now':
+      return NO_VALUE;
+    default:
+      return null;
+  }
+}
+
+/** Commits a job's failed attempt. If the quota rejects the write, retries with the error truncated to the exempt size. */
+export async function failWithinQuota<T>(error: string, commit: (error: string) => Promise<T>): Promise<T> {
   try {
-    return await commit(transition);
-  } catch (error) {
-    const { value } = transition;
-    if (!isQuotaError(error) || typeof value !== 'string') throw error;
-    return commit({ ...transition, value: truncated(value) });
+    return await commit(error);
+  } catch (refusal) {
+    if (!isQuotaError(refusal)) throw refusal;
+    return commit(truncated(error));
   }
 }
 

@@ -48,6 +48,11 @@ export function countedAttempt(job: Attempt): number {
   return Math.max(1, job.attempt - (typeof excused === 'number' ? excused : 0));
 }
 
+/** Whether a worker was ever lost while it held the job. */
+export function hasLostWorker(job: Attempt): boolean {
+  return job.notes.length > 0 && crashesOf(job).count !== undefined;
+}
+
 /** Whether this attempt must run alone on its worker, because the job may be the one that crashes its workers. */
 export function isIsolated(job: Attempt): boolean {
   return job.attempt > 1 && crashesOf(job).isolatedAttempt === job.attempt;
@@ -61,8 +66,8 @@ export function jobJson(job: StoredJob, extraFields: object = {}): string {
   const { id, state, attempt, startMs, endMs } = job;
   const record = membersOf(job.record);
   const notes = membersOf(job.notes);
-  // If the worker of the last attempt is lost, the job is dispatched once more, only to be marked as failed. That
-  // dispatch is no real attempt, so `attempt` is capped for a failed job. 0: no cap.
+  // If the worker of the last attempt was lost, `attempt` is that of the next one, which never began. So it is capped for
+  // a failed job. 0: no cap.
   const attempts = state === 'failed' ? Number(record.get('attempts')) : 0;
   const fields = {
     id: JSON.stringify(id),
@@ -75,6 +80,7 @@ export function jobJson(job: StoredJob, extraFields: object = {}): string {
     progress: notes.get('progress'),
     waits: notes.get('waits'),
     result: validJson(job.result),
+    resultError: state === 'done' ? notes.get('resultError') : undefined,
     error: state === 'done' ? undefined : validJson(job.error),
     addedMs: ifNonNegativeInteger(record.get('addedMs')),
     startMs: startMs === 0 ? undefined : String(startMs),

@@ -18,6 +18,7 @@ import {
   checkGivenJobId,
   type Enqueue,
   jobId,
+  namedOptionsCodec,
   readEnqueueJson,
   readName,
   withAllOptions,
@@ -49,7 +50,7 @@ export interface AddWait {
 }
 
 /** Adds a child job, and makes a running job wait for its end. The other fields describe the child. */
-export interface CallJob extends Required<Omit<Enqueue, 'type'>> {
+export interface CallJob extends Required<Omit<Enqueue, 'type' | 'named'>>, Pick<Enqueue, 'named'> {
   /** Identifies this kind of operation. */
   readonly type: 'call-job';
   /** The parent job, and the name of its wait. */
@@ -118,6 +119,27 @@ function buildCallJob(target: WaitTarget, child: Enqueue): CallJob {
   return { ...withAllOptions(child), type: 'call-job', wait: checkedTarget(target) };
 }
 
+/** A wait's duration is often computed from a deadline, so a negative one counts as 0, and a fraction is rounded up. */
+export function waitDurationOf(what: string, ms: unknown): number {
+  if (typeof ms === 'number' && ms <= JOB_DELAY_MS_MAX) return Math.max(0, Math.ceil(ms));
+  throw new KvdError(
+    'KVD_BAD_REQUEST',
+    `${what}: ${String(ms)} is not a number of ms up to ${JOB_DELAY_MS_MAX} (366 days)`,
+  );
+}
+
+/** @throws KvdError KVD_BAD_REQUEST: the child would wait for its parent's slot in their group, and the parent for it */
+export function checkChildGroup(
+  parent: { readonly queue: string; readonly group: unknown },
+  child: Enqueue,
+): void {
+  if (child.queue !== parent.queue || !child.group || child.group !== parent.group) return;
+  throw new KvdError(
+    'KVD_BAD_REQUEST',
+    `a child in its parent's queue and group '${child.group}' would wait for the parent forever; use another group or queue`,
+  );
+}
+
 export const addWait = {
   encodings: [
     {
@@ -149,6 +171,12 @@ export const addWait = {
 
 export const callJob = {
   encodings: [
+    {
+      number: 22,
+      clusterVersion: versionOf('job-life-cycle'),
+      fields: { wait: waitTarget, ...allJobFields, named: namedOptionsCodec },
+      matches: (operation) => operation.named !== undefined,
+    },
     { number: 19, clusterVersion: versionOf('workflows'), fields: { wait: waitTarget, ...allJobFields } },
   ],
   requiredPermissions: ({ wait, queue }) => [

@@ -140,7 +140,10 @@ export const moveJob = {
     moveJob: readMoveJobJson,
   },
   build: {
-    /** Ends a job or moves it to another state. For applications that process jobs without `queue.work()`. */
+    /**
+     * Moves a job to another state, ignoring its own backoff and `keepMs`. Prefer `op.complete()`, `op.fail()`,
+     * `op.release()`, `op.retry()` and `op.runNow()`, which follow the job's options.
+     */
     moveJob: buildMoveJob,
   },
 } satisfies OperationDescription<MoveJob, JobMoved>;

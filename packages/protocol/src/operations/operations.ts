@@ -23,9 +23,27 @@ import { type Delete, type DeleteDone, deletion } from './delete.js';
 import { type DeleteRange, rangeDeletion } from './delete-range.js';
 import { type Enqueue, type EnqueueDone, enqueue } from './enqueue.js';
 import { type Get, type GetDone, get } from './get.js';
+import {
+  type CompleteJob,
+  completeJob,
+  type FailJob,
+  failJob,
+  type JobChanged,
+  type ReleaseJob,
+  releaseJob,
+  type RemoveJob,
+  removeJob,
+  type RetryJob,
+  retryJob,
+  type RunJobNow,
+  runJobNow,
+  type SuspendJob,
+  suspendJob,
+} from './job-events.js';
 import { type JobMoved, type MoveJob, moveJob } from './move-job.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 import { type Put, type PutDone, put } from './put.js';
+import { type RecordStep, recordStep, type StepRecorded } from './record-step.js';
 import { type JobSignaled, type SignalJob, signalJob } from './signal-job.js';
 
 /** Each operation with its result. */
@@ -42,6 +60,14 @@ export interface Operations {
   readonly 'signal-job': readonly [SignalJob, JobSignaled];
   readonly 'add-wait': readonly [AddWait, WaitAdded];
   readonly 'call-job': readonly [CallJob, WaitAdded];
+  readonly 'complete-job': readonly [CompleteJob, JobChanged];
+  readonly 'fail-job': readonly [FailJob, JobChanged];
+  readonly 'release-job': readonly [ReleaseJob, JobChanged];
+  readonly 'suspend-job': readonly [SuspendJob, JobChanged];
+  readonly 'retry-job': readonly [RetryJob, JobChanged];
+  readonly 'run-job-now': readonly [RunJobNow, JobChanged];
+  readonly 'remove-job': readonly [RemoveJob, JobChanged];
+  readonly 'record-step': readonly [RecordStep, StepRecorded];
 }
 
 const DESCRIPTIONS = {
@@ -57,6 +83,14 @@ const DESCRIPTIONS = {
   'signal-job': signalJob,
   'add-wait': addWait,
   'call-job': callJob,
+  'complete-job': completeJob,
+  'fail-job': failJob,
+  'release-job': releaseJob,
+  'suspend-job': suspendJob,
+  'retry-job': retryJob,
+  'run-job-now': runJobNow,
+  'remove-job': removeJob,
+  'record-step': recordStep,
 } satisfies {
   readonly [Type in keyof Operations]: OperationDescription<Operations[Type][0], Operations[Type][1]>;
 };

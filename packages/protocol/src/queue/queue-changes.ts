@@ -5,35 +5,31 @@
  * A queue is a set of ordinary keys under `kvd/queue/NAME/`. Job 7 has its data and options in `job/7`, and further
  * keys, such as `running/7` or `failed/7`, give its state. Deleting `job/7` removes the job from the queue.
  */
+import { supports } from '../cluster-version.js';
 import type { Compare } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
 import { KvdError } from '../errors.js';
+import { sortableDigits } from '../journal/journals.js';
 import { writeJson } from '../json/json-text.js';
 import { QUEUE_RECORD_BYTES_MAX } from '../limits.js';
-import type { EnqueueOptions } from '../operations/enqueue.js';
-import type { JobState, JobTarget, MoveJobOptions } from '../operations/move-job.js';
-import { op, type TxnOperation } from '../operations/operations.js';
+import { checkGivenJobId } from '../operations/enqueue.js';
+import type { RemoveJob } from '../operations/job-events.js';
+import type { JobState } from '../operations/move-job.js';
+import { hasChanged, op, type TxnOperation, type TxnOperationResult } from '../operations/operations.js';
+import { type QueueConcurrency, type QueueLimit, queuePrefix, stepKey, stepsPrefix } from './queues.js';
 import {
-  type JobRecord,
-  type QueueConcurrency,
-  type QueueLimit,
-  queuePrefix,
-  stepKey,
-  stepsPrefix,
-} from './queues.js';
-import { checkTimetable, hasScheduleEnded, scheduledJobId, type Timetable } from './schedules.js';
+  checkTimetable,
+  checkUnambiguousZone,
+  hasScheduleEnded,
+  isStoredAndOver,
+  scheduledJobId,
+  type Timetable,
+} from './schedules.js';
 import { checkOptionNames } from '../text/option-names.js';
+import { type EnqueueOptions, SCHEDULE_OPTION_NAMES, type ScheduleOptions } from './job-options.js';
 
 /** A queue ignores a record above the limit, and each run of a schedule adds `lastMs`, `nextMs` or `skipped` to it. */
 const SCHEDULE_BYTES_MAX = QUEUE_RECORD_BYTES_MAX - 128;
-
-/** The options of the jobs that a schedule adds. */
-export type ScheduleOptions = Omit<EnqueueOptions, 'id' | 'delayMs' | 'startMs'>;
-
-/** The state that a worker moves a job to when an attempt ends, with the options of that move. */
-export interface JobTransition extends MoveJobOptions {
-  readonly to: JobTarget;
-}
 
 /** The order in which jobs of all states are listed. */
 export const LISTED_STATES: readonly JobState[] = [
@@ -51,25 +47,9 @@ export const CANCELLED = 'the job was cancelled';
 export const LAST_WORKER_GONE =
   'the worker of the last attempt is gone: it crashed, was cut off from the cluster, or was blocked for longer than its ttlMs';
 
-/** The maximum backoff between attempts, unless the job has `maxBackoffMs`. */
-const BACKOFF_MS_MAX = 24 * 3_600_000;
-/** The maximum number of characters kept of an attempt's error. */
-const ERROR_LENGTH_MAX = 4_000;
-
-/** Returns the transition for a job after a failed attempt: a retry with exponential backoff, or final failure. */
-export function afterFailure(
-  { attempts, backoffMs, maxBackoffMs = BACKOFF_MS_MAX }: JobRecord,
-  attempt: number,
-  error: string,
-): JobTransition {
-  const value = error.slice(0, ERROR_LENGTH_MAX);
-  if (attempt >= attempts) return { to: 'failed', value };
-  return {
-    to: 'delayed',
-    value,
-    // A backoff of 0 stays 0. Multiplying would give NaN once the power overflows to Infinity.
-    delayMs: backoffMs && Math.min(backoffMs * 2 ** (attempt - 1), maxBackoffMs),
-  };
+/** The error of an attempt that has timed out. It is stored with the job. */
+export function attemptTimeoutMessage(timeoutMs: number): string {
+  return `the attempt took longer than ${timeoutMs} ms`;
 }
 
 /** The reason to record for a canceled job. Clients waiting for its result read it from the history. */
@@ -84,6 +64,7 @@ export function cancellationReason(reason = ''): string {
  * - `tries`, `notes`: a job's count of unsuccessful attempts, and its progress.
  * - `crashes`: the attempts of a job that ended with the loss of its worker.
  * - `started`, `offline`: the latest job that a worker has started, and a marker that its connection has closed.
+ * - `completed`: the jobs that a worker's latest completion has deleted.
  * - `schedule`: a schedule's definition, to which the leader adds the time of the next run.
  * - `said`: the same definition exactly as the application declared it, to detect whether it has changed.
  * - `scheduled`: the data of the jobs that a schedule adds.
@@ -101,9 +82,34 @@ type QueueKeyKind =
   | 'worker'
   | 'started'
   | 'offline'
+  | 'completed'
   | 'schedule'
   | 'scheduled'
   | 'said';
+
+/** `drop` deletes a job that has ended, `cancel` one that is not done, and `remove` one in any state. */
+export type JobCommand = 'cancel' | 'remove' | 'drop' | 'retry' | 'run-now';
+
+/** True if a transaction of `QueueKeys.change()` has had its effect. */
+export function hasChangedJob({
+  succeeded,
+  results,
+}: {
+  readonly succeeded: boolean;
+  readonly results: readonly { readonly type: string }[];
+}): boolean {
+  const [first] = results as readonly TxnOperationResult[];
+  return succeeded && first !== undefined && hasChanged(first);
+}
+
+export function isJobId(id: string): boolean {
+  try {
+    checkGivenJobId(id);
+    return true;
+  } catch {
+    return false;
+  }
+}
 
 /** A transaction that applies the operations if all `compares` hold, and otherwise does nothing. */
 const txn = (compares: readonly Compare[], ...success: readonly TxnOperation[]): TxnParts => ({
@@ -136,46 +142,63 @@ export class QueueKeys {
     return this.prefix + stepKey(id, number);
   }
 
-  /** Deletes a job in any state. */
-  remove(id: string): TxnParts {
-    return txn([this.has('job', id)], ...this.deletes(id, 'job'));
-  }
-
-  /** Deletes a job unless it is done. */
-  cancel(id: string): TxnParts {
-    return txn([this.has('job', id), this.has('done', id, false)], ...this.deletes(id, 'job'));
-  }
-
   /**
-   * Deletes a failed job. It deletes each of the job's keys explicitly, so it also works in clusters older than version
-   * 6.
+   * The transactions with which an operator changes a job. They are tried in order, until `hasChangedJob()` holds for one.
+   * Without capability `job-life-cycle`, they test and write the job's keys themselves.
    */
-  removeFailed(id: string): TxnParts {
-    return txn([this.has('failed', id)], ...this.deletes(id, 'failed', 'tries', 'job'));
-  }
-
-  /** Deletes a completed job that is still retained. */
-  removeDone(id: string): TxnParts {
-    return txn([this.has('done', id)], ...this.deletes(id, 'job'));
-  }
-
-  /** Moves a failed job back to `waiting`, with all its attempts. */
-  retry(id: string): TxnParts {
-    return txn([this.has('failed', id)], op.moveJob(this.queue, id, 'waiting'));
-  }
-
-  /** Ends the delay of a delayed job, or the earliest sleep of a suspended one. The result of the move says if it did. */
-  runNow(id: string): TxnParts {
-    return txn(
-      [this.has('running', id, false), this.has('failed', id, false)],
-      op.moveJob(this.queue, id, 'waiting'),
-    );
+  change(command: JobCommand, id: string, clusterVersion: number): readonly TxnParts[] {
+    const { queue } = this;
+    const has = (kind: QueueKeyKind, exists = true): Compare => this.has(kind, id, exists);
+    const removal = (state: RemoveJob['state']): RemoveJob => ({
+      type: 'remove-job',
+      queue,
+      id,
+      required: false,
+      state,
+      addedByRevision: null,
+    });
+    // The operations refuse an invalid id, whereas the caller expects to hear that there is no such job.
+    const isCurrent = supports(clusterVersion, 'job-life-cycle') && isJobId(id);
+    const deleteJob = this.deletes(id, 'job');
+    switch (command) {
+      case 'cancel':
+        return [
+          isCurrent ? txn([], op.cancel(queue, id)) : txn([has('job'), has('done', false)], ...deleteJob),
+        ];
+      case 'remove':
+        return [isCurrent ? txn([], removal('any')) : txn([has('job')], ...deleteJob)];
+      case 'drop':
+        if (isCurrent) return [txn([], removal('ended'))];
+        // Clusters without capability `jobs` do not delete a job's other keys by themselves.
+        return [
+          txn([has('failed')], ...this.deletes(id, 'failed', 'tries', 'job')),
+          txn([has('done')], ...deleteJob),
+        ];
+      case 'retry':
+        return [
+          isCurrent
+            ? txn([], op.retry(queue, id, { required: false }))
+            : txn([has('failed')], op.moveJob(queue, id, 'waiting')),
+        ];
+      case 'run-now':
+        if (isCurrent) return [txn([], op.runNow(queue, id, { required: false }))];
+        return [txn([has('running', false), has('failed', false)], op.moveJob(queue, id, 'waiting'))];
+    }
   }
 
   /** Applies the operations if the job is still running under `claim`, the revision at which it was dispatched. */
   ifClaimed(id: string, claim: number, ...operations: readonly TxnOperation[]): TxnParts {
     const key = Buffer.from(this.keyOf('running', id));
     return txn([{ key, target: 'mod-revision', comparison: '=', number: claim }], ...operations);
+  }
+
+  /** Records that a registered worker has started its jobs up to `claim`. A late report never overwrites a newer one. */
+  reportStart(worker: string, claim: number): TxnParts {
+    const { key, value } = op.put(this.keyOf('started', worker), sortableDigits(claim));
+    return txn(
+      [this.has('worker', worker), { key, target: 'value', comparison: '<', value }],
+      op.put(key, value),
+    );
   }
 
   /** Pauses or resumes the queue. */
@@ -209,42 +232,28 @@ export class QueueKeys {
   }
 
   /**
-   * Creates or updates a schedule.
+   * The transactions that create or update a schedule, in order. `stored` is the current value of `schedule/ID`.
    *
-   * Rule: a schedule that is declared again unchanged keeps its next run.
-   * Why: applications declare their schedules at every start, and would otherwise postpone a job or skip one.
+   * Rule: a schedule that is declared again unchanged keeps its next run, and one that has had its last run stays ended.
+   * Why: applications declare their schedules at every start, and would otherwise postpone a job, skip one, or fail.
    */
   schedule(
     id: string,
     timetable: Timetable,
     data: unknown,
     options: ScheduleOptions,
-    nowMs: number,
-  ): TxnParts {
-    const {
-      attempts,
-      backoffMs,
-      priority,
-      attemptTimeoutMs,
-      keepMs,
-      group,
-      maxBackoffMs,
-      ...unknownOptions
-    } = options;
-    const [unknownOption] = Object.keys(unknownOptions);
+    { stored, nowMs }: { readonly stored: string | undefined; readonly nowMs: number },
+  ): readonly TxnParts[] {
+    const unknownOption = Object.keys(options).find(
+      (name) => !(SCHEDULE_OPTION_NAMES as readonly string[]).includes(name),
+    );
     if (unknownOption !== undefined)
       throw new KvdError('KVD_BAD_REQUEST', `the jobs of a schedule have no option '${unknownOption}'`);
     // Called only to validate: op.enqueue() throws if the data, the options or either id is not valid for a job.
     for (const jobId of [id, scheduledJobId(id, 0)]) op.enqueue(this.queue, data, { ...options, id: jobId });
-    const jobOptions = {
-      attempts,
-      backoffMs,
-      priority,
-      attemptTimeoutMs,
-      keepMs: keepMs || undefined,
-      group,
-      maxBackoffMs,
-    };
+    if (isStoredAndOver(timetable, stored, nowMs)) return [];
+    const given: EnqueueOptions = { ...options, keepMs: options.keepMs || undefined };
+    const jobOptions = Object.fromEntries(SCHEDULE_OPTION_NAMES.map((name) => [name, given[name]]));
     const definition = JSON.stringify({ ...checkTimetable(timetable, nowMs), ...jobOptions });
     const definitionBytes = Buffer.byteLength(definition);
     if (definitionBytes > SCHEDULE_BYTES_MAX)
@@ -252,9 +261,10 @@ export class QueueKeys {
         'KVD_BAD_REQUEST',
         `the cron expression and options take ${definitionBytes} bytes as JSON; the limit is ${SCHEDULE_BYTES_MAX}`,
       );
+    checkUnambiguousZone(timetable, stored);
     const putDeclaration = op.put(this.keyOf('said', id), definition);
     const putData = op.put(this.keyOf('scheduled', id), writeJson(data, 'data'));
-    return {
+    const declare: TxnParts = {
       // If the schedule exists and was declared identically, update only the job data. Otherwise rewrite all three
       // keys, which discards the stored time of the next run.
       compares: [
@@ -264,20 +274,22 @@ export class QueueKeys {
       success: [putData],
       failure: [putData, putDeclaration, op.put(this.keyOf('schedule', id), definition)],
     };
+    return [...this.reopenSchedule(id, stored), declare];
   }
 
   /**
    * A schedule ends when the leader finds no further run, and declaring it again unchanged would leave it ended. This
-   * transaction deletes its `said` key, so that a following `schedule()` treats it as changed and restarts it. `stored`
-   * is the current value of `schedule/ID`. Returns null if the schedule has not ended.
+   * transaction deletes its `said` key, so that a following `schedule()` treats it as changed and restarts it.
    */
-  reopenSchedule(id: string, stored: string | undefined): TxnParts | null {
-    if (stored === undefined || !hasScheduleEnded(stored)) return null;
+  private reopenSchedule(id: string, stored: string | undefined): readonly TxnParts[] {
+    if (stored === undefined || !hasScheduleEnded(stored)) return [];
     const key = Buffer.from(this.keyOf('schedule', id));
-    return txn(
-      [{ key, target: 'value', comparison: '=', value: Buffer.from(stored) }],
-      ...this.deletes(id, 'said'),
-    );
+    return [
+      txn(
+        [{ key, target: 'value', comparison: '=', value: Buffer.from(stored) }],
+        ...this.deletes(id, 'said'),
+      ),
+    ];
   }
 
   unschedule(id: string): TxnParts {

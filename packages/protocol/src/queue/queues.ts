@@ -4,10 +4,10 @@
  * holds its id, and those keys sort in the order in which jobs start.
  */
 import { checkName, sortableDigits } from '../journal/journals.js';
-import { JOB_DELAY_MS_MAX } from '../limits.js';
+import { isInRangeOf, JOB_PRIORITY_MAX, type NamedOptions } from './job-options.js';
 
 /** The JSON value of the key `job/ID`. */
-export interface JobRecord {
+export interface JobRecord extends NamedOptions {
   readonly data: unknown;
   /** The group whose jobs run in the order in which they were added. */
   readonly group?: string;
@@ -48,13 +48,30 @@ export function hasValidOptions({
   keepMs = 0,
   maxBackoffMs = 0,
 }: Partial<JobRecord>): boolean {
-  // The default of -1 makes a missing `backoffMs` invalid.
-  const isDuration = (ms = -1): boolean => Number.isInteger(ms) && ms >= 0 && ms <= JOB_DELAY_MS_MAX;
-  return (
-    Number.isSafeInteger(attempts) &&
-    [backoffMs, attemptTimeoutMs, keepMs, maxBackoffMs].every((ms) => isDuration(ms))
-  );
+  const durations = [backoffMs, attemptTimeoutMs, keepMs, maxBackoffMs];
+  return Number.isSafeInteger(attempts) && durations.every((ms) => isInRangeOf('backoffMs', ms));
 }
+
+/**
+ * True if a worker may start this attempt only after its start report is committed (rule J7).
+ * Why: a crash matters for a job that has lost a worker before, and for a last attempt. `attempt` excludes the excused ones.
+ */
+export function needsStartReport(hasLostWorker: boolean, attempt: number, attempts: number): boolean {
+  return hasLostWorker || attempt >= attempts;
+}
+
+/** The JSON value of the key `worker/NAME`. */
+export interface WorkerRecord {
+  /** The number of jobs that the worker runs at a time. */
+  readonly room: number;
+  /** The cluster version that the worker knew when it registered. It follows the rules of that version. */
+  readonly version?: number | undefined;
+  /** True if its process also has other workers, whose jobs may crash it. */
+  readonly shared?: true | undefined;
+}
+
+/** How long a worker may hold back a job that has lost a worker, until the other suspects of its process have run. */
+export const ISOLATION_WAIT_MS_MAX = 60_000;
 
 /** A rate limit: at most `jobs` jobs start in `perMs`, across all workers. */
 export interface QueueLimit {
@@ -73,15 +90,6 @@ export interface QueueConcurrency {
 }
 
 export const DEFAULT_QUEUE_CONCURRENCY: QueueConcurrency = { total: null, perGroup: 1 };
-
-/**
- * A worker long-polls for jobs. If its key `worker/ID` no longer exists, as after its lease has expired, the response
- * has this value in place of the page cursor `next`.
- */
-export const WORKER_GONE = 'gone';
-
-/** Priorities range from the negative of this value to this value. */
-export const JOB_PRIORITY_MAX = 999_999;
 
 /**
  * Returns the prefix of the queue's keys.

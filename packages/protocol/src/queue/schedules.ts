@@ -131,6 +131,20 @@ export function checkUnambiguousZone(timetable: Timetable, stored: string | unde
   throw bad(`ambiguous time zone abbreviation ${quoted(timeZone)}: ${timeZoneAdvice(timeZone)}`);
 }
 
+/** True if the timetable is that of the stored schedule, and all its times have passed. */
+export function isStoredAndOver(timetable: Timetable, stored: string | undefined, nowMs: number): boolean {
+  const { cron, timeZone }: Partial<CronSchedule> = (timetable ?? {}) as Partial<CronSchedule>;
+  if (
+    typeof cron !== 'string' ||
+    storedField(stored, 'cron') !== cron ||
+    storedField(stored, 'timeZone') !== timeZone
+  )
+    return false;
+  return (
+    nextTime({ cron, timeZone }, nowMs).kind === 'never' && nextTime({ cron, timeZone }, 0).kind === 'at'
+  );
+}
+
 /** Whether a leader has found no further run for the schedule with this stored value. */
 export function hasScheduleEnded(stored: string): boolean {
   return storedField(stored, 'nextMs') === null;

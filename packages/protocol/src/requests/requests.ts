@@ -256,25 +256,14 @@ const REQUESTS = {
     ({ journal }) => [journalPermission('read', journal)],
     versionOf('journals'),
   ),
-  /** Reads jobs of a queue. `of` selects one of three modes, which give `name` and `after` their meaning. */
+  /** Reads jobs of a queue. jobs-query.ts has the three typed queries that share these fields. */
   jobs: defineRequest(
     12,
     {
       ...readFields,
       queue: nameCodec('queue'),
-      /** A job state: list the jobs in that state. `one`: read one job. `worker`: read the jobs that a worker holds. */
       of: stringEnum('kind of jobs', [...OLD_JOB_STATES, 'one', 'worker', 'suspended']),
-      /**
-       * - With a job state: the cursor to continue from, or empty for the first page.
-       * - With `one`: the job's id.
-       * - With `worker`: the worker's id.
-       */
       name: str('name', 2 * JOB_ID_BYTES_MAX),
-      /**
-       * - With `worker`: return only jobs that were dispatched after this revision (a job's "claim" is the revision of
-       *   its dispatch). This is a long poll: it waits until there is such a job, or until the worker has lost a job.
-       * - With `one`: any number but 0 waits until the job has ended.
-       */
       after: uint('claim'),
       limit,
     },

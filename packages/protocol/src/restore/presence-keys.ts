@@ -12,7 +12,7 @@ import { hasSystemPrefix } from '../system-keyspace.js';
 const PRESENCE_KEYS = [
   /^kvd\/(?:lock|election|semaphore)\/.+\/[0-9a-f]{16}(?:-\d+|-shared)?$/s,
   /^kvd\/group\/.+\//s,
-  /^kvd\/queue\/[^/]+\/(?:worker|started|offline)\//,
+  /^kvd\/queue\/[^/]+\/(?:worker|started|offline|completed)\//,
   /^kvd\/object\/[^/]+\/copy\//,
 ];
 /** etcd's locks and elections use the key `NAME/LEASE`, in hexadecimal. Fewer digits could match by coincidence. */

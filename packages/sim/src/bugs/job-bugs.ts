@@ -6,7 +6,7 @@
  * `seed` select a run that exposes it (bug.ts). `inClass()` replaces a method: its last argument has the form
  * `(original, instance) => replacement`.
  */
-import { JobDispatcher } from '@kvd/state';
+import { JobDispatcher, LostAttempts } from '@kvd/state';
 import { type Bug, inClass } from './bug.js';
 import { overrideProperty } from './patch.js';
 
@@ -18,25 +18,21 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'the job of a busy worker is also dispatched to an idle worker',
     scenario,
     seed: 5,
-    ...inClass(
-      JobDispatcher,
-      'requeueJobsOfLostWorkers',
-      (requeueJobs, dispatcher) =>
-        (draft, queue, ...rest) => {
-          requeueJobs(draft, queue, ...rest);
-          const [job] = [...queue.workers.values()].flatMap(({ jobs }) => [...jobs.values()]);
-          if (job === undefined || queue.workers.leastLoaded === undefined) return;
-          draft.delete(`kvd/queue/${queue.name}/running/${job.id}`);
-          dispatcher.addToWaiting(draft, queue, job);
-        },
-    ),
+    ...inClass(JobDispatcher, 'dispatchWaitingJobs', (dispatch, dispatcher) => (draft, queue, ...rest) => {
+      const [job] = [...queue.workers.values()].flatMap(({ jobs }) => [...jobs.values()]);
+      if (job !== undefined && queue.workers.leastLoaded !== undefined) {
+        draft.delete(`kvd/queue/${queue.name}/running/${job.id}`);
+        dispatcher.addToWaiting(draft, queue, job);
+      }
+      dispatch(draft, queue, ...rest);
+    }),
   },
   {
     name: 'job-forgotten',
     title: 'the jobs of a dead worker are never requeued',
     scenario,
     seed: 9,
-    ...inClass(JobDispatcher, 'requeueJobsOfLostWorkers', () => () => undefined),
+    ...inClass(LostAttempts, 'requeueJobsOfLostWorkers', () => () => undefined),
   },
   {
     name: 'priority-turned-round',
@@ -77,9 +73,10 @@ export const JOB_BUGS: readonly Bug[] = [
     scenario,
     seed: 5,
     ...inClass(
-      JobDispatcher,
+      LostAttempts,
       'requeue',
-      (requeue) => (draft, queue, job) => requeue(draft, queue, job, { countsAsAttempt: true }),
+      (requeue) => (draft, queue, job, loss) =>
+        requeue(draft, queue, job, { ...loss, countsAsAttempt: true }),
     ),
   },
   {
@@ -89,7 +86,7 @@ export const JOB_BUGS: readonly Bug[] = [
     scenario,
     seed: 5,
     ...inClass(
-      JobDispatcher,
+      LostAttempts,
       'recordCrash',
       (record) => (draft, queue, job) => record(draft, queue, job, { isShared: false }),
     ),

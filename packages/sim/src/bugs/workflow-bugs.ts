@@ -1,6 +1,6 @@
 /** Planted bugs in groups and workflows (WORKFLOWS.md). job-bugs.ts explains the form of the definitions. */
 import { signalKey } from '@kvd/protocol';
-import { JobDispatcher, JobOperations, WaitResolver } from '@kvd/state';
+import { JobDispatcher, JobEvents, JobOperations, WaitResolver } from '@kvd/state';
 import { type Bug, inClass } from './bug.js';
 import { overrideProperty } from './patch.js';
 
@@ -66,6 +66,6 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
     title: 'a job is suspended although its wait has ended since it was dispatched',
     scenario,
     seed: 1,
-    ...inClass(JobOperations, 'maySuspend', () => () => true),
+    ...inClass(JobEvents, 'maySuspend', () => () => true),
   },
 ];

@@ -24,7 +24,13 @@ export function withOptionalFeature(plan: Plan): Plan {
   if (plan.seed < EXTENDED_SEEDS_FROM) return plan;
   const random = new Random(plan.seed, 'erasures and expiry');
   const feature = random.pick(['erasures', 'expiry', 'neither']);
-  if (feature === 'neither') return random.chance(WORKFLOWS_PROBABILITY) ? withWorkflows(random, plan) : plan;
+  if (feature === 'neither') {
+    const withEvents = {
+      ...plan,
+      clients: plan.clients.map((client) => ({ ...client, usesJobEvents: true })),
+    };
+    return random.chance(WORKFLOWS_PROBABILITY) ? withWorkflows(random, withEvents) : withEvents;
+  }
   const added =
     feature === 'erasures'
       ? drawErasures(random, plan)

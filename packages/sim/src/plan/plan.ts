@@ -194,6 +194,8 @@ export interface SitePlan {
 }
 
 export interface ClientPlan {
+  /** If true, each of its lease holders also runs job-events.ts. */
+  readonly usesJobEvents?: boolean;
   /**
    * If true, mutations have sequence numbers in a session and are applied exactly once. If false, they are not
    * numbered.

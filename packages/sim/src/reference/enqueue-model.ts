@@ -8,6 +8,7 @@ import { groupValueOf, isAwaited, isBlocked, membersOf, placeOf } from './job-re
 import {
   currentEntry,
   deleteIfStored,
+  hasLifeCycle,
   hasStrictQueues,
   type ModelTxnContext,
   nextNumber,
@@ -31,7 +32,8 @@ export function enqueue(branch: TxnBranchState, operation: Enqueue): EnqueueDone
   const hasFinishedInBranch = (changed.get(doneKey) ?? null) !== null;
   // A job keeps its id until its parent has seen its end, unless it adds its own successor.
   const replacesFinishedJob =
-    isRetentionExpired(branch, doneKey) &&
+    (isRetentionExpired(branch, doneKey) ||
+      (hasFinishedInBranch && hasLifeCycle(context) && branch.moved.has(jobKey))) &&
     (hasFinishedInBranch || !hasStrictQueues(context) || !isAwaited(storedView(branch), prefix, encodedId));
   if (currentEntry(branch, jobKey) !== null && !replacesFinishedJob)
     return { type: 'enqueued', id, added: false };
@@ -128,7 +130,15 @@ function priorityPrefixOf(priority: number): string {
 
 /** The value of `job/ID`. The JSON is written by hand, because `data` is stored verbatim. */
 function jobRecordOf(
-  { data, attempts, backoffMs, terms: extendedOptions, group = null, maxBackoffMs = null }: Enqueue,
+  {
+    data,
+    attempts,
+    backoffMs,
+    terms: extendedOptions,
+    group = null,
+    maxBackoffMs = null,
+    named = {},
+  }: Enqueue,
   { clusterVersion, wallMs }: ModelTxnContext,
 ): string {
   const { attemptTimeoutMs = 0, keepMs = 0 } = extendedOptions ?? {};
@@ -139,5 +149,8 @@ function jobRecordOf(
   ].join('');
   const groupField = group === null ? '' : `,"group":${JSON.stringify(utf8(group))}`;
   const maxBackoffField = maxBackoffMs === null ? '' : `,"maxBackoffMs":${maxBackoffMs}`;
-  return `{"data":${text(data)}${groupField}${maxBackoffField},"attempts":${attempts},"backoffMs":${backoffMs}${optionalFields}}`;
+  const namedFields = Object.entries(named)
+    .map(([name, value]) => `,"${name}":${value}`)
+    .join('');
+  return `{"data":${text(data)}${groupField}${maxBackoffField}${namedFields},"attempts":${attempts},"backoffMs":${backoffMs}${optionalFields}}`;
 }

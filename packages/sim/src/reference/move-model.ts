@@ -13,14 +13,17 @@ import {
   memberOf,
   orderFieldsOf,
   parentOf,
+  placeOf,
   queuePrefixOf,
   renumbered,
   stateOf,
   waitsOf,
 } from './job-records.js';
+import { failureSuffixOf } from './life-cycle-model.js';
 import {
   currentView,
   deleteIfStored,
+  hasLifeCycle,
   hasStrictQueues,
   nextNumber,
   storedView,
@@ -30,6 +33,9 @@ import {
 import { nonNegativeInteger, parseJsonRecord } from './versions.js';
 
 type Outcome = TxnOperationResult | ErrorCode;
+
+/** `resultError` says why a completed job has no result, or is empty. */
+type Move = MoveJob & { readonly resultError: string };
 
 /** A job as it is before the move. */
 interface MovedJob {
@@ -49,7 +55,8 @@ const NOT_MOVED = { type: 'job-moved', moved: false } as const;
  * `running/ID`. A running job moves only if `claim` matches, or is 0 (any dispatch). Other jobs can only be moved to
  * `waiting`, and only with claim 0.
  */
-export function moveJob(branch: TxnBranchState, operation: MoveJob): Outcome {
+export function moveJob(branch: TxnBranchState, move: MoveJob, resultError = ''): Outcome {
+  const operation = { ...move, resultError };
   const { to, claim, delayMs } = operation;
   const { wallMs } = branch.context;
   const isStrict = hasStrictQueues(branch.context);
@@ -64,6 +71,18 @@ export function moveJob(branch: TxnBranchState, operation: MoveJob): Outcome {
   if (state?.name === 'running') {
     const isHeld = claim === 0 || claim === state.entry.modRevision;
     return isHeld ? leaveState(branch, { queue, id, state, member }, operation) : NOT_MOVED;
+  }
+  // Rule J8: a worker confirms a failure that the state machine decided.
+  if (
+    to === 'failed' &&
+    state?.name === 'failed' &&
+    hasLifeCycle(branch.context) &&
+    claim >= state.entry.modRevision
+  ) {
+    const reported = state.entry.value.replace(/,"unreported":"(crash|timeout)"\}$/, '}');
+    return reported === state.entry.value
+      ? NOT_MOVED
+      : (writeOnce(branch, state.entry.key, reported) ?? MOVED);
   }
   if (to !== 'waiting' || claim !== 0) return NOT_MOVED;
   if (state === null) {
@@ -92,10 +111,10 @@ function endSleep(branch: TxnBranchState, job: MovedJob, dueMs: number): Outcome
   );
 }
 
-function leaveState(branch: TxnBranchState, job: MovedJob, operation: MoveJob): Outcome {
+function leaveState(branch: TxnBranchState, job: MovedJob, operation: Move): Outcome {
   const { changed, context } = branch;
   const { queue, id, state } = job;
-  const { to, value, keepMs } = operation;
+  const { to, value, keepMs, resultError } = operation;
   const jobKey = `${queue}job/${id}`;
   branch.moved.add(jobKey);
   const keys = currentView(branch);
@@ -103,7 +122,8 @@ function leaveState(branch: TxnBranchState, job: MovedJob, operation: MoveJob): 
   const isWaiting = waits.some(isPending);
   const hasParent = hasStrictQueues(context) && parentOf(keys, queue, id) !== null;
   // A job that finishes without a result, `keepMs` or links is deleted entirely.
-  const deletesJob = to === 'done' && value.length === 0 && keepMs === 0 && !isWaiting && !hasParent;
+  const deletesJob =
+    to === 'done' && value.length === 0 && resultError === '' && keepMs === 0 && !isWaiting && !hasParent;
   if (changed.has(state.entry.key) || (deletesJob && changed.has(jobKey))) return 'KVD_BAD_REQUEST';
   const order = freeOrderOf(branch, job);
   changed.set(state.entry.key, null);
@@ -112,8 +132,11 @@ function leaveState(branch: TxnBranchState, job: MovedJob, operation: MoveJob): 
     ({ condition, revision }) => condition === null && revision > state.entry.modRevision,
   );
   const resumesAtOnce = to === 'suspended' && (hasUnseenEnd || !isWaiting);
-  if (deletesJob) deleteIfStored(branch, jobKey);
-  else
+  if (deletesJob) {
+    deleteIfStored(branch, jobKey);
+    const workerKey = `${queue}worker/${String(parseJsonRecord(state.entry.value)['worker'])}`;
+    branch.completed.set(workerKey, [...(branch.completed.get(workerKey) ?? []), placeOf(state.order)]);
+  } else
     writeNewState(
       branch,
       job,
@@ -141,7 +164,7 @@ function writeNewState(
   branch: TxnBranchState,
   { queue, id, state, member }: MovedJob,
   order: string,
-  { to, delayMs, keepMs, value }: MoveJob,
+  { to, delayMs, keepMs, value, resultError }: Move,
 ): void {
   const { versions, changed, context } = branch;
   const { wallMs } = context;
@@ -171,16 +194,22 @@ function writeNewState(
       put(`error/${id}`, valueJson);
       return put(waitingKeyOf(order, dueMs), id);
     }
-    case 'suspended':
-      return put(`suspended/${id}`, orderJson);
+    case 'suspended': {
+      put(`suspended/${id}`, orderJson);
+      // The job has run without a crash, so it is no longer a suspect.
+      const { count, excused } = parseJsonRecord(versions.get(`${queue}crashes/${id}`)?.value);
+      if (!hasLifeCycle(context) || nonNegativeInteger(count) === 0) return;
+      return put(`crashes/${id}`, `{"count":0,"excused":${nonNegativeInteger(excused)},"isolatedAttempt":0}`);
+    }
     case 'failed':
       return put(
         `failed/${id}`,
-        `{"error":${valueJson || 'null'},"failedMs":${wallMs},${orderJson.slice(1, -1)}${startField}}`,
+        `{"error":${valueJson || 'null'},"failedMs":${wallMs},${orderJson.slice(1, -1)}${startField}${hasLifeCycle(context) ? failureSuffixOf(storedView(branch), queue, id, wallMs) : ''}}`,
       );
     case 'done': {
       const untilMs = wallMs + Math.max(keepMs, RESULT_KEEP_MS_MIN);
-      const resultField = valueJson === '' ? '' : `,"result":${valueJson}`;
+      const errorField = resultError === '' ? '' : `,"resultError":${JSON.stringify(resultError)}`;
+      const resultField = valueJson === '' ? errorField : `,"result":${valueJson}`;
       return put(
         `done/${id}`,
         `{"untilMs":${untilMs},"keepMs":${keepMs},"endMs":${wallMs}${startField}${resultField}}`,

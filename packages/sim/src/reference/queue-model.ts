@@ -17,19 +17,22 @@
  *
  * group-model.ts and wait-model.ts add the groups and the waits of WORKFLOWS.md.
  */
-import { supports } from '@kvd/protocol';
+import { LAST_WORKER_GONE, supports } from '@kvd/protocol';
 import { digits, NUMBER_DIGITS, utf8 } from './entries.js';
 import { admitBlockedJobs, admittedJobs, revokeAdmission } from './group-model.js';
 import {
   compareText,
   concurrencyLimitsOf,
   memberOf,
+  orderFieldsOf,
   stateOf,
   subkeyPrefix,
   suspendedOrderOf,
   workflowKeysOf,
 } from './job-records.js';
+import { attemptsCountedOf, failureSuffixOf, jobOptionsOf, retryDelayOf } from './life-cycle-model.js';
 import { QueueDraft } from './queue-draft.js';
+import type { ModelTxnResult } from './txn-model.js';
 import {
   parseDoneRecord,
   type ModelEntry,
@@ -49,7 +52,29 @@ export interface ModelTime {
 }
 
 /** An entry of a queue's key `begun`, which lists its recent dispatches for the rate limit. */
-type DispatchCount = [clusterMs: number, count: number];
+type DispatchCount = [clusterMs: number, count: number, wallMs?: number];
+
+interface RunningJob {
+  readonly id: string;
+  readonly claim: number;
+  readonly worker: string;
+  readonly order: string;
+  readonly startMs: number | undefined;
+  /** When the attempt times out. */
+  readonly untilMs: number;
+}
+
+interface ReadyJob {
+  readonly id: string;
+  readonly order: string;
+  /** Absent for an admitted job of a group. */
+  readonly readyKey?: string;
+}
+
+interface FreeWorker {
+  readonly name: string;
+  readonly runningCount: number;
+}
 
 /** A queue's rate limit, as of the current cluster time. */
 interface RateWindow {
@@ -69,7 +94,7 @@ export class QueueModel {
 
   /** `lastNumbers` holds the last sequence number of each queue, by key prefix. The model advances them. */
   constructor(
-    versions: MvccModel,
+    private readonly versions: MvccModel,
     private readonly commandEvents: readonly ModelEvent[],
     private readonly time: ModelTime,
     lastNumbers: Map<string, number>,
@@ -82,6 +107,10 @@ export class QueueModel {
     return supports(this.time.clusterVersion, 'strict-queues');
   }
 
+  private get hasLifeCycle(): boolean {
+    return supports(this.time.clusterVersion, 'job-life-cycle');
+  }
+
   /**
    * Runs the automatic transitions that follow the events (cleanup, waits, timers, admission, requeuing, dispatch), and
    * returns all events of the revision. `dueQueueNames` names the queues to process even if unchanged; their due timers
@@ -90,6 +119,7 @@ export class QueueModel {
   settle(
     dueQueueNames: readonly string[] = [],
     addedJobs: ReadonlyMap<string, ReadonlySet<string>> = new Map(),
+    completed: ModelTxnResult['completed'] = new Map(),
   ): readonly ModelEvent[] {
     const { draft, hasStrictQueues } = this;
     const { wallMs } = this.time;
@@ -105,11 +135,21 @@ export class QueueModel {
       if (after === null) this.deleteJobKeys(key);
       else if (hasStrictQueues) revokeAdmission(draft, key);
     }
+    if (this.hasLifeCycle) {
+      // Rule J10.
+      for (const [workerKey, numbers] of completed) {
+        const lease = this.get(workerKey)?.lease ?? 0;
+        if (lease !== 0)
+          this.put(workerKey.replace('/worker/', '/completed/'), JSON.stringify(numbers), lease);
+      }
+      for (const queue of queuesToProcess()) this.requeueLostJobs(queue);
+      for (const queue of dueQueues) this.timeOutAttempts(queue);
+    }
     if (hasStrictQueues) waits.settle(dueQueues);
     for (const queue of dueQueues) this.processDueTimers(queue);
     if (hasStrictQueues) for (const queue of queuesToProcess()) admitBlockedJobs(draft, queue, wallMs);
     for (const queue of queuesToProcess()) {
-      this.requeueLostJobs(queue);
+      if (!this.hasLifeCycle) this.requeueLostJobs(queue);
       this.dispatch(queue);
     }
     return draft.events;
@@ -159,11 +199,57 @@ export class QueueModel {
       this.delete(key);
       this.draft.addToWaiting(queue, id, order);
     }
-    const expired = this.keysUnder(`${queue}done/`)
-      .map((key) => ({ key, untilMs: Number(parseDoneRecord(this.get(key)?.value)['untilMs']) }))
-      .filter(({ untilMs }) => untilMs <= wallMs)
-      .sort((a, b) => a.untilMs - b.untilMs || (a.key < b.key ? -1 : 1));
-    for (const { key } of expired) this.deleteJob(key.replace('/done/', '/job/'));
+    for (const kind of this.hasLifeCycle ? ['done', 'failed'] : ['done']) {
+      const parse = kind === 'done' ? parseDoneRecord : parseJsonRecord;
+      const expired = this.keysUnder(`${queue}${kind}/`)
+        .map((key) => ({ key, untilMs: Number(parse(this.get(key)?.value)['untilMs']) }))
+        .filter(({ untilMs }) => untilMs <= wallMs)
+        .sort((a, b) => a.untilMs - b.untilMs || (a.key < b.key ? -1 : 1));
+      for (const { key } of expired) this.deleteJob(key.replace(`/${kind}/`, '/job/'));
+    }
+  }
+
+  /** Fails the started attempts whose deadline has passed. */
+  private timeOutAttempts(queue: string): void {
+    const { draft } = this;
+    const { wallMs } = this.time;
+    const timedOut = this.runningJobs(queue)
+      .filter((job) => job.untilMs <= wallMs && this.isStarted(queue, job))
+      .sort((a, b) => a.untilMs - b.untilMs || compareText(a.id, b.id));
+    for (const job of timedOut) {
+      const { id, worker, order } = job;
+      const error = `"the attempt took longer than ${jobOptionsOf(draft, queue, id).attemptTimeoutMs} ms"`;
+      const delayMs = retryDelayOf(draft, queue, id, wallMs);
+      this.delete(`${queue}running/${id}`);
+      if (delayMs === null) {
+        this.fail(queue, job, error, this.get(`${queue}started/${worker}`) === null ? undefined : 'timeout');
+      } else {
+        this.put(`${queue}tries/${id}`, String(this.attemptsUsed(queue, id) + 1));
+        this.put(`${queue}error/${id}`, error);
+        this.put(`${queue}later/${digits(wallMs + Math.max(1, delayMs))}-${order}`, id);
+      }
+      const workerEntry = this.get(`${queue}worker/${worker}`);
+      if (workerEntry !== null) this.put(workerEntry.key, workerEntry.value, workerEntry.lease);
+    }
+  }
+
+  private fail(
+    queue: string,
+    { id, order, startMs }: RunningJob,
+    error: string,
+    unreported: string | undefined,
+  ): void {
+    const { wallMs } = this.time;
+    const fields = JSON.stringify({ failedMs: wallMs, ...orderFieldsOf(order), startMs }).slice(1, -1);
+    const suffix = failureSuffixOf(this.draft, queue, id, wallMs, unreported);
+    this.put(`${queue}failed/${id}`, `{"error":${error},${fields}${suffix}}`);
+    revokeAdmission(this.draft, `${queue}failed/${id}`);
+  }
+
+  /** Without a `started/` key, all jobs of a worker count as started. */
+  private isStarted(queue: string, { worker, claim }: RunningJob): boolean {
+    const highestStarted = this.hasStrictQueues ? this.get(`${queue}started/${worker}`) : null;
+    return highestStarted === null || claim <= nonNegativeInteger(Number(highestStarted.value));
   }
 
   /** Requeues the running jobs of workers whose lease has ended. */
@@ -176,19 +262,39 @@ export class QueueModel {
       // A worker whose key still exists and has a lease is alive.
       if ((this.get(`${queue}worker/${name}`)?.lease ?? 0) !== 0) continue;
       const lostJobs = this.runningJobs(queue).filter(({ worker }) => worker === name);
-      // Only a job that the worker had started uses up an attempt. Without a `started/` key, all jobs count as started.
-      const highestStarted = this.hasStrictQueues ? this.get(`${queue}started/${name}`) : null;
-      const startedJobs = lostJobs.filter(
-        ({ claim }) => highestStarted === null || claim <= nonNegativeInteger(Number(highestStarted.value)),
+      // Only a job that the worker had started uses up an attempt.
+      const startedJobs = lostJobs.filter((job) => this.isStarted(queue, job));
+      // The worker's record is known only in the revision that deletes it.
+      const workerKey = `${queue}worker/${name}`;
+      const record = this.draft.hasChanged(workerKey) ? this.versions.get(workerKey) : null;
+      const { version = record === null ? this.time.clusterVersion : 0, shared } = parseJsonRecord(
+        record?.value,
+      );
+      // Rule J7: a job for which a crash does not matter yet may have started without a report.
+      const unconfirmedJobs = lostJobs.filter(
+        (job) =>
+          this.hasLifeCycle &&
+          supports(nonNegativeInteger(version), 'job-life-cycle') &&
+          !startedJobs.includes(job) &&
+          this.get(`${queue}crashes/${job.id}`) === null &&
+          retryDelayOf(this.draft, queue, job.id, 0) !== null,
       );
       for (const job of lostJobs) {
-        const attempt = this.attemptsUsed(queue, job.id) + 1;
+        const { id } = job;
+        const attempt = this.attemptsUsed(queue, id) + 1;
         const isStarted = startedJobs.includes(job);
-        const wasAlone = startedJobs.length === 1;
-        if (isStarted && this.hasStrictQueues) this.recordCrash(queue, job.id, attempt, wasAlone);
-        this.delete(`${queue}running/${job.id}`);
-        if (isStarted) this.put(`${queue}tries/${job.id}`, String(attempt));
-        this.draft.addToWaiting(queue, job.id, job.order);
+        const hadProcessToItself = !this.hasLifeCycle || shared !== true || this.isIsolated(queue, id);
+        const wasAlone = startedJobs.length + unconfirmedJobs.length === 1 && hadProcessToItself;
+        if (isStarted && this.hasStrictQueues) this.recordCrash(queue, id, attempt, wasAlone);
+        if (unconfirmedJobs.includes(job))
+          this.put(`${queue}crashes/${id}`, '{"count":0,"excused":0,"isolatedAttempt":0}');
+        this.delete(`${queue}running/${id}`);
+        if (isStarted) this.put(`${queue}tries/${id}`, String(attempt));
+        const isExhausted =
+          attemptsCountedOf(this.draft, queue, id) >= jobOptionsOf(this.draft, queue, id).attempts;
+        if (this.hasLifeCycle && isExhausted)
+          this.fail(queue, job, JSON.stringify(LAST_WORKER_GONE), 'crash');
+        else this.draft.addToWaiting(queue, id, job.order);
       }
       if (this.hasStrictQueues)
         for (const kind of ['offline', 'started']) this.delete(`${queue}${kind}/${name}`);
@@ -203,9 +309,9 @@ export class QueueModel {
   private recordCrash(queue: string, id: string, attempt: number, wasAlone: boolean): void {
     const previousRecord = parseJsonRecord(this.get(`${queue}crashes/${id}`)?.value);
     // The job's maximum number of attempts. The pattern finds the field after the job's data, which may be any text.
-    const attemptsMax = Number(
-      /"attempts":(\d+)[^{}]*\}$/.exec(this.get(`${queue}job/${id}`)?.value ?? '')?.[1] ?? 3,
-    );
+    const attemptsMax = this.hasLifeCycle
+      ? jobOptionsOf(this.draft, queue, id).attempts
+      : Number(/"attempts":(\d+)[^{}]*\}$/.exec(this.get(`${queue}job/${id}`)?.value ?? '')?.[1] ?? 3);
     const count = nonNegativeInteger(previousRecord['count']) + 1;
     const excused = wasAlone ? 0 : nonNegativeInteger(previousRecord['excused']) + 1;
     const attemptsLeft = attemptsMax - attempt;
@@ -237,14 +343,13 @@ export class QueueModel {
       : Number.POSITIVE_INFINITY;
     let dispatched = 0;
     for (;;) {
-      const job = this.firstReadyJob(queue);
-      if (job === undefined) break;
-      const { id, order, readyKey } = job;
-      const worker = this.leastLoadedFreeWorker(queue);
-      if (worker === undefined || dispatched >= dispatchesLeft || this.runningJobs(queue).length >= total)
+      const next = this.nextAssignment(queue);
+      if (next === undefined || dispatched >= dispatchesLeft || this.runningJobs(queue).length >= total)
         break;
-      // A job that must run alone waits for an idle worker, and holds up the jobs behind it.
-      if (worker.runningCount > 0 && this.isIsolated(queue, id)) break;
+      const {
+        job: { id, order, readyKey },
+        worker,
+      } = next;
       const assignment = {
         worker: worker.name,
         place: Number(order.slice(-NUMBER_DIGITS)),
@@ -259,14 +364,50 @@ export class QueueModel {
           this.delete(`${queue}group/${id}`);
         continue;
       }
-      this.put(`${queue}running/${id}`, JSON.stringify({ ...assignment, startMs: this.time.wallMs }));
+      this.put(
+        `${queue}running/${id}`,
+        JSON.stringify({
+          ...assignment,
+          startMs: this.time.wallMs,
+          untilMs: this.deadlineOf(queue, id, worker.name),
+        }),
+      );
       dispatched += 1;
     }
     if (rateWindow !== null && dispatched > 0) this.recordDispatches(queue, rateWindow, dispatched);
   }
 
-  /** The first job under `ready/`, unless an admitted job of a group has a lower ORDER. */
-  private firstReadyJob(queue: string): { id: string; order: string; readyKey?: string } | undefined {
+  /** A job that must run alone waits for an idle worker. Rule J9: it takes only one worker from the jobs behind it. */
+  private nextAssignment(queue: string): { job: ReadyJob; worker: FreeWorker } | undefined {
+    const jobs = this.readyJobs(queue);
+    const [worker, secondWorker] = this.freeWorkers(queue);
+    const [first] = jobs;
+    if (first === undefined || worker === undefined) return undefined;
+    if (!this.isIsolated(queue, first.id)) return { job: first, worker };
+    const job = this.hasLifeCycle ? jobs.find(({ id }) => !this.isIsolated(queue, id)) : undefined;
+    if (job !== undefined && this.runningJobs(queue).some(({ id }) => this.isIsolated(queue, id)))
+      return { job, worker };
+    if (worker.runningCount === 0) return { job: first, worker };
+    return job && secondWorker && { job, worker: secondWorker };
+  }
+
+  /** Only the attempts of a worker that knows of deadlines have one. A job that has lost a worker may start a minute late. */
+  private deadlineOf(queue: string, id: string, worker: string): number | undefined {
+    const { version } = parseJsonRecord(this.get(`${queue}worker/${worker}`)?.value);
+    const { attemptTimeoutMs } = jobOptionsOf(this.draft, queue, id);
+    if (
+      !this.hasLifeCycle ||
+      !supports(nonNegativeInteger(version), 'job-life-cycle') ||
+      attemptTimeoutMs === 0
+    )
+      return undefined;
+    const mayStartLate =
+      this.get(`${queue}started/${worker}`) !== null && this.get(`${queue}crashes/${id}`) !== null;
+    return this.time.wallMs + attemptTimeoutMs + (mayStartLate ? 60_000 : 0);
+  }
+
+  /** The jobs under `ready/` and the admitted jobs of groups, by ORDER. */
+  private readyJobs(queue: string): readonly ReadyJob[] {
     const prefix = `${queue}ready/`;
     const withKeys = this.keysUnder(prefix)
       .filter((key) => /\d{16}$/.test(key))
@@ -277,42 +418,52 @@ export class QueueModel {
       }));
     const admitted = this.hasStrictQueues ? admittedJobs(this.draft, queue) : [];
     // The sort is stable, which decides between jobs with the same ORDER.
-    return [...withKeys, ...admitted].sort((a, b) => compareText(a.order, b.order))[0];
+    return [...withKeys, ...admitted].sort((a, b) => compareText(a.order, b.order));
   }
 
-  /** Skips workers that are at their concurrency, or run a job that must run alone. Ties go to the lowest name. */
-  private leastLoadedFreeWorker(queue: string): { name: string; runningCount: number } | undefined {
+  /** By load, and then by name. Skips workers that are at their concurrency, or run a job that must run alone. */
+  private freeWorkers(queue: string): readonly FreeWorker[] {
     const running = this.runningJobs(queue);
     return this.namesUnder(`${queue}worker/`)
       .map((name) => ({ name, runningCount: running.filter(({ worker }) => worker === name).length }))
       .filter(({ name, runningCount }) => runningCount < this.concurrencyOf(queue, name))
       .filter(({ name }) => !running.some(({ worker, id }) => worker === name && this.isIsolated(queue, id)))
-      .sort((a, b) => a.runningCount - b.runningCount || (a.name < b.name ? -1 : 1))[0];
+      .sort((a, b) => a.runningCount - b.runningCount || (a.name < b.name ? -1 : 1));
   }
 
   /** The key `limit` allows `jobs` dispatches in any `perMs`. Returns null if the queue has no rate limit. */
   private rateWindowOf(queue: string): RateWindow | null {
-    const { clusterMs } = this.time;
+    const { clusterMs, wallMs } = this.time;
     const limit = parseJsonRecord(this.get(`${queue}limit`)?.value);
     const perMs = nonNegativeInteger(limit['perMs']);
     const dispatchesPerWindow = nonNegativeInteger(limit['jobs']);
     if (perMs === 0 || dispatchesPerWindow === 0) return null;
     const recentDispatches = Object.values(parseJsonRecord(this.get(`${queue}begun`)?.value))
-      .filter((pair): pair is DispatchCount => Array.isArray(pair) && pair.length === 2)
-      .filter(([ms]) => ms <= clusterMs && ms > clusterMs - perMs);
+      .filter(
+        (pair): pair is DispatchCount =>
+          Array.isArray(pair) && (pair.length === 2 || (pair.length === 3 && this.hasLifeCycle)),
+      )
+      .filter(
+        ([ms, , sinceWallMs = wallMs]) =>
+          ms <= clusterMs && ms > clusterMs - perMs && sinceWallMs > wallMs - perMs,
+      );
     const dispatchesLeft = recentDispatches.reduce((left, [, count]) => left - count, dispatchesPerWindow);
     return { perMs, recentDispatches, dispatchesLeft };
   }
 
   /** Adds to the key `begun`. Dispatches in the same sixteenth of the window share an entry, to keep the list short. */
   private recordDispatches(queue: string, { perMs, recentDispatches }: RateWindow, count: number): void {
-    const { clusterMs } = this.time;
+    const { clusterMs, wallMs } = this.time;
     const bucketOf = (ms: number): number => Math.floor(ms / (perMs / 16));
+    const entryOf = (jobs: number): DispatchCount =>
+      this.hasLifeCycle ? [clusterMs, jobs, wallMs] : [clusterMs, jobs];
     const last = recentDispatches.at(-1);
     const updated =
-      last !== undefined && bucketOf(last[0]) === bucketOf(clusterMs)
-        ? [...recentDispatches.slice(0, -1), [clusterMs, last[1] + count]]
-        : [...recentDispatches, [clusterMs, count]];
+      last !== undefined &&
+      bucketOf(last[0]) === bucketOf(clusterMs) &&
+      wallMs - (last[2] ?? wallMs) <= perMs / 16
+        ? [...recentDispatches.slice(0, -1), entryOf(last[1] + count)]
+        : [...recentDispatches, entryOf(count)];
     this.put(`${queue}begun`, JSON.stringify(updated));
   }
 
@@ -323,17 +474,25 @@ export class QueueModel {
   }
 
   /** The queue's running jobs. Malformed records are skipped. */
-  private runningJobs(queue: string) {
+  private runningJobs(queue: string): readonly RunningJob[] {
     return this.keysUnder(`${queue}running/`)
       .filter((key) => typeof parseJsonRecord(this.get(key)?.value)['worker'] === 'string')
       .map((key) => {
-        const { worker, place, order = digits(Number(place)) } = parseJsonRecord(this.get(key)?.value);
+        const {
+          worker,
+          place,
+          order = digits(Number(place)),
+          startMs,
+          untilMs,
+        } = parseJsonRecord(this.get(key)?.value);
         const claim = this.get(key)?.modRevision ?? 0;
         return {
           id: key.slice(`${queue}running/`.length),
           claim,
           worker: String(worker),
           order: String(order),
+          startMs: typeof startMs === 'number' ? startMs : undefined,
+          untilMs: typeof untilMs === 'number' ? untilMs : Number.POSITIVE_INFINITY,
         };
       });
   }

@@ -120,7 +120,12 @@ export class QuotaModel {
  * most 512 bytes.
  */
 export function isQuotaExempt(operations: readonly TxnOperation[], clusterVersion: number): boolean {
-  const nonExempt = operations.filter((each) => each.type !== 'move-job' || each.value.length > 512);
+  const nonExempt = operations.filter((each) => {
+    if (each.type === 'move-job') return each.value.length > 512;
+    if (each.type === 'complete-job') return each.result.length > 512;
+    if (each.type === 'fail-job') return each.error.length > 512;
+    return !['release-job', 'suspend-job', 'retry-job', 'run-job-now'].includes(each.type);
+  });
   return supports(clusterVersion, 'strict-queues') && nonExempt.length === 0;
 }
 

@@ -408,11 +408,11 @@ export class ReferenceModel {
     this.deleteExpired(writtenKeys, context);
     const txnResult = evaluateTxn(this.versions, command, this.txnContext(context));
     if (typeof txnResult === 'string') return error(txnResult);
-    const { succeeded, events, results, numbers: sequenceNumbers, added: addedJobs } = txnResult;
+    const { succeeded, events, results, numbers: sequenceNumbers } = txnResult;
     const isExempt = isQuotaExempt(succeeded ? command.success : command.failure, this.clusterVersion);
     if (!isExempt && this.exceedsQuota(events, context)) return error('KVD_FORBIDDEN');
     for (const [prefix, last] of sequenceNumbers) this.lastSequenceNumbers.set(prefix, last);
-    const revision = this.commit(events, note, context.writer, addedJobs);
+    const revision = this.commit(events, note, context.writer, txnResult);
     const result = { type: 'txn', revision, succeeded, results } as const;
     // An older cluster stores a sum without its key.
     const hasUnknownKey =
@@ -485,19 +485,21 @@ export class ReferenceModel {
 
   /**
    * Stores the events as a new revision, together with the changes that job queues make in response. Returns the
-   * resulting revision. `addedJobs` lists the jobs that the command added.
+   * resulting revision. `jobs` lists the jobs that the command added and completed.
    */
   private commit(
     events: readonly ModelEvent[],
     note: RevisionNote,
     writer: Principal | null = null,
-    addedJobs?: ModelTxnResult['added'],
+    jobs?: Pick<ModelTxnResult, 'added' | 'completed'>,
   ): number {
     if (events.length === 0) return this.revision;
     this.quotas.charge(events, writer);
     for (const { key, after } of events) if (after !== null) this.reserveNumberIn(key);
     this.versions.commit(
-      supports(this.clusterVersion, 'jobs') ? this.queueModelFor(events, note).settle([], addedJobs) : events,
+      supports(this.clusterVersion, 'jobs')
+        ? this.queueModelFor(events, note).settle([], jobs?.added, jobs?.completed)
+        : events,
       note,
     );
     this.quotas.forgetDeleted();

@@ -17,7 +17,7 @@ export interface ModelTxnContext {
   readonly clusterVersion: number;
 }
 
-/** The changes that the selected branch has made so far. `numbers` and `added` are as in `ModelTxnResult`. */
+/** The changes that the selected branch has made so far. `numbers`, `added` and `completed` are as in `ModelTxnResult`. */
 export interface TxnBranchState {
   readonly versions: MvccModel;
   readonly context: ModelTxnContext;
@@ -27,12 +27,17 @@ export interface TxnBranchState {
   readonly added: Map<string, Set<string>>;
   /** The keys `job/ID` of the jobs whose state `move-job` has changed. */
   readonly moved: Set<string>;
+  readonly completed: Map<string, number[]>;
   /** The number of job ids generated so far. */
   generatedIdCount: number;
 }
 
 export function hasStrictQueues({ clusterVersion }: ModelTxnContext): boolean {
   return supports(clusterVersion, 'strict-queues');
+}
+
+export function hasLifeCycle({ clusterVersion }: { readonly clusterVersion: number }): boolean {
+  return supports(clusterVersion, 'job-life-cycle');
 }
 
 /** The keys as they were before the transaction. */

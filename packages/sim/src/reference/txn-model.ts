@@ -4,7 +4,7 @@
  * keyspace, which this file only reads; the result lists the changes as events.
  *
  * Transactions also append to journals (append-only lists under `kvd/journal/NAME/`), and operate on jobs. The files
- * enqueue-model.ts, move-model.ts and workflow-operation-model.ts have those operations.
+ * enqueue-model.ts, job-event-model.ts, move-model.ts and workflow-operation-model.ts have those operations.
  */
 import {
   type Compare,
@@ -19,6 +19,7 @@ import {
 } from '@kvd/protocol';
 import { enqueue } from './enqueue-model.js';
 import { digits, putEntry, text, utf8 } from './entries.js';
+import { applyJobEvent, recordStep } from './job-event-model.js';
 import { moveJob } from './move-model.js';
 import { currentEntry, type ModelTxnContext, nextNumber, type TxnBranchState } from './txn-branch.js';
 import type { ModelEntry, ModelEvent, ModelRange, MvccModel } from './versions.js';
@@ -32,6 +33,8 @@ export interface ModelTxnResult {
   readonly numbers: ReadonlyMap<string, number>;
   /** The keys of the jobs that were added, each with the other keys that belong to the new job. */
   readonly added: ReadonlyMap<string, ReadonlySet<string>>;
+  /** The sequence numbers of the jobs that completed and were deleted, by the key of their worker. */
+  readonly completed: ReadonlyMap<string, readonly number[]>;
 }
 
 export function evaluateTxn(
@@ -49,6 +52,7 @@ export function evaluateTxn(
     numbers: new Map(),
     added: new Map(),
     moved: new Set(),
+    completed: new Map(),
     generatedIdCount: 0,
   };
   const results: TxnOperationResult[] = [];
@@ -58,7 +62,14 @@ export function evaluateTxn(
     results.push(result);
   }
   const events = [...branch.changed].map(([key, after]) => ({ key, before: versions.get(key), after }));
-  return { succeeded, events, results, numbers: branch.numbers, added: branch.added };
+  return {
+    succeeded,
+    events,
+    results,
+    numbers: branch.numbers,
+    added: branch.added,
+    completed: branch.completed,
+  };
 }
 
 /** The key range that a read or a watch requests, or null if it requests no keys. */
@@ -147,6 +158,16 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
       return callJob(branch, operation);
     case 'move-job':
       return moveJob(branch, operation);
+    case 'complete-job':
+    case 'fail-job':
+    case 'release-job':
+    case 'suspend-job':
+    case 'retry-job':
+    case 'run-job-now':
+    case 'remove-job':
+      return applyJobEvent(branch, operation);
+    case 'record-step':
+      return recordStep(branch, operation);
   }
 }
 

@@ -124,6 +124,8 @@ export class WaitModel {
     const end = endOf(this.draft, child.queue, child.id);
     this.unlinkChild(wait);
     if (end === null) return { outcome: 'timeout' };
+    const [, resultError] = /^\{"untilMs":[\w":,]*,"resultError":(".*")\}$/.exec(end.entry.value) ?? [];
+    if (resultError !== undefined) return { outcome: 'failed', value: resultError };
     const valuePattern = end.name === 'done' ? /,"result":(.*)\}$/s : /^\{"error":(.*),"failedMs":/s;
     return { outcome: end.name, value: valuePattern.exec(end.entry.value)?.[1] };
   }

@@ -9,6 +9,7 @@
  * outcome `refused`. `stream(name)` creates a separate random number generator.
  */
 import { op } from '@kvd/protocol';
+import { runJobEvents } from './job-events.js';
 import { runWorker } from './queue-worker.js';
 import { bytes, fencedKeyOf, lockAt } from './keys.js';
 import { mutateOnce, resultOf, type WorkloadTask } from './requests.js';
@@ -40,6 +41,7 @@ export function holdLock(task: WorkloadTask): void {
       // Half of the holders also run a queue worker on the same lease.
       const workerRandom = stream('worker');
       if (workerRandom.chance(0.5)) runWorker(caller, lease, ttlMs * 0.3, workerRandom);
+      if (caller.plan.usesJobEvents) runJobEvents(caller, lease, ttlMs * 0.3, stream('job events'));
       acquireAndHold(task, lease, ttlMs);
     },
     GRANT_ERRORS,

@@ -13,7 +13,7 @@ import {
   type StoredJob,
   type TxnOperation,
   type WaitRecord,
-  WORKER_GONE,
+  WORKER_PAGE,
 } from '@kvd/protocol';
 import { type Random, times } from '../run/random.js';
 import { CHILD_QUEUE, WORKFLOW_QUEUE } from './keys.js';
@@ -180,7 +180,7 @@ class WorkflowWorker {
         const jobs = (page?.jobs ?? []).filter(({ claim }) => claim > lastClaim);
         for (const job of jobs) this.run(job);
         // A replica that lags behind may not know the worker yet, so it asks again, but less often.
-        const pauseMs = page?.next === WORKER_GONE ? 4 * beatMs : beatMs / 2;
+        const pauseMs = page?.next === WORKER_PAGE.workerGone ? 4 * beatMs : beatMs / 2;
         caller.clock.after(pauseMs, () => this.poll(Math.max(lastClaim, ...jobs.map(({ claim }) => claim))));
       },
       EXPECTED_READ_ERRORS,

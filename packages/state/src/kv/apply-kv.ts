@@ -110,7 +110,7 @@ export class KvCommands {
     if (isFailure(evaluation)) return evaluation;
 
     // `replaced` lists new jobs whose ids were in use before. The commit deletes the old jobs' keys.
-    const { succeeded, changes, results, replaced } = evaluation;
+    const { succeeded, changes, results, replaced, endedAttempts } = evaluation;
     const result = { type: 'txn', revision: model.revision, succeeded, results } as const;
     const isOverloaded =
       isResultStored &&
@@ -134,8 +134,8 @@ export class KvCommands {
         recordSequenceNumber(model, change.key, commandContext);
     }
     const note = clientNote(model, command.origin, commandContext, session);
-    const revision = this.committer.commit(changes, note, { replaced });
-    model.queues.outcomes.record(succeeded ? command.success : command.failure, results, revision);
+    const revision = this.committer.commit(changes, note, { replaced, endedAttempts });
+    for (const { queue, to } of endedAttempts) model.queues.outcomes.record(queue.name, to, revision);
     return { ...result, revision };
   }
 

@@ -26,12 +26,9 @@ import {
 } from '@kvd/protocol';
 import { asBuffer, keyBytes, keyText } from '@kvd/storage';
 import type { ReplacedJobs } from '../queue/job-dispatcher.js';
-import {
-  type JobBranch,
-  type JobContext,
-  type JobOperation,
-  JobOperations,
-} from '../queue/job-operations.js';
+import type { JobBranch, JobContext } from '../queue/job-branch.js';
+import type { EndedAttempt } from '../queue/job-events.js';
+import { type JobOperation, JobOperations } from '../queue/job-operations.js';
 import { toKeyString } from '../queue/queue-keys.js';
 import { type KeyRecordChange, entryOf, expiresMsOf, type KvRecord, leaseOf, valueOf } from './kv-record.js';
 import { errorResult, type ErrorResult, type RangeRead } from '../apply/batches.js';
@@ -45,6 +42,7 @@ export interface TxnEvaluation {
   readonly results: readonly TxnOperationResult[];
   /** New jobs that reuse the id of an earlier job. The job dispatcher deletes the keys that the earlier job left. */
   readonly replaced: ReplacedJobs;
+  readonly endedAttempts: readonly EndedAttempt[];
 }
 
 type OperationOf<Type> = Extract<TxnOperation, { readonly type: Type }>;
@@ -57,6 +55,7 @@ const COPY_ERASED = errorResult(
 );
 
 const NONE_REPLACED: ReplacedJobs = new Map();
+const NONE_ENDED: readonly EndedAttempt[] = [];
 
 /** Returns the live keys in a range, or the reason why they cannot be deleted or compared. */
 export type LiveKeysResolver = (range: RangeRead) => DeleteSet | ErrorResult;
@@ -101,6 +100,7 @@ export function runTxn(
     changes: [...branch.changes.values()],
     results: branch.results,
     replaced: branch.jobOperations?.replaced ?? NONE_REPLACED,
+    endedAttempts: branch.jobOperations?.events.endedAttempts ?? NONE_ENDED,
   };
 }
 
@@ -152,6 +152,14 @@ class TxnBranch implements JobBranch {
       case 'append':
         return this.append(operation);
       case 'enqueue':
+      case 'complete-job':
+      case 'fail-job':
+      case 'release-job':
+      case 'suspend-job':
+      case 'retry-job':
+      case 'run-job-now':
+      case 'remove-job':
+      case 'record-step':
       case 'move-job':
       case 'cancel-job':
       case 'signal-job':
@@ -258,6 +266,10 @@ class TxnBranch implements JobBranch {
 
   isStored(key: string): boolean {
     return this.keySpace.peek(key) !== null;
+  }
+
+  storedRecordOf(key: string): KvRecord | null {
+    return this.keySpace.lookup(key);
   }
 
   hasChanged(key: string): boolean {

@@ -42,6 +42,8 @@ export interface RunningJob {
   readonly claim: number;
   /** When the attempt began. Clients of 0.3.0 do not record it. */
   readonly startMs: number | undefined;
+  /** When the attempt times out, or null if the state machine does not time it. */
+  readonly untilMs: number | null;
 }
 
 /** The key `group/ID`, which a job of a group has for its whole life. */
@@ -76,12 +78,21 @@ export interface SuspendedJob {
   readonly position: QueuePosition;
 }
 
+/** Why the state machine has failed a job that no worker reported as failed. These words are stored. */
+export type FailureCause = 'crash' | 'timeout';
+
 /** A job that has no attempts left. */
 export interface FailedJob {
   readonly state: 'failed';
   readonly id: string;
   /** The position that it gets back if it is retried. */
   readonly position: QueuePosition;
+  /** The job is retained until this wall-clock time, or for good if it is null. */
+  readonly untilMs: number | null;
+  /** Set until a worker has taken over calling `onFailed` (rule J8). */
+  readonly unreported: FailureCause | null;
+  /** The `modRevision` of `failed/ID`. */
+  readonly revision: number;
 }
 
 /** A job that has succeeded, and is retained for its result or to deduplicate its id. */

@@ -1,50 +1,30 @@
 /**
- * Computes the key changes with which a transaction (job-operations.ts) adds a job, or moves it to another state. No I/O.
+ * Computes the key changes that move a job to another state. life-cycle.ts decides which move an event causes.
+ * No I/O.
  *
  * A job's options and data are in `job/ID`, below `kvd/queue/NAME/`. Its state is given by one more key:
  * `ready/POSITION` (waiting), `later/TIME-POSITION` (delayed), `running/ID`, `suspended/ID`, `failed/ID` or `done/ID`
  * (JOBS.md, "Keys"). A move deletes the old state key and writes the new one. POSITION is the job's place in the
  * queue order.
  */
-import { type Enqueue, jobPositionKey, type MoveJob, supports } from '@kvd/protocol';
+import { type CrashRecord, jobPositionKey, joinJsonMembers, jsonMembers, supports } from '@kvd/protocol';
+import { asBuffer } from '@kvd/storage';
 import {
   type BlockedJob,
   type DelayedJob,
   type FailedJob,
+  type FailureCause,
   type GroupMember,
   type RunningJob,
   stateKeyOf,
   type SuspendedJob,
 } from './indexed-job.js';
+import { surround } from './job-record.js';
 import { fromKeyString } from './queue-keys.js';
 import { formatPosition, positionFields, type QueuePosition } from './queue-position.js';
 
 /** A result is retained for at least this long, even if the job id becomes reusable immediately. */
 const RESULT_RETENTION_MIN_MS = 60_000;
-
-/**
- * The value of `job/ID`, which is `{"data":DATA,OPTIONS}`. The client's data is copied without being parsed. `addedMs` is
- * null, and omitted, in clusters so old that some replicas would not write it.
- */
-export function jobRecordOf(
-  { data, attempts, backoffMs, terms, group = null, maxBackoffMs = null }: Omit<Enqueue, 'type'>,
-  addedMs: number | null,
-): Buffer {
-  // `terms` holds the job's further options.
-  const { attemptTimeoutMs = 0, keepMs = 0 } = terms ?? {};
-  // JSON omits the fields that are undefined.
-  const fields = {
-    // These come first, because `parseAttempts()` reads only the end of the record.
-    group: group ?? undefined,
-    maxBackoffMs: maxBackoffMs ?? undefined,
-    attempts,
-    backoffMs,
-    attemptTimeoutMs: attemptTimeoutMs > 0 ? attemptTimeoutMs : undefined,
-    keepMs: keepMs > 0 ? keepMs : undefined,
-    addedMs: addedMs ?? undefined,
-  };
-  return surround('{"data":', data, `,${jsonWithoutBraces(fields)}}`);
-}
 
 /** The value of `group/ID`. */
 export function groupValue({ group, position, dueMs, readyPosition }: Omit<GroupMember, 'id'>): Buffer {
@@ -63,6 +43,27 @@ export function groupValue({ group, position, dueMs, readyPosition }: Omit<Group
 /** A key relative to the queue's prefix, and its new value. Null deletes the key. */
 export type KeyChange = readonly [key: string, value: Uint8Array | null];
 
+/** A change of a job's state. Errors and results are JSON, which is copied without being parsed, or empty for none. */
+export type Move =
+  | { readonly to: 'waiting'; readonly delayMs: number }
+  /** An attempt has failed, and the job is retried after a backoff. */
+  | { readonly to: 'delayed'; readonly delayMs: number; readonly error: Uint8Array }
+  | { readonly to: 'suspended' }
+  /** `keepMs` is null if the job is retained for good. `unreported` is set if no worker has called `onFailed` yet. */
+  | {
+      readonly to: 'failed';
+      readonly error: Uint8Array;
+      readonly keepMs: number | null;
+      readonly unreported: FailureCause | null;
+    }
+  /** `keepMs` is how long the job reserves its id. `resultError` says why its result is missing, or is empty. */
+  | {
+      readonly to: 'done';
+      readonly result: Uint8Array;
+      readonly resultError: string;
+      readonly keepMs: number;
+    };
+
 /** A job that is about to move to another state, and what the move depends on. */
 export interface MovedJob {
   readonly job: BlockedJob | DelayedJob | RunningJob | FailedJob;
@@ -77,28 +78,37 @@ export interface MovedJob {
   readonly member: GroupMember | undefined;
   /** True if the job has a parent or pending waits. */
   readonly isLinked: boolean;
+  /** The job's crash record, if a suspension is to clear it of the suspicion that it crashes workers. */
+  readonly suspicion: CrashRecord | null;
 }
 
-/**
- * Returns the changes that move the job to the state `to`. `value` is the job's error or result as JSON, or empty for
- * none; it is copied without being parsed. `keepMs` is how long a done job reserves its id. `clientId` is the job's id
- * as ordinary text, whereas `job.id` has one character per UTF-8 byte.
- */
+/** True if the move completes the job and deletes it at once, because it has no result to retain and no id to reserve. */
+export function deletesJob(move: Move, isLinked: boolean): boolean {
+  // A linked job is retained, because its parent and its children would take its deletion for a cancellation.
+  return (
+    move.to === 'done' &&
+    move.result.length === 0 &&
+    move.resultError === '' &&
+    move.keepMs === 0 &&
+    !isLinked
+  );
+}
+
 export function changesOfMove(
-  { to, delayMs, keepMs, value, id: clientId }: MoveJob,
-  { job, position, tries, wallMs, isStrict, member, isLinked }: MovedJob,
+  move: Move,
+  { job, position, tries, wallMs, isStrict, member, isLinked, suspicion }: MovedJob,
 ): readonly KeyChange[] {
   const { id } = job;
   const oldKey = stateKeyOf(job);
   const leaveOldState: KeyChange = [oldKey, null];
   const requeueAt = (dueMs: number): KeyChange => [
     jobPositionKey(formatPosition(position), dueMs),
-    Buffer.from(clientId),
+    Buffer.from(id, 'latin1'),
   ];
   // A due time of 0 puts the job under `ready/`, and any other time under `later/`.
-  const dueMs = delayMs === 0 ? 0 : wallMs + delayMs;
+  const dueMs = 'delayMs' in move && move.delayMs > 0 ? wallMs + move.delayMs : 0;
   const startMs = job.state === 'running' ? job.startMs : undefined;
-  switch (to) {
+  switch (move.to) {
     case 'waiting': {
       // A failed job that is retried starts with fresh counters.
       const counters = isStrict ? ['tries', 'crashes'] : ['tries'];
@@ -112,32 +122,50 @@ export function changesOfMove(
       // If a delayed job is delayed again to the same time, its key stays the same and must not be deleted.
       return requeue[0] === oldKey ? [requeue] : [leaveOldState, ...reset, requeue];
     }
-    // An attempt has failed, and the job is retried after a backoff.
     case 'delayed':
       return [
         leaveOldState,
         [`tries/${id}`, Buffer.from(String(tries + 1))],
-        [`error/${id}`, value],
+        [`error/${id}`, move.error],
         requeueAt(dueMs),
       ];
-    case 'suspended':
-      return [leaveOldState, [`suspended/${id}`, Buffer.from(JSON.stringify(positionFields(position)))]];
+    case 'suspended': {
+      const suspend: KeyChange = [`suspended/${id}`, Buffer.from(JSON.stringify(positionFields(position)))];
+      if (suspicion === null || suspicion.count === 0) return [leaveOldState, suspend];
+      // The handler has run up to its wait without a crash, so the job need not run alone when it resumes.
+      const cleared: CrashRecord = { count: 0, excused: suspicion.excused, isolatedAttempt: 0 };
+      return [leaveOldState, suspend, [`crashes/${id}`, Buffer.from(JSON.stringify(cleared))]];
+    }
     case 'failed': {
-      const fields = jsonWithoutBraces({ failedMs: wallMs, ...positionFields(position), startMs });
-      const error = value.length === 0 ? Buffer.from('null') : value;
+      const fields = jsonWithoutBraces({
+        failedMs: wallMs,
+        ...positionFields(position),
+        startMs,
+        untilMs: move.keepMs === null ? undefined : wallMs + move.keepMs,
+        unreported: move.unreported ?? undefined,
+      });
+      const error = move.error.length === 0 ? Buffer.from('null') : move.error;
       return [leaveOldState, [`failed/${id}`, surround('{"error":', error, `,${fields}}`)]];
     }
     case 'done': {
-      // With no result to retain and no id to reserve, the job is deleted at once. A linked job is retained, because
-      // its parent and its children would take its deletion for a cancellation.
-      if (value.length === 0 && keepMs === 0 && !isLinked) return [leaveOldState, [`job/${id}`, null]];
+      if (deletesJob(move, isLinked)) return [leaveOldState, [`job/${id}`, null]];
+      const { result, keepMs } = move;
       const untilMs = wallMs + Math.max(keepMs, RESULT_RETENTION_MIN_MS);
-      const fields = jsonWithoutBraces({ untilMs, keepMs, endMs: wallMs, startMs });
+      const resultError = result.length === 0 && move.resultError !== '' ? move.resultError : undefined;
+      const fields = jsonWithoutBraces({ untilMs, keepMs, endMs: wallMs, startMs, resultError });
       const record =
-        value.length === 0 ? Buffer.from(`{${fields}}`) : surround(`{${fields},"result":`, value, '}');
+        result.length === 0 ? Buffer.from(`{${fields}}`) : surround(`{${fields},"result":`, result, '}');
       return [leaveOldState, [`done/${id}`, record]];
     }
   }
+}
+
+/** Returns the value of `failed/ID` without its field `unreported`. */
+export function reportedFailure(record: Uint8Array): Buffer {
+  // As Latin-1, the error keeps its bytes even if they are not UTF-8.
+  const fields = jsonMembers(asBuffer(record).toString('latin1'));
+  fields.delete('unreported');
+  return Buffer.from(joinJsonMembers(fields), 'latin1');
 }
 
 /** Returns the changes that put a suspended job back into its queue. `dueMs` is 0 if it may start at once. */
@@ -155,10 +183,6 @@ export function changesOfResume(
 /** Serializes an object as JSON, without its braces. */
 function jsonWithoutBraces(fields: object): string {
   return JSON.stringify(fields).slice(1, -1);
-}
-
-function surround(before: string, bytes: Uint8Array, after: string): Buffer {
-  return Buffer.concat([Buffer.from(before), bytes, Buffer.from(after)]);
 }
 
 const WORKER_WRITTEN_KEYS =

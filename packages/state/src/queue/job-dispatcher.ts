@@ -18,35 +18,32 @@
  * POSITION is the job's place in the queue order. `tries/ID` counts the job's attempts that have ended.
  * `queues.isStrict` is false in clusters without capability `strict-queues`, which must behave as release 0.4.0 does.
  */
-import { DEFAULT_JOB_ATTEMPTS } from '@kvd/protocol';
+import { ISOLATION_WAIT_MS_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
-import { compareText } from '@kvd/storage';
 import type { JournalTable } from '../journal/journal-table.js';
 import { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { KeySpace } from '../kv/key-space.js';
 import type { KeyRecordChange } from '../kv/kv-record.js';
-import { afterCrash } from './crashes.js';
+import { recordCompletions } from './completions.js';
 import { freePosition, STATE_MACHINE_OWNER } from './free-position.js';
 import { GroupAdmitter } from './group-admitter.js';
 import { type DelayedJob, isDue, type RunningJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
+import type { EndedAttempt } from './job-events.js';
+import { parseJobOptions } from './job-record.js';
 import { AT_ONCE } from './job-waits.js';
-import type { QueueIndex } from './queue-index.js';
+import { LostAttempts } from './lost-attempts.js';
+import type { Assignment, QueueIndex } from './queue-index.js';
 import { keyIn, parseQueueKey } from './queue-keys.js';
 import { positionFields } from './queue-position.js';
 import type { QueueTable } from './queue-table.js';
 import { remainingJobStarts, withJobStarts } from './rate-limit.js';
-import { parseAttempts } from './records.js';
 import { RevisionDraft } from './revision-draft.js';
 import { WaitResolver } from './wait-resolver.js';
-import type { Worker } from './worker-pool.js';
 
 /** The maximum number of jobs that a revision moves between states, in addition to those that its command names. */
 export const MOVES_MAX = 1_024;
-/**
- * When a worker is lost, each of its jobs is read to learn its `attempts` option. There may be a thousand jobs, so a
- * job above this size is not read, and the default is assumed.
- */
-const READ_JOB_BYTES_MAX = 64 * 1024;
+/** Reading this many bytes of a job's record costs as much as one move. */
+const READ_BYTES_PER_MOVE = 64 * 1024;
 
 /** The jobs whose ids a transaction has reused. Maps each key `job/ID` to the other keys of the new job. */
 export type ReplacedJobs = ReadonlyMap<string, ReadonlySet<string>>;
@@ -56,6 +53,7 @@ export interface DispatchTriggers {
   /** Queues whose timers have fired. */
   readonly due?: readonly QueueIndex[];
   readonly replaced?: ReplacedJobs | undefined;
+  readonly endedAttempts?: readonly EndedAttempt[];
 }
 
 export class JobDispatcher {
@@ -63,6 +61,7 @@ export class JobDispatcher {
   private movesLeft = 0;
   private readonly admitter: GroupAdmitter;
   private readonly waitResolver: WaitResolver;
+  private readonly lostAttempts: LostAttempts;
 
   constructor(
     private readonly keySpace: KeySpace,
@@ -71,6 +70,7 @@ export class JobDispatcher {
   ) {
     this.admitter = new GroupAdmitter(journals, queues);
     this.waitResolver = new WaitResolver(queues.links, this);
+    this.lostAttempts = new LostAttempts(queues, this.admitter, this);
   }
 
   /**
@@ -80,7 +80,7 @@ export class JobDispatcher {
   completeRevision(
     changes: readonly KeyRecordChange[],
     now: ClockReading,
-    { due = [], replaced }: DispatchTriggers,
+    { due = [], replaced, endedAttempts = [] }: DispatchTriggers,
   ): readonly KeyRecordChange[] {
     const draft = new RevisionDraft(this.keySpace, this.queues, changes);
 
@@ -89,6 +89,15 @@ export class JobDispatcher {
     for (const { key, after } of changes) {
       if (after === null) this.cleanUpJob(draft, key);
       else this.admitter.revokeIfEnded(draft, key);
+    }
+
+    // Then record completions, and end the attempts that no worker will end. The later steps see the jobs that fail here.
+    if (this.queues.hasLifeCycle) {
+      recordCompletions(draft, endedAttempts);
+      this.movesLeft = MOVES_MAX;
+      for (const queue of new Set([...draft.queues, ...due]))
+        this.lostAttempts.requeueJobsOfLostWorkers(draft, queue, now.wallMs);
+      for (const queue of due) this.lostAttempts.timeOut(draft, queue, now.wallMs);
     }
 
     // 2. End waits. This comes before finished jobs expire, so that their parents and children see how they ended.
@@ -111,7 +120,7 @@ export class JobDispatcher {
     // 5. Give the workers jobs. This has its own budget, so that they do not stay idle while very many jobs become due.
     if (this.queues.isStrict) this.movesLeft = MOVES_MAX;
     for (const queue of new Set([...draft.queues, ...due])) {
-      this.requeueJobsOfLostWorkers(draft, queue);
+      if (!this.queues.hasLifeCycle) this.lostAttempts.requeueJobsOfLostWorkers(draft, queue, now.wallMs);
       this.dispatchWaitingJobs(draft, queue, now);
     }
     return draft.allChanges;
@@ -166,11 +175,12 @@ export class JobDispatcher {
     }
   }
 
-  /** Deletes the done jobs whose retention has expired. */
+  /** Deletes the done and the failed jobs whose retention has expired. */
   private deleteExpiredJobs(draft: RevisionDraft, queue: QueueIndex, wallMs: number): void {
     for (;;) {
-      const job = queue.done.inOrder.first;
-      if (job === undefined || !isDue(job, wallMs) || !this.tryConsumeMove()) return;
+      const done = queue.done.inOrder.first;
+      const [job] = done !== undefined && isDue(done, wallMs) ? [done] : queue.expiredFailures(wallMs);
+      if (job === undefined || !this.tryConsumeMove()) return;
       // Each step is another key to delete.
       this.movesLeft -= queue.subkeyCount(job.id);
       this.deleteJob(draft, queue, job.id);
@@ -213,85 +223,11 @@ export class JobDispatcher {
     }
   }
 
-  /** Requeues the jobs of workers whose lease has ended. BullMQ calls these stalled jobs. */
-  requeueJobsOfLostWorkers(draft: RevisionDraft, queue: QueueIndex): void {
-    for (;;) {
-      const name = queue.workers.lost.first;
-      if (name === undefined) return;
-      const worker = queue.workers.get(name) as Worker;
-      const jobs = [...worker.jobs.values()].sort((a, b) => compareText(a.id, b.id));
-      if (this.queues.isStrict) {
-        if (!this.tryConsumeMove()) return;
-        this.removeLostWorker(draft, queue, worker, jobs.slice(0, MOVES_MAX));
-      } else {
-        // As in release 0.4.0: every job loses an attempt, and no crash is recorded.
-        for (const job of jobs) {
-          if (!this.tryConsumeMove()) return;
-          this.requeue(draft, queue, job, { countsAsAttempt: true });
-        }
-      }
-    }
-  }
-
-  /**
-   * Requeues these jobs of a lost worker, and deletes the worker's remaining keys once it has no jobs left. A job loses
-   * an attempt only if its handler had started. All the jobs move in this revision, even beyond MOVES_MAX, because
-   * whether a job ran alone (crashes.ts) can be determined only while the others are still assigned.
-   */
-  private removeLostWorker(
-    draft: RevisionDraft,
-    queue: QueueIndex,
-    worker: Worker,
-    jobs: readonly RunningJob[],
-  ): void {
-    const { name, startedThrough, isOffline } = worker;
-    // A job's claim is the revision that dispatched it. `startedThrough` is the highest claim whose handler the worker
-    // has started, or null if the worker does not report that.
-    const hasStarted = ({ claim }: RunningJob): boolean => startedThrough === null || claim <= startedThrough;
-    // If several jobs had started, they share the blame for the loss of the worker.
-    const isShared = jobs.filter(hasStarted).length > 1;
-    for (const job of jobs) {
-      if (hasStarted(job)) this.recordCrash(draft, queue, job, { isShared });
-      this.requeue(draft, queue, job, { countsAsAttempt: hasStarted(job) });
-    }
-    this.movesLeft -= jobs.length;
-    if (worker.jobs.size > 0) return;
-    if (isOffline) draft.delete(keyIn(queue, `offline/${name}`));
-    if (startedThrough !== null) draft.delete(keyIn(queue, `started/${name}`));
-  }
-
-  /** Records that the job's worker was lost during an attempt. `isShared`: the worker had started other jobs, too. */
-  recordCrash(
-    draft: RevisionDraft,
-    queue: QueueIndex,
-    { id }: RunningJob,
-    { isShared }: { readonly isShared: boolean },
-  ): void {
-    const { tries, crashes } = queue.extras.get(id);
-    const value = draft.valueOf(keyIn(queue, `job/${id}`), READ_JOB_BYTES_MAX);
-    const attempts = value === null ? DEFAULT_JOB_ATTEMPTS : parseAttempts(value);
-    const crashRecord = afterCrash(crashes, { attempt: (tries ?? 0) + 1, attempts, isShared });
-    draft.put(keyIn(queue, `crashes/${id}`), JSON.stringify(crashRecord));
-  }
-
-  /** Moves a running job back to the waiting list. */
-  requeue(
-    draft: RevisionDraft,
-    queue: QueueIndex,
-    job: RunningJob,
-    { countsAsAttempt }: { readonly countsAsAttempt: boolean },
-  ): void {
-    const tries = queue.extras.get(job.id).tries ?? 0;
-    draft.delete(keyIn(queue, stateKeyOf(job)));
-    if (countsAsAttempt) draft.put(keyIn(queue, `tries/${job.id}`), String(tries + 1));
-    this.addToWaiting(draft, queue, job);
-  }
-
   /** Assigns waiting jobs to workers, until there are no more of either or the rate limit is reached. */
-  dispatchWaitingJobs(draft: RevisionDraft, queue: QueueIndex, { clusterMs, wallMs }: ClockReading): void {
+  dispatchWaitingJobs(draft: RevisionDraft, queue: QueueIndex, now: ClockReading): void {
     if (queue.nextAssignment === undefined) return;
     const { rateLimit } = queue;
-    const allowedStarts = remainingJobStarts(rateLimit, queue.recentStarts, clusterMs);
+    const allowedStarts = remainingJobStarts(queue, now);
     let dispatched = 0;
     while (dispatched < allowedStarts) {
       const assignment = queue.nextAssignment;
@@ -307,14 +243,35 @@ export class JobDispatcher {
         continue;
       }
       const { place, order } = positionFields(job.position);
-      draft.put(keyIn(queue, `running/${job.id}`), JSON.stringify({ worker, place, order, startMs: wallMs }));
+      const untilMs = this.deadlineOf(draft, queue, assignment, now.wallMs);
+      draft.put(
+        keyIn(queue, `running/${job.id}`),
+        JSON.stringify({ worker, place, order, startMs: now.wallMs, untilMs }),
+      );
       dispatched += 1;
     }
     if (rateLimit !== null && dispatched > 0) {
-      const recentStarts = withJobStarts(rateLimit, queue.recentStarts, clusterMs, dispatched);
+      const recentStarts = withJobStarts(queue, rateLimit, now, dispatched);
       // The key `begun` stores the recent job starts (rate-limit.ts).
       draft.put(keyIn(queue, 'begun'), JSON.stringify(recentStarts));
     }
+  }
+
+  /** When the attempt that begins now times out. Undefined if it does not, or if its worker is one that times it alone. */
+  private deadlineOf(
+    draft: RevisionDraft,
+    queue: QueueIndex,
+    { job, worker: name }: Assignment,
+    wallMs: number,
+  ): number | undefined {
+    const worker = queue.workers.get(name);
+    if (!this.queues.hasLifeCycle || worker?.isCurrent !== true) return undefined;
+    const record = draft.valueOf(keyIn(queue, `job/${job.id}`), VALUE_BYTES_MAX);
+    this.spendMoves(Math.floor((record?.length ?? 0) / READ_BYTES_PER_MOVE));
+    const { attemptTimeoutMs } = parseJobOptions(record);
+    if (attemptTimeoutMs === 0) return undefined;
+    const mayBeHeldBack = worker.startedThrough !== null && queue.extras.get(job.id).crashes !== null;
+    return wallMs + attemptTimeoutMs + (mayBeHeldBack ? ISOLATION_WAIT_MS_MAX : 0);
   }
 
   /** Puts the job in the waiting list at its old position, or at the end if another job has that position. */
@@ -335,8 +292,12 @@ export class JobDispatcher {
   }
 
   /** Takes one move from the revision's budget. Returns false if the budget is exhausted. */
-  private tryConsumeMove(): boolean {
+  tryConsumeMove(): boolean {
     this.movesLeft -= 1;
     return this.movesLeft >= 0;
+  }
+
+  spendMoves(count: number): void {
+    this.movesLeft -= count;
   }
 }

@@ -17,8 +17,14 @@ export interface JobExtras {
   hasError: boolean;
   hasNotes: boolean;
   hasDone: boolean;
-  /** The size in bytes of each stored step, by step number. Null if there are none. */
-  steps: Map<number, number> | null;
+  /** By step number. Null if there are none. */
+  steps: Map<number, IndexedStep> | null;
+}
+
+export interface IndexedStep {
+  readonly bytes: number;
+  /** The checksum of its name. A name can be too long to keep in memory. */
+  readonly nameHash: number;
 }
 
 const NONE: Readonly<JobExtras> = {
@@ -57,11 +63,33 @@ export class JobExtrasIndex {
     else this.byId.delete(id);
   }
 
-  /** A null `bytes` means that the step was deleted. */
-  updateStep(id: string, number: number, bytes: number | null): void {
-    const steps = this.get(id).steps ?? new Map<number, number>();
-    if (bytes === null) steps.delete(number);
-    else steps.set(number, bytes);
+  /** The highest number of a step of the job, or 0. */
+  lastStepNumber(id: string): number {
+    let last = 0;
+    for (const number of this.get(id).steps?.keys() ?? []) last = Math.max(last, number);
+    return last;
+  }
+
+  /** The numbers of the job's steps whose names have this checksum. */
+  stepsWithHash(id: string, nameHash: number): readonly number[] {
+    const numbers: number[] = [];
+    this.get(id).steps?.forEach((step, number) => {
+      if (step.nameHash === nameHash) numbers.push(number);
+    });
+    return numbers;
+  }
+
+  /** The number of the job's current or next attempt, without those that are excused (crashes.ts). */
+  countedAttempt(id: string): number {
+    const { tries, crashes } = this.get(id);
+    return Math.max(1, (tries ?? 0) + 1 - (crashes?.excused ?? 0));
+  }
+
+  /** A null `step` means that it was deleted. */
+  updateStep(id: string, number: number, step: IndexedStep | null): void {
+    const steps = this.get(id).steps ?? new Map<number, IndexedStep>();
+    if (step === null) steps.delete(number);
+    else steps.set(number, step);
     this.update(id, { steps: steps.size > 0 ? steps : null });
   }
 

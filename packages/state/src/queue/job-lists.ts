@@ -71,9 +71,9 @@ export class ReadyJobs {
     (a, b) => a.revision - b.revision || inDispatchOrder(a, b),
   );
 
-  /** The revision since which the job that has waited longest has been ready. */
-  get oldestRevision(): Revision | null {
-    return this.byAge.first?.revision ?? null;
+  /** The job that has been ready for the longest time. */
+  get oldest(): ReadyJob | undefined {
+    return this.byAge.first;
   }
 
   /** The job of a key `ready/POSITION`. */

@@ -38,10 +38,10 @@ export function notesForWorker(
   id: string,
   valueOf: (key: string) => Uint8Array,
 ): Uint8Array {
-  // `stepSizes` maps each step's number to its size in bytes. It and `crashes` are null if the job has no such keys.
-  const { hasNotes, steps: stepSizes, crashes } = queue.extras.get(id);
+  // `storedSteps` and `crashes` are null if the job has no such keys.
+  const { hasNotes, steps: storedSteps, crashes } = queue.extras.get(id);
   const storedNotes = hasNotes ? asBuffer(valueOf(`notes/${id}`)) : Buffer.alloc(0);
-  const hasNothingToAdd = stepSizes === null && crashes === null && !queue.waits.hasKeysOf(id);
+  const hasNothingToAdd = storedSteps === null && crashes === null && !queue.waits.hasKeysOf(id);
   if (hasNothingToAdd && !mayContainComputedFields(storedNotes)) return storedNotes;
 
   const fields = jsonMembers(storedNotes.toString());
@@ -58,11 +58,10 @@ export function notesForWorker(
     if (waits === null) fields.set('waitsOmitted', 'true');
     else fields.set('waits', waits);
   }
-  if (stepSizes !== null) {
-    const highestStepNumber = [...stepSizes.keys()].reduce((a, b) => Math.max(a, b));
-    fields.set('storedSteps', String(highestStepNumber));
+  if (storedSteps !== null) {
+    fields.set('storedSteps', String(queue.extras.lastStepNumber(id)));
     // Read the steps only if they have a chance to fit.
-    const totalBytes = [...stepSizes.values()].reduce((sum, bytes) => sum + bytes, storedNotes.length);
+    const totalBytes = [...storedSteps.values()].reduce((sum, { bytes }) => sum + bytes, storedNotes.length);
     if (totalBytes <= VALUE_BYTES_MAX) {
       const steps = mergedSteps(fields.get('steps'), queue.extras.stepKeysOf(id).map(valueOf));
       const withSteps = encodeIfFits(new Map(fields).set('steps', steps));
@@ -86,6 +85,17 @@ export function withoutCopiedWaits(storedNotes: Uint8Array): Uint8Array {
   const fields = jsonMembers(asBuffer(storedNotes).toString());
   const copies = ['waits', 'parent'].filter((name) => fields.delete(name));
   return (copies.length > 0 && encodeIfFits(fields)) || storedNotes;
+}
+
+/** The notes of a done job: its progress, and why its result is missing, given as JSON. */
+export function notesWithResultError(storedNotes: Uint8Array, resultError: string | undefined): Uint8Array {
+  if (resultError === undefined) return storedNotes;
+  const field = ['resultError', resultError] as const;
+  return (
+    encodeIfFits(jsonMembers(asBuffer(storedNotes).toString()).set(...field)) ??
+    encodeIfFits([field]) ??
+    storedNotes
+  );
 }
 
 /** The notes of a suspended job in a listing: its progress, and the waits that are pending. */

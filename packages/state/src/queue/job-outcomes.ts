@@ -2,14 +2,13 @@
  * Counts the jobs of each queue that have completed or failed, for the metrics. The counts belong to this replica, and
  * begin at 0 whenever its state is loaded. Apply never reads them.
  */
-import type { JobTarget, Revision, TxnOperation, TxnOperationResult } from '@kvd/protocol';
-import { toKeyString } from './queue-keys.js';
+import type { JobTarget, Revision } from '@kvd/protocol';
 
 export interface JobOutcomeCounts {
   completed: number;
   /** Jobs that have failed for good. */
   failed: number;
-  /** Attempts that a worker has reported as failed, including a job's last one. */
+  /** Attempts that have failed or timed out, including a job's last one. */
   failedAttempts: number;
   /** The revision of the latest final failure, or 0. */
   lastFailure: Revision;
@@ -17,7 +16,6 @@ export interface JobOutcomeCounts {
 
 /** A queue's counts outlive its keys, but only those of this many queues are sure to. */
 const FORMER_QUEUES_MAX = 1_024;
-const COUNTED_TARGETS: ReadonlySet<JobTarget> = new Set(['done', 'failed', 'delayed']);
 
 export class JobOutcomes {
   /** By queue name, as a key string. */
@@ -25,24 +23,15 @@ export class JobOutcomes {
 
   constructor(private readonly queues: ReadonlyMap<string, unknown>) {}
 
-  /** Counts the moves of a transaction that was committed as this revision. */
-  record(
-    operations: readonly TxnOperation[],
-    results: readonly TxnOperationResult[],
-    revision: Revision,
-  ): void {
-    for (let index = 0; index < results.length; index += 1) {
-      const operation = operations[index];
-      const result = results[index];
-      if (operation?.type !== 'move-job' || result?.type !== 'job-moved' || !result.moved) continue;
-      if (!COUNTED_TARGETS.has(operation.to)) continue;
-      const counts = this.countsOf(toKeyString(operation.queue));
-      if (operation.to === 'done') counts.completed += 1;
-      else counts.failedAttempts += 1;
-      if (operation.to === 'failed') {
-        counts.failed += 1;
-        counts.lastFailure = revision;
-      }
+  /** Counts an attempt that has ended in this revision, by the state to which it has moved its job. */
+  record(queue: string, to: JobTarget, revision: Revision): void {
+    if (to === 'waiting' || to === 'suspended') return;
+    const counts = this.countsOf(queue);
+    if (to === 'done') counts.completed += 1;
+    else counts.failedAttempts += 1;
+    if (to === 'failed') {
+      counts.failed += 1;
+      counts.lastFailure = revision;
     }
   }
 

@@ -1,13 +1,6 @@
 /**
- * Answers clients' queries about the jobs of a queue. The request's `of` selects the query, and the meaning of `name`:
- *
- *     of             name                query
- *     'worker'       a worker's name     the worker's long poll for the jobs dispatched to it
- *     'one'          a job id            reads one job, or waits for its end
- *     a job state    a cursor, or ''     lists the jobs in that state
- *
- * A long poll is a request that is not answered until there is something to report. For a worker, the request's `after`
- * is the last revision that it has seen, or 0 for none. For one job, any `after` but 0 means to wait for its end.
+ * Answers clients' queries about the jobs of a queue (jobs-query.ts in @kvd/protocol). Two of them are long polls, which
+ * are not answered until there is something to report.
  *
  * A job is stored in several keys below `kvd/queue/NAME/`: `job/ID` has its data and options, `notes/ID` its progress,
  * and a key such as `running/ID` or `done/ID` its state. Clients receive it as a `StoredJob`, with these fields:
@@ -21,15 +14,17 @@
  */
 import {
   JOB_PAGE_MAX,
-  WORKER_CONCURRENCY_MAX,
   type JobsPage,
+  type JobsQuery,
+  jobsQueryOf,
   type JobsRequest,
   type JobState,
   jsonMembers,
   PAGE_BYTES_MAX,
   type StoredJob,
   VALUE_BYTES_MAX,
-  WORKER_GONE,
+  WORKER_CONCURRENCY_MAX,
+  WORKER_PAGE,
 } from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
@@ -37,10 +32,16 @@ import { valueOf } from '../kv/kv-record.js';
 import { type IndexedJob, stateKeyOf } from './indexed-job.js';
 import { listingOf } from './job-cursor.js';
 import { byPosition } from './job-lists.js';
-import { notesForWorker, notesOfSuspended, withoutCopiedWaits } from './job-notes.js';
+import { notesForWorker, notesOfSuspended, notesWithResultError, withoutCopiedWaits } from './job-notes.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, toKeyString, isId, prefixOf } from './queue-keys.js';
-import { parseJsonFields, asNonNegativeInteger, RESULT_FIELD, resultOfDone } from './records.js';
+import {
+  asNonNegativeInteger,
+  parseJsonFields,
+  RESULT_FIELD,
+  resultErrorOfDone,
+  resultOfDone,
+} from './records.js';
 import type { Worker } from './worker-pool.js';
 
 const EMPTY = Buffer.alloc(0);
@@ -53,23 +54,24 @@ const JOB_BYTES_MAX = 2 * VALUE_BYTES_MAX + 64 * 1024;
 /** Returns null if the request is a long poll that has nothing to return yet. */
 export function jobsPage(model: StateModel, request: JobsRequest): JobsPage | null {
   const queue = model.queues.get(toKeyString(request.queue));
-  const name = toKeyString(request.name);
-  let contents: PageContents | null;
-  if (request.of === 'worker') contents = pollWorker(model, queue, name, request.after);
-  else if (request.of === 'one') contents = pollJob(model, queue, name, request.after !== 0);
-  else contents = listJobs(model, queue, request.of, name, request.limit);
+  const contents = contentsOf(model, queue, jobsQueryOf(request));
   return contents && { type: 'jobs', ...contents, revision: model.revision };
+}
+
+function contentsOf(model: StateModel, queue: QueueIndex | undefined, query: JobsQuery): PageContents | null {
+  switch (query.type) {
+    case 'worker':
+      return pollWorker(model, queue, toKeyString(query.worker), query.seenRevision);
+    case 'job':
+      return pollJob(model, queue, toKeyString(query.id), query.waitsForEnd);
+    case 'list':
+      return listJobs(model, queue, query.state, toKeyString(query.cursor), query.limit);
+  }
 }
 
 type PageContents = Pick<JobsPage, 'jobs' | 'next'>;
 
-/**
- * A worker's long poll for what has changed since `seenRevision`. In the response, `next` is not a cursor but a signal:
- *
- *     null           the page lists all of the worker's jobs
- *     ''             the page lists only the newly dispatched jobs
- *     WORKER_GONE    the worker is not registered
- */
+/** A worker's long poll for what has changed since `seenRevision`. */
 function pollWorker(
   model: StateModel,
   queue: QueueIndex | undefined,
@@ -80,14 +82,45 @@ function pollWorker(
   if (queue === undefined || worker?.isRegistered !== true) {
     // This replica may lag and not have the worker's key yet. The worker is known to be gone only if this replica is
     // past the revision that the worker has seen.
-    return seenRevision > 0 && model.revision > seenRevision ? { jobs: [], next: WORKER_GONE } : null;
+    return seenRevision > 0 && model.revision > seenRevision
+      ? { jobs: [], next: WORKER_PAGE.workerGone }
+      : null;
   }
   // The dispatcher rewrites the worker's key when it takes a job away. The worker then needs the full list of its jobs,
   // to see which one is missing.
   const mayHaveLostJob = worker.modRevision > seenRevision;
-  const jobs = jobsOfWorker(worker, seenRevision, mayHaveLostJob, new JobReader(model, queue));
-  if (mayHaveLostJob) return { jobs, next: null };
-  return jobs.length === 0 ? null : { jobs, next: '' };
+  const reader = new JobReader(model, queue);
+  const jobs = jobsOfWorker(worker, seenRevision, mayHaveLostJob, reader);
+  if (queue.unreported.size > 0 && queue.rules.hasLifeCycle)
+    addFailureOffers(jobs, queue, worker, seenRevision, reader);
+  if (mayHaveLostJob) return { jobs, next: WORKER_PAGE.allJobs };
+  return jobs.length === 0 ? null : { jobs, next: WORKER_PAGE.newJobs };
+}
+
+/**
+ * Rule J8: offers the worker the failed jobs for which no worker has called `onFailed`. A new worker sees all of them,
+ * because their claim is at least the revision of its key. The response may lack their contents, like those of any job.
+ */
+function addFailureOffers(
+  jobs: StoredJob[],
+  queue: QueueIndex,
+  worker: Worker,
+  seenRevision: number,
+  reader: JobReader,
+): void {
+  // A released worker would run a job that has timed out, because it seems to have an attempt left.
+  const knowsTimeouts = worker.isCurrent && worker.startedThrough !== null;
+  let bytes = jobs.reduce((sum, job) => sum + bytesOf(job), 0);
+  let examined = 0;
+  for (const { id, unreported, revision } of queue.unreported) {
+    if (jobs.length >= WORKER_CONCURRENCY_MAX || ++examined > WORKER_CONCURRENCY_MAX) return;
+    const claim = Math.max(revision, worker.modRevision);
+    if (claim <= seenRevision || (unreported === 'timeout' && !knowsTimeouts)) continue;
+    let job = bytes <= PAGE_BYTES_MAX ? reader.read(id, 'with steps') : null;
+    bytes += job === null ? 0 : bytesOf(job);
+    if (bytes > PAGE_BYTES_MAX) job = reader.read(id, 'no contents');
+    if (job?.state === 'failed') jobs.push({ ...job, claim });
+  }
 }
 
 /** Reads one job. With `waitsForEnd`, this is a long poll: it returns null until the job is done or has failed. */
@@ -181,8 +214,11 @@ class JobReader {
     const readValue = (key: string): Uint8Array => (detail === 'no contents' ? EMPTY : this.valueOf(key));
     const { tries, hasNotes } = queue.extras.get(id);
     const storedNotes = (): Uint8Array => (hasNotes ? withoutCopiedWaits(readValue(`notes/${id}`)) : EMPTY);
-    const listedNotes = (): Uint8Array =>
-      state === 'suspended' ? notesOfSuspended(queue, id, storedNotes(), readValue) : storedNotes();
+    const listedNotes = (): Uint8Array => {
+      if (state === 'done')
+        return notesWithResultError(storedNotes(), resultErrorOfDone(readValue(`done/${id}`)));
+      return state === 'suspended' ? notesOfSuspended(queue, id, storedNotes(), readValue) : storedNotes();
+    };
     const hasStarted = state !== 'waiting' && state !== 'delayed';
     const job: StoredJob = {
       id: fromKeyString(id),

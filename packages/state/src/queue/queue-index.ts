@@ -13,8 +13,13 @@
  * `later/TIME-POSITION` (delayed), `running/ID`, `suspended/ID`, `failed/ID` or `done/ID`. POSITION is its place in the
  * queue order.
  */
-import { DEFAULT_QUEUE_CONCURRENCY, type QueueConcurrency, type QueueLimit } from '@kvd/protocol';
-import { compareText, keyText } from '@kvd/storage';
+import {
+  DEFAULT_QUEUE_CONCURRENCY,
+  type QueueConcurrency,
+  type QueueLimit,
+  WORKER_CONCURRENCY_MAX,
+} from '@kvd/protocol';
+import { compareText, crc32Of, keyText } from '@kvd/storage';
 import { type KvRecord, leaseOf, modRevisionOf, valueOf } from '../kv/kv-record.js';
 import {
   type BlockedJob,
@@ -33,24 +38,25 @@ import { type QueueKey, parseStepKey } from './queue-keys.js';
 import type { QueuePosition } from './queue-position.js';
 import type { JobStartMarks } from './rate-limit.js';
 import {
-  parseConcurrency,
+  headOfStep,
   parseCount,
   parseCrashes,
   parseDone,
   parseFailed,
   parseGroupMember,
-  parseQueueConcurrency,
-  parseSuspended,
   parseJobStartMarks,
   parseLimit,
   parsePendingKey,
+  parseQueueConcurrency,
   parseRunning,
   parseSchedule,
+  parseSuspended,
+  parseWorker,
   type ScheduleRecord,
 } from './records.js';
 import { SortedSet } from './sorted-set.js';
 import { parseParent, parseSentMs, parseSignalKey, parseWait, parseWaitKey } from './wait-records.js';
-import { WorkerPool } from './worker-pool.js';
+import { type AvailableWorker, hasStarted, type Worker, WorkerPool } from './worker-pool.js';
 
 /** The job that is dispatched next, and the name of the worker that gets it. */
 export interface Assignment {
@@ -72,6 +78,13 @@ export class QueueIndex {
   readonly suspended = new JobList<SuspendedJob>(byPosition);
   readonly failed = new JobList<FailedJob>(byPosition);
   readonly done = new JobList<DoneJob>(byExpiry);
+  /** The running and the failed jobs that have a deadline, earliest first. */
+  private readonly timedAttempts = new SortedSet<RunningJob>(byDeadline);
+  private readonly expiringFailures = new SortedSet<FailedJob>(byDeadline);
+  /** The failed jobs for which no worker has called `onFailed` yet, oldest first. */
+  readonly unreported = new SortedSet<FailedJob>(
+    (a, b) => a.revision - b.revision || compareText(a.id, b.id),
+  );
   /** Each job's attempt count, crashes, last error, progress and steps. */
   readonly extras = new JobExtrasIndex();
   readonly groups = new JobGroups(this.readyJobs, (id) => this.findByStateKey(id)?.state);
@@ -93,7 +106,11 @@ export class QueueIndex {
   /** The recent job starts that count against the rate limit. */
   recentStarts: JobStartMarks = [];
 
-  constructor(readonly name: string) {}
+  /** @param rules of the cluster version in effect. They change what the index answers, never what it holds. */
+  constructor(
+    readonly name: string,
+    readonly rules: { readonly hasLifeCycle: boolean },
+  ) {}
 
   /** True if nothing is indexed, so that the index can be dropped. */
   get isEmpty(): boolean {
@@ -123,9 +140,59 @@ export class QueueIndex {
     if (job === undefined || worker === undefined || this.isPaused) return undefined;
     const { total } = this.concurrency;
     if (total !== null && this.running.size >= total) return undefined;
-    // A job that has to run alone (`isIsolated()`) blocks the head of the queue until a worker is idle.
-    if (worker.jobCount > 0 && this.isIsolated(job.id)) return undefined;
-    return { job, worker: worker.name };
+    if (!this.isIsolated(job.id)) return { job, worker: worker.name };
+    if (this.rules.hasLifeCycle) return this.assignmentBesideSuspect(job, worker);
+    // In older clusters, a job that has to run alone blocks its queue until a worker is idle.
+    return worker.jobCount > 0 ? undefined : { job, worker: worker.name };
+  }
+
+  /**
+   * Rule J9: a job that has to run alone takes one worker out of service at a time, and the jobs behind it go to the others.
+   * Why it does not starve: the least loaded worker gets no job until it is idle.
+   */
+  private assignmentBesideSuspect(suspect: ReadyJob, worker: AvailableWorker): Assignment | undefined {
+    const { isolating, secondLeastLoaded } = this.workers;
+    const job = this.firstUnsuspectedJob();
+    const isSuspectsTurn = isolating.size === 0 || job === undefined;
+    if (isSuspectsTurn && worker.jobCount === 0) return { job: suspect, worker: worker.name };
+    const other = isSuspectsTurn ? secondLeastLoaded : worker;
+    return job && other && { job, worker: other.name };
+  }
+
+  /** Looks past at most as many suspects as one crash can leave, to bound the work of a dispatch. */
+  private firstUnsuspectedJob(): ReadyJob | undefined {
+    let suspects = 0;
+    for (const job of this.readyJobs.inOrder) {
+      if (!this.isIsolated(job.id)) return job;
+      if (++suspects > WORKER_CONCURRENCY_MAX) break;
+    }
+    return undefined;
+  }
+
+  /** The attempts that have timed out. One whose handler may not have started is left to its worker's lease. */
+  *timedOutAttempts(wallMs: number): Generator<RunningJob> {
+    for (const job of this.rules.hasLifeCycle ? this.timedAttempts : []) {
+      if ((job.untilMs as number) > wallMs) return;
+      if (hasStarted(this.workers.get(job.worker) as Worker, job)) yield job;
+    }
+  }
+
+  /** The failed jobs whose retention has ended. */
+  *expiredFailures(wallMs: number): Generator<FailedJob> {
+    for (const job of this.rules.hasLifeCycle ? this.expiringFailures : []) {
+      if ((job.untilMs as number) > wallMs) return;
+      yield job;
+    }
+  }
+
+  /** The first time at which an attempt times out, and the first at which a failed job expires, if there are such. */
+  get deadlinesMs(): readonly number[] {
+    if (!this.rules.hasLifeCycle) return [];
+    return [this.timedAttempts.first, this.expiringFailures.first].flatMap((job) => job?.untilMs ?? []);
+  }
+
+  get hasDeadlines(): boolean {
+    return this.timedAttempts.size + this.expiringFailures.size > 0;
   }
 
   /** A blocked job whose group has a free slot. */
@@ -218,7 +285,7 @@ export class QueueIndex {
         return this.suspended.set(rest, record && parseSuspended(rest, valueOf(record)));
       case 'failed':
         this.groups.onStateChanged(rest);
-        return this.failed.set(rest, record && parseFailed(rest, valueOf(record)));
+        return this.updateFailed(rest, record && parseFailed(rest, valueOf(record), modRevisionOf(record)));
       case 'done':
         this.done.set(rest, record && parseDone(rest, valueOf(record)));
         this.groups.onStateChanged(rest);
@@ -251,7 +318,11 @@ export class QueueIndex {
       // REST is a job id and a step number.
       case 'step': {
         const step = parseStepKey(rest);
-        if (step !== null) this.extras.updateStep(step.id, step.number, record && valueOf(record).length);
+        const indexed = parseValue(record, (value) => ({
+          bytes: value.length,
+          nameHash: crc32Of(headOfStep(value)),
+        }));
+        if (step !== null) this.extras.updateStep(step.id, step.number, indexed);
         return;
       }
 
@@ -272,7 +343,7 @@ export class QueueIndex {
       case 'worker':
         return this.workers.update(rest, {
           isRegistered: record !== null && leaseOf(record) !== 0,
-          concurrency: parseValue(record, parseConcurrency) ?? 0,
+          ...parseWorker(record && valueOf(record)),
           modRevision: record === null ? 0 : modRevisionOf(record),
         });
       // The worker has started the handlers of all jobs dispatched to it up to this revision.
@@ -306,8 +377,19 @@ export class QueueIndex {
   private updateRunning(id: string, job: RunningJob | null): void {
     const previous = this.running.get(id);
     if (previous !== undefined) this.workers.unassign(previous);
+    if (previous !== undefined && previous.untilMs !== null) this.timedAttempts.delete(previous);
     this.running.set(id, job);
     if (job !== null) this.workers.assign(job);
+    if (job !== null && job.untilMs !== null) this.timedAttempts.add(job);
+  }
+
+  private updateFailed(id: string, job: FailedJob | null): void {
+    const previous = this.failed.get(id);
+    if (previous !== undefined && previous.untilMs !== null) this.expiringFailures.delete(previous);
+    if (previous?.unreported) this.unreported.delete(previous);
+    this.failed.set(id, job);
+    if (job !== null && job.untilMs !== null) this.expiringFailures.add(job);
+    if (job?.unreported) this.unreported.add(job);
   }
 
   /** A worker that runs an isolated job gets no other, so its availability may have changed. */
@@ -329,4 +411,8 @@ export class QueueIndex {
 /** Parses the value of a record. Returns null if the key was deleted. */
 function parseValue<T>(record: KvRecord | null, parse: (value: Uint8Array) => T): T | null {
   return record === null ? null : parse(valueOf(record));
+}
+
+function byDeadline(a: RunningJob | FailedJob, b: RunningJob | FailedJob): number {
+  return (a.untilMs as number) - (b.untilMs as number) || compareText(a.id, b.id);
 }

@@ -1,9 +1,12 @@
 /** Collects what the metrics report about each queue. It reads only the sizes and first items of in-memory indexes. */
 import type { QueueSummary, Revision } from '@kvd/protocol';
+import type { StateModel } from '../apply/state-model.js';
+import { modRevisionOf, valueOf } from '../kv/kv-record.js';
 import { dueMsOf, isDue } from './indexed-job.js';
 import type { JobOutcomeCounts } from './job-outcomes.js';
+import { parseJobOptions } from './job-record.js';
 import { QueueIndex } from './queue-index.js';
-import type { QueueTable } from './queue-table.js';
+import { keyIn } from './queue-keys.js';
 import { isListed, summaryOf } from './queues-page.js';
 
 export interface QueueStatistics {
@@ -13,6 +16,8 @@ export interface QueueStatistics {
   readonly isPaused: boolean;
   /** The revision since which the oldest job that can start has been ready. Null if there is no such job. */
   readonly oldestReady: Revision | null;
+  /** When that job was added, if it has been ready ever since. Reads a key, unlike the other fields. */
+  readonly oldestReadyMs: () => number | undefined;
   /** When the first job under `later/` became due. Null if none is due. */
   readonly overdueSinceMs: number | null;
 }
@@ -20,20 +25,27 @@ export interface QueueStatistics {
 const NO_OUTCOMES: JobOutcomeCounts = { completed: 0, failed: 0, failedAttempts: 0, lastFailure: 0 };
 
 /** Includes the queues that have no keys left, as long as their outcomes are remembered. */
-export function queueStatistics(table: QueueTable, wallMs: number): QueueStatistics[] {
+export function queueStatistics({ queues: table, keySpace }: StateModel, wallMs: number): QueueStatistics[] {
   const { byQueue } = table.outcomes;
   const queues = [...table.after('')].filter(isListed);
   for (const name of byQueue.keys())
-    if (table.get(name)?.isEmpty !== false) queues.push(new QueueIndex(name));
+    if (table.get(name)?.isEmpty !== false) queues.push(new QueueIndex(name, table));
   return queues.map((queue) => {
     const delayed = queue.pending.delayed.first;
+    const { oldest } = queue.ready;
     const { name, ...jobs } = summaryOf(queue, wallMs);
     return {
       name,
       jobs,
       outcomes: { ...(byQueue.get(queue.name) ?? NO_OUTCOMES) },
       isPaused: queue.isPaused,
-      oldestReady: queue.ready.oldestRevision,
+      oldestReady: oldest?.revision ?? null,
+      oldestReadyMs: () => {
+        const record = oldest && keySpace.lookup(keyIn(queue, `job/${oldest.id}`));
+        return record && modRevisionOf(record) === oldest?.revision
+          ? parseJobOptions(valueOf(record)).addedMs
+          : undefined;
+      },
       overdueSinceMs: delayed !== undefined && isDue(delayed, wallMs) ? dueMsOf(delayed) : null,
     };
   });

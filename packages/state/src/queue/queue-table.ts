@@ -43,6 +43,8 @@ export class QueueTable {
    * because replicas of both releases apply the same log. Assumed true until `setClusterVersion()` is first called.
    */
   isStrict = true;
+  /** True if the cluster version supports capability `job-life-cycle`. */
+  hasLifeCycle = false;
   /**
    * The existing keys that are malformed or of STRICT_KINDS, and so must be reindexed when `isStrict` changes. Null
    * once the cluster has reached capability `strict-queues`, since the cluster version never decreases.
@@ -78,6 +80,11 @@ export class QueueTable {
 
   /** Must be called before each slot is applied. Reindexes the keys whose meaning changes with the cluster version. */
   setClusterVersion(clusterVersion: number, keys: { lookup(key: string): KvRecord | null }): void {
+    const hasLifeCycle = supports(clusterVersion, 'job-life-cycle');
+    if (hasLifeCycle !== this.hasLifeCycle) {
+      this.hasLifeCycle = hasLifeCycle;
+      for (const queue of this.queues.values()) this.timers.onChanged(queue);
+    }
     if (this.versionDependentKeys === null) return;
     const isStrict = supports(clusterVersion, 'strict-queues');
     if (isStrict !== this.isStrict) {
@@ -131,7 +138,7 @@ export class QueueTable {
   }
 
   private add(name: string): QueueIndex {
-    const queue = new QueueIndex(name);
+    const queue = new QueueIndex(name, this);
     this.queues.set(name, queue);
     this.inOrder.add(queue);
     return queue;
@@ -168,17 +175,16 @@ export class QueueTable {
   /** Notes the long poll that a changed key concerns: a worker's poll for jobs, or a wait for one job (`of: 'one'`). */
   private recordWakeup(queue: QueueIndex, { kind, rest }: QueueKey): void {
     // REST is a worker's name in `worker/` and `offline/`, and a job's id in `running/` and JOB_END_KINDS.
-    let worker: string | undefined;
-    if (kind === 'worker' || kind === 'offline') worker = rest;
-    else if (kind === 'running') worker = queue.running.get(rest)?.worker;
-    if (worker !== undefined)
-      this.wakeups?.add(
-        longPollKeyOf({ of: 'worker', queue: fromKeyString(queue.name), name: fromKeyString(worker) }),
-      );
-    else if (JOB_END_KINDS.has(kind))
-      this.wakeups?.add(
-        longPollKeyOf({ of: 'one', queue: fromKeyString(queue.name), name: fromKeyString(rest) }),
-      );
+    if (kind === 'worker' || kind === 'offline') return this.wake(queue, 'worker', rest);
+    const worker = kind === 'running' ? queue.running.get(rest)?.worker : undefined;
+    if (worker !== undefined) return this.wake(queue, 'worker', worker);
+    if (JOB_END_KINDS.has(kind)) this.wake(queue, 'one', rest);
+    if (kind === 'failed' && queue.failed.get(rest)?.unreported)
+      for (const { name } of queue.workers.values()) this.wake(queue, 'worker', name);
+  }
+
+  private wake(queue: QueueIndex, of: 'worker' | 'one', name: string): void {
+    this.wakeups?.add(longPollKeyOf({ of, queue: fromKeyString(queue.name), name: fromKeyString(name) }));
   }
 }
 

@@ -65,7 +65,8 @@ export class QueueTimers {
     const { pending, done, nextRuns, workers, groups, waits } = queue;
     const hasTimers =
       pending.delayed.size + done.size + nextRuns.size + workers.lost.size + groups.size > 0 ||
-      !waits.isEmpty;
+      !waits.isEmpty ||
+      queue.hasDeadlines;
     if (hasTimers || (pending.size > 0 && workers.size > 0)) this.changed.add(queue);
     else {
       this.changed.delete(queue);
@@ -126,6 +127,7 @@ function earliestWorkMs(queue: QueueIndex): number {
   let earliestMs = Math.min(
     nextRuns.first?.atMs ?? Number.POSITIVE_INFINITY,
     waits.due.first?.dueMs ?? Number.POSITIVE_INFINITY,
+    ...queue.deadlinesMs,
   );
   for (const job of [pending.delayed.first, done.inOrder.first]) {
     if (job !== undefined) earliestMs = Math.min(earliestMs, dueMsOf(job));
@@ -134,8 +136,9 @@ function earliestWorkMs(queue: QueueIndex): number {
 }
 
 /** Estimates how many jobs can be moved now. Stops counting once the queue is known to be heavy. */
-function countDueMoves(queue: QueueIndex, { clusterMs, wallMs }: ClockReading): number {
-  const { pending, done, workers, rateLimit, recentStarts, waits } = queue;
+function countDueMoves(queue: QueueIndex, now: ClockReading): number {
+  const { pending, done, workers, waits } = queue;
+  const { wallMs } = now;
   let moveCount = workers.lost.size + waits.orphans.size + waits.abandoned.size;
   // Only a revision that has exhausted its budget leaves jobs to admit, so there may be many.
   if (queue.nextToAdmit !== undefined) moveCount += LIGHT_COST_MAX + 1;
@@ -143,14 +146,15 @@ function countDueMoves(queue: QueueIndex, { clusterMs, wallMs }: ClockReading): 
     if (dueMs > wallMs || moveCount > LIGHT_COST_MAX) break;
     moveCount += 1;
   }
-  if (queue.nextAssignment !== undefined && remainingJobStarts(rateLimit, recentStarts, clusterMs) > 0)
-    moveCount += 1;
+  if (queue.nextAssignment !== undefined && remainingJobStarts(queue, now) > 0) moveCount += 1;
   for (const jobs of [pending.delayed, done.inOrder]) {
     for (const job of jobs) {
       if (!isDue(job, wallMs) || moveCount > LIGHT_COST_MAX) break;
       moveCount += 1;
     }
   }
+  for (const jobs of [queue.timedOutAttempts(wallMs), queue.expiredFailures(wallMs)])
+    while (moveCount <= LIGHT_COST_MAX && jobs.next().done !== true) moveCount += 1;
   return moveCount;
 }
 

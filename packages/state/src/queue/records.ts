@@ -8,9 +8,8 @@
  *
  *     ready/POSITION, later/TIME-POSITION    the id of a waiting or a delayed job; together, the pending jobs
  *
- *     job/ID         {"data":…,"attempts":3,"backoffMs":1000,"addedMs":…}
- *     running/ID     {"worker":…,"place":SEQUENCE,"order":POSITION,"startMs":…}, `order` only with a priority
- *     failed/ID      {"error":…,"failedMs":…,"place":SEQUENCE,"order":POSITION,"startMs":…}
+ *     running/ID     {"worker":…,"place":SEQUENCE,"order":POSITION,"startMs":…,"untilMs":…}, `order` only with a priority
+ *     failed/ID      {"error":…,"failedMs":…,"place":SEQUENCE,"order":POSITION,"startMs":…,"untilMs":…,"unreported":…}
  *     done/ID        {"untilMs":…,"keepMs":…,"endMs":…,"startMs":…,"result":…}
  *     suspended/ID   {"place":SEQUENCE,"order":POSITION}
  *     group/ID       {"group":…,"place":SEQUENCE,"order":POSITION,"dueMs":…,"ready":SEQUENCE}
@@ -25,11 +24,15 @@ import {
   GROUP_NAME_BYTES_MAX,
   JOB_DELAY_MS_MAX,
   jsonDepth,
-  type QueueConcurrency,
-  WORKER_CONCURRENCY_MAX,
+  jsonMembers,
+  type NamedOptions,
+  namedOptionsIn,
   parseRecordJson,
+  type QueueConcurrency,
   type QueueLimit,
+  supports,
   type Timetable,
+  WORKER_CONCURRENCY_MAX,
 } from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
 import { FieldScanner } from './field-scanner.js';
@@ -37,7 +40,8 @@ import type { DoneJob, FailedJob, GroupMember, RunningJob, SuspendedJob } from '
 import type { PendingKey } from './job-lists.js';
 import { isLabel, toKeyString } from './queue-keys.js';
 import { parsePosition, type QueuePosition } from './queue-position.js';
-import type { JobStartMarks } from './rate-limit.js';
+import type { JobStartMark, JobStartMarks } from './rate-limit.js';
+import type { WorkerSettings } from './worker-pool.js';
 
 export interface ScheduleRecord {
   readonly timetable: Timetable;
@@ -59,6 +63,7 @@ export interface ScheduledJobOptions {
   readonly keepMs: number;
   readonly group: string | null;
   readonly maxBackoffMs: number | null;
+  readonly named: NamedOptions | undefined;
 }
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -73,8 +78,6 @@ export const RESULT_FIELD = ',"result":';
 const TIME_DIGITS_MAX = 16;
 /** Enough for the last field of a job that release 0.3.0 wrote. */
 const OLD_JOB_TAIL_BYTES = 32;
-/** An upper bound on the size of the fields that the state machine writes after a job's data. */
-const JOB_TAIL_BYTES = 128;
 
 /** Parses the part of a key `ready/POSITION` or `later/TIME-POSITION` after its kind. Returns null if it is invalid. */
 export function parsePendingKey(kind: 'ready' | 'later', keySuffix: string): PendingKey | null {
@@ -105,11 +108,21 @@ export function parseRunning(id: string, value: Uint8Array, claim: number): Runn
   const { worker, startMs } = fields;
   const position = positionIn(fields);
   if (typeof worker !== 'string' || position === null) return null;
-  return { state: 'running', id, position, worker, claim, startMs: asNonNegativeInteger(startMs) };
+  const untilMs = asNonNegativeInteger(fields['untilMs']) ?? null;
+  return { state: 'running', id, position, worker, claim, startMs: asNonNegativeInteger(startMs), untilMs };
 }
 
-export function parseFailed(id: string, value: Uint8Array): FailedJob {
-  return { state: 'failed', id, position: positionIn(parseJsonFields(value)) ?? FIRST_POSITION };
+export function parseFailed(id: string, value: Uint8Array, revision: number): FailedJob {
+  const fields = parseJsonFields(value);
+  const { untilMs, unreported } = fields;
+  return {
+    state: 'failed',
+    id,
+    position: positionIn(fields) ?? FIRST_POSITION,
+    untilMs: asNonNegativeInteger(untilMs) ?? null,
+    unreported: unreported === 'crash' || unreported === 'timeout' ? unreported : null,
+    revision,
+  };
 }
 
 export function parseSuspended(id: string, value: Uint8Array): SuspendedJob {
@@ -168,6 +181,19 @@ export function resultOfDone(value: Uint8Array): Uint8Array | undefined {
   return offset < 0 ? undefined : value.subarray(offset + RESULT_FIELD.length, -1);
 }
 
+/** Returns the field `resultError` of `done/ID` as JSON, or undefined if the job's result is not missing. */
+export function resultErrorOfDone(value: Uint8Array): string | undefined {
+  const bytes = asBuffer(value);
+  if (resultOfDone(bytes) !== undefined || !bytes.includes('"resultError"')) return undefined;
+  return jsonMembers(bytes.toString()).get('resultError');
+}
+
+/** Identifies the name of a step, given the value of its key: the bytes that precede its result. */
+export function headOfStep(value: Uint8Array): Buffer {
+  const bytes = asBuffer(value);
+  return bytes.subarray(0, Math.max(0, bytes.indexOf(`"${RESULT_FIELD}`)));
+}
+
 /** True if the last field of `job/ID` is `backoffMs`, as in the jobs of release 0.3.0. Later releases add `addedMs`. */
 export function isJobOfOldRelease(job: Uint8Array): boolean {
   const tail = asBuffer(job).subarray(-OLD_JOB_TAIL_BYTES).toString('latin1');
@@ -191,18 +217,14 @@ export function parseCrashes(value: Uint8Array): CrashRecord {
   };
 }
 
-/** Reads a job's `attempts` from the fields after its data. The data itself stays opaque. */
-export function parseAttempts(job: Uint8Array): number {
-  const tail = asBuffer(job).subarray(-JOB_TAIL_BYTES).toString('latin1');
-  const start = tail.lastIndexOf('"attempts":');
-  if (start < 0) return DEFAULT_JOB_ATTEMPTS;
-  const { attempts } = parseJsonFields(Buffer.from(`{${tail.slice(start)}`));
-  return asNonNegativeInteger(attempts) ?? DEFAULT_JOB_ATTEMPTS;
-}
-
-/** Parses `worker/NAME`, whose field `room` is the number of jobs that the worker runs at a time. */
-export function parseConcurrency(value: Uint8Array): number {
-  return Math.min(asNonNegativeInteger(parseJsonFields(value)['room']) ?? 0, WORKER_CONCURRENCY_MAX);
+/** Parses `worker/NAME`, which is a `WorkerRecord`. */
+export function parseWorker(value: Uint8Array | null): WorkerSettings {
+  const { room, version, shared } = parseJsonFields(value);
+  return {
+    concurrency: Math.min(asNonNegativeInteger(room) ?? 0, WORKER_CONCURRENCY_MAX),
+    isCurrent: supports(asNonNegativeInteger(version) ?? 0, 'job-life-cycle'),
+    sharesProcess: shared === true,
+  };
 }
 
 /** Parses the queue's rate limit. Returns null, for no limit, unless both fields are positive. */
@@ -222,13 +244,15 @@ export function parseQueueConcurrency(value: Uint8Array): QueueConcurrency {
   };
 }
 
-/** Parses the key `begun`, which counts recent job starts for the rate limit: `[[time, jobs], …]`. */
+/** Parses the key `begun`, which counts recent job starts for the rate limit (rate-limit.ts). */
 export function parseJobStartMarks(value: Uint8Array): JobStartMarks {
   const json = parseJsonFields(value);
   const marks = Array.isArray(json) ? (json as readonly unknown[]) : [];
   return marks.filter(
-    (mark): mark is [number, number] =>
-      Array.isArray(mark) && mark.length === 2 && mark.every((each) => Number.isSafeInteger(each)),
+    (mark): mark is JobStartMark =>
+      Array.isArray(mark) &&
+      (mark.length === 2 || mark.length === 3) &&
+      mark.every((each) => Number.isSafeInteger(each)),
   );
 }
 
@@ -250,6 +274,7 @@ export function parseSchedule(value: Uint8Array): ScheduleRecord | null {
       keepMs: integerField('keepMs'),
       group: groupIn(fields) === null ? null : (fields['group'] as string),
       maxBackoffMs: asNonNegativeInteger(fields['maxBackoffMs']) ?? null,
+      named: namedOptionsIn(fields),
     },
     bytes: value.length,
     depth: jsonDepth(asBuffer(value).toString()) ?? 0,

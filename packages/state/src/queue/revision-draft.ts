@@ -5,6 +5,7 @@
  * Reads see the draft's changes on top of the committed keys (`keySpace`), and every write updates the in-memory queue
  * indexes at once. A change holds a key's record `before` and `after` the revision; null means that the key is absent.
  */
+import { QUEUE_RECORD_BYTES_MAX } from '@kvd/protocol';
 import { keyBytes, keyText } from '@kvd/storage';
 import type { KeySpace } from '../kv/key-space.js';
 import {
@@ -51,6 +52,25 @@ export class RevisionDraft {
     const stored = change === undefined ? this.keySpace.peek(key) : change.after;
     if (stored === null || valueLengthOf(stored) > bytesMax) return null;
     return valueOf(change?.after ?? (this.keySpace.lookup(key) as KvRecord));
+  }
+
+  /** The value that the key had before this revision, if the revision has changed it and it is small. Otherwise null. */
+  valueBefore(key: string): Uint8Array | null {
+    const before = this.changes.has(key) ? this.keySpace.peek(key) : null;
+    if (before === null || valueLengthOf(before) > QUEUE_RECORD_BYTES_MAX) return null;
+    return valueOf(this.keySpace.lookup(key) as KvRecord);
+  }
+
+  /** The lease of the key after these changes, or 0 if it has none or does not exist. */
+  leaseOf(key: string): number {
+    const change = this.changes.get(key);
+    const record = change === undefined ? this.keySpace.peek(key) : change.after;
+    return record === null ? 0 : leaseOf(record);
+  }
+
+  /** The revision that these changes will get. */
+  get revision(): number {
+    return this.keySpace.revision + 1;
   }
 
   has(key: string): boolean {

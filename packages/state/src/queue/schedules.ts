@@ -58,7 +58,8 @@ export function scheduledRunOf(
   const scheduleRecord = keySpace.lookup(`${prefixOf(queue.name)}schedule/${toKeyString(id)}`);
   const dataRecord = keySpace.lookup(`${prefixOf(queue.name)}scheduled/${toKeyString(id)}`);
   const addsJob = atMs > 0 && !isCoalescedWhilePaused(queue, id, schedule.lastMs);
-  const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs, group, maxBackoffMs } = schedule.job;
+  const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs, group, maxBackoffMs, named } =
+    schedule.job;
   const job: Enqueue = {
     type: 'enqueue',
     queue: queueName,
@@ -70,6 +71,7 @@ export function scheduledRunOf(
     // The job's further options. A `startMs` of 0 lets it start at once.
     terms: { priority, startMs: 0, attemptTimeoutMs, keepMs },
     ...(table.isStrict && (group ?? maxBackoffMs) !== null && { group, maxBackoffMs }),
+    ...(table.hasLifeCycle && named !== undefined && { named }),
   };
   const advance = (skipReason?: SkipReason): TxnOperation => {
     // Edit the stored JSON field by field, so that all other fields keep their text.

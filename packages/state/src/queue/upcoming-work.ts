@@ -1,6 +1,7 @@
 /** What the queues will do next without any new request. A manual clock uses this to decide when and how far to move. */
 import { dueMsOf } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
+import { windowEndsMs } from './rate-limit.js';
 
 /** A worker from which the queue expects to hear. */
 export interface BusyWorker {
@@ -26,8 +27,16 @@ export function* busyWorkersOf(queue: QueueIndex): Generator<BusyWorker> {
   }
 }
 
-/** The wall-clock time of the queue's first timer of each kind: delays, retention, schedules and waits. */
-export function timersOf({ pending, done, nextRuns, waits }: QueueIndex): number[] {
+/** The wall-clock time of the queue's first timer of each kind: delays, timeouts, retention, schedules, waits and the rate limit. */
+export function timersOf(queue: QueueIndex): number[] {
+  const { pending, done, nextRuns, waits } = queue;
   const jobTimes = [pending.delayed.first, done.inOrder.first].map((job) => job && dueMsOf(job));
-  return [...jobTimes, nextRuns.first?.atMs, waits.due.first?.dueMs].filter((ms) => ms !== undefined);
+  const limitTimes = queue.nextAssignment === undefined ? [] : windowEndsMs(queue);
+  return [
+    ...jobTimes,
+    nextRuns.first?.atMs,
+    waits.due.first?.dueMs,
+    ...queue.deadlinesMs,
+    ...limitTimes,
+  ].filter((ms) => ms !== undefined);
 }

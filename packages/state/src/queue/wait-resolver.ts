@@ -11,7 +11,7 @@ import type { ChildLinks } from './child-links.js';
 import { type DoneJob, type FailedJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
 import { keyIn } from './queue-keys.js';
-import { resultOfDone } from './records.js';
+import { resultErrorOfDone, resultOfDone } from './records.js';
 import type { RevisionDraft } from './revision-draft.js';
 import { endedWaitValue, type PendingWait, signalDataOf } from './wait-records.js';
 
@@ -102,7 +102,11 @@ export class WaitResolver {
     this.unlinkChild(draft, queue, wait);
     // Only a wait that a client wrote directly can have both a child and a timeout.
     if (end === undefined) return { outcome: 'timeout' };
-    return endingOf(end, draft.valueOf(keyIn(childQueue, stateKeyOf(end)), VALUE_BYTES_MAX) ?? EMPTY);
+    return endingOf(
+      end,
+      draft.valueOf(keyIn(childQueue, stateKeyOf(end)), VALUE_BYTES_MAX) ?? EMPTY,
+      queue.rules.hasLifeCycle,
+    );
   }
 
   /** If the wait is for a child, that child continues without a parent. */
@@ -114,7 +118,10 @@ export class WaitResolver {
 }
 
 /** `record` is the value of the child's key `done/ID` or `failed/ID`. */
-function endingOf({ state }: DoneJob | FailedJob, record: Uint8Array): Ending {
+function endingOf({ state }: DoneJob | FailedJob, record: Uint8Array, hasLifeCycle: boolean): Ending {
+  // A parent must not take a result that could not be stored for the absence of one.
+  const resultError = state === 'done' && hasLifeCycle ? resultErrorOfDone(record) : undefined;
+  if (resultError !== undefined) return { outcome: 'failed', value: Buffer.from(resultError) };
   if (state === 'done') return { outcome: 'done', value: resultOfDone(record) };
   const error = jsonMembers(asBuffer(record).toString()).get('error');
   return { outcome: 'failed', value: error === undefined ? record.subarray(0, 0) : Buffer.from(error) };

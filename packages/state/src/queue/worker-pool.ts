@@ -9,12 +9,20 @@ import { compareText } from '@kvd/storage';
 import type { RunningJob } from './indexed-job.js';
 import { SortedSet } from './sorted-set.js';
 
-/** What the keys `worker/NAME`, `offline/NAME` and `started/NAME` say about a worker. */
-interface WorkerStatus {
-  /** True while `worker/NAME` exists and is attached to a lease. */
-  isRegistered: boolean;
+/** What a worker says about itself in `worker/NAME`. */
+export interface WorkerSettings {
   /** The number of jobs that it runs at a time. */
   concurrency: number;
+  /** True if it follows the rules of capability `job-life-cycle`: J7, and timeouts that the state machine decides. */
+  isCurrent: boolean;
+  /** True if its process has other workers too. */
+  sharesProcess: boolean;
+}
+
+/** What the keys `worker/NAME`, `offline/NAME` and `started/NAME` say about a worker. */
+interface WorkerStatus extends WorkerSettings {
+  /** True while `worker/NAME` exists and is attached to a lease. */
+  isRegistered: boolean;
   /** The `modRevision` of `worker/NAME`. The dispatcher rewrites that key when it takes a job away from the worker. */
   modRevision: number;
   /** True if its connection has closed and it has not reconnected. */
@@ -40,7 +48,17 @@ export interface AvailableWorker {
   readonly jobCount: number;
 }
 
+/** True if the cluster knows that the job's handler has started. A worker that reports no starts has started all its jobs. */
+export function hasStarted(
+  { startedThrough }: Pick<Worker, 'startedThrough'>,
+  { claim }: RunningJob,
+): boolean {
+  return startedThrough === null || claim <= startedThrough;
+}
+
 export class WorkerPool {
+  /** The names of the workers that run an isolated job, and therefore take no other. */
+  readonly isolating = new Set<string>();
   /** The names of workers that are no longer registered, but have left jobs or keys behind. */
   readonly lost = new SortedSet(compareText);
   private readonly available = new SortedSet<AvailableWorker>(
@@ -68,6 +86,12 @@ export class WorkerPool {
     return this.available.first;
   }
 
+  /** The worker that would be `leastLoaded` without that one. */
+  get secondLeastLoaded(): AvailableWorker | undefined {
+    const [, second] = this.available;
+    return second;
+  }
+
   update(name: string, status: Partial<WorkerStatus>): void {
     this.reindex(Object.assign(this.getOrAdd(name), status));
   }
@@ -92,6 +116,8 @@ export class WorkerPool {
   /** Updates `available` and `lost` after a change to the worker, and drops the worker if nothing is left of it. */
   private reindex(worker: Worker): void {
     const { name, isRegistered, isOffline, startedThrough, jobs } = worker;
+    if (jobs.size === 1 && this.isIsolated(jobs.keys().next().value as string)) this.isolating.add(name);
+    else this.isolating.delete(name);
     if (worker.availability !== null) this.available.delete(worker.availability);
     worker.availability = this.canTakeJob(worker) ? { name, jobCount: jobs.size } : null;
     if (worker.availability !== null) this.available.add(worker.availability);
@@ -102,10 +128,8 @@ export class WorkerPool {
     if (!isRegistered && !hasLeftovers) this.byName.delete(name);
   }
 
-  private canTakeJob({ isRegistered, isOffline, concurrency, jobs }: Worker): boolean {
-    if (!isRegistered || isOffline || jobs.size >= concurrency) return false;
-    const runsIsolatedJob = jobs.size === 1 && this.isIsolated(jobs.keys().next().value as string);
-    return !runsIsolatedJob;
+  private canTakeJob({ name, isRegistered, isOffline, concurrency, jobs }: Worker): boolean {
+    return isRegistered && !isOffline && jobs.size < concurrency && !this.isolating.has(name);
   }
 
   private getOrAdd(name: string): Worker {
@@ -115,6 +139,8 @@ export class WorkerPool {
       name,
       isRegistered: false,
       concurrency: 0,
+      isCurrent: false,
+      sharesProcess: false,
       modRevision: 0,
       isOffline: false,
       startedThrough: null,

@@ -112,6 +112,8 @@ function containsValue(result: TxnOperationResult): boolean {
     case 'put':
     case 'deleted':
     case 'job-moved':
+    case 'job-changed':
+    case 'step-recorded':
     case 'job-canceled':
     case 'job-signaled':
     case 'wait-added':

@@ -299,9 +299,9 @@ test('a schedule that would be too large for the queue is refused', async (t) =>
   const { commit, tend } = await start();
   // JSON takes two bytes for a tab.
   const declare = (tabs: number) =>
-    keys.schedule('s', { cron: `0 7 * * *${'\t'.repeat(tabs)}` }, null, {}, 0);
+    keys.schedule('s', { cron: `0 7 * * *${'\t'.repeat(tabs)}` }, null, {}, { stored: undefined, nowMs: 0 });
   t.throws(() => declare(8_200), { code: 'KVD_BAD_REQUEST', message: /the limit is 16256/ });
-  await commit(...declare(8_118).failure);
+  await commit(...declare(8_118).flatMap(({ failure }) => failure));
   for (let run = 0; run < 3; run += 1) t.same((await tend()).schedules, ['q/s']);
 });
 

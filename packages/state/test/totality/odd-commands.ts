@@ -93,6 +93,9 @@ const terms = fc.record({
 const label = one('x', 'a/b', 'é"\\', 'n'.repeat(256));
 const groupedJob = { ...job, terms, group: fc.option(label), maxBackoffMs: fc.option(duration) };
 const wait = fc.record({ queue: name, id: jobId, claim: mostly(one(0), uint, 8), name: label });
+const named = fc.record({ jitter: one(0, 0.5, 1), keepFailedMs: duration }, { requiredKeys: [] });
+const anyJob = { queue: name, id: jobId, required: mostly(one(false), flag) };
+const attempt = { ...anyJob, claim: mostly(one(0), uint, 8) };
 const reservedPut = fc
   .tuple(reservedEntry, one(0, LEASE))
   .map(([entry, id]): TxnOperation => ({ type: 'put', ...entry, lease: id }));
@@ -112,6 +115,7 @@ const OPERATIONS: Record<TxnOperation['type'], fc.Arbitrary<TxnOperation>> = {
     operationOf('enqueue', job),
     operationOf('enqueue', { ...job, terms }),
     operationOf('enqueue', groupedJob),
+    operationOf('enqueue', { ...groupedJob, named }),
   ),
   'move-job': operationOf('move-job', {
     queue: name,
@@ -122,6 +126,23 @@ const OPERATIONS: Record<TxnOperation['type'], fc.Arbitrary<TxnOperation>> = {
     keepMs: duration,
     value: json,
   }),
+  'complete-job': operationOf('complete-job', {
+    ...attempt,
+    result: json,
+    resultError: one('', '","result":'),
+    defaultKeepMs: duration,
+  }),
+  'fail-job': operationOf('fail-job', { ...attempt, error: json, permanent: flag }),
+  'release-job': operationOf('release-job', { ...attempt, delayMs: duration }),
+  'suspend-job': operationOf('suspend-job', attempt),
+  'retry-job': operationOf('retry-job', anyJob),
+  'run-job-now': operationOf('run-job-now', anyJob),
+  'remove-job': operationOf('remove-job', {
+    ...anyJob,
+    state: one('any', 'ended', 'waiting', 'running'),
+    addedByRevision: fc.option(uint),
+  }),
+  'record-step': operationOf('record-step', { ...attempt, name: json, result: json, replaces: flag }),
   'cancel-job': operationOf('cancel-job', { queue: name, id: jobId }),
   'signal-job': operationOf('signal-job', { queue: name, id: jobId, name: label, data: json }),
   'add-wait': operationOf('add-wait', { wait, signal: fc.option(label), timeoutMs: fc.option(duration) }),

@@ -16,9 +16,9 @@ import {
   jobDataOf,
   type JobRecord,
   KvdError,
-  sortableDigits,
-  type JobTransition,
+  type MoveJob,
   type QueueKeys,
+  sortableDigits,
   type StoredJob,
   type TxnOperation,
 } from '@kvd/protocol';
@@ -30,7 +30,10 @@ import { LINEARIZABLE, commitResolvingOutcome } from '../retry.js';
 import type { WorkerSession } from '../worker-session.js';
 
 /** A job as it is delivered to a worker. */
-export type AssignedJob = Pick<StoredJob, 'id' | 'attempt' | 'claim' | 'record' | 'notes'>;
+export type AssignedJob = Pick<
+  StoredJob,
+  'id' | 'state' | 'attempt' | 'claim' | 'startMs' | 'record' | 'notes'
+>;
 
 /** Claims up to the given number of jobs that are ready to start, in order. */
 export async function claimJobs(
@@ -89,7 +92,15 @@ async function loadJob(
     return null;
   }
   const attempt = Number(tries?.text() ?? 0) + 1;
-  return { id, claim, attempt, record: job.value, notes: notes?.value ?? new Uint8Array(0) };
+  return {
+    id,
+    state: 'running',
+    startMs: 0,
+    claim,
+    attempt,
+    record: job.value,
+    notes: notes?.value ?? new Uint8Array(0),
+  };
 }
 
 /** Requeues stalled jobs: those whose worker has gone away without finishing them. */
@@ -109,7 +120,11 @@ export async function requeueStalledJobs(kv: QueueClient, keys: QueueKeys): Prom
     if (workerName === undefined || liveWorkers.has(workerKey)) continue;
     const job = await loadJob(kv, keys, entry.key.slice(keys.keyOf('running').length), entry.modRevision);
     if (job === null) continue;
-    const requeue = keys.ifClaimed(job.id, job.claim, ...transitionOperations(keys, job, { to: 'delayed' }));
+    const requeue = keys.ifClaimed(
+      job.id,
+      job.claim,
+      ...transitionOperations(keys, job, op.moveJob(keys.queue, job.id, 'delayed')),
+    );
     // The added compare checks that the worker's key is still absent, or has no lease.
     await commit(kv, { ...requeue, compares: [...requeue.compares, compare.lease(workerKey, '=', 0)] });
   }
@@ -122,7 +137,7 @@ export async function requeueStalledJobs(kv: QueueClient, keys: QueueKeys): Prom
 export function transitionOperations(
   keys: QueueKeys,
   job: AssignedJob,
-  { to, value, delayMs }: JobTransition,
+  { to, value, delayMs }: MoveJob,
 ): readonly TxnOperation[] {
   const { id } = job;
   const removeRunning = op.delete(keys.keyOf('running', id));
@@ -138,7 +153,10 @@ export function transitionOperations(
     case 'failed':
       return [
         removeRunning,
-        op.put(keys.keyOf('failed', id), JSON.stringify({ error: value, failedMs: Date.now(), place: 0 })),
+        op.put(
+          keys.keyOf('failed', id),
+          `{"error":${Buffer.from(value).toString()},"failedMs":${Date.now()},"place":0}`,
+        ),
       ];
   }
 }

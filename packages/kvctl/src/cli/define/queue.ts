@@ -5,7 +5,7 @@
  * parsers of option-kinds.ts, as in `number(help, min, max)`. Brackets at the end of a help text give the default.
  * `lazy(queue, 'queueAdd')` imports commands/queue.ts when the command runs, and calls its `queueAdd()`.
  */
-import { JOB_PRIORITY_MAX, LISTED_STATES } from '@kvd/protocol';
+import { JOB_OPTION_NAMES, LISTED_STATES, SCHEDULE_OPTION_NAMES } from '@kvd/protocol';
 import { usage } from '../../errors.js';
 import {
   flag,
@@ -21,10 +21,10 @@ import {
   parseInteger,
 } from '../option-kinds.js';
 import { command, lazy, type CommandRows } from '../command-table.js';
+import { jobFlags } from '../job-flags.js';
 import { CONNECTION_OPTIONS, WRITE_OPTIONS, KEY_WRITE_OPTIONS, READ_OPTIONS } from './globals.js';
 
 const SECONDS_MAX = 366 * 86_400;
-const ATTEMPTS_MAX = 1_000_000;
 const CONCURRENCY_MAX = 1_024;
 const EXIT_CODE_MAX = 255;
 
@@ -33,26 +33,6 @@ const name = text('the name of the queue');
 const id = text('the id of the job');
 const schedule = text('the id of the schedule');
 const data = text('JSON or plain text; - reads it from stdin');
-
-/** An option given in seconds and passed to the command in ms. */
-const seconds = (describe: string, minMs = 0) =>
-  read(describe, (input, option) => secondsAsMs(option, input, minMs, SECONDS_MAX * 1_000));
-
-/** Job options shared by `queue add` and `queue schedule`. */
-const jobOptions = {
-  attempts: number('maximum number of attempts [3]', 1, ATTEMPTS_MAX),
-  backoff: seconds('seconds before the first retry; doubles with each retry [1]'),
-  'max-backoff': seconds('the longest delay between two attempts, in seconds [one day]'),
-  group: optionalText('jobs of the same group run one at a time, in the order in which they were added'),
-  priority: read('jobs with a higher priority run first; may be negative [0]', (typed, option) => {
-    // operands.ts prefixes a word such as -5 with NUL, so that yargs does not take it for an option.
-    const input = typed.replace('\0', '');
-    if (/^-?\d+$/.test(input) && Math.abs(Number(input)) <= JOB_PRIORITY_MAX) return Number(input);
-    throw usage(`${option}: '${input}' is not an integer from -${JOB_PRIORITY_MAX} to ${JOB_PRIORITY_MAX}`);
-  }),
-  'attempt-timeout': seconds('fail an attempt after this many seconds [no limit]', 1),
-  keep: seconds('retain the id and the result of the finished job for this many seconds [0]'),
-};
 
 /** The required argument of `queue limit`. `none` is parsed as null, which removes the limit. */
 const rate = parsedOr('JOBS/SECONDS, such as 10/1, or none', undefined, (input) => {
@@ -75,13 +55,7 @@ export const QUEUE_COMMANDS: CommandRows = {
   'queue add <name> <data>': command({
     summary: 'add a job, and print its id',
     globalOptions: KEY_WRITE_OPTIONS,
-    options: {
-      name,
-      data,
-      id: optionalText('job id; no job is added while one with this id exists'),
-      delay: seconds('delay the job by this many seconds'),
-      ...jobOptions,
-    },
+    options: { name, data, ...jobFlags(JOB_OPTION_NAMES) },
     run: lazy(queue, 'queueAdd'),
   }),
   'queue work <name> [program]': command({
@@ -154,6 +128,19 @@ export const QUEUE_COMMANDS: CommandRows = {
     options: { name, id },
     run: lazy(queue, 'queueDrop'),
   }),
+  'queue clear <name>': command({
+    summary: 'remove all jobs, or those in one state',
+    globalOptions: WRITE_OPTIONS,
+    options: {
+      name,
+      state: oneOf(LISTED_STATES, `remove only jobs in this state: ${LISTED_STATES.join(', ')}`, {
+        requiresArg: true,
+      }),
+      all: flag('remove the jobs in all states'),
+    },
+    epilogue: 'Unfinished jobs are canceled. Jobs that are added meanwhile stay.',
+    run: lazy(queue, 'queueClear'),
+  }),
   'queue cancel <name> <id>': command({
     summary: 'cancel a job, even a running one',
     globalOptions: WRITE_OPTIONS,
@@ -216,7 +203,7 @@ export const QUEUE_COMMANDS: CommandRows = {
       cron: text("a cron expression such as '0 7 * * 1-5', or an interval in seconds such as 90s"),
       data,
       'time-zone': optionalText('the IANA time zone of the cron expression, such as Europe/Berlin [UTC]'),
-      ...jobOptions,
+      ...jobFlags(SCHEDULE_OPTION_NAMES),
     },
     run: lazy(queue, 'queueSchedule'),
   }),

@@ -18,7 +18,7 @@ export function hasOnlyLegacyDelayedJob(
   const job = pending.delayed.first;
   if (job === undefined || workers.leastLoaded !== undefined || workers.lost.size + done.size > 0)
     return false;
-  if (queue.groups.size > 0 || !queue.waits.isEmpty) return false;
+  if (queue.groups.size > 0 || !queue.waits.isEmpty || queue.hasDeadlines) return false;
   const record = keys.lookup(keyIn(queue, `job/${job.id}`));
   return record !== null && isJobOfOldRelease(valueOf(record));
 }

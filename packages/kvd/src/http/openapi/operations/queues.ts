@@ -1,5 +1,6 @@
 /** Describes the queue operations of queue-routes.ts. */
 import { TIMEOUT_MS_MAX } from '@kvd/protocol';
+import { ENQUEUE_PARAMETERS } from '../../routes/queues/job-options.js';
 import { boolean, component, integer, nullable, object, string } from '../json-schema.js';
 import { json, jsonLines, type Operations } from '../operation.js';
 import { CONSISTENCY, limit, REVISION_HEADER, TIMEOUT_HEADER, WRITE_HEADERS } from '../parameters.js';
@@ -9,10 +10,9 @@ import {
   JOB_DETAILS,
   JOB_FIELDS,
   JOB_IN_PATH,
-  JOB_OPTIONS,
-  JOB_PARAMETERS,
   JOB_STATE,
   jobBody,
+  jobParameters,
   QUEUE_IN_PATH,
 } from '../schemas/job.js';
 
@@ -64,12 +64,7 @@ export const QUEUE_OPERATIONS: Operations = {
     tag: 'queues',
     summary: 'Add a job',
     path: QUEUE_IN_PATH,
-    query: {
-      id: JOB_OPTIONS.id,
-      delay_ms: JOB_OPTIONS.delayMs,
-      start_ms: JOB_OPTIONS.startMs,
-      ...JOB_PARAMETERS,
-    },
+    query: jobParameters(ENQUEUE_PARAMETERS),
     headers: WRITE_HEADERS,
     body: jobBody('The data of the job.'),
     responses: { 200: json('The job is in the queue.', ADDED_JOB) },
@@ -125,6 +120,25 @@ export const QUEUE_OPERATIONS: Operations = {
     path: QUEUE_IN_PATH,
     headers: TIMEOUT_HEADER,
     responses: { 200: json('The jobs are waiting again.', RETRY_RESULT) },
+  },
+  'POST /v1/queues/{queue}/clear': {
+    operationId: 'clearQueue',
+    tag: 'queues',
+    summary: 'Remove all jobs of a queue, or those in one state',
+    description: 'Unfinished jobs are canceled. Jobs that are added during the request stay.',
+    path: QUEUE_IN_PATH,
+    query: { state: { ...JOB_STATE, description: 'Only jobs in this state.' } },
+    headers: TIMEOUT_HEADER,
+    responses: {
+      200: json(
+        'The jobs are removed.',
+        component(
+          'ClearResult',
+          'The result of clearing a queue.',
+          object({ removed: integer('The number of jobs.') }),
+        ),
+      ),
+    },
   },
   'POST /v1/queues/{queue}/pause': {
     operationId: 'pauseQueue',

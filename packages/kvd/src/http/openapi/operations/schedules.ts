@@ -1,9 +1,10 @@
 /** Describes the schedule operations of queue-routes.ts. */
 import { JOB_DELAY_MS_MAX } from '@kvd/protocol';
+import { SCHEDULE_PARAMETERS } from '../../routes/queues/job-options.js';
 import { anyJson, arrayOf, component, integer, nullable, object, string } from '../json-schema.js';
 import { json, type Operations } from '../operation.js';
 import { CONSISTENCY, TIMEOUT_HEADER, WRITE_HEADERS } from '../parameters.js';
-import { ID_RESULT, JOB_PARAMETERS, jobBody, QUEUE_IN_PATH } from '../schemas/job.js';
+import { ID_RESULT, jobBody, jobParameters, QUEUE_IN_PATH } from '../schemas/job.js';
 
 const SCHEDULE_IN_PATH = { ...QUEUE_IN_PATH, id: string('The id of the schedule.') };
 const CRON = string('A cron expression, such as `0 7 * * *`.');
@@ -35,7 +36,7 @@ export const SCHEDULE_OPERATIONS: Operations = {
     summary: 'Create or update a schedule',
     description: 'Give either `cron` or `every_ms`.',
     path: SCHEDULE_IN_PATH,
-    query: { cron: CRON, time_zone: TIME_ZONE, every_ms: EVERY_MS, ...JOB_PARAMETERS },
+    query: { cron: CRON, time_zone: TIME_ZONE, every_ms: EVERY_MS, ...jobParameters(SCHEDULE_PARAMETERS) },
     headers: WRITE_HEADERS,
     body: jobBody('The data of its jobs.'),
     responses: { 200: json('The schedule is stored.', ID_RESULT) },

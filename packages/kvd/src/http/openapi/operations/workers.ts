@@ -1,6 +1,6 @@
 /** Describes the operations of worker-routes.ts. */
 import { LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, TIMEOUT_MS_MAX } from '@kvd/protocol';
-import { boolean, component, integer, object, string } from '../json-schema.js';
+import { boolean, component, integer, number, object, string } from '../json-schema.js';
 import { json, type Operations } from '../operation.js';
 import { TIMEOUT_HEADER } from '../parameters.js';
 import {
@@ -86,6 +86,15 @@ export const WORKER_OPERATIONS: Operations = {
     responses: {
       200: json('The job will be retried, or has failed if this was its last attempt.', ENDED_ATTEMPT),
     },
+  },
+  'POST /v1/queues/{queue}/{id}/release': {
+    ...CLAIMED,
+    operationId: 'releaseJob',
+    summary: 'Return a job to the queue without using an attempt',
+    query: {
+      delay_ms: { ...number('The job does not start again for this many ms. Default: 0.'), minimum: 0 },
+    },
+    responses: { 200: json('The job is waiting or delayed.', ENDED_ATTEMPT) },
   },
   'POST /v1/queues/{queue}/{id}/keep-alive': {
     ...CLAIMED,

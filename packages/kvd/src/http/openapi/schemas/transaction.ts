@@ -15,7 +15,7 @@ import {
   string,
 } from '../json-schema.js';
 import { ENTRY, KEY, leaseId, PUT_EXPIRY, VALUE } from './common.js';
-import { ADDED_JOB, JOB_OPTIONS } from './job.js';
+import { ADDED_JOB, JOB_OPTION_FIELDS } from './job.js';
 
 const PREFIX = bytes('prefix', 'All keys with this prefix, which must not be empty.');
 const RANGE = {
@@ -48,6 +48,12 @@ const CONDITION = component(
 );
 
 const JOB = { queue: string(), id: string() };
+const REQUIRED = {
+  required: boolean(
+    "Whether the transaction fails if the job's state does not allow the change. Default: true.",
+  ),
+};
+const ATTEMPT = { ...REQUIRED, claim: integer('Only if the job is running under this claim.') };
 const WAIT = {
   ...JOB,
   claim: integer('Only if the job is running under this claim. 0 matches any claim.'),
@@ -56,7 +62,7 @@ const WAIT = {
 const ENQUEUE = component(
   'TxnEnqueue',
   'Adds a job to a queue.',
-  closedObject({ queue: string(), data: anyJson('The data of the job.') }, JOB_OPTIONS),
+  closedObject({ queue: string(), data: anyJson('The data of the job.') }, JOB_OPTION_FIELDS),
 );
 
 export const OPERATION = component(
@@ -114,9 +120,37 @@ export const OPERATION = component(
       'Adds a child job, and makes a running job wait for its end.',
       closedObject({ ...WAIT, child: ENQUEUE }),
     ),
+    complete: component(
+      'TxnComplete',
+      'Completes a running job.',
+      closedObject(JOB, { ...ATTEMPT, result: anyJson('The result of the job.') }),
+    ),
+    fail: component(
+      'TxnFail',
+      'Fails the attempt of a running job, which is retried after its backoff if it has attempts left.',
+      closedObject(JOB, {
+        ...ATTEMPT,
+        error: string('The error of the attempt.'),
+        permanent: boolean('Fail the job without further attempts.'),
+      }),
+    ),
+    release: component(
+      'TxnRelease',
+      'Returns a running job to its queue without using an attempt.',
+      closedObject(JOB, {
+        ...ATTEMPT,
+        delayMs: integer('The time until it may start again, in ms.', 0, JOB_DELAY_MS_MAX),
+      }),
+    ),
+    retry: component('TxnRetry', 'Gives a failed job all its attempts again.', closedObject(JOB, REQUIRED)),
+    runNow: component(
+      'TxnRunNow',
+      'Ends the delay of a job, or its earliest sleep.',
+      closedObject(JOB, REQUIRED),
+    ),
     moveJob: component(
       'TxnMoveJob',
-      'Ends a job, or moves it to another state.',
+      'Moves a job to another state, ignoring its own backoff and retention.',
       closedObject(
         { ...JOB, to: enumOf(['waiting', 'delayed', 'failed', 'done', 'suspended']) },
         {
@@ -151,6 +185,9 @@ export const OPERATION_RESULTS = arrayOf(
         deleted: integer('The number of deleted keys.'),
         append: integer('The index of the new journal entry.'),
         enqueue: ADDED_JOB,
+        jobState: nullable(
+          string('For `complete`, `fail`, `release`, `retry` and `runNow`: the new state, or null.'),
+        ),
         moveJob: boolean('Whether the job was moved.'),
         signal: boolean('False if the job does not exist, or is done.'),
         cancel: boolean('False if the job does not exist, or is done.'),

@@ -20,19 +20,8 @@ export async function signalJob(queue: QueueCall): Promise<HttpResponse> {
 /** POST …/ID/run-now: ends the delay of a job, or its earliest sleep. */
 export async function runJobNow(queue: QueueCall): Promise<HttpResponse> {
   queue.query();
-  const { keys, id } = queue;
-  const mutate = prepareMutation(queue.call);
-  await queue.requireWorkflows('running a job now');
-  // The same move would take a running job from its worker, and retry a failed one.
-  const compares = (['running', 'failed'] as const).map(
-    (kind) => ({ key: Buffer.from(keys.keyOf(kind, id)), target: 'exists', exists: false }) as const,
-  );
-  const move = op.moveJob(keys.queue, id, 'waiting');
-  return mutate({ type: 'txn', compares, success: [move], failure: [] }, (result) => {
-    const [first] = result.type === 'txn' ? result.results : [];
-    const isMoved = first?.type === 'job-moved' && first.moved;
-    return isMoved ? jsonResponse(200, { id }) : queue.notFound('delayed or sleeping job');
-  });
+  await queue.require('workflows', 'running a job now');
+  return queue.changeJob('run-now', 'delayed or sleeping job');
 }
 
 /** POST …/settings/concurrency[?total=N][&per_group=N]. A limit that is left out returns to its default. */
@@ -42,7 +31,7 @@ export async function setConcurrency(queue: QueueCall): Promise<HttpResponse> {
     total: query.integer('total') ?? DEFAULT_QUEUE_CONCURRENCY.total,
     perGroup: query.integer('per_group') ?? DEFAULT_QUEUE_CONCURRENCY.perGroup,
   };
-  await queue.requireWorkflows('a concurrency limit');
+  await queue.require('workflows', 'a concurrency limit');
   return queue.commitAndRespond(queue.keys.concurrency(limits), limits);
 }
 

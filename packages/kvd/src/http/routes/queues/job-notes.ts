@@ -18,6 +18,7 @@ import {
   op,
   parseRecordJson,
   prefixEnd,
+  recordStepOperation,
   type StoredJob,
   type TxnOperation,
   type TxnParts,
@@ -63,14 +64,39 @@ interface NewStep {
 type Committed = Extract<SuccessResult, { type: 'txn' }>;
 
 /**
- * Stores a step, unless the job has one with this name. Returns the result of the transaction that wrote the step's
- * key, or null if there was none. `readJob` returns the job if the worker still holds it, and throws otherwise.
+ * Stores a step, unless the job has one with this name. Returns the transaction with the results of the step's operations,
+ * or null if there was none. `readJob` returns the job if the worker still holds it, and throws otherwise.
+ */
+export async function storeStep(
+  queue: QueueCall,
+  readJob: () => Promise<StoredJob>,
+  step: NewStep,
+): Promise<Committed | null> {
+  if (!(await queue.clusterSupports('job-life-cycle'))) return storeStepInOldCluster(queue, readJob, step);
+  const { name, result, operations } = step;
+  const job = await readJob();
+  // A job from before an upgrade may have the step in its notes, where the state machine does not look.
+  if (jsonMembers(jsonMembersOf(job.notes).get('steps') ?? '').has(name)) return null;
+  const attempt = { queue: queue.keys.queue, id: job.id, claim: job.claim, required: true };
+  try {
+    const success = [recordStepOperation(attempt, name, result, false), ...operations];
+    const committed = await queue.transact({ compares: [], success, failure: [] });
+    return { ...committed, results: committed.results.slice(1) };
+  } catch (error) {
+    const mayBeRepeated = error instanceof KvdError && error.code === 'KVD_CONDITION_FALSE';
+    if (mayBeRepeated && (await stepsOf(queue, await readJob())).has(name)) return null;
+    throw error;
+  }
+}
+
+/**
+ * Without capability `job-life-cycle`, the caller numbers a step and looks for a repetition.
  *
  * Rule: a step's operations are applied at most once.
  * Why: the step takes the number after the last one that was read, and only if that key is absent. So the transaction
  *   fails if any step, such as a copy of this one, has been stored since the read.
  */
-export async function storeStep(
+async function storeStepInOldCluster(
   queue: QueueCall,
   readJob: () => Promise<StoredJob>,
   { name, result, operations }: NewStep,
@@ -95,7 +121,8 @@ export async function storeStep(
     const committed = await queue.mutate(
       putUnlessChanged(queue, job, { key, value, modRevision: 0 }, operations),
     );
-    if (committed.type === 'txn' && committed.succeeded) return committed;
+    if (committed.type === 'txn' && committed.succeeded)
+      return { ...committed, results: committed.results.slice(0, -1) };
     takenNumber = stepNumber;
   }
 }

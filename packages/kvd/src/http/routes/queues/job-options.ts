@@ -1,33 +1,35 @@
 /** Reads the options of a job from the query parameters of the routes that add, schedule and call jobs. */
-import type { EnqueueOptions } from '@kvd/protocol';
+import {
+  type EnqueueOptions,
+  JOB_OPTION_NAMES,
+  JOB_OPTIONS,
+  type JobOptionName,
+  parameterOfJobOption,
+  SCHEDULE_OPTION_NAMES,
+} from '@kvd/protocol';
 import { badRequest, type Query } from '../../query.js';
 
-type OptionByParameter = Readonly<Record<string, keyof EnqueueOptions>>;
+export type OptionByParameter = Readonly<Record<string, JobOptionName>>;
 
-/** The parameters that jobs and schedules both take. */
-export const JOB_PARAMETERS: OptionByParameter = {
-  attempts: 'attempts',
-  backoff_ms: 'backoffMs',
-  max_backoff_ms: 'maxBackoffMs',
-  group: 'group',
-  priority: 'priority',
-  attempt_timeout_ms: 'attemptTimeoutMs',
-  keep_ms: 'keepMs',
-};
-export const ENQUEUE_PARAMETERS: OptionByParameter = {
-  id: 'id',
-  delay_ms: 'delayMs',
-  start_ms: 'startMs',
-  ...JOB_PARAMETERS,
+const byParameter = (names: readonly JobOptionName[]): OptionByParameter =>
+  Object.fromEntries(names.map((name) => [parameterOfJobOption(name), name]));
+
+export const ENQUEUE_PARAMETERS = byParameter(JOB_OPTION_NAMES);
+export const SCHEDULE_PARAMETERS = byParameter(SCHEDULE_OPTION_NAMES);
+/** `id` would be ambiguous beside the parent's id in the path. */
+export const CHILD_PARAMETERS: OptionByParameter = {
+  child_id: 'id',
+  ...byParameter(JOB_OPTION_NAMES.filter((name) => name !== 'id')),
 };
 
 export function readJobOptions(query: Query, optionByParameter: OptionByParameter): EnqueueOptions {
   const entries = Object.entries(optionByParameter).flatMap(([name, option]): [string, string | number][] => {
     const value = option === 'group' ? query.utf8(name) : query.text(name);
     if (value === undefined) return [];
-    if (option === 'id' || option === 'group') return [[option, value]];
-    if (!/^-?\d{1,16}$/.test(value)) throw badRequest(`${name} must be an integer`);
-    return [[option, Number(value)]];
+    const { kind } = JOB_OPTIONS[option];
+    if (kind === 'text') return [[option, value]];
+    if (kind !== 'fraction' && !/^-?\d{1,16}$/.test(value)) throw badRequest(`${name} must be an integer`);
+    return [[option, query.number(name) as number]];
   });
   return Object.fromEntries(entries) as EnqueueOptions;
 }

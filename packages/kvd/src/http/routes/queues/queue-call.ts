@@ -4,22 +4,32 @@
  * operations).
  */
 import {
+  type Capability,
+  hasChangedJob,
   JOB_DATA_BYTES_MAX,
+  type JobCommand,
   type JobsPage,
+  type JobsQuery,
   type JobsRequest,
   JsonText,
   KvdError,
   QueueKeys,
   readPlainText,
-  type TxnParts,
-  type Capability,
   supports,
+  type TxnParts,
   versionOf,
+  wireFieldsOf,
 } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';
 import { type Mutation, prepareMutation, sendMutation, type SuccessResult } from '../../mutations.js';
 import { badRequest, percentDecode, type Query } from '../../query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
+
+/** How and how long to read. */
+export type ReadOptions = Partial<Omit<JobsRequest, 'type' | 'queue' | 'of' | 'name' | 'after' | 'limit'>>;
+
+/** Plain text with a JSON content type stays a string. An object, an array or a number that JSON lacks does not. */
+const RESEMBLES_JSON = /^\s*(?:[{[]|(?:NaN|-?Infinity)\s*$)/;
 
 export class QueueCall {
   /** Builds the names of this queue's keys, and the transactions that change them. */
@@ -28,6 +38,7 @@ export class QueueCall {
   readonly path: readonly string[];
   /** The first of those segments: a job id or a schedule id. */
   readonly id: string;
+  #clusterVersion: Promise<number> | undefined;
 
   constructor(readonly call: HttpCall) {
     const [queue = '', ...path] = call.rawKey.split('/').map((part) => percentDecode(part).toString());
@@ -41,8 +52,20 @@ export class QueueCall {
     return this.call.query(...names);
   }
 
-  /** Returns the body as verbatim JSON, as a string if it is not JSON, or undefined if it is empty. */
+  /**
+   * Returns the body as verbatim JSON, as a string if it is not JSON, or undefined if it is empty.
+   * @throws KvdError KVD_BAD_REQUEST: it was meant as JSON, and would come back as a string
+   */
   async body(): Promise<JsonText | string | undefined> {
+    const body = await this.bodyOrText();
+    const isDeclaredJson = /^application\/json\b/i.test(this.call.request.headers['content-type'] ?? '');
+    if (typeof body === 'string' && isDeclaredJson && RESEMBLES_JSON.test(body))
+      throw badRequest('the body is declared as JSON, but is not valid JSON, which has no NaN or Infinity');
+    return body;
+  }
+
+  /** Like body(), but accepts any text. */
+  async bodyOrText(): Promise<JsonText | string | undefined> {
     const body = readPlainText(await this.call.body(JOB_DATA_BYTES_MAX));
     try {
       return new JsonText(body);
@@ -52,64 +75,82 @@ export class QueueCall {
   }
 
   /**
-   * Reads jobs; by default, the one job named in the path. `of` says what to read, and sets the meaning of `name`:
-   *
-   * - 'one': the job with the id `name`.
-   * - a job state: a page of the jobs in that state, starting at the cursor `name`.
-   * - 'worker': the jobs dispatched to the worker `name`.
-   *
+   * Reads jobs; by default, the one job named in the path.
    * @throws KvdError KVD_LEVEL_TOO_LOW if the cluster version is too old for queues
    */
-  async readJobs(overrides: Partial<JobsRequest> = {}): Promise<JobsPage> {
-    const { call, keys, id } = this;
-    const defaults = { of: 'one', name: id, after: 0, limit: 0, consistency: 'linearizable' } as const;
+  async readJobs(
+    query: JobsQuery = { type: 'job', id: this.id, waitsForEnd: false },
+    options: ReadOptions = {},
+  ): Promise<JobsPage> {
+    const { call, keys } = this;
+    const defaults = { timeoutMs: call.timeoutMs, consistency: 'linearizable' } as const;
     const request = {
       type: 'jobs',
       queue: keys.queue,
-      timeoutMs: call.timeoutMs,
+      ...wireFieldsOf(query),
       ...defaults,
-      ...overrides,
+      ...options,
     } as const;
     return call.read('jobs', request, call.request.socket);
   }
 
+  /** The cluster version, or 0 if it is too old to report it. It is read once for each request. */
+  clusterVersion(): Promise<number> {
+    this.#clusterVersion ??= this.call.read('cluster-version', { type: 'cluster-version' }).then(
+      ({ version }) => version,
+      (error: unknown) => {
+        if (isVersionTooLow(error)) return 0;
+        throw error;
+      },
+    );
+    return this.#clusterVersion;
+  }
+
   /** Whether the cluster has this capability, whose version must be 7 or higher. */
   async clusterSupports(capability: Capability): Promise<boolean> {
-    try {
-      const { version } = await this.call.read('cluster-version', { type: 'cluster-version' });
-      return supports(version, capability);
-    } catch (error) {
-      // The cluster version is too old even for this request.
-      if (isVersionTooLow(error)) return false;
-      throw error;
-    }
+    return supports(await this.clusterVersion(), capability);
   }
 
   /**
-   * Guards a feature that is written with ordinary operations, which an older cluster would accept and then ignore.
+   * Guards a feature that an older cluster would accept and then ignore, or carry out only in part.
    * @throws KvdError KVD_LEVEL_TOO_LOW
    */
-  async requireWorkflows(feature: string): Promise<void> {
-    if (await this.clusterSupports('workflows')) return;
+  async require(capability: Capability, feature: string): Promise<void> {
+    if (await this.clusterSupports(capability)) return;
     throw new KvdError(
       'KVD_LEVEL_TOO_LOW',
-      `${feature} requires cluster version ${versionOf('workflows')}: upgrade all replicas, and finalize the upgrade`,
+      `${feature} requires cluster version ${versionOf(capability)}: upgrade all replicas, and finalize the upgrade`,
       'not-done',
+    );
+  }
+
+  /**
+   * Changes the job in the path, and responds with its id.
+   * @param resourceName such as 'failed job', for the response 404 if the job's state does not allow the change
+   */
+  async changeJob(
+    command: Exclude<JobCommand, 'drop'>,
+    resourceName: string,
+    reason?: (clientReason: string) => string,
+  ): Promise<HttpResponse> {
+    const mutate = prepareMutation(this.call, reason);
+    const clusterVersion = await this.clusterVersion();
+    // This read fails if the cluster version is too old for queues, in which case the write would not be honored.
+    if (!supports(clusterVersion, 'jobs')) await this.readJobs();
+    const [parts] = this.keys.change(command, this.id, clusterVersion) as readonly [TxnParts];
+    return mutate({ type: 'txn', ...parts }, (result) =>
+      result.type === 'txn' && hasChangedJob(result)
+        ? jsonResponse(200, { id: this.id })
+        : this.notFound(resourceName),
     );
   }
 
   /**
    * Commits the transaction and responds with `json`.
    * @param resourceName such as 'job'. If given, a transaction whose compares fail gets 404, "there is no job …".
-   * @param reason maps the client's Kvd-Reason header to the reason that the history records
    */
-  async commitAndRespond(
-    parts: TxnParts,
-    json: object,
-    resourceName = '',
-    reason?: (clientReason: string) => string,
-  ): Promise<HttpResponse> {
-    const mutate = prepareMutation(this.call, reason);
+  async commitAndRespond(parts: TxnParts, json: object, resourceName = ''): Promise<HttpResponse> {
+    const mutate = prepareMutation(this.call);
     // This read fails if the cluster version is too old for queues, in which case the write would not be honored.
     await this.readJobs();
     return mutate({ type: 'txn', ...parts }, (result) =>
@@ -127,6 +168,11 @@ export class QueueCall {
     if (response.type !== 'result') throw new Error(`unexpected response to a write: "${response.type}"`);
     if (response.result.type === 'error') throw new KvdError(response.result.code, response.result.message);
     return response.result;
+  }
+
+  /** Like mutate(), for a transaction. */
+  async transact(parts: TxnParts): Promise<Extract<SuccessResult, { type: 'txn' }>> {
+    return (await this.mutate({ type: 'txn', ...parts })) as Extract<SuccessResult, { type: 'txn' }>;
   }
 
   /** Like mutate(), but returns whether the conditions held. */

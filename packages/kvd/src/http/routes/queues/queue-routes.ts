@@ -3,7 +3,7 @@
  * worker-routes.ts and workflow-routes.ts.
  *
  * A schedule adds a job to its queue repeatedly, by cron expression or interval, like a BullMQ job scheduler. Queues
- * and schedules are stored as ordinary keys. Methods such as `queue.keys.retry(id)` only build a transaction on those
+ * and schedules are stored as ordinary keys. Methods such as `queue.keys.pause()` only build a transaction on those
  * keys, which the handler then commits.
  *
  * Each handler receives a QueueCall, named `queue`: the HTTP request, with the queue and the job or schedule id that
@@ -11,33 +11,48 @@
  * resource name such as 'job' is given and the transaction's conditions fail, it responds 404 "there is no job …".
  */
 import {
-  checkUnambiguousZone,
+  cancellationReason,
+  clearJobs,
+  hasChangedJob,
+  isJobId,
+  isStillUnfinished,
   JOB_PAGE_MAX,
   jobJson,
   type JobsPage,
-  type JobsRequest,
   type JobState,
   KvdError,
   LISTED_STATES,
+  newestOptionOf,
   op,
+  parameterOfJobOption,
   prefixEnd,
+  type QueueAccess,
+  retryInOrder,
   scheduleJson,
   type StoredJob,
   TIMEOUT_MS_MAX,
   type Timetable,
-  cancellationReason,
+  type TxnParts,
 } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
 import { prepareMutation } from '../../mutations.js';
 import { CONSISTENCY_PARAMETERS } from '../../query.js';
 import { getConcurrency, runJobNow, setConcurrency, signalJob } from './control-routes.js';
-import { ENQUEUE_PARAMETERS, JOB_PARAMETERS, readJobOptions } from './job-options.js';
+import { ENQUEUE_PARAMETERS, SCHEDULE_PARAMETERS, readJobOptions } from './job-options.js';
 import { omittedWaitsOf } from './job-waits.js';
-import { isVersionTooLow, QueueCall, rawJsonResponse } from './queue-call.js';
+import { isVersionTooLow, QueueCall, rawJsonResponse, type ReadOptions } from './queue-call.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
-import { failJob, finishJob, keepJobAlive, setJobProgress, storeJobStep, takeJob } from './worker-routes.js';
+import {
+  failJob,
+  finishJob,
+  keepJobAlive,
+  releaseJob,
+  setJobProgress,
+  storeJobStep,
+  takeJob,
+} from './worker-routes.js';
 import { addJobWait, callChildJob, suspendJob, transactJobStep } from './workflow-routes.js';
 
 type QueueHandler = (queue: QueueCall) => Promise<HttpResponse | void>;
@@ -51,17 +66,18 @@ const QUEUE_HANDLERS: Readonly<Record<string, QueueHandler>> = {
   'POST /resume': (queue) => setPaused(queue, false),
   'POST /limit': setRateLimit,
   'POST /retry': retryAll,
+  'POST /clear': clearQueue,
   'GET /settings/concurrency': getConcurrency,
   'POST /settings/concurrency': setConcurrency,
   'GET /ID': getJob,
-  'DELETE /ID': (queue) =>
-    // `cancellationReason` makes the history record the deletion as a cancellation.
-    queue.commitAndRespond(queue.keys.remove(queue.id), { id: queue.id }, 'job', cancellationReason),
+  // Released clients read a cancellation from the reason in the history.
+  'DELETE /ID': (queue) => queue.changeJob('remove', 'job', cancellationReason),
   'POST /ID/retry': retryJob,
   'POST /ID/signal': signalJob,
   'POST /ID/run-now': runJobNow,
   'POST /ID/finish': finishJob,
   'POST /ID/fail': failJob,
+  'POST /ID/release': releaseJob,
   'POST /ID/progress': setJobProgress,
   'POST /ID/step': storeJobStep,
   'POST /ID/keep-alive': keepJobAlive,
@@ -107,17 +123,16 @@ async function getJob(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('wait_ms', ...CONSISTENCY_PARAMETERS);
   const waitMs = query.integer('wait_ms', 1, TIMEOUT_MS_MAX);
   const consistency = query.consistency();
-  // For a single job, `after` acts as a flag: nonzero makes the read wait until the job has ended.
-  const { jobs, next } = await queue.readJobs({
-    ...consistency,
-    ...(waitMs !== undefined && { after: 1, timeoutMs: waitMs }),
-  });
+  const page = await queue.readJobs(
+    { type: 'job', id: queue.id, waitsForEnd: waitMs !== undefined },
+    { ...consistency, ...(waitMs !== undefined && { timeoutMs: waitMs }) },
+  );
+  const { jobs } = page;
   if (jobs[0] !== undefined)
     return rawJsonResponse(jobJson(jobs[0], await omittedWaitsOf(queue, jobs[0], consistency)));
-  // With no job in the result, `next` is null if the job does not exist, and set if the wait timed out.
-  return next === null
-    ? queue.notFound('job')
-    : httpErrorResponse('KVD_TIMEOUT', `job '${queue.id}' has not finished yet`);
+  return isStillUnfinished(page)
+    ? httpErrorResponse('KVD_TIMEOUT', `job '${queue.id}' has not finished yet`)
+    : queue.notFound('job');
 }
 
 async function listJobs(queue: QueueCall): Promise<void> {
@@ -128,17 +143,14 @@ async function listJobs(queue: QueueCall): Promise<void> {
   const maxJobs = query.limit() || Number.POSITIVE_INFINITY;
   const consistency = query.consistency();
   // This read only provides the revision for the response header, and fails before the response has begun.
-  const { revision } = await queue.readJobs({
-    ...consistency,
-    ...(state === 'suspended' && { of: state, limit: 1 }),
-  });
+  const { revision } = await queue.readJobs(
+    state === 'suspended' ? { type: 'list', state, cursor: '', limit: 1 } : undefined,
+    consistency,
+  );
   await sendJsonLines(queue.call, revision, async function* lines() {
     let remaining = maxJobs;
     for (const jobState of state === undefined ? LISTED_STATES : [state])
-      for await (const jobs of pagesOf(queue, jobState, {
-        ...consistency,
-        limit: Math.min(maxJobs, JOB_PAGE_MAX),
-      })) {
+      for await (const jobs of pagesOf(queue, jobState, Math.min(maxJobs, JOB_PAGE_MAX), consistency)) {
         yield jobs.slice(0, remaining).map((job) => jobJson(job));
         remaining -= jobs.length;
         if (remaining <= 0) return;
@@ -149,12 +161,12 @@ async function listJobs(queue: QueueCall): Promise<void> {
 async function* pagesOf(
   queue: QueueCall,
   jobState: JobState,
-  overrides: Partial<JobsRequest> = {},
+  limit: number,
+  options: ReadOptions,
 ): AsyncGenerator<readonly StoredJob[]> {
-  // The cursor is '' for the first page, and null after the last. A request carries it in the field `name`.
   for (let cursor: string | null = ''; cursor !== null; ) {
     const page: JobsPage | null = await queue
-      .readJobs({ of: jobState, name: cursor, ...overrides })
+      .readJobs({ type: 'list', state: jobState, cursor, limit }, options)
       .catch((error: unknown) => {
         // A cluster that is too old to list suspended jobs has none.
         if (jobState === 'suspended' && isVersionTooLow(error)) return null;
@@ -184,17 +196,39 @@ async function addJob(queue: QueueCall): Promise<HttpResponse> {
 /** Retries a failed job, with its attempts reset. */
 function retryJob(queue: QueueCall): Promise<HttpResponse> {
   rejectQueryParameters(queue);
-  return queue.commitAndRespond(queue.keys.retry(queue.id), { id: queue.id }, 'failed job');
+  return queue.changeJob('retry', 'failed job');
 }
 
 async function retryAll(queue: QueueCall): Promise<HttpResponse> {
   rejectQueryParameters(queue);
-  let retried = 0;
-  for await (const jobs of pagesOf(queue, 'failed')) {
-    const results = await Promise.all(jobs.map(({ id }) => queue.commit(queue.keys.retry(id))));
-    retried += results.filter(Boolean).length;
+  const { call, keys } = queue;
+  await queue.readJobs();
+  const clusterVersion = await queue.clusterVersion();
+  async function* failedJobs(): AsyncGenerator<{ id: string; record: string }> {
+    const from = Buffer.from(keys.keyOf('failed'));
+    const scan = scanOf(call, { from, to: prefixEnd(from) });
+    for await (const { entries } of followPages(call, scan, await firstPage(call, scan)))
+      for (const { key, value } of entries) {
+        const id = Buffer.from(key).toString('utf8', from.length);
+        if (isJobId(id)) yield { id, record: Buffer.from(value).toString() };
+      }
   }
+  const retried = await retryInOrder(failedJobs(), async (id) =>
+    hasChangedJob(await queue.transact(keys.change('retry', id, clusterVersion)[0] as TxnParts)),
+  );
   return jsonResponse(200, { retried });
+}
+
+/** POST …/clear[?state=S]: removes all jobs, or those in one state. */
+async function clearQueue(queue: QueueCall): Promise<HttpResponse> {
+  const state = queue.query('state').name('state') as JobState | undefined;
+  await queue.require('job-life-cycle', 'clearing a queue');
+  const access: QueueAccess = {
+    queue: queue.keys.queue,
+    read: (query) => queue.readJobs(query),
+    commit: async (success) => (await queue.transact({ compares: [], success, failure: [] })).results,
+  };
+  return jsonResponse(200, { removed: await clearJobs(access, state) });
 }
 
 function setPaused(queue: QueueCall, paused: boolean): Promise<HttpResponse> {
@@ -233,21 +267,19 @@ async function listSchedules(queue: QueueCall): Promise<HttpResponse> {
 /** ?cron=…[&time_zone=…] or ?every_ms=N. The body is the data of the scheduled jobs. */
 async function putSchedule(queue: QueueCall): Promise<HttpResponse> {
   const { keys, id } = queue;
-  const query = queue.query('cron', 'time_zone', 'every_ms', ...Object.keys(JOB_PARAMETERS));
+  const query = queue.query('cron', 'time_zone', 'every_ms', ...Object.keys(SCHEDULE_PARAMETERS));
   const [cron, timeZone] = ['cron', 'time_zone'].map((name) => query.bytes(name)?.toString());
   const timetable = { cron, timeZone, everyMs: query.integer('every_ms', 1, Number.MAX_SAFE_INTEGER) };
   const data = (await queue.body()) ?? null;
-  const options = readJobOptions(query, JOB_PARAMETERS);
-  const upsert = keys.schedule(id, timetable as Timetable, data, options, Date.now());
-  if (options.group !== undefined || options.maxBackoffMs !== undefined)
-    await queue.requireWorkflows('a schedule with group or max_backoff_ms');
+  const options = readJobOptions(query, SCHEDULE_PARAMETERS);
   const key = Buffer.from(keys.keyOf('schedule', id));
   const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0 });
-  const storedSchedule = entry === null ? undefined : Buffer.from(entry.value).toString();
-  // Rejects an ambiguous time zone abbreviation, unless the stored schedule already uses it.
-  checkUnambiguousZone(timetable as Timetable, storedSchedule);
-  // The upsert leaves an unchanged schedule alone. A schedule that has ended must be reopened first to start again.
-  const reopen = keys.reopenSchedule(id, storedSchedule);
-  if (reopen !== null) await queue.commit(reopen);
-  return queue.commitAndRespond(upsert, { id });
+  const stored = entry === null ? undefined : Buffer.from(entry.value).toString();
+  const txns = keys.schedule(id, timetable as Timetable, data, options, { stored, nowMs: Date.now() });
+  const newest = newestOptionOf(options);
+  if (newest !== undefined)
+    await queue.require(newest.capability, `a schedule with ${parameterOfJobOption(newest.name)}`);
+  for (const txn of txns.slice(0, -1)) await queue.commit(txn);
+  const declaration = txns.at(-1);
+  return declaration === undefined ? jsonResponse(200, { id }) : queue.commitAndRespond(declaration, { id });
 }

@@ -15,10 +15,15 @@
  * Why: a job dispatched to it later would never be delivered, which would cost the job an attempt.
  */
 import {
-  afterFailure,
+  type AttemptEnd,
+  attemptEnd,
+  type AttemptReference,
+  attemptTimeoutMessage,
   countedAttempt,
   failWithinQuota,
+  hasChangedJob,
   hasValidOptions,
+  type JobChanged,
   jobJson,
   type JobRecord,
   joinJsonMembers,
@@ -27,12 +32,14 @@ import {
   LAST_WORKER_GONE,
   LEASE_TTL_MS_MAX,
   LEASE_TTL_MS_MIN,
-  type JobTransition,
+  moveOf,
   op,
   parseRecordJson,
+  stateAfter,
   type StoredJob,
   TIMEOUT_MS_MAX,
-  WORKER_GONE,
+  WORKER_PAGE,
+  type WorkerRecord,
   writeJson,
 } from '@kvd/protocol';
 import { stepsOf, storeProgress, storeStep } from './job-notes.js';
@@ -59,24 +66,23 @@ export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
     const job = await nextJob(queue, lease, ttlMs, deadlineMs);
     if (job === undefined) break;
     // The client has disconnected, so return the job to the queue.
-    if (queue.call.response.destroyed) {
-      await releaseJob(queue, job, { to: 'waiting' });
+    if (queue.call.response.destroyed && job.state === 'running') {
+      await commitEnd(queue, job, attemptEnd.release(attemptOf(queue, job)));
       break;
     }
     if (hasAttemptLeft(job)) return claimedJobResponse(queue, job, { lease, ttlMs });
-    await releaseJob(queue, job, { to: 'failed', value: LAST_WORKER_GONE });
+    await commitEnd(queue, job, attemptEnd.fail(attemptOf(queue, job), LAST_WORKER_GONE, true));
   }
   await queue.mutate({ type: 'lease-revoke', lease });
   return { status: 204, headers: {}, body: '' };
 }
 
 /**
- * False if the worker of the job's last allowed attempt died. The cluster then dispatches the job once more, and
- * whoever receives it must fail it instead of running it. countedAttempt() is the attempt number, not counting crashes
- * that another job of the same worker may have caused.
+ * False if the worker of the job's last allowed attempt died. The job is then delivered only so that a worker can call
+ * `onFailed` (rule J8), or in an older cluster so that it fails the job.
  */
 function hasAttemptLeft(job: StoredJob): boolean {
-  return countedAttempt(job) <= recordOf(job).attempts;
+  return job.state === 'running' && countedAttempt(job) <= recordOf(job).attempts;
 }
 
 /** The response that delivers a job, with its claim, its waits and the stored results of its steps. */
@@ -101,12 +107,12 @@ async function nextJob(
   ttlMs: number,
   deadlineMs: number,
 ): Promise<StoredJob | undefined> {
-  // Selects this worker's jobs in readJobs(). A worker is named after its lease id, in hex.
-  const workerSelector = { of: 'worker', name: lease.toString(16) } as const;
-  const setConcurrency = (concurrency: number) => {
-    const workerKey = queue.keys.keyOf('worker', workerSelector.name);
-    // The worker's key stores its concurrency in the field `room`.
-    const put = op.put(workerKey, JSON.stringify({ room: concurrency }), { lease });
+  // A worker is named after its lease id, in hex.
+  const worker = lease.toString(16);
+  const version = (await queue.clusterSupports('job-life-cycle')) ? await queue.clusterVersion() : undefined;
+  const setConcurrency = (room: number) => {
+    const record: WorkerRecord = { room, version };
+    const put = op.put(queue.keys.keyOf('worker', worker), JSON.stringify(record), { lease });
     return queue.mutate({ type: 'txn', compares: [], success: [put], failure: [] });
   };
   const renewLease = () => sendIdempotent(queue.call, { type: 'lease-keep-alive', lease });
@@ -119,22 +125,22 @@ async function nextJob(
     const timeoutMs = Math.max(1, Math.ceil(Math.min(deadlineMs - performance.now(), ttlMs / 3)));
     // An error only ends the wait, because the concurrency must still be reset to zero below.
     const page = await queue
-      .readJobs({ ...workerSelector, after: afterRevision, timeoutMs, consistency: 'stale' })
+      .readJobs({ type: 'worker', worker, seenRevision: afterRevision }, { timeoutMs, consistency: 'stale' })
       .catch(() => null);
     if (page === null || page.jobs.length > 0) break;
-    // In a worker's page, `next` is not a cursor but a status: WORKER_GONE if the worker's key no longer exists, null
-    // if the page lists all of the worker's jobs, or '' if it lists only new ones. So no jobs and '' mean a timeout.
-    if (page.next === WORKER_GONE) break;
-    const hasPollTimedOut = page.next !== null;
+    if (page.next === WORKER_PAGE.workerGone) break;
+    const hasPollTimedOut = page.next === WORKER_PAGE.newJobs;
     if (hasPollTimedOut) await renewLease();
     afterRevision = Math.max(afterRevision, page.revision);
   }
   await Promise.all([setConcurrency(0), renewLease()]);
   // No more jobs can be dispatched now, so this linearizable read is final.
-  const [job] = (await queue.readJobs(workerSelector)).jobs;
-  if (job === undefined || job.record.length > 0) return job;
+  const [job] = (await queue.readJobs({ type: 'worker', worker, seenRevision: 0 })).jobs;
+  if (job?.state !== 'running' || job.record.length > 0) return job;
   // The job's record was omitted because it is too large for the response, so read the job by its id.
-  return (await queue.readJobs({ name: job.id })).jobs.find(({ claim }) => claim === job.claim);
+  return (await queue.readJobs({ type: 'job', id: job.id, waitsForEnd: false })).jobs.find(
+    ({ claim }) => claim === job.claim,
+  );
 }
 
 /** Parses the job's stored data and options. A record that a manual edit has corrupted allows no attempts. */
@@ -143,11 +149,15 @@ function recordOf({ record }: StoredJob): JobRecord {
   return hasValidOptions(fields) ? fields : { data: null, attempts: 0, backoffMs: 0 };
 }
 
-/** Moves the job to the state `transition.to`, if the claim still holds. Returns false if the worker had lost it. */
-function releaseJob(queue: QueueCall, { id, claim }: StoredJob, transition: JobTransition): Promise<boolean> {
-  const { keys } = queue;
-  const { to, ...options } = transition;
-  return queue.commit(keys.ifClaimed(id, claim, op.moveJob(keys.queue, id, to, options)));
+export function attemptOf({ keys }: QueueCall, { id, claim }: StoredJob): AttemptReference {
+  return { queue: keys.queue, id, required: false, claim };
+}
+
+/** Ends the attempt, and returns the job's new state. Returns null if the worker had lost the job. */
+async function commitEnd(queue: QueueCall, job: StoredJob, end: AttemptEnd): Promise<JobChanged['state']> {
+  const change = (await queue.clusterSupports('job-life-cycle')) ? end : moveOf(end, job, recordOf(job));
+  const result = await queue.transact({ compares: [], success: [change], failure: [] });
+  return hasChangedJob(result) ? stateAfter(change, result.results[0]) : null;
 }
 
 /** Reads the clock that `startMs` was taken from. If the cluster version is too low for that, uses this machine's. */
@@ -166,7 +176,8 @@ interface ClaimedJob {
 }
 
 /**
- * Returns the job that the request's claim refers to. An attempt that has timed out is failed here.
+ * Returns the job that the request's claim refers to. In a cluster that does not time attempts itself, an attempt
+ * that has timed out is failed here.
  * @throws KvdError KVD_LOCK_LOST
  */
 export async function requireClaimedJob(queue: QueueCall, query = queue.query('claim')): Promise<ClaimedJob> {
@@ -179,14 +190,14 @@ export async function requireClaimedJob(queue: QueueCall, query = queue.query('c
     );
   const [job] = (await queue.readJobs()).jobs;
   if (job?.state !== 'running' || job.claim !== Number(claim)) throw claimLostError(queue);
-  const record = recordOf(job);
-  const { attemptTimeoutMs } = record;
-  if (attemptTimeoutMs === undefined || (await readClockMs(queue)) <= job.startMs + attemptTimeoutMs)
+  const { attemptTimeoutMs } = recordOf(job);
+  const isTimedHere = attemptTimeoutMs !== undefined && !(await queue.clusterSupports('job-life-cycle'));
+  if (!isTimedHere || (await readClockMs(queue)) <= job.startMs + attemptTimeoutMs)
     return { job, lease: Number(lease) };
-  await releaseJob(
+  await commitEnd(
     queue,
     job,
-    afterFailure(record, countedAttempt(job), `the attempt took longer than ${attemptTimeoutMs} ms`),
+    attemptEnd.fail(attemptOf(queue, job), attemptTimeoutMessage(attemptTimeoutMs), false),
   );
   throw claimLostError(queue);
 }
@@ -197,36 +208,45 @@ export const claimLostError = ({ id }: QueueCall): KvdError =>
     `job '${id}' is no longer claimed by this worker: the claim expired, or the job was canceled`,
   );
 
-/** Releases the job, revokes the temporary worker's lease and builds the response. */
+/** Ends the attempt, revokes the temporary worker's lease and builds the response. */
 export async function endAttempt(
   queue: QueueCall,
   { job, lease }: ClaimedJob,
-  transition: JobTransition,
+  endOf: (attempt: AttemptReference) => AttemptEnd,
 ): Promise<HttpResponse> {
-  if (!(await releaseJob(queue, job, transition))) throw claimLostError(queue);
+  const state = await commitEnd(queue, job, endOf(attemptOf(queue, job)));
+  if (state === null) throw claimLostError(queue);
   // If this fails, the lease expires with its TTL.
   void queue.mutate({ type: 'lease-revoke', lease }).catch(() => undefined);
-  return jsonResponse(200, { id: job.id, state: transition.to });
+  return jsonResponse(200, { id: job.id, state });
 }
 
 /** POST …/ID/finish?claim=C. The body is the result. */
 export async function finishJob(queue: QueueCall): Promise<HttpResponse> {
-  const value = await queue.body();
-  const claimed = await requireClaimedJob(queue);
-  return endAttempt(queue, claimed, { to: 'done', value, keepMs: recordOf(claimed.job).keepMs ?? 0 });
+  const body = await queue.body();
+  const result = body === undefined ? '' : writeJson(body, 'result');
+  return endAttempt(queue, await requireClaimedJob(queue), (attempt) => attemptEnd.complete(attempt, result));
 }
 
 /** POST …/ID/fail?claim=C[&permanent]. The body is the error. A permanent failure is not retried. */
 export async function failJob(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('claim', 'permanent');
   const isPermanent = query.flag('permanent');
-  const body = (await queue.body()) ?? 'it failed';
+  const body = (await queue.bodyOrText()) ?? 'it failed';
   const claimed = await requireClaimedJob(queue, query);
-  const error = typeof body === 'string' ? body : body.text;
-  const record = recordOf(claimed.job);
-  const failure = afterFailure(record, isPermanent ? record.attempts : countedAttempt(claimed.job), error);
-  // If the error text exceeds the token's storage quota, only its beginning is stored.
-  return failWithinQuota(failure, (transition) => endAttempt(queue, claimed, transition));
+  return failWithinQuota(typeof body === 'string' ? body : body.text, (error) =>
+    endAttempt(queue, claimed, (attempt) => attemptEnd.fail(attempt, error, isPermanent)),
+  );
+}
+
+/** POST …/ID/release?claim=C[&delay_ms=N]: returns the job to the queue without using an attempt. */
+export async function releaseJob(queue: QueueCall): Promise<HttpResponse> {
+  const query = queue.query('claim', 'delay_ms');
+  const delayMs = query.number('delay_ms');
+  if (delayMs) await queue.require('strict-queues', 'releasing a job with a delay');
+  return endAttempt(queue, await requireClaimedJob(queue, query), (attempt) =>
+    attemptEnd.release(attempt, delayMs),
+  );
 }
 
 /** POST …/ID/keep-alive?claim=C: renews the worker's lease, so that it keeps the job. */

@@ -7,8 +7,9 @@
  */
 import {
   type AddWait,
+  attemptEnd,
   type CallJob,
-  JOB_DELAY_MS_MAX,
+  checkChildGroup,
   jsonMembers,
   op,
   parseRecordJson,
@@ -17,12 +18,13 @@ import {
   REQUEST_BYTES_MAX,
   resultJson,
   type StoredJob,
+  waitDurationOf,
   type WaitTarget,
 } from '@kvd/protocol';
 import { badRequest, type Query } from '../../query.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
 import { storeStep } from './job-notes.js';
-import { ENQUEUE_PARAMETERS, readJobOptions } from './job-options.js';
+import { CHILD_PARAMETERS, readJobOptions } from './job-options.js';
 import { deliveredWaitsOf, readWait } from './job-waits.js';
 import { type QueueCall, rawJsonResponse, requiredText } from './queue-call.js';
 import { claimLostError, endAttempt, requireClaimedJob } from './worker-routes.js';
@@ -34,7 +36,8 @@ const OPERATIONS_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
 export async function addJobWait(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('claim', 'name', 'signal', 'timeout_ms');
   const signal = query.utf8('signal');
-  const timeoutMs = query.integer('timeout_ms', 0, JOB_DELAY_MS_MAX);
+  const givenMs = query.number('timeout_ms');
+  const timeoutMs = givenMs === undefined ? undefined : waitDurationOf('timeout_ms', givenMs);
   if (signal === undefined && timeoutMs === undefined)
     throw badRequest('a wait needs signal, timeout_ms, or both');
   return addOnce(queue, query, (target) => op.wait(target, { signal, timeoutMs }));
@@ -42,24 +45,26 @@ export async function addJobWait(queue: QueueCall): Promise<HttpResponse> {
 
 /** POST …/ID/call?claim=C&name=N&child_queue=Q, and the parameters of adding a job. The body is the child's data. */
 export async function callChildJob(queue: QueueCall): Promise<HttpResponse> {
-  // `id` would be ambiguous beside the parent's id in the path.
-  const { id: _, ...options } = ENQUEUE_PARAMETERS;
-  const parameters = { child_id: 'id', ...options } as const;
-  const query = queue.query('claim', 'name', 'child_queue', ...Object.keys(parameters));
+  const query = queue.query('claim', 'name', 'child_queue', ...Object.keys(CHILD_PARAMETERS));
   const childQueue = requiredText(query, 'child_queue', 'the queue of the child job');
-  const child = op.enqueue(childQueue, (await queue.body()) ?? null, readJobOptions(query, parameters));
-  return addOnce(queue, query, (target) => op.call(target, child));
+  const child = op.enqueue(childQueue, (await queue.body()) ?? null, readJobOptions(query, CHILD_PARAMETERS));
+  return addOnce(queue, query, (target, { record }) => {
+    const group = parseRecordJson(jsonMembers(Buffer.from(record).toString()).get('group') ?? '');
+    checkChildGroup({ queue: target.queue, group }, child);
+    return op.call(target, child);
+  });
 }
 
 /** Adds the wait unless the job has it, and responds with its current record. */
 async function addOnce(
   queue: QueueCall,
   query: Query,
-  operationFor: (target: WaitTarget) => AddWait | CallJob,
+  operationFor: (target: WaitTarget, job: StoredJob) => AddWait | CallJob,
 ): Promise<HttpResponse> {
   const name = requiredText(query, 'name', 'the name of the wait');
-  const { id, claim } = (await requireClaimedJob(queue, query)).job;
-  const operation = operationFor({ queue: queue.keys.queue, id, claim, name });
+  const { job } = await requireClaimedJob(queue, query);
+  const { id, claim } = job;
+  const operation = operationFor({ queue: queue.keys.queue, id, claim, name }, job);
   let wait = await readWait(queue, name);
   if (wait === undefined) {
     // The state machine adds a wait only once (rule J6), so a concurrent copy of this request does no harm.
@@ -87,11 +92,11 @@ function isWaitOf(operation: AddWait | CallJob, wait: string): boolean {
 /** POST …/ID/suspend?claim=C: frees the worker until one of the job's waits ends. */
 export async function suspendJob(queue: QueueCall): Promise<HttpResponse> {
   const claimed = await requireClaimedJob(queue);
-  await queue.requireWorkflows('suspending a job');
+  await queue.require('workflows', 'suspending a job');
   // The state machine would requeue the job without using an attempt, and a faulty worker would loop forever.
   if (hasNothingToWaitFor(claimed.job))
     throw badRequest(`job '${queue.id}' has no pending wait: add one with wait or call before suspending it`);
-  await endAttempt(queue, claimed, { to: 'suspended' });
+  await endAttempt(queue, claimed, attemptEnd.suspend);
   // The job is requeued at once if a wait has ended since it was taken (rule J4).
   const [job] = (await queue.readJobs()).jobs;
   return jsonResponse(200, { id: queue.id, state: job?.state === 'suspended' ? 'suspended' : 'waiting' });
@@ -114,12 +119,11 @@ export async function transactJobStep(queue: QueueCall): Promise<HttpResponse> {
     await queue.call.json(OPERATIONS_BYTES_MAX, parseTxnBody),
     'operations',
   );
-  await queue.requireWorkflows('a transactional step');
+  await queue.require('workflows', 'a transactional step');
   const readJob = async (): Promise<StoredJob> => (await requireClaimedJob(queue, query)).job;
   const committed = await storeStep(queue, readJob, { name, result: 'null', operations });
   if (committed === null) return jsonResponse(200, { id: queue.id, applied: false });
-  // The last result is that of the step's own key.
-  const { results } = resultJson({ ...committed, results: committed.results.slice(0, -1) }) as {
+  const { results } = resultJson(committed) as {
     results: unknown;
   };
   return jsonResponse(200, { id: queue.id, applied: true, results });

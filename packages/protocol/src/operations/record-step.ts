@@ -1,0 +1,70 @@
+/** The `record-step` operation of a transaction: stores the result of a step of a running job. See operation.ts. */
+import { newKeyPermission } from '../auth/required-permission.js';
+import { versionOf } from '../cluster-version.js';
+import { boundedBytes } from '../commands/command-fields.js';
+import { VALUE_BYTES_MAX } from '../limits.js';
+import { bool } from '../msgpack/codec.js';
+import { queuePrefix } from '../queue/queues.js';
+import { type AttemptReference, attemptFields } from './job-events.js';
+import type { OperationDescription } from './operation.js';
+
+/** Appends a step to those of a running job. The state machine numbers it, and enforces the limit on steps. */
+export interface RecordStep extends AttemptReference {
+  /** Identifies this kind of operation. */
+  readonly type: 'record-step';
+  /** The name of the step, as a JSON string in UTF-8. */
+  readonly name: Uint8Array;
+  /** JSON in UTF-8. */
+  readonly result: Uint8Array;
+  /** Whether the step supersedes an earlier one with this name. Otherwise the earlier one stays. */
+  readonly replaces: boolean;
+}
+
+/** The result of recording a step. */
+export interface StepRecorded {
+  /** Identifies this kind of result. */
+  readonly type: 'step-recorded';
+  /** False if the job already has this step, or is not running under the claim. */
+  readonly recorded: boolean;
+}
+
+/** `result` is JSON text. */
+export function recordStepOperation(
+  attempt: AttemptReference,
+  name: string,
+  result: string,
+  replaces: boolean,
+): RecordStep {
+  return {
+    type: 'record-step',
+    ...attempt,
+    name: Buffer.from(JSON.stringify(name)),
+    result: Buffer.from(result),
+    replaces,
+  };
+}
+
+export const recordStep = {
+  encodings: [
+    {
+      number: 30,
+      clusterVersion: versionOf('job-life-cycle'),
+      fields: {
+        ...attemptFields,
+        name: boundedBytes('name of a step', VALUE_BYTES_MAX),
+        result: boundedBytes('result of a step', VALUE_BYTES_MAX),
+        replaces: bool('replaces'),
+      },
+    },
+  ],
+  requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],
+  result: {
+    type: 'step-recorded',
+    number: 12,
+    fields: { recorded: bool('recorded') },
+    json: ({ recorded }) => ({ step: recorded }),
+    hasChanged: ({ recorded }) => recorded,
+  },
+  json: {},
+  build: {},
+} satisfies OperationDescription<RecordStep, StepRecorded>;

@@ -1,0 +1,210 @@
+/**
+ * Evaluates the operations of one transaction branch that change the state of a job. life-cycle.ts decides the
+ * transition, and this file writes it to the branch.
+ */
+import {
+  type CancelJob,
+  type JobChanged,
+  type JobEventOperation,
+  type MoveJob,
+  waitKey,
+} from '@kvd/protocol';
+import { errorResult, type ErrorResult } from '../apply/batches.js';
+import { modRevisionOf, valueOf } from '../kv/kv-record.js';
+import { freePosition } from './free-position.js';
+import type { IndexedJob, RunningJob } from './indexed-job.js';
+import {
+  type BranchJobs,
+  type JobBranch,
+  type JobContext,
+  type Outcome,
+  requirementFailed,
+  type Target,
+} from './job-branch.js';
+import {
+  changesOfMove,
+  changesOfResume,
+  deletesJob,
+  type Move,
+  type MovedJob,
+  reportedFailure,
+} from './job-changes.js';
+import { parseJobOptions } from './job-record.js';
+import { transitionOfMove } from './legacy/released-clients.js';
+import { type JobEvent, type JobFacts, type Transition, transitionOf } from './life-cycle.js';
+import type { QueueIndex } from './queue-index.js';
+import { endedWaitValue } from './wait-records.js';
+
+/** An attempt that the branch has ended. */
+export interface EndedAttempt {
+  readonly queue: QueueIndex;
+  readonly job: RunningJob;
+  readonly to: Move['to'];
+  /** True if the job has completed, and is not retained. */
+  readonly isDeleted: boolean;
+}
+
+/** The job's new state, null if nothing has changed, or the error that aborts the transaction. */
+type Applied = JobChanged['state'] | ErrorResult;
+
+const CANCELS_NEW_JOB = errorResult('KVD_BAD_REQUEST', 'a transaction cannot cancel a job that it has added');
+
+function isError(applied: Applied): applied is ErrorResult {
+  return typeof applied === 'object' && applied !== null;
+}
+
+export class JobEvents {
+  readonly endedAttempts: EndedAttempt[] = [];
+
+  constructor(
+    private readonly branch: JobBranch,
+    private readonly context: JobContext,
+    private readonly jobs: BranchJobs,
+  ) {}
+
+  apply(operation: JobEventOperation): Outcome {
+    const target = this.jobs.targetOf(operation.queue, operation.id);
+    const isExempt = operation.type === 'remove-job' && this.wasAddedAfter(target, operation.addedByRevision);
+    const state = isExempt ? null : this.applyEvent(target, operation);
+    if (isError(state)) return state;
+    if (state === null && operation.required) {
+      const exists = this.branch.exists(target.jobKey);
+      return requirementFailed(
+        operation,
+        exists ? 'is in another state, or has another claim' : 'does not exist',
+      );
+    }
+    return { type: 'job-changed', state };
+  }
+
+  cancel(operation: CancelJob): Outcome {
+    const target = this.jobs.targetOf(operation.queue, operation.id);
+    // The job is not stored yet, so deleting its key would do nothing.
+    if (this.jobs.stateInBranch(target) === 'added') return CANCELS_NEW_JOB;
+    const state = this.jobs.isUnfinished(target) ? this.applyEvent(target, operation) : null;
+    return isError(state) ? state : { type: 'job-canceled', canceled: state !== null };
+  }
+
+  move(operation: MoveJob): Outcome {
+    const target = this.jobs.targetOf(operation.queue, operation.id);
+    const { hasLifeCycle } = this.context.queues;
+    const state = this.decideAndWrite(target, (facts) => transitionOfMove(operation, facts, hasLifeCycle));
+    return isError(state) ? state : { type: 'job-moved', moved: state !== null };
+  }
+
+  private wasAddedAfter({ jobKey }: Target, revision: number | null): boolean {
+    const record = revision === null ? null : this.branch.storedRecordOf(jobKey);
+    return record !== null && modRevisionOf(record) > (revision ?? 0);
+  }
+
+  private applyEvent(target: Target, event: JobEvent): Applied {
+    return this.decideAndWrite(target, (facts) => transitionOf(event, facts));
+  }
+
+  private decideAndWrite(target: Target, decide: (facts: JobFacts) => Transition | null): Applied {
+    const { id, jobKey, prefix, queue } = target;
+    const job = this.jobs.indexedJob(target);
+    if (queue === undefined || job === undefined) return null;
+    const transition = decide({
+      job,
+      wallMs: this.context.wallMs,
+      attempt: queue.extras.countedAttempt(id),
+      options: () => parseJobOptions(this.storedValueOf(jobKey)),
+      maySuspend: () => job.state === 'running' && this.maySuspend(target, queue, job),
+    });
+    if (transition === null) return null;
+    switch (transition.to) {
+      case 'removed':
+        // The dispatcher deletes the job's other keys.
+        return this.branch.exists(jobKey) ? (this.branch.putOrDelete(jobKey, null) ?? 'removed') : null;
+      case 'awake':
+        return this.endSleep(target, queue, transition.delayMs);
+      case 'reported': {
+        const key = `${prefix}failed/${id}`;
+        return (
+          this.branch.putOrDelete(key, reportedFailure(this.storedValueOf(key) as Uint8Array)) ?? 'failed'
+        );
+      }
+      default:
+        return this.writeMove(target, queue, job, transition);
+    }
+  }
+
+  private storedValueOf(key: string): Uint8Array | null {
+    const record = this.branch.storedRecordOf(key);
+    return record && valueOf(record);
+  }
+
+  private writeMove(target: Target, queue: QueueIndex, indexed: IndexedJob, move: Move): Applied {
+    const { wallMs, numbers, queues } = this.context;
+    const { isStrict, hasLifeCycle } = queues;
+    const { id, prefix } = target;
+    // Only the states of a `MovedJob` have moves.
+    const job = indexed as MovedJob['job'];
+    // The job's place in the queue order: its old one, unless another job has taken that.
+    const position = freePosition(queue, job.position, numbers);
+    // `freePosition()` returns a position, which has a `rank`, or an error result.
+    if (!('rank' in position)) return position;
+    const extras = queue.extras.get(id);
+    // The count of ended attempts. The index does not reflect this branch's range deletions yet.
+    const tries =
+      extras.tries === null || this.branch.isDeletedByRange(`${prefix}tries/${id}`) ? 0 : extras.tries;
+    const isLinked = queue.waits.parents.has(id) || this.hasPendingWaits(target, queue);
+    const changes = changesOfMove(move, {
+      job,
+      position,
+      tries,
+      wallMs,
+      isStrict,
+      member: queue.groups.memberOf(id),
+      isLinked,
+      suspicion: hasLifeCycle ? extras.crashes : null,
+    });
+    const jobInBranch = this.jobs.inBranch(target);
+    jobInBranch.isMoved = true;
+    // `keepMs` reserves a job's id against duplicates, but not against the successor that the job itself adds.
+    if (move.to === 'done' && (hasLifeCycle || (isStrict && move.keepMs === 0)))
+      jobInBranch.state = 'finished';
+    if (job.state === 'running')
+      this.endedAttempts.push({ queue, job, to: move.to, isDeleted: deletesJob(move, isLinked) });
+    return (
+      this.jobs.write(target, changes) ?? (move.to === 'waiting' && move.delayMs > 0 ? 'delayed' : move.to)
+    );
+  }
+
+  /**
+   * Rule J4: a job is suspended only if a wait is pending, and none has ended since the job was dispatched.
+   * Why: the worker may not have seen that end, and nothing would resume the job for it.
+   */
+  maySuspend(target: Target, queue: QueueIndex, { id, claim }: RunningJob): boolean {
+    const hasUnseenEnd =
+      this.jobs.inBranch(target).endedWaits > 0 ||
+      queue.waits.endedOf(id).some(({ revision }) => revision > claim);
+    return !hasUnseenEnd && this.hasPendingWaits(target, queue);
+  }
+
+  private hasPendingWaits(target: Target, queue: QueueIndex): boolean {
+    return this.jobs.inBranch(target).pendingWaits > 0 || queue.waits.firstPendingOf(target.id) !== undefined;
+  }
+
+  /**
+   * Runs a suspended job now, by making its earliest sleep due. A wait for a signal or a child is left alone, because
+   * ending it would change what the job does, and not only when.
+   */
+  private endSleep(target: Target, queue: QueueIndex, delayMs: number): Applied {
+    const { wallMs, numbers } = this.context;
+    const { id } = target;
+    const sleeps = queue.waits.pendingOf(id).filter(({ signal, child }) => signal === null && child === null);
+    const [sleep] = sleeps.toSorted((a, b) => (a.untilMs ?? 0) - (b.untilMs ?? 0));
+    const job = queue.suspended.get(id);
+    if (sleep === undefined || job === undefined) return null;
+    const position = freePosition(queue, job.position, numbers);
+    if (!('rank' in position)) return position;
+    return (
+      this.jobs.write(target, [
+        [waitKey(id, sleep.name), endedWaitValue(sleep, 'timeout', wallMs)],
+        ...changesOfResume(job, position, delayMs === 0 ? 0 : wallMs + delayMs),
+      ]) ?? (delayMs === 0 ? 'waiting' : 'delayed')
+    );
+  }
+}
