@@ -9,7 +9,7 @@ import type {
   RangeCompare,
   TxnCommand,
 } from '../src/commands/commands.js';
-import { supports } from '../src/cluster-version.js';
+import { supports, versionOf } from '../src/cluster-version.js';
 import { clusterVersionOfTxn } from '../src/commands/txn-codec.js';
 import type { Erasure, ErasureTarget } from '../src/erasure/erasures.js';
 import { FEW_TXN_RANGES_MAX } from '../src/limits.js';
@@ -163,7 +163,11 @@ const plainCommand: fc.Arbitrary<Command> = fc.oneof(
         authRevision: uint,
         command: fc.oneof(
           record({ type: ofType('compact'), revision: uint }),
-          mutation.filter((each) => each.type === 'txn' || each.type === 'lease-grant'),
+          mutation.filter(
+            (each) =>
+              (each.type === 'txn' && clusterVersionOfTxn(each) <= versionOf('guards')) ||
+              each.type === 'lease-grant',
+          ),
         ),
       }),
       record({ type: ofType('outcome'), session: id, sequence: id }),

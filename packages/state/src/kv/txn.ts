@@ -291,6 +291,10 @@ class TxnBranch implements JobBranch {
     return this.change(key, before, this.recordOfPut(keyBytes(key), value, before, 0));
   }
 
+  create(key: string, value: Uint8Array): ErrorResult | null {
+    return this.change(key, null, this.recordOfPut(keyBytes(key), value, null, 0));
+  }
+
   /** Checks that the lease exists and has room for the key, and counts the key against the lease's limit. */
   private checkLeaseAttachment(lease: LeaseId, key: string): ErrorResult | null {
     const state = this.keySpace.leases.get(lease);

@@ -26,6 +26,8 @@ export interface JobBranch {
   storedRecordOf(key: string): KvRecord | null;
   /** Puts a key without a lease, or deletes it if the value is null. Fails if the branch has already changed it. */
   putOrDelete(key: string, value: Uint8Array | null): ErrorResult | null;
+  /** Like `putOrDelete()`, for a key that is known not to be stored. */
+  create(key: string, value: Uint8Array): ErrorResult | null;
   /** Forgets the branch's change of the key, so that it may be changed again. */
   undo(key: string): void;
 }

@@ -18,18 +18,18 @@
  * POSITION is the job's place in the queue order. `tries/ID` counts the job's attempts that have ended.
  * `queues.isStrict` is false in clusters without capability `strict-queues`, which must behave as release 0.4.0 does.
  */
-import { ISOLATION_WAIT_MS_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { ISOLATION_WAIT_MS_MAX } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
 import type { JournalTable } from '../journal/journal-table.js';
 import { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { KeySpace } from '../kv/key-space.js';
-import type { KeyRecordChange } from '../kv/kv-record.js';
+import { type KeyRecordChange, type KvRecord, valueOf } from '../kv/kv-record.js';
 import { recordCompletions } from './completions.js';
 import { freePosition, STATE_MACHINE_OWNER } from './free-position.js';
 import { GroupAdmitter } from './group-admitter.js';
 import { type DelayedJob, isDue, type RunningJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
 import type { EndedAttempt } from './job-events.js';
-import { parseJobOptions } from './job-record.js';
+import { attemptTimeoutOf } from './job-record.js';
 import { AT_ONCE } from './job-waits.js';
 import { LostAttempts } from './lost-attempts.js';
 import type { Assignment, QueueIndex } from './queue-index.js';
@@ -237,14 +237,15 @@ export class JobDispatcher {
       // A client may have written the `ready/` key by hand. If its job is also in another state, or does not exist, the
       // key is only deleted.
       if (queue.findByStateKey(job.id) !== undefined) continue;
-      if (!draft.has(keyIn(queue, `job/${job.id}`))) {
+      const jobKey = keyIn(queue, `job/${job.id}`);
+      if (!draft.has(jobKey)) {
         // Otherwise the job would still count as admitted, or be admitted again.
         if (queue.groups.memberOf(job.id) !== undefined) draft.delete(keyIn(queue, `group/${job.id}`));
         continue;
       }
       const { place, order } = positionFields(job.position);
-      const untilMs = this.deadlineOf(draft, queue, assignment, now.wallMs);
-      draft.put(
+      const untilMs = this.deadlineOf(draft, queue, assignment, jobKey, now.wallMs);
+      draft.putNewStateKey(
         keyIn(queue, `running/${job.id}`),
         JSON.stringify({ worker, place, order, startMs: now.wallMs, untilMs }),
       );
@@ -262,13 +263,14 @@ export class JobDispatcher {
     draft: RevisionDraft,
     queue: QueueIndex,
     { job, worker: name }: Assignment,
+    jobKey: string,
     wallMs: number,
   ): number | undefined {
     const worker = queue.workers.get(name);
     if (!this.queues.hasLifeCycle || worker?.isCurrent !== true) return undefined;
-    const record = draft.valueOf(keyIn(queue, `job/${job.id}`), VALUE_BYTES_MAX);
-    this.spendMoves(Math.floor((record?.length ?? 0) / READ_BYTES_PER_MOVE));
-    const { attemptTimeoutMs } = parseJobOptions(record);
+    const record = valueOf(draft.recordOf(jobKey) as KvRecord);
+    this.spendMoves(Math.floor(record.length / READ_BYTES_PER_MOVE));
+    const attemptTimeoutMs = attemptTimeoutOf(record);
     if (attemptTimeoutMs === 0) return undefined;
     const mayBeHeldBack = worker.startedThrough !== null && queue.extras.get(job.id).crashes !== null;
     return wallMs + attemptTimeoutMs + (mayBeHeldBack ? ISOLATION_WAIT_MS_MAX : 0);

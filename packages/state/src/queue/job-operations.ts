@@ -35,7 +35,7 @@ import { JobEvents } from './job-events.js';
 import { jobRecordOf } from './job-record.js';
 import { isRawRequeue } from './legacy/released-clients.js';
 import { prefixOf, toKeyString } from './queue-keys.js';
-import { parsePosition, type QueuePosition } from './queue-position.js';
+import { positionOf } from './queue-position.js';
 import { recordStep } from './record-step.js';
 import { endedWaitValue, pendingWaitValue, signalValue } from './wait-records.js';
 
@@ -129,11 +129,11 @@ export class JobOperations {
     if (operation.group !== undefined && record.length > VALUE_BYTES_MAX) return JOB_TOO_LARGE;
     const entry = operation.group
       ? this.groupEntry(operation, operation.group, target)
-      : this.queueEntry(operation, id, prefix);
+      : this.queueEntry(operation, id, target);
     if ('type' in entry) return entry;
     // The branch may have finished a job with the same id. Both steps together count as one change to its key.
     this.branch.undo(jobKey);
-    const failure = this.branch.putOrDelete(jobKey, record) ?? this.jobs.write(target, [entry]);
+    const failure = this.branch.putOrDelete(jobKey, record) ?? this.writeEntry(target, entry);
     if (failure !== null) return failure;
 
     // An earlier job with this id may have left keys. In clusters without capability `strict-queues` (`isStrict` is
@@ -160,6 +160,12 @@ export class JobOperations {
     return result;
   }
 
+  private writeEntry(target: Target, [key, value]: KeyChange): ErrorResult | null {
+    // A key under `ready/` was chosen because it does not exist.
+    if (key.startsWith('ready/')) return this.branch.create(target.prefix + key, value as Uint8Array);
+    return this.jobs.write(target, [[key, value]]);
+  }
+
   private isRawRequeue(target: Target): boolean {
     const isDeleted = (kind: string): boolean => {
       const key = `${target.prefix}${kind}/${target.id}`;
@@ -169,11 +175,19 @@ export class JobOperations {
   }
 
   /** The key `ready/POSITION` of a new job, or `later/TIME-POSITION` if it is delayed. */
-  private queueEntry(operation: Omit<Enqueue, 'type'>, id: string, prefix: string): KeyChange | ErrorResult {
+  private queueEntry(
+    operation: Omit<Enqueue, 'type'>,
+    id: string,
+    { prefix, queue }: Target,
+  ): KeyChange | ErrorResult {
     const dueMs = dueMsOf(operation, this.context.wallMs);
     const keyOf = (sequence: number): string =>
       jobPositionKey(jobOrder(sequence, operation.terms?.priority), dueMs);
-    const isFree = (sequence: number): boolean => !this.branch.isStored(prefix + keyOf(sequence));
+    const isInIndex = dueMs === 0 && this.context.queues.indexesAllStateKeys;
+    const isFree = (sequence: number): boolean =>
+      isInIndex
+        ? (queue?.isPositionFree(positionOf(sequence, operation.terms?.priority)) ?? true)
+        : !this.branch.isStored(prefix + keyOf(sequence));
     const sequence = this.context.numbers.next(queuePrefix(operation.queue), isFree);
     return typeof sequence === 'number' ? [keyOf(sequence), Buffer.from(id)] : sequence;
   }
@@ -187,7 +201,7 @@ export class JobOperations {
     const last = queue?.groups.lastSequenceOf(toKeyString(group)) ?? 0n;
     const sequence = this.context.numbers.next(queuePrefix(operation.queue), (each) => each > last);
     if (typeof sequence !== 'number') return sequence;
-    const position = parsePosition(jobOrder(sequence, operation.terms?.priority)) as QueuePosition;
+    const position = positionOf(sequence, operation.terms?.priority);
     const dueMs = dueMsOf(operation, this.context.wallMs);
     return [`group/${id}`, groupValue({ group: toKeyString(group), position, dueMs, readyPosition: null })];
   }

@@ -74,6 +74,13 @@ export function parseJobOptions(record: Uint8Array | null): StoredOptions {
   return Object.assign(options, namedOptionsIn(numbers));
 }
 
+const TIMEOUT_FIELD = Buffer.from('"attemptTimeoutMs"');
+
+/** Every dispatch asks for this option, and few jobs have it, so a search comes before any parsing. */
+export function attemptTimeoutOf(record: Uint8Array): number {
+  return asBuffer(record).includes(TIMEOUT_FIELD) ? parseJobOptions(record).attemptTimeoutMs : 0;
+}
+
 type Numbers = Readonly<Record<string, number | undefined>>;
 
 function numbersOf(record: Buffer): Numbers {

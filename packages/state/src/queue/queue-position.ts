@@ -36,6 +36,11 @@ export function parsePosition(text: string): QueuePosition | null {
   return { rank: sign === '+' ? Number(rankDigits) - RANKS_PER_SIGN : Number(rankDigits) + 1, sequence };
 }
 
+/** The position of a job with this sequence number and priority. */
+export function positionOf(sequence: number, priority = 0): QueuePosition {
+  return { rank: priority === 0 ? 0 : -priority - Math.sign(priority), sequence: BigInt(sequence) };
+}
+
 /** The inverse of `parsePosition()`. */
 export function formatPosition({ rank, sequence }: QueuePosition): string {
   if (rank === 0) return formatKeyNumber(sequence);

@@ -37,6 +37,7 @@ export class QueueTable {
    * may have ended. Null if no request is waiting.
    */
   private wakeups: Set<string> | null = null;
+  private lastWoken: { readonly queue: QueueIndex; readonly worker: string } | null = null;
   /**
    * True if the cluster version supports capability `strict-queues`. Malformed keys then count as absent, and the newer
    * kinds of key (STRICT_KINDS) are indexed. In older clusters every key is indexed exactly as release 0.4.0 does it,
@@ -53,12 +54,19 @@ export class QueueTable {
   private readonly queues = new Map<string, QueueIndex>();
   private readonly inOrder = new SortedSet<QueueIndex>((a, b) => compareText(a.name, b.name));
   private readonly malformedSubkeys = new SortedSet<string>(compareText);
+  /** The keys under `ready/` and `running/` that exist, but that no index has. Only a direct write creates one. */
+  private readonly unindexedStateKeys = new Set<string>();
   readonly outcomes = new JobOutcomes(this.queues);
   /** Called with a queue's key prefix after each change that leaves the queue empty. */
   onEmpty: ((prefix: string) => void) | null = null;
 
   get(name: string): QueueIndex | undefined {
     return this.queues.get(name);
+  }
+
+  /** True if a key under `ready/` or `running/` that its index lacks does not exist, which saves looking for it on disk. */
+  get indexesAllStateKeys(): boolean {
+    return this.isStrict && this.unindexedStateKeys.size === 0;
   }
 
   /** The queues whose names sort after this one, in order. */
@@ -121,7 +129,12 @@ export class QueueTable {
     const queue = this.queues.get(name) ?? this.add(name);
     const linkedBefore = this.links.halfNamedBy(queue, queueKey);
     if (!isIgnored) queue.update(queueKey, recordToIndex);
-    if (SUBKEY_KINDS.has(kind)) {
+    if (kind === 'ready' || kind === 'running') {
+      const isRejected =
+        kind === 'running' && newRecord !== null && queue.running.get(queueKey.rest) === undefined;
+      if (isMalformedKey || isRejected) this.unindexedStateKeys.add(key);
+      else if (this.unindexedStateKeys.size > 0) this.unindexedStateKeys.delete(key);
+    } else if (SUBKEY_KINDS.has(kind)) {
       this.malformedSubkeys.delete(key);
       if (newRecord !== null && (isMalformedKey || isRejectedByParser(queue, queueKey, newRecord)))
         this.malformedSubkeys.add(key);
@@ -162,6 +175,7 @@ export class QueueTable {
    */
   takeWakeups(keepsCollecting: boolean): Iterable<string> | null {
     const collected = this.wakeups;
+    this.lastWoken = null;
     if (!keepsCollecting) this.wakeups = null;
     else if (collected === null || collected.size > 0) this.wakeups = new Set();
     return collected;
@@ -177,7 +191,13 @@ export class QueueTable {
     // REST is a worker's name in `worker/` and `offline/`, and a job's id in `running/` and JOB_END_KINDS.
     if (kind === 'worker' || kind === 'offline') return this.wake(queue, 'worker', rest);
     const worker = kind === 'running' ? queue.running.get(rest)?.worker : undefined;
-    if (worker !== undefined) return this.wake(queue, 'worker', worker);
+    if (worker !== undefined) {
+      // A worker usually gets many jobs in a row.
+      if (this.lastWoken?.queue !== queue || this.lastWoken.worker !== worker)
+        this.wake(queue, 'worker', worker);
+      this.lastWoken = { queue, worker };
+      return;
+    }
     if (JOB_END_KINDS.has(kind)) this.wake(queue, 'one', rest);
     if (kind === 'failed' && queue.failed.get(rest)?.unreported)
       for (const { name } of queue.workers.values()) this.wake(queue, 'worker', name);

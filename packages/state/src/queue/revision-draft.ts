@@ -54,6 +54,12 @@ export class RevisionDraft {
     return valueOf(change?.after ?? (this.keySpace.lookup(key) as KvRecord));
   }
 
+  /** The key's record after these changes, with its value, or null if it does not exist. */
+  recordOf(key: string): KvRecord | null {
+    const change = this.changes.get(key);
+    return change === undefined ? this.keySpace.lookup(key) : change.after;
+  }
+
   /** The value that the key had before this revision, if the revision has changed it and it is small. Otherwise null. */
   valueBefore(key: string): Uint8Array | null {
     const before = this.changes.has(key) ? this.keySpace.peek(key) : null;
@@ -91,6 +97,16 @@ export class RevisionDraft {
     });
   }
 
+  /** Like `put()`, for a key under `running/` that the index lacks. */
+  putNewStateKey(key: string, value: string): void {
+    if (!this.table.indexesAllStateKeys || this.changes.has(key)) return this.put(key, value);
+    this.set({
+      key,
+      before: null,
+      after: this.keySpace.recordOfPut(keyBytes(key), Buffer.from(value), null, 0),
+    });
+  }
+
   delete(key: string): void {
     this.set({ key, before: this.recordBefore(key), after: null });
   }
@@ -100,8 +116,7 @@ export class RevisionDraft {
     // Keys are strings with one character per byte. But this key may include a worker's name parsed from JSON, with
     // characters that do not fit in a byte. On disk it would denote a different key, so it is skipped.
     if (keyText(keyBytes(key)) !== key) return;
-    const change = this.changes.get(key);
-    const record = change === undefined ? this.keySpace.lookup(key) : change.after;
+    const record = this.recordOf(key);
     if (record !== null) this.put(key, Buffer.from(valueOf(record)), leaseOf(record));
   }
 

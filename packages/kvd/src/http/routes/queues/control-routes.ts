@@ -20,7 +20,7 @@ export async function signalJob(queue: QueueCall): Promise<HttpResponse> {
 /** POST …/ID/run-now: ends the delay of a job, or its earliest sleep. */
 export async function runJobNow(queue: QueueCall): Promise<HttpResponse> {
   queue.query();
-  await queue.require('workflows', 'running a job now');
+  await queue.requireCapability('workflows', 'running a job now');
   return queue.changeJob('run-now', 'delayed or sleeping job');
 }
 
@@ -31,7 +31,7 @@ export async function setConcurrency(queue: QueueCall): Promise<HttpResponse> {
     total: query.integer('total') ?? DEFAULT_QUEUE_CONCURRENCY.total,
     perGroup: query.integer('per_group') ?? DEFAULT_QUEUE_CONCURRENCY.perGroup,
   };
-  await queue.require('workflows', 'a concurrency limit');
+  await queue.requireCapability('workflows', 'a concurrency limit');
   return queue.commitAndRespond(queue.keys.concurrency(limits), limits);
 }
 

@@ -115,7 +115,7 @@ export class QueueCall {
    * Guards a feature that an older cluster would accept and then ignore, or carry out only in part.
    * @throws KvdError KVD_LEVEL_TOO_LOW
    */
-  async require(capability: Capability, feature: string): Promise<void> {
+  async requireCapability(capability: Capability, feature: string): Promise<void> {
     if (await this.clusterSupports(capability)) return;
     throw new KvdError(
       'KVD_LEVEL_TOO_LOW',

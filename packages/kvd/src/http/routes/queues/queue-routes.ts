@@ -222,7 +222,7 @@ async function retryAll(queue: QueueCall): Promise<HttpResponse> {
 /** POST …/clear[?state=S]: removes all jobs, or those in one state. */
 async function clearQueue(queue: QueueCall): Promise<HttpResponse> {
   const state = queue.query('state').name('state') as JobState | undefined;
-  await queue.require('job-life-cycle', 'clearing a queue');
+  await queue.requireCapability('job-life-cycle', 'clearing a queue');
   const access: QueueAccess = {
     queue: queue.keys.queue,
     read: (query) => queue.readJobs(query),
@@ -278,7 +278,7 @@ async function putSchedule(queue: QueueCall): Promise<HttpResponse> {
   const txns = keys.schedule(id, timetable as Timetable, data, options, { stored, nowMs: Date.now() });
   const newest = newestOptionOf(options);
   if (newest !== undefined)
-    await queue.require(newest.capability, `a schedule with ${parameterOfJobOption(newest.name)}`);
+    await queue.requireCapability(newest.capability, `a schedule with ${parameterOfJobOption(newest.name)}`);
   for (const txn of txns.slice(0, -1)) await queue.commit(txn);
   const declaration = txns.at(-1);
   return declaration === undefined ? jsonResponse(200, { id }) : queue.commitAndRespond(declaration, { id });

@@ -243,7 +243,7 @@ export async function failJob(queue: QueueCall): Promise<HttpResponse> {
 export async function releaseJob(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('claim', 'delay_ms');
   const delayMs = query.number('delay_ms');
-  if (delayMs) await queue.require('strict-queues', 'releasing a job with a delay');
+  if (delayMs) await queue.requireCapability('strict-queues', 'releasing a job with a delay');
   return endAttempt(queue, await requireClaimedJob(queue, query), (attempt) =>
     attemptEnd.release(attempt, delayMs),
   );

@@ -92,7 +92,7 @@ function isWaitOf(operation: AddWait | CallJob, wait: string): boolean {
 /** POST …/ID/suspend?claim=C: frees the worker until one of the job's waits ends. */
 export async function suspendJob(queue: QueueCall): Promise<HttpResponse> {
   const claimed = await requireClaimedJob(queue);
-  await queue.require('workflows', 'suspending a job');
+  await queue.requireCapability('workflows', 'suspending a job');
   // The state machine would requeue the job without using an attempt, and a faulty worker would loop forever.
   if (hasNothingToWaitFor(claimed.job))
     throw badRequest(`job '${queue.id}' has no pending wait: add one with wait or call before suspending it`);
@@ -119,7 +119,7 @@ export async function transactJobStep(queue: QueueCall): Promise<HttpResponse> {
     await queue.call.json(OPERATIONS_BYTES_MAX, parseTxnBody),
     'operations',
   );
-  await queue.require('workflows', 'a transactional step');
+  await queue.requireCapability('workflows', 'a transactional step');
   const readJob = async (): Promise<StoredJob> => (await requireClaimedJob(queue, query)).job;
   const committed = await storeStep(queue, readJob, { name, result: 'null', operations });
   if (committed === null) return jsonResponse(200, { id: queue.id, applied: false });
