@@ -74,14 +74,18 @@ export function prepareMutation(
 /**
  * For a request that consists of several writes: the revision at which its Idempotency-Key was first seen, or infinity
  * if it has none. An empty transaction under a derived key stores that revision.
+ * @param parameters if given, only attempts with the same parameters count
  * @throws KvdError
  */
-export async function revisionOfFirstAttempt({ requester, timeoutMs, request }: HttpCall): Promise<Revision> {
+export async function revisionOfFirstAttempt(
+  { requester, timeoutMs, request }: HttpCall,
+  parameters = '',
+): Promise<Revision> {
   const key = idempotencyKeyOf(request);
   if (key === undefined) return Number.POSITIVE_INFINITY;
   const command = encodeCommand({
     type: 'keyed',
-    idempotencyKey: createHash('sha256').update('first attempt of ').update(key).digest(),
+    idempotencyKey: createHash('sha256').update(`first attempt of ${parameters}`).update(key).digest(),
     command: encodeCommand({ type: 'txn', origin: NO_ORIGIN, compares: [], success: [], failure: [] }),
   });
   const { result } = expectResponse(
@@ -91,6 +95,28 @@ export async function revisionOfFirstAttempt({ requester, timeoutMs, request }: 
   if (result.type === 'error') throw new KvdError(result.code, result.message);
   if (result.type !== 'txn') throw new Error(`unexpected result of a transaction: "${result.type}"`);
   return result.revision;
+}
+
+/**
+ * The stored result of the write that this token sent with the request's Idempotency-Key, or null if there is none.
+ * If there is none, the key can no longer be used, so ask only after a sign that it has been.
+ * @throws KvdError
+ */
+export async function storedResultOf({
+  requester,
+  timeoutMs,
+  request,
+}: HttpCall): Promise<CommandResult | null> {
+  const idempotencyKey = idempotencyKeyOf(request);
+  if (idempotencyKey === undefined) return null;
+  const command = encodeCommand({ type: 'keyed-outcome', idempotencyKey });
+  const { result } = expectResponse(
+    await requester.request({ type: 'mutate', timeoutMs, command }, request.socket),
+    'result',
+  );
+  if (result.type === 'error') throw new KvdError(result.code, result.message);
+  if (result.type !== 'outcome') throw new Error(`unexpected result of an outcome query: "${result.type}"`);
+  return result.outcome.status === 'applied' ? result.outcome.result : null;
 }
 
 /** Submits a command, deduplicated by a sequence number in this process's session. */

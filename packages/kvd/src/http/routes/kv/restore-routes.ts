@@ -11,6 +11,7 @@ import {
   changedKeysMessage,
   checkKey,
   type Entry,
+  type ErrorCode,
   type HistoryPage,
   type HistoryPosition,
   type JsonObject,
@@ -22,6 +23,7 @@ import {
   rangeOfKey,
   rejectField,
   restoreChangeJson,
+  type RestoreCounts,
   restoreCountsJson,
   restoreParts,
   restoreReason,
@@ -33,7 +35,12 @@ import {
 } from '@kvd/protocol';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
-import { prepareMutation, type SuccessResult } from '../../mutations.js';
+import {
+  prepareMutation,
+  revisionOfFirstAttempt,
+  storedResultOf,
+  type SuccessResult,
+} from '../../mutations.js';
 import { revisionAt } from './point-in-time.js';
 import { badRequest, idempotencyKeyOf, type KeyRange } from '../../query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse, OK } from '../../respond.js';
@@ -157,19 +164,22 @@ async function* entriesOf(pages: AsyncIterable<ScanPage>): AsyncGenerator<Entry,
 
 /**
  * Yields the keys of the range that were modified after a revision. Yields none if one of the modifications has this
- * request's idempotency key: the request is then a retry, and gets its original response.
+ * request's idempotency key, and `isOwnKey` confirms it: the request is then a retry, and gets its original response.
  */
 async function* keysChangedAfter(
   call: HttpCall,
   range: KeyRange,
   baseRevision: Revision,
+  isOwnKey: () => Promise<boolean>,
 ): AsyncGenerator<Uint8Array, void, void> {
   const idempotencyKey = idempotencyKeyOf(call.request);
   const keys: Uint8Array[] = [];
   for (let start: HistoryPosition | null = { revision: baseRevision + 1, index: 0 }; start !== null; ) {
     const page: HistoryPage = await call.read('history', { type: 'history', ...range, start, limit: 0 });
     for (const { note, events } of page.revisions) {
-      if (idempotencyKey !== undefined && Buffer.compare(note.idempotencyKey, idempotencyKey) === 0) return;
+      const hasSameKey =
+        idempotencyKey !== undefined && Buffer.compare(note.idempotencyKey, idempotencyKey) === 0;
+      if (hasSameKey && (await isOwnKey())) return;
       keys.push(...events.map((event) => (event.type === 'put' ? event.entry.key : event.key)));
     }
     // With an idempotency key, hold the keys back: a later page may still show that this request is a retry.
@@ -194,15 +204,22 @@ async function* planLines(source: RestoreSource, baseRevision: Revision): AsyncG
 
 async function applyRestore(
   call: HttpCall,
-  { range, revision: targetRevision, parts, ifUnchangedSince }: RestoreParams,
+  params: RestoreParams,
   baseRevision: Revision,
   source: RestoreSource,
 ): Promise<HttpResponse> {
+  const { range, revision: targetRevision, parts, ifUnchangedSince } = params;
   // Without ifUnchangedSince, a retry would compute a different plan, and therefore a different transaction.
   if (idempotencyKeyOf(call.request) !== undefined && (parts || ifUnchangedSince === 0))
     throw badRequest('an Idempotency-Key requires ifUnchangedSince, and cannot be combined with parts');
   const mutate = prepareMutation(call, (clientReason) => clientReason || restoreReason(targetRevision));
-  const earlyConflict = ifUnchangedSince === 0 ? null : await conflictResponse(call, range, baseRevision);
+  // Below cluster version 8, idempotency keys are scarce, so a restore does not spend further ones on its retries.
+  const checksRetries = source.guard !== undefined && idempotencyKeyOf(call.request) !== undefined;
+  // The history also has the idempotency keys of other tokens, and those that have expired.
+  const isOwnKey = async (): Promise<boolean> => !checksRetries || (await storedResultOf(call)) !== null;
+  const findConflict = (): Promise<HttpResponse | null> =>
+    conflictResponse(range, baseRevision, keysChangedAfter(call, range, baseRevision, isOwnKey));
+  const earlyConflict = ifUnchangedSince === 0 ? null : await findConflict();
   if (earlyConflict !== null) return earlyConflict;
   const counts = emptyRestoreCounts();
   let transactions = 0;
@@ -218,9 +235,16 @@ async function applyRestore(
     return OK;
   };
   for await (const { txn } of restoreParts(source, counts, parts)) {
+    const firstAttempt = checksRetries ? await revisionOfFirstAttempt(call, parametersOf(params)) : null;
     let response = await mutate({ type: 'txn', ...txn }, onResult);
+    if (
+      firstAttempt !== null &&
+      response.status !== 200 &&
+      errorOf(response).code === 'KVD_IDEMPOTENCY_CONFLICT'
+    )
+      return (await originalResponse(call, firstAttempt, counts)) ?? response;
     // Prefer an error that names the conflicting keys to the general CONFLICT_MESSAGE.
-    if (hasConflict) response = (await conflictResponse(call, range, baseRevision)) ?? response;
+    if (hasConflict) response = (await findConflict()) ?? response;
     if (response.status !== 200)
       return transactions === 0 ? response : partialFailureResponse(response, transactions);
     transactions += 1;
@@ -232,27 +256,46 @@ async function applyRestore(
   });
 }
 
-/** The error response that names the keys changed after `baseRevision`, or null if there are none. */
-async function conflictResponse(
+function parametersOf({ range, revision, ifUnchangedSince }: RestoreParams): string {
+  return JSON.stringify([[...range.from], [...range.to], revision, ifUnchangedSince]);
+}
+
+/**
+ * The response to a retry whose transaction differs from that of the first attempt, because a key has expired, lost its
+ * lease or been erased in between. Returns null if the idempotency key does belong to another request: the write that
+ * has it then precedes the first attempt of this one.
+ */
+async function originalResponse(
   call: HttpCall,
+  firstAttempt: Revision,
+  { same }: RestoreCounts,
+): Promise<HttpResponse | null> {
+  const result = await storedResultOf(call);
+  if (result?.type !== 'txn' || !result.succeeded || result.revision <= firstAttempt) return null;
+  const put = result.results.filter(({ type }) => type === 'put').length;
+  return jsonResponse(200, { revision: result.revision, put, deleted: result.results.length - put, same });
+}
+
+/** The error response that names the keys `changed` after `baseRevision`, or null if there are none. */
+async function conflictResponse(
   range: KeyRange,
   baseRevision: Revision,
+  changed: AsyncIterable<Uint8Array>,
 ): Promise<HttpResponse | null> {
-  const conflictMessage = await changedKeysMessage(
-    baseRevision,
-    keysChangedAfter(call, range, baseRevision),
-    range,
-  );
+  const conflictMessage = await changedKeysMessage(baseRevision, changed, range);
   if (conflictMessage === null) return null;
   return httpErrorResponse('KVD_CONDITION_FALSE', `${conflictMessage}; nothing was done`);
 }
 
 const CONFLICT_MESSAGE = 'one of the keys was changed since the plan was made; this transaction did nothing';
 
+function errorOf(response: HttpResponse): { readonly code: ErrorCode; readonly message: string } {
+  return JSON.parse(response.body.toString()) as { code: ErrorCode; message: string };
+}
+
 /** Adds to an error response that earlier transactions of this restore were applied. */
 function partialFailureResponse(response: HttpResponse, transactions: number): HttpResponse {
-  // The code may be any error code; the cast only satisfies the compiler.
-  const { code, message } = JSON.parse(response.body.toString()) as { code: 'KVD_INTERNAL'; message: string };
+  const { code, message } = errorOf(response);
   return httpErrorResponse(
     code,
     `${message}; ${transactions} transactions were already applied: repeat the request to restore the rest`,
