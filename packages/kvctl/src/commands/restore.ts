@@ -124,7 +124,7 @@ function selectKeys(
 
 /**
  * Prints the summary line. The counts are of keys: `same` already had the old value, and `withoutLease` were restored
- * without their lease, which no longer exists.
+ * without their lease, which can no longer be used.
  */
 async function printResult(
   { out }: Context,
@@ -213,7 +213,10 @@ async function clusterIdOf(context: Context): Promise<string | undefined> {
 /** Formats one line of a dry run. `past` is the entry to restore, or null if the key did not exist then. */
 function changeText(context: Context, { key, past, lostLease }: KeyToRestore): string {
   if (past === null) return `delete ${context.display(key)}`;
-  const lostLeaseText = lostLease === 0 ? '' : `\t(without lease ${lostLease}, which no longer exists)`;
+  const lostLeaseText =
+    lostLease === 0
+      ? ''
+      : `\t(without lease ${lostLease}, which has ended or belongs to another token or cluster)`;
   return `put    ${context.display(key)}\t${context.display(past.value)}${lostLeaseText}${expiryColumn(past)}`;
 }
 
