@@ -1,7 +1,9 @@
 /** Reads with the option `at`, on a real replica. */
+import { op } from '@kvd/client';
 import { once } from 'node:events';
+import path from 'node:path';
 import { test } from 'tap';
-import { startCluster } from '../support/cluster.js';
+import { jsonLines, kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
 
 test('reads as of a time see that state, and nothing before the first write', async (t) => {
@@ -34,4 +36,78 @@ test('reads as of a time see that state, and nothing before the first write', as
   t.match(await warned, [{ message: /pass 'at'/ }]);
   await kv.compact(await kv.revision());
   await t.rejects(kv.count({ at: 0 }), { code: 'KVD_COMPACTED' });
+});
+
+test('the compact revision can be read by time, also after a restart and from a backup', async (t) => {
+  const cluster = await startCluster({ replicas: 1 });
+  t.teardown(() => cluster.close());
+  let kv = await cluster.connect();
+  t.teardown(() => kv.close());
+  const assertReadable = async (when: string): Promise<void> => {
+    const at = Date.now();
+    t.equal((await kv.get('a', { at }))?.text(), 'new', when);
+    await t.rejects(kv.get('a', { at: at - 600_000 }), { code: 'KVD_COMPACTED' });
+  };
+  await kv.put('a', 'old');
+  await kv.put('a', 'new');
+  await kv.compact(await kv.revision());
+  await assertReadable('at once');
+  await cluster.stop(1);
+  await cluster.restart(1);
+  await assertReadable('after a restart');
+
+  const backup = path.join(cluster.dir, 'backup');
+  await runProgram(kvctlBin, ['-e', cluster.address(1), 'snapshot', 'save', backup]);
+  await kv.close();
+  await cluster.restoreFrom(backup);
+  kv = await cluster.connect();
+  await assertReadable('in a restored cluster');
+});
+
+test('a read at a time omits the keys that had expired by then, on every API', async (t) => {
+  const cluster = await startCluster({ replicas: 1 });
+  t.teardown(() => cluster.close());
+  const kv = await cluster.connect();
+  t.teardown(() => kv.close());
+  await kv.put('p/permanent', 'v');
+  await kv
+    .txn()
+    .then(...['p/a/expired', 'p/renewed'].map((key) => op.put(key, 'v', { ttlMs: 3_000 })))
+    .commit();
+  await kv.put('p/renewed', 'v', { ttlMs: 50_000 });
+  const expiresMs = (await kv.get('p/a/expired'))?.expiresMs ?? 0;
+  await cluster.stop(1);
+  await until(() => Date.now() > expiresMs + 500, 'the expiry time');
+  await cluster.restart(1);
+
+  const at = expiresMs + 250;
+  const live = ['p/permanent', 'p/renewed'];
+  const keysOf = (entries: readonly { key?: unknown }[]) => entries.map(({ key }) => key);
+  for (const consistency of ['linearizable', 'stale'] as const) {
+    t.equal(await kv.get('p/a/expired', { at, consistency }), undefined);
+    t.strictSame(keysOf(await kv.list({ prefix: 'p/', at, consistency })), live);
+    t.strictSame(keysOf(await kv.list({ prefix: 'p/', at, consistency, limit: 1 })), ['p/permanent']);
+    t.equal(await kv.count({ prefix: 'p/', at, consistency }), 2);
+  }
+  t.equal(await kv.count({ prefix: 'p/', at: expiresMs - 1 }), 3, 'just before its expiry');
+  t.ok(await kv.get('p/renewed', { at: Date.now() + 55_000 }), 'a key that can still be renewed');
+
+  const time = new Date(at).toISOString();
+  const get = (route: string) => fetch(`http://${cluster.address(1)}/v1/${route}at=${time}`);
+  const lines = async (route: string) =>
+    (await (await get(route)).text())
+      .trim()
+      .split('\n')
+      .map((line) => JSON.parse(line));
+  t.equal((await get('kv/p/a/expired?')).status, 404);
+  for (const route of ['kv?prefix=p/&', 'folders?prefix=p/&', 'search?text=v&'])
+    t.strictSame(keysOf(await lines(route)), live, route);
+  t.strictSame(keysOf(await lines('kv?prefix=p/&limit=1&')), ['p/permanent']);
+  t.strictSame(await lines('kv?prefix=p/&count_only&'), [{ count: 2 }]);
+
+  const kvctl = (...words: string[]) =>
+    runProgram(kvctlBin, ['-e', cluster.address(1), '-o', 'json', ...words, '--at', time]);
+  t.match(await kvctl('get', 'p/a/expired'), { code: 1 });
+  t.strictSame(keysOf(jsonLines(await kvctl('scan', 'p/'))), live);
+  t.strictSame(jsonLines(await kvctl('scan', 'p/', '--count')), [{ count: 2 }]);
 });

@@ -9,7 +9,7 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -182,6 +182,18 @@ export class TestCluster {
   wipe(id: number): void {
     if (this.isRunning(id)) throw new Error(`replica ${id} runs`);
     rmSync(this.dataDir(id), { recursive: true, force: true });
+  }
+
+  /** Replaces a cluster of one replica with a new one at the same address, restored from a backup. */
+  async restoreFrom(backup: string): Promise<void> {
+    await this.stop(1);
+    this.wipe(1);
+    const data = path.join(this.dir, 'restored');
+    const target = ['--data', data, '--peers', `1=${this.address(1)}`];
+    const { code, stderr } = await runProgram(kvctlBin, ['snapshot', 'restore', backup, ...target]);
+    if (code !== 0) throw new Error(stderr);
+    renameSync(path.join(data, 'replica-1'), this.dataDir(1));
+    await this.restart(1);
   }
 
   /** Status of a replica; null if it does not respond. */

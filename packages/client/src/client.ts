@@ -341,6 +341,16 @@ export class KvdClient {
     return this.reads.revisionAt(time, options);
   }
 
+  /** @internal Tells a restore how far back a key can be read. */
+  compactRevisionOf(key: Uint8Array, options: ReadOptions): Promise<number> {
+    return this.reads.compactRevisionOf(key, options);
+  }
+
+  /** @internal Resolves a time once, so that kvctl can read several keys at it. */
+  pointInTime(at: number): ReturnType<Reads['pointInTime']> {
+    return this.reads.pointInTime({ at });
+  }
+
   /**
    * Watches a key range for changes, starting at a revision. Events are delivered in order and exactly once, even when
    * replicas restart or the client fails over to another replica. See Watch.

@@ -170,7 +170,8 @@ export interface GetOptions extends ReadOptions {
   readonly revision?: number;
   /**
    * Read the state as it was at this time: a Date, or ms since 1970. Before the cluster's first write, nothing is found.
-   * It cannot be combined with `revision`, and has the errors of `kv.revisionAt()`.
+   * Keys that had expired by then are omitted. It cannot be combined with `revision`, and has the errors of
+   * `kv.revisionAt()`.
    */
   readonly at?: Date | number;
 }

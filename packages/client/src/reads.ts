@@ -7,13 +7,17 @@ import { isDate } from 'node:util/types';
 import {
   checkKey,
   checkOptions,
+  expiredMsOf,
   type HistoryPage,
   type HistoryPosition,
+  isExpiredBy,
   KvdError,
   operationId,
   RANGE_OPTIONS,
+  rangeOfKey,
   type Response,
   type ScanPage,
+  withoutExpired,
 } from '@kvd/protocol';
 import {
   type Bytes,
@@ -74,6 +78,17 @@ interface ScanCursor {
   /** 0 until the first page determines it. */
   revision: number;
   readonly consistency: 'linearizable' | 'stale';
+  /** As in PointInTime. */
+  readonly expiredMs: number;
+}
+
+/** What a read at a time reads. */
+export interface PointInTime {
+  /** 0 if nothing had been stored yet. */
+  readonly revision: number;
+  readonly madeMs: number;
+  /** The keys that expire at or before this time are omitted (X8). 0 omits none. */
+  readonly expiredMs: number;
 }
 
 /**
@@ -104,8 +119,9 @@ export class Reads {
   private async getAtTime(key: Uint8Array, options: TimeOptions): Promise<Entry | undefined> {
     checkKey(key);
     checkOptions(options, GET_OPTIONS);
-    const revision = await this.revisionOfTime(options);
-    return revision === null ? undefined : this.getAtRevision(key, revision, options);
+    const { revision, expiredMs } = await this.pointInTime(options);
+    const entry = revision === 0 ? undefined : await this.getAtRevision(key, revision, options);
+    return entry !== undefined && isExpiredBy(entry, expiredMs) ? undefined : entry;
   }
 
   private getAtRevision(
@@ -156,7 +172,7 @@ export class Reads {
     time: Date | number,
     options: ReadOptions | undefined,
   ): Promise<{ revision: number; madeMs: number }> {
-    const found = await this.lookUpTime(time, options);
+    const found = await this.lookUpTime(checkTime(time), options);
     this.hasReturnedRevisionZero = found.revision === 0;
     return found;
   }
@@ -173,26 +189,27 @@ export class Reads {
     return checkRevision('revision', options?.revision);
   }
 
-  /** Returns the revision that the option `at` selects, or null if nothing had been stored yet. */
-  private async revisionOfTime(options: TimeOptions): Promise<number | null> {
+  /** Resolves the option `at`. */
+  async pointInTime(options: TimeOptions): Promise<PointInTime> {
     const { at } = options;
     if (options.revision !== undefined) throw badRequest('at and revision cannot be combined');
     if (typeof at !== 'number' && !isDate(at)) throw badRequest('at: expected a Date, or ms since 1970');
-    const { revision } = await this.lookUpTime(at, options, SCAN_OPTIONS);
-    return revision === 0 ? null : revision;
+    const atMs = checkTime(at);
+    const consistency = this.caller.consistency(options);
+    // A stale read never waits for the log, so it goes by the time alone.
+    const current =
+      consistency === 'stale'
+        ? Number.POSITIVE_INFINITY
+        : await this.revision({ ...commonOptionsOf(options), consistency });
+    const found = await this.lookUpTime(atMs, options, SCAN_OPTIONS);
+    return { ...found, expiredMs: expiredMsOf(atMs, found.revision, current) };
   }
 
   private lookUpTime(
-    time: Date | number,
+    atMs: number,
     options: ReadOptions | undefined,
     supportedOptions?: readonly string[],
   ): Promise<{ revision: number; madeMs: number }> {
-    const atMs = Math.floor(Number(time));
-    if (!Number.isSafeInteger(atMs) || atMs < 0)
-      throw new KvdError(
-        'KVD_BAD_REQUEST',
-        `invalid time ${String(time)}: expected a Date, or ms since 1970`,
-      );
     const consistency = this.caller.consistency(options);
     const task = { type: 'revision-at', consistency, atMs, nowMs: Date.now() } as const;
     const interpret = (response: Response) => {
@@ -242,11 +259,14 @@ export class Reads {
     const { keysOnly = false, reverse = false } = options;
     const cursor = hasTime(options) ? await this.cursorAtTime(options) : this.newCursor(options);
     if (cursor === null) return;
+    let limit = Math.min(remaining, SCAN_PAGE_ENTRIES);
     while (remaining > 0 && !isEmptyRange(cursor.range)) {
-      const limit = Math.min(remaining, SCAN_PAGE_ENTRIES);
-      const page = await this.readPage(cursor, options, { limit, keysOnly, countOnly: false, reverse });
+      const read = await this.readPage(cursor, options, { limit, keysOnly, countOnly: false, reverse });
+      const page = withoutExpired(read, cursor.expiredMs, remaining);
       yield { entries: page.entries.map((entry) => new Entry(entry)), revision: page.revision };
       remaining -= page.entries.length;
+      // With a small limit, a run of expired keys would take a request for each.
+      limit = cursor.expiredMs > 0 ? SCAN_PAGE_ENTRIES : Math.min(remaining, SCAN_PAGE_ENTRIES);
       if (page.next === null) return;
     }
   }
@@ -256,10 +276,16 @@ export class Reads {
     const cursor = hasTime(options) ? await this.cursorAtTime(options) : this.newCursor(options);
     if (cursor === null) return 0;
     let count = 0;
+    // Only the entries tell which keys had expired. A limit of 0 means no limit.
+    const countOnly = cursor.expiredMs === 0;
+    const pageOptions = {
+      limit: countOnly ? 0 : SCAN_PAGE_ENTRIES,
+      keysOnly: true,
+      countOnly,
+      reverse: false,
+    };
     while (!isEmptyRange(cursor.range)) {
-      // A limit of 0 means no limit.
-      const pageOptions = { limit: 0, keysOnly: true, countOnly: true, reverse: false };
-      const page = await this.readPage(cursor, options, pageOptions);
+      const page = withoutExpired(await this.readPage(cursor, options, pageOptions), cursor.expiredMs);
       count += page.count;
       if (page.next === null) break;
     }
@@ -277,6 +303,7 @@ export class Reads {
       range,
       revision: 0,
       consistency: 'linearizable',
+      expiredMs: 0,
     };
     let count = 0;
     while (!isEmptyRange(cursor.range)) {
@@ -326,11 +353,19 @@ export class Reads {
     }
   }
 
+  /** Returns the oldest revision at which a key can be read, or 0 if nothing has been compacted. */
+  async compactRevisionOf(key: Uint8Array, options: ReadOptions): Promise<number> {
+    const consistency = this.caller.consistency(options);
+    const start = { revision: 0, index: 0 };
+    const task = { type: 'history', consistency, ...rangeOfKey(key), start, limit: 1 } as const;
+    return (await this.caller.submit(task, asHistory, options)).compactRevision;
+  }
+
   /** Returns null if nothing had been stored yet at the time. */
   private async cursorAtTime(options: CountOptions & TimeOptions): Promise<ScanCursor | null> {
     const cursor = this.newCursor(options);
-    const revision = await this.revisionOfTime(options);
-    return revision === null ? null : { ...cursor, revision };
+    const { revision, expiredMs } = await this.pointInTime(options);
+    return revision === 0 ? null : { ...cursor, revision, expiredMs };
   }
 
   private newCursor(options: GetOptions & CountOptions): ScanCursor {
@@ -339,6 +374,7 @@ export class Reads {
       range: toRange(options),
       revision,
       consistency: this.caller.consistency(options),
+      expiredMs: 0,
     };
   }
 
@@ -367,6 +403,13 @@ type TimeOptions = GetOptions & { readonly at: Date | number };
 function hasTime(options: GetOptions | undefined): options is TimeOptions {
   const at: unknown = options?.at;
   return at !== undefined && at !== false;
+}
+
+/** Returns the time in ms since 1970. */
+function checkTime(time: Date | number): number {
+  const atMs = Math.floor(Number(time));
+  if (Number.isSafeInteger(atMs) && atMs >= 0) return atMs;
+  throw badRequest(`invalid time ${String(time)}: expected a Date, or ms since 1970`);
 }
 
 function asEntry(response: Response, key?: string): Entry | undefined {

@@ -13,6 +13,7 @@ import {
   erasedPastFinder,
   expiredKeyFinder,
   type KeyChange,
+  type PastOfKey,
   type RestoreCounts,
   restoreParts,
   restoreReason,
@@ -69,11 +70,11 @@ export interface RestoreResult extends Readonly<RestoreCounts> {
 export interface RestoreOverrides {
   /** The entries to restore, instead of those in the cluster's history. */
   readonly past?: AsyncIterable<WireEntry> | undefined;
-  /** True if the entries come from another cluster, whose lease ids refer to different leases. */
+  /** True if the entries come from another cluster, whose lease ids may refer to different leases. */
   readonly isForeign?: boolean;
   /** When the entries were copied from another cluster, in ms since 1970. Erasures after this time apply to them. */
   readonly copiedMs?: number | null;
-  /** Whether to leave a key as it is now, given its past entry. */
+  /** Whether a list of erasures covers a key, given its past entry. It is then left as it is. */
   readonly isSkipped?: (key: Uint8Array, past: WireEntry | null) => boolean;
   /** Called after each transaction with its keys. If this is set, a dry run does not list the changes. */
   readonly onPart?: (keys: readonly KeyToRestore[]) => Promise<void> | void;
@@ -81,7 +82,7 @@ export interface RestoreOverrides {
 
 /** @internal Does what kv.restore() does, but also accepts the overrides. */
 export async function restoreWith(
-  kv: Pick<Reads, 'scan' | 'history' | 'revision' | 'revisionAt' | 'now'> & {
+  kv: Pick<Reads, 'compactRevisionOf' | 'get' | 'scan' | 'history' | 'revision' | 'revisionAt' | 'now'> & {
     readonly lease: Leases;
     readonly erasureRecords: ErasureRecords;
     readonly transact: Transact;
@@ -139,13 +140,18 @@ export async function restoreWith(
   };
   // Whether a restored key can be attached to its former lease.
   const hasLease = async (lease: number): Promise<boolean> =>
-    !isFromOtherCluster &&
     (await kv.lease.show(lease, requestOptions).catch(ignoreForbiddenError)) !== undefined;
+  // A cluster that was restored from a backup has inherited its leases. Its history then begins with the same version.
+  const isInheritedLease = async ({ key, lease, modRevision }: WireEntry): Promise<boolean> => {
+    const oldest = Math.max(pastRevision, await kv.compactRevisionOf(key, requestOptions));
+    const own = await kv.get(key, { ...requestOptions, revision: oldest }).catch(ignoreMissingRevision);
+    return own?.lease === lease && own.modRevision === modRevision;
+  };
   const isGuarded = supports(
     await kv.erasureRecords.clusterVersion(commonOptionsOf(options)),
     'erasure-guards',
   );
-  const findErased = async (keys: readonly KeyToRestore[]): Promise<readonly boolean[]> => {
+  const findErased = async (keys: readonly PastOfKey[]): Promise<readonly boolean[]> => {
     const versions = keys.map(({ key, past }) => ({ key, revision: past?.modRevision ?? pastRevision }));
     return (await kv.erasureRecords.check({ versions, copiedMs }, commonOptionsOf(options))).erased;
   };
@@ -158,6 +164,7 @@ export async function restoreWith(
     past: suppliedEntries ?? scanAt(pastRevision),
     present: scanAt(presentRevision),
     hasLease,
+    isSameLease: isFromOtherCluster ? isInheritedLease : undefined,
     hasExpiredSince: suppliedEntries === undefined ? expiredKeyFinder(changesAfterPast()) : undefined,
     readTimeMs: () => kv.now(commonOptionsOf(options)),
     isPastErased: suppliedEntries === undefined ? erasedPastFinder(changesAfterPast()) : undefined,
@@ -196,6 +203,12 @@ export async function restoreWith(
 function toChange({ key, past, present }: KeyToRestore): RestoreResult['changes'][number] {
   const [entry, previous] = [past, present].map((each) => (each === null ? undefined : new Entry(each)));
   return { type: past === null ? 'delete' : 'put', key: utf8(key), entry, previous };
+}
+
+/** Treats a key as missing if the history does not have the revision. */
+function ignoreMissingRevision(error: unknown): undefined {
+  if (!(error instanceof KvdError && ['KVD_COMPACTED', 'KVD_FUTURE_REVISION'].includes(error.code)))
+    throw error;
 }
 
 /** Treats a forbidden lease as missing: a client may not attach keys to the lease of another auth token. */

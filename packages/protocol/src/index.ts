@@ -130,6 +130,7 @@ export * from './json/json-text.js';
 export { membersQueryJson, parseMembersReport, readMembersQuery } from './json/members-json.js';
 export * from './json/txn-json.js';
 
+export * from './requests/read-at-time.js';
 export * from './restore/erased-past.js';
 export * from './restore/pack-parts.js';
 export * from './restore/presence-keys.js';

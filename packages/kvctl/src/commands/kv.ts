@@ -9,6 +9,7 @@
 import { type Entry, KvdError } from '@kvd/client';
 import {
   crossesSystemKeyspace,
+  isExpiredBy,
   type JsonFields,
   JsonObject,
   KEY_TTL_MS_MAX,
@@ -39,7 +40,7 @@ import { readAll, readText } from '../io/input.js';
 import { deletesSystemKeys, SYSTEM_KEYS_WARNING } from '../io/system-keys-warning.js';
 import { requestCluster } from '../replicas.js';
 import { parseTxnText } from '../script/txn-text.js';
-import { revisionOf } from './restore.js';
+import { pointOf } from './restore.js';
 
 /** The limit on a hex or base64 value from stdin. It allows for two digits per byte, plus line breaks. */
 const ENCODED_BYTES_MAX = 3 * VALUE_BYTES_MAX;
@@ -119,14 +120,14 @@ export const KEY_COMMANDS: CommandRows = {
       const wanted = keys.map((key) => context.key(key));
       return context.withClient(async (client) => {
         // The revision that --revision or --at selects. Undefined without those options.
-        const pastRevision = await revisionOf(context, client, pointInTime);
+        const { revision: pastRevision, expiredMs } = await pointOf(context, client, pointInTime);
         // Read all values at the same revision.
         const revision = pastRevision ?? (wanted.length > 1 ? await client.revision() : undefined);
         const when = pastRevision === undefined ? '' : ` at revision ${pastRevision}`;
         let exitCode: ExitCode = EXIT.done;
         for (const key of wanted) {
           const entry = await client.get(key, defined({ revision }));
-          if (entry !== undefined) await showValue(context, entry, raw);
+          if (entry !== undefined && !isExpiredBy(entry, expiredMs)) await showValue(context, entry, raw);
           // negative() prints the message to stderr and returns exit code 1.
           else
             exitCode = context.out.negative('KVD_NOT_FOUND', `no such key${when}: ${context.display(key)}`);
@@ -191,8 +192,10 @@ export const KEY_COMMANDS: CommandRows = {
         throw usage('--count cannot be combined with --keys-only, --limit or --reverse');
       const range = context.range(args);
       await context.withClient(async (client) => {
-        const revision = await revisionOf(context, client, args);
-        const options = defined({ ...range, limit, keysOnly, reverse, revision, signal: context.stop });
+        const { revision, expiredMs } = await pointOf(context, client, args);
+        // Only a read by time omits the keys that expired after the revision was created.
+        const past = expiredMs === 0 ? { revision } : { at: expiredMs };
+        const options = defined({ ...range, limit, keysOnly, reverse, ...past, signal: context.stop });
         if (args.count) {
           const count = await client.count(options);
           return context.out.result({ count }, String(count));

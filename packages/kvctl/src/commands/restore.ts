@@ -56,18 +56,12 @@ export const RESTORE_COMMANDS: CommandRows = {
         if (source !== null && args.at !== undefined)
           out.log(`as of ${pointInTimeText(source.revision, source.changedMs, args.at)}`);
         await context.withClient(async (client) => {
-          const revision = source?.revision ?? (await revisionOf(context, client, args)) ?? 0;
-          // True if the backup or archive comes from another cluster, whose lease ids refer to different leases.
+          const revision = source?.revision ?? (await pointOf(context, client, args)).revision ?? 0;
+          // True if the backup or archive comes from another cluster, whose lease ids may refer to other leases.
           const isFromOtherCluster = source !== null && source.clusterId !== (await clusterIdOf(context));
           const isErased = await erasedKeyFilterOf(context, client, source, revision, listed);
           if (listed !== undefined || isFromOtherCluster || (await hasForgottenSince(client, source)))
             reportUnknownErasures(context, listed);
-          let erasedCount = 0;
-          const isSkipped = (keyBytes: Uint8Array, past: Entry | null): boolean => {
-            if (!isErased(keyBytes, past)) return false;
-            erasedCount += 1;
-            return true;
-          };
           let restoredCount = 0;
           // Called with the keys of each transaction. There are several transactions only with --in-parts.
           const onPart = async (keys: readonly KeyToRestore[]): Promise<void> => {
@@ -90,10 +84,10 @@ export const RESTORE_COMMANDS: CommandRows = {
             past: source?.entries,
             isForeign: isFromOtherCluster,
             copiedMs: isFromOtherCluster ? source.point.wallMs : null,
-            isSkipped,
+            isSkipped: isErased,
             onPart,
           });
-          await printResult(context, result, { dryRun, inParts, erasedCount });
+          await printResult(context, result, { dryRun, inParts });
         });
       });
     },
@@ -129,11 +123,7 @@ function selectKeys(
 async function printResult(
   { out }: Context,
   result: Awaited<ReturnType<typeof restoreWith>>,
-  {
-    dryRun,
-    inParts,
-    erasedCount,
-  }: { readonly dryRun: boolean; readonly inParts: boolean; readonly erasedCount: number },
+  { dryRun, inParts }: { readonly dryRun: boolean; readonly inParts: boolean },
 ): Promise<void> {
   const {
     put,
@@ -141,11 +131,11 @@ async function printResult(
     same,
     withoutLease,
     expired = 0,
+    erased = 0,
     system = 0,
     transactions,
     ifUnchangedSince: comparedAtRevision,
   } = result;
-  const erased = erasedCount + (result.erased ?? 0);
   const counts = restoreCountsJson({
     put,
     deleted,
@@ -303,17 +293,18 @@ interface PointInTimeArgs {
 }
 
 /**
- * Returns the revision that --revision or --at selects, or undefined if neither was given. For --at it also prints to
- * stderr which revision was found. `kvctl get` and `scan` use it too.
+ * Returns the revision that --revision or --at selects, which is undefined if neither was given, and the time up to which
+ * its keys count as expired (X8). For --at it also prints to stderr which revision was found. `kvctl get` and `scan` use
+ * it too.
  */
-export async function revisionOf(
+export async function pointOf(
   { out }: Context,
   client: KvdClient,
   { revision, at: atMs }: PointInTimeArgs,
-): Promise<number | undefined> {
-  if (atMs === undefined) return revision;
-  const found = await client.revisionAt(atMs);
+): Promise<{ readonly revision: number | undefined; readonly expiredMs: number }> {
+  if (atMs === undefined) return { revision, expiredMs: 0 };
+  const found = await client.pointInTime(atMs);
   if (found.revision === 0) throw refused(`nothing had been stored yet at ${timeOf(atMs)}`);
   out.log(`as of ${pointInTimeText(found.revision, found.madeMs, atMs)}`);
-  return found.revision;
+  return found;
 }

@@ -3,7 +3,15 @@
  * may be written again after its erasure. So every key that was ever erased is reported, or skipped with --skip-erased.
  */
 import { type KvdClient, KvdError, type MutationOptions, op } from '@kvd/client';
-import { checkKey, ERASED_KEYS_MAX, messageOf, supports, timeJson, versionOf } from '@kvd/protocol';
+import {
+  checkKey,
+  ERASED_KEYS_MAX,
+  messageOf,
+  owningJobKey,
+  supports,
+  timeJson,
+  versionOf,
+} from '@kvd/protocol';
 import { defined } from '../context.js';
 import { KeySample } from './entry.js';
 import type { PutTarget } from './put-window.js';
@@ -45,7 +53,7 @@ export class ErasedKeys {
         commit(puts),
         puts.map(({ key }) => key),
       );
-    const erased = await Promise.all(puts.map(({ key }) => this.isErased(key)));
+    const erased = await Promise.all(puts.map((put) => this.isSkipped(put)));
     const copyOf = { revision: OLDEST_REVISION, copiedMs: null };
     const copies = puts.filter((_, i) => !erased[i]).map((put) => ({ ...put, copyOf }));
     if (copies.length > 0) await commit(copies);
@@ -81,14 +89,25 @@ export class ErasedKeys {
     if (keys.length === 0) return;
     try {
       const version = await this.client.erasureRecords.clusterVersion();
-      if (supports(version, 'erasure-guards')) await this.check(keys);
-      else if (supports(version, 'erasure'))
+      if (supports(version, 'erasure-guards')) {
+        const erased = await this.check(keys);
+        for (const [i, key] of keys.entries()) if (erased[i] === true) this.keys.add(key);
+      } else if (supports(version, 'erasure'))
         this.warnings.add(
           `warning: erased keys are not detected below cluster version ${versionOf('erasure-guards')}`,
         );
     } catch (error) {
       this.warnings.add(`warning: could not check whether erased keys were stored: ${messageOf(error)}`);
     }
+  }
+
+  /** Whether the key has been erased, or the job that it belongs to (K5). */
+  private async isSkipped(put: ReturnType<typeof op.put>): Promise<boolean> {
+    const jobKey = owningJobKey(put);
+    const keys = jobKey === null ? [put.key] : [put.key, jobKey];
+    const isErased = (await Promise.all(keys.map((key) => this.isErased(key)))).includes(true);
+    if (isErased) this.keys.add(put.key);
+    return isErased;
   }
 
   /** Asks for many keys at once. One request follows the other, so the puts keep their order. */
@@ -111,7 +130,6 @@ export class ErasedKeys {
   private async check(keys: readonly Uint8Array[]): Promise<readonly boolean[]> {
     const versions = keys.map((key) => ({ key, revision: OLDEST_REVISION }));
     const { erased, forgottenMs } = await this.client.erasureRecords.check({ access: 'write', versions });
-    for (const [i, key] of keys.entries()) if (erased[i] === true) this.keys.add(key);
     if (forgottenMs !== null)
       this.warnings.add(
         `erasures up to ${timeJson(forgottenMs)} are no longer on record, so older data may contain erased values`,

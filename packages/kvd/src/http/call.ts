@@ -33,6 +33,9 @@ type SuccessResponse = Exclude<Response, { type: 'error' }>;
 type Read<R = Request> = R extends Request ? Omit<R, 'timeoutMs' | 'consistency'> & Partial<R> : never;
 
 export class HttpCall {
+  /** The response omits the keys that expire at or before this time (X8). Set by point-in-time.ts; 0 omits none. */
+  expiredMs = 0;
+
   constructor(
     readonly request: IncomingMessage,
     readonly response: ServerResponse,

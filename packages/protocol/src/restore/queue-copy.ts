@@ -7,6 +7,7 @@
  */
 import { sortableDigits } from '../journal/journals.js';
 import { parseRecordJson } from '../json/json-scan.js';
+import { KEY_BYTES_MAX } from '../limits.js';
 import { waitKey, waitWithoutValue } from '../queue/waits.js';
 import { hasSystemPrefix } from '../system-keyspace.js';
 
@@ -34,6 +35,22 @@ const WORKFLOW_KINDS = new Set(['wait', 'signal', 'parent']);
 /** The kinds of key that the state machine reads only for a job that has a state. */
 const DATA_KINDS = new Set(['job', 'step', 'notes', 'error', 'tries', 'crashes']);
 const ENDED_WAIT = '{"endMs":';
+
+/**
+ * Returns the key `job/ID` of the job that this entry belongs to. Null for that key itself, and for keys of no job.
+ *
+ * Rule K5: the other keys of a job are copied only if its `job/ID` may be.
+ * Why: an erasure covers only the keys that hold data. Alone, the others would count as a job that does not exist.
+ */
+export function owningJobKey({ key, value }: Pick<CopiedKey, 'key' | 'value'>): Uint8Array | null {
+  if (!hasSystemPrefix(key)) return null;
+  const [, queue = '', kind = '', rest = ''] = QUEUE_KEY.exec(Buffer.from(key).toString()) ?? [];
+  const isOfJob = STATE_KINDS.has(kind) || WORKFLOW_KINDS.has(kind) || DATA_KINDS.has(kind);
+  if (!isOfJob || kind === 'job') return null;
+  const id = jobIdOf({ kind, rest, value: Buffer.from(value.buffer, value.byteOffset, value.length) });
+  const jobKey = Buffer.from(`kvd/queue/${queue}/job/${id}`);
+  return jobKey.length > KEY_BYTES_MAX ? null : jobKey;
+}
 
 /** `Item` is what the caller needs in order to make a change. */
 export class QueueCopy<Item> {
@@ -170,7 +187,7 @@ function oldestFirst<Item>(received: readonly Change<Item>[]): Change<Item>[] {
     .map(({ change }) => change);
 }
 
-function jobIdOf({ kind, rest, value }: Change<unknown>): string {
+function jobIdOf({ kind, rest, value }: Pick<Change<unknown>, 'kind' | 'rest' | 'value'>): string {
   if (kind === 'ready' || kind === 'later') return value.toString();
   if (kind !== 'step' && kind !== 'wait' && kind !== 'signal') return rest;
   const [escaped = ''] = rest.split('/', 1);

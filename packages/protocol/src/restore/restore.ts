@@ -23,7 +23,7 @@ import type { TxnOperation } from '../operations/operations.js';
 import { isOutOfScope } from '../system-keyspace.js';
 import { packParts, PART_BYTES_MAX } from './pack-parts.js';
 import { isPresenceEntry, isPresenceKey } from './presence-keys.js';
-import { QueueCopy } from './queue-copy.js';
+import { owningJobKey, QueueCopy } from './queue-copy.js';
 import { RestoredExpiry } from './restored-expiry.js';
 
 /** The past and current entries, in bytewise key order. */
@@ -34,6 +34,11 @@ export interface RestoreSource {
   readonly present: AsyncIterable<Entry>;
   /** Whether keys may be attached to this lease. Called once for each lease. */
   readonly hasLease: (lease: LeaseId) => Promise<boolean>;
+  /**
+   * Whether the lease of a past entry is the one that has its id in this cluster. Called once for each lease, and only
+   * needed if `past` comes from another cluster. Default: yes.
+   */
+  readonly isSameLease?: ((past: Entry) => Promise<boolean>) | undefined;
   /** Whether the history shows that this key has expired. A newer key of that name is then deleted. Default: no. */
   readonly hasExpiredSince?: ((key: Uint8Array) => Promise<boolean>) | undefined;
   /** Returns the cluster's wall-clock time. Called only if a past entry has an expiry time. */
@@ -43,8 +48,8 @@ export interface RestoreSource {
   /** Makes each put a checked copy, with this `copiedMs` (put.ts). Absent without the capability `erasure-guards`. */
   readonly guard?: { readonly copiedMs: number | null } | undefined;
   /** Tells which changes an erasure forbids. Only a source that may still contain erased values needs it. */
-  readonly findErased?: ((changes: readonly KeyToRestore[]) => Promise<readonly boolean[]>) | undefined;
-  /** Whether to leave a key as it is now, given its past entry. By default, no key is skipped. */
+  readonly findErased?: ((keys: readonly PastOfKey[]) => Promise<readonly boolean[]>) | undefined;
+  /** Whether a list of erasures covers a key, given its past entry. It is then left as it is. Default: no. */
   readonly isSkipped?: ((key: Uint8Array, past: Entry | null) => boolean) | undefined;
 }
 
@@ -58,6 +63,9 @@ export interface KeyToRestore {
   readonly lostLease: LeaseId;
 }
 
+/** A key, and the past entry whose revision an erasure is compared with. */
+export type PastOfKey = Pick<KeyToRestore, 'key' | 'past'>;
+
 /** The number of keys that a restore affects, by what happens to them. */
 export interface RestoreCounts {
   /** Keys that are written. */
@@ -70,7 +78,7 @@ export interface RestoreCounts {
   withoutLease: number;
   /** Keys that are not restored, because their expiry time has passed. Absent if there are none. */
   expired?: number;
-  /** Keys that were erased and then written again. Their past is unknown, so they are left as they are. Absent if 0. */
+  /** Keys that are left as they are, because their past or that of their job was erased. Absent if 0. */
   erased?: number;
   /**
    * Keys that differ, but are left as they are: those of lock holders, workers and other running processes, and all
@@ -122,13 +130,14 @@ export async function* restoreParts(
 /** Leaves out the changes that an erasure forbids, so that erased values are not even sent, and counts all changes. */
 async function* countedUnlessErased(
   changes: AsyncIterable<KeyToRestore>,
-  { findErased }: RestoreSource,
+  source: RestoreSource,
   counts: RestoreCounts,
 ): AsyncGenerator<KeyToRestore, void, void> {
+  const { findErased } = source;
   for await (const batch of inBatches(changes, findErased === undefined ? 1 : ERASED_KEYS_MAX)) {
     const erased = await findErased?.(batch);
-    for (const [i, change] of batch.entries()) {
-      if (erased?.[i] === true) {
+    for (const [i, change] of (await withoutErasedJobs(batch, source)).entries()) {
+      if (change === null || erased?.[i] === true) {
         counts.erased = (counts.erased ?? 0) + 1;
         continue;
       }
@@ -137,6 +146,42 @@ async function* countedUnlessErased(
       yield change;
     }
   }
+}
+
+/**
+ * Replaces the changes of erased jobs with null (K5). The old job's keys must not come back, and a new job with its id
+ * must keep all of its keys, as it keeps `job/ID`.
+ */
+async function withoutErasedJobs(
+  batch: readonly KeyToRestore[],
+  source: RestoreSource,
+): Promise<readonly (KeyToRestore | null)[]> {
+  const wasOfErasedJob = await findOfErasedJobs(batch, 'past', source);
+  const isOfErasedJob = await findOfErasedJobs(batch, 'present', source);
+  return batch.map((change) => {
+    if (change.past !== null && !wasOfErasedJob.has(change)) return change;
+    if (change.present === null || isOfErasedJob.has(change)) return null;
+    // If the key was an erased job's, another job has taken that position in the queue since.
+    return { ...change, past: null, lostLease: 0 };
+  });
+}
+
+/** Returns the changes whose past or present entry belongs to a job id that was erased after the restored point. */
+async function findOfErasedJobs(
+  batch: readonly KeyToRestore[],
+  side: 'past' | 'present',
+  { findErased, isSkipped, isPastErased }: RestoreSource,
+): Promise<ReadonlySet<KeyToRestore>> {
+  const jobs = batch.flatMap((change) => {
+    const entry = change[side];
+    const key = entry && owningJobKey(entry);
+    return key === null ? [] : [{ key, past: change.past, change }];
+  });
+  const erased = jobs.length === 0 ? [] : await findErased?.(jobs);
+  const found = new Set<KeyToRestore>();
+  for (const [i, { key, past, change }] of jobs.entries())
+    if (erased?.[i] || isSkipped?.(key, past) || (await isPastErased?.(key))) found.add(change);
+  return found;
 }
 
 /** A batch also ends when its values would fill a transaction, which bounds the memory. */
@@ -209,15 +254,11 @@ function partOf(keys: readonly KeyToRestore[], { guard }: RestoreSource): Restor
 
 /** Merges the two sorted lists, and yields the keys that differ. */
 async function* keysToRestore(
-  { range, past, present, hasLease, hasExpiredSince, readTimeMs, isPastErased, isSkipped }: RestoreSource,
+  source: RestoreSource,
   counts: RestoreCounts,
 ): AsyncGenerator<KeyToRestore, void, void> {
-  const existsByLease = new Map<LeaseId, boolean>();
-  const leaseExists = async (lease: LeaseId): Promise<boolean> => {
-    const exists = existsByLease.get(lease) ?? (await hasLease(lease));
-    existsByLease.set(lease, exists);
-    return exists;
-  };
+  const { range, past, present, hasExpiredSince, readTimeMs, isPastErased, isSkipped } = source;
+  const canAttach = leaseChecker(source);
   const isLeftAlone = (entry: Entry | null): boolean =>
     entry !== null && (isPresenceEntry(entry) || (range !== undefined && isOutOfScope(range, entry.key)));
   const expiry = new RestoredExpiry(readTimeMs);
@@ -227,7 +268,10 @@ async function* keysToRestore(
       else counts.system = (counts.system ?? 0) + 1;
       continue;
     }
-    if (isSkipped?.((pastEntry ?? (presentEntry as Entry)).key, pastEntry) === true) continue;
+    if (isSkipped?.((pastEntry ?? (presentEntry as Entry)).key, pastEntry) === true) {
+      counts.erased = (counts.erased ?? 0) + 1;
+      continue;
+    }
     const unexpired = pastEntry && (await expiry.entryToRestore(pastEntry, presentEntry));
     const isExpired = pastEntry !== null && unexpired === null;
     if (isExpired) counts.expired = (counts.expired ?? 0) + 1;
@@ -241,7 +285,9 @@ async function* keysToRestore(
       yield { key: presentEntry.key, past: null, present: presentEntry, lostLease: 0 };
       continue;
     }
-    const isLeaseLost = pastEntry.lease !== 0 && !(await leaseExists(pastEntry.lease));
+    // An unchanged key needs no write, so it keeps its lease even if this client could not attach a key to it.
+    const isUnchanged = presentEntry !== null && isSame(unexpired, presentEntry);
+    const isLeaseLost = pastEntry.lease !== 0 && !isUnchanged && !(await canAttach(pastEntry, presentEntry));
     const restoredEntry = isLeaseLost ? { ...unexpired, lease: 0 } : unexpired;
     if (presentEntry !== null && isSame(restoredEntry, presentEntry)) {
       counts.same += 1;
@@ -254,6 +300,26 @@ async function* keysToRestore(
       lostLease: isLeaseLost ? pastEntry.lease : 0,
     };
   }
+}
+
+/** Returns a function that tells whether a key can be written with the lease of its past entry. */
+function leaseChecker({
+  hasLease,
+  isSameLease,
+}: RestoreSource): (past: Entry, present: Entry | null) => Promise<boolean> {
+  const exists = oncePerLease(({ lease }) => hasLease(lease));
+  const isOwn = oncePerLease(async (past) => (await isSameLease?.(past)) ?? true);
+  // A key that holds a lease with that id keeps it, whichever cluster granted it.
+  return async (past, present) => (present?.lease === past.lease || (await isOwn(past))) && exists(past);
+}
+
+function oncePerLease(ask: (past: Entry) => Promise<boolean>): (past: Entry) => Promise<boolean> {
+  const answers = new Map<LeaseId, boolean>();
+  return async (past) => {
+    const answer = answers.get(past.lease) ?? (await ask(past));
+    answers.set(past.lease, answer);
+    return answer;
+  };
 }
 
 /** Does not compare revisions, because past entries may come from the backup archive of another cluster. */

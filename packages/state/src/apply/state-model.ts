@@ -58,6 +58,8 @@ export class StateModel {
   appliedThrough: Slot;
   /** Cluster time: the replicated clock, advanced by the leader, by which leases and sessions expire. */
   clusterMs: ClusterMs;
+  /** Where the state was when it was loaded. It differs between replicas, so apply must not read it. */
+  readonly loadedAt: { readonly revision: Revision; readonly clusterMs: ClusterMs };
   compactRevision: Revision;
   /** The compact revision of the system keyspace. It applies if it is higher than `compactRevision`. */
   systemCompactRevision: Revision;
@@ -105,6 +107,7 @@ export class StateModel {
     for (const { hash } of tables.all) this.keySpace.hash.subtract(hash);
     this.appliedThrough = head.appliedThrough;
     this.clusterMs = head.clusterMs;
+    this.loadedAt = { revision: head.revision, clusterMs: head.clusterMs };
     this.auth.clusterMs = head.clusterMs;
     this.compactRevision = head.compactRevision;
     this.systemCompactRevision = head.systemCompactRevision;

@@ -6,8 +6,10 @@
  */
 import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
-import { asPromise, run } from '@kvd/storage';
+import { asPromise, type Coroutine, run } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
+import { readCompactedPart } from './compacted-revision.js';
+import type { RevisionPart } from './history-records.js';
 import type { ClockStamp } from './time-index.js';
 import { searchByTime, timeText, ambiguousTimeMessage } from './time-search.js';
 import { RevisionPartReader } from './revision-parts.js';
@@ -50,6 +52,10 @@ export async function revisionAt(
   if (candidate === undefined) {
     if (compactRevision === 0) return NO_REVISION;
     const [oldest] = stamps;
+    const withoutNote = revisionsWithoutNote(model, now, isManual).find(
+      ({ revision, madeMs }) => madeMs <= atMs && revision < (oldest?.revision ?? Number.POSITIVE_INFINITY),
+    );
+    if (withoutNote !== undefined) return { type: 'revision-at', ...withoutNote };
     const oldestHint =
       oldest && `: it begins with revision ${oldest.revision}, made ${timeText(timesMs[0] ?? 0)}`;
     throw new KvdError(
@@ -61,16 +67,47 @@ export async function revisionAt(
   return { type: 'revision-at', ...candidate };
 }
 
+/**
+ * The readable revisions that can be dated without their note, newest first. The note of the compact revision is missing
+ * in a cluster that was restored from a backup, or if the revision changed only system keys. `madeMs` may be too late.
+ * Why safe: cluster time never runs faster than real time, so the estimate is never too early.
+ */
+function revisionsWithoutNote(
+  { revision, compactRevision, keySpace, loadedAt }: StateModel,
+  now: ClockStamp,
+  isClockManual: boolean,
+): readonly Omit<RevisionAt, 'type'>[] {
+  const sinceLoadMs = isClockManual ? 0 : Math.max(0, Math.floor(now.clusterMs - loadedAt.clusterMs));
+  return [
+    { revision, madeMs: keySpace.revisionMs },
+    { revision: loadedAt.revision, madeMs: now.wallMs - sinceLoadMs },
+  ].filter((each) => each.madeMs > 0 && each.revision >= compactRevision);
+}
+
+/** Passes the parts of the revisions from `from` onward to `visit`, until it returns false. */
+function* readParts(model: StateModel, from: Revision, visit: (part: RevisionPart) => boolean): Coroutine {
+  // The history is opened before the copy is read, so a part that the compactor moves meanwhile is in one of them.
+  const history = new RevisionPartReader(model, from);
+  try {
+    const compacted = from === model.compactRevision ? readCompactedPart(model, from, 0) : undefined;
+    if (compacted === undefined || visit(compacted)) yield* history.read(visit);
+  } finally {
+    history.close();
+  }
+}
+
 /** The retained history as numbered segments, with functions that read the `first` stamp of one, or `all` of them. */
 function segmentsOf(model: StateModel, isClockManual: boolean) {
   const { store, compactRevision, revision: newestRevision } = model;
-  const retainedRevisions = newestRevision - compactRevision;
+  // The state at the compact revision itself can still be read.
+  const oldestRevision = Math.max(compactRevision, 1);
+  const retainedRevisions = newestRevision - oldestRevision + 1;
   const segmentRevisions = Math.max(SEGMENT_REVISIONS_MIN, Math.ceil(retainedRevisions / SEGMENTS_MAX));
-  const firstRevisionOf = (segment: number): Revision => compactRevision + 1 + segment * segmentRevisions;
+  const firstRevisionOf = (segment: number): Revision => oldestRevision + segment * segmentRevisions;
 
   /** Reads the stamps from a revision onward, until `visit` returns false. */
   function readStamps(from: Revision, visit: (stamp: RevisionStamp) => boolean): Promise<void> {
-    const coroutine = new RevisionPartReader(model, from).read(({ revision, note }) => {
+    const coroutine = readParts(model, from, ({ revision, note }) => {
       // The reader may start before the requested revision.
       if (revision < from) return true;
       // The jumps of a manual clock are intended, so they must not be corrected by cluster time.

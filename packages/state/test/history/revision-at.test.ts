@@ -70,8 +70,9 @@ test('the last revision at or before a time is found even if the clock was tempo
     await apply(state, batchOf(encodeCommand({ type: 'compact', revision: 700 })));
     await t.rejects(find(BEGIN + 650 * MINUTE), {
       code: 'KVD_COMPACTED',
-      message: /it begins with revision 701, made 2026-01-31T23:41:00.000Z/,
+      message: /it begins with revision 700, made 2026-01-31T23:40:00.000Z/,
     });
+    t.equal((await find(BEGIN + 700.5 * MINUTE)).revision, 700, 'the compact revision is still readable');
   }
 });
 

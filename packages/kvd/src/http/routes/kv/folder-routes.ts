@@ -12,7 +12,7 @@ import { asBuffer } from '@kvd/storage';
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
 import { CONSISTENCY_PARAMETERS, badRequest } from '../../query.js';
-import { scanOf, rangeParamsOf, readNextPage } from './scan-routes.js';
+import { firstPage, scanOf, rangeParamsOf, readNextPage } from './scan-routes.js';
 
 /**
  * The bounds of the scan's page size, in keys. A page that yields at most one line lay in a single subfolder and was
@@ -53,7 +53,7 @@ export async function listFolder(call: HttpCall): Promise<void> {
   });
   const limit = query.limit() || Number.POSITIVE_INFINITY;
   const params = { scan, prefixLength: query.bytes('prefix')?.length ?? 0, delimiter, limit };
-  const page = await call.read('page', scan);
+  const page = await firstPage(call, scan);
   await sendJsonLines(call, page.revision, () => folderLines(call, params, page));
 }
 
@@ -63,9 +63,9 @@ export async function listFolder(call: HttpCall): Promise<void> {
 async function* folderLines(
   call: HttpCall,
   { scan, prefixLength, delimiter, limit }: FolderListingParams,
-  firstPage: ScanPage,
+  initialPage: ScanPage,
 ): AsyncGenerator<Iterable<object>> {
-  let page = firstPage;
+  let page = initialPage;
   let remaining = limit;
   let pageSize = scan.limit;
   /** The end of the most recently listed subfolder. Keys below this bound are in that subfolder, and are skipped. */

@@ -8,6 +8,7 @@ import {
   type Entry,
   ERRORS,
   EXPIRES_MS_MAX,
+  isExpiredBy,
   KEY_BYTES_MAX,
   KEY_TTL_MS_MAX,
   KvdError,
@@ -127,7 +128,7 @@ export async function getKey(call: HttpCall): Promise<HttpResponse> {
     await call.requester.request(request, undefined, call.request.socket),
     'entry',
   );
-  if (entry !== null) return entryResponse(entry);
+  if (entry !== null && !isExpiredBy(entry, call.expiredMs)) return entryResponse(entry);
   return httpErrorResponse(
     'KVD_NOT_FOUND',
     revision === 0 ? 'key not found' : 'key not found at that revision',

@@ -1,14 +1,16 @@
 /**
  * Lets HTTP reads name a time instead of a revision, as in `GET /v1/kv/KEY?at=2026-01-31T12:00:00Z`. Before the handler
  * runs, the query is rewritten: `at` becomes `revision`, and for the history, `from_time` and `to_time` become
- * `from_revision` and `to_revision`. The `Kvd-Time` response header says when the chosen revision was created.
+ * `from_revision` and `to_revision`. The `Kvd-Time` response header says when the chosen revision was created. The
+ * handler omits the keys that had expired by `at`, with `call.expiredMs`.
  */
-import { parseTime, type Revision } from '@kvd/protocol';
+import { expiredMsOf, parseTime, type Revision } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';
 import { badRequest, percentDecode } from '../../query.js';
 
 const PARAMETER = /^(at|from_time|to_time)=(.*)$/;
-const REVISION_OF: Readonly<Record<string, string>> = { from_time: 'from_revision', to_time: 'to_revision' };
+/** Any token may read this key, to learn the current revision. */
+const ANY_KEY = new Uint8Array([0]);
 
 /**
  * Replaces the times in the query with revisions.
@@ -20,15 +22,33 @@ export async function resolveTimesToRevisions(call: HttpCall): Promise<void> {
   for (const part of call.rawQuery.split('&')) {
     const [, name, time = ''] = PARAMETER.exec(part) ?? [];
     if (name === undefined) parts.push(part);
+    else if (name === 'at') parts.push(`revision=${await resolveAt(call, percentDecode(time).toString())}`);
     else {
       const text = percentDecode(time).toString();
       // The first revision at or after a time is the successor of the last one before that time.
       const isFrom = name === 'from_time';
       const revision = await revisionAt(call, text, isFrom);
-      parts.push(`${REVISION_OF[name] ?? 'revision'}=${revision + (isFrom ? 1 : 0)}`);
+      parts.push(`${isFrom ? 'from_revision' : 'to_revision'}=${revision + (isFrom ? 1 : 0)}`);
     }
   }
   call.rawQuery = parts.join('&');
+}
+
+/** Returns the revision that `at` selects, and sets `call.expiredMs`. */
+async function resolveAt(call: HttpCall, time: string): Promise<Revision> {
+  const atMs = checkTime(time);
+  const current = await call.read('entry', { type: 'get', key: ANY_KEY, revision: 0 });
+  const revision = await revisionAt(call, time);
+  call.expiredMs = expiredMsOf(atMs, revision, current.revision);
+  return revision;
+}
+
+/** Returns the time in ms since 1970. */
+function checkTime(time: string): number {
+  // The time must end in a time zone: Z or an offset.
+  const atMs = /(Z|[+-]\d\d:?\d\d)$/.test(time) ? parseTime(time) : null;
+  if (atMs !== null) return atMs;
+  throw badRequest(`invalid time ${JSON.stringify(time)}: expected a time such as 2026-01-31T12:00:00Z`);
 }
 
 /**
@@ -36,10 +56,7 @@ export async function resolveTimesToRevisions(call: HttpCall): Promise<void> {
  * @throws KvdError KVD_BAD_REQUEST if the time is invalid or could mean several revisions; KVD_COMPACTED
  */
 export async function revisionAt(call: HttpCall, time: string, isBefore = false): Promise<Revision> {
-  // The time must end in a time zone: Z or an offset.
-  const atMs = /(Z|[+-]\d\d:?\d\d)$/.test(time) ? parseTime(time) : null;
-  if (atMs === null)
-    throw badRequest(`invalid time ${JSON.stringify(time)}: expected a time such as 2026-01-31T12:00:00Z`);
+  const atMs = checkTime(time);
   const found = await call.read('revision-at', {
     type: 'revision-at',
     // The caller's current time; 0 means unknown.

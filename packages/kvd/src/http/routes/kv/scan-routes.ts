@@ -6,7 +6,7 @@
  * Other routes reuse the paging helpers. In a scan request, a `limit` of 0 means no limit. In a page, `next` is the key
  * at which the scan continues, or null at the end.
  */
-import { entryJson, type ScanPage, type ScanRequest } from '@kvd/protocol';
+import { entryJson, type ScanPage, type ScanRequest, withoutExpired } from '@kvd/protocol';
 import { PLAIN_SCAN } from '@kvd/state';
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
@@ -28,16 +28,19 @@ export async function scan(call: HttpCall): Promise<HttpResponse | void> {
     ...CONSISTENCY_PARAMETERS,
     'revision',
   );
+  const wantsCount = query.flag('count_only');
+  // Only the entries tell which keys had expired.
+  const countsEntries = wantsCount && call.expiredMs > 0;
   const request = scanOf(call, {
     ...rangeParamsOf(query),
     limit: query.limit(),
-    keysOnly: query.flag('keys_only'),
-    countOnly: query.flag('count_only'),
+    keysOnly: query.flag('keys_only') || countsEntries,
+    countOnly: wantsCount && !countsEntries,
     reverse: query.flag('reverse'),
   });
   const page = await firstPage(call, request);
   const pages = (): AsyncGenerator<ScanPage> => followPages(call, request, page);
-  if (!request.countOnly) return sendJsonLines(call, page.revision, () => linesOf(pages(), request.keysOnly));
+  if (!wantsCount) return sendJsonLines(call, page.revision, () => linesOf(pages(), request.keysOnly));
   let count = 0;
   for await (const countedPage of pages()) count += countedPage.count;
   return jsonResponse(200, { count }, { 'Kvd-Revision': String(page.revision) });
@@ -64,8 +67,8 @@ function pageRequestOf(scan: ScanRequest, remaining: number): ScanRequest {
 }
 
 /** The first page of entries, for followPages(). */
-export function firstPage(call: HttpCall, scan: ScanRequest): Promise<ScanPage> {
-  return call.read('page', pageRequestOf(scan, scan.limit));
+export async function firstPage(call: HttpCall, scan: ScanRequest): Promise<ScanPage> {
+  return withoutExpired(await call.read('page', pageRequestOf(scan, scan.limit)), call.expiredMs);
 }
 
 /** Yields `initialPage` and then the following pages of the scan `request`, until its end or its limit. */
@@ -84,12 +87,14 @@ export async function* followPages(
       if (remaining <= 0) return;
     }
     const remainingRange = request.reverse ? { to: page.next } : { from: page.next };
-    page = await call.read('page', {
-      ...pageRequestOf(request, remaining),
+    const read = await call.read('page', {
+      // With a small limit, a run of expired keys would take a request for each.
+      ...pageRequestOf(request, call.expiredMs > 0 ? 0 : remaining),
       ...remainingRange,
       ...continuedAt(page.revision, request),
       revision: page.revision,
     });
+    page = withoutExpired(read, call.expiredMs, remaining || undefined);
   }
 }
 
@@ -109,5 +114,6 @@ function* jsonOf(entries: ScanPage['entries'], keysOnly: boolean): Generator<obj
 export async function readNextPage(call: HttpCall, scan: ScanRequest): Promise<ScanPage> {
   const request = { ...scan, ...continuedAt(scan.revision, scan) };
   const localPage = await call.requester.request({ ...request, consistency: 'stale' });
-  return localPage.type === 'page' ? localPage : call.read('page', request);
+  const page = localPage.type === 'page' ? localPage : await call.read('page', request);
+  return withoutExpired(page, call.expiredMs);
 }
