@@ -120,15 +120,13 @@ t.test('job queues', async (t) => {
     onStart(job);
     return 'done';
   };
-  await takes(t, 'start a worker and its first job', [5, 4], () => {
+  await takes(t, 'start a worker and its first job', [4, 3], () => {
     queue.work(handler, LONG);
     return nextStart();
   });
   await takes(t, 'read the result of a finished job', ONE, () => queue.result(id));
-  await takes(t, 'add a job and start it', TWO, () => Promise.all([nextStart(), queue.add(null)]));
-  await takes(t, 'add a job and await its result', [3, 3], async () =>
-    queue.result((await queue.add(null)).id),
-  );
+  await takes(t, 'add a job and start it', ONE, () => Promise.all([nextStart(), queue.add(null)]));
+  await takes(t, 'add a job and await its result', TWO, async () => queue.result((await queue.add(null)).id));
   await takes(t, 'count the jobs', ONE, () => queue.status());
 });
 

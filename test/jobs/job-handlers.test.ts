@@ -275,10 +275,13 @@ t.test(
     const warned = warning(/job 'a' of queue 'blocked' may run again/);
     const block = () => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_500);
     const stall = async (job: Job) => (block(), once(job.signal, 'abort'));
-    const worker = queue.work(stall, { ttlMs: 1_000, ...silent });
+    let onFailed = (_job: Job, _error: unknown): void => undefined;
+    const failure = new Promise((resolve) => (onFailed = (_, error) => resolve(error)));
+    const worker = queue.work(stall, { ttlMs: 1_000, onFailed });
     await queue.add(null, { id: 'a', attempts: 1 });
     t.match(await warned, /event loop of this process was blocked.*ttlMs is 1000/);
-    await t.rejects(queue.result('a'), { message: /event loop of this process was blocked/ });
+    await t.rejects(queue.result('a'), { message: /was blocked for longer than its ttlMs/ });
+    t.match(await failure, { cause: { message: /event loop of this process was blocked/ } });
     await worker.close();
   },
 );

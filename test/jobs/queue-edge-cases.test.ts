@@ -65,7 +65,7 @@ t.test('result() rejects for a deleted job instead of reporting it as done', asy
   const queue = kv.queue('deleted');
   await queue.add(1, { id: 'a' });
   await kv.delete('kvd/queue/deleted/job/a');
-  await t.rejects(queue.result('a'), { code: 'KVD_NOT_FOUND' });
+  await t.rejects(queue.result('a'), { code: 'KVD_JOB_FAILED', message: /cancelled/ });
 });
 
 t.test(

@@ -112,7 +112,7 @@ test('one replica', async (t) => {
     let release = (): void => undefined;
     const released = new Promise<void>((resolve) => (release = resolve));
     queue.work(async (job) => released.then(() => job.attempt));
-    const { id } = await queue.add(null, { attemptTimeoutMs: HOUR });
+    const { id } = await queue.add(null);
     await cluster.advance(DAY, { handlerWaitMs: 10 });
     t.match(await queue.get(id), { state: 'running' });
     release();

@@ -25,6 +25,7 @@ const COMMANDS = [
   { level: 5, before: '98 1c 000000 90 90 91', after: '90' },
   { level: 6, before: '98 28 000000 90 90 91', after: '90' },
   { level: 7, before: '98 31 000000 90 90 91', after: '90' },
+  { level: 8, before: '98 35 000000 90 90 91', after: '90' },
 ] as const;
 
 const samples: readonly (readonly [string, AnySample])[] = Object.entries(SAMPLES);

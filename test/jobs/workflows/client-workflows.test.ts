@@ -286,7 +286,7 @@ t.test('result() tells a cancellation without a reason from a completion', async
   await kv.txn().then(op.cancel(children.name, 'running'), op.cancel(children.name, 'delayed')).commit();
   for (const id of ['child', 'running'])
     await t.rejects(children.result(id), { code: 'KVD_JOB_FAILED', message: /cancelled/ }, id);
-  await t.rejects(children.result('delayed'), { code: 'KVD_NOT_FOUND' });
+  await t.rejects(children.result('delayed'), { code: 'KVD_JOB_FAILED', message: /cancelled/ });
   t.equal(await children.result('ends'), undefined);
 });
 

@@ -394,6 +394,11 @@ export class Job<Data = unknown> {
     return attemptEnd.complete(this.reference, result, this.context.defaults.keepMs, resultError);
   }
 
+  /** @internal */
+  get attemptTimeoutMs(): number | undefined {
+    return this.record.attemptTimeoutMs;
+  }
+
   /** @internal Rule J7. */
   get needsStartReport(): boolean {
     return needsStartReport(

@@ -290,11 +290,12 @@ export class Queue<Data = unknown> {
     const { state, ...mutationOptions } = checkObject('options', options);
     checkOptions(mutationOptions);
     await this.requireCapability('job-life-cycle', 'clear()', mutationOptions);
+    const reason = cancellationReason(mutationOptions.reason);
     const access: QueueAccess = {
       queue: this.name,
       read: (query) => this.queryJobs(query, { ...waitOptionsOf(mutationOptions), ...LINEARIZABLE }),
       commit: async (success) =>
-        (await commit(this.kv, { compares: [], success, failure: [] }, mutationOptions))
+        (await commit(this.kv, { compares: [], success, failure: [] }, { ...mutationOptions, reason }))
           .results as readonly JobChanged[],
     };
     return clearJobs(access, state);

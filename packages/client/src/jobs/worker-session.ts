@@ -43,6 +43,7 @@ export class WorkerSession {
   private readonly ended = new AbortController();
   private concurrency: number | null;
   private sharesProcess = false;
+  private lastWrite: Promise<unknown> = Promise.resolve();
 
   private constructor(
     private readonly kv: QueueClient,
@@ -112,7 +113,11 @@ export class WorkerSession {
     const value = concurrency === null ? '' : JSON.stringify(record);
     const put = op.put(this.key, value, { lease: this.lease.id });
     const txn = this.kv.txn().then(put, ...others);
-    return (await txn.commit({ signal: this.signal })).revision;
+    // The writes must take effect in order, or a closing worker could get its concurrency back.
+    const commit = () => txn.commit({ signal: this.signal });
+    const committed = this.lastWrite.then(commit, commit);
+    this.lastWrite = committed;
+    return (await committed).revision;
   }
 
   /**

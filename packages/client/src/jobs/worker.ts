@@ -89,6 +89,7 @@ export interface QueueContext {
 }
 
 const RETRY_MS = 250;
+const HANDLER_WAIT_MS_MAX = 1_000;
 /** The delay before retrying when the auth token's storage quota is too full for the worker's own keys. */
 const QUOTA_RETRY_MS = 1_000;
 /** The polling interval for a cluster that does not dispatch jobs. */
@@ -469,7 +470,7 @@ export class Worker<Data = unknown> {
     task: JobTask<Data>,
   ): Promise<unknown> {
     if (this.runningHandlers < this.options.concurrency) this.runningHandlers += 1;
-    else await new Promise<void>((resolve) => this.waitingForHandler.push(resolve));
+    else await this.waitForFreeHandler(context.session.isCurrent ? job.attemptTimeoutMs : undefined);
     try {
       if (this.closing.signal.aborted || job.isEnded) throw this.closedError;
       const { session } = context;
@@ -485,6 +486,28 @@ export class Worker<Data = unknown> {
       if (wakeWaitingJob === undefined) this.runningHandlers -= 1;
       else wakeWaitingJob();
     }
+  }
+
+  /**
+   * Waits until an earlier handler, which has outlived its job, returns. The cluster times an attempt from its dispatch, so
+   * a job with a timeout waits only for a small part of it. It is then released, and starts afresh with its next dispatch.
+   */
+  private waitForFreeHandler(attemptTimeoutMs: number | undefined): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const wake = (): void => {
+        clearTimeout(timer);
+        resolve();
+      };
+      const giveUp = (): void => {
+        this.waitingForHandler.splice(this.waitingForHandler.indexOf(wake), 1);
+        reject(this.closedError);
+      };
+      const timer =
+        attemptTimeoutMs === undefined
+          ? undefined
+          : setTimeout(giveUp, Math.min(attemptTimeoutMs / 10, HANDLER_WAIT_MS_MAX));
+      this.waitingForHandler.push(wake);
+    });
   }
 
   /** Records a failed attempt. If the job has thereby failed for good, calls `onFailed`. */

@@ -34,6 +34,7 @@ import {
   type NamedOptionName,
   type NamedOptions,
   namedOptionsIn,
+  partsPerUnitOf,
 } from '../queue/job-options.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
@@ -132,11 +133,7 @@ const priority: Codec<number> = codec(
   (reader) => checkJobOption('priority', JOB_PRIORITY_MAX - reader.readUint('priority')),
 );
 
-/** A fraction travels as this many parts. */
-const FRACTION_PARTS = 1_000_000;
 const OPTION_NAME_BYTES_MAX = 64;
-const scaleOf = (name: NamedOptionName): number =>
-  JOB_OPTIONS[name].kind === 'fraction' ? FRACTION_PARTS : 1;
 
 /** An array of names and numbers, alternating. */
 export const namedOptionsCodec: Codec<NamedOptions> = codec(
@@ -145,7 +142,7 @@ export const namedOptionsCodec: Codec<NamedOptions> = codec(
     out.array(2 * names.length);
     for (const name of names) {
       out.str(name, OPTION_NAME_BYTES_MAX);
-      out.uint(Math.round(checkJobOption(name, options[name]) * scaleOf(name)));
+      out.uint(Math.round(checkJobOption(name, options[name]) * partsPerUnitOf(name)));
     }
   },
   (reader) => {
@@ -155,7 +152,7 @@ export const namedOptionsCodec: Codec<NamedOptions> = codec(
     for (let i = 0; i < length; i += 2) {
       const name = reader.readStr('option of a job', OPTION_NAME_BYTES_MAX) as NamedOptionName;
       if (!NAMED_OPTION_NAMES.includes(name)) return reader.refuse('a job has no such option');
-      options[name] = checkJobOption(name, reader.readUint(name) / scaleOf(name));
+      options[name] = checkJobOption(name, reader.readUint(name) / partsPerUnitOf(name));
     }
     return options;
   },

@@ -233,6 +233,11 @@ export function checkJobOption(name: JobOptionName, value: unknown): number {
   throw new KvdError('KVD_BAD_REQUEST', `${name}: ${String(value)} is not ${expected}`);
 }
 
+/** A fraction is sent and stored as a whole number of millionths. */
+export function partsPerUnitOf(name: NamedOptionName): number {
+  return JOB_OPTIONS[name].kind === 'fraction' ? 1_000_000 : 1;
+}
+
 /** The valid named options among these fields, or undefined if there are none. */
 export function namedOptionsIn(
   fields: { readonly [Name in NamedOptionName]?: unknown },
@@ -242,7 +247,7 @@ export function namedOptionsIn(
     const value = fields[name];
     if (value === undefined || !isInRangeOf(name, value)) continue;
     named ??= {};
-    named[name] = value;
+    named[name] = Math.round(value * partsPerUnitOf(name)) / partsPerUnitOf(name);
   }
   return named;
 }

@@ -30,6 +30,7 @@ const STORING_OPERATIONS: ReadonlySet<string> = new Set([
   'enqueue',
   'signal-job',
   'call-job',
+  'record-step',
 ]);
 
 /**

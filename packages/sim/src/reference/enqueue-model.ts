@@ -8,7 +8,6 @@ import { groupValueOf, isAwaited, isBlocked, membersOf, placeOf } from './job-re
 import {
   currentEntry,
   deleteIfStored,
-  hasLifeCycle,
   hasStrictQueues,
   type ModelTxnContext,
   nextNumber,
@@ -32,8 +31,7 @@ export function enqueue(branch: TxnBranchState, operation: Enqueue): EnqueueDone
   const hasFinishedInBranch = (changed.get(doneKey) ?? null) !== null;
   // A job keeps its id until its parent has seen its end, unless it adds its own successor.
   const replacesFinishedJob =
-    (isRetentionExpired(branch, doneKey) ||
-      (hasFinishedInBranch && hasLifeCycle(context) && branch.moved.has(jobKey))) &&
+    (isRetentionExpired(branch, doneKey) || branch.mayHaveSuccessor.has(jobKey)) &&
     (hasFinishedInBranch || !hasStrictQueues(context) || !isAwaited(storedView(branch), prefix, encodedId));
   if (currentEntry(branch, jobKey) !== null && !replacesFinishedJob)
     return { type: 'enqueued', id, added: false };

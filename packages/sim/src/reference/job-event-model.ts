@@ -31,7 +31,7 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
   const stored = storedView(branch);
   const before =
     stateOf(stored, queue, id)?.name ?? (memberOf(stored, queue, id) === null ? null : 'waiting');
-  if (before === null || branch.added.has(jobKey)) return null;
+  if (before === null || branch.added.has(jobKey) || branch.changed.get(jobKey) === null) return null;
   const move = (to: MoveJob['to'], fields: Partial<MoveJob> = {}, resultError = ''): NewState | ErrorCode => {
     const claim = 'claim' in operation ? operation.claim : 0;
     const defaults = {
@@ -44,9 +44,10 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
       keepMs: 0,
       value: new Uint8Array(0),
     } as const;
-    const outcome = moveJob(branch, { ...defaults, ...fields }, resultError);
+    const outcome = moveJob(branch, { ...defaults, ...fields }, resultError, operation.required);
     if (typeof outcome === 'string') return outcome;
     if (outcome.type !== 'job-moved' || !outcome.moved) return null;
+    if (to === 'done') branch.mayHaveSuccessor.add(jobKey);
     if (to === 'suspended' && currentEntry(branch, `${queue}suspended/${id}`) === null) return 'waiting';
     return to === 'waiting' && fields.delayMs ? 'delayed' : to;
   };

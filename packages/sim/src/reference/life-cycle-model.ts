@@ -74,6 +74,6 @@ export function failureSuffixOf(
   unreported?: string,
 ): string {
   const { keepFailedMs } = jobOptionsOf(keys, queue, id);
-  const until = keepFailedMs === undefined ? '' : `,"untilMs":${wallMs + keepFailedMs}`;
+  const until = keepFailedMs === undefined ? '' : `,"untilMs":${wallMs + Math.max(keepFailedMs, 1_000)}`;
   return unreported === undefined ? until : `${until},"unreported":"${unreported}"`;
 }

@@ -55,7 +55,12 @@ const NOT_MOVED = { type: 'job-moved', moved: false } as const;
  * `running/ID`. A running job moves only if `claim` matches, or is 0 (any dispatch). Other jobs can only be moved to
  * `waiting`, and only with claim 0.
  */
-export function moveJob(branch: TxnBranchState, move: MoveJob, resultError = ''): Outcome {
+export function moveJob(
+  branch: TxnBranchState,
+  move: MoveJob,
+  resultError = '',
+  isRequired = false,
+): Outcome {
   const operation = { ...move, resultError };
   const { to, claim, delayMs } = operation;
   const { wallMs } = branch.context;
@@ -70,6 +75,9 @@ export function moveJob(branch: TxnBranchState, move: MoveJob, resultError = '')
 
   if (state?.name === 'running') {
     const isHeld = claim === 0 || claim === state.entry.modRevision;
+    // A worker names its claim, and never sets `required`. It has to be told of anything else.
+    if (isHeld && (claim === 0 || isRequired))
+      branch.overruled.push(`${queue}worker/${String(parseJsonRecord(state.entry.value)['worker'])}`);
     return isHeld ? leaveState(branch, { queue, id, state, member }, operation) : NOT_MOVED;
   }
   // Rule J8: a worker confirms a failure that the state machine decided.

@@ -59,6 +59,11 @@ export class QueueDraft implements KeyView {
     );
   }
 
+  moveToEnd(key: string): void {
+    const entry = this.changed.get(key);
+    if (this.changed.delete(key)) this.changed.set(key, entry ?? null);
+  }
+
   /** Puts the job under `ready/` at its old position, or at the end if another job has taken that. */
   addToWaiting(queue: string, id: string, order: string): void {
     const keyPrefix = `${queue}ready/`;

@@ -120,6 +120,7 @@ export class QueueModel {
     dueQueueNames: readonly string[] = [],
     addedJobs: ReadonlyMap<string, ReadonlySet<string>> = new Map(),
     completed: ModelTxnResult['completed'] = new Map(),
+    overruled: ModelTxnResult['overruled'] = [],
   ): readonly ModelEvent[] {
     const { draft, hasStrictQueues } = this;
     const { wallMs } = this.time;
@@ -142,6 +143,7 @@ export class QueueModel {
         if (lease !== 0)
           this.put(workerKey.replace('/worker/', '/completed/'), JSON.stringify(numbers), lease);
       }
+      for (const workerKey of overruled) this.touch(workerKey);
       for (const queue of queuesToProcess()) this.requeueLostJobs(queue);
       for (const queue of dueQueues) this.timeOutAttempts(queue);
     }
@@ -157,6 +159,7 @@ export class QueueModel {
 
   private deleteJob(jobKey: string): void {
     this.delete(jobKey);
+    if (this.hasLifeCycle) this.draft.moveToEnd(jobKey.replace('/job/', '/running/'));
     this.deleteJobKeys(jobKey);
   }
 
@@ -228,8 +231,7 @@ export class QueueModel {
         this.put(`${queue}error/${id}`, error);
         this.put(`${queue}later/${digits(wallMs + Math.max(1, delayMs))}-${order}`, id);
       }
-      const workerEntry = this.get(`${queue}worker/${worker}`);
-      if (workerEntry !== null) this.put(workerEntry.key, workerEntry.value, workerEntry.lease);
+      this.touch(`${queue}worker/${worker}`);
     }
   }
 
@@ -511,6 +513,11 @@ export class QueueModel {
 
   private put(key: string, value: string, lease = 0): void {
     this.draft.put(key, value, lease);
+  }
+
+  private touch(key: string): void {
+    const entry = this.get(key);
+    if (entry !== null) this.put(key, entry.value, entry.lease);
   }
 
   private delete(key: string): void {

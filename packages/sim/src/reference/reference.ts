@@ -491,14 +491,14 @@ export class ReferenceModel {
     events: readonly ModelEvent[],
     note: RevisionNote,
     writer: Principal | null = null,
-    jobs?: Pick<ModelTxnResult, 'added' | 'completed'>,
+    jobs?: Pick<ModelTxnResult, 'added' | 'completed' | 'overruled'>,
   ): number {
     if (events.length === 0) return this.revision;
     this.quotas.charge(events, writer);
     for (const { key, after } of events) if (after !== null) this.reserveNumberIn(key);
     this.versions.commit(
       supports(this.clusterVersion, 'jobs')
-        ? this.queueModelFor(events, note).settle([], jobs?.added, jobs?.completed)
+        ? this.queueModelFor(events, note).settle([], jobs?.added, jobs?.completed, jobs?.overruled)
         : events,
       note,
     );

@@ -17,7 +17,7 @@ export interface ModelTxnContext {
   readonly clusterVersion: number;
 }
 
-/** The changes that the selected branch has made so far. `numbers`, `added` and `completed` are as in `ModelTxnResult`. */
+/** The changes that the selected branch has made so far. The fields without a comment are as in `ModelTxnResult`. */
 export interface TxnBranchState {
   readonly versions: MvccModel;
   readonly context: ModelTxnContext;
@@ -28,6 +28,9 @@ export interface TxnBranchState {
   /** The keys `job/ID` of the jobs whose state `move-job` has changed. */
   readonly moved: Set<string>;
   readonly completed: Map<string, number[]>;
+  readonly overruled: string[];
+  /** The keys `job/ID` of the jobs that `complete-job` has ended. Their `keepMs` does not keep out a successor. */
+  readonly mayHaveSuccessor: Set<string>;
   /** The number of job ids generated so far. */
   generatedIdCount: number;
 }

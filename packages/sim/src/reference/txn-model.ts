@@ -35,6 +35,8 @@ export interface ModelTxnResult {
   readonly added: ReadonlyMap<string, ReadonlySet<string>>;
   /** The sequence numbers of the jobs that completed and were deleted, by the key of their worker. */
   readonly completed: ReadonlyMap<string, readonly number[]>;
+  /** The keys of the workers whose attempts another client has ended. */
+  readonly overruled: readonly string[];
 }
 
 export function evaluateTxn(
@@ -53,6 +55,8 @@ export function evaluateTxn(
     added: new Map(),
     moved: new Set(),
     completed: new Map(),
+    overruled: [],
+    mayHaveSuccessor: new Set(),
     generatedIdCount: 0,
   };
   const results: TxnOperationResult[] = [];
@@ -69,6 +73,7 @@ export function evaluateTxn(
     numbers: branch.numbers,
     added: branch.added,
     completed: branch.completed,
+    overruled: branch.overruled,
   };
 }
 

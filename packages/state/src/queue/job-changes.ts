@@ -25,6 +25,8 @@ import { formatPosition, positionFields, type QueuePosition } from './queue-posi
 
 /** A result is retained for at least this long, even if the job id becomes reusable immediately. */
 const RESULT_RETENTION_MIN_MS = 60_000;
+/** A failure is retained for at least this long, so that `result()` and the workers see it. */
+const FAILURE_RETENTION_MIN_MS = 1_000;
 
 /** The value of `group/ID`. */
 export function groupValue({ group, position, dueMs, readyPosition }: Omit<GroupMember, 'id'>): Buffer {
@@ -141,7 +143,7 @@ export function changesOfMove(
         failedMs: wallMs,
         ...positionFields(position),
         startMs,
-        untilMs: move.keepMs === null ? undefined : wallMs + move.keepMs,
+        untilMs: move.keepMs === null ? undefined : wallMs + Math.max(move.keepMs, FAILURE_RETENTION_MIN_MS),
         unreported: move.unreported ?? undefined,
       });
       const error = move.error.length === 0 ? Buffer.from('null') : move.error;

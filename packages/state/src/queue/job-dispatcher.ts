@@ -94,6 +94,9 @@ export class JobDispatcher {
     // Then record completions, and end the attempts that no worker will end. The later steps see the jobs that fail here.
     if (this.queues.hasLifeCycle) {
       recordCompletions(draft, endedAttempts);
+      // Rewriting a worker's key wakes its long poll, and it aborts the handlers of the jobs that it no longer has.
+      for (const { queue, job, isByWorker } of endedAttempts)
+        if (!isByWorker) draft.touch(keyIn(queue, `worker/${job.worker}`));
       this.movesLeft = MOVES_MAX;
       for (const queue of new Set([...draft.queues, ...due]))
         this.lostAttempts.requeueJobsOfLostWorkers(draft, queue, now.wallMs);
@@ -190,6 +193,8 @@ export class JobDispatcher {
   deleteJob(draft: RevisionDraft, queue: QueueIndex, id: string): void {
     const jobKey = keyIn(queue, `job/${id}`);
     draft.delete(jobKey);
+    // This revision may have requeued the job already. Released clients would take that order for a completion.
+    if (this.queues.hasLifeCycle) draft.moveToEnd(keyIn(queue, `running/${id}`));
     this.cleanUpJob(draft, jobKey);
   }
 
@@ -269,7 +274,7 @@ export class JobDispatcher {
     const worker = queue.workers.get(name);
     if (!this.queues.hasLifeCycle || worker?.isCurrent !== true) return undefined;
     const record = valueOf(draft.recordOf(jobKey) as KvRecord);
-    this.spendMoves(Math.floor(record.length / READ_BYTES_PER_MOVE));
+    this.spendMovesForReading(record);
     const attemptTimeoutMs = attemptTimeoutOf(record);
     if (attemptTimeoutMs === 0) return undefined;
     const mayBeHeldBack = worker.startedThrough !== null && queue.extras.get(job.id).crashes !== null;
@@ -301,5 +306,9 @@ export class JobDispatcher {
 
   spendMoves(count: number): void {
     this.movesLeft -= count;
+  }
+
+  spendMovesForReading(record: Uint8Array | null): void {
+    this.movesLeft -= Math.floor((record?.length ?? 0) / READ_BYTES_PER_MOVE);
   }
 }

@@ -7,6 +7,7 @@ import {
   type JobChanged,
   type JobEventOperation,
   type MoveJob,
+  VALUE_BYTES_MAX,
   waitKey,
 } from '@kvd/protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
@@ -31,7 +32,7 @@ import {
 } from './job-changes.js';
 import { parseJobOptions } from './job-record.js';
 import { transitionOfMove } from './legacy/released-clients.js';
-import { type JobEvent, type JobFacts, type Transition, transitionOf } from './life-cycle.js';
+import { type JobFacts, transitionOf } from './life-cycle.js';
 import type { QueueIndex } from './queue-index.js';
 import { endedWaitValue } from './wait-records.js';
 
@@ -42,12 +43,21 @@ export interface EndedAttempt {
   readonly to: Move['to'];
   /** True if the job has completed, and is not retained. */
   readonly isDeleted: boolean;
+  /** False if the worker may not know of it. A worker always names its claim, and never sets `required`. */
+  readonly isByWorker: boolean;
 }
+
+type Operation = JobEventOperation | CancelJob | MoveJob;
 
 /** The job's new state, null if nothing has changed, or the error that aborts the transaction. */
 type Applied = JobChanged['state'] | ErrorResult;
 
 const CANCELS_NEW_JOB = errorResult('KVD_BAD_REQUEST', 'a transaction cannot cancel a job that it has added');
+
+const VALUE_TOO_LARGE = errorResult(
+  'KVD_TOO_LARGE',
+  `a job's outcome takes more than ${VALUE_BYTES_MAX} bytes`,
+);
 
 function isError(applied: Applied): applied is ErrorResult {
   return typeof applied === 'object' && applied !== null;
@@ -65,7 +75,8 @@ export class JobEvents {
   apply(operation: JobEventOperation): Outcome {
     const target = this.jobs.targetOf(operation.queue, operation.id);
     const isExempt = operation.type === 'remove-job' && this.wasAddedAfter(target, operation.addedByRevision);
-    const state = isExempt ? null : this.applyEvent(target, operation);
+    const isDeleted = this.branch.hasChanged(target.jobKey) && !this.branch.exists(target.jobKey);
+    const state = isExempt || isDeleted ? null : this.decideAndWrite(target, operation);
     if (isError(state)) return state;
     if (state === null && operation.required) {
       const exists = this.branch.exists(target.jobKey);
@@ -81,14 +92,13 @@ export class JobEvents {
     const target = this.jobs.targetOf(operation.queue, operation.id);
     // The job is not stored yet, so deleting its key would do nothing.
     if (this.jobs.stateInBranch(target) === 'added') return CANCELS_NEW_JOB;
-    const state = this.jobs.isUnfinished(target) ? this.applyEvent(target, operation) : null;
+    const state = this.jobs.isUnfinished(target) ? this.decideAndWrite(target, operation) : null;
     return isError(state) ? state : { type: 'job-canceled', canceled: state !== null };
   }
 
   move(operation: MoveJob): Outcome {
     const target = this.jobs.targetOf(operation.queue, operation.id);
-    const { hasLifeCycle } = this.context.queues;
-    const state = this.decideAndWrite(target, (facts) => transitionOfMove(operation, facts, hasLifeCycle));
+    const state = this.decideAndWrite(target, operation);
     return isError(state) ? state : { type: 'job-moved', moved: state !== null };
   }
 
@@ -97,21 +107,21 @@ export class JobEvents {
     return record !== null && modRevisionOf(record) > (revision ?? 0);
   }
 
-  private applyEvent(target: Target, event: JobEvent): Applied {
-    return this.decideAndWrite(target, (facts) => transitionOf(event, facts));
-  }
-
-  private decideAndWrite(target: Target, decide: (facts: JobFacts) => Transition | null): Applied {
+  private decideAndWrite(target: Target, operation: Operation): Applied {
     const { id, jobKey, prefix, queue } = target;
     const job = this.jobs.indexedJob(target);
     if (queue === undefined || job === undefined) return null;
-    const transition = decide({
+    const facts: JobFacts = {
       job,
       wallMs: this.context.wallMs,
       attempt: queue.extras.countedAttempt(id),
       options: () => parseJobOptions(this.storedValueOf(jobKey)),
       maySuspend: () => job.state === 'running' && this.maySuspend(target, queue, job),
-    });
+    };
+    const transition =
+      operation.type === 'move-job'
+        ? transitionOfMove(operation, facts, this.context.queues.hasLifeCycle)
+        : transitionOf(operation, facts);
     if (transition === null) return null;
     switch (transition.to) {
       case 'removed':
@@ -126,7 +136,7 @@ export class JobEvents {
         );
       }
       default:
-        return this.writeMove(target, queue, job, transition);
+        return this.writeMove(target, queue, job, transition, operation);
     }
   }
 
@@ -135,7 +145,13 @@ export class JobEvents {
     return record && valueOf(record);
   }
 
-  private writeMove(target: Target, queue: QueueIndex, indexed: IndexedJob, move: Move): Applied {
+  private writeMove(
+    target: Target,
+    queue: QueueIndex,
+    indexed: IndexedJob,
+    move: Move,
+    operation: Operation,
+  ): Applied {
     const { wallMs, numbers, queues } = this.context;
     const { isStrict, hasLifeCycle } = queues;
     const { id, prefix } = target;
@@ -160,13 +176,18 @@ export class JobEvents {
       isLinked,
       suspicion: hasLifeCycle ? extras.crashes : null,
     });
+    if (hasLifeCycle && changes.some(([, value]) => (value?.length ?? 0) > VALUE_BYTES_MAX))
+      return VALUE_TOO_LARGE;
     const jobInBranch = this.jobs.inBranch(target);
     jobInBranch.isMoved = true;
     // `keepMs` reserves a job's id against duplicates, but not against the successor that the job itself adds.
-    if (move.to === 'done' && (hasLifeCycle || (isStrict && move.keepMs === 0)))
+    if (move.to === 'done' && (operation.type === 'complete-job' || (isStrict && move.keepMs === 0)))
       jobInBranch.state = 'finished';
-    if (job.state === 'running')
-      this.endedAttempts.push({ queue, job, to: move.to, isDeleted: deletesJob(move, isLinked) });
+    if (job.state === 'running') {
+      const isByWorker =
+        'claim' in operation && operation.claim !== 0 && !('required' in operation && operation.required);
+      this.endedAttempts.push({ queue, job, to: move.to, isDeleted: deletesJob(move, isLinked), isByWorker });
+    }
     return (
       this.jobs.write(target, changes) ?? (move.to === 'waiting' && move.delayMs > 0 ? 'delayed' : move.to)
     );

@@ -26,6 +26,7 @@ export interface AttemptHost {
   addToWaiting(draft: RevisionDraft, queue: QueueIndex, job: RunningJob): void;
   tryConsumeMove(): boolean;
   spendMoves(count: number): void;
+  spendMovesForReading(record: Uint8Array | null): void;
 }
 
 export class LostAttempts {
@@ -138,6 +139,7 @@ export class LostAttempts {
     const jobs: RunningJob[] = [];
     for (const job of queue.timedOutAttempts(wallMs)) {
       if (!this.host.tryConsumeMove()) break;
+      this.host.spendMovesForReading(draft.valueOf(keyIn(queue, `job/${job.id}`), VALUE_BYTES_MAX));
       jobs.push(job);
     }
     for (const job of jobs) {

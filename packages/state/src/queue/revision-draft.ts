@@ -111,6 +111,12 @@ export class RevisionDraft {
     this.set({ key, before: this.recordBefore(key), after: null });
   }
 
+  /** Makes the key's change, if it has one, the last so far. */
+  moveToEnd(key: string): void {
+    const change = this.changes.get(key);
+    if (change !== undefined && this.changes.delete(key)) this.changes.set(key, change);
+  }
+
   /** Rewrites a key with the same value, changing only its revision and version, so that watchers read it again. */
   touch(key: string): void {
     // Keys are strings with one character per byte. But this key may include a worker's name parsed from JSON, with
