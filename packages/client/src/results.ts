@@ -34,6 +34,13 @@ export function asPut(response: Response): PutResult {
   throw unexpectedResponse(response, 'unknown');
 }
 
+/** The result of a put that was sent as the only operation of a transaction without conditions. */
+export function asPutInTxn(response: Response): PutResult {
+  if (response.type === 'result' && response.result.type === 'txn')
+    return { revision: response.result.revision };
+  throw unexpectedResponse(response, 'unknown');
+}
+
 export function asDeleted(response: Response): DeleteResult {
   if (response.type !== 'result' || response.result.type !== 'deleted')
     throw unexpectedResponse(response, 'unknown');

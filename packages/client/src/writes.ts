@@ -37,7 +37,15 @@ import type {
   RangeOptions,
 } from './options.js';
 import type { Reads } from './reads.js';
-import { type AddResult, asDeleted, asPut, asTxn, type DeleteResult, type PutResult } from './results.js';
+import {
+  type AddResult,
+  asDeleted,
+  asPut,
+  asPutInTxn,
+  asTxn,
+  type DeleteResult,
+  type PutResult,
+} from './results.js';
 import { compare, op, type Transact, TxnBuilder, type TxnResult } from './txn.js';
 
 /** What `kv.delete()` deletes: one key, or with `{ prefix }` all keys that begin with it. */
@@ -50,6 +58,10 @@ const CONDITIONS = ['ifUnchanged', 'ifAbsent', 'ifRevision'];
 const LEASE_OPTIONS = ['lease', 'keepLease'];
 /** Options that only a put accepts. A delete rejects them, because a caller may expect it to be delayed. */
 const EXPIRY_OPTIONS = ['ttlMs', 'expiresMs'];
+const DELETE_OPTIONS = [...CONDITIONS, ...LEASE_OPTIONS];
+const PUT_OPTIONS = [...DELETE_OPTIONS, ...EXPIRY_OPTIONS];
+
+type TtlOptions = PutOptions & { readonly ttlMs: number };
 
 export class Writes {
   constructor(
@@ -66,9 +78,24 @@ export class Writes {
     } as const;
     checkKey(task.key);
     checkValue(task.value);
-    if (isConditional(options) || hasLifetime(options))
-      return this.caller.trace('put', key, () => putInTransaction(this.transact, key, value, options));
-    return this.caller.submit(task, asPut, options);
+    const hasConditions = isConditional(options);
+    if (!hasConditions && !hasLifetime(options)) return this.caller.submit(task, asPut, options);
+    return this.caller.trace('put', key, () =>
+      !hasConditions && hasOnlyTtl(options)
+        ? this.putWithTtl(task.key, task.value, options)
+        : putInTransaction(this.transact, key, value, options),
+    );
+  }
+
+  /**
+   * Sends the same transaction as putInTransaction(), at less cost: caches put most of their keys this way. The command
+   * is encoded at once, which validates the TTL and makes copies of the key and the value unnecessary.
+   */
+  private putWithTtl(key: Uint8Array, value: Uint8Array, options: TtlOptions): Promise<PutResult> {
+    checkOptions(options, PUT_OPTIONS);
+    const success = [{ type: 'put', key, value, lease: 0, ttlMs: options.ttlMs } as const];
+    const command = { type: 'txn', compares: [], ranges: [], success, failure: [] } as const;
+    return this.caller.mutate(command, asPutInTxn, commonOptionsOf(options));
   }
 
   async delete(key: KeyOrPrefix, options: DeleteOptions | undefined): Promise<DeleteResult> {
@@ -162,8 +189,7 @@ async function applyConditionally(
   operation: TxnOperation,
   options: PutOptions,
 ): Promise<TxnResult> {
-  const expiryOptions = operation.type === 'put' ? EXPIRY_OPTIONS : [];
-  checkOptions(checkObject('options', options), [...CONDITIONS, ...LEASE_OPTIONS, ...expiryOptions]);
+  checkOptions(checkObject('options', options), operation.type === 'put' ? PUT_OPTIONS : DELETE_OPTIONS);
   const { ifUnchanged, ifAbsent, ifRevision } = options;
   const compares: Compare[] = [];
   // `ifUnchanged` is the result of an earlier read. An explicit undefined is a condition too: the key must be absent.
@@ -190,6 +216,11 @@ function hasLifetime(options: PutOptions | undefined): boolean {
   return (
     lease !== undefined || ttlMs !== undefined || expiresMs !== undefined || checkFlag('keepLease', keepLease)
   );
+}
+
+function hasOnlyTtl(options: PutOptions | undefined): options is TtlOptions {
+  if (options?.ttlMs === undefined) return false;
+  return options.lease === undefined && options.keepLease === undefined && options.expiresMs === undefined;
 }
 
 function isConditional(options: Conditions | undefined): boolean {

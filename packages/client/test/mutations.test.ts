@@ -287,6 +287,29 @@ t.test('awaiting a transaction builder rejects with a hint to call commit()', as
   t.match(await failure((async () => builder)()), { code: 'KVD_BAD_REQUEST', message: /commit\(\)/ });
 });
 
+t.test('a put with a TTL is validated, and sent as the transaction that op.put() describes', async (t) => {
+  const { cluster, kv } = await setUp(t, 1);
+  for (const ttlMs of [0, 0.5, Number.NaN, '5', null] as number[])
+    t.match(await failure(kv.put('a', '1', { ttlMs })), { code: 'KVD_BAD_REQUEST', message: /^ttlMs must/ });
+  t.match(await failure(kv.put('kvd/a', '1', { ttlMs: 5 })), { message: /cannot have a TTL/ });
+  t.match(await failure(kv.put('a', '1', { ttlMs: 5, lease: 1 })), { message: /cannot be combined/ });
+  t.match(await failure(kv.put('a', '1', { ttlMs: 5, ttl: 5 } as object)), { message: /no option 'ttl'/ });
+
+  const value = Buffer.from('before');
+  const putting = kv.put('a', value, { ttlMs: 5 });
+  value.fill('!');
+  await putting;
+  await kv
+    .txn()
+    .then(op.put('a', 'before', { ttlMs: 5 }))
+    .commit();
+  const [direct, built] = cluster.commands
+    .filter(({ type }) => type === 'txn')
+    .map((command) => ({ ...command, origin: null }));
+  t.ok(built);
+  t.strictSame(direct, built);
+});
+
 t.test('a transaction is unaffected if the caller modifies its buffers', async (t) => {
   const { kv } = await setUp(t, 1);
   const value = Buffer.from('before');

@@ -35,7 +35,8 @@ export function overlapsSystemKeys({ from, to }: { readonly from: string; readon
 
 /** Like isSystemKey(), for the bytes of a key or a prefix. */
 export function hasSystemPrefix(key: Uint8Array): boolean {
-  return FROM_BYTES.every((byte, index) => key[index] === byte);
+  for (let i = 0; i < FROM_BYTES.length; i += 1) if (key[i] !== FROM_BYTES[i]) return false;
+  return true;
 }
 
 /** Whether the range has room for both system keys and others, as that of the prefix `k` does. */

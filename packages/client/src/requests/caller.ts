@@ -96,7 +96,8 @@ export class Caller {
     interpret: (response: Response) => T,
     options: MutationOptions | undefined,
   ): Promise<T> {
-    const bytes = encodeOrReject({ ...command, origin: NO_ORIGIN });
+    // The spread comes last, because V8 is slow to add a property to an object that began as a copy.
+    const bytes = encodeOrReject({ origin: NO_ORIGIN, ...command });
     // 'numbered': the task gets its sequence number when it is sent. `note`: the author and reason for the history.
     const task = { type: 'numbered', command: bytes, note: noteOf(options) } as const;
     const result = this.submit(task, interpret, options, NO_EXTRA_OPTIONS, command.type);

@@ -34,7 +34,8 @@ export function ownerOf(name: string, identity: number): string {
 
 /** The token's name, for display. */
 export function nameOfOwner(owner: string): string {
-  return owner.split(OWNER_SEPARATOR, 1)[0] ?? '';
+  const end = owner.indexOf(OWNER_SEPARATOR);
+  return end < 0 ? owner : owner.slice(0, end);
 }
 
 /** The id of a token: its hash, which is all that the cluster stores of the secret. */

@@ -554,7 +554,7 @@ function txnCodec(clusterVersion: number): Codec<TxnCommand> {
       writeOrigin(out, command.origin);
       partsCodec.write(out, command);
     },
-    (reader) => ({ type: 'txn', origin: readOrigin(reader), ...partsCodec.read(reader) }),
+    (reader) => partsCodec.readInto(reader, { type: 'txn', origin: readOrigin(reader) }) as TxnCommand,
     // The origin takes three values.
     3 + partsCodec.width,
   );

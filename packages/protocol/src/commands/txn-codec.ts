@@ -20,7 +20,7 @@ import {
   TXN_RANGE_COMPARES_MAX,
   TXN_RANGES_MAX,
 } from '../limits.js';
-import { type Codec, codec, fields, list, stringEnum } from '../msgpack/codec.js';
+import { type Codec, codec, fields, type FieldsCodec, list, stringEnum } from '../msgpack/codec.js';
 import type { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import type { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 import { checkDisjoint, rangesWritten } from '../operations/disjoint.js';
@@ -111,7 +111,7 @@ function limitsOf(clusterVersion: number): RangeLimits {
 }
 
 /** The codec for the conditions and branches of a transaction, in the format of this cluster version. */
-export function txnFields(clusterVersion: number): Codec<TxnParts> {
+export function txnFields(clusterVersion: number): FieldsCodec<TxnParts> {
   const limits = limitsOf(clusterVersion);
   const operations = list('operations', TXN_OPERATIONS_MAX, operationCodec(clusterVersion));
   const branch: Codec<readonly TxnOperation[]> = codec(

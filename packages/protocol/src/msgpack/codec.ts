@@ -176,7 +176,7 @@ export function record<T extends object>(what: string, table: Fields<T>): Codec<
   );
 }
 
-class FieldsCodec<T extends object> implements Codec<T> {
+export class FieldsCodec<T extends object> implements Codec<T> {
   readonly width: number;
   private readonly names: readonly (keyof T)[];
   private readonly codecs: readonly Codec<T[keyof T]>[];

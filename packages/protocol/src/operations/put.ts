@@ -13,7 +13,7 @@ import { rejectField } from '../json/json-object.js';
 import { readKey, readLease, readValue } from '../json/txn-fields.js';
 import { EXPIRES_MS_MAX, KEY_TTL_MS_MAX } from '../limits.js';
 import { bool, type Codec, codec, optional, record, typed, uint } from '../msgpack/codec.js';
-import { isSystemKey } from '../system-keyspace.js';
+import { hasSystemPrefix } from '../system-keyspace.js';
 import { leasePermissions, writePermission } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
@@ -124,17 +124,23 @@ function checkedExpiryOf(operation: Put, field: ExpiryField): number {
     throw new KvdError('KVD_BAD_REQUEST', 'ttlMs and expiresMs cannot be combined');
   if (lease !== 0 || keepLease === true || keeps !== undefined)
     throw new KvdError('KVD_BAD_REQUEST', 'a TTL cannot be combined with lease or keepLease');
-  if (isSystemKey(String.fromCharCode(...key.subarray(0, 'kvd/'.length))))
+  if (hasSystemPrefix(key))
     throw new KvdError('KVD_BAD_REQUEST', 'a key below kvd/ cannot have a TTL; attach it to a lease instead');
   return ms;
 }
 
-/** Returns the put with this field, or unchanged if `ms` is undefined. */
-function withExpiry(operation: Put, field: ExpiryField, ms: number | undefined): Put {
+/** A put that is still being built. */
+type NewPut = Put & { [Field in ExpiryField]?: number };
+
+/**
+ * Sets the field, unless `ms` is undefined, and returns the put. It makes no copy, because V8 gives each copy that is
+ * spread and then extended a hidden class of its own, which slows down all the code that reads it.
+ */
+function withExpiry(operation: NewPut, field: ExpiryField, ms: number | undefined): Put {
   if (ms === undefined) return operation;
-  const expiring = { ...operation, [field]: ms };
-  checkedExpiryOf(expiring, field);
-  return expiring;
+  operation[field] = ms;
+  checkedExpiryOf(operation, field);
+  return operation;
 }
 
 function expiringPutCodec(field: ExpiryField): Codec<Put> {

@@ -111,8 +111,13 @@ export function rangeGroupsOf(
     return [readsOfErasure(command.target, clusterVersion).ranges].filter(({ length }) => length > 0);
   if (command?.type !== 'txn') return [];
   const { ranges = [], success, failure } = command;
-  const deletions = [success, failure].map((branch) => branch.filter(({ type }) => type === 'delete-range'));
-  return [ranges, ...(deletions as RangeDelete[][])].filter(({ length }) => length > 0);
+  if (ranges.length === 0 && !success.some(isRangeDelete) && !failure.some(isRangeDelete)) return [];
+  const groups = [ranges, success.filter(isRangeDelete), failure.filter(isRangeDelete)];
+  return groups.filter(({ length }) => length > 0);
+}
+
+function isRangeDelete(operation: TxnOperation): operation is Extract<TxnOperation, RangeDelete> {
+  return operation.type === 'delete-range';
 }
 
 /** Returns the command without its Idempotency-Key or guard, or undefined if it could not be decoded. */

@@ -1,5 +1,5 @@
 /** Deletes expired keys in apply: those that the leader names, and those that a command is about to write. */
-import type { CommandResult, TxnOperation } from '@kvd/protocol';
+import type { CommandResult } from '@kvd/protocol';
 import { keyText } from '@kvd/storage';
 import { DONE, errorResult } from '../apply/batches.js';
 import { type CommandContext, type CommandOf, systemNote } from '../apply/command-context.js';
@@ -26,7 +26,9 @@ export function expireKeys(
 ): CommandResult {
   const { keySpace, expiry } = model;
   const changes: KeyRecordChange[] = [];
-  for (const key of new Set(keys.map((each) => keyText(each)))) {
+  const keyStrings = keys.map((each) => keyText(each));
+  // This runs before every write, and most writes have one key.
+  for (const key of keys.length > 1 ? new Set(keyStrings) : keyStrings) {
     const record = keySpace.peek(key);
     // A peeked record is valid only until the next lookup.
     if (record !== null && expiry.isExpired(record))
@@ -47,14 +49,17 @@ export function expireBeforeWrite(
   context: CommandContext,
 ): CommandResult | null {
   if (model.expiry.keys === 0) return null;
-  const keys =
-    command.type === 'put' ? [command.key] : [...command.success, ...command.failure].flatMap(keyWrittenBy);
-  expireKeys(model, keys, context);
+  expireKeys(model, command.type === 'put' ? [command.key] : keysWrittenBy(command), context);
   return model.revision >= context.lastRevision ? RESTORE_ENDED : null;
 }
 
-function keyWrittenBy(operation: TxnOperation): Uint8Array[] {
-  return operation.type === 'put' || operation.type === 'add' ? [operation.key] : [];
+/** The keys that either branch puts or adds to. */
+function keysWrittenBy({ success, failure }: CommandOf<'txn'>): Uint8Array[] {
+  const keys: Uint8Array[] = [];
+  for (const branch of [success, failure])
+    for (const operation of branch)
+      if (operation.type === 'put' || operation.type === 'add') keys.push(operation.key);
+  return keys;
 }
 
 /** The keys of a range that have not expired. The set must have all its records. */

@@ -16,9 +16,9 @@ import {
   type StoreOp,
   U53_BYTES,
   verifyChecksum,
+  writeKeyText,
   writeU53,
 } from '@kvd/storage';
-import { unprefixedKeyOf } from '../apply/table.js';
 import { expiresMsOf } from '../kv/kv-record.js';
 import {
   KIND_EXPIRY_INDEX,
@@ -33,6 +33,8 @@ const END = '\xff';
 const PAGE_RECORDS = 128;
 const NO_BODY = new Uint8Array(0);
 const TIME_BYTES = Buffer.alloc(U53_BYTES);
+/** The time that was encoded last. The puts of a batch that have the same TTL expire at the same time. */
+let lastTime = { ms: 0, text: keyText(TIME_BYTES) };
 
 /** True for an entry that was added, and false for one that was removed. */
 type IndexChanges = Map<string, boolean>;
@@ -121,13 +123,21 @@ export function expiryIndexRecordOf(unprefixedKey: Buffer, record: Buffer): Pair
 }
 
 function indexEntry(key: string, expiresMs: number): string {
-  writeU53(TIME_BYTES, expiresMs, 0);
-  return keyText(TIME_BYTES) + key;
+  if (expiresMs !== lastTime.ms) {
+    writeU53(TIME_BYTES, expiresMs, 0);
+    lastTime = { ms: expiresMs, text: keyText(TIME_BYTES) };
+  }
+  return lastTime.text + key;
 }
 
 const isDue = (entry: string, nowMs: number): boolean => entry < indexEntry('', nowMs + 1);
 
-const unprefixedKeyOfEntry = (entry: string): Buffer => unprefixedKeyOf(KIND_EXPIRY_INDEX, keyBytes(entry));
+function unprefixedKeyOfEntry(entry: string): Buffer {
+  const key = Buffer.allocUnsafe(1 + entry.length);
+  key[0] = KIND_EXPIRY_INDEX;
+  writeKeyText(key, entry, 1);
+  return key;
+}
 
 /** It carries no flush number, so that it depends only on the key's record. */
 const indexRecord = (unprefixedKey: Buffer): Buffer => addChecksum(unprefixedKey, 0, NO_BODY);

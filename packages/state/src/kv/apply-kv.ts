@@ -136,7 +136,7 @@ export class KvCommands {
     const note = clientNote(model, command.origin, commandContext, session);
     const revision = this.committer.commit(changes, note, { replaced });
     model.queues.outcomes.record(succeeded ? command.success : command.failure, results, revision);
-    return { ...result, revision };
+    return { type: 'txn', revision, succeeded, results };
   }
 
   /** Returns the KVD_TOO_LARGE error that the command would get if it were applied now, or null. Changes nothing. */

@@ -21,6 +21,7 @@ import {
   type Origin,
   type SessionId,
   supports,
+  type TxnOperation,
 } from '@kvd/protocol';
 import { type DecodedCommand, DONE, errorResult, plainCommandOf } from '../apply/batches.js';
 import type { CommandContext } from '../apply/command-context.js';
@@ -303,8 +304,10 @@ export function mayModifyState(command: Command): boolean {
   // A guarded command wraps another command.
   if (command.type === 'guarded') return mayModifyState(command.command);
   if (command.type !== 'txn') return true;
-  return [...command.success, ...command.failure].some((operation) => operation.type !== 'get');
+  return command.success.some(isWrite) || command.failure.some(isWrite);
 }
+
+const isWrite = ({ type }: TxnOperation): boolean => type !== 'get';
 
 /** True if the command has a sequence number in a session. */
 function hasSequenceNumber(decoded: DecodedCommand): boolean {
