@@ -141,7 +141,10 @@ function createPeerPoller(
     // Sends a message to another replica's daemon, outside of the consensus protocol.
     sendToHost: (to, topic, body) => replica.sendToHost(to, topic, body),
     readers: archive.readers,
-    stateBytes: () => sizes.reduce((sum, size) => sum + size.read(performance.now()), 0),
+    stateBytes() {
+      const { revision } = replica.status();
+      return sizes.reduce((sum, size) => sum + size.read(performance.now(), revision), 0);
+    },
     clock: systemClock,
     nowMs: Date.now,
   });

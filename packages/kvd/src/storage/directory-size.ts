@@ -4,19 +4,27 @@ import { join } from 'node:path';
 
 /** The minimum time between measurements, since a directory may have thousands of files. */
 const REFRESH_MS = 10_000;
+/** The same while nothing is written. A compaction may still change the size. */
+const UNCHANGED_REFRESH_MS = 120_000;
 
 export class DirectorySize {
   readonly #path: string;
   #bytes = 0;
   #measuredAtMs = Number.NEGATIVE_INFINITY;
+  #measuredVersion: number | undefined;
 
   constructor(path: string) {
     this.#path = path;
   }
 
-  /** Returns the last measured size, or 0 before the first measurement. */
-  read(nowMs: number): number {
-    if (nowMs - this.#measuredAtMs >= REFRESH_MS) {
+  /**
+   * Returns the last measured size, or 0 before the first measurement. A caller that polls all the time passes a
+   * `version` that changes with every write, so that the files of an idle replica are seldom listed.
+   */
+  read(nowMs: number, version?: number): number {
+    const isUnchanged = version !== undefined && version === this.#measuredVersion;
+    if (nowMs - this.#measuredAtMs >= (isUnchanged ? UNCHANGED_REFRESH_MS : REFRESH_MS)) {
+      this.#measuredVersion = version;
       this.#measuredAtMs = nowMs;
       void this.#measure();
     }
