@@ -23,6 +23,10 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
     summary: 'the latency of a sequential put, stage by stage',
     load: () => import('./suites/put-latency.js'),
   },
+  idle: {
+    summary: 'CPU time per put before and after an idle period, and what an idle replica costs',
+    load: () => import('./suites/idle.js'),
+  },
   sites: {
     summary: 'a cluster that spans sites: latency, stale reads, leader crashes and the loss of a site',
     load: () => import('./sites/sites.js'),

@@ -65,7 +65,8 @@ export class ReplicaProcess {
       cwd,
       // MEMORY_SETTINGS tunes malloc to retain less memory. The host's environment overrides it.
       env: { ...MEMORY_SETTINGS, ...process.env, NODE_OPTIONS },
-      execArgv: [],
+      // V8's memory reducer would discard the optimized code of an idle replica (bin/memory.cjs).
+      execArgv: ['--no-memory-reducer'],
       // Ctrl-C in a terminal must reach only the host program, which may still have writes to make.
       detached: true,
       stdio: ['ignore', 'ignore', log.stderr, 'ipc'],
