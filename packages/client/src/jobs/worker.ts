@@ -348,6 +348,15 @@ export class Worker<Data = unknown> {
     // The worker is closing. Set its concurrency to 0 to stop dispatch, then collect the jobs already dispatched to it.
     await retryTransient(() => session.writeKey(0), session.signal);
     await longPoll('linearizable', session.signal);
+    // A job that is canceled or timed out from now on must still be interrupted, or close() would wait for it.
+    if (this.tasks.size === 0) return;
+    const tasksDone = new AbortController();
+    void Promise.all([...this.tasks.values()].map(({ done }) => done)).then(() => tasksDone.abort());
+    const drainedSignal = AbortSignal.any([tasksDone.signal, session.signal]);
+    while (!drainedSignal.aborted)
+      await longPoll('stale', drainedSignal).catch((error: unknown) => {
+        if (!drainedSignal.aborted) throw error;
+      });
   }
 
   /** Marks as lost the jobs that the cluster no longer lists for this worker. `held` has "CLAIM ID" for each job. */
