@@ -15,6 +15,7 @@ import {
   type EnqueueDone,
   type EnqueueOptions,
   hasChangedJob,
+  hasScheduleEnded,
   JOB_OPTION_NAMES,
   type JobChanged,
   type JobCommand,
@@ -404,7 +405,10 @@ export class Queue<Data = unknown> {
     const { kv, keys } = this;
     const jobOptions = withDefaults({ ...options }, this.defaults);
     const stored = (await kv.get(keys.keyOf('schedule', String(id)), LINEARIZABLE))?.text();
-    const txns = keys.schedule(id, timetable, data, jobOptions, { stored, nowMs: Date.now() });
+    // The cluster has ended the schedule by its own clock, which may be ahead of this one.
+    const hasEnded = stored !== undefined && hasScheduleEnded(stored);
+    const nowMs = hasEnded ? await kv.now({}).catch(() => Date.now()) : Date.now();
+    const txns = keys.schedule(id, timetable, data, jobOptions, { stored, nowMs });
     if (txns.length === 0) return;
     const newest = newestOptionOf(jobOptions);
     if (newest !== undefined)

@@ -14,6 +14,7 @@ import {
   cancellationReason,
   clearJobs,
   hasChangedJob,
+  hasScheduleEnded,
   isJobId,
   isStillUnfinished,
   JOB_PAGE_MAX,
@@ -48,6 +49,7 @@ import {
   failJob,
   finishJob,
   keepJobAlive,
+  readClockMs,
   releaseJob,
   setJobProgress,
   storeJobStep,
@@ -275,7 +277,9 @@ async function putSchedule(queue: QueueCall): Promise<HttpResponse> {
   const key = Buffer.from(keys.keyOf('schedule', id));
   const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0 });
   const stored = entry === null ? undefined : Buffer.from(entry.value).toString();
-  const txns = keys.schedule(id, timetable as Timetable, data, options, { stored, nowMs: Date.now() });
+  // The cluster has ended the schedule by its own clock, which may be ahead of this one.
+  const nowMs = stored !== undefined && hasScheduleEnded(stored) ? await readClockMs(queue) : Date.now();
+  const txns = keys.schedule(id, timetable as Timetable, data, options, { stored, nowMs });
   const newest = newestOptionOf(options);
   if (newest !== undefined)
     await queue.requireCapability(newest.capability, `a schedule with ${parameterOfJobOption(newest.name)}`);

@@ -161,7 +161,7 @@ async function commitEnd(queue: QueueCall, job: StoredJob, end: AttemptEnd): Pro
 }
 
 /** Reads the clock that `startMs` was taken from. If the cluster version is too low for that, uses this machine's. */
-async function readClockMs({ call }: QueueCall): Promise<number> {
+export async function readClockMs({ call }: QueueCall): Promise<number> {
   try {
     return (await call.read('cluster-version', { type: 'cluster-version' })).nowMs;
   } catch (error) {
