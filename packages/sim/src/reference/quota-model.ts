@@ -97,6 +97,13 @@ export class QuotaModel {
     clusterVersion: number,
     chargeOf = (key: string) => chargeFor(writer, key),
   ): boolean {
+    // Replacing a start report is always allowed, because the replica may have written the previous one.
+    const replacesReport = ({ key, before, after }: ModelEvent): boolean =>
+      /^kvd\/queue\/[^/]+\/started\//.test(key) &&
+      after !== null &&
+      before?.value.length === after.value.length;
+    if (supports(clusterVersion, 'job-life-cycle') && events.length === 1 && events.every(replacesReport))
+      return false;
     const used = this.usageOf(writer);
     const replaced = events.filter(({ key }) => countsToward(writer, this.charges.get(key)));
     const written = events.filter(({ key }) => countsToward(writer, chargeOf(key)));

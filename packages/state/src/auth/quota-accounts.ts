@@ -23,6 +23,7 @@ import {
   RANGE_END_BYTES_MAX,
   record,
   str,
+  supports,
   uint,
   type TokenStorageUsage,
 } from '@kvd/protocol';
@@ -138,6 +139,7 @@ export class QuotaAccounts {
   ): ErrorResult | null {
     const { maxKeys, maxBytes } = principal.quota;
     if (maxKeys === 0 && maxBytes === 0) return null;
+    if (supports(clusterVersion, 'job-life-cycle') && isStartReport(changes)) return null;
     const growth = this.growthOf(principal, changes);
     const used = this.usedBy(principal);
     const quotaFactor = isWorkerWrite(changes, clusterVersion) ? WORKER_QUOTA_FACTOR : 1;
@@ -243,6 +245,18 @@ function isWorkerWrite(changes: readonly (KeyRecordChange | DeleteSet)[], cluste
     (change) =>
       change instanceof DeleteSet || change.after === null || isWorkerWrittenKey(change.key, clusterVersion),
   );
+}
+
+/**
+ * True if the only change replaces a worker's start report with one of the same size. The replica writes that key too
+ * (rule J7), which charges it to no token, so the worker's next report would count as a new key.
+ */
+function isStartReport(changes: readonly (KeyRecordChange | DeleteSet)[]): boolean {
+  const [change] = changes;
+  if (changes.length !== 1 || change === undefined || change instanceof DeleteSet) return false;
+  const { key, before, after } = change;
+  const isSameSize = before !== null && after !== null && valueLengthOf(before) === valueLengthOf(after);
+  return isSameSize && /^kvd\/queue\/[^/]+\/started\//.test(key);
 }
 
 function add(sums: { keys: number; bytes: number }, key: string, kvRecord: KvRecord, sign: 1 | -1): void {
