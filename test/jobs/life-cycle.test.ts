@@ -677,11 +677,15 @@ t.test('a token that may only write the queue can use it, also when its quota is
   t.equal(await queue.result('plain', DEADLINE), undefined);
   t.match(await reaches(queue, 'large', 'done'), { resultError: /quota exceeded/ });
   await until(() => failures.length === 2, 'the failure and the timeout');
-  await queue.retry('failing');
-  await until(() => failures.length === 3, 'the retry');
   await commit(client, op.release('own', 'outside', { delayMs: HOUR_MS }));
   await commit(client, op.runNow('own', 'outside'));
-  await reaches(queue, 'outside', 'running');
+  const { claim = 0 } = await reaches(queue, 'outside', 'running');
+  // The replica reports this start. The worker has to write the same key again for the last attempt of 'failing'.
+  const reportedClaim = async () =>
+    Number((await client.list({ prefix: 'kvd/queue/own/started/' }))[0]?.text());
+  await until(async () => (await reportedClaim()) >= claim, 'the start report');
+  await queue.retry('failing');
+  await until(() => failures.length === 3, 'the retry');
   await commit(client, op.complete('own', 'outside', { result: 1 }));
   t.equal(await queue.clear({ state: 'failed' }), 2);
   t.equal(await queue.clear(), 2);
