@@ -120,15 +120,14 @@ async function runUntilCrash(
   }
 }
 
-t.test('result() gives the same error after op.cancel as after cancel(), in every state', async (t) => {
+t.test('result() gives the same error after op.cancel as after cancel(), in every unfinished state', async (t) => {
   const queue = kv.queue('cancel');
   const handlers: Record<string, (job: Job) => unknown> = {
     running: hang,
     suspended: (job) => job.waitFor('never'),
-    failed: fail,
   };
   work(t, queue, (job) => handlers[String(job.data)]?.(job));
-  for (const state of ['delayed', 'running', 'suspended', 'failed', 'waiting'] as const) {
+  for (const state of ['delayed', 'running', 'suspended', 'waiting'] as const) {
     if (state === 'waiting') await queue.pause();
     const errors: string[] = [];
     for (const cancel of [() => queue.cancel(state), () => commit(kv, op.cancel('cancel', state))]) {
@@ -137,11 +136,7 @@ t.test('result() gives the same error after op.cancel as after cancel(), in ever
       await cancel();
       errors.push(await errorOf(queue, state));
     }
-    t.match(
-      errors[0],
-      state === 'failed' ? /^KVD_JOB_FAILED .*out of paper/ : /^KVD_JOB_FAILED .*cancel/,
-      state,
-    );
+    t.match(errors[0], /^KVD_JOB_FAILED .*cancel/, state);
     t.equal(errors[1], errors[0], state);
   }
 });

@@ -58,7 +58,11 @@ export async function waitForResult(
     });
     if (isStillUnfinished(page)) continue;
     const job = page.jobs[0] && viewOf(page.jobs[0]);
-    if (job?.state === 'failed') throw jobFailedError(id, errorTextOf(job.json()));
+    if (job?.state === 'failed')
+      throw jobFailedError(
+        id,
+        typeof job.error === 'string' ? job.error : (jsonMembers(job.json()).get('error') ?? ''),
+      );
     if (job === undefined) return outcomeFromHistory(kv, keys, id);
     if (job.resultError !== undefined)
       warn(`job '${id}' is done, but result() has no value for it`, job.resultError, 'KVD_BAD_REQUEST');
@@ -68,8 +72,8 @@ export async function waitForResult(
 
 /**
  * Finds out how a deleted job ended, from the revision that deleted it. That revision records a completion (rule J10). If it
- * deleted a `done` or `failed` key, the job had ended earlier, and a `failed` key has its error. Any other job was canceled.
- * An erasure leaves no previous value in the history.
+ * deleted a `done` or `failed` key, the job had ended earlier. Any other job was canceled. An erasure leaves no previous
+ * value in the history.
  */
 async function outcomeFromHistory(kv: QueueClient, keys: QueueKeys, id: string): Promise<undefined> {
   let deletion: HistoryRevision | undefined;
@@ -83,8 +87,6 @@ async function outcomeFromHistory(kv: QueueClient, keys: QueueKeys, id: string):
     const deleted = (kind: 'running' | 'done' | 'failed'): HistoryEvent | undefined =>
       events.find((event) => event.type === 'delete' && event.keyText() === keys.keyOf(kind, id));
     if (isRecordedAsCompleted(keys, events, deleted('running'))) return undefined;
-    const failure = deleted('failed')?.previous;
-    if (failure !== undefined) throw jobFailedError(id, errorTextOf(failure.text()));
     if (deletion.reason.startsWith(CANCELLED)) throw jobFailedError(id, deletion.reason);
     if (wasCompletedWithoutRecord(keys, events, id)) return undefined;
     if (deleted('done') === undefined && deleted('failed') === undefined)
@@ -119,13 +121,6 @@ async function eventsOf(
   for await (const { events } of kv.history({ ...LINEARIZABLE, prefix, fromRevision: revision, limit: 1 }))
     return events;
   return [];
-}
-
-/** The field `error` of a record. Programs that move jobs themselves may store any JSON there. */
-function errorTextOf(record: string): string {
-  const json = jsonMembers(record).get('error') ?? '';
-  const text = json.startsWith('"') ? parseRecordJson(json) : undefined;
-  return typeof text === 'string' ? text : json;
 }
 
 function jobFailedError(id: string, reason: string): KvdError {
