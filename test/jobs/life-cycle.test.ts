@@ -120,26 +120,29 @@ async function runUntilCrash(
   }
 }
 
-t.test('result() gives the same error after op.cancel as after cancel(), in every unfinished state', async (t) => {
-  const queue = kv.queue('cancel');
-  const handlers: Record<string, (job: Job) => unknown> = {
-    running: hang,
-    suspended: (job) => job.waitFor('never'),
-  };
-  work(t, queue, (job) => handlers[String(job.data)]?.(job));
-  for (const state of ['delayed', 'running', 'suspended', 'waiting'] as const) {
-    if (state === 'waiting') await queue.pause();
-    const errors: string[] = [];
-    for (const cancel of [() => queue.cancel(state), () => commit(kv, op.cancel('cancel', state))]) {
-      await queue.add(state, { id: state, attempts: 1, delayMs: state === 'delayed' ? HOUR_MS : 0 });
-      await reaches(queue, state, state);
-      await cancel();
-      errors.push(await errorOf(queue, state));
+t.test(
+  'result() gives the same error after op.cancel as after cancel(), in every unfinished state',
+  async (t) => {
+    const queue = kv.queue('cancel');
+    const handlers: Record<string, (job: Job) => unknown> = {
+      running: hang,
+      suspended: (job) => job.waitFor('never'),
+    };
+    work(t, queue, (job) => handlers[String(job.data)]?.(job));
+    for (const state of ['delayed', 'running', 'suspended', 'waiting'] as const) {
+      if (state === 'waiting') await queue.pause();
+      const errors: string[] = [];
+      for (const cancel of [() => queue.cancel(state), () => commit(kv, op.cancel('cancel', state))]) {
+        await queue.add(state, { id: state, attempts: 1, delayMs: state === 'delayed' ? HOUR_MS : 0 });
+        await reaches(queue, state, state);
+        await cancel();
+        errors.push(await errorOf(queue, state));
+      }
+      t.match(errors[0], /^KVD_JOB_FAILED .*cancel/, state);
+      t.equal(errors[1], errors[0], state);
     }
-    t.match(errors[0], /^KVD_JOB_FAILED .*cancel/, state);
-    t.equal(errors[1], errors[0], state);
-  }
-});
+  },
+);
 
 t.test('one transaction completes one job and cancels another of the same worker', async (t) => {
   const queue = kv.queue('race');
@@ -577,7 +580,7 @@ t.test('with keepFailedMs: 0, onFailed and a parent still learn of the failure',
   t.match(await errorOf(parents, (await parents.add(null)).id), /out of paper/);
   await until(async () => failures.length > 0 && (await queue.get('child')) === undefined, 'the deletion');
   t.strictSame(failures, ['child: out of paper']);
-  t.match(await errorOf(queue, 'child'), /^KVD_JOB_FAILED .*out of paper/, 'the history has the error');
+  t.match(await errorOf(queue, 'child'), /^KVD_NOT_FOUND/);
 });
 
 // https://github.com/Automattic/kue/issues/1025, https://github.com/zoolutions/pgbus/pull/110

@@ -8,7 +8,6 @@
  * Why: an unreported attempt is not counted when the worker is lost. A handler that crashes the process immediately
  *   would otherwise be retried forever.
  */
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import { sortableDigits, KvdError, type QueueKeys, type TxnOperation } from '@kvd/protocol';
 import { compare, op } from '../txn.js';
 import type { QueueClient } from './operations.js';
@@ -23,7 +22,6 @@ interface Report {
 
 export class StartReporter {
   private latest: Report | undefined;
-  private nextPollSent: Promise<void> | undefined;
   /** Whether the key `started/WORKER` has been written. */
   private hasKey = false;
 
@@ -61,15 +59,6 @@ export class StartReporter {
     };
     this.latest = report;
     return report.committed;
-  }
-
-  /** Resolves when the long poll that follows a delivery has been written to the socket, which takes one turn. */
-  afterNextPoll(): Promise<void> {
-    this.nextPollSent ??= nextTurn().then(() => {
-      this.nextPollSent = undefined;
-      return nextTurn();
-    });
-    return this.nextPollSent;
   }
 
   private async send(report: Report): Promise<void> {

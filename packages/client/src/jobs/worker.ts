@@ -39,6 +39,7 @@ import { attemptTimeoutError, Job, type WorkerContext } from './job.js';
 import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy/claiming.js';
 import type { QueryJobs, QueueClient } from './operations.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
+import { StartGate } from './start-gate.js';
 import { WorkerSession } from './worker-session.js';
 import { TransactionBatcher } from './transaction-batcher.js';
 import { warn } from './warn.js';
@@ -143,6 +144,7 @@ export class Worker<Data = unknown> {
   private readonly closedError = new KvdError('KVD_CLOSED', 'the worker is closed', 'unknown');
   /** The ids of the jobs that were running when this worker's lease last expired, and the error that reported it. */
   private lastLeaseExpiry: { readonly ids: ReadonlySet<string>; readonly reason: KvdError } | undefined;
+  private readonly startGate: StartGate;
   private hasWarnedOfResult = false;
   private hasWarnedOfQuota = false;
   /** Settles when the main loop, run(), has returned. */
@@ -156,6 +158,7 @@ export class Worker<Data = unknown> {
       Pick<WorkOptions<Data>, 'onFailed'>,
   ) {
     this.signal = this.failure.signal;
+    this.startGate = new StartGate(options.concurrency);
     const unregister = queue.resources.add(() => this.shutDown(performance.now(), undefined));
     this.mainLoopDone = this.run().finally(unregister);
   }
@@ -483,7 +486,7 @@ export class Worker<Data = unknown> {
     try {
       if (this.closing.signal.aborted || job.isEnded) throw this.closedError;
       const { session } = context;
-      if (session.isCurrent && !job.needsStartReport) await session.starts.afterNextPoll();
+      if (session.isCurrent && !job.needsStartReport) await this.startGate.wait();
       else if (!context.isLegacyCluster && supports(context.clusterVersion, 'strict-queues'))
         await session.starts.report(claim).catch((error: unknown) => session.end(error));
       if (job.isStopped) throw this.closedError;
