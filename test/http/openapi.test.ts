@@ -197,8 +197,10 @@ for (const [role, id] of Object.entries({ leader, follower })) {
     await api.call('retryFailedJobs', { params: { queue } });
     const other = { queue: 'released', id: 'a' };
     await api.call('addJob', { params: other, body: 1 });
-    const taken = await api.call('takeJob', { params: { queue: other.queue, wait_ms: 10_000 } });
-    await api.call('releaseJob', { params: { ...other, claim: taken.json.claim, delay_ms: 0.5 } });
+    const taken = await api.call<{ claim: string }>('takeJob', {
+      params: { queue: other.queue, wait_ms: 10_000 },
+    });
+    await api.call('releaseJob', { params: { ...other, claim: taken.claim, delay_ms: 0.5 } });
     await api.call('clearQueue', { params: { queue: other.queue } });
     await api.call('pauseQueue', { params: { queue } });
     await api.call('resumeQueue', { params: { queue } });

@@ -163,11 +163,9 @@ const plainCommand: fc.Arbitrary<Command> = fc.oneof(
         authRevision: uint,
         command: fc.oneof(
           record({ type: ofType('compact'), revision: uint }),
-          mutation.filter(
-            (each) =>
-              (each.type === 'txn' && clusterVersionOfTxn(each) <= versionOf('guards')) ||
-              each.type === 'lease-grant',
-          ),
+          mutation
+            .filter((each) => each.type === 'txn' || each.type === 'lease-grant')
+            .filter((each) => each.type !== 'txn' || clusterVersionOfTxn(each) <= versionOf('guards')),
         ),
       }),
       record({ type: ofType('outcome'), session: id, sequence: id }),

@@ -9,7 +9,7 @@ export const PARTS = {
   put: 'puts',
   sequential: 'one put at a time, on a new cluster and after a warm-up, from Node.js and from C',
   append: 'appends to one ordered log',
-  job: 'jobs that are added and completed',
+  job: 'jobs that are added and completed, with kvd also on one replica',
   get: 'linearizable gets',
   stale: 'stale gets',
   values: 'puts and gets of 1 KB and 10 KB',

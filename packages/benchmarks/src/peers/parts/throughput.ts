@@ -12,6 +12,7 @@ import type { Part } from '../options.js';
 const WRITES_IN_FLIGHT = [1, 64, 1_024];
 /** Includes 256, because etcd's client is fastest with that many gets in flight. */
 const READS_IN_FLIGHT = [1, 64, 256, 1_024];
+const ONE_REPLICA = 'kvd, one replica';
 const LARGE_VALUES = { keys: 1_000, inFlight: 64 };
 
 /** A workload, and the cell of the report for its result. */
@@ -42,6 +43,7 @@ export async function measureThroughput(comparison: Comparison): Promise<void> {
   const { rounds, parts } = comparison.options;
   const cells = CELLS.filter(({ part }) => parts.includes(part));
   if (cells.length === 0) return;
+  const jobCells = cells.filter(({ part }) => part === 'job');
   for (let round = 1; round <= rounds; round++) {
     for (const system of comparison.systems) {
       await comparison.onNewCluster(
@@ -49,6 +51,16 @@ export async function measureThroughput(comparison: Comparison): Promise<void> {
         `${system.name}, throughput, round ${round} of ${rounds}`,
         (cluster) =>
           withLoadGenerator(cluster, (generator) => measureCells(comparison, system.name, generator, cells)),
+      );
+      if (system.name !== 'kvd' || jobCells.length === 0) continue;
+      // Redis is not replicated, so this is the like-for-like comparison with BullMQ.
+      await comparison.onNewCluster(
+        { ...system, size: 1 },
+        `${ONE_REPLICA}, round ${round} of ${rounds}`,
+        (cluster) =>
+          withLoadGenerator(cluster, (generator) =>
+            measureCells(comparison, ONE_REPLICA, generator, jobCells),
+          ),
       );
     }
   }
