@@ -5,6 +5,7 @@
 import type { EnqueueOptions, JobState, JobView, Queue } from '@kvd/client';
 import { startCluster } from '@kvd/test';
 import t, { type Test } from 'tap';
+import { kvctlBin, runProgram } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
 import {
   type Action,
@@ -288,3 +289,20 @@ for (const [driverName, { start, without = [] }] of Object.entries(DRIVERS)) {
     }
   });
 }
+
+t.test('the flags of kvctl queue schedule reach the jobs', async (t) => {
+  const flags = ['--jitter', '0.25', '--keep-failed', '60', '-e', cluster.endpoints[0] as string];
+  const { code, stderr } = await runProgram(kvctlBin, [
+    'queue',
+    'schedule',
+    'flags',
+    's',
+    '3600s',
+    '1',
+    ...flags,
+  ]);
+  t.equal(code, 0, stderr);
+  await advance(HOUR_MS);
+  const [job] = await kv.list({ prefix: 'kvd/queue/flags/job/' });
+  t.match(JSON.parse(job?.text() ?? '{}'), { jitter: 0.25, keepFailedMs: 60_000 });
+});

@@ -142,6 +142,12 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'queue add --priority': QUEUE,
   'queue add --attempt-timeout': QUEUE,
   'queue add --keep': QUEUE,
+  'queue add --jitter': 'test/jobs/conformance.test.ts',
+  'queue add --keep-failed': 'test/jobs/conformance.test.ts',
+  'queue schedule --jitter': 'test/jobs/conformance.test.ts',
+  'queue schedule --keep-failed': 'test/jobs/conformance.test.ts',
+  'queue clear --state': 'test/jobs/support/drivers.ts',
+  'queue clear --all': 'test/jobs/support/drivers.ts',
   'queue add --group': WORKFLOWS,
   'queue add --max-backoff': WORKFLOWS,
   'queue schedule --group': WORKFLOWS,
@@ -357,6 +363,7 @@ const WORKING: Readonly<Record<string, readonly string[]>> = {
   'queue failed': ['queue', 'failed', 'f'],
   'queue retry': ['queue', 'retry', 'f', 'ID'],
   'queue drop': ['queue', 'drop', 'f', 'ID'],
+  'queue clear': ['queue', 'clear', 'cleared', '--all'],
   'queue list': ['queue', 'list', 'q'],
   'queue show': ['queue', 'show', 'f', 'ID'],
   'queue cancel': ['queue', 'cancel', 'f', 'ID'],
@@ -571,6 +578,7 @@ t.test(
             await bed.run(['queue', 'cancel', 'd', 'later']);
             await bed.run(['queue', 'add', 'd', '1', '--id', 'later', '--delay', '3600']);
           }
+          if (command === 'queue clear') await bed.run(['queue', 'add', 'cleared', '1']);
           if (command === 'queue resume') await bed.run(['queue', 'pause', 'f']);
           if (command === 'queue unschedule') await bed.run(WORKING['queue schedule'] ?? []);
           if (command === 'del' || command === 'restore-keys') await bed.run(['put', 'KEY', 'VALUE']);
@@ -588,6 +596,7 @@ t.test(
 const NEEDED: Readonly<Record<string, readonly string[]>> = {
   erase: ['none'],
   'queue erase': ['q', 'none'],
+  'queue clear': ['q'],
   'journal erase': ['j', '1'],
   'cluster kill': ['1'],
   'cluster pause': ['1'],

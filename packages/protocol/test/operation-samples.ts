@@ -178,7 +178,7 @@ export const SAMPLES: {
       {
         operation: { type: 'enqueue', ...groupedJob, named: { jitter: 0.25, keepFailedMs: 9 } },
         json: { enqueue: { ...groupedJobJson, jitter: 0.25, keepFailedMs: 9 } },
-        bytes: `9e 15 ${GROUPED_JOB_BYTES} 94 a66a6974746572 ce0003d090 ac6b6565704661696c65644d73 09`,
+        bytes: `9e 15 ${GROUPED_JOB_BYTES} 94 a66a6974746572 ce0003d090 d90c6b6565704661696c65644d73 09`,
         level: 8,
       },
       {

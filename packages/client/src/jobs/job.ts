@@ -491,7 +491,7 @@ export class Job<Data = unknown> {
   }
 
   /** @internal Records a failed attempt. Returns true if it was the last one, which it is in any case with `isFinal`. */
-  async fail(error: unknown, isFinal: boolean): Promise<boolean> {
+  async fail(error: unknown, isFinal = false): Promise<boolean> {
     if (await this.waitForTransition()) return false;
     const permanent = isFinal || this.fatalError !== undefined || isPermanent(error);
     const { hasFailed } = await failWithinQuota(errorReport(this.fatalError ?? error), (text) =>

@@ -404,7 +404,8 @@ export class Queue<Data = unknown> {
   ): Promise<void> {
     const { kv, keys } = this;
     const jobOptions = withDefaults({ ...options }, this.defaults);
-    const stored = (await kv.get(keys.keyOf('schedule', String(id)), LINEARIZABLE))?.text();
+    keys.checkSchedule(id, timetable, data, jobOptions);
+    const stored = (await kv.get(keys.keyOf('schedule', id), LINEARIZABLE))?.text();
     // The cluster has ended the schedule by its own clock, which may be ahead of this one.
     const hasEnded = stored !== undefined && hasScheduleEnded(stored);
     const nowMs = hasEnded ? await kv.now({}).catch(() => Date.now()) : Date.now();

@@ -232,7 +232,23 @@ export class QueueKeys {
   }
 
   /**
-   * The transactions that create or update a schedule, in order. `stored` is the current value of `schedule/ID`.
+   * Validates what does not depend on the time or on the stored schedule.
+   * @throws KvdError KVD_BAD_REQUEST
+   */
+  checkSchedule(id: string, timetable: Timetable, data: unknown, options: ScheduleOptions): void {
+    const unknownOption = Object.keys(options).find(
+      (name) => !(SCHEDULE_OPTION_NAMES as readonly string[]).includes(name),
+    );
+    if (unknownOption !== undefined)
+      throw new KvdError('KVD_BAD_REQUEST', `the jobs of a schedule have no option '${unknownOption}'`);
+    // Called only to validate: op.enqueue() throws if the data, the options or either id is not valid for a job.
+    for (const jobId of [id, scheduledJobId(id, 0)]) op.enqueue(this.queue, data, { ...options, id: jobId });
+    checkTimetable(timetable, 0);
+  }
+
+  /**
+   * The transactions that create or update a schedule that `checkSchedule()` has accepted, in order. `stored` is the
+   * current value of `schedule/ID`.
    *
    * Rule: a schedule that is declared again unchanged keeps its next run, and one that has had its last run stays ended.
    * Why: applications declare their schedules at every start, and would otherwise postpone a job, skip one, or fail.
@@ -244,13 +260,6 @@ export class QueueKeys {
     options: ScheduleOptions,
     { stored, nowMs }: { readonly stored: string | undefined; readonly nowMs: number },
   ): readonly TxnParts[] {
-    const unknownOption = Object.keys(options).find(
-      (name) => !(SCHEDULE_OPTION_NAMES as readonly string[]).includes(name),
-    );
-    if (unknownOption !== undefined)
-      throw new KvdError('KVD_BAD_REQUEST', `the jobs of a schedule have no option '${unknownOption}'`);
-    // Called only to validate: op.enqueue() throws if the data, the options or either id is not valid for a job.
-    for (const jobId of [id, scheduledJobId(id, 0)]) op.enqueue(this.queue, data, { ...options, id: jobId });
     if (isStoredAndOver(timetable, stored, nowMs)) return [];
     const given: EnqueueOptions = { ...options, keepMs: options.keepMs || undefined };
     const jobOptions = Object.fromEntries(SCHEDULE_OPTION_NAMES.map((name) => [name, given[name]]));

@@ -140,9 +140,7 @@ export function isStoredAndOver(timetable: Timetable, stored: string | undefined
     storedField(stored, 'timeZone') !== timeZone
   )
     return false;
-  return (
-    nextTime({ cron, timeZone }, nowMs).kind === 'never' && nextTime({ cron, timeZone }, 0).kind === 'at'
-  );
+  return nextTime({ cron, timeZone }, nowMs).kind === 'never';
 }
 
 /** Whether a leader has found no further run for the schedule with this stored value. */

@@ -34,6 +34,8 @@ interface WorkflowData {
 const SIGNAL = 'go';
 /** The legitimate errors. KVD_LEVEL_TOO_LOW means that the cluster version is too old. */
 const EXPECTED_WRITE_ERRORS = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND'] as const;
+/** So many that lost workers never fail a job. The end-to-end check sees only the ends that clients cause. */
+const ATTEMPTS = 1_000;
 const EXPECTED_READ_ERRORS = [
   'KVD_LEVEL_TOO_LOW',
   'KVD_TIMEOUT',
@@ -99,6 +101,7 @@ function produce(task: WorkloadTask): void {
     };
     const enqueue = op.enqueue(WORKFLOW_QUEUE, data, {
       id,
+      attempts: ATTEMPTS,
       group: random.pick(['a', 'a', 'b', 'b', 'ç', undefined]),
       priority: random.pick([0, 0, 0, 5]),
       delayMs: random.pick([0, 0, 0, 3 * beatMs]),
@@ -250,7 +253,7 @@ class WorkflowWorker {
       };
       // Only children without children have a group. Otherwise one could wait for a child that is blocked behind it.
       const group = hasStage ? undefined : task.random.pick(['c', undefined]);
-      return op.call(target, op.enqueue(CHILD_QUEUE, child, { group }));
+      return op.call(target, op.enqueue(CHILD_QUEUE, child, { group, attempts: ATTEMPTS }));
     });
   }
 }

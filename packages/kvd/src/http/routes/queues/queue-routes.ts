@@ -274,6 +274,7 @@ async function putSchedule(queue: QueueCall): Promise<HttpResponse> {
   const timetable = { cron, timeZone, everyMs: query.integer('every_ms', 1, Number.MAX_SAFE_INTEGER) };
   const data = (await queue.body()) ?? null;
   const options = readJobOptions(query, SCHEDULE_PARAMETERS);
+  keys.checkSchedule(id, timetable as Timetable, data, options);
   const key = Buffer.from(keys.keyOf('schedule', id));
   const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0 });
   const stored = entry === null ? undefined : Buffer.from(entry.value).toString();
