@@ -4,7 +4,7 @@ import { connect, op } from '@kvd/client';
 import t from 'tap';
 import { base64, startMembers } from '../../packages/etcd/test/json-cluster.js';
 import { startDaemonCluster } from '../support/daemon-cluster.js';
-import { http, until } from '../support/kvd-process.js';
+import { http, status, until } from '../support/kvd-process.js';
 
 t.setTimeout(200_000);
 
@@ -83,6 +83,7 @@ await t.test('without a leader, every page of a stale scan hides the due keys', 
   await Promise.all(cluster.ids.filter((id) => id !== follower.id).map((id) => cluster.stop(id)));
   await untilDue();
   const port = Number(cluster.address(follower.id).split(':')[1]);
-  await until(async () => (await http(port, 'GET', '/readyz')).status !== 200, 'the loss of the leader');
+  // The replica stops being ready before it gives up its leader.
+  await until(async () => !(await status(port))['leader'], 'the loss of the leader');
   t.equal((await kv.list({ prefix: 'c/', consistency: 'stale' })).length, KEYS);
 });

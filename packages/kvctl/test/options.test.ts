@@ -585,7 +585,8 @@ t.test(
           if (command === 'journal trim') await bed.run(['journal', 'append', 'j', 'VALUE']);
           await bed.run([...values[name], ...words]);
           const { text } = await bed.run(['log', '--last', '3', '-o', 'json']);
-          t.match(text, `"${name}":"${values[name][1]}"`, shown);
+          const prefix = command === 'queue clear' && name === 'reason' ? 'the job was cancelled: ' : '';
+          t.match(text, `"${name}":"${prefix}${values[name][1]}"`, shown);
         }
       }
     }
