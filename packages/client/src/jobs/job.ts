@@ -119,6 +119,7 @@ export class Job<Data = unknown> {
   isTransitioning = false;
   /** @internal stop() was called. The same as `signal.aborted`, but does not create the signal, which is slow. */
   isStopped = false;
+  private readonly deliveredMs = performance.now();
   private readonly stopController = new AbortController();
   /** Rejects the promise of run(), so that the worker stops waiting for the handler. */
   private rejectRun: (reason: unknown) => void = () => undefined;
@@ -419,7 +420,7 @@ export class Job<Data = unknown> {
     const timer =
       attemptTimeoutMs === undefined
         ? undefined
-        : setTimeout(onTimeout, Math.min(attemptTimeoutMs, TIMER_MS_MAX));
+        : setTimeout(onTimeout, Math.min(Math.max(0, attemptTimeoutMs - this.timeUsedMs), TIMER_MS_MAX));
     try {
       return await new Promise((resolve, reject) => {
         this.resolveRun = resolve;
@@ -429,6 +430,15 @@ export class Job<Data = unknown> {
     } finally {
       clearTimeout(timer);
     }
+  }
+
+  /**
+   * How much of its timeout the attempt has used before the handler starts. The cluster counts from the dispatch, and the
+   * signal must fire before the cluster reports the failure. It allows a job that has lost a worker to start late.
+   */
+  private get timeUsedMs(): number {
+    const isTimedFromDispatch = this.context.session.isCurrent && !hasLostWorker(this.assigned);
+    return isTimedFromDispatch ? performance.now() - this.deliveredMs : 0;
   }
 
   /**
