@@ -28,7 +28,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a stopping replica reports forwarded requests as not applied (seed 100683)',
     replicas: 3,
     scenario: 'rolling-restart',
-    seed: 42,
+    seed: 160,
     replica: ({ requests }) =>
       wrap(requests, 'failAll', (failAll) => (code, message) => {
         // A `forwardId` of 0 means that the request is not in flight to the leader.
@@ -41,7 +41,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a state with a damaged record is repeatedly reloaded and trusted (seed 10218)',
     replicas: 3,
     scenario: 'damaged-record',
-    seed: 4,
+    seed: 22,
     replica: ({ stateManager: { trust } }) =>
       // `false` claims that no peer has a snapshot, so the repair is always a reload.
       wrap(trust, 'onFailure', (onFailure) => (reason) => onFailure(reason, false)),
@@ -102,7 +102,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a failed state installs a snapshot older than the start of its log (seed 514023)',
     replicas: 3,
     scenario: 'read-error-and-laggard',
-    seed: 34,
+    seed: 38,
     replica: ({ stateManager }) => {
       // '' allows every snapshot.
       stateManager.whyNotInstallable = () => '';
