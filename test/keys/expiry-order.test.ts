@@ -4,7 +4,7 @@ import { connect, op } from '@kvd/client';
 import t from 'tap';
 import { base64, startMembers } from '../../packages/etcd/test/json-cluster.js';
 import { startDaemonCluster } from '../support/daemon-cluster.js';
-import { http, status, until } from '../support/kvd-process.js';
+import { status, until } from '../support/kvd-process.js';
 
 t.setTimeout(200_000);
 
