@@ -15,7 +15,7 @@ import { invariant } from './invariant.js';
 import type { Accept, Heartbeat, Prepare, PromiseMessage } from './messages.js';
 import type { Outbox } from './outbox.js';
 import { RULES, type Rules } from './rules.js';
-import type { Ballot, LogEntry, RecoveredLog, ReplicaId, Slot, Value } from './types.js';
+import type { Ballot, Identity, LogEntry, RecoveredLog, ReplicaId, Slot, Value } from './types.js';
 
 /** The approximate size limit of one page of a promise. A single entry always fits. */
 const PROMISE_PAGE_BYTES = 1024 * 1024;
@@ -100,6 +100,11 @@ export class Acceptor {
 
   nack(to: ReplicaId, refused: Ballot): void {
     this.out.sendNow([to], { type: 'nack', refused, promised: this.promised });
+  }
+
+  /** Persists a promise if there is none yet. It rejects nothing, because proposers count their ballots from 1. */
+  ensurePromised({ replicaId, incarnation }: Identity): void {
+    this.raisePromise({ counter: 0, replicaId, incarnation });
   }
 
   acceptedAt(slot: Slot): LogEntry | undefined {

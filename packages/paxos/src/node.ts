@@ -393,9 +393,11 @@ export class PaxosNode {
         return this.out.forceEmpty();
       // The key-value state on disk covers the slots through `through`, so truncate the log.
       case 'cut':
-        return this.truncate(input.through);
+        return this.keepProofOfMembership(() => this.truncate(input.through));
       case 'snapshot-installed':
-        return learner?.onSnapshotInstalled(input.slot, input.configurations);
+        return this.keepProofOfMembership(() =>
+          learner?.onSnapshotInstalled(input.slot, input.configurations),
+        );
       // A large message from the peer is still being received, so its silence is no sign of a failure.
       case 'arriving':
         return this.messageHandler.onPartialFrame(input.peer);
@@ -433,6 +435,18 @@ export class PaxosNode {
     const peers = this.peersAndSeedPeers();
     const peer = peers[Math.floor(this.options.random() * peers.length)];
     if (peer !== undefined) this.context.learner?.fetchFrom(peer);
+  }
+
+  /**
+   * Runs a step that drops old configurations. A replica obeys a dismissal only if its disk shows that it was a member:
+   * a configuration lists it, or it has made a promise. A learner may be removed before it is asked for a promise, so it
+   * makes one in the same write that drops the last such configuration.
+   */
+  private keepProofOfMembership(dropConfigurations: () => void): void {
+    const { identity } = this.options;
+    const wasListed = this.history.listsMember(identity);
+    dropConfigurations();
+    if (wasListed && !this.history.listsMember(identity)) this.context.acceptor?.ensurePromised(identity);
   }
 
   private truncate(requestedThrough: Slot): void {

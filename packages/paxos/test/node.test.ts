@@ -3,6 +3,7 @@
  * cluster.
  */
 import { test } from 'tap';
+import { compareBallots, ZERO_BALLOT } from '../src/ballot.js';
 import type { Message } from '../src/messages.js';
 import { PaxosNode } from '../src/node.js';
 import { Cluster } from './support/cluster.js';
@@ -12,6 +13,7 @@ import {
   ballot,
   batch,
   CLUSTER_ID,
+  configuration,
   configurationValue,
   identity,
   member,
@@ -592,6 +594,28 @@ test('S9: a snapshot replaces chosenThrough, configurations and log in one write
   t.equal(replica.disk.cutThrough, 20);
   t.equal(replica.disk.entryAt(2), undefined);
   t.equal(replica.node.chosenThrough, 20);
+});
+
+test('a learner that was removed before its first promise can still tell after a restart that it was a member', async (t) => {
+  const asLearner = { slot: 5, configuration: configuration(IDS, { roles: { 2: 'learner' } }) };
+  const removed = { slot: 9, configuration: configuration([1, 3], { replaces: 5 }) };
+  const install = (before: typeof removed) => {
+    const replica = new Alone(recovered(2, { configurations: [before], chosenThrough: 6 }));
+    replica.node.step({ type: 'snapshot-installed', slot: 20, configurations: [removed] });
+    t.ok(replica.begin());
+    replica.end();
+    return replica.disk.promised;
+  };
+  t.ok(
+    compareBallots(install(asLearner), ZERO_BALLOT) > 0,
+    'the write that drops its configuration has a promise',
+  );
+  t.ok(compareBallots(install(asLearner), ballot(1, 1)) < 0, 'which rejects no proposer');
+  t.same(
+    install({ slot: 5, configuration: configuration([1, 3]) }),
+    ZERO_BALLOT,
+    'a replica that waits to be added makes none',
+  );
 });
 
 test('leadership is transferred without waiting for an election timeout', async (t) => {
