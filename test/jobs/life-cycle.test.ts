@@ -493,6 +493,24 @@ t.test('a timeout of months follows the manual clock, and onFailed is called onc
   t.match(await queue.get('a'), { state: 'failed', attempt: 1 });
 });
 
+t.test(
+  "a job's signal has fired when result() reports a timeout that the cluster noticed first",
+  async (t) => {
+    const queue = manual.queue('timeout-order');
+    let job: Job | undefined;
+    const worker = queue.work((running) => new Promise(() => (job = running)), { onFailed: () => undefined });
+    t.teardown(() => worker.close({ timeoutMs: 1 }));
+    await queue.add(null, { id: 'a', attempts: 1, attemptTimeoutMs: HOUR_MS });
+    await until(() => job !== undefined, 'the attempt');
+    const reason = manual
+      .queue('timeout-order')
+      .result('a')
+      .catch(() => job?.signal.reason);
+    await advance(HOUR_MS);
+    t.match(await reason, { code: 'KVD_TIMEOUT' });
+  },
+);
+
 t.test('onFailed is called once for each job whose worker and cluster both notice its timeout', async (t) => {
   const queue = kv.queue('both');
   const { worker, failures } = work(t, queue, hang, 20);

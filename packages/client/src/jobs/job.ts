@@ -547,6 +547,11 @@ export class Job<Data = unknown> {
     this.rejectRun(reason);
   }
 
+  /** @internal False once the job has ended or is being moved, and if it was delivered only for `onFailed`. */
+  get isRunningAttempt(): boolean {
+    return this.assigned.state !== 'failed' && !this.isTransitioning && !this.isEnded;
+  }
+
   /** @internal The cluster has taken the job away, because it was canceled or its attempt has timed out. */
   async markTaken(): Promise<void> {
     const { kv, session } = this.context;

@@ -69,7 +69,7 @@ import { OrderedAdds } from './ordered-adds.js';
 import { pause, LINEARIZABLE } from './retry.js';
 import { waitForResult, type ResultOptions } from './result.js';
 import { TransactionBatcher } from './transaction-batcher.js';
-import { type Handler, Worker, type WorkOptions } from './worker.js';
+import { type Handler, stopFailedJob, Worker, type WorkOptions } from './worker.js';
 
 /** The settings of a queue, as `queue.settings()` returns them. */
 export interface QueueSettings {
@@ -269,7 +269,9 @@ export class Queue<Data = unknown> {
    */
   async result(id: string, options: ResultOptions = {}): Promise<unknown> {
     checkOptions(options);
-    return waitForResult(this.kv, this.queryJobs, this.keys, id, options);
+    return waitForResult(this.kv, this.queryJobs, this.keys, id, options, (revision) =>
+      stopFailedJob(this.resources, this.keys.queue, id, revision),
+    );
   }
 
   /**

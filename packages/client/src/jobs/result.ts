@@ -32,7 +32,7 @@ type HistoryEvent = HistoryRevision['events'][number];
 
 const LONG_POLL_MS = 30_000;
 /** The response to assume when a long poll times out. A `next` other than null means that the job is still pending. */
-const NOT_FINISHED: Pick<JobsPage, 'jobs' | 'next'> = { jobs: [], next: '' };
+const NOT_FINISHED: Pick<JobsPage, 'jobs' | 'next' | 'revision'> = { jobs: [], next: '', revision: 0 };
 
 export async function waitForResult(
   kv: QueueClient,
@@ -40,6 +40,7 @@ export async function waitForResult(
   keys: QueueKeys,
   id: string,
   { timeoutMs, signal }: ResultOptions,
+  beforeFailing: (revision: number) => Promise<void>,
 ): Promise<unknown> {
   const untilMs =
     performance.now() + (timeoutMs === undefined ? Infinity : checkTimeout('timeoutMs', timeoutMs));
@@ -58,11 +59,13 @@ export async function waitForResult(
     });
     if (isStillUnfinished(page)) continue;
     const job = page.jobs[0] && viewOf(page.jobs[0]);
-    if (job?.state === 'failed')
+    if (job?.state === 'failed') {
+      await beforeFailing(page.revision);
       throw jobFailedError(
         id,
         typeof job.error === 'string' ? job.error : (jsonMembers(job.json()).get('error') ?? ''),
       );
+    }
     if (job === undefined) return outcomeFromHistory(kv, keys, id);
     if (job.resultError !== undefined)
       warn(`job '${id}' is done, but result() has no value for it`, job.resultError, 'KVD_BAD_REQUEST');

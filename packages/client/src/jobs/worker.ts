@@ -117,6 +117,23 @@ const SESSION_RESTART_CODES: ReadonlySet<string> = new Set([
   'KVD_COMPACTED',
 ]);
 
+/** The workers of each client, which its `resources` identify. */
+const workersByClient = new WeakMap<HeldResources, Set<Pick<Worker, 'stopAttempts'>>>();
+
+/**
+ * Fires the signal of a job that had failed by `revision`, if a worker of this client still runs it. The worker would
+ * learn of the failure from its own long poll, but perhaps only after `result()` has reported it.
+ */
+export async function stopFailedJob(
+  resources: HeldResources,
+  queue: string,
+  id: string,
+  revision: number,
+): Promise<void> {
+  const workers = [...(workersByClient.get(resources) ?? [])];
+  await Promise.all(workers.flatMap((worker) => worker.stopAttempts(queue, id, revision)));
+}
+
 /** A worker, as `queue.work()` returns it. It processes jobs until it or its client is closed. */
 export class Worker<Data = unknown> {
   /**
@@ -160,7 +177,20 @@ export class Worker<Data = unknown> {
     this.signal = this.failure.signal;
     this.startGate = new StartGate(options.concurrency);
     const unregister = queue.resources.add(() => this.shutDown(performance.now(), undefined));
-    this.mainLoopDone = this.run().finally(unregister);
+    const workers = workersByClient.get(queue.resources) ?? new Set();
+    workersByClient.set(queue.resources, workers.add(this));
+    this.mainLoopDone = this.run().finally(() => {
+      workers.delete(this);
+      unregister();
+    });
+  }
+
+  /** @internal Stops the attempts of a job that were dispatched by `revision`, at which the job had failed. */
+  stopAttempts(queue: string, id: string, revision: number): Promise<void>[] {
+    if (queue !== this.queue.keys.queue) return [];
+    return [...this.claimByJob]
+      .filter(([job, claim]) => job.id === id && claim <= revision && job.isRunningAttempt)
+      .map(([job]) => job.markTaken());
   }
 
   /**
