@@ -12,14 +12,15 @@ import {
   type Compare,
   type CompareNumber,
   type Comparison,
-  sortableDigits,
   journalPrefix,
   LEASE_KEYS_MAX,
   type LeaseId,
-  parseInt64,
   operationResultBytesHint,
+  owningJobKey,
+  parseInt64,
   type RangeCompare,
   REQUEST_BYTES_MAX,
+  sortableDigits,
   type TxnCommand,
   type TxnOperation,
   type TxnOperationResult,
@@ -46,6 +47,7 @@ export interface TxnEvaluation {
 }
 
 type OperationOf<Type> = Extract<TxnOperation, { readonly type: Type }>;
+type CopyOf = NonNullable<OperationOf<'put'>['copyOf']>;
 
 const CHANGED_TWICE = errorResult('KVD_BAD_REQUEST', 'a transaction changes a key at most once');
 
@@ -151,21 +153,6 @@ class TxnBranch implements JobBranch {
         return this.put(operation);
       case 'append':
         return this.append(operation);
-      case 'enqueue':
-      case 'complete-job':
-      case 'fail-job':
-      case 'release-job':
-      case 'suspend-job':
-      case 'retry-job':
-      case 'run-job-now':
-      case 'remove-job':
-      case 'record-step':
-      case 'move-job':
-      case 'cancel-job':
-      case 'signal-job':
-      case 'add-wait':
-      case 'call-job':
-        return this.runJobOperation(operation);
       case 'add':
         return this.add(operation.key, operation.delta);
       case 'delete': {
@@ -185,6 +172,8 @@ class TxnBranch implements JobBranch {
         this.results.push({ type: 'deleted', deleted: live.length });
         return null;
       }
+      default:
+        return this.runJobOperation(operation);
     }
   }
 
@@ -222,8 +211,7 @@ class TxnBranch implements JobBranch {
     // `keepLease` also keeps the lease, but does not require the key to exist.
     const { copyOf, keeps, keepLease = keeps?.lease } = operation;
     const key = keyText(operation.key);
-    if (copyOf && this.context.erasures.isCopyErased(key, copyOf.revision, copyOf.copiedMs))
-      return COPY_ERASED;
+    if (copyOf && this.isCopyErased(operation, copyOf)) return COPY_ERASED;
     // `recordToSupersede()` may omit a large value, so `lookup()` is needed if the value is kept.
     const before = keeps?.value ? this.keySpace.lookup(key) : this.keySpace.recordToSupersede(key);
     if (keeps && before === null) return errorResult('KVD_NOT_FOUND', 'there is no such key');
@@ -241,6 +229,13 @@ class TxnBranch implements JobBranch {
     if (operation.ttlMs !== undefined) expiresMs = this.keySpace.expiry.expiresMsAfter(operation.ttlMs);
     if (operation.expiresMs !== undefined) expiresMs = this.keySpace.expiry.expiresMsAt(operation.expiresMs);
     return this.change(key, before, this.recordOfPut(operation.key, value, before, lease, expiresMs));
+  }
+
+  /** Rules E5 and K5. */
+  private isCopyErased(put: OperationOf<'put'>, { revision, copiedMs }: CopyOf): boolean {
+    return [put.key, owningJobKey(put)].some(
+      (key) => key !== null && this.context.erasures.isCopyErased(keyText(key), revision, copiedMs),
+    );
   }
 
   private append({ journal, value }: OperationOf<'append'>): ErrorResult | null {

@@ -38,6 +38,21 @@ async function withTeam(maxKeys: number, maxBytes: number, version = CLUSTER_VER
   return cluster;
 }
 
+test('a copy of any key of a job is refused once the job is erased', async (t) => {
+  const cluster = await Cluster.start(CLUSTER_VERSION);
+  await cluster.as('root', put('first', ''));
+  await cluster.as('root', {
+    type: 'erase',
+    origin: NO_ORIGIN,
+    target: { type: 'job', queue: 'q', id: 'old' },
+  });
+  // The value of a key under `ready/` is the job's id.
+  t.match(await cluster.as('root', restore('kvd/queue/q/ready/0000000000000001', 1)), REFUSED);
+  t.match(await cluster.as('root', restore('kvd/queue/q/suspended/old', 1)), REFUSED);
+  t.match(await cluster.as('root', restore('kvd/queue/q/suspended/other', 1)), RESTORED);
+  t.match(await cluster.as('root', restore('kvd/queue/q/suspended/old', 900)), RESTORED, 'of a newer job');
+});
+
 test('a copy is refused if its key was erased later, by revision or by time', async (t) => {
   const cluster = await Cluster.start(CLUSTER_VERSION);
   await cluster.as('root', put('p/1', 'old'), erasePrefix('p/'), put('p/1', 'new'));
