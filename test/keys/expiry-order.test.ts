@@ -79,9 +79,10 @@ await t.test('no read shows a key that is due but not deleted yet', async (t) =>
 
 await t.test('without a leader, every page of a stale scan hides the due keys', async (t) => {
   await putAll('c/live', HOUR_MS);
-  const { untilDue } = await putAll('c/short', 1_000, 5);
+  const { untilDue } = await putAll('c/short', 300, 5);
   await Promise.all(cluster.ids.filter((id) => id !== follower.id).map((id) => cluster.stop(id)));
   await untilDue();
+  t.equal((await kv.list({ prefix: 'c/', consistency: 'stale' })).length, KEYS, 'before it notices the loss');
   const port = Number(cluster.address(follower.id).split(':')[1]);
   // The replica stops being ready before it gives up its leader.
   await until(async () => !(await status(port))['leader'], 'the loss of the leader');

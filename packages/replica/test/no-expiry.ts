@@ -6,6 +6,7 @@ import type { StateReaderHandler } from '../src/requests/state-reader.js';
 export const NO_EXPIRY: StateReaderHandler['expiry'] = {
   timeOf: () => BY_REVISION,
   mayBeginSnapshot: () => true,
-  onFirstPage: () => undefined,
+  timeOfPage: () => BY_REVISION,
+  onPage: () => undefined,
   wait: () => assert.fail('no key is due'),
 };

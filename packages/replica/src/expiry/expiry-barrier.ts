@@ -8,7 +8,8 @@
  * A stale read must work without a leader, so it hides due keys by this replica's clock.
  */
 import type { Slot } from '@kvd/paxos';
-import { hasOnlySystemKeys, type Revision, type ScanRequest } from '@kvd/protocol';
+import { hasOnlySystemKeys, type ScanPage, type ScanRequest } from '@kvd/protocol';
+import type { ReplySink } from '../api.js';
 import type { StateMachine } from '../ports.js';
 import type { PendingRequest } from '../requests/pending-request.js';
 import { BY_REVISION, type ExpiryTime } from './expiry-time.js';
@@ -20,16 +21,18 @@ export interface ExpiryBarrierDependencies {
     'hasExpiringKeys' | 'expiryClockMs' | 'isExpiryDecided' | 'appliedThrough'
   >;
   readonly clock: Pick<LeaderClock, 'nowMs' | 'trust'>;
-  readonly hasLeader: () => boolean;
   /** Makes the leader expire the due keys without waiting for its timer. */
   readonly expireNow: () => void;
   readonly serve: (pending: PendingRequest, slot: Slot) => void;
 }
 
+/** How many of a client's latest pages are remembered. */
+const STALE_PAGES_MAX = 256;
+
 export class ExpiryBarrier {
   private waiting: PendingRequest[] = [];
-  /** Without a leader, the log's time stands still. The later pages of a stale scan then use the time of its first. */
-  private leaderlessScan: { readonly revision: Revision; readonly dueMs: number } | null = null;
+  /** For each client, the times of its stale scans, by the page that each will request next. */
+  private readonly staleScans = new WeakMap<ReplySink, Map<string, number>>();
 
   constructor(private readonly deps: ExpiryBarrierDependencies) {}
 
@@ -37,15 +40,23 @@ export class ExpiryBarrier {
     return this.waiting.length > 0;
   }
 
-  /** The time for a read of this revision, where 0 is the current one. */
-  timeOf(pending: PendingRequest, revision: Revision): ExpiryTime {
-    if (revision === 0) {
-      const dueMs = this.dueMsOf(pending);
-      return pending.isStaleRead ? this.staleTime(dueMs) : { expiredMs: 0, dueMs };
-    }
-    const scan = this.leaderlessScan;
-    if (!pending.isStaleRead || scan?.revision !== revision) return BY_REVISION;
-    return this.staleTime(Math.min(scan.dueMs, this.dueMsOf(pending)));
+  /** The time for a read of the current revision. */
+  timeOf(pending: PendingRequest): ExpiryTime {
+    const dueMs = this.dueMsOf(pending);
+    return pending.isStaleRead ? this.staleTime(dueMs) : { expiredMs: 0, dueMs };
+  }
+
+  /** The time for a page of a scan. All pages of a stale scan hide the keys that were due at its first. */
+  timeOfPage(pending: PendingRequest, request: ScanRequest): ExpiryTime {
+    if (request.revision === 0) return this.timeOf(pending);
+    const dueMs = this.timeOfStaleScan(pending, request);
+    return dueMs === undefined ? BY_REVISION : this.staleTime(dueMs);
+  }
+
+  private timeOfStaleScan(pending: PendingRequest, request: ScanRequest): number | undefined {
+    if (!pending.isStaleRead) return undefined;
+    if (request.revision === 0) return this.dueMsOf(pending);
+    return this.staleScans.get(pending.sink)?.get(nameOfPage(request));
   }
 
   /** An unchecked clock hides nothing, so the read fails on a key that only this clock says is due. */
@@ -65,10 +76,14 @@ export class ExpiryBarrier {
     return range !== undefined && hasOnlySystemKeys({ from: latin1(range.from), to: latin1(range.to) });
   }
 
-  /** Called when a scan of the current state has more pages, which will be read at `revision`. */
-  onFirstPage(pending: PendingRequest, revision: Revision): void {
-    if (pending.isStaleRead && !this.deps.hasLeader())
-      this.leaderlessScan = { revision, dueMs: this.dueMsOf(pending) };
+  /** Called with each page of a scan. */
+  onPage(pending: PendingRequest, request: ScanRequest, { revision, next }: ScanPage): void {
+    const dueMs = this.timeOfStaleScan(pending, request);
+    if (dueMs === undefined || next === null) return;
+    const scans = this.staleScans.get(pending.sink) ?? new Map<string, number>();
+    const rest = request.reverse ? { ...request, to: next } : { ...request, from: next };
+    this.staleScans.set(pending.sink, scans.set(nameOfPage({ ...rest, revision }), dueMs));
+    if (scans.size > STALE_PAGES_MAX) scans.delete(scans.keys().next().value as string);
   }
 
   wait(pending: PendingRequest): void {
@@ -102,3 +117,7 @@ export class ExpiryBarrier {
 }
 
 const latin1 = (key: Uint8Array): string => Buffer.from(key).toString('latin1');
+
+function nameOfPage({ revision, from, to }: ScanRequest): string {
+  return `${revision} ${from.length} ${latin1(from)}${latin1(to)}`;
+}

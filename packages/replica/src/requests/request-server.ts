@@ -142,7 +142,6 @@ export class RequestServer {
     this.expiryBarrier = new ExpiryBarrier({
       state: this.state,
       clock: this.leaderClock,
-      hasLeader: () => this.node.leader !== 0,
       expireNow: deps.expireNow,
       serve: this.serve,
     });

@@ -49,7 +49,7 @@ export interface StateReaderHandler {
   /** Retries a request elsewhere or later, because the state was replaced while the request waited. */
   retry(pending: PendingRequest, reason: string): void;
   onFailure(error: Error): void;
-  readonly expiry: Pick<ExpiryBarrier, 'timeOf' | 'mayBeginSnapshot' | 'onFirstPage' | 'wait'>;
+  readonly expiry: Pick<ExpiryBarrier, 'timeOf' | 'timeOfPage' | 'mayBeginSnapshot' | 'onPage' | 'wait'>;
 }
 
 export class StateReader {
@@ -81,7 +81,7 @@ export class StateReader {
         if (request.revision !== 0) return this.readLong(pending, request, slot, now);
         const { expiry } = this.handler;
         if (asksForRevision(request.key) && !expiry.mayBeginSnapshot(pending)) return expiry.wait(pending);
-        const entry = state.get(request.key, () => expiry.timeOf(pending, 0));
+        const entry = state.get(request.key, () => expiry.timeOf(pending));
         this.scheduler.onRead(pending.token, entry?.value.length ?? 0);
         return pending.reply({ type: 'entry', entry, revision: state.revision });
       }
@@ -157,18 +157,16 @@ export class StateReader {
     reply: (error: Error | null, response: Response) => void,
   ): void {
     const { expiry } = this.handler;
-    const time = () => expiry.timeOf(pending, request.revision);
-    if (request.revision !== 0) return this.state.scan(request, reply, time);
-    const mayHaveMorePages = expiry.mayBeginSnapshot(pending, request);
+    const mayHaveMorePages = request.revision !== 0 || expiry.mayBeginSnapshot(pending, request);
     this.state.scan(
       request,
       (error, page) => {
         if (error !== null || page.next === null) return reply(error, page);
         if (!mayHaveMorePages) return reply(new ExpiryUndecidedError(), NO_RESPONSE);
-        expiry.onFirstPage(pending, page.revision);
+        expiry.onPage(pending, request, page);
         reply(null, page);
       },
-      time,
+      () => expiry.timeOfPage(pending, request),
     );
   }
 

@@ -59,8 +59,8 @@ export const ERASURE_BUGS: readonly Bug[] = [
     scenario: 'keys-renewed',
     seed: 2,
     replica: ({ requests }) => {
-      wrap(requests.expiryBarrier, 'timeOf', (timeOf) => (pending, revision) => {
-        const { dueMs } = timeOf(pending, revision);
+      wrap(requests.expiryBarrier, 'timeOf', (timeOf) => (pending) => {
+        const { dueMs } = timeOf(pending);
         return { expiredMs: dueMs, dueMs };
       });
     },
@@ -72,9 +72,11 @@ export const ERASURE_BUGS: readonly Bug[] = [
     replica: ({ requests }) => {
       wrap(
         requests.expiryBarrier,
-        'timeOf',
-        (timeOf) => (pending, revision) =>
-          revision === 0 ? timeOf(pending, 0) : { expiredMs: requests.leaderClock.nowMs, dueMs: 0 },
+        'timeOfPage',
+        (timeOfPage) => (pending, request) =>
+          request.revision === 0
+            ? timeOfPage(pending, request)
+            : { expiredMs: requests.leaderClock.nowMs, dueMs: 0 },
       );
     },
   },
