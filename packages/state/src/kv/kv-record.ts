@@ -21,6 +21,7 @@
  *
  * A journal entry stores its **authorship**. Its `lease` field is marked by the two highest bits, and holds the length
  * of the author's name (9 bits) and the time (53 bits). The name precedes the value, and is stored and checked with it.
+ * The key that makes a job ready uses the same field for its time (ready-times.ts).
  *
  * The check is a checksum: the CRC-32 of the value, mixed with its length. The hash covers the key, the numbers and
  * the value, wherever the value is stored. The hash is the record's share of the hash of the whole state, and its

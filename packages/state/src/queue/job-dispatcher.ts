@@ -37,6 +37,7 @@ import { keyIn, parseQueueKey } from './queue-keys.js';
 import { positionFields } from './queue-position.js';
 import type { QueueTable } from './queue-table.js';
 import { remainingJobStarts, withJobStarts } from './rate-limit.js';
+import { changesWithReadyTimes } from './ready-times.js';
 import { RevisionDraft } from './revision-draft.js';
 import { WaitResolver } from './wait-resolver.js';
 
@@ -126,7 +127,7 @@ export class JobDispatcher {
       if (!this.queues.hasLifeCycle) this.lostAttempts.requeueJobsOfLostWorkers(draft, queue, now.wallMs);
       this.dispatchWaitingJobs(draft, queue, now);
     }
-    return draft.allChanges;
+    return this.queues.hasLifeCycle ? changesWithReadyTimes(draft, now.wallMs) : draft.allChanges;
   }
 
   /**

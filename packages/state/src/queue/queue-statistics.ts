@@ -1,8 +1,8 @@
 /** Collects what the metrics report about each queue. It reads only the sizes and first items of in-memory indexes. */
 import type { QueueSummary, Revision } from '@kvd/protocol';
 import type { StateModel } from '../apply/state-model.js';
-import { modRevisionOf, valueOf } from '../kv/kv-record.js';
-import { dueMsOf, isDue } from './indexed-job.js';
+import { authorshipOf, modRevisionOf, valueOf } from '../kv/kv-record.js';
+import { dueMsOf, isDue, stateKeyOf } from './indexed-job.js';
 import type { JobOutcomeCounts } from './job-outcomes.js';
 import { parseJobOptions } from './job-record.js';
 import { QueueIndex } from './queue-index.js';
@@ -16,7 +16,7 @@ export interface QueueStatistics {
   readonly isPaused: boolean;
   /** The revision since which the oldest job that can start has been ready. Null if there is no such job. */
   readonly oldestReady: Revision | null;
-  /** When that job was added, if it has been ready ever since. Reads a key, unlike the other fields. */
+  /** When that job became ready, unless an older release wrote its key. Reads keys, unlike the other fields. */
   readonly oldestReadyMs: () => number | undefined;
   /** When the first job under `later/` became due. Null if none is due. */
   readonly overdueSinceMs: number | null;
@@ -41,10 +41,12 @@ export function queueStatistics({ queues: table, keySpace }: StateModel, wallMs:
       isPaused: queue.isPaused,
       oldestReady: oldest?.revision ?? null,
       oldestReadyMs: () => {
-        const record = oldest && keySpace.lookup(keyIn(queue, `job/${oldest.id}`));
-        return record && modRevisionOf(record) === oldest?.revision
-          ? parseJobOptions(valueOf(record)).addedMs
-          : undefined;
+        if (oldest === undefined) return undefined;
+        const record = keySpace.lookup(keyIn(queue, `job/${oldest.id}`));
+        if (record !== null && modRevisionOf(record) === oldest.revision)
+          return parseJobOptions(valueOf(record)).addedMs;
+        const stateRecord = keySpace.lookup(keyIn(queue, stateKeyOf(oldest)));
+        return (stateRecord && authorshipOf(stateRecord))?.wallMs;
       },
       overdueSinceMs: delayed !== undefined && isDue(delayed, wallMs) ? dueMsOf(delayed) : null,
     };

@@ -6,8 +6,8 @@ import { call } from '../helpers.js';
 
 const DAY_MS = 86_400_000;
 
-async function start() {
-  const cluster = await Cluster.start(versionOf('workflows'));
+async function start(version = versionOf('workflows')) {
+  const cluster = await Cluster.start(version);
   const commit = (...success: readonly TxnOperation[]) =>
     cluster.as('root', { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] });
   const list = (after = '') =>
@@ -84,6 +84,26 @@ test('a job is as old as its readiness, whatever its priority, delay or group', 
   cluster.wallMs += 1_000;
   await commit(op.cancel('q', 'first'), op.cancel('q', 'urgent'));
   t.equal(await readySinceMs(), cluster.wallMs, 'the blocked job has only now been admitted');
+});
+
+test('the age of a job that became ready later needs no history', async (t) => {
+  for (const options of [{}, { group: 'g' }]) {
+    const { cluster, commit, statistics } = await start(versionOf('job-life-cycle'));
+    await commit(op.enqueue('q', 0, { id: 'first', delayMs: DAY_MS, ...options }));
+    cluster.wallMs += DAY_MS;
+    let readyMs = cluster.wallMs;
+    await cluster.as('', { type: 'tend-queues', queues: ['q'], times: [] });
+    await commit(op.enqueue('q', 0, { id: 'second', ...options }));
+    cluster.wallMs += DAY_MS;
+    await cluster.reload();
+    t.equal(statistics()?.oldestReadyMs(), readyMs, 'after a delay');
+
+    await commit(op.cancel('q', 'first'));
+    if ('group' in options) readyMs = cluster.wallMs;
+    cluster.wallMs += DAY_MS;
+    await cluster.reload();
+    t.equal(statistics()?.oldestReadyMs(), readyMs, 'after the end of the first job');
+  }
 });
 
 test('only the moves that happen are counted, and the counts outlive the queue', async (t) => {
