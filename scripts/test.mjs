@@ -92,7 +92,7 @@ async function runAll(files) {
   const foreground = async () => {
     const parallel = files.filter((file) => !isBackground(file) && !isTimed(file));
     await runByTier(parallel);
-    if (again.length > 0) await runOnOtherNode(again);
+    if (again.length > 0 && !interrupted) await runOnOtherNode(again);
     await runConcurrently(files.filter(isTimed), 1);
   };
   const background = runConcurrently(files.filter(isBackground), 2, {
