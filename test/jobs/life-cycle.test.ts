@@ -200,14 +200,16 @@ t.test('a handler is interrupted when an operation ends its attempt', async (t) 
   const jobs = new Map<string, Job>();
   work(t, queue, (job) => jobs.set(job.id, job) && hang(job));
   const ends = {
-    complete: op.complete('outside', 'complete', { result: 1 }),
-    fail: op.fail('outside', 'fail', { permanent: true }),
-    release: op.release('outside', 'release', { delayMs: HOUR_MS }),
+    complete: () => op.complete('outside', 'complete', { result: 1 }),
+    fail: () => op.fail('outside', 'fail', { permanent: true }),
+    release: () => op.release('outside', 'release', { delayMs: HOUR_MS }),
+    optional: (claim: number) => op.complete('outside', 'optional', { claim, required: false }),
+    move: (claim: number) => op.moveJob('outside', 'move', 'done', { claim }),
   };
   for (const [id, end] of Object.entries(ends)) {
     await queue.add(null, { id });
     await until(() => jobs.has(id), `the handler of '${id}' to start`);
-    await commit(kv, end);
+    await commit(kv, end((await queue.get(id))?.claim ?? 0));
     await until(() => jobs.get(id)?.signal.aborted === true, `the signal of '${id}'`);
     t.match(jobs.get(id)?.signal.reason, { code: 'KVD_LOCK_LOST' });
   }

@@ -55,10 +55,10 @@ const waitAdded = {
 } as const;
 
 const theJob = { queue: 'q', id: 'i', required: true };
-const theAttempt = { ...theJob, claim: 7 };
+const theAttempt = { ...theJob, claim: 7, byWorker: false };
 const attemptJson = { queue: 'q', id: 'i', claim: 7 };
 const anyChange = { ...anyJob, required: fc.boolean() };
-const anyAttempt = { ...anyChange, claim: uint };
+const anyAttempt = { ...anyChange, claim: uint, byWorker: fc.boolean() };
 const jobChanged = {
   results: [
     { result: { type: 'job-changed', state: 'delayed' }, json: { jobState: 'delayed' }, bytes: '92 0b 02' },
@@ -335,7 +335,7 @@ export const SAMPLES: {
           defaultKeepMs: 0,
         },
         json: { complete: { ...attemptJson, result: 1 } },
-        bytes: '98 17 a171 a169 c3 07 c40131 a0 00',
+        bytes: '99 17 a171 a169 c3 07 c2 c40131 a0 00',
         level: 8,
       },
     ],
@@ -354,7 +354,7 @@ export const SAMPLES: {
       {
         operation: { type: 'fail-job', ...theAttempt, error: utf8('"e"'), permanent: false },
         json: { fail: { ...attemptJson, error: 'e' } },
-        bytes: '97 18 a171 a169 c3 07 c403226522 c2',
+        bytes: '98 18 a171 a169 c3 07 c2 c403226522 c2',
         level: 8,
       },
     ],
@@ -366,7 +366,7 @@ export const SAMPLES: {
       {
         operation: { type: 'release-job', ...theAttempt, delayMs: 5 },
         json: { release: { ...attemptJson, delayMs: 5 } },
-        bytes: '96 19 a171 a169 c3 07 05',
+        bytes: '97 19 a171 a169 c3 07 c2 05',
         level: 8,
       },
     ],
@@ -375,7 +375,7 @@ export const SAMPLES: {
   },
   'suspend-job': {
     operations: [
-      { operation: { type: 'suspend-job', ...theAttempt }, bytes: '95 1a a171 a169 c3 07', level: 8 },
+      { operation: { type: 'suspend-job', ...theAttempt }, bytes: '96 1a a171 a169 c3 07 c2', level: 8 },
     ],
     any: () => record({ type: ofType('suspend-job'), ...anyAttempt }),
     ...jobChanged,
@@ -431,7 +431,7 @@ export const SAMPLES: {
           result: utf8('1'),
           replaces: false,
         },
-        bytes: '98 1e a171 a169 c3 07 c403226e22 c40131 c2',
+        bytes: '99 1e a171 a169 c3 07 c2 c403226e22 c40131 c2',
         level: 8,
       },
     ],

@@ -156,7 +156,13 @@ export class Job<Data = unknown> {
     this.data = record.data as Jsonified<Data>;
     this.attempt = assigned.attempt;
     this.group = typeof record.group === 'string' ? record.group : undefined;
-    this.reference = { queue: context.keys.queue, id: assigned.id, required: false, claim: assigned.claim };
+    this.reference = {
+      queue: context.keys.queue,
+      id: assigned.id,
+      required: false,
+      claim: assigned.claim,
+      byWorker: true,
+    };
     this.store = new JobStore(context, this.reference, assigned.notes, (operations) =>
       retryTransient(() => this.commitIfHeld(operations), context.session.signal),
     );

@@ -37,6 +37,8 @@ export interface JobReference {
 export interface AttemptReference extends JobReference {
   /** The dispatch that began the attempt, or 0 for whichever is running. */
   readonly claim: number;
+  /** @internal True if the job's worker sends the operation. Otherwise the cluster tells it that the attempt has ended. */
+  readonly byWorker: boolean;
 }
 
 /** Completes a running job. */
@@ -159,14 +161,14 @@ function attemptOf(queue: string, id: string, options: AttemptOptions): AttemptR
   const { claim = 0 } = options;
   if (!Number.isSafeInteger(claim) || claim < 0)
     throw new KvdError('KVD_BAD_REQUEST', `claim: ${String(claim)} is not the claim of a running job`);
-  return { ...jobOf(queue, id, options), claim };
+  return { ...jobOf(queue, id, options), claim, byWorker: false };
 }
 
 /** Builds the operations that end one attempt. It does not validate the reference, which comes from the cluster. */
 export const attemptEnd = {
   /** `result` is JSON text, or empty for none. */
   complete: (
-    { queue, id, claim, required }: AttemptReference,
+    { queue, id, claim, required, byWorker }: AttemptReference,
     result: string,
     defaultKeepMs = 0,
     resultError = '',
@@ -176,6 +178,7 @@ export const attemptEnd = {
     id,
     required,
     claim,
+    byWorker,
     result: result === '' ? NOTHING : Buffer.from(result),
     resultError,
     defaultKeepMs,
@@ -253,7 +256,7 @@ const result: ResultDescription<JobChanged> = {
 };
 
 const jobFields = { queue: nameCodec('queue'), id: jobId, required: bool('required') };
-export const attemptFields = { ...jobFields, claim: uint('claim') };
+export const attemptFields = { ...jobFields, claim: uint('claim'), byWorker: bool('byWorker') };
 
 /** What the descriptions of these operations have in common. */
 function describe<Operation extends JobEventOperation>(

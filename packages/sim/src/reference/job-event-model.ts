@@ -44,7 +44,12 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
       keepMs: 0,
       value: new Uint8Array(0),
     } as const;
-    const outcome = moveJob(branch, { ...defaults, ...fields }, resultError, operation.required);
+    const outcome = moveJob(
+      branch,
+      { ...defaults, ...fields },
+      resultError,
+      'byWorker' in operation && operation.byWorker,
+    );
     if (typeof outcome === 'string') return outcome;
     if (outcome.type !== 'job-moved' || !outcome.moved) return null;
     if (to === 'done') branch.mayHaveSuccessor.add(jobKey);

@@ -59,7 +59,7 @@ export function moveJob(
   branch: TxnBranchState,
   move: MoveJob,
   resultError = '',
-  isRequired = false,
+  byWorker?: boolean,
 ): Outcome {
   const operation = { ...move, resultError };
   const { to, claim, delayMs } = operation;
@@ -75,9 +75,10 @@ export function moveJob(
 
   if (state?.name === 'running') {
     const isHeld = claim === 0 || claim === state.entry.modRevision;
-    // A worker names its claim, and never sets `required`. It has to be told of anything else.
-    if (isHeld && (claim === 0 || isRequired))
-      branch.overruled.push(`${queue}worker/${String(parseJsonRecord(state.entry.value)['worker'])}`);
+    const workerKey = `${queue}worker/${String(parseJsonRecord(state.entry.value)['worker'])}`;
+    // The worker is told unless it has sent the operation itself. Only a released worker sends a plain move.
+    const isCurrent = parseJsonRecord(stored.get(workerKey)?.value ?? '')['version'] !== undefined;
+    if (isHeld && !(byWorker ?? (claim !== 0 && !isCurrent))) branch.overruled.push(workerKey);
     return isHeld ? leaveState(branch, { queue, id, state, member }, operation) : NOT_MOVED;
   }
   // Rule J8: a worker confirms a failure that the state machine decided.

@@ -81,7 +81,7 @@ export function runJobEvents(caller: WorkloadClient, lease: number, pauseMs: num
   }
 
   function process({ id, claim, state }: StoredJob): void {
-    const attempt = { queue: QUEUE, id, claim, required: random.chance(0.3) };
+    const attempt = { queue: QUEUE, id, claim, required: random.chance(0.3), byWorker: claim % 4 !== 0 };
     if (state === 'failed') return send(unconditional(attemptEnd.fail(attempt, 'confirmed', true)));
     if (random.chance(0.6)) send(KEYS.reportStart(worker, claim));
     if (random.chance(0.3))

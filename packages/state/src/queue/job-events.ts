@@ -31,7 +31,7 @@ import {
   reportedFailure,
 } from './job-changes.js';
 import { parseJobOptions } from './job-record.js';
-import { transitionOfMove } from './legacy/released-clients.js';
+import { mayBeByReleasedWorker, transitionOfMove } from './legacy/released-clients.js';
 import { type JobFacts, transitionOf } from './life-cycle.js';
 import type { QueueIndex } from './queue-index.js';
 import { endedWaitValue } from './wait-records.js';
@@ -43,7 +43,7 @@ export interface EndedAttempt {
   readonly to: Move['to'];
   /** True if the job has completed, and is not retained. */
   readonly isDeleted: boolean;
-  /** False if the worker may not know of it. A worker always names its claim, and never sets `required`. */
+  /** False if the worker may not know of it. */
   readonly isByWorker: boolean;
 }
 
@@ -185,7 +185,9 @@ export class JobEvents {
       jobInBranch.state = 'finished';
     if (job.state === 'running') {
       const isByWorker =
-        'claim' in operation && operation.claim !== 0 && !('required' in operation && operation.required);
+        operation.type === 'move-job'
+          ? mayBeByReleasedWorker(operation, queue.workers.get(job.worker))
+          : 'byWorker' in operation && operation.byWorker;
       this.endedAttempts.push({ queue, job, to: move.to, isDeleted: deletesJob(move, isLinked), isByWorker });
     }
     return (

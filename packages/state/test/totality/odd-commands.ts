@@ -95,7 +95,7 @@ const groupedJob = { ...job, terms, group: fc.option(label), maxBackoffMs: fc.op
 const wait = fc.record({ queue: name, id: jobId, claim: mostly(one(0), uint, 8), name: label });
 const named = fc.record({ jitter: one(0, 0.5, 1), keepFailedMs: duration }, { requiredKeys: [] });
 const anyJob = { queue: name, id: jobId, required: mostly(one(false), flag) };
-const attempt = { ...anyJob, claim: mostly(one(0), uint, 8) };
+const attempt = { ...anyJob, claim: mostly(one(0), uint, 8), byWorker: flag };
 const reservedPut = fc
   .tuple(reservedEntry, one(0, LEASE))
   .map(([entry, id]): TxnOperation => ({ type: 'put', ...entry, lease: id }));

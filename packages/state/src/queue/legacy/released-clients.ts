@@ -6,6 +6,7 @@
  */
 import type { MoveJob } from '@kvd/protocol';
 import { isClaimOf, type JobFacts, mayReport, type Transition } from '../life-cycle.js';
+import type { WorkerSettings } from '../worker-pool.js';
 
 /** Returns the transition that `move-job` asks for, or null if the job's state does not allow it. */
 export function transitionOfMove(
@@ -53,4 +54,9 @@ export function transitionOfMove(
  */
 export function isRawRequeue(isDeleted: (kind: string) => boolean): boolean {
   return isDeleted('running') && !isDeleted('tries');
+}
+
+/** `move-job` does not say who sends it. A released worker names its claim, and a current one sends no such operation. */
+export function mayBeByReleasedWorker({ claim }: MoveJob, worker: WorkerSettings | undefined): boolean {
+  return claim !== 0 && worker?.isCurrent !== true;
 }

@@ -77,7 +77,7 @@ export async function storeStep(
   const job = await readJob();
   // A job from before an upgrade may have the step in its notes, where the state machine does not look.
   if (jsonMembers(jsonMembersOf(job.notes).get('steps') ?? '').has(name)) return null;
-  const attempt = { queue: queue.keys.queue, id: job.id, claim: job.claim, required: true };
+  const attempt = { queue: queue.keys.queue, id: job.id, claim: job.claim, required: true, byWorker: true };
   try {
     const success = [recordStepOperation(attempt, name, result, false), ...operations];
     const committed = await queue.transact({ compares: [], success, failure: [] });

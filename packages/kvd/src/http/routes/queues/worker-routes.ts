@@ -150,7 +150,7 @@ function recordOf({ record }: StoredJob): JobRecord {
 }
 
 export function attemptOf({ keys }: QueueCall, { id, claim }: StoredJob): AttemptReference {
-  return { queue: keys.queue, id, required: false, claim };
+  return { queue: keys.queue, id, required: false, claim, byWorker: true };
 }
 
 /** Ends the attempt, and returns the job's new state. Returns null if the worker had lost the job. */
