@@ -185,21 +185,30 @@ export const JOB_OPTIONS = {
     summary: 'how long to retain the job after it has failed for good',
     default: 'no limit',
   },
-} as const satisfies Record<JobOptionName, JobOption>;
-
-type NamesWhere<Row> = {
-  [Name in JobOptionName]: (typeof JOB_OPTIONS)[Name] extends Row ? Name : never;
-}[JobOptionName];
+} as const satisfies { [Name in JobOptionName]: RowOf<Name> };
 
 /** The options of the jobs that a schedule adds. */
-export type ScheduleOptions = Omit<EnqueueOptions, NamesWhere<{ scope: 'job' }>>;
+export type ScheduleOptions = Omit<EnqueueOptions, 'id' | 'delayMs' | 'startMs'>;
 
 /** Options of `kv.queue()`. They are the defaults for `add()`, `schedule()` and `job.call()`. */
-export type QueueOptions = Pick<EnqueueOptions, NamesWhere<{ scope: 'queue' }>>;
+export type QueueOptions = Pick<EnqueueOptions, 'keepMs' | 'group' | 'maxBackoffMs' | NamedOptionName>;
 
-/** The options that travel as pairs of a name and a number. The older ones have fixed places in the wire formats. */
-export type NamedOptionName = NamesWhere<{ capability: 'job-life-cycle' }>;
+/** The job options that are stored and sent as pairs of a name and a number. The older ones have fixed places. */
+export type NamedOptionName = 'jitter' | 'keepFailedMs';
+/** The values of the job options that are stored by name. */
 export type NamedOptions = { readonly [Name in NamedOptionName]?: number };
+
+/** The public types above name their options, so that the API reference can show them. The table has to agree. */
+type RowOf<Name> = JobOption & {
+  readonly scope: Name extends keyof QueueOptions
+    ? 'queue'
+    : Name extends keyof ScheduleOptions
+      ? 'schedule'
+      : 'job';
+  readonly capability: Name extends NamedOptionName
+    ? 'job-life-cycle'
+    : Exclude<Capability, 'job-life-cycle'>;
+};
 
 export const JOB_OPTION_NAMES = Object.keys(JOB_OPTIONS) as readonly JobOptionName[];
 const namesWhere = (isWanted: (option: JobOption) => boolean): readonly JobOptionName[] =>
