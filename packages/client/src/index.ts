@@ -29,6 +29,7 @@ export {
   type JobCanceled,
   type JobChanged,
   type JobChangeOptions,
+  type JobHistoryEvent,
   type QueueOptions,
   type ReleaseJobOptions,
   type JobSignaled,
@@ -54,13 +55,16 @@ export type { TlsDialler, TlsOptions } from '@kvd/socket';
 export type { Bytes } from './bytes.js';
 export type { QueueStatus, QueueSummary } from './jobs/list-queues.js';
 export { PermanentError } from './jobs/permanent-error.js';
-export type { ChildQueue, WaitForOptions } from './jobs/wait-requests.js';
-export type { ClearOptions, FailedJob, Queue, QueueSettings } from './jobs/queue.js';
+export type { ChildQueue, WaitForOptions } from './jobs/replay/wait-requests.js';
+export type { StepContext, StepOptions } from './jobs/replay/step-options.js';
+export type { ErrorClass } from './jobs/replay/error-codec.js';
+export type { ClearOptions, FailedJob, Queue, QueueSettings, RetryOptions } from './jobs/queue.js';
 export type { JobView, Schedule } from './jobs/job-view.js';
 export type { ResultOptions } from './jobs/result.js';
 export type { Job, ReleaseOptions } from './jobs/job.js';
 export type { Jsonified, StepResult } from './jobs/json-types.js';
-export type { Worker, WorkOptions } from './jobs/worker.js';
+export type { Worker } from './jobs/worker.js';
+export type { WorkOptions } from './jobs/worker-options.js';
 export { connect, KvdClient, type Retention } from './client.js';
 export { connectByPipe } from './connection/pipe.js';
 export type { CampaignOptions, Election, Leader, Leadership } from './ownership/election.js';

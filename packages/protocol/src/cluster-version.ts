@@ -101,6 +101,8 @@ const CAPABILITIES = {
   'stored-compact-revision': 8,
   /** The state machine decides a job's backoff, timeout, final failure and retention. */
   'job-life-cycle': 8,
+  /** A job's outcomes have one order, a waiting handler stays with its worker, and a wait can be withdrawn. */
+  'event-history': 8,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

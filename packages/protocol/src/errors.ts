@@ -99,6 +99,10 @@ export const ERRORS = {
   KVD_REJECTED: meaning(409, 1, 'not-done', false),
   /** The last attempt of the job has failed, or it was canceled. */
   KVD_JOB_FAILED: meaning(409, 1, 'not-done', false),
+  /** The cancellation of the job was requested. A handler receives this once, and may then compensate. */
+  KVD_JOB_CANCELED: meaning(409, 1, 'not-done', false),
+  /** A replay of the job's handler made other calls than its history records. */
+  KVD_NONDETERMINISTIC: meaning(409, 1, 'not-done', false),
 } as const satisfies Record<string, ErrorMeaning>;
 
 /** The `code` of a KvdError: one of the keys of ERRORS. */

@@ -23,11 +23,14 @@ export { prefixEnd, rangeOfKey } from './prefix.js';
 export * from './system-keyspace.js';
 export * from './queue/queues.js';
 export * from './queue/bulk-changes.js';
+export * from './queue/event-history.js';
 export * from './queue/job-options.js';
 export * from './queue/jobs-query.js';
 export * from './queue/legacy/moves.js';
 export * from './queue/queue-changes.js';
+export * from './queue/reopen.js';
 export * from './queue/schedules.js';
+export * from './queue/step-records.js';
 export * from './queue/waits.js';
 
 export { decodeCommand, decodeLoggedCommand, encodeCommand, splitToken } from './commands/command-codec.js';
@@ -73,8 +76,10 @@ export {
   attemptEnd,
   type AttemptOptions,
   type AttemptReference,
+  type CachedHandler,
   type CompleteJob,
   type CompleteOptions,
+  ERROR_CAUSE_BYTES_MAX,
   type FailJob,
   type FailOptions,
   type JobChanged,
@@ -84,6 +89,8 @@ export {
   type ReleaseJob,
   type ReleaseJobOptions,
   type RemoveJob,
+  type RequestCancel,
+  type ResumeJob,
   type RetryJob,
   type RunJobNow,
   type SuspendJob,
@@ -92,6 +99,7 @@ export { type RecordStep, recordStepOperation, type StepRecorded } from './opera
 export { checkChildGroup, waitDurationOf } from './operations/add-wait.js';
 export type { CancelJob, JobCanceled } from './operations/cancel-job.js';
 export type { JobSignaled, SignalJob } from './operations/signal-job.js';
+export type { WaitWithdrawn, WithdrawWait } from './operations/withdraw-wait.js';
 export type { PutDone } from './operations/put.js';
 export {
   hasChanged,

@@ -102,6 +102,6 @@ export { createMemoryState } from './memory-state.js';
 export { expiryIndexRecordOf } from './expiry/expiry-index.js';
 export { ExpiryTable } from './expiry/expiry-table.js';
 export { expiresMsOf } from './kv/kv-record.js';
-export { JobOperations } from './queue/job-operations.js';
+export { WaitOperations } from './queue/wait-operations.js';
 export { WaitResolver } from './queue/wait-resolver.js';
 export type { BusyWorker } from './queue/upcoming-work.js';

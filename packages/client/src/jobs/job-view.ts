@@ -46,6 +46,8 @@ export interface JobView<Data = unknown> {
   readonly result?: unknown;
   /** Why the value that the handler returned could not be stored. Missing if it could, or if there was none. */
   readonly resultError?: string;
+  /** How many signals a completed job had not received. Missing if there were none. */
+  readonly unreadSignals?: number;
   /** What the last attempt threw. */
   readonly error?: string;
   /** When the job was added, in ms since 1970. Missing if unknown. */

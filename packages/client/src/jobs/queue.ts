@@ -16,23 +16,26 @@ import {
   type EnqueueOptions,
   hasChangedJob,
   hasScheduleEnded,
+  historyJson,
+  isJobId,
   JOB_OPTION_NAMES,
   type JobChanged,
   type JobCommand,
   jobDataOf,
+  type JobHistoryEvent,
   type JobsPage,
   type JobState,
   KvdError,
-  LEASE_TTL_MS_MAX,
-  LEASE_TTL_MS_MIN,
   LISTED_STATES,
   newestOptionOf,
+  prepareRetry,
   QUEUE_OPTION_NAMES,
   type QueueAccess,
   type QueueConcurrency,
   QueueKeys,
   type QueueLimit,
   type QueueOptions,
+  readHistory,
   retryInOrder,
   scheduleJson,
   type ScheduleOptions,
@@ -41,10 +44,9 @@ import {
   TRIAL_JOBS_QUERY,
   type TxnParts,
   versionOf,
-  WORKER_CONCURRENCY_MAX,
 } from '@kvd/protocol';
 import type { HeldResources } from '../held-resources.js';
-import { badRequest, checkObject, checkSignal } from '../checks.js';
+import { badRequest, checkObject } from '../checks.js';
 import { onAbort } from '../abort.js';
 import type { EraseOptions, EraseResult } from '../erasures.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
@@ -66,10 +68,13 @@ import { requeueOperations } from './legacy/claiming.js';
 import type { QueueStatus } from './list-queues.js';
 import { type QueryJobs, commit, type QueueClient } from './operations.js';
 import { OrderedAdds } from './ordered-adds.js';
+import { historyReader } from './replay/history-store.js';
 import { pause, LINEARIZABLE } from './retry.js';
 import { waitForResult, type ResultOptions } from './result.js';
 import { TransactionBatcher } from './transaction-batcher.js';
-import { type Handler, stopFailedJob, Worker, type WorkOptions } from './worker.js';
+import { warn } from './warn.js';
+import { workerSettingsOf, type WorkOptions } from './worker-options.js';
+import { type Handler, stopFailedJob, Worker } from './worker.js';
 
 /** The settings of a queue, as `queue.settings()` returns them. */
 export interface QueueSettings {
@@ -103,8 +108,15 @@ export interface ClearOptions extends MutationOptions {
   readonly state?: JobState | undefined;
 }
 
-/** The default TTL of a worker's lease. When the lease expires, the worker's jobs go to other workers. */
-const DEFAULT_WORKER_TTL_MS = 10_000;
+/** Options of `queue.retry()`. */
+export interface RetryOptions extends MutationOptions {
+  /**
+   * The name of an outcome in `queue.history()`. The job forgets it and all later ones, and continues from there. Default:
+   * only what has failed runs again.
+   */
+  readonly from?: string | undefined;
+}
+
 /** After a lost response, add() keeps querying for this long whether the job was added. */
 const OUTCOME_TIMEOUT_MS = 10_000;
 const outcomeTimeout = (): AbortSignal => AbortSignal.timeout(OUTCOME_TIMEOUT_MS);
@@ -207,25 +219,32 @@ export class Queue<Data = unknown> {
    * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid
    */
   work(handler: Handler<Data>, options: WorkOptions<Data> = {}): Worker<Data> {
-    const {
-      concurrency = 1,
-      ttlMs = DEFAULT_WORKER_TTL_MS,
-      onFailed,
-      signal,
-      ...unknownOptions
-    } = checkObject('options', options);
-    checkSignal(signal);
-    for (const name of Object.keys(unknownOptions)) throw badRequest(`work has no option '${name}'`);
-    if (typeof handler !== 'function') throw badRequest('work: expected a function');
-    if (onFailed !== undefined && typeof onFailed !== 'function')
-      throw badRequest('onFailed: expected a function');
-    if (!Number.isInteger(concurrency) || concurrency < 1 || concurrency > WORKER_CONCURRENCY_MAX)
-      throw badRequest(`concurrency: ${concurrency} is not an integer from 1 to ${WORKER_CONCURRENCY_MAX}`);
-    if (!Number.isInteger(ttlMs) || ttlMs < LEASE_TTL_MS_MIN || ttlMs > LEASE_TTL_MS_MAX)
-      throw badRequest(`ttlMs: ${ttlMs} is not an integer from ${LEASE_TTL_MS_MIN} to ${LEASE_TTL_MS_MAX}`);
+    return this.startWorker('work', handler, options);
+  }
+
+  /**
+   * Like `work()`, but retries steps instead of the job. Each step has its own attempts and backoff, and the handler sees
+   * only its last error. If the handler throws, the job fails and is not run again by itself. The handler must be
+   * deterministic: side effects, and anything that can differ between runs, go into steps. See docs/WORKFLOWS.md. Below
+   * cluster version 8, the worker emits a process warning and takes no jobs.
+   *
+   * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid
+   */
+  workflow(handler: Handler<Data>, options: WorkOptions<Data> = {}): Worker<Data> {
+    return this.startWorker('workflow', handler, options);
+  }
+
+  private startWorker(
+    method: 'work' | 'workflow',
+    handler: Handler<Data>,
+    options: WorkOptions<Data>,
+  ): Worker<Data> {
+    const settings = workerSettingsOf(method, options);
+    const { signal } = options;
+    if (typeof handler !== 'function') throw badRequest(`${method}: expected a function`);
     const { kv, queryJobs, keys, resources, defaults, versionCache } = this;
     const context = { kv, queryJobs, keys, resources, defaults, versionCache };
-    const worker = new Worker<Data>(context, handler, { concurrency, ttlMs, ...(onFailed && { onFailed }) });
+    const worker = new Worker<Data>(context, handler, settings);
     if (signal?.aborted) void worker.close();
     else if (signal !== undefined) onAbort(signal, () => void worker.close());
     return worker;
@@ -235,6 +254,23 @@ export class Queue<Data = unknown> {
   async get(id: string, options?: ReadOptions): Promise<JobView<Data> | undefined> {
     const { jobs } = await this.queryJobs({ type: 'job', id, waitsForEnd: false }, options);
     return jobs[0] && viewOf<Data>(jobs[0]);
+  }
+
+  /**
+   * Returns the outcomes of a job's steps and waits, in the order in which its handler receives them. Each has a method
+   * `json()`, which returns it with no number rounded.
+   *
+   * @throws KvdError KVD_NOT_FOUND: no job has this id
+   */
+  async history(
+    id: string,
+    options: ReadOptions = {},
+  ): Promise<readonly (JobHistoryEvent & { json(): string })[]> {
+    const { jobs, revision } = await this.queryJobs({ type: 'job', id, waitsForEnd: false }, options);
+    if (jobs.length === 0)
+      throw new KvdError('KVD_NOT_FOUND', `queue '${this.name}' has no job '${id}'`, 'not-done');
+    const history = await readHistory(historyReader(this.kv, { ...options, revision }), this.keys, id);
+    return historyJson(history).map((json) => withJson(json));
   }
 
   /** Lists the jobs in a state, in FIFO order. Default: all states. */
@@ -281,6 +317,17 @@ export class Queue<Data = unknown> {
   async cancel(id: string, options: MutationOptions = {}): Promise<boolean> {
     await this.requireDispatch(options);
     return this.changeJob('cancel', id, { ...options, reason: cancellationReason(options.reason) });
+  }
+
+  /**
+   * Asks a job to cancel itself. Its handler receives KVD_JOB_CANCELED once, from the wait that it awaits or from its next
+   * call, and can then run further steps to compensate. Returns false if there is no such job, or if it has ended.
+   *
+   * @throws KvdError KVD_LEVEL_TOO_LOW: it requires cluster version 8
+   */
+  async requestCancel(id: string, options: MutationOptions = {}): Promise<boolean> {
+    await this.requireCapability('event-history', 'requestCancel()', options);
+    return this.changeJob('request-cancel', id, options);
   }
 
   /**
@@ -486,15 +533,43 @@ export class Queue<Data = unknown> {
   }
 
   /**
-   * Retries a failed job with a full set of attempts. Completed steps stay completed.
-   * @throws KvdError KVD_NOT_FOUND: no failed job has this id
+   * Retries a failed job with a full set of attempts. The step or child that has failed runs again, and completed steps
+   * stay completed. With `from`, the job goes further back.
+   *
+   * @throws KvdError KVD_NOT_FOUND: no failed job has this id. KVD_BAD_REQUEST: its history has no outcome named `from`, or
+   *   it is a workflow that has compensated, and `from` is missing. KVD_LEVEL_TOO_LOW: `from` requires cluster version 8
    */
-  async retry(id: string, options: MutationOptions = {}): Promise<void> {
+  async retry(id: string, options: RetryOptions = {}): Promise<void> {
+    const { from, ...mutationOptions } = checkObject('options', options);
+    if (from !== undefined && typeof from !== 'string')
+      throw badRequest('from: expected the name of a step or a wait');
+    checkOptions(mutationOptions);
     await this.versionCache.refresh(waitOptionsOf(options));
-    if (!(await this.retryFailed(id, options))) throw this.noFailedJobError(id);
+    if (from !== undefined) this.versionCache.check('event-history', 'retry({ from })');
+    const isRetried =
+      (await this.prepareRetry(id, from, mutationOptions)) && (await this.retryFailed(id, mutationOptions));
+    if (!isRetried) throw this.noFailedJobError(id);
   }
 
-  /** Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. */
+  private async prepareRetry(
+    id: string,
+    from: string | undefined,
+    options: MutationOptions,
+  ): Promise<boolean> {
+    const { kv, keys } = this;
+    if (!supports(this.versionCache.known, 'event-history') || !isJobId(id)) return true;
+    const read = historyReader(kv, { ...waitOptionsOf(options), ...LINEARIZABLE });
+    return prepareRetry(
+      { keys, read, commit: async (txn) => (await commit(kv, txn, options)).succeeded },
+      id,
+      from,
+    );
+  }
+
+  /**
+   * Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. A workflow that needs
+   * `from` stays failed, with a process warning.
+   */
   async retryAll(options: MutationOptions = {}): Promise<number> {
     checkOptions(options);
     const { kv, keys } = this;
@@ -506,7 +581,18 @@ export class Queue<Data = unknown> {
     }
     // The version is read once, because concurrent queries could reorder the retries.
     await this.versionCache.refresh(waitOptionsOf(options));
-    return retryInOrder(failedJobs(), (id) => this.retryFailed(id, options));
+    const { retried, refusals } = await retryInOrder(
+      failedJobs(),
+      (id) => this.prepareRetry(id, undefined, options),
+      (id) => this.retryFailed(id, options),
+    );
+    if (refusals.length > 0)
+      warn(
+        `${refusals.length} jobs of queue '${this.name}' were not retried`,
+        refusals[0]?.message,
+        'KVD_BAD_REQUEST',
+      );
+    return retried;
   }
 
   /** Returns false if no failed job has this id. */

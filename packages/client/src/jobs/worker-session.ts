@@ -23,7 +23,7 @@ export interface WorkerSessionOptions {
    * that the worker polls and takes jobs itself.
    */
   readonly concurrency: number | null;
-  /** The cluster version as far as the client knows it. The session follows its rules, also after an upgrade. */
+  /** The cluster version as far as the client knows it. The session follows its rules. */
   readonly clusterVersion: number;
 }
 
@@ -39,7 +39,8 @@ export class WorkerSession {
   createRevision = 0;
   readonly starts: StartReporter;
   /** Whether the cluster times this worker's attempts, and lets most of its jobs start without a report (rule J7). */
-  readonly isCurrent: boolean;
+  isCurrent: boolean;
+  private clusterVersion: number;
   private readonly ended = new AbortController();
   private concurrency: number | null;
   private sharesProcess = false;
@@ -49,10 +50,11 @@ export class WorkerSession {
     private readonly kv: QueueClient,
     private readonly keys: QueueKeys,
     private readonly lease: Lease,
-    private readonly options: WorkerSessionOptions,
+    options: WorkerSessionOptions,
     abandoned: AbortSignal,
   ) {
     this.concurrency = options.concurrency;
+    this.clusterVersion = options.clusterVersion;
     this.isCurrent = supports(options.clusterVersion, 'job-life-cycle');
     this.name = lease.id.toString(16);
     this.signal = AbortSignal.any([lease.signal, this.ended.signal, abandoned]);
@@ -86,6 +88,14 @@ export class WorkerSession {
     }
   }
 
+  /** After an upgrade, tells the cluster that the worker now follows the rules of capability `job-life-cycle`. */
+  async adoptVersion(clusterVersion: number): Promise<void> {
+    if (this.isCurrent || !supports(clusterVersion, 'job-life-cycle')) return;
+    this.clusterVersion = clusterVersion;
+    this.isCurrent = true;
+    await retryTransient(() => this.writeKey(this.concurrency), this.signal);
+  }
+
   /** Tells the cluster that a crash of this process need not be the fault of this worker's jobs. */
   private announceSharedProcess(): void {
     if (this.sharesProcess) return;
@@ -106,7 +116,7 @@ export class WorkerSession {
     const record: WorkerRecord = {
       room: concurrency ?? 0,
       ...(this.isCurrent && {
-        version: this.options.clusterVersion,
+        version: this.clusterVersion,
         shared: this.sharesProcess || undefined,
       }),
     };

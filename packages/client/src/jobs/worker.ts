@@ -33,9 +33,12 @@ import type { CloseOptions } from '../options.js';
 import { settlesWithin } from '../timeouts.js';
 import { announceRegistration } from './announce-registration.js';
 import type { ClusterVersionCache } from './cluster-version.js';
+import { attemptTimeoutError, Dispatch, type WorkerContext } from './dispatch.js';
+import { HandlerCache } from './handler-cache.js';
+import { HandlerRun, NO_SKIPPED_ERRORS, type RunEnd } from './handler-run.js';
 import { runSuspect } from './isolation.js';
 import { parseRecord } from './job-view.js';
-import { attemptTimeoutError, Job, type WorkerContext } from './job.js';
+import { Job } from './job.js';
 import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy/claiming.js';
 import type { QueryJobs, QueueClient } from './operations.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
@@ -43,6 +46,7 @@ import { StartGate } from './start-gate.js';
 import { WorkerSession } from './worker-session.js';
 import { TransactionBatcher } from './transaction-batcher.js';
 import { warn } from './warn.js';
+import type { WorkerSettings } from './worker-options.js';
 
 /**
  * A function that processes one job. What it returns or resolves with is the job's result, and must be JSON. If it
@@ -50,19 +54,10 @@ import { warn } from './warn.js';
  */
 export type Handler<Data> = (job: Job<Data>) => unknown;
 
-/** Options of `queue.work()`. */
-export interface WorkOptions<Data = unknown> {
-  /** How many jobs are processed concurrently. Default: 1. */
-  readonly concurrency?: number;
-  /**
-   * The TTL in ms, after which the stalled jobs of an unreachable worker are reassigned to other workers. Default:
-   * 10,000.
-   */
-  readonly ttlMs?: number;
-  /** Called when the last attempt of a job has failed. Default: emits a process warning. */
-  readonly onFailed?: (job: Job<Data>, error: unknown) => unknown;
-  /** Closes the worker when it fires, as `worker.close()` does. */
-  readonly signal?: AbortSignal;
+/** A call of the handler, with the job that it was given. */
+interface RunningHandler<Data> {
+  readonly run: HandlerRun;
+  readonly job: Job<Data>;
 }
 
 /** The work on one job, from its delivery to the end of `onFailed`. */
@@ -71,9 +66,14 @@ interface JobTask<Data> {
    * Runs the handler and `onFailed` inside a function with a unique name, so close() can tell from the async stack
    * which task is awaiting it (awaiters.ts).
    */
-  readonly runner: TaskRunner;
+  runner: TaskRunner;
   done: Promise<void>;
-  job?: Job<Data>;
+  dispatch?: Dispatch;
+  handler?: RunningHandler<Data>;
+  /** The notes that arrived before the job itself, which was being fetched. */
+  readonly earlyNotes: Uint8Array[];
+  /** True if the handler stays in memory after the task, and keeps the runner. */
+  isCached?: boolean;
   /** True while this task's handler or `onFailed` awaits close(). If close() waited for the task, it would deadlock. */
   isAwaitingClose?: boolean;
 }
@@ -134,7 +134,7 @@ export async function stopFailedJob(
   await Promise.all(workers.flatMap((worker) => worker.stopAttempts(queue, id, revision)));
 }
 
-/** A worker, as `queue.work()` returns it. It processes jobs until it or its client is closed. */
+/** A worker, as `queue.work()` and `queue.workflow()` return it. It processes jobs until it or its client is closed. */
 export class Worker<Data = unknown> {
   /**
    * Fires when the worker cannot continue, as when its token was revoked. Its reason is the KvdError. If there is no
@@ -147,10 +147,11 @@ export class Worker<Data = unknown> {
   private readonly closing = new AbortController();
   /** Fires when close() stops waiting for the cluster. */
   private readonly abandoned = new AbortController();
-  /** The jobs that this worker holds, with their claims. */
-  private readonly claimByJob = new Map<Job<Data>, number>();
-  /** One task for each job assigned to this worker that has not yet ended, by task name. */
+  /** One task for each job assigned to this worker that has not yet ended, by "CLAIM ID". */
   private readonly tasks = new Map<string, JobTask<Data>>();
+  private readonly cache: HandlerCache<RunningHandler<Data>>;
+  /** When close() was called, and when it stops waiting. */
+  private closeTimes: { readonly beganMs: number; readonly deadlineMs: number } | undefined;
   /**
    * The number of running handlers. A handler may continue after job.finish(), while the cluster dispatches the next
    * job.
@@ -162,8 +163,7 @@ export class Worker<Data = unknown> {
   /** The ids of the jobs that were running when this worker's lease last expired, and the error that reported it. */
   private lastLeaseExpiry: { readonly ids: ReadonlySet<string>; readonly reason: KvdError } | undefined;
   private readonly startGate: StartGate;
-  private hasWarnedOfResult = false;
-  private hasWarnedOfQuota = false;
+  private readonly warnedSubjects = new Set<string>();
   /** Settles when the main loop, run(), has returned. */
   private readonly mainLoopDone: Promise<void>;
 
@@ -171,11 +171,11 @@ export class Worker<Data = unknown> {
   constructor(
     private readonly queue: QueueContext,
     private readonly handler: Handler<Data>,
-    private readonly options: Required<Pick<WorkOptions, 'concurrency' | 'ttlMs'>> &
-      Pick<WorkOptions<Data>, 'onFailed'>,
+    private readonly options: WorkerSettings<Data>,
   ) {
     this.signal = this.failure.signal;
     this.startGate = new StartGate(options.concurrency);
+    this.cache = new HandlerCache(options.maxCachedJobs);
     const unregister = queue.resources.add(() => this.shutDown(performance.now(), undefined));
     const workers = workersByClient.get(queue.resources) ?? new Set();
     workersByClient.set(queue.resources, workers.add(this));
@@ -188,15 +188,23 @@ export class Worker<Data = unknown> {
   /** @internal Stops the attempts of a job that were dispatched by `revision`, at which the job had failed. */
   stopAttempts(queue: string, id: string, revision: number): Promise<void>[] {
     if (queue !== this.queue.keys.queue) return [];
-    return [...this.claimByJob]
-      .filter(([job, claim]) => job.id === id && claim <= revision && job.isRunningAttempt)
-      .map(([job]) => job.markTaken());
+    return this.dispatches
+      .filter(
+        ({ reference, isRunningAttempt }) =>
+          reference.id === id && reference.claim <= revision && isRunningAttempt,
+      )
+      .map((dispatch) => dispatch.markTaken());
+  }
+
+  private get dispatches(): Dispatch[] {
+    return [...this.tasks.values()].flatMap(({ dispatch }) => dispatch ?? []);
   }
 
   /**
    * Shuts down gracefully: accepts no more jobs, and resolves when the running jobs have ended. After `timeoutMs` it
    * stops waiting: the signals of the jobs that are still running fire, and the jobs are returned to the queue. If the
-   * cluster does not respond, it resolves at most a second later, and other workers get the jobs after `ttlMs`.
+   * cluster does not respond, it resolves at most a second later, and other workers get the jobs after `ttlMs`. A workflow
+   * is handed over after its current steps, and so is a job of `queue.work()` that might not finish within `timeoutMs`.
    *
    * A handler or `onFailed` may await it. It then waits only for the other jobs, and the worker stops after the
    * caller's job.
@@ -208,7 +216,8 @@ export class Worker<Data = unknown> {
       throw badRequest('close takes its timeout as an option: close({ timeoutMs: 5_000 })');
     const deadlineMs = performance.now() + closeTimeoutOf('close', options);
     this.closing.abort();
-    const callingTask = this.tasks.size === 0 ? undefined : this.tasks.get((await awaitingTaskName()) ?? '');
+    const name = this.tasks.size === 0 ? undefined : await awaitingTaskName();
+    const callingTask = [...this.tasks.values()].find(({ runner }) => runner.name === name);
     await this.shutDown(deadlineMs, callingTask);
   }
 
@@ -218,6 +227,8 @@ export class Worker<Data = unknown> {
    */
   private async shutDown(deadlineMs: number, callingTask: JobTask<Data> | undefined): Promise<void> {
     this.closing.abort();
+    if (deadlineMs < (this.closeTimes?.deadlineMs ?? Infinity))
+      this.closeTimes = { beganMs: performance.now(), deadlineMs };
     if (callingTask !== undefined) callingTask.isAwaitingClose = true;
     // A task that calls close() waits for no task that is also inside close(), since they would wait for each other.
     const otherTasks = [...this.tasks.values()].filter(
@@ -226,7 +237,8 @@ export class Worker<Data = unknown> {
     const otherTasksDone = Promise.all(otherTasks.map(({ done }) => done));
     const haveEndedInTime = await settlesWithin(otherTasksDone, deadlineMs - performance.now());
     if (!haveEndedInTime)
-      for (const task of this.tasks.values()) if (task !== callingTask) task.job?.stop(this.closedError);
+      for (const task of this.tasks.values())
+        if (task !== callingTask) task.handler?.run.failAttempt(this.closedError);
     const deregisterMs = Math.min(
       Math.max(deadlineMs - performance.now(), DEREGISTER_MS_MIN),
       DEREGISTER_MS_MAX,
@@ -251,6 +263,7 @@ export class Worker<Data = unknown> {
       try {
         const isLegacyCluster = await this.isLegacyCluster(closingSignal);
         if (closingSignal.aborted) return endRegistration();
+        if (this.options.isWorkflow) this.queue.versionCache.check('event-history', 'queue.workflow()');
         const session = await this.beginSession(isLegacyCluster);
         endRegistration();
         const context = this.contextOf(session, isLegacyCluster);
@@ -268,8 +281,17 @@ export class Worker<Data = unknown> {
         endRegistration();
         // Requests aborted by close() are not failures.
         if (closingSignal.aborted && error instanceof KvdError && error.code === 'KVD_CLOSED') return;
-        if (isQuotaError(error)) {
-          await this.waitForQuota(error);
+        // Quota usage falls when results expire or jobs are dropped, and the cluster version rises with an upgrade.
+        const isTooOld =
+          this.options.isWorkflow && error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW';
+        if (isQuotaError(error) || isTooOld) {
+          const subject = isTooOld ? 'an upgrade' : 'quota';
+          this.warnOnce(
+            subject,
+            `the worker of queue '${this.queue.keys.queue}' is waiting for ${subject}`,
+            error,
+          );
+          await pause(QUOTA_RETRY_MS, closingSignal);
           continue;
         }
         if (isFatal(error)) {
@@ -305,19 +327,18 @@ export class Worker<Data = unknown> {
         return isLegacyCluster && !supports(versionCache.known, 'strict-queues');
       },
       completions: new TransactionBatcher(kv, () => session.signal),
+      warnOnce: this.warnOnce,
       get clusterVersion(): number {
         return versionCache.known;
       },
     };
   }
 
-  /** Waits before retrying. Quota usage falls when results expire or jobs are dropped. */
-  private async waitForQuota(error: unknown): Promise<void> {
-    if (!this.hasWarnedOfQuota)
-      warn(`the worker of queue '${this.queue.keys.queue}' is waiting for quota`, error, 'KVD_FORBIDDEN');
-    this.hasWarnedOfQuota = true;
-    await pause(QUOTA_RETRY_MS, this.closing.signal);
-  }
+  private readonly warnOnce = (subject: string, what: string, reason: unknown): void => {
+    const code = subject === 'quota' ? 'KVD_FORBIDDEN' : 'KVD_BAD_REQUEST';
+    if (!this.warnedSubjects.has(subject)) warn(what, reason, code);
+    this.warnedSubjects.add(subject);
+  };
 
   private stopPermanently(error: unknown): void {
     if (!this.closing.signal.aborted && getEventListeners(this.signal, 'abort').length === 0) {
@@ -329,8 +350,10 @@ export class Worker<Data = unknown> {
 
   /** Called when the session has ended. Marks all unfinished jobs as lost, and warns if the lease has expired. */
   private markAllLost(reason: KvdError): void {
-    const lost = [...this.claimByJob.keys()].filter((job) => !job.isEnded);
-    for (const job of lost) job.markLost(reason);
+    this.cache.clear();
+    const held = this.dispatches.filter(({ isEnded }) => !isEnded);
+    for (const dispatch of held) dispatch.markLost(reason);
+    const lost = held.map(({ reference }) => reference);
     if (lost.length === 0 || reason.code !== 'KVD_LEASE_NOT_FOUND') return;
     this.lastLeaseExpiry = { ids: new Set(lost.map(({ id }) => id)), reason };
     const lostJobsText = `job '${lost[0]?.id}'${lost.length > 1 ? ` and ${lost.length - 1} more` : ''}`;
@@ -368,9 +391,15 @@ export class Worker<Data = unknown> {
       if (next === WORKER_PAGE.workerGone)
         throw new KvdError('KVD_LOCK_LOST', "the worker's key was deleted");
       if (jobs.length > 0) await versionCache.refreshIfStale({ signal });
-      if (next === WORKER_PAGE.allJobs)
-        this.markUnlistedJobsLost(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
-      for (const job of jobs) if (job.claim > seenRevision) this.startTask(context, job);
+      if (!session.isCurrent) await session.adoptVersion(versionCache.known);
+      if (next === WORKER_PAGE.allJobs) {
+        this.markUnlistedJobsLost(new Set(jobs.map(taskKeyOf)));
+        void this.cache.evictDeleted(stopSignal);
+      }
+      for (const job of jobs) {
+        if (job.claim > seenRevision) this.startTask(context, job);
+        else if (job.notes.length > 0) this.passNotes(job);
+      }
       seenRevision = Math.max(seenRevision, revision);
     };
     while (!stopSignal.aborted)
@@ -394,8 +423,15 @@ export class Worker<Data = unknown> {
 
   /** Marks as lost the jobs that the cluster no longer lists for this worker. `held` has "CLAIM ID" for each job. */
   private markUnlistedJobsLost(held: ReadonlySet<string>): void {
-    for (const [job, claim] of this.claimByJob)
-      if (!held.has(`${claim} ${job.id}`) && !job.isTransitioning && !job.isEnded) void job.markTaken();
+    for (const [key, { dispatch }] of this.tasks)
+      if (!held.has(key) && dispatch?.isRunningAttempt === true) void dispatch.markTaken();
+  }
+
+  /** A replica announces with a running job's notes that some of its waits have ended. */
+  private passNotes(job: AssignedJob): void {
+    const task = this.tasks.get(taskKeyOf(job));
+    if (task?.dispatch === undefined) task?.earlyNotes.push(job.notes);
+    else task.dispatch.onNotes(job.notes);
   }
 
   /** Polls for jobs and claims them, until the cluster is upgraded to a version that dispatches jobs. */
@@ -423,18 +459,19 @@ export class Worker<Data = unknown> {
   }
 
   private startTask(context: WorkerContext, assigned: AssignedJob): void {
-    const runner = TaskRunner.acquire();
-    const task: JobTask<Data> = { runner, done: Promise.resolve() };
-    this.tasks.set(runner.name, task);
+    const key = taskKeyOf(assigned);
+    const task: JobTask<Data> = { runner: TaskRunner.acquire(), done: Promise.resolve(), earlyNotes: [] };
+    this.tasks.set(key, task);
     task.done = this.processJob(context, assigned, task)
       .catch(async (error: unknown) => {
         // End the session, so that the cluster reassigns the job. It would otherwise stay with this worker forever.
         if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await context.session.end(error);
       })
       .finally(() => {
-        this.tasks.delete(runner.name);
-        task.job?.detachRunner();
-        runner.release();
+        if (this.tasks.get(key) === task) this.tasks.delete(key);
+        if (task.isCached) return;
+        if (task.handler !== undefined) task.handler.run.runner = null;
+        task.runner.release();
       });
   }
 
@@ -454,7 +491,7 @@ export class Worker<Data = unknown> {
       : undefined;
   }
 
-  /** Turns a delivery into a `Job` and runs one attempt, or fails the job at once if it cannot run (readJob()). */
+  /** Runs one attempt of a delivered job, or fails the job at once if it cannot run (readJob()). */
   private async processJob(
     context: WorkerContext,
     delivered: AssignedJob,
@@ -467,61 +504,104 @@ export class Worker<Data = unknown> {
     const { lastLeaseExpiry } = this;
     const earlierLoss = lastLeaseExpiry?.ids.has(assigned.id) ? lastLeaseExpiry.reason : undefined;
     const { record, problem } = readJob(assigned, earlierLoss);
-    const job = new Job<Data>(context, assigned, record, task.runner);
-    this.claimByJob.set(job, assigned.claim);
-    task.job = job;
-    try {
-      await (problem === undefined
-        ? this.runAttempt(job, context, assigned, task)
-        : this.fail(job, problem, task, true));
-    } finally {
-      this.claimByJob.delete(job);
+    const dispatch = new Dispatch(context, assigned, record);
+    task.dispatch = dispatch;
+    for (const notes of task.earlyNotes) dispatch.onNotes(notes);
+    // The dispatch can arrive before the response to the suspension that it ends.
+    const { resumes } = dispatch.notes;
+    if (resumes > 0) await this.tasks.get(taskKeyOf({ id: assigned.id, claim: resumes }))?.done;
+    const cached = this.cache.take(dispatch);
+    if (cached !== undefined) {
+      task.runner.release();
+      task.runner = cached.run.runner as TaskRunner;
+      dispatch.listener = cached.run;
     }
+    task.handler = cached ?? this.newHandler(dispatch, task);
+    const end: RunEnd =
+      problem === undefined
+        ? await this.runAttempt(dispatch, task, cached !== undefined)
+        : { type: 'failed', error: problem, isPermanent: true, operations: [] };
+    await this.endDispatch(dispatch, task, end);
   }
 
-  /** Runs the handler once, then completes, suspends, fails or releases the job according to the outcome. */
-  private async runAttempt(
-    job: Job<Data>,
-    context: WorkerContext,
-    assigned: AssignedJob,
+  private newHandler(
+    dispatch: Dispatch,
     task: JobTask<Data>,
-  ): Promise<void> {
-    let returned: unknown;
+    skipped = NO_SKIPPED_ERRORS,
+  ): RunningHandler<Data> {
+    const run = new HandlerRun(dispatch, this.options, skipped, this.shouldHandOver, task.runner);
+    return { run, job: new Job<Data>(run) };
+  }
+
+  /** A job of work() gets half of the timeout to finish, as long as its longest step would still fit. */
+  private readonly shouldHandOver = (longestStepMs: number): boolean => {
+    if (!this.closing.signal.aborted || this.options.isWorkflow) return this.closing.signal.aborted;
+    if (this.closeTimes === undefined) return false;
+    const { beganMs, deadlineMs } = this.closeTimes;
+    return deadlineMs - performance.now() < Math.max((deadlineMs - beganMs) / 2, 1.5 * longestStepMs);
+  };
+
+  private async runAttempt(dispatch: Dispatch, task: JobTask<Data>, isCached: boolean): Promise<RunEnd> {
+    const { assigned } = dispatch;
+    const { run } = task.handler as RunningHandler<Data>;
+    const start = (): Promise<RunEnd> => this.runWithinConcurrency(dispatch, task, isCached);
     try {
-      const run = (): Promise<unknown> => this.runWithinConcurrency(job, context, assigned.claim, task);
-      returned = await (hasLostWorker(assigned)
-        ? runSuspect(run, isIsolated(assigned), [this.closing.signal, job.signal])
-        : run());
+      return await (hasLostWorker(assigned) && !isCached
+        ? runSuspect(start, isIsolated(assigned), [this.closing.signal, run.signal])
+        : start());
     } catch (error) {
-      // A job that was interrupted by close() has not failed: it goes back to the queue.
-      return error === this.closedError ? job.release() : this.fail(job, error, task);
+      if (isCached) run.evict();
+      return { type: 'failed', error, isPermanent: false, operations: [] };
     }
-    if (job.isSuspended) return job.suspend();
-    await job.complete(returned, (reason) => {
-      if (!this.hasWarnedOfResult)
-        warn(`job '${job.id}' is done, but its result is not kept`, reason, 'KVD_BAD_REQUEST');
-      this.hasWarnedOfResult = true;
-    });
   }
 
-  /** Runs the handler as soon as fewer than `concurrency` handlers are running. */
+  /** Completes, fails or releases the job according to how its handler has ended, or keeps a waiting handler. */
+  private async endDispatch(dispatch: Dispatch, task: JobTask<Data>, end: RunEnd): Promise<void> {
+    const handler = task.handler as RunningHandler<Data>;
+    if (end.type === 'returned') return dispatch.complete(end.value);
+    if (end.type === 'suspended') {
+      const { session } = dispatch.context;
+      task.isCached = session.isCurrent && !session.signal.aborted && !this.closing.signal.aborted;
+      return task.isCached ? this.cache.add(handler) : handler.run.evict();
+    }
+    await handler.run.flush();
+    // A job that was interrupted by close() has not failed: it goes back to the queue.
+    if (end.type !== 'failed' || end.error === this.closedError) return dispatch.release();
+    if (await dispatch.fail(end.error, end.isPermanent, end.operations))
+      await this.reportFailure(handler.job, end.error, task);
+  }
+
+  /** Runs or continues the handler as soon as fewer than `concurrency` handlers are running. */
   private async runWithinConcurrency(
-    job: Job<Data>,
-    context: WorkerContext,
-    claim: number,
+    dispatch: Dispatch,
     task: JobTask<Data>,
-  ): Promise<unknown> {
+    isCached: boolean,
+  ): Promise<RunEnd> {
+    const { context, record, reference } = dispatch;
+    const { session } = context;
     if (this.runningHandlers < this.options.concurrency) this.runningHandlers += 1;
-    else await this.waitForFreeHandler(context.session.isCurrent ? job.attemptTimeoutMs : undefined);
+    else await this.waitForFreeHandler(session.isCurrent ? record.attemptTimeoutMs : undefined);
     try {
-      if (this.closing.signal.aborted || job.isEnded) throw this.closedError;
-      const { session } = context;
-      if (session.isCurrent && !job.needsStartReport) await this.startGate.wait();
+      if (this.closing.signal.aborted || dispatch.isEnded) throw this.closedError;
+      if (session.isCurrent && !dispatch.needsStartReport) await this.startGate.wait();
       else if (!context.isLegacyCluster && supports(context.clusterVersion, 'strict-queues'))
-        await session.starts.report(claim).catch((error: unknown) => session.end(error));
-      if (job.isStopped) throw this.closedError;
+        await session.starts.report(reference.claim).catch((error: unknown) => session.end(error));
+      let { run, job } = task.handler as RunningHandler<Data>;
+      if (run.abandonment !== undefined) throw this.closedError;
       const { handler } = this;
-      return await job.run(() => task.runner.run(() => handler(job)));
+      const start = (given: Job<Data>): Promise<RunEnd> => run.start(() => handler(given));
+      let end = await (isCached ? run.resume(dispatch) : start(job));
+      while (end.type === 'replay') {
+        await run.flush();
+        if (dispatch.isEnded) throw this.closedError;
+        // The notes that came with the job no longer say what its history has.
+        Object.assign(dispatch.notes, { hasStepKeys: true, hasWaits: true });
+        run.runner = null;
+        task.handler = this.newHandler(dispatch, task, end.skipped);
+        ({ run, job } = task.handler);
+        end = await start(job);
+      }
+      return end;
     } finally {
       // A waiting job takes over this handler's place, in which case the count stays the same.
       const wakeWaitingJob = this.waitingForHandler.shift();
@@ -552,9 +632,7 @@ export class Worker<Data = unknown> {
     });
   }
 
-  /** Records a failed attempt. If the job has thereby failed for good, calls `onFailed`. */
-  private async fail(job: Job<Data>, error: unknown, task: JobTask<Data>, isFinal = false): Promise<void> {
-    if (!(await job.fail(error, isFinal))) return;
+  private async reportFailure(job: Job<Data>, error: unknown, task: JobTask<Data>): Promise<void> {
     const { onFailed } = this.options;
     try {
       if (onFailed === undefined)
@@ -564,6 +642,10 @@ export class Worker<Data = unknown> {
       warn(`onFailed has failed for job '${job.id}'`, thrown);
     }
   }
+}
+
+function taskKeyOf({ claim, id }: Pick<AssignedJob, 'claim' | 'id'>): string {
+  return `${claim} ${id}`;
 }
 
 /** True if the worker cannot recover from this error by starting a new session. */

@@ -15,7 +15,10 @@ export const EXEMPT_JOB_VALUE_BYTES_MAX = 512;
 const NO_VALUE = new Uint8Array(0);
 
 export function isExemptFromQuota(operations: readonly TxnOperation[]): boolean {
-  return operations.every((each) => (movedValueOf(each)?.length ?? Infinity) <= EXEMPT_JOB_VALUE_BYTES_MAX);
+  return operations.every((each) => {
+    const causeBytes = each.type === 'fail-job' ? Buffer.byteLength(each.cause) : 0;
+    return (movedValueOf(each)?.length ?? Infinity) + causeBytes <= EXEMPT_JOB_VALUE_BYTES_MAX;
+  });
 }
 
 /** The result or error that an operation stores when it moves a job to another state. Null for any other operation. */
@@ -31,6 +34,9 @@ export function movedValueOf(operation: TxnOperation): Uint8Array | null {
     case 'suspend-job':
     case 'retry-job':
     case 'run-job-now':
+    case 'resume-job':
+    case 'request-cancel':
+    case 'withdraw-wait':
       return NO_VALUE;
     default:
       return null;

@@ -81,6 +81,7 @@ export function jobJson(job: StoredJob, extraFields: object = {}): string {
     waits: notes.get('waits'),
     result: validJson(job.result),
     resultError: state === 'done' ? notes.get('resultError') : undefined,
+    unreadSignals: state === 'done' ? ifNonNegativeInteger(notes.get('unreadSignals')) : undefined,
     error: state === 'done' ? undefined : validJson(job.error),
     addedMs: ifNonNegativeInteger(record.get('addedMs')),
     startMs: startMs === 0 ? undefined : String(startMs),

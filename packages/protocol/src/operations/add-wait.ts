@@ -81,7 +81,7 @@ const result: ResultDescription<WaitAdded> = {
   hasChanged: ({ added }) => added,
 };
 
-const waitTarget = record<WaitTarget>('wait', {
+export const waitTarget = record<WaitTarget>('wait', {
   queue: nameCodec('queue'),
   id: jobId,
   claim: uint('claim'),

@@ -1,5 +1,5 @@
 /**
- * The operations that report an event in a job's life: complete, fail, release, suspend, retry, run now and remove. They
+ * The operations that report an event in a job's life: complete, fail, release, suspend, resume, retry and so on. They
  * state an intent, and the state machine decides the outcome from the job's own options (life-cycle.ts in @kvd/state).
  * This file describes their wire formats, JSON forms and builders; see operation.ts.
  */
@@ -11,7 +11,7 @@ import { checkName, nameCodec } from '../journal/journals.js';
 import type { JsonObject } from '../json/json-object.js';
 import { writeJson } from '../json/json-text.js';
 import { JOB_DATA_BYTES_MAX, JOB_DELAY_MS_MAX } from '../limits.js';
-import { bool, type Fields, message, optional, stringEnum, uint } from '../msgpack/codec.js';
+import { bool, codec, type Fields, message, optional, record, stringEnum, uint } from '../msgpack/codec.js';
 import { queuePrefix } from '../queue/queues.js';
 import { checkOptionNames } from '../text/option-names.js';
 import { bounded, checkGivenJobId, jobId, readName } from './enqueue.js';
@@ -21,6 +21,8 @@ import type { OperationDescription, ResultDescription } from './operation.js';
 /** The maximum number of characters kept of an attempt's error. */
 const ERROR_LENGTH_MAX = 4_000;
 const RESULT_ERROR_BYTES_MAX = 400;
+/** The limit on the structured form of an error, which a parent receives as the cause of its own. */
+export const ERROR_CAUSE_BYTES_MAX = 4_096;
 const NOTHING = new Uint8Array(0);
 
 /** The job that an operation changes. */
@@ -51,6 +53,8 @@ export interface CompleteJob extends AttemptReference {
   readonly resultError: string;
   /** Applies if the job has no `keepMs` of its own. */
   readonly defaultKeepMs: number;
+  /** If set, the operation has no effect while the job has signals that it has not received. */
+  readonly ifSignalsRead: boolean;
 }
 
 /** Fails the attempt of a running job, which is then retried after its backoff if it has attempts left. */
@@ -61,6 +65,8 @@ export interface FailJob extends AttemptReference {
   readonly error: Uint8Array;
   /** Whether the job fails even if it has attempts left. */
   readonly permanent: boolean;
+  /** @internal The error with its class and fields, as JSON text for the job's parent, or empty. */
+  readonly cause: string;
 }
 
 /** Returns a running job to its queue without using an attempt. */
@@ -75,6 +81,30 @@ export interface ReleaseJob extends AttemptReference {
 export interface SuspendJob extends AttemptReference {
   /** Identifies this kind of operation. */
   readonly type: 'suspend-job';
+  /** @internal Null unless the worker keeps the handler in memory. */
+  readonly cached: CachedHandler | null;
+}
+
+/** @internal What a worker says about a handler that it keeps in memory while the job is suspended. */
+export interface CachedHandler {
+  /** The last ended wait that the worker knows of. If there is a later one, the job keeps running. */
+  readonly seenSequence: number;
+  /** The job resumes after this many ms even if no wait has ended. 0 for never. */
+  readonly recheckMs: number;
+}
+
+/** Makes a suspended job ready, because its handler has continued without the end of a wait. */
+export interface ResumeJob extends JobReference {
+  /** Identifies this kind of operation. */
+  readonly type: 'resume-job';
+  /** The claim under which the job was suspended. */
+  readonly claim: number;
+}
+
+/** Asks an unfinished job to cancel itself. */
+export interface RequestCancel extends JobReference {
+  /** Identifies this kind of operation. */
+  readonly type: 'request-cancel';
 }
 
 /** Gives a failed job all its attempts again. */
@@ -101,17 +131,19 @@ export interface RemoveJob extends JobReference {
 
 /** The ways in which a worker ends an attempt. */
 export type AttemptEnd = CompleteJob | FailJob | ReleaseJob | SuspendJob;
-export type JobEventOperation = AttemptEnd | RetryJob | RunJobNow | RemoveJob;
+export type JobEventOperation = AttemptEnd | ResumeJob | RetryJob | RunJobNow | RemoveJob | RequestCancel;
 
-/** The result of `op.complete()`, `op.fail()`, `op.release()`, `op.retry()` and `op.runNow()`. */
+/** The result of `op.complete()`, `op.fail()`, `op.release()`, `op.retry()`, `op.runNow()` and `op.requestCancel()`. */
 export interface JobChanged {
   /** Identifies this kind of result. */
   readonly type: 'job-changed';
   /** The state that the operation put the job in, before any dispatch. Null if it did nothing. */
   readonly state: JobState | 'removed' | null;
+  /** How many signals a completed job had not received. Missing if there were none. */
+  readonly unreadSignals?: number;
 }
 
-/** Options of `op.retry()` and `op.runNow()`. */
+/** Options of `op.retry()`, `op.runNow()` and `op.requestCancel()`. */
 export interface JobChangeOptions {
   /**
    * If the job does not exist or is in another state, the transaction fails with KVD_CONDITION_FALSE and changes nothing.
@@ -130,6 +162,8 @@ export interface AttemptOptions extends JobChangeOptions {
 export interface CompleteOptions extends AttemptOptions {
   /** The job's result: any JSON value. Default: none. */
   readonly result?: unknown;
+  /** Only if the job has received all signals that were sent to it. Default: false. */
+  readonly ifSignalsRead?: boolean | undefined;
 }
 
 /** Options of `op.fail()`. */
@@ -182,12 +216,14 @@ export const attemptEnd = {
     result: result === '' ? NOTHING : Buffer.from(result),
     resultError,
     defaultKeepMs,
+    ifSignalsRead: false,
   }),
-  fail: (attempt: AttemptReference, error: string, permanent: boolean): FailJob => ({
+  fail: (attempt: AttemptReference, error: string, permanent: boolean, cause = ''): FailJob => ({
     type: 'fail-job',
     ...attempt,
     error: Buffer.from(JSON.stringify(error.slice(0, ERROR_LENGTH_MAX))),
     permanent,
+    cause,
   }),
   release: (attempt: AttemptReference, delayMs = 0): ReleaseJob => {
     if (typeof delayMs !== 'number' || !(delayMs >= 0 && delayMs <= JOB_DELAY_MS_MAX))
@@ -197,15 +233,21 @@ export const attemptEnd = {
       );
     return { type: 'release-job', ...attempt, delayMs: Math.ceil(delayMs) };
   },
-  suspend: (attempt: AttemptReference): SuspendJob => ({ type: 'suspend-job', ...attempt }),
+  suspend: (attempt: AttemptReference, cached: CachedHandler | null = null): SuspendJob => ({
+    type: 'suspend-job',
+    ...attempt,
+    cached,
+  }),
 };
 
 function buildComplete(queue: string, id: string, options?: CompleteOptions): CompleteJob {
-  const { result } = checkOptionNames('complete', options ?? {}, ['claim', 'required', 'result']);
-  return attemptEnd.complete(
-    attemptOf(queue, id, options ?? {}),
-    result === undefined ? '' : writeJson(result, 'result'),
-  );
+  const names = ['claim', 'required', 'result', 'ifSignalsRead'] as const;
+  const { result, ifSignalsRead = false } = checkOptionNames('complete', options ?? {}, names);
+  const json = result === undefined ? '' : writeJson(result, 'result');
+  return {
+    ...attemptEnd.complete(attemptOf(queue, id, options ?? {}), json),
+    ifSignalsRead: checkFlag('ifSignalsRead', ifSignalsRead),
+  };
 }
 
 function buildFail(queue: string, id: string, options?: FailOptions): FailJob {
@@ -231,6 +273,13 @@ function buildRunNow(queue: string, id: string, options?: JobChangeOptions): Run
   };
 }
 
+function buildRequestCancel(queue: string, id: string, options?: JobChangeOptions): RequestCancel {
+  return {
+    type: 'request-cancel',
+    ...jobOf(queue, id, checkOptionNames('requestCancel', options ?? {}, ['required'])),
+  };
+}
+
 /** The parser of a JSON form that has the fields `queue`, `id` and the builder's options. */
 function readerOf<Operation>(
   build: (queue: string, id: string, options: object) => Operation,
@@ -247,11 +296,27 @@ function readerOf<Operation>(
   };
 }
 
+const stateCodec = optional(stringEnum<JobState | 'removed'>('state of a job', [...JOB_STATES, 'removed']));
+
 const result: ResultDescription<JobChanged> = {
   type: 'job-changed',
   number: 11,
-  fields: { state: optional(stringEnum<JobState | 'removed'>('state of a job', [...JOB_STATES, 'removed'])) },
-  json: ({ state }) => ({ jobState: state }),
+  fields: codec<JobChanged>(
+    (out, { state, unreadSignals = 0 }) => {
+      stateCodec.write(out, state);
+      out.uint(unreadSignals);
+    },
+    (reader) => {
+      const changed = { type: 'job-changed', state: stateCodec.read(reader) } as const;
+      const unreadSignals = reader.readUint('unread signals');
+      return unreadSignals === 0 ? changed : { ...changed, unreadSignals };
+    },
+    2,
+  ),
+  json: ({ state, unreadSignals }) => ({
+    jobState: state,
+    ...(unreadSignals !== undefined && { unreadSignals }),
+  }),
   hasChanged: ({ state }) => state !== null,
 };
 
@@ -276,8 +341,9 @@ export const completeJob = {
     result: boundedBytes('result of a job', JOB_DATA_BYTES_MAX),
     resultError: message('error of a result', RESULT_ERROR_BYTES_MAX),
     defaultKeepMs: bounded('keepMs', 0, JOB_DELAY_MS_MAX),
+    ifSignalsRead: bool('ifSignalsRead'),
   }),
-  json: { complete: readerOf(buildComplete, ['claim', 'required', 'result']) },
+  json: { complete: readerOf(buildComplete, ['claim', 'required', 'result', 'ifSignalsRead']) },
   build: {
     /** Completes a running job, which is then retained for its own `keepMs`. */
     complete: buildComplete,
@@ -289,6 +355,7 @@ export const failJob = {
     ...attemptFields,
     error: boundedBytes('error of a job', JOB_DATA_BYTES_MAX),
     permanent: bool('permanent'),
+    cause: message('cause of an error', ERROR_CAUSE_BYTES_MAX),
   }),
   json: { fail: readerOf(buildFail, ['claim', 'required', 'error', 'permanent']) },
   build: {
@@ -307,7 +374,15 @@ export const releaseJob = {
 } satisfies OperationDescription<ReleaseJob, JobChanged>;
 
 export const suspendJob = {
-  ...describe<SuspendJob>(26, attemptFields),
+  ...describe<SuspendJob>(26, {
+    ...attemptFields,
+    cached: optional(
+      record<CachedHandler>('cached handler', {
+        seenSequence: uint('sequence'),
+        recheckMs: bounded('recheckMs', 0, JOB_DELAY_MS_MAX),
+      }),
+    ),
+  }),
   json: {},
   build: {},
 } satisfies OperationDescription<SuspendJob, JobChanged>;
@@ -339,3 +414,18 @@ export const removeJob = {
   json: {},
   build: {},
 } satisfies OperationDescription<RemoveJob, JobChanged>;
+
+export const resumeJob = {
+  ...describe<ResumeJob>(31, { ...jobFields, claim: uint('claim') }),
+  json: {},
+  build: {},
+} satisfies OperationDescription<ResumeJob, JobChanged>;
+
+export const requestCancel = {
+  ...describe<RequestCancel>(32, jobFields),
+  json: { requestCancel: readerOf(buildRequestCancel, ['required']) },
+  build: {
+    /** Raises KVD_JOB_CANCELED in the handler of an unfinished job, as `queue.requestCancel()` does. */
+    requestCancel: buildRequestCancel,
+  },
+} satisfies OperationDescription<RequestCancel, JobChanged>;

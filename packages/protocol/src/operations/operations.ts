@@ -33,6 +33,10 @@ import {
   releaseJob,
   type RemoveJob,
   removeJob,
+  type RequestCancel,
+  requestCancel,
+  type ResumeJob,
+  resumeJob,
   type RetryJob,
   retryJob,
   type RunJobNow,
@@ -45,6 +49,7 @@ import type { OperationDescription, ResultDescription } from './operation.js';
 import { type Put, type PutDone, put } from './put.js';
 import { type RecordStep, recordStep, type StepRecorded } from './record-step.js';
 import { type JobSignaled, type SignalJob, signalJob } from './signal-job.js';
+import { type WaitWithdrawn, type WithdrawWait, withdrawWait } from './withdraw-wait.js';
 
 /** Each operation with its result. */
 export interface Operations {
@@ -68,6 +73,9 @@ export interface Operations {
   readonly 'run-job-now': readonly [RunJobNow, JobChanged];
   readonly 'remove-job': readonly [RemoveJob, JobChanged];
   readonly 'record-step': readonly [RecordStep, StepRecorded];
+  readonly 'resume-job': readonly [ResumeJob, JobChanged];
+  readonly 'request-cancel': readonly [RequestCancel, JobChanged];
+  readonly 'withdraw-wait': readonly [WithdrawWait, WaitWithdrawn];
 }
 
 const DESCRIPTIONS = {
@@ -91,6 +99,9 @@ const DESCRIPTIONS = {
   'run-job-now': runJobNow,
   'remove-job': removeJob,
   'record-step': recordStep,
+  'resume-job': resumeJob,
+  'request-cancel': requestCancel,
+  'withdraw-wait': withdrawWait,
 } satisfies {
   readonly [Type in keyof Operations]: OperationDescription<Operations[Type][0], Operations[Type][1]>;
 };

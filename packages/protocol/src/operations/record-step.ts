@@ -18,6 +18,10 @@ export interface RecordStep extends AttemptReference {
   readonly result: Uint8Array;
   /** Whether the step supersedes an earlier one with this name. Otherwise the earlier one stays. */
   readonly replaces: boolean;
+  /** The step's place in the job's event history, as JSON in UTF-8 (step-records.ts), or empty. */
+  readonly event: Uint8Array;
+  /** Whether the job gets all its attempts again, because it has made progress. */
+  readonly resetsAttempts: boolean;
 }
 
 /** The result of recording a step. */
@@ -28,12 +32,15 @@ export interface StepRecorded {
   readonly recorded: boolean;
 }
 
-/** `result` is JSON text. */
+/** `result` and `event` are JSON text. */
 export function recordStepOperation(
   attempt: AttemptReference,
-  name: string,
-  result: string,
-  replaces: boolean,
+  {
+    name,
+    result,
+    event = '',
+  }: { readonly name: string; readonly result: string; readonly event?: string | undefined },
+  { replaces = false, resetsAttempts = false } = {},
 ): RecordStep {
   return {
     type: 'record-step',
@@ -41,6 +48,8 @@ export function recordStepOperation(
     name: Buffer.from(JSON.stringify(name)),
     result: Buffer.from(result),
     replaces,
+    event: Buffer.from(event),
+    resetsAttempts,
   };
 }
 
@@ -54,6 +63,8 @@ export const recordStep = {
         name: boundedBytes('name of a step', VALUE_BYTES_MAX),
         result: boundedBytes('result of a step', VALUE_BYTES_MAX),
         replaces: bool('replaces'),
+        event: boundedBytes('event of a step', VALUE_BYTES_MAX),
+        resetsAttempts: bool('resetsAttempts'),
       },
     },
   ],

@@ -13,26 +13,36 @@ const REMOVE_BATCH_SIZE = 256;
 const REMOVAL_ORDER: readonly JobState[] = ['delayed', 'waiting', 'suspended', 'running', 'failed', 'done'];
 
 /**
- * Retries failed jobs in the order in which they were added, and returns their number.
+ * Retries failed jobs in the order in which they were added. Returns their number, and why others were refused.
  * Why in order: the first job of a group that is retried runs first.
  *
  * @param failed each job's id with the value of its key `failed/ID`
+ * @param prepare is `prepareRetry()`
  * @param retry returns false if the job is no longer failed
  */
 export async function retryInOrder(
   failed: AsyncIterable<{ readonly id: string; readonly record: string }>,
+  prepare: (id: string) => Promise<boolean>,
   retry: (id: string) => Promise<boolean>,
-): Promise<number> {
+): Promise<{ readonly retried: number; readonly refusals: readonly KvdError[] }> {
   const jobs: { readonly id: string; readonly sequence: number }[] = [];
   for await (const { id, record } of failed)
     jobs.push({ id, sequence: Number(ifNonNegativeInteger(jsonMembers(record).get('place')) ?? 0) });
   jobs.sort((a, b) => a.sequence - b.sequence);
-  let count = 0;
+  let retried = 0;
+  const refusals: KvdError[] = [];
+  const onRefusal = (error: unknown): false => {
+    if (!(error instanceof KvdError && error.code === 'KVD_BAD_REQUEST')) throw error;
+    refusals.push(error);
+    return false;
+  };
   for (let start = 0; start < jobs.length; start += RETRY_BATCH_SIZE) {
-    const batch = jobs.slice(start, start + RETRY_BATCH_SIZE).map(({ id }) => retry(id));
-    count += (await Promise.all(batch)).filter(Boolean).length;
+    const ids = jobs.slice(start, start + RETRY_BATCH_SIZE).map(({ id }) => id);
+    const isPrepared = await Promise.all(ids.map((id) => prepare(id).catch(onRefusal)));
+    const batch = ids.filter((_, i) => isPrepared[i]).map(retry);
+    retried += (await Promise.all(batch)).filter(Boolean).length;
   }
-  return count;
+  return { retried, refusals };
 }
 
 /** How `clearJobs()` reaches a queue. */

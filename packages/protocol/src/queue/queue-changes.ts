@@ -88,7 +88,7 @@ type QueueKeyKind =
   | 'said';
 
 /** `drop` deletes a job that has ended, `cancel` one that is not done, and `remove` one in any state. */
-export type JobCommand = 'cancel' | 'remove' | 'drop' | 'retry' | 'run-now';
+export type JobCommand = 'cancel' | 'remove' | 'drop' | 'retry' | 'run-now' | 'request-cancel';
 
 /** True if a transaction of `QueueKeys.change()` has had its effect. */
 export function hasChangedJob({
@@ -180,6 +180,8 @@ export class QueueKeys {
             ? txn([], op.retry(queue, id, { required: false }))
             : txn([has('failed')], op.moveJob(queue, id, 'waiting')),
         ];
+      case 'request-cancel':
+        return [txn([], ...(isJobId(id) ? [op.requestCancel(queue, id, { required: false })] : []))];
       case 'run-now':
         if (isCurrent) return [txn([], op.runNow(queue, id, { required: false }))];
         return [txn([has('running', false), has('failed', false)], op.moveJob(queue, id, 'waiting'))];

@@ -22,6 +22,16 @@ export interface WaitRecord {
   readonly endMs?: number;
   /** How the wait ended. Absent while it is pending. */
   readonly outcome?: WaitOutcome;
+  /** Orders the job's ended waits. Absent while it is pending, and if it ended below cluster version 8. */
+  readonly sequence?: number;
+  /** When the signal that the wait received was sent. */
+  readonly sentMs?: number;
+  /** @internal The number in the key of that signal. */
+  readonly number?: number;
+  /** @internal A failed child's error with its class and fields, as JSON text. */
+  readonly cause?: string;
+  /** Set if a retry has reopened this failed call, so that repeating it runs the child again. */
+  readonly reopened?: true;
   /** When the wait began. */
   readonly sinceMs?: number;
   /** When a sleep ends, or a wait for a signal times out. */
@@ -33,6 +43,12 @@ export interface WaitRecord {
   /** The signal's data, or the child's result or error. */
   readonly value?: unknown;
 }
+
+/** A request to cancel a job is stored as an ended wait with this name, and so has a place in the job's history. */
+export const CANCEL_REQUEST = 'kvd:cancel';
+
+/** The error of a completion with `ifSignalsRead` contains this text. Clients match it. */
+export const UNREAD_SIGNALS = 'has unread signals';
 
 /** Parses the fields of a WaitRecord that precede `value`, which comes last. A malformed record has none. */
 export function waitWithoutValue(record: Uint8Array): Readonly<Record<string, unknown>> {

@@ -33,7 +33,7 @@ const QUEUE_KEY = /^kvd\/queue\/([^/]+)\/([^/]+)\/?(.*)$/s;
 const STATE_KINDS = new Set(['ready', 'later', 'running', 'suspended', 'failed', 'done', 'group']);
 const WORKFLOW_KINDS = new Set(['wait', 'signal', 'parent']);
 /** The kinds of key that the state machine reads only for a job that has a state. */
-const DATA_KINDS = new Set(['job', 'step', 'notes', 'error', 'tries', 'crashes']);
+const DATA_KINDS = new Set(['job', 'step', 'notes', 'error', 'tries', 'crashes', 'resume']);
 const ENDED_WAIT = '{"endMs":';
 
 /**

@@ -1,6 +1,6 @@
 /** Planted bugs in groups and workflows (WORKFLOWS.md). job-bugs.ts explains the form of the definitions. */
 import { signalKey } from '@kvd/protocol';
-import { JobDispatcher, JobEvents, JobOperations, WaitResolver } from '@kvd/state';
+import { JobDispatcher, JobEvents, WaitOperations, WaitResolver } from '@kvd/state';
 import { type Bug, inClass } from './bug.js';
 import { overrideProperty } from './patch.js';
 
@@ -31,7 +31,7 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
       const next = [...groups.blocked].find(({ group }) =>
         retried.some(({ id }) => groups.memberOf(id)?.group === group),
       );
-      if (next !== undefined) dispatcher.addToWaiting(draft, queue, { ...next, state: 'suspended' });
+      if (next !== undefined) dispatcher.addToWaiting(draft, queue, { ...next, state: 'delayed' });
     }),
   },
   {
@@ -52,7 +52,7 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
     title: 'a replayed call adds its child again if the first one has not ended',
     scenario,
     seed: 1,
-    ...inClass(JobOperations, 'refusalOfWait', (refusalOf) => (target, wait) => {
+    ...inClass(WaitOperations, 'refusalOfWait', (refusalOf) => (target, wait) => {
       const waits = target.queue?.waits;
       if (!waits?.getPending({ id: target.id, name: wait.name })?.child) return refusalOf(target, wait);
       const restore = overrideProperty(waits, 'has', () => () => false);

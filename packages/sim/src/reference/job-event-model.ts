@@ -87,6 +87,7 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
       return writeOnce(branch, jobKey, null) ?? 'removed';
     }
   }
+  throw new Error('NOT MODELED YET');
 }
 
 export function recordStep(branch: TxnBranchState, operation: RecordStep): Outcome {

@@ -174,6 +174,7 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
     case 'record-step':
       return recordStep(branch, operation);
   }
+  throw new Error('NOT MODELED YET');
 }
 
 export function bytesOf(entry: ModelEntry) {

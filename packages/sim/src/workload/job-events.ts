@@ -87,7 +87,11 @@ export function runJobEvents(caller: WorkloadClient, lease: number, pauseMs: num
     if (random.chance(0.3))
       send(
         unconditional(
-          recordStepOperation(attempt, random.pick(['x', 'y']), String(claim), random.chance(0.3)),
+          recordStepOperation(
+            attempt,
+            { name: random.pick(['x', 'y']), result: String(claim) },
+            { replaces: random.chance(0.3) },
+          ),
         ),
       );
     const operations = random.pick<readonly TxnOperation[]>([

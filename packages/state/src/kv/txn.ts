@@ -255,6 +255,10 @@ class TxnBranch implements JobBranch {
     return null;
   }
 
+  get revision(): number {
+    return this.keySpace.revision + 1;
+  }
+
   exists(key: string): boolean {
     return this.recordOf(key) !== null;
   }

@@ -44,6 +44,8 @@ export interface RunningJob {
   readonly startMs: number | undefined;
   /** When the attempt times out, or null if the state machine does not time it. */
   readonly untilMs: number | null;
+  /** The claim under which this worker suspended the job, if it may still have the handler in memory. Otherwise 0. */
+  readonly resumes: number;
 }
 
 /** The key `group/ID`, which a job of a group has for its whole life. */
@@ -70,12 +72,22 @@ export interface AdmittedJob {
   readonly position: QueuePosition;
 }
 
+/** Where the handler of a suspended job is. */
+export interface Suspension {
+  /** The worker that keeps it in memory, or null. */
+  readonly worker: string | null;
+  /** The claim under which that worker suspended the job, or 0. */
+  readonly claim: number;
+}
+
 /** A job that runs again when one of its waits has ended. */
-export interface SuspendedJob {
+export interface SuspendedJob extends Suspension {
   readonly state: 'suspended';
   readonly id: string;
   /** The position that it gets back then. */
   readonly position: QueuePosition;
+  /** When it resumes even if no wait has ended, or null. */
+  readonly untilMs: number | null;
 }
 
 /** Why the state machine has failed a job that no worker reported as failed. These words are stored. */

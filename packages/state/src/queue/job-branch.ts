@@ -2,7 +2,7 @@
  * The jobs of one transaction branch: what the branch has done to each so far. The queues' in-memory indexes do not see
  * the branch's changes, so the operations on jobs look here first.
  */
-import type { TxnOperationResult } from '@kvd/protocol';
+import { JOB_WAITS_MAX, type TxnOperationResult, type WaitOutcome } from '@kvd/protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import type { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { KvRecord } from '../kv/kv-record.js';
@@ -12,9 +12,13 @@ import { isClaimOf } from './life-cycle.js';
 import type { QueueIndex } from './queue-index.js';
 import { prefixOf, toKeyString } from './queue-keys.js';
 import type { QueueTable } from './queue-table.js';
+import { endedWaitValue, type WaitCondition } from './wait-records.js';
+import { nextSequence } from './wait-sequence.js';
 
 /** The branch in which the operations run. */
 export interface JobBranch {
+  /** The revision that the branch's changes will get. */
+  readonly revision: number;
   /** Whether the key exists after the earlier operations of the branch. */
   exists(key: string): boolean;
   /** Whether the key existed before the transaction. */
@@ -60,14 +64,22 @@ export interface Target {
 interface JobInBranch {
   /** `finished`: completed, so that the branch may add a successor with its id. */
   state: 'unchanged' | 'added' | 'finished';
+  /** Whether the job that the branch has added inherits the signals of the one that it has completed. */
+  isSuccessor: boolean;
   /** Whether an operation has moved the job to another state. */
   isMoved: boolean;
   pendingWaits: number;
   endedWaits: number;
-  signals: number;
+  /** The keys of the signals that the branch has sent or given back. */
+  readonly signals: string[];
   /** The steps that the branch has recorded, each by the head of its value. */
   readonly steps: Buffer[];
 }
+
+export const TOO_MANY_WAITS = errorResult(
+  'KVD_TOO_LARGE',
+  `a job can have at most ${JOB_WAITS_MAX} waits and child jobs`,
+);
 
 /** Aborts a transaction in which an operation with `required` has had no effect. */
 export function requirementFailed(
@@ -113,14 +125,34 @@ export class BranchJobs {
   inBranch({ jobKey }: Target): JobInBranch {
     const job = this.jobs.get(jobKey) ?? {
       state: 'unchanged',
+      isSuccessor: false,
       isMoved: false,
       pendingWaits: 0,
       endedWaits: 0,
-      signals: 0,
+      signals: [],
       steps: [],
     };
     this.jobs.set(jobKey, job);
     return job;
+  }
+
+  /** The number of signals that the job has not received, after the earlier operations of this branch. */
+  signalCount(target: Target): number {
+    const job = this.jobs.get(target.jobKey);
+    const stored =
+      job?.state === 'added' && !job.isSuccessor ? 0 : (target.queue?.waits.signalCount(target.id) ?? 0);
+    return stored + (job?.signals.length ?? 0);
+  }
+
+  /** Returns the record of a wait that this branch ends. */
+  endedWaitValue(target: Target, condition: WaitCondition, outcome: WaitOutcome): Buffer {
+    const { wallMs, queues } = this.context;
+    const job = this.inBranch(target);
+    const sequence = queues.hasLifeCycle
+      ? nextSequence(target.queue, target.id, this.branch.revision, job.endedWaits)
+      : undefined;
+    job.endedWaits += 1;
+    return endedWaitValue(condition, { outcome, endMs: wallMs, sequence });
   }
 
   write({ prefix }: Target, changes: readonly KeyChange[]): ErrorResult | null {

@@ -7,7 +7,14 @@
  * (JOBS.md, "Keys"). A move deletes the old state key and writes the new one. POSITION is the job's place in the
  * queue order.
  */
-import { type CrashRecord, jobPositionKey, joinJsonMembers, jsonMembers, supports } from '@kvd/protocol';
+import {
+  type CachedHandler,
+  type CrashRecord,
+  jobPositionKey,
+  joinJsonMembers,
+  jsonMembers,
+  supports,
+} from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
 import {
   type BlockedJob,
@@ -18,6 +25,7 @@ import {
   type RunningJob,
   stateKeyOf,
   type SuspendedJob,
+  type Suspension,
 } from './indexed-job.js';
 import { surround } from './job-record.js';
 import { fromKeyString } from './queue-keys.js';
@@ -47,16 +55,20 @@ export type KeyChange = readonly [key: string, value: Uint8Array | null];
 
 /** A change of a job's state. Errors and results are JSON, which is copied without being parsed, or empty for none. */
 export type Move =
-  | { readonly to: 'waiting'; readonly delayMs: number }
+  /** `resumes`: the job was to be suspended, but can go on at once. */
+  | { readonly to: 'waiting'; readonly delayMs: number; readonly resumes?: true }
   /** An attempt has failed, and the job is retried after a backoff. */
   | { readonly to: 'delayed'; readonly delayMs: number; readonly error: Uint8Array }
-  | { readonly to: 'suspended' }
+  /** `cached` is set if the worker keeps the handler in memory. */
+  | { readonly to: 'suspended'; readonly cached?: CachedHandler | null }
   /** `keepMs` is null if the job is retained for good. `unreported` is set if no worker has called `onFailed` yet. */
   | {
       readonly to: 'failed';
       readonly error: Uint8Array;
       readonly keepMs: number | null;
       readonly unreported: FailureCause | null;
+      /** The error for the job's parent, or empty. */
+      readonly cause?: string;
     }
   /** `keepMs` is how long the job reserves its id. `resultError` says why its result is missing, or is empty. */
   | {
@@ -78,7 +90,7 @@ export interface MovedJob {
   readonly isStrict: boolean;
   /** The job's key `group/ID`, if it has a group. */
   readonly member: GroupMember | undefined;
-  /** True if the job has a parent or pending waits. */
+  /** True if the job has a parent, pending waits or unread signals. */
   readonly isLinked: boolean;
   /** The job's crash record, if a suspension is to clear it of the suspicion that it crashes workers. */
   readonly suspicion: CrashRecord | null;
@@ -121,6 +133,8 @@ export function changesOfMove(
         return job.state === 'blocked' ? [block] : [leaveOldState, ...reset, block];
       }
       const requeue = requeueAt(isStrict ? dueMs : 0);
+      if (move.resumes)
+        return [leaveOldState, requeue, [`resume/${id}`, resumeValue({ worker: null, claim: 0 })]];
       // If a delayed job is delayed again to the same time, its key stays the same and must not be deleted.
       return requeue[0] === oldKey ? [requeue] : [leaveOldState, ...reset, requeue];
     }
@@ -132,7 +146,17 @@ export function changesOfMove(
         requeueAt(dueMs),
       ];
     case 'suspended': {
-      const suspend: KeyChange = [`suspended/${id}`, Buffer.from(JSON.stringify(positionFields(position)))];
+      const { cached } = move;
+      const handler = cached &&
+        job.state === 'running' && {
+          worker: job.worker,
+          claim: job.claim,
+          untilMs: cached.recheckMs === 0 ? undefined : wallMs + cached.recheckMs,
+        };
+      const suspend: KeyChange = [
+        `suspended/${id}`,
+        Buffer.from(JSON.stringify({ ...positionFields(position), ...handler })),
+      ];
       if (suspicion === null || suspicion.count === 0) return [leaveOldState, suspend];
       // The handler has run up to its wait without a crash, so the job need not run alone when it resumes.
       const cleared: CrashRecord = { count: 0, excused: suspicion.excused, isolatedAttempt: 0 };
@@ -145,6 +169,7 @@ export function changesOfMove(
         startMs,
         untilMs: move.keepMs === null ? undefined : wallMs + Math.max(move.keepMs, FAILURE_RETENTION_MIN_MS),
         unreported: move.unreported ?? undefined,
+        cause: move.cause || undefined,
       });
       const error = move.error.length === 0 ? Buffer.from('null') : move.error;
       return [leaveOldState, [`failed/${id}`, surround('{"error":', error, `,${fields}}`)]];
@@ -175,11 +200,18 @@ export function changesOfResume(
   job: SuspendedJob,
   position: QueuePosition,
   dueMs: number,
+  hasLifeCycle: boolean,
 ): readonly KeyChange[] {
-  return [
+  const changes: KeyChange[] = [
     [stateKeyOf(job), null],
     [jobPositionKey(formatPosition(position), dueMs), Buffer.from(job.id, 'latin1')],
   ];
+  return hasLifeCycle ? [...changes, [`resume/${job.id}`, resumeValue(job)]] : changes;
+}
+
+/** The value of `resume/ID`. */
+export function resumeValue({ worker, claim }: Suspension): Buffer {
+  return Buffer.from(JSON.stringify(worker === null ? {} : { worker, claim }));
 }
 
 /** Serializes an object as JSON, without its braces. */
@@ -190,11 +222,13 @@ function jsonWithoutBraces(fields: object): string {
 const WORKER_WRITTEN_KEYS =
   /^kvd\/queue\/[^/]+\/(ready|later|running|failed|done|tries|error|notes|worker)\//;
 const WORKER_WRITTEN_KEYS_WHEN_STRICT = /^kvd\/queue\/[^/]+\/(step|started|wait|suspended)\//;
+const RESUME_KEY = /^kvd\/queue\/[^/]+\/resume\//;
 
 /** True for the keys that workers write while they process jobs. Storage quotas treat these specially. */
 export function isWorkerWrittenKey(key: string, clusterVersion: number): boolean {
   return (
     WORKER_WRITTEN_KEYS.test(key) ||
-    (supports(clusterVersion, 'strict-queues') && WORKER_WRITTEN_KEYS_WHEN_STRICT.test(key))
+    (supports(clusterVersion, 'strict-queues') && WORKER_WRITTEN_KEYS_WHEN_STRICT.test(key)) ||
+    (supports(clusterVersion, 'event-history') && RESUME_KEY.test(key))
   );
 }

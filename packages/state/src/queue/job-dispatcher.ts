@@ -28,6 +28,7 @@ import { recordCompletions } from './completions.js';
 import { freePosition, STATE_MACHINE_OWNER } from './free-position.js';
 import { GroupAdmitter } from './group-admitter.js';
 import { type DelayedJob, isDue, type RunningJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
+import { resumeValue } from './job-changes.js';
 import type { EndedAttempt } from './job-events.js';
 import { attemptTimeoutOf } from './job-record.js';
 import { AT_ONCE } from './job-waits.js';
@@ -112,6 +113,7 @@ export class JobDispatcher {
     this.movesLeft = MOVES_MAX;
     for (const queue of due) {
       this.promoteDelayedJobs(draft, queue, now.wallMs);
+      this.endSuspensions(draft, queue, now.wallMs);
       this.deleteExpiredJobs(draft, queue, now.wallMs);
     }
 
@@ -145,8 +147,8 @@ export class JobDispatcher {
   }
 
   /**
-   * If `key` is a `job/ID`, deletes all other keys of that job except `keptKeys`. If the job was running, notifies its
-   * worker, which aborts the handler.
+   * If `key` is a `job/ID`, deletes all other keys of that job except `keptKeys`. If a worker has the job's handler,
+   * notifies that worker, which aborts it.
    */
   private cleanUpJob(draft: RevisionDraft, key: string, keptKeys?: ReadonlySet<string>): void {
     const queueKey = parseQueueKey(key);
@@ -154,7 +156,7 @@ export class JobDispatcher {
     const queue = this.queues.get(queueKey.queue);
     if (queue === undefined) return;
     const id = queueKey.rest;
-    const running = queue.running.get(id);
+    const worker = queue.running.get(id)?.worker ?? this.workerWithHandlerOf(queue, id);
     // A job that has completed and is replaced by its successor was not canceled, so its children continue.
     if (keptKeys !== undefined && queue.waits.abandoned.size > 0 && queue.done.get(id) !== undefined) {
       for (const wait of queue.waits.pendingOf(id)) this.waitResolver.unlinkChild(draft, queue, wait);
@@ -163,10 +165,30 @@ export class JobDispatcher {
       const otherKey = keyIn(queue, relativeKey);
       if (keptKeys?.has(otherKey) !== true) draft.delete(otherKey);
     }
-    if (running === undefined) return;
-    if (this.queues.isStrict && queue.workers.get(running.worker)?.isRegistered !== true) return;
+    if (worker === null) return;
+    if (this.queues.isStrict && queue.workers.get(worker)?.isRegistered !== true) return;
     // Rewriting the worker's key wakes its long poll, which then lists the jobs that it still has.
-    draft.touch(keyIn(queue, `worker/${running.worker}`));
+    draft.touch(keyIn(queue, `worker/${worker}`));
+  }
+
+  private workerWithHandlerOf(queue: QueueIndex, id: string): string | null {
+    return this.queues.hasLifeCycle
+      ? ((queue.suspended.get(id) ?? queue.suspensionOf(id))?.worker ?? null)
+      : null;
+  }
+
+  private endSuspensions(draft: RevisionDraft, queue: QueueIndex, wallMs: number): void {
+    for (;;) {
+      const [job] = queue.dueSuspensions(wallMs);
+      if (job === undefined || !this.tryConsumeMove()) return;
+      this.resume(draft, queue, job);
+    }
+  }
+
+  resume(draft: RevisionDraft, queue: QueueIndex, job: SuspendedJob): void {
+    draft.delete(keyIn(queue, stateKeyOf(job)));
+    this.addToWaiting(draft, queue, job);
+    if (this.queues.hasLifeCycle) draft.put(keyIn(queue, `resume/${job.id}`), resumeValue(job));
   }
 
   /** Moves the delayed jobs that are due to the waiting list. */
@@ -231,15 +253,17 @@ export class JobDispatcher {
 
   /** Assigns waiting jobs to workers, until there are no more of either or the rate limit is reached. */
   dispatchWaitingJobs(draft: RevisionDraft, queue: QueueIndex, now: ClockReading): void {
-    if (queue.nextAssignment === undefined) return;
+    if ((queue.nextAssignment ?? queue.nextResumption) === undefined) return;
     const { rateLimit } = queue;
     const allowedStarts = remainingJobStarts(queue, now);
     let dispatched = 0;
-    while (dispatched < allowedStarts) {
-      const assignment = queue.nextAssignment;
+    for (;;) {
+      const assignment = dispatched < allowedStarts ? queue.nextAssignment : queue.nextResumption;
       if (assignment === undefined || !this.tryConsumeMove()) break;
       const { job, worker } = assignment;
+      const suspension = queue.suspensionOf(job.id);
       if (job.state === 'waiting') draft.delete(keyIn(queue, stateKeyOf(job)));
+      if (suspension !== undefined) draft.delete(keyIn(queue, `resume/${job.id}`));
       // A client may have written the `ready/` key by hand. If its job is also in another state, or does not exist, the
       // key is only deleted.
       if (queue.findByStateKey(job.id) !== undefined) continue;
@@ -251,11 +275,12 @@ export class JobDispatcher {
       }
       const { place, order } = positionFields(job.position);
       const untilMs = this.deadlineOf(draft, queue, assignment, jobKey, now.wallMs);
+      const resumes = suspension?.worker === worker ? suspension.claim : undefined;
       draft.putNewStateKey(
         keyIn(queue, `running/${job.id}`),
-        JSON.stringify({ worker, place, order, startMs: now.wallMs, untilMs }),
+        JSON.stringify({ worker, place, order, startMs: now.wallMs, untilMs, resumes }),
       );
-      dispatched += 1;
+      if (suspension === undefined) dispatched += 1;
     }
     if (rateLimit !== null && dispatched > 0) {
       const recentStarts = withJobStarts(queue, rateLimit, now, dispatched);

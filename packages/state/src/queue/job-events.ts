@@ -3,17 +3,20 @@
  * transition, and this file writes it to the branch.
  */
 import {
+  CANCEL_REQUEST,
   type CancelJob,
+  JOB_WAITS_MAX,
   type JobChanged,
   type JobEventOperation,
   type MoveJob,
+  UNREAD_SIGNALS,
   VALUE_BYTES_MAX,
   waitKey,
 } from '@kvd/protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import { modRevisionOf, valueOf } from '../kv/kv-record.js';
 import { freePosition } from './free-position.js';
-import type { IndexedJob, RunningJob } from './indexed-job.js';
+import type { IndexedJob, RunningJob, SuspendedJob } from './indexed-job.js';
 import {
   type BranchJobs,
   type JobBranch,
@@ -21,11 +24,13 @@ import {
   type Outcome,
   requirementFailed,
   type Target,
+  TOO_MANY_WAITS,
 } from './job-branch.js';
 import {
   changesOfMove,
   changesOfResume,
   deletesJob,
+  type KeyChange,
   type Move,
   type MovedJob,
   reportedFailure,
@@ -34,7 +39,6 @@ import { parseJobOptions } from './job-record.js';
 import { mayBeByReleasedWorker, transitionOfMove } from './legacy/released-clients.js';
 import { type JobFacts, transitionOf } from './life-cycle.js';
 import type { QueueIndex } from './queue-index.js';
-import { endedWaitValue } from './wait-records.js';
 
 /** An attempt that the branch has ended. */
 export interface EndedAttempt {
@@ -80,12 +84,18 @@ export class JobEvents {
     if (isError(state)) return state;
     if (state === null && operation.required) {
       const exists = this.branch.exists(target.jobKey);
+      const hasSignals =
+        operation.type === 'complete-job' && operation.ifSignalsRead && this.jobs.signalCount(target) > 0;
+      if (hasSignals) return requirementFailed(operation, UNREAD_SIGNALS);
       return requirementFailed(
         operation,
         exists ? 'is in another state, or has another claim' : 'does not exist',
       );
     }
-    return { type: 'job-changed', state };
+    const unreadSignals = state === 'done' ? this.jobs.signalCount(target) : 0;
+    return unreadSignals === 0
+      ? { type: 'job-changed', state }
+      : { type: 'job-changed', state, unreadSignals };
   }
 
   cancel(operation: CancelJob): Outcome {
@@ -117,6 +127,12 @@ export class JobEvents {
       attempt: queue.extras.countedAttempt(id),
       options: () => parseJobOptions(this.storedValueOf(jobKey)),
       maySuspend: () => job.state === 'running' && this.maySuspend(target, queue, job),
+      waits: {
+        lastSequence: () =>
+          this.jobs.inBranch(target).endedWaits > 0 ? Infinity : queue.waits.lastSequenceOf(id),
+        hasPending: () => this.hasPendingWaits(target, queue),
+        unreadSignals: () => this.jobs.signalCount(target),
+      },
     };
     const transition =
       operation.type === 'move-job'
@@ -129,6 +145,12 @@ export class JobEvents {
         return this.branch.exists(jobKey) ? (this.branch.putOrDelete(jobKey, null) ?? 'removed') : null;
       case 'awake':
         return this.endSleep(target, queue, transition.delayMs);
+      case 'resumed':
+        return this.resume(target, queue, 0);
+      case 'running':
+        return 'running';
+      case 'cancel-requested':
+        return this.requestCancel(target, queue, job);
       case 'reported': {
         const key = `${prefix}failed/${id}`;
         return (
@@ -165,7 +187,10 @@ export class JobEvents {
     // The count of ended attempts. The index does not reflect this branch's range deletions yet.
     const tries =
       extras.tries === null || this.branch.isDeletedByRange(`${prefix}tries/${id}`) ? 0 : extras.tries;
-    const isLinked = queue.waits.parents.has(id) || this.hasPendingWaits(target, queue);
+    const isLinked =
+      queue.waits.parents.has(id) ||
+      this.hasPendingWaits(target, queue) ||
+      (hasLifeCycle && this.jobs.signalCount(target) > 0);
     const changes = changesOfMove(move, {
       job,
       position,
@@ -215,19 +240,39 @@ export class JobEvents {
    * ending it would change what the job does, and not only when.
    */
   private endSleep(target: Target, queue: QueueIndex, delayMs: number): Applied {
-    const { wallMs, numbers } = this.context;
     const { id } = target;
     const sleeps = queue.waits.pendingOf(id).filter(({ signal, child }) => signal === null && child === null);
     const [sleep] = sleeps.toSorted((a, b) => (a.untilMs ?? 0) - (b.untilMs ?? 0));
-    const job = queue.suspended.get(id);
-    if (sleep === undefined || job === undefined) return null;
+    if (sleep === undefined) return null;
+    const ended: KeyChange = [waitKey(id, sleep.name), this.jobs.endedWaitValue(target, sleep, 'timeout')];
+    return this.resume(target, queue, delayMs, [ended]);
+  }
+
+  private resume(
+    target: Target,
+    queue: QueueIndex,
+    delayMs: number,
+    before: readonly KeyChange[] = [],
+  ): Applied {
+    const { wallMs, numbers, queues } = this.context;
+    const job = queue.suspended.get(target.id) as SuspendedJob;
     const position = freePosition(queue, job.position, numbers);
     if (!('rank' in position)) return position;
-    return (
-      this.jobs.write(target, [
-        [waitKey(id, sleep.name), endedWaitValue(sleep, 'timeout', wallMs)],
-        ...changesOfResume(job, position, delayMs === 0 ? 0 : wallMs + delayMs),
-      ]) ?? (delayMs === 0 ? 'waiting' : 'delayed')
-    );
+    const changes = changesOfResume(job, position, delayMs === 0 ? 0 : wallMs + delayMs, queues.hasLifeCycle);
+    return this.jobs.write(target, [...before, ...changes]) ?? (delayMs === 0 ? 'waiting' : 'delayed');
+  }
+
+  /** A repeated request changes nothing. */
+  private requestCancel(target: Target, queue: QueueIndex, { state }: IndexedJob): Applied {
+    const { id, prefix } = target;
+    if (!this.jobs.isUnfinished(target)) return null;
+    const listed = state === 'blocked' || state === 'admitted' ? 'waiting' : state;
+    const key = waitKey(id, CANCEL_REQUEST);
+    if (this.branch.exists(prefix + key)) return listed;
+    if (queue.waits.waitCount(id) >= JOB_WAITS_MAX) return TOO_MANY_WAITS;
+    const condition = { sinceMs: this.context.wallMs, untilMs: null, signal: null, child: null };
+    const request: KeyChange = [key, this.jobs.endedWaitValue(target, condition, 'canceled')];
+    if (state === 'suspended') return this.resume(target, queue, 0, [request]);
+    return this.jobs.write(target, [request]) ?? listed;
   }
 }

@@ -38,6 +38,8 @@ const NONE: Readonly<JobExtras> = {
 
 export class JobExtrasIndex {
   private readonly byId = new Map<string, JobExtras>();
+  /** Caches the highest number in each map of steps. */
+  private readonly lastNumbers = new WeakMap<object, number>();
 
   get size(): number {
     return this.byId.size;
@@ -65,8 +67,10 @@ export class JobExtrasIndex {
 
   /** The highest number of a step of the job, or 0. */
   lastStepNumber(id: string): number {
-    let last = 0;
-    for (const number of this.get(id).steps?.keys() ?? []) last = Math.max(last, number);
+    const { steps } = this.get(id);
+    if (steps === null) return 0;
+    const last = this.lastNumbers.get(steps) ?? [...steps.keys()].reduce((a, b) => Math.max(a, b));
+    this.lastNumbers.set(steps, last);
     return last;
   }
 
@@ -90,6 +94,9 @@ export class JobExtrasIndex {
     const steps = this.get(id).steps ?? new Map<number, IndexedStep>();
     if (step === null) steps.delete(number);
     else steps.set(number, step);
+    const last = this.lastNumbers.get(steps);
+    if (step === null) this.lastNumbers.delete(steps);
+    else if (last !== undefined) this.lastNumbers.set(steps, Math.max(last, number));
     this.update(id, { steps: steps.size > 0 ? steps : null });
   }
 

@@ -8,6 +8,8 @@
  *     stepsOmitted    true if the steps were too large to include
  *     waits           the job's waits by name, from the keys `wait/ID/NAME`, each with its key's `revision` added
  *     waitsOmitted    true if the waits were too large to include
+ *     resumes         the claim under which this worker suspended the job. The steps and waits are then omitted
+ *     endedWaits      the waits that have ended since then, or null if they were too large to include
  *     parent          the job's parent, from the key `parent/ID`
  *     crashes         how often the job's worker was lost, from the key `crashes/ID`
  *
@@ -18,6 +20,7 @@ import { joinJsonMembers, jsonMembers, parseRecordJson, VALUE_BYTES_MAX, waitKey
 import { asBuffer } from '@kvd/storage';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString } from './queue-keys.js';
+import type { EndedWait } from './wait-records.js';
 
 /**
  * The fields that are computed here. A 0.4.0 worker writes everything that it received back into `notes/ID`, so stale
@@ -30,13 +33,20 @@ const COMPUTED_FIELDS = [
   'waits',
   'waitsOmitted',
   'parent',
+  'resumes',
+  'endedWaits',
+  'unreadSignals',
 ] as const;
 
-/** `valueOf` reads a key relative to the queue's prefix. The result never exceeds the maximum value size. */
+/**
+ * `valueOf` reads a key relative to the queue's prefix. `resumes` is that field, or 0. The result never exceeds the maximum
+ * value size.
+ */
 export function notesForWorker(
   queue: QueueIndex,
   id: string,
   valueOf: (key: string) => Uint8Array,
+  resumes: number,
 ): Uint8Array {
   // `storedSteps` and `crashes` are null if the job has no such keys.
   const { hasNotes, steps: storedSteps, crashes } = queue.extras.get(id);
@@ -53,7 +63,10 @@ export function notesForWorker(
       'parent',
       JSON.stringify({ queue: fromKeyString(parent.queue), id: fromKeyString(parent.id) }),
     );
-  if (queue.waits.waitCount(id) > 0) {
+  if (resumes > 0) {
+    fields.set('resumes', String(resumes)).set('waitsOmitted', 'true');
+    fields.set('endedWaits', waitsJson(id, queue.waits.endedAfter(id, resumes), valueOf) ?? 'null');
+  } else if (queue.waits.waitCount(id) > 0) {
     const waits = waitsJson(id, [...queue.waits.endedOf(id), ...queue.waits.pendingOf(id)], valueOf);
     if (waits === null) fields.set('waitsOmitted', 'true');
     else fields.set('waits', waits);
@@ -61,8 +74,9 @@ export function notesForWorker(
   if (storedSteps !== null) {
     fields.set('storedSteps', String(queue.extras.lastStepNumber(id)));
     // Read the steps only if they have a chance to fit.
-    const totalBytes = [...storedSteps.values()].reduce((sum, { bytes }) => sum + bytes, storedNotes.length);
-    if (totalBytes <= VALUE_BYTES_MAX) {
+    const totalBytes = (): number =>
+      [...storedSteps.values()].reduce((sum, { bytes }) => sum + bytes, storedNotes.length);
+    if (resumes === 0 && totalBytes() <= VALUE_BYTES_MAX) {
       const steps = mergedSteps(fields.get('steps'), queue.extras.stepKeysOf(id).map(valueOf));
       const withSteps = encodeIfFits(new Map(fields).set('steps', steps));
       if (withSteps !== null) return withSteps;
@@ -74,6 +88,7 @@ export function notesForWorker(
   const complete = encodeIfFits(fields);
   if (complete !== null) return complete;
   if (fields.delete('waits')) fields.set('waitsOmitted', 'true');
+  if (fields.has('endedWaits')) fields.set('endedWaits', 'null');
   return (
     encodeIfFits(fields) ?? encodeIfFits([...fields].filter(([name]) => name !== 'progress')) ?? storedNotes
   );
@@ -87,13 +102,29 @@ export function withoutCopiedWaits(storedNotes: Uint8Array): Uint8Array {
   return (copies.length > 0 && encodeIfFits(fields)) || storedNotes;
 }
 
-/** The notes of a done job: its progress, and why its result is missing, given as JSON. */
-export function notesWithResultError(storedNotes: Uint8Array, resultError: string | undefined): Uint8Array {
-  if (resultError === undefined) return storedNotes;
-  const field = ['resultError', resultError] as const;
+/** The notes that tell a worker which waits of a running job have ended. Without `valueOf`, it has to read them itself. */
+export function notesOfEndedWaits(
+  id: string,
+  waits: readonly EndedWait[],
+  valueOf: ((key: string) => Uint8Array) | null,
+): Uint8Array {
+  const json = valueOf && waitsJson(id, waits, valueOf);
+  return (json === null ? null : encodeIfFits([['endedWaits', json]])) ?? Buffer.from('{"endedWaits":null}');
+}
+
+/** The notes of a done job: its progress, why its result is missing (given as JSON), and how many signals it left. */
+export function notesOfDone(
+  storedNotes: Uint8Array,
+  resultError: string | undefined,
+  unreadSignals: number,
+): Uint8Array {
+  const added = new Map<string, string>();
+  if (resultError !== undefined) added.set('resultError', resultError);
+  if (unreadSignals > 0) added.set('unreadSignals', String(unreadSignals));
+  if (added.size === 0) return storedNotes;
   return (
-    encodeIfFits(jsonMembers(asBuffer(storedNotes).toString()).set(...field)) ??
-    encodeIfFits([field]) ??
+    encodeIfFits(new Map([...jsonMembers(asBuffer(storedNotes).toString()), ...added])) ??
+    encodeIfFits(added) ??
     storedNotes
   );
 }

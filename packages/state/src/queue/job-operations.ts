@@ -1,6 +1,6 @@
 /**
- * Evaluates the operations of one transaction branch (txn.ts) that add and signal jobs, and that make them wait. It
- * passes those that change a job's state to job-events.ts. The state machine generates the keys for these (JOBS.md, "Keys"). For example, adding a job writes two keys below
+ * Evaluates the operations of one transaction branch (txn.ts) that add jobs. It passes those that change a job's state to
+ * job-events.ts, and those for waits and signals to wait-operations.ts. Adding a job writes two keys below
  * `kvd/queue/NAME/`: `job/ID` with its data, and `ready/POSITION` with its id.
  *
  * Each queue's in-memory index (`QueueIndex`) does not see this transaction's changes. The job dispatcher runs when the
@@ -11,10 +11,9 @@
 import {
   type AddWait,
   type CallJob,
+  CANCEL_REQUEST,
   type CancelJob,
   type Enqueue,
-  JOB_SIGNALS_MAX,
-  JOB_WAITS_MAX,
   type JobEventOperation,
   jobOrder,
   jobPositionKey,
@@ -22,11 +21,10 @@ import {
   queuePrefix,
   type RecordStep,
   type SignalJob,
-  signalKey,
   supports,
   VALUE_BYTES_MAX,
   waitKey,
-  type WaitTarget,
+  type WithdrawWait,
 } from '@kvd/protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import { BranchJobs, type JobBranch, type JobContext, type Outcome, type Target } from './job-branch.js';
@@ -37,7 +35,7 @@ import { isRawRequeue } from './legacy/released-clients.js';
 import { prefixOf, toKeyString } from './queue-keys.js';
 import { positionOf } from './queue-position.js';
 import { recordStep } from './record-step.js';
-import { endedWaitValue, pendingWaitValue, signalValue } from './wait-records.js';
+import { WaitOperations } from './wait-operations.js';
 
 export type JobOperation =
   | Enqueue
@@ -47,19 +45,12 @@ export type JobOperation =
   | RecordStep
   | SignalJob
   | AddWait
-  | CallJob;
+  | CallJob
+  | WithdrawWait;
 
 export const JOB_TOO_LARGE = errorResult(
   'KVD_TOO_LARGE',
   `a job's data and options take more than ${VALUE_BYTES_MAX} bytes`,
-);
-const TOO_MANY_WAITS = errorResult(
-  'KVD_TOO_LARGE',
-  `a job can have at most ${JOB_WAITS_MAX} waits and child jobs`,
-);
-const TOO_MANY_SIGNALS = errorResult(
-  'KVD_TOO_LARGE',
-  `the job already has ${JOB_SIGNALS_MAX} signals that it has not received`,
 );
 
 export class JobOperations {
@@ -67,8 +58,7 @@ export class JobOperations {
   replaced: Map<string, Set<string>> | undefined;
   private readonly jobs: BranchJobs;
   readonly events: JobEvents;
-  /** The last number given to a signal, by its key with the number 0. */
-  private signalNumbers: Map<string, number> | undefined;
+  private readonly waits: WaitOperations;
   /** The number of job ids generated. */
   private generatedIds = 0;
 
@@ -78,6 +68,11 @@ export class JobOperations {
   ) {
     this.jobs = new BranchJobs(branch, context);
     this.events = new JobEvents(branch, context, this.jobs);
+    this.waits = new WaitOperations(branch, context, this.jobs, this);
+  }
+
+  keepForNewJob({ jobKey }: Target, key: string): void {
+    this.replaced?.get(jobKey)?.add(key);
   }
 
   run(operation: JobOperation): Outcome {
@@ -91,6 +86,8 @@ export class JobOperations {
       case 'retry-job':
       case 'run-job-now':
       case 'remove-job':
+      case 'resume-job':
+      case 'request-cancel':
         return this.events.apply(operation);
       case 'cancel-job':
         return this.events.cancel(operation);
@@ -99,16 +96,18 @@ export class JobOperations {
       case 'record-step':
         return recordStep(operation, this.branch, this.jobs);
       case 'signal-job':
-        return this.signal(operation);
+        return this.waits.signal(operation);
       case 'add-wait':
-        return this.addWait(operation);
+        return this.waits.add(operation);
       case 'call-job':
-        return this.call(operation);
+        return this.waits.call(operation);
+      case 'withdraw-wait':
+        return this.waits.withdraw(operation);
     }
   }
 
   /** Adds a job. If its id is taken, nothing is written and the result has `added: false`. */
-  private enqueue(operation: Omit<Enqueue, 'type'>): Extract<Outcome, { type: 'enqueued' | 'error' }> {
+  enqueue(operation: Omit<Enqueue, 'type'>): Extract<Outcome, { type: 'enqueued' | 'error' }> {
     const { wallMs, clusterVersion, queues } = this.context;
     const id = operation.id === '' ? this.generateJobId(operation.queue) : operation.id;
     const target = this.jobs.targetOf(operation.queue, id);
@@ -147,11 +146,19 @@ export class JobOperations {
         ) ?? result
       );
     }
-    this.jobs.inBranch(target).state = 'added';
+    const job = this.jobs.inBranch(target);
+    job.state = 'added';
+    job.isSuccessor = stateInBranch === 'finished' && queues.hasLifeCycle;
     if (queue?.hasKeysOf(target.id) === true) {
       const kept = new Set([prefix + entry[0]]);
       // A child that finishes by adding its own successor passes its parent on to it.
       if (stateInBranch === 'finished') kept.add(`${prefix}parent/${target.id}`);
+      // Whoever signals or cancels the id means the successor too.
+      if (job.isSuccessor) {
+        for (const key of [...queue.waits.signalKeysOf(target.id), waitKey(target.id, CANCEL_REQUEST)])
+          kept.add(prefix + key);
+        for (const key of job.signals) kept.add(key);
+      }
       if (this.isRawRequeue(target))
         kept.add(`${prefix}tries/${target.id}`).add(`${prefix}notes/${target.id}`);
       this.replaced ??= new Map();
@@ -204,99 +211,6 @@ export class JobOperations {
     const position = positionOf(sequence, operation.terms?.priority);
     const dueMs = dueMsOf(operation, this.context.wallMs);
     return [`group/${id}`, groupValue({ group: toKeyString(group), position, dueMs, readyPosition: null })];
-  }
-
-  private signal(operation: SignalJob): Outcome {
-    const target = this.jobs.targetOf(operation.queue, operation.id);
-    if (!this.jobs.isUnfinished(target)) return { type: 'job-signaled', signaled: false };
-    const { id, jobKey, prefix, queue } = target;
-    const job = this.jobs.inBranch(target);
-    job.signals += 1;
-    const storedCount = job.state === 'added' ? 0 : (queue?.waits.signalCount(id) ?? 0);
-    if (storedCount + job.signals > JOB_SIGNALS_MAX) return TOO_MANY_SIGNALS;
-
-    const name = toKeyString(operation.name);
-    const counterKey = prefix + signalKey(id, name, 0);
-    this.signalNumbers ??= new Map();
-    const number =
-      (this.signalNumbers.get(counterKey) ?? queue?.waits.lastSignalNumber({ id, name }) ?? 0) + 1;
-    this.signalNumbers.set(counterKey, number);
-    const key = prefix + signalKey(id, name, number);
-    this.replaced?.get(jobKey)?.add(key);
-    return (
-      this.branch.putOrDelete(key, signalValue(this.context.wallMs, operation.data)) ?? {
-        type: 'job-signaled',
-        signaled: true,
-      }
-    );
-  }
-
-  private addWait({ wait, signal, timeoutMs }: AddWait): Outcome {
-    const target = this.jobs.targetOf(wait.queue, wait.id);
-    const refusal = this.refusalOfWait(target, wait);
-    if (refusal !== null) return refusal;
-    const { wallMs } = this.context;
-    const value = pendingWaitValue({
-      sinceMs: wallMs,
-      untilMs: timeoutMs === null ? null : wallMs + timeoutMs,
-      signal: signal === null ? null : toKeyString(signal),
-      child: null,
-    });
-    this.jobs.inBranch(target).pendingWaits += 1;
-    return (
-      this.jobs.write(target, [[waitKey(target.id, toKeyString(wait.name)), value]]) ?? {
-        type: 'wait-added',
-        added: true,
-      }
-    );
-  }
-
-  /** Rule J6: a child is added only together with the parent's wait for it, and a wait is added only once. */
-  private call(operation: CallJob): Outcome {
-    const { queue, id, name } = operation.wait;
-    const parent = this.jobs.targetOf(queue, id);
-    const refusal = this.refusalOfWait(parent, operation.wait);
-    if (refusal !== null) return refusal;
-    const enqueued = this.enqueue(operation);
-    if (enqueued.type === 'error') return enqueued;
-
-    const { wallMs } = this.context;
-    const child = this.jobs.targetOf(operation.queue, enqueued.id);
-    const condition = {
-      sinceMs: wallMs,
-      untilMs: null,
-      signal: null,
-      child: { queue: toKeyString(operation.queue), id: child.id },
-    };
-    const key = waitKey(parent.id, toKeyString(name));
-    const result = { type: 'wait-added', added: true } as const;
-    if (!enqueued.added) {
-      this.jobs.inBranch(parent).endedWaits += 1;
-      return this.jobs.write(parent, [[key, endedWaitValue(condition, 'duplicate', wallMs)]]) ?? result;
-    }
-    this.jobs.inBranch(parent).pendingWaits += 1;
-    this.replaced?.get(child.jobKey)?.add(`${child.prefix}parent/${child.id}`);
-    const link = Buffer.from(JSON.stringify({ queue, id, name }));
-    return (
-      this.jobs.write(child, [[`parent/${child.id}`, link]]) ??
-      this.jobs.write(parent, [[key, pendingWaitValue(condition)]]) ??
-      result
-    );
-  }
-
-  /** Returns null if the job may add this wait, and otherwise the outcome of the operation. */
-  refusalOfWait(target: Target, { claim, name: text }: WaitTarget): Outcome | null {
-    const { id, prefix, queue } = target;
-    const name = toKeyString(text);
-    if (
-      !this.jobs.isHeld(target, claim) ||
-      queue === undefined ||
-      queue.waits.has({ id, name }) ||
-      this.branch.hasChanged(prefix + waitKey(id, name))
-    )
-      return { type: 'wait-added', added: false };
-    const { pendingWaits, endedWaits } = this.jobs.inBranch(target);
-    return queue.waits.waitCount(id) + pendingWaits + endedWaits >= JOB_WAITS_MAX ? TOO_MANY_WAITS : null;
   }
 
   /**

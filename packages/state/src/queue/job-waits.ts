@@ -23,6 +23,11 @@ export interface DueWait {
 /** An ended wait that may contain the result or the error of a child. */
 type WaitWithResult = EndedWait & { readonly child: JobRef };
 
+interface Reception {
+  readonly wait: PendingWait;
+  readonly signal: Signal;
+}
+
 export class JobWaits {
   /** The waits that can end now or have a timeout, earliest first. */
   readonly due = new SortedSet<DueWait>((a, b) => a.dueMs - b.dueMs || byName(a.wait, b.wait));
@@ -35,6 +40,9 @@ export class JobWaits {
 
   private readonly pending = new SortedSet<PendingWait, JobItem>(byName);
   private readonly ended = new SortedSet<EndedWait, JobItem>(byName);
+  private readonly endedInOrder = new SortedSet<EndedWait>(bySequence);
+  private readonly withdrawn = new SortedSet<JobItem>(byName);
+  private readonly withdrawnCounts = new Map<string, number>();
   private readonly results = new SortedSet<WaitWithResult>((a, b) => byJob(a.child, b.child) || byName(a, b));
   /** The pending waits for signals, in the order in which they receive them. */
   private readonly receivers = new SortedSet<PendingWait>(
@@ -47,14 +55,21 @@ export class JobWaits {
   private readonly signals = new SortedSet<Signal, Omit<Signal, 'sentMs'>>(
     (a, b) => byName(a, b) || a.number - b.number,
   );
+  /** The waits that have a signal to receive, in the order in which those signals were sent. */
+  private readonly receptions = new SortedSet<Reception>(bySending);
+  private readonly receptionOf = new Map<PendingWait, Reception>();
   private readonly dueEntries = new Map<PendingWait, DueWait>();
   private readonly waitCounts = new Map<string, number>();
   private readonly signalCounts = new Map<string, number>();
 
-  constructor(private readonly isDone: (id: string) => boolean) {}
+  /** @param rules Withdrawn waits count only from capability `event-history` on. */
+  constructor(
+    private readonly isDone: (id: string) => boolean,
+    private readonly rules: { readonly hasLifeCycle: boolean },
+  ) {}
 
   get isEmpty(): boolean {
-    return this.waitCounts.size + this.signalCounts.size + this.parents.size === 0;
+    return this.waitCounts.size + this.signalCounts.size + this.parents.size + this.withdrawn.size === 0;
   }
 
   /** True if there is work that needs no timer. */
@@ -63,7 +78,11 @@ export class JobWaits {
   }
 
   waitCount(id: string): number {
-    return this.waitCounts.get(id) ?? 0;
+    return (this.waitCounts.get(id) ?? 0) + this.withdrawnCount(id);
+  }
+
+  private withdrawnCount(id: string): number {
+    return this.rules.hasLifeCycle ? (this.withdrawnCounts.get(id) ?? 0) : 0;
   }
 
   signalCount(id: string): number {
@@ -76,7 +95,7 @@ export class JobWaits {
   }
 
   hasKeysOf(id: string): boolean {
-    return !this.isEmpty && (this.waitCounts.has(id) || this.signalCounts.has(id) || this.parents.has(id));
+    return !this.isEmpty && (this.waitCount(id) > 0 || this.signalCounts.has(id) || this.parents.has(id));
   }
 
   has(wait: JobItem): boolean {
@@ -114,6 +133,36 @@ export class JobWaits {
     return this.waitCounts.has(id) ? itemsOf(this.ended, id, JOB_WAITS_MAX) : [];
   }
 
+  /** The highest sequence among the job's ended waits, or 0. */
+  lastSequenceOf(id: string): number {
+    const last = this.endedInOrder.lastWhile((each) => each.id <= id);
+    return last?.id === id ? last.sequence : 0;
+  }
+
+  /** The job's last waits, as far as they ended after this revision, in order. */
+  endedAfter(id: string, revision: number): readonly EndedWait[] {
+    const waits: EndedWait[] = [];
+    let wait = this.waitCounts.has(id) ? this.endedInOrder.lastWhile((each) => each.id <= id) : undefined;
+    while (wait?.id === id && wait.revision > revision && waits.length < JOB_WAITS_MAX) {
+      const later = wait;
+      waits.push(later);
+      wait = this.endedInOrder.lastWhile((each) => bySequence(each, later) < 0);
+    }
+    return waits.reverse();
+  }
+
+  /** Of the job's waits that can receive a signal, the one whose signal was sent first. */
+  firstToReceive(id: string): PendingWait | undefined {
+    const wait = this.receptions.firstAfter((each) => each.wait.id < id)?.wait;
+    return wait?.id === id ? wait : undefined;
+  }
+
+  /** The keys of the signals that the job has not received, relative to the queue's prefix. */
+  signalKeysOf(id: string): readonly string[] {
+    const signals = this.signalCounts.has(id) ? itemsOf(this.signals, id, JOB_SIGNALS_MAX) : [];
+    return signals.map(({ name, number }) => signalKey(id, name, number));
+  }
+
   /** Returns the signal that this wait receives now: the oldest of its name, unless an older wait is entitled to it. */
   signalFor(wait: PendingWait): Signal | undefined {
     if (wait.signal === null) return undefined;
@@ -132,11 +181,11 @@ export class JobWaits {
   /** Returns the job's keys, relative to the queue's prefix. Keys that a client wrote beyond the limits are left out. */
   keysOf(id: string): readonly string[] {
     if (!this.hasKeysOf(id)) return [];
-    const signals = this.signalCounts.has(id) ? itemsOf(this.signals, id, JOB_SIGNALS_MAX) : [];
+    const withdrawn = this.withdrawnCount(id) > 0 ? itemsOf(this.withdrawn, id, JOB_WAITS_MAX) : [];
     return [
       ...(this.parents.has(id) ? [`parent/${id}`] : []),
-      ...signals.map(({ name, number }) => signalKey(id, name, number)),
-      ...[...this.pendingOf(id), ...this.endedOf(id)].map(({ name }) => waitKey(id, name)),
+      ...this.signalKeysOf(id),
+      ...[...this.pendingOf(id), ...this.endedOf(id), ...withdrawn].map(({ name }) => waitKey(id, name)),
     ];
   }
 
@@ -147,10 +196,19 @@ export class JobWaits {
     else if (previous !== undefined) this.ended.delete(previous);
     if (wait?.state === 'pending') this.addPending(wait);
     else if (wait !== null) this.ended.add(wait);
+    if (previous?.state === 'ended') this.endedInOrder.delete(previous);
+    if (wait?.state === 'ended') this.endedInOrder.add(wait);
     if (previous !== undefined && hasResult(previous)) this.results.delete(previous);
     if (wait !== null && hasResult(wait)) this.results.add(wait);
     addTo(this.waitCounts, key.id, Number(wait !== null) - Number(previous !== undefined));
     this.onDoneChanged(key.id);
+  }
+
+  setWithdrawn(key: JobItem, isWithdrawn: boolean): void {
+    const before = this.withdrawn.size;
+    if (isWithdrawn) this.withdrawn.add(key);
+    else if (before > 0) this.withdrawn.delete(key);
+    addTo(this.withdrawnCounts, key.id, this.withdrawn.size - before);
   }
 
   /** Indexes the key of a signal. A null time means that it was deleted. */
@@ -191,11 +249,25 @@ export class JobWaits {
     this.unschedule(wait);
     if (wait.signal === null) return;
     this.receivers.delete(wait);
+    this.setReception(wait, undefined);
     this.refreshReceiver(this.firstReceiverOf({ id: wait.id, name: wait.signal }));
   }
 
   private refreshReceiver(wait: PendingWait | undefined): void {
-    if (wait !== undefined) this.setCanEnd(wait, this.signalFor(wait) !== undefined);
+    if (wait === undefined) return;
+    const signal = this.signalFor(wait);
+    this.setCanEnd(wait, signal !== undefined);
+    this.setReception(wait, signal);
+  }
+
+  private setReception(wait: PendingWait, signal: Signal | undefined): void {
+    const previous = this.receptionOf.get(wait);
+    if (previous !== undefined) this.receptions.delete(previous);
+    this.receptionOf.delete(wait);
+    if (signal === undefined) return;
+    const reception = { wait, signal };
+    this.receptions.add(reception);
+    this.receptionOf.set(wait, reception);
   }
 
   private unschedule(wait: PendingWait): void {
@@ -216,6 +288,14 @@ export class JobWaits {
 
 function hasResult(wait: PendingWait | EndedWait): wait is WaitWithResult {
   return wait.state === 'ended' && wait.child !== null && wait.childOutcome !== 'canceled';
+}
+
+function bySequence(a: EndedWait, b: EndedWait): number {
+  return compareText(a.id, b.id) || a.sequence - b.sequence || byName(a, b);
+}
+
+function bySending({ wait: a, signal: x }: Reception, { wait: b, signal: y }: Reception): number {
+  return compareText(a.id, b.id) || x.sentMs - y.sentMs || x.number - y.number || byName(a, b);
 }
 
 function byJob(a: JobRef, b: JobRef): number {

@@ -29,10 +29,16 @@ import {
 import { asBuffer } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { valueOf } from '../kv/kv-record.js';
-import { type IndexedJob, stateKeyOf } from './indexed-job.js';
+import { type IndexedJob, type RunningJob, stateKeyOf } from './indexed-job.js';
 import { listingOf } from './job-cursor.js';
 import { byPosition } from './job-lists.js';
-import { notesForWorker, notesOfSuspended, notesWithResultError, withoutCopiedWaits } from './job-notes.js';
+import {
+  notesForWorker,
+  notesOfDone,
+  notesOfEndedWaits,
+  notesOfSuspended,
+  withoutCopiedWaits,
+} from './job-notes.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, toKeyString, isId, prefixOf } from './queue-keys.js';
 import {
@@ -42,9 +48,11 @@ import {
   resultErrorOfDone,
   resultOfDone,
 } from './records.js';
+import type { EndedWait } from './wait-records.js';
 import type { Worker } from './worker-pool.js';
 
 const EMPTY = Buffer.alloc(0);
+const NO_WAITS: readonly EndedWait[] = [];
 /**
  * A job has up to four values: record, notes, error and result. This limit allows any two of them to have the maximum
  * size, and leaves enough space in a message for everything else.
@@ -163,9 +171,10 @@ function listJobs(
 }
 
 /**
- * Returns the jobs dispatched to the worker after `seenRevision`, in dispatch order. With `includesEarlierJobs`, the
- * worker's other jobs are listed too, but without their contents (record, notes and error). Once the page is full, new
- * jobs are also listed without contents, and the worker then requests each of them separately.
+ * Returns the jobs dispatched to the worker after `seenRevision`, in dispatch order. Of its earlier jobs, those whose waits
+ * have ended since then are listed with just these waits. With `includesEarlierJobs`, the others are listed too, but
+ * without their contents (record, notes and error). Once the page is full, all jobs are listed without contents, and the
+ * worker then requests those separately.
  */
 function jobsOfWorker(
   worker: Worker,
@@ -173,18 +182,25 @@ function jobsOfWorker(
   includesEarlierJobs: boolean,
   reader: JobReader,
 ): StoredJob[] {
-  const assigned = [...worker.jobs.values()].filter(
-    ({ claim }) => includesEarlierJobs || claim > seenRevision,
-  );
-  assigned.sort((a, b) => a.claim - b.claim || byPosition(a, b));
+  const { waits } = reader.queue;
+  const assigned: [RunningJob, readonly EndedWait[]][] = [];
+  for (const job of worker.jobs.values()) {
+    const isNew = job.claim > seenRevision;
+    const ended =
+      isNew || !worker.isCurrent || waits.isEmpty ? NO_WAITS : waits.endedAfter(job.id, seenRevision);
+    if (isNew || includesEarlierJobs || ended.length > 0) assigned.push([job, ended]);
+  }
+  assigned.sort(([a], [b]) => a.claim - b.claim || byPosition(a, b));
   const jobs: StoredJob[] = [];
   let bytes = 0;
-  for (const { id, claim } of assigned.slice(0, WORKER_CONCURRENCY_MAX)) {
-    const jobWithContents =
-      claim > seenRevision && bytes <= PAGE_BYTES_MAX ? reader.read(id, 'with steps') : null;
-    bytes += jobWithContents === null ? 0 : bytesOf(jobWithContents);
-    const job =
-      jobWithContents !== null && bytes <= PAGE_BYTES_MAX ? jobWithContents : reader.read(id, 'no contents');
+  for (const [{ id, claim }, ended] of assigned.slice(0, WORKER_CONCURRENCY_MAX)) {
+    const read = (withContents: boolean): StoredJob | null => {
+      if (ended.length > 0) return reader.readEndedWaits(id, ended, withContents);
+      return reader.read(id, withContents && claim > seenRevision ? 'for its worker' : 'no contents');
+    };
+    let job = bytes <= PAGE_BYTES_MAX ? read(true) : null;
+    bytes += job === null ? 0 : bytesOf(job);
+    if (bytes > PAGE_BYTES_MAX) job = read(false);
     if (job !== null) jobs.push(job);
   }
   return jobs;
@@ -194,16 +210,26 @@ function bytesOf({ record, notes, error, result }: StoredJob): number {
   return record.length + notes.length + error.length + result.length;
 }
 
-/** How much of a job to read: all its values, all but the results of its steps, or none of them. */
-type JobDetail = 'with steps' | 'without steps' | 'no contents';
+/**
+ * How much of a job to read: all its values, those that its worker does not have in memory, all but the results of its
+ * steps, or none of them.
+ */
+type JobDetail = 'with steps' | 'for its worker' | 'without steps' | 'no contents';
 type Outcome = Pick<StoredJob, 'startMs' | 'endMs' | 'result' | 'error'>;
 
 /** Assembles a job, as clients see it, from the queue's in-memory index and the job's keys. */
 class JobReader {
   constructor(
     private readonly model: StateModel,
-    private readonly queue: QueueIndex,
+    readonly queue: QueueIndex,
   ) {}
+
+  readEndedWaits(id: string, waits: readonly EndedWait[], withContents: boolean): StoredJob | null {
+    const job = this.read(id, 'no contents');
+    return (
+      job && { ...job, notes: notesOfEndedWaits(id, waits, withContents ? (key) => this.valueOf(key) : null) }
+    );
+  }
 
   /** Returns null if the job does not exist. */
   read(id: string, detail: JobDetail): StoredJob | null {
@@ -216,9 +242,15 @@ class JobReader {
     const storedNotes = (): Uint8Array => (hasNotes ? withoutCopiedWaits(readValue(`notes/${id}`)) : EMPTY);
     const listedNotes = (): Uint8Array => {
       if (state === 'done')
-        return notesWithResultError(storedNotes(), resultErrorOfDone(readValue(`done/${id}`)));
+        return notesOfDone(
+          storedNotes(),
+          resultErrorOfDone(readValue(`done/${id}`)),
+          queue.waits.signalCount(id),
+        );
       return state === 'suspended' ? notesOfSuspended(queue, id, storedNotes(), readValue) : storedNotes();
     };
+    const hasSteps = detail === 'with steps' || detail === 'for its worker';
+    const resumes = detail === 'for its worker' && indexed.state === 'running' ? indexed.resumes : 0;
     const hasStarted = state !== 'waiting' && state !== 'delayed';
     const job: StoredJob = {
       id: fromKeyString(id),
@@ -227,8 +259,7 @@ class JobReader {
       // `tries` counts the earlier attempts, without the one that is running or that ended the job.
       attempt: Math.min((tries ?? 0) + (hasStarted ? 1 : 0), Number.MAX_SAFE_INTEGER),
       claim: indexed.state === 'running' ? indexed.claim : 0,
-      notes:
-        detail === 'with steps' && state !== 'done' ? notesForWorker(queue, id, readValue) : listedNotes(),
+      notes: hasSteps && state !== 'done' ? notesForWorker(queue, id, readValue, resumes) : listedNotes(),
       ...this.outcome(indexed, readValue),
     };
     if (bytesOf(job) <= JOB_BYTES_MAX) return job;

@@ -31,6 +31,12 @@ export type Transition =
   | Move
   /** The job's earliest sleep ends. */
   | { readonly to: 'awake'; readonly delayMs: number }
+  /** The job is no longer suspended, although no wait has ended. */
+  | { readonly to: 'resumed' }
+  /** The job keeps running, because its worker has yet to see the end of a wait. */
+  | { readonly to: 'running' }
+  /** The request enters the job's history, and ends a suspension. */
+  | { readonly to: 'cancel-requested' }
   /** The job stays failed, and a worker has taken over calling `onFailed`. */
   | { readonly to: 'reported' }
   | { readonly to: 'removed' };
@@ -44,6 +50,12 @@ export interface JobFacts<Job extends IndexedJob = IndexedJob> {
   readonly options: () => StoredOptions;
   /** Rule J4. */
   readonly maySuspend: () => boolean;
+  /** The job's waits and signals. Only the operations of a worker need them. */
+  readonly waits?: {
+    readonly lastSequence: () => number;
+    readonly hasPending: () => boolean;
+    readonly unreadSignals: () => number;
+  };
 }
 
 type Table = {
@@ -56,7 +68,14 @@ type Table = {
 };
 
 const WAITING: Move = { to: 'waiting', delayMs: 0 };
+const RESUMING: Move = { to: 'waiting', delayMs: 0, resumes: true };
 const REMOVED: Transition = { to: 'removed' };
+
+/** What every unfinished job allows. */
+const CANCELLATION = {
+  'cancel-job': () => REMOVED,
+  'request-cancel': (): Transition => ({ to: 'cancel-requested' }),
+};
 
 const removedIf =
   (...states: readonly RemoveJob['state'][]) =>
@@ -65,23 +84,23 @@ const removedIf =
 
 /** An event that is missing in a state has no effect there. Clients see `blocked` and `admitted` as `waiting`. */
 const TRANSITIONS: Table = {
-  waiting: { 'cancel-job': () => REMOVED, 'remove-job': removedIf('waiting') },
-  admitted: { 'cancel-job': () => REMOVED, 'remove-job': removedIf('waiting') },
+  waiting: { ...CANCELLATION, 'remove-job': removedIf('waiting') },
+  admitted: { ...CANCELLATION, 'remove-job': removedIf('waiting') },
   blocked: {
     'run-job-now': (_, { job, wallMs }) => (job.dueMs > wallMs ? WAITING : null),
-    'cancel-job': () => REMOVED,
+    ...CANCELLATION,
     'remove-job': removedIf('waiting'),
   },
-  delayed: { 'run-job-now': () => WAITING, 'cancel-job': () => REMOVED, 'remove-job': removedIf('delayed') },
+  delayed: { 'run-job-now': () => WAITING, ...CANCELLATION, 'remove-job': removedIf('delayed') },
   running: {
-    'complete-job': ({ result, resultError, defaultKeepMs }, { options }) => ({
-      to: 'done',
-      result,
-      resultError,
-      keepMs: options().keepMs ?? defaultKeepMs,
-    }),
-    'fail-job': ({ error, permanent }, facts) =>
-      permanent ? finalFailure(facts, error, null) : failedAttempt(facts, error, null),
+    'complete-job': ({ result, resultError, defaultKeepMs, ifSignalsRead }, { options, waits }) =>
+      ifSignalsRead && waits?.unreadSignals()
+        ? null
+        : { to: 'done', result, resultError, keepMs: options().keepMs ?? defaultKeepMs },
+    'fail-job': ({ error, permanent, cause }, facts) => {
+      const move = permanent ? finalFailure(facts, error, null) : failedAttempt(facts, error, null);
+      return move.to === 'failed' ? { ...move, cause } : move;
+    },
     'time-out': ({ hasCallback }, facts) => {
       const error = asJson(attemptTimeoutMessage(facts.options().attemptTimeoutMs));
       return failedAttempt(facts, error, hasCallback ? 'timeout' : null);
@@ -91,13 +110,18 @@ const TRANSITIONS: Table = {
         ? finalFailure(facts, asJson(LAST_WORKER_GONE), 'crash')
         : WAITING,
     'release-job': ({ delayMs }) => ({ to: 'waiting', delayMs }),
-    'suspend-job': (_, { maySuspend }) => (maySuspend() ? { to: 'suspended' } : WAITING),
-    'cancel-job': () => REMOVED,
+    'suspend-job': ({ cached }, { maySuspend, waits }) => {
+      if (cached === null) return maySuspend() ? { to: 'suspended' } : RESUMING;
+      if ((waits?.lastSequence() ?? 0) > cached.seenSequence) return { to: 'running' };
+      return waits?.hasPending() ? { to: 'suspended', cached } : RESUMING;
+    },
+    ...CANCELLATION,
     'remove-job': removedIf('running'),
   },
   suspended: {
     'run-job-now': () => ({ to: 'awake', delayMs: 0 }),
-    'cancel-job': () => REMOVED,
+    'resume-job': ({ claim }, { job }) => (claim === job.claim ? { to: 'resumed' } : null),
+    ...CANCELLATION,
     'remove-job': removedIf('suspended'),
   },
   failed: {

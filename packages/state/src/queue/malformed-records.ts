@@ -31,6 +31,7 @@ export const STRICT_KINDS: ReadonlySet<string> = new Set([
   'wait',
   'signal',
   'parent',
+  'resume',
 ]);
 /** The kinds with one key per queue and no REST. `limit` is the rate limit, and `begun` counts recent job starts. */
 const SINGLE_KINDS: ReadonlySet<string> = new Set(['paused', 'limit', 'begun', 'concurrency']);
@@ -69,6 +70,7 @@ export function isMalformed(key: QueueKey, value: Uint8Array): boolean {
     case 'group':
     case 'suspended':
     case 'parent':
+    case 'resume':
       return isLarge || !isId(rest);
     case 'step': {
       const step = parseStepKey(rest);

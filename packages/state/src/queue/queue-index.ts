@@ -29,6 +29,7 @@ import {
   type RunningJob,
   stateKeyOf,
   type SuspendedJob,
+  type Suspension,
 } from './indexed-job.js';
 import { JobExtrasIndex } from './job-extras.js';
 import { JobGroups } from './job-groups.js';
@@ -45,6 +46,7 @@ import {
   parseFailed,
   parseGroupMember,
   parseJobStartMarks,
+  parseJsonFields,
   parseLimit,
   parsePendingKey,
   parseQueueConcurrency,
@@ -53,9 +55,18 @@ import {
   parseSuspended,
   parseWorker,
   type ScheduleRecord,
+  suspensionIn,
 } from './records.js';
+import { ResumingJobs } from './resuming-jobs.js';
 import { SortedSet } from './sorted-set.js';
-import { parseParent, parseSentMs, parseSignalKey, parseWait, parseWaitKey } from './wait-records.js';
+import {
+  parseParent,
+  parseSentMs,
+  parseSignalKey,
+  parseWait,
+  parseWaitKey,
+  parseWithdrawnWait,
+} from './wait-records.js';
 import { type AvailableWorker, hasStarted, type Worker, WorkerPool } from './worker-pool.js';
 
 /** The job that is dispatched next, and the name of the worker that gets it. */
@@ -78,7 +89,8 @@ export class QueueIndex {
   readonly suspended = new JobList<SuspendedJob>(byPosition);
   readonly failed = new JobList<FailedJob>(byPosition);
   readonly done = new JobList<DoneJob>(byExpiry);
-  /** The running and the failed jobs that have a deadline, earliest first. */
+  /** The running, suspended and failed jobs that have a deadline, earliest first. */
+  private readonly timedSuspensions = new SortedSet<SuspendedJob>(byDeadline);
   private readonly timedAttempts = new SortedSet<RunningJob>(byDeadline);
   private readonly expiringFailures = new SortedSet<FailedJob>(byDeadline);
   /** The failed jobs for which no worker has called `onFailed` yet, oldest first. */
@@ -88,7 +100,8 @@ export class QueueIndex {
   /** Each job's attempt count, crashes, last error, progress and steps. */
   readonly extras = new JobExtrasIndex();
   readonly groups = new JobGroups(this.readyJobs, (id) => this.findByStateKey(id)?.state);
-  readonly waits = new JobWaits((id) => this.done.get(id) !== undefined);
+  readonly waits: JobWaits;
+  private readonly resuming = new ResumingJobs((id) => this.pending.get(id));
 
   readonly workers = new WorkerPool((id) => this.isIsolated(id));
 
@@ -110,13 +123,16 @@ export class QueueIndex {
   constructor(
     readonly name: string,
     readonly rules: { readonly hasLifeCycle: boolean },
-  ) {}
+  ) {
+    this.waits = new JobWaits((id) => this.done.get(id) !== undefined, rules);
+  }
 
   /** True if nothing is indexed, so that the index can be dropped. */
   get isEmpty(): boolean {
     const hasJobs =
       this.pending.size + this.running.size + this.suspended.size + this.failed.size + this.done.size > 0;
-    const hasOtherJobKeys = this.extras.size + this.groups.size > 0 || !this.waits.isEmpty;
+    const hasOtherJobKeys =
+      this.extras.size + this.groups.size + this.resuming.size > 0 || !this.waits.isEmpty;
     const hasSettings =
       this.isPaused ||
       this.rateLimit !== null ||
@@ -135,12 +151,29 @@ export class QueueIndex {
 
   /** Pairs the first waiting job with the least loaded worker, if it can start there. Ignores the rate limit. */
   get nextAssignment(): Assignment | undefined {
-    const job = this.ready.inOrder.first;
+    return this.assignmentOf(this.ready.inOrder.first);
+  }
+
+  /** Like `nextAssignment`, among the jobs that resume after a suspension. The rate limit does not apply to them. */
+  get nextResumption(): Assignment | undefined {
+    const job = this.rules.hasLifeCycle ? this.resuming.first : undefined;
+    return job === undefined || this.isIsolated(job.id) ? undefined : this.assignmentOf(job);
+  }
+
+  /** Returns where the job's handler is, if the job is about to resume. */
+  suspensionOf(id: string): Suspension | undefined {
+    return this.rules.hasLifeCycle && this.resuming.size > 0 ? this.resuming.get(id) : undefined;
+  }
+
+  private assignmentOf(job: ReadyJob | undefined): Assignment | undefined {
     const worker = this.workers.leastLoaded;
     if (job === undefined || worker === undefined || this.isPaused) return undefined;
     const { total } = this.concurrency;
     if (total !== null && this.running.size >= total) return undefined;
-    if (!this.isIsolated(job.id)) return { job, worker: worker.name };
+    if (!this.isIsolated(job.id)) {
+      const former = this.suspensionOf(job.id)?.worker;
+      return { job, worker: ((former ? this.workers.get(former)?.availability : null) ?? worker).name };
+    }
     if (this.rules.hasLifeCycle) return this.assignmentBesideSuspect(job, worker);
     // In older clusters, a job that has to run alone blocks its queue until a worker is idle.
     return worker.jobCount > 0 ? undefined : { job, worker: worker.name };
@@ -185,14 +218,24 @@ export class QueueIndex {
     }
   }
 
-  /** The first time at which an attempt times out, and the first at which a failed job expires, if there are such. */
+  /** The suspended jobs that resume now, although no wait has ended. */
+  *dueSuspensions(wallMs: number): Generator<SuspendedJob> {
+    for (const job of this.rules.hasLifeCycle ? this.timedSuspensions : []) {
+      if ((job.untilMs as number) > wallMs) return;
+      yield job;
+    }
+  }
+
+  /** The first deadline of an attempt, of a suspension and of a failed job, if there are such. */
   get deadlinesMs(): readonly number[] {
     if (!this.rules.hasLifeCycle) return [];
-    return [this.timedAttempts.first, this.expiringFailures.first].flatMap((job) => job?.untilMs ?? []);
+    return [this.timedAttempts.first, this.timedSuspensions.first, this.expiringFailures.first].flatMap(
+      (job) => job?.untilMs ?? [],
+    );
   }
 
   get hasDeadlines(): boolean {
-    return this.timedAttempts.size + this.expiringFailures.size > 0;
+    return this.timedAttempts.size + this.timedSuspensions.size + this.expiringFailures.size > 0;
   }
 
   /** A blocked job whose group has a free slot. */
@@ -243,7 +286,11 @@ export class QueueIndex {
 
   /** True if `keysOf()` would return any key. */
   hasKeysOf(id: string): boolean {
-    return this.extras.has(id) || this.waits.hasKeysOf(id) || this.findJob(id) !== undefined;
+    return (
+      this.extras.has(id) ||
+      this.waits.hasKeysOf(id) ||
+      (this.findJob(id) ?? this.suspensionOf(id)) !== undefined
+    );
   }
 
   /** Returns all of the job's keys except `job/ID`, relative to the queue's prefix. */
@@ -259,6 +306,7 @@ export class QueueIndex {
     return [
       ...this.extras.keysOf(id),
       ...this.waits.keysOf(id),
+      ...(this.suspensionOf(id) === undefined ? [] : [`resume/${id}`]),
       ...entries.filter((job) => job !== undefined).map(stateKeyOf),
     ];
   }
@@ -272,7 +320,10 @@ export class QueueIndex {
         const key = parsePendingKey(kind, rest);
         if (key === null) return;
         const id = parseValue(record, keyText);
-        this.groups.onStateChanged(this.pending.set(key, id, record === null ? 0 : modRevisionOf(record)));
+        const previousId = this.pending.set(key, id, record === null ? 0 : modRevisionOf(record));
+        this.resuming.onStateChanged(previousId);
+        this.resuming.onStateChanged(id);
+        this.groups.onStateChanged(previousId);
         return this.groups.onStateChanged(id ?? undefined);
       }
 
@@ -282,7 +333,9 @@ export class QueueIndex {
         return this.updateRunning(rest, record && parseRunning(rest, valueOf(record), modRevisionOf(record)));
       case 'suspended':
         this.groups.onStateChanged(rest);
-        return this.suspended.set(rest, record && parseSuspended(rest, valueOf(record)));
+        return this.updateSuspended(rest, record && parseSuspended(rest, valueOf(record)));
+      case 'resume':
+        return this.resuming.set(rest, record && suspensionIn(parseJsonFields(valueOf(record))));
       case 'failed':
         this.groups.onStateChanged(rest);
         return this.updateFailed(rest, record && parseFailed(rest, valueOf(record), modRevisionOf(record)));
@@ -329,9 +382,10 @@ export class QueueIndex {
       // REST is a job id and a name.
       case 'wait': {
         const key = parseWaitKey(rest);
-        if (key !== null)
-          this.waits.setWait(key, record && parseWait(key, valueOf(record), modRevisionOf(record)));
-        return;
+        if (key === null) return;
+        const wait = record && parseWait(key, valueOf(record), modRevisionOf(record));
+        this.waits.setWait(key, wait);
+        return this.waits.setWithdrawn(key, wait === null && parseValue(record, parseWithdrawnWait) !== null);
       }
       case 'signal': {
         const key = parseSignalKey(rest);
@@ -383,6 +437,13 @@ export class QueueIndex {
     if (job !== null && job.untilMs !== null) this.timedAttempts.add(job);
   }
 
+  private updateSuspended(id: string, job: SuspendedJob | null): void {
+    const previous = this.suspended.get(id);
+    if (previous !== undefined && previous.untilMs !== null) this.timedSuspensions.delete(previous);
+    this.suspended.set(id, job);
+    if (job !== null && job.untilMs !== null) this.timedSuspensions.add(job);
+  }
+
   private updateFailed(id: string, job: FailedJob | null): void {
     const previous = this.failed.get(id);
     if (previous !== undefined && previous.untilMs !== null) this.expiringFailures.delete(previous);
@@ -413,6 +474,6 @@ function parseValue<T>(record: KvRecord | null, parse: (value: Uint8Array) => T)
   return record === null ? null : parse(valueOf(record));
 }
 
-function byDeadline(a: RunningJob | FailedJob, b: RunningJob | FailedJob): number {
+function byDeadline<Job extends RunningJob | SuspendedJob | FailedJob>(a: Job, b: Job): number {
   return (a.untilMs as number) - (b.untilMs as number) || compareText(a.id, b.id);
 }

@@ -198,6 +198,11 @@ export class QueueTable {
       this.lastWoken = { queue, worker };
       return;
     }
+    if (kind === 'wait') {
+      const wait = parseWaitKey(rest);
+      const job = wait && queue.waits.getEnded(wait) && queue.running.get(wait.id);
+      if (job) this.wake(queue, 'worker', job.worker);
+    }
     if (JOB_END_KINDS.has(kind)) this.wake(queue, 'one', rest);
     if (kind === 'failed' && queue.failed.get(rest)?.unreported)
       for (const { name } of queue.workers.values()) this.wake(queue, 'worker', name);

@@ -122,7 +122,11 @@ export class QueueTimers {
 /** Returns the wall-clock time of the queue's next work: 0 if it has work now, and infinity if it has none. */
 function earliestWorkMs(queue: QueueIndex): number {
   const { pending, done, nextRuns, workers, waits } = queue;
-  if (workers.lost.size > 0 || waits.hasWorkNow || (queue.nextAssignment ?? queue.nextToAdmit) !== undefined)
+  if (
+    workers.lost.size > 0 ||
+    waits.hasWorkNow ||
+    (queue.nextAssignment ?? queue.nextResumption ?? queue.nextToAdmit) !== undefined
+  )
     return 0;
   let earliestMs = Math.min(
     nextRuns.first?.atMs ?? Number.POSITIVE_INFINITY,
@@ -146,14 +150,19 @@ function countDueMoves(queue: QueueIndex, now: ClockReading): number {
     if (dueMs > wallMs || moveCount > LIGHT_COST_MAX) break;
     moveCount += 1;
   }
-  if (queue.nextAssignment !== undefined && remainingJobStarts(queue, now) > 0) moveCount += 1;
+  if ((remainingJobStarts(queue, now) > 0 ? queue.nextAssignment : queue.nextResumption) !== undefined)
+    moveCount += 1;
   for (const jobs of [pending.delayed, done.inOrder]) {
     for (const job of jobs) {
       if (!isDue(job, wallMs) || moveCount > LIGHT_COST_MAX) break;
       moveCount += 1;
     }
   }
-  for (const jobs of [queue.timedOutAttempts(wallMs), queue.expiredFailures(wallMs)])
+  for (const jobs of [
+    queue.timedOutAttempts(wallMs),
+    queue.dueSuspensions(wallMs),
+    queue.expiredFailures(wallMs),
+  ])
     while (moveCount <= LIGHT_COST_MAX && jobs.next().done !== true) moveCount += 1;
   return moveCount;
 }

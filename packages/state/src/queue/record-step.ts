@@ -10,6 +10,7 @@ import { crc32Of } from '@kvd/storage';
 import { errorResult } from '../apply/batches.js';
 import { valueOf } from '../kv/kv-record.js';
 import { type BranchJobs, type JobBranch, type Outcome, requirementFailed } from './job-branch.js';
+import type { KeyChange } from './job-changes.js';
 import { headOfStep, RESULT_FIELD } from './records.js';
 
 const TOO_MANY_STEPS = errorResult('KVD_TOO_LARGE', `a job can have at most ${JOB_STEPS_MAX} steps`);
@@ -29,6 +30,7 @@ export function recordStep(operation: RecordStep, branch: JobBranch, jobs: Branc
     operation.name,
     Buffer.from(RESULT_FIELD),
     operation.result,
+    ...(operation.event.length === 0 ? [] : [Buffer.from(',"event":'), operation.event]),
     Buffer.from('}'),
   ]);
   if (value.length > VALUE_BYTES_MAX) return STEP_TOO_LARGE;
@@ -49,5 +51,10 @@ export function recordStep(operation: RecordStep, branch: JobBranch, jobs: Branc
   const number = queue.extras.lastStepNumber(id) + newSteps.length + 1;
   if (number > JOB_STEPS_MAX) return TOO_MANY_STEPS;
   newSteps.push(head);
-  return jobs.write(target, [[stepKey(id, number), value]]) ?? { type: 'step-recorded', recorded: true };
+  const counters = operation.resetsAttempts && newSteps.length === 1 ? ['tries', 'crashes'] : [];
+  const changes: KeyChange[] = [
+    [stepKey(id, number), value],
+    ...counters.map((kind): KeyChange => [`${kind}/${id}`, null]),
+  ];
+  return jobs.write(target, changes) ?? { type: 'step-recorded', recorded: true };
 }

@@ -11,7 +11,8 @@
  *     running/ID     {"worker":…,"place":SEQUENCE,"order":POSITION,"startMs":…,"untilMs":…}, `order` only with a priority
  *     failed/ID      {"error":…,"failedMs":…,"place":SEQUENCE,"order":POSITION,"startMs":…,"untilMs":…,"unreported":…}
  *     done/ID        {"untilMs":…,"keepMs":…,"endMs":…,"startMs":…,"result":…}
- *     suspended/ID   {"place":SEQUENCE,"order":POSITION}
+ *     suspended/ID   {"place":SEQUENCE,"order":POSITION,"worker":…,"claim":…,"untilMs":…}
+ *     resume/ID      {"worker":…,"claim":…}
  *     group/ID       {"group":…,"place":SEQUENCE,"order":POSITION,"dueMs":…,"ready":SEQUENCE}
  *     crashes/ID     {"count":2,"excused":2,"isolatedAttempt":3}, see crashes.ts
  *     schedule/ID    {"cron":…,"timeZone":…} or {"everyMs":…}, with `nextMs` and the options of its jobs
@@ -36,7 +37,7 @@ import {
 } from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
 import { FieldScanner } from './field-scanner.js';
-import type { DoneJob, FailedJob, GroupMember, RunningJob, SuspendedJob } from './indexed-job.js';
+import type { DoneJob, FailedJob, GroupMember, RunningJob, SuspendedJob, Suspension } from './indexed-job.js';
 import type { PendingKey } from './job-lists.js';
 import { isLabel, toKeyString } from './queue-keys.js';
 import { parsePosition, type QueuePosition } from './queue-position.js';
@@ -109,7 +110,17 @@ export function parseRunning(id: string, value: Uint8Array, claim: number): Runn
   const position = positionIn(fields);
   if (typeof worker !== 'string' || position === null) return null;
   const untilMs = asNonNegativeInteger(fields['untilMs']) ?? null;
-  return { state: 'running', id, position, worker, claim, startMs: asNonNegativeInteger(startMs), untilMs };
+  const resumes = asNonNegativeInteger(fields['resumes']) ?? 0;
+  return {
+    state: 'running',
+    id,
+    position,
+    worker,
+    claim,
+    startMs: asNonNegativeInteger(startMs),
+    untilMs,
+    resumes,
+  };
 }
 
 export function parseFailed(id: string, value: Uint8Array, revision: number): FailedJob {
@@ -126,7 +137,15 @@ export function parseFailed(id: string, value: Uint8Array, revision: number): Fa
 }
 
 export function parseSuspended(id: string, value: Uint8Array): SuspendedJob {
-  return { state: 'suspended', id, position: positionIn(parseJsonFields(value)) ?? FIRST_POSITION };
+  const fields = parseJsonFields(value);
+  const { worker, claim } = suspensionIn(fields);
+  const untilMs = asNonNegativeInteger(fields['untilMs']) ?? null;
+  return { state: 'suspended', id, position: positionIn(fields) ?? FIRST_POSITION, worker, claim, untilMs };
+}
+
+/** Reads the fields that `suspended/ID` and `resume/ID` share. */
+export function suspensionIn({ worker, claim }: Fields): Suspension {
+  return { worker: typeof worker === 'string' ? worker : null, claim: asNonNegativeInteger(claim) ?? 0 };
 }
 
 export function parseGroupMember(id: string, value: Uint8Array): GroupMember | null {

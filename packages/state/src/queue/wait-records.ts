@@ -35,6 +35,11 @@ export interface WaitCondition {
   readonly child: JobRef | null;
 }
 
+export interface WaitTimes {
+  readonly sinceMs: number;
+  readonly untilMs: number;
+}
+
 export interface PendingWait extends JobItem, WaitCondition {
   readonly state: 'pending';
   /** The revision that added the wait. */
@@ -45,6 +50,10 @@ export interface EndedWait extends JobItem {
   readonly state: 'ended';
   /** The revision that ended the wait. */
   readonly revision: number;
+  /** Its place among the job's ended waits, or 0 if it has none. */
+  readonly sequence: number;
+  /** True for a failed call that a retry has reopened. */
+  readonly isReopened: boolean;
   /** Null unless the job had added a child. */
   readonly childOutcome: (typeof CHILD_OUTCOMES)[number] | null;
   /** That child, if the record names it. */
@@ -65,6 +74,9 @@ export interface ParentLink extends JobRef {
 const HEAD_BYTES = 40;
 const CHILD_OUTCOMES = ['done', 'failed', 'canceled'] as const;
 const TIME_DIGITS_MAX = 15;
+/** Leaves room to count on from any stored sequence. */
+const SEQUENCE_MAX = 2 ** 52;
+const WITHDRAWN_HEAD = '{"withdrawn":';
 const DATA_FIELD = ',"data":';
 /** A signal's name and number. The leading zeros keep the number, and the one after it, a safe integer. */
 const NAME_AND_NUMBER = /^(.+)\/0(\d{15})$/s;
@@ -90,6 +102,8 @@ export function parseWait(
       id,
       name,
       revision,
+      sequence: Math.min(asNonNegativeInteger(ended['sequence']) ?? 0, SEQUENCE_MAX),
+      isReopened: ended['reopened'] === true,
       childOutcome,
       child: childOutcome && jobRefIn(ended['child']),
     };
@@ -108,24 +122,58 @@ export function pendingWaitValue(condition: WaitCondition): Buffer {
   return Buffer.from(JSON.stringify(fieldsOf(condition)));
 }
 
+/** A withdrawn wait keeps its times. Releases without that state take its record for a malformed one, and ignore it. */
+export function withdrawnWaitValue({ sinceMs, untilMs }: WaitTimes): Buffer {
+  return Buffer.from(JSON.stringify({ withdrawn: { sinceMs, untilMs } }));
+}
+
+export function parseWithdrawnWait(value: Uint8Array): WaitTimes | null {
+  if (value.length > QUEUE_RECORD_BYTES_MAX || !headOf(value).rest.startsWith(WITHDRAWN_HEAD)) return null;
+  return timesIn((parseJsonFields(value)['withdrawn'] ?? {}) as Record<string, unknown>);
+}
+
+/** Returns null unless the fields have a deadline. */
+export function timesIn(fields: Readonly<Record<string, unknown>>): WaitTimes | null {
+  const [sinceMs, untilMs] = [fields['sinceMs'], fields['untilMs']].map(asNonNegativeInteger);
+  return sinceMs === undefined || untilMs === undefined ? null : { sinceMs, untilMs };
+}
+
+/** How a wait has ended. Clusters without capability `event-history` store only `outcome`, `endMs` and `value`. */
+export interface WaitEnd {
+  readonly outcome: WaitOutcome;
+  readonly endMs: number;
+  readonly value?: Uint8Array | undefined;
+  readonly sequence?: number | undefined;
+  /** What is needed to give the signal back. */
+  readonly signal?: Pick<Signal, 'sentMs' | 'number'> | undefined;
+  readonly cause?: string | undefined;
+}
+
 /**
  * The record of a wait that has ended. `value` is left out if it is not JSON, so that the record always is. If the
- * record would be too large, the condition is left out, which makes room for the largest valid result.
+ * record would be too large, other fields are left out, which makes room for the largest valid result.
  */
 export function endedWaitValue(
   condition: WaitCondition,
-  outcome: WaitOutcome,
-  endMs: number,
-  value?: Uint8Array,
+  { outcome, endMs, value, sequence, signal, cause }: WaitEnd,
 ): Buffer {
-  const complete = { endMs, outcome, ...fieldsOf(condition) };
+  // JSON omits the fields that are undefined.
+  const minimal = { endMs, outcome, sequence };
+  const received = { ...minimal, sentMs: signal?.sentMs, number: signal?.number };
+  const complete = { ...received, ...fieldsOf(condition), cause };
   if (value !== undefined && jsonDepth(asBuffer(value).toString()) !== null) {
-    for (const fields of [complete, { endMs, outcome }]) {
+    for (const fields of [complete, received, minimal]) {
       const head = Buffer.from(`${JSON.stringify(fields).slice(0, -1)},"value":`);
       if (head.length + value.length < VALUE_BYTES_MAX) return Buffer.concat([head, value, Buffer.from('}')]);
     }
   }
   return Buffer.from(JSON.stringify(complete));
+}
+
+/** The record of a failed call that a retry has reopened. It keeps only what leads to the child. */
+export function reopenedWaitValue(child: JobRef, endMs: number): Buffer {
+  const fields = fieldsOf({ sinceMs: endMs, untilMs: null, signal: null, child });
+  return Buffer.from(JSON.stringify({ endMs, outcome: 'failed', reopened: true, ...fields }));
 }
 
 function fieldsOf({ sinceMs, untilMs, signal, child }: WaitCondition): object {

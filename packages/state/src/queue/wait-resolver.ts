@@ -5,7 +5,14 @@
  * Rule J3: a wait ends once. The revision that records its outcome also deletes the signal or the link that caused it.
  * Why safe: an ended wait is no longer in the index of pending waits, so nothing else can end it.
  */
-import { jsonMembers, signalKey, VALUE_BYTES_MAX, waitKey, type WaitOutcome } from '@kvd/protocol';
+import {
+  ERROR_CAUSE_BYTES_MAX,
+  jsonMembers,
+  parseRecordJson,
+  signalKey,
+  VALUE_BYTES_MAX,
+  waitKey,
+} from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
 import type { ChildLinks } from './child-links.js';
 import { type DoneJob, type FailedJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
@@ -13,7 +20,8 @@ import type { QueueIndex } from './queue-index.js';
 import { keyIn } from './queue-keys.js';
 import { resultErrorOfDone, resultOfDone } from './records.js';
 import type { RevisionDraft } from './revision-draft.js';
-import { endedWaitValue, type PendingWait, signalDataOf } from './wait-records.js';
+import { endedWaitValue, type PendingWait, signalDataOf, type WaitEnd } from './wait-records.js';
+import { nextSequence } from './wait-sequence.js';
 
 /** Copying this many bytes of a signal or a result costs as much as one job move. */
 const BYTES_PER_MOVE = 4_096;
@@ -21,15 +29,12 @@ const EMPTY = Buffer.alloc(0);
 
 /** What the resolver needs from the dispatcher. */
 export interface JobMover {
-  addToWaiting(draft: RevisionDraft, queue: QueueIndex, job: SuspendedJob): void;
+  resume(draft: RevisionDraft, queue: QueueIndex, job: SuspendedJob): void;
   /** Deletes the job with all its keys. */
   deleteJob(draft: RevisionDraft, queue: QueueIndex, id: string): void;
 }
 
-interface Ending {
-  readonly outcome: WaitOutcome;
-  readonly value?: Uint8Array | undefined;
-}
+type Ending = Omit<WaitEnd, 'endMs' | 'sequence'>;
 
 export class WaitResolver {
   constructor(
@@ -46,7 +51,13 @@ export class WaitResolver {
     if (abandoned.first !== undefined) return this.discardWait(draft, queue, abandoned.first);
     if (orphans.first !== undefined) return this.cancelOrphan(draft, queue, orphans.first);
     const next = due.first;
-    return next !== undefined && next.dueMs <= dueMs ? this.endWait(draft, queue, next.wait, wallMs) : 0;
+    if (next === undefined || next.dueMs > dueMs) return 0;
+    // A job receives its signals in the order in which they were sent, whatever their names.
+    const receiver =
+      queue.rules.hasLifeCycle && next.wait.signal !== null
+        ? queue.waits.firstToReceive(next.wait.id)
+        : undefined;
+    return this.endWait(draft, queue, receiver ?? next.wait, wallMs);
   }
 
   /** Deletes one pending wait of a done job. If it is for a child, the child continues without a parent. */
@@ -66,16 +77,17 @@ export class WaitResolver {
   }
 
   endWait(draft: RevisionDraft, queue: QueueIndex, wait: PendingWait, wallMs: number): number {
-    const { outcome, value } =
+    const ending =
       wait.child === null
         ? this.takeSignal(draft, queue, wait)
         : this.takeChildOutcome(draft, queue, wait, wait.child.id);
-    draft.put(keyIn(queue, waitKey(wait.id, wait.name)), endedWaitValue(wait, outcome, wallMs, value));
+    const { outcome, value } = ending;
+    const end: WaitEnd = queue.rules.hasLifeCycle
+      ? { ...ending, endMs: wallMs, sequence: nextSequence(queue, wait.id, draft.revision) }
+      : { outcome, value, endMs: wallMs };
+    draft.put(keyIn(queue, waitKey(wait.id, wait.name)), endedWaitValue(wait, end));
     const job = queue.suspended.get(wait.id);
-    if (job !== undefined) {
-      draft.delete(keyIn(queue, stateKeyOf(job)));
-      this.mover.addToWaiting(draft, queue, job);
-    }
+    if (job !== undefined) this.mover.resume(draft, queue, job);
     return 1 + Math.floor((value?.length ?? 0) / BYTES_PER_MOVE);
   }
 
@@ -87,7 +99,7 @@ export class WaitResolver {
     const key = keyIn(queue, signalKey(signal.id, signal.name, signal.number));
     const value = signalDataOf(draft.valueOf(key, VALUE_BYTES_MAX) ?? EMPTY);
     draft.delete(key);
-    return { outcome: 'signal', value };
+    return { outcome: 'signal', value, signal };
   }
 
   private takeChildOutcome(
@@ -123,6 +135,12 @@ function endingOf({ state }: DoneJob | FailedJob, record: Uint8Array, hasLifeCyc
   const resultError = state === 'done' && hasLifeCycle ? resultErrorOfDone(record) : undefined;
   if (resultError !== undefined) return { outcome: 'failed', value: Buffer.from(resultError) };
   if (state === 'done') return { outcome: 'done', value: resultOfDone(record) };
-  const error = jsonMembers(asBuffer(record).toString()).get('error');
-  return { outcome: 'failed', value: error === undefined ? record.subarray(0, 0) : Buffer.from(error) };
+  const fields = jsonMembers(asBuffer(record).toString());
+  const error = fields.get('error');
+  const cause = parseRecordJson(fields.get('cause') ?? '');
+  return {
+    outcome: 'failed',
+    value: error === undefined ? record.subarray(0, 0) : Buffer.from(error),
+    cause: typeof cause === 'string' && Buffer.byteLength(cause) <= ERROR_CAUSE_BYTES_MAX ? cause : undefined,
+  };
 }

@@ -113,6 +113,7 @@ function containsValue(result: TxnOperationResult): boolean {
     case 'deleted':
     case 'job-moved':
     case 'job-changed':
+    case 'wait-withdrawn':
     case 'step-recorded':
     case 'job-canceled':
     case 'job-signaled':

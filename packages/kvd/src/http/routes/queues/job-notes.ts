@@ -79,7 +79,7 @@ export async function storeStep(
   if (jsonMembers(jsonMembersOf(job.notes).get('steps') ?? '').has(name)) return null;
   const attempt = { queue: queue.keys.queue, id: job.id, claim: job.claim, required: true, byWorker: true };
   try {
-    const success = [recordStepOperation(attempt, name, result, false), ...operations];
+    const success = [recordStepOperation(attempt, { name, result }), ...operations];
     const committed = await queue.transact({ compares: [], success, failure: [] });
     return { ...committed, results: committed.results.slice(1) };
   } catch (error) {

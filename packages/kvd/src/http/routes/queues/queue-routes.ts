@@ -215,8 +215,11 @@ async function retryAll(queue: QueueCall): Promise<HttpResponse> {
         if (isJobId(id)) yield { id, record: Buffer.from(value).toString() };
       }
   }
-  const retried = await retryInOrder(failedJobs(), async (id) =>
-    hasChangedJob(await queue.transact(keys.change('retry', id, clusterVersion)[0] as TxnParts)),
+  const { retried } = await retryInOrder(
+    failedJobs(),
+    async () => true,
+    async (id) =>
+      hasChangedJob(await queue.transact(keys.change('retry', id, clusterVersion)[0] as TxnParts)),
   );
   return jsonResponse(200, { retried });
 }

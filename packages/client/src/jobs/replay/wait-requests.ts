@@ -9,16 +9,20 @@ import {
   checkNoOptions,
   checkOptionNames,
   type EnqueueOptions,
+  jsonDepth,
   KvdError,
+  parseRecordJson,
   type QueueOptions,
+  type StoredWait,
   waitDurationOf,
-  type WaitRecord,
   type WaitTarget,
+  withCause,
 } from '@kvd/protocol';
-import { badRequest, checkObject } from '../checks.js';
-import { op } from '../txn.js';
-import { withDefaults } from './job-defaults.js';
-import { markPermanent } from './permanent-error.js';
+import { badRequest, checkObject } from '../../checks.js';
+import { op } from '../../txn.js';
+import { withDefaults } from '../job-defaults.js';
+import { markPermanent } from '../permanent-error.js';
+import type { ErrorDecoder } from './error-codec.js';
 
 /** Options of `job.waitFor()`. */
 export interface WaitForOptions {
@@ -29,8 +33,9 @@ export interface WaitForOptions {
 /** The queue of a child job: its name, or the result of `kv.queue()`, whose default options then apply. */
 export type ChildQueue = string | { readonly name: string };
 
-/** The method of a job that adds this kind of wait. */
-export type WaitKind = 'sleep' | 'waitFor' | 'call';
+/** The method of a job that adds each type of wait. */
+export const WAIT_METHODS = { sleep: 'sleep', signal: 'waitFor', child: 'call' } as const;
+export type WaitCallType = keyof typeof WAIT_METHODS;
 export type WaitOperation = AddWait | CallJob;
 
 /** What `job.call()` needs to know about the calling job. */
@@ -69,33 +74,28 @@ export function callOperation(
   return op.call(target, child);
 }
 
-/** The outcome decides where it can, because a record with a very large value has no other fields. */
-export function kindOfRecord({ outcome, signal, child }: WaitRecord): WaitKind {
-  if (outcome === 'signal' || signal !== undefined) return 'waitFor';
-  return child === undefined && (outcome === undefined || outcome === 'timeout') ? 'sleep' : 'call';
+/** The error of a child without a result. It is permanent, because every attempt would replay it. */
+export function errorOfWait(
+  { name, outcome, json = 'null', child, cause }: StoredWait,
+  decoder: ErrorDecoder,
+): KvdError | undefined {
+  if (outcome === 'signal' || outcome === 'timeout' || outcome === 'done') return undefined;
+  const text = parseRecordJson(json);
+  const what =
+    outcome === 'canceled'
+      ? 'was canceled'
+      : outcome === 'duplicate'
+        ? 'was not added, because its id is taken'
+        : `has failed: ${typeof text === 'string' ? text : json}`;
+  const job = child ? `child job '${child.id}' of queue '${child.queue}'` : 'the child job';
+  const error = markPermanent(new KvdError('KVD_JOB_FAILED', `call '${name}': ${job} ${what}`, 'not-done'));
+  return typeof cause === 'string' && jsonDepth(cause) !== null
+    ? withCause(error, decoder.decode(JSON.parse(cause)))
+    : error;
 }
 
-/**
- * Returns what an ended wait resolves with.
- * @throws KvdError KVD_JOB_FAILED: the child job has no result. It is permanent, because every attempt would replay it.
- */
-export function valueOfWait(name: string, { outcome, value, child }: WaitRecord): unknown {
-  const failure = (what: string): KvdError => {
-    const job = child ? `child job '${child.id}' of queue '${child.queue}'` : 'the child job';
-    return markPermanent(new KvdError('KVD_JOB_FAILED', `call '${name}': ${job} ${what}`, 'not-done'));
-  };
-  switch (outcome) {
-    case 'signal':
-      return value ?? null;
-    case 'timeout':
-      return undefined;
-    case 'done':
-      return value;
-    case 'canceled':
-      throw failure('was canceled');
-    case 'duplicate':
-      throw failure('was not added, because its id is taken');
-    default:
-      throw failure(`has failed: ${typeof value === 'string' ? value : JSON.stringify(value ?? null)}`);
-  }
+/** What an ended wait resolves with. */
+export function valueOfWait({ outcome, json }: StoredWait): unknown {
+  if (json !== undefined && outcome !== 'timeout') return JSON.parse(json);
+  return outcome === 'signal' ? null : undefined;
 }

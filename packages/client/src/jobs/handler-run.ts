@@ -1,0 +1,256 @@
+/**
+ * One call of a job's handler, from its start until it ends or the worker gives it up. While the job is suspended, the run
+ * stays in the worker's cache, and the next dispatch continues it. A `Job` is the handler's view of its run.
+ *
+ * Rule: the waits of a run that has been given up never settle. Its steps reject, a little later each time.
+ * Why: a rejected wait would run `catch` blocks although nothing has failed. A step may be inside a limiter that other jobs
+ *   share, so it has to settle. The delay keeps a loop that catches every error from spinning.
+ */
+import { JOB_STEPS_MAX, KvdError, type RetryEvent, type TxnOperation } from '@kvd/protocol';
+import type { TaskRunner } from '../awaiters.js';
+import { TIMER_MS_MAX } from '../timeouts.js';
+import { attemptTimeoutError, type Dispatch, type DispatchListener, jobLostError } from './dispatch.js';
+import { isPermanent } from './permanent-error.js';
+import type { ReplayOptions, SkippedErrors } from './replay/context.js';
+import { Execution, type ExecutionHost } from './replay/execution.js';
+
+/** How a dispatch ends for the handler. `replay`: another run must start from the beginning, under the same dispatch. */
+export type RunEnd =
+  | { readonly type: 'returned'; readonly value: unknown }
+  | {
+      readonly type: 'failed';
+      readonly error: unknown;
+      readonly isPermanent: boolean;
+      readonly operations: readonly TxnOperation[];
+    }
+  | { readonly type: 'suspended' | 'handed-over' }
+  | { readonly type: 'replay'; readonly skipped: SkippedErrors };
+
+type Settlement = { readonly how: 'returned' | 'threw'; readonly value: unknown };
+
+export const NO_SKIPPED_ERRORS: SkippedErrors = { storedIds: new Set(), names: new Map() };
+/** After this many rejections, the delay of the next one grows by 1 ms. */
+const REJECTIONS_PER_MS = 100;
+
+export class HandlerRun implements ExecutionHost, DispatchListener {
+  /** Set once the worker has given the run up. `isStopped`: its job was lost, canceled or timed out, or cannot go on. */
+  abandonment: { readonly reason: unknown; readonly isStopped: boolean } | undefined;
+  private controller: AbortController | undefined;
+  private current: Execution | undefined;
+  private settlement: Settlement | undefined;
+  private endDispatch: ((end: RunEnd) => void) | undefined;
+  private isSuspended = false;
+  private hasRequestedResume = false;
+  private rejections = 0;
+
+  constructor(
+    public dispatch: Dispatch,
+    readonly options: ReplayOptions,
+    readonly skipped: SkippedErrors,
+    readonly shouldHandOver: (longestStepMs: number) => boolean,
+    /**
+     * Runs the handler in a named function. `worker.close()` looks for that name in the async stack trace, to avoid waiting
+     * for a handler that is itself awaiting close() (awaiters.ts). Null once the worker's task has ended.
+     */
+    public runner: TaskRunner | null,
+  ) {
+    dispatch.listener = this;
+  }
+
+  /** Created on demand, because that is slow. */
+  get signal(): AbortSignal {
+    this.controller ??= new AbortController();
+    const { abandonment } = this;
+    if (abandonment !== undefined && (abandonment.isStopped || this.settlement === undefined))
+      this.controller.abort(abandonment.reason);
+    return this.controller.signal;
+  }
+
+  /** Created by the first step, wait or progress report. */
+  get execution(): Execution {
+    this.current ??= new Execution(this);
+    return this.current;
+  }
+
+  /** True if the handler has completed or released its job. */
+  get hasEndedItself(): boolean {
+    return this.dispatch.isEnded && !this.isSuspended && this.abandonment === undefined;
+  }
+
+  /** A step that is still running may make nested calls after the handler has ended. */
+  get acceptsCalls(): boolean {
+    return (
+      this.abandonment === undefined && (this.settlement === undefined || this.current?.isInsideStep === true)
+    );
+  }
+
+  start(handler: () => unknown): Promise<RunEnd> {
+    const end = this.untilEnd();
+    (this.runner as TaskRunner).run(handler).then(
+      (value) => this.onSettled({ how: 'returned', value }),
+      (value: unknown) => this.onSettled({ how: 'threw', value }),
+    );
+    return end;
+  }
+
+  resume(dispatch: Dispatch): Promise<RunEnd> {
+    this.dispatch = dispatch;
+    this.isSuspended = false;
+    this.hasRequestedResume = false;
+    dispatch.listener = this;
+    this.execution.schedule();
+    return this.untilEnd();
+  }
+
+  private untilEnd(): Promise<RunEnd> {
+    const { timeLeftMs, record } = this.dispatch;
+    const end = new Promise<RunEnd>((resolve) => {
+      this.endDispatch = resolve;
+    });
+    if (timeLeftMs === undefined) return end;
+    // The cluster times the attempt too. This timer stops the handler on time, and also without a connection.
+    const timer = setTimeout(
+      () => this.failAttempt(attemptTimeoutError(record)),
+      Math.min(timeLeftMs, TIMER_MS_MAX),
+    );
+    return end.finally(() => clearTimeout(timer));
+  }
+
+  private onSettled(settlement: Settlement): void {
+    if (this.abandonment !== undefined)
+      return settlement.how === 'returned' ? this.onLateActivity() : undefined;
+    this.settlement = settlement;
+    if (this.current === undefined || this.hasEndedItself) this.conclude(settlement);
+    else this.current.onHandlerEnd(settlement.how);
+  }
+
+  private conclude({ how, value }: Settlement): void {
+    const execution = this.dispatch.isEnded ? undefined : this.current;
+    const unrecognized = how === 'threw' ? execution?.afterUnrecognizedError(value) : undefined;
+    if (unrecognized !== undefined && !(unrecognized instanceof KvdError))
+      return this.giveUp({ type: 'replay', skipped: unrecognized });
+    const mismatch = unrecognized ?? execution?.omittedCall();
+    if (mismatch !== undefined) {
+      if (how === 'threw') mismatch.cause = value;
+      return this.failJob(mismatch);
+    }
+    if (how === 'returned') return this.giveUp({ type: 'returned', value });
+    const permanent = this.options.isWorkflow || isPermanent(value);
+    const operations = execution?.retryOperations(value, permanent || this.dispatch.isLastAttempt) ?? [];
+    this.giveUp({ type: 'failed', error: value, isPermanent: permanent, operations });
+  }
+
+  onEnd(how: 'drained' | 'suspended' | 'handed-over' | 'replay'): void {
+    if (how === 'drained') return this.conclude(this.settlement as Settlement);
+    if (how === 'replay') return this.giveUp({ type: 'replay', skipped: this.skipped });
+    if (how === 'handed-over') return this.giveUp({ type: how });
+    this.isSuspended = true;
+    this.endDispatch?.({ type: how });
+  }
+
+  /** Ends the job from within the handler, which may go on afterward. `end` receives what a release must commit with it. */
+  async endItself<T>(
+    isCompletion: boolean,
+    end: (dispatch: Dispatch, reopen: readonly TxnOperation[]) => Promise<T>,
+  ): Promise<T> {
+    const execution = this.current;
+    const action = async (): Promise<T> => {
+      // If a step or a wait could not be stored, the job must not complete without it.
+      if (isCompletion && this.abandonment !== undefined && execution !== undefined)
+        throw this.abandonment.reason;
+      const result = await end(
+        this.dispatch,
+        isCompletion ? [] : (execution?.retryOperations(undefined, false) ?? []),
+      );
+      // The handler's pending waits will never end, so it must not keep its place.
+      if (execution?.isWaiting) this.endDispatch?.({ type: 'returned', value: undefined });
+      execution?.close(jobLostError(this.dispatch.reference.id));
+      return result;
+    };
+    return execution === undefined ? action() : execution.whileIdle(isCompletion, action);
+  }
+
+  onWaitsEnded(): void {
+    this.current?.schedule();
+  }
+
+  onLost(reason: KvdError): void {
+    this.failAttempt(reason);
+  }
+
+  onRetry({ reactions }: RetryEvent): void {
+    const { context, reference } = this.dispatch;
+    if (reactions.length === 0 || this.options.isWorkflow) return;
+    context.warnOnce(
+      'reactions',
+      `job '${reference.id}' of queue '${reference.queue}' runs a failed step again, although '${reactions.join("', '")}' ran in reaction to its error`,
+      'if those are a compensation or a fallback, use queue.workflow(), which retries the step instead of the job',
+    );
+  }
+
+  requestResume(): void {
+    const { dispatch } = this;
+    if (!this.isSuspended || this.hasRequestedResume || !dispatch.context.session.isCurrent) return;
+    this.hasRequestedResume = true;
+    // This fails only with the worker's session or its token.
+    dispatch.requestResume().catch(() => undefined);
+  }
+
+  /** An evicted handler that goes on was not waiting for the cluster, unless its signal has woken it. */
+  onLateActivity(): void {
+    if (this.controller === undefined) this.requestResume();
+  }
+
+  failJob(error: KvdError): void {
+    this.giveUp({ type: 'failed', error, isPermanent: true, operations: [] }, error);
+  }
+
+  failAttempt(error: unknown): void {
+    this.giveUp({ type: 'failed', error, isPermanent: isPermanent(error), operations: [] }, error);
+  }
+
+  /** Drops the run from memory. The job is suspended, or is another worker's by now. */
+  evict(): void {
+    this.giveUp({ type: 'suspended' });
+  }
+
+  /** `stopReason` is set if the handler is interrupted. */
+  private giveUp(end: RunEnd, stopReason?: unknown): void {
+    if (this.abandonment?.isStopped === true || (this.abandonment !== undefined && stopReason === undefined))
+      return;
+    // A plain job that has ended needs no error, which is slow to create.
+    if (stopReason !== undefined || this.current !== undefined) {
+      const reason =
+        stopReason ??
+        (this.settlement === undefined ? this.evictionError() : jobLostError(this.dispatch.reference.id));
+      this.abandonment = { reason, isStopped: stopReason !== undefined };
+      this.current?.close(reason);
+      if (this.controller !== undefined) void this.signal;
+    }
+    this.endDispatch?.(end);
+  }
+
+  private evictionError(): KvdError {
+    const message = `the handler of job '${this.dispatch.reference.id}' was evicted from memory; the job continues by replay`;
+    return new KvdError('KVD_CLOSED', message, 'not-done');
+  }
+
+  /** Resolves when the outcomes of the steps that have ended are stored. */
+  async flush(): Promise<void> {
+    await this.current?.idle();
+  }
+
+  /** What a call gets when `acceptsCalls` is false. */
+  refuseCall(isWait: boolean, error?: KvdError): Promise<never> {
+    this.onLateActivity();
+    this.rejections += 1;
+    const { reason = error ?? jobLostError(this.dispatch.reference.id), isStopped = false } =
+      this.abandonment ?? {};
+    const rejection = new Promise<never>((_, reject) => {
+      if ((isWait && !isStopped) || this.rejections > JOB_STEPS_MAX) return;
+      setTimeout(reject, Math.floor(this.rejections / REJECTIONS_PER_MS), reason).unref();
+    });
+    rejection.catch(() => undefined);
+    return rejection;
+  }
+}

@@ -1,0 +1,173 @@
+/**
+ * The promise of a step or a wait. It knows whether it has lost a race, so that a losing wait takes no signal, and whether
+ * code is waiting for it, so that a worker knows when to take another job. A wrong answer to the second question costs
+ * concurrency, but not progress: the handler stays in memory either way (WORKFLOWS.md, "Suspension").
+ *
+ * It relies on what the language specifies:
+ * - `await promise` reads `promise.constructor`, and does not call `then()` if that is `Promise`.
+ * - `Promise.race()`, `any()` and `all()` read it too, and then call `then()` with built-in functions. All their inputs
+ *   get the same function for an outcome that settles the whole. Once it has been called, the other inputs are losers.
+ */
+
+/**
+ * What the handler's code does with a promise, in ascending order of interest:
+ * - `none`: nothing so far. `caught`: it only handles a rejection.
+ * - `lost`: it has lost a race. `abandoned`: another input of its `Promise.all()` has been rejected.
+ * - `listened`: a callback takes the value, but nothing awaits that callback. `awaited`: code continues only after it.
+ */
+export type Demand = (typeof DEMANDS)[number];
+const DEMANDS = ['none', 'caught', 'lost', 'abandoned', 'listened', 'awaited'] as const;
+
+type Callback<Value, Result> = ((value: Value) => Result | PromiseLike<Result>) | null | undefined;
+
+/** One call of `then()`. */
+interface Subscription {
+  readonly onFulfilled: unknown;
+  readonly onRejected: unknown;
+  readonly derived: CallPromise<unknown>;
+}
+
+/** A built-in function that settles a promise, so that a second call has no effect. */
+interface Resolver {
+  /** Set once it has been called: the `onFulfilled` of the subscription that called it. */
+  calledBy?: unknown;
+  /** Tells each promise that has this function as a subscriber. */
+  readonly listeners: (() => void)[];
+}
+
+const resolvers = new WeakMap<object, Resolver>();
+
+export class CallPromise<T> extends Promise<T> {
+  /** The number of `await` expressions that have been given this promise. */
+  private awaits = 0;
+  /** The reads of `constructor` in the current microtask that no call of `then()` has explained. */
+  private constructorReads = 0;
+  private isSubscribing = false;
+  private readonly subscriptions: Subscription[] = [];
+
+  static {
+    void Object.defineProperty(CallPromise.prototype, 'constructor', {
+      get(this: object): PromiseConstructor {
+        if (this instanceof CallPromise) this.onConstructorRead();
+        return Promise;
+      },
+    });
+  }
+
+  /** `onChange` is called synchronously when `demand` may change. `isUse`: code begins to depend on this promise. */
+  constructor(
+    executor: (resolve: (value: T) => void, reject: (error: unknown) => void) => void,
+    private readonly onChange: (isUse: boolean) => void,
+  ) {
+    super(executor);
+  }
+
+  get demand(): Demand {
+    let highest = 0;
+    // This is a loop, because a chain of then() calls can be deeper than the stack.
+    const promises: CallPromise<unknown>[] = [this];
+    for (const { awaits, constructorReads, subscriptions } of promises) {
+      if (awaits + constructorReads > 0) return 'awaited';
+      // A promise that is raced again and again has its live subscription last.
+      for (const subscription of subscriptions.toReversed()) {
+        const demand = CallPromise.demandOf(subscription);
+        if (demand === 'awaited') return demand;
+        highest = Math.max(highest, DEMANDS.indexOf(demand));
+        promises.push(subscription.derived);
+      }
+    }
+    return DEMANDS[highest] as Demand;
+  }
+
+  /** Prevents an unhandled rejection, without counting as a use. */
+  ignoreRejection(): this {
+    void this.subscribe(undefined, () => undefined);
+    return this;
+  }
+
+  // oxlint-disable-next-line unicorn/no-thenable
+  override then<Fulfilled = T, Rejected = never>(
+    onFulfilled?: Callback<T, Fulfilled>,
+    onRejected?: Callback<unknown, Rejected>,
+  ): Promise<Fulfilled | Rejected> {
+    if (isResolver(onFulfilled) && this.constructorReads > 0) this.constructorReads -= 1;
+    const outcome = this.subscribe(
+      this.recording(onFulfilled, onFulfilled),
+      this.recording(onRejected, onFulfilled),
+    );
+    const derived = new CallPromise<Fulfilled | Rejected>(
+      (resolve, reject) => void outcome.then(resolve, reject),
+      this.onChange,
+    );
+    this.subscriptions.push({ onFulfilled, onRejected, derived });
+    this.onChange(true);
+    return derived;
+  }
+
+  private subscribe<Fulfilled, Rejected>(
+    onFulfilled: Callback<T, Fulfilled>,
+    onRejected: Callback<unknown, Rejected>,
+  ): Promise<Fulfilled | Rejected> {
+    // The built-in then() reads `constructor` as well.
+    this.isSubscribing = true;
+    const outcome = super.then(onFulfilled, onRejected);
+    this.isSubscribing = false;
+    return outcome;
+  }
+
+  private recording<Value, Result>(
+    callback: Callback<Value, Result>,
+    onFulfilled: unknown,
+  ): Callback<Value, Result> {
+    if (!callback || !isResolver(callback)) return callback;
+    const resolver = resolvers.get(callback) ?? { listeners: [] };
+    resolvers.set(callback, resolver);
+    resolver.listeners.push(() => this.onChange(false));
+    return (value) => {
+      resolver.calledBy ??= onFulfilled ?? callback;
+      for (const listener of resolver.listeners.splice(0)) listener();
+      return callback(value);
+    };
+  }
+
+  private onConstructorRead(): void {
+    if (this.isSubscribing) return;
+    this.constructorReads += 1;
+    queueMicrotask(() => {
+      this.awaits += this.constructorReads;
+      this.constructorReads = 0;
+    });
+    this.onChange(true);
+  }
+
+  /** Only the last callback of a chain that takes the value says what becomes of it. */
+  private static demandOf({ onFulfilled, onRejected, derived }: Subscription): Demand {
+    if (typeof onFulfilled !== 'function' || derived.isValueUsed) return 'caught';
+    if (!isResolver(onFulfilled)) return 'listened';
+    if (resolvers.get(onFulfilled)?.calledBy !== undefined) return 'lost';
+    const rejectedBy = resolvers.get(onRejected as object)?.calledBy;
+    if (rejectedBy === undefined) return 'awaited';
+    // Only in a race do the inputs share both functions.
+    return rejectedBy === onFulfilled ? 'lost' : 'abandoned';
+  }
+
+  /** True if an `await` or a callback takes the value, directly or after calls of catch(). */
+  private get isValueUsed(): boolean {
+    const promises: CallPromise<unknown>[] = [this];
+    for (const { awaits, subscriptions } of promises) {
+      if (awaits > 0 || subscriptions.some(({ onFulfilled }) => typeof onFulfilled === 'function'))
+        return true;
+      for (const { derived } of subscriptions) promises.push(derived);
+    }
+    return false;
+  }
+}
+
+/** True for the anonymous built-in functions with which the runtime subscribes to a promise. */
+function isResolver(callback: unknown): boolean {
+  return (
+    typeof callback === 'function' &&
+    callback.name === '' &&
+    Function.prototype.toString.call(callback).endsWith('{ [native code] }')
+  );
+}

@@ -1,0 +1,79 @@
+/**
+ * Decides when a request to cancel a job reaches its handler. The request is an outcome in the history, and everything
+ * here follows from the order of outcomes, so a replay is canceled at the same place.
+ *
+ * Rule H4: the handler receives KVD_JOB_CANCELED once, and not before the steps that were running have ended.
+ * Why: it has to know their outcomes in order to compensate.
+ */
+import { KvdError } from '@kvd/protocol';
+import { markPermanent } from '../permanent-error.js';
+import type { Call } from './call.js';
+import { StepCall, type Steps } from './steps.js';
+import type { WaitCall, Waits } from './waits.js';
+
+export class Cancellation {
+  /** Set from the request on. */
+  error: KvdError | undefined;
+  /** The number of the outcome with which the handler received the error. */
+  raisedAt = Number.POSITIVE_INFINITY;
+  /**
+   * True from a failure until the next sleep or signal. The handler may be compensating, and a cancellation must not
+   * interrupt that, so only those two kinds of call receive it.
+   */
+  isHandlingFailure = false;
+
+  constructor(
+    private readonly steps: Steps,
+    private readonly waits: Waits,
+    /** Asks the child of this call to cancel itself. */
+    private readonly cancelChild: (wait: WaitCall) => void,
+  ) {}
+
+  private get isPending(): boolean {
+    return this.error !== undefined && this.raisedAt === Number.POSITIVE_INFINITY;
+  }
+
+  onRequest(id: string): void {
+    this.error = markPermanent(new KvdError('KVD_JOB_CANCELED', `job '${id}' was asked to cancel`));
+    if (!this.isHandlingFailure) this.steps.cancel(this.error);
+  }
+
+  /** True if a new call of this type receives the error instead of beginning. */
+  rejects({ type }: Call): boolean {
+    return this.isPending && (!this.isHandlingFailure || type === 'sleep' || type === 'signal');
+  }
+
+  /** True if the handler is only waiting, so that its waits receive the error now. */
+  get isDue(): boolean {
+    return (
+      this.isPending &&
+      this.steps.outstanding.size === 0 &&
+      this.waits.awaited.some((wait) => this.rejects(wait))
+    );
+  }
+
+  /** Must be called for every call that settles. */
+  onSettled(call: Call, now: number): void {
+    if (
+      call instanceof StepCall &&
+      call.cancellation !== undefined &&
+      call.failure !== undefined &&
+      this.isPending
+    ) {
+      const { code } = (call.failure.error ?? {}) as { readonly code?: unknown };
+      if (code === 'KVD_JOB_CANCELED') this.raise(now);
+    }
+    if (call.failure !== undefined) this.isHandlingFailure = true;
+    else if (call.type === 'sleep' || call.type === 'signal') this.isHandlingFailure = false;
+  }
+
+  /** Rejects the waits that the handler awaits. */
+  raise(now: number): void {
+    const waits = this.waits.awaited.filter((wait) => this.rejects(wait));
+    this.raisedAt = now;
+    for (const wait of waits) {
+      this.waits.cancel(wait, this.error as KvdError);
+      if (wait.type === 'child') this.cancelChild(wait);
+    }
+  }
+}

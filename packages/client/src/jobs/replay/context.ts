@@ -1,0 +1,50 @@
+/** What the parts of an execution share (execution.ts). */
+import type { JobRecord, KvdError, WaitTarget } from '@kvd/protocol';
+import type { Call, CallIdentity } from './call.js';
+import type { ErrorDecoder } from './error-codec.js';
+import type { HistoryStore } from './history-store.js';
+import type { ReplayOrder } from './replay-order.js';
+import type { StepScope } from './step-scope.js';
+import type { WriteQueue } from './write-queue.js';
+
+/** How a worker runs its handlers. */
+export interface ReplayOptions {
+  /** True for `queue.workflow()`, which retries steps and requires an exact replay. */
+  readonly isWorkflow: boolean;
+  readonly alwaysReplay: boolean;
+  readonly decoder: ErrorDecoder;
+}
+
+/** The steps whose errors a handler has let escape in a replay, although an earlier run caught them (failed-attempt.ts). */
+export interface SkippedErrors {
+  readonly storedIds: ReadonlySet<string>;
+  /** The names of those steps, each with whether a further call with that name could get the wrong outcome. */
+  readonly names: ReadonlyMap<string, 'unsafe' | 'safe'>;
+}
+
+export interface CallContext {
+  readonly options: ReplayOptions;
+  readonly record: JobRecord;
+  readonly skipped: SkippedErrors;
+  readonly scope: StepScope;
+  readonly order: ReplayOrder;
+  readonly writes: WriteQueue;
+  readonly store: HistoryStore;
+  /** The job and its current claim. */
+  readonly target: Omit<WaitTarget, 'name'>;
+  /** The number of the job's attempt. */
+  readonly attempt: number;
+  /** True if the cluster has capability `event-history`. */
+  readonly hasEventHistory: boolean;
+  /** True while the handler reacts to its start or to an outcome, as opposed to a timer or I/O of its own. */
+  readonly isReacting: boolean;
+  identify(name: string): CallIdentity;
+  /** Resolves the call, or rejects it if it has a `failure`. */
+  settle(call: Call, value?: unknown): void;
+  /** Asks for another turn. */
+  schedule(): void;
+  /** Fails the job without further attempts. */
+  failJob(error: KvdError): void;
+  /** Fails this attempt, even if the handler catches the error. */
+  failAttempt(error: unknown): void;
+}

@@ -1,0 +1,651 @@
+/**
+ * One run of a handler that has steps, waits or progress, from its beginning until it ends or is evicted. It may span many
+ * dispatches of the job (docs/internals/WORKFLOWS.md, "Replay").
+ *
+ * An execution advances in turns. A turn does one thing: it gives the handler the next outcome, or else starts its new steps
+ * and writes what is pending, or else suspends the job.
+ *
+ * Rule H2: the handler has reacted to an outcome before it receives the next, and receives none while a write is in flight.
+ * Why: the order in which it receives outcomes is then the order in which they are stored, which a replay follows.
+ */
+import {
+  backoffWaitsOf,
+  type CachedHandler,
+  CANCEL_REQUEST,
+  type HistoryEntry,
+  type JobRecord,
+  type KvdError,
+  op,
+  orderedEntries,
+  parseStoredWait,
+  RETRY_STEP,
+  type RetryEvent,
+  type StoredHistory,
+  type StoredWait,
+  type TxnOperation,
+  waitKey,
+  type WaitTarget,
+} from '@kvd/protocol';
+import type { Dispatch } from '../dispatch.js';
+import { LINEARIZABLE, retryTransient } from '../retry.js';
+import { baseNameOf, type Call, type CallIdentity, quoted, replayError } from './call.js';
+import { Cancellation } from './cancellation.js';
+import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
+import { retryEventOf } from './failed-attempt.js';
+import { HistoryStore } from './history-store.js';
+import { Progress } from './progress.js';
+import { type Outcome, ReplayOrder } from './replay-order.js';
+import { StepScope } from './step-scope.js';
+import { StepCall, type StepRequest, Steps } from './steps.js';
+import type { WaitCallType, WaitOperation } from './wait-requests.js';
+import { WaitCall, Waits } from './waits.js';
+import { type Batch, WriteQueue } from './write-queue.js';
+
+/** What an execution needs from the run that it belongs to (handler-run.ts). */
+export interface ExecutionHost {
+  readonly options: ReplayOptions;
+  readonly skipped: SkippedErrors;
+  /** The latest dispatch of the job. It has ended while the job is suspended. */
+  readonly dispatch: Dispatch;
+  /** True if the worker is closing, so that no further step should start. */
+  shouldHandOver(longestStepMs: number): boolean;
+  /** The handler has continued by itself while the job is suspended. */
+  requestResume(): void;
+  onRetry(retry: RetryEvent): void;
+  /** `drained`: the handler has ended, and everything is stored. `replay`: the option `alwaysReplay` applies. */
+  onEnd(how: 'drained' | 'suspended' | 'handed-over' | 'replay'): void;
+  failJob(error: KvdError): void;
+  failAttempt(error: unknown): void;
+}
+
+/** How long a replay waits for a call that its history has. The handler may be waiting for a limiter, or for its own I/O. */
+const MISSING_CALL_WAIT_MS = 5_000;
+/** How long a handler that has returned waits for the steps that it has left running, which may never end. */
+const LEFTOVER_STEP_WAIT_MS = 10_000;
+const RECHECK_MS_MIN = 10_000;
+const RECHECK_MS_MAX = 86_400_000;
+/** How long to wait for the end of a wait that the cluster has announced. */
+const ANNOUNCED_END_WAIT_MS = 1_000;
+
+export class Execution implements CallContext {
+  readonly scope = new StepScope();
+  readonly order = new ReplayOrder();
+  readonly writes = new WriteQueue();
+  readonly store = new HistoryStore(() => this.host.dispatch);
+  isReacting = false;
+  private readonly steps: Steps;
+  private readonly waits: Waits;
+  private readonly cancellation: Cancellation;
+  private readonly progress = new Progress();
+  private readonly calls: Call[] = [];
+  /** The calls from this index on have not been matched with the history. */
+  private matchedCalls = 0;
+  /** The names of the calls that the history had. */
+  private readonly replayedNames = new Set<string>();
+  /** How many outcomes the handler has received. */
+  private clock = 0;
+  private phase: 'unloaded' | 'running' | 'closed' = 'unloaded';
+  private handlerEnd: 'returned' | 'threw' | undefined;
+  /** True if a replay must make exactly the calls of the history. */
+  private isStrict: boolean;
+  /** The number of outcomes that earlier runs have stored, and the index after the last step among them. */
+  private replay = { outcomes: 0, steps: 0 };
+  /** True if a retry has reopened something, so that the handler may take another path than its history. */
+  private hasRetried = false;
+  /** The names that concurrent calls have shared, and how many calls with each name are outstanding. */
+  private readonly sharedNames = new Set<string>();
+  private readonly outstandingByName = new Map<string, number>();
+  private lastEventMs = 0;
+  /** The clock at the last suspension. */
+  private suspendedAt = -1;
+  private isScheduled = false;
+  private inFlight: Promise<unknown> | undefined;
+  /** The timer of a replay that lacks a call, of leftover steps, or of a refused suspension. */
+  private timer: { readonly purpose: string; readonly handle: NodeJS.Timeout; hasFired: boolean } | undefined;
+  private idleWaiters: (() => void)[] = [];
+  /** How many callers of whileIdle() keep the job from being suspended. */
+  private holds = 0;
+
+  constructor(private readonly host: ExecutionHost) {
+    this.steps = new Steps(this);
+    this.waits = new Waits(this, () => this.steps.outstanding.size > 0);
+    this.cancellation = new Cancellation(this.steps, this.waits, (wait) => this.cancelChild(wait));
+    this.isStrict = host.options.isWorkflow;
+    this.react(() => undefined);
+  }
+
+  get options(): ReplayOptions {
+    return this.host.options;
+  }
+
+  get skipped(): SkippedErrors {
+    return this.host.skipped;
+  }
+
+  get record(): JobRecord {
+    return this.host.dispatch.record;
+  }
+
+  get target(): Omit<WaitTarget, 'name'> {
+    const { queue, id, claim } = this.host.dispatch.reference;
+    return { queue, id, claim };
+  }
+
+  get attempt(): number {
+    return this.host.dispatch.assigned.attempt;
+  }
+
+  get hasEventHistory(): boolean {
+    return this.host.dispatch.context.session.isCurrent;
+  }
+
+  get isInsideStep(): boolean {
+    return this.scope.current() !== this.scope;
+  }
+
+  /** True if the handler is waiting for something that only the cluster can end. */
+  get isWaiting(): boolean {
+    return this.steps.isBackingOff || this.waits.isAnyPending;
+  }
+
+  step(name: string, request: StepRequest): Promise<unknown> {
+    const scope = this.scope.current();
+    if (scope === this.scope) return this.register(this.steps.begin(name, request));
+    const result = this.steps.runNested(scope, name, request);
+    result.catch(() => undefined);
+    return result;
+  }
+
+  wait(type: WaitCallType, name: string, build: (target: WaitTarget) => WaitOperation): Promise<unknown> {
+    return this.register(this.waits.begin(type, name, build));
+  }
+
+  setProgress(json: string): Promise<void> {
+    this.schedule();
+    return this.progress.report(json, this.isReacting && !this.isInsideStep);
+  }
+
+  identify(name: string): CallIdentity {
+    const siblings = this.outstandingByName.get(name) ?? 0;
+    this.outstandingByName.set(name, siblings + 1);
+    if (siblings > 0) this.sharedNames.add(name);
+    return { name, ...this.scope.allocate(name), begunAt: this.clock, hasSiblings: siblings > 0 };
+  }
+
+  private register(call: Call): Promise<unknown> {
+    const { cancellation } = this;
+    if (cancellation.rejects(call)) {
+      if (call instanceof StepCall) this.steps.outstanding.delete(call);
+      this.clock += 1;
+      cancellation.raise(this.clock);
+      call.failure = { error: cancellation.error };
+      this.settle(call);
+    } else this.calls.push(call);
+    this.schedule();
+    return call.promise;
+  }
+
+  settle(call: Call, value?: unknown): void {
+    const { failure } = call;
+    call.settledAt = this.clock;
+    this.outstandingByName.set(call.name, (this.outstandingByName.get(call.name) ?? 1) - 1);
+    this.waits.onSettled(call);
+    this.cancellation.onSettled(call, this.clock);
+    if (failure === undefined) return call.resolve(value);
+    // The handler may test the class of the error, and take another path than before.
+    if (
+      call.isReplayed &&
+      !(call as StepCall).isOfReleasedWorker &&
+      this.lostClassOf(failure.error) !== undefined
+    )
+      this.isStrict = true;
+    call.reject(failure.error);
+  }
+
+  private lostClassOf(error: unknown): string | undefined {
+    return this.options.decoder.lostClasses.get(error as object);
+  }
+
+  failJob(error: KvdError): void {
+    this.host.failJob(error);
+  }
+
+  failAttempt(error: unknown): void {
+    this.host.failAttempt(error);
+  }
+
+  /** The handler receives no further outcome. `onEnd('drained')` follows when its running steps are stored. */
+  onHandlerEnd(how: 'returned' | 'threw'): void {
+    this.handlerEnd = how;
+    if (how === 'returned') this.waits.returnSignals(true);
+    this.schedule();
+  }
+
+  /** Runs `action` when everything that the handler has asked for is stored. The job is not suspended meanwhile. */
+  async whileIdle<T>(returnsSignals: boolean, action: () => Promise<T>): Promise<T> {
+    this.holds += 1;
+    if (returnsSignals) this.waits.returnSignals(true);
+    try {
+      await this.idle();
+      return await action();
+    } finally {
+      this.holds -= 1;
+      if (returnsSignals && this.handlerEnd === undefined) this.waits.returnSignals(false);
+      this.schedule();
+    }
+  }
+
+  idle(): Promise<void> {
+    this.schedule();
+    return new Promise((resolve) => this.idleWaiters.push(resolve));
+  }
+
+  /** The handler receives nothing more. The outcomes of the steps that have ended are still stored, if the job is held. */
+  close(reason: unknown): void {
+    if (this.phase === 'closed') return;
+    this.phase = 'closed';
+    this.setTimer(undefined);
+    this.steps.close(reason);
+    this.writes.dropNewCalls();
+    this.progress.skip(false);
+    this.schedule();
+  }
+
+  schedule(): void {
+    if (this.isScheduled) return;
+    this.isScheduled = true;
+    setImmediate(() => {
+      this.isScheduled = false;
+      this.turn();
+    });
+  }
+
+  /** Lets the handler run. It has reacted when the microtasks are done, which is before the next tick. */
+  private react(action: () => void): void {
+    this.isReacting = true;
+    queueMicrotask(() =>
+      process.nextTick(() => {
+        this.isReacting = false;
+      }),
+    );
+    this.schedule();
+    action();
+  }
+
+  /** No turn is taken until the operation has ended. */
+  private waitFor(operation: Promise<unknown>): void {
+    this.inFlight = operation
+      .catch((error: unknown) => this.failAttempt(error))
+      .then(() => {
+        this.inFlight = undefined;
+        if (!this.isScheduled) this.turn();
+      });
+  }
+
+  private turn(): void {
+    const { dispatch } = this.host;
+    if (this.inFlight !== undefined) return;
+    if (dispatch.isTransitioning) return this.waitFor(dispatch.waitForTransition());
+    if (this.phase === 'closed') return this.turnAfterClose(dispatch);
+    if (dispatch.isEnded) return this.turnWhileSuspended();
+    if (this.phase === 'unloaded' && !this.load()) return;
+    if (!this.receiveEndedWaits(dispatch)) return;
+    while (this.matchedCalls < this.calls.length && this.phase === 'running')
+      this.match(this.calls[this.matchedCalls++] as Call);
+    if (this.phase !== 'running') return;
+    this.waits.reconsiderSuperseded();
+    if (this.handleProgress() || (this.handlerEnd === undefined && this.deliverNext())) return;
+    const missing = this.missingBeforeNewCall();
+    if (missing !== undefined) return this.awaitMissingCall(missing.outcome, missing.call.id);
+    this.advance(dispatch);
+  }
+
+  private turnAfterClose(dispatch: Dispatch): void {
+    if (!dispatch.isEnded && !this.writes.isEmpty) return this.commit(dispatch, this.writes.takeBatch());
+    for (const resolve of this.idleWaiters.splice(0)) resolve();
+  }
+
+  private turnWhileSuspended(): void {
+    // A timer that keeps reporting progress is no reason to resume.
+    this.progress.skip(false);
+    const hasWork =
+      this.handlerEnd !== undefined ||
+      this.matchedCalls < this.calls.length ||
+      this.order.next !== undefined ||
+      !this.writes.isEmpty ||
+      this.idleWaiters.length > 0;
+    if (hasWork) this.host.requestResume();
+  }
+
+  /** Returns false if the history is being read. */
+  private load(): boolean {
+    const history = this.store.load((retry) => this.host.onRetry(retry));
+    if (history instanceof Promise) this.waitFor(history.then((loaded) => this.onLoaded(loaded)));
+    else this.onLoaded(history);
+    return !(history instanceof Promise);
+  }
+
+  private onLoaded(history: StoredHistory): void {
+    if (this.phase === 'closed') return;
+    const backoffs = backoffWaitsOf(history.steps);
+    for (const wait of history.waits) {
+      this.lastEventMs = Math.max(this.lastEventMs, wait.endMs ?? wait.sinceMs ?? 0);
+      if (!backoffs.has(wait.name)) this.waits.load(wait);
+      else if (wait.outcome === undefined) this.steps.pendingBackoffs.add(wait.name);
+    }
+    const entries = orderedEntries(history);
+    const lastRetry = entries.findLastIndex(
+      ({ step }) => step?.event?.type === 'retry' && step.event.isApplied,
+    );
+    this.hasRetried = lastRetry >= 0;
+    for (const [index, entry] of entries.entries()) this.loadEntry(entry, index > lastRetry, backoffs);
+    this.replay.outcomes = this.order.length;
+    this.phase = 'running';
+  }
+
+  private loadEntry(entry: HistoryEntry, isRequired: boolean, backoffs: ReadonlySet<string>): void {
+    if (entry.step !== undefined) {
+      if (this.steps.load(entry.step, isRequired)) this.replay.steps = this.order.length;
+      return;
+    }
+    const { wait, sequence } = entry;
+    this.store.seenSequence = sequence;
+    if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
+    else if (!backoffs.has(wait.name))
+      this.waits.load(wait, this.order.append(wait.name, 'wait', isRequired && wait.sequence !== undefined));
+  }
+
+  private onCancelRequest(): void {
+    const receive = (): void => this.cancellation.onRequest(this.target.id);
+    this.order.offer(this.order.append(CANCEL_REQUEST, 'step', true), { isWanted: () => true, receive });
+  }
+
+  /** Returns false if the turn is over. */
+  private receiveEndedWaits({ endedWaits }: Dispatch): boolean {
+    for (let json = endedWaits.shift(); json !== undefined; json = endedWaits.shift()) {
+      if (this.timer?.purpose === 'announced end') this.setTimer(undefined);
+      const ended = this.store.newlyEnded(json);
+      if (ended instanceof Promise) {
+        this.waitFor(ended.then((waits) => this.onWaitsEnded(waits)));
+        return false;
+      }
+      this.onWaitsEnded(ended);
+    }
+    return this.phase === 'running';
+  }
+
+  private onWaitsEnded(waits: readonly StoredWait[]): void {
+    let hasOutcome = false;
+    for (const wait of waits) {
+      this.store.seenSequence = Math.max(this.store.seenSequence, wait.sequence ?? 0);
+      this.lastEventMs = Math.max(this.lastEventMs, wait.endMs ?? 0);
+      if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
+      else if (!this.steps.onWaitEnded(wait.name)) hasOutcome = this.waits.onEnded(wait) || hasOutcome;
+    }
+    const isIdle =
+      this.steps.outstanding.size === 0 &&
+      this.writes.isEmpty &&
+      this.handlerEnd === undefined &&
+      this.holds === 0;
+    if (hasOutcome && this.options.alwaysReplay && isIdle) this.host.onEnd('replay');
+  }
+
+  private match(call: Call): void {
+    if (call instanceof StepCall) this.steps.match(call);
+    else if (call instanceof WaitCall) this.waits.match(call);
+    if (call.isReplayed) this.replayedNames.add(baseNameOf(call.id));
+  }
+
+  /** A replay stores no progress. Returns true if the turn is over. */
+  private handleProgress(): boolean {
+    const { progress, order, replay } = this;
+    if (!progress.hasWaiters) return false;
+    const { isOrdered } = progress;
+    if (order.received >= replay.outcomes) {
+      if (isOrdered) this.saveProgress();
+    } else if (isOrdered) this.react(() => progress.skip(order.received < replay.steps));
+    else progress.skip(order.received < replay.steps);
+    return isOrdered;
+  }
+
+  private saveProgress(): void {
+    const { isOrdered } = this.progress;
+    const saved = this.progress.save((json) => this.store.saveProgress(json));
+    this.waitFor(saved.then((settle) => (isOrdered ? this.react(settle) : settle())));
+  }
+
+  /** Returns true if the turn is over. */
+  private deliverNext(): boolean {
+    const { order, cancellation } = this;
+    if (cancellation.isDue) {
+      this.react(() => cancellation.raise(++this.clock));
+      return true;
+    }
+    const outcome = order.next;
+    if (outcome === undefined) return false;
+    // In work(), a step may have been removed from the code, unless later calls have its name and would get its outcome.
+    const matters = ({ isRequired, name }: Outcome): boolean =>
+      isRequired && (this.isStrict || (outcome.type === 'wait' && this.replayedNames.has(baseNameOf(name))));
+    const missing =
+      this.isStrict || outcome.type === 'wait' ? order.firstMissing(outcome.index, matters) : undefined;
+    if (missing !== undefined) {
+      this.awaitMissingCall(missing, outcome.name);
+      return true;
+    }
+    if (this.timer?.purpose !== 'announced end') this.setTimer(undefined);
+    this.clock += 1;
+    this.react(() => order.deliver(outcome));
+    return true;
+  }
+
+  /** In work(), a step may have been added to the code, unless earlier calls have its name and took its outcome. */
+  private missingBeforeNewCall(): { readonly outcome: Outcome; readonly call: Call } | undefined {
+    const { order, isStrict } = this;
+    if (this.handlerEnd !== undefined && !isStrict) return undefined;
+    const matters = ({ isRequired, type }: Outcome): boolean =>
+      isRequired || (type === 'wait' && !isStrict && !this.hasRetried);
+    const outcome =
+      order.received < this.replay.outcomes || isStrict
+        ? order.firstMissing(order.length, matters)
+        : undefined;
+    if (outcome === undefined) return undefined;
+    const call = [...this.steps.startable, ...this.writes.newCalls].find(
+      ({ id, isReplayed }) => isStrict || (!isReplayed && this.replayedNames.has(baseNameOf(id))),
+    );
+    return call && { outcome, call };
+  }
+
+  private awaitMissingCall(outcome: Outcome, instead: string): void {
+    const purpose = `missing ${outcome.index}`;
+    if (this.handlerEnd === undefined && !this.hasElapsed(purpose, MISSING_CALL_WAIT_MS)) return;
+    const advice =
+      this.options.isWorkflow || !this.isStrict
+        ? ''
+        : '. If it tests the class of an error, add that to errorClasses';
+    this.failJob(
+      replayError(
+        `its history continues with ${quoted(outcome.name)}, but the handler has gone on to ${quoted(instead)}${advice}`,
+      ),
+    );
+  }
+
+  /** Starts a timer with the first call, and returns true once it has fired. */
+  private hasElapsed(purpose: string, ms: number): boolean {
+    if (this.timer?.purpose === purpose) return this.timer.hasFired;
+    const timer = {
+      purpose,
+      hasFired: false,
+      handle: setTimeout(() => {
+        timer.hasFired = true;
+        this.schedule();
+      }, ms),
+    };
+    this.setTimer(timer);
+    return false;
+  }
+
+  private setTimer(timer: Execution['timer']): void {
+    clearTimeout(this.timer?.handle);
+    this.timer = timer;
+  }
+
+  /** The handler has received all that it can. Starts its new steps, writes, and ends or suspends the job. */
+  private advance(dispatch: Dispatch): void {
+    const { steps, writes, progress, handlerEnd } = this;
+    const isHandingOver =
+      steps.startable.length > 0 &&
+      handlerEnd === undefined &&
+      this.holds === 0 &&
+      this.host.shouldHandOver(steps.longestMs);
+    if (steps.startable.length > 0 && !isHandingOver) {
+      this.replay = { outcomes: 0, steps: 0 };
+      steps.startAll();
+      // A function runs at once, and may have made further calls.
+      return this.schedule();
+    }
+    const versionCheck = writes.checkVersion(dispatch);
+    if (versionCheck !== undefined) return this.waitFor(versionCheck);
+    const maySuspend = (): boolean =>
+      handlerEnd === undefined &&
+      !isHandingOver &&
+      !steps.isRunning &&
+      this.holds === 0 &&
+      writes.isEmpty &&
+      this.isWaiting;
+    const isLive = this.order.received >= this.replay.outcomes || handlerEnd !== undefined || this.holds > 0;
+    if (writes.isEmpty && progress.isUnsaved && (isLive || maySuspend())) return this.saveProgress();
+    const batch = writes.takeBatch();
+    const allowsSuspension = batch.writes.every((write) => write.allowsSuspension?.()) && !progress.isUnsaved;
+    const isEndAnnounced = this.timer?.purpose === 'announced end' && !this.timer.hasFired;
+    if (this.phase === 'running' && allowsSuspension && !isEndAnnounced && maySuspend())
+      return this.suspend(dispatch, batch);
+    if (batch.writes.length > 0) return this.commit(dispatch, batch);
+    if (this.phase !== 'running' || !writes.isEmpty) return this.schedule();
+
+    for (const resolve of this.idleWaiters.splice(0)) resolve();
+    if (isHandingOver && !steps.isRunning) this.host.onEnd('handed-over');
+    if (handlerEnd === undefined) return;
+    const mustWait =
+      steps.isRunningForHandler &&
+      (handlerEnd === 'threw' || !this.hasElapsed('leftover steps', LEFTOVER_STEP_WAIT_MS));
+    if (!mustWait) this.host.onEnd('drained');
+  }
+
+  private commit(dispatch: Dispatch, batch: Batch): void {
+    const { operations, writes } = batch;
+    const isOnce = writes[0]?.isolation === 'once';
+    const committed =
+      operations.length === 0
+        ? Promise.resolve(0)
+        : isOnce
+          ? dispatch.commitOnce(operations)
+          : dispatch.commit(operations);
+    this.waitFor(this.writes.settle(batch, committed));
+  }
+
+  private suspend(dispatch: Dispatch, batch: Batch): void {
+    this.setTimer(undefined);
+    const suspended = dispatch.suspend(
+      batch.operations,
+      this.hasEventHistory ? this.cachedHandler(dispatch) : null,
+    );
+    this.waitFor(
+      this.writes.settle(batch, suspended).then(() => {
+        if (this.phase !== 'running') return;
+        if (!dispatch.isEnded) {
+          if (dispatch.endedWaits.length === 0 && this.writes.isEmpty)
+            this.hasElapsed('announced end', ANNOUNCED_END_WAIT_MS);
+          return;
+        }
+        this.suspendedAt = this.clock;
+        this.host.onEnd('suspended');
+      }),
+    );
+  }
+
+  /**
+   * A handler that has not just begun to await a wait may be waiting for a timer or I/O of its own. If its worker is lost
+   * then, no wait may ever resume the job. So the cluster resumes it later, until a handler has stayed idle for that long.
+   */
+  private cachedHandler({ assigned }: Dispatch): CachedHandler {
+    let isAwaitingWait = this.steps.isBackingOff || this.suspendedAt === this.clock;
+    for (let i = this.calls.length - 1; !isAwaitingWait && this.calls[i]?.begunAt === this.clock; i -= 1) {
+      const call = this.calls[i];
+      isAwaitingWait = call instanceof WaitCall && this.waits.isPending(call);
+    }
+    const idleMs = this.lastEventMs === 0 ? 0 : assigned.startMs - this.lastEventMs;
+    const recheckMs = isAwaitingWait ? 0 : Math.min(Math.max(RECHECK_MS_MIN, 4 * idleMs), RECHECK_MS_MAX);
+    return { seenSequence: this.store.seenSequence, recheckMs };
+  }
+
+  /** Only the wait's key has a generated id. The request is repeated in a replay, and has no effect then. */
+  private cancelChild(wait: WaitCall): void {
+    if (wait.stored !== 'yes' || wait.end !== undefined) return;
+    const { kv, keys, session } = this.host.dispatch.context;
+    const key = keys.prefix + waitKey(this.target.id, wait.storedId);
+    const request = async (): Promise<void> => {
+      const entry = await retryTransient(() => kv.get(key, LINEARIZABLE), session.signal);
+      const { child, outcome } = parseStoredWait(wait.storedId, entry?.text() ?? '', 0) ?? {};
+      if (child !== undefined && outcome === undefined)
+        await this.host.dispatch.commit([op.requestCancel(child.queue, child.id, { required: false })]);
+    };
+    this.waitFor(this.inFlight === undefined ? request() : this.inFlight.then(request));
+  }
+
+  /** After the handler has ended: the error to fail the job with, if the handler has left out a call of the history. */
+  omittedCall(): KvdError | undefined {
+    const missing = this.isStrict
+      ? this.order.firstMissing(this.order.length, ({ isRequired }) => isRequired)
+      : undefined;
+    return (
+      missing && replayError(`its history continues with ${quoted(missing.name)}, but the handler has ended`)
+    );
+  }
+
+  /**
+   * If the handler has let a replayed error escape at once, and that error has lost its class, the handler probably did not
+   * recognize it. Returns how to replay without the error, or why that is impossible, or undefined for any other error.
+   */
+  afterUnrecognizedError(thrown: unknown): SkippedErrors | KvdError | undefined {
+    const call = this.calls.find((each) => each.failure?.error === thrown && each.settledAt === this.clock);
+    const className = this.lostClassOf(thrown);
+    if (!(call instanceof StepCall) || !call.isReplayed || className === undefined) return undefined;
+    if (this.options.isWorkflow && !call.isOfReleasedWorker) return undefined;
+    const name = baseNameOf(call.name);
+    const { storedIds, names } = this.skipped;
+    if (
+      !storedIds.has(call.storedId) &&
+      (this.steps.hasLaterResult(call) || (call.isOfReleasedWorker && !names.has(name)))
+    ) {
+      const safety = names.get(name) ?? (call.isOfReleasedWorker ? 'safe' : 'unsafe');
+      return { storedIds: new Set(storedIds).add(call.storedId), names: new Map(names).set(name, safety) };
+    }
+    if (this.order.firstMissing(this.order.length, ({ isRequired }) => isRequired) === undefined)
+      return undefined;
+    return replayError(
+      `an earlier run caught the error of step ${quoted(call.id)}, and this one did not. Add its class ${className} to errorClasses`,
+    );
+  }
+
+  /** The operations that tell the next attempt what to reopen. They belong in the transaction that ends this one. */
+  retryOperations(thrown: unknown, isFinal: boolean): TxnOperation[] {
+    const { calls, cancellation, store } = this;
+    const { isWorkflow } = this.options;
+    try {
+      const event = retryEventOf({
+        calls,
+        thrown,
+        isFinal,
+        isWorkflow,
+        sharedNames: this.sharedNames,
+        cancellation,
+      });
+      if (event === undefined || store.isInline) return [];
+      const waits = this.hasEventHistory ? event.waits : [];
+      return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, waits } }]);
+    } catch {
+      // There is no room for the record, or a getter of the error has thrown. The next attempt replays the failure.
+      return [];
+    }
+  }
+}

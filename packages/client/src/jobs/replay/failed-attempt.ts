@@ -1,0 +1,132 @@
+/**
+ * Works out what a retry must reopen after a handler has thrown or released its job. No I/O.
+ *
+ * A *reaction* to a failure is a step or a child that began after the handler had received it. It may be a compensation, so
+ * the failure is no longer simply repeated (rule H5).
+ */
+import { CANCEL_REQUEST, isError, type RetryEvent } from '@kvd/protocol';
+import type { Call } from './call.js';
+import type { Cancellation } from './cancellation.js';
+import { StepCall } from './steps.js';
+import type { WaitCall } from './waits.js';
+
+export interface FailedAttempt {
+  readonly calls: readonly Call[];
+  readonly thrown: unknown;
+  /** True if only an operator retries the job. */
+  readonly isFinal: boolean;
+  readonly isWorkflow: boolean;
+  /** The names that concurrent calls have shared, as the calls of a pool do. */
+  readonly sharedNames: ReadonlySet<string>;
+  readonly cancellation: Pick<Cancellation, 'error' | 'raisedAt' | 'isHandlingFailure'>;
+}
+
+/** A failed call, or the cancellation. */
+type Failure = Pick<Call, 'name' | 'settledAt' | 'failure'> & { readonly call?: Call };
+
+const CAUSES_MAX = 100;
+const REACTIONS_MAX = 20;
+const PROGRAMMING_ERRORS: ReadonlySet<string> = new Set([
+  'TypeError',
+  'ReferenceError',
+  'RangeError',
+  'SyntaxError',
+]);
+
+/** Returns undefined if no call has failed. */
+export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
+  const { calls, isFinal, isWorkflow, cancellation } = attempt;
+  const failures: Failure[] = calls
+    .filter((call) => call.failure !== undefined && !(call as WaitCall).isCanceled)
+    .map((call) => ({ name: call.name, settledAt: call.settledAt, failure: call.failure, call }));
+  if (cancellation.error !== undefined && isFinal)
+    failures.push({
+      name: CANCEL_REQUEST,
+      settledAt: cancellation.raisedAt,
+      failure: { error: cancellation.error },
+    });
+  if (failures.length === 0) return undefined;
+
+  // A call that was rejected before it began has had no effect.
+  const effects = calls
+    .filter((call) =>
+      call instanceof StepCall
+        ? call.recordId !== undefined || call.isReplayed
+        : call.type === 'child' && (call as WaitCall).stored === 'yes',
+    )
+    .toReversed();
+  /** Newest first. Another try with the same name is no reaction, and neither is the next task of a pool. */
+  function* reactionsTo({ name, settledAt }: Failure): Generator<Call> {
+    for (const call of effects) {
+      if (call.begunAt < settledAt) return;
+      if (call.name !== name || (call.failure === undefined && !attempt.sharedNames.has(name))) yield call;
+    }
+  }
+  const hasNoReaction = (failure: Failure): boolean => reactionsTo(failure).next().done === true;
+  const causes = causesOf(attempt, failures);
+  const needsFrom = isWorkflow && isFinal && !causes.every(hasNoReaction);
+  const unanswered = isFinal ? failures.filter(hasNoReaction) : [];
+  const reopened = new Set([
+    ...unanswered,
+    ...(isWorkflow && isFinal ? [] : [...causes, ...notYetHandled(calls, failures)]),
+  ]);
+
+  const firstAt = unanswered.reduce((at, { settledAt }) => Math.min(at, settledAt), Number.POSITIVE_INFINITY);
+  const laterWaits = calls.filter(
+    (call) => (call.type === 'sleep' || call.type === 'signal') && call.begunAt >= firstAt,
+  );
+  const reactions = (needsFrom ? causes : [...reopened])
+    .slice(0, REACTIONS_MAX)
+    .flatMap((failure) => [...reactionsTo(failure)].reverse());
+  const reopenedCalls = [...reopened].map(({ call }) => call);
+  return {
+    type: 'retry',
+    steps: [...new Set(reopenedCalls.flatMap((call) => (call instanceof StepCall && call.recordId) || []))],
+    waits: [...reopenedCalls.filter((call) => isFinal && !(call instanceof StepCall)), ...laterWaits].map(
+      (call) => call?.storedId ?? CANCEL_REQUEST,
+    ),
+    reactions: [...new Set(reactions.map(({ id }) => id))].slice(0, REACTIONS_MAX),
+    needsFrom,
+    isApplied: false,
+  };
+}
+
+/**
+ * The failures that the thrown error is, or has among its causes. A workflow that throws an error of its own while it handles
+ * a failure is taken to mean that one, unless the error is a bug, which new code and a plain retry repair.
+ */
+function causesOf(
+  { thrown, isWorkflow, cancellation }: FailedAttempt,
+  failures: readonly Failure[],
+): Failure[] {
+  const chain = new Set([thrown]);
+  for (const error of chain) {
+    if (!isError(error) || chain.size > CAUSES_MAX) continue;
+    const { cause, errors } = error as Error & { readonly errors?: unknown };
+    for (const each of [cause, ...(Array.isArray(errors) ? errors : [])])
+      if (each !== undefined) chain.add(each);
+  }
+  const received = failures.filter(({ settledAt }) => settledAt !== Number.POSITIVE_INFINITY);
+  const causes = received.filter(({ failure }) => chain.has(failure?.error));
+  const isBug = isError(thrown) && PROGRAMMING_ERRORS.has(thrown.name);
+  if (causes.length > 0 || !isWorkflow || isBug || !cancellation.isHandlingFailure) return causes;
+  return received.toSorted((a, b) => a.settledAt - b.settledAt).slice(-1);
+}
+
+/**
+ * The next attempt of work() runs a failed step again, as in 0.5.0, unless the handler has since waited, or has called the step
+ * again with success. That success would otherwise be repeated.
+ */
+function notYetHandled(calls: readonly Call[], failures: readonly Failure[]): Failure[] {
+  let lastWaitAt = -1;
+  const lastSuccessAt = new Map<string, number>();
+  for (const call of calls) {
+    if (!(call instanceof StepCall)) lastWaitAt = call.begunAt;
+    else if (call.failure === undefined && (call.isSettled || call.recordId !== undefined))
+      lastSuccessAt.set(call.name, call.begunAt);
+  }
+  return failures.filter(
+    ({ call, name, settledAt }) =>
+      call instanceof StepCall && Math.max(lastWaitAt, lastSuccessAt.get(name) ?? -1) < settledAt,
+  );
+}

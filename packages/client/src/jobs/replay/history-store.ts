@@ -1,0 +1,202 @@
+/**
+ * Reads a job's history, and builds the operations that add to it (docs/internals/WORKFLOWS.md, "Keys"). Values are held as
+ * JSON text, so a handler cannot mutate them.
+ *
+ * The progress is stored in `notes/ID`. In clusters without capability `strict-queues`, so are the steps:
+ * `{"progress":…,"steps":{"NAME":…}}`. A job that lived through an upgrade can have steps in both places.
+ */
+import {
+  applyRetry,
+  byEnd,
+  type HistoryReader,
+  JOB_STEPS_MAX,
+  joinJsonMembers,
+  jsonMembers,
+  KvdError,
+  parseStoredWait,
+  pendingRetryOf,
+  readSteps,
+  readWaits,
+  recordStepOperation,
+  type RetryEvent,
+  type StepRecord,
+  stepsInNotes,
+  stepValue,
+  type StoredHistory,
+  type StoredWait,
+  supports,
+  type TxnOperation,
+  VALUE_BYTES_MAX,
+  waitsPrefix,
+} from '@kvd/protocol';
+import type { ReadOptions } from '../../options.js';
+import { op } from '../../txn.js';
+import type { Dispatch } from '../dispatch.js';
+import type { QueueClient } from '../operations.js';
+import { LINEARIZABLE, retryTransient } from '../retry.js';
+
+export function historyReader(
+  kv: QueueClient,
+  options: ReadOptions & { readonly revision?: number },
+): HistoryReader {
+  return async function* read(range) {
+    const entries = 'key' in range ? [await kv.get(range.key, options)] : kv.scan({ ...options, ...range });
+    for await (const entry of entries)
+      if (entry !== undefined) yield { key: entry.key, value: entry.text(), modRevision: entry.modRevision };
+  };
+}
+
+export class HistoryStore {
+  /** The highest number among the job's step keys. */
+  private lastStepNumber = 0;
+  private readonly inlineSteps = new Map<string, string>();
+  /** The history is known up to this revision, at least. */
+  private knownRevision = 0;
+  /** The highest `sequence` among the waits that are known to have ended. */
+  seenSequence = 0;
+
+  /** @param dispatch returns the current one, while the job is running */
+  constructor(private readonly dispatch: () => Dispatch) {}
+
+  get isFull(): boolean {
+    return this.lastStepNumber >= JOB_STEPS_MAX;
+  }
+
+  /** True if steps go into `notes/ID`, where they have no events. A job that has step keys proves that they are supported. */
+  get isInline(): boolean {
+    return !supports(this.dispatch().context.clusterVersion, 'strict-queues') && this.lastStepNumber === 0;
+  }
+
+  /** Returns the history at once if the job was delivered with all of it. `onRetry` learns what a retry reopens. */
+  load(onRetry: (retry: RetryEvent) => void): StoredHistory | Promise<StoredHistory> {
+    const dispatch = this.dispatch();
+    const { hasStepKeys, hasWaits, text } = dispatch.notes;
+    this.knownRevision = dispatch.lastWriteRevision;
+    if (!hasStepKeys && !hasWaits) return this.remember({ steps: stepsInNotes(text), waits: [] });
+    return this.readAndReopen(dispatch, onRetry).then((history) => this.remember(history));
+  }
+
+  private async readAndReopen(
+    dispatch: Dispatch,
+    onRetry: (retry: RetryEvent) => void,
+  ): Promise<StoredHistory> {
+    const { reference, notes, context } = dispatch;
+    const { queue, id, claim } = reference;
+    const read = historyReader(context.kv, LINEARIZABLE);
+    const readAll = async (): Promise<StoredHistory> => {
+      const [steps, waits] = await Promise.all([
+        notes.hasStepKeys ? readSteps(read, context.keys, id) : stepsInNotes(notes.text),
+        notes.hasWaits ? readWaits(read, context.keys, id) : [],
+      ]);
+      return { steps, waits };
+    };
+    const history = await retryTransient(readAll, context.session.signal);
+    const retry = pendingRetryOf(history);
+    // A job that needs `from` was retried by an operation, which cannot know. It is replayed, and fails as before.
+    if (retry === undefined || retry.needsFrom) return history;
+    onRetry(retry);
+    for (const operations of applyRetry({ queue, id, claim }, history, retry))
+      await dispatch.commit(operations);
+    this.knownRevision = dispatch.lastWriteRevision;
+    return retryTransient(readAll, context.session.signal);
+  }
+
+  private remember(history: StoredHistory): StoredHistory {
+    const stepsPrefix = this.dispatch().context.keys.steps(this.dispatch().reference.id);
+    for (const { key, name, result } of history.steps) {
+      if (key === null) this.inlineSteps.set(name, result);
+      else this.lastStepNumber = Number(key.slice(stepsPrefix.length)) || this.lastStepNumber;
+    }
+    for (const { revision } of history.waits) this.knownRevision = Math.max(this.knownRevision, revision);
+    return history;
+  }
+
+  /**
+   * Returns the waits that have ended since the last call, in order. `json` is the field `endedWaits` of the job's notes.
+   * If they were too large for that, they are read.
+   */
+  newlyEnded(json: string): readonly StoredWait[] | Promise<readonly StoredWait[]> {
+    if (json === 'null')
+      return retryTransient(() => this.readChangedWaits(), this.dispatch().context.session.signal).then(
+        (waits) => this.unseen(waits),
+      );
+    return this.unseen(
+      [...jsonMembers(json)].flatMap(([name, record]) => parseStoredWait(name, record) ?? []),
+    );
+  }
+
+  private unseen(waits: readonly StoredWait[]): readonly StoredWait[] {
+    const ended = waits
+      .filter(({ sequence, revision }) => sequence !== undefined && revision > this.knownRevision)
+      .sort(byEnd);
+    for (const { revision } of ended) this.knownRevision = Math.max(this.knownRevision, revision);
+    return ended;
+  }
+
+  /** Lists the keys first, so that a large fan-out reads each result once. */
+  private async readChangedWaits(): Promise<readonly StoredWait[]> {
+    const { context, reference } = this.dispatch();
+    const prefix = context.keys.prefix + waitsPrefix(reference.id);
+    const waits: StoredWait[] = [];
+    for await (const { key, modRevision } of context.kv.scan({ ...LINEARIZABLE, prefix, keysOnly: true })) {
+      const entry = modRevision > this.knownRevision ? await context.kv.get(key, LINEARIZABLE) : undefined;
+      // A wait that has changed since the listing is reported again.
+      const wait =
+        entry?.modRevision === modRevision &&
+        parseStoredWait(key.slice(prefix.length), entry.text(), modRevision);
+      if (wait) waits.push(wait);
+    }
+    return waits;
+  }
+
+  /**
+   * The operations that store these steps. Each call takes the next numbers.
+   * @throws KvdError KVD_TOO_LARGE: they can never be stored
+   */
+  operationsFor(steps: readonly StepRecord[], resetsAttempts = false): TxnOperation[] {
+    const { reference, context, notes } = this.dispatch();
+    if (this.isInline) {
+      for (const { name, result } of steps) this.inlineSteps.set(name, result);
+      return steps.length === 0 ? [] : [this.notesOperation(notes.progress)];
+    }
+    if (this.lastStepNumber + steps.length > JOB_STEPS_MAX) throw tooManySteps();
+    return steps.map((step) => {
+      const value = checkSize('it takes', stepValue(step));
+      this.lastStepNumber += 1;
+      // In older clusters, the worker numbers the steps itself.
+      if (!supports(context.clusterVersion, 'event-history'))
+        return op.put(context.keys.step(reference.id, this.lastStepNumber), value);
+      const event = step.event && JSON.stringify(step.event);
+      // A repetition after a lost response is stored again, and ignored by the replay.
+      return recordStepOperation(reference, { ...step, event }, { replaces: true, resetsAttempts });
+    });
+  }
+
+  async saveProgress(progress: string): Promise<void> {
+    const dispatch = this.dispatch();
+    if (progress === dispatch.notes.progress) return;
+    await dispatch.commit([this.notesOperation(progress)]);
+    dispatch.notes.progress = progress;
+  }
+
+  private notesOperation(progress: string | undefined): TxnOperation {
+    const { reference, context } = this.dispatch();
+    const steps = this.inlineSteps.size === 0 ? undefined : joinJsonMembers(this.inlineSteps);
+    const json = joinJsonMembers(Object.entries({ progress, steps }));
+    return op.put(
+      context.keys.keyOf('notes', reference.id),
+      checkSize('the progress and the steps stored with it take', json),
+    );
+  }
+}
+
+export function tooManySteps(): KvdError {
+  return new KvdError('KVD_TOO_LARGE', `a job can have at most ${JOB_STEPS_MAX} steps`);
+}
+
+/** Returns `value` if it fits into one key. `subject` begins the error message, as in "the progress takes". */
+export function checkSize(subject: string, value: string): string {
+  const bytes = Buffer.byteLength(value);
+  if (bytes <= VALUE_BYTES_MAX) return value;
+  throw new KvdError('KVD_TOO_LARGE', `${subject} ${bytes} bytes, and the limit is ${VALUE_BYTES_MAX}`);
+}

@@ -1,0 +1,55 @@
+/** The progress reports of a handler. Reports that arrive faster than they can be stored are coalesced. */
+
+interface Waiter {
+  readonly resolve: () => void;
+  readonly reject: (error: unknown) => void;
+}
+
+export class Progress {
+  /** The latest report that is neither stored nor dropped, as JSON. */
+  private latest: string | undefined;
+  private waiters: Waiter[] = [];
+  /**
+   * True if the handler made a report in reaction to an outcome. Its promise then settles before the next outcome, in a
+   * replay as in the first run.
+   */
+  isOrdered = false;
+
+  get hasWaiters(): boolean {
+    return this.waiters.length > 0;
+  }
+
+  get isUnsaved(): boolean {
+    return this.latest !== undefined;
+  }
+
+  report(json: string, isOrdered: boolean): Promise<void> {
+    this.latest = json;
+    this.isOrdered ||= isOrdered;
+    return new Promise((resolve, reject) => this.waiters.push({ resolve, reject }));
+  }
+
+  /** Resolves the reports without storing them now. With `drops`, they are never stored. */
+  skip(drops: boolean): void {
+    if (drops) this.latest = undefined;
+    for (const { resolve } of this.takeWaiters()) resolve();
+  }
+
+  /** Stores the latest report. Returns the function that settles the reports up to that one. */
+  async save(store: (json: string) => Promise<void>): Promise<() => void> {
+    const json = this.latest as string;
+    const waiters = this.takeWaiters();
+    this.latest = undefined;
+    try {
+      await store(json);
+      return () => waiters.forEach(({ resolve }) => resolve());
+    } catch (error) {
+      return () => waiters.forEach(({ reject }) => reject(error));
+    }
+  }
+
+  private takeWaiters(): Waiter[] {
+    this.isOrdered = false;
+    return this.waiters.splice(0);
+  }
+}

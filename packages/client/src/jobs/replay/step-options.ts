@@ -1,0 +1,106 @@
+/** The options of a step, and one attempt of its function. */
+import {
+  checkJobOption,
+  checkOptionNames,
+  DEFAULT_JOB_MAX_BACKOFF_MS,
+  type JobRecord,
+  KvdError,
+} from '@kvd/protocol';
+import { badRequest } from '../../checks.js';
+import { TIMER_MS_MAX } from '../../timeouts.js';
+import { quoted } from './call.js';
+
+/** Options of `job.step()`. Only `queue.workflow()` retries steps, so `queue.work()` accepts only `timeoutMs`. */
+export interface StepOptions {
+  /** The maximum number of attempts of this step. Default: the job's `attempts`. */
+  readonly attempts?: number | undefined;
+  /** The delay in ms before its second attempt, which doubles with each further one. Default: the job's `backoffMs`. */
+  readonly backoffMs?: number | undefined;
+  /** The longest delay between two attempts, in ms. Default: the job's `maxBackoffMs`. */
+  readonly maxBackoffMs?: number | undefined;
+  /** An attempt that takes longer fails with KVD_TIMEOUT, and its `signal` fires. Default: no limit. */
+  readonly timeoutMs?: number | undefined;
+}
+
+/** What the function of a step receives. In `queue.work()`, it does so only if the step has options. */
+export interface StepContext {
+  /** Fires when the attempt times out, the job is canceled or lost, or the job has ended without this step. */
+  readonly signal: AbortSignal;
+  /** The number of this attempt of the step, starting at 1. In `queue.work()`, the number of the job's attempt. */
+  readonly attempt: number;
+  /** The same in every attempt of this call, and different for every other call and job. Pass it to other systems. */
+  readonly idempotencyKey: string;
+}
+
+export type StepTask = (context: StepContext) => unknown;
+
+/** @throws KvdError KVD_BAD_REQUEST */
+export function checkStepOptions(options: StepOptions | undefined, mayRetry: boolean): StepOptions {
+  if (options === undefined) return {};
+  const { timeoutMs, ...retry } = checkOptionNames('step', options, [
+    'attempts',
+    'backoffMs',
+    'maxBackoffMs',
+    'timeoutMs',
+  ]);
+  for (const name of ['attempts', 'backoffMs', 'maxBackoffMs'] as const) {
+    if (retry[name] === undefined) continue;
+    if (!mayRetry)
+      throw badRequest(
+        `${name}: only queue.workflow() retries a step, and only one that is not inside another`,
+      );
+    checkJobOption(name, retry[name]);
+  }
+  if (timeoutMs !== undefined && !(typeof timeoutMs === 'number' && timeoutMs > 0))
+    throw badRequest(`timeoutMs: ${String(timeoutMs)} is not a positive number of ms`);
+  return { ...retry, timeoutMs };
+}
+
+/** The delay after this attempt has failed, or null if it was the last. */
+export function backoffAfter(attempt: number, options: StepOptions, job: JobRecord): number | null {
+  const { attempts = job.attempts, backoffMs = job.backoffMs } = options;
+  const { maxBackoffMs = job.maxBackoffMs ?? DEFAULT_JOB_MAX_BACKOFF_MS } = options;
+  if (attempt >= attempts) return null;
+  // With more doublings, even 1 ms exceeds the longest backoff.
+  const delayMs = Math.min(backoffMs * 2 ** Math.min(attempt - 1, 40), maxBackoffMs);
+  return Math.ceil(delayMs * (1 - Math.random() * (job.jitter ?? 0)));
+}
+
+/** Creates its signal only on demand, because that is slow. */
+export class StepAttempt {
+  /** Set once the attempt has been given up, so that the steps nested in it do not start. */
+  reason: unknown;
+  private controller: AbortController | undefined;
+
+  get signal(): AbortSignal {
+    this.controller ??= new AbortController();
+    return this.controller.signal;
+  }
+
+  abort(reason: unknown): void {
+    this.reason ??= reason;
+    this.controller ??= new AbortController();
+    this.controller.abort(reason);
+  }
+
+  /** Rejects after `timeoutMs`, whatever the function does. */
+  async within(id: string, timeoutMs: number | undefined, running: Promise<unknown>): Promise<unknown> {
+    if (timeoutMs === undefined) return running;
+    let timer: NodeJS.Timeout | undefined;
+    const timeout = new Promise((_, reject) => {
+      timer = setTimeout(
+        () => {
+          const error = new KvdError(
+            'KVD_TIMEOUT',
+            `step ${quoted(id)} took longer than ${timeoutMs} ms`,
+            'unknown',
+          );
+          reject(error);
+          this.abort(error);
+        },
+        Math.min(timeoutMs, TIMER_MS_MAX),
+      );
+    });
+    return Promise.race([timeout, running]).finally(() => clearTimeout(timer));
+  }
+}

@@ -1,0 +1,103 @@
+/**
+ * Numbers the calls of a handler. The handler is the root scope, and each run of a step's function is another.
+ *
+ * Within a scope, calls with the same name are numbered in call order: `send`, `send#2`, `send#3`. A call has two such
+ * numbers. Its `id` is its own for good. Its `storedId` names its key, and is free again when the call throws, because
+ * released workers take the next call with that name for its retry, and must be able to take over the job.
+ *
+ * Rule: a step nested in another step is numbered in the scope of the outer step: `order#2 > send`.
+ * Why: a replay skips the function of a finished step. The calls inside it must not shift the numbers of other calls.
+ */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { NESTED_STEP_SEPARATOR } from '@kvd/protocol';
+
+const runningScope = new AsyncLocalStorage<StepScope>();
+/** How many step functions are running in this process. */
+let runningScopes = 0;
+
+class Numbering {
+  private readonly taken = new Set<string>();
+  /** For each name, the number at which the search for a free number starts. All lower numbers are taken. */
+  private readonly nextNumber = new Map<string, number>();
+
+  allocate(name: string): string {
+    let number = this.nextNumber.get(name) ?? 1;
+    const idOf = (): string => (number === 1 ? name : `${name}#${number}`);
+    while (this.taken.has(idOf())) number += 1;
+    this.taken.add(idOf());
+    this.nextNumber.set(name, number + 1);
+    return idOf();
+  }
+
+  free(name: string, id: string): void {
+    const number = id === name ? 1 : Number(id.slice(name.length + 1));
+    this.taken.delete(id);
+    this.nextNumber.set(name, Math.min(number, this.nextNumber.get(name) ?? number));
+  }
+
+  has(id: string): boolean {
+    return this.taken.has(id);
+  }
+}
+
+export class StepScope {
+  private readonly ids = new Numbering();
+  private readonly storedIds = new Numbering();
+  /** The errors that the calls have thrown so far, by `storedId`. */
+  private readonly errors = new Map<string, unknown[]>();
+  private readonly root: StepScope;
+  private isRunning = false;
+
+  /** Without arguments: the scope of a handler. `attempt.reason` is set when the outer step has been given up. */
+  constructor(
+    private readonly prefix = '',
+    root?: StepScope,
+    readonly attempt?: { readonly reason: unknown },
+  ) {
+    this.root = root ?? this;
+  }
+
+  /** Returns the scope of the running step that the calling code is inside, or else the handler's root scope. */
+  current(): StepScope {
+    const scope = runningScope.getStore();
+    return scope?.root === this.root && scope.isRunning ? scope : this.root;
+  }
+
+  allocate(name: string): { readonly id: string; readonly storedId: string } {
+    return {
+      id: this.prefix + this.ids.allocate(name),
+      storedId: this.prefix + this.storedIds.allocate(name),
+    };
+  }
+
+  /** Must be called when a call throws. */
+  recordError(name: string, storedId: string, error: unknown): void {
+    this.storedIds.free(name, storedId.slice(this.prefix.length));
+    const errors = this.errors.get(storedId) ?? [];
+    errors.push(error);
+    this.errors.set(storedId, errors);
+  }
+
+  hasCall(name: string): boolean {
+    return this.ids.has(name);
+  }
+
+  errorsOf(storedId: string): readonly unknown[] {
+    return this.errors.get(storedId) ?? [];
+  }
+
+  /** Runs the function of the step `id` in a new scope. */
+  async runInside(id: string, attempt: StepScope['attempt'], task: () => unknown): Promise<unknown> {
+    const scope = new StepScope(id + NESTED_STEP_SEPARATOR, this.root, attempt);
+    scope.isRunning = true;
+    runningScopes += 1;
+    try {
+      return await runningScope.run(scope, task);
+    } finally {
+      scope.isRunning = false;
+      runningScopes -= 1;
+      // Before Node.js 24, an enabled AsyncLocalStorage slows down every promise of the process.
+      if (runningScopes === 0) runningScope.disable();
+    }
+  }
+}

@@ -1,0 +1,495 @@
+/**
+ * Durable steps and transactions. A call that the history has is replayed. Any other runs, and its result or its error is
+ * stored before the handler receives it.
+ */
+import { createHash } from 'node:crypto';
+import {
+  type CallEvent,
+  callEventOf,
+  ERRORS_SUFFIX,
+  KvdError,
+  NESTED_STEP_SEPARATOR,
+  type StepRecord,
+  type StoredStep,
+  type TxnOperation,
+  withCause,
+  writeJson,
+} from '@kvd/protocol';
+import { op } from '../../txn.js';
+import { errorsRecord, ReleasedSteps, resultRecords } from '../legacy/released-steps.js';
+import { isPermanent, markPermanent } from '../permanent-error.js';
+import { Branches } from './branches.js';
+import { baseNameOf, Call, type CallIdentity, isRefusal, quoted, refusalError, replayError } from './call.js';
+import type { CallContext } from './context.js';
+import { encodeError } from './error-codec.js';
+import { tooManySteps } from './history-store.js';
+import type { Outcome } from './replay-order.js';
+import {
+  backoffAfter,
+  StepAttempt,
+  type StepContext,
+  type StepOptions,
+  type StepTask,
+} from './step-options.js';
+import type { StepScope } from './step-scope.js';
+import type { Write } from './write-queue.js';
+
+export type StepRequest =
+  | { readonly type: 'step'; readonly task: StepTask; readonly options: StepOptions }
+  | { readonly type: 'transaction'; readonly operations: readonly TxnOperation[] };
+
+export class StepCall extends Call {
+  readonly type: StepRequest['type'];
+  /** The number of its current or next attempt. */
+  attempt = 1;
+  /** Set if a replay has to check from which branch the call was made. */
+  branch: string | undefined;
+  /** Set if a request to cancel the job arrived during the call. It then gets no further attempt. */
+  cancellation: KvdError | undefined;
+  /** What a retry names in order to reopen it. Undefined if that is impossible, or it has no outcome yet. */
+  recordId: string | undefined;
+  /** True if a released worker stored its error. */
+  isOfReleasedWorker = false;
+
+  constructor(
+    identity: CallIdentity,
+    readonly request: StepRequest,
+    onDemandChange: () => void,
+  ) {
+    super(identity, onDemandChange);
+    this.type = request.type;
+  }
+}
+
+/** An upper bound for an error, the event and the framing of a record. */
+const RECORD_OVERHEAD_BYTES = 1_024;
+const BACKOFF_NAME_MAX = 100;
+
+export class Steps {
+  /** The calls that have not settled. */
+  readonly outstanding = new Set<StepCall>();
+  /** The calls whose next attempt can start. */
+  readonly startable: StepCall[] = [];
+  /** The longest time that a step has taken in this process. */
+  longestMs = 0;
+  /** The functions that are running, also those of nested steps. */
+  private readonly running = new Map<StepAttempt, StepCall | undefined>();
+  private readonly backingOff = new Map<string, StepCall>();
+  /** The waits that delay an attempt, and have not ended. */
+  readonly pendingBackoffs = new Set<string>();
+  private readonly failedNames = new Set<string>();
+  private readonly stored = new Map<string, { readonly step: StoredStep; readonly outcome: Outcome }>();
+  private readonly lastAttempts = new Map<string, CallEvent>();
+  private readonly released: ReleasedSteps;
+  private readonly releasedOutcomes = new Map<string, Outcome>();
+  private readonly branches = new Branches();
+  private readonly nestedWaiters = new Set<(reason: unknown) => void>();
+  private closeReason: unknown;
+
+  constructor(private readonly context: CallContext) {
+    this.released = new ReleasedSteps(context.options.decoder, context.skipped.storedIds);
+  }
+
+  get isRunning(): boolean {
+    return this.running.size > 0;
+  }
+
+  /** True if a function runs whose result somebody may still want. */
+  get isRunningForHandler(): boolean {
+    return [...this.running.values()].some((call) => call !== undefined && call.promise.demand !== 'lost');
+  }
+
+  get isBackingOff(): boolean {
+    return this.backingOff.size > 0;
+  }
+
+  /** Adds a stored step to the replay. Returns true if it is the outcome of a call that the handler made itself. */
+  load(step: StoredStep, isRequired: boolean): boolean {
+    const { order, skipped } = this.context;
+    const event = callEventOf(step);
+    if (step.event?.type === 'retry') return false;
+    if (event?.backoff !== undefined) {
+      this.lastAttempts.set(event.call, event);
+      return false;
+    }
+    if (event !== undefined && !skipped.names.has(baseNameOf(event.call))) {
+      if (!this.stored.has(event.call))
+        this.stored.set(event.call, { step, outcome: order.append(event.call, 'step', isRequired) });
+      return true;
+    }
+    this.released.add(step, step.key === null);
+    const isResult = !/#(errors|rethrown)$/.test(step.name);
+    if (isResult) this.releasedOutcomes.set(step.name, order.append(step.name, 'step', false));
+    return isResult && !step.name.includes(NESTED_STEP_SEPARATOR);
+  }
+
+  begin(name: string, request: StepRequest): StepCall {
+    const { context, branches } = this;
+    const identity = context.identify(name);
+    const call = new StepCall(identity, request, () => context.schedule());
+    if (!context.isReacting && this.failedNames.has(name)) call.branch = branches.current;
+    if (identity.hasSiblings && context.isReacting) branches.enter(call.id);
+    this.outstanding.add(call);
+    return call;
+  }
+
+  /** Finds the call's outcome in the history, or else prepares it to run. */
+  match(call: StepCall): void {
+    const { context } = this;
+    call.isReplayed = this.replay(call) || this.replayReleased(call);
+    if (call.isReplayed) return;
+    if (context.skipped.names.get(baseNameOf(call.name)) === 'unsafe')
+      return context.failJob(
+        replayError(
+          `the handler no longer catches an error of step ${quoted(call.name)}, so it may have received the wrong results. Add the class of that error to errorClasses`,
+        ),
+      );
+    const { attempt = 0, backoff = '' } = this.lastAttempts.get(call.id) ?? {};
+    call.isReplayed = attempt > 0;
+    call.attempt = attempt + 1;
+    if (call.request.type === 'transaction') this.transact(call, call.request.operations);
+    else if (this.pendingBackoffs.has(backoff)) this.backingOff.set(backoff, call);
+    else this.startable.push(call);
+  }
+
+  private replay(call: StepCall): boolean {
+    const { step, outcome } = this.stored.get(call.id) ?? {};
+    if (step === undefined || outcome === undefined) return false;
+    const { error, branch, type } = step.event as CallEvent;
+    if (branch !== undefined && call.branch !== undefined && branch !== call.branch)
+      this.context.failJob(
+        replayError(
+          `concurrent branches call step ${quoted(call.name)} in another order than before. Give each a name of its own`,
+        ),
+      );
+    if (type !== call.type && this.context.options.isWorkflow)
+      this.context.failJob(replayError(`${quoted(call.id)} was a ${type}, and is now a ${call.type}`));
+    if (error !== undefined) call.failure = { error: this.context.options.decoder.decode(error) };
+    call.recordId = call.id;
+    this.stored.delete(call.id);
+    this.offer(call, outcome, step.result);
+    return true;
+  }
+
+  private replayReleased(call: StepCall): boolean {
+    const { scope, order } = this.context;
+    const { storedId } = call;
+    const result = this.released.resultOf(storedId);
+    call.failure = this.released.errorOf(storedId, scope.errorsOf(storedId).length);
+    if (call.failure === undefined && result === undefined) return false;
+    call.isOfReleasedWorker = true;
+    // Without its errors, a stored result would go to another call.
+    call.recordId = result === undefined ? storedId + ERRORS_SUFFIX : undefined;
+    const outcome = call.failure === undefined ? this.releasedOutcomes.get(storedId) : undefined;
+    this.offer(call, outcome ?? order.unordered(call.id), result ?? 'null');
+    return true;
+  }
+
+  /** True if a later call with the name of this failed one has a stored result. */
+  hasLaterResult({ storedId }: StepCall): boolean {
+    const hasStored = [...this.stored.values()].some(({ step }) => step.name === storedId);
+    return hasStored || this.released.resultOf(storedId) !== undefined;
+  }
+
+  private offer(call: StepCall, outcome: Outcome, result: string): void {
+    const receive = (): void => {
+      this.outstanding.delete(call);
+      if (call.failure !== undefined) {
+        this.failedNames.add(call.name);
+        this.context.scope.recordError(call.name, call.storedId, call.failure.error);
+      }
+      this.context.settle(call, call.type === 'step' ? JSON.parse(result) : undefined);
+    };
+    this.context.order.offer(outcome, { isWanted: () => true, receive });
+  }
+
+  /** Returns false if the wait is not the backoff of a step. */
+  onWaitEnded(name: string): boolean {
+    const call = this.backingOff.get(name);
+    if (call !== undefined) this.startable.push(call);
+    this.backingOff.delete(name);
+    return this.pendingBackoffs.delete(name);
+  }
+
+  /** The running functions are asked to stop, but their outcomes count, so that the handler knows what to compensate. */
+  cancel(error: KvdError): void {
+    for (const call of this.outstanding) call.cancellation = error;
+    for (const attempt of this.running.keys()) attempt.abort(error);
+    this.startable.push(...this.backingOff.values());
+    this.backingOff.clear();
+  }
+
+  startAll(): void {
+    for (const call of this.startable.splice(0)) {
+      if (call.cancellation !== undefined) this.recordFailure(call, call.cancellation);
+      else if (this.context.store.isFull) this.failAsUnstorable(call.id, tooManySteps());
+      else if (call.request.type === 'step' && this.closeReason === undefined)
+        void this.run(call, call.request);
+    }
+  }
+
+  private async run(call: StepCall, request: StepRequest & { type: 'step' }): Promise<void> {
+    const { options, scope, attempt } = this.context;
+    // In work(), the next call after an error counts as its retry, and continues with its nested steps.
+    const scopeId = options.isWorkflow ? call.id : call.storedId;
+    const ids = { id: call.id, scopeId, attempt: options.isWorkflow ? call.attempt : attempt };
+    const startMs = performance.now();
+    let returned: unknown;
+    try {
+      returned = await this.runFunction(scope, ids, request, call);
+    } catch (error) {
+      return this.onAttemptFailed(call, request.options, error);
+    } finally {
+      this.longestMs = Math.max(this.longestMs, performance.now() - startMs);
+      if (this.closeReason !== undefined) call.reject(this.closeReason);
+      this.context.schedule();
+    }
+    const result = this.resultJson(call.id, returned);
+    if (result !== undefined) this.context.writes.add(this.successWrite(call, result));
+  }
+
+  private async runFunction(
+    scope: StepScope,
+    {
+      id,
+      scopeId,
+      attempt: number,
+    }: { readonly id: string; readonly scopeId: string; readonly attempt: number },
+    { task, options }: StepRequest & { type: 'step' },
+    call?: StepCall,
+  ): Promise<unknown> {
+    const attempt = new StepAttempt();
+    const idempotencyKey = (): string => this.idempotencyKeyOf(id);
+    const argument: StepContext = {
+      attempt: number,
+      get signal() {
+        return attempt.signal;
+      },
+      get idempotencyKey() {
+        return idempotencyKey();
+      },
+    };
+    this.running.set(attempt, call);
+    try {
+      return await attempt.within(
+        id,
+        options.timeoutMs,
+        scope.runInside(scopeId, attempt, () => task(argument)),
+      );
+    } finally {
+      this.running.delete(attempt);
+    }
+  }
+
+  /** A hash, because other systems limit the length and the characters. `addedMs` tells apart jobs that reuse an id. */
+  private idempotencyKeyOf(id: string): string {
+    const { target, record } = this.context;
+    const parts = JSON.stringify([target.queue, target.id, record.addedMs, id]);
+    return createHash('sha256').update(parts).digest('hex').slice(0, 32);
+  }
+
+  /** Returns undefined if the job has ended, or fails because the result is not JSON. */
+  private resultJson(id: string, returned: unknown): string | undefined {
+    try {
+      return this.closeReason === undefined ? writeJson(returned ?? null, 'result') : undefined;
+    } catch (error) {
+      return this.failAsUnstorable(id, error);
+    }
+  }
+
+  private eventOf({ type, id, attempt, branch }: StepCall): CallEvent {
+    const after = this.context.store.seenSequence;
+    return { type, call: id, after, attempt: attempt > 1 ? attempt : undefined, branch };
+  }
+
+  /** A workflow that makes progress has recovered from the loss of its earlier workers. */
+  private operationsFor(records: readonly StepRecord[]): TxnOperation[] {
+    const { store, options, attempt } = this.context;
+    return store.operationsFor(records, options.isWorkflow && attempt > 1);
+  }
+
+  private successWrite(call: StepCall, result: string, operations: readonly TxnOperation[] = []): Write {
+    const { store, scope, order } = this.context;
+    return {
+      bytes: result.length + call.storedId.length + RECORD_OVERHEAD_BYTES,
+      isolation: store.isInline ? 'alone' : undefined,
+      operations: () => {
+        const records = store.isInline
+          ? resultRecords(call.storedId, result, scope.errorsOf(call.storedId))
+          : [{ name: call.storedId, result, event: this.eventOf(call) }];
+        return [...this.operationsFor(records), ...operations];
+      },
+      onCommitted: () => {
+        call.recordId = call.id;
+        this.offer(call, order.append(call.id, 'step', true), result);
+      },
+      onFailed: (error) =>
+        isRefusal(error) ? this.failAsUnstorable(call.id, error) : this.context.failAttempt(error),
+    };
+  }
+
+  private transact(call: StepCall, operations: readonly TxnOperation[]): void {
+    this.context.writes.add({
+      ...this.successWrite(call, 'null', operations),
+      ...this.asTransaction(call.id, (error) => this.recordFailure(call, error)),
+      newCall: () => call,
+    });
+  }
+
+  /** `onError` receives the errors that the stored data has caused. */
+  private asTransaction(
+    id: string,
+    onError: (error: unknown) => void,
+  ): Pick<Write, 'feature' | 'isolation' | 'onFailed'> {
+    const { context } = this;
+    const onFailed = (error: unknown): void => {
+      if (isRefusal(error))
+        context.failJob(
+          refusalError(`transaction ${quoted(id)} was refused, so the job is not retried`, error),
+        );
+      // Only the next attempt can tell whether the step is stored.
+      else if (error instanceof KvdError && error.outcome === 'unknown') context.failAttempt(error);
+      else onError(error);
+    };
+    return { feature: 'job.transact()', isolation: 'once', onFailed };
+  }
+
+  private onAttemptFailed(call: StepCall, options: StepOptions, error: unknown): void {
+    const { context } = this;
+    const mayRetry = context.options.isWorkflow && !isPermanent(error);
+    const delayMs = mayRetry ? backoffAfter(call.attempt, options, context.record) : null;
+    if (call.cancellation !== undefined) this.recordFailure(call, canceledBy(call.cancellation, error));
+    else if (delayMs === null) this.recordFailure(call, error);
+    else this.recordAttempt(call, error, delayMs);
+  }
+
+  private recordFailure(call: StepCall, thrown: unknown): void {
+    const { options, store, scope, order, writes } = this.context;
+    if (this.closeReason !== undefined) return;
+    const error = encodeError(thrown);
+    writes.add({
+      bytes: JSON.stringify(error).length + RECORD_OVERHEAD_BYTES,
+      operations: () => {
+        // Without step keys, an error is stored only with the result of a later call.
+        if (store.isInline) return [];
+        const errors = [...scope.errorsOf(call.storedId), thrown];
+        return this.operationsFor([
+          { ...errorsRecord(call.storedId, errors, false), event: { ...this.eventOf(call), error } },
+        ]);
+      },
+      onCommitted: () => {
+        // A workflow sees at once what a replay will see.
+        call.failure = { error: options.isWorkflow ? options.decoder.decode(error) : thrown };
+        call.recordId = store.isInline ? undefined : call.id;
+        this.offer(call, order.append(call.id, 'step', true), 'null');
+      },
+      onFailed: () => this.context.failAttempt(thrown),
+    });
+  }
+
+  /** Stores that an attempt has failed, together with the wait that delays the next one. */
+  private recordAttempt(call: StepCall, thrown: unknown, delayMs: number): void {
+    if (this.closeReason !== undefined) return;
+    const { context } = this;
+    const error = encodeError(thrown);
+    const backoff = delayMs === 0 ? '' : backoffName(call);
+    const event = { ...this.eventOf(call), attempt: call.attempt, error, backoff };
+    context.writes.add({
+      bytes: JSON.stringify(error).length + RECORD_OVERHEAD_BYTES,
+      operations: () => [
+        ...this.operationsFor([{ name: `${call.id}#attempt`, result: 'null', event }]),
+        ...(backoff === '' ? [] : [op.wait({ ...context.target, name: backoff }, { timeoutMs: delayMs })]),
+      ],
+      onCommitted: () => {
+        call.attempt += 1;
+        if (backoff !== '') this.pendingBackoffs.add(backoff);
+        if (backoff === '' || call.cancellation !== undefined) this.startable.push(call);
+        else this.backingOff.set(backoff, call);
+      },
+      onFailed: (refusal) =>
+        isRefusal(refusal) ? this.failAsUnstorable(call.id, refusal) : context.failAttempt(refusal),
+    });
+  }
+
+  /** A step inside another. A replay skips the outer function, so its outcome needs no place in the history. */
+  async runNested(scope: StepScope, name: string, request: StepRequest): Promise<unknown> {
+    const { id, storedId } = scope.allocate(name);
+    const { context, released } = this;
+    try {
+      const failure = released.errorOf(storedId, scope.errorsOf(storedId).length);
+      if (failure !== undefined) throw failure.error;
+      let result = released.resultOf(storedId) ?? released.resultOfNested(name, context.scope.hasCall(name));
+      if (result === undefined) {
+        if (scope.attempt?.reason !== undefined) throw scope.attempt.reason;
+        const ids = { id, scopeId: storedId, attempt: context.attempt };
+        result = this.resultJson(
+          id,
+          request.type === 'step' ? await this.runFunction(scope, ids, request) : null,
+        );
+        if (result === undefined) throw this.closeReason;
+        await this.storeNested(id, resultRecords(storedId, result, scope.errorsOf(storedId)), request);
+      }
+      return request.type === 'step' ? JSON.parse(result) : undefined;
+    } catch (error) {
+      scope.recordError(name, storedId, error);
+      throw error;
+    }
+  }
+
+  private storeNested(id: string, records: readonly StepRecord[], request: StepRequest): Promise<void> {
+    const { context } = this;
+    let onClose!: (reason: unknown) => void;
+    return new Promise<void>((resolve, reject) => {
+      onClose = reject;
+      this.nestedWaiters.add(reject);
+      context.writes.add({
+        bytes: records.reduce((sum, { result }) => sum + result.length, RECORD_OVERHEAD_BYTES),
+        isolation: context.store.isInline ? 'alone' : undefined,
+        operations: () => [
+          ...this.operationsFor(records),
+          ...(request.type === 'step' ? [] : request.operations),
+        ],
+        onCommitted: () => {
+          for (const record of records) this.released.add(record);
+          resolve();
+        },
+        onFailed: (error) =>
+          isRefusal(error) ? this.failAsUnstorable(id, error) : context.failAttempt(error),
+        ...(request.type === 'transaction' && this.asTransaction(id, reject)),
+      });
+      context.schedule();
+    }).finally(() => this.nestedWaiters.delete(onClose));
+  }
+
+  /** Another attempt would only repeat the side effects of the step, and fail in the same way. */
+  private failAsUnstorable(id: string, cause: unknown): undefined {
+    this.context.failJob(
+      refusalError(`the result of step ${quoted(id)} cannot be stored, so the job is not retried`, cause),
+    );
+    return undefined;
+  }
+
+  /**
+   * No further outcome is stored. Each call rejects, so that a limiter around it gets its slot back, but not before its
+   * function has ended.
+   */
+  close(reason: unknown): void {
+    this.closeReason = reason;
+    this.branches.close();
+    for (const reject of this.nestedWaiters) reject(reason);
+    const stillRunning = new Set(this.running.values());
+    for (const call of this.outstanding) if (!stillRunning.has(call)) call.reject(reason);
+    for (const attempt of this.running.keys()) attempt.abort(reason);
+  }
+}
+
+function canceledBy(cancellation: KvdError, error: unknown): KvdError {
+  if (error === cancellation) return cancellation;
+  return markPermanent(withCause(new KvdError(cancellation.code, cancellation.message), error));
+}
+
+/** The name of a step can be any text, unlike that of a wait. */
+function backoffName({ id, attempt }: StepCall): string {
+  const isUsable = id.length <= BACKOFF_NAME_MAX && id.isWellFormed() && !/\p{Cc}/u.test(id);
+  return `${isUsable ? id : createHash('sha256').update(id).digest('hex')}#backoff${attempt}`;
+}

@@ -1,0 +1,304 @@
+/**
+ * The waits of a handler: sleeps, waits for signals, and child jobs. The cluster ends them. This file keeps the cluster's
+ * waits in line with those that the handler wants, and hands their outcomes to the replay order.
+ *
+ * Rule H3: a wait that has lost a race receives no outcome, and is withdrawn. It is added again if it is awaited again.
+ * Why: the cluster then gives back a signal that the wait has taken, so that a later wait receives it.
+ */
+import {
+  CANCEL_REQUEST,
+  type KvdError,
+  type StoredWait,
+  type TxnOperation,
+  typeOfWait,
+  type WaitTarget,
+} from '@kvd/protocol';
+import { badRequest } from '../../checks.js';
+import { Call, type CallIdentity, isRefusal, quoted, refusalError, replayError } from './call.js';
+import type { CallContext } from './context.js';
+import type { Outcome } from './replay-order.js';
+import {
+  errorOfWait,
+  valueOfWait,
+  WAIT_METHODS,
+  type WaitCallType,
+  type WaitOperation,
+} from './wait-requests.js';
+
+const INSIDE_STEP =
+  'a job cannot wait inside job.step(), because the step would run again from its start; wait between steps';
+/** An upper bound for the numbers, the framing, and the names other than those that bytesOf() measures. */
+const OPERATION_OVERHEAD_BYTES = 1_024;
+
+interface End {
+  readonly record: StoredWait;
+  readonly outcome: Outcome;
+}
+
+export class WaitCall extends Call {
+  /** Whether the cluster has the wait. `unknown` until the call has been matched with the history. */
+  stored: 'unknown' | 'yes' | 'no' = 'unknown';
+  isQueued = false;
+  end: End | undefined;
+  /** An end up to this revision no longer counts, because the wait was withdrawn then. */
+  withdrawnAt = 0;
+  /** True if it was rejected because the job is to be canceled. */
+  isCanceled = false;
+  /** The newest wait for the same signal, if this one has probably lost a race inside an async function. */
+  successor: WaitCall | undefined;
+  operation!: WaitOperation;
+
+  constructor(
+    identity: CallIdentity,
+    readonly type: WaitCallType,
+    onDemandChange: (wait: WaitCall, isUse: boolean) => void,
+  ) {
+    super(identity, (isUse) => onDemandChange(this, isUse));
+  }
+
+  get hasLost(): boolean {
+    const { demand } = this.promise;
+    return demand === 'lost' || demand === 'abandoned';
+  }
+}
+
+export class Waits {
+  /** The calls that have not settled. */
+  readonly outstanding = new Set<WaitCall>();
+  /** True while the job is about to complete. The signals that the handler has not received then count as unread. */
+  private isReturningSignals = false;
+  private readonly byName = new Map<string, WaitCall>();
+  /** The stored waits whose calls the handler has not made yet. */
+  private readonly unclaimed = new Map<string, { readonly record: StoredWait; readonly outcome?: Outcome }>();
+  /** The outstanding waits for each signal. */
+  private readonly receivers = new Map<string, Set<WaitCall>>();
+  private readonly superseded = new Set<WaitCall>();
+  /** The names of the settled calls, by when they were made. */
+  private readonly settledNames = new Map<number, Set<string>>();
+
+  constructor(
+    private readonly context: CallContext,
+    private readonly hasOutstandingSteps: () => boolean,
+  ) {}
+
+  /** Adds a stored wait to the replay. `outcome` is its place, if it has ended. */
+  load(record: StoredWait, outcome?: Outcome): void {
+    this.unclaimed.set(record.name, outcome === undefined ? { record } : { record, outcome });
+  }
+
+  /** `build` returns the wait's operation, or throws if the arguments are invalid. */
+  begin(type: WaitCallType, name: string, build: (target: WaitTarget) => WaitOperation): WaitCall {
+    const { context } = this;
+    const wait = new WaitCall(context.identify(String(name)), type, (each, isUse) =>
+      this.onDemandChange(each, isUse),
+    );
+    this.outstanding.add(wait);
+    try {
+      if (typeof name !== 'string')
+        throw badRequest(`the first argument of job.${WAIT_METHODS[type]}() is a name`);
+      if (name === CANCEL_REQUEST) throw badRequest('this name is reserved');
+      if (context.scope.current() !== context.scope) throw badRequest(INSIDE_STEP);
+      wait.operation = build({ ...context.target, name: wait.storedId });
+    } catch (error) {
+      this.refuse(wait, error);
+    }
+    if (type === 'signal') this.addReceiver(wait);
+    return wait;
+  }
+
+  /**
+   * The loser of a race of async functions cannot be recognized, and would take the signal that a later round waits for. So
+   * a wait yields to a newer one for its signal, if a call that began together with it has settled since.
+   */
+  private addReceiver(wait: WaitCall): void {
+    const receivers = this.receivers.get(wait.name) ?? new Set();
+    for (const older of receivers) {
+      const names = this.settledNames.get(older.begunAt);
+      const hasOtherSettled = names !== undefined && names.size > Number(names.has(wait.name));
+      if (older.begunAt === wait.begunAt || !hasOtherSettled || older.promise.demand !== 'awaited') continue;
+      older.successor = wait;
+      this.superseded.add(older);
+      this.reconcile(older);
+    }
+    this.receivers.set(wait.name, receivers.add(wait));
+  }
+
+  /** Must be called for every call that settles, also for a step. */
+  onSettled(call: Call): void {
+    if (this.receivers.size > 0)
+      this.settledNames.set(call.begunAt, (this.settledNames.get(call.begunAt) ?? new Set()).add(call.name));
+    if (call instanceof WaitCall) {
+      const receivers = this.receivers.get(call.name);
+      this.outstanding.delete(call);
+      this.superseded.delete(call);
+      if (receivers?.delete(call) && receivers.size === 0) this.receivers.delete(call.name);
+    }
+  }
+
+  /** Whether a wait yields depends on other calls, so this is called in every turn. */
+  reconsiderSuperseded(): void {
+    for (const wait of this.superseded) this.reconcile(wait);
+  }
+
+  private isWanted(wait: WaitCall): boolean {
+    if (wait.isSettled || wait.hasLost || (wait.type === 'signal' && this.isReturningSignals)) return false;
+    const { successor } = wait;
+    return (
+      successor === undefined || ((successor.isSettled || successor.hasLost) && !this.hasOutstandingSteps())
+    );
+  }
+
+  /** Finds the call in the history, or else has it added. */
+  match(wait: WaitCall): void {
+    const { record, outcome } = this.unclaimed.get(wait.storedId) ?? {};
+    this.unclaimed.delete(wait.storedId);
+    this.byName.set(wait.storedId, wait);
+    const problem = record && mismatchOf(wait, record, this.context.options.isWorkflow);
+    if (problem !== undefined) return this.context.failJob(replayError(`${quoted(wait.id)}: ${problem}`));
+    wait.isReplayed = record !== undefined;
+    wait.stored = record === undefined || record.reopened ? 'no' : 'yes';
+    if (record !== undefined && outcome !== undefined) this.setEnd(wait, { record, outcome });
+    this.reconcile(wait);
+  }
+
+  /** A wait has ended while the handler was in memory. Returns false if that no longer counts. */
+  onEnded(record: StoredWait): boolean {
+    const wait = this.byName.get(record.name);
+    if (wait !== undefined && (record.revision <= wait.withdrawnAt || wait.end !== undefined)) return false;
+    const end = { record, outcome: this.context.order.append(record.name, 'wait', true) };
+    if (wait === undefined) this.unclaimed.set(record.name, end);
+    else this.setEnd(wait, end);
+    return true;
+  }
+
+  private setEnd(wait: WaitCall, end: End): void {
+    const { order, options } = this.context;
+    const { record, outcome } = end;
+    const error = wait.isCanceled ? undefined : errorOfWait(record, options.decoder);
+    if (error !== undefined) wait.failure = { error };
+    wait.end = end;
+    order.offer(outcome, {
+      // An older cluster cannot take the end back, so the handler receives it as it did in 0.5.0.
+      isWanted: () =>
+        record.sequence === undefined
+          ? !wait.isSettled
+          : this.isWanted(wait) && wait.promise.demand !== 'none',
+      receive: () => this.context.settle(wait, valueOfWait(record)),
+    });
+  }
+
+  private onDemandChange(wait: WaitCall, isUse: boolean): void {
+    const { scope } = this.context;
+    if (wait.isSettled) return;
+    // A step that awaits a wait from outside would hold its worker for as long as that takes.
+    if (isUse && scope.current() !== scope) return this.refuse(wait, badRequest(INSIDE_STEP));
+    this.reconcile(wait);
+    this.context.schedule();
+  }
+
+  /** Queues a write for the wait. What it does is decided when its turn has come, because the demand may change again. */
+  private reconcile(wait: WaitCall): void {
+    if (wait.end !== undefined) this.context.order.offer(wait.end.outcome);
+    if (wait.isQueued || this.changeOf(wait) === undefined) return;
+    wait.isQueued = true;
+    let change: ReturnType<Waits['changeOf']>;
+    this.context.writes.add({
+      bytes: bytesOf(wait.operation),
+      feature: 'waiting in a job',
+      newCall: () =>
+        this.changeOf(wait) === 'add' && wait.withdrawnAt === 0 && !wait.isReplayed ? wait : undefined,
+      allowsSuspension: () => change !== 'withdraw',
+      operations: () => {
+        change = this.changeOf(wait);
+        return change === undefined ? [] : [this.operationOf(wait, change)];
+      },
+      onCommitted: (revision) => {
+        wait.isQueued = false;
+        if (change !== undefined) wait.stored = change === 'add' ? 'yes' : 'no';
+        if (change === 'withdraw') {
+          if (wait.end !== undefined) wait.end.outcome.state = 'gone';
+          wait.end = undefined;
+          wait.withdrawnAt = revision;
+        }
+        this.reconcile(wait);
+      },
+      // The attempt ends even if the handler catches this, because a later run would not see the same error.
+      onFailed: (error) => (isRefusal(error) ? this.refuse(wait, error) : this.context.failAttempt(error)),
+    });
+  }
+
+  /** A child is added even if its call has lost a race, and is never withdrawn. */
+  private changeOf(wait: WaitCall): 'add' | 'withdraw' | undefined {
+    if (wait.stored === 'unknown' || (wait.isSettled && !wait.isCanceled)) return undefined;
+    if (wait.stored === 'no')
+      return this.isWanted(wait) || (wait.type === 'child' && !wait.isSettled) ? 'add' : undefined;
+    const canWithdraw =
+      this.context.hasEventHistory && (wait.end === undefined || wait.end.record.sequence !== undefined);
+    return wait.type !== 'child' && canWithdraw && !this.isWanted(wait) ? 'withdraw' : undefined;
+  }
+
+  private operationOf(
+    { operation, storedId, type, name }: WaitCall,
+    change: 'add' | 'withdraw',
+  ): TxnOperation {
+    const wait = { ...this.context.target, name: storedId };
+    if (change === 'add') return { ...operation, wait };
+    return { type: 'withdraw-wait', wait, signal: type === 'signal' ? name : null, reopens: false };
+  }
+
+  returnSignals(isReturning: boolean): void {
+    this.isReturningSignals = isReturning;
+    for (const receivers of this.receivers.values()) for (const wait of receivers) this.reconcile(wait);
+  }
+
+  /** True if code takes the value of a wait that has not ended. */
+  get isAnyPending(): boolean {
+    for (const wait of this.outstanding) if (this.isPending(wait, ['awaited', 'listened'])) return true;
+    return false;
+  }
+
+  isPending(wait: WaitCall, demands: readonly string[] = ['awaited']): boolean {
+    return wait.end === undefined && demands.includes(wait.promise.demand) && this.isWanted(wait);
+  }
+
+  /** The waits that a cancellation rejects. Rejecting any other would be an unhandled rejection, or go unnoticed. */
+  get awaited(): WaitCall[] {
+    return [...this.outstanding].filter((wait) => wait.promise.demand === 'awaited' && this.isWanted(wait));
+  }
+
+  cancel(wait: WaitCall, error: KvdError): void {
+    wait.isCanceled = true;
+    wait.failure = { error };
+    this.context.settle(wait);
+    this.reconcile(wait);
+  }
+
+  /** Fails the job permanently, because another attempt would make the same call. */
+  private refuse(wait: WaitCall, cause: unknown): void {
+    const error = refusalError(`the job cannot wait for ${quoted(wait.id)}, and is not retried`, cause);
+    this.context.failJob(error);
+    wait.reject(error);
+  }
+}
+
+/** In work(), the arguments of a wait may change while a job is suspended, and the stored ones apply. */
+function mismatchOf(
+  { type, operation }: WaitCall,
+  record: StoredWait,
+  isWorkflow: boolean,
+): string | undefined {
+  const storedType = typeOfWait(record) as WaitCallType;
+  if (storedType !== type)
+    return `an earlier run used this name for job.${WAIT_METHODS[storedType]}(), and now it is used for job.${WAIT_METHODS[type]}()`;
+  const { child } = record;
+  if (isWorkflow && operation.type === 'call-job' && child !== undefined && child.queue !== operation.queue)
+    return `an earlier run called a job of queue '${child.queue}'`;
+  return undefined;
+}
+
+function bytesOf(operation: WaitOperation): number {
+  const { id, name } = operation.wait;
+  const childBytes =
+    operation.type === 'call-job' ? operation.data.length + Buffer.byteLength(operation.id) : 0;
+  return OPERATION_OVERHEAD_BYTES + Buffer.byteLength(id + name) + childBytes;
+}

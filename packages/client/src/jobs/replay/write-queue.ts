@@ -1,0 +1,98 @@
+/** The writes that a handler's calls have asked for. They are committed in order, and together where they can be. */
+import { supports, type TxnOperation } from '@kvd/protocol';
+import type { Dispatch } from '../dispatch.js';
+import { type Call, isRefusal } from './call.js';
+
+export interface Write {
+  /** An estimate of its size. */
+  readonly bytes: number;
+  /** Set if this write begins a call that the history does not have. */
+  readonly newCall?: () => Call | undefined;
+  /** Set if it needs capability `workflows`: the name of that feature. */
+  readonly feature?: string | undefined;
+  /** `once`: it must not be repeated if its outcome is unknown. Both kinds have a transaction of their own. */
+  isolation?: 'alone' | 'once' | undefined;
+  /** True if the job may be suspended in the same transaction, because nothing is left to do after it. */
+  readonly allowsSuspension?: () => boolean;
+  /** Called when its turn has come. Throws if it can never be stored. */
+  operations(): readonly TxnOperation[];
+  onCommitted(revision: number): void;
+  onFailed(error: unknown): void;
+}
+
+export interface Batch {
+  readonly writes: readonly Write[];
+  readonly operations: readonly TxnOperation[];
+}
+
+/** Both are well below the limits of a transaction. A single write may exceed the size. */
+const BATCH_WRITES_MAX = 500;
+const BATCH_BYTES_MAX = 512 * 1024;
+
+export class WriteQueue {
+  private writes: Write[] = [];
+
+  get isEmpty(): boolean {
+    return this.writes.length === 0;
+  }
+
+  add(write: Write): void {
+    this.writes.push(write);
+  }
+
+  get newCalls(): Call[] {
+    return this.writes.flatMap(({ newCall }) => newCall?.() ?? []);
+  }
+
+  /** Keeps only the outcomes that are waiting to be stored. */
+  dropNewCalls(): void {
+    this.writes = this.writes.filter(({ newCall }) => newCall === undefined);
+  }
+
+  /** If the next write needs a cluster version that is not known yet, asks for it. Otherwise returns undefined. */
+  checkVersion(dispatch: Dispatch): Promise<void> | undefined {
+    const [write] = this.writes;
+    if (write?.feature === undefined || supports(dispatch.context.clusterVersion, 'workflows'))
+      return undefined;
+    return dispatch.requireCapability('workflows', write.feature).catch((error: unknown) => {
+      this.writes = this.writes.filter((each) => each !== write);
+      write.onFailed(error);
+    });
+  }
+
+  takeBatch(): Batch {
+    let count = 0;
+    let bytes = 0;
+    for (const write of this.writes) {
+      bytes += write.bytes;
+      const mustSplit = write.isolation !== undefined || this.writes[0]?.isolation !== undefined;
+      if (count > 0 && (mustSplit || count === BATCH_WRITES_MAX || bytes > BATCH_BYTES_MAX)) break;
+      count += 1;
+    }
+    const batch = { writes: [] as Write[], operations: [] as TxnOperation[] };
+    for (const write of this.writes.splice(0, count)) {
+      try {
+        batch.operations.push(...write.operations());
+        batch.writes.push(write);
+      } catch (error) {
+        write.onFailed(error);
+      }
+    }
+    return batch;
+  }
+
+  /** `commit` returns the revision. If it is refused, the writes are tried one by one, to find the one at fault. */
+  async settle({ writes }: Batch, commit: Promise<number>): Promise<void> {
+    let revision: number;
+    try {
+      revision = await commit;
+    } catch (error) {
+      if (writes.length === 0) throw error;
+      if (writes.length === 1 || !isRefusal(error)) return writes.forEach((write) => write.onFailed(error));
+      for (const write of writes) write.isolation = 'alone';
+      this.writes = [...writes, ...this.writes];
+      return;
+    }
+    for (const write of writes) write.onCommitted(revision);
+  }
+}

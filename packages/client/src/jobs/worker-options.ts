@@ -1,0 +1,94 @@
+/** The options of a worker, and their validation. */
+import { LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, WORKER_CONCURRENCY_MAX } from '@kvd/protocol';
+import { badRequest, checkObject, checkSignal } from '../checks.js';
+import type { Job } from './job.js';
+import type { ReplayOptions } from './replay/context.js';
+import { type ErrorClass, ErrorDecoder } from './replay/error-codec.js';
+
+/** Options of `queue.work()` and `queue.workflow()`. */
+export interface WorkOptions<Data = unknown> {
+  /** How many jobs are processed concurrently. Default: 1. */
+  readonly concurrency?: number;
+  /**
+   * The TTL in ms, after which the stalled jobs of an unreachable worker are reassigned to other workers. Default:
+   * 10,000.
+   */
+  readonly ttlMs?: number;
+  /** Called when the last attempt of a job has failed. Default: emits a process warning. */
+  readonly onFailed?: (job: Job<Data>, error: unknown) => unknown;
+  /** Closes the worker when it fires, as `worker.close()` does. */
+  readonly signal?: AbortSignal;
+  /**
+   * How many waiting handlers stay in memory. They do not count against `concurrency`. The others are replayed when their
+   * wait ends. Default: 1,000.
+   */
+  readonly maxCachedJobs?: number;
+  /** For tests: whenever a wait ends and no step is running, the handler is discarded and replayed. Default: false. */
+  readonly alwaysReplay?: boolean;
+  /** The classes that a step's error keeps when it is stored and replayed, besides the built-in ones. */
+  readonly errorClasses?: readonly ErrorClass[];
+}
+
+/** The validated options of a worker. */
+export interface WorkerSettings<Data> extends ReplayOptions, Pick<WorkOptions<Data>, 'onFailed'> {
+  readonly concurrency: number;
+  readonly ttlMs: number;
+  readonly maxCachedJobs: number;
+}
+
+/** The default TTL of a worker's lease. When the lease expires, the worker's jobs go to other workers. */
+const DEFAULT_WORKER_TTL_MS = 10_000;
+const DEFAULT_CACHED_JOBS = 1_000;
+
+/** @throws KvdError KVD_BAD_REQUEST */
+export function workerSettingsOf<Data>(
+  method: 'work' | 'workflow',
+  options: WorkOptions<Data>,
+): WorkerSettings<Data> {
+  const {
+    concurrency = 1,
+    ttlMs = DEFAULT_WORKER_TTL_MS,
+    maxCachedJobs = DEFAULT_CACHED_JOBS,
+    alwaysReplay = false,
+    errorClasses = [],
+    onFailed,
+    signal,
+    ...unknownOptions
+  } = checkObject('options', options);
+  checkSignal(signal);
+  for (const name of Object.keys(unknownOptions)) throw badRequest(`${method} has no option '${name}'`);
+  if (onFailed !== undefined && typeof onFailed !== 'function')
+    throw badRequest('onFailed: expected a function');
+  checkInteger('concurrency', concurrency, 1, WORKER_CONCURRENCY_MAX);
+  checkInteger('ttlMs', ttlMs, LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX);
+  checkInteger('maxCachedJobs', maxCachedJobs, 0, Number.MAX_SAFE_INTEGER);
+  if (typeof alwaysReplay !== 'boolean') throw badRequest('alwaysReplay: expected true or false');
+  const decoder = new ErrorDecoder(checkErrorClasses(errorClasses));
+  const isWorkflow = method === 'workflow';
+  return {
+    concurrency,
+    ttlMs,
+    maxCachedJobs,
+    alwaysReplay,
+    decoder,
+    isWorkflow,
+    ...(onFailed && { onFailed }),
+  };
+}
+
+function checkInteger(name: string, value: number, min: number, max: number): void {
+  if (!Number.isInteger(value) || value < min || value > max)
+    throw badRequest(`${name}: ${value} is not an integer from ${min} to ${max}`);
+}
+
+/** A stored error names its class, so the names must differ. */
+function checkErrorClasses(classes: readonly ErrorClass[]): readonly ErrorClass[] {
+  const isClass = (each: ErrorClass): boolean =>
+    typeof each === 'function' && each.prototype !== undefined && each.name !== '';
+  if (!Array.isArray(classes) || !classes.every(isClass))
+    throw badRequest('errorClasses: expected an array of named classes');
+  const distinct = [...new Set<ErrorClass>(classes)];
+  const repeated = distinct.find((each, i) => distinct.findIndex(({ name }) => name === each.name) !== i);
+  if (repeated !== undefined) throw badRequest(`errorClasses: two classes have the name ${repeated.name}`);
+  return distinct;
+}

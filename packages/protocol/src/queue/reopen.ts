@@ -1,0 +1,202 @@
+/**
+ * Decides which outcomes a retry forgets, and builds the transactions for that (WORKFLOWS.md, "Retries"). The client, its
+ * workers and the HTTP API share this.
+ *
+ * Rule H5: a retry never continues behind a step that may have been compensated, unless the operator says where.
+ */
+import { KvdError } from '../errors.js';
+import type { Compare } from '../commands/commands.js';
+import type { TxnParts } from '../commands/txn-codec.js';
+import { op, type TxnOperation } from '../operations/operations.js';
+import {
+  type HistoryReader,
+  listEvents,
+  orderedEntries,
+  readHistory,
+  type StoredHistory,
+  type StoredStep,
+  type StoredWait,
+  typeOfWait,
+} from './event-history.js';
+import type { QueueKeys } from './queue-changes.js';
+import { callEventOf, NESTED_STEP_SEPARATOR, type RetryEvent, stepValue } from './step-records.js';
+import { CANCEL_REQUEST } from './waits.js';
+
+/** Well below the limit of a transaction. */
+const OPERATIONS_MAX = 500;
+const NAMES_SHOWN_MAX = 5;
+
+/** The job whose history is changed: a running one under its claim, or a failed one with the claim 0. */
+export interface ReopenedJob {
+  readonly queue: string;
+  readonly id: string;
+  readonly claim: number;
+}
+
+/** What the last attempt has left for a retry to do, if anything. */
+export function pendingRetryOf({ steps }: StoredHistory): RetryEvent | undefined {
+  const event = steps.at(-1)?.event;
+  return event?.type === 'retry' && !event.isApplied ? event : undefined;
+}
+
+/** The operations that carry out `pendingRetryOf(history)`, in transactions. The last one marks it as done. */
+export function applyRetry(job: ReopenedJob, history: StoredHistory, retry: RetryEvent): TxnOperation[][] {
+  const [stepNames, waitNames] = [new Set(retry.steps), new Set(retry.waits)];
+  const record = history.steps.at(-1) as StoredStep;
+  const isReopened = (step: StoredStep): boolean => stepNames.has(callEventOf(step)?.call ?? step.name);
+  const steps = history.steps.filter(isReopened);
+  const waits = history.waits.filter(({ name }) => waitNames.has(name));
+  // The record stays if the handler may now pass over outcomes that followed the reopened ones, and no earlier one says so.
+  const others = orderedEntries(history).filter(({ step }) => step !== record);
+  const isForgotten = ({ step, wait }: (typeof others)[number]): boolean =>
+    step === undefined ? waitNames.has(wait.name) : isReopened(step);
+  const isFollowed = others
+    .slice(Math.max(0, others.findIndex(isForgotten)))
+    .some((each) => !isForgotten(each));
+  const applied = stepValue({
+    ...record,
+    event: { ...retry, steps: [], waits: [], reactions: [], isApplied: true },
+  });
+  const last = isFollowed ? op.put(record.key as string, applied) : op.delete(record.key as string);
+  return inTransactions([...forget(job, history, steps, waits), last]);
+}
+
+/** How `prepareRetry()` reaches a queue. */
+export interface RetryAccess {
+  readonly keys: QueueKeys;
+  /** Linearizable. */
+  readonly read: HistoryReader;
+  /** Returns whether the conditions held. */
+  readonly commit: (txn: TxnParts) => Promise<boolean>;
+}
+
+/**
+ * Makes the history of a failed job ready for its retry. Returns false if the job is not failed.
+ * @throws KvdError KVD_BAD_REQUEST: the job has no outcome named `from`, or it has compensated and `from` is missing
+ */
+export async function prepareRetry(
+  { keys, read, commit }: RetryAccess,
+  id: string,
+  from?: string,
+): Promise<boolean> {
+  const key = keys.keyOf('failed', id);
+  let isUnchanged: Compare | undefined;
+  for await (const { modRevision } of read({ key }))
+    isUnchanged = { key: Buffer.from(key), target: 'mod-revision', comparison: '=', number: modRevision };
+  if (isUnchanged === undefined) return false;
+  const history = await readHistory(read, keys, id);
+  const job = { queue: keys.queue, id, claim: 0 };
+  const operations = from === undefined ? reopenFailure(job, history) : reopenFrom(job, history, from);
+  for (const success of inTransactions(operations))
+    if (!(await commit({ compares: [isUnchanged], success, failure: [] }))) return false;
+  return true;
+}
+
+/** If the worker has said what to reopen, the next one does it. Otherwise, reopens the failures that nothing has followed. */
+function reopenFailure(job: ReopenedJob, history: StoredHistory): TxnOperation[] {
+  const retry = pendingRetryOf(history);
+  if (retry?.needsFrom === true) throw fromRequired(job, history, retry);
+  if (retry !== undefined) return [];
+  const hasFailed = (step: StoredStep): boolean => callEventOf(step)?.error !== undefined;
+  const lastStep = history.steps.findLast((step) => !hasFailed(step));
+  const children = history.waits.filter((wait) => typeOfWait(wait) === 'child');
+  const lastChildMs = children.reduce((ms, { sinceMs = 0 }) => Math.max(ms, sinceMs), 0);
+  const entries = orderedEntries(history);
+  const tail = entries.slice(entries.findIndex(({ step }) => step !== undefined && step === lastStep) + 1);
+  const waits = tail
+    .flatMap(({ wait }) => wait ?? [])
+    .filter((wait) => wait.outcome === 'failed' && wait.revision > (lastStep?.revision ?? 0))
+    .filter(({ sinceMs = 0, endMs = 0 }) => lastChildMs < endMs || lastChildMs === sinceMs);
+  const steps = tail.flatMap(({ step }) => step ?? []);
+  const isChildLater = children.some(({ revision }) => revision > (steps[0]?.revision ?? 0));
+  return forget(job, history, isChildLater ? [] : steps, waits);
+}
+
+function fromRequired({ id }: ReopenedJob, history: StoredHistory, { reactions }: RetryEvent): KvdError {
+  const quoted = (names: readonly string[]): string =>
+    names
+      .slice(0, NAMES_SHOWN_MAX)
+      .map((name) => `'${name}'`)
+      .join(', ');
+  return new KvdError(
+    'KVD_BAD_REQUEST',
+    `job '${id}' ran ${quoted(reactions)} after its failure, which may have undone earlier steps. Nothing was done. Retry it ` +
+      `with 'from' set to the first step that must run again, such as ${quoted(
+        listEvents(history)
+          .slice(0, 1)
+          .map(({ name }) => name),
+      )}`,
+  );
+}
+
+/** Forgets an outcome and all later ones, the pending waits, and a request to cancel. */
+function reopenFrom(job: ReopenedJob, history: StoredHistory, from: string): TxnOperation[] {
+  const first = listEvents(history).find(({ name }) => name === from)?.entry;
+  if (first === undefined)
+    throw new KvdError('KVD_BAD_REQUEST', `the history of job '${job.id}' has no outcome named '${from}'`);
+  if (first.step?.key === null)
+    throw new KvdError(
+      'KVD_BAD_REQUEST',
+      `step '${from}' was stored by release 0.4.0, and cannot be reopened`,
+    );
+  const entries = orderedEntries(history);
+  const kept = new Set(
+    entries
+      .slice(
+        0,
+        entries.findIndex(({ step, wait }) => (step ?? wait) === (first.step ?? first.wait)),
+      )
+      .map(({ step, wait }) => step ?? wait),
+  );
+  // The attempts of a step and the steps nested in it precede its outcome, and are forgotten with it.
+  const ended = new Set(
+    history.steps
+      .filter((step) => kept.has(step) && callEventOf(step)?.backoff === undefined)
+      .flatMap((step) => [step.name, callEventOf(step)?.call ?? step.name]),
+  );
+  const steps = history.steps.filter((step) => {
+    const [outer = ''] = (callEventOf(step)?.call ?? step.name).split(NESTED_STEP_SEPARATOR);
+    return !kept.has(step) || !(ended.has(outer) || ended.has(callEventOf(step)?.call ?? ''));
+  });
+  const waits = history.waits.filter((wait) => !kept.has(wait) || wait.name === CANCEL_REQUEST);
+  // Later signals are received again. Going back to a wait is a request for another signal, so its own is discarded.
+  return forget(
+    job,
+    history,
+    steps,
+    waits.map((wait) => (wait === first.wait ? withoutSignal(wait) : wait)),
+  );
+}
+
+function withoutSignal({ signal: _, ...wait }: StoredWait): StoredWait {
+  return wait;
+}
+
+/** The steps go last and in order, so that the record of a retry stays until everything else is forgotten. */
+function forget(
+  job: ReopenedJob,
+  history: StoredHistory,
+  steps: readonly StoredStep[],
+  waits: readonly StoredWait[],
+): TxnOperation[] {
+  const backoffs = new Set(steps.map((step) => callEventOf(step)?.backoff));
+  const allWaits = [...history.waits.filter(({ name }) => backoffs.has(name)), ...waits];
+  return [
+    ...[...new Map(allWaits.map((wait) => [wait.name, wait])).values()].map(
+      ({ name, signal = null }): TxnOperation => ({
+        type: 'withdraw-wait',
+        wait: { ...job, name },
+        signal,
+        reopens: true,
+      }),
+    ),
+    ...steps.flatMap(({ key }) => (key === null ? [] : op.delete(key))),
+  ];
+}
+
+function inTransactions(operations: readonly TxnOperation[]): TxnOperation[][] {
+  const transactions: TxnOperation[][] = [];
+  for (let start = 0; start < operations.length; start += OPERATIONS_MAX)
+    transactions.push(operations.slice(start, start + OPERATIONS_MAX));
+  return transactions;
+}

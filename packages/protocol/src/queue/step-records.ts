@@ -1,0 +1,98 @@
+/**
+ * The value of a key `step/ID/NNNNN`, which is `{"name":…,"result":…,"event":…}` (WORKFLOWS.md, "The event history").
+ * Released workers read only `name` and `result`, and write no `event`. A client can store any bytes there, so the parser
+ * is total. No I/O.
+ */
+import { joinJsonMembers, jsonMembers, parseRecordJson } from '../json/json-scan.js';
+
+/** The outcome of a call of `job.step()` or `job.transact()`. */
+export interface CallEvent {
+  readonly type: 'step' | 'transaction';
+  /** Identifies the call: its name, with a number from the second call on, as in `send#2`. */
+  readonly call: string;
+  /** The `sequence` of the last ended wait that precedes this outcome, or 0. */
+  readonly after: number;
+  /** The error that the call threw, in the client's encoding or as text. Missing if it succeeded. */
+  readonly error?: unknown;
+  /** Missing for the first attempt. */
+  readonly attempt?: number | undefined;
+  /** Set if this attempt is not the last: the name of the wait that delays the next one, or empty for no delay. */
+  readonly backoff?: string | undefined;
+  /** The concurrent call from whose code this one was made, or empty for none. Missing if that cannot be in doubt. */
+  readonly branch?: string | undefined;
+}
+
+/** What a retry has to reopen. The worker stores it when an attempt fails, because only it knows what the handler saw. */
+export interface RetryEvent {
+  readonly type: 'retry';
+  /** The failed steps, each by its `call`, or by its `name` if it has no event. */
+  readonly steps: readonly string[];
+  /** The failed children, and the other waits that must begin anew. */
+  readonly waits: readonly string[];
+  /** The steps and children that ran in reaction to those failures. */
+  readonly reactions: readonly string[];
+  /** True if the reactions may have undone earlier steps, so that a retry must say where to continue. */
+  readonly needsFrom: boolean;
+  /** True once a retry has reopened them. The handler may then pass over earlier outcomes. */
+  readonly isApplied: boolean;
+}
+
+export interface StepRecord {
+  readonly name: string;
+  /** JSON text. */
+  readonly result: string;
+  readonly event?: CallEvent | RetryEvent | undefined;
+}
+
+export const RETRY_STEP = 'kvd:retry';
+/** The name of a nested step begins with that of its outer step and this text. */
+export const NESTED_STEP_SEPARATOR = ' > ';
+/** A step that threw is stored under its name with this suffix, so that a released worker does not take it for a result. */
+export const ERRORS_SUFFIX = '#errors';
+
+export function stepValue({ name, result, event }: StepRecord): string {
+  return joinJsonMembers(
+    Object.entries({ name: JSON.stringify(name), result, event: JSON.stringify(event) }),
+  );
+}
+
+/** Returns null if the value is not that of a step. */
+export function parseStep(value: string): StepRecord | null {
+  const fields = jsonMembers(value);
+  const name = parseRecordJson(fields.get('name') ?? '');
+  if (typeof name !== 'string') return null;
+  const event = fields.get('event');
+  return {
+    name,
+    result: fields.get('result') ?? 'null',
+    event: event === undefined ? undefined : validEvent(JSON.parse(event)),
+  };
+}
+
+function validEvent(json: unknown): CallEvent | RetryEvent | undefined {
+  const {
+    type,
+    call,
+    after,
+    attempt = 1,
+    backoff = '',
+    steps,
+    waits,
+    reactions,
+  } = (json ?? {}) as Record<string, unknown>;
+  const isValid =
+    type === 'retry'
+      ? [steps, waits, reactions].every(
+          (names) => Array.isArray(names) && names.every((each) => typeof each === 'string'),
+        )
+      : (type === 'step' || type === 'transaction') &&
+        typeof call === 'string' &&
+        typeof backoff === 'string' &&
+        [after, attempt].every((each) => Number.isSafeInteger(each));
+  return isValid ? (json as CallEvent | RetryEvent) : undefined;
+}
+
+/** The event of a step, unless it has none or is the record of a retry. */
+export function callEventOf({ event }: StepRecord): CallEvent | undefined {
+  return event?.type === 'retry' ? undefined : event;
+}

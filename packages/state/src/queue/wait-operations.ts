@@ -1,0 +1,273 @@
+/** Evaluates the operations of one transaction branch that send a signal, and that add or withdraw a wait (WORKFLOWS.md). */
+import {
+  type AddWait,
+  type CallJob,
+  type Enqueue,
+  JOB_SIGNALS_MAX,
+  JOB_WAITS_MAX,
+  type SignalJob,
+  signalKey,
+  waitKey,
+  type WaitTarget,
+  waitWithoutValue,
+  type WithdrawWait,
+} from '@kvd/protocol';
+import { asBuffer } from '@kvd/storage';
+import { errorResult, type ErrorResult } from '../apply/batches.js';
+import { valueOf } from '../kv/kv-record.js';
+import {
+  type BranchJobs,
+  type JobBranch,
+  type JobContext,
+  type Outcome,
+  type Target,
+  TOO_MANY_WAITS,
+} from './job-branch.js';
+import type { KeyChange } from './job-changes.js';
+import type { JobEvents } from './job-events.js';
+import { surround } from './job-record.js';
+import { fromKeyString, toKeyString } from './queue-keys.js';
+import { asNonNegativeInteger } from './records.js';
+import {
+  type JobRef,
+  parseWithdrawnWait,
+  pendingWaitValue,
+  reopenedWaitValue,
+  signalValue,
+  timesIn,
+  withdrawnWaitValue,
+} from './wait-records.js';
+import { firstNumberOf } from './wait-sequence.js';
+
+/** What these operations need from those that add jobs. */
+export interface JobAdder {
+  readonly events: JobEvents;
+  enqueue(operation: Omit<Enqueue, 'type'>): Extract<Outcome, { type: 'enqueued' | 'error' }>;
+  /** If the branch has reused the job's id, marks the key as one of the new job. */
+  keepForNewJob(target: Target, key: string): void;
+}
+
+const TOO_MANY_SIGNALS = errorResult(
+  'KVD_TOO_LARGE',
+  `the job already has ${JOB_SIGNALS_MAX} signals that it has not received`,
+);
+const GROUP_DEADLOCK = errorResult(
+  'KVD_BAD_REQUEST',
+  'a child in the queue and group of one of its ancestors would wait for that ancestor forever; use another group or queue',
+);
+const ADDED = { type: 'wait-added', added: true } as const;
+/** Bounds the search for a deadlock. Links that a client wrote directly can form a cycle. */
+const ANCESTORS_MAX = 256;
+/** The key of a signal has room for 15 digits. */
+const SIGNAL_NUMBER_LIMIT = 1e15;
+const VALUE_FIELD = ',"value":';
+
+export class WaitOperations {
+  /** The last number given to a signal, by its key with the number 0. */
+  private signalNumbers: Map<string, number> | undefined;
+
+  constructor(
+    private readonly branch: JobBranch,
+    private readonly context: JobContext,
+    private readonly jobs: BranchJobs,
+    private readonly adder: JobAdder,
+  ) {}
+
+  signal(operation: SignalJob): Outcome {
+    const target = this.jobs.targetOf(operation.queue, operation.id);
+    if (!this.jobs.isUnfinished(target)) return { type: 'job-signaled', signaled: false };
+    if (this.jobs.signalCount(target) >= JOB_SIGNALS_MAX) return TOO_MANY_SIGNALS;
+    const key = this.newSignalKey(target, toKeyString(operation.name));
+    return (
+      this.putSignal(target, key, signalValue(this.context.wallMs, operation.data)) ?? {
+        type: 'job-signaled',
+        signaled: true,
+      }
+    );
+  }
+
+  /** From capability `event-history` on, the numbers also order a job's signals of different names. */
+  private newSignalKey(target: Target, name: string): string {
+    const { id, prefix, queue } = target;
+    const counterKey = prefix + signalKey(id, name, 0);
+    this.signalNumbers ??= new Map();
+    const last = this.signalNumbers.get(counterKey) ?? queue?.waits.lastSignalNumber({ id, name }) ?? 0;
+    const lowest = this.context.queues.hasLifeCycle
+      ? firstNumberOf(this.branch.revision) + this.jobs.inBranch(target).signals.length
+      : 0;
+    const number = Math.max(last + 1, lowest);
+    this.signalNumbers.set(counterKey, number);
+    return prefix + signalKey(id, name, number);
+  }
+
+  private putSignal(target: Target, key: string, value: Uint8Array): ErrorResult | null {
+    this.jobs.inBranch(target).signals.push(key);
+    this.adder.keepForNewJob(target, key);
+    return this.branch.putOrDelete(key, value);
+  }
+
+  add({ wait, signal, timeoutMs }: AddWait): Outcome {
+    const target = this.jobs.targetOf(wait.queue, wait.id);
+    const refusal = this.refusalOfWait(target, wait);
+    if (refusal !== null) return refusal;
+    const { wallMs, queues } = this.context;
+    const key = waitKey(target.id, toKeyString(wait.name));
+    const stored = queues.hasLifeCycle ? this.storedValueOf(target.prefix + key) : null;
+    const times = (stored && parseWithdrawnWait(stored)) ?? {
+      sinceMs: wallMs,
+      untilMs: timeoutMs === null ? null : wallMs + timeoutMs,
+    };
+    const value = pendingWaitValue({
+      ...times,
+      signal: signal === null ? null : toKeyString(signal),
+      child: null,
+    });
+    this.jobs.inBranch(target).pendingWaits += 1;
+    return this.jobs.write(target, [[key, value]]) ?? ADDED;
+  }
+
+  /** Rule J6: a child is added only together with the parent's wait for it, and a wait is added only once. */
+  call(operation: CallJob): Outcome {
+    const { queue, id, name } = operation.wait;
+    const parent = this.jobs.targetOf(queue, id);
+    const refusal = this.refusalOfWait(parent, operation.wait);
+    if (refusal !== null) return refusal;
+    if (this.context.queues.hasLifeCycle && this.wouldDeadlock(operation)) return GROUP_DEADLOCK;
+    const enqueued = this.adoptChild(parent, operation) ?? this.adder.enqueue(operation);
+    if (enqueued.type === 'error') return enqueued;
+
+    const child = this.jobs.targetOf(operation.queue, enqueued.id);
+    const condition = {
+      sinceMs: this.context.wallMs,
+      untilMs: null,
+      signal: null,
+      child: { queue: toKeyString(operation.queue), id: child.id },
+    };
+    const key = waitKey(parent.id, toKeyString(name));
+    if (!enqueued.added)
+      return (
+        this.jobs.write(parent, [[key, this.jobs.endedWaitValue(parent, condition, 'duplicate')]]) ?? ADDED
+      );
+    this.jobs.inBranch(parent).pendingWaits += 1;
+    this.adder.keepForNewJob(child, `${child.prefix}parent/${child.id}`);
+    const link = Buffer.from(JSON.stringify({ queue, id, name }));
+    return (
+      this.jobs.write(child, [[`parent/${child.id}`, link]]) ??
+      this.jobs.write(parent, [[key, pendingWaitValue(condition)]]) ??
+      ADDED
+    );
+  }
+
+  /**
+   * If a retry has reopened this call, and its child still exists with the same data, the call continues with that child.
+   * A child that has failed is retried, and keeps its steps. Returns null if a new child is needed.
+   */
+  private adoptChild(parent: Target, operation: CallJob): ReturnType<JobAdder['enqueue']> | null {
+    const { child } =
+      parent.queue?.waits.getEnded({ id: parent.id, name: toKeyString(operation.wait.name) }) ?? {};
+    if (child?.queue !== toKeyString(operation.queue)) return null;
+    const id = fromKeyString(child.id);
+    const target = this.jobs.targetOf(operation.queue, id);
+    const head = surround('{"data":', operation.data, ',"');
+    const isSame =
+      (operation.id === '' || operation.id === id) &&
+      target.jobKey !== parent.jobKey &&
+      !this.branch.hasChanged(target.jobKey) &&
+      this.storedValueOf(target.jobKey)?.subarray(0, head.length).equals(head) === true;
+    if (!isSame || target.queue?.findJob(child.id) === undefined || target.queue.waits.parents.has(child.id))
+      return null;
+    const retried = this.adder.events.apply({
+      type: 'retry-job',
+      queue: operation.queue,
+      id,
+      required: false,
+    });
+    return retried.type === 'error' ? retried : { type: 'enqueued', id, added: true };
+  }
+
+  /** True if the child's ancestors occupy all slots of its group. */
+  private wouldDeadlock({ wait, queue: childQueue, group }: CallJob): boolean {
+    const { queues } = this.context;
+    const queue = group === null ? undefined : queues.get(toKeyString(childQueue));
+    if (group === null || queue === undefined) return false;
+    let freeSlots = queue.concurrency.perGroup;
+    let job: JobRef | undefined = { queue: toKeyString(wait.queue), id: toKeyString(wait.id) };
+    for (let count = 0; job !== undefined && count < ANCESTORS_MAX; count += 1) {
+      const isMember =
+        job.queue === queue.name && queue.groups.memberOf(job.id)?.group === toKeyString(group);
+      if (isMember && queue.endOf(job.id) === undefined) freeSlots -= 1;
+      job = queues.get(job.queue)?.waits.parents.get(job.id);
+    }
+    return freeSlots <= 0;
+  }
+
+  /** Returns null if the job may add this wait, and otherwise the outcome of the operation. */
+  refusalOfWait(target: Target, { claim, name: text }: WaitTarget): Outcome | null {
+    const { id, prefix, queue } = target;
+    const { hasLifeCycle } = this.context.queues;
+    const item = { id, name: toKeyString(text) };
+    const key = prefix + waitKey(id, item.name);
+    const isReopened = hasLifeCycle && queue?.waits.getEnded(item)?.isReopened === true;
+    if (
+      !this.jobs.isHeld(target, claim) ||
+      queue === undefined ||
+      (queue.waits.has(item) && !isReopened) ||
+      this.branch.hasChanged(key)
+    )
+      return { type: 'wait-added', added: false };
+    const { pendingWaits, endedWaits } = this.jobs.inBranch(target);
+    const isFull = queue.waits.waitCount(id) + pendingWaits + endedWaits >= JOB_WAITS_MAX;
+    return isFull && !(hasLifeCycle && this.branch.isStored(key)) ? TOO_MANY_WAITS : null;
+  }
+
+  /** Rule H3: withdrawing a wait gives back the signal that it has received, in that signal's former place. */
+  withdraw({ wait, signal, reopens }: WithdrawWait): Outcome {
+    const target = this.jobs.targetOf(wait.queue, wait.id);
+    const item = { id: target.id, name: toKeyString(wait.name) };
+    const key = waitKey(item.id, item.name);
+    const isFailed = wait.claim === 0 && this.jobs.indexedJob(target)?.state === 'failed';
+    const mayChange =
+      (isFailed || this.jobs.isHeld(target, wait.claim)) && !this.branch.hasChanged(target.prefix + key);
+    const ended = target.queue?.waits.getEnded(item);
+    const indexed = ended ?? target.queue?.waits.getPending(item);
+    if (!mayChange || indexed === undefined) return { type: 'wait-withdrawn', withdrawn: false };
+    const record = this.storedValueOf(target.prefix + key) as Buffer;
+    const fields = waitWithoutValue(record);
+    const isChild = indexed.child !== null || ended?.childOutcome != null;
+    if (isChild && !reopens) return { type: 'wait-withdrawn', withdrawn: false };
+
+    const times = reopens ? null : timesIn(fields);
+    let change: KeyChange = [key, times && withdrawnWaitValue(times)];
+    if (ended?.childOutcome === 'failed' && ended.child !== null)
+      change = [key, reopenedWaitValue(ended.child, this.context.wallMs)];
+    const hasSignal = signal !== null && ended !== undefined && fields['outcome'] === 'signal';
+    return (
+      this.jobs.write(target, [change]) ??
+      (hasSignal ? this.giveBack(target, toKeyString(signal), record, fields) : null) ?? {
+        type: 'wait-withdrawn',
+        withdrawn: true,
+      }
+    );
+  }
+
+  /** `record` is that of the wait that has received the signal, and `fields` are its fields without the value. */
+  private giveBack(
+    target: Target,
+    name: string,
+    record: Buffer,
+    fields: Readonly<Record<string, unknown>>,
+  ): ErrorResult | null {
+    const start = record.indexOf(VALUE_FIELD);
+    const data = start < 0 ? Buffer.from('null') : record.subarray(start + VALUE_FIELD.length, -1);
+    const sentMs = asNonNegativeInteger(fields['sentMs'] ?? fields['endMs']) ?? 0;
+    const number = asNonNegativeInteger(fields['number']) ?? SIGNAL_NUMBER_LIMIT;
+    const former = number < SIGNAL_NUMBER_LIMIT ? target.prefix + signalKey(target.id, name, number) : null;
+    const key = former === null || this.branch.exists(former) ? this.newSignalKey(target, name) : former;
+    return this.putSignal(target, key, signalValue(sentMs, data));
+  }
+
+  private storedValueOf(key: string): Buffer | null {
+    const record = this.branch.storedRecordOf(key);
+    return record && asBuffer(valueOf(record));
+  }
+}
