@@ -31,7 +31,14 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
       const next = [...groups.blocked].find(({ group }) =>
         retried.some(({ id }) => groups.memberOf(id)?.group === group),
       );
-      if (next !== undefined) dispatcher.addToWaiting(draft, queue, { ...next, state: 'delayed' });
+      if (next !== undefined)
+        dispatcher.addToWaiting(draft, queue, {
+          ...next,
+          state: 'suspended',
+          untilMs: null,
+          worker: '',
+          claim: 0,
+        });
     }),
   },
   {
