@@ -189,4 +189,24 @@ t.test('the workflows benchmark reports the rates of each case, and the memory p
     t.match(stdout, new RegExp(`^\\| ${name}( \\| [\\d,.]+ \\(\\d+ %\\)){3} \\|$`, 'm'));
   for (const name of ['plain', '200 groups of 1', '20 groups of 10', 'sleeping'])
     t.match(stdout, new RegExp(`^\\| ${name} \\| -?[\\d,.]+ \\|$`, 'm'));
+  t.match(stdout, /^the worker's memory with 200 sleeping jobs: -?[\d.]+ MiB$/m);
+});
+
+t.test('the comparison of workflow engines runs and checks every case', async (t) => {
+  const { code, stdout, stderr } = await run(t, [
+    'workflow-peers',
+    '--only',
+    'kvd',
+    '--size',
+    '2',
+    '--seconds',
+    '0.1',
+  ]);
+  t.equal(code, 0, stderr);
+  for (const name of [
+    'three steps, 64 in flight, per second',
+    '20 children in a row, ms',
+    '100 children at once, ms',
+  ])
+    t.match(stdout, new RegExp(`^\\| ${name} \\| [\\d,.]+ \\|$`, 'm'));
 });

@@ -43,6 +43,10 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
     summary: 'grouped and sleeping jobs beside plain jobs: job rate, and memory per job',
     load: () => import('./suites/workflows.js'),
   },
+  'workflow-peers': {
+    summary: 'workflows on kvd, Restate and DBOS: steps, children in a row, and fan-outs',
+    load: () => import('./workflow-peers/workflow-peers.js'),
+  },
   expiry: {
     summary:
       'keys with a TTL beside keys without: put rate, memory, start time, and the cost of expiring them',
@@ -78,7 +82,7 @@ function overview(): string {
   return [
     'npm run bench -- NAME [options]',
     '',
-    ...Object.entries(BENCHMARKS).map(([name, { summary }]) => `  ${name.padEnd(13)}${summary}`),
+    ...Object.entries(BENCHMARKS).map(([name, { summary }]) => `  ${name.padEnd(16)}${summary}`),
     '',
     'npm run bench -- NAME --help lists the options of a benchmark.',
   ].join('\n');

@@ -8,6 +8,7 @@ import { supports } from '@kvd/protocol';
 import { defineBenchmark, integerOption } from '../benchmark.js';
 import { type Cluster, withCluster } from '../harness/cluster.js';
 import { kvd } from '../harness/kvd-system.js';
+import { liveBytes } from '../harness/live-bytes.js';
 import { describeMachine, formatMachine } from '../harness/machine.js';
 import { fetchJson } from '../harness/probes.js';
 import type { Sandbox } from '../harness/sandbox.js';
@@ -198,9 +199,19 @@ async function processJobs(
   return started;
 }
 
+/** Also prints the worker's memory after a tenth of the jobs, and after all of them. */
 async function addSleepingJobs(queue: Queue, concurrency: number, count: number): Promise<void> {
   await addJobs(queue, 0, 0, count);
-  await processJobs(queue, concurrency, count, (job) => job.sleep('a day', SLEEP_MS));
+  const bytesBefore = liveBytes();
+  let started = 0;
+  await processJobs(queue, concurrency, count, (job) => {
+    started += 1;
+    if (started === Math.ceil(count / 10) || started === count) {
+      const mebibytes = formatNumber((liveBytes() - bytesBefore) / 2 ** 20);
+      console.log(`the worker's memory with ${formatNumber(started)} sleeping jobs: ${mebibytes} MiB\n`);
+    }
+    return job.sleep('a day', SLEEP_MS);
+  });
 }
 
 /**
