@@ -24,6 +24,7 @@ const TIERS = {
     'test/http/openapi.test.ts',
     'test/jobs/queue-observability.test.ts',
     'test/jobs/workflows/client-workflows.test.ts',
+    'test/jobs/workflows/workflow-engine.test.ts',
     'test/jobs/workflows/http-workflows.test.ts',
     'test/keys/large-requests.test.ts',
     'test/monitoring/alerts.test.ts',

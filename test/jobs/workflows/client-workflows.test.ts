@@ -31,8 +31,8 @@ function serve(
 }
 
 /** Starts a worker, and adds the job `a` for it. */
-async function start(t: Test, handler: (job: Job) => unknown): Promise<Queue> {
-  const queue = serve(t, handler);
+async function start(t: Test, handler: (job: Job) => unknown, options?: WorkOptions): Promise<Queue> {
+  const queue = serve(t, handler, options);
   await queue.add(null, { id: 'a', backoffMs: 0 });
   return queue;
 }
@@ -74,27 +74,24 @@ t.test('a suspension runs neither catch nor finally, frees the worker and uses n
   t.strictSame(events, ['before', 'finally']);
 });
 
-t.test('the calls of an abandoned handler have no effect, and close() does not wait for it', async (t) => {
+t.test('the calls of an evicted handler have no effect, and close() does not wait for it', async (t) => {
   const queue = newQueue();
   let abandoned!: Job;
   const worker = queue.work((job) => (abandoned = job).waitFor('never'));
   await queue.add(null, { id: 'a' });
   await reaches(queue, 'suspended');
   await worker.close();
+  t.equal(abandoned.signal.aborted, true, 'it can release what it holds');
   const revision = await kv.revision();
   let effects = 0;
   const count = (): void => void (effects += 1);
-  for (const call of [
-    abandoned.step('s', count),
-    abandoned.transact('t', op.put('abandoned', '')),
-    abandoned.call('c', 'abandoned'),
-    abandoned.setProgress(1),
-    abandoned.release(),
-    abandoned.finish(),
-  ])
-    void call.then(count, count);
+  void abandoned.call('c', 'abandoned').then(count, count);
+  await t.rejects(abandoned.step('s', count), { code: 'KVD_CLOSED' });
+  await t.rejects(abandoned.transact('t', op.put('abandoned', '')), { code: 'KVD_CLOSED' });
+  await t.rejects(abandoned.finish(), { code: 'KVD_CLOSED' });
+  await Promise.all([abandoned.setProgress(1), abandoned.release()]);
   await otherWork();
-  t.strictSame([effects, await kv.revision(), abandoned.signal.aborted], [0, revision, false]);
+  t.strictSame([effects, await kv.revision()], [0, revision]);
 });
 
 t.test('signals are kept and received in order, and a timeout gives undefined', async (t) => {
@@ -113,29 +110,27 @@ t.test('signals are kept and received in order, and a timeout gives undefined', 
   t.strictSame(await queue.result('a'), ['{"n":1}', 'null', 'undefined', 'undefined']);
 });
 
-t.test(
-  'a race keeps its winner after the loser has ended, also if the winner goes on with a step',
-  async (t) => {
-    const winners: unknown[] = [];
-    const queue = await start(t, async (job) => {
-      const branch = async (name: string): Promise<string> => {
-        await job.waitFor(name);
-        if (name === 'z') await job.step('slow', otherWork);
-        return name;
-      };
-      winners.push(await Promise.race([branch('a'), branch('z')]));
-      await job.waitFor('end');
-    });
-    await reaches(queue, 'suspended');
-    await queue.pause();
-    for (const name of ['z', 'a']) await queue.signal('a', name);
-    await queue.resume();
-    await reaches(queue, 'suspended');
-    await queue.signal('a', 'end');
-    await queue.result('a');
-    t.strictSame(winners, ['z', 'z']);
-  },
-);
+t.test('a wait ends while a sibling step runs, and a replay finds the same winner', async (t) => {
+  const winners: unknown[] = [];
+  const handler = async (job: Job): Promise<void> => {
+    const branch = async (name: string): Promise<string> => {
+      await job.waitFor(name);
+      if (name === 'z') await job.step('slow', () => until(async () => winners.length > 0, 'a winner'));
+      return name;
+    };
+    winners.push(await Promise.race([branch('a'), branch('z')]));
+    await job.waitFor('end');
+  };
+  const queue = await start(t, handler, { maxCachedJobs: 0 });
+  await reaches(queue, 'suspended');
+  await queue.pause();
+  for (const name of ['z', 'a']) await queue.signal('a', name);
+  await queue.resume();
+  await reaches(queue, 'suspended');
+  await queue.signal('a', 'end');
+  await queue.result('a');
+  t.strictSame(winners, ['a', 'a']);
+});
 
 t.test('a race of steps keeps its winner, also if that has several steps', async (t) => {
   const winners: unknown[] = [];
@@ -147,7 +142,7 @@ t.test('a race of steps keeps its winner, also if that has several steps', async
     if (job.attempt === 1) throw new Error('once more');
   });
   await queue.result('a');
-  t.strictSame(winners, ['fast', 'fast', 'fast']);
+  t.strictSame(winners, ['fast', 'fast']);
 });
 
 t.test('retrying all failed jobs keeps the order of a group', async (t) => {
@@ -377,7 +372,7 @@ t.test('misuse fails the job in its first attempt, even if the handler catches t
   const queue = serve(
     t,
     (job) => cases[job.id]?.[0](job).catch(() => 'caught'),
-    { concurrency: 20 },
+    { concurrency: 20, alwaysReplay: true },
     kv.queue('misuse'),
   );
   await Promise.all(Object.keys(cases).map((id) => queue.add(null, { id, group: id, backoffMs: 0 })));

@@ -1,0 +1,383 @@
+/** What `queue.workflow()` promises, and what `work()` shares with it. The client is connected to a follower. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { connect, type Job, KvdError, op, PermanentError, type Queue, type WorkOptions } from '@kvd/client';
+import { tokenIdOf } from '@kvd/protocol';
+import t, { type Test } from 'tap';
+import { startDaemonCluster } from '../../support/daemon-cluster.js';
+import { until } from '../../support/kvd-process.js';
+
+const DAY_MS = 86_400_000;
+
+const cluster = await startDaemonCluster(t, { replicas: 2 });
+const follower = cluster.address((await cluster.leader()) === 1 ? 2 : 1);
+const kv = await connect({ endpoints: [follower], timeoutMs: 60_000 });
+t.teardown(() => kv.close());
+const warnings: string[] = [];
+process.on('warning', ({ message }) => warnings.push(message));
+
+class CardDeclined extends Error {
+  details = { reasons: ['funds'], at: new Date(5) };
+}
+
+let lastQueue = 0;
+const newQueue = (): Queue => kv.queue(`q${++lastQueue}`, { keepMs: DAY_MS });
+const QUIET = { ttlMs: 600_000, onFailed: () => undefined };
+
+/** Starts a workflow worker, and adds the job `a` for it. */
+async function start(
+  t: Test,
+  handler: (job: Job) => unknown,
+  options: WorkOptions = {},
+  queue = newQueue(),
+): Promise<Queue> {
+  const worker = queue.workflow(handler, { ...QUIET, ...options });
+  t.teardown(() => worker.close({ timeoutMs: 0 }));
+  await queue.add(null, { id: 'a', backoffMs: 1 });
+  return queue;
+}
+
+const reaches = (queue: Queue, state: string, id = 'a'): Promise<void> =>
+  until(async () => (await queue.get(id))?.state === state, `job ${id} to be ${state}`);
+const outcomesOf = async (queue: Queue): Promise<string[]> =>
+  (await queue.history('a')).map(({ position, name, outcome }) => `${position} ${name} ${outcome}`);
+const raise = (error: unknown): never => {
+  throw error;
+};
+
+for (const [mode, options] of [
+  ['in memory', {}],
+  ['with alwaysReplay', { alwaysReplay: true }],
+  ['without a cache', { maxCachedJobs: 0 }],
+] as const) {
+  t.test(`a saga compensates once, and its retry needs from (${mode})`, async (t) => {
+    const effects: string[] = [];
+    const keys = new Set<string>();
+    let isDeclined = true;
+    const handler = async (job: Job): Promise<string> => {
+      await job.step('reserve', () => effects.push('reserve'));
+      try {
+        await job.step(
+          'charge',
+          ({ attempt, idempotencyKey }) => {
+            effects.push(`charge ${attempt}`);
+            keys.add(idempotencyKey);
+            if (isDeclined) throw new Error(`declined ${attempt}`);
+          },
+          { attempts: 4 },
+        );
+      } catch (error) {
+        await job.step('release', () => effects.push('release'));
+        await job.sleep('cool down', 1);
+        throw error;
+      }
+      return 'booked';
+    };
+    const queue = await start(t, handler, options);
+    await t.rejects(queue.result('a'), { message: /declined 4/ });
+    t.strictSame(effects.splice(0), ['reserve', 'charge 1', 'charge 2', 'charge 3', 'charge 4', 'release']);
+    t.equal(keys.size, 1);
+    t.strictSame(await outcomesOf(queue), [
+      '1 reserve done',
+      '2 charge failed',
+      '3 release done',
+      '4 cool down timeout',
+    ]);
+
+    isDeclined = false;
+    await t.rejects(queue.retry('a'), { code: 'KVD_BAD_REQUEST', message: /'release'.*'from'/ });
+    await t.rejects(queue.retry('a', { from: 'typo' }), { code: 'KVD_BAD_REQUEST', message: /'typo'/ });
+    t.equal((await queue.get('a'))?.state, 'failed');
+    await queue.retry('a', { from: 'reserve' });
+    t.equal(await queue.result('a'), 'booked');
+    t.strictSame(effects, ['reserve', 'charge 1']);
+  });
+
+  t.test(`an error keeps its class, cause and fields, also from a child (${mode})`, async (t) => {
+    const thrown = (): Error => new CardDeclined('no', { cause: new KvdError('KVD_TIMEOUT', 'slow') });
+    const children = newQueue();
+    const childWorker = children.workflow(() => raise(Object.assign(thrown(), { code: 'E_CARD' })), QUIET);
+    t.teardown(() => childWorker.close());
+    const handler = async (job: Job): Promise<unknown> => {
+      const ofStep = await job.step('s', () => raise(thrown()), { attempts: 1 }).catch((error) => error);
+      const ofChild = await job.call<any>('c', children).catch((error) => error);
+      await job.sleep('nap', 1);
+      return [ofStep, ofChild.cause].map((error) => [
+        error instanceof CardDeclined && error.cause instanceof KvdError && error.cause.code,
+        error.details.at.getTime(),
+        error.code ?? null,
+      ]);
+    };
+    const queue = await start(t, handler, { ...options, errorClasses: [CardDeclined] });
+    t.strictSame(await queue.result('a'), [
+      ['KVD_TIMEOUT', 5, null],
+      ['KVD_TIMEOUT', 5, 'E_CARD'],
+    ]);
+  });
+
+  t.test(`a requested cancellation reaches the child, and the handler compensates (${mode})`, async (t) => {
+    const effects: string[] = [];
+    const handler = async (job: Job): Promise<void> => {
+      try {
+        await (job.id === 'a' ? job.call('child', queue, null, { id: 'b' }) : job.waitFor('never'));
+      } catch (error) {
+        await job.sleep('grace', 1);
+        await job.step('undo', () => effects.push(`${job.id} ${(error as KvdError).code}`));
+        throw error;
+      }
+    };
+    const queue = newQueue();
+    await start(t, handler, options, queue);
+    await reaches(queue, 'suspended', 'b');
+    t.equal(await queue.requestCancel('a'), true);
+    for (const id of ['a', 'b']) await t.rejects(queue.result(id), { message: /asked to cancel/ });
+    t.strictSame(effects.toSorted(), ['a KVD_JOB_CANCELED', 'b KVD_JOB_CANCELED']);
+    t.strictSame([await queue.requestCancel('a'), await queue.requestCancel('missing')], [false, false]);
+  });
+
+  t.test(`a job finishes only when it has read all signals, if it asks for that (${mode})`, async (t) => {
+    const queue = newQueue();
+    const handler = async (job: Job): Promise<void> => {
+      const items: unknown[] = [];
+      do items.push(await job.waitFor('item'));
+      while (!(await job.finishIfSignalsRead(items, op.add(`${queue.name}/carts`, 1))));
+    };
+    await kv
+      .txn()
+      .then(
+        op.enqueue(queue.name, null, { id: 'a' }),
+        ...[1, 2, 3].map((n) => op.signal(queue.name, 'a', 'item', n)),
+      )
+      .commit();
+    await start(t, handler, options, queue);
+    t.strictSame(await queue.result('a'), [1, 2, 3]);
+    t.equal((await kv.get(`${queue.name}/carts`))?.text(), '1');
+  });
+}
+
+t.test('a permanent error ends the attempts of a step, and a timeout fires its signal', async (t) => {
+  const reasons: string[] = [];
+  const queue = await start(t, async (job) => {
+    let attempts = 0;
+    await job.step('p', () => raise(new PermanentError(`attempt ${++attempts}`))).catch(() => undefined);
+    const hang = ({ signal }: { signal: AbortSignal }): Promise<never> =>
+      new Promise(() => signal.addEventListener('abort', () => reasons.push(signal.reason.code)));
+    const code = await job.step('t', hang, { timeoutMs: 5, attempts: 2 }).catch((error) => error.code);
+    return [attempts, code];
+  });
+  t.strictSame(await queue.result('a'), [1, 'KVD_TIMEOUT']);
+  t.strictSame(reasons, ['KVD_TIMEOUT', 'KVD_TIMEOUT']);
+});
+
+t.test('a backoff is durable, and frees the worker', async (t) => {
+  const queue = newQueue();
+  const handler = (job: Job): unknown =>
+    job.step('s', ({ attempt }) => (attempt === 1 ? raise(new Error('busy')) : attempt), {
+      backoffMs: DAY_MS,
+    });
+  const first = queue.workflow(handler, QUIET);
+  await queue.add(null, { id: 'a' });
+  await reaches(queue, 'suspended');
+  await first.close();
+  t.match(await queue.history('a'), [{ name: 's', outcome: 'retrying', error: 'Error: busy' }]);
+  await start(t, handler, {}, queue);
+  t.equal(await queue.runNow('a'), true);
+  t.equal(await queue.result('a'), 2);
+});
+
+t.test('a cancellation during a step waits for its outcome', async (t) => {
+  let isRunning = false;
+  const queue = await start(t, async (job) => {
+    const charge = ({ signal }: { signal: AbortSignal }): Promise<string> => {
+      isRunning = true;
+      return new Promise((resolve) => signal.addEventListener('abort', () => resolve('charged')));
+    };
+    const charged = await job.step('charge', charge);
+    return job
+      .step('ship', () => 'shipped')
+      .catch((error) => job.step('refund', () => `${charged}, ${error.code}`));
+  });
+  await until(async () => isRunning, 'the step to start');
+  await queue.requestCancel('a');
+  t.equal(await queue.result('a'), 'charged, KVD_JOB_CANCELED');
+});
+
+t.test(
+  'waiting handlers stay in memory up to maxCachedJobs, and the others are told and replayed',
+  async (t) => {
+    const ids = ['a', 'b', 'c', 'd', 'e'];
+    const starts: string[] = [];
+    const evicted: string[] = [];
+    const handler = (job: Job): unknown => {
+      starts.push(job.id);
+      job.signal.addEventListener('abort', () => evicted.push(job.id));
+      return job.waitFor('go');
+    };
+    const queue = await start(t, handler, { maxCachedJobs: 2 });
+    for (const id of ids.slice(1)) await queue.add(null, { id });
+    await until(async () => evicted.length === 3, 'three evictions');
+    for (const id of ids) await queue.signal(id, 'go', id);
+    t.strictSame(await Promise.all(ids.map((id) => queue.result(id))), ids);
+    t.strictSame(evicted, ['a', 'b', 'c']);
+    t.strictSame(starts, [...ids, 'a', 'b', 'c']);
+  },
+);
+
+t.test('a handler that continues after a timer of its own resumes its job', async (t) => {
+  const queue: Queue = newQueue();
+  const handler = async (job: Job): Promise<unknown> => {
+    void job.waitFor('stop').then(() => undefined);
+    await reaches(queue, 'suspended');
+    return job.step('s', () => 'continued');
+  };
+  await start(t, handler, {}, queue);
+  t.equal(await queue.result('a'), 'continued');
+});
+
+t.test('a replay that makes other calls fails the job, names the step, and runs nothing', async (t) => {
+  let names = ['a', 'b'];
+  const effects: string[] = [];
+  const handler = async (job: Job): Promise<void> => {
+    for (const name of names) await job.step(name, () => effects.push(name));
+    await job.waitFor('go');
+  };
+  const queue = await start(t, handler, { alwaysReplay: true });
+  await reaches(queue, 'suspended');
+  names = ['a', 'new', 'b'];
+  await queue.signal('a', 'go');
+  await t.rejects(queue.result('a'), { message: /cannot be replayed.*'b'.*'new'/ });
+  names = ['a', 'b'];
+  await queue.retry('a');
+  await queue.result('a');
+  t.strictSame(effects, ['a', 'b'], 'after the old code is back, the job continues');
+});
+
+t.test('work() fails a job whose repeated calls would get the wrong outcomes', async (t) => {
+  const queue = newQueue();
+  let recipients = ['ann', 'bob', 'cy'];
+  const handler = async (job: Job): Promise<void> => {
+    for (const to of recipients) await job.step('send', () => to);
+    await job.sleep('pause', 1);
+    await job.step('send', () => 'summary');
+    await job.waitFor('go');
+  };
+  const worker = queue.work(handler, { ...QUIET, alwaysReplay: true });
+  t.teardown(() => worker.close());
+  await queue.add(null, { id: 'a' });
+  await until(async () => (await queue.get('a'))?.waits?.['go'] !== undefined, 'the last wait');
+  recipients = ['ann', 'bob'];
+  await queue.signal('a', 'go');
+  await t.rejects(queue.result('a'), { message: /cannot be replayed.*'send#3'/ });
+});
+
+t.test('a replay writes nothing', async (t) => {
+  const revisions: number[] = [];
+  const handler = async (job: Job): Promise<void> => {
+    revisions.push(await kv.revision());
+    await job.setProgress(1);
+    await job.transact('t', op.add('replayed', 1));
+    await job.step('s', () => raise(new Error('no')), { attempts: 1 }).catch(() => job.setProgress(2));
+    await job.waitFor('go');
+    revisions.push(await kv.revision());
+  };
+  const queue = await start(t, handler, { maxCachedJobs: 0 });
+  await reaches(queue, 'suspended');
+  await queue.signal('a', 'go');
+  await queue.result('a');
+  t.strictSame(revisions.slice(1), [revisions[1], revisions[1]]);
+});
+
+t.test('a closing worker hands a workflow over between its steps', async (t) => {
+  const queue = newQueue();
+  const effects: string[] = [];
+  let closed: Promise<void> | undefined;
+  const handlerOf = (name: string) => async (job: Job) => {
+    for (const step of ['one', 'two', 'three'])
+      await job.step(step, async () => {
+        if (step === 'two') closed ??= first.close();
+        await sleep(1);
+        effects.push(`${name} ${step}`);
+      });
+    return job.attempt;
+  };
+  const first = queue.workflow(handlerOf('first'), QUIET);
+  await queue.add(null, { id: 'a' });
+  await until(async () => closed !== undefined, 'the second step');
+  await closed;
+  await start(t, handlerOf('second'), {}, queue);
+  t.equal(await queue.result('a'), 1);
+  t.strictSame(effects, ['first one', 'first two', 'second three']);
+});
+
+t.test('a retry continues with the failed child, which keeps its steps', async (t) => {
+  const effects: string[] = [];
+  let isDown = true;
+  const queue = newQueue();
+  const handler = async (job: Job): Promise<unknown> => {
+    await job.step('first', () => effects.push(job.id));
+    if (job.id === 'a') return job.call('child', queue, null, { id: 'b', attempts: 1 });
+    return job.step('second', () => (isDown ? raise(new Error('down')) : 'repaired'));
+  };
+  await start(t, handler, {}, queue);
+  await t.rejects(queue.result('a'), { message: /down/ });
+  isDown = false;
+  await queue.retry('a');
+  t.equal(await queue.result('a'), 'repaired');
+  t.strictSame(effects, ['a', 'b']);
+});
+
+t.test("a grandchild in its ancestor's group is refused", async (t) => {
+  const queue = newQueue();
+  await queue.add(null, { id: 'a', group: 'g' });
+  const handler = (job: Job): unknown =>
+    job.call('c', queue, null, job.id === 'a' ? { id: 'b' } : { group: 'g' });
+  await start(t, handler, {}, queue);
+  await t.rejects(queue.result('a'), { message: /would wait for that ancestor forever/ });
+});
+
+t.test('unread signals are reported, and work() warns if a retry passes a fallback', async (t) => {
+  t.strictSame(warnings, []);
+  const queue = newQueue();
+  await queue.add(null, { id: 'a', backoffMs: 0 });
+  await queue.signal('a', 'unread');
+  const worker = queue.work(async (job) => {
+    try {
+      await job.step('charge', () => (job.attempt === 1 ? raise(new Error('declined')) : 'charged'));
+    } catch (error) {
+      await job.step('release', () => undefined);
+      throw error;
+    }
+  }, QUIET);
+  await queue.result('a');
+  await worker.close();
+  t.equal((await queue.get('a'))?.unreadSignals, 1);
+  await until(async () => warnings.length === 2, 'two warnings');
+  t.match(warnings, [/'release'.*queue\.workflow\(\)/, /1 unread signal/]);
+});
+
+t.test("a token that may write only the workflow's queue can run, cancel and repair it", async (t) => {
+  const auth = (body: object): Promise<Response> =>
+    fetch(`http://${follower}/v1/auth`, {
+      method: 'POST',
+      body: JSON.stringify(body),
+      headers: 'create' in body ? { Authorization: 'Bearer kvd_admin' } : {},
+    });
+  await auth({ enable: { name: 'admin', id: tokenIdOf('kvd_admin') } });
+  await auth({ create: { name: 'app', id: tokenIdOf('kvd_app'), write: ['kvd/queue/own/'] } });
+  const limited = await connect({ endpoints: [follower], token: 'kvd_app', timeoutMs: 60_000 });
+  t.teardown(() => limited.close());
+  const handler = async (job: Job): Promise<unknown> => {
+    await job.step('flaky', ({ attempt }) => (attempt === 1 ? raise(new Error('busy')) : attempt));
+    await Promise.race([job.waitFor('go'), job.sleep('nap', 1)]);
+    return job.waitFor('go');
+  };
+  const queue = await start(t, handler, { alwaysReplay: true }, limited.queue('own'));
+  await until(async () => (await queue.get('a'))?.waits?.['go#2'] !== undefined, 'the last wait');
+  await queue.requestCancel('a');
+  await t.rejects(queue.result('a'), { message: /asked to cancel/ });
+  await queue.retry('a');
+  await queue.signal('a', 'go', 'resumed');
+  t.equal(await queue.result('a'), 'resumed');
+  t.strictSame(await outcomesOf(queue), ['1 flaky done', '2 nap timeout', '3 go#2 signal']);
+  await t.rejects(limited.queue('q1').history('a'), { code: 'KVD_FORBIDDEN' });
+  await t.rejects(limited.queue('q1').requestCancel('a'), { code: 'KVD_FORBIDDEN' });
+});
