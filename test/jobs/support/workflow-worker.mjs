@@ -4,7 +4,8 @@
 import { once } from 'node:events';
 import { connect, op } from '@kvd/client';
 
-const OPTIONS = { concurrency: 64, ttlMs: 2_000 };
+// The cache is smaller than a round of jobs, so that some handlers continue in memory and others are replayed.
+const OPTIONS = { concurrency: 64, ttlMs: 2_000, maxCachedJobs: 4 };
 const CHILD_OPTIONS = { attempts: 1_000, backoffMs: 0 };
 
 const kv = await connect({ endpoints: process.argv[2], connectTimeoutMs: 60_000, timeoutMs: 60_000 });
@@ -56,7 +57,7 @@ async function runChild(job) {
 
 const workers = [
   kv.queue('workflows').work(runWorkflow, OPTIONS),
-  kv.queue('children').work(runChild, OPTIONS),
+  kv.queue('children').workflow(runChild, OPTIONS),
 ];
 const exitWithError = ({ target }) => {
   console.error(target.reason);

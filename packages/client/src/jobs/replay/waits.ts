@@ -222,8 +222,12 @@ export class Waits {
         }
         this.reconcile(wait);
       },
-      // The attempt ends even if the handler catches this, because a later run would not see the same error.
-      onFailed: (error) => (isRefusal(error) ? this.refuse(wait, error) : this.context.failAttempt(error)),
+      onFailed: (error) => {
+        if (isRefusal(error)) return this.refuse(wait, error);
+        // The attempt ends even if the handler catches this, because a later run would not see the same error.
+        this.context.failAttempt(error);
+        wait.reject(error);
+      },
     });
   }
 
