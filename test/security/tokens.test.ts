@@ -260,7 +260,7 @@ t.test("jobs terminate, and run only once, when their token's quota is exhausted
       runs.push(job.id);
       await job.setProgress(large);
       if (job.id === 'result') return large;
-      await job.step('fits', () => 'x'.repeat(3_400));
+      await job.step('fits', () => 'x'.repeat(3_100));
       return job.step('charge', () => large);
     },
     { onFailed: () => undefined },
