@@ -61,9 +61,22 @@ const anyChange = { ...anyJob, required: fc.boolean() };
 const anyAttempt = { ...anyChange, claim: uint, byWorker: fc.boolean() };
 const jobChanged = {
   results: [
-    { result: { type: 'job-changed', state: 'delayed' }, json: { jobState: 'delayed' }, bytes: '92 0b 02' },
-    { result: { type: 'job-changed', state: 'removed' }, json: { jobState: 'removed' }, bytes: '92 0b 07' },
-    { result: { type: 'job-changed', state: null }, json: { jobState: null }, bytes: '92 0b c0' },
+    {
+      result: { type: 'job-changed', state: 'delayed' },
+      json: { jobState: 'delayed' },
+      bytes: '93 0b 02 00',
+    },
+    {
+      result: { type: 'job-changed', state: 'removed' },
+      json: { jobState: 'removed' },
+      bytes: '93 0b 07 00',
+    },
+    { result: { type: 'job-changed', state: null }, json: { jobState: null }, bytes: '93 0b c0 00' },
+    {
+      result: { type: 'job-changed', state: 'done', unreadSignals: 2 },
+      json: { jobState: 'done', unreadSignals: 2 },
+      bytes: '93 0b 05 02',
+    },
   ],
   anyResult: record({
     type: ofType('job-changed'),
@@ -333,9 +346,10 @@ export const SAMPLES: {
           result: utf8('1'),
           resultError: '',
           defaultKeepMs: 0,
+          ifSignalsRead: true,
         },
-        json: { complete: { ...attemptJson, result: 1 } },
-        bytes: '99 17 a171 a169 c3 07 c2 c40131 a0 00',
+        json: { complete: { ...attemptJson, result: 1, ifSignalsRead: true } },
+        bytes: '9a 17 a171 a169 c3 07 c2 c40131 a0 00 c3',
         level: 8,
       },
     ],
@@ -346,19 +360,27 @@ export const SAMPLES: {
         result: value,
         resultError: anyName,
         defaultKeepMs: fc.nat(100_000),
+        ifSignalsRead: fc.boolean(),
       }),
     ...jobChanged,
   },
   'fail-job': {
     operations: [
       {
-        operation: { type: 'fail-job', ...theAttempt, error: utf8('"e"'), permanent: false },
+        operation: { type: 'fail-job', ...theAttempt, error: utf8('"e"'), permanent: false, cause: '' },
         json: { fail: { ...attemptJson, error: 'e' } },
-        bytes: '98 18 a171 a169 c3 07 c2 c403226522 c2',
+        bytes: '99 18 a171 a169 c3 07 c2 c403226522 c2 a0',
         level: 8,
       },
     ],
-    any: () => record({ type: ofType('fail-job'), ...anyAttempt, error: value, permanent: fc.boolean() }),
+    any: () =>
+      record({
+        type: ofType('fail-job'),
+        ...anyAttempt,
+        error: value,
+        permanent: fc.boolean(),
+        cause: anyName,
+      }),
     ...jobChanged,
   },
   'release-job': {
@@ -375,9 +397,42 @@ export const SAMPLES: {
   },
   'suspend-job': {
     operations: [
-      { operation: { type: 'suspend-job', ...theAttempt }, bytes: '96 1a a171 a169 c3 07 c2', level: 8 },
+      {
+        operation: { type: 'suspend-job', ...theAttempt, cached: null },
+        bytes: '97 1a a171 a169 c3 07 c2 c0',
+        level: 8,
+      },
+      {
+        operation: { type: 'suspend-job', ...theAttempt, cached: { seenSequence: 9, recheckMs: 5 } },
+        bytes: '97 1a a171 a169 c3 07 c2 92 09 05',
+        level: 8,
+      },
     ],
-    any: () => record({ type: ofType('suspend-job'), ...anyAttempt }),
+    any: () =>
+      record({
+        type: ofType('suspend-job'),
+        ...anyAttempt,
+        cached: fc.option(record({ seenSequence: uint, recheckMs: fc.nat(100_000) })),
+      }),
+    ...jobChanged,
+  },
+  'resume-job': {
+    operations: [
+      { operation: { type: 'resume-job', ...theJob, claim: 7 }, bytes: '95 1f a171 a169 c3 07', level: 8 },
+    ],
+    any: () => record({ type: ofType('resume-job'), ...anyChange, claim: uint }),
+    ...jobChanged,
+  },
+  'request-cancel': {
+    operations: [
+      {
+        operation: { type: 'request-cancel', ...theJob },
+        json: { requestCancel: { queue: 'q', id: 'i' } },
+        bytes: '94 20 a171 a169 c3',
+        level: 8,
+      },
+    ],
+    any: () => record({ type: ofType('request-cancel'), ...anyChange }),
     ...jobChanged,
   },
   'retry-job': {
@@ -430,8 +485,10 @@ export const SAMPLES: {
           name: utf8('"n"'),
           result: utf8('1'),
           replaces: false,
+          event: utf8('{}'),
+          resetsAttempts: true,
         },
-        bytes: '99 1e a171 a169 c3 07 c2 c403226e22 c40131 c2',
+        bytes: '9b 1e a171 a169 c3 07 c2 c403226e22 c40131 c2 c4027b7d c3',
         level: 8,
       },
     ],
@@ -443,6 +500,8 @@ export const SAMPLES: {
         name: value,
         result: value,
         replaces: fc.boolean(),
+        event: value,
+        resetsAttempts: fc.boolean(),
       }),
     anyResult: record({ type: ofType('step-recorded'), recorded: fc.boolean() }),
   },
@@ -478,6 +537,26 @@ export const SAMPLES: {
         timeoutMs: fc.option(fc.nat(100_000)),
       }),
     ...waitAdded,
+  },
+  'withdraw-wait': {
+    operations: [
+      {
+        operation: { type: 'withdraw-wait', wait, signal: 's', reopens: false },
+        bytes: `94 21 ${WAIT_BYTES} a173 c2`,
+        level: 8,
+      },
+    ],
+    results: [
+      { result: { type: 'wait-withdrawn', withdrawn: true }, json: { withdraw: true }, bytes: '92 0d c3' },
+    ],
+    any: () =>
+      record({
+        type: ofType('withdraw-wait'),
+        wait: anyWait,
+        signal: fc.option(anyName),
+        reopens: fc.boolean(),
+      }),
+    anyResult: record({ type: ofType('wait-withdrawn'), withdrawn: fc.boolean() }),
   },
   'call-job': {
     operations: [

@@ -34,7 +34,9 @@ const STATE_KINDS = new Set(['ready', 'later', 'running', 'suspended', 'failed',
 const WORKFLOW_KINDS = new Set(['wait', 'signal', 'parent']);
 /** The kinds of key that the state machine reads only for a job that has a state. */
 const DATA_KINDS = new Set(['job', 'step', 'notes', 'error', 'tries', 'crashes', 'resume']);
-const ENDED_WAIT = '{"endMs":';
+/** The beginning of a wait that has ended or was withdrawn. */
+const INACTIVE_WAIT = /^\{"(endMs|withdrawn)":/;
+const INACTIVE_WAIT_BYTES = 16;
 
 /**
  * Returns the key `job/ID` of the job that this entry belongs to. Null for that key itself, and for keys of no job.
@@ -86,16 +88,23 @@ class JobCopy<Item> {
   readonly link: Change<Item>[] = [];
   /** The pending waits that are not part of a link. */
   readonly waits: Change<Item>[] = [];
-  /** Signals and ended waits. */
+  /** Signals, and the waits that have ended or were withdrawn. */
   readonly received: Change<Item>[] = [];
   readonly deletions: Change<Item>[] = [];
   /** The deletion of `job/ID`, which would also delete the job's remaining keys. */
   removal: Change<Item> | null = null;
   hasPendingWaits = false;
 
-  /** Whether the job needs its state before its waits. A wait resumes only a suspended job, and a done job loses it. */
+  /**
+   * Whether the job needs its state before its waits. A wait resumes only a suspended job, and a done job loses it. A
+   * suspension with a deadline comes later, because it ends by itself: the job could run without its waits and children.
+   */
   get isStateFirst(): boolean {
-    return this.has('put', 'suspended') || (this.hasPendingWaits && this.has('delete', 'done'));
+    const needsWaitToResume = this.state.some(
+      (change) =>
+        change.type === 'put' && change.kind === 'suspended' && fieldsOf(change)['untilMs'] === undefined,
+    );
+    return needsWaitToResume || (this.hasPendingWaits && this.has('delete', 'done'));
   }
 
   /** Whether an earlier link would hand the parent an outcome that the copy is about to undo. */
@@ -164,7 +173,9 @@ function jobsOf<Item>(changes: readonly Change<Item>[]): JobCopy<Item>[] {
     const job = jobOf(change);
     const child = kind === 'parent' ? job : childByWait.get(`${queue}/${kind}/${rest}`);
     const putsPendingWait =
-      type === 'put' && kind === 'wait' && value.toString('latin1', 0, ENDED_WAIT.length) !== ENDED_WAIT;
+      type === 'put' &&
+      kind === 'wait' &&
+      !INACTIVE_WAIT.test(value.toString('latin1', 0, INACTIVE_WAIT_BYTES));
     job.hasPendingWaits ||= putsPendingWait;
     if (child !== undefined) child.link.push(change);
     else if (STATE_KINDS.has(kind)) job.state.push(change);

@@ -82,9 +82,12 @@ export function redactedWaitOf(
   const queueKey = parseQueueKey(key);
   if (queueKey?.kind !== 'wait') return null;
   const wait = parseWaitKey(queueKey.rest);
-  if (wait === null || !queues.get(queueKey.queue)?.waits.getEnded(wait)?.childOutcome) return null;
+  const ended = wait && queues.get(queueKey.queue)?.waits.getEnded(wait);
+  if (!ended?.childOutcome) return null;
   const before = keySpace.recordToSupersede(key);
-  const value = Buffer.from(JSON.stringify({ endMs: wallMs, outcome: 'canceled' }));
+  // Rule H1: the wait keeps its place in the job's history.
+  const sequence = ended.sequence || undefined;
+  const value = Buffer.from(JSON.stringify({ endMs: wallMs, outcome: 'canceled', sequence }));
   return (
     before && [
       { key, before, after: keySpace.recordOfPut(keyBytes(key), value, before, accountOf(before), 0) },

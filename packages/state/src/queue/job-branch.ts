@@ -70,6 +70,10 @@ interface JobInBranch {
   isMoved: boolean;
   pendingWaits: number;
   endedWaits: number;
+  /** How many of the job's stored, pending waits the branch has withdrawn. */
+  withdrawnWaits: number;
+  /** Whether a step has given the job all its attempts again. */
+  hasResetAttempts: boolean;
   /** The keys of the signals that the branch has sent or given back. */
   readonly signals: string[];
   /** The steps that the branch has recorded, each by the head of its value. */
@@ -129,6 +133,8 @@ export class BranchJobs {
       isMoved: false,
       pendingWaits: 0,
       endedWaits: 0,
+      withdrawnWaits: 0,
+      hasResetAttempts: false,
       signals: [],
       steps: [],
     };

@@ -62,6 +62,10 @@ const VALUE_TOO_LARGE = errorResult(
   'KVD_TOO_LARGE',
   `a job's outcome takes more than ${VALUE_BYTES_MAX} bytes`,
 );
+const CANCELS_NEW_SUSPENSION = errorResult(
+  'KVD_BAD_REQUEST',
+  'a transaction cannot request the cancellation of a job that it has suspended; make the request first',
+);
 
 function isError(applied: Applied): applied is ErrorResult {
   return typeof applied === 'object' && applied !== null;
@@ -124,7 +128,7 @@ export class JobEvents {
     const facts: JobFacts = {
       job,
       wallMs: this.context.wallMs,
-      attempt: queue.extras.countedAttempt(id),
+      attempt: this.jobs.inBranch(target).hasResetAttempts ? 1 : queue.extras.countedAttempt(id),
       options: () => parseJobOptions(this.storedValueOf(jobKey)),
       maySuspend: () => job.state === 'running' && this.maySuspend(target, queue, job),
       waits: {
@@ -184,9 +188,14 @@ export class JobEvents {
     // `freePosition()` returns a position, which has a `rank`, or an error result.
     if (!('rank' in position)) return position;
     const extras = queue.extras.get(id);
-    // The count of ended attempts. The index does not reflect this branch's range deletions yet.
+    const jobInBranch = this.jobs.inBranch(target);
+    const { hasResetAttempts } = jobInBranch;
+    const triesKey = `${prefix}tries/${id}`;
+    // The count of ended attempts. The index does not reflect this branch's deletions yet.
     const tries =
-      extras.tries === null || this.branch.isDeletedByRange(`${prefix}tries/${id}`) ? 0 : extras.tries;
+      extras.tries === null || hasResetAttempts || this.branch.isDeletedByRange(triesKey) ? 0 : extras.tries;
+    // The reset and the new count are one change of the key.
+    if (hasResetAttempts && move.to === 'delayed') this.branch.undo(triesKey);
     const isLinked =
       queue.waits.parents.has(id) ||
       this.hasPendingWaits(target, queue) ||
@@ -199,11 +208,10 @@ export class JobEvents {
       isStrict,
       member: queue.groups.memberOf(id),
       isLinked,
-      suspicion: hasLifeCycle ? extras.crashes : null,
+      suspicion: hasLifeCycle && !hasResetAttempts ? extras.crashes : null,
     });
     if (hasLifeCycle && changes.some(([, value]) => (value?.length ?? 0) > VALUE_BYTES_MAX))
       return VALUE_TOO_LARGE;
-    const jobInBranch = this.jobs.inBranch(target);
     jobInBranch.isMoved = true;
     // `keepMs` reserves a job's id against duplicates, but not against the successor that the job itself adds.
     if (move.to === 'done' && (operation.type === 'complete-job' || (isStrict && move.keepMs === 0)))
@@ -232,7 +240,11 @@ export class JobEvents {
   }
 
   private hasPendingWaits(target: Target, queue: QueueIndex): boolean {
-    return this.jobs.inBranch(target).pendingWaits > 0 || queue.waits.firstPendingOf(target.id) !== undefined;
+    const { pendingWaits, withdrawnWaits } = this.jobs.inBranch(target);
+    if (pendingWaits > 0) return true;
+    return withdrawnWaits === 0
+      ? queue.waits.firstPendingOf(target.id) !== undefined
+      : queue.waits.pendingOf(target.id).length > withdrawnWaits;
   }
 
   /**
@@ -269,6 +281,9 @@ export class JobEvents {
     const listed = state === 'blocked' || state === 'admitted' ? 'waiting' : state;
     const key = waitKey(id, CANCEL_REQUEST);
     if (this.branch.exists(prefix + key)) return listed;
+    // Rule J4: the request would not end a suspension that is not indexed yet.
+    if (state === 'running' && this.branch.hasChanged(`${prefix}suspended/${id}`))
+      return CANCELS_NEW_SUSPENSION;
     if (queue.waits.waitCount(id) >= JOB_WAITS_MAX) return TOO_MANY_WAITS;
     const condition = { sinceMs: this.context.wallMs, untilMs: null, signal: null, child: null };
     const request: KeyChange = [key, this.jobs.endedWaitValue(target, condition, 'canceled')];

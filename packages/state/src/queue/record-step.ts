@@ -35,7 +35,8 @@ export function recordStep(operation: RecordStep, branch: JobBranch, jobs: Branc
   ]);
   if (value.length > VALUE_BYTES_MAX) return STEP_TOO_LARGE;
   const head = headOfStep(value);
-  const { steps: newSteps } = jobs.inBranch(target);
+  const job = jobs.inBranch(target);
+  const { steps: newSteps } = job;
   if (!operation.replaces) {
     const isStoredAs = (number: number): boolean => {
       const record = branch.storedRecordOf(prefix + stepKey(id, number));
@@ -51,7 +52,8 @@ export function recordStep(operation: RecordStep, branch: JobBranch, jobs: Branc
   const number = queue.extras.lastStepNumber(id) + newSteps.length + 1;
   if (number > JOB_STEPS_MAX) return TOO_MANY_STEPS;
   newSteps.push(head);
-  const counters = operation.resetsAttempts && newSteps.length === 1 ? ['tries', 'crashes'] : [];
+  const counters = operation.resetsAttempts && !job.hasResetAttempts ? ['tries', 'crashes'] : [];
+  job.hasResetAttempts ||= operation.resetsAttempts;
   const changes: KeyChange[] = [
     [stepKey(id, number), value],
     ...counters.map((kind): KeyChange => [`${kind}/${id}`, null]),

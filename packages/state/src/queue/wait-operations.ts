@@ -173,6 +173,7 @@ export class WaitOperations {
       (operation.id === '' || operation.id === id) &&
       target.jobKey !== parent.jobKey &&
       !this.branch.hasChanged(target.jobKey) &&
+      !this.branch.isDeletedByRange(target.jobKey) &&
       this.storedValueOf(target.jobKey)?.subarray(0, head.length).equals(head) === true;
     if (!isSame || target.queue?.findJob(child.id) === undefined || target.queue.waits.parents.has(child.id))
       return null;
@@ -233,9 +234,11 @@ export class WaitOperations {
     if (!mayChange || indexed === undefined) return { type: 'wait-withdrawn', withdrawn: false };
     const record = this.storedValueOf(target.prefix + key) as Buffer;
     const fields = waitWithoutValue(record);
-    const isChild = indexed.child !== null || ended?.childOutcome != null;
+    const isChild =
+      indexed.child !== null || ended?.childOutcome != null || fields['outcome'] === 'duplicate';
     if (isChild && !reopens) return { type: 'wait-withdrawn', withdrawn: false };
 
+    if (ended === undefined) this.jobs.inBranch(target).withdrawnWaits += 1;
     const times = reopens ? null : timesIn(fields);
     let change: KeyChange = [key, times && withdrawnWaitValue(times)];
     if (ended?.childOutcome === 'failed' && ended.child !== null)

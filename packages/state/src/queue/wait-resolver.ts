@@ -25,6 +25,11 @@ import { nextSequence } from './wait-sequence.js';
 
 /** Copying this many bytes of a signal or a result costs as much as one job move. */
 const BYTES_PER_MOVE = 4_096;
+/**
+ * Quoting at most doubles JSON text. Control characters grow sixfold, and would push the wait's other fields out of the part
+ * of its record that is parsed.
+ */
+const QUOTED_CAUSE_BYTES_MAX = 2 * ERROR_CAUSE_BYTES_MAX + 2;
 const EMPTY = Buffer.alloc(0);
 
 /** What the resolver needs from the dispatcher. */
@@ -141,6 +146,9 @@ function endingOf({ state }: DoneJob | FailedJob, record: Uint8Array, hasLifeCyc
   return {
     outcome: 'failed',
     value: error === undefined ? record.subarray(0, 0) : Buffer.from(error),
-    cause: typeof cause === 'string' && Buffer.byteLength(cause) <= ERROR_CAUSE_BYTES_MAX ? cause : undefined,
+    cause:
+      typeof cause === 'string' && Buffer.byteLength(JSON.stringify(cause)) <= QUOTED_CAUSE_BYTES_MAX
+        ? cause
+        : undefined,
   };
 }

@@ -1,5 +1,5 @@
 /** Rule K3: wherever the transactions of a copy end, the state machine leaves the copied queues as they were. */
-import { type CopiedKey, NO_ORIGIN, op, QueueCopy, type TxnOperation } from '@kvd/protocol';
+import { attemptEnd, type CopiedKey, NO_ORIGIN, op, QueueCopy, type TxnOperation } from '@kvd/protocol';
 import fc from 'fast-check';
 import { test } from 'tap';
 import type { KvState } from '../../src/kv-state.js';
@@ -9,7 +9,18 @@ import { bytes, scanAll, text } from '../helpers.js';
 
 const QUEUES = ['a', 'b'];
 const action = fc.record({
-  type: fc.constantFrom('add', 'call', 'call', 'wait', 'signal', 'done', 'done', 'failed'),
+  type: fc.constantFrom(
+    'add',
+    'call',
+    'call',
+    'wait',
+    'signal',
+    'withdraw',
+    'resume',
+    'done',
+    'done',
+    'failed',
+  ),
   queue: fc.constantFrom(...QUEUES),
   group: fc.constantFrom({}, { group: 'g' }, { group: 'h' }),
   choice: fc.nat(9),
@@ -46,7 +57,24 @@ async function perform(state: KvState, actions: readonly Action[]): Promise<void
     if (type === 'call') await commit(state, op.call({ ...job, name }, enqueue), suspend);
     else if (type === 'wait') await commit(state, op.wait({ ...job, name }, { signal: 's' }), suspend);
     else if (type === 'signal') await commit(state, op.signal(job.queue, job.id, 's', 1));
-    else await commit(state, { ...move, to: type });
+    else if (type === 'withdraw') {
+      const wait = { ...job, name };
+      await commit(
+        state,
+        op.signal(job.queue, job.id, 's', 1),
+        op.wait(wait, { signal: 's', timeoutMs: 1e9 }),
+      );
+      await commit(state, { type: 'withdraw-wait', wait, signal: 's', reopens: false });
+    } else if (type === 'resume') {
+      // The pause keeps the key `resume/ID` in place.
+      const cached = { seenSequence: 2 ** 50, recheckMs: 0 };
+      await commit(
+        state,
+        attemptEnd.suspend({ ...job, required: false, byWorker: true }, cached),
+        op.put(`kvd/queue/${job.queue}/paused`, ''),
+      );
+      await commit(state, op.requestCancel(job.queue, job.id));
+    } else await commit(state, { ...move, to: type });
   }
   await one(state, { type: 'lease-revoke', origin: NO_ORIGIN, lease });
 }
@@ -82,6 +110,26 @@ test('queues are copied intact, into an empty cluster and over their later state
       if (!t.same(Object.fromEntries(await contentOf(target)), Object.fromEntries(wanted))) return;
     }
   }
-  for (const kind of ['group', 'parent', 'wait', 'signal', 'suspended', 'done', 'failed'])
+  for (const kind of ['group', 'parent', 'wait', 'signal', 'suspended', 'resume', 'done', 'failed'])
     t.ok(kinds.has(kind), kind);
+});
+
+/** The transactions in which a copy writes these keys of the queue `q`. */
+function unitsOf(entries: Readonly<Record<string, string>>): string[][] {
+  const copy = new QueueCopy<string>();
+  for (const [key, value] of Object.entries(entries))
+    copy.defer({ type: 'put', key: bytes(`kvd/queue/q/${key}`), value: bytes(value) }, key);
+  return copy.units();
+}
+
+test('a suspension that ends by itself is copied after the waits of its job', async (t) => {
+  const wait = { 'wait/p/w': '{"sinceMs":1,"signal":"s"}' };
+  t.same(unitsOf({ 'suspended/p': '{"place":1}', ...wait }), [['suspended/p'], ['wait/p/w']]);
+  t.same(unitsOf({ 'suspended/p': '{"place":1,"untilMs":2}', ...wait }), [['wait/p/w'], ['suspended/p']]);
+});
+
+test('a withdrawn wait is copied together with the signals, which its pending form could take', async (t) => {
+  const signal = 'signal/p/s/0000000000000001';
+  const withdrawn = '{"withdrawn":{"sinceMs":1,"untilMs":2}}';
+  t.same(unitsOf({ 'wait/p/w': withdrawn, [signal]: '{"sentMs":1,"data":1}' }), [['wait/p/w', signal]]);
 });

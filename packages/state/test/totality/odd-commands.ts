@@ -131,10 +131,21 @@ const OPERATIONS: Record<TxnOperation['type'], fc.Arbitrary<TxnOperation>> = {
     result: json,
     resultError: one('', '","result":'),
     defaultKeepMs: duration,
+    ifSignalsRead: flag,
   }),
-  'fail-job': operationOf('fail-job', { ...attempt, error: json, permanent: flag }),
+  'fail-job': operationOf('fail-job', {
+    ...attempt,
+    error: json,
+    permanent: flag,
+    cause: one('', '{}', '","value":', '\0'.repeat(4_096)),
+  }),
   'release-job': operationOf('release-job', { ...attempt, delayMs: duration }),
-  'suspend-job': operationOf('suspend-job', attempt),
+  'suspend-job': operationOf('suspend-job', {
+    ...attempt,
+    cached: fc.option(fc.record({ seenSequence: uint, recheckMs: duration })),
+  }),
+  'resume-job': operationOf('resume-job', { ...anyJob, claim: mostly(one(0), uint) }),
+  'request-cancel': operationOf('request-cancel', anyJob),
   'retry-job': operationOf('retry-job', anyJob),
   'run-job-now': operationOf('run-job-now', anyJob),
   'remove-job': operationOf('remove-job', {
@@ -142,10 +153,18 @@ const OPERATIONS: Record<TxnOperation['type'], fc.Arbitrary<TxnOperation>> = {
     state: one('any', 'ended', 'waiting', 'running'),
     addedByRevision: fc.option(uint),
   }),
-  'record-step': operationOf('record-step', { ...attempt, name: json, result: json, replaces: flag }),
+  'record-step': operationOf('record-step', {
+    ...attempt,
+    name: json,
+    result: json,
+    replaces: flag,
+    event: json,
+    resetsAttempts: flag,
+  }),
   'cancel-job': operationOf('cancel-job', { queue: name, id: jobId }),
   'signal-job': operationOf('signal-job', { queue: name, id: jobId, name: label, data: json }),
   'add-wait': operationOf('add-wait', { wait, signal: fc.option(label), timeoutMs: fc.option(duration) }),
+  'withdraw-wait': operationOf('withdraw-wait', { wait, signal: fc.option(label), reopens: flag }),
   'call-job': operationOf('call-job', { wait, ...groupedJob }),
 };
 const operation = fc.oneof(reservedPut, ...Object.values(OPERATIONS));

@@ -58,6 +58,9 @@ const FIELDS: Readonly<Record<string, readonly string[]>> = {
   priority: ['7', '-999999'],
   room: ['1', '1024'],
   worker: ['"w"', '"v"'],
+  claim: ['1'],
+  resumes: ['1'],
+  cause: ['"{}"'],
   place: ['1', '2'],
   order: [`"${digits(1)}"`, `"+000001-${'9'.repeat(16)}"`],
   startMs: [`${START_MS}`],
@@ -84,8 +87,10 @@ const FIELDS: Readonly<Record<string, readonly string[]>> = {
 /** The fields that each kind of key in a queue has. */
 const RECORDS: Readonly<Record<string, readonly string[]>> = {
   job: ['data', 'attempts', 'backoffMs', 'attemptTimeoutMs', 'keepMs', 'addedMs'],
-  running: ['worker', 'place', 'order', 'startMs'],
-  failed: ['error', 'failedMs', 'place', 'order', 'startMs'],
+  running: ['worker', 'place', 'order', 'startMs', 'resumes'],
+  suspended: ['place', 'worker', 'claim', 'untilMs'],
+  resume: ['worker', 'claim'],
+  failed: ['error', 'failedMs', 'place', 'order', 'startMs', 'cause'],
   done: ['untilMs', 'keepMs', 'endMs', 'startMs', 'result'],
   notes: ['progress', 'steps'],
   worker: ['room'],
@@ -205,6 +210,7 @@ const KINDS_OF_JOB = [
   'crashes',
   'group',
   'suspended',
+  'resume',
   'parent',
   'wait',
   'signal',
@@ -215,8 +221,8 @@ const contender = fc.constantFrom(digits(1), `${digits(2)}-0`, `${digits(3)}-${'
 
 /** A key of any kind under `kvd/`, with a value that is either nearly valid for it or arbitrary. */
 export const reservedEntry = fc.oneof(
-  ...['job', 'running', 'failed', 'done', 'notes', 'schedule', 'schedule'].map((kind) =>
-    entry(inQueue(`${kind}/`, idPart), likeRecord(kind)),
+  ...['job', 'running', 'suspended', 'resume', 'failed', 'done', 'notes', 'schedule', 'schedule'].map(
+    (kind) => entry(inQueue(`${kind}/`, idPart), likeRecord(kind)),
   ),
   entry(inQueue('schedule/', idPart), recordWith(['cron', 'timeZone', 'nextMs']).map(latin1)),
   entry(inQueue(fc.constantFrom(...KINDS_OF_JOB), '/', idPart)),
