@@ -37,8 +37,15 @@ class History {
     return this.apply(op.deleteRange({ prefix: 'kvd/' }), { type: 'deleted', deleted: 1 });
   }
 
-  signal(): this {
-    return this.apply(op.signal(queue, 'a', 's', 7), { type: 'job-signaled', signaled: true });
+  signal(data = 7): this {
+    return this.apply(op.signal(queue, 'a', 's', data), { type: 'job-signaled', signaled: true });
+  }
+
+  withdraw(name: string): this {
+    return this.apply(
+      { type: 'withdraw-wait', wait: { queue, id: 'a', claim: 0, name }, signal: 's', reopens: false },
+      { type: 'wait-withdrawn', withdrawn: true },
+    );
   }
 
   call(): this {
@@ -52,7 +59,11 @@ class History {
   end(keys: Readonly<Record<string, string>> = {}): void {
     const all: Readonly<Record<string, string>> = { 'job/a': '{}', ...keys };
     this.checker.checkGroups();
-    this.checker.checkFinalKeys((key) => all[key.slice(`kvd/queue/${queue}/`.length)] ?? null);
+    const prefix = `kvd/queue/${queue}/`;
+    this.checker.checkFinalKeys(
+      (key) => all[key.slice(prefix.length)] ?? null,
+      Object.keys(all).map((key) => prefix + key),
+    );
   }
 
   private apply(operation: TxnOperation, result: TxnOperationResult): this {
@@ -89,6 +100,31 @@ t.test('a signal must be received once, or still be stored', async (t) => {
   t.throws(() => new History().signal().deliver('a', { v: RECEIVED }).end(STORED), /2 times/);
   t.throws(() => new History().signal().deliver('a', { v: RECEIVED, w: RECEIVED }), /both received/);
   t.throws(() => new History().deliver('a', { v: RECEIVED }), /never sent/);
+});
+
+t.test('a withdrawn wait must give its signal back', async (t) => {
+  const withdrawn = () => new History().signal().deliver('a', { v: RECEIVED }).withdraw('v');
+  t.doesNotThrow(() => withdrawn().end(STORED));
+  t.doesNotThrow(() => withdrawn().deliver('a', { w: RECEIVED }).end());
+  t.throws(() => withdrawn().end(), /0 times/);
+});
+
+t.test('signals must be received in the order in which they were sent', async (t) => {
+  const sent = () => new History().signal(7).signal(8);
+  const second = { ...RECEIVED, value: 8, sequence: 2 };
+  t.doesNotThrow(() =>
+    sent()
+      .deliver('a', { v: { ...RECEIVED, sequence: 1 }, w: second })
+      .end(),
+  );
+  t.throws(
+    () =>
+      sent()
+        .deliver('a', { v: { ...RECEIVED, sequence: 3 }, w: second })
+        .end(),
+    /sent earlier/,
+  );
+  t.throws(() => sent().deliver('a', { w: second }).end(STORED), /sent earlier/);
 });
 
 t.test('a child must be added once', async (t) => {

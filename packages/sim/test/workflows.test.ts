@@ -3,7 +3,16 @@
  * must have the same results and keys after each. Unlike the simulator's clients, these transactions combine several
  * operations on one job, and reuse ids. The state is occasionally reloaded from disk.
  */
-import { type Command, NO_ORIGIN, op, QueueKeys, type TxnOperation, versionOf } from '@kvd/protocol';
+import {
+  attemptEnd,
+  type Command,
+  NO_ORIGIN,
+  op,
+  QueueKeys,
+  recordStepOperation,
+  type TxnOperation,
+  versionOf,
+} from '@kvd/protocol';
 import t from 'tap';
 import { showResult } from '../src/checkers/responses.js';
 import { Random, times } from '../src/run/random.js';
@@ -48,6 +57,53 @@ function drawOperation(random: Random, queue: string, id: string): TxnOperation 
   ]);
 }
 
+/** The operations of capability `event-history`. `claims` are those that the job's suspension might have. */
+function drawHistoryOperation(
+  random: Random,
+  queue: string,
+  id: string,
+  claims: readonly number[],
+): TxnOperation {
+  const attempt = { queue, id, claim: 0, required: random.chance(0.1), byWorker: random.chance(0.8) };
+  const wait = { queue, id, claim: random.pick([0, 0, 0, 0, 1]), name: random.pick(['v', 'w', 'x/ÿ']) };
+  const cached = { seenSequence: random.pick([0, 2 ** 50, 2 ** 50]), recheckMs: random.pick([0, 300]) };
+  const step = { name: random.pick(['x', 'y']), result: '1', event: random.pick(['', '{"after":0}']) };
+  return random.pick<TxnOperation>([
+    attemptEnd.suspend(attempt, random.pick([cached, null])),
+    attemptEnd.suspend(attempt, cached),
+    { ...attemptEnd.complete(attempt, ''), ifSignalsRead: random.chance(0.5) },
+    attemptEnd.fail(attempt, 'why', random.chance(0.7), random.pick(['', '{"name":"É","value":1}'])),
+    recordStepOperation(attempt, step, { replaces: true, resetsAttempts: random.chance(0.5) }),
+    { type: 'withdraw-wait', wait, signal: random.pick(['s', 's-2', null]), reopens: false },
+    { type: 'withdraw-wait', wait, signal: 's', reopens: random.chance(0.7) },
+    { type: 'resume-job', queue, id, required: false, claim: random.pick([0, ...claims]) },
+    op.requestCancel(queue, id, { required: false }),
+    op.retry(queue, id, { required: false }),
+  ]);
+}
+
+/** Prefers the jobs that have started, and uses a second worker and a rate limit. */
+function drawHistoryCommand(random: Random, lease: number, { expected }: Pair): Command {
+  const started = expected.flatMap((line) => {
+    const [, queue, id, claim = 0] =
+      /^kvd\/queue\/([^/]+)\/(?:running|suspended|failed)\/(\S+) (?:.*"claim":(\d+))?/.exec(
+        Buffer.from(line, 'latin1').toString(),
+      ) ?? [];
+    return queue === undefined || id === undefined ? [] : { queue, id, claim: Number(claim) };
+  });
+  if (started.length === 0 || random.chance(0.25)) return drawCommand(random, lease);
+  const { queue, id, claim } = random.pick(started);
+  const { prefix } = new QueueKeys(queue);
+  const draw = (): TxnOperation =>
+    random.chance(0.5) ? drawOperation(random, queue, id) : drawHistoryOperation(random, queue, id, [claim]);
+  if (random.chance(0.9)) return txn(...times(random.pick([1, 1, 2, 3]), draw));
+  return random.pick([
+    txn(op.put(`${prefix}worker/v`, '{"room":2}', { lease })),
+    txn(op.put(`${prefix}limit`, '{"jobs":1,"perMs":600}')),
+    txn(op.complete(queue, id, { required: false }), op.enqueue(queue, 3, { id }), draw()),
+  ]);
+}
+
 /** The command that the leader would propose for the timers that are due. */
 function timersOf({ state, clusterMs }: Pair): Command {
   const wallMs = START_MS + clusterMs;
@@ -81,27 +137,35 @@ function drawCommand(random: Random, lease: number): Command {
   ]);
 }
 
-async function startPair(): Promise<{ readonly pair: Pair; readonly lease: number }> {
+async function startPair(
+  version = versionOf('event-history'),
+): Promise<{ readonly pair: Pair; readonly lease: number }> {
   const pair = new Pair();
-  await pair.found(versionOf('scoped-erasure'));
+  await pair.found(version);
   const [granted] = await pair.apply([{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1_000_000 }]);
   return { pair, lease: granted?.type === 'lease' ? granted.lease : 0 };
 }
 
-const DRAWS = {
-  'ordinary operations': drawCommand,
-  'malformed records': (random: Random, lease: number) => txn(drawWorkflowFuzzOperation(random, lease)),
-};
+const drawMalformed = (random: Random, lease: number): Command =>
+  txn(drawWorkflowFuzzOperation(random, lease));
 
-for (const [title, draw] of Object.entries(DRAWS))
+const DRAWS = [
+  ['ordinary operations', drawCommand, 'event-history'],
+  ['the event history', drawHistoryCommand, 'event-history'],
+  ['malformed records', drawMalformed, 'event-history'],
+  ['ordinary operations at cluster version 7', drawCommand, 'workflows'],
+  ['malformed records at cluster version 7', drawMalformed, 'workflows'],
+] as const;
+
+for (const [title, draw, capability] of DRAWS)
   t.test(`the state machine and the reference model agree on ${title}`, async (t) => {
     for (const seed of seeds) {
       const random = new Random(seed, title);
-      const { pair, lease } = await startPair();
+      const { pair, lease } = await startPair(versionOf(capability));
       for (let step = 0; step < STEPS; step += 1) {
         // The long pause lets done jobs expire.
         pair.clusterMs += random.chance(0.01) ? 60_000 : random.pick([0, 0, 50, 200]);
-        const command = random.chance(0.12) ? timersOf(pair) : draw(random, lease);
+        const command = random.chance(0.12) ? timersOf(pair) : draw(random, lease, pair);
         const results = await pair.apply([command]);
         if (random.chance(0.03)) await pair.restart();
         const found = [...results.map(showResult), ...(await pair.keys())];

@@ -55,6 +55,17 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
     }),
   },
   {
+    name: 'withdrawn-signal-lost',
+    title: 'a wait that is withdrawn does not give back the signal that it has received',
+    scenario,
+    seed: 1,
+    ...inClass(
+      WaitOperations,
+      'withdraw',
+      (withdraw) => (operation) => withdraw({ ...operation, signal: null }),
+    ),
+  },
+  {
     name: 'child-added-twice',
     title: 'a replayed call adds its child again if the first one has not ended',
     scenario,

@@ -42,8 +42,10 @@ export function checkRun(run: CheckedRun): void {
   );
   history.check(finals, hasAllWrites);
   run.workflows.checkGroups();
+  // The model supplies only the names. `0` is the character after `/`.
+  const queueKeys = reference.versions.keysIn({ from: 'kvd/queue/', to: 'kvd/queue0' });
   for (const { id, state } of finalStates) {
-    run.workflows.checkFinalKeys((key) => observedEntryOf(state.get(Buffer.from(key))).value);
+    run.workflows.checkFinalKeys((key) => observedEntryOf(state.get(Buffer.from(key))).value, queueKeys);
     checkFinalState(reference, state, id);
   }
   // A scenario that destroys more disks than the cluster tolerates is not expected to recover.

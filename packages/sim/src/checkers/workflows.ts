@@ -2,12 +2,12 @@
  * The end-to-end check of groups and workflows (WORKFLOWS.md). It does not use the reference model. It sees only what
  * users see: the results that the replicas gave to transactions, the jobs that workers received, and the final keys.
  *
- * It covers the queues of workload/workflows.ts, in which ids are never reused, and the data of every job and signal is
- * unique.
+ * It covers the queues of workload/workflows.ts, in which only a successor reuses an id, and the data of every job and
+ * signal is unique. A job and its successors count as one.
  */
 import {
   queuePrefix,
-  signalKey,
+  signalsPrefix,
   type TxnCommand,
   type CommandResult,
   type TxnOperation,
@@ -17,7 +17,6 @@ import {
 } from '@kvd/protocol';
 import { rangeOf } from '../reference/txn-model.js';
 import { rangeContains } from '../reference/versions.js';
-import { times } from '../run/random.js';
 import { CHILD_QUEUE, WORKFLOW_QUEUE } from '../workload/keys.js';
 import { safety } from './violation.js';
 
@@ -43,8 +42,10 @@ interface ObservedJob {
   readonly waits: Set<string>;
   /** The name of each signal that was accepted, by its data as JSON, in the order of sending. */
   readonly signals: Map<string, string>;
-  /** The name of the wait that received each signal, by its data as JSON. */
-  readonly receivers: Map<string, string>;
+  /** The wait that received each signal, by its data as JSON. */
+  readonly receivers: Map<string, { readonly name: string; readonly sequence: number }>;
+  /** The revision in which each wait was last withdrawn, by its name. */
+  readonly withdrawals: Map<string, number>;
 }
 
 export class WorkflowChecker {
@@ -74,7 +75,9 @@ export class WorkflowChecker {
     if (firstId !== id)
       throw safety('J6', `the child "${dataName}" was added twice, as ${firstId} and ${id}`);
     this.idsByDataName.set(dataName, id);
-    for (const [name, wait] of Object.entries(waits)) recordReceipt(job, name, wait);
+    // An earlier attempt may have seen a signal that was given back since.
+    for (const [name, wait] of Object.entries(waits))
+      if (claim > (job.withdrawals.get(name) ?? 0)) recordReceipt(job, name, wait);
   }
 
   /** Checks the order within groups. Called when the run has ended. */
@@ -93,8 +96,11 @@ export class WorkflowChecker {
     }
   }
 
-  /** Checks the signals and suspensions of the jobs that still exist. `read` returns the final value of a key. */
-  checkFinalKeys(read: (key: string) => string | null): void {
+  /**
+   * Checks the signals and suspensions of the jobs that still exist. `read` returns the final value of a key, and `keys` are
+   * those under which a signal may be stored.
+   */
+  checkFinalKeys(read: (key: string) => string | null, keys: readonly string[]): void {
     for (const job of this.jobs.values()) {
       const { queue, id } = job;
       const readJson = (key: string): unknown => JSON.parse(read(queuePrefix(queue) + key) ?? 'null');
@@ -107,17 +113,15 @@ export class WorkflowChecker {
       if (readJson(`suspended/${id}`) !== null && waits.every(({ wait }) => wait.outcome !== undefined))
         throw safety('J4', `job ${id} is suspended, but none of its waits is pending`);
 
-      const signalKeys = [...new Set(job.signals.values())].flatMap((name) =>
-        times(job.signals.size, (i) => signalKey(id, name, i + 1)),
-      );
-      const stored = signalKeys.map((key) =>
-        JSON.stringify((readJson(key) as { data: unknown } | null)?.data),
-      );
+      const stored = keys
+        .filter((key) => key.startsWith(queuePrefix(queue) + signalsPrefix(id)))
+        .map((key) => JSON.stringify((JSON.parse(read(key) ?? '{}') as { data?: unknown }).data));
       for (const data of job.signals.keys()) {
         const count = stored.filter((each) => each === data).length + Number(job.receivers.has(data));
         if (count !== 1)
           throw safety('J3', `the signal ${data} for job ${id} is received or stored ${count} times`);
       }
+      checkSignalOrder(job);
     }
   }
 
@@ -139,6 +143,12 @@ export class WorkflowChecker {
       this.jobOf(operation).ends.push(revision);
     } else if (operation.type === 'signal-job' && result.type === 'job-signaled' && result.signaled) {
       this.jobOf(operation).signals.set(Buffer.from(operation.data).toString(), operation.name);
+    } else if (operation.type === 'withdraw-wait' && result.type === 'wait-withdrawn' && result.withdrawn) {
+      const { name } = operation.wait;
+      const { waits, receivers, withdrawals } = this.jobOf(operation.wait);
+      waits.delete(name);
+      withdrawals.set(name, revision);
+      for (const [data, receiver] of receivers) if (receiver.name === name) receivers.delete(data);
     } else if ('wait' in operation && result.type === 'wait-added' && result.added) {
       const { id, name } = operation.wait;
       const { waits } = this.jobOf(operation.wait);
@@ -158,6 +168,7 @@ export class WorkflowChecker {
       waits: new Set(),
       signals: new Map(),
       receivers: new Map(),
+      withdrawals: new Map(),
     };
     this.jobs.set(key, job);
     return job;
@@ -169,17 +180,30 @@ function isActiveAt({ claims, ends }: ObservedJob, revision: number): boolean {
   return claims.some((claim) => claim <= revision && !ends.some((end) => claim < end && end <= revision));
 }
 
+/** Signals of one name are received in the order of sending. One that is given back may follow a later one. */
+function checkSignalOrder({ id, signals, receivers, withdrawals }: ObservedJob): void {
+  if (withdrawals.size > 0) return;
+  const previousByName = new Map<string, string>();
+  const placeOf = (data: string): number => receivers.get(data)?.sequence ?? Number.POSITIVE_INFINITY;
+  for (const [data, name] of signals) {
+    const previous = previousByName.get(name);
+    if (previous !== undefined && placeOf(data) < placeOf(previous))
+      throw safety('H1', `job ${id} received the signal ${data} before ${previous}, which was sent earlier`);
+    previousByName.set(name, data);
+  }
+}
+
 function recordReceipt(
   { id, signals, receivers }: ObservedJob,
   name: string,
-  { outcome, value }: WaitRecord,
+  { outcome, value, sequence = 0 }: WaitRecord,
 ): void {
   if (outcome !== 'signal') return;
   const data = JSON.stringify(value);
   if (!signals.has(data))
     throw safety('J3', `job ${id} received the signal ${data}, which was never sent to it`);
-  const firstName = receivers.get(data) ?? name;
+  const firstName = receivers.get(data)?.name ?? name;
   if (firstName !== name)
     throw safety('J3', `the waits "${firstName}" and "${name}" of job ${id} both received ${data}`);
-  receivers.set(data, name);
+  receivers.set(data, { name, sequence });
 }

@@ -2,11 +2,27 @@
  * The reference model of the operation `enqueue`. queue-model.ts describes the keys of a job. The capabilities `jobs`
  * and `strict-queues` changed how queues behave. The model reproduces older clusters too.
  */
-import { type Enqueue as EnqueueOperation, type EnqueueDone, type ErrorCode, supports } from '@kvd/protocol';
+import {
+  CANCEL_REQUEST,
+  type Enqueue as EnqueueOperation,
+  type EnqueueDone,
+  type ErrorCode,
+  supports,
+} from '@kvd/protocol';
 import { digits, putEntry, text, utf8 } from './entries.js';
-import { groupValueOf, isAwaited, isBlocked, membersOf, placeOf } from './job-records.js';
+import {
+  groupValueOf,
+  isAwaited,
+  isBlocked,
+  membersOf,
+  placeOf,
+  signalsOf,
+  subkeyPrefix,
+} from './job-records.js';
 import {
   currentEntry,
+  currentView,
+  hasLifeCycle,
   deleteIfStored,
   hasStrictQueues,
   type ModelTxnContext,
@@ -49,9 +65,17 @@ export function enqueue(branch: TxnBranchState, operation: Enqueue): EnqueueDone
     ...(hasFinishedInBranch ? ['parent'] : []),
     ...(isLegacyRequeue ? ['tries', 'notes'] : []),
   ];
+  // It also inherits the unread signals, and a request to cancel.
+  const inherited =
+    hasLifeCycle(context) && branch.finished.has(jobKey)
+      ? [
+          ...signalsOf(currentView(branch), prefix, encodedId).map(({ key }) => key),
+          subkeyPrefix(prefix, 'wait', encodedId) + CANCEL_REQUEST,
+        ]
+      : [];
   branch.added.set(
     jobKey,
-    new Set([waitingKey, ...keptKinds.map((kind) => `${prefix}${kind}/${encodedId}`)]),
+    new Set([waitingKey, ...keptKinds.map((kind) => `${prefix}${kind}/${encodedId}`), ...inherited]),
   );
   // Delete the keys of the previous job with this id. In newer clusters, queue-model.ts does that.
   if (replacesFinishedJob && !hasStrictQueues(context))

@@ -1,5 +1,6 @@
 /** The reference model of the operations that state an intent. It finds the move that each stands for (move-model.ts). */
 import {
+  CANCEL_REQUEST,
   type ErrorCode,
   type JobChanged,
   type JobEventOperation,
@@ -8,10 +9,28 @@ import {
   type TxnOperationResult,
 } from '@kvd/protocol';
 import { text, utf8 } from './entries.js';
-import { memberOf, queuePrefixOf, stateOf, subkeyPrefix } from './job-records.js';
+import {
+  cachedAt,
+  endedWaitValueOf,
+  type JobState,
+  lastSequenceOf,
+  memberOf,
+  queuePrefixOf,
+  signalsOf,
+  stateOf,
+  subkeyPrefix,
+} from './job-records.js';
 import { jobOptionsOf, retryDelayOf } from './life-cycle-model.js';
-import { moveJob } from './move-model.js';
-import { currentEntry, currentView, storedView, type TxnBranchState, writeOnce } from './txn-branch.js';
+import { endSuspension, type MoveDetails, moveJob } from './move-model.js';
+import {
+  currentEntry,
+  currentView,
+  deleteIfStored,
+  nextSequenceOf,
+  storedView,
+  type TxnBranchState,
+  writeOnce,
+} from './txn-branch.js';
 
 type Outcome = TxnOperationResult | ErrorCode;
 type NewState = JobChanged['state'];
@@ -19,9 +38,13 @@ type NewState = JobChanged['state'];
 export function applyJobEvent(branch: TxnBranchState, operation: JobEventOperation): Outcome {
   const state = newStateOf(branch, operation);
   if (state?.startsWith('KVD_')) return state as ErrorCode;
-  return state === null && operation.required
-    ? 'KVD_CONDITION_FALSE'
-    : { type: 'job-changed', state: state as NewState };
+  if (state === null && operation.required) return 'KVD_CONDITION_FALSE';
+  const unreadSignals = state === 'done' ? unreadSignalsOf(branch, operation) : 0;
+  return { type: 'job-changed', state: state as NewState, ...(unreadSignals > 0 && { unreadSignals }) };
+}
+
+function unreadSignalsOf(branch: TxnBranchState, { queue, id }: JobEventOperation): number {
+  return signalsOf(currentView(branch), queuePrefixOf(utf8(queue)), utf8(id)).length;
 }
 
 function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewState | ErrorCode {
@@ -29,10 +52,14 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
   const id = utf8(operation.id);
   const jobKey = `${queue}job/${id}`;
   const stored = storedView(branch);
-  const before =
-    stateOf(stored, queue, id)?.name ?? (memberOf(stored, queue, id) === null ? null : 'waiting');
+  const storedState = stateOf(stored, queue, id);
+  const before = storedState?.name ?? (memberOf(stored, queue, id) === null ? null : 'waiting');
   if (before === null || branch.added.has(jobKey) || branch.changed.get(jobKey) === null) return null;
-  const move = (to: MoveJob['to'], fields: Partial<MoveJob> = {}, resultError = ''): NewState | ErrorCode => {
+  const move = (
+    to: MoveJob['to'],
+    fields: Partial<MoveJob> = {},
+    details: MoveDetails = {},
+  ): NewState | ErrorCode => {
     const claim = 'claim' in operation ? operation.claim : 0;
     const defaults = {
       type: 'move-job',
@@ -47,31 +74,52 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
     const outcome = moveJob(
       branch,
       { ...defaults, ...fields },
-      resultError,
-      'byWorker' in operation && operation.byWorker,
+      { ...details, byWorker: 'byWorker' in operation && operation.byWorker },
     );
     if (typeof outcome === 'string') return outcome;
     if (outcome.type !== 'job-moved' || !outcome.moved) return null;
-    if (to === 'done') branch.mayHaveSuccessor.add(jobKey);
-    if (to === 'suspended' && currentEntry(branch, `${queue}suspended/${id}`) === null) return 'waiting';
+    if (to === 'done') {
+      branch.mayHaveSuccessor.add(jobKey);
+      branch.finished.add(jobKey);
+    }
+    if (to === 'suspended' && !branch.changed.has(`${queue}suspended/${id}`)) return 'waiting';
     return to === 'waiting' && fields.delayMs ? 'delayed' : to;
   };
   switch (operation.type) {
     case 'complete-job': {
+      if (operation.ifSignalsRead && unreadSignalsOf(branch, operation) > 0) return null;
       const keepMs = jobOptionsOf(stored, queue, id).keepMs ?? operation.defaultKeepMs;
-      return move('done', { value: operation.result, keepMs }, operation.resultError);
+      return move('done', { value: operation.result, keepMs }, { resultError: operation.resultError });
     }
     case 'fail-job': {
       const isFinal = operation.permanent || before === 'failed';
-      const delayMs = isFinal ? null : retryDelayOf(stored, queue, id, branch.context.wallMs);
+      const counters = branch.reset.has(jobKey) ? currentView(branch) : stored;
+      const delayMs = isFinal ? null : retryDelayOf(counters, queue, id, branch.context.wallMs);
       return delayMs === null
-        ? move('failed', { value: operation.error })
+        ? move('failed', { value: operation.error }, { cause: operation.cause })
         : move('delayed', { value: operation.error, delayMs });
     }
     case 'release-job':
       return before === 'running' ? move('waiting', { delayMs: operation.delayMs }) : null;
-    case 'suspend-job':
-      return move('suspended');
+    case 'suspend-job': {
+      const { cached, claim } = operation;
+      if (before !== 'running' || ![0, storedState?.entry.modRevision].includes(claim)) return null;
+      // Rule J4. No worker can have seen a wait that this transaction has ended.
+      const last = lastSequenceOf(stored, queue, id);
+      const hasEndedWait = lastSequenceOf(currentView(branch), queue, id) > last;
+      if (cached !== null && (hasEndedWait || last > cached.seenSequence)) return 'running';
+      return move('suspended', {}, { cached });
+    }
+    case 'resume-job':
+      if (
+        storedState?.name !== 'suspended' ||
+        cachedAt(stored, storedState.entry.key)?.claim !== operation.claim
+      )
+        return null;
+      return endSuspension(branch, { queue, id, state: storedState }) ?? 'waiting';
+    case 'request-cancel':
+      if (before === 'failed' || before === 'done') return null;
+      return requestCancel(branch, queue, id, storedState);
     case 'retry-job':
       return before === 'failed' ? move('waiting') : null;
     case 'run-job-now':
@@ -87,7 +135,25 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
       return writeOnce(branch, jobKey, null) ?? 'removed';
     }
   }
-  throw new Error('NOT MODELED YET');
+}
+
+/** The request is an ended wait, so it resumes a suspended job. `state` is null for a job of a group that has no state key. */
+function requestCancel(
+  branch: TxnBranchState,
+  queue: string,
+  id: string,
+  state: JobState | null,
+): NewState | ErrorCode {
+  const { changed, context } = branch;
+  if (currentEntry(branch, `${queue}job/${id}`) === null || changed.has(`${queue}done/${id}`)) return null;
+  const key = subkeyPrefix(queue, 'wait', id) + CANCEL_REQUEST;
+  const unchanged = state?.name ?? 'waiting';
+  if (currentEntry(branch, key) !== null) return unchanged;
+  if (state?.name === 'running' && changed.has(`${queue}suspended/${id}`)) return 'KVD_BAD_REQUEST';
+  const end = { outcome: 'canceled', endMs: context.wallMs, sequence: nextSequenceOf(branch, queue, id) };
+  const failure = writeOnce(branch, key, endedWaitValueOf({ sinceMs: context.wallMs }, end));
+  if (failure !== null || state?.name !== 'suspended') return failure ?? unchanged;
+  return endSuspension(branch, { queue, id, state }) ?? 'waiting';
 }
 
 export function recordStep(branch: TxnBranchState, operation: RecordStep): Outcome {
@@ -107,10 +173,11 @@ export function recordStep(branch: TxnBranchState, operation: RecordStep): Outco
   if (!isHeld || isRepeated)
     return operation.required ? 'KVD_CONDITION_FALSE' : { type: 'step-recorded', recorded: false };
   const number = String(Number(stepKeys.at(-1)?.slice(-5) ?? 0) + 1).padStart(5, '0');
-  return (
-    writeOnce(branch, prefix + number, `${head}${text(operation.result)}}`) ?? {
-      type: 'step-recorded',
-      recorded: true,
-    }
-  );
+  const event = operation.event.length === 0 ? '' : `,"event":${text(operation.event)}`;
+  const failure = writeOnce(branch, prefix + number, `${head}${text(operation.result)}${event}}`);
+  if (operation.resetsAttempts) {
+    branch.reset.add(`${queue}job/${id}`);
+    for (const kind of ['tries', 'crashes']) deleteIfStored(branch, `${queue}${kind}/${id}`);
+  }
+  return failure ?? { type: 'step-recorded', recorded: true };
 }

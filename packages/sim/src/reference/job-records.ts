@@ -5,7 +5,7 @@
  * `queue` is always the key prefix `kvd/queue/NAME/`. Ids and names have one character per byte. ORDER is a job's
  * position: an optional priority prefix and a sequence number.
  */
-import { QUEUE_RECORD_BYTES_MAX } from '@kvd/protocol';
+import { JOB_WAITS_MAX, QUEUE_RECORD_BYTES_MAX } from '@kvd/protocol';
 import { digits, NUMBER_DIGITS, utf8 } from './entries.js';
 import { type ModelEntry, type MvccModel, nonNegativeInteger, parseJsonRecord } from './versions.js';
 
@@ -112,7 +112,7 @@ export function compareText(a: string, b: string): number {
   return Number(a > b) - Number(a < b);
 }
 
-function isCount(field: unknown): field is number {
+export function isCount(field: unknown): field is number {
   return field === 0 || nonNegativeInteger(field) > 0;
 }
 
@@ -185,6 +185,35 @@ export function suspendedOrderOf(keys: KeyView, queue: string, id: string): stri
   return stateIn('suspended', controlEntry(keys, `${queue}suspended/${id}`))?.order ?? null;
 }
 
+/** The worker that has the handler of a suspended or resuming job in memory, and the claim under which it suspended it. */
+export interface CachedAt {
+  readonly worker?: string;
+  readonly claim: number;
+}
+
+/** Reads the key `suspended/ID` or `resume/ID`. Null if the job has no such key. */
+export function cachedAt(keys: KeyView, key: string): CachedAt | null {
+  if (controlEntry(keys, key) === null) return null;
+  const { worker, claim } = controlFields(keys, key);
+  return { ...(typeof worker === 'string' && { worker }), claim: nonNegativeInteger(claim) };
+}
+
+/** The value of `resume/ID` for a job that is suspended now. */
+export function resumeValueOf(keys: KeyView, queue: string, id: string): string {
+  const cached = cachedAt(keys, `${queue}suspended/${id}`);
+  return JSON.stringify(cached?.worker === undefined ? {} : cached);
+}
+
+/** The suspended jobs that have a deadline, earliest first. */
+export function timedSuspensionsOf(keys: KeyView, queue: string): readonly { id: string; untilMs: number }[] {
+  return idsOf(keys, queue, 'suspended')
+    .flatMap((id) => {
+      const { untilMs } = controlFields(keys, `${queue}suspended/${id}`);
+      return isLabel(id) && isCount(untilMs) ? { id, untilMs } : [];
+    })
+    .sort((a, b) => a.untilMs - b.untilMs);
+}
+
 // Groups
 
 export function concurrencyLimitsOf(
@@ -241,7 +270,7 @@ export function waitAt(keys: KeyView, key: string): Wait | null {
   return { ...wait, condition: { sinceMs, ...(isCount(untilMs) && { untilMs }), ...cause } };
 }
 
-function jobIn(field: unknown): { readonly queue: string; readonly id: string } | null {
+export function jobIn(field: unknown): { readonly queue: string; readonly id: string } | null {
   const { queue, id } = (field ?? {}) as Fields;
   return isLabel(queue) && isLabel(id) ? { queue, id } : null;
 }
@@ -258,14 +287,49 @@ export function isPending(wait: Wait | null): wait is PendingWait {
   return wait !== null && wait.condition !== null;
 }
 
+/** The fields of a wait's record, except `value`. */
+export function waitFieldsOf(keys: KeyView, key: string): Fields {
+  const head = keys.get(key)?.value.slice(0, QUEUE_RECORD_BYTES_MAX);
+  return parseJsonRecord(head?.replace(/,"value":.*/s, '}'));
+}
+
+/** The times that a withdrawn wait has kept, or null if the key is no withdrawn wait. */
+export function withdrawnTimesAt(keys: KeyView, key: string): WaitCondition | null {
+  if (waitAt(keys, key) !== null || !keys.get(key)?.value.startsWith('{"withdrawn":')) return null;
+  const { sinceMs, untilMs } = (controlFields(keys, key)['withdrawn'] ?? {}) as Fields;
+  return isCount(sinceMs) && isCount(untilMs) ? { sinceMs, untilMs } : null;
+}
+
+/** The highest `sequence` among the job's ended waits, or 0. */
+export function lastSequenceOf(keys: KeyView, queue: string, id: string): number {
+  const sequences = waitsOf(keys, queue, id)
+    .filter(({ condition }) => condition === null)
+    .map(({ key }) => nonNegativeInteger(waitFieldsOf(keys, key)['sequence']));
+  return Math.min(Math.max(0, ...sequences), 2 ** 52);
+}
+
+/** Rule H1: the sequences and signal numbers of a revision are above this number, and those of earlier ones are not. */
+export function numbersBefore(revision: number): number {
+  return JOB_WAITS_MAX + 1_024 * revision;
+}
+
+/** How a wait has ended. Below cluster version 8, it has only an outcome, a time and a value. */
+export interface WaitEnd {
+  readonly outcome: string;
+  readonly endMs: number;
+  readonly value?: string | undefined;
+  readonly sequence?: number | undefined;
+  readonly signal?: Signal | undefined;
+  readonly cause?: string | undefined;
+}
+
 /** The record of a wait that has ended. `value` is left out unless it is JSON. */
 export function endedWaitValueOf(
   condition: WaitCondition,
-  outcome: string,
-  endMs: number,
-  value = '',
+  { outcome, endMs, value = '', sequence, signal, cause }: WaitEnd,
 ): string {
-  const record = JSON.stringify({ endMs, outcome, ...condition });
+  const { sentMs, number } = signal ?? {};
+  const record = JSON.stringify({ endMs, outcome, sequence, sentMs, number, ...condition, cause });
   try {
     JSON.parse(value);
   } catch {
@@ -309,6 +373,14 @@ export function parentWaitOf(keys: KeyView, queue: string, id: string): PendingW
 
 export function isAwaited(keys: KeyView, queue: string, id: string): boolean {
   return parentWaitOf(keys, queue, id) !== null;
+}
+
+/** The keys of the job's withdrawn waits. */
+export function withdrawnKeysOf(keys: KeyView, queue: string, id: string): readonly string[] {
+  const prefix = subkeyPrefix(queue, 'wait', id);
+  return keys
+    .keysUnder(prefix)
+    .filter((key) => isLabel(key.slice(prefix.length)) && withdrawnTimesAt(keys, key) !== null);
 }
 
 /** The keys of the job's parent, signals, pending waits and ended waits, in this order. */

@@ -2,7 +2,7 @@
  * The reference model of the operation `move-job`. queue-model.ts describes the keys of a job, and WORKFLOWS.md the moves
  * of suspended and blocked jobs. In this file, `queue` is the key prefix `kvd/queue/NAME/`.
  */
-import type { ErrorCode, MoveJob, TxnOperationResult } from '@kvd/protocol';
+import type { CachedHandler, ErrorCode, MoveJob, TxnOperationResult } from '@kvd/protocol';
 import { digits, putEntry, text, utf8 } from './entries.js';
 import {
   endedWaitValueOf,
@@ -16,12 +16,16 @@ import {
   placeOf,
   queuePrefixOf,
   renumbered,
+  resumeValueOf,
+  signalsOf,
   stateOf,
   waitsOf,
 } from './job-records.js';
 import { failureSuffixOf } from './life-cycle-model.js';
 import {
+  currentEntry,
   currentView,
+  nextSequenceOf,
   deleteIfStored,
   hasLifeCycle,
   hasStrictQueues,
@@ -34,8 +38,18 @@ import { nonNegativeInteger, parseJsonRecord } from './versions.js';
 
 type Outcome = TxnOperationResult | ErrorCode;
 
-/** `resultError` says why a completed job has no result, or is empty. */
-type Move = MoveJob & { readonly resultError: string };
+/** What the operations that state an intent add to a move. */
+export interface MoveDetails {
+  /** Why a completed job has no result. */
+  readonly resultError?: string;
+  /** The error of a failed job, for its parent. */
+  readonly cause?: string;
+  readonly byWorker?: boolean;
+  /** Set for `suspend-job`. Null unless the worker keeps the handler in memory. */
+  readonly cached?: CachedHandler | null;
+}
+
+type Move = MoveJob & MoveDetails;
 
 /** A job as it is before the move. */
 interface MovedJob {
@@ -55,14 +69,9 @@ const NOT_MOVED = { type: 'job-moved', moved: false } as const;
  * `running/ID`. A running job moves only if `claim` matches, or is 0 (any dispatch). Other jobs can only be moved to
  * `waiting`, and only with claim 0.
  */
-export function moveJob(
-  branch: TxnBranchState,
-  move: MoveJob,
-  resultError = '',
-  byWorker?: boolean,
-): Outcome {
-  const operation = { ...move, resultError };
-  const { to, claim, delayMs } = operation;
+export function moveJob(branch: TxnBranchState, move: MoveJob, details: MoveDetails = {}): Outcome {
+  const operation = { ...move, ...details };
+  const { to, claim, delayMs, byWorker } = operation;
   const { wallMs } = branch.context;
   const isStrict = hasStrictQueues(branch.context);
   const queue = queuePrefixOf(utf8(operation.queue));
@@ -106,40 +115,64 @@ export function moveJob(
 
 /** Ends the earliest sleep of a suspended job, and requeues the job. */
 function endSleep(branch: TxnBranchState, job: MovedJob, dueMs: number): Outcome {
-  const { queue, id, state } = job;
+  const { queue, id } = job;
   const [sleep] = waitsOf(storedView(branch), queue, id)
     .filter(isPending)
     .filter(({ condition }) => condition.signal === undefined && condition.child === undefined)
     .sort((a, b) => (a.condition.untilMs ?? 0) - (b.condition.untilMs ?? 0));
   if (sleep === undefined) return NOT_MOVED;
+  const end = {
+    outcome: 'timeout',
+    endMs: branch.context.wallMs,
+    sequence: nextSequenceOf(branch, queue, id),
+  };
   return (
-    writeOnce(branch, sleep.key, endedWaitValueOf(sleep.condition, 'timeout', branch.context.wallMs)) ??
+    writeOnce(branch, sleep.key, endedWaitValueOf(sleep.condition, end)) ??
+    endSuspension(branch, job, dueMs) ??
+    MOVED
+  );
+}
+
+/** Requeues a suspended job. */
+export function endSuspension(
+  branch: TxnBranchState,
+  job: Omit<MovedJob, 'member'>,
+  dueMs = 0,
+): ErrorCode | null {
+  const { queue, id, state } = job;
+  return (
     writeOnce(branch, state.entry.key, null) ??
     writeOnce(branch, queue + waitingKeyOf(freeOrderOf(branch, job), dueMs), id) ??
-    MOVED
+    (hasLifeCycle(branch.context)
+      ? writeOnce(branch, `${queue}resume/${id}`, resumeValueOf(storedView(branch), queue, id))
+      : null)
   );
 }
 
 function leaveState(branch: TxnBranchState, job: MovedJob, operation: Move): Outcome {
   const { changed, context } = branch;
   const { queue, id, state } = job;
-  const { to, value, keepMs, resultError } = operation;
+  const { to, value, keepMs, resultError = '', cached } = operation;
   const jobKey = `${queue}job/${id}`;
   branch.moved.add(jobKey);
   const keys = currentView(branch);
   const waits = hasStrictQueues(context) ? waitsOf(keys, queue, id) : [];
   const isWaiting = waits.some(isPending);
   const hasParent = hasStrictQueues(context) && parentOf(keys, queue, id) !== null;
-  // A job that finishes without a result, `keepMs` or links is deleted entirely.
-  const deletesJob =
-    to === 'done' && value.length === 0 && resultError === '' && keepMs === 0 && !isWaiting && !hasParent;
+  const hasSignals = hasLifeCycle(context) && signalsOf(keys, queue, id).length > 0;
+  const isLinked = isWaiting || hasParent || hasSignals;
+  // A job that finishes without a result, `keepMs`, links or unread signals is deleted entirely.
+  const deletesJob = to === 'done' && value.length === 0 && resultError === '' && keepMs === 0 && !isLinked;
   if (changed.has(state.entry.key) || (deletesJob && changed.has(jobKey))) return 'KVD_BAD_REQUEST';
   const order = freeOrderOf(branch, job);
   changed.set(state.entry.key, null);
-  // Rule J4.
-  const hasUnseenEnd = waits.some(
-    ({ condition, revision }) => condition === null && revision > state.entry.modRevision,
-  );
+  if (to === 'done' && keepMs === 0) branch.finished.add(jobKey);
+  // Rule J4. A worker that keeps the handler has said what it has seen, which job-event-model.ts checks.
+  const hasUnseenEnd =
+    !cached &&
+    [...waits, ...waitsOf(storedView(branch), queue, id)].some(
+      ({ condition, revision }) => condition === null && revision > state.entry.modRevision,
+    );
   const resumesAtOnce = to === 'suspended' && (hasUnseenEnd || !isWaiting);
   if (deletesJob) {
     deleteIfStored(branch, jobKey);
@@ -152,11 +185,12 @@ function leaveState(branch: TxnBranchState, job: MovedJob, operation: Move): Out
       order,
       resumesAtOnce ? { ...operation, to: 'waiting', delayMs: 0 } : operation,
     );
+  if (resumesAtOnce && cached !== undefined) return writeOnce(branch, `${queue}resume/${id}`, '{}') ?? MOVED;
   return MOVED;
 }
 
 /** The job's own ORDER, or a new one if another job waits there. Only keys that a client wrote can cause that. */
-function freeOrderOf(branch: TxnBranchState, { queue, state: { order } }: MovedJob): string {
+function freeOrderOf(branch: TxnBranchState, { queue, state: { order } }: Omit<MovedJob, 'member'>): string {
   if (branch.versions.get(`${queue}ready/${order}`) === null) return order;
   return renumbered(
     order,
@@ -173,7 +207,7 @@ function writeNewState(
   branch: TxnBranchState,
   { queue, id, state, member }: MovedJob,
   order: string,
-  { to, delayMs, keepMs, value, resultError }: Move,
+  { to, delayMs, keepMs, value, resultError = '', cause = '', cached }: Move,
 ): void {
   const { versions, changed, context } = branch;
   const { wallMs } = context;
@@ -198,23 +232,34 @@ function writeNewState(
       return put(waitingKeyOf(order, hasStrictQueues(context) ? dueMs : 0), id);
     }
     case 'delayed': {
-      const tries = nonNegativeInteger(Number(versions.get(`${queue}tries/${id}`)?.value));
+      const isReset = branch.reset.has(`${queue}job/${id}`);
+      const tries = isReset ? 0 : nonNegativeInteger(Number(versions.get(`${queue}tries/${id}`)?.value));
+      // Events follow the order of `changed`.
+      if (isReset) changed.delete(`${queue}tries/${id}`);
       put(`tries/${id}`, String(tries + 1));
       put(`error/${id}`, valueJson);
       return put(waitingKeyOf(order, dueMs), id);
     }
     case 'suspended': {
-      put(`suspended/${id}`, orderJson);
+      const handler = cached && {
+        worker: parseJsonRecord(state.entry.value)['worker'],
+        claim: state.entry.modRevision,
+        ...(cached.recheckMs > 0 && { untilMs: wallMs + cached.recheckMs }),
+      };
+      put(`suspended/${id}`, JSON.stringify({ ...orderFieldsOf(order), ...handler }));
       // The job has run without a crash, so it is no longer a suspect.
-      const { count, excused } = parseJsonRecord(versions.get(`${queue}crashes/${id}`)?.value);
+      const { count, excused } = parseJsonRecord(currentEntry(branch, `${queue}crashes/${id}`)?.value);
       if (!hasLifeCycle(context) || nonNegativeInteger(count) === 0) return;
       return put(`crashes/${id}`, `{"count":0,"excused":${nonNegativeInteger(excused)},"isolatedAttempt":0}`);
     }
-    case 'failed':
+    case 'failed': {
+      const retention = hasLifeCycle(context) ? failureSuffixOf(storedView(branch), queue, id, wallMs) : '';
+      const causeField = cause === '' ? '' : `,"cause":${utf8(JSON.stringify(cause))}`;
       return put(
         `failed/${id}`,
-        `{"error":${valueJson || 'null'},"failedMs":${wallMs},${orderJson.slice(1, -1)}${startField}${hasLifeCycle(context) ? failureSuffixOf(storedView(branch), queue, id, wallMs) : ''}}`,
+        `{"error":${valueJson || 'null'},"failedMs":${wallMs},${orderJson.slice(1, -1)}${startField}${retention}${causeField}}`,
       );
+    }
     case 'done': {
       const untilMs = wallMs + Math.max(keepMs, RESULT_KEEP_MS_MIN);
       const errorField = resultError === '' ? '' : `,"resultError":${JSON.stringify(resultError)}`;

@@ -5,6 +5,8 @@ import {
   parentOf,
   queuePrefixOf,
   renumbered,
+  resumeValueOf,
+  suspendedOrderOf,
   viewOf,
   waitAt,
   waitNamedBy,
@@ -35,6 +37,11 @@ export class QueueDraft implements KeyView {
 
   get events(): readonly ModelEvent[] {
     return [...this.changed].map(([key, after]) => ({ key, before: this.versions.stored(key), after }));
+  }
+
+  /** The revision that the changes get. */
+  get revision(): number {
+    return this.versions.revision + 1;
   }
 
   get(key: string): ModelEntry | null {
@@ -69,6 +76,16 @@ export class QueueDraft implements KeyView {
     const keyPrefix = `${queue}ready/`;
     const isFree = this.get(keyPrefix + order) === null;
     this.put(isFree ? keyPrefix + order : this.keyAtEnd(queue, keyPrefix, order), id);
+  }
+
+  /** Requeues the job if it is suspended. `hasHistory` is false in a cluster that is too old to know `resume/ID`. */
+  resume(queue: string, id: string, hasHistory: boolean): void {
+    const order = suspendedOrderOf(this, queue, id);
+    if (order === null) return;
+    const resumeValue = resumeValueOf(this, queue, id);
+    this.delete(`${queue}suspended/${id}`);
+    this.addToWaiting(queue, id, order);
+    if (hasHistory) this.put(`${queue}resume/${id}`, resumeValue);
   }
 
   /** Allocates a sequence number. Returns a free key that consists of `keyPrefix` and `order` with that number. */

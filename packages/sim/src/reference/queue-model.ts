@@ -21,6 +21,8 @@ import { LAST_WORKER_GONE, supports } from '@kvd/protocol';
 import { digits, NUMBER_DIGITS, utf8 } from './entries.js';
 import { admitBlockedJobs, admittedJobs, revokeAdmission } from './group-model.js';
 import {
+  type CachedAt,
+  cachedAt,
   compareText,
   concurrencyLimitsOf,
   memberOf,
@@ -28,6 +30,8 @@ import {
   stateOf,
   subkeyPrefix,
   suspendedOrderOf,
+  timedSuspensionsOf,
+  withdrawnKeysOf,
   workflowKeysOf,
 } from './job-records.js';
 import { attemptsCountedOf, failureSuffixOf, jobOptionsOf, retryDelayOf } from './life-cycle-model.js';
@@ -126,7 +130,7 @@ export class QueueModel {
     const { wallMs } = this.time;
     const dueQueues = dueQueueNames.map((name) => `kvd/queue/${utf8(name)}/`);
     const queuesToProcess = (): ReadonlySet<string> => new Set([...draft.affectedQueues, ...dueQueues]);
-    const waits = new WaitModel(draft, wallMs, (jobKey) => this.deleteJob(jobKey));
+    const waits = new WaitModel(draft, wallMs, this.hasLifeCycle, (jobKey) => this.deleteJob(jobKey));
     // A new job may reuse an id, so remove what the previous job with that id left behind.
     for (const [jobKey, newKeys] of hasStrictQueues ? addedJobs : []) {
       waits.releaseChildren(jobKey);
@@ -168,7 +172,9 @@ export class QueueModel {
     const [, queue = '', id] = /^(kvd\/queue\/[^/]+\/)job\/(.+)$/.exec(key) ?? [];
     if (id === undefined) return;
     const { draft } = this;
-    const worker = parseJsonRecord(this.get(`${queue}running/${id}`)?.value)['worker'];
+    const resumption = this.resumptionOf(queue, id);
+    const cached = this.hasLifeCycle ? (cachedAt(draft, `${queue}suspended/${id}`) ?? resumption) : null;
+    const worker = parseJsonRecord(this.get(`${queue}running/${id}`)?.value)['worker'] ?? cached?.worker;
     const keyOf = (kind: string): string => `${queue}${kind}/${id}`;
     const ifStrict = (keys: readonly string[]): readonly string[] => (this.hasStrictQueues ? keys : []);
     const waitingKeys = [...this.keysUnder(`${queue}later/`), ...this.keysUnder(`${queue}ready/`)];
@@ -179,6 +185,8 @@ export class QueueModel {
       ...ifStrict(this.keysUnder(subkeyPrefix(queue, 'step', id))),
       keyOf('tries'),
       ...ifStrict(workflowKeysOf(draft, queue, id)),
+      ...(this.hasLifeCycle ? withdrawnKeysOf(draft, queue, id) : []),
+      ...(resumption === null ? [] : [keyOf('resume')]),
       ...waitingKeys.filter((waitingKey) => this.get(waitingKey)?.value === id),
       keyOf('running'),
       ...ifStrict(suspendedOrderOf(draft, queue, id) === null ? [] : [keyOf('suspended')]),
@@ -186,13 +194,18 @@ export class QueueModel {
       ...ifStrict(memberOf(draft, queue, id) === null ? [] : [keyOf('group')]),
     ];
     for (const jobKey of jobKeys) if (!keptKeys.has(jobKey)) this.delete(jobKey);
-    // If the job was running, rewrite its worker's key unchanged. The new mod revision signals that it lost a job.
+    // If a worker has the handler, rewrite its key unchanged. The new mod revision signals that it lost a job.
     const workerEntry = this.get(`${queue}worker/${String(worker)}`);
     if (worker !== undefined && workerEntry !== null && (workerEntry.lease !== 0 || !this.hasStrictQueues))
       this.put(workerEntry.key, workerEntry.value, workerEntry.lease);
   }
 
-  /** Moves due delayed jobs to `ready/`, and deletes finished jobs whose retention has ended. */
+  /** Null unless the job has left a suspension, and has not been dispatched since. */
+  private resumptionOf(queue: string, id: string): CachedAt | null {
+    return this.hasLifeCycle ? cachedAt(this.draft, `${queue}resume/${id}`) : null;
+  }
+
+  /** Moves due delayed and suspended jobs to `ready/`, and deletes finished jobs whose retention has ended. */
   private processDueTimers(queue: string): void {
     const { wallMs } = this.time;
     for (const key of this.keysUnder(`${queue}later/`)) {
@@ -202,6 +215,8 @@ export class QueueModel {
       this.delete(key);
       this.draft.addToWaiting(queue, id, order);
     }
+    for (const { id, untilMs } of this.hasLifeCycle ? timedSuspensionsOf(this.draft, queue) : [])
+      if (untilMs <= wallMs) this.draft.resume(queue, id, true);
     for (const kind of this.hasLifeCycle ? ['done', 'failed'] : ['done']) {
       const parse = kind === 'done' ? parseDoneRecord : parseJsonRecord;
       const expired = this.keysUnder(`${queue}${kind}/`)
@@ -345,9 +360,8 @@ export class QueueModel {
       : Number.POSITIVE_INFINITY;
     let dispatched = 0;
     for (;;) {
-      const next = this.nextAssignment(queue);
-      if (next === undefined || dispatched >= dispatchesLeft || this.runningJobs(queue).length >= total)
-        break;
+      const next = dispatched < dispatchesLeft ? this.nextAssignment(queue) : this.nextResumption(queue);
+      if (next === undefined || this.runningJobs(queue).length >= total) break;
       const {
         job: { id, order, readyKey },
         worker,
@@ -358,7 +372,9 @@ export class QueueModel {
         // `order` is stored only if it has a priority prefix.
         ...(order.length > NUMBER_DIGITS && { order }),
       };
+      const resumption = this.resumptionOf(queue, id);
       if (readyKey !== undefined) this.delete(readyKey);
+      if (resumption !== null) this.delete(`${queue}resume/${id}`);
       // Only keys that a client wrote directly lead to a job that has a second state, or does not exist.
       if (stateOf(this.draft, queue, id, this.hasStrictQueues) !== null) continue;
       if (this.get(`${queue}job/${id}`) === null) {
@@ -372,9 +388,10 @@ export class QueueModel {
           ...assignment,
           startMs: this.time.wallMs,
           untilMs: this.deadlineOf(queue, id, worker.name),
+          resumes: resumption?.worker === worker.name ? resumption.claim : undefined,
         }),
       );
-      dispatched += 1;
+      if (resumption === null) dispatched += 1;
     }
     if (rateWindow !== null && dispatched > 0) this.recordDispatches(queue, rateWindow, dispatched);
   }
@@ -385,12 +402,30 @@ export class QueueModel {
     const [worker, secondWorker] = this.freeWorkers(queue);
     const [first] = jobs;
     if (first === undefined || worker === undefined) return undefined;
-    if (!this.isIsolated(queue, first.id)) return { job: first, worker };
+    if (!this.isIsolated(queue, first.id)) return this.stickyAssignment(queue, first);
     const job = this.hasLifeCycle ? jobs.find(({ id }) => !this.isIsolated(queue, id)) : undefined;
     if (job !== undefined && this.runningJobs(queue).some(({ id }) => this.isIsolated(queue, id)))
       return { job, worker };
     if (worker.runningCount === 0) return { job: first, worker };
     return job && secondWorker && { job, worker: secondWorker };
+  }
+
+  /** The rate limit does not hold back a job that resumes, unless it must run alone. */
+  private nextResumption(queue: string): { job: ReadyJob; worker: FreeWorker } | undefined {
+    const job = this.readyJobs(queue).find(
+      ({ id, readyKey }) => readyKey !== undefined && this.resumptionOf(queue, id) !== null,
+    );
+    return job === undefined || this.isIsolated(queue, job.id)
+      ? undefined
+      : this.stickyAssignment(queue, job);
+  }
+
+  /** The worker that has the job's handler in memory is preferred, if it is free. */
+  private stickyAssignment(queue: string, job: ReadyJob): { job: ReadyJob; worker: FreeWorker } | undefined {
+    const workers = this.freeWorkers(queue);
+    const former = this.resumptionOf(queue, job.id)?.worker;
+    const worker = workers.find(({ name }) => name === former) ?? workers[0];
+    return worker && { job, worker };
   }
 
   /** Only the attempts of a worker that knows of deadlines have one. A job that has lost a worker may start a minute late. */

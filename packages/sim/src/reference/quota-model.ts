@@ -130,8 +130,16 @@ export function isQuotaExempt(operations: readonly TxnOperation[], clusterVersio
   const nonExempt = operations.filter((each) => {
     if (each.type === 'move-job') return each.value.length > 512;
     if (each.type === 'complete-job') return each.result.length > 512;
-    if (each.type === 'fail-job') return each.error.length > 512;
-    return !['release-job', 'suspend-job', 'retry-job', 'run-job-now'].includes(each.type);
+    if (each.type === 'fail-job') return each.error.length + Buffer.byteLength(each.cause) > 512;
+    return ![
+      'release-job',
+      'suspend-job',
+      'retry-job',
+      'run-job-now',
+      'resume-job',
+      'request-cancel',
+      'withdraw-wait',
+    ].includes(each.type);
   });
   return supports(clusterVersion, 'strict-queues') && nonExempt.length === 0;
 }
@@ -158,5 +166,7 @@ function sizeOf(entries: readonly (ModelEntry | null)[]): TokenStorageUsage {
 function isWorkerKey(key: string, clusterVersion: number): boolean {
   const [top, queues, queue, kind = '', ...rest] = key.split('/');
   const kinds = supports(clusterVersion, 'strict-queues') ? STRICT_WORKER_KINDS : WORKER_KINDS;
-  return top === 'kvd' && queues === 'queue' && queue !== '' && kinds.includes(kind) && rest.length > 0;
+  const isWorkerKind =
+    kinds.includes(kind) || (kind === 'resume' && supports(clusterVersion, 'event-history'));
+  return top === 'kvd' && queues === 'queue' && queue !== '' && isWorkerKind && rest.length > 0;
 }

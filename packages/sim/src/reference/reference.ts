@@ -48,14 +48,14 @@ import {
   isPartOfObject,
   valueKeysOf,
 } from './erasure-model.js';
-import { viewOf } from './job-records.js';
+import { viewOf, waitFieldsOf } from './job-records.js';
 import { QueueModel } from './queue-model.js';
 import { type Charge, isQuotaExempt, QuotaModel } from './quota-model.js';
 import { scheduleOperations } from './schedule-model.js';
 import type { ModelTxnContext } from './txn-branch.js';
 import { putEntry, text } from './entries.js';
 import { type ModelTxnResult, evaluateTxn, rangeOf } from './txn-model.js';
-import { type ModelEvent, type ModelRange, MvccModel } from './versions.js';
+import { type ModelEvent, type ModelRange, MvccModel, nonNegativeInteger } from './versions.js';
 
 /** Session activity is recorded only if the last recorded activity is at least this old. */
 const ACTIVITY_GRAIN_MS = 10_000;
@@ -632,7 +632,14 @@ export class ReferenceModel {
     for (const each of targets) {
       const key = each.type === 'key' ? text(each.key) : '';
       if (isScoped && callAt(view, key).outcome !== null) {
-        const after = putEntry(versions, key, `{"endMs":${note.wallMs},"outcome":"canceled"}`, 0);
+        const sequence =
+          Math.min(nonNegativeInteger(waitFieldsOf(view, key)['sequence']), 2 ** 52) || undefined;
+        const after = putEntry(
+          versions,
+          key,
+          JSON.stringify({ endMs: note.wallMs, outcome: 'canceled', sequence }),
+          0,
+        );
         versions.commit(
           this.queueModelFor([{ key, before: versions.stored(key), after }], note).settle([]),
           note,

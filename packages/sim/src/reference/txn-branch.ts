@@ -1,7 +1,7 @@
 /** The state of one transaction branch in the reference model (txn-model.ts), which its operations read and change. */
 import { type ErrorCode, supports } from '@kvd/protocol';
 import { putEntry } from './entries.js';
-import { type KeyView, viewOf } from './job-records.js';
+import { type KeyView, lastSequenceOf, numbersBefore, viewOf } from './job-records.js';
 import type { ModelEntry, MvccModel } from './versions.js';
 
 /** The context that a transaction needs besides the keys. */
@@ -31,6 +31,10 @@ export interface TxnBranchState {
   readonly overruled: string[];
   /** The keys `job/ID` of the jobs that `complete-job` has ended. Their `keepMs` does not keep out a successor. */
   readonly mayHaveSuccessor: Set<string>;
+  /** The keys `job/ID` of the jobs that have completed so that a new job with their id is their successor. */
+  readonly finished: Set<string>;
+  /** The keys `job/ID` of the jobs to which a step has given all their attempts again. */
+  readonly reset: Set<string>;
   /** The number of job ids generated so far. */
   generatedIdCount: number;
 }
@@ -84,4 +88,11 @@ export function nextNumber(
   while (versions.get(prefix + keySuffixOf(number)) !== null) number += 1;
   numbers.set(prefix, number);
   return number;
+}
+
+/** Rule H1: a wait that the branch ends follows all that have ended before, even if the branch has withdrawn them. */
+export function nextSequenceOf(branch: TxnBranchState, queue: string, id: string): number | undefined {
+  if (!hasLifeCycle(branch.context)) return undefined;
+  const earlier = [storedView(branch), currentView(branch)].map((keys) => lastSequenceOf(keys, queue, id));
+  return Math.max(numbersBefore(branch.versions.revision + 1), ...earlier) + 1;
 }

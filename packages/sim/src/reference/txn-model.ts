@@ -23,7 +23,7 @@ import { applyJobEvent, recordStep } from './job-event-model.js';
 import { moveJob } from './move-model.js';
 import { currentEntry, type ModelTxnContext, nextNumber, type TxnBranchState } from './txn-branch.js';
 import type { ModelEntry, ModelEvent, ModelRange, MvccModel } from './versions.js';
-import { addWait, callJob, cancelJob, signalJob } from './workflow-operation-model.js';
+import { addWait, callJob, cancelJob, signalJob, withdrawWait } from './workflow-operation-model.js';
 
 export interface ModelTxnResult {
   readonly succeeded: boolean;
@@ -57,6 +57,8 @@ export function evaluateTxn(
     completed: new Map(),
     overruled: [],
     mayHaveSuccessor: new Set(),
+    finished: new Set(),
+    reset: new Set(),
     generatedIdCount: 0,
   };
   const results: TxnOperationResult[] = [];
@@ -161,6 +163,8 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
       return addWait(branch, operation);
     case 'call-job':
       return callJob(branch, operation);
+    case 'withdraw-wait':
+      return withdrawWait(branch, operation);
     case 'move-job':
       return moveJob(branch, operation);
     case 'complete-job':
@@ -170,11 +174,12 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
     case 'retry-job':
     case 'run-job-now':
     case 'remove-job':
+    case 'resume-job':
+    case 'request-cancel':
       return applyJobEvent(branch, operation);
     case 'record-step':
       return recordStep(branch, operation);
   }
-  throw new Error('NOT MODELED YET');
 }
 
 export function bytesOf(entry: ModelEntry) {

@@ -9,27 +9,29 @@ import {
   isAwaited,
   isDone,
   isPending,
+  lastSequenceOf,
+  numbersBefore,
   parentOf,
   parentWaitOf,
   type PendingWait,
   queuePrefixOf,
   type Signal,
   signalsOf,
-  suspendedOrderOf,
+  type WaitEnd,
   waitsOf,
 } from './job-records.js';
 import type { QueueDraft } from './queue-draft.js';
+import { parseJsonRecord } from './versions.js';
 
-interface Ending {
-  readonly outcome: string;
-  readonly value?: string | undefined;
-}
+type Ending = Omit<WaitEnd, 'endMs' | 'sequence'>;
 
 /** In all methods, `queue` is the key prefix `kvd/queue/NAME/`. */
 export class WaitModel {
+  /** @param hasHistory false in a cluster without capability `event-history` */
   constructor(
     private readonly draft: QueueDraft,
     private readonly wallMs: number,
+    private readonly hasHistory: boolean,
     private readonly deleteJob: (jobKey: string) => void,
   ) {}
 
@@ -76,8 +78,21 @@ export class WaitModel {
     const next =
       pending.find((wait) => this.canEndNow(queue, wait)) ??
       timedOut.sort((a, b) => untilMsOf(a) - untilMsOf(b))[0];
-    if (next !== undefined) this.end(queue, next);
-    return next !== undefined;
+    if (next === undefined) return false;
+    const isOrdered = this.hasHistory && next.condition.signal !== undefined;
+    this.end(queue, (isOrdered ? this.firstReceiverOf(queue, next.id) : undefined) ?? next);
+    return true;
+  }
+
+  /** A job receives its signals in the order in which they were sent, whatever their names. */
+  private firstReceiverOf(queue: string, id: string): PendingWait | undefined {
+    return waitsOf(this.draft, queue, id)
+      .filter(isPending)
+      .flatMap((wait) => {
+        const signal = this.signalFor(queue, wait);
+        return signal === undefined ? [] : { wait, ...signal };
+      })
+      .sort((a, b) => a.sentMs - b.sentMs || a.number - b.number)[0]?.wait;
   }
 
   private canEndNow(queue: string, wait: PendingWait): boolean {
@@ -89,13 +104,11 @@ export class WaitModel {
   private end(queue: string, wait: PendingWait): void {
     const { draft } = this;
     const { key, id, condition } = wait;
-    const { outcome, value } =
-      condition.child === undefined ? this.takeSignal(queue, wait) : this.takeChildOutcome(wait);
-    draft.put(key, endedWaitValueOf(condition, outcome, this.wallMs, value));
-    const order = suspendedOrderOf(draft, queue, id);
-    if (order === null) return;
-    draft.delete(`${queue}suspended/${id}`);
-    draft.addToWaiting(queue, id, order);
+    const ending = condition.child === undefined ? this.takeSignal(queue, wait) : this.takeChildOutcome(wait);
+    const sequence = Math.max(lastSequenceOf(draft, queue, id), numbersBefore(draft.revision)) + 1;
+    const end = this.hasHistory ? { ...ending, sequence } : { outcome: ending.outcome, value: ending.value };
+    draft.put(key, endedWaitValueOf(condition, { ...end, endMs: this.wallMs }));
+    draft.resume(queue, id, this.hasHistory);
   }
 
   /** The job's oldest signal of the name that the wait expects, if this is the oldest wait for that name. */
@@ -115,7 +128,7 @@ export class WaitModel {
     const { untilMs = Number.POSITIVE_INFINITY } = wait.condition;
     if (signal === undefined || signal.sentMs > untilMs) return { outcome: 'timeout' };
     this.draft.delete(signal.key);
-    return { outcome: 'signal', value: signal.data };
+    return { outcome: 'signal', value: signal.data, signal };
   }
 
   private takeChildOutcome(wait: PendingWait): Ending {
@@ -127,7 +140,9 @@ export class WaitModel {
     const [, resultError] = /^\{"untilMs":[\w":,]*,"resultError":(".*")\}$/.exec(end.entry.value) ?? [];
     if (resultError !== undefined) return { outcome: 'failed', value: resultError };
     const valuePattern = end.name === 'done' ? /,"result":(.*)\}$/s : /^\{"error":(.*),"failedMs":/s;
-    return { outcome: end.name, value: valuePattern.exec(end.entry.value)?.[1] };
+    const { cause } = end.name === 'failed' ? parseJsonRecord(end.entry.value) : {};
+    const value = valuePattern.exec(end.entry.value)?.[1];
+    return { outcome: end.name, value, cause: typeof cause === 'string' ? cause : undefined };
   }
 
   private unlinkChild(wait: PendingWait): void {

@@ -1,6 +1,7 @@
 /**
- * The reference model of the operations `cancel-job`, `signal-job`, `add-wait` and `call-job` (WORKFLOWS.md). They only
- * write keys. wait-model.ts adds what follows from them. The limits on the number of waits and signals are not modeled.
+ * The reference model of the operations `cancel-job`, `signal-job`, `add-wait`, `call-job` and `withdraw-wait`
+ * (WORKFLOWS.md). They only write keys. wait-model.ts adds what follows from them. The limits on the number of waits and
+ * signals are not modeled.
  */
 import type {
   AddWait,
@@ -10,20 +11,40 @@ import type {
   SignalJob,
   TxnOperationResult,
   WaitTarget,
+  WithdrawWait,
+  EnqueueDone,
 } from '@kvd/protocol';
 import { enqueue } from './enqueue-model.js';
 import { digits, text, utf8 } from './entries.js';
+import { applyJobEvent } from './job-event-model.js';
 import {
+  concurrencyLimitsOf,
   endedWaitValueOf,
+  endOf,
+  isCount,
+  jobIn,
   memberOf,
+  numbersBefore,
+  parentOf,
   queuePrefixOf,
   signalsOf,
   stateOf,
   subkeyPrefix,
   waitAt,
   type WaitCondition,
+  waitFieldsOf,
+  withdrawnTimesAt,
 } from './job-records.js';
-import { currentEntry, currentView, storedView, type TxnBranchState, writeOnce } from './txn-branch.js';
+import {
+  currentEntry,
+  currentView,
+  hasLifeCycle,
+  nextSequenceOf,
+  storedView,
+  type TxnBranchState,
+  writeOnce,
+} from './txn-branch.js';
+import { nonNegativeInteger } from './versions.js';
 
 type Outcome = TxnOperationResult | ErrorCode;
 
@@ -36,6 +57,11 @@ interface JobKeys {
 
 const WAIT_ADDED = { type: 'wait-added', added: true } as const;
 const WAIT_NOT_ADDED = { type: 'wait-added', added: false } as const;
+const NOT_WITHDRAWN = { type: 'wait-withdrawn', withdrawn: false } as const;
+/** The outcomes of a wait for a child that was added. */
+const CHILD_OUTCOMES: readonly unknown[] = ['done', 'failed', 'canceled'];
+/** Links that a client has written can form a cycle. */
+const ANCESTORS_MAX = 256;
 
 export function cancelJob(branch: TxnBranchState, operation: CancelJob): Outcome {
   const job = jobKeysOf(operation);
@@ -46,21 +72,35 @@ export function cancelJob(branch: TxnBranchState, operation: CancelJob): Outcome
 export function signalJob(branch: TxnBranchState, operation: SignalJob): Outcome {
   const job = jobKeysOf(operation);
   if (!isUnfinished(branch, job)) return { type: 'job-signaled', signaled: false };
-  const name = utf8(operation.name);
-  const last = signalsOf(currentView(branch), job.queue, job.id).findLast((signal) => signal.name === name);
-  const key = `${subkeyPrefix(job.queue, 'signal', job.id)}${name}/${digits((last?.number ?? 0) + 1)}`;
+  const key = newSignalKeyOf(branch, job, utf8(operation.name));
   branch.added.get(job.jobKey)?.add(key);
   const value = `{"sentMs":${branch.context.wallMs},"data":${text(operation.data)}}`;
   return writeOnce(branch, key, value) ?? { type: 'job-signaled', signaled: true };
+}
+
+function signalKeyOf({ queue, id }: JobKeys, name: string, number: number): string {
+  return `${subkeyPrefix(queue, 'signal', id)}${name}/${digits(number)}`;
+}
+
+/** A signal follows the others of its name. From cluster version 8 on, it also follows all that the job was sent before. */
+function newSignalKeyOf(branch: TxnBranchState, job: JobKeys, name: string): string {
+  const signals = signalsOf(currentView(branch), job.queue, job.id);
+  const last = signals.findLast((signal) => signal.name === name)?.number ?? 0;
+  const sentInBranch = signals.filter(({ key }) => branch.changed.has(key)).length;
+  const earlier = hasLifeCycle(branch.context)
+    ? numbersBefore(branch.versions.revision + 1) + sentInBranch
+    : 0;
+  return signalKeyOf(job, name, Math.max(last, earlier) + 1);
 }
 
 export function addWait(branch: TxnBranchState, { wait, signal, timeoutMs }: AddWait): Outcome {
   const key = newWaitKeyOf(branch, wait);
   if (key === null) return WAIT_NOT_ADDED;
   const { wallMs } = branch.context;
+  // Rule H3: a wait that was withdrawn keeps its deadline.
+  const kept = hasLifeCycle(branch.context) ? withdrawnTimesAt(storedView(branch), key) : null;
   const condition: WaitCondition = {
-    sinceMs: wallMs,
-    ...(timeoutMs !== null && { untilMs: wallMs + timeoutMs }),
+    ...(kept ?? { sinceMs: wallMs, ...(timeoutMs !== null && { untilMs: wallMs + timeoutMs }) }),
     ...(signal !== null && { signal: utf8(signal) }),
   };
   return writeOnce(branch, key, JSON.stringify(condition)) ?? WAIT_ADDED;
@@ -70,13 +110,21 @@ export function addWait(branch: TxnBranchState, { wait, signal, timeoutMs }: Add
 export function callJob(branch: TxnBranchState, operation: CallJob): Outcome {
   const key = newWaitKeyOf(branch, operation.wait);
   if (key === null) return WAIT_NOT_ADDED;
-  const enqueued = enqueue(branch, operation);
+  if (hasLifeCycle(branch.context) && isBlockedByAncestors(branch, operation)) return 'KVD_BAD_REQUEST';
+  const enqueued = formerChildOf(branch, key, operation) ?? enqueue(branch, operation);
   if (typeof enqueued === 'string') return enqueued;
   const { wallMs } = branch.context;
   const child = jobKeysOf({ queue: operation.queue, id: enqueued.id });
   const condition: WaitCondition = { sinceMs: wallMs, child: { queue: utf8(operation.queue), id: child.id } };
-  if (!enqueued.added)
-    return writeOnce(branch, key, endedWaitValueOf(condition, 'duplicate', wallMs)) ?? WAIT_ADDED;
+  if (!enqueued.added) {
+    const parent = jobKeysOf(operation.wait);
+    const end = {
+      outcome: 'duplicate',
+      endMs: wallMs,
+      sequence: nextSequenceOf(branch, parent.queue, parent.id),
+    };
+    return writeOnce(branch, key, endedWaitValueOf(condition, end)) ?? WAIT_ADDED;
+  }
   const { queue, id, name } = operation.wait;
   const linkKey = `${child.queue}parent/${child.id}`;
   branch.added.get(child.jobKey)?.add(linkKey);
@@ -87,16 +135,116 @@ export function callJob(branch: TxnBranchState, operation: CallJob): Outcome {
   );
 }
 
-/** The key of the wait, or null if the wait exists or the job is not running under the claim. */
-function newWaitKeyOf(branch: TxnBranchState, target: WaitTarget): string | null {
-  const { changed } = branch;
-  const { queue, id, jobKey } = jobKeysOf(target);
+/** True if the child could never start, because the jobs that wait for it occupy all slots of its group. */
+function isBlockedByAncestors(branch: TxnBranchState, { wait, queue: childQueue, group }: CallJob): boolean {
+  if (group === null) return false;
   const stored = storedView(branch);
-  const state = stateOf(stored, queue, id);
-  if (state?.name !== 'running' || changed.has(state.entry.key) || changed.has(jobKey)) return null;
-  if (target.claim !== 0 && target.claim !== state.entry.modRevision) return null;
+  const queue = queuePrefixOf(utf8(childQueue));
+  const ancestors = [{ queue: utf8(wait.queue), id: utf8(wait.id) }];
+  for (const job of ancestors) {
+    const parent = parentOf(stored, queuePrefixOf(job.queue), job.id);
+    if (parent !== null && ancestors.length < ANCESTORS_MAX) ancestors.push(parent);
+  }
+  const occupants = ancestors.filter(
+    (job) =>
+      queuePrefixOf(job.queue) === queue &&
+      memberOf(stored, queue, job.id)?.group === utf8(group) &&
+      endOf(stored, queue, job.id) === null,
+  );
+  return occupants.length >= concurrencyLimitsOf(stored, queue).perGroup;
+}
+
+/**
+ * A reopened call continues with its former child, if that has the same queue, id and data, and no other parent. A child that
+ * has failed is retried. Returns null if the call needs a new child.
+ */
+function formerChildOf(
+  branch: TxnBranchState,
+  waitKey: string,
+  operation: CallJob,
+): EnqueueDone | ErrorCode | null {
+  const stored = storedView(branch);
+  const { outcome, child: childField } = waitFieldsOf(stored, waitKey);
+  const former =
+    waitAt(stored, waitKey) !== null && CHILD_OUTCOMES.includes(outcome) ? jobIn(childField) : null;
+  if (former === null || former.queue !== utf8(operation.queue)) return null;
+  const child = { queue: operation.queue, id: Buffer.from(former.id, 'latin1').toString() };
+  const { queue, id, jobKey } = jobKeysOf(child);
+  const isSame =
+    ['', child.id].includes(operation.id) &&
+    !branch.changed.has(jobKey) &&
+    stored.get(jobKey)?.value.startsWith(`{"data":${text(operation.data)},"`);
+  const isFree = jobKey !== jobKeysOf(operation.wait).jobKey && parentOf(stored, queue, id) === null;
+  if (!isSame || !isFree || (stateOf(stored, queue, id) ?? memberOf(stored, queue, id)) === null) return null;
+  const retried = applyJobEvent(branch, { type: 'retry-job', ...child, required: false });
+  return typeof retried === 'string' ? retried : { type: 'enqueued', id: child.id, added: true };
+}
+
+/** Rule H3. Only a retry takes back a wait for a child. */
+export function withdrawWait(
+  branch: TxnBranchState,
+  { wait: target, signal, reopens }: WithdrawWait,
+): Outcome {
+  const job = jobKeysOf(target);
+  const stored = storedView(branch);
+  const key = subkeyPrefix(job.queue, 'wait', job.id) + utf8(target.name);
+  const wait = waitAt(stored, key);
+  const isFailed =
+    target.claim === 0 &&
+    !branch.added.has(job.jobKey) &&
+    stateOf(stored, job.queue, job.id)?.name === 'failed';
+  if (wait === null || branch.changed.has(key) || !(isFailed || isHeld(branch, target))) return NOT_WITHDRAWN;
+  const fields = waitFieldsOf(stored, key);
+  const { sinceMs, untilMs } = fields;
+  const outcome = wait.condition === null ? fields['outcome'] : undefined;
+  const isCall = wait.condition?.child !== undefined || [...CHILD_OUTCOMES, 'duplicate'].includes(outcome);
+  if (isCall && !reopens) return NOT_WITHDRAWN;
+
+  const { wallMs } = branch.context;
+  const child = outcome === 'failed' ? jobIn(fields['child']) : null;
+  let rest: object | null = null;
+  if (child !== null) rest = { endMs: wallMs, outcome, reopened: true, sinceMs: wallMs, child };
+  else if (!reopens && isCount(sinceMs) && isCount(untilMs)) rest = { withdrawn: { sinceMs, untilMs } };
+  return (
+    writeOnce(branch, key, rest && JSON.stringify(rest)) ??
+    (outcome === 'signal' && signal !== null ? returnSignal(branch, job, key, utf8(signal)) : null) ?? {
+      type: 'wait-withdrawn',
+      withdrawn: true,
+    }
+  );
+}
+
+/** Stores the signal that a wait has received again. It gets its former number, if that is known and free. */
+function returnSignal(branch: TxnBranchState, job: JobKeys, waitKey: string, name: string): ErrorCode | null {
+  const stored = storedView(branch);
+  const { endMs, sentMs, number } = waitFieldsOf(stored, waitKey);
+  const [, data = 'null'] = /,"value":(.*).$/s.exec(stored.get(waitKey)?.value ?? '') ?? [];
+  const formerKey = isCount(number) && number < 1e15 ? signalKeyOf(job, name, number) : null;
+  const isFree = formerKey !== null && currentEntry(branch, formerKey) === null;
+  const value = `{"sentMs":${nonNegativeInteger(sentMs ?? endMs)},"data":${data}}`;
+  return writeOnce(branch, isFree ? formerKey : newSignalKeyOf(branch, job, name), value);
+}
+
+/** The key of the wait, or null if the job is not running under the claim, or the wait exists and was not reopened. */
+function newWaitKeyOf(branch: TxnBranchState, target: WaitTarget): string | null {
+  const { queue, id } = jobKeysOf(target);
+  const stored = storedView(branch);
   const key = subkeyPrefix(queue, 'wait', id) + utf8(target.name);
-  return waitAt(stored, key) === null && !changed.has(key) ? key : null;
+  const wait = waitAt(stored, key);
+  const isReopened =
+    hasLifeCycle(branch.context) &&
+    wait?.condition === null &&
+    waitFieldsOf(stored, key)['reopened'] === true;
+  return isHeld(branch, target) && (wait === null || isReopened) && !branch.changed.has(key) ? key : null;
+}
+
+/** True if the job is running under the claim, after the branch's preceding operations. */
+function isHeld(branch: TxnBranchState, target: WaitTarget): boolean {
+  const { queue, id, jobKey } = jobKeysOf(target);
+  const state = stateOf(storedView(branch), queue, id);
+  if (state?.name !== 'running' || branch.changed.has(state.entry.key) || branch.changed.has(jobKey))
+    return false;
+  return target.claim === 0 || target.claim === state.entry.modRevision;
 }
 
 /** True if the job exists and is not done, after the branch's preceding operations. */

@@ -2,7 +2,7 @@
  * The writes of the fuzzer (fuzzer.ts) for groups and workflows: malformed values under their kinds of key, well-formed
  * records that contradict each other, and ordinary operations that make the state machine read them.
  */
-import { op, type TxnOperation } from '@kvd/protocol';
+import { attemptEnd, op, type TxnOperation } from '@kvd/protocol';
 import type { Random } from '../run/random.js';
 import { drawValue, fuzz, JOB_STATES, LARGE } from './fuzzer.js';
 import { bytes, WORKFLOW_FUZZ_QUEUE as QUEUE } from './keys.js';
@@ -27,6 +27,9 @@ const FIELDS = [
   'name',
   'endMs',
   'sentMs',
+  'worker',
+  'claim',
+  'withdrawn',
 ];
 const FIRST_SIGNAL = '0000000000000001';
 
@@ -53,8 +56,12 @@ export function drawWorkflowFuzzOperation(random: Random, lease: number): TxnOpe
   const group = random.pick(['g', undefined]);
   const waitKey = `wait/${id}/${name}`;
   const signalKey = `signal/${id}/s/${FIRST_SIGNAL}`;
+  const attempt = { queue: QUEUE, id, claim: 0, required: false, byWorker: true };
+  const worker = lease.toString(16);
+  const odd = random.pick(['0', '7', '-1', '1e300', '9007199254740991', '"7"', 'null', '{}']);
+  const child = JSON.stringify({ queue: QUEUE, id: otherId });
   const ordinary: readonly TxnOperation[] = [
-    put(`worker/${lease.toString(16)}`, '{"room":2}'),
+    put(`worker/${worker}`, '{"room":2}'),
     op.enqueue(QUEUE, null, { id, group }),
     op.enqueue(QUEUE, null, { id, group }),
     { ...op.signal(QUEUE, id, 's'), data: bytes(value) },
@@ -63,16 +70,40 @@ export function drawWorkflowFuzzOperation(random: Random, lease: number): TxnOpe
     { ...op.moveJob(QUEUE, id, random.pick(['done', 'failed'])), value: bytes(value) },
     op.moveJob(QUEUE, id, random.pick(['suspended', 'suspended', 'waiting'])),
     op.cancel(QUEUE, id),
+    op.requestCancel(QUEUE, id, { required: false }),
+    attemptEnd.suspend(attempt, {
+      seenSequence: random.pick([0, 2 ** 50]),
+      recheckMs: random.pick([0, 100]),
+    }),
+    { type: 'resume-job', queue: QUEUE, id, required: false, claim: random.pick([0, 7]) },
+    { type: 'withdraw-wait', wait: target, signal: 's', reopens: random.chance(0.4) },
+    { type: 'withdraw-wait', wait: target, signal: random.pick(['s', null]), reopens: random.chance(0.4) },
   ];
   const malformed: readonly TxnOperation[] = [
-    put(random.pick(['concurrency', `group/${id}`, `suspended/${id}`, `parent/${id}`]), value),
+    put(
+      random.pick(['concurrency', `group/${id}`, `suspended/${id}`, `parent/${id}`, `resume/${id}`]),
+      value,
+    ),
     put(random.pick([waitKey, signalKey]), value),
     put(waitKey, `{"sinceMs":1,"${random.pick(['untilMs', 'signal', 'child'])}":${value}}`),
     put(signalKey, `{"sentMs":1,"data":${value}}`),
+    put(waitKey, `{"withdrawn":${random.pick([value, `{"sinceMs":1,"untilMs":${odd}}`])}}`),
+    put(
+      waitKey,
+      `{"endMs":1,"outcome":"signal","${random.pick(['sequence', 'sentMs', 'number'])}":${odd},"value":${value}}`,
+    ),
+    put(waitKey, `{"endMs":1,"outcome":"failed","reopened":true,"child":${random.pick([child, odd])}}`),
+    put(
+      `${random.pick(['suspended', 'resume'])}/${id}`,
+      `{"worker":"${worker}","claim":${odd},"untilMs":${odd}}`,
+    ),
     // Malformed keys with valid values.
     put(random.pick(['wait/p', 'wait/%/w', 'wait/p/\xff', 'wait//w']), '{"sinceMs":1,"untilMs":2}'),
     put(random.pick(['signal/p/s', 'signal/p/s/1', `signal/p/\0/${FIRST_SIGNAL}`]), '{"sentMs":1,"data":1}'),
-    put(random.pick(['group/', 'group/\xff', 'concurrency/']), '{"group":"g","place":1,"total":1}'),
+    put(
+      random.pick(['group/', 'group/\xff', 'resume/', 'resume/\xff', 'concurrency/']),
+      '{"group":"g","place":1,"total":1}',
+    ),
     // Halves of links, and a member of a group that may not exist.
     put(waitKey, JSON.stringify({ sinceMs: 1, child: { queue: QUEUE, id: otherId } })),
     put(`parent/${id}`, JSON.stringify({ queue: QUEUE, id: otherId, name })),

@@ -5,9 +5,13 @@
  * waits for. A worker behaves like a handler that is replayed: whenever it gets the job, it requests the first of these
  * waits that has not ended, and suspends the job. It also fails attempts, and dies without ending its jobs.
  *
+ * Half of the workers use the event history: they keep what they have seen while a job is suspended, withdraw waits, and add
+ * successors. Each such transaction is followed by its plain form, which takes effect if the cluster version is too old.
+ *
  * The data of every job and every signal is unique, which checkers/workflows.ts relies on.
  */
 import {
+  attemptEnd,
   op,
   QueueKeys,
   type StoredJob,
@@ -29,11 +33,15 @@ type Stage =
 interface WorkflowData {
   readonly name: string;
   readonly stages: readonly Stage[];
+  /** How many of the stages belong to the job's predecessors. Keeping them keeps the names of waits unique. */
+  readonly inherited?: number;
 }
+
+type Waits = Readonly<Record<string, WaitRecord>>;
 
 const SIGNAL = 'go';
 /** The legitimate errors. KVD_LEVEL_TOO_LOW means that the cluster version is too old. */
-const EXPECTED_WRITE_ERRORS = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND'] as const;
+const EXPECTED_WRITE_ERRORS = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_CONDITION_FALSE'] as const;
 /** So many that lost workers never fail a job. The end-to-end check sees only the ends that clients cause. */
 const ATTEMPTS = 1_000;
 const EXPECTED_READ_ERRORS = [
@@ -109,6 +117,7 @@ function produce(task: WorkloadTask): void {
     send(task, [enqueue, ...times(random.pick([0, 0, 1, 2]), (n) => signal(`early ${n}`))], () => {
       for (let n = random.integer(0, 2); n > 0; n--) later([signal(`late ${n}`)]);
       if (random.chance(0.25)) later([op.cancel(WORKFLOW_QUEUE, id)]);
+      if (random.chance(0.2)) later([op.requestCancel(WORKFLOW_QUEUE, id, { required: false })]);
       // An operator ends a delay or a sleep, retries a failed job, or takes the job from its worker.
       if (random.chance(0.4)) later([op.moveJob(WORKFLOW_QUEUE, id, 'waiting')]);
     });
@@ -135,6 +144,9 @@ function startWorker(task: WorkloadTask): void {
 class WorkflowWorker {
   private readonly name: string;
   private readonly beatMs: number;
+  private readonly usesHistory: boolean;
+  /** The waits of each job, as this worker last saw them. */
+  private readonly cache = new Map<string, Waits>();
 
   constructor(
     private readonly task: WorkloadTask,
@@ -144,6 +156,7 @@ class WorkflowWorker {
   ) {
     this.name = lease.toString(16);
     this.beatMs = beatMsOf(task);
+    this.usesHistory = task.random.chance(0.5);
   }
 
   start(): void {
@@ -194,10 +207,18 @@ class WorkflowWorker {
     const { task, queue, beatMs } = this;
     const { caller, random } = task;
     const { id, claim } = job;
-    const { data } = JSON.parse(Buffer.from(job.record).toString()) as { readonly data: WorkflowData };
-    const { waits = {} } = JSON.parse(Buffer.from(job.notes).toString() || '{}') as {
-      readonly waits?: Readonly<Record<string, WaitRecord>>;
+    const { data, group } = JSON.parse(Buffer.from(job.record).toString()) as {
+      readonly data: WorkflowData;
+      readonly group?: string;
     };
+    const notes = JSON.parse(Buffer.from(job.notes).toString() || '{}') as {
+      readonly waits?: Waits;
+      readonly resumes?: number;
+      readonly endedWaits?: Waits;
+    };
+    const waits =
+      notes.resumes === undefined ? (notes.waits ?? {}) : { ...this.cache.get(id), ...notes.endedWaits };
+    this.cache.set(id, waits);
     caller.workflows.onDelivered({ queue, id, claim, dataName: data.name, waits });
 
     if (random.chance(0.15)) {
@@ -210,25 +231,86 @@ class WorkflowWorker {
         }),
       ]);
     }
-    const stageIndex = data.stages.findIndex((stage, i) => !hasEnded(stage, i, waits));
+    const stageIndex = data.stages.findIndex(
+      (stage, i) => i >= (data.inherited ?? 0) && !hasEnded(stage, i, waits),
+    );
     const stage = data.stages[stageIndex];
-    if (stage === undefined)
-      return this.send([
-        op.moveJob(queue, id, 'done', { claim, value: random.pick([claim, claim, undefined]) }),
-      ]);
+    if (stage === undefined) {
+      const done = op.moveJob(queue, id, 'done', { claim, value: random.pick([claim, claim, undefined]) });
+      // The checker could not tell a successor from the job whose place in a group it observes.
+      const mayHaveSuccessor = this.usesHistory && queue === WORKFLOW_QUEUE && group === undefined;
+      return this.sendInTurn([...(mayHaveSuccessor ? [this.completionOf(job, data, waits)] : []), [done]]);
+    }
 
     const requests = this.requestsOf(job, data, stage, stageIndex);
     const suspend = op.moveJob(queue, id, 'suspended', { claim });
     // Between two transactions, the wait can end before the job is suspended.
-    if (random.chance(0.5)) this.send([...requests, suspend]);
-    else
-      this.send(requests, () =>
-        caller.clock.after(beatMs * random.between(0, 2), () => this.send([suspend])),
-      );
+    if (this.usesHistory) {
+      const withdrawals = stage.type === 'signal' && random.chance(0.5) ? waitNamesOf(stage, stageIndex) : [];
+      const readditions = withdrawals.flatMap((name) => [[this.withdrawalOf(job, name)], requests]);
+      this.sendInTurn([requests, ...readditions, ...this.cachedSuspensionOf(job, waits)]);
+    } else this.sendInTurn(random.chance(0.5) ? [[...requests, suspend]] : [requests, [suspend]]);
     if (stage.type === 'signal' && stage.timeoutMs !== undefined && random.chance(0.6)) {
       const signal = op.signal(queue, id, SIGNAL, `${id} near the timeout ${claim}`);
       caller.clock.after(Math.max(0, stage.timeoutMs + random.between(-20, 40)), () => send(task, [signal]));
     }
+  }
+
+  /** Sends each transaction a while after the previous one was answered. */
+  private sendInTurn([first, ...rest]: readonly (readonly TxnOperation[])[]): void {
+    const { caller, random } = this.task;
+    if (first === undefined) return;
+    this.send(first, () =>
+      caller.clock.after(this.beatMs * random.between(0, 2 / (rest.length || 1)), () =>
+        this.sendInTurn(rest),
+      ),
+    );
+  }
+
+  /** The transactions that suspend the job and keep its handler. The handler may then continue by itself. */
+  private cachedSuspensionOf({ id, claim }: StoredJob, waits: Waits): TxnOperation[][] {
+    const { task, queue, beatMs } = this;
+    const seenSequence = Math.max(0, ...Object.values(waits).map(({ sequence = 0 }) => sequence));
+    const recheckMs = task.random.pick([0, 0, 3 * beatMs]);
+    const resume: TxnOperation = { type: 'resume-job', queue, id, required: false, claim };
+    return [
+      [
+        attemptEnd.suspend(
+          { queue, id, claim, required: false, byWorker: true },
+          { seenSequence, recheckMs },
+        ),
+      ],
+      [op.moveJob(queue, id, 'suspended', { claim })],
+      ...(task.random.chance(0.2) ? [[resume]] : []),
+    ];
+  }
+
+  private withdrawalOf({ id, claim }: StoredJob, name: string): TxnOperation {
+    return {
+      type: 'withdraw-wait',
+      wait: { queue: this.queue, id, claim, name },
+      signal: SIGNAL,
+      reopens: false,
+    };
+  }
+
+  /** Withdraws the waits that have lost a race, completes the job, and mostly adds a successor that waits for a signal. */
+  private completionOf(job: StoredJob, data: WorkflowData, waits: Waits): TxnOperation[] {
+    const { task, queue, beatMs } = this;
+    const { id, claim } = job;
+    const losers = data.stages
+      .flatMap((stage, i) => (stage.type === 'race' ? waitNamesOf(stage, i) : []))
+      .filter((name) => waits[name]?.outcome === undefined);
+    const successor: WorkflowData = {
+      name: data.name,
+      stages: [...data.stages, { type: 'signal', timeoutMs: 2 * beatMs }],
+      inherited: data.stages.length,
+    };
+    return [
+      ...losers.map((name) => this.withdrawalOf(job, name)),
+      op.complete(queue, id, { claim, ifSignalsRead: task.random.chance(0.2) }),
+      ...(task.random.chance(0.6) ? [op.enqueue(queue, successor, { id, attempts: ATTEMPTS })] : []),
+    ];
   }
 
   /** The operations that add the waits of a stage. Those that exist already must have no effect. */
@@ -264,7 +346,7 @@ function waitNamesOf(stage: Stage, stageIndex: number): string[] {
 }
 
 /** A race ends with the first of its waits, so the job may be done while the others are pending. */
-function hasEnded(stage: Stage, stageIndex: number, waits: Readonly<Record<string, WaitRecord>>): boolean {
+function hasEnded(stage: Stage, stageIndex: number, waits: Waits): boolean {
   const isEnded = waitNamesOf(stage, stageIndex).map((name) => waits[name]?.outcome !== undefined);
   return stage.type === 'race' ? isEnded.includes(true) : !isEnded.includes(false);
 }
