@@ -62,20 +62,25 @@ const anyAttempt = { ...anyChange, claim: uint, byWorker: fc.boolean() };
 const jobChanged = {
   results: [
     {
+      result: { type: 'job-changed', state: 'running', isUnchanged: true },
+      json: { jobState: 'running' },
+      bytes: '94 0b 03 00 c3',
+    },
+    {
       result: { type: 'job-changed', state: 'delayed' },
       json: { jobState: 'delayed' },
-      bytes: '93 0b 02 00',
+      bytes: '94 0b 02 00 c2',
     },
     {
       result: { type: 'job-changed', state: 'removed' },
       json: { jobState: 'removed' },
-      bytes: '93 0b 07 00',
+      bytes: '94 0b 07 00 c2',
     },
-    { result: { type: 'job-changed', state: null }, json: { jobState: null }, bytes: '93 0b c0 00' },
+    { result: { type: 'job-changed', state: null }, json: { jobState: null }, bytes: '94 0b c0 00 c2' },
     {
       result: { type: 'job-changed', state: 'done', unreadSignals: 2 },
       json: { jobState: 'done', unreadSignals: 2 },
-      bytes: '93 0b 05 02',
+      bytes: '94 0b 05 02 c2',
     },
   ],
   anyResult: record({

@@ -141,6 +141,8 @@ export interface JobChanged {
   readonly state: JobState | 'removed' | null;
   /** How many signals a completed job had not received. Missing if there were none. */
   readonly unreadSignals?: number;
+  /** @internal Set if the job was already as the operation leaves it, so that no key was written. */
+  readonly isUnchanged?: true;
 }
 
 /** Options of `op.retry()`, `op.runNow()` and `op.requestCancel()`. */
@@ -297,27 +299,30 @@ function readerOf<Operation>(
 }
 
 const stateCodec = optional(stringEnum<JobState | 'removed'>('state of a job', [...JOB_STATES, 'removed']));
+const unchangedCodec = bool('isUnchanged');
 
 const result: ResultDescription<JobChanged> = {
   type: 'job-changed',
   number: 11,
   fields: codec<JobChanged>(
-    (out, { state, unreadSignals = 0 }) => {
+    (out, { state, unreadSignals = 0, isUnchanged = false }) => {
       stateCodec.write(out, state);
       out.uint(unreadSignals);
+      unchangedCodec.write(out, isUnchanged);
     },
     (reader) => {
       const changed = { type: 'job-changed', state: stateCodec.read(reader) } as const;
       const unreadSignals = reader.readUint('unread signals');
-      return unreadSignals === 0 ? changed : { ...changed, unreadSignals };
+      const isUnchanged = unchangedCodec.read(reader);
+      return { ...changed, ...(unreadSignals > 0 && { unreadSignals }), ...(isUnchanged && { isUnchanged }) };
     },
-    2,
+    3,
   ),
   json: ({ state, unreadSignals }) => ({
     jobState: state,
     ...(unreadSignals !== undefined && { unreadSignals }),
   }),
-  hasChanged: ({ state }) => state !== null,
+  hasChanged: ({ state, isUnchanged }) => state !== null && !isUnchanged,
 };
 
 const jobFields = { queue: nameCodec('queue'), id: jobId, required: bool('required') };

@@ -99,7 +99,9 @@ export function hasChangedJob({
   readonly results: readonly { readonly type: string }[];
 }): boolean {
   const [first] = results as readonly TxnOperationResult[];
-  return succeeded && first !== undefined && hasChanged(first);
+  if (!succeeded || first === undefined) return false;
+  // A repeated request to cancel writes nothing, but is in effect.
+  return first.type === 'job-changed' ? first.state !== null : hasChanged(first);
 }
 
 export function isJobId(id: string): boolean {

@@ -36,9 +36,12 @@ type Outcome = TxnOperationResult | ErrorCode;
 type NewState = JobChanged['state'];
 
 export function applyJobEvent(branch: TxnBranchState, operation: JobEventOperation): Outcome {
+  const changedBefore = branch.changed.size;
   const state = newStateOf(branch, operation);
   if (state?.startsWith('KVD_')) return state as ErrorCode;
   if (state === null && operation.required) return 'KVD_CONDITION_FALSE';
+  if (state !== null && branch.changed.size === changedBefore)
+    return { type: 'job-changed', state: state as NewState, isUnchanged: true };
   const unreadSignals = state === 'done' ? unreadSignalsOf(branch, operation) : 0;
   return { type: 'job-changed', state: state as NewState, ...(unreadSignals > 0 && { unreadSignals }) };
 }

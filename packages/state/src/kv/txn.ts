@@ -259,6 +259,10 @@ class TxnBranch implements JobBranch {
     return this.keySpace.revision + 1;
   }
 
+  get changeCount(): number {
+    return this.changes.size;
+  }
+
   exists(key: string): boolean {
     return this.recordOf(key) !== null;
   }

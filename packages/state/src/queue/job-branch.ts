@@ -19,6 +19,8 @@ import { nextSequence } from './wait-sequence.js';
 export interface JobBranch {
   /** The revision that the branch's changes will get. */
   readonly revision: number;
+  /** How many keys the branch has changed so far, apart from ranges. */
+  readonly changeCount: number;
   /** Whether the key exists after the earlier operations of the branch. */
   exists(key: string): boolean;
   /** Whether the key existed before the transaction. */

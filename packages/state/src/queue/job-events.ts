@@ -84,6 +84,7 @@ export class JobEvents {
     const target = this.jobs.targetOf(operation.queue, operation.id);
     const isExempt = operation.type === 'remove-job' && this.wasAddedAfter(target, operation.addedByRevision);
     const isDeleted = this.branch.hasChanged(target.jobKey) && !this.branch.exists(target.jobKey);
+    const { changeCount } = this.branch;
     const state = isExempt || isDeleted ? null : this.decideAndWrite(target, operation);
     if (isError(state)) return state;
     if (state === null && operation.required) {
@@ -96,6 +97,9 @@ export class JobEvents {
         exists ? 'is in another state, or has another claim' : 'does not exist',
       );
     }
+    // A replica infers from the results whether a transaction has created its revision (watch-starts.ts).
+    if (state !== null && this.branch.changeCount === changeCount)
+      return { type: 'job-changed', state, isUnchanged: true };
     const unreadSignals = state === 'done' ? this.jobs.signalCount(target) : 0;
     return unreadSignals === 0
       ? { type: 'job-changed', state }

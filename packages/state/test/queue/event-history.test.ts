@@ -2,6 +2,7 @@
 import {
   attemptEnd,
   CANCEL_REQUEST,
+  createdRevisionOf,
   ERROR_CAUSE_BYTES_MAX,
   NO_ORIGIN,
   op,
@@ -12,7 +13,7 @@ import {
 } from '@kvd/protocol';
 import { test } from 'tap';
 import { bytes, text } from '../helpers.js';
-import { startQueues, waitOf } from './workflow-fixture.js';
+import { startQueues, txn, waitOf } from './workflow-fixture.js';
 
 const attemptOf = (id: string, queue = 'q') => ({ queue, id, claim: 0, required: false, byWorker: true });
 const suspend = (seenSequence = 0, recheckMs = 0) =>
@@ -138,6 +139,15 @@ test('a request to cancel resumes the job, and cannot follow a suspension in one
   await commit(op.requestCancel('q', 'p'));
   t.match(job('p'), { state: 'running' });
   t.match(wait('p', CANCEL_REQUEST), { outcome: 'canceled' });
+});
+
+test('a repeated request to cancel and a refused suspension claim no revision', async (t) => {
+  const { cluster } = await withRunningJob();
+  const revisionOf = async (operation: TxnOperation) =>
+    createdRevisionOf(await cluster.as('root', txn(operation)));
+  t.equal(await revisionOf(op.requestCancel('q', 'p')), cluster.state.revision);
+  t.equal(await revisionOf(op.requestCancel('q', 'p')), 0);
+  t.equal(await revisionOf(suspend()), 0);
 });
 
 test('a successor inherits unread signals and a request to cancel', async (t) => {
