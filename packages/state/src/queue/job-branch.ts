@@ -19,6 +19,8 @@ import { nextSequence } from './wait-sequence.js';
 export interface JobBranch {
   /** The revision that the branch's changes will get. */
   readonly revision: number;
+  /** How many keys the branch has changed so far, apart from ranges. */
+  readonly changeCount: number;
   /** Whether the key exists after the earlier operations of the branch. */
   exists(key: string): boolean;
   /** Whether the key existed before the transaction. */
@@ -70,6 +72,10 @@ interface JobInBranch {
   isMoved: boolean;
   pendingWaits: number;
   endedWaits: number;
+  /** How many of the job's stored, pending waits the branch has withdrawn. */
+  withdrawnWaits: number;
+  /** Whether a step has given the job all its attempts again. */
+  hasResetAttempts: boolean;
   /** The keys of the signals that the branch has sent or given back. */
   readonly signals: string[];
   /** The steps that the branch has recorded, each by the head of its value. */
@@ -129,6 +135,8 @@ export class BranchJobs {
       isMoved: false,
       pendingWaits: 0,
       endedWaits: 0,
+      withdrawnWaits: 0,
+      hasResetAttempts: false,
       signals: [],
       steps: [],
     };
