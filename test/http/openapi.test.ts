@@ -185,7 +185,14 @@ for (const [role, id] of Object.entries({ leader, follower })) {
     await api.call('runJobNow', { params: job });
     const resumed = await take();
     await api.call('addJobWait', { params: { ...resumed, name: 'go', signal: 'go' } });
+    await api.call('storeJobStep', { params: { ...resumed, name: 'mail', failed: true }, body: 'no route' });
+    await api.call('requestJobCancel', { params: job });
+    await api.call('keepJobAlive', { params: resumed });
+    await api.call('getJobHistory', { params: job });
+    await api.call('withdrawJobWait', { params: { ...resumed, name: 'go' } });
+    await api.call('finishJob', { params: { ...resumed, if_signals_read: true }, status: 409 });
     await api.call('finishJob', { params: resumed, body: 'sent' });
+    await api.call('requestJobCancel', { params: job, status: 404 });
     await api.call('signalJob', { params: { ...job, name: 'go' }, status: 404 });
     await api.call('runJobNow', { params: job, status: 404 });
     await api.call('setQueueConcurrency', { params: { queue, total: 5 } });

@@ -1,4 +1,5 @@
 /** Groups and workflows over HTTP, at a follower. */
+import { PermanentError } from '@kvd/client';
 import { tokenIdOf } from '@kvd/protocol';
 import t from 'tap';
 import { startDaemonCluster } from '../../support/daemon-cluster.js';
@@ -12,6 +13,7 @@ interface Body extends Wait {
   readonly claim: string;
   readonly state: string;
   readonly applied: boolean;
+  readonly history: readonly { readonly name: string; readonly outcome: string }[];
   readonly steps: Readonly<Record<string, unknown>>;
   readonly waits: Readonly<Record<string, Wait>>;
 }
@@ -38,7 +40,7 @@ const valueOf = async (key: string) => (await fetch(`${base}/kv/${key}`, { heade
 
 /** Takes a job. `act` sends a request with its claim. */
 async function take(queue: string, waitMs = 60_000) {
-  const job = await post(`${queue}/take?wait_ms=${waitMs}&ttl_ms=600000`);
+  const job = await post(`${queue}/take?wait_ms=${waitMs}&ttl_ms=600000&history`);
   const act = (action: string, query = '', body?: unknown) =>
     post(`${queue}/${encodeURIComponent(job.id)}/${action}?claim=${job.claim}&${query}`, body);
   return { job, act };
@@ -177,6 +179,115 @@ t.test('a transactional step is applied exactly once', async (t) => {
   t.equal(await valueOf('total'), '2');
 });
 
+const eventsOf = ({ history }: Reply): string[] => history.map(({ name, outcome }) => `${name} ${outcome}`);
+
+t.test('steps, errors and waits are replayed in the order in which the worker saw them', async (t) => {
+  await post('order?id=a');
+  await post('order/a/signal?name=go');
+  const first = await take('order');
+  await first.act('step', 'name=a', 1);
+  await first.act('wait', 'name=go&signal=go');
+  await first.act('step', 'name=racer&after=0', 2);
+  for (const error of ['no route', 'repeated']) await first.act('step', 'name=b&failed', error);
+  await first.act('step', 'name=a&failed', 'too late');
+  await first.act('transact', 'name=c', []);
+  for (const request of ['step name=kvd:retry', 'step name=d&after=-1', 'wait name=kvd:cancel&signal=s'])
+    t.equal((await first.act(...(request.split(' ') as [string, string]))).status, 400, request);
+  await first.act('release');
+  const { job } = await take('order');
+  t.strictSame(eventsOf(job), ['a done', 'racer done', 'go signal', 'b failed', 'c done']);
+  t.match(job.history.slice(3), [{ error: /^no route$/ }, { type: 'transaction' }]);
+  t.strictSame(job.steps, { a: 1, racer: 2, c: null });
+  t.match(await get('order/a/history?last=1'), { position: 5, name: 'c' });
+});
+
+t.test('a withdrawn wait gives back its signal, and unread signals are reported', async (t) => {
+  await post('unread?id=a');
+  await post('unread/a/signal?name=go', 'first');
+  const { act } = await take('unread');
+  await act('wait', 'name=loser&signal=go');
+  t.match(await act('withdraw-wait', 'name=loser'), { withdrawn: true });
+  t.match(await act('withdraw-wait', 'name=loser'), { withdrawn: false });
+  t.match(await act('finish', 'if_signals_read'), { status: 409, code: 'KVD_CONDITION_FALSE' });
+  t.match(await act('wait', 'name=loser&signal=go'), { value: 'first' }, 'the wait is added again');
+  await post('unread/a/signal?name=go', 'second');
+  t.match(await act('finish'), { state: 'done', unreadSignals: 1 });
+  t.match(await get('unread/a'), { unreadSignals: 1 });
+  t.match(await act('finish', 'if_signals_read'), { code: 'KVD_LOCK_LOST' });
+});
+
+t.test('a worker learns of a request to cancel', async (t) => {
+  await post('cancel?id=a');
+  const first = await take('cancel');
+  t.notHas(await first.act('keep-alive'), { cancelRequested: true });
+  await first.act('wait', 'name=go&signal=go');
+  await post('cancel/a/request-cancel');
+  t.match(await first.act('keep-alive'), { cancelRequested: true });
+  t.equal((await first.act('suspend')).state, 'waiting');
+  t.match((await take('cancel')).job, { cancelRequested: true, history: [{ type: 'cancel' }] });
+});
+
+t.test('a retry reopens a failed step, and repairs a failed child', async (t) => {
+  const call = 'name=c&child_queue=repaired';
+  await post('repair?id=a');
+  const first = await take('repair');
+  await first.act('call', call, 1);
+  await first.act('suspend');
+  const child = await take('repaired');
+  await child.act('step', 'name=kept', 1);
+  await child.act('step', 'name=broken&failed');
+  await child.act('fail', 'permanent');
+  await (await take('repair')).act('fail', 'permanent');
+
+  await post('repair/a/retry');
+  const second = await take('repair');
+  t.strictSame(second.job.waits, {});
+  t.equal((await second.act('call', call, 1)).outcome, undefined);
+  await second.act('suspend');
+  const repaired = await take('repaired');
+  t.equal(repaired.job.id, child.job.id);
+  t.strictSame(eventsOf(repaired.job), ['kept done']);
+  await repaired.act('finish', '', 'ok');
+  t.match((await take('repair')).job.waits, { c: { outcome: 'done', value: 'ok' } });
+});
+
+t.test('a repeated retry with an idempotency key does not reopen a later failure', async (t) => {
+  const runAndFail = async (): Promise<void> => {
+    const { act } = await take('keyed');
+    await act('step', 'name=s', 1);
+    await act('fail', 'permanent');
+  };
+  const retry = () => post('keyed/a/retry?from=s', undefined, { 'Idempotency-Key': 'retry' });
+  await post('keyed?id=a');
+  await runAndFail();
+  t.equal((await retry()).status, 200);
+  await runAndFail();
+  t.equal((await retry()).status, 200);
+  t.equal((await get('keyed/a')).state, 'failed');
+  t.match(await get('keyed/a/history'), { name: 's' });
+});
+
+t.test('a worker takes over a workflow of the client, without its internal records', async (t) => {
+  const kv = await cluster.connect();
+  t.teardown(() => kv.close());
+  const worker = kv.queue('mixed').workflow(
+    async (job) => {
+      await job.step('flaky', ({ attempt }) => (attempt < 2 ? Promise.reject(new Error('busy')) : 1), {
+        backoffMs: 1,
+      });
+      await job.step('broken', () => Promise.reject(new PermanentError('declined')));
+    },
+    { onFailed: () => undefined },
+  );
+  await post('mixed?id=a');
+  t.equal((await get('mixed/a?wait_ms=60000')).state, 'failed');
+  await worker.close();
+  await post('mixed/a/retry');
+  const { job } = await take('mixed');
+  t.strictSame(job.steps, { flaky: 1 });
+  t.strictSame(eventsOf(job), ['flaky done']);
+});
+
 t.test('a token needs write permission on each queue and key that it changes', async (t) => {
   await send('POST', 'auth', { enable: { name: 'admin', id: tokenIdOf('kvd_admin') } });
   headers['Authorization'] = 'Bearer kvd_admin';
@@ -201,6 +312,9 @@ t.test('a token needs write permission on each queue and key that it changes', a
   const allowed = [
     await act('call', 'name=c&child_queue=own'),
     await act('transact', 'name=t', [{ put: { key: 'app/a', value: '' } }]),
+    await act('wait', `name=nap&timeout_ms=${DAY_MS}`),
+    await act('step', 'name=s&failed'),
+    await act('withdraw-wait', 'name=nap'),
     await act('wait', `name=nap&timeout_ms=${DAY_MS}`),
     await act('suspend'),
     await post('own/a/signal?name=go'),

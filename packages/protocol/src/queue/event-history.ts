@@ -173,10 +173,20 @@ export function listEvents(history: StoredHistory): ListedEvent[] {
   });
 }
 
-/** Each JobHistoryEvent as one line of JSON. */
-export function historyJson(history: StoredHistory): string[] {
-  return listEvents(history).map(({ name, fields }, index) =>
-    joinJsonMembers(Object.entries({ position: String(index + 1), name: JSON.stringify(name), ...fields }))
+/** Each JobHistoryEvent as one line of JSON. `moreFields` returns JSON texts to add. */
+export function historyJson(
+  history: StoredHistory,
+  moreFields?: (entry: HistoryEntry) => ListedEvent['fields'],
+): string[] {
+  return listEvents(history).map(({ name, entry, fields }, index) =>
+    joinJsonMembers(
+      Object.entries({
+        position: String(index + 1),
+        name: JSON.stringify(name),
+        ...fields,
+        ...moreFields?.(entry),
+      }),
+    )
       // In JSON, raw line breaks occur only between tokens.
       .replace(/[\r\n]+/g, ' '),
   );
@@ -192,6 +202,12 @@ function stepFields(step: StoredStep): ListedEvent['fields'] {
     error: error === undefined ? undefined : JSON.stringify(textOfError(error)),
     attempt: JSON.stringify(attempt),
   };
+}
+
+/** False for the record of an error, of an attempt or of a retry. */
+export function isStepResult(step: StoredStep): boolean {
+  const { error = errorOfReleasedStep(step) } = callEventOf(step) ?? {};
+  return step.event?.type !== 'retry' && error === undefined;
 }
 
 function errorOfReleasedStep({ name, result, event }: StoredStep): unknown {

@@ -97,6 +97,12 @@ function reopenFailure(job: ReopenedJob, history: StoredHistory): TxnOperation[]
   const retry = pendingRetryOf(history);
   if (retry?.needsFrom === true) throw fromRequired(job, history, retry);
   if (retry !== undefined) return [];
+  const { steps, waits } = trailingFailuresOf(history);
+  return forget(job, history, steps, waits);
+}
+
+/** The failed steps and children that nothing has followed. */
+export function trailingFailuresOf(history: StoredHistory): StoredHistory {
   const hasFailed = (step: StoredStep): boolean => callEventOf(step)?.error !== undefined;
   const lastStep = history.steps.findLast((step) => !hasFailed(step));
   const children = history.waits.filter((wait) => typeOfWait(wait) === 'child');
@@ -109,7 +115,7 @@ function reopenFailure(job: ReopenedJob, history: StoredHistory): TxnOperation[]
     .filter(({ sinceMs = 0, endMs = 0 }) => lastChildMs < endMs || lastChildMs === sinceMs);
   const steps = tail.flatMap(({ step }) => step ?? []);
   const isChildLater = children.some(({ revision }) => revision > (steps[0]?.revision ?? 0));
-  return forget(job, history, isChildLater ? [] : steps, waits);
+  return { steps: isChildLater ? [] : steps, waits };
 }
 
 function fromRequired({ id }: ReopenedJob, history: StoredHistory, { reactions }: RetryEvent): KvdError {

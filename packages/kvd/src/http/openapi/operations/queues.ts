@@ -1,13 +1,14 @@
 /** Describes the queue operations of queue-routes.ts. */
 import { TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { ENQUEUE_PARAMETERS } from '../../routes/queues/job-options.js';
-import { boolean, component, integer, nullable, object, string } from '../json-schema.js';
+import { arrayOf, boolean, component, integer, nullable, object, string } from '../json-schema.js';
 import { json, jsonLines, type Operations } from '../operation.js';
 import { CONSISTENCY, limit, REVISION_HEADER, TIMEOUT_HEADER, WRITE_HEADERS } from '../parameters.js';
 import {
   ADDED_JOB,
   ID_RESULT,
   JOB_DETAILS,
+  JOB_EVENT,
   JOB_FIELDS,
   JOB_IN_PATH,
   JOB_STATE,
@@ -31,10 +32,15 @@ const QUEUE_SUMMARY = component(
     failed: integer('Jobs that have exhausted their attempts.'),
   }),
 );
+const REFUSED_RETRY = component(
+  'RefusedRetry',
+  'A job that stays failed, because its retry needs `from`.',
+  object({ id: string(), message: string() }),
+);
 const RETRY_RESULT = component(
   'RetryResult',
   'The number of jobs that were retried.',
-  object({ retried: integer() }),
+  object({ retried: integer() }, { refused: arrayOf(REFUSED_RETRY) }),
 );
 const PAUSE_RESULT = component('PauseResult', 'Whether the queue is paused.', object({ paused: boolean() }));
 const RATE_LIMIT = component(
@@ -95,6 +101,16 @@ export const QUEUE_OPERATIONS: Operations = {
     responses: { 200: json('The job.', JOB) },
     errors: { ...NO_SUCH_JOB, 503: 'The job has not ended within `wait_ms`, or the replica is unavailable.' },
   },
+  'GET /v1/queues/{queue}/{id}/history': {
+    operationId: 'getJobHistory',
+    tag: 'queues',
+    summary: 'List the outcomes of the steps and waits of a job, in order',
+    path: JOB_IN_PATH,
+    query: { last: integer('Only this many events, from the end.', 1), ...CONSISTENCY },
+    headers: TIMEOUT_HEADER,
+    responses: { 200: { ...jsonLines('One line per event.', JOB_EVENT), headers: REVISION_HEADER } },
+    errors: { ...NO_SUCH_JOB, 413: 'The history takes more than 256 MiB.' },
+  },
   'DELETE /v1/queues/{queue}/{id}': {
     operationId: 'removeJob',
     tag: 'queues',
@@ -109,6 +125,11 @@ export const QUEUE_OPERATIONS: Operations = {
     tag: 'queues',
     summary: 'Retry a failed job',
     path: JOB_IN_PATH,
+    query: {
+      from: string(
+        'Forget this event of the history, and all later ones. Required if the workflow has compensated.',
+      ),
+    },
     headers: WRITE_HEADERS,
     responses: { 200: json('The job is waiting, and has all its attempts again.', ID_RESULT) },
     errors: { 404: 'There is no failed job with this id.' },

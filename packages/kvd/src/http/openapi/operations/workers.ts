@@ -1,20 +1,29 @@
 /** Describes the operations of worker-routes.ts. */
 import { LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, TIMEOUT_MS_MAX } from '@kvd/protocol';
-import { boolean, component, integer, number, object, string } from '../json-schema.js';
+import { arrayOf, boolean, component, integer, number, object, string } from '../json-schema.js';
 import { json, type Operations } from '../operation.js';
 import { TIMEOUT_HEADER } from '../parameters.js';
 import {
+  CANCEL_REQUESTED,
   ID_RESULT,
   JOB_DETAILS,
+  JOB_EVENT,
   JOB_FIELDS,
   JOB_IN_PATH,
   JOB_STATE,
   jobBody,
   QUEUE_IN_PATH,
+  UNREAD_SIGNALS,
 } from '../schemas/job.js';
 
 export const CLAIM = {
   claim: string('Identifies this attempt. `takeJob` returns it, and later requests pass it back.'),
+};
+export const AFTER = {
+  after: integer(
+    'The highest `sequence` among the waits whose outcomes the worker has seen, or 0. Default: that of the last ended wait.',
+    0,
+  ),
 };
 const TTL = { ttlMs: integer('The time for which the claim is valid, in ms.') };
 
@@ -30,18 +39,19 @@ const CLAIMED_JOB = component(
         additionalProperties: true,
         description: 'The results of stored steps, by name.',
       },
+      history: arrayOf(JOB_EVENT),
     },
   ),
 );
 export const ENDED_ATTEMPT = component(
   'EndedAttempt',
   'The state of a job after an attempt.',
-  object({ id: string(), state: JOB_STATE }),
+  object({ id: string(), state: JOB_STATE }, UNREAD_SIGNALS),
 );
 const RENEWED_CLAIM = component(
   'RenewedClaim',
   'A claim that was renewed.',
-  object({ id: string(), ...TTL }),
+  object({ id: string(), ...TTL }, CANCEL_REQUESTED),
 );
 
 /** What all requests about a claimed job have in common. */
@@ -66,6 +76,7 @@ export const WORKER_OPERATIONS: Operations = {
         LEASE_TTL_MS_MIN,
         LEASE_TTL_MS_MAX,
       ),
+      history: boolean('Include the `history` of the job.'),
     },
     headers: TIMEOUT_HEADER,
     responses: { 200: json('The job.', CLAIMED_JOB), 204: { description: 'No job is available.' } },
@@ -74,8 +85,12 @@ export const WORKER_OPERATIONS: Operations = {
     ...CLAIMED,
     operationId: 'finishJob',
     summary: 'Finish a job',
+    query: { if_signals_read: boolean('Finish the job only if it has received all its signals.') },
     body: jobBody('The result.'),
     responses: { 200: json('The job is done.', ENDED_ATTEMPT) },
+    errors: {
+      409: `${CLAIMED.errors[409]} Or, with the code KVD_CONDITION_FALSE, the job has unread signals and keeps running.`,
+    },
   },
   'POST /v1/queues/{queue}/{id}/fail': {
     ...CLAIMED,
@@ -117,6 +132,7 @@ export const WORKER_OPERATIONS: Operations = {
     description:
       'Later attempts receive the result with the job. The first result stored under a name is kept.',
     requiredQuery: { ...CLAIM, name: string('The name of the step.') },
+    query: { failed: boolean('The step has failed, and the body is its error.'), ...AFTER },
     body: jobBody('The result of the step.'),
     responses: { 200: json('The step is stored.', ID_RESULT) },
   },

@@ -6,7 +6,7 @@ import { json, type Operations } from '../operation.js';
 import { CONSISTENCY, TIMEOUT_HEADER, WRITE_HEADERS } from '../parameters.js';
 import { ID_RESULT, JOB_IN_PATH, JOB_WAIT, jobBody, jobParameters, QUEUE_IN_PATH } from '../schemas/job.js';
 import { OPERATION, OPERATION_RESULTS } from '../schemas/transaction.js';
-import { CLAIM, CLAIMED, ENDED_ATTEMPT } from './workers.js';
+import { AFTER, CLAIM, CLAIMED, ENDED_ATTEMPT } from './workers.js';
 
 const TOTAL = integer('The maximum number of jobs that run at a time. Default: no limit.', 1);
 const PER_GROUP = integer(
@@ -29,6 +29,14 @@ const TRANSACTED_STEP = component(
     { results: OPERATION_RESULTS },
   ),
 );
+const WITHDRAWN_WAIT = component(
+  'WithdrawnWait',
+  'The result of withdrawing a wait.',
+  object({
+    id: string(),
+    withdrawn: boolean('False if the job has no such wait, or it is for a child job.'),
+  }),
+);
 const WAIT_NAME = { name: string('The name of the wait, which is unique within the job.') };
 const WAIT_RESPONSE = { 200: json('The wait. If it has no `outcome` yet, suspend the job.', JOB_WAIT) };
 
@@ -43,6 +51,16 @@ export const WORKFLOW_OPERATIONS: Operations = {
     body: jobBody('The data of the signal.'),
     responses: { 200: json('The signal is kept until the job waits for it.', ID_RESULT) },
     errors: { 404: 'The job does not exist, or is done.' },
+  },
+  'POST /v1/queues/{queue}/{id}/request-cancel': {
+    operationId: 'requestJobCancel',
+    tag: 'queues',
+    summary: 'Ask a job to cancel itself',
+    description: 'Its handler can then compensate. A suspended job is resumed.',
+    path: JOB_IN_PATH,
+    headers: WRITE_HEADERS,
+    responses: { 200: json('The request is stored.', ID_RESULT) },
+    errors: { 404: 'There is no unfinished job with this id.' },
   },
   'POST /v1/queues/{queue}/{id}/run-now': {
     operationId: 'runJobNow',
@@ -80,6 +98,7 @@ export const WORKFLOW_OPERATIONS: Operations = {
     summary: 'Store a step and apply operations in one transaction',
     description: 'The operations are applied exactly once, however often the request or the job is repeated.',
     requiredQuery: { ...CLAIM, name: string('The name of the step.') },
+    query: AFTER,
     body: json('The operations.', { ...arrayOf(OPERATION), maxItems: TXN_OPERATIONS_MAX - 1 }),
     responses: { 200: json('The step is stored.', TRANSACTED_STEP) },
     errors: { 409: `${CLAIMED.errors[409]} Or an operation failed, and nothing was changed.` },
@@ -109,6 +128,14 @@ export const WORKFLOW_OPERATIONS: Operations = {
     query: jobParameters(CHILD_PARAMETERS),
     body: jobBody('The data of the child job.'),
     responses: WAIT_RESPONSE,
+  },
+  'POST /v1/queues/{queue}/{id}/withdraw-wait': {
+    ...CLAIMED,
+    operationId: 'withdrawJobWait',
+    summary: 'Take back a sleep, or a wait for a signal',
+    description: 'If the wait has received a signal, the job can receive that signal again.',
+    requiredQuery: { ...CLAIM, ...WAIT_NAME },
+    responses: { 200: json('Whether the wait was withdrawn.', WITHDRAWN_WAIT) },
   },
   'POST /v1/queues/{queue}/{id}/suspend': {
     ...CLAIMED,

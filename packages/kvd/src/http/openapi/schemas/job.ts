@@ -51,6 +51,8 @@ const JOB_REFERENCE = component(
   object({ queue: string(), id: string() }),
 );
 
+const WAIT_OUTCOMES = ['signal', 'timeout', 'done', 'failed', 'canceled', 'duplicate'];
+
 export const JOB_WAIT = component(
   'JobWait',
   'A sleep of a job, or its wait for a signal or a child job. It is pending until it has an `outcome`.',
@@ -63,13 +65,48 @@ export const JOB_WAIT = component(
       child: JOB_REFERENCE,
       endMs: integer('When the wait ended, in ms since 1970.'),
       outcome: enumOf(
-        ['signal', 'timeout', 'done', 'failed', 'canceled', 'duplicate'],
+        WAIT_OUTCOMES,
         'A sleep ends with `timeout`. `duplicate` means that the child was not added, because its id was taken.',
       ),
+      sequence: integer('Orders the ended waits of the job.'),
+      sentMs: integer('When the signal was sent, in ms since 1970.'),
       value: anyJson('The data of the signal, or the result or the error of the child.'),
     },
   ),
 );
+
+export const JOB_EVENT = component(
+  'JobEvent',
+  'One outcome in the history of a job.',
+  object(
+    {
+      position: integer('Counts the events from 1.'),
+      name: string('The name of the step or the wait. `retryJob` takes it as `from`.'),
+      type: enumOf(
+        ['step', 'transaction', 'sleep', 'signal', 'child', 'cancel'],
+        '`cancel` is a request to cancel the job.',
+      ),
+      outcome: enumOf(
+        [...WAIT_OUTCOMES, 'retrying'],
+        'A step is `done`, `failed`, or `retrying` while it has attempts left.',
+      ),
+    },
+    {
+      value: anyJson('The result of a step or a child, or the data of a signal.'),
+      error: anyJson('The error of a step or a child.'),
+      attempt: integer('The attempt of the step that had this outcome. Missing for the first.'),
+      child: JOB_REFERENCE,
+      signal: string('The name of the signal that the job waited for.'),
+      endMs: integer('When a wait ended, in ms since 1970.'),
+      revision: integer('The revision that stored the outcome.'),
+    },
+  ),
+);
+
+export const CANCEL_REQUESTED = { cancelRequested: boolean('True if the job was asked to cancel.') };
+export const UNREAD_SIGNALS = {
+  unreadSignals: integer('How many signals a finished job had not received. Missing if there were none.'),
+};
 
 export const JOB_FIELDS = {
   id: string(),
@@ -86,6 +123,8 @@ export const JOB_DETAILS = {
     'The waits of the job, by name. A listing has only the pending waits of suspended jobs.',
   ),
   waitsOmitted: boolean('True if `waits` is incomplete, because the waits take more than 64 MiB.'),
+  ...CANCEL_REQUESTED,
+  ...UNREAD_SIGNALS,
   progress: anyJson('The progress that a worker last reported.'),
   result: anyJson('The result of a finished job.'),
   resultError: string('Why the value that the handler returned could not be stored.'),

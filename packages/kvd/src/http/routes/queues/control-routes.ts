@@ -1,4 +1,4 @@
-/** The HTTP routes that send a signal to a job, run a job now, and set or show a queue's concurrency limits. */
+/** The HTTP routes that signal a job, ask it to cancel, or run it now, and that set or show a queue's concurrency limits. */
 import { DEFAULT_QUEUE_CONCURRENCY, op, parseRecordJson, type QueueConcurrency } from '@kvd/protocol';
 import { prepareMutation } from '../../mutations.js';
 import { CONSISTENCY_PARAMETERS } from '../../query.js';
@@ -15,6 +15,13 @@ export async function signalJob(queue: QueueCall): Promise<HttpResponse> {
     const isSignaled = first?.type === 'job-signaled' && first.signaled;
     return isSignaled ? jsonResponse(200, { id: queue.id }) : queue.notFound('unfinished job');
   });
+}
+
+/** POST …/ID/request-cancel: asks a job to cancel itself, so that it can compensate. */
+export async function requestCancel(queue: QueueCall): Promise<HttpResponse> {
+  queue.query();
+  await queue.requireCapability('event-history', 'asking a job to cancel');
+  return queue.changeJob('request-cancel', 'unfinished job');
 }
 
 /** POST …/ID/run-now: ends the delay of a job, or its earliest sleep. */

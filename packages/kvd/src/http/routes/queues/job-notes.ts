@@ -4,49 +4,45 @@
  *
  * A job's "notes" are a JSON object in the queue's key `notes/ID`, and hold the job's `progress`. In clusters whose
  * version is older than capability `strict-queues` they also hold `steps`, an object of results by step name. In newer
- * clusters each step has its own numbered key, with the value {"name":…,"result":…}.
+ * clusters each step has its own numbered key, whose value step-records.ts in @kvd/protocol describes.
  *
  * When the replica returns a job, it adds to `job.notes` the number of step keys (`storedSteps`), and either their
  * contents (in `steps`) or, if they exceed 1 MiB, the flag `stepsOmitted`.
  */
 import {
+  type CallEvent,
   type Compare,
+  ERRORS_SUFFIX,
   JOB_STEPS_MAX,
   joinJsonMembers,
   jsonMembers,
   KvdError,
   op,
-  parseRecordJson,
-  prefixEnd,
+  readSteps,
   recordStepOperation,
+  type StepRecord,
+  stepValue,
   type StoredJob,
   type TxnOperation,
   type TxnParts,
+  VALUE_BYTES_MAX,
   writeJson,
 } from '@kvd/protocol';
 import type { SuccessResult } from '../../mutations.js';
 import type { QueueCall } from './queue-call.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
-import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
+import { historyReader } from './job-history.js';
+import { lastSequenceOf } from './job-waits.js';
 
 /** Splits a JSON object into its members, each as JSON text. */
 const jsonMembersOf = (value: Uint8Array): Map<string, string> => jsonMembers(Buffer.from(value).toString());
 
-/** The results of the job's steps as JSON, by step name. */
-export async function stepsOf(queue: QueueCall, job: StoredJob): Promise<Map<string, string>> {
+/** Whether the job has a step that is stored under this name. */
+async function hasStep(queue: QueueCall, job: StoredJob, name: string): Promise<boolean> {
   const notes = jsonMembersOf(job.notes);
-  const steps = jsonMembers(notes.get('steps') ?? '');
-  // If the steps were too large to be included, read their keys.
-  if (!notes.has('stepsOmitted')) return steps;
-  const from = Buffer.from(queue.keys.steps(job.id));
-  const scan = scanOf(queue.call, { from, to: prefixEnd(from) });
-  for await (const { entries } of followPages(queue.call, scan, await firstPage(queue.call, scan)))
-    for (const { value } of entries) {
-      const step = jsonMembersOf(value);
-      const name = parseRecordJson(step.get('name') ?? '');
-      if (typeof name === 'string') steps.set(name, step.get('result') ?? 'null');
-    }
-  return steps;
+  if (!notes.has('stepsOmitted')) return jsonMembers(notes.get('steps') ?? '').has(name);
+  // The steps were too large to be included, so read their keys.
+  return (await readSteps(historyReader(queue), queue.keys, job.id)).some((step) => step.name === name);
 }
 
 export function storeProgress(queue: QueueCall, job: StoredJob, progress: string): Promise<HttpResponse> {
@@ -54,9 +50,14 @@ export function storeProgress(queue: QueueCall, job: StoredJob, progress: string
 }
 
 interface NewStep {
+  readonly type: CallEvent['type'];
   readonly name: string;
   /** JSON. */
   readonly result: string;
+  /** Set if the step has failed. This requires capability `event-history`. */
+  readonly error?: string;
+  /** The `sequence` of the last wait whose outcome the worker had seen. Default: the last one that has ended. */
+  readonly after: number | undefined;
   /** Operations that commit together with the step. They require a cluster that has step keys. */
   readonly operations: readonly TxnOperation[];
 }
@@ -73,20 +74,36 @@ export async function storeStep(
   step: NewStep,
 ): Promise<Committed | null> {
   if (!(await queue.clusterSupports('job-life-cycle'))) return storeStepInOldCluster(queue, readJob, step);
-  const { name, result, operations } = step;
+  const { name, operations } = step;
   const job = await readJob();
   // A job from before an upgrade may have the step in its notes, where the state machine does not look.
   if (jsonMembers(jsonMembersOf(job.notes).get('steps') ?? '').has(name)) return null;
+  if (step.error !== undefined && (await hasStep(queue, job, name))) return null;
+  const record = recordOf(step, step.after ?? (await lastSequenceOf(queue, job)));
+  const event = record.event && JSON.stringify(record.event);
   const attempt = { queue: queue.keys.queue, id: job.id, claim: job.claim, required: true, byWorker: true };
   try {
-    const success = [recordStepOperation(attempt, { name, result }), ...operations];
+    const success = [recordStepOperation(attempt, { ...record, event }), ...operations];
     const committed = await queue.transact({ compares: [], success, failure: [] });
     return { ...committed, results: committed.results.slice(1) };
   } catch (error) {
     const mayBeRepeated = error instanceof KvdError && error.code === 'KVD_CONDITION_FALSE';
-    if (mayBeRepeated && (await stepsOf(queue, await readJob())).has(name)) return null;
+    if (mayBeRepeated && (await hasStep(queue, await readJob(), record.name))) return null;
     throw error;
   }
+}
+
+function recordOf({ type, name, result, error }: NewStep, after: number): StepRecord {
+  const event = { type, call: name, after };
+  if (error !== undefined)
+    return {
+      name: name + ERRORS_SUFFIX,
+      result: JSON.stringify([{ message: error }]),
+      event: { ...event, error },
+    };
+  // A result that leaves no room for its event is stored as release 0.5.0 did.
+  const fits = Buffer.byteLength(stepValue({ name, result, event })) <= VALUE_BYTES_MAX;
+  return { name, result, event: fits ? event : undefined };
 }
 
 /**
@@ -104,7 +121,7 @@ async function storeStepInOldCluster(
   const value = joinJsonMembers(Object.entries({ name: writeJson(name, 'name'), result }));
   for (let takenNumber = 0; ; ) {
     const job = await readJob();
-    if ((await stepsOf(queue, job)).has(name)) return null;
+    if (await hasStep(queue, job, name)) return null;
     if (!(await queue.clusterSupports('strict-queues'))) {
       await updateNotes(queue, job, (notes) => {
         const steps = jsonMembers(notes.get('steps') ?? '');

@@ -3,41 +3,59 @@
  * delivers them in `job.notes`, unless they exceed 1 MiB. They are then read from their keys.
  */
 import {
-  type Entry,
+  CANCEL_REQUEST,
+  jobJson,
   joinJsonMembers,
   jsonMembers,
-  JsonText,
-  prefixEnd,
+  orderedEntries,
+  parseStoredWait,
+  readWaits,
   type ScanRequest,
   type StoredJob,
   waitKey,
   waitsPrefix,
 } from '@kvd/protocol';
 import { MIB } from '../../../options/units.js';
-import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
+import { historyReader } from './job-history.js';
 import type { QueueCall } from './queue-call.js';
 
 /** The most that one response holds. A worker gets each further wait by repeating the request that added it. */
 const WAITS_BYTES_MAX = 64 * MIB;
 
-/** The fields to pass to jobJson() for the waits that the replica left out of the job. */
-export async function omittedWaitsOf(
-  { call, keys }: QueueCall,
+/** The job as JSON, with its waits and `extraFields`. */
+export async function jobJsonWithWaits(
+  queue: QueueCall,
   job: StoredJob,
+  extraFields: object,
   consistency: Partial<ScanRequest> = {},
-): Promise<{ readonly waits?: JsonText; readonly waitsOmitted?: true }> {
-  if (deliveredWaitsOf(job) !== null) return {};
-  const from = Buffer.from(keys.prefix + waitsPrefix(job.id));
-  const scan = scanOf(call, { from, to: prefixEnd(from), ...consistency });
-  const waits = new Map<string, string>();
+): Promise<string> {
+  const delivered = deliveredWaitsOf(job);
+  if (delivered?.size === 0) return jobJson(job, extraFields);
+  const { records, waitsOmitted } =
+    delivered === null ? await readRecords(queue, job, consistency) : { records: delivered };
+  const waits = [...records].map(([name, record]) => [name, waitJson(record)] as const);
+  const notes = jsonMembers(Buffer.from(job.notes).toString()).set('waits', joinJsonMembers(waits));
+  const cancelRequested = (await isCancelRequested(queue, job, waitsOmitted ? null : records)) || undefined;
+  return jobJson(
+    { ...job, notes: Buffer.from(joinJsonMembers(notes)) },
+    { ...extraFields, waitsOmitted, cancelRequested },
+  );
+}
+
+async function readRecords(
+  queue: QueueCall,
+  { id }: StoredJob,
+  consistency: Partial<ScanRequest>,
+): Promise<{ readonly records: ReadonlyMap<string, string>; readonly waitsOmitted?: true }> {
+  const prefix = queue.keys.prefix + waitsPrefix(id);
+  const records = new Map<string, string>();
   let bytes = 0;
-  for await (const { entries } of followPages(call, scan, await firstPage(call, scan)))
-    for (const entry of entries) {
-      bytes += entry.key.length + entry.value.length;
-      if (bytes > WAITS_BYTES_MAX) return { waits: new JsonText(joinJsonMembers(waits)), waitsOmitted: true };
-      waits.set(Buffer.from(entry.key).toString('utf8', from.length), waitJson(entry));
-    }
-  return { waits: new JsonText(joinJsonMembers(waits)) };
+  for await (const { key, value, modRevision } of historyReader(queue, consistency)({ prefix })) {
+    bytes += key.length + Buffer.byteLength(value);
+    if (bytes > WAITS_BYTES_MAX) return { records, waitsOmitted: true };
+    records.set(key.slice(prefix.length), withRevision(value, modRevision));
+  }
+  return { records };
 }
 
 /** The waits that came with the job, as JSON by name, or null if they were too large for that. */
@@ -46,14 +64,42 @@ export function deliveredWaitsOf(job: StoredJob): ReadonlyMap<string, string> | 
   return notes.has('waitsOmitted') ? null : jsonMembers(notes.get('waits') ?? '');
 }
 
-/** Returns one wait of the job in the path as JSON, or undefined if it has none with this name. */
-export async function readWait({ call, keys, id }: QueueCall, name: string): Promise<string | undefined> {
-  const key = Buffer.from(keys.prefix + waitKey(id, name));
-  const { entry } = await call.read('entry', { type: 'get', key, revision: 0 });
-  return entry === null ? undefined : waitJson(entry);
+/** Returns one wait as JSON, or undefined if the job has none with this name. By default, the job is that in the path. */
+export async function readWait(queue: QueueCall, name: string, id = queue.id): Promise<string | undefined> {
+  const key = Buffer.from(queue.keys.prefix + waitKey(id, name));
+  const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0 });
+  if (entry === null) return undefined;
+  return waitJson(withRevision(Buffer.from(entry.value).toString(), entry.modRevision));
+}
+
+/** `waits` are all waits of the job, or null if they are not at hand. */
+export async function isCancelRequested(
+  queue: QueueCall,
+  job: StoredJob,
+  waits = deliveredWaitsOf(job),
+): Promise<boolean> {
+  return waits?.has(CANCEL_REQUEST) ?? (await readWait(queue, CANCEL_REQUEST, job.id)) !== undefined;
+}
+
+/** The `sequence` of the job's last ended wait, or 0. */
+export async function lastSequenceOf(queue: QueueCall, job: StoredJob): Promise<number> {
+  const delivered = deliveredWaitsOf(job);
+  const waits =
+    delivered === null
+      ? await readWaits(historyReader(queue), queue.keys, job.id)
+      : [...delivered].flatMap(([name, record]) => parseStoredWait(name, record) ?? []);
+  const last = orderedEntries({ steps: [], waits }).at(-1);
+  return last?.wait === undefined ? 0 : last.sequence;
 }
 
 /** The same form as in `job.notes`. */
-function waitJson({ value, modRevision }: Entry): string {
-  return joinJsonMembers(jsonMembers(Buffer.from(value).toString()).set('revision', String(modRevision)));
+function withRevision(record: string, revision: number): string {
+  return joinJsonMembers(jsonMembers(record).set('revision', String(revision)));
+}
+
+/** A wait without its internal fields. Undefined if it was withdrawn or reopened, so that a worker adds it again. */
+function waitJson(record: string): string | undefined {
+  const fields = jsonMembers(record);
+  if (fields.has('withdrawn') || fields.has('reopened')) return undefined;
+  return joinJsonMembers([...fields].filter(([name]) => name !== 'number' && name !== 'cause'));
 }

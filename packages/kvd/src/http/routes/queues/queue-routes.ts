@@ -1,6 +1,6 @@
 /**
  * The HTTP routes for queues and schedules: enqueuing, inspecting and managing jobs. The routes for workers are in
- * worker-routes.ts and workflow-routes.ts.
+ * worker-routes.ts and workflow-routes.ts, and those for retries in retry-routes.ts.
  *
  * A schedule adds a job to its queue repeatedly, by cron expression or interval, like a BullMQ job scheduler. Queues
  * and schedules are stored as ordinary keys. Methods such as `queue.keys.pause()` only build a transaction on those
@@ -13,9 +13,7 @@
 import {
   cancellationReason,
   clearJobs,
-  hasChangedJob,
   hasScheduleEnded,
-  isJobId,
   isStillUnfinished,
   JOB_PAGE_MAX,
   jobJson,
@@ -28,21 +26,21 @@ import {
   parameterOfJobOption,
   prefixEnd,
   type QueueAccess,
-  retryInOrder,
   scheduleJson,
   type StoredJob,
   TIMEOUT_MS_MAX,
   type Timetable,
-  type TxnParts,
 } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
 import { prepareMutation } from '../../mutations.js';
 import { CONSISTENCY_PARAMETERS } from '../../query.js';
-import { getConcurrency, runJobNow, setConcurrency, signalJob } from './control-routes.js';
+import { getConcurrency, requestCancel, runJobNow, setConcurrency, signalJob } from './control-routes.js';
+import { getJobHistory } from './job-history.js';
 import { ENQUEUE_PARAMETERS, SCHEDULE_PARAMETERS, readJobOptions } from './job-options.js';
-import { omittedWaitsOf } from './job-waits.js';
+import { jobJsonWithWaits } from './job-waits.js';
 import { isVersionTooLow, QueueCall, rawJsonResponse, type ReadOptions } from './queue-call.js';
+import { retryAll, retryJob } from './retry-routes.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 import {
@@ -55,7 +53,7 @@ import {
   storeJobStep,
   takeJob,
 } from './worker-routes.js';
-import { addJobWait, callChildJob, suspendJob, transactJobStep } from './workflow-routes.js';
+import { addJobWait, callChildJob, suspendJob, transactJobStep, withdrawJobWait } from './workflow-routes.js';
 
 type QueueHandler = (queue: QueueCall) => Promise<HttpResponse | void>;
 
@@ -74,7 +72,9 @@ const QUEUE_HANDLERS: Readonly<Record<string, QueueHandler>> = {
   'GET /ID': getJob,
   // Released clients read a cancellation from the reason in the history.
   'DELETE /ID': (queue) => queue.changeJob('remove', 'job', cancellationReason),
+  'GET /ID/history': getJobHistory,
   'POST /ID/retry': retryJob,
+  'POST /ID/request-cancel': requestCancel,
   'POST /ID/signal': signalJob,
   'POST /ID/run-now': runJobNow,
   'POST /ID/finish': finishJob,
@@ -86,6 +86,7 @@ const QUEUE_HANDLERS: Readonly<Record<string, QueueHandler>> = {
   'POST /ID/transact': transactJobStep,
   'POST /ID/wait': addJobWait,
   'POST /ID/call': callChildJob,
+  'POST /ID/withdraw-wait': withdrawJobWait,
   'POST /ID/suspend': suspendJob,
 };
 const SCHEDULE_HANDLERS: Readonly<Record<string, QueueHandler>> = {
@@ -130,8 +131,7 @@ async function getJob(queue: QueueCall): Promise<HttpResponse> {
     { ...consistency, ...(waitMs !== undefined && { timeoutMs: waitMs }) },
   );
   const { jobs } = page;
-  if (jobs[0] !== undefined)
-    return rawJsonResponse(jobJson(jobs[0], await omittedWaitsOf(queue, jobs[0], consistency)));
+  if (jobs[0] !== undefined) return rawJsonResponse(await jobJsonWithWaits(queue, jobs[0], {}, consistency));
   return isStillUnfinished(page)
     ? httpErrorResponse('KVD_TIMEOUT', `job '${queue.id}' has not finished yet`)
     : queue.notFound('job');
@@ -193,35 +193,6 @@ async function addJob(queue: QueueCall): Promise<HttpResponse> {
       enqueueResult?.type === 'enqueued' ? { id: enqueueResult.id, added: enqueueResult.added } : {},
     );
   });
-}
-
-/** Retries a failed job, with its attempts reset. */
-function retryJob(queue: QueueCall): Promise<HttpResponse> {
-  rejectQueryParameters(queue);
-  return queue.changeJob('retry', 'failed job');
-}
-
-async function retryAll(queue: QueueCall): Promise<HttpResponse> {
-  rejectQueryParameters(queue);
-  const { call, keys } = queue;
-  await queue.readJobs();
-  const clusterVersion = await queue.clusterVersion();
-  async function* failedJobs(): AsyncGenerator<{ id: string; record: string }> {
-    const from = Buffer.from(keys.keyOf('failed'));
-    const scan = scanOf(call, { from, to: prefixEnd(from) });
-    for await (const { entries } of followPages(call, scan, await firstPage(call, scan)))
-      for (const { key, value } of entries) {
-        const id = Buffer.from(key).toString('utf8', from.length);
-        if (isJobId(id)) yield { id, record: Buffer.from(value).toString() };
-      }
-  }
-  const { retried } = await retryInOrder(
-    failedJobs(),
-    async () => true,
-    async (id) =>
-      hasChangedJob(await queue.transact(keys.change('retry', id, clusterVersion)[0] as TxnParts)),
-  );
-  return jsonResponse(200, { retried });
 }
 
 /** POST …/clear[?state=S]: removes all jobs, or those in one state. */

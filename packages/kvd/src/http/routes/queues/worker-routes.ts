@@ -24,9 +24,7 @@ import {
   hasChangedJob,
   hasValidOptions,
   type JobChanged,
-  jobJson,
   type JobRecord,
-  joinJsonMembers,
   JsonText,
   KvdError,
   LAST_WORKER_GONE,
@@ -35,27 +33,34 @@ import {
   moveOf,
   op,
   parseRecordJson,
+  RETRY_STEP,
   stateAfter,
   type StoredJob,
   TIMEOUT_MS_MAX,
+  UNREAD_SIGNALS,
   WORKER_PAGE,
   type WorkerRecord,
   writeJson,
 } from '@kvd/protocol';
-import { stepsOf, storeProgress, storeStep } from './job-notes.js';
-import { omittedWaitsOf } from './job-waits.js';
+import { eventsJson, prepareReplay, type Replay, stepResultsOf, storeRetryRecord } from './job-history.js';
+import { storeProgress, storeStep } from './job-notes.js';
+import { isCancelRequested, jobJsonWithWaits } from './job-waits.js';
 import { sendIdempotent } from '../../mutations.js';
+import { badRequest, type Query } from '../../query.js';
 import { type QueueCall, rawJsonResponse } from './queue-call.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
 
 const DEFAULT_TTL_MS = 30_000;
+/** The maximum number of characters kept of a step's error. */
+const STEP_ERROR_LENGTH_MAX = 4_000;
 
 /**
- * POST …/take[?wait_ms=N][&ttl_ms=N]: returns the next job with a claim, or 204. The worker's lease expires after
- * ttl_ms.
+ * POST …/take[?wait_ms=N][&ttl_ms=N][&history]: returns the next job with a claim, or 204. The worker's lease expires
+ * after ttl_ms.
  */
 export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
-  const query = queue.query('wait_ms', 'ttl_ms');
+  const query = queue.query('wait_ms', 'ttl_ms', 'history');
+  const withHistory = query.flag('history');
   const deadlineMs = performance.now() + (query.integer('wait_ms', 0, TIMEOUT_MS_MAX) ?? 0);
   const ttlMs = query.integer('ttl_ms', LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX) ?? DEFAULT_TTL_MS;
   // This read fails if the cluster version is too old for queues.
@@ -70,8 +75,12 @@ export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
       await commitEnd(queue, job, attemptEnd.release(attemptOf(queue, job)));
       break;
     }
-    if (hasAttemptLeft(job)) return claimedJobResponse(queue, job, { lease, ttlMs });
-    await commitEnd(queue, job, attemptEnd.fail(attemptOf(queue, job), LAST_WORKER_GONE, true));
+    if (!hasAttemptLeft(job)) {
+      await commitEnd(queue, job, attemptEnd.fail(attemptOf(queue, job), LAST_WORKER_GONE, true));
+      continue;
+    }
+    const replay = await prepareReplay(queue, job);
+    if (replay !== null) return claimedJobResponse(queue, replay, { lease, ttlMs, withHistory });
   }
   await queue.mutate({ type: 'lease-revoke', lease });
   return { status: 204, headers: {}, body: '' };
@@ -88,13 +97,20 @@ function hasAttemptLeft(job: StoredJob): boolean {
 /** The response that delivers a job, with its claim, its waits and the stored results of its steps. */
 async function claimedJobResponse(
   queue: QueueCall,
-  job: StoredJob,
-  { lease, ttlMs }: { readonly lease: number; readonly ttlMs: number },
+  { job, history }: Replay,
+  {
+    lease,
+    ttlMs,
+    withHistory,
+  }: { readonly lease: number; readonly ttlMs: number; readonly withHistory: boolean },
 ): Promise<HttpResponse> {
-  const stepResults = await stepsOf(queue, job);
-  const steps = stepResults.size === 0 ? undefined : new JsonText(joinJsonMembers(stepResults));
-  const waits = await omittedWaitsOf(queue, job);
-  return rawJsonResponse(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs, steps, ...waits }));
+  const fields = {
+    claim: `${job.claim}.${lease}`,
+    ttlMs,
+    steps: stepResultsOf(history),
+    history: withHistory ? new JsonText(`[${eventsJson(history).join()}]`) : undefined,
+  };
+  return rawJsonResponse(await jobJsonWithWaits(queue, job, fields));
 }
 
 /**
@@ -154,10 +170,17 @@ export function attemptOf({ keys }: QueueCall, { id, claim }: StoredJob): Attemp
 }
 
 /** Ends the attempt, and returns the job's new state. Returns null if the worker had lost the job. */
-async function commitEnd(queue: QueueCall, job: StoredJob, end: AttemptEnd): Promise<JobChanged['state']> {
+async function commitEnd(
+  queue: QueueCall,
+  job: StoredJob,
+  end: AttemptEnd,
+): Promise<Omit<JobChanged, 'type'> | null> {
   const change = (await queue.clusterSupports('job-life-cycle')) ? end : moveOf(end, job, recordOf(job));
   const result = await queue.transact({ compares: [], success: [change], failure: [] });
-  return hasChangedJob(result) ? stateAfter(change, result.results[0]) : null;
+  const [first] = result.results;
+  if (!hasChangedJob(result)) return null;
+  const unreadSignals = first?.type === 'job-changed' ? first.unreadSignals : undefined;
+  return { state: stateAfter(change, first), ...(unreadSignals !== undefined && { unreadSignals }) };
 }
 
 /** Reads the clock that `startMs` was taken from. If the cluster version is too low for that, uses this machine's. */
@@ -214,27 +237,42 @@ export async function endAttempt(
   { job, lease }: ClaimedJob,
   endOf: (attempt: AttemptReference) => AttemptEnd,
 ): Promise<HttpResponse> {
-  const state = await commitEnd(queue, job, endOf(attemptOf(queue, job)));
-  if (state === null) throw claimLostError(queue);
+  const ended = await commitEnd(queue, job, endOf(attemptOf(queue, job)));
+  if (ended === null) throw claimLostError(queue);
   // If this fails, the lease expires with its TTL.
   void queue.mutate({ type: 'lease-revoke', lease }).catch(() => undefined);
-  return jsonResponse(200, { id: job.id, state });
+  return jsonResponse(200, { id: job.id, ...ended });
 }
 
-/** POST …/ID/finish?claim=C. The body is the result. */
+/** POST …/ID/finish?claim=C[&if_signals_read]. The body is the result. */
 export async function finishJob(queue: QueueCall): Promise<HttpResponse> {
+  const query = queue.query('claim', 'if_signals_read');
+  const ifSignalsRead = query.flag('if_signals_read');
   const body = await queue.body();
   const result = body === undefined ? '' : writeJson(body, 'result');
-  return endAttempt(queue, await requireClaimedJob(queue), (attempt) => attemptEnd.complete(attempt, result));
+  if (ifSignalsRead) await queue.requireCapability('event-history', 'if_signals_read');
+  // With `required`, the state machine says why it has refused.
+  const complete = (attempt: AttemptReference): AttemptEnd => ({
+    ...attemptEnd.complete(attempt, result),
+    ifSignalsRead,
+    required: ifSignalsRead,
+  });
+  return endAttempt(queue, await requireClaimedJob(queue, query), complete).catch((error: unknown) => {
+    const isRefused = error instanceof KvdError && error.code === 'KVD_CONDITION_FALSE';
+    throw isRefused && !error.message.includes(UNREAD_SIGNALS) ? claimLostError(queue) : error;
+  });
 }
 
 /** POST …/ID/fail?claim=C[&permanent]. The body is the error. A permanent failure is not retried. */
 export async function failJob(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('claim', 'permanent');
   const isPermanent = query.flag('permanent');
-  const body = (await queue.bodyOrText()) ?? 'it failed';
+  const text = await errorInBody(queue);
   const claimed = await requireClaimedJob(queue, query);
-  return failWithinQuota(typeof body === 'string' ? body : body.text, (error) =>
+  const { job } = claimed;
+  if (isPermanent || countedAttempt(job) >= recordOf(job).attempts)
+    await storeRetryRecord(queue, job, attemptOf(queue, job));
+  return failWithinQuota(text, (error) =>
     endAttempt(queue, claimed, (attempt) => attemptEnd.fail(attempt, error, isPermanent)),
   );
 }
@@ -251,9 +289,10 @@ export async function releaseJob(queue: QueueCall): Promise<HttpResponse> {
 
 /** POST …/ID/keep-alive?claim=C: renews the worker's lease, so that it keeps the job. */
 export async function keepJobAlive(queue: QueueCall): Promise<HttpResponse> {
-  const { lease } = await requireClaimedJob(queue);
+  const { job, lease } = await requireClaimedJob(queue);
+  const cancelRequested = (await isCancelRequested(queue, job)) || undefined;
   return sendIdempotent(queue.call, { type: 'lease-keep-alive', lease }, (result) =>
-    jsonResponse(200, { id: queue.id, ttlMs: result.type === 'lease' ? result.ttlMs : 0 }),
+    jsonResponse(200, { id: queue.id, ttlMs: result.type === 'lease' ? result.ttlMs : 0, cancelRequested }),
   );
 }
 
@@ -264,16 +303,41 @@ export async function setJobProgress(queue: QueueCall): Promise<HttpResponse> {
 }
 
 /**
- * POST …/ID/step?claim=C&name=N. The body is the step's result. The first stored result wins, and later attempts
- * receive it with the job.
+ * POST …/ID/step?claim=C&name=N[&failed][&after=S]. The body is the step's result or, with `failed`, its error. The first
+ * stored result wins, and later attempts receive it with the job.
  */
 export async function storeJobStep(queue: QueueCall): Promise<HttpResponse> {
-  const query = queue.query('claim', 'name');
+  const query = queue.query('claim', 'name', 'failed', 'after');
   const name = query.bytes('name')?.toString();
   if (name === undefined)
     throw new KvdError('KVD_BAD_REQUEST', 'the step name is missing: add it as in &name=charge');
-  const result = writeJson((await queue.body()) ?? null, 'result');
+  const call = stepCallOf(query, name);
+  const hasFailed = query.flag('failed');
+  const outcome = hasFailed
+    ? { result: 'null', error: stepErrorOf(await errorInBody(queue)) }
+    : { result: writeJson((await queue.body()) ?? null, 'result') };
+  if (hasFailed) await queue.requireCapability('event-history', 'storing a failed step');
   const readJob = async (): Promise<StoredJob> => (await requireClaimedJob(queue, query)).job;
-  await storeStep(queue, readJob, { name, result, operations: [] });
+  await storeStep(queue, readJob, { type: 'step', ...call, ...outcome, operations: [] });
   return jsonResponse(200, { id: queue.id });
+}
+
+/** The name of a step or a transaction, and its place in the history. */
+export function stepCallOf(
+  query: Query,
+  name: string,
+): { readonly name: string; readonly after: number | undefined } {
+  if (name === RETRY_STEP) throw badRequest(`the name '${name}' is reserved`);
+  return { name, after: query.integer('after', 0, Number.MAX_SAFE_INTEGER) };
+}
+
+/** A JSON string is unquoted, so that a replay receives the text that the worker sent. */
+function stepErrorOf(body: string): string {
+  const json = parseRecordJson(body);
+  return (typeof json === 'string' ? json : body).slice(0, STEP_ERROR_LENGTH_MAX);
+}
+
+async function errorInBody(queue: QueueCall): Promise<string> {
+  const body = (await queue.bodyOrText()) ?? 'it failed';
+  return typeof body === 'string' ? body : body.text;
 }

@@ -1,6 +1,6 @@
 /**
- * The HTTP routes with which a worker runs a workflow (WORKFLOWS.md): it adds waits to the job that it holds, suspends
- * the job, and stores steps that commit with its own data. worker-routes.ts explains claims.
+ * The HTTP routes with which a worker runs a workflow (WORKFLOWS.md): it adds and withdraws the waits of the job that it
+ * holds, suspends the job, and stores steps that commit with its own data. worker-routes.ts explains claims.
  *
  * Rule: repeating a request adds no second wait, child or step.
  * Why: a handler runs again from its beginning after each suspension, and a worker retries when a response is lost.
@@ -9,10 +9,13 @@ import {
   type AddWait,
   attemptEnd,
   type CallJob,
+  CANCEL_REQUEST,
   checkChildGroup,
+  hasChangedJob,
   jsonMembers,
   op,
   parseRecordJson,
+  parseStoredWait,
   parseTxnBody,
   readOperationsJson,
   REQUEST_BYTES_MAX,
@@ -20,6 +23,7 @@ import {
   type StoredJob,
   waitDurationOf,
   type WaitTarget,
+  type WithdrawWait,
 } from '@kvd/protocol';
 import { badRequest, type Query } from '../../query.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
@@ -27,7 +31,7 @@ import { storeStep } from './job-notes.js';
 import { CHILD_PARAMETERS, readJobOptions } from './job-options.js';
 import { deliveredWaitsOf, readWait } from './job-waits.js';
 import { type QueueCall, rawJsonResponse, requiredText } from './queue-call.js';
-import { claimLostError, endAttempt, requireClaimedJob } from './worker-routes.js';
+import { claimLostError, endAttempt, requireClaimedJob, stepCallOf } from './worker-routes.js';
 
 /** The JSON is larger than the encoded request, which has its own limit. */
 const OPERATIONS_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
@@ -55,13 +59,19 @@ export async function callChildJob(queue: QueueCall): Promise<HttpResponse> {
   });
 }
 
+function waitNameOf(query: Query): string {
+  const name = requiredText(query, 'name', 'the name of the wait');
+  if (name === CANCEL_REQUEST) throw badRequest(`the name '${name}' is reserved`);
+  return name;
+}
+
 /** Adds the wait unless the job has it, and responds with its current record. */
 async function addOnce(
   queue: QueueCall,
   query: Query,
   operationFor: (target: WaitTarget, job: StoredJob) => AddWait | CallJob,
 ): Promise<HttpResponse> {
-  const name = requiredText(query, 'name', 'the name of the wait');
+  const name = waitNameOf(query);
   const { job } = await requireClaimedJob(queue, query);
   const { id, claim } = job;
   const operation = operationFor({ queue: queue.keys.queue, id, claim, name }, job);
@@ -89,6 +99,27 @@ function isWaitOf(operation: AddWait | CallJob, wait: string): boolean {
     : childQueue === null && signal === operation.signal;
 }
 
+/** POST …/ID/withdraw-wait?claim=C&name=N: takes back a wait, and gives its signal back to the job (rule H3). */
+export async function withdrawJobWait(queue: QueueCall): Promise<HttpResponse> {
+  const query = queue.query('claim', 'name');
+  const name = waitNameOf(query);
+  await queue.requireCapability('event-history', 'withdrawing a wait');
+  const { id, claim } = (await requireClaimedJob(queue, query)).job;
+  const wait = parseStoredWait(name, (await readWait(queue, name)) ?? '');
+  if (wait === null) return jsonResponse(200, { id, withdrawn: false });
+  if (wait.outcome === 'signal' && wait.signal === undefined)
+    throw badRequest(`the signal that wait '${name}' has received is too large to be given back`);
+  const operation: WithdrawWait = {
+    type: 'withdraw-wait',
+    wait: { queue: queue.keys.queue, id, claim, name },
+    signal: wait.signal ?? null,
+    reopens: false,
+  };
+  const result = await queue.transact(queue.keys.ifClaimed(id, claim, operation));
+  if (!result.succeeded) throw claimLostError(queue);
+  return jsonResponse(200, { id, withdrawn: hasChangedJob(result) });
+}
+
 /** POST …/ID/suspend?claim=C: frees the worker until one of the job's waits ends. */
 export async function suspendJob(queue: QueueCall): Promise<HttpResponse> {
   const claimed = await requireClaimedJob(queue);
@@ -111,17 +142,22 @@ function hasNothingToWaitFor(job: StoredJob): boolean {
     .every((fields) => fields.has('outcome') && Number(fields.get('revision')) <= job.claim);
 }
 
-/** POST …/ID/transact?claim=C&name=N. The body is an array of operations, which commit together with the step. */
+/** POST …/ID/transact?claim=C&name=N[&after=S]. The body is an array of operations, which commit together with the step. */
 export async function transactJobStep(queue: QueueCall): Promise<HttpResponse> {
-  const query = queue.query('claim', 'name');
-  const name = requiredText(query, 'name', 'the name of the step');
+  const query = queue.query('claim', 'name', 'after');
+  const call = stepCallOf(query, requiredText(query, 'name', 'the name of the step'));
   const operations = readOperationsJson(
     await queue.call.json(OPERATIONS_BYTES_MAX, parseTxnBody),
     'operations',
   );
   await queue.requireCapability('workflows', 'a transactional step');
   const readJob = async (): Promise<StoredJob> => (await requireClaimedJob(queue, query)).job;
-  const committed = await storeStep(queue, readJob, { name, result: 'null', operations });
+  const committed = await storeStep(queue, readJob, {
+    type: 'transaction',
+    ...call,
+    result: 'null',
+    operations,
+  });
   if (committed === null) return jsonResponse(200, { id: queue.id, applied: false });
   const { results } = resultJson(committed) as {
     results: unknown;

@@ -1,0 +1,74 @@
+/** The HTTP routes that retry failed jobs. reopen.ts in @kvd/protocol decides which outcomes a retry forgets. */
+import {
+  errorMessage,
+  hasChangedJob,
+  isJobId,
+  prepareRetry,
+  retryInOrder,
+  type TxnParts,
+} from '@kvd/protocol';
+import { prepareMutation, revisionOfFirstAttempt } from '../../mutations.js';
+import { type HttpResponse, jsonResponse } from '../../respond.js';
+import { historyReader } from './job-history.js';
+import type { QueueCall } from './queue-call.js';
+
+/** POST …/ID/retry[?from=NAME]: retries a failed job, with its attempts reset. */
+export async function retryJob(queue: QueueCall): Promise<HttpResponse> {
+  const from = queue.query('from').utf8('from');
+  // Called only to validate the headers, before anything is forgotten.
+  prepareMutation(queue.call);
+  if (from !== undefined) await queue.requireCapability('event-history', 'retrying a job from a step');
+  const firstRevision = await revisionOfFirstAttempt(queue.call);
+  if (firstRevision === Number.POSITIVE_INFINITY) {
+    if (!(await prepare(queue, queue.id, from))) return queue.notFound('failed job');
+  } else if (await hadFailedBy(queue, firstRevision)) {
+    // A repetition with the same Idempotency-Key gets the stored response, and must not reopen a later failure.
+    await prepare(queue, queue.id, from);
+  }
+  return queue.changeJob('retry', 'failed job');
+}
+
+async function hadFailedBy({ call, keys, id }: QueueCall, revision: number): Promise<boolean> {
+  const key = Buffer.from(keys.keyOf('failed', id));
+  const { entry } = await call.read('entry', { type: 'get', key, revision: 0 });
+  return entry !== null && entry.createRevision <= revision;
+}
+
+/** POST …/retry. The response lists the jobs that stay failed because they need `from`. */
+export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
+  queue.query();
+  const { keys } = queue;
+  await queue.readJobs();
+  const clusterVersion = await queue.clusterVersion();
+  async function* failedJobs(): AsyncGenerator<{ id: string; record: string }> {
+    const prefix = keys.keyOf('failed');
+    for await (const { key, value } of historyReader(queue)({ prefix })) {
+      const id = key.slice(prefix.length);
+      if (isJobId(id)) yield { id, record: value };
+    }
+  }
+  const idOfError = new Map<unknown, string>();
+  const { retried, refusals } = await retryInOrder(
+    failedJobs(),
+    (id) =>
+      prepare(queue, id).catch((error: unknown) => {
+        idOfError.set(error, id);
+        throw error;
+      }),
+    async (id) =>
+      hasChangedJob(await queue.transact(keys.change('retry', id, clusterVersion)[0] as TxnParts)),
+  );
+  const refused = refusals.map((error) => ({ id: idOfError.get(error), message: errorMessage(error) }));
+  return jsonResponse(200, { retried, ...(refused.length > 0 && { refused }) });
+}
+
+/** Returns false if the job is known not to be failed. */
+async function prepare(queue: QueueCall, id: string, from?: string): Promise<boolean> {
+  if (!(await queue.clusterSupports('event-history')) || !isJobId(id)) return true;
+  const access = {
+    keys: queue.keys,
+    read: historyReader(queue),
+    commit: (txn: TxnParts) => queue.commit(txn),
+  };
+  return prepareRetry(access, id, from);
+}
