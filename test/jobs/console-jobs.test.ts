@@ -1,5 +1,5 @@
 /** The Jobs view of the console in a real browser, which is connected to a follower. */
-import { connect, op } from '@kvd/client';
+import { connect, op, PermanentError } from '@kvd/client';
 import type { Locator, Page } from 'playwright-core';
 import t from 'tap';
 import { faultsOf } from '../console/support/accessibility.js';
@@ -82,8 +82,8 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
     await timeline.nth(4).waitFor();
     t.match(await timeline.allInnerTexts(), [
       /GMT\+9\s+Step reserve\s+result\s+12345678901234567891/,
-      /Call charge, child job eu\/pay in payments\s+pending/,
       /Step pack/,
+      /Call charge, child job eu\/pay in payments\s+pending/,
       /Sleep rest\s+pending, ends .*GMT\+9/,
       /Wait delivery for the signal at\/door\s+pending, times out/,
     ]);
@@ -91,7 +91,7 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
 
   await t.test('a sleep is ended, and signals are sent and received', async (t) => {
     await page.getByRole('button', { name: 'Run now' }).press('Enter');
-    await timeline.nth(3).getByText('ended').waitFor();
+    await timeline.nth(2).getByText('ended').waitFor();
     await page.locator(':focus', { hasText: 'is due now' }).waitFor();
     const send = async (name: string, data: string): Promise<void> => {
       await page.getByLabel('Signal name').fill(name);
@@ -105,8 +105,8 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
     await signals.waitFor();
     t.equal(await page.locator('datalist option').getAttribute('value'), 'at/door');
     await send('at/door', '"signed"');
-    await timeline.nth(4).getByText('received').waitFor();
-    t.match(await timeline.nth(4).innerText(), /data\s+signed/);
+    await timeline.nth(3).getByText('received').waitFor();
+    t.match(await timeline.nth(3).innerText(), /data\s+signed/);
     t.match((await signals.allInnerTexts()).join('|'), /^[^|]*Signal early\+é\s+data\s+\{"by":"post"\}$/);
   });
 
@@ -118,7 +118,7 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
     await page.reload();
     await summary.getByText('done', { exact: true }).waitFor();
     await summary.getByRole('link', { name: ORDER }).click();
-    await timeline.nth(1).getByText('R-1').waitFor();
+    await timeline.nth(4).getByText('R-1').waitFor();
   });
 
   await t.test('jobs are found by the beginning of their id, and limits are changed', async (t) => {
@@ -154,20 +154,67 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
         ),
         put('step/a/00053', `{"name":"deep","result":${deep}}`),
         put('step/a/00054', new Uint8Array([255])),
+        put('signal/a/go/1', new Uint8Array([255])),
         put('wait/a/far', `{"sinceMs":1,"untilMs":${Number.MAX_SAFE_INTEGER},"child":7}`),
       )
       .commit();
     await open(page, 'jobs?queue=odd&job=a');
-    await timeline.getByText('Malformed record').waitFor();
+    await page.getByText('Malformed record').waitFor();
     await timeline.getByText('[[[[').click();
     await page.getByText('Not shown: 300,000 more characters').waitFor();
-    await press(page, 'Show earlier entries (5 more)');
-    await timeline.nth(54).waitFor();
+    await press(page, 'Show earlier entries (4 more)');
+    await timeline.nth(53).waitFor();
     t.match(await timeline.first().innerText(), /Step s0/);
 
     await open(page, 'jobs?queue=odd&state=delayed');
     await press(page, 'Run now .');
     await page.getByRole('alert').getByText('Use kvctl instead').waitFor();
+  });
+
+  await t.test('a workflow is asked to cancel, and is retried from a step', async (t) => {
+    const trips = kv.queue('trips');
+    const worker = trips.workflow(
+      async (job) => {
+        await job.step('reserve', ({ attempt }) => (attempt < 2 ? Promise.reject(new Error('busy')) : 7), {
+          backoffMs: 1,
+        });
+        await job.step('insure', () => Promise.reject(new PermanentError('no cover'))).catch(() => undefined);
+        try {
+          await job.waitFor('confirmed');
+        } catch (error) {
+          await job.step('release', () => undefined);
+          throw error;
+        }
+      },
+      { onFailed: () => undefined },
+    );
+    t.teardown(() => worker.close());
+    await trips.add(null, { id: 't' });
+    await open(page, 'jobs?queue=trips&job=t');
+    await timeline.getByText('Wait confirmed').waitFor();
+    await press(page, 'Request cancel t');
+    await timeline.getByText('Step release').waitFor();
+    await page.getByRole('button', { name: 'Retry from there' }).waitFor();
+    const entries = await timeline.allInnerTexts();
+    t.equal(entries.length, 4);
+    t.match(entries, [
+      /Step reserve\s+attempt 2: done\s+result\s+7/,
+      /Step insure\s+failed\s+error\s+PermanentError: no cover/,
+      /Cancellation requested/,
+      /Step release/,
+    ]);
+    t.same(await faultsOf(page, false), []);
+    await press(page, 'Retry t');
+    await page.getByRole('alert').getByText("ran 'release' after its failure").waitFor();
+    expectStatus(400);
+    await open(page, 'jobs?queue=trips&state=failed');
+    await press(page, 'Retry all');
+    await page.getByRole('alert').getByText('Retried 0 jobs, and refused 1').waitFor();
+    await open(page, 'jobs?queue=trips&job=t');
+    await page.getByLabel('First step to run again').selectOption('reserve');
+    await press(page, 'Retry from there');
+    await timeline.getByText('Wait confirmed').waitFor();
+    await trips.cancel('t');
   });
 
   await t.test('the pages are accessible, and fit a narrow screen', async (t) => {

@@ -4,7 +4,7 @@ import { bytesOf } from '../src/api/bytes.js';
 import { parseJob } from '../src/jobs/jobs.js';
 import { JsonRecord, jsonElements } from '../src/jobs/json-record.js';
 import { apiPath, subkeyPrefix } from '../src/jobs/paths.js';
-import { parseEntry } from '../src/jobs/timeline.js';
+import { parseSignal } from '../src/jobs/timeline.js';
 
 test('the fields of a record keep their text, however large their numbers or deep their nesting', async (t) => {
   const deep = '['.repeat(100_000) + ']'.repeat(100_000);
@@ -30,11 +30,10 @@ test('a record that is not an object has no fields, and a field of the wrong typ
   t.same([record.integer('number'), record.bytes('number'), record.bytes('text')], [7, undefined, '7']);
 });
 
-test('a malformed step, wait or signal is reported as such', async (t) => {
-  for (const kind of ['step', 'wait', 'signal'] as const)
-    for (const value of ['', '\xff', '[]', '{"name":1,"sinceMs":"x","sentMs":{},"outcome":[]}'])
-      t.equal(parseEntry({ kind, key: 'key', rest: 'a/1' }, value).kind, 'malformed', `${kind} ${value}`);
-  t.match(parseEntry({ kind: 'signal', key: 'key', rest: 'a/b/0001' }, '{"sentMs":5,"data":1.0}'), {
+test('a malformed signal is reported as such', async (t) => {
+  for (const value of ['', '\xff', '[]', '{"sentMs":{}}'])
+    t.equal(parseSignal({ key: 'key', rest: 'a/1' }, value).kind, 'malformed', value);
+  t.match(parseSignal({ key: 'key', rest: 'a/b/0001' }, '{"sentMs":5,"data":1.0}'), {
     name: /^a\/b$/,
     value: '1.0',
   });

@@ -8,11 +8,13 @@ import { call, errorMessageOf } from '../api/call.js';
 import { clusterVersion } from '../state/cluster.js';
 import { mayWrite } from '../state/session.js';
 import { Button } from '../ui/controls.js';
+import { plural } from '../ui/format.js';
 import { ErrorMessage, HelpText } from '../ui/text.js';
 import { type Job } from './jobs.js';
 import { apiPath, queuePrefix } from './paths.js';
 
 export const hasWorkflows = computed(() => supports(clusterVersion.value, 'workflows'));
+export const hasEventHistory = computed(() => supports(clusterVersion.value, 'event-history'));
 
 export interface Actions {
   /** Whether the token may change the queue. */
@@ -66,16 +68,21 @@ interface ActionButtonProps {
   readonly path: () => string;
   /** Set if the button is still there after its action. Otherwise the keyboard focus moves to the message. */
   readonly keepsFocus?: boolean;
+  /** Asked before an action that cannot be undone. A deletion has a default. */
+  readonly question?: string;
+  /** Throws if the response says that the action was carried out only in part. */
+  readonly check?: (response: Response) => Promise<void>;
 }
 
 /** A button that sends a request. Deletions cannot be undone, so they ask first. */
 export function ActionButton(props: ActionButtonProps) {
-  const { actions, caption, subject, confirmation, method = 'POST', path, keepsFocus = false } = props;
+  const { actions, caption, subject, confirmation, method = 'POST', path, keepsFocus = false, check } = props;
   if (!actions.isAllowed) return null;
   const label = subject === undefined ? caption : `${caption} ${subject}`;
   const send = async (): Promise<void> => {
-    if (method === 'DELETE' && !confirm(`${label}?`)) return;
-    await actions.run(confirmation, () => call(path(), { method }));
+    const question = props.question ?? (method === 'DELETE' ? `${label}?` : undefined);
+    if (question !== undefined && !confirm(question)) return;
+    await actions.run(confirmation, () => call(path(), { method }).then(check));
     if (!keepsFocus) actions.messageRef.current?.focus({ preventScroll: true });
   };
   return (
@@ -83,6 +90,18 @@ export function ActionButton(props: ActionButtonProps) {
       {caption}
     </Button>
   );
+}
+
+/** The `check` of a request to retry all failed jobs. */
+export async function checkAllRetried(response: Response): Promise<void> {
+  const { retried, refused = [] } = (await response.json()) as {
+    readonly retried: number;
+    readonly refused?: readonly { readonly message: string }[];
+  };
+  if (refused[0] !== undefined)
+    throw new Error(
+      `Retried ${plural(retried, 'job')}, and refused ${refused.length}: ${refused[0].message}`,
+    );
 }
 
 export function JobButtons({ job, actions }: { readonly job: Job; readonly actions: Actions }) {
@@ -109,6 +128,16 @@ export function JobButtons({ job, actions }: { readonly job: Job; readonly actio
           subject={subject}
           confirmation={`Job ${subject} will be retried.`}
           path={() => apiPath('queues', queue, id, 'retry')}
+        />
+      )}
+      {hasEventHistory.value && !hasEnded && !job.isCancelRequested && (
+        <ActionButton
+          actions={actions}
+          caption="Request cancel"
+          subject={subject}
+          confirmation={`Job ${subject} was asked to cancel.`}
+          path={() => apiPath('queues', queue, id, 'request-cancel')}
+          question={`Ask job ${subject} to cancel?`}
         />
       )}
       <ActionButton

@@ -6,12 +6,13 @@ import { Command } from '../ui/command.js';
 import { shellQuote } from '../ui/command-text.js';
 import { usePolling } from '../ui/polling.js';
 import { EmptyState, ErrorMessage, HelpText } from '../ui/text.js';
-import { ActionMessage, hasWorkflows, JobButtons, useActions } from './actions.js';
+import { ActionMessage, hasEventHistory, hasWorkflows, JobButtons, useActions } from './actions.js';
 import { findJobs, type Job, readJob, readOriginalParent } from './jobs.js';
 import { JobLink, JobSummary, JobValues, PageTitle } from './parts.js';
 import type { JobRef } from './paths.js';
+import { RetryForm } from './retry-form.js';
 import { SignalForm } from './signal-form.js';
-import { type Timeline, TimelineReader } from './timeline.js';
+import { type LatestEntries, type Timeline, TimelineReader } from './timeline.js';
 import { EntryList } from './timeline-view.js';
 
 const ENTRIES_SHOWN = 50;
@@ -61,9 +62,19 @@ export function JobView({ queue, id }: JobRef) {
           <EntryList
             title="Timeline"
             emptyText="This job has no stored steps and no waits."
-            list={details.stepsAndWaits}
+            list={eventsAndPendingWaits(details, limit.value)}
             onShowMore={showMore}
           />
+          {hasEventHistory.value &&
+            actions.isAllowed &&
+            details.job.state === 'failed' &&
+            details.events.total > 0 && (
+              <RetryForm
+                job={details.job}
+                names={details.events.entries.map(({ name }) => name)}
+                actions={actions}
+              />
+            )}
           {hasWorkflows.value && (
             <EntryList
               title="Signals not yet received"
@@ -73,7 +84,7 @@ export function JobView({ queue, id }: JobRef) {
             />
           )}
           {hasWorkflows.value && actions.isAllowed && details.job.state !== 'done' && (
-            <SignalForm job={details.job} entries={details.stepsAndWaits.entries} actions={actions} />
+            <SignalForm job={details.job} pendingWaits={details.job.pendingWaits} actions={actions} />
           )}
         </>
       )}
@@ -82,6 +93,14 @@ export function JobView({ queue, id }: JobRef) {
       />
     </>
   );
+}
+
+function eventsAndPendingWaits({ events, job }: JobDetails, limit: number): LatestEntries {
+  return {
+    entries: [...events.entries, ...job.pendingWaits].slice(-limit),
+    total: events.total + job.pendingWaits.length,
+    problem: events.problem,
+  };
 }
 
 async function readDetails(

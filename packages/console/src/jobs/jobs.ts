@@ -5,6 +5,7 @@ import { readAllLines, textLines } from '../api/streams.js';
 import { readEntry } from '../data/entry.js';
 import { JsonRecord } from './json-record.js';
 import { apiPath, type JobRef, queuePrefix } from './paths.js';
+import { type CallEntry, pendingWaitsOf } from './timeline.js';
 
 export const JOB_STATES = ['waiting', 'delayed', 'running', 'suspended', 'failed', 'done'] as const;
 export type JobState = (typeof JOB_STATES)[number];
@@ -27,6 +28,9 @@ export interface Job extends JobRef {
   readonly endMs: number | undefined;
   /** False if the job is known to have no pending sleep. A listing does not report the waits of its jobs. */
   readonly maySleep: boolean;
+  readonly pendingWaits: readonly CallEntry[];
+  /** A listing does not report this. */
+  readonly isCancelRequested: boolean;
 }
 
 export function parseJob(queue: Bytes, json: string): Job {
@@ -50,6 +54,8 @@ export function parseJob(queue: Bytes, json: string): Job {
     startMs: record.integer('startMs'),
     endMs: record.integer('endMs'),
     maySleep: waits.length === 0 || waits.some(isPendingSleep),
+    pendingWaits: pendingWaitsOf(record.record('waits')),
+    isCancelRequested: record.json('cancelRequested') === 'true',
   };
 }
 

@@ -10,6 +10,7 @@ import { EmptyState, ErrorMessage } from '../ui/text.js';
 import {
   ActionButton,
   ActionMessage,
+  checkAllRetried,
   type Actions,
   hasWorkflows,
   JobButtons,
@@ -59,6 +60,7 @@ export function QueueView({ queue, state }: QueueProps) {
             caption="Retry all"
             confirmation="All failed jobs will be retried."
             path={() => apiPath('queues', queue, 'retry')}
+            check={checkAllRetried}
           />
         )}
         <ActionButton

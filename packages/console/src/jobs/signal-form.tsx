@@ -6,21 +6,17 @@ import { Form, TextField } from '../ui/controls.js';
 import { ErrorMessage } from '../ui/text.js';
 import type { Actions } from './actions.js';
 import { apiPath, type JobRef } from './paths.js';
-import type { TimelineEntry } from './timeline.js';
+import type { CallEntry } from './timeline.js';
 
 interface SignalFormProps {
   readonly job: JobRef;
-  readonly entries: readonly TimelineEntry[];
+  readonly pendingWaits: readonly CallEntry[];
   readonly actions: Actions;
 }
 
-export function SignalForm({ job, entries, actions }: SignalFormProps) {
+export function SignalForm({ job, pendingWaits, actions }: SignalFormProps) {
   const awaited = new Set(
-    entries.flatMap((entry) =>
-      entry.kind === 'wait' && entry.outcome === undefined && entry.signal
-        ? [textOf(entry.signal) ?? '']
-        : [],
-    ),
+    pendingWaits.flatMap((entry) => (entry.signal ? [textOf(entry.signal) ?? ''] : [])),
   );
   const name = useSignal('');
   const data = useSignal('');

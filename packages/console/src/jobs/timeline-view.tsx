@@ -1,11 +1,11 @@
-/** Shows the steps and waits of a job, or its unreceived signals, oldest first. timeline.ts reads them. */
+/** Shows the events and pending waits of a job, or its unreceived signals, oldest first. timeline.ts reads them. */
 import { escapeForDisplay } from '../api/bytes.js';
 import { hrefOfKey } from '../state/route.js';
 import { Button } from '../ui/controls.js';
 import { count } from '../ui/format.js';
-import { HelpText } from '../ui/text.js';
+import { ErrorMessage, HelpText } from '../ui/text.js';
 import { JobLink, JsonField, Time } from './parts.js';
-import type { LatestEntries, TimelineEntry, WaitEntry } from './timeline.js';
+import type { CallEntry, LatestEntries, TimelineEntry } from './timeline.js';
 
 interface EntryListProps {
   readonly title: string;
@@ -14,19 +14,25 @@ interface EntryListProps {
   readonly onShowMore: () => void;
 }
 
-export function EntryList({ title, emptyText, list: { entries, total }, onShowMore }: EntryListProps) {
+export function EntryList({
+  title,
+  emptyText,
+  list: { entries, total, problem },
+  onShowMore,
+}: EntryListProps) {
   return (
     <section class="job-section" aria-label={title}>
       <h2>{title}</h2>
+      {problem !== undefined && <ErrorMessage text={problem} />}
       {total > entries.length && (
         <Button onClick={onShowMore}>Show earlier entries ({count(total - entries.length)} more)</Button>
       )}
       {total === 0 ? (
-        <HelpText>{emptyText}</HelpText>
+        problem === undefined && <HelpText>{emptyText}</HelpText>
       ) : (
         <ol class="job-timeline">
-          {entries.map((entry) => (
-            <li key={`${entry.key} ${entry.name}`} class={statusOf(entry)}>
+          {entries.map((entry, index) => (
+            <li key={`${total - entries.length + index} ${entry.name}`} class={statusOf(entry)}>
               <small class="help">
                 {entry.atMs === undefined ? 'time unknown' : <Time ms={entry.atMs} />}
               </small>
@@ -42,56 +48,69 @@ export function EntryList({ title, emptyText, list: { entries, total }, onShowMo
 }
 
 function statusOf(entry: TimelineEntry): 'ended' | 'pending' | 'failed' {
-  if (entry.kind === 'step') return 'ended';
-  if (entry.kind === 'signal') return 'pending';
-  if (entry.kind !== 'wait') return 'failed';
-  if (entry.outcome === undefined) return 'pending';
+  if (entry.kind === 'malformed') return 'failed';
+  if (entry.kind === 'signal' || entry.outcome === undefined || entry.outcome === 'retrying')
+    return 'pending';
   return ['signal', 'timeout', 'done'].includes(entry.outcome) ? 'ended' : 'failed';
 }
 
 function Entry({ entry }: { readonly entry: TimelineEntry }) {
   const name = escapeForDisplay(entry.name);
   switch (entry.kind) {
-    case 'wait':
-      return <Wait wait={entry} />;
+    case 'call':
+      return entry.type === 'cancel' ? <p>Cancellation requested</p> : <Call entry={entry} />;
     case 'malformed':
       return (
         <p>
           Malformed record <a href={hrefOfKey(entry.key)}>{name}</a>
         </p>
       );
-    case 'step':
     case 'signal':
       return (
         <>
           <p>
-            {entry.kind === 'step' ? 'Step' : 'Signal'} <b>{name}</b>
+            Signal <b>{name}</b>
           </p>
-          <JsonField name={entry.kind === 'step' ? 'result' : 'data'} json={entry.value} />
+          <JsonField name="data" json={entry.value} />
         </>
       );
   }
 }
 
-/** For each outcome of a wait: how to say it, and what its value is. */
-const OUTCOMES: ReadonlyMap<string, { readonly text: string; readonly valueName?: string }> = new Map([
-  ['signal', { text: 'received', valueName: 'data' }],
-  ['timeout', { text: 'timed out' }],
-  ['done', { text: 'done', valueName: 'result' }],
-  ['failed', { text: 'failed', valueName: 'error' }],
-  ['canceled', { text: 'canceled' }],
-  ['duplicate', { text: 'not added, because its id was taken' }],
+const CAPTIONS: Readonly<Record<string, string>> = {
+  step: 'Step',
+  transaction: 'Transaction',
+  sleep: 'Sleep',
+  signal: 'Wait',
+  child: 'Call',
+};
+
+const OUTCOMES: ReadonlyMap<string, string> = new Map([
+  ['signal', 'received'],
+  ['timeout', 'timed out'],
+  ['done', 'done'],
+  ['failed', 'failed'],
+  ['retrying', 'failed, and will be retried'],
+  ['canceled', 'canceled'],
+  ['duplicate', 'not added, because its id was taken'],
 ]);
 
-function Wait({ wait }: { readonly wait: WaitEntry }) {
-  const { name, signal, child, untilMs, outcome, endMs, value } = wait;
-  // The record of an ended wait omits what it waited for if its value is very large, so the outcome also counts.
-  const isSleep = signal === undefined && child === undefined && (outcome ?? 'timeout') === 'timeout';
-  const ending = outcome === undefined ? undefined : (OUTCOMES.get(outcome) ?? { text: 'ended' });
+/** Empty for a step that has succeeded at once. */
+function outcomeText({ type, outcome, attempt }: CallEntry): string {
+  if (outcome === undefined) return 'pending';
+  if (type === 'sleep') return 'ended';
+  const text = OUTCOMES.get(outcome) ?? 'ended';
+  if (attempt !== undefined) return `attempt ${attempt}: ${text}`;
+  return outcome === 'done' && type !== 'child' ? '' : text;
+}
+
+function Call({ entry }: { readonly entry: CallEntry }) {
+  const { type, name, signal, child, untilMs, value, error } = entry;
+  const outcome = outcomeText(entry);
   return (
     <>
       <p>
-        {isSleep ? 'Sleep' : child === undefined ? 'Wait' : 'Call'} <b>{escapeForDisplay(name)}</b>
+        {CAPTIONS[type]} <b>{escapeForDisplay(name)}</b>
         {signal !== undefined && ` for the signal ${escapeForDisplay(signal)}`}
         {child !== undefined && (
           <>
@@ -99,21 +118,18 @@ function Wait({ wait }: { readonly wait: WaitEntry }) {
           </>
         )}
       </p>
-      <small class="help">
-        {ending === undefined ? 'pending' : isSleep ? 'ended' : ending.text}
-        {ending === undefined && untilMs !== undefined && (
-          <>
-            , {isSleep ? 'ends' : 'times out'} <Time ms={untilMs} />
-          </>
-        )}
-        {endMs !== undefined && (
-          <>
-            {' '}
-            <Time ms={endMs} />
-          </>
-        )}
-      </small>
-      <JsonField name={ending?.valueName ?? 'value'} json={value} />
+      {outcome !== '' && (
+        <small class="help">
+          {outcome}
+          {untilMs !== undefined && (
+            <>
+              , {type === 'sleep' ? 'ends' : 'times out'} <Time ms={untilMs} />
+            </>
+          )}
+        </small>
+      )}
+      <JsonField name={type === 'signal' ? 'data' : 'result'} json={value} />
+      <JsonField name="error" json={error} />
     </>
   );
 }

@@ -1,51 +1,56 @@
 /**
- * Reads the steps, waits and unreceived signals of a job from their keys (WORKFLOWS.md, "Keys").
+ * Reads the event history of a job, which the replica puts in order, and its unreceived signals (WORKFLOWS.md, "Keys").
  *
- * A job can have 10,000 of each, with values of up to 1 MiB. Each read therefore lists only the keys, and fetches a
- * value only if it is shown and has changed since the previous read.
+ * A job can have 10,000 steps, waits and signals, with values of up to 1 MiB. Each read therefore lists only the keys, and
+ * fetches values only if they are shown and a key has changed since the previous read.
  */
 import { type Bytes, bytesOf, percentEncode, readBytesField } from '../api/bytes.js';
-import { isApiError } from '../api/call.js';
-import { readAllLines } from '../api/streams.js';
+import { errorMessageOf, isApiError } from '../api/call.js';
+import { readAllLines, textLines } from '../api/streams.js';
 import { readEntry } from '../data/entry.js';
 import { readHistory } from '../data/history.js';
 import { JsonRecord } from './json-record.js';
-import { type JobRef, queuePrefix, subkeyPrefix } from './paths.js';
+import { apiPath, type JobRef, queuePrefix, subkeyPrefix } from './paths.js';
 
 interface NamedEntry {
-  readonly key: Bytes;
   readonly name: Bytes;
-  /** When the step was stored, the wait began or the signal was sent, if that is known. */
+  /** When the step was stored, the wait ended or, if it is pending, began, or the signal was sent, if that is known. */
   readonly atMs: number | undefined;
-  /** As JSON text: a step's result, a signal's data, or a child's result or error. */
-  readonly value: string | undefined;
 }
 
-export interface WaitEntry extends NamedEntry {
-  readonly kind: 'wait';
+/** An event of the history, or a pending wait. `value` and `error` are JSON text. */
+export interface CallEntry extends NamedEntry {
+  readonly kind: 'call';
+  readonly type: 'step' | 'transaction' | 'sleep' | 'signal' | 'child' | 'cancel';
+  /** Undefined while a wait is pending. */
+  readonly outcome: string | undefined;
+  readonly value: string | undefined;
+  readonly error: string | undefined;
+  readonly attempt: number | undefined;
   readonly signal: Bytes | undefined;
   readonly child: JobRef | undefined;
   readonly untilMs: number | undefined;
-  /** Undefined while the wait is pending. */
-  readonly outcome: string | undefined;
-  readonly endMs: number | undefined;
 }
 
-export type TimelineEntry = WaitEntry | (NamedEntry & { readonly kind: 'step' | 'signal' | 'malformed' });
+export type TimelineEntry =
+  | CallEntry
+  | (NamedEntry & { readonly kind: 'signal'; readonly value: string | undefined })
+  | (NamedEntry & { readonly kind: 'malformed'; readonly key: Bytes });
 
 /** The latest entries of a list, oldest first, and how many it has in all. */
 export interface LatestEntries {
   readonly entries: readonly TimelineEntry[];
   readonly total: number;
+  /** Why the entries could not be read. */
+  readonly problem?: string | undefined;
 }
 
 export interface Timeline {
-  readonly stepsAndWaits: LatestEntries;
+  readonly events: LatestEntries;
   readonly signals: LatestEntries;
 }
 
-export interface Subkey {
-  readonly kind: 'step' | 'wait' | 'signal';
+interface Subkey {
   readonly key: Bytes;
   /** The part of the key after the job's id. */
   readonly rest: Bytes;
@@ -56,119 +61,129 @@ interface ListedSubkey extends Subkey {
   readonly modRevision: number;
 }
 
-export function parseEntry({ kind, key, rest }: Subkey, value: Bytes, writtenMs?: number): TimelineEntry {
+/** The name of the sleep that delays the next attempt of a step. The step's own event says that it is being retried. */
+const BACKOFF_NAME = /#backoff\d+$/;
+
+/** `record` is a line of the history, or a pending wait. */
+function parseCall(name: Bytes, record: JsonRecord): CallEntry {
+  const signal = record.bytes('signal');
+  const child = record.record('child').jobRef();
+  const typeOfPending = signal !== undefined ? 'signal' : child !== undefined ? 'child' : 'sleep';
+  return {
+    kind: 'call',
+    type: (record.bytes('type') ?? typeOfPending) as CallEntry['type'],
+    name,
+    atMs: record.integer('endMs') ?? record.integer('sinceMs'),
+    outcome: record.bytes('outcome'),
+    value: record.json('value'),
+    error: record.json('error'),
+    attempt: record.integer('attempt'),
+    signal,
+    child,
+    untilMs: record.integer('untilMs'),
+  };
+}
+
+/** The pending ones among a job's `waits`, oldest first. */
+export function pendingWaitsOf(waits: JsonRecord): CallEntry[] {
+  return [...waits.members]
+    .map(([name, json]) => ({ name, record: new JsonRecord(json) }))
+    .filter(({ name, record }) => !record.members.has('outcome') && !BACKOFF_NAME.test(name))
+    .sort((a, b) => (a.record.integer('revision') ?? 0) - (b.record.integer('revision') ?? 0))
+    .map(({ name, record }) => parseCall(bytesOf(name), record));
+}
+
+export function parseSignal({ key, rest }: Subkey, value: Bytes): TimelineEntry {
   const record = JsonRecord.fromBytes(value);
-  const malformed = {
-    kind: 'malformed',
-    key,
-    name: `${kind}/${rest}`,
-    atMs: undefined,
-    value: undefined,
-  } as const;
-  switch (kind) {
-    case 'step': {
-      const name = record.bytes('name');
-      return name === undefined
-        ? malformed
-        : { kind, key, name, atMs: writtenMs, value: record.json('result') };
-    }
-    case 'signal': {
-      const atMs = record.integer('sentMs');
-      const name = rest.slice(0, Math.max(0, rest.lastIndexOf('/')));
-      return atMs === undefined || name === ''
-        ? malformed
-        : { kind, key, name, atMs, value: record.json('data') };
-    }
-    case 'wait': {
-      const atMs = record.integer('sinceMs');
-      const outcome = record.bytes('outcome');
-      if (atMs === undefined && outcome === undefined) return malformed;
-      return {
-        kind,
-        key,
-        name: rest,
-        atMs,
-        value: record.json('value'),
-        signal: record.bytes('signal'),
-        child: record.record('child').jobRef(),
-        untilMs: record.integer('untilMs'),
-        outcome,
-        endMs: record.integer('endMs'),
-      };
-    }
-  }
+  const atMs = record.integer('sentMs');
+  const name = rest.slice(0, Math.max(0, rest.lastIndexOf('/')));
+  return atMs === undefined || name === ''
+    ? { kind: 'malformed', key, name: `signal/${rest}`, atMs: undefined }
+    : { kind: 'signal', name, atMs, value: record.json('data') };
 }
 
 export class TimelineReader {
-  private readonly cache = new Map<Bytes, { readonly modRevision: number; readonly entry: TimelineEntry }>();
+  /** `version` changes with the keys that the events were read from. */
+  private history: { readonly version: string; readonly events: LatestEntries } | undefined;
+  private readonly writeTimes = new Map<number, number | undefined>();
+  private readonly signals = new Map<
+    Bytes,
+    { readonly modRevision: number; readonly entry: TimelineEntry }
+  >();
 
   constructor(private readonly job: JobRef) {}
 
   /** @param limit how many of the latest entries of each list to read */
   async read(limit: number, signal: AbortSignal): Promise<Timeline> {
-    const [steps, waits, signals, stepsInNotes] = await Promise.all([
+    const [steps, waits, signals, notes] = await Promise.all([
       this.listKeys('step', signal),
       this.listKeys('wait', signal),
       this.listKeys('signal', signal),
-      this.readStepsInNotes(signal),
+      // Below cluster version 7, and with workers of release 0.4.0, the steps are in this key.
+      readEntry(`${queuePrefix(this.job.queue)}notes/${this.job.id}`, 0, signal),
     ]);
-    const stored = await this.readLatest([...steps, ...waits], limit, signal);
+    const stepsInNotes = JsonRecord.fromBytes(notes?.value).json('steps');
+    const version = [
+      limit,
+      stepsInNotes,
+      ...[...steps, ...waits].map(({ modRevision }) => modRevision),
+    ].join();
+    if (this.history?.version !== version)
+      this.history = { version, events: await this.readEvents(steps, limit, signal) };
+    const latest = signals.toSorted((a, b) => a.createRevision - b.createRevision).slice(-limit);
+    const entries = await Promise.all(latest.map((key) => this.readSignal(key, signal)));
     return {
-      stepsAndWaits: {
-        entries: [...stepsInNotes, ...stored.entries].slice(-limit),
-        total: stepsInNotes.length + stored.total,
-      },
-      signals: await this.readLatest(signals, limit, signal),
+      events: this.history.events,
+      signals: { entries: entries.filter((entry) => entry !== null), total: signals.length },
     };
   }
 
-  private async listKeys(kind: Subkey['kind'], signal: AbortSignal): Promise<ListedSubkey[]> {
+  private async listKeys(kind: 'step' | 'wait' | 'signal', signal: AbortSignal): Promise<ListedSubkey[]> {
     const prefix = subkeyPrefix(kind, this.job);
     const lines = await readAllLines<ListedSubkey>(`/v1/kv?prefix=${percentEncode(prefix)}&keys_only`, {
       signal,
     });
     return lines.map((line) => {
       const key = readBytesField(line, 'key');
-      return { ...line, kind, key, rest: key.slice(prefix.length) };
+      return { ...line, key, rest: key.slice(prefix.length) };
     });
   }
 
-  /** Below cluster version 7, and with workers of release 0.4.0, all steps are in the key `notes/ID`, without times. */
-  private async readStepsInNotes(signal: AbortSignal): Promise<TimelineEntry[]> {
-    const key = `${queuePrefix(this.job.queue)}notes/${this.job.id}`;
-    const steps = JsonRecord.fromBytes((await readEntry(key, 0, signal))?.value).record('steps');
-    return [...steps.members].map(([name, value]) => ({
-      kind: 'step',
-      key,
-      name: bytesOf(name),
-      atMs: undefined,
-      value,
-    }));
-  }
-
-  /** Entries are ordered by the revision that created their key, which does not depend on any clock. */
-  private async readLatest(
-    keys: readonly ListedSubkey[],
+  private async readEvents(
+    steps: readonly ListedSubkey[],
     limit: number,
     signal: AbortSignal,
   ): Promise<LatestEntries> {
-    const latest = keys.toSorted((a, b) => a.createRevision - b.createRevision).slice(-limit);
-    const entries = await Promise.all(latest.map((key) => this.readCached(key, signal)));
-    return { entries: entries.filter((entry) => entry !== null), total: keys.length };
+    const path = `${apiPath('queues', this.job.queue, this.job.id, 'history')}?last=${limit}`;
+    const records: JsonRecord[] = [];
+    try {
+      for await (const line of textLines(path, { signal })) records.push(new JsonRecord(line));
+    } catch (error) {
+      // The rest of the page is still useful. A replica of release 0.5.0 does not have the route.
+      if (!isApiError(error, 'KVD_TOO_LARGE') && !isApiError(error, 'KVD_NOT_FOUND')) throw error;
+      return { entries: [], total: 0, problem: `The history cannot be shown: ${errorMessageOf(error)}` };
+    }
+    const stepByRevision = new Map(steps.map((step) => [step.modRevision, step]));
+    const entries = records.map(async (record): Promise<CallEntry> => {
+      const entry = parseCall(record.bytes('name') ?? '', record);
+      const step = stepByRevision.get(record.integer('revision') ?? 0);
+      if (entry.atMs !== undefined || step === undefined) return entry;
+      if (!this.writeTimes.has(step.modRevision))
+        this.writeTimes.set(step.modRevision, await readWriteTime(step, signal));
+      return { ...entry, atMs: this.writeTimes.get(step.modRevision) };
+    });
+    return { entries: await Promise.all(entries), total: records.at(-1)?.integer('position') ?? 0 };
   }
 
   /** Returns null if the key has been deleted since it was listed. */
-  private async readCached(subkey: ListedSubkey, signal: AbortSignal): Promise<TimelineEntry | null> {
-    const { kind, key, modRevision } = subkey;
-    const cached = this.cache.get(key);
+  private async readSignal(subkey: ListedSubkey, signal: AbortSignal): Promise<TimelineEntry | null> {
+    const { key, modRevision } = subkey;
+    const cached = this.signals.get(key);
     if (cached?.modRevision === modRevision) return cached.entry;
-    const [stored, writtenMs] = await Promise.all([
-      readEntry(key, 0, signal),
-      kind === 'step' ? readWriteTime(subkey, signal) : undefined,
-    ]);
+    const stored = await readEntry(key, 0, signal);
     if (stored === null) return null;
-    const entry = parseEntry(subkey, stored.value, writtenMs);
-    this.cache.set(key, { modRevision, entry });
+    const entry = parseSignal(subkey, stored.value);
+    this.signals.set(key, { modRevision, entry });
     return entry;
   }
 }

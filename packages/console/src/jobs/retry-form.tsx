@@ -1,0 +1,48 @@
+/** The form that retries a failed job from one of its events. A workflow that has compensated can only be retried so. */
+import { useSignal } from '@preact/signals';
+import { type Bytes, escapeForDisplay, percentEncode } from '../api/bytes.js';
+import { call } from '../api/call.js';
+import { Form } from '../ui/controls.js';
+import { HelpText } from '../ui/text.js';
+import type { Actions } from './actions.js';
+import { apiPath, type JobRef } from './paths.js';
+
+interface RetryFormProps {
+  readonly job: JobRef;
+  /** The names of the events that the timeline shows. */
+  readonly names: readonly Bytes[];
+  readonly actions: Actions;
+}
+
+export function RetryForm({ job, names, actions }: RetryFormProps) {
+  const from = useSignal<Bytes>('');
+  const send = async (): Promise<void> => {
+    const confirmation = `Job ${escapeForDisplay(job.id)} will be retried from ${escapeForDisplay(from.value)}.`;
+    await actions.run(confirmation, () =>
+      call(`${apiPath('queues', job.queue, job.id, 'retry')}?from=${percentEncode(from.value)}`, {
+        method: 'POST',
+      }),
+    );
+    actions.messageRef.current?.focus();
+  };
+  return (
+    <section class="job-section" aria-label="Retry from an earlier step">
+      <h2>Retry from an earlier step</h2>
+      <HelpText>The job forgets this step or wait and all later ones, and runs them again.</HelpText>
+      <Form onSend={send}>
+        <label>
+          First step to run again
+          <select required value={from.value} onChange={(event) => (from.value = event.currentTarget.value)}>
+            <option value="">Choose…</option>
+            {names.map((name) => (
+              <option key={name} value={name}>
+                {escapeForDisplay(name)}
+              </option>
+            ))}
+          </select>
+        </label>
+        <button type="submit">Retry from there</button>
+      </Form>
+    </section>
+  );
+}
