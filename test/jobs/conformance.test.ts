@@ -1,6 +1,7 @@
 /**
  * One table of cases for a job's life cycle, run through every interface (support/drivers.ts). The cluster has a manual
- * clock, so the cases compare delays exactly. They observe the queue with the TypeScript client.
+ * clock, so the cases compare delays exactly. They observe the queue with the TypeScript client. The cases for
+ * repairing workflows are in repair-conformance.test.ts.
  */
 import type { EnqueueOptions, JobState, JobView, Queue } from '@kvd/client';
 import { startCluster } from '@kvd/test';

@@ -98,6 +98,49 @@ t.test('a program sleeps, waits for a signal and calls children, and runs once p
   t.equal(readFileSync(log, 'utf8'), 'round 1\nround 2\nround 3\n');
 });
 
+t.test('--limit counts a resumption in the same worker', async (t) => {
+  await kvctl('queue add counted null --id a');
+  const program = `echo '{"sleep":"nap","ms":200}' > "$KVD_JOB_REQUESTS"`;
+  t.equal(await kvctl('queue work counted --workflow --limit 2 -- sh -c', program), '0 ');
+  t.match(
+    await kvctl('queue history counted a'),
+    /^0 1\tkvctl round 1\tstep\tdone\t.*\n2\tnap\tsleep\ttimeout\n3\tkvctl round 2/,
+  );
+});
+
+t.test("a program's workflow is repaired from a child, and reports unread signals", async (t) => {
+  const program = `case $KVD_JOB_ROUND in
+      1) echo '{"call":"c","queue":"repaired","data":0,"attempts":1}' > "$KVD_JOB_REQUESTS" ;;
+      2) grep -q '"outcome":"done"' "$KVD_JOB_WAITS" ;;
+    esac`;
+  const resume = () => kvctl('queue work repair --workflow --limit 1 -- sh -c', program);
+  await kvctl('queue add repair null --id a --attempts 1');
+  await resume();
+  await kvctl('queue work repaired --limit 1 -- false');
+  await resume();
+  t.match(
+    await kvctl('queue history repair a'),
+    /\n2\tc\tchild\tfailed\t.*false exited with 1\n3\tkvctl round 2\tstep\tfailed\t.*exited with 1$/,
+  );
+  t.match(await kvctl('queue retry repair --all --from c'), /^2 /);
+  t.equal(await kvctl('queue retry repair a --from c'), '0 done');
+  await resume();
+  await kvctl('queue work repaired --limit 1 -- true');
+  await kvctl('queue signal repair a late');
+  await resume();
+  t.match(await kvctl('queue show repair a'), /state\tdone\n[^]*unreadSignals\t1/);
+});
+
+t.test("a program's workflow fails when it is asked to cancel", async (t) => {
+  const resume = () =>
+    kvctl('queue work asked --workflow --limit 1 -- sh -c', `echo '{"waitFor":"go"}' > "$KVD_JOB_REQUESTS"`);
+  await kvctl('queue add asked null --id a');
+  await resume();
+  t.equal(await kvctl('queue request-cancel asked a'), '0 done');
+  await resume();
+  t.match(await kvctl('queue list asked'), /^0 a\tfailed\t1\/3.*asked to cancel/);
+});
+
 t.test('an invalid request fails the attempt, and names its line', async (t) => {
   await kvctl('queue add invalid null --id a --attempts 1');
   const output = await kvctl(
@@ -109,7 +152,7 @@ t.test('an invalid request fails the attempt, and names its line', async (t) => 
   for (const [text, message] of [
     ['{}', /must have sleep, waitFor, call or result/],
     ['\n{"sleep":"nap"}', /line 2 .*ms/],
-    ['{"sleep":"nap","ms":1e15}', /at most/],
+    ['{"sleep":"nap","ms":1e15}', /REQUESTS: ms: \d+ is not .* up to/],
     ['{"waitFor":7}', /name/],
     ['{"waitFor":"go","timeout":1}', /timeout/],
     ['{"call":"a","queue":"q","tries":1}', /tries/],
@@ -204,6 +247,11 @@ t.test('while an upgrade is held, old features work and new ones are refused', a
     'POST queues/q/settings/concurrency?total=1',
     'POST queues/q/a/signal?name=go',
     'POST queues/q/a/run-now',
+    'POST queues/q/a/request-cancel',
+    'POST queues/q/a/retry?from=s',
+    `POST queues/q/a/step?claim=${claim}&name=f&failed`,
+    `POST queues/q/a/withdraw-wait?claim=${claim}&name=w`,
+    `POST queues/q/a/finish?claim=${claim}&if_signals_read`,
     `POST queues/q/a/wait?claim=${claim}&name=w&timeout_ms=1`,
     `POST queues/q/a/call?claim=${claim}&name=c&child_queue=q`,
     `POST queues/q/a/suspend?claim=${claim}`,

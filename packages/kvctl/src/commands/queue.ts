@@ -31,8 +31,9 @@ import { jobOptionsOf } from '../cli/job-flags.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { parseBytes } from '../io/bytes.js';
+import { withJobWarnings } from '../io/client-warnings.js';
 import { inOneLine } from '../io/output.js';
-import { type ProgramEnd, runWorkflow } from '../program/job-workflow.js';
+import { type ProgramEnd, RoundFailed, runWorkflow } from '../program/job-workflow.js';
 import { runProgram } from '../program/program.js';
 import { anyAborted, stoppable } from '../stop.js';
 import { readValue } from './kv.js';
@@ -152,8 +153,15 @@ export async function queueWork(context: Context, args: QueueWorkArgs): Promise<
         logFailure(message);
         throw exitCode === permanentExitCode ? new PermanentError(message) : new Error(message);
       };
-      // `onFailed` does nothing, because `handle` has already printed the failure.
-      const worker = client.queue(name).work(handle, { concurrency, ttlMs, onFailed: () => undefined });
+      const worker = client.queue(name).work(handle, {
+        concurrency,
+        ttlMs,
+        // `handle` has already printed the failure.
+        onFailed: () => undefined,
+        // The program keeps nothing in memory between rounds, and --limit counts each resumption.
+        maxCachedJobs: 0,
+        errorClasses: [RoundFailed],
+      });
       // `worker.signal` aborts if the worker itself fails. Because the signal has a listener, the client library does
       // not report that failure. It is thrown below.
       worker.signal.addEventListener('abort', () => stopWorking.abort());
@@ -248,6 +256,19 @@ export const queueShow = queueCommand(async (queue, { id }: JobArgs, { out }) =>
   return out.result(new JsonText(job.json()), lines.join('\n'));
 });
 
+export const queueHistory = queueCommand(async (queue, { id }: JobArgs, { out }) => {
+  for (const { position, name, type, outcome, attempt, error, json } of await queue.history(id)) {
+    const columns = [
+      position,
+      name,
+      type,
+      attempt === undefined ? outcome : `${outcome} (attempt ${attempt})`,
+      fieldOf(json(), 'value') ?? errorLine(error),
+    ];
+    await out.result(new JsonText(json()), columns.join('\t').trimEnd());
+  }
+});
+
 /** An error that is nested too deeply to be written as JSON is given as text. */
 function errorJson(error: unknown): string {
   try {
@@ -274,16 +295,27 @@ export const queueFailed = queueCommand(async (queue, _, { out }) => {
   }
 });
 
-export async function queueRetry(
-  context: Context,
-  { name, id, all }: QueueArgs & { readonly id: string | undefined; readonly all: boolean },
-): Promise<ExitCode> {
+interface RetryArgs extends QueueArgs {
+  readonly id: string | undefined;
+  readonly all: boolean;
+  readonly from: string | undefined;
+}
+
+export async function queueRetry(context: Context, { name, id, all, from }: RetryArgs): Promise<ExitCode> {
   if (all === (id !== undefined)) throw usage('specify either a job id or --all');
-  return queueCommand(async (queue, _, { out, changeOptions }) => {
-    if (id !== undefined) return queue.retry(id, changeOptions).then(() => out.result({ id }, 'done'));
-    const retried = await queue.retryAll(changeOptions);
-    return out.result({ retried }, `retried ${retried}`);
-  })(context, { name });
+  if (all && from !== undefined) throw usage('--from names a step of one job, so it requires a job id');
+  return context.withClient(async (client) => {
+    const { out, changeOptions } = context;
+    const queue = client.queue(name);
+    if (id !== undefined) {
+      await queue.retry(id, { ...changeOptions, ...(from !== undefined && { from }) });
+      await out.result({ id }, 'done');
+      return EXIT.done;
+    }
+    const { result: retried, warnings } = await withJobWarnings(() => queue.retryAll(changeOptions));
+    await out.result({ retried }, `retried ${retried}`);
+    return warnings.length === 0 ? EXIT.done : out.negative('KVD_BAD_REQUEST', warnings.join('; '));
+  });
 }
 
 export const queueDrop = queueCommand(async (queue, { id }: JobArgs, { out, changeOptions }) => {
@@ -304,6 +336,10 @@ export async function queueClear(
 
 export const queueCancel = queueCommand(async (queue, { id }: JobArgs, { out, changeOptions }) =>
   (await queue.cancel(id, changeOptions)) ? out.result({ id }, 'done') : `unfinished job '${id}'`,
+);
+
+export const queueRequestCancel = queueCommand(async (queue, { id }: JobArgs, { out, changeOptions }) =>
+  (await queue.requestCancel(id, changeOptions)) ? out.result({ id }, 'done') : `unfinished job '${id}'`,
 );
 
 export async function queueSignal(

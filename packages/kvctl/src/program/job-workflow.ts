@@ -10,7 +10,7 @@ import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { type Job, type JsonText, type KvdClient, KvdError } from '@kvd/client';
-import { joinJsonMembers, queuePrefix, waitsPrefix } from '@kvd/protocol';
+import { joinJsonMembers, parseStoredWait, queuePrefix, waitsPrefix } from '@kvd/protocol';
 import { type JobRequest, parseJobRequests } from './job-requests.js';
 
 /** Runs the program with these additional environment variables, and returns its exit code. */
@@ -21,12 +21,15 @@ export interface ProgramEnd {
   readonly result?: JsonText | undefined;
 }
 
-/** Leaves the step of the last round without storing it. */
-class LastRound extends Error {
-  constructor(readonly end: ProgramEnd) {
-    super('the program has ended');
+/** The error of a round's step. The next attempt runs that round again. */
+export class RoundFailed extends Error {
+  constructor(readonly exitCode: number) {
+    super(`the program exited with ${exitCode}`);
   }
 }
+
+/** The step of the last round. The job's result is not part of it, because it may take all the room that a step has. */
+const NO_REQUESTS = '';
 
 /** @throws Error: the program wrote an invalid request */
 export async function runWorkflow(
@@ -35,22 +38,32 @@ export async function runWorkflow(
   job: Job,
   run: RunProgram,
 ): Promise<ProgramEnd> {
+  let end: ProgramEnd | undefined;
+  const runStep = async (round: number): Promise<string> => {
+    const text = await runRound(round, round === 1 ? '{}' : await readWaits(client, queue, job.id), run);
+    const [first] = parseJobRequests(text);
+    if (first !== undefined && first.type !== 'result') return text;
+    end = { exitCode: 0, result: first?.result };
+    return NO_REQUESTS;
+  };
   try {
-    for (let round = 1; ; round += 1) {
-      const requests = await job.step(`kvctl round ${round}`, async () =>
-        runRound(round, round === 1 ? '{}' : await readWaits(client, queue, job.id), run),
-      );
+    for (let round = 1; ; ) {
+      const requests = await job.step(`kvctl round ${round}`, () => runStep(round));
+      if (end !== undefined) return end;
+      // A worker was lost after the last round, and its result with it, so that round runs again.
+      if (requests === NO_REQUESTS) continue;
       await Promise.all(parseJobRequests(requests).map((request) => waitFor(job, request)));
+      round += 1;
     }
   } catch (error) {
-    if (error instanceof LastRound) return error.end;
+    if (error instanceof RoundFailed) return { exitCode: error.exitCode };
     throw error;
   }
 }
 
 /**
  * Returns the program's requests, unparsed.
- * @throws LastRound
+ * @throws RoundFailed
  */
 async function runRound(round: number, waits: string, run: RunProgram): Promise<string> {
   const directory = await mkdtemp(path.join(tmpdir(), 'kvctl-job-'));
@@ -63,12 +76,8 @@ async function runRound(round: number, waits: string, run: RunProgram): Promise<
       KVD_JOB_WAITS: waitsFile,
       KVD_JOB_REQUESTS: requestsFile,
     });
-    if (exitCode !== 0) throw new LastRound({ exitCode });
-    const text = await readFile(requestsFile, 'utf8');
-    const [first] = parseJobRequests(text);
-    if (first === undefined || first.type === 'result')
-      throw new LastRound({ exitCode, result: first?.result });
-    return text;
+    if (exitCode !== 0) throw new RoundFailed(exitCode);
+    return await readFile(requestsFile, 'utf8');
   } finally {
     await rm(directory, { recursive: true, force: true });
   }
@@ -78,8 +87,12 @@ async function runRound(round: number, waits: string, run: RunProgram): Promise<
 async function readWaits(client: KvdClient, queue: string, id: string): Promise<string> {
   const prefix = queuePrefix(queue) + waitsPrefix(id);
   const waits = new Map<string, string>();
-  for await (const entry of client.scan({ prefix, consistency: 'linearizable' }))
-    waits.set(entry.key.slice(prefix.length), entry.text());
+  for await (const entry of client.scan({ prefix, consistency: 'linearizable' })) {
+    const name = entry.key.slice(prefix.length);
+    const wait = parseStoredWait(name, entry.text(), entry.modRevision);
+    // A withdrawn wait, and one that a retry has reopened, have no outcome for the program.
+    if (wait !== null && wait.reopened !== true) waits.set(name, entry.text());
+  }
   return joinJsonMembers(waits);
 }
 

@@ -110,6 +110,14 @@ export const QUEUE_COMMANDS: CommandRows = {
     options: { name, id },
     run: lazy(queue, 'queueShow'),
   }),
+  'queue history <name> <id>': command({
+    summary: 'list the steps and waits of a job',
+    epilogue:
+      'An event has the columns position, name, type, outcome, and its result or error. A wait is listed once it has ended.',
+    globalOptions: READ_OPTIONS,
+    options: { name, id },
+    run: lazy(queue, 'queueHistory'),
+  }),
   'queue failed <name>': command({
     summary: 'list failed jobs and their errors',
     globalOptions: READ_OPTIONS,
@@ -119,7 +127,14 @@ export const QUEUE_COMMANDS: CommandRows = {
   'queue retry <name> [id]': command({
     summary: 'retry a failed job',
     globalOptions: WRITE_OPTIONS,
-    options: { name, id: optionalText('the id of the job'), all: flag('retry all failed jobs') },
+    options: {
+      name,
+      id: optionalText('the id of the job'),
+      all: flag('retry all failed jobs'),
+      from: optionalText('forget this event of the history, and all later ones'),
+    },
+    epilogue:
+      'A workflow that has compensated requires --from. With --all, such jobs stay failed, and the exit code is 1.',
     run: lazy(queue, 'queueRetry'),
   }),
   'queue drop <name> <id>': command({
@@ -146,6 +161,13 @@ export const QUEUE_COMMANDS: CommandRows = {
     globalOptions: WRITE_OPTIONS,
     options: { name, id },
     run: lazy(queue, 'queueCancel'),
+  }),
+  'queue request-cancel <name> <id>': command({
+    summary: 'ask a workflow to cancel itself',
+    epilogue: 'Its handler receives KVD_JOB_CANCELED, and can compensate.',
+    globalOptions: WRITE_OPTIONS,
+    options: { name, id },
+    run: lazy(queue, 'queueRequestCancel'),
   }),
   'queue signal <name> <id> <signal> [data]': command({
     summary: 'send a signal to a job',
