@@ -90,7 +90,9 @@ async function follow(log: string[], queue: string, job: Job): Promise<unknown> 
     case 'step-and-return':
       return job.step('print', () => job.attempt);
     case 'sleep':
-      return job.sleep('nap', SLEEP_MS);
+      await job.sleep('nap', SLEEP_MS);
+      // A handler that has stayed in memory goes on with the action that a replay would begin with.
+      return follow(log, queue, job);
     case 'call':
       return job.call('child', queue, null, { group: 'g' });
   }
