@@ -1,4 +1,5 @@
 /** What `queue.workflow()` promises, and what `work()` shares with it. The client is connected to a follower. */
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type Job, KvdError, op, PermanentError, type Queue, type WorkOptions } from '@kvd/client';
 import { tokenIdOf } from '@kvd/protocol';
@@ -54,7 +55,10 @@ for (const [mode, options] of [
     const keys = new Set<string>();
     let isDeclined = true;
     const handler = async (job: Job): Promise<string> => {
-      await job.step('reserve', () => effects.push('reserve'));
+      await job.step('reserve', ({ idempotencyKey }) => {
+        effects.push('reserve');
+        keys.add(idempotencyKey);
+      });
       try {
         await job.step(
           'charge',
@@ -75,7 +79,7 @@ for (const [mode, options] of [
     const queue = await start(t, handler, options);
     await t.rejects(queue.result('a'), { message: /declined 4/ });
     t.strictSame(effects.splice(0), ['reserve', 'charge 1', 'charge 2', 'charge 3', 'charge 4', 'release']);
-    t.equal(keys.size, 1);
+    t.equal(keys.size, 2, 'each step has one idempotency key');
     t.strictSame(await outcomesOf(queue), [
       '1 reserve done',
       '2 charge failed',
@@ -90,6 +94,7 @@ for (const [mode, options] of [
     await queue.retry('a', { from: 'reserve' });
     t.equal(await queue.result('a'), 'booked');
     t.strictSame(effects, ['reserve', 'charge 1']);
+    t.equal(keys.size, 3, 'only the step that had succeeded has a new key');
   });
 
   t.test(`an error keeps its class, cause and fields, also from a child (${mode})`, async (t) => {
@@ -114,25 +119,34 @@ for (const [mode, options] of [
     ]);
   });
 
-  t.test(`a requested cancellation reaches the child, and the handler compensates (${mode})`, async (t) => {
-    const effects: string[] = [];
-    const handler = async (job: Job): Promise<void> => {
-      try {
-        await (job.id === 'a' ? job.call('child', queue, null, { id: 'b' }) : job.waitFor('never'));
-      } catch (error) {
-        await job.sleep('grace', 1);
-        await job.step('undo', () => effects.push(`${job.id} ${(error as KvdError).code}`));
-        throw error;
-      }
-    };
-    const queue = newQueue();
-    await start(t, handler, options, queue);
-    await reaches(queue, 'suspended', 'b');
-    t.equal(await queue.requestCancel('a'), true);
-    for (const id of ['a', 'b']) await t.rejects(queue.result(id), { message: /asked to cancel/ });
-    t.strictSame(effects.toSorted(), ['a KVD_JOB_CANCELED', 'b KVD_JOB_CANCELED']);
-    t.strictSame([await queue.requestCancel('a'), await queue.requestCancel('missing')], [false, false]);
-  });
+  t.test(
+    `a requested cancellation reaches the children, and the handler compensates (${mode})`,
+    async (t) => {
+      const effects: string[] = [];
+      const handler = async (job: Job): Promise<void> => {
+        try {
+          await (job.id === 'a'
+            ? Promise.all(['b', 'c', 'd'].map((id) => job.call('child', queue, null, { id })))
+            : job.waitFor('never'));
+        } catch (error) {
+          await job.sleep('grace', 1);
+          await job.step('undo', () => effects.push(`${job.id} ${(error as KvdError).code}`));
+          throw error;
+        }
+      };
+      const queue = newQueue();
+      await start(t, handler, options, queue);
+      await reaches(queue, 'suspended', 'd');
+      t.equal(await queue.requestCancel('a'), true);
+      const ids = ['a', 'b', 'c', 'd'];
+      for (const id of ids) await t.rejects(queue.result(id), { message: /asked to cancel/ });
+      t.strictSame(
+        effects.toSorted(),
+        ids.map((id) => `${id} KVD_JOB_CANCELED`),
+      );
+      t.strictSame([await queue.requestCancel('a'), await queue.requestCancel('missing')], [false, false]);
+    },
+  );
 
   t.test(`a job finishes only when it has read all signals, if it asks for that (${mode})`, async (t) => {
     const queue = newQueue();
@@ -166,6 +180,85 @@ t.test('a permanent error ends the attempts of a step, and a timeout fires its s
   });
   t.strictSame(await queue.result('a'), [1, 'KVD_TIMEOUT']);
   t.strictSame(reasons, ['KVD_TIMEOUT', 'KVD_TIMEOUT']);
+});
+
+t.test('a step runs in the async context of its call, also when it is retried', async (t) => {
+  const tenant = new AsyncLocalStorage<string>();
+  const stepOf = (job: Job) =>
+    job.step('s', ({ attempt }) => (attempt === 1 ? raise(new Error('busy')) : tenant.getStore()));
+  const queue = await start(t, (job) =>
+    Promise.all(['ann', 'bob'].map((name) => tenant.run(name, stepOf, job))),
+  );
+  t.strictSame(await queue.result('a'), ['ann', 'bob']);
+});
+
+t.test('a step that is called while the suspension completes is recorded', async (t) => {
+  const ids = Array.from({ length: 16 }, (_, microtasks) => String(microtasks));
+  const payments: string[] = [];
+  const handler = async (job: Job): Promise<void> => {
+    void job.waitFor('stop').then(() => undefined);
+    // The response to this put arrives together with that to the suspension.
+    await new Promise((resolve) => setImmediate(resolve));
+    await kv.put('beside the suspension', '');
+    for (let left = Number(job.id); left > 0; left -= 1) await undefined;
+    await job.step('pay', () => payments.push(job.id));
+  };
+  const queue = await start(t, handler);
+  await queue.result('a');
+  for (const id of ids) {
+    await queue.result((await queue.add(null, { id })).id);
+    t.match(await queue.history(id), [{ name: 'pay' }]);
+  }
+  t.strictSame(payments, ['a', ...ids]);
+});
+
+t.test('a cancellation reaches an attempt that begins by reopening a step', async (t) => {
+  const queue = newQueue();
+  const worker = queue.work(async (job) => {
+    if (job.attempt === 2) await queue.requestCancel('a');
+    await job.step('s', () => job.attempt > 1 || raise(new Error('once more')));
+    await job.sleep('nap', DAY_MS);
+  }, QUIET);
+  t.teardown(() => worker.close());
+  await queue.add(null, { id: 'a', backoffMs: 0 });
+  await t.rejects(queue.result('a'), { message: /asked to cancel/ });
+});
+
+t.test('malformed records end only their own job', async (t) => {
+  const [queue, others] = [newQueue(), newQueue()];
+  const keyOf = (rest: string): string => `kvd/queue/${queue.name}/${rest}`;
+  await others.add(null, { id: 'unrelated' });
+  const edits: Record<string, () => Promise<unknown>> = {
+    a: () => kv.put(keyOf('wait/a/c'), '{"endMs":1}'),
+    nullChild: () => kv.put(keyOf('wait/nullChild/c'), '{"sinceMs":1,"untilMs":1,"child":null}'),
+    forged: async () => {
+      const child = { queue: others.name, id: 'unrelated' };
+      await kv
+        .txn()
+        .then(
+          op.put(keyOf('wait/forged/c'), JSON.stringify({ sinceMs: 1, child })),
+          op.requestCancel(queue.name, 'forged'),
+        )
+        .commit();
+    },
+  };
+  await start(t, (job) => job.call('c', others), { maxCachedJobs: 0 }, queue);
+  for (const [id, edit] of Object.entries(edits)) {
+    await queue.add(null, { id });
+    await reaches(queue, 'suspended', id);
+    await edit();
+    await queue.requestCancel(id);
+    await t.rejects(queue.result(id), { code: 'KVD_JOB_FAILED' }, id);
+  }
+  t.strictSame(await others.history('unrelated'), []);
+});
+
+t.test('a job whose record becomes invalid while its handler is cached fails', async (t) => {
+  const queue = await start(t, (job) => job.waitFor('go'));
+  await reaches(queue, 'suspended');
+  await kv.put(`kvd/queue/${queue.name}/job/a`, '{"data":null,"attempts":-1}');
+  await queue.signal('a', 'go');
+  await t.rejects(queue.result('a'), { message: /not valid/ });
 });
 
 t.test('a backoff is durable, and frees the worker', async (t) => {

@@ -94,6 +94,8 @@ interface Transitioned {
 export class Dispatch {
   /** The worker no longer holds the job. */
   isEnded = false;
+  /** The hold has ended with a suspension, so the handler may continue under a later dispatch. */
+  isSuspended = false;
   /** The transaction that ends the hold is in flight. */
   isTransitioning = false;
   /** Names this attempt in operations. */
@@ -344,7 +346,10 @@ export class Dispatch {
       if (place === 'after') results = committed.results.slice(changes.length);
     }
     const state = stateAfter(change, changed);
-    if (state !== 'running') this.isEnded = true;
+    if (state !== 'running') {
+      this.isEnded = true;
+      this.isSuspended = end.type === 'suspend-job';
+    }
     return { results, changed: changed?.type === 'job-changed' ? changed : { state } };
   }
 

@@ -45,7 +45,7 @@ export class HandlerCache<Entry extends { readonly run: HandlerRun }> {
     this.sweep();
   }
 
-  private evict(id: string): void {
+  evict(id: string): void {
     const entry = this.entries.get(id);
     this.entries.delete(id);
     entry?.run.evict();

@@ -39,7 +39,6 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
   private current: Execution | undefined;
   private settlement: Settlement | undefined;
   private endDispatch: ((end: RunEnd) => void) | undefined;
-  private isSuspended = false;
   private hasRequestedResume = false;
   private rejections = 0;
 
@@ -74,7 +73,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
 
   /** True if the handler has completed or released its job. */
   get hasEndedItself(): boolean {
-    return this.dispatch.isEnded && !this.isSuspended && this.abandonment === undefined;
+    return this.dispatch.isEnded && !this.dispatch.isSuspended && this.abandonment === undefined;
   }
 
   /** A step that is still running may make nested calls after the handler has ended. */
@@ -95,7 +94,6 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
 
   resume(dispatch: Dispatch): Promise<RunEnd> {
     this.dispatch = dispatch;
-    this.isSuspended = false;
     this.hasRequestedResume = false;
     dispatch.listener = this;
     this.execution.schedule();
@@ -144,7 +142,6 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
     if (how === 'drained') return this.conclude(this.settlement as Settlement);
     if (how === 'replay') return this.giveUp({ type: 'replay', skipped: this.skipped });
     if (how === 'handed-over') return this.giveUp({ type: how });
-    this.isSuspended = true;
     this.endDispatch?.({ type: how });
   }
 
@@ -190,7 +187,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
 
   requestResume(): void {
     const { dispatch } = this;
-    if (!this.isSuspended || this.hasRequestedResume || !dispatch.context.session.isCurrent) return;
+    if (!dispatch.isSuspended || this.hasRequestedResume || !dispatch.context.session.isCurrent) return;
     this.hasRequestedResume = true;
     // This fails only with the worker's session or its token.
     dispatch.requestResume().catch(() => undefined);

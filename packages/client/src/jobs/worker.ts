@@ -510,6 +510,7 @@ export class Worker<Data = unknown> {
     // The dispatch can arrive before the response to the suspension that it ends.
     const { resumes } = dispatch.notes;
     if (resumes > 0) await this.tasks.get(taskKeyOf({ id: assigned.id, claim: resumes }))?.done;
+    if (problem !== undefined) this.cache.evict(assigned.id);
     const cached = this.cache.take(dispatch);
     if (cached !== undefined) {
       task.runner.release();

@@ -9,7 +9,7 @@
 import { joinJsonMembers, jsonMembers, parseRecordJson } from '../json/json-scan.js';
 import type { QueueKeys } from './queue-changes.js';
 import { callEventOf, ERRORS_SUFFIX, parseStep, type StepRecord } from './step-records.js';
-import { CANCEL_REQUEST, type WaitRecord, waitsPrefix } from './waits.js';
+import { CANCEL_REQUEST, WAIT_OUTCOMES, type WaitOutcome, type WaitRecord, waitsPrefix } from './waits.js';
 
 export interface StoredStep extends StepRecord {
   /** Null for a step that a 0.4.0 worker or an old cluster keeps inside `notes/ID`. */
@@ -76,15 +76,39 @@ export async function readHistory(read: HistoryReader, keys: QueueKeys, id: stri
   return { steps, waits };
 }
 
-/** Returns null if the wait is withdrawn or malformed. Without `revision`, the record must have that field. */
+/**
+ * Returns null if the wait is withdrawn or malformed. Without `revision`, the record must have that field. A client can store
+ * any bytes, so this has to agree with the state machine on which waits are pending and which have ended (wait-records.ts).
+ */
 export function parseStoredWait(name: string, record: string, revision?: number): StoredWait | null {
-  const fields = jsonMembers(record);
-  const json = fields.get('value');
-  fields.delete('value');
-  if (!fields.has('sinceMs') && !fields.has('endMs')) return null;
-  const wait = parseRecordJson(joinJsonMembers(fields)) as StoredWait;
-  return { ...wait, name, json, revision: revision ?? wait.revision };
+  const members = jsonMembers(record);
+  const json = members.get('value');
+  members.delete('value');
+  const fields = (parseRecordJson(joinJsonMembers(members)) ?? {}) as Record<string, unknown>;
+  const wait = Object.fromEntries(
+    Object.entries(fields).filter(([field, value]) => WAIT_FIELDS.get(field)?.(value)),
+  ) as Partial<StoredWait>;
+  const { outcome = 'canceled', endMs: _endMs, sequence: _sequence, reopened: _reopened, ...pending } = wait;
+  const identity = { name, json, revision: revision ?? wait.revision ?? 0 };
+  if (/^\{"endMs":\d/.test(record)) return { ...wait, outcome, ...identity };
+  return wait.sinceMs === undefined ? null : { ...pending, ...identity };
 }
+
+const isCount = (value: unknown): boolean => Number.isSafeInteger(value) && (value as number) >= 0;
+const isText = (value: unknown): boolean => typeof value === 'string';
+const WAIT_FIELDS = new Map<string, (value: unknown) => boolean>([
+  ...['endMs', 'sequence', 'sentMs', 'number', 'sinceMs', 'untilMs', 'revision'].map(
+    (field) => [field, isCount] as const,
+  ),
+  ['outcome', (value) => WAIT_OUTCOMES.includes(value as WaitOutcome)],
+  ['reopened', (value) => value === true],
+  ['cause', isText],
+  ['signal', isText],
+  [
+    'child',
+    (value) => ['queue', 'id'].every((field) => isText((value as Record<string, unknown> | null)?.[field])),
+  ],
+]);
 
 export type WaitType = 'sleep' | 'signal' | 'child' | 'cancel';
 

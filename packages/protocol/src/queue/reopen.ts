@@ -7,9 +7,11 @@
 import { KvdError } from '../errors.js';
 import type { Compare } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
+import { joinJsonMembers } from '../json/json-scan.js';
 import { op, type TxnOperation } from '../operations/operations.js';
 import {
   type HistoryReader,
+  isStepResult,
   listEvents,
   orderedEntries,
   readHistory,
@@ -19,7 +21,15 @@ import {
   typeOfWait,
 } from './event-history.js';
 import type { QueueKeys } from './queue-changes.js';
-import { callEventOf, NESTED_STEP_SEPARATOR, type RetryEvent, stepValue } from './step-records.js';
+import {
+  APPLIED_RETRY,
+  callEventOf,
+  NESTED_STEP_SEPARATOR,
+  REPETITIONS_STEP,
+  repetitionsIn,
+  type RetryEvent,
+  stepValue,
+} from './step-records.js';
 import { CANCEL_REQUEST } from './waits.js';
 
 /** Well below the limit of a transaction. */
@@ -53,10 +63,7 @@ export function applyRetry(job: ReopenedJob, history: StoredHistory, retry: Retr
   const isFollowed = others
     .slice(Math.max(0, others.findIndex(isForgotten)))
     .some((each) => !isForgotten(each));
-  const applied = stepValue({
-    ...record,
-    event: { ...retry, steps: [], waits: [], reactions: [], isApplied: true },
-  });
+  const applied = stepValue({ ...record, event: APPLIED_RETRY });
   const last = isFollowed ? op.put(record.key as string, applied) : op.delete(record.key as string);
   return inTransactions([...forget(job, history, steps, waits), last]);
 }
@@ -166,12 +173,24 @@ function reopenFrom(job: ReopenedJob, history: StoredHistory, from: string): Txn
   });
   const waits = history.waits.filter((wait) => !kept.has(wait) || wait.name === CANCEL_REQUEST);
   // Later signals are received again. Going back to a wait is a request for another signal, so its own is discarded.
-  return forget(
-    job,
-    history,
-    steps,
-    waits.map((wait) => (wait === first.wait ? withoutSignal(wait) : wait)),
-  );
+  const reopenedWaits = waits.map((wait) => (wait === first.wait ? withoutSignal(wait) : wait));
+  const replaced = steps.find(({ key }) => key !== null);
+  const others = steps.map((step) => (step === replaced ? { ...step, key: null } : step));
+  const counts =
+    replaced === undefined ? [] : [op.put(replaced.key as string, repetitionsAfter(history, steps))];
+  return [...counts, ...forget(job, history, others, reopenedWaits)];
+}
+
+/**
+ * A step whose success is forgotten is meant to have its effect again, so it needs another idempotency key. A step that has
+ * failed keeps its key, because it may have had its effect unnoticed.
+ */
+function repetitionsAfter({ steps }: StoredHistory, forgotten: readonly StoredStep[]): string {
+  const counts = repetitionsIn(steps);
+  for (const call of forgotten.filter(isStepResult).map((step) => callEventOf(step)?.call ?? step.name))
+    counts.set(call, (counts.get(call) ?? 0) + 1);
+  const result = joinJsonMembers([...counts].map(([call, count]) => [call, String(count)]));
+  return stepValue({ name: REPETITIONS_STEP, result, event: APPLIED_RETRY });
 }
 
 function withoutSignal({ signal: _, ...wait }: StoredWait): StoredWait {

@@ -45,6 +45,17 @@ export interface StepRecord {
 }
 
 export const RETRY_STEP = 'kvd:retry';
+/** The result of this record counts, for each call, how often a retry has forgotten its success. */
+export const REPETITIONS_STEP = 'kvd:repetitions';
+/** What remains of the record of a retry when it has been carried out. */
+export const APPLIED_RETRY: RetryEvent = {
+  type: 'retry',
+  steps: [],
+  waits: [],
+  reactions: [],
+  needsFrom: false,
+  isApplied: true,
+};
 /** The name of a nested step begins with that of its outer step and this text. */
 export const NESTED_STEP_SEPARATOR = ' > ';
 /** A step that threw is stored under its name with this suffix, so that a released worker does not take it for a result. */
@@ -95,4 +106,12 @@ function validEvent(json: unknown): CallEvent | RetryEvent | undefined {
 /** The event of a step, unless it has none or is the record of a retry. */
 export function callEventOf({ event }: StepRecord): CallEvent | undefined {
   return event?.type === 'retry' ? undefined : event;
+}
+
+export function repetitionsIn(steps: readonly StepRecord[]): Map<string, number> {
+  const counts = new Map<string, number>();
+  for (const { result } of steps.filter(({ name }) => name === REPETITIONS_STEP))
+    for (const [call, count] of jsonMembers(result))
+      counts.set(call, Math.max(Number(count) || 0, counts.get(call) ?? 0));
+  return counts;
 }

@@ -16,6 +16,15 @@ import { escapeJobId } from './queues.js';
  */
 export type WaitOutcome = 'signal' | 'timeout' | 'done' | 'failed' | 'canceled' | 'duplicate';
 
+export const WAIT_OUTCOMES: readonly WaitOutcome[] = [
+  'signal',
+  'timeout',
+  'done',
+  'failed',
+  'canceled',
+  'duplicate',
+];
+
 /** The JSON value of the key `wait/ID/NAME`. Times are in ms since 1970. */
 export interface WaitRecord {
   /** When the wait ended. Absent while it is pending. */

@@ -159,7 +159,9 @@ export class JobWaits {
 
   /** The keys of the signals that the job has not received, relative to the queue's prefix. */
   signalKeysOf(id: string): readonly string[] {
-    const signals = this.signalCounts.has(id) ? itemsOf(this.signals, id, JOB_SIGNALS_MAX) : [];
+    // Each wait can give a signal back.
+    const max = JOB_SIGNALS_MAX + (this.rules.hasLifeCycle ? JOB_WAITS_MAX : 0);
+    const signals = this.signalCounts.has(id) ? itemsOf(this.signals, id, max) : [];
     return signals.map(({ name, number }) => signalKey(id, name, number));
   }
 

@@ -99,6 +99,9 @@ export class CallPromise<T> extends Promise<T> {
       (resolve, reject) => void outcome.then(resolve, reject),
       this.onChange,
     );
+    // Of the races that it has lost in a row, only the last one matters.
+    if (this.subscriptions.length > 1 && this.subscriptions.slice(-2).every(CallPromise.hasLost))
+      this.subscriptions.splice(-2, 1);
     this.subscriptions.push({ onFulfilled, onRejected, derived });
     this.onChange(true);
     return derived;
@@ -138,6 +141,10 @@ export class CallPromise<T> extends Promise<T> {
       this.constructorReads = 0;
     });
     this.onChange(true);
+  }
+
+  private static hasLost(this: void, subscription: Subscription): boolean {
+    return CallPromise.demandOf(subscription) === 'lost';
   }
 
   /** Only the last callback of a chain that takes the value says what becomes of it. */

@@ -9,7 +9,7 @@ import { KvdError } from '@kvd/protocol';
 import { markPermanent } from '../permanent-error.js';
 import type { Call } from './call.js';
 import { StepCall, type Steps } from './steps.js';
-import type { WaitCall, Waits } from './waits.js';
+import type { Waits } from './waits.js';
 
 export class Cancellation {
   /** Set from the request on. */
@@ -21,12 +21,12 @@ export class Cancellation {
    * interrupt that, so only those two kinds of call receive it.
    */
   isHandlingFailure = false;
+  /** The names of the waits whose children have yet to be asked to cancel themselves. */
+  readonly children: string[] = [];
 
   constructor(
     private readonly steps: Steps,
     private readonly waits: Waits,
-    /** Asks the child of this call to cancel itself. */
-    private readonly cancelChild: (wait: WaitCall) => void,
   ) {}
 
   private get isPending(): boolean {
@@ -73,7 +73,7 @@ export class Cancellation {
     this.raisedAt = now;
     for (const wait of waits) {
       this.waits.cancel(wait, this.error as KvdError);
-      if (wait.type === 'child') this.cancelChild(wait);
+      if (wait.type === 'child' && wait.end === undefined) this.children.push(wait.storedId);
     }
   }
 }

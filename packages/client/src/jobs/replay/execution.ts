@@ -15,20 +15,18 @@ import {
   type HistoryEntry,
   type JobRecord,
   type KvdError,
-  op,
   orderedEntries,
-  parseStoredWait,
+  repetitionsIn,
   RETRY_STEP,
   type RetryEvent,
   type StoredHistory,
   type StoredWait,
   type TxnOperation,
-  waitKey,
   type WaitTarget,
 } from '@kvd/protocol';
 import type { Dispatch } from '../dispatch.js';
-import { LINEARIZABLE, retryTransient } from '../retry.js';
 import { baseNameOf, type Call, type CallIdentity, quoted, replayError } from './call.js';
+import { cancelChildren } from './cancel-children.js';
 import { Cancellation } from './cancellation.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
 import { retryEventOf } from './failed-attempt.js';
@@ -109,7 +107,7 @@ export class Execution implements CallContext {
   constructor(private readonly host: ExecutionHost) {
     this.steps = new Steps(this);
     this.waits = new Waits(this, () => this.steps.outstanding.size > 0);
-    this.cancellation = new Cancellation(this.steps, this.waits, (wait) => this.cancelChild(wait));
+    this.cancellation = new Cancellation(this.steps, this.waits);
     this.isStrict = host.options.isWorkflow;
     this.react(() => undefined);
   }
@@ -283,12 +281,23 @@ export class Execution implements CallContext {
   }
 
   private turn(): void {
+    try {
+      this.takeTurn();
+    } catch (error) {
+      // An exception in a timer would end the process, with all its other jobs.
+      this.failAttempt(error);
+    }
+  }
+
+  private takeTurn(): void {
     const { dispatch } = this.host;
     if (this.inFlight !== undefined) return;
     if (dispatch.isTransitioning) return this.waitFor(dispatch.waitForTransition());
     if (this.phase === 'closed') return this.turnAfterClose(dispatch);
     if (dispatch.isEnded) return this.turnWhileSuspended();
     if (this.phase === 'unloaded' && !this.load()) return;
+    const { children } = this.cancellation;
+    if (children.length > 0) return this.waitFor(cancelChildren(dispatch, new Set(children.splice(0))));
     if (!this.receiveEndedWaits(dispatch)) return;
     while (this.matchedCalls < this.calls.length && this.phase === 'running')
       this.match(this.calls[this.matchedCalls++] as Call);
@@ -333,9 +342,10 @@ export class Execution implements CallContext {
       if (!backoffs.has(wait.name)) this.waits.load(wait);
       else if (wait.outcome === undefined) this.steps.pendingBackoffs.add(wait.name);
     }
+    this.steps.repetitions = repetitionsIn(history.steps);
     const entries = orderedEntries(history);
     const lastRetry = entries.findLastIndex(
-      ({ step }) => step?.event?.type === 'retry' && step.event.isApplied,
+      ({ step }) => step?.name === RETRY_STEP && step.event?.type === 'retry' && step.event.isApplied,
     );
     this.hasRetried = lastRetry >= 0;
     for (const [index, entry] of entries.entries()) this.loadEntry(entry, index > lastRetry, backoffs);
@@ -576,20 +586,6 @@ export class Execution implements CallContext {
     const idleMs = this.lastEventMs === 0 ? 0 : assigned.startMs - this.lastEventMs;
     const recheckMs = isAwaitingWait ? 0 : Math.min(Math.max(RECHECK_MS_MIN, 4 * idleMs), RECHECK_MS_MAX);
     return { seenSequence: this.store.seenSequence, recheckMs };
-  }
-
-  /** Only the wait's key has a generated id. The request is repeated in a replay, and has no effect then. */
-  private cancelChild(wait: WaitCall): void {
-    if (wait.stored !== 'yes' || wait.end !== undefined) return;
-    const { kv, keys, session } = this.host.dispatch.context;
-    const key = keys.prefix + waitKey(this.target.id, wait.storedId);
-    const request = async (): Promise<void> => {
-      const entry = await retryTransient(() => kv.get(key, LINEARIZABLE), session.signal);
-      const { child, outcome } = parseStoredWait(wait.storedId, entry?.text() ?? '', 0) ?? {};
-      if (child !== undefined && outcome === undefined)
-        await this.host.dispatch.commit([op.requestCancel(child.queue, child.id, { required: false })]);
-    };
-    this.waitFor(this.inFlight === undefined ? request() : this.inFlight.then(request));
   }
 
   /** After the handler has ended: the error to fail the job with, if the handler has left out a call of the history. */

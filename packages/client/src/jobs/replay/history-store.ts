@@ -98,6 +98,8 @@ export class HistoryStore {
     for (const operations of applyRetry({ queue, id, claim }, history, retry))
       await dispatch.commit(operations);
     this.knownRevision = dispatch.lastWriteRevision;
+    // A request to cancel may have arrived before that revision.
+    notes.hasWaits = true;
     return retryTransient(readAll, context.session.signal);
   }
 

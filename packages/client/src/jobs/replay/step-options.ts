@@ -28,7 +28,10 @@ export interface StepContext {
   readonly signal: AbortSignal;
   /** The number of this attempt of the step, starting at 1. In `queue.work()`, the number of the job's attempt. */
   readonly attempt: number;
-  /** The same in every attempt of this call, and different for every other call and job. Pass it to other systems. */
+  /**
+   * The same in every attempt of this call, and different for every other call and job. Pass it to other systems. It changes
+   * only if `queue.retry()` with `from` repeats the call after it had succeeded.
+   */
   readonly idempotencyKey: string;
 }
 

@@ -2,6 +2,7 @@
  * Durable steps and transactions. A call that the history has is replayed. Any other runs, and its result or its error is
  * stored before the handler receives it.
  */
+import { AsyncResource } from 'node:async_hooks';
 import { createHash } from 'node:crypto';
 import {
   type CallEvent,
@@ -40,6 +41,8 @@ export type StepRequest =
 
 export class StepCall extends Call {
   readonly type: StepRequest['type'];
+  /** Its function starts in a later turn, and must see the AsyncLocalStorage values of the call. */
+  readonly asyncContext = new AsyncResource('KvdStep');
   /** The number of its current or next attempt. */
   attempt = 1;
   /** Set if a replay has to check from which branch the call was made. */
@@ -84,6 +87,8 @@ export class Steps {
   private readonly releasedOutcomes = new Map<string, Outcome>();
   private readonly branches = new Branches();
   private readonly nestedWaiters = new Set<(reason: unknown) => void>();
+  /** How often a retry has forgotten the success of each call. */
+  repetitions: ReadonlyMap<string, number> = new Map();
   private closeReason: unknown;
 
   constructor(private readonly context: CallContext) {
@@ -221,10 +226,11 @@ export class Steps {
 
   startAll(): void {
     for (const call of this.startable.splice(0)) {
+      const { request } = call;
       if (call.cancellation !== undefined) this.recordFailure(call, call.cancellation);
       else if (this.context.store.isFull) this.failAsUnstorable(call.id, tooManySteps());
-      else if (call.request.type === 'step' && this.closeReason === undefined)
-        void this.run(call, call.request);
+      else if (request.type === 'step' && this.closeReason === undefined)
+        void call.asyncContext.runInAsyncScope(() => this.run(call, request));
     }
   }
 
@@ -284,7 +290,13 @@ export class Steps {
   /** A hash, because other systems limit the length and the characters. `addedMs` tells apart jobs that reuse an id. */
   private idempotencyKeyOf(id: string): string {
     const { target, record } = this.context;
-    const parts = JSON.stringify([target.queue, target.id, record.addedMs, id]);
+    const parts = JSON.stringify([
+      target.queue,
+      target.id,
+      record.addedMs,
+      id,
+      this.repetitions.get(id) ?? 0,
+    ]);
     return createHash('sha256').update(parts).digest('hex').slice(0, 32);
   }
 

@@ -63,8 +63,8 @@ export class WaitCall extends Call {
 }
 
 export class Waits {
-  /** The calls that have not settled. */
-  readonly outstanding = new Set<WaitCall>();
+  /** The calls that have neither settled nor lost a race. */
+  private readonly outstanding = new Set<WaitCall>();
   /** True while the job is about to complete. The signals that the handler has not received then count as unread. */
   private isReturningSignals = false;
   private readonly byName = new Map<string, WaitCall>();
@@ -92,7 +92,6 @@ export class Waits {
     const wait = new WaitCall(context.identify(String(name)), type, (each, isUse) =>
       this.onDemandChange(each, isUse),
     );
-    this.outstanding.add(wait);
     try {
       if (typeof name !== 'string')
         throw badRequest(`the first argument of job.${WAIT_METHODS[type]}() is a name`);
@@ -102,7 +101,8 @@ export class Waits {
     } catch (error) {
       this.refuse(wait, error);
     }
-    if (type === 'signal') this.addReceiver(wait);
+    if (type === 'signal') this.supersedeOlderWaits(wait);
+    this.track(wait);
     return wait;
   }
 
@@ -110,9 +110,8 @@ export class Waits {
    * The loser of a race of async functions cannot be recognized, and would take the signal that a later round waits for. So
    * a wait yields to a newer one for its signal, if a call that began together with it has settled since.
    */
-  private addReceiver(wait: WaitCall): void {
-    const receivers = this.receivers.get(wait.name) ?? new Set();
-    for (const older of receivers) {
+  private supersedeOlderWaits(wait: WaitCall): void {
+    for (const older of this.receivers.get(wait.name) ?? []) {
       const names = this.settledNames.get(older.begunAt);
       const hasOtherSettled = names !== undefined && names.size > Number(names.has(wait.name));
       if (older.begunAt === wait.begunAt || !hasOtherSettled || older.promise.demand !== 'awaited') continue;
@@ -120,19 +119,27 @@ export class Waits {
       this.superseded.add(older);
       this.reconcile(older);
     }
-    this.receivers.set(wait.name, receivers.add(wait));
+  }
+
+  /** Forgets a wait that no longer matters, so that a loop of races takes linear time. */
+  private track(wait: WaitCall, hasLost = false): void {
+    const receivers = this.receivers.get(wait.name) ?? new Set();
+    if (wait.isSettled || hasLost) {
+      this.outstanding.delete(wait);
+      this.superseded.delete(wait);
+      if (receivers.delete(wait) && receivers.size === 0) this.receivers.delete(wait.name);
+      return;
+    }
+    this.outstanding.add(wait);
+    if (wait.successor !== undefined) this.superseded.add(wait);
+    if (wait.type === 'signal') this.receivers.set(wait.name, receivers.add(wait));
   }
 
   /** Must be called for every call that settles, also for a step. */
   onSettled(call: Call): void {
     if (this.receivers.size > 0)
       this.settledNames.set(call.begunAt, (this.settledNames.get(call.begunAt) ?? new Set()).add(call.name));
-    if (call instanceof WaitCall) {
-      const receivers = this.receivers.get(call.name);
-      this.outstanding.delete(call);
-      this.superseded.delete(call);
-      if (receivers?.delete(call) && receivers.size === 0) this.receivers.delete(call.name);
-    }
+    if (call instanceof WaitCall) this.track(call);
   }
 
   /** Whether a wait yields depends on other calls, so this is called in every turn. */
@@ -192,6 +199,7 @@ export class Waits {
     if (wait.isSettled) return;
     // A step that awaits a wait from outside would hold its worker for as long as that takes.
     if (isUse && scope.current() !== scope) return this.refuse(wait, badRequest(INSIDE_STEP));
+    this.track(wait, !isUse && wait.hasLost);
     this.reconcile(wait);
     this.context.schedule();
   }
