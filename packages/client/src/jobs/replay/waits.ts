@@ -3,7 +3,8 @@
  * waits in line with those that the handler wants, and hands their outcomes to the replay order.
  *
  * Rule H3: a wait that has lost a race receives no outcome, and is withdrawn. It is added again if it is awaited again.
- * Why: the cluster then gives back a signal that the wait has taken, so that a later wait receives it.
+ * Why: the cluster then gives back a signal that the wait has taken, so that a later wait receives it. The
+ *   waits behind it, which may have taken later signals, are withdrawn with it and added again. That keeps the order.
  */
 import {
   CANCEL_REQUEST,
@@ -42,6 +43,8 @@ export class WaitCall extends Call {
   end: End | undefined;
   /** An end up to this revision no longer counts, because the wait was withdrawn then. */
   withdrawnAt = 0;
+  /** The wait ahead of it whose withdrawal is being committed, together with its own. */
+  withdrawnWith: WaitCall | undefined;
   /** True if it was rejected because the job is to be canceled. */
   isCanceled = false;
   /** The newest wait for the same signal, if this one has probably lost a race inside an async function. */
@@ -59,6 +62,11 @@ export class WaitCall extends Call {
   get hasLost(): boolean {
     const { demand } = this.promise;
     return demand === 'lost' || demand === 'abandoned';
+  }
+
+  /** The place of its end in the history. An end that is not known yet follows all that are. */
+  get place(): number {
+    return this.end?.outcome.index ?? Number.POSITIVE_INFINITY;
   }
 }
 
@@ -132,6 +140,8 @@ export class Waits {
       this.outstanding.delete(call);
       this.superseded.delete(call);
       if (receivers?.delete(call) && receivers.size === 0) this.receivers.delete(call.name);
+      // They may have been behind it while it had lost.
+      for (const { end } of receivers ?? []) if (end !== undefined) this.context.order.offer(end.outcome);
     }
   }
 
@@ -182,9 +192,41 @@ export class Waits {
       isWanted: () =>
         record.sequence === undefined
           ? !wait.isSettled
-          : this.isWanted(wait) && wait.promise.demand !== 'none',
+          : this.isWanted(wait) && wait.promise.demand !== 'none' && !this.isBehindLoser(wait),
       receive: () => this.context.settle(wait, valueOfWait(record)),
     });
+  }
+
+  /** The outstanding waits for the same signal, including this one. */
+  private rivalsOf({ type, name }: WaitCall): WaitCall[] {
+    return type === 'signal' ? [...(this.receivers.get(name) ?? [])] : [];
+  }
+
+  private isBehindLoser(wait: WaitCall): boolean {
+    return this.rivalsOf(wait).some(
+      (rival) => rival.place < wait.place && this.changeOf(rival) === 'withdraw',
+    );
+  }
+
+  /** The waits that have to be withdrawn together with this one. Each is claimed by one write of a batch. */
+  private claimWaitsBehind(loser: WaitCall): WaitCall[] {
+    const behind = this.rivalsOf(loser).filter(
+      (rival) =>
+        rival.stored === 'yes' &&
+        rival.place >= loser.place &&
+        (rival.withdrawnWith ?? loser) === loser &&
+        this.changeOf(rival) === undefined,
+    );
+    for (const rival of behind) rival.withdrawnWith = loser;
+    return behind;
+  }
+
+  private onWithdrawn(wait: WaitCall, revision: number): void {
+    if (wait.end !== undefined) wait.end.outcome.state = 'gone';
+    wait.end = undefined;
+    wait.stored = 'no';
+    wait.withdrawnAt = revision;
+    wait.withdrawnWith = undefined;
   }
 
   private onDemandChange(wait: WaitCall, isUse: boolean): void {
@@ -202,6 +244,7 @@ export class Waits {
     if (wait.isQueued || this.changeOf(wait) === undefined) return;
     wait.isQueued = true;
     let change: ReturnType<Waits['changeOf']>;
+    let behind: WaitCall[] = [];
     this.context.writes.add({
       bytes: bytesOf(wait.operation),
       feature: 'waiting in a job',
@@ -210,17 +253,17 @@ export class Waits {
       allowsSuspension: () => change !== 'withdraw',
       operations: () => {
         change = this.changeOf(wait);
-        return change === undefined ? [] : [this.operationOf(wait, change)];
+        behind = change === 'withdraw' ? this.claimWaitsBehind(wait) : [];
+        if (change === undefined) return [];
+        return [this.operationOf(wait, change), ...behind.map((each) => this.operationOf(each, 'withdraw'))];
       },
       onCommitted: (revision) => {
         wait.isQueued = false;
-        if (change !== undefined) wait.stored = change === 'add' ? 'yes' : 'no';
-        if (change === 'withdraw') {
-          if (wait.end !== undefined) wait.end.outcome.state = 'gone';
-          wait.end = undefined;
-          wait.withdrawnAt = revision;
+        if (change === 'add') wait.stored = 'yes';
+        for (const each of [wait, ...behind]) {
+          if (change === 'withdraw') this.onWithdrawn(each, revision);
+          this.reconcile(each);
         }
-        this.reconcile(wait);
       },
       onFailed: (error) => {
         if (isRefusal(error)) return this.refuse(wait, error);
