@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type Job, KvdError, op, PermanentError, type Queue, type WorkOptions } from '@kvd/client';
 import { tokenIdOf } from '@kvd/protocol';
 import t, { type Test } from 'tap';
+import { runProgram } from '../../support/cluster.js';
 import { startDaemonCluster } from '../../support/daemon-cluster.js';
 import { until } from '../../support/kvd-process.js';
 
@@ -39,6 +40,11 @@ async function start(
 
 const reaches = (queue: Queue, state: string, id = 'a'): Promise<void> =>
   until(async () => (await queue.get(id))?.state === state, `job ${id} to be ${state}`);
+const waitsFor = (queue: Queue, name: string): Promise<void> =>
+  until(async () => {
+    const { state, waits } = (await queue.get('a')) ?? {};
+    return state === 'suspended' && waits?.[name] !== undefined;
+  }, `the wait ${name}`);
 const outcomesOf = async (queue: Queue): Promise<string[]> =>
   (await queue.history('a')).map(({ position, name, outcome }) => `${position} ${name} ${outcome}`);
 const raise = (error: unknown): never => {
@@ -145,6 +151,51 @@ for (const [mode, options] of [
         ids.map((id) => `${id} KVD_JOB_CANCELED`),
       );
       t.strictSame([await queue.requestCancel('a'), await queue.requestCancel('missing')], [false, false]);
+    },
+  );
+
+  t.test(
+    `an async function that has lost a race leaves the signal to the next round (${mode})`,
+    async (t) => {
+      const handler = async (job: Job): Promise<unknown> => {
+        const ask = async (): Promise<unknown> => {
+          await job.step('mail', () => undefined);
+          return job.waitFor('ok');
+        };
+        for (let round = 1; ; round += 1)
+          if (await Promise.race([ask(), job.sleep('week', DAY_MS)])) return round;
+      };
+      const queue = await start(t, handler, options);
+      await waitsFor(queue, 'ok');
+      await queue.runNow('a');
+      await waitsFor(queue, 'ok#2');
+      await queue.signal('a', 'ok', true);
+      t.equal(await queue.result('a'), 2);
+    },
+  );
+
+  t.test(
+    `a step that has lost a race gets no further attempt, unless it is awaited again (${mode})`,
+    async (t) => {
+      const effects: string[] = [];
+      const handler = async (job: Job): Promise<void> => {
+        const task = ({ attempt }: { attempt: number }): unknown =>
+          attempt === 1 ? raise(new Error('busy')) : effects.push('charge');
+        const charge = job.step('charge', task, { backoffMs: DAY_MS });
+        await Promise.race([charge, job.waitFor('abort')]);
+        await job.waitFor('go');
+        await job.step('release', () => effects.push('release'));
+        await charge;
+      };
+      const queue = await start(t, handler, options);
+      await waitsFor(queue, 'charge#backoff1');
+      await queue.signal('a', 'abort');
+      await waitsFor(queue, 'go');
+      t.equal(await queue.runNow('a'), true, 'the backoff ends');
+      await waitsFor(queue, 'go');
+      await queue.signal('a', 'go');
+      await queue.result('a');
+      t.strictSame(effects, ['release', 'charge']);
     },
   );
 

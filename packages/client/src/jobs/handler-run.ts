@@ -6,13 +6,21 @@
  * Why: a rejected wait would run `catch` blocks although nothing has failed. A step may be inside a limiter that other jobs
  *   share, so it has to settle. The delay keeps a loop that catches every error from spinning.
  */
-import { JOB_STEPS_MAX, KvdError, type RetryEvent, type TxnOperation } from '@kvd/protocol';
+import {
+  errorMessage,
+  JOB_STEPS_MAX,
+  KvdError,
+  type RetryEvent,
+  type TxnOperation,
+  withCause,
+} from '@kvd/protocol';
 import type { TaskRunner } from '../awaiters.js';
 import { TIMER_MS_MAX } from '../timeouts.js';
 import { attemptTimeoutError, type Dispatch, type DispatchListener, jobLostError } from './dispatch.js';
 import { isPermanent } from './permanent-error.js';
 import type { ReplayOptions, SkippedErrors } from './replay/context.js';
 import { Execution, type ExecutionHost } from './replay/execution.js';
+import { ignoreIfUnhandled } from './replay/unhandled.js';
 
 /** How a dispatch ends for the handler. `replay`: another run must start from the beginning, under the same dispatch. */
 export type RunEnd =
@@ -129,10 +137,21 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
       return this.giveUp({ type: 'replay', skipped: unrecognized });
     const mismatch = unrecognized ?? execution?.omittedCall();
     if (mismatch !== undefined) {
-      if (how === 'threw') mismatch.cause = value;
-      return this.failJob(mismatch);
+      if (how === 'returned') return this.failJob(mismatch);
+      return this.failJob(
+        withCause(new KvdError(mismatch.code, `${mismatch.message} (${errorMessage(value)})`), value),
+      );
     }
-    if (how === 'returned') return this.giveUp({ type: 'returned', value });
+    if (how === 'returned') {
+      const { context, reference } = this.dispatch;
+      if (execution?.hasIgnoredCancellation)
+        context.warnOnce(
+          'cancellation',
+          `job '${reference.id}' of queue '${reference.queue}' completes, although it was asked to cancel`,
+          'it has made no further call that can be canceled',
+        );
+      return this.giveUp({ type: 'returned', value });
+    }
     const permanent = this.options.isWorkflow || isPermanent(value);
     const operations = execution?.retryOperations(value, permanent || this.dispatch.isLastAttempt) ?? [];
     this.giveUp({ type: 'failed', error: value, isPermanent: permanent, operations });
@@ -245,7 +264,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
       this.abandonment ?? {};
     const rejection = new Promise<never>((_, reject) => {
       if ((isWait && !isStopped) || this.rejections > JOB_STEPS_MAX) return;
-      setTimeout(reject, Math.floor(this.rejections / REJECTIONS_PER_MS), reason).unref();
+      const rejectQuietly = (): void => reject(ignoreIfUnhandled(reason));
+      setTimeout(rejectQuietly, Math.floor(this.rejections / REJECTIONS_PER_MS)).unref();
     });
     rejection.catch(() => undefined);
     return rejection;

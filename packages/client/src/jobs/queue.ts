@@ -321,7 +321,7 @@ export class Queue<Data = unknown> {
 
   /**
    * Asks a job to cancel itself. Its handler receives KVD_JOB_CANCELED once, from the wait that it awaits or from its next
-   * call, and can then run further steps to compensate. Returns false if there is no such job, or if it has ended.
+   * step or wait, and can then run further steps to compensate. Returns false if there is no such job, or if it has ended.
    *
    * @throws KvdError KVD_LEVEL_TOO_LOW: it requires cluster version 8
    */

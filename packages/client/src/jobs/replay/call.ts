@@ -47,6 +47,11 @@ export abstract class Call {
     this.reject = settle.reject;
   }
 
+  get hasLost(): boolean {
+    const { demand } = this.promise;
+    return demand === 'lost' || demand === 'abandoned';
+  }
+
   get isSettled(): boolean {
     return this.settledAt !== Number.POSITIVE_INFINITY;
   }

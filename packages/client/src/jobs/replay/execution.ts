@@ -106,7 +106,7 @@ export class Execution implements CallContext {
 
   constructor(private readonly host: ExecutionHost) {
     this.steps = new Steps(this);
-    this.waits = new Waits(this, () => this.steps.outstanding.size > 0);
+    this.waits = new Waits(this, () => [...this.steps.outstanding].some((call) => !call.hasLost));
     this.cancellation = new Cancellation(this.steps, this.waits);
     this.isStrict = host.options.isWorkflow;
     this.react(() => undefined);
@@ -472,10 +472,12 @@ export class Execution implements CallContext {
       this.options.isWorkflow || !this.isStrict
         ? ''
         : '. If it tests the class of an error, add that to errorClasses';
+    const change =
+      outcome.name === instead
+        ? 'has made another kind of call with that name'
+        : `has gone on to ${quoted(instead)}`;
     this.failJob(
-      replayError(
-        `its history continues with ${quoted(outcome.name)}, but the handler has gone on to ${quoted(instead)}${advice}`,
-      ),
+      replayError(`its history continues with ${quoted(outcome.name)}, but the handler ${change}${advice}`),
     );
   }
 
@@ -621,6 +623,11 @@ export class Execution implements CallContext {
     return replayError(
       `an earlier run caught the error of step ${quoted(call.id)}, and this one did not. Add its class ${className} to errorClasses`,
     );
+  }
+
+  /** True if the job was asked to cancel, and no call could receive that. */
+  get hasIgnoredCancellation(): boolean {
+    return this.cancellation.isPending;
   }
 
   /** The operations that tell the next attempt what to reopen. They belong in the transaction that ends this one. */

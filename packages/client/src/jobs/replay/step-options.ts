@@ -10,7 +10,7 @@ import { badRequest } from '../../checks.js';
 import { TIMER_MS_MAX } from '../../timeouts.js';
 import { quoted } from './call.js';
 
-/** Options of `job.step()`. Only `queue.workflow()` retries steps, so `queue.work()` accepts only `timeoutMs`. */
+/** Options of `job.step()`. Only `queue.workflow()` retries steps, so `queue.work()` accepts only the last two. */
 export interface StepOptions {
   /** The maximum number of attempts of this step. Default: the job's `attempts`. */
   readonly attempts?: number | undefined;
@@ -20,6 +20,8 @@ export interface StepOptions {
   readonly maxBackoffMs?: number | undefined;
   /** An attempt that takes longer fails with KVD_TIMEOUT, and its `signal` fires. Default: no limit. */
   readonly timeoutMs?: number | undefined;
+  /** If false, `queue.requestCancel()` neither interrupts nor prevents this step, as a `finally` block needs. Default: true. */
+  readonly cancelable?: boolean | undefined;
 }
 
 /** What the function of a step receives. In `queue.work()`, it does so only if the step has options. */
@@ -40,11 +42,12 @@ export type StepTask = (context: StepContext) => unknown;
 /** @throws KvdError KVD_BAD_REQUEST */
 export function checkStepOptions(options: StepOptions | undefined, mayRetry: boolean): StepOptions {
   if (options === undefined) return {};
-  const { timeoutMs, ...retry } = checkOptionNames('step', options, [
+  const { timeoutMs, cancelable, ...retry } = checkOptionNames('step', options, [
     'attempts',
     'backoffMs',
     'maxBackoffMs',
     'timeoutMs',
+    'cancelable',
   ]);
   for (const name of ['attempts', 'backoffMs', 'maxBackoffMs'] as const) {
     if (retry[name] === undefined) continue;
@@ -56,7 +59,9 @@ export function checkStepOptions(options: StepOptions | undefined, mayRetry: boo
   }
   if (timeoutMs !== undefined && !(typeof timeoutMs === 'number' && timeoutMs > 0))
     throw badRequest(`timeoutMs: ${String(timeoutMs)} is not a positive number of ms`);
-  return { ...retry, timeoutMs };
+  if (cancelable !== undefined && typeof cancelable !== 'boolean')
+    throw badRequest('cancelable: expected true or false');
+  return { ...retry, timeoutMs, cancelable };
 }
 
 /** The delay after this attempt has failed, or null if it was the last. */

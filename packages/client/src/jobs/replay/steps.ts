@@ -33,6 +33,7 @@ import {
   type StepTask,
 } from './step-options.js';
 import type { StepScope } from './step-scope.js';
+import { ignoreIfUnhandled } from './unhandled.js';
 import type { Write } from './write-queue.js';
 
 export type StepRequest =
@@ -51,6 +52,8 @@ export class StepCall extends Call {
   cancellation: KvdError | undefined;
   /** What a retry names in order to reopen it. Undefined if that is impossible, or it has no outcome yet. */
   recordId: string | undefined;
+  /** True if a worker that was lost may have run it. A cancellation then lets it run again, so that its outcome is known. */
+  mayHaveRun = false;
   /** True if a released worker stored its error. */
   isOfReleasedWorker = false;
 
@@ -62,6 +65,16 @@ export class StepCall extends Call {
     super(identity, onDemandChange);
     this.type = request.type;
   }
+
+  /** A transaction records what has happened, or releases something, so it is never interrupted. */
+  get isCancelable(): boolean {
+    return this.request.type === 'step' && this.request.options.cancelable !== false;
+  }
+
+  /** Its next attempt could otherwise follow its compensation. It gets that attempt if it is awaited again. */
+  get isOnHold(): boolean {
+    return this.attempt > 1 && this.cancellation === undefined && this.hasLost;
+  }
 }
 
 /** An upper bound for an error, the event and the framing of a record. */
@@ -71,8 +84,8 @@ const BACKOFF_NAME_MAX = 100;
 export class Steps {
   /** The calls that have not settled. */
   readonly outstanding = new Set<StepCall>();
-  /** The calls whose next attempt can start. */
-  readonly startable: StepCall[] = [];
+  /** The calls whose next attempt is due. */
+  private due: StepCall[] = [];
   /** The longest time that a step has taken in this process. */
   longestMs = 0;
   /** The functions that are running, also those of nested steps. */
@@ -105,7 +118,12 @@ export class Steps {
   }
 
   get isBackingOff(): boolean {
-    return this.backingOff.size > 0;
+    for (const call of this.backingOff.values()) if (!call.isOnHold) return true;
+    return false;
+  }
+
+  get startable(): StepCall[] {
+    return this.due.filter((call) => !call.isOnHold);
   }
 
   /** Adds a stored step to the replay. Returns true if it is the outcome of a call that the handler made itself. */
@@ -152,9 +170,10 @@ export class Steps {
     const { attempt = 0, backoff = '' } = this.lastAttempts.get(call.id) ?? {};
     call.isReplayed = attempt > 0;
     call.attempt = attempt + 1;
+    call.mayHaveRun = context.options.isWorkflow && context.attempt > 1 && !this.pendingBackoffs.has(backoff);
     if (call.request.type === 'transaction') this.transact(call, call.request.operations);
     else if (this.pendingBackoffs.has(backoff)) this.backingOff.set(backoff, call);
-    else this.startable.push(call);
+    else this.due.push(call);
   }
 
   private replay(call: StepCall): boolean {
@@ -211,23 +230,26 @@ export class Steps {
   /** Returns false if the wait is not the backoff of a step. */
   onWaitEnded(name: string): boolean {
     const call = this.backingOff.get(name);
-    if (call !== undefined) this.startable.push(call);
+    if (call !== undefined) this.due.push(call);
     this.backingOff.delete(name);
     return this.pendingBackoffs.delete(name);
   }
 
   /** The running functions are asked to stop, but their outcomes count, so that the handler knows what to compensate. */
   cancel(error: KvdError): void {
-    for (const call of this.outstanding) call.cancellation = error;
-    for (const attempt of this.running.keys()) attempt.abort(error);
-    this.startable.push(...this.backingOff.values());
-    this.backingOff.clear();
+    for (const call of this.outstanding) if (call.isCancelable) call.cancellation = error;
+    for (const [attempt, call] of this.running) if (call?.isCancelable) attempt.abort(error);
+    for (const [backoff, call] of this.backingOff)
+      if (call.isCancelable && this.backingOff.delete(backoff)) this.due.push(call);
   }
 
   startAll(): void {
-    for (const call of this.startable.splice(0)) {
-      const { request } = call;
-      if (call.cancellation !== undefined) this.recordFailure(call, call.cancellation);
+    const { startable } = this;
+    this.due = this.due.filter((call) => call.isOnHold);
+    for (const call of startable) {
+      const { request, mayHaveRun } = call;
+      call.mayHaveRun = false;
+      if (call.cancellation !== undefined && !mayHaveRun) this.recordFailure(call, call.cancellation);
       else if (this.context.store.isFull) this.failAsUnstorable(call.id, tooManySteps());
       else if (request.type === 'step' && this.closeReason === undefined)
         void call.asyncContext.runInAsyncScope(() => this.run(call, request));
@@ -247,7 +269,7 @@ export class Steps {
       return this.onAttemptFailed(call, request.options, error);
     } finally {
       this.longestMs = Math.max(this.longestMs, performance.now() - startMs);
-      if (this.closeReason !== undefined) call.reject(this.closeReason);
+      if (this.closeReason !== undefined) call.reject(ignoreIfUnhandled(this.closeReason));
       this.context.schedule();
     }
     const result = this.resultJson(call.id, returned);
@@ -415,7 +437,7 @@ export class Steps {
       onCommitted: () => {
         call.attempt += 1;
         if (backoff !== '') this.pendingBackoffs.add(backoff);
-        if (backoff === '' || call.cancellation !== undefined) this.startable.push(call);
+        if (backoff === '' || call.cancellation !== undefined) this.due.push(call);
         else this.backingOff.set(backoff, call);
       },
       onFailed: (refusal) =>
@@ -490,7 +512,7 @@ export class Steps {
     this.branches.close();
     for (const reject of this.nestedWaiters) reject(reason);
     const stillRunning = new Set(this.running.values());
-    for (const call of this.outstanding) if (!stillRunning.has(call)) call.reject(reason);
+    for (const call of this.outstanding) if (!stillRunning.has(call)) call.reject(ignoreIfUnhandled(reason));
     for (const attempt of this.running.keys()) attempt.abort(reason);
   }
 }

@@ -3,7 +3,8 @@
  * waits in line with those that the handler wants, and hands their outcomes to the replay order.
  *
  * Rule H3: a wait that has lost a race receives no outcome, and is withdrawn. It is added again if it is awaited again.
- * Why: the cluster then gives back a signal that the wait has taken, so that a later wait receives it.
+ * Why: the cluster then gives back a signal that the wait has taken, so that a later wait receives it. The
+ *   waits behind it, which may have taken later signals, are withdrawn with it and added again. That keeps the order.
  */
 import {
   CANCEL_REQUEST,
@@ -42,8 +43,12 @@ export class WaitCall extends Call {
   end: End | undefined;
   /** An end up to this revision no longer counts, because the wait was withdrawn then. */
   withdrawnAt = 0;
+  /** The wait ahead of it whose withdrawal is being committed, together with its own. */
+  withdrawnWith: WaitCall | undefined;
   /** True if it was rejected because the job is to be canceled. */
   isCanceled = false;
+  /** True once a possible winner has settled: a wait that was pending beside it, or a step that began together with it. */
+  mayHaveLost = false;
   /** The newest wait for the same signal, if this one has probably lost a race inside an async function. */
   successor: WaitCall | undefined;
   operation!: WaitOperation;
@@ -56,14 +61,14 @@ export class WaitCall extends Call {
     super(identity, (isUse) => onDemandChange(this, isUse));
   }
 
-  get hasLost(): boolean {
-    const { demand } = this.promise;
-    return demand === 'lost' || demand === 'abandoned';
+  /** The place of its end in the history. An end that is not known yet follows all that are. */
+  get place(): number {
+    return this.end?.outcome.index ?? Number.POSITIVE_INFINITY;
   }
 }
 
 export class Waits {
-  /** The calls that have neither settled nor lost a race. */
+  /** The calls that have not settled, without the withdrawn losers of races. */
   private readonly outstanding = new Set<WaitCall>();
   /** True while the job is about to complete. The signals that the handler has not received then count as unread. */
   private isReturningSignals = false;
@@ -73,12 +78,10 @@ export class Waits {
   /** The outstanding waits for each signal. */
   private readonly receivers = new Map<string, Set<WaitCall>>();
   private readonly superseded = new Set<WaitCall>();
-  /** The names of the settled calls, by when they were made. */
-  private readonly settledNames = new Map<number, Set<string>>();
 
   constructor(
     private readonly context: CallContext,
-    private readonly hasOutstandingSteps: () => boolean,
+    private readonly isAwaitingSteps: () => boolean,
   ) {}
 
   /** Adds a stored wait to the replay. `outcome` is its place, if it has ended. */
@@ -108,38 +111,43 @@ export class Waits {
 
   /**
    * The loser of a race of async functions cannot be recognized, and would take the signal that a later round waits for. So
-   * a wait yields to a newer one for its signal, if a call that began together with it has settled since.
+   * a wait yields to a newer one for its signal, if it may have lost.
    */
   private supersedeOlderWaits(wait: WaitCall): void {
     for (const older of this.receivers.get(wait.name) ?? []) {
-      const names = this.settledNames.get(older.begunAt);
-      const hasOtherSettled = names !== undefined && names.size > Number(names.has(wait.name));
-      if (older.begunAt === wait.begunAt || !hasOtherSettled || older.promise.demand !== 'awaited') continue;
+      if (!older.mayHaveLost || older.promise.demand !== 'awaited') continue;
       older.successor = wait;
       this.superseded.add(older);
       this.reconcile(older);
     }
   }
 
-  /** Forgets a wait that no longer matters, so that a loop of races takes linear time. */
-  private track(wait: WaitCall, hasLost = false): void {
-    const receivers = this.receivers.get(wait.name) ?? new Set();
-    if (wait.isSettled || hasLost) {
-      this.outstanding.delete(wait);
-      this.superseded.delete(wait);
-      if (receivers.delete(wait) && receivers.size === 0) this.receivers.delete(wait.name);
-      return;
-    }
+  private track(wait: WaitCall): void {
     this.outstanding.add(wait);
     if (wait.successor !== undefined) this.superseded.add(wait);
-    if (wait.type === 'signal') this.receivers.set(wait.name, receivers.add(wait));
+    if (wait.type === 'signal')
+      this.receivers.set(wait.name, (this.receivers.get(wait.name) ?? new Set()).add(wait));
+  }
+
+  /** For a wait that has settled, or has lost and is withdrawn. A loop of races would otherwise take quadratic time. */
+  private forget(wait: WaitCall): void {
+    const receivers = this.receivers.get(wait.name);
+    this.outstanding.delete(wait);
+    this.superseded.delete(wait);
+    if (receivers?.delete(wait) && receivers.size === 0) this.receivers.delete(wait.name);
+    // They may have been behind it while it had lost.
+    for (const { end } of receivers ?? []) if (end !== undefined) this.context.order.offer(end.outcome);
   }
 
   /** Must be called for every call that settles, also for a step. */
   onSettled(call: Call): void {
-    if (this.receivers.size > 0)
-      this.settledNames.set(call.begunAt, (this.settledNames.get(call.begunAt) ?? new Set()).add(call.name));
-    if (call instanceof WaitCall) this.track(call);
+    const isWait = call instanceof WaitCall;
+    if (isWait) this.forget(call);
+    for (const [name, receivers] of this.receivers) {
+      if (name === call.name) continue;
+      for (const wait of receivers)
+        wait.mayHaveLost ||= isWait ? call.begunAt <= wait.begunAt : call.begunAt === wait.begunAt;
+    }
   }
 
   /** Whether a wait yields depends on other calls, so this is called in every turn. */
@@ -150,9 +158,7 @@ export class Waits {
   private isWanted(wait: WaitCall): boolean {
     if (wait.isSettled || wait.hasLost || (wait.type === 'signal' && this.isReturningSignals)) return false;
     const { successor } = wait;
-    return (
-      successor === undefined || ((successor.isSettled || successor.hasLost) && !this.hasOutstandingSteps())
-    );
+    return successor === undefined || ((successor.isSettled || successor.hasLost) && !this.isAwaitingSteps());
   }
 
   /** Finds the call in the history, or else has it added. */
@@ -189,9 +195,41 @@ export class Waits {
       isWanted: () =>
         record.sequence === undefined
           ? !wait.isSettled
-          : this.isWanted(wait) && wait.promise.demand !== 'none',
+          : this.isWanted(wait) && wait.promise.demand !== 'none' && !this.isBehindLoser(wait),
       receive: () => this.context.settle(wait, valueOfWait(record)),
     });
+  }
+
+  /** The outstanding waits for the same signal, including this one. */
+  private rivalsOf({ type, name }: WaitCall): WaitCall[] {
+    return type === 'signal' ? [...(this.receivers.get(name) ?? [])] : [];
+  }
+
+  private isBehindLoser(wait: WaitCall): boolean {
+    return this.rivalsOf(wait).some(
+      (rival) => rival.place < wait.place && this.changeOf(rival) === 'withdraw',
+    );
+  }
+
+  /** The waits that have to be withdrawn together with this one. Each is claimed by one write of a batch. */
+  private claimWaitsBehind(loser: WaitCall): WaitCall[] {
+    const behind = this.rivalsOf(loser).filter(
+      (rival) =>
+        rival.stored === 'yes' &&
+        rival.place >= loser.place &&
+        (rival.withdrawnWith ?? loser) === loser &&
+        this.changeOf(rival) === undefined,
+    );
+    for (const rival of behind) rival.withdrawnWith = loser;
+    return behind;
+  }
+
+  private onWithdrawn(wait: WaitCall, revision: number): void {
+    if (wait.end !== undefined) wait.end.outcome.state = 'gone';
+    wait.end = undefined;
+    wait.stored = 'no';
+    wait.withdrawnAt = revision;
+    wait.withdrawnWith = undefined;
   }
 
   private onDemandChange(wait: WaitCall, isUse: boolean): void {
@@ -199,7 +237,7 @@ export class Waits {
     if (wait.isSettled) return;
     // A step that awaits a wait from outside would hold its worker for as long as that takes.
     if (isUse && scope.current() !== scope) return this.refuse(wait, badRequest(INSIDE_STEP));
-    this.track(wait, !isUse && wait.hasLost);
+    if (isUse) this.track(wait);
     this.reconcile(wait);
     this.context.schedule();
   }
@@ -207,9 +245,11 @@ export class Waits {
   /** Queues a write for the wait. What it does is decided when its turn has come, because the demand may change again. */
   private reconcile(wait: WaitCall): void {
     if (wait.end !== undefined) this.context.order.offer(wait.end.outcome);
+    if (wait.stored === 'no' && wait.hasLost) this.forget(wait);
     if (wait.isQueued || this.changeOf(wait) === undefined) return;
     wait.isQueued = true;
     let change: ReturnType<Waits['changeOf']>;
+    let behind: WaitCall[] = [];
     this.context.writes.add({
       bytes: bytesOf(wait.operation),
       feature: 'waiting in a job',
@@ -218,17 +258,17 @@ export class Waits {
       allowsSuspension: () => change !== 'withdraw',
       operations: () => {
         change = this.changeOf(wait);
-        return change === undefined ? [] : [this.operationOf(wait, change)];
+        behind = change === 'withdraw' ? this.claimWaitsBehind(wait) : [];
+        if (change === undefined) return [];
+        return [this.operationOf(wait, change), ...behind.map((each) => this.operationOf(each, 'withdraw'))];
       },
       onCommitted: (revision) => {
         wait.isQueued = false;
-        if (change !== undefined) wait.stored = change === 'add' ? 'yes' : 'no';
-        if (change === 'withdraw') {
-          if (wait.end !== undefined) wait.end.outcome.state = 'gone';
-          wait.end = undefined;
-          wait.withdrawnAt = revision;
+        if (change === 'add') wait.stored = 'yes';
+        for (const each of [wait, ...behind]) {
+          if (change === 'withdraw') this.onWithdrawn(each, revision);
+          this.reconcile(each);
         }
-        this.reconcile(wait);
       },
       onFailed: (error) => {
         if (isRefusal(error)) return this.refuse(wait, error);

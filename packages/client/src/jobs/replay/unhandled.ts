@@ -1,0 +1,28 @@
+/**
+ * A handler may leave an async function running in the background, such as a loop that listens for a signal, without
+ * expecting it to fail. When kvd rejects its calls, because the job is canceled or evicted, that rejection is unhandled and
+ * would end the process, with all its other jobs. So those errors are ignored, during the turn in which kvd rejects with them.
+ */
+
+const ignored = new Set<unknown>();
+
+/** Returns its argument. */
+export function ignoreIfUnhandled<T>(reason: T): T {
+  if (ignored.size === 0) {
+    process.on('unhandledRejection', onUnhandledRejection);
+    setImmediate(stopIgnoring);
+  }
+  ignored.add(reason);
+  return reason;
+}
+
+function onUnhandledRejection(reason: unknown): void {
+  if (ignored.has(reason) || process.listenerCount('unhandledRejection') > 1) return;
+  // This listener has kept Node.js from reporting a rejection of the application's own.
+  setImmediate(() => void Promise.reject(reason));
+}
+
+function stopIgnoring(): void {
+  ignored.clear();
+  process.off('unhandledRejection', onUnhandledRejection);
+}
