@@ -58,6 +58,7 @@ const TIERS = {
     'test/etcd/h2spec.test.ts',
     'test/guarantees/combinations.test.ts',
     'test/jobs/conformance.test.ts',
+    'test/jobs/repair-conformance.test.ts',
     'test/jobs/job-handlers.test.ts',
     'test/jobs/life-cycle.test.ts',
     'test/jobs/queue-drill.test.ts',

@@ -158,6 +158,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'queue work --workflow': WORKFLOWS,
   'queue list --state': QUEUE,
   'queue retry --all': QUEUE,
+  'queue retry --from': WORKFLOWS,
   'queue schedule --time-zone': QUEUE,
   'queue schedule --attempts': QUEUE,
   'queue schedule --backoff': QUEUE,

@@ -257,15 +257,16 @@ export const queueShow = queueCommand(async (queue, { id }: JobArgs, { out }) =>
 });
 
 export const queueHistory = queueCommand(async (queue, { id }: JobArgs, { out }) => {
-  for (const { position, name, type, outcome, attempt, error, json } of await queue.history(id)) {
+  for (const event of await queue.history(id)) {
+    const { position, name, type, outcome, attempt, error } = event;
     const columns = [
       position,
       name,
       type,
       attempt === undefined ? outcome : `${outcome} (attempt ${attempt})`,
-      fieldOf(json(), 'value') ?? errorLine(error),
+      fieldOf(event.json(), 'value') ?? errorLine(error),
     ];
-    await out.result(new JsonText(json()), columns.join('\t').trimEnd());
+    await out.result(new JsonText(event.json()), columns.join('\t').trimEnd());
   }
 });
 
