@@ -367,7 +367,9 @@ const WORKING: Readonly<Record<string, readonly string[]>> = {
   'queue clear': ['queue', 'clear', 'cleared', '--all'],
   'queue list': ['queue', 'list', 'q'],
   'queue show': ['queue', 'show', 'f', 'ID'],
+  'queue history': ['queue', 'history', 'd', 'later'],
   'queue cancel': ['queue', 'cancel', 'f', 'ID'],
+  'queue request-cancel': ['queue', 'request-cancel', 'd', 'later'],
   'queue signal': ['queue', 'signal', 'd', 'later', 'go', 'VALUE'],
   'queue run-now': ['queue', 'run-now', 'd', 'later'],
   'queue concurrency': ['queue', 'concurrency', 'f', '--total', '1'],
@@ -575,7 +577,7 @@ t.test(
         } else if (name === 'principal' || name === 'reason') {
           // These commands succeed only once.
           if (['lease revoke', 'queue retry', 'queue drop', 'queue cancel'].includes(command)) continue;
-          if (command === 'queue run-now') {
+          if (command === 'queue run-now' || command === 'queue request-cancel') {
             await bed.run(['queue', 'cancel', 'd', 'later']);
             await bed.run(['queue', 'add', 'd', '1', '--id', 'later', '--delay', '3600']);
           }
