@@ -366,6 +366,58 @@ t.test(
   },
 );
 
+t.test('a cancellation spares transactions and protected steps, and is raised at the next call', async (t) => {
+  const queue = newQueue();
+  const handler = async (job: Job): Promise<unknown> => {
+    await job.step('work', async ({ signal }) => {
+      await queue.requestCancel('a');
+      await until(async () => signal.aborted, 'the request');
+    });
+    await job.transact('record', op.put('recorded', ''));
+    const cleaned = await job.step('clean up', ({ signal }) => !signal.aborted, { cancelable: false });
+    return job.step('next', () => 'ran').catch((error) => [cleaned, error.code]);
+  };
+  await start(t, handler, {}, queue);
+  t.strictSame(await queue.result('a'), [true, 'KVD_JOB_CANCELED']);
+});
+
+t.test('after a cancellation, the step of a lost worker runs again, so that its outcome is known', async (t) => {
+  const queue = newQueue();
+  let charges = 0;
+  const handler = async (job: Job): Promise<unknown> => {
+    const charged = await job.step('charge', () => (++charges === 1 ? new Promise(() => undefined) : 'charged'));
+    return job.waitFor('confirmed').catch(() => `refunded what was ${charged}`);
+  };
+  await start(t, handler, {}, queue);
+  await until(async () => charges === 1, 'the charge');
+  await queue.pause();
+  await kv.txn().then(op.deleteRange({ prefix: `kvd/queue/${queue.name}/worker/` })).commit();
+  await reaches(queue, 'waiting');
+  await queue.requestCancel('a');
+  await queue.resume();
+  t.equal(await queue.result('a'), 'refunded what was charged');
+  warnings.length = 0;
+});
+
+t.test('a cancellation does not end the process of a handler that listens in the background', async (t) => {
+  const program = `
+    import { connect } from '@kvd/client';
+    const kv = await connect({ endpoints: ['${follower}'], timeoutMs: 60_000 });
+    const queue = kv.queue('listening');
+    queue.workflow(async (job) => {
+      void (async () => {
+        for (;;) await job.waitFor('address');
+      })();
+      await job.step('ask', () => queue.requestCancel(job.id));
+      return job.waitFor('never').catch(() => job.step('undo', () => 'undone'));
+    });
+    console.log(await queue.result((await queue.add(null)).id));
+    await kv.close();
+    void Promise.reject(new Error('a rejection of the application'));`;
+  const { stdout, stderr } = await runProgram('--input-type=module', ['--eval', program]);
+  t.match([stdout, stderr], [/undone/, /a rejection of the application/]);
+});
+
 t.test('a handler that continues after a timer of its own resumes its job', async (t) => {
   const queue: Queue = newQueue();
   const handler = async (job: Job): Promise<unknown> => {
