@@ -174,7 +174,8 @@ export class QueueModel {
     const { draft } = this;
     const resumption = this.resumptionOf(queue, id);
     const cached = this.hasLifeCycle ? (cachedAt(draft, `${queue}suspended/${id}`) ?? resumption) : null;
-    const worker = parseJsonRecord(this.get(`${queue}running/${id}`)?.value)['worker'] ?? cached?.worker;
+    const { worker: runningOn } = parseJsonRecord(this.get(`${queue}running/${id}`)?.value);
+    const worker = typeof runningOn === 'string' ? runningOn : cached?.worker;
     const keyOf = (kind: string): string => `${queue}${kind}/${id}`;
     const ifStrict = (keys: readonly string[]): readonly string[] => (this.hasStrictQueues ? keys : []);
     const waitingKeys = [...this.keysUnder(`${queue}later/`), ...this.keysUnder(`${queue}ready/`)];

@@ -235,7 +235,7 @@ export class WaitOperations {
     const record = this.storedValueOf(target.prefix + key) as Buffer;
     const fields = waitWithoutValue(record);
     const isChild =
-      indexed.child !== null || ended?.childOutcome != null || fields['outcome'] === 'duplicate';
+      indexed.child !== null || Boolean(ended?.childOutcome) || fields['outcome'] === 'duplicate';
     if (isChild && !reopens) return { type: 'wait-withdrawn', withdrawn: false };
 
     if (ended === undefined) this.jobs.inBranch(target).withdrawnWaits += 1;
