@@ -71,7 +71,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'unstarted-attempt-counted',
     title: 'a job that its worker never started loses an attempt when the worker dies',
     scenario,
-    seed: 5,
+    seed: 8,
     ...inClass(
       LostAttempts,
       'requeue',
@@ -84,7 +84,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'neighbour-blamed',
     title: 'every job of a dead worker is treated as if it had run alone',
     scenario,
-    seed: 5,
+    seed: 18,
     ...inClass(
       LostAttempts,
       'recordCrash',
