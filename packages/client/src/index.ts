@@ -58,7 +58,14 @@ export { PermanentError } from './jobs/permanent-error.js';
 export type { ChildQueue, WaitForOptions } from './jobs/replay/wait-requests.js';
 export type { StepContext, StepOptions } from './jobs/replay/step-options.js';
 export type { ErrorClass } from './jobs/replay/error-codec.js';
-export type { ClearOptions, FailedJob, Queue, QueueSettings, RetryOptions } from './jobs/queue.js';
+export type {
+  ClearOptions,
+  FailedJob,
+  Queue,
+  QueueSettings,
+  RetryAllOptions,
+  RetryOptions,
+} from './jobs/queue.js';
 export type { JobView, Schedule } from './jobs/job-view.js';
 export type { ResultOptions } from './jobs/result.js';
 export type { Job, ReleaseOptions } from './jobs/job.js';

@@ -110,7 +110,7 @@ for (const [mode, options] of [
     t.teardown(() => childWorker.close());
     const handler = async (job: Job): Promise<unknown> => {
       const ofStep = await job.step('s', () => raise(thrown()), { attempts: 1 }).catch((error) => error);
-      const ofChild = await job.call<any>('c', children).catch((error) => error);
+      const ofChild = await job.call('c', children).catch((error) => error);
       await job.sleep('nap', 1);
       return [ofStep, ofChild.cause].map((error) => [
         error instanceof CardDeclined && error.cause instanceof KvdError && error.cause.code,
@@ -251,7 +251,7 @@ t.test('a step that is called while the suspension completes is recorded', async
     // The response to this put arrives together with that to the suspension.
     await new Promise((resolve) => setImmediate(resolve));
     await kv.put('beside the suspension', '');
-    for (let left = Number(job.id); left > 0; left -= 1) await undefined;
+    for (let left = Number(job.id); left > 0; left -= 1) await Promise.resolve();
     await job.step('pay', () => payments.push(job.id));
   };
   const queue = await start(t, handler);
@@ -366,38 +366,49 @@ t.test(
   },
 );
 
-t.test('a cancellation spares transactions and protected steps, and is raised at the next call', async (t) => {
-  const queue = newQueue();
-  const handler = async (job: Job): Promise<unknown> => {
-    await job.step('work', async ({ signal }) => {
-      await queue.requestCancel('a');
-      await until(async () => signal.aborted, 'the request');
-    });
-    await job.transact('record', op.put('recorded', ''));
-    const cleaned = await job.step('clean up', ({ signal }) => !signal.aborted, { cancelable: false });
-    return job.step('next', () => 'ran').catch((error) => [cleaned, error.code]);
-  };
-  await start(t, handler, {}, queue);
-  t.strictSame(await queue.result('a'), [true, 'KVD_JOB_CANCELED']);
-});
+t.test(
+  'a cancellation spares transactions and protected steps, and is raised at the next call',
+  async (t) => {
+    const queue = newQueue();
+    const handler = async (job: Job): Promise<unknown> => {
+      await job.step('work', async ({ signal }) => {
+        await queue.requestCancel('a');
+        await until(async () => signal.aborted, 'the request');
+      });
+      await job.transact('record', op.put('recorded', ''));
+      const cleaned = await job.step('clean up', ({ signal }) => !signal.aborted, { cancelable: false });
+      return job.step('next', () => 'ran').catch((error) => [cleaned, error.code]);
+    };
+    await start(t, handler, {}, queue);
+    t.strictSame(await queue.result('a'), [true, 'KVD_JOB_CANCELED']);
+  },
+);
 
-t.test('after a cancellation, the step of a lost worker runs again, so that its outcome is known', async (t) => {
-  const queue = newQueue();
-  let charges = 0;
-  const handler = async (job: Job): Promise<unknown> => {
-    const charged = await job.step('charge', () => (++charges === 1 ? new Promise(() => undefined) : 'charged'));
-    return job.waitFor('confirmed').catch(() => `refunded what was ${charged}`);
-  };
-  await start(t, handler, {}, queue);
-  await until(async () => charges === 1, 'the charge');
-  await queue.pause();
-  await kv.txn().then(op.deleteRange({ prefix: `kvd/queue/${queue.name}/worker/` })).commit();
-  await reaches(queue, 'waiting');
-  await queue.requestCancel('a');
-  await queue.resume();
-  t.equal(await queue.result('a'), 'refunded what was charged');
-  warnings.length = 0;
-});
+t.test(
+  'after a cancellation, the step of a lost worker runs again, so that its outcome is known',
+  async (t) => {
+    const queue = newQueue();
+    let charges = 0;
+    const handler = async (job: Job): Promise<unknown> => {
+      const charged = await job.step('charge', () =>
+        ++charges === 1 ? new Promise(() => undefined) : 'charged',
+      );
+      return job.waitFor('confirmed').catch(() => `refunded what was ${charged}`);
+    };
+    await start(t, handler, {}, queue);
+    await until(async () => charges === 1, 'the charge');
+    await queue.pause();
+    await kv
+      .txn()
+      .then(op.deletePrefix(`kvd/queue/${queue.name}/worker/`))
+      .commit();
+    await reaches(queue, 'waiting');
+    await queue.requestCancel('a');
+    await queue.resume();
+    t.equal(await queue.result('a'), 'refunded what was charged');
+    warnings.length = 0;
+  },
+);
 
 t.test('a cancellation does not end the process of a handler that listens in the background', async (t) => {
   const program = `

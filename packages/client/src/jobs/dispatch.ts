@@ -64,7 +64,7 @@ export interface WorkerContext {
   /** Combines the transitions of several jobs into one transaction. */
   readonly completions: TransactionBatcher;
   /** Emits a process warning, unless the worker has already emitted one on this subject. */
-  warnOnce(subject: string, what: string, reason: unknown): void;
+  readonly warnOnce: (subject: string, what: string, reason: unknown) => void;
 }
 
 /** What a replica says about a job's earlier runs (job-notes.ts in @kvd/state). */
@@ -217,7 +217,7 @@ export class Dispatch {
       context.warnOnce(
         'signals',
         `job '${id}' of queue '${queue}' has completed with ${changed.unreadSignals} unread signals`,
-        'job.finishIfSignalsRead() prevents that',
+        'they are discarded with the job. In the client, job.finishIfSignalsRead() prevents that',
       );
     return results;
   }

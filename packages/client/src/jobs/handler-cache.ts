@@ -41,7 +41,7 @@ export class HandlerCache<Entry extends { readonly run: HandlerRun }> {
   }
 
   clear(): void {
-    for (const id of [...this.entries.keys()]) this.evict(id);
+    for (const id of this.entries.keys()) this.evict(id);
     this.sweep();
   }
 

@@ -108,6 +108,12 @@ export interface ClearOptions extends MutationOptions {
   readonly state?: JobState | undefined;
 }
 
+/** Options of `queue.retryAll()`. */
+export interface RetryAllOptions extends MutationOptions {
+  /** Called for each workflow that is not retried, because it needs `from`. Default: emits one process warning. */
+  readonly onRefused?: ((error: KvdError) => void) | undefined;
+}
+
 /** Options of `queue.retry()`. */
 export interface RetryOptions extends MutationOptions {
   /**
@@ -568,9 +574,12 @@ export class Queue<Data = unknown> {
 
   /**
    * Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. A workflow that needs
-   * `from` stays failed, with a process warning.
+   * `from` stays failed.
    */
-  async retryAll(options: MutationOptions = {}): Promise<number> {
+  async retryAll(retryOptions: RetryAllOptions = {}): Promise<number> {
+    const { onRefused, ...options } = checkObject('options', retryOptions);
+    if (onRefused !== undefined && typeof onRefused !== 'function')
+      throw badRequest('onRefused: expected a function');
     checkOptions(options);
     const { kv, keys } = this;
     async function* failedJobs(): AsyncGenerator<{ id: string; record: string }> {
@@ -586,7 +595,8 @@ export class Queue<Data = unknown> {
       (id) => this.prepareRetry(id, undefined, options),
       (id) => this.retryFailed(id, options),
     );
-    if (refusals.length > 0)
+    if (onRefused !== undefined) for (const refusal of refusals) onRefused(refusal);
+    else if (refusals.length > 0)
       warn(
         `${refusals.length} jobs of queue '${this.name}' were not retried`,
         refusals[0]?.message,

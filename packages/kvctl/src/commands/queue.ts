@@ -31,7 +31,6 @@ import { jobOptionsOf } from '../cli/job-flags.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { parseBytes } from '../io/bytes.js';
-import { withJobWarnings } from '../io/client-warnings.js';
 import { inOneLine } from '../io/output.js';
 import { type ProgramEnd, RoundFailed, runWorkflow } from '../program/job-workflow.js';
 import { runProgram } from '../program/program.js';
@@ -313,9 +312,13 @@ export async function queueRetry(context: Context, { name, id, all, from }: Retr
       await out.result({ id }, 'done');
       return EXIT.done;
     }
-    const { result: retried, warnings } = await withJobWarnings(() => queue.retryAll(changeOptions));
+    const refusals: string[] = [];
+    const retried = await queue.retryAll({
+      ...changeOptions,
+      onRefused: ({ message }) => refusals.push(message),
+    });
     await out.result({ retried }, `retried ${retried}`);
-    return warnings.length === 0 ? EXIT.done : out.negative('KVD_BAD_REQUEST', warnings.join('; '));
+    return refusals.length === 0 ? EXIT.done : out.negative('KVD_BAD_REQUEST', refusals.join('\n'));
   });
 }
 

@@ -8,6 +8,7 @@ import { KvdError } from '../errors.js';
 import type { Compare } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
 import { joinJsonMembers } from '../json/json-scan.js';
+import { SIGNAL_NAME_BYTES_MAX } from '../limits.js';
 import { op, type TxnOperation } from '../operations/operations.js';
 import {
   type HistoryReader,
@@ -23,6 +24,7 @@ import {
 import type { QueueKeys } from './queue-changes.js';
 import {
   APPLIED_RETRY,
+  baseNameOf,
   callEventOf,
   NESTED_STEP_SEPARATOR,
   REPETITIONS_STEP,
@@ -172,13 +174,11 @@ function reopenFrom(job: ReopenedJob, history: StoredHistory, from: string): Txn
     return !kept.has(step) || !(ended.has(outer) || ended.has(callEventOf(step)?.call ?? ''));
   });
   const waits = history.waits.filter((wait) => !kept.has(wait) || wait.name === CANCEL_REQUEST);
-  // Later signals are received again. Going back to a wait is a request for another signal, so its own is discarded.
-  const reopenedWaits = waits.map((wait) => (wait === first.wait ? withoutSignal(wait) : wait));
   const replaced = steps.find(({ key }) => key !== null);
   const others = steps.map((step) => (step === replaced ? { ...step, key: null } : step));
   const counts =
     replaced === undefined ? [] : [op.put(replaced.key as string, repetitionsAfter(history, steps))];
-  return [...counts, ...forget(job, history, others, reopenedWaits)];
+  return [...counts, ...forget(job, history, others, waits, first.wait)];
 }
 
 /**
@@ -193,25 +193,29 @@ function repetitionsAfter({ steps }: StoredHistory, forgotten: readonly StoredSt
   return stepValue({ name: REPETITIONS_STEP, result, event: APPLIED_RETRY });
 }
 
-function withoutSignal({ signal: _, ...wait }: StoredWait): StoredWait {
-  return wait;
-}
-
-/** The steps go last and in order, so that the record of a retry stays until everything else is forgotten. */
+/**
+ * The waits give their signals back, except `first`: going back to a wait is a request for another signal. The steps go last
+ * and in order, so that the record of a retry stays until everything else is forgotten.
+ */
 function forget(
   job: ReopenedJob,
   history: StoredHistory,
   steps: readonly StoredStep[],
   waits: readonly StoredWait[],
+  first?: StoredWait,
 ): TxnOperation[] {
   const backoffs = new Set(steps.map((step) => callEventOf(step)?.backoff));
   const allWaits = [...history.waits.filter(({ name }) => backoffs.has(name)), ...waits];
   return [
     ...[...new Map(allWaits.map((wait) => [wait.name, wait])).values()].map(
-      ({ name, signal = null }): TxnOperation => ({
+      // The record of a very large signal has no room for its name, from which that of the wait is derived.
+      ({ name, signal = baseNameOf(name) }): TxnOperation => ({
         type: 'withdraw-wait',
         wait: { ...job, name },
-        signal,
+        signal:
+          name === first?.name || Buffer.byteLength(signal) > SIGNAL_NAME_BYTES_MAX || signal === ''
+            ? null
+            : signal,
         reopens: true,
       }),
     ),

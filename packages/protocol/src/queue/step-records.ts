@@ -115,3 +115,8 @@ export function repetitionsIn(steps: readonly StepRecord[]): Map<string, number>
       counts.set(call, Math.max(Number(count) || 0, counts.get(call) ?? 0));
   return counts;
 }
+
+/** The name without the number that a repeated call has. */
+export function baseNameOf(id: string): string {
+  return id.replace(/#\d+$/, '');
+}

@@ -4,8 +4,6 @@ import { type KvRecord, valueLengthOf, valueOf, withBlankValue } from '../kv/kv-
 import { parseQueueKey } from '../queue/queue-keys.js';
 import { parseWait, parseWaitKey, pendingWaitValue } from '../queue/wait-records.js';
 
-const CANCELED_WAIT = Buffer.from(JSON.stringify({ endMs: 0, outcome: 'canceled' }));
-
 /** `record` must have its value inline. */
 export function placeholderOf(key: Uint8Array, record: KvRecord): KvRecord {
   const wait = emptyChildWaitOf(keyText(key), valueOf(record));
@@ -24,6 +22,10 @@ function emptyChildWaitOf(key: string, value: Uint8Array): Buffer | null {
   const item = queueKey?.kind === 'wait' ? parseWaitKey(queueKey.rest) : null;
   const wait = item && parseWait(item, value, 0);
   if (wait === null) return null;
-  if (wait.state === 'ended') return wait.childOutcome === null ? null : CANCELED_WAIT;
+  if (wait.state === 'ended')
+    return (
+      wait.childOutcome &&
+      Buffer.from(JSON.stringify({ endMs: 0, outcome: 'canceled', sequence: wait.sequence || undefined }))
+    );
   return wait.child && pendingWaitValue({ sinceMs: 0, untilMs: null, signal: null, child: wait.child });
 }

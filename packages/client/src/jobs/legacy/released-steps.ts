@@ -85,11 +85,11 @@ function listedError(thrown: unknown): ListedError {
   const encoded = encodeError(thrown, ENCODED_CHARACTERS_MAX);
   const {
     fields = [],
-    name = undefined,
-    message = undefined,
+    name,
+    message,
   } = typeof encoded === 'object' && encoded !== null
     ? (encoded as { fields?: [string, Encoded][]; name?: string; message?: string })
-    : {};
+    : { name: undefined, message: undefined };
   const listed = fields.filter(([, value]) => typeof value !== 'object');
   listed.push(['message', message ?? errorMessage(thrown)]);
   if (name !== undefined) listed.push(['name', name]);

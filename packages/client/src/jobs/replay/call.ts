@@ -62,11 +62,6 @@ export function quoted(id: string): string {
   return `'${id.slice(0, NAME_SHOWN_MAX)}'`;
 }
 
-/** The name without the number that a repeated call has. */
-export function baseNameOf(id: string): string {
-  return id.replace(/#\d+$/, '');
-}
-
 const REFUSAL_CODES: ReadonlySet<string> = new Set(['KVD_BAD_REQUEST', 'KVD_TOO_LARGE', 'KVD_FORBIDDEN']);
 
 /** True if a write was refused for what it contains, so that another attempt would be refused as well. */

@@ -10,6 +10,7 @@
  */
 import {
   backoffWaitsOf,
+  baseNameOf,
   type CachedHandler,
   CANCEL_REQUEST,
   type HistoryEntry,
@@ -25,7 +26,7 @@ import {
   type WaitTarget,
 } from '@kvd/protocol';
 import type { Dispatch } from '../dispatch.js';
-import { baseNameOf, type Call, type CallIdentity, quoted, replayError } from './call.js';
+import { type Call, type CallIdentity, quoted, replayError } from './call.js';
 import { cancelChildren } from './cancel-children.js';
 import { Cancellation } from './cancellation.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';

@@ -5,6 +5,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import { createHash } from 'node:crypto';
 import {
+  baseNameOf,
   type CallEvent,
   callEventOf,
   ERRORS_SUFFIX,
@@ -20,7 +21,7 @@ import { op } from '../../txn.js';
 import { errorsRecord, ReleasedSteps, resultRecords } from '../legacy/released-steps.js';
 import { isPermanent, markPermanent } from '../permanent-error.js';
 import { Branches } from './branches.js';
-import { baseNameOf, Call, type CallIdentity, isRefusal, quoted, refusalError, replayError } from './call.js';
+import { Call, type CallIdentity, isRefusal, quoted, refusalError, replayError } from './call.js';
 import type { CallContext } from './context.js';
 import { encodeError } from './error-codec.js';
 import { tooManySteps } from './history-store.js';
@@ -454,7 +455,7 @@ export class Steps {
       if (failure !== undefined) throw failure.error;
       let result = released.resultOf(storedId) ?? released.resultOfNested(name, context.scope.hasCall(name));
       if (result === undefined) {
-        if (scope.attempt?.reason !== undefined) throw scope.attempt.reason;
+        if (scope.attempt?.reason !== undefined) throw scope.attempt.reason as Error;
         const ids = { id, scopeId: storedId, attempt: context.attempt };
         result = this.resultJson(
           id,
