@@ -34,6 +34,8 @@ export interface CallContext {
   readonly target: Omit<WaitTarget, 'name'>;
   /** The number of the job's attempt. */
   readonly attempt: number;
+  /** True if an earlier run may have been interrupted in the middle of a step. */
+  readonly wasInterrupted: boolean;
   /** True if the cluster has capability `event-history`. */
   readonly hasEventHistory: boolean;
   /** True while the handler reacts to its start or to an outcome, as opposed to a timer or I/O of its own. */

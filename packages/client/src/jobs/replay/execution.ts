@@ -13,6 +13,7 @@ import {
   baseNameOf,
   type CachedHandler,
   CANCEL_REQUEST,
+  hasLostWorker,
   type HistoryEntry,
   type JobRecord,
   type KvdError,
@@ -132,6 +133,10 @@ export class Execution implements CallContext {
 
   get attempt(): number {
     return this.host.dispatch.assigned.attempt;
+  }
+
+  get wasInterrupted(): boolean {
+    return this.attempt > 1 || hasLostWorker(this.host.dispatch.assigned);
   }
 
   get hasEventHistory(): boolean {

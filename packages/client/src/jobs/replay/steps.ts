@@ -171,7 +171,8 @@ export class Steps {
     const { attempt = 0, backoff = '' } = this.lastAttempts.get(call.id) ?? {};
     call.isReplayed = attempt > 0;
     call.attempt = attempt + 1;
-    call.mayHaveRun = context.options.isWorkflow && context.attempt > 1 && !this.pendingBackoffs.has(backoff);
+    call.mayHaveRun =
+      context.options.isWorkflow && context.wasInterrupted && !this.pendingBackoffs.has(backoff);
     if (call.request.type === 'transaction') this.transact(call, call.request.operations);
     else if (this.pendingBackoffs.has(backoff)) this.backingOff.set(backoff, call);
     else this.due.push(call);
