@@ -26,6 +26,7 @@ const TIERS = {
     'test/jobs/workflows/client-workflows.test.ts',
     'test/jobs/workflows/workflow-engine.test.ts',
     'test/jobs/workflows/http-workflows.test.ts',
+    'test/jobs/workflows/replay-property.test.ts',
     'test/keys/large-requests.test.ts',
     'test/monitoring/alerts.test.ts',
     'test/replication/deferred-apply.test.ts',
@@ -93,7 +94,11 @@ const TIERS = {
 /** Tests that inject faults and assert on how long recovery takes. They run one at a time. */
 const TIMED = ['test/drills', 'test/replication/failover.test.ts', 'test/replication/leader-health.test.ts'];
 /** Tests without deadlines or disk writes. They run at low priority beside the others, so that no core is idle. */
-const BACKGROUND = ['test/sim', 'packages/checker/test/transactions.test.ts'];
+const BACKGROUND = [
+  'test/sim',
+  'packages/checker/test/transactions.test.ts',
+  'test/jobs/workflows/replay-seeds.test.ts',
+];
 /** Long files that also run on the other version of Node.js, because signals and terminals differ between versions. */
 const DEPENDS_ON_NODE = ['test/daemon/daemon.test.ts', 'test/kvctl/kvctl-data.test.ts'];
 

@@ -1,0 +1,27 @@
+/**
+ * Generated handlers keep the promise of workflows, wherever they are interrupted (docs/internals/WORKFLOWS.md, "Tests").
+ * This file has a few seeds, the regressions and the planted bugs. replay-seeds.test.ts has many more seeds.
+ */
+import t from 'tap';
+import { check, describeFailure } from './support/check.js';
+import { PLANTED_BUGS } from './support/planted-bugs.js';
+import { REGRESSIONS } from './support/regressions.js';
+import { firstFailure, testSeeds } from './support/seeds.js';
+
+const REGRESSION_TIMINGS = 2;
+const HUNT_SEEDS_MAX = 500;
+
+testSeeds(20);
+
+for (const { name, program } of REGRESSIONS)
+  t.test(name, async (t) => {
+    const failure = await check(program, 1, REGRESSION_TIMINGS);
+    t.equal(failure && describeFailure(failure), undefined);
+  });
+
+for (const { name, violates, plant } of PLANTED_BUGS)
+  t.test(`finds the planted bug: ${name}`, async (t) => {
+    t.teardown(plant());
+    const failure = await firstFailure(1, HUNT_SEEDS_MAX);
+    t.ok(failure !== undefined && violates.includes(failure.rule), `seed ${failure?.seed}: ${failure?.rule}`);
+  });
