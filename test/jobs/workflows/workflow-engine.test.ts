@@ -1,8 +1,10 @@
 /** What `queue.workflow()` promises, and what `work()` shares with it. The client is connected to a follower. */
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type Job, KvdError, op, PermanentError, type Queue, type WorkOptions } from '@kvd/client';
 import { tokenIdOf } from '@kvd/protocol';
 import t, { type Test } from 'tap';
+import { runProgram } from '../../support/cluster.js';
 import { startDaemonCluster } from '../../support/daemon-cluster.js';
 import { until } from '../../support/kvd-process.js';
 
@@ -38,6 +40,11 @@ async function start(
 
 const reaches = (queue: Queue, state: string, id = 'a'): Promise<void> =>
   until(async () => (await queue.get(id))?.state === state, `job ${id} to be ${state}`);
+const waitsFor = (queue: Queue, name: string): Promise<void> =>
+  until(async () => {
+    const { state, waits } = (await queue.get('a')) ?? {};
+    return state === 'suspended' && waits?.[name] !== undefined;
+  }, `the wait ${name}`);
 const outcomesOf = async (queue: Queue): Promise<string[]> =>
   (await queue.history('a')).map(({ position, name, outcome }) => `${position} ${name} ${outcome}`);
 const raise = (error: unknown): never => {
@@ -54,7 +61,10 @@ for (const [mode, options] of [
     const keys = new Set<string>();
     let isDeclined = true;
     const handler = async (job: Job): Promise<string> => {
-      await job.step('reserve', () => effects.push('reserve'));
+      await job.step('reserve', ({ idempotencyKey }) => {
+        effects.push('reserve');
+        keys.add(idempotencyKey);
+      });
       try {
         await job.step(
           'charge',
@@ -75,7 +85,7 @@ for (const [mode, options] of [
     const queue = await start(t, handler, options);
     await t.rejects(queue.result('a'), { message: /declined 4/ });
     t.strictSame(effects.splice(0), ['reserve', 'charge 1', 'charge 2', 'charge 3', 'charge 4', 'release']);
-    t.equal(keys.size, 1);
+    t.equal(keys.size, 2, 'each step has one idempotency key');
     t.strictSame(await outcomesOf(queue), [
       '1 reserve done',
       '2 charge failed',
@@ -90,6 +100,7 @@ for (const [mode, options] of [
     await queue.retry('a', { from: 'reserve' });
     t.equal(await queue.result('a'), 'booked');
     t.strictSame(effects, ['reserve', 'charge 1']);
+    t.equal(keys.size, 3, 'only the step that had succeeded has a new key');
   });
 
   t.test(`an error keeps its class, cause and fields, also from a child (${mode})`, async (t) => {
@@ -99,7 +110,7 @@ for (const [mode, options] of [
     t.teardown(() => childWorker.close());
     const handler = async (job: Job): Promise<unknown> => {
       const ofStep = await job.step('s', () => raise(thrown()), { attempts: 1 }).catch((error) => error);
-      const ofChild = await job.call<any>('c', children).catch((error) => error);
+      const ofChild = await job.call('c', children).catch((error) => error);
       await job.sleep('nap', 1);
       return [ofStep, ofChild.cause].map((error) => [
         error instanceof CardDeclined && error.cause instanceof KvdError && error.cause.code,
@@ -114,25 +125,79 @@ for (const [mode, options] of [
     ]);
   });
 
-  t.test(`a requested cancellation reaches the child, and the handler compensates (${mode})`, async (t) => {
-    const effects: string[] = [];
-    const handler = async (job: Job): Promise<void> => {
-      try {
-        await (job.id === 'a' ? job.call('child', queue, null, { id: 'b' }) : job.waitFor('never'));
-      } catch (error) {
-        await job.sleep('grace', 1);
-        await job.step('undo', () => effects.push(`${job.id} ${(error as KvdError).code}`));
-        throw error;
-      }
-    };
-    const queue = newQueue();
-    await start(t, handler, options, queue);
-    await reaches(queue, 'suspended', 'b');
-    t.equal(await queue.requestCancel('a'), true);
-    for (const id of ['a', 'b']) await t.rejects(queue.result(id), { message: /asked to cancel/ });
-    t.strictSame(effects.toSorted(), ['a KVD_JOB_CANCELED', 'b KVD_JOB_CANCELED']);
-    t.strictSame([await queue.requestCancel('a'), await queue.requestCancel('missing')], [false, false]);
-  });
+  t.test(
+    `a requested cancellation reaches the children, and the handler compensates (${mode})`,
+    async (t) => {
+      const effects: string[] = [];
+      const handler = async (job: Job): Promise<void> => {
+        try {
+          await (job.id === 'a'
+            ? Promise.all(['b', 'c', 'd'].map((id) => job.call('child', queue, null, { id })))
+            : job.waitFor('never'));
+        } catch (error) {
+          await job.sleep('grace', 1);
+          await job.step('undo', () => effects.push(`${job.id} ${(error as KvdError).code}`));
+          throw error;
+        }
+      };
+      const queue = newQueue();
+      await start(t, handler, options, queue);
+      await reaches(queue, 'suspended', 'd');
+      t.equal(await queue.requestCancel('a'), true);
+      const ids = ['a', 'b', 'c', 'd'];
+      for (const id of ids) await t.rejects(queue.result(id), { message: /asked to cancel/ });
+      t.strictSame(
+        effects.toSorted(),
+        ids.map((id) => `${id} KVD_JOB_CANCELED`),
+      );
+      t.strictSame([await queue.requestCancel('a'), await queue.requestCancel('missing')], [false, false]);
+    },
+  );
+
+  t.test(
+    `an async function that has lost a race leaves the signal to the next round (${mode})`,
+    async (t) => {
+      const handler = async (job: Job): Promise<unknown> => {
+        const ask = async (): Promise<unknown> => {
+          await job.step('mail', () => undefined);
+          return job.waitFor('ok');
+        };
+        for (let round = 1; ; round += 1)
+          if (await Promise.race([ask(), job.sleep('week', DAY_MS)])) return round;
+      };
+      const queue = await start(t, handler, options);
+      await waitsFor(queue, 'ok');
+      await queue.runNow('a');
+      await waitsFor(queue, 'ok#2');
+      await queue.signal('a', 'ok', true);
+      t.equal(await queue.result('a'), 2);
+    },
+  );
+
+  t.test(
+    `a step that has lost a race gets no further attempt, unless it is awaited again (${mode})`,
+    async (t) => {
+      const effects: string[] = [];
+      const handler = async (job: Job): Promise<void> => {
+        const task = ({ attempt }: { attempt: number }): unknown =>
+          attempt === 1 ? raise(new Error('busy')) : effects.push('charge');
+        const charge = job.step('charge', task, { backoffMs: DAY_MS });
+        await Promise.race([charge, job.waitFor('abort')]);
+        await job.waitFor('go');
+        await job.step('release', () => effects.push('release'));
+        await charge;
+      };
+      const queue = await start(t, handler, options);
+      await waitsFor(queue, 'charge#backoff1');
+      await queue.signal('a', 'abort');
+      await waitsFor(queue, 'go');
+      t.equal(await queue.runNow('a'), true, 'the backoff ends');
+      await waitsFor(queue, 'go');
+      await queue.signal('a', 'go');
+      await queue.result('a');
+      t.strictSame(effects, ['release', 'charge']);
+    },
+  );
 
   t.test(`a job finishes only when it has read all signals, if it asks for that (${mode})`, async (t) => {
     const queue = newQueue();
@@ -166,6 +231,85 @@ t.test('a permanent error ends the attempts of a step, and a timeout fires its s
   });
   t.strictSame(await queue.result('a'), [1, 'KVD_TIMEOUT']);
   t.strictSame(reasons, ['KVD_TIMEOUT', 'KVD_TIMEOUT']);
+});
+
+t.test('a step runs in the async context of its call, also when it is retried', async (t) => {
+  const tenant = new AsyncLocalStorage<string>();
+  const stepOf = (job: Job) =>
+    job.step('s', ({ attempt }) => (attempt === 1 ? raise(new Error('busy')) : tenant.getStore()));
+  const queue = await start(t, (job) =>
+    Promise.all(['ann', 'bob'].map((name) => tenant.run(name, stepOf, job))),
+  );
+  t.strictSame(await queue.result('a'), ['ann', 'bob']);
+});
+
+t.test('a step that is called while the suspension completes is recorded', async (t) => {
+  const ids = Array.from({ length: 16 }, (_, microtasks) => String(microtasks));
+  const payments: string[] = [];
+  const handler = async (job: Job): Promise<void> => {
+    void job.waitFor('stop').then(() => undefined);
+    // The response to this put arrives together with that to the suspension.
+    await new Promise((resolve) => setImmediate(resolve));
+    await kv.put('beside the suspension', '');
+    for (let left = Number(job.id); left > 0; left -= 1) await Promise.resolve();
+    await job.step('pay', () => payments.push(job.id));
+  };
+  const queue = await start(t, handler);
+  await queue.result('a');
+  for (const id of ids) {
+    await queue.result((await queue.add(null, { id })).id);
+    t.match(await queue.history(id), [{ name: 'pay' }]);
+  }
+  t.strictSame(payments, ['a', ...ids]);
+});
+
+t.test('a cancellation reaches an attempt that begins by reopening a step', async (t) => {
+  const queue = newQueue();
+  const worker = queue.work(async (job) => {
+    if (job.attempt === 2) await queue.requestCancel('a');
+    await job.step('s', () => job.attempt > 1 || raise(new Error('once more')));
+    await job.sleep('nap', DAY_MS);
+  }, QUIET);
+  t.teardown(() => worker.close());
+  await queue.add(null, { id: 'a', backoffMs: 0 });
+  await t.rejects(queue.result('a'), { message: /asked to cancel/ });
+});
+
+t.test('malformed records end only their own job', async (t) => {
+  const [queue, others] = [newQueue(), newQueue()];
+  const keyOf = (rest: string): string => `kvd/queue/${queue.name}/${rest}`;
+  await others.add(null, { id: 'unrelated' });
+  const edits: Record<string, () => Promise<unknown>> = {
+    a: () => kv.put(keyOf('wait/a/c'), '{"endMs":1}'),
+    nullChild: () => kv.put(keyOf('wait/nullChild/c'), '{"sinceMs":1,"untilMs":1,"child":null}'),
+    forged: async () => {
+      const child = { queue: others.name, id: 'unrelated' };
+      await kv
+        .txn()
+        .then(
+          op.put(keyOf('wait/forged/c'), JSON.stringify({ sinceMs: 1, child })),
+          op.requestCancel(queue.name, 'forged'),
+        )
+        .commit();
+    },
+  };
+  await start(t, (job) => job.call('c', others), { maxCachedJobs: 0 }, queue);
+  for (const [id, edit] of Object.entries(edits)) {
+    await queue.add(null, { id });
+    await reaches(queue, 'suspended', id);
+    await edit();
+    await queue.requestCancel(id);
+    await t.rejects(queue.result(id), { code: 'KVD_JOB_FAILED' }, id);
+  }
+  t.strictSame(await others.history('unrelated'), []);
+});
+
+t.test('a job whose record becomes invalid while its handler is cached fails', async (t) => {
+  const queue = await start(t, (job) => job.waitFor('go'));
+  await reaches(queue, 'suspended');
+  await kv.put(`kvd/queue/${queue.name}/job/a`, '{"data":null,"attempts":-1}');
+  await queue.signal('a', 'go');
+  await t.rejects(queue.result('a'), { message: /not valid/ });
 });
 
 t.test('a backoff is durable, and frees the worker', async (t) => {
@@ -221,6 +365,69 @@ t.test(
     t.strictSame(starts, [...ids, 'a', 'b', 'c']);
   },
 );
+
+t.test(
+  'a cancellation spares transactions and protected steps, and is raised at the next call',
+  async (t) => {
+    const queue = newQueue();
+    const handler = async (job: Job): Promise<unknown> => {
+      await job.step('work', async ({ signal }) => {
+        await queue.requestCancel('a');
+        await until(async () => signal.aborted, 'the request');
+      });
+      await job.transact('record', op.put('recorded', ''));
+      const cleaned = await job.step('clean up', ({ signal }) => !signal.aborted, { cancelable: false });
+      return job.step('next', () => 'ran').catch((error) => [cleaned, error.code]);
+    };
+    await start(t, handler, {}, queue);
+    t.strictSame(await queue.result('a'), [true, 'KVD_JOB_CANCELED']);
+  },
+);
+
+t.test(
+  'after a cancellation, the step of a lost worker runs again, so that its outcome is known',
+  async (t) => {
+    const queue = newQueue();
+    let charges = 0;
+    const handler = async (job: Job): Promise<unknown> => {
+      const charged = await job.step('charge', () =>
+        ++charges === 1 ? new Promise(() => undefined) : 'charged',
+      );
+      return job.waitFor('confirmed').catch(() => `refunded what was ${charged}`);
+    };
+    await start(t, handler, {}, queue);
+    await until(async () => charges === 1, 'the charge');
+    await queue.pause();
+    await kv
+      .txn()
+      .then(op.deletePrefix(`kvd/queue/${queue.name}/worker/`))
+      .commit();
+    await reaches(queue, 'waiting');
+    await queue.requestCancel('a');
+    await queue.resume();
+    t.equal(await queue.result('a'), 'refunded what was charged');
+    warnings.length = 0;
+  },
+);
+
+t.test('a cancellation does not end the process of a handler that listens in the background', async (t) => {
+  const program = `
+    import { connect } from '@kvd/client';
+    const kv = await connect({ endpoints: ['${follower}'], timeoutMs: 60_000 });
+    const queue = kv.queue('listening');
+    queue.workflow(async (job) => {
+      void (async () => {
+        for (;;) await job.waitFor('address');
+      })();
+      await job.step('ask', () => queue.requestCancel(job.id));
+      return job.waitFor('never').catch(() => job.step('undo', () => 'undone'));
+    });
+    console.log(await queue.result((await queue.add(null)).id));
+    await kv.close();
+    void Promise.reject(new Error('a rejection of the application'));`;
+  const { stdout, stderr } = await runProgram('--input-type=module', ['--eval', program]);
+  t.match([stdout, stderr], [/undone/, /a rejection of the application/]);
+});
 
 t.test('a handler that continues after a timer of its own resumes its job', async (t) => {
   const queue: Queue = newQueue();

@@ -64,7 +64,7 @@ export interface WorkerContext {
   /** Combines the transitions of several jobs into one transaction. */
   readonly completions: TransactionBatcher;
   /** Emits a process warning, unless the worker has already emitted one on this subject. */
-  warnOnce(subject: string, what: string, reason: unknown): void;
+  readonly warnOnce: (subject: string, what: string, reason: unknown) => void;
 }
 
 /** What a replica says about a job's earlier runs (job-notes.ts in @kvd/state). */
@@ -94,6 +94,8 @@ interface Transitioned {
 export class Dispatch {
   /** The worker no longer holds the job. */
   isEnded = false;
+  /** The hold has ended with a suspension, so the handler may continue under a later dispatch. */
+  isSuspended = false;
   /** The transaction that ends the hold is in flight. */
   isTransitioning = false;
   /** Names this attempt in operations. */
@@ -215,7 +217,7 @@ export class Dispatch {
       context.warnOnce(
         'signals',
         `job '${id}' of queue '${queue}' has completed with ${changed.unreadSignals} unread signals`,
-        'job.finishIfSignalsRead() prevents that',
+        'they are discarded with the job. In the client, job.finishIfSignalsRead() prevents that',
       );
     return results;
   }
@@ -344,7 +346,10 @@ export class Dispatch {
       if (place === 'after') results = committed.results.slice(changes.length);
     }
     const state = stateAfter(change, changed);
-    if (state !== 'running') this.isEnded = true;
+    if (state !== 'running') {
+      this.isEnded = true;
+      this.isSuspended = end.type === 'suspend-job';
+    }
     return { results, changed: changed?.type === 'job-changed' ? changed : { state } };
   }
 

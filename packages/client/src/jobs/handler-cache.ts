@@ -41,11 +41,11 @@ export class HandlerCache<Entry extends { readonly run: HandlerRun }> {
   }
 
   clear(): void {
-    for (const id of [...this.entries.keys()]) this.evict(id);
+    for (const id of this.entries.keys()) this.evict(id);
     this.sweep();
   }
 
-  private evict(id: string): void {
+  evict(id: string): void {
     const entry = this.entries.get(id);
     this.entries.delete(id);
     entry?.run.evict();

@@ -276,11 +276,10 @@ export class Job<Data = unknown> {
     };
     // It is a step, so that a replay is refused where the first run was. A completed job has no place for its result.
     try {
-      return await this.step(
-        FINISH_STEP,
-        tryToFinish,
-        this.#run.options.isWorkflow ? { attempts: 1 } : undefined,
-      );
+      return await this.step(FINISH_STEP, tryToFinish, {
+        cancelable: false,
+        attempts: this.#run.options.isWorkflow ? 1 : undefined,
+      });
     } catch (error) {
       if (isFinished) return true;
       throw error;

@@ -31,7 +31,6 @@ import { jobOptionsOf } from '../cli/job-flags.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { parseBytes } from '../io/bytes.js';
-import { withJobWarnings } from '../io/client-warnings.js';
 import { inOneLine } from '../io/output.js';
 import { type ProgramEnd, RoundFailed, runWorkflow } from '../program/job-workflow.js';
 import { runProgram } from '../program/program.js';
@@ -257,15 +256,16 @@ export const queueShow = queueCommand(async (queue, { id }: JobArgs, { out }) =>
 });
 
 export const queueHistory = queueCommand(async (queue, { id }: JobArgs, { out }) => {
-  for (const { position, name, type, outcome, attempt, error, json } of await queue.history(id)) {
+  for (const event of await queue.history(id)) {
+    const { position, name, type, outcome, attempt, error } = event;
     const columns = [
       position,
       name,
       type,
       attempt === undefined ? outcome : `${outcome} (attempt ${attempt})`,
-      fieldOf(json(), 'value') ?? errorLine(error),
+      fieldOf(event.json(), 'value') ?? errorLine(error),
     ];
-    await out.result(new JsonText(json()), columns.join('\t').trimEnd());
+    await out.result(new JsonText(event.json()), columns.join('\t').trimEnd());
   }
 });
 
@@ -312,9 +312,13 @@ export async function queueRetry(context: Context, { name, id, all, from }: Retr
       await out.result({ id }, 'done');
       return EXIT.done;
     }
-    const { result: retried, warnings } = await withJobWarnings(() => queue.retryAll(changeOptions));
+    const refusals: string[] = [];
+    const retried = await queue.retryAll({
+      ...changeOptions,
+      onRefused: ({ message }) => refusals.push(message),
+    });
     await out.result({ retried }, `retried ${retried}`);
-    return warnings.length === 0 ? EXIT.done : out.negative('KVD_BAD_REQUEST', warnings.join('; '));
+    return refusals.length === 0 ? EXIT.done : out.negative('KVD_BAD_REQUEST', refusals.join('\n'));
   });
 }
 

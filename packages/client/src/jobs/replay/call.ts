@@ -47,6 +47,11 @@ export abstract class Call {
     this.reject = settle.reject;
   }
 
+  get hasLost(): boolean {
+    const { demand } = this.promise;
+    return demand === 'lost' || demand === 'abandoned';
+  }
+
   get isSettled(): boolean {
     return this.settledAt !== Number.POSITIVE_INFINITY;
   }
@@ -55,11 +60,6 @@ export abstract class Call {
 /** Quotes the name of a call in a message. */
 export function quoted(id: string): string {
   return `'${id.slice(0, NAME_SHOWN_MAX)}'`;
-}
-
-/** The name without the number that a repeated call has. */
-export function baseNameOf(id: string): string {
-  return id.replace(/#\d+$/, '');
 }
 
 const REFUSAL_CODES: ReadonlySet<string> = new Set(['KVD_BAD_REQUEST', 'KVD_TOO_LARGE', 'KVD_FORBIDDEN']);

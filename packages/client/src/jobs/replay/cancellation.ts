@@ -9,7 +9,8 @@ import { KvdError } from '@kvd/protocol';
 import { markPermanent } from '../permanent-error.js';
 import type { Call } from './call.js';
 import { StepCall, type Steps } from './steps.js';
-import type { WaitCall, Waits } from './waits.js';
+import { ignoreIfUnhandled } from './unhandled.js';
+import type { Waits } from './waits.js';
 
 export class Cancellation {
   /** Set from the request on. */
@@ -21,15 +22,15 @@ export class Cancellation {
    * interrupt that, so only those two kinds of call receive it.
    */
   isHandlingFailure = false;
+  /** The names of the waits whose children have yet to be asked to cancel themselves. */
+  readonly children: string[] = [];
 
   constructor(
     private readonly steps: Steps,
     private readonly waits: Waits,
-    /** Asks the child of this call to cancel itself. */
-    private readonly cancelChild: (wait: WaitCall) => void,
   ) {}
 
-  private get isPending(): boolean {
+  get isPending(): boolean {
     return this.error !== undefined && this.raisedAt === Number.POSITIVE_INFINITY;
   }
 
@@ -38,9 +39,10 @@ export class Cancellation {
     if (!this.isHandlingFailure) this.steps.cancel(this.error);
   }
 
-  /** True if a new call of this type receives the error instead of beginning. */
-  rejects({ type }: Call): boolean {
-    return this.isPending && (!this.isHandlingFailure || type === 'sleep' || type === 'signal');
+  /** True if this call receives the error, instead of beginning or going on waiting. */
+  rejects(call: Call): boolean {
+    if (!this.isPending || (call instanceof StepCall && !call.isCancelable)) return false;
+    return !this.isHandlingFailure || call.type === 'sleep' || call.type === 'signal';
   }
 
   /** True if the handler is only waiting, so that its waits receive the error now. */
@@ -71,9 +73,10 @@ export class Cancellation {
   raise(now: number): void {
     const waits = this.waits.awaited.filter((wait) => this.rejects(wait));
     this.raisedAt = now;
+    ignoreIfUnhandled(this.error);
     for (const wait of waits) {
       this.waits.cancel(wait, this.error as KvdError);
-      if (wait.type === 'child') this.cancelChild(wait);
+      if (wait.type === 'child' && wait.end === undefined) this.children.push(wait.storedId);
     }
   }
 }

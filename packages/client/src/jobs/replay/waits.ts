@@ -47,6 +47,8 @@ export class WaitCall extends Call {
   withdrawnWith: WaitCall | undefined;
   /** True if it was rejected because the job is to be canceled. */
   isCanceled = false;
+  /** True once a possible winner has settled: a wait that was pending beside it, or a step that began together with it. */
+  mayHaveLost = false;
   /** The newest wait for the same signal, if this one has probably lost a race inside an async function. */
   successor: WaitCall | undefined;
   operation!: WaitOperation;
@@ -59,11 +61,6 @@ export class WaitCall extends Call {
     super(identity, (isUse) => onDemandChange(this, isUse));
   }
 
-  get hasLost(): boolean {
-    const { demand } = this.promise;
-    return demand === 'lost' || demand === 'abandoned';
-  }
-
   /** The place of its end in the history. An end that is not known yet follows all that are. */
   get place(): number {
     return this.end?.outcome.index ?? Number.POSITIVE_INFINITY;
@@ -71,8 +68,8 @@ export class WaitCall extends Call {
 }
 
 export class Waits {
-  /** The calls that have not settled. */
-  readonly outstanding = new Set<WaitCall>();
+  /** The calls that have not settled, without the withdrawn losers of races. */
+  private readonly outstanding = new Set<WaitCall>();
   /** True while the job is about to complete. The signals that the handler has not received then count as unread. */
   private isReturningSignals = false;
   private readonly byName = new Map<string, WaitCall>();
@@ -81,12 +78,10 @@ export class Waits {
   /** The outstanding waits for each signal. */
   private readonly receivers = new Map<string, Set<WaitCall>>();
   private readonly superseded = new Set<WaitCall>();
-  /** The names of the settled calls, by when they were made. */
-  private readonly settledNames = new Map<number, Set<string>>();
 
   constructor(
     private readonly context: CallContext,
-    private readonly hasOutstandingSteps: () => boolean,
+    private readonly isAwaitingSteps: () => boolean,
   ) {}
 
   /** Adds a stored wait to the replay. `outcome` is its place, if it has ended. */
@@ -100,7 +95,6 @@ export class Waits {
     const wait = new WaitCall(context.identify(String(name)), type, (each, isUse) =>
       this.onDemandChange(each, isUse),
     );
-    this.outstanding.add(wait);
     try {
       if (typeof name !== 'string')
         throw badRequest(`the first argument of job.${WAIT_METHODS[type]}() is a name`);
@@ -110,38 +104,49 @@ export class Waits {
     } catch (error) {
       this.refuse(wait, error);
     }
-    if (type === 'signal') this.addReceiver(wait);
+    if (type === 'signal') this.supersedeOlderWaits(wait);
+    this.track(wait);
     return wait;
   }
 
   /**
    * The loser of a race of async functions cannot be recognized, and would take the signal that a later round waits for. So
-   * a wait yields to a newer one for its signal, if a call that began together with it has settled since.
+   * a wait yields to a newer one for its signal, if it may have lost.
    */
-  private addReceiver(wait: WaitCall): void {
-    const receivers = this.receivers.get(wait.name) ?? new Set();
-    for (const older of receivers) {
-      const names = this.settledNames.get(older.begunAt);
-      const hasOtherSettled = names !== undefined && names.size > Number(names.has(wait.name));
-      if (older.begunAt === wait.begunAt || !hasOtherSettled || older.promise.demand !== 'awaited') continue;
+  private supersedeOlderWaits(wait: WaitCall): void {
+    for (const older of this.receivers.get(wait.name) ?? []) {
+      if (!older.mayHaveLost || older.promise.demand !== 'awaited') continue;
       older.successor = wait;
       this.superseded.add(older);
       this.reconcile(older);
     }
-    this.receivers.set(wait.name, receivers.add(wait));
+  }
+
+  private track(wait: WaitCall): void {
+    this.outstanding.add(wait);
+    if (wait.successor !== undefined) this.superseded.add(wait);
+    if (wait.type === 'signal')
+      this.receivers.set(wait.name, (this.receivers.get(wait.name) ?? new Set()).add(wait));
+  }
+
+  /** For a wait that has settled, or has lost and is withdrawn. A loop of races would otherwise take quadratic time. */
+  private forget(wait: WaitCall): void {
+    const receivers = this.receivers.get(wait.name);
+    this.outstanding.delete(wait);
+    this.superseded.delete(wait);
+    if (receivers?.delete(wait) && receivers.size === 0) this.receivers.delete(wait.name);
+    // They may have been behind it while it had lost.
+    for (const { end } of receivers ?? []) if (end !== undefined) this.context.order.offer(end.outcome);
   }
 
   /** Must be called for every call that settles, also for a step. */
   onSettled(call: Call): void {
-    if (this.receivers.size > 0)
-      this.settledNames.set(call.begunAt, (this.settledNames.get(call.begunAt) ?? new Set()).add(call.name));
-    if (call instanceof WaitCall) {
-      const receivers = this.receivers.get(call.name);
-      this.outstanding.delete(call);
-      this.superseded.delete(call);
-      if (receivers?.delete(call) && receivers.size === 0) this.receivers.delete(call.name);
-      // They may have been behind it while it had lost.
-      for (const { end } of receivers ?? []) if (end !== undefined) this.context.order.offer(end.outcome);
+    const isWait = call instanceof WaitCall;
+    if (isWait) this.forget(call);
+    for (const [name, receivers] of this.receivers) {
+      if (name === call.name) continue;
+      for (const wait of receivers)
+        wait.mayHaveLost ||= isWait ? call.begunAt <= wait.begunAt : call.begunAt === wait.begunAt;
     }
   }
 
@@ -153,9 +158,7 @@ export class Waits {
   private isWanted(wait: WaitCall): boolean {
     if (wait.isSettled || wait.hasLost || (wait.type === 'signal' && this.isReturningSignals)) return false;
     const { successor } = wait;
-    return (
-      successor === undefined || ((successor.isSettled || successor.hasLost) && !this.hasOutstandingSteps())
-    );
+    return successor === undefined || ((successor.isSettled || successor.hasLost) && !this.isAwaitingSteps());
   }
 
   /** Finds the call in the history, or else has it added. */
@@ -234,6 +237,7 @@ export class Waits {
     if (wait.isSettled) return;
     // A step that awaits a wait from outside would hold its worker for as long as that takes.
     if (isUse && scope.current() !== scope) return this.refuse(wait, badRequest(INSIDE_STEP));
+    if (isUse) this.track(wait);
     this.reconcile(wait);
     this.context.schedule();
   }
@@ -241,6 +245,7 @@ export class Waits {
   /** Queues a write for the wait. What it does is decided when its turn has come, because the demand may change again. */
   private reconcile(wait: WaitCall): void {
     if (wait.end !== undefined) this.context.order.offer(wait.end.outcome);
+    if (wait.stored === 'no' && wait.hasLost) this.forget(wait);
     if (wait.isQueued || this.changeOf(wait) === undefined) return;
     wait.isQueued = true;
     let change: ReturnType<Waits['changeOf']>;
