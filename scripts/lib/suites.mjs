@@ -98,7 +98,7 @@ const TIMED = ['test/drills', 'test/replication/failover.test.ts', 'test/replica
 const BACKGROUND = [
   'test/sim',
   'packages/checker/test/transactions.test.ts',
-  'test/jobs/workflows/replay-property.test.ts',
+  'test/jobs/workflows/replay-seeds.test.ts',
 ];
 /** Long files that also run on the other version of Node.js, because signals and terminals differ between versions. */
 const DEPENDS_ON_NODE = ['test/daemon/daemon.test.ts', 'test/kvctl/kvctl-data.test.ts'];

@@ -1,36 +1,17 @@
 /**
  * Generated handlers keep the promise of workflows, wherever they are interrupted (docs/internals/WORKFLOWS.md, "Tests").
- * SEED is the first seed, and SEEDS the number of handlers.
+ * This file has a few seeds, the regressions and the planted bugs. replay-seeds.test.ts has many more seeds.
  */
 import t from 'tap';
-import { scaled } from '../../support/scale.js';
-import { check, describeFailure, type Failure, shrink } from './support/check.js';
-import { generateProgram } from './support/generate.js';
+import { check, describeFailure } from './support/check.js';
 import { PLANTED_BUGS } from './support/planted-bugs.js';
 import { REGRESSIONS } from './support/regressions.js';
+import { firstFailure, testSeeds } from './support/seeds.js';
 
-const FIRST_SEED = Number(process.env['SEED'] ?? 1);
-const SEEDS = Number(process.env['SEEDS'] ?? scaled(20, 10_000));
 const REGRESSION_TIMINGS = 2;
 const HUNT_SEEDS_MAX = 500;
 
-// Jobs fail and leave signals unread on purpose. Their warnings are noise, and their stack traces take time.
-process.removeAllListeners('warning');
-Error.stackTraceLimit = 1;
-
-async function firstFailure(firstSeed: number, seeds: number): Promise<Failure | undefined> {
-  for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1) {
-    const failure = await check(generateProgram(seed), seed);
-    if (failure !== undefined) return failure;
-  }
-  return undefined;
-}
-
-t.test(`${SEEDS} generated handlers keep the promise, from seed ${FIRST_SEED}`, async (t) => {
-  const failure = await firstFailure(FIRST_SEED, SEEDS);
-  if (failure === undefined) return t.pass();
-  t.fail(`SEED=${failure.seed} SEEDS=1 reproduces this`, { shrunk: describeFailure(await shrink(failure)) });
-});
+testSeeds(20);
 
 for (const { name, program } of REGRESSIONS)
   t.test(name, async (t) => {

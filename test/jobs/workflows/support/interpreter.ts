@@ -76,9 +76,17 @@ export class Interpreter {
         return;
       }
       case 'catch':
-        return runTry().catch(runSecondBlock);
+        try {
+          return await runTry();
+        } catch {
+          return runSecondBlock();
+        }
       case 'finally':
-        return runTry().finally(runSecondBlock);
+        try {
+          return await runTry();
+        } finally {
+          await runSecondBlock();
+        }
       case 'defer': {
         const promise = this.call(statement.call, `${path}/call`, round);
         await this.runAll(parts, path, round);

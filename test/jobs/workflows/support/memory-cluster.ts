@@ -27,7 +27,7 @@ const LATENCY_MS_MAX = 3;
 
 interface Pending<R = Request> {
   readonly request: R;
-  reply(response: Response): void;
+  readonly reply: (response: Response) => void;
 }
 
 export class MemoryCluster {

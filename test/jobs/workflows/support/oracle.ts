@@ -132,7 +132,7 @@ export class Oracle {
     if (new Set(ends).size > 1)
       this.report('same-observations', `runs end after ${ends.join(', ')} outcomes`);
     const received = observations.flatMap((observation) => observation.match(SIGNAL) ?? []);
-    const summary = `sent: ${this.sent}; received: ${received}; reported as unread: ${unreadSignals}`;
+    const summary = `sent: ${this.sent.join()}; received: ${received.join()}; reported as unread: ${unreadSignals}`;
     // A failed job keeps its signals for a retry, and does not count them.
     if (state === 'done' && received.length + unreadSignals !== this.sent.length)
       this.report('no-signal-lost', summary);

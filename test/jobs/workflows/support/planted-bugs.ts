@@ -12,7 +12,7 @@ export interface PlantedBug {
   /** Any other violation means that the patch has broken something else. */
   readonly violates: readonly Rule[];
   /** Returns a function that removes the bug. */
-  plant(): () => void;
+  readonly plant: () => () => void;
 }
 
 export const PLANTED_BUGS: readonly PlantedBug[] = [
