@@ -104,7 +104,7 @@ t.test(
 
 t.test('a read-only token cannot exhaust the sessions of other tokens', async (t) => {
   const codes = [...(await openSessions(reader, 10_050)), ...(await openSessions(reader, 10_050))];
-  t.ok(codes.includes('KVD_OVERLOADED'), 'it has all that there were');
+  t.strictSame(codes, [], 'it has more than fit into memory');
   const client = await connect({ endpoints: cluster.endpoints, token: admin, timeoutMs: 60_000 });
   t.teardown(() => client.close());
   await client.put('a/2', 'x');
