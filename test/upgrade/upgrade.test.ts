@@ -1,4 +1,5 @@
 /** A rolling upgrade from release 0.1.0 under load, with real processes of both releases in one cluster. */
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { type Job, KvdError, op } from '@kvd/client';
@@ -150,6 +151,26 @@ test('jobs keep being processed while a 0.3.0 cluster is upgraded', async (t) =>
   for await (const entry of kv.scan({ prefix: 'done/' })) t.equal(entry.text(), '1', entry.key);
   await worker.close();
   t.same(await queue.status(), { waiting: 0, delayed: 0, running: 0, suspended: 0, failed: 0 });
+});
+
+test('a worker survives the loss of its lease while a 0.3.0 cluster is down', async (t) => {
+  const cluster = await startCluster({ replicas: 1, programOf: () => before.kvd });
+  t.teardown(() => cluster.close());
+  const kv = await cluster.connect();
+  t.teardown(() => kv.close());
+  const queue = kv.queue('q');
+  const signals: AbortSignal[] = [];
+  const handler = async (job: Job): Promise<void> => {
+    if (signals.push(job.signal) === 1) await once(job.signal, 'abort');
+  };
+  const worker = queue.work(handler, { concurrency: 2, ttlMs: 3_000 });
+  await queue.add(null);
+  await cluster.waitFor('the job to start', () => signals[0]);
+  await cluster.kill(1);
+  await cluster.waitFor('the job to be lost', () => signals[0]?.aborted || undefined);
+  await cluster.restart(1);
+  await cluster.waitFor('the job to run again', () => signals[1] ?? (worker.signal.aborted || undefined));
+  t.equal(worker.signal.reason, undefined);
 });
 
 test('jobs that run while a 0.3.0 cluster is upgraded keep their attempts, steps and delays', async (t) => {

@@ -260,8 +260,12 @@ export class Worker<Data = unknown> {
           const tasksDone = Promise.all([...this.tasks.values()].map(({ done }) => done));
           await Promise.race([tasksDone, whenAbandoned]);
         } catch (error) {
+          // A request that was aborted because the session had ended only says KVD_CLOSED.
+          const isAborted =
+            session.signal.aborted && error instanceof KvdError && error.code === 'KVD_CLOSED';
+          const reason: unknown = isAborted ? session.signal.reason : error;
           await session.end(error);
-          throw error;
+          throw reason;
         }
         await session.end();
       } catch (error) {
