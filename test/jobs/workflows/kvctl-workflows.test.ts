@@ -109,7 +109,7 @@ t.test('an invalid request fails the attempt, and names its line', async (t) => 
   for (const [text, message] of [
     ['{}', /must have sleep, waitFor, call or result/],
     ['\n{"sleep":"nap"}', /line 2 .*ms/],
-    ['{"sleep":"nap","ms":1e15}', /at most/],
+    ['{"sleep":"nap","ms":1e15}', /REQUESTS: ms: \d+ is not .* up to/],
     ['{"waitFor":7}', /name/],
     ['{"waitFor":"go","timeout":1}', /timeout/],
     ['{"call":"a","queue":"q","tries":1}', /tries/],

@@ -57,11 +57,7 @@ function parseLine(line: string): JobRequest {
   const name = fields.take(type) as string;
   // The builder validates the name, so that a request is not stored and then refused in every attempt.
   op.signal('queue', 'id', name);
-  const durationOf = (field: string): number => {
-    const ms = fields.take(field);
-    fields.validate(field, () => waitDurationOf(field, ms));
-    return waitDurationOf(field, ms);
-  };
+  const durationOf = (field: string): number => waitDurationOf(field, fields.take(field));
   switch (type) {
     case 'sleep': {
       const ms = durationOf('ms');
