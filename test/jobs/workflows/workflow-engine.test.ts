@@ -199,6 +199,23 @@ for (const [mode, options] of [
     },
   );
 
+  t.test(`a wait that an async function has outrun takes no signal (${mode})`, async (t) => {
+    const handler = async (job: Job): Promise<unknown> => {
+      const succeed = async (): Promise<unknown> => job.step('s', () => 1);
+      const fail = async (): Promise<unknown> => raise(await succeed());
+      await Promise.race([job.waitFor('x'), succeed()]);
+      await Promise.any([succeed(), job.waitFor('x').then(String)]);
+      await Promise.all([job.waitFor('x'), fail()]).catch(() => undefined);
+      await job.waitFor('go');
+      return job.waitFor('x', { timeoutMs: 0 });
+    };
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'go');
+    await queue.signal('a', 'x', 'kept');
+    await queue.signal('a', 'go');
+    t.equal(await queue.result('a'), 'kept');
+  });
+
   t.test(`a job finishes only when it has read all signals, if it asks for that (${mode})`, async (t) => {
     const queue = newQueue();
     const handler = async (job: Job): Promise<void> => {

@@ -41,6 +41,7 @@ import { parseRecord } from './job-view.js';
 import { Job } from './job.js';
 import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy/claiming.js';
 import type { QueryJobs, QueueClient } from './operations.js';
+import { observeCombinators } from './replay/combinators.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
 import { StartGate } from './start-gate.js';
 import { WorkerSession } from './worker-session.js';
@@ -179,7 +180,9 @@ export class Worker<Data = unknown> {
     const unregister = queue.resources.add(() => this.shutDown(performance.now(), undefined));
     const workers = workersByClient.get(queue.resources) ?? new Set();
     workersByClient.set(queue.resources, workers.add(this));
+    const stopObserving = observeCombinators();
     this.mainLoopDone = this.run().finally(() => {
+      stopObserving();
       workers.delete(this);
       unregister();
     });

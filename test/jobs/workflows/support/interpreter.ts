@@ -117,14 +117,12 @@ export class Interpreter {
 
   private async combine({ type, parts, isChained }: Combinator, path: string, round: number): Promise<void> {
     const hasOneWinner = type === 'race' || type === 'any';
-    // Promise.all() drops a value if another part fails, and the engine cannot tell that a wait has lost to an async
-    // function (WORKFLOWS.md, "Withdrawing a wait"). In both cases, the signal counts as received when a callback has it.
-    const mayDropSignal = !hasOneWinner || !parts.every(isCall);
     const promises = parts.map((part, index) => {
       const partPath = `${path}/${index}`;
       if (!isCall(part)) return this.run(part, partPath, round).then(() => index);
       const promise = this.call(part, partPath, round);
-      if (part.type === 'signal' && mayDropSignal)
+      // Promise.all() drops a value if another part fails, so the signal counts as received when a callback has it.
+      if (part.type === 'signal' && !hasOneWinner)
         return promise.then((value) => this.observer.onOutcome(partPath, 'value', value));
       return isChained ? promise.then((value) => ({ index, value })) : promise;
     });

@@ -7,7 +7,9 @@
  * - `await promise` reads `promise.constructor`, and does not call `then()` if that is `Promise`.
  * - `Promise.race()`, `any()` and `all()` read it too, and then call `then()` with built-in functions. All their inputs
  *   get the same function for an outcome that settles the whole. Once it has been called, the other inputs are losers.
+ *   If an ordinary promise calls it, combinators.ts reports that.
  */
+import { onCombinatorEnd } from './combinators.js';
 
 /**
  * What the handler's code does with a promise, in ascending order of interest:
@@ -25,6 +27,8 @@ interface Subscription {
   readonly onFulfilled: unknown;
   readonly onRejected: unknown;
   readonly derived: CallPromise<unknown>;
+  /** Set if a combinator has made the call, and has settled. */
+  end?: 'lost' | 'abandoned';
 }
 
 /** A built-in function that settles a promise, so that a second call has no effect. */
@@ -102,7 +106,13 @@ export class CallPromise<T> extends Promise<T> {
     // Of the races that it has lost in a row, only the last one matters.
     if (this.subscriptions.length > 1 && this.subscriptions.slice(-2).every(CallPromise.hasLost))
       this.subscriptions.splice(-2, 1);
-    this.subscriptions.push({ onFulfilled, onRejected, derived });
+    const subscription: Subscription = { onFulfilled, onRejected, derived };
+    this.subscriptions.push(subscription);
+    if (isResolver(onFulfilled))
+      onCombinatorEnd((end) => {
+        subscription.end = end;
+        this.onChange(false);
+      });
     this.onChange(true);
     return derived;
   }
@@ -148,7 +158,8 @@ export class CallPromise<T> extends Promise<T> {
   }
 
   /** Only the last callback of a chain that takes the value says what becomes of it. */
-  private static demandOf({ onFulfilled, onRejected, derived }: Subscription): Demand {
+  private static demandOf({ onFulfilled, onRejected, derived, end }: Subscription): Demand {
+    if (end !== undefined) return end;
     if (typeof onFulfilled !== 'function' || derived.isValueUsed) return 'caught';
     if (!isResolver(onFulfilled)) return 'listened';
     if (resolvers.get(onFulfilled)?.calledBy !== undefined) return 'lost';
