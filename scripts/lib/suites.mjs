@@ -66,6 +66,7 @@ const TIERS = {
     'test/jobs/queue-drill.test.ts',
     'test/jobs/schedules.test.ts',
     'test/jobs/workflows/enrollment.test.ts',
+    'test/jobs/workflows/half-done-workflows.test.ts',
     'test/jobs/workflows/queue-drill-workflows.test.ts',
     'test/keys/data-model.test.ts',
     'test/keys/expiring-keys.test.ts',

@@ -110,7 +110,7 @@ for (const [mode, options] of [
     t.teardown(() => childWorker.close());
     const handler = async (job: Job): Promise<unknown> => {
       const ofStep = await job.step('s', () => raise(thrown()), { attempts: 1 }).catch((error) => error);
-      const ofChild = await job.call('c', children).catch((error) => error);
+      const ofChild = await job.call<Error>('c', children).catch((error) => error);
       await job.sleep('nap', 1);
       return [ofStep, ofChild.cause].map((error) => [
         error instanceof CardDeclined && error.cause instanceof KvdError && error.cause.code,
@@ -410,7 +410,7 @@ t.test(
       const charged = await job.step('charge', () =>
         ++charges === 1 ? new Promise(() => undefined) : 'charged',
       );
-      return job.waitFor('confirmed').catch(() => `refunded what was ${charged}`);
+      return job.waitFor('confirmed').catch(() => `refunded what was ${String(charged)}`);
     };
     await start(t, handler, {}, queue);
     await until(async () => charges === 1, 'the charge');
