@@ -37,6 +37,8 @@ export type RunEnd =
 type Settlement = { readonly how: 'returned' | 'threw'; readonly value: unknown };
 
 export const NO_SKIPPED_ERRORS: SkippedErrors = { storedIds: new Set(), names: new Map() };
+/** What the calls get that a handler has left behind. All jobs share it, because an error is slow to create. */
+const HANDLER_ENDED = new KvdError('KVD_LOCK_LOST', "the job's handler has ended", 'not-done');
 /** After this many rejections, the delay of the next one grows by 1 ms. */
 const REJECTIONS_PER_MS = 100;
 
@@ -234,11 +236,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
   private giveUp(end: RunEnd, stopReason?: unknown): void {
     if (this.abandonment?.isStopped === true || (this.abandonment !== undefined && stopReason === undefined))
       return;
-    // A plain job that has ended needs no error, which is slow to create.
     if (stopReason !== undefined || this.current !== undefined) {
-      const reason =
-        stopReason ??
-        (this.settlement === undefined ? this.evictionError() : jobLostError(this.dispatch.reference.id));
+      const reason = stopReason ?? (this.settlement === undefined ? this.evictionError() : HANDLER_ENDED);
       this.abandonment = { reason, isStopped: stopReason !== undefined };
       this.current?.close(reason);
       if (this.controller !== undefined) void this.signal;

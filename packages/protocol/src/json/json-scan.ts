@@ -133,6 +133,8 @@ const SHORT_TEXT = 128;
  * Undefined if the text is not JSON.
  */
 export function parseRecordJson(text: string): unknown {
+  // An absent field is common, and an exception is slow.
+  if (text === '') return undefined;
   if (text.length <= SHORT_TEXT) {
     try {
       return JSON.parse(text);
