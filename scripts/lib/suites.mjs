@@ -24,7 +24,9 @@ const TIERS = {
     'test/http/openapi.test.ts',
     'test/jobs/queue-observability.test.ts',
     'test/jobs/workflows/client-workflows.test.ts',
+    'test/jobs/workflows/workflow-engine.test.ts',
     'test/jobs/workflows/http-workflows.test.ts',
+    'test/jobs/workflows/replay-property.test.ts',
     'test/keys/large-requests.test.ts',
     'test/monitoring/alerts.test.ts',
     'test/replication/deferred-apply.test.ts',
@@ -58,11 +60,13 @@ const TIERS = {
     'test/etcd/h2spec.test.ts',
     'test/guarantees/combinations.test.ts',
     'test/jobs/conformance.test.ts',
+    'test/jobs/repair-conformance.test.ts',
     'test/jobs/job-handlers.test.ts',
     'test/jobs/life-cycle.test.ts',
     'test/jobs/queue-drill.test.ts',
     'test/jobs/schedules.test.ts',
     'test/jobs/workflows/enrollment.test.ts',
+    'test/jobs/workflows/half-done-workflows.test.ts',
     'test/jobs/workflows/queue-drill-workflows.test.ts',
     'test/keys/data-model.test.ts',
     'test/keys/expiring-keys.test.ts',
@@ -92,7 +96,11 @@ const TIERS = {
 /** Tests that inject faults and assert on how long recovery takes. They run one at a time. */
 const TIMED = ['test/drills', 'test/replication/failover.test.ts', 'test/replication/leader-health.test.ts'];
 /** Tests without deadlines or disk writes. They run at low priority beside the others, so that no core is idle. */
-const BACKGROUND = ['test/sim', 'packages/checker/test/transactions.test.ts'];
+const BACKGROUND = [
+  'test/sim',
+  'packages/checker/test/transactions.test.ts',
+  'test/jobs/workflows/replay-seeds.test.ts',
+];
 /** Long files that also run on the other version of Node.js, because signals and terminals differ between versions. */
 const DEPENDS_ON_NODE = ['test/daemon/daemon.test.ts', 'test/kvctl/kvctl-data.test.ts'];
 

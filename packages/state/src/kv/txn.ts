@@ -255,6 +255,14 @@ class TxnBranch implements JobBranch {
     return null;
   }
 
+  get revision(): number {
+    return this.keySpace.revision + 1;
+  }
+
+  get changeCount(): number {
+    return this.changes.size;
+  }
+
   exists(key: string): boolean {
     return this.recordOf(key) !== null;
   }

@@ -3,17 +3,20 @@
  * transition, and this file writes it to the branch.
  */
 import {
+  CANCEL_REQUEST,
   type CancelJob,
+  JOB_WAITS_MAX,
   type JobChanged,
   type JobEventOperation,
   type MoveJob,
+  UNREAD_SIGNALS,
   VALUE_BYTES_MAX,
   waitKey,
 } from '@kvd/protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import { modRevisionOf, valueOf } from '../kv/kv-record.js';
 import { freePosition } from './free-position.js';
-import type { IndexedJob, RunningJob } from './indexed-job.js';
+import type { IndexedJob, RunningJob, SuspendedJob } from './indexed-job.js';
 import {
   type BranchJobs,
   type JobBranch,
@@ -21,11 +24,13 @@ import {
   type Outcome,
   requirementFailed,
   type Target,
+  TOO_MANY_WAITS,
 } from './job-branch.js';
 import {
   changesOfMove,
   changesOfResume,
   deletesJob,
+  type KeyChange,
   type Move,
   type MovedJob,
   reportedFailure,
@@ -34,7 +39,6 @@ import { parseJobOptions } from './job-record.js';
 import { mayBeByReleasedWorker, transitionOfMove } from './legacy/released-clients.js';
 import { type JobFacts, transitionOf } from './life-cycle.js';
 import type { QueueIndex } from './queue-index.js';
-import { endedWaitValue } from './wait-records.js';
 
 /** An attempt that the branch has ended. */
 export interface EndedAttempt {
@@ -58,6 +62,10 @@ const VALUE_TOO_LARGE = errorResult(
   'KVD_TOO_LARGE',
   `a job's outcome takes more than ${VALUE_BYTES_MAX} bytes`,
 );
+const CANCELS_NEW_SUSPENSION = errorResult(
+  'KVD_BAD_REQUEST',
+  'a transaction cannot request the cancellation of a job that it has suspended; make the request first',
+);
 
 function isError(applied: Applied): applied is ErrorResult {
   return typeof applied === 'object' && applied !== null;
@@ -76,16 +84,26 @@ export class JobEvents {
     const target = this.jobs.targetOf(operation.queue, operation.id);
     const isExempt = operation.type === 'remove-job' && this.wasAddedAfter(target, operation.addedByRevision);
     const isDeleted = this.branch.hasChanged(target.jobKey) && !this.branch.exists(target.jobKey);
+    const { changeCount } = this.branch;
     const state = isExempt || isDeleted ? null : this.decideAndWrite(target, operation);
     if (isError(state)) return state;
     if (state === null && operation.required) {
       const exists = this.branch.exists(target.jobKey);
+      const hasSignals =
+        operation.type === 'complete-job' && operation.ifSignalsRead && this.jobs.signalCount(target) > 0;
+      if (hasSignals) return requirementFailed(operation, UNREAD_SIGNALS);
       return requirementFailed(
         operation,
         exists ? 'is in another state, or has another claim' : 'does not exist',
       );
     }
-    return { type: 'job-changed', state };
+    // A replica infers from the results whether a transaction has created its revision (watch-starts.ts).
+    if (state !== null && this.branch.changeCount === changeCount)
+      return { type: 'job-changed', state, isUnchanged: true };
+    const unreadSignals = state === 'done' ? this.jobs.signalCount(target) : 0;
+    return unreadSignals === 0
+      ? { type: 'job-changed', state }
+      : { type: 'job-changed', state, unreadSignals };
   }
 
   cancel(operation: CancelJob): Outcome {
@@ -114,9 +132,15 @@ export class JobEvents {
     const facts: JobFacts = {
       job,
       wallMs: this.context.wallMs,
-      attempt: queue.extras.countedAttempt(id),
+      attempt: this.jobs.inBranch(target).hasResetAttempts ? 1 : queue.extras.countedAttempt(id),
       options: () => parseJobOptions(this.storedValueOf(jobKey)),
       maySuspend: () => job.state === 'running' && this.maySuspend(target, queue, job),
+      waits: {
+        lastSequence: () =>
+          this.jobs.inBranch(target).endedWaits > 0 ? Infinity : queue.waits.lastSequenceOf(id),
+        hasPending: () => this.hasPendingWaits(target, queue),
+        unreadSignals: () => this.jobs.signalCount(target),
+      },
     };
     const transition =
       operation.type === 'move-job'
@@ -129,6 +153,12 @@ export class JobEvents {
         return this.branch.exists(jobKey) ? (this.branch.putOrDelete(jobKey, null) ?? 'removed') : null;
       case 'awake':
         return this.endSleep(target, queue, transition.delayMs);
+      case 'resumed':
+        return this.resume(target, queue, 0);
+      case 'running':
+        return 'running';
+      case 'cancel-requested':
+        return this.requestCancel(target, queue, job);
       case 'reported': {
         const key = `${prefix}failed/${id}`;
         return (
@@ -162,10 +192,18 @@ export class JobEvents {
     // `freePosition()` returns a position, which has a `rank`, or an error result.
     if (!('rank' in position)) return position;
     const extras = queue.extras.get(id);
-    // The count of ended attempts. The index does not reflect this branch's range deletions yet.
+    const jobInBranch = this.jobs.inBranch(target);
+    const { hasResetAttempts } = jobInBranch;
+    const triesKey = `${prefix}tries/${id}`;
+    // The count of ended attempts. The index does not reflect this branch's deletions yet.
     const tries =
-      extras.tries === null || this.branch.isDeletedByRange(`${prefix}tries/${id}`) ? 0 : extras.tries;
-    const isLinked = queue.waits.parents.has(id) || this.hasPendingWaits(target, queue);
+      extras.tries === null || hasResetAttempts || this.branch.isDeletedByRange(triesKey) ? 0 : extras.tries;
+    // The reset and the new count are one change of the key.
+    if (hasResetAttempts && move.to === 'delayed') this.branch.undo(triesKey);
+    const isLinked =
+      queue.waits.parents.has(id) ||
+      this.hasPendingWaits(target, queue) ||
+      (hasLifeCycle && this.jobs.signalCount(target) > 0);
     const changes = changesOfMove(move, {
       job,
       position,
@@ -174,11 +212,10 @@ export class JobEvents {
       isStrict,
       member: queue.groups.memberOf(id),
       isLinked,
-      suspicion: hasLifeCycle ? extras.crashes : null,
+      suspicion: hasLifeCycle && !hasResetAttempts ? extras.crashes : null,
     });
     if (hasLifeCycle && changes.some(([, value]) => (value?.length ?? 0) > VALUE_BYTES_MAX))
       return VALUE_TOO_LARGE;
-    const jobInBranch = this.jobs.inBranch(target);
     jobInBranch.isMoved = true;
     // `keepMs` reserves a job's id against duplicates, but not against the successor that the job itself adds.
     if (move.to === 'done' && (operation.type === 'complete-job' || (isStrict && move.keepMs === 0)))
@@ -207,7 +244,11 @@ export class JobEvents {
   }
 
   private hasPendingWaits(target: Target, queue: QueueIndex): boolean {
-    return this.jobs.inBranch(target).pendingWaits > 0 || queue.waits.firstPendingOf(target.id) !== undefined;
+    const { pendingWaits, withdrawnWaits } = this.jobs.inBranch(target);
+    if (pendingWaits > 0) return true;
+    return withdrawnWaits === 0
+      ? queue.waits.firstPendingOf(target.id) !== undefined
+      : queue.waits.pendingOf(target.id).length > withdrawnWaits;
   }
 
   /**
@@ -215,19 +256,42 @@ export class JobEvents {
    * ending it would change what the job does, and not only when.
    */
   private endSleep(target: Target, queue: QueueIndex, delayMs: number): Applied {
-    const { wallMs, numbers } = this.context;
     const { id } = target;
     const sleeps = queue.waits.pendingOf(id).filter(({ signal, child }) => signal === null && child === null);
     const [sleep] = sleeps.toSorted((a, b) => (a.untilMs ?? 0) - (b.untilMs ?? 0));
-    const job = queue.suspended.get(id);
-    if (sleep === undefined || job === undefined) return null;
+    if (sleep === undefined) return null;
+    const ended: KeyChange = [waitKey(id, sleep.name), this.jobs.endedWaitValue(target, sleep, 'timeout')];
+    return this.resume(target, queue, delayMs, [ended]);
+  }
+
+  private resume(
+    target: Target,
+    queue: QueueIndex,
+    delayMs: number,
+    before: readonly KeyChange[] = [],
+  ): Applied {
+    const { wallMs, numbers, queues } = this.context;
+    const job = queue.suspended.get(target.id) as SuspendedJob;
     const position = freePosition(queue, job.position, numbers);
     if (!('rank' in position)) return position;
-    return (
-      this.jobs.write(target, [
-        [waitKey(id, sleep.name), endedWaitValue(sleep, 'timeout', wallMs)],
-        ...changesOfResume(job, position, delayMs === 0 ? 0 : wallMs + delayMs),
-      ]) ?? (delayMs === 0 ? 'waiting' : 'delayed')
-    );
+    const changes = changesOfResume(job, position, delayMs === 0 ? 0 : wallMs + delayMs, queues.hasLifeCycle);
+    return this.jobs.write(target, [...before, ...changes]) ?? (delayMs === 0 ? 'waiting' : 'delayed');
+  }
+
+  /** A repeated request changes nothing. */
+  private requestCancel(target: Target, queue: QueueIndex, { state }: IndexedJob): Applied {
+    const { id, prefix } = target;
+    if (!this.jobs.isUnfinished(target)) return null;
+    const listed = state === 'blocked' || state === 'admitted' ? 'waiting' : state;
+    const key = waitKey(id, CANCEL_REQUEST);
+    if (this.branch.exists(prefix + key)) return listed;
+    // Rule J4: the request would not end a suspension that is not indexed yet.
+    if (state === 'running' && this.branch.hasChanged(`${prefix}suspended/${id}`))
+      return CANCELS_NEW_SUSPENSION;
+    if (queue.waits.waitCount(id) >= JOB_WAITS_MAX) return TOO_MANY_WAITS;
+    const condition = { sinceMs: this.context.wallMs, untilMs: null, signal: null, child: null };
+    const request: KeyChange = [key, this.jobs.endedWaitValue(target, condition, 'canceled')];
+    if (state === 'suspended') return this.resume(target, queue, 0, [request]);
+    return this.jobs.write(target, [request]) ?? listed;
   }
 }
