@@ -90,7 +90,9 @@ test('every metric that the operations pages name exists', async (t) => {
 
 /** Error codes that never appear in an HTTP response. */
 const ELSEWHERE = [
+  'KVD_JOB_CANCELED',
   'KVD_JOB_FAILED',
+  'KVD_NONDETERMINISTIC',
   'KVD_BAD_FRAME',
   'KVD_PROTOCOL_VERSION',
   'KVD_WRONG_CLUSTER',
