@@ -18,6 +18,7 @@ import type { OperationDone } from '../txn.js';
 import { resultJsonOf } from './dispatch.js';
 import type { HandlerRun } from './handler-run.js';
 import type { Jsonified, StepResult } from './json-types.js';
+import { isPermanent } from './permanent-error.js';
 import { checkSize } from './replay/history-store.js';
 import { checkStepOptions, type StepContext, type StepOptions } from './replay/step-options.js';
 import {
@@ -314,6 +315,28 @@ export class Job<Data = unknown> {
     await run.endItself(false, (dispatch, reopen) =>
       dispatch.release(attemptEnd.release(dispatch.reference, delayMs), reopen),
     );
+  }
+
+  /** @internal Completes the job with this result. */
+  async complete(result: unknown): Promise<void> {
+    if (!this.#run.hasEndedItself) await this.#run.endItself(true, (dispatch) => dispatch.complete(result));
+  }
+
+  /** @internal Records a failed attempt. Returns true if it was the last one. */
+  async fail(error: unknown): Promise<boolean> {
+    const run = this.#run;
+    if (run.hasEndedItself || run.abandonment?.isStopped === false) return false;
+    return run.endItself(false, (dispatch, reopen) => dispatch.fail(error, isPermanent(error), reopen));
+  }
+
+  /** @internal The worker no longer holds the job. */
+  get isEnded(): boolean {
+    return this.#run.dispatch.isEnded;
+  }
+
+  /** @internal The same as `signal.aborted`. */
+  get isStopped(): boolean {
+    return this.signal.aborted;
   }
 }
 
