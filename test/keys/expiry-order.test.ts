@@ -80,6 +80,8 @@ await t.test('no read shows a key that is due but not deleted yet', async (t) =>
 await t.test('without a leader, every page of a stale scan hides the due keys', async (t) => {
   await putAll('c/live', HOUR_MS);
   const { untilDue } = await putAll('c/short', 300, 5);
+  // A stale read waits for the client's own writes, which must reach the follower while it has a leader.
+  await kv.get('c/live0', { consistency: 'stale' });
   await Promise.all(cluster.ids.filter((id) => id !== follower.id).map((id) => cluster.stop(id)));
   await untilDue();
   t.equal((await kv.list({ prefix: 'c/', consistency: 'stale' })).length, KEYS, 'before it notices the loss');
