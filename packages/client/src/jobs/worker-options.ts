@@ -83,7 +83,7 @@ function checkInteger(name: string, value: number, min: number, max: number): vo
 
 /** A stored error names its class, so the names must differ. */
 function checkErrorClasses(classes: readonly ErrorClass[]): readonly ErrorClass[] {
-  const isClass = (each: ErrorClass): boolean =>
+  const isClass = (each: unknown): boolean =>
     typeof each === 'function' && each.prototype !== undefined && each.name !== '';
   if (!Array.isArray(classes) || !classes.every(isClass))
     throw badRequest('errorClasses: expected an array of named classes');

@@ -110,6 +110,7 @@ const WAIT_FIELDS = new Map<string, (value: unknown) => boolean>([
   ],
 ]);
 
+/** What a job waits for. `cancel` stands for a request to cancel the job. */
 export type WaitType = 'sleep' | 'signal' | 'child' | 'cancel';
 
 /** The outcome decides where it can, because a record with a very large value has no other fields. */

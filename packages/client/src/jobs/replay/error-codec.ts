@@ -8,7 +8,12 @@ import { isError, KvdError } from '@kvd/protocol';
 import { isPermanent, markPermanent, PermanentError } from '../permanent-error.js';
 
 /** A class of errors, whatever the parameters of its constructor. */
-export type ErrorClass = abstract new (...args: never[]) => Error;
+export interface ErrorClass {
+  /** Identifies the class in a stored error. */
+  readonly name: string;
+  /** What a replayed error inherits from. */
+  readonly prototype: Error;
+}
 
 type Fields = readonly (readonly [name: string, value: Encoded])[];
 export type Encoded =
