@@ -403,7 +403,10 @@ export class Execution implements CallContext {
       this.writes.isEmpty &&
       this.handlerEnd === undefined &&
       this.holds === 0;
-    if (hasOutcome && this.options.alwaysReplay && isIdle) this.host.onEnd('replay');
+    // A handler must not go on with an erased value just because it was cached.
+    const mustReplay =
+      (hasOutcome && this.options.alwaysReplay) || waits.some((wait) => this.waits.isErased(wait));
+    if (mustReplay && isIdle) this.host.onEnd('replay');
   }
 
   private match(call: Call): void {

@@ -174,6 +174,12 @@ export class Waits {
     this.reconcile(wait);
   }
 
+  /** True if the handler has received an outcome of this child, which has since been erased. */
+  isErased({ name, outcome }: StoredWait): boolean {
+    const { end, isSettled = false } = this.byName.get(name) ?? {};
+    return isSettled && outcome === 'canceled' && end !== undefined && end.record.outcome !== outcome;
+  }
+
   /** A wait has ended while the handler was in memory. Returns false if that no longer counts. */
   onEnded(record: StoredWait): boolean {
     const wait = this.byName.get(record.name);
