@@ -78,14 +78,15 @@ await t.test('no read shows a key that is due but not deleted yet', async (t) =>
 });
 
 await t.test('without a leader, every page of a stale scan hides the due keys', async (t) => {
+  const port = Number(cluster.address(follower.id).split(':')[1]);
   await putAll('c/live', HOUR_MS);
-  const { untilDue } = await putAll('c/short', 300, 5);
-  // A stale read waits for the client's own writes, which must reach the follower while it has a leader.
-  await kv.get('c/live0', { consistency: 'stale' });
+  const { revision, untilDue } = await putAll('c/short', 300, 5);
+  const follows = async (): Promise<boolean> => Number((await status(port))['revision']) >= revision;
+  // The client may be connected to the leader. Its stale reads wait for its own writes, so the follower must have them.
+  await until(follows, 'the follower to apply the writes');
   await Promise.all(cluster.ids.filter((id) => id !== follower.id).map((id) => cluster.stop(id)));
   await untilDue();
   t.equal((await kv.list({ prefix: 'c/', consistency: 'stale' })).length, KEYS, 'before it notices the loss');
-  const port = Number(cluster.address(follower.id).split(':')[1]);
   // The replica stops being ready before it gives up its leader.
   await until(async () => !(await status(port))['leader'], 'the loss of the leader');
   t.equal((await kv.list({ prefix: 'c/', consistency: 'stale' })).length, KEYS);
