@@ -151,7 +151,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a lagging witness skips to where a snapshot truncated the log of a peer',
     replicas: 7,
     scenario: 'witness-far-behind',
-    seed: 210,
+    seed: 97,
     replica: ignoreSnapshotInstalls,
   },
   {
