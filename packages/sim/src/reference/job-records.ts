@@ -297,7 +297,7 @@ export function waitFieldsOf(keys: KeyView, key: string): Fields {
 export function withdrawnTimesAt(keys: KeyView, key: string): WaitCondition | null {
   if (waitAt(keys, key) !== null || !keys.get(key)?.value.startsWith('{"withdrawn":')) return null;
   const { sinceMs, untilMs } = (controlFields(keys, key)['withdrawn'] ?? {}) as Fields;
-  return isCount(sinceMs) && isCount(untilMs) ? { sinceMs, untilMs } : null;
+  return isCount(sinceMs) ? { sinceMs, ...(isCount(untilMs) && { untilMs }) } : null;
 }
 
 /** The highest `sequence` among the job's ended waits, or 0. */

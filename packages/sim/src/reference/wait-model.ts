@@ -73,26 +73,28 @@ export class WaitModel {
       return true;
     }
 
-    const untilMsOf = ({ condition }: PendingWait): number => condition.untilMs ?? Number.POSITIVE_INFINITY;
     const timedOut = pending.filter((wait) => firesTimers && untilMsOf(wait) <= this.wallMs);
     const next =
       pending.find((wait) => this.canEndNow(queue, wait)) ??
       timedOut.sort((a, b) => untilMsOf(a) - untilMsOf(b))[0];
     if (next === undefined) return false;
     const isOrdered = this.hasHistory && next.condition.signal !== undefined;
-    this.end(queue, (isOrdered ? this.firstReceiverOf(queue, next.id) : undefined) ?? next);
+    this.end(queue, (isOrdered ? this.firstToEnd(queue, next.id) : undefined) ?? next);
     return true;
   }
 
-  /** A job receives its signals in the order in which they were sent, whatever their names. */
-  private firstReceiverOf(queue: string, id: string): PendingWait | undefined {
-    return waitsOf(this.draft, queue, id)
-      .filter(isPending)
+  /** A job receives its signals in the order in which they were sent, whatever their names, and after earlier deadlines. */
+  private firstToEnd(queue: string, id: string): PendingWait | undefined {
+    const pending = waitsOf(this.draft, queue, id).filter(isPending);
+    const [first] = pending
       .flatMap((wait) => {
         const signal = this.signalFor(queue, wait);
         return signal === undefined ? [] : { wait, ...signal };
       })
-      .sort((a, b) => a.sentMs - b.sentMs || a.number - b.number)[0]?.wait;
+      .sort((a, b) => a.sentMs - b.sentMs || a.number - b.number);
+    if (first === undefined) return undefined;
+    const passed = pending.filter((wait) => untilMsOf(wait) < Math.min(first.sentMs, this.wallMs));
+    return passed.sort((a, b) => untilMsOf(a) - untilMsOf(b))[0] ?? first.wait;
   }
 
   private canEndNow(queue: string, wait: PendingWait): boolean {
@@ -159,4 +161,8 @@ export class WaitModel {
     const queue = queuePrefixOf(child.queue);
     return parentWaitOf(this.draft, queue, child.id)?.key === key ? { queue, id: child.id } : null;
   }
+}
+
+function untilMsOf({ condition }: PendingWait): number {
+  return condition.untilMs ?? Number.POSITIVE_INFINITY;
 }

@@ -204,7 +204,8 @@ export function withdrawWait(
   const child = outcome === 'failed' ? jobIn(fields['child']) : null;
   let rest: object | null = null;
   if (child !== null) rest = { endMs: wallMs, outcome, reopened: true, sinceMs: wallMs, child };
-  else if (!reopens && isCount(sinceMs) && isCount(untilMs)) rest = { withdrawn: { sinceMs, untilMs } };
+  else if (!reopens && isCount(sinceMs))
+    rest = { withdrawn: { sinceMs, ...(isCount(untilMs) && { untilMs }) } };
   return (
     writeOnce(branch, key, rest && JSON.stringify(rest)) ??
     (outcome === 'signal' && signal !== null ? returnSignal(branch, job, key, utf8(signal)) : null) ?? {

@@ -153,7 +153,7 @@ export class JobOperations {
       const kept = new Set([prefix + entry[0]]);
       // A child that finishes by adding its own successor passes its parent on to it.
       if (stateInBranch === 'finished') kept.add(`${prefix}parent/${target.id}`);
-      // Whoever signals or cancels the id means the successor too.
+      // A signal or a request to cancel is addressed to the id, so it applies to the successor too.
       if (job.isSuccessor) {
         for (const key of [...queue.waits.signalKeysOf(target.id), waitKey(target.id, CANCEL_REQUEST)])
           kept.add(prefix + key);

@@ -57,6 +57,10 @@ export class JobWaits {
   );
   /** The waits that have a signal to receive, in the order in which those signals were sent. */
   private readonly receptions = new SortedSet<Reception>(bySending);
+  /** The pending waits that have a timeout, by job, earliest first. */
+  private readonly deadlines = new SortedSet<PendingWait>(
+    (a, b) => compareText(a.id, b.id) || (a.untilMs ?? 0) - (b.untilMs ?? 0) || byName(a, b),
+  );
   private readonly receptionOf = new Map<PendingWait, Reception>();
   private readonly dueEntries = new Map<PendingWait, DueWait>();
   private readonly waitCounts = new Map<string, number>();
@@ -151,10 +155,16 @@ export class JobWaits {
     return waits.reverse();
   }
 
-  /** Of the job's waits that can receive a signal, the one whose signal was sent first. */
-  firstToReceive(id: string): PendingWait | undefined {
-    const wait = this.receptions.firstAfter((each) => each.wait.id < id)?.wait;
-    return wait?.id === id ? wait : undefined;
+  /**
+   * The wait to end next, if the job has waits that can receive a signal: the one whose signal was sent first, or else one whose
+   * deadline had passed by then.
+   */
+  firstToEnd(id: string, wallMs: number): PendingWait | undefined {
+    const reception = this.receptions.firstAfter((each) => each.wait.id < id);
+    if (reception?.wait.id !== id) return undefined;
+    const timed = this.deadlines.firstAfter((each) => each.id < id);
+    const hasPassed = timed?.id === id && (timed.untilMs ?? 0) < Math.min(reception.signal.sentMs, wallMs);
+    return hasPassed ? timed : reception.wait;
   }
 
   /** The keys of the signals that the job has not received, relative to the queue's prefix. */
@@ -239,6 +249,7 @@ export class JobWaits {
 
   private addPending(wait: PendingWait): void {
     this.pending.add(wait);
+    if (wait.untilMs !== null) this.deadlines.add(wait);
     if (wait.signal === null) return this.setCanEnd(wait, false);
     const formerFirst = this.firstReceiverOf({ id: wait.id, name: wait.signal });
     this.receivers.add(wait);
@@ -248,6 +259,7 @@ export class JobWaits {
 
   private removePending(wait: PendingWait): void {
     this.pending.delete(wait);
+    if (wait.untilMs !== null) this.deadlines.delete(wait);
     this.unschedule(wait);
     if (wait.signal === null) return;
     this.receivers.delete(wait);

@@ -37,7 +37,7 @@ export interface WaitCondition {
 
 export interface WaitTimes {
   readonly sinceMs: number;
-  readonly untilMs: number;
+  readonly untilMs: number | null;
 }
 
 export interface PendingWait extends JobItem, WaitCondition {
@@ -124,7 +124,7 @@ export function pendingWaitValue(condition: WaitCondition): Buffer {
 
 /** A withdrawn wait keeps its times. Releases without that state take its record for a malformed one, and ignore it. */
 export function withdrawnWaitValue({ sinceMs, untilMs }: WaitTimes): Buffer {
-  return Buffer.from(JSON.stringify({ withdrawn: { sinceMs, untilMs } }));
+  return Buffer.from(JSON.stringify({ withdrawn: { sinceMs, untilMs: untilMs ?? undefined } }));
 }
 
 export function parseWithdrawnWait(value: Uint8Array): WaitTimes | null {
@@ -132,10 +132,10 @@ export function parseWithdrawnWait(value: Uint8Array): WaitTimes | null {
   return timesIn((parseJsonFields(value)['withdrawn'] ?? {}) as Record<string, unknown>);
 }
 
-/** Returns null unless the fields have a deadline. */
+/** Returns null unless the fields say when the wait began. */
 export function timesIn(fields: Readonly<Record<string, unknown>>): WaitTimes | null {
   const [sinceMs, untilMs] = [fields['sinceMs'], fields['untilMs']].map(asNonNegativeInteger);
-  return sinceMs === undefined || untilMs === undefined ? null : { sinceMs, untilMs };
+  return sinceMs === undefined ? null : { sinceMs, untilMs: untilMs ?? null };
 }
 
 /** How a wait has ended. Clusters without capability `event-history` store only `outcome`, `endMs` and `value`. */

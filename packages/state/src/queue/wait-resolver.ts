@@ -57,12 +57,12 @@ export class WaitResolver {
     if (orphans.first !== undefined) return this.cancelOrphan(draft, queue, orphans.first);
     const next = due.first;
     if (next === undefined || next.dueMs > dueMs) return 0;
-    // A job receives its signals in the order in which they were sent, whatever their names.
-    const receiver =
+    // A job receives its signals in the order in which they were sent, whatever their names, and after earlier deadlines.
+    const first =
       queue.rules.hasLifeCycle && next.wait.signal !== null
-        ? queue.waits.firstToReceive(next.wait.id)
+        ? queue.waits.firstToEnd(next.wait.id, wallMs)
         : undefined;
-    return this.endWait(draft, queue, receiver ?? next.wait, wallMs);
+    return this.endWait(draft, queue, first ?? next.wait, wallMs);
   }
 
   /** Deletes one pending wait of a done job. If it is for a child, the child continues without a parent. */
