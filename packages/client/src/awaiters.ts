@@ -50,6 +50,11 @@ export class TaskRunner {
 export async function awaitingTaskName(): Promise<string | undefined> {
   // After this, the functions that were on the stack have reached their `await`.
   await new Promise((resolve) => setImmediate(resolve));
+  return /\bkvdTask\d+\b/.exec(awaitingFunctions())?.[0];
+}
+
+/** The names of the functions on the stack, and then of those that await the current microtask, innermost first. */
+export function awaitingFunctions(): string {
   // oxlint-disable-next-line typescript/unbound-method
   const { stackTraceLimit, prepareStackTrace } = Error;
   Reflect.set(Error, 'stackTraceLimit', FRAMES_MAX);
@@ -60,5 +65,5 @@ export async function awaitingTaskName(): Promise<string | undefined> {
   const { stack } = new Error();
   Reflect.set(Error, 'prepareStackTrace', prepareStackTrace);
   Reflect.set(Error, 'stackTraceLimit', stackTraceLimit);
-  return /\bkvdTask\d+\b/.exec(String(stack))?.[0];
+  return String(stack);
 }

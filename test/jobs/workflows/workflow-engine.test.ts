@@ -47,6 +47,14 @@ const waitsFor = (queue: Queue, name: string): Promise<void> =>
   }, `the wait ${name}`);
 const outcomesOf = async (queue: Queue): Promise<string[]> =>
   (await queue.history('a')).map(({ position, name, outcome }) => `${position} ${name} ${outcome}`);
+/** Moves the deadline of a sleep to the present, and waits until it is in the past. */
+async function passDeadline(queue: Queue, name: string): Promise<void> {
+  const key = `kvd/queue/${queue.name}/wait/a/${name}`;
+  await kv.put(key, JSON.stringify({ sinceMs: 0, untilMs: Date.now() + 1 }));
+  await until(async () => (await queue.get('a'))?.waits?.[name]?.outcome === 'timeout', 'the deadline');
+  const endedMs = Date.now();
+  await until(async () => Date.now() > endedMs, 'the next millisecond');
+}
 const raise = (error: unknown): never => {
   throw error;
 };
@@ -216,6 +224,97 @@ for (const [mode, options] of [
     t.equal(await queue.result('a'), 'kept');
   });
 
+  t.test(`a wait inside an async function that has lost a race has no effect (${mode})`, async (t) => {
+    const effects: string[] = [];
+    const handler = async (job: Job): Promise<unknown> => {
+      const inner = async (): Promise<unknown> => String(await job.waitFor('x'));
+      const withTimeout = async (): Promise<unknown> => Promise.race([inner(), job.sleep('long', DAY_MS)]);
+      const escalate = async (): Promise<void> => {
+        await job.sleep('soon', 50);
+        await job.step('escalate', () => effects.push('escalate'));
+      };
+      const afterStep = job.step('s', () => 1).then(() => job.waitFor('x'));
+      const reminded = inner();
+      await Promise.race([inner(), withTimeout(), afterStep, reminded, Promise.resolve()]);
+      await Promise.any([escalate(), Promise.resolve()]);
+      await job.sleep('later', 100);
+      await job.waitFor('go');
+      return [await reminded, await job.waitFor('x', { timeoutMs: 0 })];
+    };
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'go');
+    for (const data of [1, 2]) await queue.signal('a', 'x', data);
+    await queue.signal('a', 'go');
+    t.strictSame([await queue.result('a'), effects], [['1', 2], []]);
+  });
+
+  t.test(
+    `a function that loses a race after its wait was added gives the signal back (${mode})`,
+    async (t) => {
+      const handler = async (job: Job): Promise<unknown> => {
+        const approval = async (): Promise<unknown> => `approved by ${String(await job.waitFor('x'))}`;
+        const pending = approval();
+        await job.step('mail', () => undefined);
+        for (const name of ['first', 'second']) await Promise.race([pending, job.sleep(name, 1)]);
+        await job.waitFor('go');
+        return job.waitFor('x', { timeoutMs: 0 });
+      };
+      const queue = await start(t, handler, options);
+      await waitsFor(queue, 'go');
+      await queue.signal('a', 'x', 'kept');
+      await queue.signal('a', 'go');
+      t.equal(await queue.result('a'), 'kept');
+    },
+  );
+
+  for (const hasStep of [false, true])
+    for (const end of ['deadline', 'signal'])
+      t.test(
+        `signals count if they were sent before the ${end}, ${hasStep ? 'with' : 'without'} a step (${mode})`,
+        async (t) => {
+          const handler = async (job: Job): Promise<unknown> => {
+            const closing = (end === 'deadline' ? job.sleep('end', DAY_MS) : job.waitFor('end')).then(
+              () => 'closed',
+            );
+            for (const bids = []; ; ) {
+              const bid = await Promise.race([job.waitFor('bid'), closing]);
+              if (bid === 'closed') return bids;
+              bids.push(hasStep ? await job.step('acknowledge', () => bid) : bid);
+            }
+          };
+          const queue = await start(t, handler, options);
+          await waitsFor(queue, 'bid');
+          await queue.pause();
+          for (const bid of [1, 2, 3]) await queue.signal('a', 'bid', bid);
+          await (end === 'deadline' ? passDeadline(queue, 'end') : queue.signal('a', 'end'));
+          await queue.signal('a', 'bid', 'too late');
+          await queue.resume();
+          t.strictSame(await queue.result('a'), [1, 2, 3]);
+          t.equal((await queue.get('a'))?.unreadSignals, 1);
+        },
+      );
+
+  t.test(`a limiter that is held across a wait is released after an eviction (${mode})`, async (t) => {
+    let last: Promise<unknown> = Promise.resolve();
+    const limit = (task: () => Promise<unknown>): Promise<unknown> => {
+      const result = last.then(task);
+      last = result.catch(() => undefined);
+      return result;
+    };
+    const effects: string[] = [];
+    const handler = async (job: Job): Promise<void> => {
+      try {
+        await limit(() => job.sleep('rest', 1));
+      } catch {
+        await job.step('undo', () => effects.push('undo'));
+      }
+    };
+    const queue = await start(t, handler, { ...options, concurrency: 2 });
+    await queue.add(null, { id: 'b' });
+    await Promise.all([queue.result('a'), queue.result('b')]);
+    t.strictSame(effects, []);
+  });
+
   t.test(`a job finishes only when it has read all signals, if it asks for that (${mode})`, async (t) => {
     const queue = newQueue();
     const handler = async (job: Job): Promise<void> => {
@@ -363,7 +462,7 @@ t.test('a cancellation during a step waits for its outcome', async (t) => {
 });
 
 t.test(
-  'waiting handlers stay in memory up to maxCachedJobs, and the others are told and replayed',
+  'waiting handlers stay in memory up to maxCachedJobs, and the others are evicted and replayed',
   async (t) => {
     const ids = ['a', 'b', 'c', 'd', 'e'];
     const starts: string[] = [];
@@ -394,10 +493,10 @@ t.test(
       });
       await job.transact('record', op.put('recorded', ''));
       const cleaned = await job.step('clean up', ({ signal }) => !signal.aborted, { cancelable: false });
-      return job.step('next', () => 'ran').catch((error) => [cleaned, error.code]);
+      return job.step('next', () => 'ran').catch((error) => [cleaned, error.code, error.message]);
     };
     await start(t, handler, {}, queue);
-    t.strictSame(await queue.result('a'), [true, 'KVD_JOB_CANCELED']);
+    t.match(await queue.result('a'), [true, 'KVD_JOB_CANCELED', /step 'next' has not run/]);
   },
 );
 
@@ -444,6 +543,43 @@ t.test('a cancellation does not end the process of a handler that listens in the
     void Promise.reject(new Error('a rejection of the application'));`;
   const { stdout, stderr } = await runProgram('--input-type=module', ['--eval', program]);
   t.match([stdout, stderr], [/undone/, /a rejection of the application/]);
+});
+
+t.test('a cancellation that a handler without calls cannot receive is reported', async (t) => {
+  const queue = newQueue();
+  await queue.add(null, { id: 'a' });
+  await queue.requestCancel('a');
+  await start(t, () => 'done', {}, queue);
+  await queue.result('a');
+  t.match(warnings.splice(0).at(-1), /completes, although it was asked to cancel/);
+});
+
+t.test('a loser that cannot be recognized is reported when it receives a signal', async (t) => {
+  const queue = await start(t, async (job) => {
+    const approval = (async () => [await job.waitFor('x')])();
+    approval.catch(() => undefined);
+    await Promise.race([approval, job.sleep('timeout', 1)]);
+    await job.waitFor('go');
+  });
+  await waitsFor(queue, 'go');
+  for (const name of ['x', 'go']) await queue.signal('a', name);
+  await queue.result('a');
+  t.match(warnings.splice(0).at(-1), /had lost a race has received the signal 'x'/);
+});
+
+t.test('observing the inputs of a race does not change its winner', async (t) => {
+  const queue = await start(t, async (job) => {
+    const [done, pending] = [Promise.resolve('done'), new Promise(() => undefined)];
+    await job.sleep('start', 1);
+    const peek = (promise: Promise<unknown>): Promise<unknown> =>
+      Promise.race([promise, Promise.resolve('pending')]);
+    const rejected = await Promise.any([
+      Promise.reject(new Error('a')),
+      Promise.reject(new Error('b')),
+    ]).catch(({ errors }) => errors.map(String));
+    return [await peek(done), await peek(done), await peek(pending), await peek(pending), rejected];
+  });
+  t.strictSame(await queue.result('a'), ['done', 'done', 'pending', 'pending', ['Error: a', 'Error: b']]);
 });
 
 t.test('a handler that continues after a timer of its own resumes its job', async (t) => {

@@ -2,11 +2,13 @@
  * One call of a job's handler, from its start until it ends or the worker gives it up. While the job is suspended, the run
  * stays in the worker's cache, and the next dispatch continues it. A `Job` is the handler's view of its run.
  *
- * Rule: the waits of a run that has been given up never settle. Its steps reject, a little later each time.
+ * Rule: the waits of a run that has been given up settle only to end a deadlock (evicted-handlers.ts). Its steps reject, a
+ *   little later each time.
  * Why: a rejected wait would run `catch` blocks although nothing has failed. A step may be inside a limiter that other jobs
  *   share, so it has to settle. The delay keeps a loop that catches every error from spinning.
  */
 import {
+  CANCEL_REQUEST,
   errorMessage,
   JOB_STEPS_MAX,
   KvdError,
@@ -17,6 +19,7 @@ import {
 import type { TaskRunner } from '../awaiters.js';
 import { TIMER_MS_MAX } from '../timeouts.js';
 import { attemptTimeoutError, type Dispatch, type DispatchListener, jobLostError } from './dispatch.js';
+import { keepEvicted, type RunningHandler, watchForDeadlock } from './evicted-handlers.js';
 import { isPermanent } from './permanent-error.js';
 import type { ReplayOptions, SkippedErrors } from './replay/context.js';
 import { Execution, type ExecutionHost } from './replay/execution.js';
@@ -42,7 +45,7 @@ const HANDLER_ENDED = new KvdError('KVD_LOCK_LOST', "the job's handler has ended
 /** After this many rejections, the delay of the next one grows by 1 ms. */
 const REJECTIONS_PER_MS = 100;
 
-export class HandlerRun implements ExecutionHost, DispatchListener {
+export class HandlerRun implements ExecutionHost, DispatchListener, RunningHandler {
   /** Set once the worker has given the run up. `isStopped`: its job was lost, canceled or timed out, or cannot go on. */
   abandonment: { readonly reason: unknown; readonly isStopped: boolean } | undefined;
   private controller: AbortController | undefined;
@@ -81,6 +84,10 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
     return this.current;
   }
 
+  get activity(): RunningHandler['activity'] {
+    return this.settlement === undefined ? (this.current?.activity ?? 'blocked') : 'busy';
+  }
+
   /** True if the handler has completed or released its job. */
   get hasEndedItself(): boolean {
     return this.dispatch.isEnded && !this.dispatch.isSuspended && this.abandonment === undefined;
@@ -115,6 +122,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
     const end = new Promise<RunEnd>((resolve) => {
       this.endDispatch = resolve;
     });
+    if (this.options.isWorkflow) void end.then(watchForDeadlock(this));
     if (timeLeftMs === undefined) return end;
     // The cluster times the attempt too. This timer stops the handler on time, and also without a connection.
     const timer = setTimeout(
@@ -145,8 +153,9 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
       );
     }
     if (how === 'returned') {
-      const { context, reference } = this.dispatch;
-      if (execution?.hasIgnoredCancellation)
+      const { context, reference, notes, endedWaits } = this.dispatch;
+      const isRequest = (json: string): boolean => json.includes(`"${CANCEL_REQUEST}":`);
+      if (this.current?.hasIgnoredCancellation ?? [notes.text, ...endedWaits].some(isRequest))
         context.warnOnce(
           'cancellation',
           `job '${reference.id}' of queue '${reference.queue}' completes, although it was asked to cancel`,
@@ -241,8 +250,20 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
       this.abandonment = { reason, isStopped: stopReason !== undefined };
       this.current?.close(reason);
       if (this.controller !== undefined) void this.signal;
+      if (this.settlement === undefined)
+        this.keepForUnwinding(() => this.current?.unwind(ignoreIfUnhandled(reason)));
     }
     this.endDispatch?.(end);
+  }
+
+  /** In work(), a `catch` block may have side effects. */
+  private keepForUnwinding(unwind: () => void): void {
+    if (!this.options.isWorkflow) return;
+    keepEvicted(() => {
+      // The handler goes on because of this, and not by itself.
+      this.hasRequestedResume = true;
+      unwind();
+    });
   }
 
   private evictionError(): KvdError {
@@ -262,8 +283,9 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
     const { reason = error ?? jobLostError(this.dispatch.reference.id), isStopped = false } =
       this.abandonment ?? {};
     const rejection = new Promise<never>((_, reject) => {
-      if ((isWait && !isStopped) || this.rejections > JOB_STEPS_MAX) return;
+      if (this.rejections > JOB_STEPS_MAX) return;
       const rejectQuietly = (): void => reject(ignoreIfUnhandled(reason));
+      if (isWait && !isStopped) return this.keepForUnwinding(rejectQuietly);
       setTimeout(rejectQuietly, Math.floor(this.rejections / REJECTIONS_PER_MS)).unref();
     });
     rejection.catch(() => undefined);

@@ -8,8 +8,10 @@
  * - `Promise.race()`, `any()` and `all()` read it too, and then call `then()` with built-in functions. All their inputs
  *   get the same function for an outcome that settles the whole. Once it has been called, the other inputs are losers.
  *   If an ordinary promise calls it, combinators.ts reports that.
+ *
+ * A promise that an async function awaits has lost if that function has (continuations.ts).
  */
-import { onCombinatorEnd } from './combinators.js';
+import { findMark, markPromise } from './continuations.js';
 
 /**
  * What the handler's code does with a promise, in ascending order of interest:
@@ -22,8 +24,17 @@ const DEMANDS = ['none', 'caught', 'lost', 'abandoned', 'listened', 'awaited'] a
 
 type Callback<Value, Result> = ((value: Value) => Result | PromiseLike<Result>) | null | undefined;
 
+/** Called synchronously when a demand may change. `isUse`: code begins to depend on the promise. */
+type DemandListener = (isUse: boolean) => void;
+
+/** Code that waits for a promise. */
+interface Waiter {
+  /** The nearest promise that depends on that code, once findContinuations() has found one. */
+  continuation?: CallPromise<unknown> | undefined;
+}
+
 /** One call of `then()`. */
-interface Subscription {
+interface Subscription extends Waiter {
   readonly onFulfilled: unknown;
   readonly onRejected: unknown;
   readonly derived: CallPromise<unknown>;
@@ -40,14 +51,21 @@ interface Resolver {
 }
 
 const resolvers = new WeakMap<object, Resolver>();
+/** Set while a combinator subscribes to its inputs. */
+let combinatorEnds: ((end: 'lost' | 'abandoned') => void)[] | undefined;
 
 export class CallPromise<T> extends Promise<T> {
   /** The number of `await` expressions that have been given this promise. */
   private awaits = 0;
+  /** Stands for those expressions. */
+  private readonly awaiter: Waiter = {};
   /** The reads of `constructor` in the current microtask that no call of `then()` has explained. */
   private constructorReads = 0;
   private isSubscribing = false;
   private readonly subscriptions: Subscription[] = [];
+  private readonly resolve: (value: never) => void;
+  /** True while `demand` is computed. A function can wait for its own promise. */
+  private isVisited = false;
 
   static {
     void Object.defineProperty(CallPromise.prototype, 'constructor', {
@@ -58,29 +76,79 @@ export class CallPromise<T> extends Promise<T> {
     });
   }
 
-  /** `onChange` is called synchronously when `demand` may change. `isUse`: code begins to depend on this promise. */
+  /** A promise shares its `listeners` with those that `then()` derives from it. */
   constructor(
     executor: (resolve: (value: T) => void, reject: (error: unknown) => void) => void,
-    private readonly onChange: (isUse: boolean) => void,
+    private readonly listeners: Set<DemandListener>,
   ) {
-    super(executor);
+    let ownResolve!: (value: T) => void;
+    super((resolve, reject) => {
+      ownResolve = resolve;
+      executor(resolve, reject);
+    });
+    this.resolve = ownResolve;
+  }
+
+  /** Runs a combinator. Returns its result, and for each of its inputs of this class a function that reports its end. */
+  static combine<Result>(combinator: () => Result): [Result, NonNullable<typeof combinatorEnds>] {
+    const outer = combinatorEnds;
+    combinatorEnds = [];
+    try {
+      return [combinator(), combinatorEnds];
+    } finally {
+      combinatorEnds = outer;
+    }
   }
 
   get demand(): Demand {
+    if (this.isVisited) return 'awaited';
     let highest = 0;
-    // This is a loop, because a chain of then() calls can be deeper than the stack.
-    const promises: CallPromise<unknown>[] = [this];
-    for (const { awaits, constructorReads, subscriptions } of promises) {
-      if (awaits + constructorReads > 0) return 'awaited';
-      // A promise that is raced again and again has its live subscription last.
-      for (const subscription of subscriptions.toReversed()) {
-        const demand = CallPromise.demandOf(subscription);
-        if (demand === 'awaited') return demand;
-        highest = Math.max(highest, DEMANDS.indexOf(demand));
-        promises.push(subscription.derived);
-      }
+    for (const { waiter, demand } of this.waiters()) {
+      this.isVisited = true;
+      const hasLost = demand === 'awaited' && waiter.continuation?.demand === 'lost';
+      this.isVisited = false;
+      if (demand === 'awaited' && !hasLost) return demand;
+      highest = Math.max(highest, DEMANDS.indexOf(hasLost ? 'lost' : demand));
     }
     return DEMANDS[highest] as Demand;
+  }
+
+  /** True if exactly one piece of code waits for the value. */
+  get hasOneWaiter(): boolean {
+    return this.awaits <= 1 && [...this.waiters()].filter(({ demand }) => demand === 'awaited').length === 1;
+  }
+
+  /** Also those of the derived promises. `resolve` is the function through which the value would reach the waiter. */
+  private *waiters(): Generator<{ waiter: Waiter; demand: Demand; resolve: unknown }> {
+    // This is a loop, because a chain of then() calls can be deeper than the stack.
+    const promises: CallPromise<unknown>[] = [this];
+    for (const { awaits, constructorReads, awaiter, resolve, subscriptions } of promises) {
+      if (awaits + constructorReads > 0) yield { waiter: awaiter, demand: 'awaited', resolve };
+      // A promise that is raced again and again has its live subscription last.
+      for (const waiter of subscriptions.toReversed()) {
+        yield { waiter, demand: CallPromise.demandOf(waiter), resolve: waiter.onFulfilled };
+        promises.push(waiter.derived);
+      }
+    }
+  }
+
+  /** Finds out whether the async functions that await this promise have lost a race, and follows their demand from then on. */
+  async findContinuations(): Promise<void> {
+    const promises = new Set<CallPromise<unknown>>([this]);
+    for (const promise of promises)
+      for (const { waiter, demand, resolve } of promise.waiters()) {
+        if (demand !== 'awaited') continue;
+        waiter.continuation ??= (await findMark(resolve as () => void)).mark as
+          | CallPromise<unknown>
+          | undefined;
+        if (waiter.continuation !== undefined) promises.add(waiter.continuation);
+      }
+    for (const promise of promises) for (const listener of this.listeners) promise.listeners.add(listener);
+    this.onChange(false);
+  }
+
+  private onChange(isUse: boolean): void {
+    for (const listener of this.listeners) listener(isUse);
   }
 
   /** Prevents an unhandled rejection, without counting as a use. */
@@ -99,17 +167,20 @@ export class CallPromise<T> extends Promise<T> {
       this.recording(onFulfilled, onFulfilled),
       this.recording(onRejected, onFulfilled),
     );
-    const derived = new CallPromise<Fulfilled | Rejected>(
-      (resolve, reject) => void outcome.then(resolve, reject),
-      this.onChange,
-    );
+    let settle!: [(value: Fulfilled | Rejected) => void, (error: unknown) => void];
+    const derived = new CallPromise<Fulfilled | Rejected>((...functions) => {
+      settle = functions;
+    }, this.listeners);
+    // A callback may return a wait, or be an async function.
+    if (isResolver(onFulfilled)) void outcome.then(...settle);
+    else markPromise(outcome, derived, ...settle);
     // Of the races that it has lost in a row, only the last one matters.
     if (this.subscriptions.length > 1 && this.subscriptions.slice(-2).every(CallPromise.hasLost))
       this.subscriptions.splice(-2, 1);
     const subscription: Subscription = { onFulfilled, onRejected, derived };
     this.subscriptions.push(subscription);
     if (isResolver(onFulfilled))
-      onCombinatorEnd((end) => {
+      combinatorEnds?.push((end) => {
         subscription.end = end;
         this.onChange(false);
       });
@@ -143,8 +214,11 @@ export class CallPromise<T> extends Promise<T> {
     };
   }
 
-  private onConstructorRead(): void {
+  /** Code has read `constructor`, of this promise or of the one that it stands for. */
+  onConstructorRead(): void {
     if (this.isSubscribing) return;
+    // What was found for an earlier `await` does not hold for another.
+    this.awaiter.continuation = undefined;
     this.constructorReads += 1;
     queueMicrotask(() => {
       this.awaits += this.constructorReads;

@@ -39,12 +39,18 @@ export abstract class Call {
     this.storedId = storedId;
     this.begunAt = begunAt;
     let settle!: Pick<Call, 'resolve' | 'reject'>;
-    // A handler that has started several calls may stop awaiting them after one has failed.
-    this.promise = new CallPromise<unknown>((resolve, reject) => {
-      settle = { resolve, reject };
-    }, onDemandChange).ignoreRejection();
+    this.promise = new CallPromise<unknown>(
+      (resolve, reject) => {
+        settle = { resolve, reject };
+      },
+      new Set([onDemandChange]),
+    );
     this.resolve = settle.resolve;
-    this.reject = settle.reject;
+    this.reject = (error) => {
+      // A handler that has started several calls may stop awaiting them after one has failed.
+      void this.promise.ignoreRejection();
+      settle.reject(error);
+    };
   }
 
   get hasLost(): boolean {

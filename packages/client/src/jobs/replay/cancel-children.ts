@@ -20,7 +20,7 @@ export async function cancelChildren(
   );
   const requests = waits.flatMap(({ name, child, outcome }) => {
     if (child === undefined || outcome !== undefined || !names.has(name)) return [];
-    // Rule J5: whoever may write this queue can name any job as a child, so the child has to confirm the link.
+    // Rule J5: any client that may write this queue can name any job as a child, so the child has to confirm the link.
     const isLinked = compare.value(
       `${queuePrefix(child.queue)}parent/${child.id}`,
       '=',

@@ -7,7 +7,7 @@
  */
 import { KvdError } from '@kvd/protocol';
 import { markPermanent } from '../permanent-error.js';
-import type { Call } from './call.js';
+import { type Call, quoted } from './call.js';
 import { StepCall, type Steps } from './steps.js';
 import { ignoreIfUnhandled } from './unhandled.js';
 import type { Waits } from './waits.js';
@@ -69,9 +69,12 @@ export class Cancellation {
     else if (call.type === 'sleep' || call.type === 'signal') this.isHandlingFailure = false;
   }
 
-  /** Rejects the waits that the handler awaits. */
-  raise(now: number): void {
+  /** Rejects the waits that the handler awaits. `skipped` is a new call that receives the error instead of beginning. */
+  raise(now: number, skipped?: Call): void {
     const waits = this.waits.awaited.filter((wait) => this.rejects(wait));
+    // It may have been meant to clean up.
+    if (skipped?.type === 'step')
+      (this.error as KvdError).message += `, so step ${quoted(skipped.id)} has not run`;
     this.raisedAt = now;
     ignoreIfUnhandled(this.error);
     for (const wait of waits) {

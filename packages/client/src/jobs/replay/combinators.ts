@@ -3,24 +3,16 @@
  * that decides it is an ordinary promise, such as that of an async function, the language offers no way to see that. A wait
  * that has lost would then take a signal that nobody receives (rule H3).
  *
- * So the three functions are wrapped while a worker runs. A wrapper returns what the original returns, and does nothing else
- * unless a call has subscribed during it.
+ * So the three functions are wrapped while a worker runs. For code other than a handler's, a wrapper only calls the original.
  */
+import { CallPromise } from './call-promise.js';
+import { observeRaceInput } from './race-inputs.js';
 
-/** `abandoned`: an input of `Promise.all()` was rejected. */
-type Listener = (end: 'lost' | 'abandoned') => void;
 type Combinator = (this: unknown, inputs: unknown) => Promise<unknown>;
 
 const NAMES = ['race', 'any', 'all'] as const;
-/** Those of the combinator that is subscribing to its inputs. */
-let listeners: Listener[] | undefined;
 let users = 0;
 let restores: (() => void)[] = [];
-
-/** Does nothing unless a combinator is running. */
-export function onCombinatorEnd(listener: Listener): void {
-  listeners?.push(listener);
-}
 
 /** Returns the function that ends this use. */
 export function observeCombinators(): () => void {
@@ -36,17 +28,19 @@ function wrap(name: (typeof NAMES)[number]): () => void {
   const original = Reflect.get(Promise, name) as Combinator;
   const wrapper = new Proxy(original, {
     apply(_, receiver: unknown, [inputs]: unknown[]): Promise<unknown> {
-      const outer = listeners;
-      const own: Listener[] = [];
-      listeners = own;
-      try {
-        const combined = original.call(receiver, inputs);
-        const report = (): void => own.forEach((listener) => listener(name === 'all' ? 'abandoned' : 'lost'));
-        if (own.length > 0) combined.then(name === 'all' ? undefined : report, report);
-        return combined;
-      } finally {
-        listeners = outer;
-      }
+      if (name !== 'all' && receiver === Promise && Array.isArray(inputs)) inputs.forEach(observeRaceInput);
+      const [combined, ends] = CallPromise.combine(() => original.call(receiver, inputs));
+      if (ends.length === 0) return combined;
+      const report = (): void => ends.forEach((end) => end(name === 'all' ? 'abandoned' : 'lost'));
+      const onFulfilled = (value: unknown): unknown => {
+        if (name !== 'all') report();
+        return value;
+      };
+      // A second subscriber would end the async stack traces that continuations.ts reads.
+      return combined.then(onFulfilled, (error: unknown) => {
+        report();
+        throw error;
+      });
     },
   });
   // This has no effect if the built-in objects are frozen.

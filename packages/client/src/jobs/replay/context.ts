@@ -40,6 +40,10 @@ export interface CallContext {
   readonly hasEventHistory: boolean;
   /** True while the handler reacts to its start or to an outcome, as opposed to a timer or I/O of its own. */
   readonly isReacting: boolean;
+  /** True once the handler has been given up. What it does then must not change the job. */
+  readonly isClosed: boolean;
+  /** How many outcomes the handler has received. */
+  readonly clock: number;
   identify(name: string): CallIdentity;
   /** Resolves the call, or rejects it if it has a `failure`. */
   settle(call: Call, value?: unknown): void;

@@ -34,6 +34,7 @@ import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
 import { retryEventOf } from './failed-attempt.js';
 import { HistoryStore } from './history-store.js';
 import { Progress } from './progress.js';
+import { reacting, type ReactingHandler } from './race-inputs.js';
 import { type Outcome, ReplayOrder } from './replay-order.js';
 import { StepScope } from './step-scope.js';
 import { StepCall, type StepRequest, Steps } from './steps.js';
@@ -67,12 +68,12 @@ const RECHECK_MS_MAX = 86_400_000;
 /** How long to wait for the end of a wait that the cluster has announced. */
 const ANNOUNCED_END_WAIT_MS = 1_000;
 
-export class Execution implements CallContext {
+export class Execution implements CallContext, ReactingHandler {
   readonly scope = new StepScope();
   readonly order = new ReplayOrder();
   readonly writes = new WriteQueue();
   readonly store = new HistoryStore(() => this.host.dispatch);
-  isReacting = false;
+  clock = 0;
   private readonly steps: Steps;
   private readonly waits: Waits;
   private readonly cancellation: Cancellation;
@@ -82,8 +83,6 @@ export class Execution implements CallContext {
   private matchedCalls = 0;
   /** The names of the calls that the history had. */
   private readonly replayedNames = new Set<string>();
-  /** How many outcomes the handler has received. */
-  private clock = 0;
   private phase: 'unloaded' | 'running' | 'closed' = 'unloaded';
   private handlerEnd: 'returned' | 'threw' | undefined;
   /** True if a replay must make exactly the calls of the history. */
@@ -96,6 +95,7 @@ export class Execution implements CallContext {
   private readonly sharedNames = new Set<string>();
   private readonly outstandingByName = new Map<string, number>();
   private lastEventMs = 0;
+  private lastSettled: Call | undefined;
   /** The clock at the last suspension. */
   private suspendedAt = -1;
   private isScheduled = false;
@@ -143,6 +143,14 @@ export class Execution implements CallContext {
     return this.host.dispatch.context.session.isCurrent;
   }
 
+  get isClosed(): boolean {
+    return this.phase === 'closed';
+  }
+
+  get isReacting(): boolean {
+    return reacting.has(this);
+  }
+
   get isInsideStep(): boolean {
     return this.scope.current() !== this.scope;
   }
@@ -150,6 +158,12 @@ export class Execution implements CallContext {
   /** True if the handler is waiting for something that only the cluster can end. */
   get isWaiting(): boolean {
     return this.steps.isBackingOff || this.waits.isAnyPending;
+  }
+
+  /** `blocked`: the handler waits for something other than its calls, such as a limiter. */
+  get activity(): 'step' | 'busy' | 'blocked' {
+    if (this.steps.isRunning) return 'step';
+    return this.isScheduled || this.inFlight !== undefined ? 'busy' : 'blocked';
   }
 
   step(name: string, request: StepRequest): Promise<unknown> {
@@ -181,7 +195,7 @@ export class Execution implements CallContext {
     if (cancellation.rejects(call)) {
       if (call instanceof StepCall) this.steps.outstanding.delete(call);
       this.clock += 1;
-      cancellation.raise(this.clock);
+      cancellation.raise(this.clock, call);
       call.failure = { error: cancellation.error };
       this.settle(call);
     } else this.calls.push(call);
@@ -192,6 +206,7 @@ export class Execution implements CallContext {
   settle(call: Call, value?: unknown): void {
     const { failure } = call;
     call.settledAt = this.clock;
+    this.lastSettled = call;
     this.outstandingByName.set(call.name, (this.outstandingByName.get(call.name) ?? 1) - 1);
     this.waits.onSettled(call);
     this.cancellation.onSettled(call, this.clock);
@@ -204,6 +219,18 @@ export class Execution implements CallContext {
     )
       this.isStrict = true;
     call.reject(failure.error);
+  }
+
+  onLoserFulfilled(): void {
+    const call = this.lastSettled;
+    if (!(call instanceof WaitCall) || call.end?.record.outcome !== 'signal' || !call.promise.hasOneWaiter)
+      return;
+    const { context, reference } = this.host.dispatch;
+    context.warnOnce(
+      'loser',
+      `in job '${reference.id}' of queue '${reference.queue}', an async function that had lost a race has received the signal ${quoted(call.name)}`,
+      'to keep the signal for a later wait, race the call of waitFor() itself',
+    );
   }
 
   private lostClassOf(error: unknown): string | undefined {
@@ -255,6 +282,11 @@ export class Execution implements CallContext {
     this.schedule();
   }
 
+  /** Lets the `finally` blocks of a closed execution run. */
+  unwind(reason: unknown): void {
+    this.waits.unwind(reason);
+  }
+
   schedule(): void {
     if (this.isScheduled) return;
     this.isScheduled = true;
@@ -266,12 +298,8 @@ export class Execution implements CallContext {
 
   /** Lets the handler run. It has reacted when the microtasks are done, which is before the next tick. */
   private react(action: () => void): void {
-    this.isReacting = true;
-    queueMicrotask(() =>
-      process.nextTick(() => {
-        this.isReacting = false;
-      }),
-    );
+    reacting.add(this);
+    queueMicrotask(() => process.nextTick(() => reacting.delete(this)));
     this.schedule();
     action();
   }
@@ -309,6 +337,8 @@ export class Execution implements CallContext {
       this.match(this.calls[this.matchedCalls++] as Call);
     if (this.phase !== 'running') return;
     this.waits.reconsiderSuperseded();
+    const tracing = this.handlerEnd === undefined ? this.waits.traceLosers(this.order.next) : undefined;
+    if (tracing !== undefined) return this.waitFor(tracing);
     if (this.handleProgress() || (this.handlerEnd === undefined && this.deliverNext())) return;
     const missing = this.missingBeforeNewCall();
     if (missing !== undefined) return this.awaitMissingCall(missing.outcome, missing.call.id);
@@ -436,6 +466,10 @@ export class Execution implements CallContext {
   /** Returns true if the turn is over. */
   private deliverNext(): boolean {
     const { order, cancellation } = this;
+    // A worker of an older release may have received an outcome that a stored step follows.
+    const isUnseen = (order.next?.index ?? 0) >= this.replay.steps;
+    if (this.waits.requeueWithLaterWaits(isUnseen && !cancellation.isDue ? order.next : undefined))
+      return false;
     if (cancellation.isDue) {
       this.react(() => cancellation.raise(++this.clock));
       return true;

@@ -54,6 +54,8 @@ export class HistoryStore {
   private knownRevision = 0;
   /** The highest `sequence` among the waits that are known to have ended. */
   seenSequence = 0;
+  /** The revisions at which earlier runs withdrew waits, by name. */
+  readonly withdrawals = new Map<string, number>();
 
   /** @param dispatch returns the current one, while the job is running */
   constructor(private readonly dispatch: () => Dispatch) {}
@@ -86,7 +88,7 @@ export class HistoryStore {
     const readAll = async (): Promise<StoredHistory> => {
       const [steps, waits] = await Promise.all([
         notes.hasStepKeys ? readSteps(read, context.keys, id) : stepsInNotes(notes.text),
-        notes.hasWaits ? readWaits(read, context.keys, id) : [],
+        notes.hasWaits ? readWaits(read, context.keys, id, (name, at) => this.withdrawals.set(name, at)) : [],
       ]);
       return { steps, waits };
     };

@@ -113,7 +113,7 @@ export class Steps {
     return this.running.size > 0;
   }
 
-  /** True if a function runs whose result somebody may still want. */
+  /** True if a function runs whose result the handler may still use. */
   get isRunningForHandler(): boolean {
     return [...this.running.values()].some((call) => call !== undefined && call.promise.demand !== 'lost');
   }

@@ -17,6 +17,7 @@ import {
 import { badRequest } from '../../checks.js';
 import { Call, type CallIdentity, isRefusal, quoted, refusalError, replayError } from './call.js';
 import type { CallContext } from './context.js';
+import { hasMarks } from './continuations.js';
 import type { Outcome } from './replay-order.js';
 import {
   errorOfWait,
@@ -39,7 +40,11 @@ interface End {
 export class WaitCall extends Call {
   /** Whether the cluster has the wait. `unknown` until the call has been matched with the history. */
   stored: 'unknown' | 'yes' | 'no' = 'unknown';
-  isQueued = false;
+  /** How many outcomes the handler had received when it last began to wait for this one, and when that code was last traced. */
+  usedAt = -1;
+  tracedAt = -1;
+  /** The revision at which this run added it, if no run had done so before. */
+  firstAddedAt = 0;
   end: End | undefined;
   /** An end up to this revision no longer counts, because the wait was withdrawn then. */
   withdrawnAt = 0;
@@ -77,7 +82,13 @@ export class Waits {
   private readonly unclaimed = new Map<string, { readonly record: StoredWait; readonly outcome?: Outcome }>();
   /** The outstanding waits for each signal. */
   private readonly receivers = new Map<string, Set<WaitCall>>();
+  /** The waits for signals, by the number of the outcome that they are a reaction to. */
+  private readonly signalWaitsBegunAt = new Map<number, WaitCall[]>();
   private readonly superseded = new Set<WaitCall>();
+  /** The waits that have a write in the queue. */
+  private readonly queued = new Set<WaitCall>();
+  /** The waits that are being withdrawn in order to be added again together. */
+  private readonly requeued = new Set<WaitCall>();
 
   constructor(
     private readonly context: CallContext,
@@ -104,14 +115,19 @@ export class Waits {
     } catch (error) {
       this.refuse(wait, error);
     }
-    if (type === 'signal') this.supersedeOlderWaits(wait);
+    if (type === 'signal') {
+      const siblings = this.signalWaitsBegunAt.get(wait.begunAt) ?? [];
+      siblings.push(wait);
+      this.signalWaitsBegunAt.set(wait.begunAt, siblings);
+      this.supersedeOlderWaits(wait);
+    }
     this.track(wait);
     return wait;
   }
 
   /**
-   * The loser of a race of async functions cannot be recognized, and would take the signal that a later round waits for. So
-   * a wait yields to a newer one for its signal, if it may have lost.
+   * A loser that continuations.ts cannot recognize would take the signal that a later round waits for. So a wait yields to a
+   * newer one for its signal, if it may have lost.
    */
   private supersedeOlderWaits(wait: WaitCall): void {
     for (const older of this.receivers.get(wait.name) ?? []) {
@@ -155,6 +171,53 @@ export class Waits {
     for (const wait of this.superseded) this.reconcile(wait);
   }
 
+  /**
+   * Finds out whether the wait with this outcome is inside an async function that has lost a race. Without an outcome, does so
+   * for the waits that are about to be added. Returns undefined if that is known.
+   */
+  traceLosers(next: Outcome | undefined): Promise<unknown> | undefined {
+    if (!hasMarks()) return undefined;
+    const { clock } = this.context;
+    const waits = (next === undefined ? [...this.queued] : [this.waitOf(next)]).filter(
+      (wait): wait is WaitCall => wait !== undefined && wait.type !== 'child' && wait.tracedAt < clock,
+    );
+    for (const wait of waits) wait.tracedAt = clock;
+    return waits.length === 0
+      ? undefined
+      : Promise.all(waits.map(({ promise }) => promise.findContinuations()));
+  }
+
+  private waitOf({ type, name }: Outcome): WaitCall | undefined {
+    return type === 'wait' ? this.byName.get(name) : undefined;
+  }
+
+  /**
+   * If a wait has ended before a wait for a signal that it is raced with was added, that signal may still have been sent first.
+   * So both are withdrawn, and are added in one transaction for the cluster to order them. No run has received `next`, because
+   * it would have added the other wait first. Returns true while the handler must receive nothing.
+   */
+  requeueWithLaterWaits(next: Outcome | undefined): boolean {
+    const wait = next && this.requeued.size === 0 ? this.waitOf(next) : undefined;
+    if (wait === undefined || !this.canWithdraw(wait)) return this.requeued.size > 0;
+    const { record } = wait.end as End;
+    // An operator has ended the sleep, which a withdrawal would undo.
+    if (record.outcome === 'timeout' && (record.endMs ?? 0) < (record.untilMs ?? 0)) return false;
+    const later = (this.signalWaitsBegunAt.get(wait.usedAt) ?? []).filter(
+      (each) =>
+        this.isNew(each) ||
+        (this.isWanted(each) && (each.firstAddedAt > record.revision || hasEarlierSignal(each, record))),
+    );
+    if (later.length === 0) return false;
+    for (const each of [wait, ...later]) if (each.stored === 'yes') this.requeued.add(each);
+    for (const each of this.requeued) this.reconcile(each);
+    return true;
+  }
+
+  /** True if the wait is to be added for the first time. */
+  private isNew(wait: WaitCall): boolean {
+    return this.changeOf(wait) === 'add' && wait.withdrawnAt === 0 && !wait.isReplayed;
+  }
+
   private isWanted(wait: WaitCall): boolean {
     if (wait.isSettled || wait.hasLost || (wait.type === 'signal' && this.isReturningSignals)) return false;
     const { successor } = wait;
@@ -169,6 +232,7 @@ export class Waits {
     const problem = record && mismatchOf(wait, record, this.context.options.isWorkflow);
     if (problem !== undefined) return this.context.failJob(replayError(`${quoted(wait.id)}: ${problem}`));
     wait.isReplayed = record !== undefined;
+    wait.withdrawnAt = this.context.store.withdrawals.get(wait.storedId) ?? 0;
     wait.stored = record === undefined || record.reopened ? 'no' : 'yes';
     if (record !== undefined && outcome !== undefined) this.setEnd(wait, { record, outcome });
     this.reconcile(wait);
@@ -236,14 +300,19 @@ export class Waits {
     wait.stored = 'no';
     wait.withdrawnAt = revision;
     wait.withdrawnWith = undefined;
+    if (!this.requeued.delete(wait) || this.requeued.size > 0) return;
+    for (const each of this.outstanding) this.reconcile(each);
   }
 
   private onDemandChange(wait: WaitCall, isUse: boolean): void {
     const { scope } = this.context;
-    if (wait.isSettled) return;
+    if (wait.isSettled || this.context.isClosed) return;
     // A step that awaits a wait from outside would hold its worker for as long as that takes.
     if (isUse && scope.current() !== scope) return this.refuse(wait, badRequest(INSIDE_STEP));
-    if (isUse) this.track(wait);
+    if (isUse) {
+      wait.usedAt = this.context.clock;
+      this.track(wait);
+    }
     this.reconcile(wait);
     this.context.schedule();
   }
@@ -252,15 +321,14 @@ export class Waits {
   private reconcile(wait: WaitCall): void {
     if (wait.end !== undefined) this.context.order.offer(wait.end.outcome);
     if (wait.stored === 'no' && wait.hasLost) this.forget(wait);
-    if (wait.isQueued || this.changeOf(wait) === undefined) return;
-    wait.isQueued = true;
+    if (this.queued.has(wait) || this.changeOf(wait) === undefined) return;
+    this.queued.add(wait);
     let change: ReturnType<Waits['changeOf']>;
     let behind: WaitCall[] = [];
     this.context.writes.add({
       bytes: bytesOf(wait.operation),
       feature: 'waiting in a job',
-      newCall: () =>
-        this.changeOf(wait) === 'add' && wait.withdrawnAt === 0 && !wait.isReplayed ? wait : undefined,
+      newCall: () => (this.isNew(wait) ? wait : undefined),
       allowsSuspension: () => change !== 'withdraw',
       operations: () => {
         change = this.changeOf(wait);
@@ -269,7 +337,8 @@ export class Waits {
         return [this.operationOf(wait, change), ...behind.map((each) => this.operationOf(each, 'withdraw'))];
       },
       onCommitted: (revision) => {
-        wait.isQueued = false;
+        this.queued.delete(wait);
+        if (change === 'add' && wait.withdrawnAt === 0 && !wait.isReplayed) wait.firstAddedAt = revision;
         if (change === 'add') wait.stored = 'yes';
         for (const each of [wait, ...behind]) {
           if (change === 'withdraw') this.onWithdrawn(each, revision);
@@ -288,11 +357,20 @@ export class Waits {
   /** A child is added even if its call has lost a race, and is never withdrawn. */
   private changeOf(wait: WaitCall): 'add' | 'withdraw' | undefined {
     if (wait.stored === 'unknown' || (wait.isSettled && !wait.isCanceled)) return undefined;
-    if (wait.stored === 'no')
-      return this.isWanted(wait) || (wait.type === 'child' && !wait.isSettled) ? 'add' : undefined;
-    const canWithdraw =
-      this.context.hasEventHistory && (wait.end === undefined || wait.end.record.sequence !== undefined);
-    return wait.type !== 'child' && canWithdraw && !this.isWanted(wait) ? 'withdraw' : undefined;
+    if (wait.stored === 'yes')
+      return this.canWithdraw(wait) && (this.requeued.has(wait) || !this.isWanted(wait))
+        ? 'withdraw'
+        : undefined;
+    if (wait.type === 'child') return wait.isSettled ? undefined : 'add';
+    return this.isWanted(wait) && this.requeued.size === 0 ? 'add' : undefined;
+  }
+
+  private canWithdraw({ type, end }: WaitCall): boolean {
+    return (
+      type !== 'child' &&
+      this.context.hasEventHistory &&
+      (end === undefined || end.record.sequence !== undefined)
+    );
   }
 
   private operationOf(
@@ -324,6 +402,11 @@ export class Waits {
     return [...this.outstanding].filter((wait) => wait.promise.demand === 'awaited' && this.isWanted(wait));
   }
 
+  /** Rejects the waits of a handler that has been given up (evicted-handlers.ts). */
+  unwind(reason: unknown): void {
+    for (const wait of this.outstanding) wait.reject(reason);
+  }
+
   cancel(wait: WaitCall, error: KvdError): void {
     wait.isCanceled = true;
     wait.failure = { error };
@@ -337,6 +420,13 @@ export class Waits {
     this.context.failJob(error);
     wait.reject(error);
   }
+}
+
+/** True if the wait has found a kept signal when it was added, which was sent before the other's signal or deadline. */
+function hasEarlierSignal({ end }: WaitCall, other: StoredWait): boolean {
+  const { sentMs, number = 0, sinceMs, endMs } = end?.record ?? {};
+  if (sentMs === undefined || sinceMs !== endMs) return false;
+  return other.outcome === 'signal' ? number < (other.number ?? 0) : sentMs <= (other.untilMs ?? 0);
 }
 
 /** In work(), the arguments of a wait may change while a job is suspended, and the stored ones apply. */

@@ -1,0 +1,53 @@
+/**
+ * Finds the promise that an async function returns, given a promise that it awaits. That is how a wait inside a function learns
+ * that the function has lost a race (call-promise.ts).
+ *
+ * The language does not expose this link, but an async stack trace follows it. A marked promise is awaited by a function with a
+ * unique name, which then appears in the trace of whatever that promise depends on. The trace ends at a promise with several
+ * subscribers, and some runtimes have none. Nothing is found then, and the wait counts as awaited.
+ */
+import { awaitingFunctions } from '../../awaiters.js';
+
+/** The objects that stand for the marked promises, by the name of the function that awaits each. */
+const marks = new Map<string, WeakRef<object>>();
+/** A promise that has lost a race may never settle. */
+const collected = new FinalizationRegistry<string>((name) => marks.delete(name));
+let lastMark = 0;
+
+/** Subscribes to `promise`, as `then()` does. findMark() returns `mark` for what the promise depends on. */
+export function markPromise<T>(
+  promise: Promise<T>,
+  mark: object,
+  onFulfilled: (value: T) => void,
+  onRejected: (error: unknown) => void,
+): void {
+  lastMark += 1;
+  const name = `kvdPromise${lastMark}`;
+  marks.set(name, new WeakRef(mark));
+  collected.register(mark, name);
+  void {
+    [name]: async (): Promise<void> => {
+      try {
+        onFulfilled(await promise);
+      } catch (error) {
+        onRejected(error);
+      }
+    },
+  }[name]?.();
+}
+
+export function hasMarks(): boolean {
+  return marks.size > 0;
+}
+
+/** The mark of the nearest promise that depends on the one that `resolve` would settle. `resolve` is not called. */
+export function findMark(resolve: (value: never) => unknown): Promise<{ readonly mark: object | undefined }> {
+  return new Promise((onFound) => {
+    const trace = (): Promise<never> => {
+      const [name = ''] = /\bkvdPromise\d+\b/.exec(awaitingFunctions()) ?? [];
+      onFound({ mark: marks.get(name)?.deref() });
+      return new Promise(() => undefined);
+    };
+    void Promise.resolve().then(trace).then(resolve);
+  });
+}

@@ -1,0 +1,72 @@
+/**
+ * Observes an ordinary promise that a handler passes to `Promise.race()` or `any()`, usually that of an async function. A
+ * CallPromise stands for it, and so knows when it has lost and when it is awaited again. Until the promise settles, it has a
+ * prototype that forwards each use to that CallPromise.
+ */
+import { CallPromise } from './call-promise.js';
+import { markPromise } from './continuations.js';
+
+/** The handler that is reacting to an outcome. */
+export interface ReactingHandler {
+  /** A promise that has lost a race has been fulfilled during the reaction. */
+  onLoserFulfilled(): void;
+}
+
+type Callbacks = [onFulfilled?: (value: unknown) => unknown, onRejected?: (error: unknown) => unknown];
+
+/** `first` are the callbacks of the race. They run when they would without kvd, so the same input wins. */
+const observed = new WeakMap<object, { readonly standIn: CallPromise<unknown>; first?: Callbacks }>();
+/** The promises of other code are left alone. */
+export const reacting = new Set<ReactingHandler>();
+
+const OBSERVED_PROTOTYPE = Object.create(Promise.prototype, {
+  constructor: {
+    get(this: object): PromiseConstructor {
+      observed.get(this)?.standIn.onConstructorRead();
+      return Promise;
+    },
+  },
+  // oxlint-disable-next-line unicorn/no-thenable
+  then: {
+    value(this: Promise<unknown>, ...callbacks: Callbacks): Promise<unknown> {
+      const input = observed.get(this);
+      if (input === undefined) return Promise.prototype.then.apply(this, callbacks);
+      input.first ??= callbacks;
+      return input.standIn.then(...callbacks);
+    },
+  },
+}) as object;
+
+/** Must be called just before the combinator subscribes. */
+export function observeRaceInput(promise: unknown): void {
+  if (reacting.size === 0 || !isPlainPromise(promise)) return;
+  let settle!: Required<Callbacks>;
+  const standIn = new CallPromise<unknown>((...functions) => {
+    settle = functions;
+  }, new Set());
+  const input: NonNullable<ReturnType<typeof observed.get>> = { standIn };
+  const onSettled = (index: 0 | 1, outcome: unknown): void => {
+    if (index === 0 && standIn.demand === 'lost') for (const handler of reacting) handler.onLoserFulfilled();
+    Reflect.setPrototypeOf(promise, Promise.prototype);
+    observed.delete(promise);
+    input.first?.[index]?.(outcome);
+    settle[index](outcome);
+  };
+  markPromise(
+    promise,
+    standIn,
+    (value) => onSettled(0, value),
+    (error) => onSettled(1, error),
+  );
+  observed.set(promise, input);
+  Object.setPrototypeOf(promise, OBSERVED_PROTOTYPE);
+}
+
+function isPlainPromise(value: unknown): value is Promise<unknown> {
+  return (
+    value instanceof Promise &&
+    Object.getPrototypeOf(value) === Promise.prototype &&
+    Object.isExtensible(value) &&
+    !Object.hasOwn(value, 'then')
+  );
+}
