@@ -267,6 +267,83 @@ for (const [mode, options] of [
     },
   );
 
+  t.test(`a function that lost a race through another promise can be awaited again (${mode})`, async (t) => {
+    const handler = async (job: Job): Promise<unknown> => {
+      const approval = (async () => `approved by ${String(await job.waitFor('x'))}`)();
+      await Promise.race([approval.then(String), job.sleep('soon', 50)]);
+      return Promise.race([approval.then(String), job.sleep('late', DAY_MS)]);
+    };
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'late');
+    await queue.signal('a', 'x', 'ann');
+    t.equal(await queue.result('a'), 'approved by ann');
+  });
+
+  t.test(`a loser that is awaited again keeps its place before a newer wait (${mode})`, async (t) => {
+    const handler = async (job: Job): Promise<unknown> => {
+      const next = async (): Promise<unknown> => String(await job.waitFor('x'));
+      const first = next();
+      await Promise.race([first, job.sleep('soon', 50)]);
+      return Promise.all([first, next()]);
+    };
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'x#2');
+    for (const data of [1, 2]) await queue.signal('a', 'x', data);
+    t.strictSame(await queue.result('a'), ['1', '2']);
+  });
+
+  t.test(`a replay does not cancel a function that has lost a race (${mode})`, async (t) => {
+    const queue = newQueue();
+    const effects: string[] = [];
+    const handler = async (job: Job): Promise<void> => {
+      const loser = async (): Promise<void> => {
+        try {
+          await job.waitFor('x');
+        } catch {
+          await job.step('undo', () => effects.push('undo'));
+        }
+      };
+      await Promise.race([loser(), job.sleep('soon', 50)]);
+      await job.step('cancel', () => queue.requestCancel('a'), { cancelable: false });
+      await job.step('next', () => undefined).catch(() => job.sleep('rest', 50));
+      await job.sleep('end', 50).catch(() => undefined);
+    };
+    await start(t, handler, options, queue);
+    await queue.result('a');
+    t.strictSame(effects, []);
+  });
+
+  t.test(`a loser goes on if the workflow needs the lock that it holds (${mode})`, async (t) => {
+    const handler = async (job: Job): Promise<unknown> => {
+      let unlock!: () => void;
+      const unlocked = new Promise<void>((resolve) => {
+        unlock = resolve;
+      });
+      const holder = async (): Promise<void> => {
+        await job.sleep('rest', 200);
+        unlock();
+      };
+      await Promise.race([holder(), job.sleep('soon', 1)]);
+      await unlocked;
+      await job.sleep('end', 50);
+      return 'done';
+    };
+    t.equal(await (await start(t, handler, options)).result('a'), 'done');
+  });
+
+  t.test(`a replay keeps the signal of a loser that is awaited after a timer (${mode})`, async (t) => {
+    const handler = async (job: Job): Promise<unknown> => {
+      const approval = job.waitFor('x');
+      await Promise.race([approval, job.sleep('soon', 1)]);
+      await sleep(30);
+      return Promise.race([approval, job.sleep('late', DAY_MS)]);
+    };
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'late');
+    await queue.signal('a', 'x', 'ann');
+    t.equal(await queue.result('a'), 'ann');
+  });
+
   for (const hasStep of [false, true])
     for (const end of ['deadline', 'signal'])
       t.test(
@@ -580,6 +657,32 @@ t.test('observing the inputs of a race does not change its winner', async (t) =>
     return [await peek(done), await peek(done), await peek(pending), await peek(pending), rejected];
   });
   t.strictSame(await queue.result('a'), ['done', 'done', 'pending', 'pending', ['Error: a', 'Error: b']]);
+});
+
+t.test('a promise that is raced a second time wins if it settles first', async (t) => {
+  const queue = await start(t, async (job) => {
+    const resolvers: (() => void)[] = [];
+    const pending = (name: string): Promise<string> =>
+      new Promise((resolve) => resolvers.push(() => resolve(name)));
+    const stopped = pending('stopped');
+    await Promise.race([job.sleep('start', 1), stopped]);
+    const winner = Promise.race([stopped, pending('work')]);
+    for (const resolve of resolvers) resolve();
+    return winner;
+  });
+  t.equal(await queue.result('a'), 'stopped');
+});
+
+t.test('a Promise.all() of steps may be awaited after it has been rejected', async (t) => {
+  const queue = await start(t, async (job) => {
+    const all = Promise.all([
+      job.step('s', () => raise(new PermanentError('declined'))),
+      job.step('t', () => 1),
+    ]);
+    await job.sleep('rest', 200);
+    return all.catch((error) => error.message);
+  });
+  t.equal(await queue.result('a'), 'declined');
 });
 
 t.test('a handler that continues after a timer of its own resumes its job', async (t) => {

@@ -132,13 +132,27 @@ export class CallPromise<T> extends Promise<T> {
     }
   }
 
-  /** Finds out whether the async functions that await this promise have lost a race, and follows their demand from then on. */
+  /** True if it has lost a race only because an async function that awaits it has. */
+  get isInsideLoser(): boolean {
+    return this.demand === 'lost' && [...this.waiters()].some(({ demand }) => demand === 'awaited');
+  }
+
+  /** Counts as awaited until the next findContinuations(). */
+  forgetContinuations(): void {
+    for (const { waiter } of this.waiters()) waiter.continuation = undefined;
+    this.onChange(false);
+  }
+
+  /**
+   * Finds out whether the async functions that await this promise have lost a race, and follows their demand from then on. The
+   * answer can become stale, because nothing reports a further subscriber of a promise in between.
+   */
   async findContinuations(): Promise<void> {
     const promises = new Set<CallPromise<unknown>>([this]);
     for (const promise of promises)
       for (const { waiter, demand, resolve } of promise.waiters()) {
         if (demand !== 'awaited') continue;
-        waiter.continuation ??= (await findMark(resolve as () => void)).mark as
+        waiter.continuation = (await findMark(resolve as () => void)).mark as
           | CallPromise<unknown>
           | undefined;
         if (waiter.continuation !== undefined) promises.add(waiter.continuation);

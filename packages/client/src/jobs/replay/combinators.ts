@@ -37,10 +37,13 @@ function wrap(name: (typeof NAMES)[number]): () => void {
         return value;
       };
       // A second subscriber would end the async stack traces that continuations.ts reads.
-      return combined.then(onFulfilled, (error: unknown) => {
+      const result: Promise<unknown> = combined.then(onFulfilled, (error: unknown) => {
         report();
+        // As with a single call, the handler may await the result later.
+        result.catch(() => undefined);
         throw error;
       });
+      return result;
     },
   });
   // This has no effect if the built-in objects are frozen.

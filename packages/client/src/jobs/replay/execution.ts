@@ -67,6 +67,8 @@ const RECHECK_MS_MIN = 10_000;
 const RECHECK_MS_MAX = 86_400_000;
 /** How long to wait for the end of a wait that the cluster has announced. */
 const ANNOUNCED_END_WAIT_MS = 1_000;
+/** How long a workflow is blocked before the async functions that have lost a race go on. */
+const BLOCKED_MS = 1_000;
 
 export class Execution implements CallContext, ReactingHandler {
   readonly scope = new StepScope();
@@ -192,6 +194,7 @@ export class Execution implements CallContext, ReactingHandler {
 
   private register(call: Call): Promise<unknown> {
     const { cancellation } = this;
+    this.waits.onUnblocked();
     if (cancellation.rejects(call)) {
       if (call instanceof StepCall) this.steps.outstanding.delete(call);
       this.clock += 1;
@@ -342,6 +345,11 @@ export class Execution implements CallContext, ReactingHandler {
     if (this.handleProgress() || (this.handlerEnd === undefined && this.deliverNext())) return;
     const missing = this.missingBeforeNewCall();
     if (missing !== undefined) return this.awaitMissingCall(missing.outcome, missing.call.id);
+    if (this.isBlocked) {
+      if (this.reviveLosers()) return this.schedule();
+      // An earlier run may have gone on to await a loser again, and received its outcome. That must not be withdrawn.
+      if (this.waits.hasEndedLoser(this.replay.outcomes) && this.writes.newCalls.length === 0) return;
+    }
     this.advance(dispatch);
   }
 
@@ -491,6 +499,24 @@ export class Execution implements CallContext, ReactingHandler {
     return true;
   }
 
+  /** True if the handler waits for something other than its calls. */
+  private get isBlocked(): boolean {
+    const isRunning = this.handlerEnd === undefined && this.idleWaiters.length + this.holds === 0;
+    return isRunning && this.steps.outstanding.size === 0 && !this.isWaiting;
+  }
+
+  /**
+   * A blocked workflow may need what a loser holds, such as a lock. So the losers go on after a while, and at once if the
+   * history shows that an earlier run has let them. Returns true if they do.
+   */
+  private reviveLosers(): boolean {
+    const { waits, order } = this;
+    if (!this.options.isWorkflow || !waits.hasStoppedLosers) return false;
+    if (order.firstMissing(order.length, ({ isRequired }) => isRequired) !== undefined)
+      return order.following !== undefined && waits.reviveLosers(order.following);
+    return this.hasElapsed(`blocked ${this.calls.length}`, BLOCKED_MS) && waits.reviveLosers();
+  }
+
   /** In work(), a step may have been added to the code, unless earlier calls have its name and took its outcome. */
   private missingBeforeNewCall(): { readonly outcome: Outcome; readonly call: Call } | undefined {
     const { order, isStrict } = this;
@@ -566,6 +592,8 @@ export class Execution implements CallContext, ReactingHandler {
       !steps.isRunning &&
       this.holds === 0 &&
       writes.isEmpty &&
+      // The handler may be waiting for a timer of its own, which every eviction would restart.
+      !this.waits.hasRevivedLosers &&
       this.isWaiting;
     const isLive = this.order.received >= this.replay.outcomes || handlerEnd !== undefined || this.holds > 0;
     if (writes.isEmpty && progress.isUnsaved && (isLive || maySuspend())) return this.saveProgress();

@@ -14,8 +14,17 @@ export interface ReactingHandler {
 
 type Callbacks = [onFulfilled?: (value: unknown) => unknown, onRejected?: (error: unknown) => unknown];
 
-/** `first` are the callbacks of the race. They run when they would without kvd, so the same input wins. */
-const observed = new WeakMap<object, { readonly standIn: CallPromise<unknown>; first?: Callbacks }>();
+interface Input {
+  readonly standIn: CallPromise<unknown>;
+  /** How many of the next calls of `then()` come from a race. */
+  expectedRaces: number;
+  /** Their callbacks run when they would without kvd, so the same input wins. */
+  readonly races: Callbacks[];
+  /** Set once the promise has settled. */
+  notify?: (callbacks: Callbacks) => void;
+}
+
+const observed = new WeakMap<object, Input>();
 /** The promises of other code are left alone. */
 export const reacting = new Set<ReactingHandler>();
 
@@ -31,7 +40,11 @@ const OBSERVED_PROTOTYPE = Object.create(Promise.prototype, {
     value(this: Promise<unknown>, ...callbacks: Callbacks): Promise<unknown> {
       const input = observed.get(this);
       if (input === undefined) return Promise.prototype.then.apply(this, callbacks);
-      input.first ??= callbacks;
+      if (input.expectedRaces > 0) {
+        input.expectedRaces -= 1;
+        // If the promise has settled already, this is the microtask in which the race would see that.
+        queueMicrotask(() => (input.notify ? input.notify(callbacks) : input.races.push(callbacks)));
+      }
       return input.standIn.then(...callbacks);
     },
   },
@@ -39,17 +52,20 @@ const OBSERVED_PROTOTYPE = Object.create(Promise.prototype, {
 
 /** Must be called just before the combinator subscribes. */
 export function observeRaceInput(promise: unknown): void {
+  const known = observed.get(promise as object);
+  if (known !== undefined) known.expectedRaces += 1;
   if (reacting.size === 0 || !isPlainPromise(promise)) return;
   let settle!: Required<Callbacks>;
   const standIn = new CallPromise<unknown>((...functions) => {
     settle = functions;
   }, new Set());
-  const input: NonNullable<ReturnType<typeof observed.get>> = { standIn };
+  const input: Input = { standIn, expectedRaces: 1, races: [] };
   const onSettled = (index: 0 | 1, outcome: unknown): void => {
     if (index === 0 && standIn.demand === 'lost') for (const handler of reacting) handler.onLoserFulfilled();
     Reflect.setPrototypeOf(promise, Promise.prototype);
     observed.delete(promise);
-    input.first?.[index]?.(outcome);
+    input.notify = (callbacks) => callbacks[index]?.(outcome);
+    input.races.splice(0).forEach(input.notify);
     settle[index](outcome);
   };
   markPromise(

@@ -36,6 +36,11 @@ export class ReplayOrder {
     return this.outcomes.length;
   }
 
+  /** The outcome that follows the latest one that the handler has received, whether it is wanted or not. */
+  get following(): Outcome | undefined {
+    return this.outcomes[this.received];
+  }
+
   append(name: string, type: Outcome['type'], isRequired: boolean): Outcome {
     const outcome: Outcome = {
       index: this.outcomes.length,

@@ -31,6 +31,8 @@ const INSIDE_STEP =
   'a job cannot wait inside job.step(), because the step would run again from its start; wait between steps';
 /** An upper bound for the numbers, the framing, and the names other than those that bytesOf() measures. */
 const OPERATION_OVERHEAD_BYTES = 1_024;
+/** After each outcome, this many of the oldest and of the newest waits are traced. Tracing all would take quadratic time. */
+const RETRACED_WAITS = 8;
 
 interface End {
   readonly record: StoredWait;
@@ -43,6 +45,7 @@ export class WaitCall extends Call {
   /** How many outcomes the handler had received when it last began to wait for this one, and when that code was last traced. */
   usedAt = -1;
   tracedAt = -1;
+  isTraceable = false;
   /** The revision at which this run added it, if no run had done so before. */
   firstAddedAt = 0;
   end: End | undefined;
@@ -89,6 +92,12 @@ export class Waits {
   private readonly queued = new Set<WaitCall>();
   /** The waits that are being withdrawn in order to be added again together. */
   private readonly requeued = new Set<WaitCall>();
+  /** The unsettled waits that are, or may come to be, inside an async function that has lost a race. Oldest first. */
+  private readonly traceable: WaitCall[] = [];
+  /** The waits to trace in the next turn, whatever their age. */
+  private readonly untraced = new Set<WaitCall>();
+  /** The waits that count as awaited while the handler is blocked. */
+  private readonly revived: WaitCall[] = [];
 
   constructor(
     private readonly context: CallContext,
@@ -140,6 +149,11 @@ export class Waits {
 
   private track(wait: WaitCall): void {
     this.outstanding.add(wait);
+    if (wait.type !== 'child' && !wait.isTraceable) {
+      wait.isTraceable = true;
+      this.traceable.push(wait);
+      this.untraced.add(wait);
+    }
     if (wait.successor !== undefined) this.superseded.add(wait);
     if (wait.type === 'signal')
       this.receivers.set(wait.name, (this.receivers.get(wait.name) ?? new Set()).add(wait));
@@ -150,6 +164,11 @@ export class Waits {
     const receivers = this.receivers.get(wait.name);
     this.outstanding.delete(wait);
     this.superseded.delete(wait);
+    if (wait.isTraceable && (wait.isSettled || !wait.promise.isInsideLoser)) {
+      wait.isTraceable = false;
+      this.traceable.splice(this.traceable.indexOf(wait), 1);
+      this.untraced.delete(wait);
+    }
     if (receivers?.delete(wait) && receivers.size === 0) this.receivers.delete(wait.name);
     // They may have been behind it while it had lost.
     for (const { end } of receivers ?? []) if (end !== undefined) this.context.order.offer(end.outcome);
@@ -158,6 +177,7 @@ export class Waits {
   /** Must be called for every call that settles, also for a step. */
   onSettled(call: Call): void {
     const isWait = call instanceof WaitCall;
+    this.onUnblocked();
     if (isWait) this.forget(call);
     for (const [name, receivers] of this.receivers) {
       if (name === call.name) continue;
@@ -172,19 +192,64 @@ export class Waits {
   }
 
   /**
-   * Finds out whether the wait with this outcome is inside an async function that has lost a race. Without an outcome, does so
-   * for the waits that are about to be added. Returns undefined if that is known.
+   * Finds out which waits are inside an async function that has lost a race. A replay traces the same waits at the same points,
+   * and so finds the same losers. The wait with the `next` outcome is always traced, or else those that are about to be added.
+   * Returns undefined if there is nothing to find out.
    */
   traceLosers(next: Outcome | undefined): Promise<unknown> | undefined {
+    const candidates = [...this.untraced];
+    this.untraced.clear();
     if (!hasMarks()) return undefined;
     const { clock } = this.context;
-    const waits = (next === undefined ? [...this.queued] : [this.waitOf(next)]).filter(
+    const waits = [
+      ...new Set([
+        ...candidates,
+        ...this.traceable.slice(0, RETRACED_WAITS),
+        ...this.traceable.slice(-RETRACED_WAITS),
+        ...(next === undefined ? this.queued : [this.waitOf(next)]),
+      ]),
+    ].filter(
       (wait): wait is WaitCall => wait !== undefined && wait.type !== 'child' && wait.tracedAt < clock,
     );
     for (const wait of waits) wait.tracedAt = clock;
     return waits.length === 0
       ? undefined
       : Promise.all(waits.map(({ promise }) => promise.findContinuations()));
+  }
+
+  /** True if an async function that has lost a race has stopped at a wait. */
+  get hasStoppedLosers(): boolean {
+    return this.traceable.some(({ promise }) => promise.isInsideLoser);
+  }
+
+  /** True if such functions have been let go on, and the handler has done nothing since. */
+  get hasRevivedLosers(): boolean {
+    return this.revived.length > 0;
+  }
+
+  /** True if a wait is about to be withdrawn, whose end is among the first `count` outcomes. */
+  hasEndedLoser(count: number): boolean {
+    return [...this.queued].some((wait) => wait.place < count && wait.hasLost);
+  }
+
+  /** Lets the stopped losers go on, or only the one whose wait has this stored outcome. Returns false if there is none. */
+  reviveLosers(outcome?: Outcome): boolean {
+    const waits = outcome === undefined ? this.traceable : [this.waitOf(outcome)];
+    const losers = waits.filter((wait): wait is WaitCall => wait?.promise.isInsideLoser === true);
+    for (const wait of losers) {
+      wait.tracedAt = this.context.clock;
+      wait.promise.forgetContinuations();
+      this.revived.push(wait);
+    }
+    return losers.length > 0;
+  }
+
+  /** Must be called when the handler makes or uses a call, or receives an outcome. The losers then stop again. */
+  onUnblocked(): void {
+    for (const wait of this.revived.splice(0)) {
+      wait.tracedAt = -1;
+      if (!wait.isSettled) this.untraced.add(wait);
+    }
   }
 
   private waitOf({ type, name }: Outcome): WaitCall | undefined {
@@ -309,7 +374,9 @@ export class Waits {
     if (wait.isSettled || this.context.isClosed) return;
     // A step that awaits a wait from outside would hold its worker for as long as that takes.
     if (isUse && scope.current() !== scope) return this.refuse(wait, badRequest(INSIDE_STEP));
-    if (isUse) {
+    if (isUse) this.onUnblocked();
+    // A trace may have found that a loser is awaited again.
+    if (isUse || (!this.outstanding.has(wait) && !wait.hasLost)) {
       wait.usedAt = this.context.clock;
       this.track(wait);
     }
