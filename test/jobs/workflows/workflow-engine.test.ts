@@ -224,20 +224,14 @@ for (const [mode, options] of [
     t.equal(await queue.result('a'), 'kept');
   });
 
-  t.test(`a wait inside an async function that has lost a race has no effect (${mode})`, async (t) => {
-    const effects: string[] = [];
+  t.test(`a wait inside an async function that has lost a race takes no signal (${mode})`, async (t) => {
     const handler = async (job: Job): Promise<unknown> => {
       const inner = async (): Promise<unknown> => String(await job.waitFor('x'));
       const withTimeout = async (): Promise<unknown> => Promise.race([inner(), job.sleep('long', DAY_MS)]);
-      const escalate = async (): Promise<void> => {
-        await job.sleep('soon', 50);
-        await job.step('escalate', () => effects.push('escalate'));
-      };
       const afterStep = job.step('s', () => 1).then(() => job.waitFor('x'));
       const reminded = inner();
       await Promise.race([inner(), withTimeout(), afterStep, reminded, Promise.resolve()]);
-      await Promise.any([escalate(), Promise.resolve()]);
-      await job.sleep('later', 100);
+      await Promise.any([inner(), Promise.resolve()]);
       await job.waitFor('go');
       return [await reminded, await job.waitFor('x', { timeoutMs: 0 })];
     };
@@ -245,7 +239,7 @@ for (const [mode, options] of [
     await waitsFor(queue, 'go');
     for (const data of [1, 2]) await queue.signal('a', 'x', data);
     await queue.signal('a', 'go');
-    t.strictSame([await queue.result('a'), effects], [['1', 2], []]);
+    t.strictSame(await queue.result('a'), ['1', 2]);
   });
 
   t.test(
@@ -320,7 +314,7 @@ for (const [mode, options] of [
         unlock = resolve;
       });
       const holder = async (): Promise<void> => {
-        await job.sleep('rest', 200);
+        await job.waitFor('x');
         unlock();
       };
       await Promise.race([holder(), job.sleep('soon', 1)]);
@@ -328,7 +322,10 @@ for (const [mode, options] of [
       await job.sleep('end', 50);
       return 'done';
     };
-    t.equal(await (await start(t, handler, options)).result('a'), 'done');
+    const queue = await start(t, handler, options);
+    await until(async () => (await outcomesOf(queue)).includes('1 soon timeout'), 'the end of the race');
+    await queue.signal('a', 'x');
+    t.equal(await queue.result('a'), 'done');
   });
 
   t.test(`a replay keeps the signal of a loser that is awaited after a timer (${mode})`, async (t) => {
@@ -370,6 +367,27 @@ for (const [mode, options] of [
           t.equal((await queue.get('a'))?.unreadSignals, 1);
         },
       );
+
+  t.test(
+    `a listener receives the signals that were sent before the one that ends the job (${mode})`,
+    async (t) => {
+      const handler = async (job: Job): Promise<unknown> => {
+        const items: unknown[] = [];
+        void (async () => {
+          for (;;) items.push(await job.waitFor('item'));
+        })();
+        return [await Promise.race([job.waitFor('reject'), job.waitFor('approve')]), items];
+      };
+      const queue = await start(t, handler, options);
+      await waitsFor(queue, 'approve');
+      const names = ['item', 'item', 'item', 'approve', 'item', 'reject'];
+      await kv
+        .txn()
+        .then(...names.map((name, index) => op.signal(queue.name, 'a', name, index)))
+        .commit();
+      t.strictSame(await queue.result('a'), [3, [0, 1, 2]]);
+    },
+  );
 
   t.test(`a limiter that is held across a wait is released after an eviction (${mode})`, async (t) => {
     let last: Promise<unknown> = Promise.resolve();

@@ -67,7 +67,7 @@ const RECHECK_MS_MIN = 10_000;
 const RECHECK_MS_MAX = 86_400_000;
 /** How long to wait for the end of a wait that the cluster has announced. */
 const ANNOUNCED_END_WAIT_MS = 1_000;
-/** How long a workflow is blocked before the async functions that have lost a race go on. */
+/** How long a handler is blocked before the async functions that have lost a race go on. */
 const BLOCKED_MS = 1_000;
 
 export class Execution implements CallContext, ReactingHandler {
@@ -502,16 +502,18 @@ export class Execution implements CallContext, ReactingHandler {
   /** True if the handler waits for something other than its calls. */
   private get isBlocked(): boolean {
     const isRunning = this.handlerEnd === undefined && this.idleWaiters.length + this.holds === 0;
-    return isRunning && this.steps.outstanding.size === 0 && !this.isWaiting;
+    return (
+      isRunning && this.steps.outstanding.size === 0 && !this.isWaiting && this.waits.awaited.length === 0
+    );
   }
 
   /**
-   * A blocked workflow may need what a loser holds, such as a lock. So the losers go on after a while, and at once if the
+   * A blocked handler may need what a loser holds, such as a lock. So the losers go on after a while, and at once if the
    * history shows that an earlier run has let them. Returns true if they do.
    */
   private reviveLosers(): boolean {
     const { waits, order } = this;
-    if (!this.options.isWorkflow || !waits.hasStoppedLosers) return false;
+    if (!waits.hasStoppedLosers) return false;
     if (order.firstMissing(order.length, ({ isRequired }) => isRequired) !== undefined)
       return order.following !== undefined && waits.reviveLosers(order.following);
     return this.hasElapsed(`blocked ${this.calls.length}`, BLOCKED_MS) && waits.reviveLosers();

@@ -33,6 +33,8 @@ const INSIDE_STEP =
 const OPERATION_OVERHEAD_BYTES = 1_024;
 /** After each outcome, this many of the oldest and of the newest waits are traced. Tracing all would take quadratic time. */
 const RETRACED_WAITS = 8;
+/** More ended waits than this are a fan-out, in which ordering them again for each branch would take quadratic time. */
+const REQUEUED_WAITS_MAX = 16;
 
 interface End {
   readonly record: StoredWait;
@@ -42,8 +44,7 @@ interface End {
 export class WaitCall extends Call {
   /** Whether the cluster has the wait. `unknown` until the call has been matched with the history. */
   stored: 'unknown' | 'yes' | 'no' = 'unknown';
-  /** How many outcomes the handler had received when it last began to wait for this one, and when that code was last traced. */
-  usedAt = -1;
+  /** How many outcomes the handler had received when the code that waits for it was last traced. */
   tracedAt = -1;
   isTraceable = false;
   /** The revision at which this run added it, if no run had done so before. */
@@ -69,6 +70,11 @@ export class WaitCall extends Call {
     super(identity, (isUse) => onDemandChange(this, isUse));
   }
 
+  /** An async function that has lost a race goes on sleeping, as it would anywhere in JavaScript, but takes no signal. */
+  override get hasLost(): boolean {
+    return super.hasLost && (this.type === 'signal' || !this.promise.isInsideLoser);
+  }
+
   /** The place of its end in the history. An end that is not known yet follows all that are. */
   get place(): number {
     return this.end?.outcome.index ?? Number.POSITIVE_INFINITY;
@@ -85,8 +91,6 @@ export class Waits {
   private readonly unclaimed = new Map<string, { readonly record: StoredWait; readonly outcome?: Outcome }>();
   /** The outstanding waits for each signal. */
   private readonly receivers = new Map<string, Set<WaitCall>>();
-  /** The waits for signals, by the number of the outcome that they are a reaction to. */
-  private readonly signalWaitsBegunAt = new Map<number, WaitCall[]>();
   private readonly superseded = new Set<WaitCall>();
   /** The waits that have a write in the queue. */
   private readonly queued = new Set<WaitCall>();
@@ -124,12 +128,7 @@ export class Waits {
     } catch (error) {
       this.refuse(wait, error);
     }
-    if (type === 'signal') {
-      const siblings = this.signalWaitsBegunAt.get(wait.begunAt) ?? [];
-      siblings.push(wait);
-      this.signalWaitsBegunAt.set(wait.begunAt, siblings);
-      this.supersedeOlderWaits(wait);
-    }
+    if (type === 'signal') this.supersedeOlderWaits(wait);
     this.track(wait);
     return wait;
   }
@@ -219,7 +218,7 @@ export class Waits {
 
   /** True if an async function that has lost a race has stopped at a wait. */
   get hasStoppedLosers(): boolean {
-    return this.traceable.some(({ promise }) => promise.isInsideLoser);
+    return this.traceable.some(isStopped);
   }
 
   /** True if such functions have been let go on, and the handler has done nothing since. */
@@ -235,7 +234,7 @@ export class Waits {
   /** Lets the stopped losers go on, or only the one whose wait has this stored outcome. Returns false if there is none. */
   reviveLosers(outcome?: Outcome): boolean {
     const waits = outcome === undefined ? this.traceable : [this.waitOf(outcome)];
-    const losers = waits.filter((wait): wait is WaitCall => wait?.promise.isInsideLoser === true);
+    const losers = waits.filter((wait): wait is WaitCall => wait !== undefined && isStopped(wait));
     for (const wait of losers) {
       wait.tracedAt = this.context.clock;
       wait.promise.forgetContinuations();
@@ -257,25 +256,31 @@ export class Waits {
   }
 
   /**
-   * If a wait has ended before a wait for a signal that it is raced with was added, that signal may still have been sent first.
-   * So both are withdrawn, and are added in one transaction for the cluster to order them. No run has received `next`, because
-   * it would have added the other wait first. Returns true while the handler must receive nothing.
+   * If a wait has ended before a wait for a signal was added, that signal may still have been sent first. So the ended waits are
+   * withdrawn, and are added in one transaction with that wait, for the cluster to order them. No run has received `next`,
+   * because it would have added the other wait first. Returns true while the handler must receive nothing.
    */
   requeueWithLaterWaits(next: Outcome | undefined): boolean {
     const wait = next && this.requeued.size === 0 ? this.waitOf(next) : undefined;
-    if (wait === undefined || !this.canWithdraw(wait)) return this.requeued.size > 0;
+    if (wait === undefined || !this.mayRequeue(wait)) return this.requeued.size > 0;
     const { record } = wait.end as End;
-    // An operator has ended the sleep, which a withdrawal would undo.
-    if (record.outcome === 'timeout' && (record.endMs ?? 0) < (record.untilMs ?? 0)) return false;
-    const later = (this.signalWaitsBegunAt.get(wait.usedAt) ?? []).filter(
-      (each) =>
-        this.isNew(each) ||
-        (this.isWanted(each) && (each.firstAddedAt > record.revision || hasEarlierSignal(each, record))),
+    const isLater = (each: WaitCall): boolean =>
+      this.isNew(each) ||
+      ((each.firstAddedAt > record.revision || hasEarlierSignal(each, record)) && this.isWanted(each));
+    const later = [...this.receivers].flatMap(([name, waits]) =>
+      name === record.signal ? [] : [...waits].filter(isLater),
     );
-    if (later.length === 0) return false;
-    for (const each of [wait, ...later]) if (each.stored === 'yes') this.requeued.add(each);
+    const ended = later.length === 0 ? [] : [...this.outstanding].filter((each) => this.mayRequeue(each));
+    if (ended.length === 0 || ended.length > REQUEUED_WAITS_MAX) return false;
+    for (const each of [...ended, ...later]) if (each.stored === 'yes') this.requeued.add(each);
     for (const each of this.requeued) this.reconcile(each);
     return true;
+  }
+
+  /** A withdrawal would undo it if an operator has ended a sleep early. */
+  private mayRequeue(wait: WaitCall): boolean {
+    const { outcome, endMs = 0, untilMs = 0 } = wait.end?.record ?? {};
+    return outcome !== undefined && this.canWithdraw(wait) && (outcome !== 'timeout' || endMs >= untilMs);
   }
 
   /** True if the wait is to be added for the first time. */
@@ -376,10 +381,7 @@ export class Waits {
     if (isUse && scope.current() !== scope) return this.refuse(wait, badRequest(INSIDE_STEP));
     if (isUse) this.onUnblocked();
     // A trace may have found that a loser is awaited again.
-    if (isUse || (!this.outstanding.has(wait) && !wait.hasLost)) {
-      wait.usedAt = this.context.clock;
-      this.track(wait);
-    }
+    if (isUse || (!this.outstanding.has(wait) && !wait.hasLost)) this.track(wait);
     this.reconcile(wait);
     this.context.schedule();
   }
@@ -487,6 +489,10 @@ export class Waits {
     this.context.failJob(error);
     wait.reject(error);
   }
+}
+
+function isStopped(wait: WaitCall): boolean {
+  return wait.hasLost && wait.promise.isInsideLoser;
 }
 
 /** True if the wait has found a kept signal when it was added, which was sent before the other's signal or deadline. */
