@@ -429,6 +429,22 @@ test('a change that would leave no quorum is refused but can be forced; an impos
   t.end();
 });
 
+test('a change is not done while more disks may be lost than have the earlier writes', (t) => {
+  const stage = new Stage(configurationOf([1, 2, 3]));
+  stage.run(LONG);
+  stage.ask({ type: 'accept-quorum', size: 3 }, { force: true });
+  stage.run(REPORT_TICKS);
+  stage.speaks(identity(3), { durable: stage.chosenThrough - 1 });
+  stage.carryOut();
+  stage.ask(null);
+  t.equal(stage.report.done, false, 'two disks may now be lost, and only two have the last write');
+  stage.speaks(identity(3));
+  stage.run(2 * REPORT_TICKS);
+  stage.ask(null);
+  t.match(stage.report, { done: true, tolerance: { lostDisks: 2 } });
+  t.end();
+});
+
 test('a replica whose log rejects writes does not count as a vote, although it is connected and reports', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]));
   stage.speaks(identity(3), { slowMs: null });

@@ -19,18 +19,18 @@
  */
 import {
   type ChosenEntry,
+  clusterVersionOf,
   compareBallots,
   type Configuration,
   type ConfigurationAt,
-  nextConfiguration,
   type Identity,
   type Incarnation,
   isPhase1Quorum,
-  clusterVersionOf,
+  isPhase2Quorum,
   type Member,
   memberOf,
+  nextConfiguration,
   type PaxosNode,
-  withPromotion,
   type ReplicaId,
   sameConfiguration,
   type Slot,
@@ -38,6 +38,7 @@ import {
   whyInvalid,
   withMember,
   withPlacement,
+  withPromotion,
   ZERO_BALLOT,
 } from '@kvd/paxos';
 import { type MemberChange, type MembersQuery, supports } from '@kvd/protocol';
@@ -77,7 +78,7 @@ interface RequestedChange {
 export class MembershipManager {
   readonly progress: ProgressTracker;
   readonly preference: LeaderPreference;
-  private readonly witnessGuard: WitnessGuard;
+  readonly witnessGuard: WitnessGuard;
   private readonly transfer: LeadershipTransfer;
   private ticks = 0;
   /** The configuration that this leader has proposed, until its slot is applied. */
@@ -306,6 +307,11 @@ export class MembershipManager {
     for (const pending of requests) this.deps.retryRequest(pending, 'no longer the leader');
   }
 
+  /**
+   * Rule M1: a change is done when a quorum of each phase has on disk everything that the old voters have chosen.
+   * Why: the old members may then leave. With a large accept quorum, a phase-1 quorum alone has fewer disks than the new
+   *   configuration may lose.
+   */
   private checkChangeDone(): void {
     const { latest } = this.node.history;
     if (!latest || this.isDone || !this.isInForce) return;
@@ -315,7 +321,8 @@ export class MembershipManager {
       if ((this.progress.durableThrough(member) ?? 0) >= lastSlotOfOldVoters)
         caughtUpVoters.set(member.replicaId, member.incarnation);
     }
-    if (!isPhase1Quorum(latest.configuration, caughtUpVoters)) return;
+    if (![isPhase1Quorum, isPhase2Quorum].every((isQuorum) => isQuorum(latest.configuration, caughtUpVoters)))
+      return;
     this.doneSlot = latest.slot;
     this.tracer.event('info', 'members-change-done', { slot: latest.slot });
   }

@@ -180,8 +180,8 @@ export class MembershipChecker {
   }
 
   /**
-   * True if a prepare quorum has recorded as chosen every slot before the configuration takes effect. Merely holding
-   * the values is not enough.
+   * True if a quorum of each phase has recorded as chosen every slot before the configuration takes effect. Merely
+   * holding the values is not enough.
    */
   isKnownToQuorum(
     { slot, configuration }: ConfigurationAt,
@@ -191,7 +191,8 @@ export class MembershipChecker {
     const informedVoters = votingMembers(configuration).filter(
       (member) => isAlive(member) && this.knownThrough(member) >= lastSlotBeforeChange,
     );
-    return configuration.replaces === 0 || informedVoters.length >= quorumsOf(configuration).prepare;
+    const { prepare, accept } = quorumsOf(configuration);
+    return configuration.replaces === 0 || informedVoters.length >= Math.max(prepare, accept);
   }
 
   /**
