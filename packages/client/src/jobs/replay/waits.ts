@@ -65,6 +65,8 @@ export class WaitCall extends Call {
   constructor(
     identity: CallIdentity,
     readonly type: WaitCallType,
+    /** Counts the waits of the handler. */
+    readonly number: number,
     onDemandChange: (wait: WaitCall, isUse: boolean) => void,
   ) {
     super(identity, (isUse) => onDemandChange(this, isUse));
@@ -86,6 +88,7 @@ export class Waits {
   private readonly outstanding = new Set<WaitCall>();
   /** True while the job is about to complete. The signals that the handler has not received then count as unread. */
   private isReturningSignals = false;
+  private lastNumber = 0;
   private readonly byName = new Map<string, WaitCall>();
   /** The stored waits whose calls the handler has not made yet. */
   private readonly unclaimed = new Map<string, { readonly record: StoredWait; readonly outcome?: Outcome }>();
@@ -116,7 +119,7 @@ export class Waits {
   /** `build` returns the wait's operation, or throws if the arguments are invalid. */
   begin(type: WaitCallType, name: string, build: (target: WaitTarget) => WaitOperation): WaitCall {
     const { context } = this;
-    const wait = new WaitCall(context.identify(String(name)), type, (each, isUse) =>
+    const wait = new WaitCall(context.identify(String(name)), type, ++this.lastNumber, (each, isUse) =>
       this.onDemandChange(each, isUse),
     );
     try {
@@ -466,9 +469,15 @@ export class Waits {
     return wait.end === undefined && demands.includes(wait.promise.demand) && this.isWanted(wait);
   }
 
-  /** The waits that a cancellation rejects. Rejecting any other would be an unhandled rejection, or go unnoticed. */
+  /**
+   * The waits that a cancellation rejects, in the order of their calls. Rejecting any other would be an unhandled rejection, or go
+   * unnoticed.
+   */
   get awaited(): WaitCall[] {
-    return [...this.outstanding].filter((wait) => wait.promise.demand === 'awaited' && this.isWanted(wait));
+    const awaited = [...this.outstanding].filter(
+      (wait) => wait.promise.demand === 'awaited' && this.isWanted(wait),
+    );
+    return awaited.sort((a, b) => a.number - b.number);
   }
 
   /** Rejects the waits of a handler that has been given up (evicted-handlers.ts). */
