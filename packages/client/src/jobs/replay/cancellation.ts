@@ -35,7 +35,7 @@ export class Cancellation {
   }
 
   onRequest(id: string): void {
-    this.error = markPermanent(new KvdError('KVD_JOB_CANCELED', `job '${id}' was asked to cancel`));
+    this.error = canceledError(`job '${id}' was asked to cancel`);
     if (!this.isHandlingFailure) this.steps.cancel(this.error);
   }
 
@@ -74,7 +74,7 @@ export class Cancellation {
     const waits = this.waits.awaited.filter((wait) => this.rejects(wait));
     // It may have been meant to clean up.
     if (skipped?.type === 'step')
-      (this.error as KvdError).message += `, so step ${quoted(skipped.id)} has not run`;
+      this.error = canceledError(`${this.error?.message}, so step ${quoted(skipped.id)} has not run`);
     this.raisedAt = now;
     ignoreIfUnhandled(this.error);
     for (const wait of waits) {
@@ -82,4 +82,8 @@ export class Cancellation {
       if (wait.type === 'child' && wait.end === undefined) this.children.push(wait.storedId);
     }
   }
+}
+
+function canceledError(message: string): KvdError {
+  return markPermanent(new KvdError('KVD_JOB_CANCELED', message));
 }
