@@ -18,14 +18,19 @@ export interface LogBase {
  * Rule: a witness may skip only slots that every data voter (a voter that is not a witness) has on disk (W1). That
  *   holds after an ordinary log truncation. A truncation caused by installing a snapshot shows only that we have them,
  *   so the slot must then be at most `heldThrough`, the last one that all data voters are known to have.
+ * Rule: like an ordinary truncation, it must also be at least alpha slots behind our chosenThrough.
+ * Why: a configuration that we have not learned may add a data voter that `heldThrough` has not counted. By W3, that voter
+ *   has only the slots up to alpha before that configuration.
  */
 export function logBaseOf(
-  log: { readonly truncatedThrough: Slot; readonly installedThrough: Slot },
+  log: { readonly truncatedThrough: Slot; readonly installedThrough: Slot; readonly chosenThrough: Slot },
   history: Pick<ConfigurationHistory, 'all' | 'alpha'>,
   heldThrough: Slot,
 ): LogBase | null {
   const { truncatedThrough: slot, installedThrough } = log;
-  if (slot === 0 || (slot <= installedThrough && slot > heldThrough)) return null;
+  const isHeldByAll =
+    slot > installedThrough || slot <= Math.min(heldThrough, log.chosenThrough - history.alpha);
+  if (slot === 0 || !isHeldByAll) return null;
   const configurations = history.all.filter((entry) => entry.slot <= slot);
   const [first] = configurations;
   // The configuration that governs the next slot must be among them. A configuration takes effect `alpha` slots after
