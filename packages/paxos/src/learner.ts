@@ -223,7 +223,7 @@ export class Learner {
    * The log already holds it if we accepted the value at the ballot at which it was chosen. Otherwise the value is
    * written now, in the same write as the new chosenThrough or an earlier one.
    */
-  private choose(slot: Slot, value: Value, ballot: Ballot | null): void {
+  choose(slot: Slot, value: Value, ballot: Ballot | null): void {
     const acceptedEntry = this.acceptor()?.acceptedAt(slot);
     const inLog = acceptedEntry !== undefined && ballot !== null && sameBallot(acceptedEntry.ballot, ballot);
     if (!inLog) {

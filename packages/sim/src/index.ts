@@ -13,6 +13,7 @@
  * - checkers/: the invariant checkers, which every run must satisfy
  * - reference/: a simple reference model of the data, which the checkers compare against
  * - bugs/: planted bugs (deliberate defects), which test the checkers
+ * - spec/: `npm run spec`, which checks the TLA+ specification and validates runs against it
  */
 export { withRules } from './bugs/broken-cores.js';
 export type { Bug } from './bugs/bug.js';
