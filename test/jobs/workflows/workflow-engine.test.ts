@@ -732,6 +732,17 @@ t.test('a replay that makes other calls fails the job, names the step, and runs 
   t.strictSame(effects, ['a', 'b'], 'after the old code is back, the job continues');
 });
 
+t.test('a replay that finishes before the end of its history fails the job', async (t) => {
+  let runs = 0;
+  const handler = async (job: Job): Promise<void> => {
+    await job.step('reserve', () => 1);
+    if (++runs === 1) await job.step('charge', () => 2).then(() => job.sleep('rest', 1));
+    await job.finishWith('booked');
+  };
+  const queue = await start(t, handler, { alwaysReplay: true });
+  await t.rejects(queue.result('a'), { message: /its history continues with 'charge'/ });
+});
+
 t.test('work() fails a job whose repeated calls would get the wrong outcomes', async (t) => {
   const queue = newQueue();
   let recipients = ['ann', 'bob', 'cy'];

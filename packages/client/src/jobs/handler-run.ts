@@ -182,6 +182,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener, RunningHandl
   ): Promise<T> {
     const execution = this.current;
     const action = async (): Promise<T> => {
+      const mismatch = isCompletion && this.abandonment === undefined ? execution?.omittedCall() : undefined;
+      if (mismatch !== undefined) this.failJob(mismatch);
       // If a step or a wait could not be stored, the job must not complete without it.
       if (isCompletion && this.abandonment !== undefined && execution !== undefined)
         throw this.abandonment.reason;
