@@ -75,10 +75,11 @@ ProposerStep(n) ==
              \/ s > 1 /\ \E value \in BatchesOf(b) : ProposeNew(n, s, value)
              \/ s = 1 /\ \E c \in InitialConfigurations : c.voters = {page.from : page \in PagesFor(b, 1)} /\ Bootstrap(n, c)
 
-\* With a single leader, accepting a slot that is already decided only adds a copy.
+\* With a single leader, only new voters need to promise, and accepting a slot that is already decided only adds a copy.
 AcceptorStep(n) ==
   \/ \E b \in Ballots, page \in Pages :
-       Scope.ballots # {} /\ Hears(n, b) /\ ~HasAnswered(n, b, page) /\ OnPrepare(n, b, page[1], page[2])
+       /\ (Scope.ballots = {} => MayVoteIn(n, Min(LastSlot, Len(log) + Alpha))) = TRUE
+       /\ Hears(n, b) /\ ~HasAnswered(n, b, page) /\ OnPrepare(n, b, page[1], page[2])
   \/ \E m \in Accepts :
        /\ Hears(n, m.ballot) /\ memory[n].entries[m.slot] # [ballot |-> m.ballot, value |-> m.value]
        /\ (MayVoteIn(n, m.slot) /\ (Scope.ballots = {} => m.slot > Len(log))) = TRUE
@@ -154,6 +155,14 @@ Occurs(situation) ==
     [] situation = "a new leader serves a read" -> lastRead.floor > 1 /\ round[FirstBallot] = 0
     [] situation = "a readmitted voter is needed for a quorum" ->
          \E m \in Chosen : ~IsPhase2Quorum(VotersFor(m.slot, m.value), VotesFor(m.ballot, m.slot) \ {NewC})
+    [] situation = "a readmitted voter is needed to recover a value" ->
+         \E m \in Chosen : /\ m.value.type = "batch" /\ m.value \notin BatchesOf(m.ballot)
+                           /\ {page.from : page \in PagesFor(m.ballot, m.slot)} = {B, NewC}
+    [] situation = "new voters choose a slot" ->
+         \E m \in Chosen : m.slot > 1 /\ VotesFor(m.ballot, m.slot) \ Scope.initial.voters # {}
+    [] situation = "a node leads twice" -> Cardinality({m.ballot : m \in Chosen}) > 1
+    [] situation = "a crash interrupts an installation" -> \E n \in MayCrash : state[n] > memory[n].chosenThrough
+    [] situation = "a read is served by new voters" -> lastRead.slot > 1 /\ Len(configurations) > 1
     [] situation = "a second disk is lost after a readmission" -> Cardinality(lost) = 2 /\ LossesAreTolerable
     [] situation = "only a witness has a write" -> \E s \in DOMAIN log : {n \in Nodes \ lost : Holds(n, s)} = {W}
     [] situation = "a witness has skipped a slot" -> disk[W].installedThrough > 1

@@ -51,7 +51,8 @@ ScopeNamed(name) ==
     [] name = "three-leaders" -> [partitioned |-> {<<A, A>>, <<A, B>>, <<C, B>>}] @@ ThreeLeaders
     [] name = "acceptor-crashes" -> [mayCrash |-> {C}, reaches |-> {"a vote is written and not synced"}] @@ TwoLeaders
     [] name = "leader-crashes" ->
-         [mayCrash |-> {B}, batches |-> 2, idle |-> {Ballot(1, A)}, partitioned |-> {<<B, B>>}] @@ TwoLeaders
+         [ballots |-> {Ballot(2, B), Ballot(3, B)}, mayCrash |-> {B}, batches |-> 2, idle |-> {Ballot(1, A)},
+          partitioned |-> {<<B, B>>}, reaches |-> {"a node leads twice"}] @@ TwoLeaders
     [] name = "pipeline" -> [alpha |-> 2, lastSlot |-> 3, reaches |-> {"a later slot is chosen first"}] @@ Rivals
     [] name = "pages" -> [pageEnds |-> {1}] @@ Rivals
     [] name = "flexible-quorums" -> [initial |-> Configuration({A, B, C}, {}, 1)] @@ TwoLeaders
@@ -62,23 +63,31 @@ ScopeNamed(name) ==
     [] name = "lost-disk" -> [nodes |-> {A, B, C, NewC}, mayLose |-> {C}] @@ TwoLeaders
     [] name = "readmission" ->
          [nodes |-> {A, B, C, NewC}, lastSlot |-> 4, changes |-> {Majorities({A, B, NewC})}, mayLose |-> {A, C},
-          learners |-> {B, NewC},
+          changeSlots |-> {3}, learners |-> {B, NewC},
           reaches |-> {"a readmitted voter is needed for a quorum", "a second disk is lost after a readmission"}] @@ Default
+    [] name = "readmission-election" ->
+         [nodes |-> {A, B, C, NewC}, lastSlot |-> 3, changes |-> {Majorities({A, B, NewC})}, changeSlots |-> {2},
+          mayLose |-> {C}, learners |-> {B}, partitioned |-> {<<A, C>>, <<B, A>>},
+          reaches |-> {"a readmitted voter is needed to recover a value"}] @@ TwoLeaders
     [] name = "new-voters" ->
-         [ballots |-> {Ballot(2, B)}, changes |-> {Majorities({B})}, learners |-> {B}, nodes |-> {A, B}] @@ OneVoter
+         [ballots |-> {Ballot(2, B)}, changes |-> {Majorities({B})}, learners |-> {B}, nodes |-> {A, B},
+          reaches |-> {"new voters choose a slot"}] @@ OneVoter
+    [] name = "new-voters-reads" ->
+         [nodes |-> {A, B}, ballots |-> {Ballot(2, B)}, changes |-> {Majorities({B})}, changeSlots |-> {2}, rounds |-> 1,
+          partitioned |-> {<<A, B>>}, reaches |-> {"a read is served by new voters"}] @@ OneVoter
     [] name = "new-quorums" ->
          [changes |-> {Configuration({A, B, C}, {}, size) : size \in 0 .. 3} \cup {Configuration({B, C}, {}, 1)},
-          mayLose |-> {A}] @@ OneVoter
+          changeSlots |-> {2}, learners |-> {B}, mayLose |-> {A}, reaches |-> {"new voters choose a slot"}] @@ OneVoter
     [] name = "witness" ->
          [mayTruncate |-> {A, W}, mayInstall |-> {W},
           reaches |-> {"only a witness has a write", "a witness has skipped a slot"}] @@ WithWitness
     [] name = "purge" -> [mayTruncate |-> {W}, purges |-> TRUE] @@ WithWitness
     [] name = "snapshots" ->
-         [lastSlot |-> 3, mayTruncate |-> {B}, mayInstall |-> {B}, mayLose |-> {A}, learners |-> {B},
-          reaches |-> {"a snapshot replaces a slot"}] @@ Default
+         [lastSlot |-> 3, mayTruncate |-> {B}, mayInstall |-> {B}, mayCrash |-> {B}, mayLose |-> {A}, learners |-> {B},
+          reaches |-> {"a snapshot replaces a slot", "a crash interrupts an installation"}] @@ Default
     [] name = "witness-and-learner" ->
          [nodes |-> {A, B, C, W}, mayInstall |-> {C, W}, dropSlots |-> {2}, learners |-> {C}] @@ WithWitness
-    [] name = "witness-joins" -> Join
+    [] name = "witness-joins" -> [reaches |-> {"new voters choose a slot"}] @@ Join
     [] name = "witness-joins-pipeline" -> PipelinedJoin
     [] name = "witness-joins-learner" ->
          [nodes |-> {A, B, C, W}, mayTruncate |-> {}, mayInstall |-> {C, W}, learners |-> {B, W}] @@ PipelinedJoin

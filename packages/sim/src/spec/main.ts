@@ -19,7 +19,7 @@ Without options, it checks the small scopes, every counterexample, a few traces 
   --seeds COUNT     validate this many seeds, from --seed or from a random one
   --scenario NAME   the scenario of those seeds; bin/kvd-sim --list names them
   --scope NAME      check this scope of spec/Scopes.tla
-  --without RULE    switch this rule off, and print the counterexample
+  --without RULE    switch this rule off in its own scope, and print the counterexample
   --bug NAME        plant this bug, and print the first illegal step
 
 KVD_TLA_TOOLS may name a tla2tools.jar. Otherwise TLC is downloaded once.`;
@@ -80,7 +80,7 @@ function checksFor(args: readonly string[]): readonly Check[] | 'help' {
   } = parseArgs({ args: [...args], options }).values;
   if (help === true) return 'help';
   if (scenario !== undefined && scenarioNamed(scenario) === undefined)
-    throw new Error(`unknown scenario ${scenario}`);
+    throw new Error(`unknown scenario ${scenario}; bin/kvd-sim --list names them`);
   const checks: Check[] = [];
   if ((seed ?? seeds ?? scenario) !== undefined) {
     const first = seed === undefined ? freshSeed() : integerOf('--seed', seed, 0);

@@ -5,6 +5,7 @@ import { runTlc, type TlcResult, type TlcRun } from './tlc.js';
 /** The scopes of spec/Scopes.tla. Those named `exactly-once` are of the module ExactlyOnce. */
 const SMALL_SCOPES: readonly string[] = [
   'readmission',
+  'readmission-election',
   'acceptor-crashes',
   'witness',
   'bootstrap',
@@ -17,6 +18,7 @@ const SMALL_SCOPES: readonly string[] = [
   'reads',
   'lost-disk',
   'new-voters',
+  'new-voters-reads',
   'new-quorums',
   'purge',
   'snapshots',
@@ -35,9 +37,9 @@ const LARGE_SCOPES: readonly string[] = [
   'witness-and-leaders',
   'exactly-once-large',
 ];
-export const SCOPES = [...SMALL_SCOPES, ...LARGE_SCOPES];
 /** These are too large to search, so TLC follows random behaviors. */
 const SIMULATED_SCOPES: readonly string[] = ['everything'];
+export const SCOPES = [...SMALL_SCOPES, ...LARGE_SCOPES, ...SIMULATED_SCOPES];
 const SIMULATED_BEHAVIORS = 1_000;
 const SIMULATED_STEPS_MAX = 150;
 
@@ -92,13 +94,14 @@ export const COUNTEREXAMPLES: readonly (readonly [rule: string, scope: string, p
 
 export function modelChecks(isFullSize: boolean): Check[] {
   return [
-    ...(isFullSize ? [...LARGE_SCOPES.map(scopeCheck), ...SIMULATED_SCOPES.map(simulationCheck)] : []),
+    ...(isFullSize ? [...SIMULATED_SCOPES, ...LARGE_SCOPES].map(scopeCheck) : []),
     ...SMALL_SCOPES.map(scopeCheck),
     ...COUNTEREXAMPLES.map(([rule, scope, property]) => counterexampleCheck(rule, scope, property)),
   ];
 }
 
 export function scopeCheck(scope: string): Check {
+  if (SIMULATED_SCOPES.includes(scope)) return simulationCheck(scope);
   return {
     name: `scope ${scope}`,
     run: async () => `${statesOf(await runTlc(tlcRunOf(scope, '')))} states`,
@@ -135,7 +138,7 @@ export function counterexampleCheck(
         throw new Error(
           `expected a violation of ${property} in scope ${scope}, but found ${violated ?? 'none'}`,
         );
-      onFound?.(output);
+      onFound?.(output.slice(output.search(/^Error:/m)));
       return `${property} is violated after ${(output.match(/^State \d+:/gm) ?? []).length - 1} steps`;
     },
   };

@@ -44,6 +44,8 @@ export async function runTlc({
 }: TlcRun): Promise<TlcResult> {
   const classPath = await (jar ??= findJar());
   const directory = fs.mkdtempSync(path.join(tmpdir(), 'kvd-tlc-'));
+  const remove = (): void => fs.rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
+  process.once('exit', remove);
   try {
     fs.cpSync(SPEC_DIRECTORY, directory, { recursive: true });
     for (const [name, text] of Object.entries(files)) fs.writeFileSync(path.join(directory, name), text);
@@ -62,10 +64,14 @@ export async function runTlc({
       `-Djava.io.tmpdir=${directory}`,
     ];
     return resultOf(
-      await runJava([...options, '-cp', classPath, 'tlc2.TLC', '-deadlock', ...flags, module], directory),
+      await runJava(
+        [...options, '-cp', classPath, 'tlc2.TLC', '-deadlock', '-difftrace', ...flags, module],
+        directory,
+      ),
     );
   } finally {
-    fs.rmSync(directory, { recursive: true, force: true });
+    process.off('exit', remove);
+    remove();
   }
 }
 
@@ -73,8 +79,8 @@ async function runJava(args: readonly string[], cwd: string): Promise<string> {
   const child = spawn('java', args, { cwd, stdio: ['ignore', 'pipe', 'pipe'] });
   const chunks: Buffer[] = [];
   for (const stream of [child.stdout, child.stderr]) stream.on('data', (chunk: Buffer) => chunks.push(chunk));
-  const stop = (): boolean => child.kill();
-  process.once('exit', stop);
+  const stop = (): boolean => child.kill('SIGKILL');
+  process.prependOnceListener('exit', stop);
   try {
     await once(child, 'close');
   } catch (cause) {
@@ -82,26 +88,29 @@ async function runJava(args: readonly string[], cwd: string): Promise<string> {
   } finally {
     process.off('exit', stop);
   }
+  if (child.signalCode !== null) throw new Error(`TLC was ended by ${child.signalCode}`);
   return Buffer.concat(chunks).toString();
 }
 
-/** This version of TLC exits with 0 after any error. */
 function resultOf(output: string): TlcResult {
   const violated = /^Error: (?:Invariant|Action property) (.+) is violated/m.exec(output)?.[1];
   // A search counts distinct states, and a simulation all that it has checked.
   const counts = [
     ...output.matchAll(/^\d+ states generated, (\d+) distinct|^Progress: (\d+) states checked/gm),
   ].at(-1);
-  const hasFailed = counts === undefined || /^Error:/m.test(output) || !/^Finished in/m.test(output);
+  const distinctStates = Number(counts?.[1] ?? counts?.[2] ?? 0);
+  const hasFailed = distinctStates === 0 || /^Error:/m.test(output) || !/^Finished in/m.test(output);
+  if (output.includes('main class tlc2.TLC'))
+    throw new Error('the file that KVD_TLA_TOOLS names does not contain TLC');
   if (violated === undefined && hasFailed)
     throw new Error(
       `TLC has failed:\n${output.slice(Math.max(0, output.search(/^(Error:|\*\*\*)/m))).slice(0, 4_000)}`,
     );
-  return { output, violated, distinctStates: Number(counts?.[1] ?? counts?.[2] ?? 0) };
+  return { output, violated, distinctStates };
 }
 
 async function findJar(): Promise<string> {
-  const given = process.env['KVD_TLA_TOOLS'];
+  const given = process.env['KVD_TLA_TOOLS'] || undefined;
   if (given !== undefined && !fs.existsSync(given)) throw new Error(`KVD_TLA_TOOLS names no file: ${given}`);
   if (given !== undefined) return path.resolve(given);
   if (fs.existsSync(CACHED_JAR) && hasChecksum(fs.readFileSync(CACHED_JAR))) return CACHED_JAR;
