@@ -24,7 +24,8 @@ test('every rule of the specification has a counterexample, and a row in PROTOCO
     rows.map(([, rule, , scope]) => [rule, scope]),
     COUNTEREXAMPLES.map(([rule, scope]) => [rule, scope]),
   );
-  for (const [, , action] of rows) t.match(specification, new RegExp(`^${action}\\(.*\\) ==`, 'm'), action);
+  for (const [, , action = ''] of rows)
+    t.match(specification, new RegExp(`^${action}\\(.*\\) ==`, 'm'), action);
   t.end();
 });
 
