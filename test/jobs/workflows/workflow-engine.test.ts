@@ -743,6 +743,17 @@ t.test('a replay that finishes before the end of its history fails the job', asy
   await t.rejects(queue.result('a'), { message: /its history continues with 'charge'/ });
 });
 
+t.test('work() reports a replay that waits for the limiter of its evicted run', async (t) => {
+  const queue = newQueue();
+  let last: Promise<unknown> = Promise.resolve();
+  const handler = (job: Job): unknown => (last = last.then(() => job.sleep('rest', 1)));
+  const worker = queue.work(handler, { ...QUIET, alwaysReplay: true });
+  t.teardown(() => worker.close({ timeoutMs: 0 }));
+  await queue.add(null, { id: 'a' });
+  await until(async () => warnings.some((text) => text.includes('the replay of job')), 'the warning');
+  t.match(warnings.splice(0).at(-1), /job 'a'.*release it when job.signal fires/);
+});
+
 t.test('work() fails a job whose repeated calls would get the wrong outcomes', async (t) => {
   const queue = newQueue();
   let recipients = ['ann', 'bob', 'cy'];

@@ -44,6 +44,8 @@ export const NO_SKIPPED_ERRORS: SkippedErrors = { storedIds: new Set(), names: n
 const HANDLER_ENDED = new KvdError('KVD_LOCK_LOST', "the job's handler has ended", 'not-done');
 /** After this many rejections, the delay of the next one grows by 1 ms. */
 const REJECTIONS_PER_MS = 100;
+/** Longer than a replay waits for a missing call, which then fails the job with a better message. */
+const BLOCKED_REPLAY_MS = 10_000;
 
 export class HandlerRun implements ExecutionHost, DispatchListener, RunningHandler {
   /** Set once the worker has given the run up. `isStopped`: its job was lost, canceled or timed out, or cannot go on. */
@@ -102,11 +104,27 @@ export class HandlerRun implements ExecutionHost, DispatchListener, RunningHandl
 
   start(handler: () => unknown): Promise<RunEnd> {
     const end = this.untilEnd();
+    if (!this.options.isWorkflow && this.dispatch.notes.hasWaits) this.warnIfReplayBlocks(end);
     (this.runner as TaskRunner).run(handler).then(
       (value) => this.onSettled({ how: 'returned', value }),
       (value: unknown) => this.onSettled({ how: 'threw', value }),
     );
     return end;
+  }
+
+  /** In work(), the waits of an evicted handler are never rejected, so only the program can end such a deadlock. */
+  private warnIfReplayBlocks(end: Promise<RunEnd>): void {
+    const { context, reference } = this.dispatch;
+    const check = (): void => {
+      if (this.activity !== 'blocked' || this.current?.isReplaying === false) return;
+      context.warnOnce(
+        'blocked replay',
+        `the replay of job '${reference.id}' of queue '${reference.queue}' is waiting for something other than its steps and waits`,
+        'if that is a limiter, an evicted handler may be holding it across a wait; release it when job.signal fires',
+      );
+    };
+    const timer = setTimeout(check, BLOCKED_REPLAY_MS).unref();
+    void end.then(() => clearTimeout(timer));
   }
 
   resume(dispatch: Dispatch): Promise<RunEnd> {

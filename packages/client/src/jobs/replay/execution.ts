@@ -145,6 +145,10 @@ export class Execution implements CallContext, ReactingHandler {
     return this.host.dispatch.context.session.isCurrent;
   }
 
+  get isReplaying(): boolean {
+    return this.order.received < this.replay.outcomes;
+  }
+
   get isClosed(): boolean {
     return this.phase === 'closed';
   }
