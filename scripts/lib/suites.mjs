@@ -36,6 +36,7 @@ const TIERS = {
     'test/monitoring/alerts.test.ts',
     'test/replication/deferred-apply.test.ts',
     'test/replication/followers.test.ts',
+    'test/replication/long-snapshot.test.ts',
     'test/replication/roles.test.ts',
     'test/replication/slow-links.test.ts',
     'test/tooling',

@@ -40,6 +40,8 @@ export type PaxosInput =
       readonly type: 'snapshot-installed';
       readonly slot: Slot;
       readonly configurations: readonly ConfigurationAt[];
+      /** The sender of the snapshot, if it is known. */
+      readonly from?: ReplicaId | undefined;
     }
   /** A hint: a large message is being received from a peer, and an expected message may be queued behind it. */
   | { readonly type: 'arriving'; readonly peer: ReplicaId }

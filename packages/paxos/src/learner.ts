@@ -36,6 +36,8 @@ interface ChosenValue {
 const FETCH_TIMEOUT_TICKS = 10;
 /** The number of slots that one fetch requests. The response is called a page. */
 const FETCH_SLOTS = 512;
+/** The sender of the last snapshot is no longer relied on after this many failed fetches in a row. */
+const SNAPSHOT_SENDER_FAILURES_MAX = 3;
 
 export class Learner {
   chosenThrough: Slot;
@@ -50,6 +52,8 @@ export class Learner {
   private readonly timersByPeer = new Map<ReplicaId, RetransmitTimer>();
   /** Our chosenThrough at the time a peer reported that it had truncated the slots after it. */
   private truncationReportedAt: Slot | null = null;
+  /** The sender of the last snapshot, and how many fetches from it have failed in a row. */
+  private snapshotSender: { readonly id: ReplicaId; failures: number } | null = null;
 
   constructor(
     recovered: RecoveredLog,
@@ -107,7 +111,7 @@ export class Learner {
     for (const entry of entries) this.learn(entry.slot, entry.value, null);
     if (this.fetching?.from === from) {
       this.fetching.timer.onResponse();
-      this.fetching = null;
+      this.endFetch(entries.length > 0 ? 'served' : 'failed');
     }
     // After a page that made no progress, the next fetch waits for a tick.
     if (this.chosenThrough > previousChosenThrough) this.fetchMore();
@@ -130,7 +134,7 @@ export class Learner {
   }
 
   tick(): void {
-    if (this.fetching?.unsent || this.fetching?.timer.tick()) this.fetching = null;
+    if (this.fetching?.unsent || this.fetching?.timer.tick()) this.endFetch('failed');
     if (this.isBehind) this.fetchMore();
   }
 
@@ -148,6 +152,7 @@ export class Learner {
   onDisconnected(peer: ReplicaId): void {
     this.chosenThroughByPeer.delete(peer);
     this.timersByPeer.delete(peer);
+    if (this.snapshotSender?.id === peer) this.snapshotSender = null;
     if (this.fetching?.from === peer) this.fetching = null;
   }
 
@@ -159,6 +164,21 @@ export class Learner {
     this.truncationReportedAt = this.chosenThrough;
     // The peer has responded, but the next fetch waits for a tick.
     if (this.fetching?.from === from) this.fetching.timer.onResponse();
+  }
+
+  /**
+   * Called when `peer` has truncated the slots that we need next. The sender of our last snapshot retains them for us,
+   * so it is asked instead. Returns false if it cannot help, in which case we need another snapshot.
+   */
+  fallBackToSnapshotSender(peer: ReplicaId): boolean {
+    if (this.snapshotSender?.id === peer) this.snapshotSender = null;
+    const sender = this.snapshotSender;
+    if (sender === null) return false;
+    if (this.fetching?.from === sender.id) return true;
+    if (this.fetching?.from === peer) this.fetching.timer.onResponse();
+    this.fetching = null;
+    this.fetchFrom(sender.id);
+    return true;
   }
 
   /** Requests the next page from one of the peers that are ahead. */
@@ -192,8 +212,9 @@ export class Learner {
    * A snapshot at `slot` was installed. Everything through that slot is chosen, applied and durable. (S9,
    * S10)
    */
-  onSnapshotInstalled(slot: Slot, configurations: readonly ConfigurationAt[]): void {
+  onSnapshotInstalled(slot: Slot, configurations: readonly ConfigurationAt[], from?: ReplicaId): void {
     this.fetching = null;
+    this.snapshotSender = from === undefined ? null : { id: from, failures: 0 };
     if (slot > this.chosenThrough) {
       this.chosenThrough = slot;
       this.history.replace(configurations, slot);
@@ -205,6 +226,15 @@ export class Learner {
     }
     this.out.persistInstalled(slot);
     this.advance();
+  }
+
+  private endFetch(outcome: 'served' | 'failed'): void {
+    const sender = this.snapshotSender;
+    if (sender !== null && sender.id === this.fetching?.from) {
+      sender.failures = outcome === 'served' ? 0 : sender.failures + 1;
+      if (sender.failures >= SNAPSHOT_SENDER_FAILURES_MAX) this.snapshotSender = null;
+    }
+    this.fetching = null;
   }
 
   /** Moves `chosenThrough` over the values in `chosenOutOfOrder`, up to the first gap. */

@@ -84,6 +84,7 @@ export class MessageHandler {
       // The sender has truncated its log through `cutThrough`. We need a snapshot if that is beyond our position.
       case 'cut':
         if (message.cutThrough <= this.chosenThrough) return;
+        if (learner?.fallBackToSnapshotSender(from.replicaId)) return;
         this.snapshotFrom = from.replicaId;
         return learner?.onTruncated(from.replicaId);
       // Leadership transfer (Raft: TimeoutNow).

@@ -31,6 +31,8 @@ class Alone {
   readonly sent: Message[] = [];
   /** The replicas to which it sent fetch requests. */
   readonly asked: ReplicaId[] = [];
+  /** The replicas from which it wanted a snapshot. */
+  readonly snapshotSources: ReplicaId[] = [];
   /** The result of every random draw: 0 selects the first option, 0.99 the last. */
   draw = 0;
   private after: Message[] = [];
@@ -72,6 +74,7 @@ class Alone {
     if (!ready) return false;
     this.sent.push(...ready.send.map(({ message }) => message));
     for (const { to, message } of ready.send) if (message.type === 'fetch') this.asked.push(...to);
+    if (ready.snapshotFrom !== null) this.snapshotSources.push(ready.snapshotFrom);
     const waiting = ready.sendAfterPersist.map(({ message }) => message);
     if (!ready.persist) this.sent.push(...waiting);
     else this.after = waiting;
@@ -460,6 +463,30 @@ test('slots that a peer has truncated are requested from every replica, whether 
   replica.hear(3, { type: 'chosen', entries: [{ slot: 2, value: NOOP }], chosenThrough: 2 });
   replica.tick(1);
   t.same(replica.asked, [1, 3, 1], 'no peer has cut the next slots yet');
+});
+
+test('after a snapshot, truncated slots are requested from its sender for as long as it can help', async (t) => {
+  const endings: Record<string, (replica: Alone) => void> = {
+    'has truncated them too': (replica) => replica.hear(3, { type: 'cut', cutThrough: 50 }),
+    'is disconnected': (replica) => replica.node.step({ type: 'disconnected', peer: 3 }),
+    'is silent': () => undefined,
+  };
+  for (const [ending, end] of Object.entries(endings)) {
+    const replica = new Alone();
+    const configurations = replica.node.history.all;
+    replica.node.step({ type: 'snapshot-installed', slot: 10, configurations, from: 3 });
+    replica.heartbeat(60);
+    replica.hear(1, { type: 'cut', cutThrough: 50 });
+    replica.write();
+    t.same(replica.asked, [1, 3]);
+    t.same(replica.snapshotSources, []);
+    end(replica);
+    for (let tick = 0; tick < 100; tick++) {
+      replica.tick(1);
+      if (replica.asked.pop() === 1) replica.hear(1, { type: 'cut', cutThrough: 50 });
+    }
+    t.not(replica.snapshotSources.length, 0, `it wants another snapshot if the sender ${ending}`);
+  }
 });
 
 test('a candidate requests a lost promise again, regardless of how many earlier attempts failed', async (t) => {

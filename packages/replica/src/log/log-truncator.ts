@@ -25,6 +25,8 @@ const ARCHIVE_WINDOW_FACTOR = 10;
 export interface LogTruncatorHandler {
   /** The slot of the oldest snapshot that is being sent. Its receiver needs the log from there on. */
   snapshotNeedsFrom(): Slot;
+  /** The next slot that a peer needs after our snapshot has reached it, or Infinity if there is no such peer. */
+  catchUpNeedsFrom(): Slot;
   /** The next slot that the slowest archive needs, or Infinity if there is no archive. */
   archiveNeedsFrom(): Slot;
   /** Every data voter (a voter that is not a witness) has everything through this slot on disk. */
@@ -103,6 +105,7 @@ export class LogTruncator {
     const { durableThrough } = this.state;
     return Math.min(
       this.window.truncatableThrough(durableThrough),
+      this.handler.catchUpNeedsFrom() - 1,
       // Keep what an archive still needs, but no more than the archive window.
       Math.max(this.handler.archiveNeedsFrom() - 1, this.archiveWindow.truncatableThrough(durableThrough)),
     );

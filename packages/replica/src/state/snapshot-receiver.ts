@@ -50,7 +50,7 @@ export interface SnapshotReceiverHandler {
    * returning '', the handler applies no log slots until `onInstalled()` or `onAborted()` is called.
    */
   beforeInstall(slot: Slot): string;
-  onInstalled(slot: Slot, configurations: readonly ConfigurationAt[]): void;
+  onInstalled(slot: Slot, configurations: readonly ConfigurationAt[], from: ReplicaId): void;
   /** The peer has no usable snapshot to offer. */
   onRefused(from: ReplicaId, unscrubbed?: UnscrubbedSnapshot): void;
   /** `whileInstalling` is true if our own disk failed to store the snapshot, or the snapshot was damaged. */
@@ -191,10 +191,10 @@ export class SnapshotReceiver {
         return;
       }
       this.receiving = null;
-      // Acknowledges the last chunk, so that the sender may drop the snapshot and truncate its log again.
+      // Acknowledges the last chunk, so that the sender may drop the snapshot.
       receiving.sequence += 1;
       this.requestChunk(receiving);
-      this.handler.onInstalled(receiving.slot, configurations);
+      this.handler.onInstalled(receiving.slot, configurations, receiving.from);
     });
   }
 

@@ -4,7 +4,8 @@
  * chunk has no records and only marks the end. A transfer is abandoned when its receiver is silent.
  *
  * While a snapshot is being sent, the log is retained from the snapshot's slot on, because the receiver needs those
- * slots next. (Safety rule S9 of PROTOCOL.md, which limits log truncation.)
+ * slots next. (Safety rule S9 of PROTOCOL.md, which limits log truncation.) After the transfer, catch-up-retention.ts
+ * retains them.
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
@@ -36,6 +37,8 @@ export class SnapshotSender {
     private readonly timeoutTicks: number,
     private readonly send: (to: ReplicaId, message: PeerMessage) => void,
     private readonly onFailure: (error: Error) => void,
+    /** Called at the end of a transfer whose last chunk was sent. */
+    private readonly onSent: (to: ReplicaId, slot: Slot) => void,
   ) {}
 
   /** The first slot of the log that a receiver still needs, or Infinity if no snapshot is being sent. */
@@ -145,7 +148,9 @@ export class SnapshotSender {
   }
 
   private close(to: ReplicaId): void {
-    this.sending.get(to)?.reader.close();
+    const sending = this.sending.get(to);
+    if (sending?.chunk?.last) this.onSent(to, sending.reader.slot);
+    sending?.reader.close();
     this.sending.delete(to);
   }
 }

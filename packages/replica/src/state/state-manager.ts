@@ -30,6 +30,7 @@ import { logBaseOf } from '../log/log-head.js';
 import type { ReplicaContext } from '../replica-context.js';
 import { Applier, type ApplierHandler } from './applier.js';
 import { ApplyError, type ApplyFailure, ApplyFailureTracker } from './apply-failure.js';
+import { CatchUpRetention } from './catch-up-retention.js';
 import { StateDigests } from './state-digests.js';
 import { StateTrust } from './state-trust.js';
 import { SnapshotReceiver, type UnscrubbedSnapshot } from './snapshot-receiver.js';
@@ -90,6 +91,7 @@ export class StateManager {
   readonly digests: StateDigests;
   readonly sender: SnapshotSender;
   readonly receiver: SnapshotReceiver;
+  private readonly catchUpRetention: CatchUpRetention;
   private readonly applyFailures: ApplyFailureTracker;
   /** True if the state is distrusted because of a bug in apply, which implies nothing about the disk. */
   private isDistrustedForBug = false;
@@ -147,7 +149,14 @@ export class StateManager {
       options.flushMs,
       options.applyKeysPerTurn,
     );
-    this.sender = new SnapshotSender(state, timeoutTicks, send, (error) => this.onSnapshotUnreadable(error));
+    this.catchUpRetention = new CatchUpRetention(state, timeoutTicks);
+    this.sender = new SnapshotSender(
+      state,
+      timeoutTicks,
+      send,
+      (error) => this.onSnapshotUnreadable(error),
+      (to, slot) => this.catchUpRetention.onSnapshotSent(to, slot),
+    );
     this.receiver = new SnapshotReceiver(
       state,
       deps.toTicks(options.electionTimeoutMs),
@@ -160,13 +169,14 @@ export class StateManager {
           if (unscrubbed !== undefined) deps.onUnscrubbedSnapshot(unscrubbed);
         },
         beforeInstall: (slot) => this.pauseIfInstallable(slot),
-        onInstalled: (slot, configurations) => this.onSnapshotInstalled(slot, configurations),
+        onInstalled: (slot, configurations, from) => this.onSnapshotInstalled(slot, configurations, from),
         onAborted: (reason, whileInstalling) => this.onSnapshotAborted(reason, whileInstalling),
       },
       options.witness ?? false,
     );
     this.truncator = new LogTruncator(options.snapshotSlots, state, node, logDriver, {
       snapshotNeedsFrom: () => this.sender.logNeededFrom,
+      catchUpNeedsFrom: () => this.catchUpRetention.logNeededFrom,
       archiveNeedsFrom: deps.logNeededFrom,
       heldThrough: () => deps.membership.heldThrough,
       purgeThrough: deps.purgeThrough,
@@ -214,6 +224,7 @@ export class StateManager {
     this.snapshotBackoffTicks = Math.max(0, this.snapshotBackoffTicks - 1);
     this.applier.tick();
     this.sender.tick();
+    this.catchUpRetention.tick();
     this.receiver.tick();
     this.repair();
     if (this.trust.isTrusted && !this.driver.hasFailed) this.truncator.truncate();
@@ -239,6 +250,8 @@ export class StateManager {
         // We may be the receiver or the sender of the canceled transfer. Each side ignores ids that are not its own.
         this.receiver.onSenderAborted(from, message.snapshotId);
         return this.sender.onReceiverAborted(from, message.snapshotId);
+      case 'fetch':
+        return this.catchUpRetention.onLogFetch(from, message.fromSlot);
       // A heartbeat carries the majority's digest, and both kinds of heartbeat response carry their sender's.
       case 'heartbeat':
         return this.checkDigest(message.digest);
@@ -317,11 +330,15 @@ export class StateManager {
     return slot < this.truncator.truncatedThrough ? 'the log is already truncated beyond the snapshot' : '';
   }
 
-  private onSnapshotInstalled(slot: Slot, configurations: readonly ConfigurationAt[]): void {
+  private onSnapshotInstalled(
+    slot: Slot,
+    configurations: readonly ConfigurationAt[],
+    from?: ReplicaId,
+  ): void {
     this.tracer.event('info', 'snapshot-installed', { slot, stateHash: this.ports.state.stateHash });
     this.digests.reset();
     this.node.digest = this.digests.latest;
-    this.node.step({ type: 'snapshot-installed', slot, configurations });
+    this.node.step({ type: 'snapshot-installed', slot, configurations, from });
     this.deps.onSkipped(slot);
     this.resumeTrusted('snapshot');
     this.deps.onProgress();
