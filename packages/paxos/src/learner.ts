@@ -36,8 +36,8 @@ interface ChosenValue {
 const FETCH_TIMEOUT_TICKS = 10;
 /** The number of slots that one fetch requests. The response is called a page. */
 const FETCH_SLOTS = 512;
-/** The sender of the last snapshot is no longer relied on after this many failed fetches in a row. */
-const SNAPSHOT_SENDER_FAILURES_MAX = 3;
+/** The sender of the last snapshot is no longer relied on once it has served no page for this many ticks. */
+const SNAPSHOT_SENDER_TIMEOUT_TICKS = 100;
 
 export class Learner {
   chosenThrough: Slot;
@@ -52,8 +52,8 @@ export class Learner {
   private readonly timersByPeer = new Map<ReplicaId, RetransmitTimer>();
   /** Our chosenThrough at the time a peer reported that it had truncated the slots after it. */
   private truncationReportedAt: Slot | null = null;
-  /** The sender of the last snapshot, and how many fetches from it have failed in a row. */
-  private snapshotSender: { readonly id: ReplicaId; failures: number } | null = null;
+  /** The sender of the last snapshot, and the ticks since it last served us. */
+  private snapshotSender: { readonly id: ReplicaId; idleTicks: number } | null = null;
 
   constructor(
     recovered: RecoveredLog,
@@ -111,8 +111,9 @@ export class Learner {
     for (const entry of entries) this.learn(entry.slot, entry.value, null);
     if (this.fetching?.from === from) {
       this.fetching.timer.onResponse();
-      this.endFetch(entries.length > 0 ? 'served' : 'failed');
+      this.fetching = null;
     }
+    if (this.snapshotSender?.id === from && entries.length > 0) this.snapshotSender.idleTicks = 0;
     // After a page that made no progress, the next fetch waits for a tick.
     if (this.chosenThrough > previousChosenThrough) this.fetchMore();
   }
@@ -134,13 +135,17 @@ export class Learner {
   }
 
   tick(): void {
-    if (this.fetching?.unsent || this.fetching?.timer.tick()) this.endFetch('failed');
+    if (this.fetching?.unsent || this.fetching?.timer.tick()) this.fetching = null;
+    if (this.snapshotSender && ++this.snapshotSender.idleTicks > SNAPSHOT_SENDER_TIMEOUT_TICKS)
+      this.snapshotSender = null;
     if (this.isBehind) this.fetchMore();
   }
 
   /** A large message from the peer is still arriving. It may be our response, so pause the fetch's timeout. */
   onPartialFrame(peer: ReplicaId): void {
-    if (this.fetching?.from === peer) this.fetching.timer.holdOff();
+    if (this.fetching?.from !== peer) return;
+    this.fetching.timer.holdOff();
+    if (this.snapshotSender?.id === peer) this.snapshotSender.idleTicks = 0;
   }
 
   /** The fetch was never sent. The next one still waits for a tick, since it may fail in the same way. */
@@ -152,7 +157,6 @@ export class Learner {
   onDisconnected(peer: ReplicaId): void {
     this.chosenThroughByPeer.delete(peer);
     this.timersByPeer.delete(peer);
-    if (this.snapshotSender?.id === peer) this.snapshotSender = null;
     if (this.fetching?.from === peer) this.fetching = null;
   }
 
@@ -168,12 +172,17 @@ export class Learner {
 
   /**
    * Called when `peer` has truncated the slots that we need next. The sender of our last snapshot retains them for us,
-   * so it is asked instead. Returns false if it cannot help, in which case we need another snapshot.
+   * so it is asked instead. Returns false if there is no such sender, in which case we need a snapshot from `peer`.
    */
   fallBackToSnapshotSender(peer: ReplicaId): boolean {
-    if (this.snapshotSender?.id === peer) this.snapshotSender = null;
     const sender = this.snapshotSender;
     if (sender === null) return false;
+    if (sender.id === peer) {
+      // It may be too slow, or run a release that retains nothing. The next fetch picks the next sender at random.
+      this.snapshotSender = null;
+      this.onTruncated(peer);
+      return true;
+    }
     if (this.fetching?.from === sender.id) return true;
     if (this.fetching?.from === peer) this.fetching.timer.onResponse();
     this.fetching = null;
@@ -214,7 +223,7 @@ export class Learner {
    */
   onSnapshotInstalled(slot: Slot, configurations: readonly ConfigurationAt[], from?: ReplicaId): void {
     this.fetching = null;
-    this.snapshotSender = from === undefined ? null : { id: from, failures: 0 };
+    this.snapshotSender = from === undefined ? null : { id: from, idleTicks: 0 };
     if (slot > this.chosenThrough) {
       this.chosenThrough = slot;
       this.history.replace(configurations, slot);
@@ -226,15 +235,6 @@ export class Learner {
     }
     this.out.persistInstalled(slot);
     this.advance();
-  }
-
-  private endFetch(outcome: 'served' | 'failed'): void {
-    const sender = this.snapshotSender;
-    if (sender !== null && sender.id === this.fetching?.from) {
-      sender.failures = outcome === 'served' ? 0 : sender.failures + 1;
-      if (sender.failures >= SNAPSHOT_SENDER_FAILURES_MAX) this.snapshotSender = null;
-    }
-    this.fetching = null;
   }
 
   /** Moves `chosenThrough` over the values in `chosenOutOfOrder`, up to the first gap. */

@@ -478,14 +478,18 @@ test('after a snapshot, truncated slots are requested from its sender for as lon
     replica.heartbeat(60);
     replica.hear(1, { type: 'cut', cutThrough: 50 });
     replica.write();
-    t.same(replica.asked, [1, 3]);
+    replica.node.step({ type: 'disconnected', peer: 3 });
+    replica.tick(1);
+    replica.hear(1, { type: 'cut', cutThrough: 50 });
+    replica.write();
+    t.same(replica.asked, [1, 3, 1, 3], 'also after a connection reset');
     t.same(replica.snapshotSources, []);
     end(replica);
-    for (let tick = 0; tick < 100; tick++) {
+    for (let tick = 0; tick < 200; tick++) {
       replica.tick(1);
       if (replica.asked.pop() === 1) replica.hear(1, { type: 'cut', cutThrough: 50 });
     }
-    t.not(replica.snapshotSources.length, 0, `it wants another snapshot if the sender ${ending}`);
+    t.equal(replica.snapshotSources[0], 1, `it wants another peer's snapshot if the sender ${ending}`);
   }
 });
 

@@ -15,7 +15,7 @@ const TRUNCATE_STEP_SLOTS = 256;
  * The log keeps at most this many bytes of applied batches, however few slots that is. With a quarter of this, a
  * replica that missed two seconds of large writes would need a snapshot.
  */
-const LOG_RETENTION_BYTES = 256 * 1024 * 1024;
+export const LOG_RETENTION_BYTES = 256 * 1024 * 1024;
 /**
  * While an archive reads the log, this many times as many slots are kept, within the same byte limit. The archive may
  * be offline for a few minutes.

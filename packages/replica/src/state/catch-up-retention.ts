@@ -3,9 +3,11 @@
  * during the transfer. Otherwise a transfer that outlasts the usual retention would be followed by another, for as long
  * as clients write.
  *
- * The retention is bounded: it ends when the peer stops fetching, or when its lag has doubled.
+ * The retention is bounded: it ends when the peer stops fetching, when its lag in slots has doubled, or when twice as
+ * many bytes have been written as during the transfer (but at least as many as the log usually retains).
  */
-import type { ReplicaId, Slot } from '@kvd/paxos';
+import type { ChosenEntry, ReplicaId, Slot } from '@kvd/paxos';
+import { LOG_RETENTION_BYTES } from '../log/log-truncator.js';
 import type { StateMachine } from '../ports.js';
 
 /** A peer whose lag has grown by this factor since the transfer is too slow to catch up from the log. */
@@ -14,11 +16,15 @@ const LAG_GROWTH_MAX = 2;
 interface Receiver {
   nextSlot: Slot;
   readonly lagSlotsMax: number;
+  /** The retention ends when `appliedBytes` exceeds this. */
+  readonly untilBytes: number;
   /** Ticks of the replica's timer since `nextSlot` last advanced. */
   idleTicks: number;
 }
 
 export class CatchUpRetention {
+  /** The size of all batches that this process has applied. */
+  appliedBytes = 0;
   private readonly receivers = new Map<ReplicaId, Receiver>();
 
   constructor(
@@ -33,9 +39,15 @@ export class CatchUpRetention {
     return slot;
   }
 
-  onSnapshotSent(to: ReplicaId, slot: Slot): void {
+  onApplied({ value }: ChosenEntry): void {
+    if (value.type === 'batch') this.appliedBytes += value.bytes.length;
+  }
+
+  onSnapshotSent(to: ReplicaId, slot: Slot, openedAtBytes: number): void {
+    const lagBytes = this.appliedBytes - openedAtBytes;
+    const untilBytes = this.appliedBytes + Math.max(LOG_RETENTION_BYTES, LAG_GROWTH_MAX * lagBytes);
     const lagSlotsMax = LAG_GROWTH_MAX * (this.state.appliedThrough - slot);
-    this.receivers.set(to, { nextSlot: slot + 1, lagSlotsMax, idleTicks: 0 });
+    this.receivers.set(to, { nextSlot: slot + 1, lagSlotsMax, untilBytes, idleTicks: 0 });
   }
 
   onLogFetch(by: ReplicaId, fromSlot: Slot): void {
@@ -48,7 +60,9 @@ export class CatchUpRetention {
   tick(): void {
     for (const [id, receiver] of this.receivers) {
       receiver.idleTicks += 1;
-      const isTooSlow = this.state.appliedThrough - receiver.nextSlot >= receiver.lagSlotsMax;
+      const isTooSlow =
+        this.state.appliedThrough - receiver.nextSlot >= receiver.lagSlotsMax ||
+        this.appliedBytes > receiver.untilBytes;
       if (isTooSlow || receiver.idleTicks > this.timeoutTicks) this.receivers.delete(id);
     }
   }

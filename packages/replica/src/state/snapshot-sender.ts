@@ -11,10 +11,13 @@ import type { ReplicaId, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { MessageOf, PeerMessage } from '../wire/peer-codec.js';
 import type { SnapshotReader, StateMachine } from '../ports.js';
+import type { CatchUpRetention } from './catch-up-retention.js';
 
 interface OutgoingSnapshot {
   readonly id: number;
   readonly reader: SnapshotReader;
+  /** The retention's `appliedBytes` when the snapshot was opened. */
+  readonly openedAtBytes: number;
   /** The number of the chunk that is being read or sent. -1 before the first chunk. */
   sequence: number;
   /** The chunk numbered `sequence`, kept for retransmission; null while it is being read. */
@@ -37,8 +40,7 @@ export class SnapshotSender {
     private readonly timeoutTicks: number,
     private readonly send: (to: ReplicaId, message: PeerMessage) => void,
     private readonly onFailure: (error: Error) => void,
-    /** Called at the end of a transfer whose last chunk was sent. */
-    private readonly onSent: (to: ReplicaId, slot: Slot) => void,
+    private readonly retention: CatchUpRetention,
   ) {}
 
   /** The first slot of the log that a receiver still needs, or Infinity if no snapshot is being sent. */
@@ -80,7 +82,7 @@ export class SnapshotSender {
   tick(): void {
     for (const [to, sending] of this.sending) {
       sending.idleTicks += 1;
-      if (sending.idleTicks > this.timeoutTicks) this.close(to);
+      if (sending.idleTicks > this.timeoutTicks) this.finish(to, sending);
     }
   }
 
@@ -101,6 +103,7 @@ export class SnapshotSender {
       const sending: OutgoingSnapshot = {
         id: this.nextId++,
         reader,
+        openedAtBytes: this.retention.appliedBytes,
         sequence: -1,
         chunk: null,
         idleTicks: 0,
@@ -115,15 +118,15 @@ export class SnapshotSender {
    * acknowledgment may have been lost.
    */
   private closeFinished(): void {
-    for (const [to, { chunk, idleTicks }] of this.sending) {
-      if (chunk?.last && idleTicks >= this.timeoutTicks / 10) this.close(to);
+    for (const [to, sending] of this.sending) {
+      if (sending.chunk?.last && sending.idleTicks >= this.timeoutTicks / 10) this.finish(to, sending);
     }
   }
 
   private advance(to: ReplicaId, sending: OutgoingSnapshot): void {
     if (sending.chunk?.last) {
       // The receiver has acknowledged the last chunk.
-      this.close(to);
+      this.finish(to, sending);
       return;
     }
     sending.sequence += 1;
@@ -147,10 +150,14 @@ export class SnapshotSender {
     this.send(to, { type: 'snapshot-chunk', snapshotId, sequence, slot, configurations, ...chunk });
   }
 
+  /** Ends a transfer that the receiver has not canceled. Once the last chunk is sent, it may have installed it. */
+  private finish(to: ReplicaId, { chunk, reader, openedAtBytes }: OutgoingSnapshot): void {
+    if (chunk?.last) this.retention.onSnapshotSent(to, reader.slot, openedAtBytes);
+    this.close(to);
+  }
+
   private close(to: ReplicaId): void {
-    const sending = this.sending.get(to);
-    if (sending?.chunk?.last) this.onSent(to, sending.reader.slot);
-    sending?.reader.close();
+    this.sending.get(to)?.reader.close();
     this.sending.delete(to);
   }
 }

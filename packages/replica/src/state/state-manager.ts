@@ -155,7 +155,7 @@ export class StateManager {
       timeoutTicks,
       send,
       (error) => this.onSnapshotUnreadable(error),
-      (to, slot) => this.catchUpRetention.onSnapshotSent(to, slot),
+      this.catchUpRetention,
     );
     this.receiver = new SnapshotReceiver(
       state,
@@ -499,6 +499,7 @@ export class StateManager {
     this.digests.onApplied(entry.slot, () => this.ports.state.stateHash);
     this.updateDigest();
     this.truncator.onApplied(entry);
+    this.catchUpRetention.onApplied(entry);
     this.deps.onApplied(entry, results);
   }
 
