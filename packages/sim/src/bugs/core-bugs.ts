@@ -38,7 +38,7 @@ export const CORE_BUGS: readonly Bug[] = [
     title: 'phase 1 adopts the value with the lowest reported ballot',
     replicas: 3,
     scenario: 'two-leaders',
-    seed: 6,
+    seed: 7,
     ...withRules({ outweighs: (a, b) => compareBallots(a.ballot, b.ballot) < 0 }),
   },
   {

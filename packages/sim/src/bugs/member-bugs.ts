@@ -173,7 +173,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a leader proposes in the slots of a new configuration without promises from its prepare quorum',
     replicas: 3,
     scenario: 'quorums-change',
-    seed: 54,
+    seed: 20,
     ...withRules({ holdsPromises: () => true }),
   },
   {
@@ -189,7 +189,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a snapshot has only the latest configuration, and not those of the last alpha slots',
     replicas: 3,
     scenario: 'members-come-and-go',
-    seed: 14,
+    seed: 2,
     state: (state) =>
       wrap(
         state,

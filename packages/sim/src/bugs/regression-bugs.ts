@@ -18,7 +18,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'the ids of forwarded requests restart at 1 with every process (seed 1133)',
     replicas: 3,
     scenario: 'quick-restarts',
-    seed: 6,
+    seed: 1,
     replica: ({ requests: { forwarder } }) => {
       forwarder.nextId = 1;
     },
@@ -102,7 +102,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a failed state installs a snapshot older than the start of its log (seed 514023)',
     replicas: 3,
     scenario: 'read-error-and-laggard',
-    seed: 38,
+    seed: 104,
     replica: ({ stateManager }) => {
       // '' allows every snapshot.
       stateManager.whyNotInstallable = () => '';

@@ -41,7 +41,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'forgotten-promise',
     title: 'a restart forgets what was promised',
     scenario: 'quick-restarts',
-    seed: 7,
+    seed: 4,
     log: (log) => {
       const writable: { recovered: RecoveredLog } = log;
       writable.recovered = { ...log.recovered, promised: ZERO_BALLOT };
@@ -112,7 +112,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'values-after-records',
     title: 'out-of-line values are written with the records that refer to them instead of before them',
     scenario: 'crash-under-load',
-    seed: 80,
+    seed: 55,
     ...inClass(StateStore, 'writeValues', (writeValues) => (added, sweeps, done) => {
       done(null);
       writeValues(added, sweeps, () => {});
