@@ -9,7 +9,7 @@ import { describeIllegalStep, validateTrace } from './validate-trace.js';
 
 /** Runs that are known to contain these actions, which random seeds seldom do. */
 const SCENARIO_RUNS: readonly (readonly [scenario: string, seed: number, actions: readonly string[]])[] = [
-  ['members-and-roles', 1, ['ProposeMembers', 'LoseDisk', 'Crash', 'CrashAcceptor', 'InstallSnapshot']],
+  ['members-and-roles', 2, ['ProposeMembers', 'LoseDisk', 'Crash', 'CrashAcceptor', 'InstallSnapshot']],
   ['witness-joins', 1, ['ProposeMembers', 'Truncate', 'Skip', 'ServeRead']],
   ['erase-with-witness', 1, ['Purge', 'Crash']],
   ['flipped-bits', 1, ['LoseState', 'InstallSnapshot']],
