@@ -126,7 +126,9 @@ test('changes that have only a wall clock timestamp are found', async (t) => {
 });
 
 test('with random periods of clock error between correct periods, every lookup finds exactly the right change', async () => {
-  const everyMs = fc.integer({ min: 4, max: 300 }).map((seconds) => seconds * SECOND);
+  // A pause of 300 s drifts by up to 4.5 s, which the timestamps cannot tell from an election on either side of a wrong
+  // clock. Its changes can therefore be dated only to within 2.25 s, and each lookup stays further away than that.
+  const everyMs = fc.integer({ min: 5, max: 300 }).map((seconds) => seconds * SECOND);
   const right = fc.record({ changes: fc.integer({ min: 2, max: 30 }), everyMs });
   const wrong = fc.record({
     changes: fc.integer({ min: 1, max: 30 }),
