@@ -101,6 +101,7 @@ export {
 export { type RecordStep, recordStepOperation, type StepRecorded } from './operations/record-step.js';
 export { checkChildGroup, waitDurationOf } from './operations/add-wait.js';
 export type { CancelJob, JobCanceled } from './operations/cancel-job.js';
+export type { MoveWait, WaitMoved } from './operations/move-wait.js';
 export type { JobSignaled, SignalJob } from './operations/signal-job.js';
 export type { WaitWithdrawn, WithdrawWait } from './operations/withdraw-wait.js';
 export type { PutDone } from './operations/put.js';

@@ -570,6 +570,12 @@ export const SAMPLES: {
       }),
     anyResult: record({ type: ofType('wait-withdrawn'), withdrawn: fc.boolean() }),
   },
+  'move-wait': {
+    operations: [{ operation: { type: 'move-wait', wait }, bytes: `92 24 ${WAIT_BYTES}`, level: 8 }],
+    results: [{ result: { type: 'wait-moved', moved: true }, json: { moveWait: true }, bytes: '92 0e c3' }],
+    any: () => record({ type: ofType('move-wait'), wait: anyWait }),
+    anyResult: record({ type: ofType('wait-moved'), moved: fc.boolean() }),
+  },
   'call-job': {
     operations: [
       {

@@ -45,6 +45,7 @@ import {
   suspendJob,
 } from './job-events.js';
 import { type JobMoved, type MoveJob, moveJob } from './move-job.js';
+import { type MoveWait, moveWait, type WaitMoved } from './move-wait.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 import { type Put, type PutDone, put } from './put.js';
 import { type RecordStep, recordStep, type StepRecorded } from './record-step.js';
@@ -76,6 +77,7 @@ export interface Operations {
   readonly 'resume-job': readonly [ResumeJob, JobChanged];
   readonly 'request-cancel': readonly [RequestCancel, JobChanged];
   readonly 'withdraw-wait': readonly [WithdrawWait, WaitWithdrawn];
+  readonly 'move-wait': readonly [MoveWait, WaitMoved];
 }
 
 const DESCRIPTIONS = {
@@ -102,6 +104,7 @@ const DESCRIPTIONS = {
   'resume-job': resumeJob,
   'request-cancel': requestCancel,
   'withdraw-wait': withdrawWait,
+  'move-wait': moveWait,
 } satisfies {
   readonly [Type in keyof Operations]: OperationDescription<Operations[Type][0], Operations[Type][1]>;
 };

@@ -23,7 +23,14 @@ import { applyJobEvent, recordStep } from './job-event-model.js';
 import { moveJob } from './move-model.js';
 import { currentEntry, type ModelTxnContext, nextNumber, type TxnBranchState } from './txn-branch.js';
 import type { ModelEntry, ModelEvent, ModelRange, MvccModel } from './versions.js';
-import { addWait, callJob, cancelJob, signalJob, withdrawWait } from './workflow-operation-model.js';
+import {
+  addWait,
+  callJob,
+  cancelJob,
+  moveWait,
+  signalJob,
+  withdrawWait,
+} from './workflow-operation-model.js';
 
 export interface ModelTxnResult {
   readonly succeeded: boolean;
@@ -165,6 +172,8 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
       return callJob(branch, operation);
     case 'withdraw-wait':
       return withdrawWait(branch, operation);
+    case 'move-wait':
+      return moveWait(branch, operation);
     case 'move-job':
       return moveJob(branch, operation);
     case 'complete-job':

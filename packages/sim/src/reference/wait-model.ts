@@ -78,23 +78,27 @@ export class WaitModel {
       pending.find((wait) => this.canEndNow(queue, wait)) ??
       timedOut.sort((a, b) => untilMsOf(a) - untilMsOf(b))[0];
     if (next === undefined) return false;
-    const isOrdered = this.hasHistory && next.condition.signal !== undefined;
-    this.end(queue, (isOrdered ? this.firstToEnd(queue, next.id) : undefined) ?? next);
+    this.end(queue, (this.hasHistory ? this.firstToEnd(queue, next) : undefined) ?? next);
     return true;
   }
 
-  /** A job receives its signals in the order in which they were sent, whatever their names, and after earlier deadlines. */
-  private firstToEnd(queue: string, id: string): PendingWait | undefined {
+  /**
+   * A job receives its signals in the order in which they were sent, whatever their names. Signals and the ends of children
+   * follow the deadlines that had passed by then.
+   */
+  private firstToEnd(queue: string, { id, condition }: PendingWait): PendingWait | undefined {
     const pending = waitsOf(this.draft, queue, id).filter(isPending);
+    const overdueAt = (timeMs: number): PendingWait | undefined =>
+      pending.filter((wait) => untilMsOf(wait) < timeMs).sort((a, b) => untilMsOf(a) - untilMsOf(b))[0];
+    if (condition.child !== undefined) return overdueAt(this.wallMs);
+    if (condition.signal === undefined) return undefined;
     const [first] = pending
       .flatMap((wait) => {
         const signal = this.signalFor(queue, wait);
         return signal === undefined ? [] : { wait, ...signal };
       })
       .sort((a, b) => a.sentMs - b.sentMs || a.number - b.number);
-    if (first === undefined) return undefined;
-    const passed = pending.filter((wait) => untilMsOf(wait) < Math.min(first.sentMs, this.wallMs));
-    return passed.sort((a, b) => untilMsOf(a) - untilMsOf(b))[0] ?? first.wait;
+    return first && (overdueAt(Math.min(first.sentMs, this.wallMs)) ?? first.wait);
   }
 
   private canEndNow(queue: string, wait: PendingWait): boolean {

@@ -1,13 +1,14 @@
 /**
- * The reference model of the operations `cancel-job`, `signal-job`, `add-wait`, `call-job` and `withdraw-wait`
- * (WORKFLOWS.md). They only write keys. wait-model.ts adds what follows from them. The limits on the number of waits and
- * signals are not modeled.
+ * The reference model of the operations `cancel-job`, `signal-job`, `add-wait`, `call-job`, `withdraw-wait` and `move-wait`
+ * (WORKFLOWS.md). They only write keys. wait-model.ts adds what follows from them. The limits on the number and the size of
+ * waits and signals are not modeled.
  */
 import type {
   AddWait,
   CallJob,
   CancelJob,
   ErrorCode,
+  MoveWait,
   SignalJob,
   TxnOperationResult,
   WaitTarget,
@@ -213,6 +214,17 @@ export function withdrawWait(
       withdrawn: true,
     }
   );
+}
+
+/** Rule H6: the wait gets the next sequence, and nothing else changes. */
+export function moveWait(branch: TxnBranchState, { wait: target }: MoveWait): Outcome {
+  const { queue, id } = jobKeysOf(target);
+  const key = subkeyPrefix(queue, 'wait', id) + utf8(target.name);
+  const value = branch.changed.has(key) ? '' : (currentEntry(branch, key)?.value ?? '');
+  const [, head, rest] = /^(\{"endMs":\d+,"outcome":"\w+","sequence":)\d+([,}].*)$/s.exec(value) ?? [];
+  if (head === undefined || !isHeld(branch, target)) return { type: 'wait-moved', moved: false };
+  const moved = `${head}${nextSequenceOf(branch, queue, id)}${rest}`;
+  return writeOnce(branch, key, moved) ?? { type: 'wait-moved', moved: true };
 }
 
 /** Stores the signal that a wait has received again. It gets its former number, if that is known and free. */

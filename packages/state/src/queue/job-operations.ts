@@ -18,6 +18,7 @@ import {
   jobOrder,
   jobPositionKey,
   type MoveJob,
+  type MoveWait,
   queuePrefix,
   type RecordStep,
   type SignalJob,
@@ -46,7 +47,8 @@ export type JobOperation =
   | SignalJob
   | AddWait
   | CallJob
-  | WithdrawWait;
+  | WithdrawWait
+  | MoveWait;
 
 export const JOB_TOO_LARGE = errorResult(
   'KVD_TOO_LARGE',
@@ -103,6 +105,8 @@ export class JobOperations {
         return this.waits.call(operation);
       case 'withdraw-wait':
         return this.waits.withdraw(operation);
+      case 'move-wait':
+        return this.waits.move(operation);
     }
   }
 

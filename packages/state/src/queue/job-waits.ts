@@ -162,9 +162,13 @@ export class JobWaits {
   firstToEnd(id: string, wallMs: number): PendingWait | undefined {
     const reception = this.receptions.firstAfter((each) => each.wait.id < id);
     if (reception?.wait.id !== id) return undefined;
+    return this.firstOverdue(id, Math.min(reception.signal.sentMs, wallMs)) ?? reception.wait;
+  }
+
+  /** The job's pending wait with the earliest deadline, if that is before this time. */
+  firstOverdue(id: string, timeMs: number): PendingWait | undefined {
     const timed = this.deadlines.firstAfter((each) => each.id < id);
-    const hasPassed = timed?.id === id && (timed.untilMs ?? 0) < Math.min(reception.signal.sentMs, wallMs);
-    return hasPassed ? timed : reception.wait;
+    return timed?.id === id && (timed.untilMs ?? 0) < timeMs ? timed : undefined;
   }
 
   /** The keys of the signals that the job has not received, relative to the queue's prefix. */

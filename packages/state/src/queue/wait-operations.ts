@@ -1,12 +1,15 @@
-/** Evaluates the operations of one transaction branch that send a signal, and that add or withdraw a wait (WORKFLOWS.md). */
+/** Evaluates the operations of one transaction branch that send a signal, and that add, withdraw or move a wait (WORKFLOWS.md). */
 import {
   type AddWait,
   type CallJob,
   type Enqueue,
   JOB_SIGNALS_MAX,
   JOB_WAITS_MAX,
+  type MoveWait,
+  SIGNAL_NUMBER_LIMIT,
   type SignalJob,
   signalKey,
+  VALUE_BYTES_MAX,
   waitKey,
   type WaitTarget,
   waitWithoutValue,
@@ -36,8 +39,9 @@ import {
   signalValue,
   timesIn,
   withdrawnWaitValue,
+  withSequence,
 } from './wait-records.js';
-import { firstNumberOf } from './wait-sequence.js';
+import { firstNumberOf, nextSequence } from './wait-sequence.js';
 
 /** What these operations need from those that add jobs. */
 export interface JobAdder {
@@ -56,15 +60,16 @@ const GROUP_DEADLOCK = errorResult(
   'a child in the queue and group of one of its ancestors would wait for that ancestor forever; use another group or queue',
 );
 const ADDED = { type: 'wait-added', added: true } as const;
+const NOT_MOVED = { type: 'wait-moved', moved: false } as const;
 /** Bounds the search for a deadlock. Links that a client wrote directly can form a cycle. */
 const ANCESTORS_MAX = 256;
-/** The key of a signal has room for 15 digits. */
-const SIGNAL_NUMBER_LIMIT = 1e15;
 const VALUE_FIELD = ',"value":';
 
 export class WaitOperations {
   /** The last number given to a signal, by its key with the number 0. */
   private signalNumbers: Map<string, number> | undefined;
+  /** A small operation can copy a large record, so this bounds the work of a transaction. */
+  private movedBytes = 0;
 
   constructor(
     private readonly branch: JobBranch,
@@ -251,6 +256,26 @@ export class WaitOperations {
         withdrawn: true,
       }
     );
+  }
+
+  /** Rule H6: only the sequence changes. The worker decides whether anything depends on the former one. */
+  move({ wait }: MoveWait): Outcome {
+    const target = this.jobs.targetOf(wait.queue, wait.id);
+    const item = { id: target.id, name: toKeyString(wait.name) };
+    const key = waitKey(item.id, item.name);
+    const ended = target.queue?.waits.getEnded(item);
+    const mayChange = this.jobs.isHeld(target, wait.claim) && !this.branch.hasChanged(target.prefix + key);
+    if (!mayChange || ended === undefined || this.movedBytes >= VALUE_BYTES_MAX) return NOT_MOVED;
+    const record = this.storedValueOf(target.prefix + key) as Buffer;
+    this.movedBytes += record.length;
+    const job = this.jobs.inBranch(target);
+    const value = withSequence(
+      record,
+      nextSequence(target.queue, target.id, this.branch.revision, job.endedWaits),
+    );
+    if (value === null || this.branch.isDeletedByRange(target.prefix + key)) return NOT_MOVED;
+    job.endedWaits += 1;
+    return this.jobs.write(target, [[key, value]]) ?? { type: 'wait-moved', moved: true };
   }
 
   /** `record` is that of the wait that has received the signal, and `fields` are its fields without the value. */

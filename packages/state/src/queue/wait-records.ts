@@ -170,6 +170,21 @@ export function endedWaitValue(
   return Buffer.from(JSON.stringify(complete));
 }
 
+/** The record of an ended wait with another sequence. Null unless endedWaitValue() could have built both. */
+export function withSequence(record: Buffer, sequence: number): Buffer | null {
+  const { endMs, outcome, sequence: former } = waitWithoutValue(record);
+  const headWith = (number: unknown): Buffer =>
+    Buffer.from(JSON.stringify({ endMs, outcome, sequence: number }).slice(0, -1));
+  if (asNonNegativeInteger(former) === undefined || typeof outcome !== 'string') return null;
+  if (typeof endMs !== 'number') return null;
+  const head = headWith(former);
+  const rest = record.subarray(head.length);
+  if (!head.equals(record.subarray(0, head.length)) || !/^[,}]/.test(rest.toString('latin1', 0, 1)))
+    return null;
+  const value = Buffer.concat([headWith(sequence), rest]);
+  return value.length <= VALUE_BYTES_MAX ? value : null;
+}
+
 /** The record of a failed call that a retry has reopened. It keeps only what leads to the child. */
 export function reopenedWaitValue(child: JobRef, endMs: number): Buffer {
   const fields = fieldsOf({ sinceMs: endMs, untilMs: null, signal: null, child });

@@ -57,12 +57,17 @@ export class WaitResolver {
     if (orphans.first !== undefined) return this.cancelOrphan(draft, queue, orphans.first);
     const next = due.first;
     if (next === undefined || next.dueMs > dueMs) return 0;
-    // A job receives its signals in the order in which they were sent, whatever their names, and after earlier deadlines.
-    const first =
-      queue.rules.hasLifeCycle && next.wait.signal !== null
-        ? queue.waits.firstToEnd(next.wait.id, wallMs)
-        : undefined;
+    const first = queue.rules.hasLifeCycle ? this.firstToEnd(queue, next.wait, wallMs) : undefined;
     return this.endWait(draft, queue, first ?? next.wait, wallMs);
+  }
+
+  /**
+   * A job receives its signals in the order in which they were sent, whatever their names. A deadline precedes every later
+   * signal or end of a child, even if its timer has not fired yet.
+   */
+  private firstToEnd({ waits }: QueueIndex, due: PendingWait, wallMs: number): PendingWait | undefined {
+    if (due.child !== null) return waits.firstOverdue(due.id, wallMs);
+    return due.signal === null ? undefined : waits.firstToEnd(due.id, wallMs);
   }
 
   /** Deletes one pending wait of a done job. If it is for a child, the child continues without a parent. */

@@ -114,6 +114,7 @@ function containsValue(result: TxnOperationResult): boolean {
     case 'job-moved':
     case 'job-changed':
     case 'wait-withdrawn':
+    case 'wait-moved':
     case 'step-recorded':
     case 'job-canceled':
     case 'job-signaled':

@@ -26,6 +26,10 @@ const withdraw = (name: string, reopens = false): TxnOperation => ({
   signal: 'go',
   reopens,
 });
+const move = (name: string, claim = 0): TxnOperation => ({
+  type: 'move-wait',
+  wait: { ...waitOf('p', name), claim },
+});
 const callChild = (data: unknown = 1) => op.call(waitOf('p', 'call'), op.enqueue('children', data));
 const notesOf = (job: StoredJob | undefined) => JSON.parse(text(job?.notes ?? bytes('')) || '{}');
 
@@ -117,6 +121,40 @@ test('a withdrawn wait gives its signal back, and keeps its deadline', async (t)
   cluster.wallMs += 50;
   await commit(waitFor('a', 'go', 100));
   t.match(wait('p', 'a'), { value: 1, untilMs });
+});
+
+test('a deadline precedes a child that ends after it, even if its timer has not fired', async (t) => {
+  const { cluster, commit, wait, ids } = await withRunningJob();
+  await commit(callChild(), op.wait(waitOf('p', 'deadline'), { timeoutMs: 100 }));
+  cluster.wallMs += 101;
+  await commit(op.complete('children', ids('running', 'children')[0] as string));
+  t.ok(Number(wait('p', 'deadline')?.sequence) < Number(wait('p', 'call')?.sequence));
+});
+
+test('a moved wait follows all others, and keeps its outcome and its times', async (t) => {
+  const { cluster, commit, wait } = await withRunningJob();
+  await commit(op.signal('q', 'p', 'go', { sequence: 1 }), op.signal('q', 'p', 'go', 2));
+  await commit(waitFor('a'), waitFor('b'), waitFor('pending'));
+  const before = wait('p', 'a');
+  cluster.wallMs += 50;
+  const results = await commit(move('a'), move('a'), move('pending'), move('missing'), move('b', 1));
+  t.match(
+    results,
+    [true, false, false, false, false].map((moved) => ({ moved })),
+  );
+  t.ok(Number(wait('p', 'b')?.sequence) < Number(wait('p', 'a')?.sequence));
+  t.strictSame({ ...wait('p', 'a'), sequence: 0 }, { ...before, sequence: 0 });
+});
+
+test('a transaction stops moving waits after 1 MiB', async (t) => {
+  const { commit } = await withRunningJob();
+  for (const name of ['a', 'b', 'c'])
+    await commit(op.signal('q', 'p', 'go', 'x'.repeat(600_000)), waitFor(name));
+  t.match(await commit(move('a'), move('b'), move('c')), [
+    { moved: true },
+    { moved: true },
+    { moved: false },
+  ]);
 });
 
 test('a job is not suspended in the transaction that withdraws its last pending wait', async (t) => {
