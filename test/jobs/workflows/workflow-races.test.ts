@@ -5,6 +5,7 @@ import t from 'tap';
 import { until } from '../../support/kvd-process.js';
 import {
   DAY_MS,
+  endChild,
   kv,
   MODES,
   newQueue,
@@ -243,6 +244,35 @@ for (const [mode, options] of MODES) {
         },
       );
 
+  for (const hasStep of [false, true])
+    for (const first of ['deadline', 'child'])
+      t.test(
+        `after an outage, the ${first} still ends the race that it has won, ${hasStep ? 'with' : 'without'} a step (${mode})`,
+        async (t) => {
+          const reviews = newQueue();
+          const handler = async (job: Job): Promise<unknown> => {
+            const review = job.call('review', reviews).then(() => ({ end: 'child' }));
+            const deadline = job.sleep('end', DAY_MS).then(() => ({ end: 'deadline' }));
+            for (const notes = []; ; ) {
+              const next = await Promise.race([job.waitFor<{ end?: string }>('note'), review, deadline]);
+              if (next?.end !== undefined) return [...notes, next.end];
+              notes.push(hasStep ? await job.step('acknowledge', () => next) : next);
+            }
+          };
+          const queue = await start(t, handler, options);
+          await waitsFor(queue, 'note');
+          await queue.pause();
+          for (const note of [1, 2, 3]) await queue.signal('a', 'note', note);
+          if (first === 'deadline') await passDeadline(queue, 'end');
+          await endChild(t, queue, 'review', reviews);
+          if (first === 'child') await passDeadline(queue, 'end');
+          await queue.signal('a', 'note', 'too late');
+          await queue.resume();
+          t.strictSame(await queue.result('a'), [1, 2, 3, first]);
+          t.equal((await queue.get('a'))?.unreadSignals, 1);
+        },
+      );
+
   t.test(`concurrent waits for one signal receive it in the order of their calls (${mode})`, async (t) => {
     const votes = Array.from({ length: 12 }, (_, vote) => vote);
     const queue = await start(t, (job) => Promise.all(votes.map(() => job.waitFor('vote'))), options);
@@ -285,6 +315,33 @@ for (const [mode, options] of MODES) {
         t.equal((await queue.get('a'))?.unreadSignals, lots.length);
       },
     );
+
+  t.test(`in each of many branches, a child that was too late loses to the deadline (${mode})`, async (t) => {
+    const lots = Array.from({ length: 12 }, (_, lot) => lot);
+    const appraisals = newQueue();
+    const auction = async (job: Job, lot: number): Promise<unknown[]> => {
+      const bids: unknown[] = [];
+      const collect = async (): Promise<void> => {
+        for (;;) bids.push(await job.waitFor(`bid ${lot}`));
+      };
+      const appraise = async (): Promise<string> =>
+        `child ${String(await job.call(`value ${lot}`, appraisals))}`;
+      const deadline = job.sleep(`end ${lot}`, DAY_MS).then(() => 'deadline');
+      const end = await Promise.race([collect(), appraise(), deadline]);
+      return [...bids, end];
+    };
+    const queue = await start(t, (job) => Promise.all(lots.map((lot) => auction(job, lot))), options);
+    await waitsFor(queue, 'bid 0');
+    await queue.pause();
+    for (const bid of [1, 2]) await Promise.all(lots.map((lot) => queue.signal('a', `bid ${lot}`, bid)));
+    await Promise.all(lots.map((lot) => passDeadline(queue, `end ${lot}`)));
+    await Promise.all(lots.map((lot) => endChild(t, queue, `value ${lot}`, appraisals)));
+    await queue.resume();
+    t.strictSame(
+      await queue.result('a'),
+      lots.map(() => [1, 2, 'deadline']),
+    );
+  });
 
   t.test(`a replay keeps the order in which many branches have called children (${mode})`, async (t) => {
     const guests = Array.from({ length: 12 }, (_, guest) => guest);
@@ -358,6 +415,48 @@ t.test('a deadline separates the signals of more branches than one transaction h
     await queue.result('a'),
     lots.map((_, i) => (i % 2 === 0 ? 'in time' : null)),
   );
+});
+
+t.test('children with large results follow the signals that were sent before they ended', async (t) => {
+  const [parts, result] = [Array.from({ length: 5 }, (_, part) => part), 'é'.repeat(200_000)];
+  const children = newQueue();
+  const queue = await start(t, async (job) => {
+    const events: unknown[] = [];
+    const listen = async (): Promise<void> => {
+      for (;;) events.push(await job.waitFor('note'));
+    };
+    const call = async (part: number): Promise<unknown> =>
+      events.push((await job.call(`part ${part}`, children, part)) === result);
+    await Promise.race([listen(), Promise.all(parts.map(call))]);
+    return events;
+  });
+  await waitsFor(queue, 'note');
+  await queue.pause();
+  for (const note of [1, 2, 3]) await queue.signal('a', 'note', note);
+  const worker = children.work(() => result, QUIET);
+  t.teardown(() => worker.close());
+  const hasEnded = async (part: number): Promise<boolean> =>
+    (await outcomesOf(queue)).some((line) => line.endsWith(`part ${part} done`));
+  for (const part of parts) await until(() => hasEnded(part), 'the end of a child');
+  await queue.resume();
+  t.strictSame(await queue.result('a'), [1, 2, 3, ...parts.map(() => true)]);
+});
+
+t.test('a wait whose record cannot be moved does not stall its job', async (t) => {
+  const queue = await start(t, async (job) => {
+    const closing = job.sleep('end', DAY_MS);
+    while (await Promise.race([job.waitFor('bid'), closing]));
+    return 'closed';
+  });
+  await waitsFor(queue, 'bid');
+  await queue.pause();
+  for (const bid of [1, 2]) await queue.signal('a', 'bid', bid);
+  await passDeadline(queue, 'end');
+  const key = `kvd/queue/${queue.name}/wait/a/end`;
+  const { endMs, ...fields } = JSON.parse((await kv.get(key))?.text() ?? '');
+  await kv.put(key, JSON.stringify({ endMs, unexpected: true, ...fields }));
+  await queue.resume();
+  t.equal(await queue.result('a'), 'closed');
 });
 
 t.test('a loser that cannot be recognized is reported when it receives a signal', async (t) => {

@@ -44,8 +44,18 @@ export async function passDeadline(queue: Queue, name: string): Promise<void> {
   const key = `kvd/queue/${queue.name}/wait/a/${name}`;
   await kv.put(key, JSON.stringify({ sinceMs: 0, untilMs: Date.now() + 1 }));
   await until(async () => (await queue.get('a'))?.waits?.[name]?.outcome === 'timeout', 'the deadline');
-  const endedMs = Date.now();
-  await until(async () => Date.now() > endedMs, 'the next millisecond');
+  await nextMillisecond();
+}
+/** Runs the child that the job waits for under this name, and waits until its end is in the past. */
+export async function endChild(t: Test, queue: Queue, name: string, children: Queue): Promise<void> {
+  const worker = children.work(() => undefined, QUIET);
+  t.teardown(() => worker.close());
+  await until(async () => (await queue.get('a'))?.waits?.[name]?.outcome === 'done', 'the end of the child');
+  await nextMillisecond();
+}
+async function nextMillisecond(): Promise<void> {
+  const nowMs = Date.now();
+  await until(async () => Date.now() > nowMs, 'the next millisecond');
 }
 export const raise = (error: unknown): never => {
   throw error;

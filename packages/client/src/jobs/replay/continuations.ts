@@ -7,7 +7,13 @@
  * subscribers, and some runtimes have none. Nothing is found then, and the wait counts as awaited.
  */
 import { sharedAcrossCopies } from '@kvd/protocol';
-import { awaitingFunctions } from '../../awaiters.js';
+import { awaitingFunctions, TASK_NAME } from '../../awaiters.js';
+
+interface Dependent {
+  readonly mark: object | undefined;
+  /** True if there is no mark, and the trace leads to the handler itself. */
+  readonly isHandler: boolean;
+}
 
 /** The objects that stand for the marked promises, by the name of the function that awaits each. */
 const marks = new Map<string, WeakRef<object>>();
@@ -42,11 +48,12 @@ export function hasMarks(): boolean {
 }
 
 /** The mark of the nearest promise that depends on the one that `resolve` would settle. `resolve` is not called. */
-export function findMark(resolve: (value: never) => unknown): Promise<{ readonly mark: object | undefined }> {
+export function findMark(resolve: (value: never) => unknown): Promise<Dependent> {
   return new Promise((onFound) => {
     const trace = (): Promise<never> => {
-      const [name = ''] = /\bkvdPromise\d+\b/.exec(awaitingFunctions()) ?? [];
-      onFound({ mark: marks.get(name)?.deref() });
+      const functions = awaitingFunctions();
+      const [name = ''] = /\bkvdPromise\d+\b/.exec(functions) ?? [];
+      onFound({ mark: marks.get(name)?.deref(), isHandler: name === '' && TASK_NAME.test(functions) });
       return new Promise(() => undefined);
     };
     void Promise.resolve().then(trace).then(resolve);

@@ -44,9 +44,11 @@ import { type Outcome, ReplayOrder } from './replay-order.js';
 import { StepScope } from './step-scope.js';
 import { StepCall, type StepRequest, Steps } from './steps.js';
 import { StoppedLosers } from './stopped-losers.js';
+import type { TrialRun } from './trial-run.js';
 import { TurnTimer } from './turn-timer.js';
+import type { Reordering } from './wait-order.js';
 import type { WaitCallType, WaitOperation } from './wait-requests.js';
-import { WaitCall, Waits } from './waits.js';
+import { CONTINUE_PREFIX, WaitCall, Waits } from './waits.js';
 import { type Batch, WriteQueue } from './write-queue.js';
 
 /** What an execution needs from the run that it belongs to (handler-run.ts). */
@@ -74,6 +76,8 @@ const LEFTOVER_STEP_WAIT_MS = 10_000;
 const STALLED_REPLAY_MS = 120_000;
 /** How long to wait for the end of a wait that the cluster has announced. */
 const ANNOUNCED_END_WAIT_MS = 1_000;
+/** How long to wait for the report of an end that is known to be stored, before it is read. */
+const EXPECTED_END_WAIT_MS = 2_000;
 /** How long a handler is blocked before the async functions that have lost a race go on. */
 const BLOCKED_MS = 1_000;
 
@@ -169,6 +173,11 @@ export class Execution implements CallContext, ReactingHandler {
   /** True if the handler is waiting for something that only the cluster can end. */
   get isWaiting(): boolean {
     return this.steps.isBackingOff || this.waits.isAnyPending;
+  }
+
+  /** While this is set, the handler's calls must go to it. */
+  get trialRun(): TrialRun | undefined {
+    return this.phase === 'closed' ? undefined : this.losers.trialRun;
   }
 
   get hasOutstandingWaits(): boolean {
@@ -296,6 +305,7 @@ export class Execution implements CallContext, ReactingHandler {
     this.steps.close(reason);
     this.writes.dropNewCalls();
     this.progress.skip(false);
+    this.losers.trialRun?.end();
     this.schedule();
   }
 
@@ -353,18 +363,44 @@ export class Execution implements CallContext, ReactingHandler {
     while (this.matchedCalls < this.calls.length && this.phase === 'running')
       this.match(this.calls[this.matchedCalls++] as Call);
     if (this.phase !== 'running') return;
+    if (this.waits.eventOrder.isExpectingEnds) return this.awaitExpectedEnds();
     this.waits.reconsiderSuperseded();
     const tracing = this.handlerEnd === undefined ? this.traceLosers() : undefined;
     if (tracing !== undefined) return this.waitFor(tracing);
-    if (this.handleProgress() || (this.handlerEnd === undefined && this.deliverNext())) return;
+    if (this.handleProgress()) return;
+    const reordering = this.reordering();
+    if (reordering !== undefined && reordering.type !== 'add') return this.waitFor(reordering.run());
+    if (reordering === undefined && this.handlerEnd === undefined && this.deliverNext()) return;
     const missing = this.missingBeforeNewCall();
     if (missing !== undefined) return this.awaitMissingCall(missing.outcome, missing.call.id);
+    // No step starts meanwhile, because its outcome would precede the waits that are about to be moved.
+    if (reordering !== undefined) return this.commit(dispatch, this.writes.takeBatch());
     if (this.isBlocked) {
       if (this.reviveLosers()) return this.schedule();
       // An earlier run may have gone on to await a loser again, and received its outcome. That must not be withdrawn.
       if (this.waits.hasEndedLoser(this.replay.outcomes) && this.writes.newCalls.length === 0) return;
     }
     this.advance(dispatch);
+  }
+
+  /** Rule H6. An earlier run has received every outcome that a stored step follows. */
+  private reordering(): Reordering | undefined {
+    const { next, received } = this.order;
+    if (next === undefined || this.handlerEnd !== undefined || this.cancellation.isDue) return undefined;
+    return Math.max(next.index, received) >= this.replay.steps
+      ? this.waits.reorderingBefore(next)
+      : undefined;
+  }
+
+  /** The handler receives nothing until these ends have their places. If they are not reported, all ends are read. */
+  private awaitExpectedEnds(): void {
+    if (!this.timer.hasElapsed('expected ends', EXPECTED_END_WAIT_MS)) return;
+    this.timer.clear();
+    const onRead = (waits: readonly StoredWait[]): void => {
+      this.onWaitsEnded(waits);
+      this.waits.eventOrder.stopExpecting();
+    };
+    this.waitFor(this.store.readEnded().then(onRead));
   }
 
   /** Every stopped loser is traced again before the job may be suspended, and before it is canceled. */
@@ -404,6 +440,7 @@ export class Execution implements CallContext, ReactingHandler {
     const backoffs = backoffWaitsOf(history.steps);
     for (const wait of history.waits) {
       this.rechecks.onEvent(wait.endMs ?? wait.sinceMs ?? 0);
+      if (wait.name.startsWith(CONTINUE_PREFIX)) continue;
       if (!backoffs.has(wait.name)) this.waits.load(wait);
       else if (wait.outcome === undefined) this.steps.pendingBackoffs.add(wait.name);
     }
@@ -425,20 +462,24 @@ export class Execution implements CallContext, ReactingHandler {
     }
     const { wait, sequence } = entry;
     this.store.seenSequence = sequence;
-    if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
-    else if (!backoffs.has(wait.name))
+    if (!this.appendRequest(wait.name) && !backoffs.has(wait.name))
       this.waits.load(wait, this.order.append(wait.name, 'wait', isRequired && wait.sequence !== undefined));
   }
 
-  private onCancelRequest(): void {
-    const receive = (): void => this.cancellation.onRequest(this.target.id);
-    this.order.offer(this.order.append(CANCEL_REQUEST, 'step', true), { isWanted: () => true, receive });
+  /** Appends an ended wait that belongs to no call of the handler. Returns false for any other. */
+  private appendRequest(name: string): boolean {
+    if (name !== CANCEL_REQUEST && !name.startsWith(CONTINUE_PREFIX)) return false;
+    const receive = (): void =>
+      name === CANCEL_REQUEST ? this.cancellation.onRequest(this.target.id) : this.waits.continueLoser(name);
+    this.order.offer(this.order.append(name, 'step', true), { isWanted: () => true, receive });
+    return true;
   }
 
   /** Returns false if the turn is over. */
   private receiveEndedWaits({ endedWaits }: Dispatch): boolean {
     for (let json = endedWaits.shift(); json !== undefined; json = endedWaits.shift()) {
-      if (this.timer.purpose === 'announced end') this.timer.clear();
+      if (this.timer.purpose === 'announced end' || this.timer.purpose === 'expected ends')
+        this.timer.clear();
       const ended = this.store.newlyEnded(json);
       if (ended instanceof Promise) {
         this.waitFor(ended.then((waits) => this.onWaitsEnded(waits)));
@@ -454,8 +495,8 @@ export class Execution implements CallContext, ReactingHandler {
     for (const wait of waits) {
       this.store.seenSequence = Math.max(this.store.seenSequence, wait.sequence ?? 0);
       this.rechecks.onEvent(wait.endMs ?? 0);
-      if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
-      else if (!this.steps.onWaitEnded(wait.name)) hasOutcome = this.waits.onEnded(wait) || hasOutcome;
+      if (!this.appendRequest(wait.name) && !this.steps.onWaitEnded(wait.name))
+        hasOutcome = this.waits.onEnded(wait) || hasOutcome;
     }
     const isIdle =
       this.steps.outstanding.size === 0 &&
@@ -495,10 +536,6 @@ export class Execution implements CallContext, ReactingHandler {
   /** Returns true if the turn is over. */
   private deliverNext(): boolean {
     const { order, cancellation } = this;
-    // A worker of an older release may have received an outcome that a stored step follows.
-    const isUnseen = (order.next?.index ?? 0) >= this.replay.steps;
-    if (this.waits.requeueWithLaterWaits(isUnseen && !cancellation.isDue ? order.next : undefined))
-      return false;
     if (cancellation.isDue) {
       this.react(() => cancellation.raise(++this.clock));
       return true;
@@ -568,6 +605,10 @@ export class Execution implements CallContext, ReactingHandler {
     const isIdle = handlerEnd === undefined && !steps.isRunning && this.isWaiting;
     const loserCheck = isIdle ? this.losers.check(dispatch) : undefined;
     if (loserCheck !== undefined) return this.waitFor(loserCheck);
+    if (isIdle && this.losers.needsTrialRun && this.holds === 0 && !isHandingOver && !this.isReplayStalled) {
+      if (!writes.isEmpty) return this.commit(dispatch, writes.takeBatch());
+      return this.waitFor(this.losers.runTrial(dispatch).then(() => this.host.onEnd('replay')));
+    }
     const maySuspend = (): boolean =>
       handlerEnd === undefined &&
       !isHandingOver &&

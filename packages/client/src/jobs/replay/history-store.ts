@@ -13,7 +13,6 @@ import {
   joinJsonMembers,
   jsonMembers,
   KvdError,
-  parseRecordJson,
   parseStoredWait,
   pendingRetryOf,
   readSteps,
@@ -21,8 +20,8 @@ import {
   recordStepOperation,
   type RetryEvent,
   type StepRecord,
+  SIGNAL_NUMBER_LIMIT,
   signalKey,
-  signalsPrefix,
   stepsInNotes,
   stepValue,
   type StoredHistory,
@@ -31,6 +30,7 @@ import {
   type TxnOperation,
   VALUE_BYTES_MAX,
   waitKey,
+  type WaitRecord,
   waitsPrefix,
 } from '@kvd/protocol';
 import type { ReadOptions } from '../../options.js';
@@ -38,7 +38,6 @@ import { op } from '../../txn.js';
 import type { Dispatch } from '../dispatch.js';
 import type { QueueClient } from '../operations.js';
 import { LINEARIZABLE, retryTransient } from '../retry.js';
-import type { Call } from './call.js';
 
 export function historyReader(
   kv: QueueClient,
@@ -61,10 +60,6 @@ export class HistoryStore {
   seenSequence = 0;
   /** The revisions at which earlier runs withdrew waits, by name. */
   readonly withdrawals = new Map<string, number>();
-
-  /** The names of the job's unread signals, just before its ended waits were read on request. */
-  keptSignals: ReadonlySet<string> = new Set();
-  private wantsKeptSignals = false;
 
   /** @param dispatch returns the current one, while the job is running */
   constructor(private readonly dispatch: () => Dispatch) {}
@@ -129,19 +124,16 @@ export class HistoryStore {
    * If they were too large for that, they are read.
    */
   newlyEnded(json: string): readonly StoredWait[] | Promise<readonly StoredWait[]> {
-    if (json === 'null')
-      return retryTransient(() => this.readChangedWaits(), this.dispatch().context.session.signal).then(
-        (waits) => this.unseen(waits),
-      );
+    if (json === 'null') return this.readEnded();
     return this.unseen(
       [...jsonMembers(json)].flatMap(([name, record]) => parseStoredWait(name, record) ?? []),
     );
   }
 
-  /** Makes the next turn read the waits that have ended, which the cluster may not have reported yet. */
-  requestEndedWaits(): void {
-    this.wantsKeptSignals = true;
-    this.dispatch().endedWaits.push('null');
+  /** Like newlyEnded(), but includes the ends that the cluster has not reported yet. */
+  async readEnded(): Promise<readonly StoredWait[]> {
+    const { signal } = this.dispatch().context.session;
+    return this.unseen(await retryTransient(() => this.readChangedWaits(), signal));
   }
 
   private unseen(waits: readonly StoredWait[]): readonly StoredWait[] {
@@ -156,8 +148,6 @@ export class HistoryStore {
   private async readChangedWaits(): Promise<readonly StoredWait[]> {
     const { context, reference } = this.dispatch();
     const prefix = context.keys.prefix + waitsPrefix(reference.id);
-    if (this.wantsKeptSignals) this.keptSignals = await this.readKeptSignals();
-    this.wantsKeptSignals = false;
     const waits: StoredWait[] = [];
     for await (const { key, modRevision } of context.kv.scan({ ...LINEARIZABLE, prefix, keysOnly: true })) {
       const entry = modRevision > this.knownRevision ? await context.kv.get(key, LINEARIZABLE) : undefined;
@@ -170,33 +160,45 @@ export class HistoryStore {
     return waits;
   }
 
-  private async readKeptSignals(): Promise<Set<string>> {
+  /** The key of the oldest signal of this name that the job has not received. */
+  firstSignalKey(name: string): Promise<string | undefined> {
     const { context, reference } = this.dispatch();
-    const prefix = context.keys.prefix + signalsPrefix(reference.id);
-    const names = new Set<string>();
-    for await (const { key } of context.kv.scan({ ...LINEARIZABLE, prefix, keysOnly: true })) {
-      const slash = key.lastIndexOf('/');
-      const name = key.slice(prefix.length, slash);
-      const number = Number(key.slice(slash + 1));
-      if (Number.isSafeInteger(number) && key === context.keys.prefix + signalKey(reference.id, name, number))
-        names.add(name);
-    }
-    return names;
+    const keyOf = (number: number): string => context.keys.prefix + signalKey(reference.id, name, number);
+    const range = { from: keyOf(0), to: keyOf(SIGNAL_NUMBER_LIMIT), keysOnly: true };
+    const read = async (): Promise<string | undefined> => {
+      // The range may also have signals whose names continue with a slash.
+      for await (const { key } of context.kv.scan({ ...LINEARIZABLE, ...range }))
+        if (key === keyOf(Number(key.slice(key.lastIndexOf('/') + 1)))) return key;
+      return undefined;
+    };
+    return retryTransient(read, context.session.signal);
   }
 
-  /** The first of these withdrawn waits that would have ended by now, because of its signal or its deadline. */
-  async firstOverdue<Wait extends Call>(waits: readonly Wait[]): Promise<Wait | undefined> {
-    const { context, reference, assigned } = this.dispatch();
-    const { kv, keys, session } = context;
-    const kept = await retryTransient(() => this.readKeptSignals(), session.signal);
-    const isOverdue = async ({ name, storedId }: Wait): Promise<boolean> => {
-      if (kept.has(name)) return true;
-      const entry = await kv.get(keys.prefix + waitKey(reference.id, storedId), LINEARIZABLE);
-      const record = parseRecordJson(entry?.text() ?? '{}') as { withdrawn?: { untilMs?: number } } | null;
-      return (record?.withdrawn?.untilMs ?? Infinity) <= assigned.startMs;
-    };
-    const overdue = await retryTransient(() => Promise.all(waits.map(isOverdue)), session.signal);
-    return waits[overdue.indexOf(true)];
+  /** The data of that signal, or undefined if there is none. */
+  async readSignal(name: string): Promise<unknown> {
+    const key = await this.firstSignalKey(name);
+    const json = key && jsonMembers((await this.read(key)) ?? '').get('data');
+    return json === undefined ? undefined : JSON.parse(json);
+  }
+
+  /** The times of a wait, also of one that is withdrawn. Undefined if it has never been added. */
+  async readWait(storedId: string): Promise<Pick<WaitRecord, 'endMs' | 'untilMs'> | undefined> {
+    const { context, reference } = this.dispatch();
+    const record = await this.read(context.keys.prefix + waitKey(reference.id, storedId));
+    if (record === undefined) return undefined;
+    return parseStoredWait(storedId, jsonMembers(record).get('withdrawn') ?? record) ?? {};
+  }
+
+  private async read(key: string): Promise<string | undefined> {
+    const { kv, session } = this.dispatch().context;
+    return (await retryTransient(() => kv.get(key, LINEARIZABLE), session.signal))?.text();
+  }
+
+  /** Moves these ended waits to the end of the history, in this order. Returns the revision. */
+  moveWaits(names: readonly string[]): Promise<number> {
+    const dispatch = this.dispatch();
+    const { queue, id, claim } = dispatch.reference;
+    return dispatch.commit(names.map((name) => ({ type: 'move-wait', wait: { queue, id, claim, name } })));
   }
 
   /**

@@ -15,11 +15,19 @@ import {
   type WaitTarget,
 } from '@kvd/protocol';
 import { badRequest } from '../../checks.js';
-import { Call, type CallIdentity, isRefusal, quoted, refusalError, replayError } from './call.js';
-import { waitsToRequeue } from './competitors.js';
+import {
+  Call,
+  type CallIdentity,
+  isRefusal,
+  quoted,
+  refusalError,
+  replayError,
+  usableInWaitName,
+} from './call.js';
 import type { CallContext } from './context.js';
 import { hasMarks } from './continuations.js';
 import type { Outcome } from './replay-order.js';
+import { type Reordering, WaitOrder } from './wait-order.js';
 import {
   errorOfWait,
   valueOfWait,
@@ -34,10 +42,8 @@ const INSIDE_STEP =
 const OPERATION_OVERHEAD_BYTES = 1_024;
 /** After each outcome, this many of the oldest and of the newest waits are traced. Tracing all would take quadratic time. */
 const RETRACED_WAITS = 8;
-/** This many waits fit into one transaction, even with the longest names (write-queue.ts). */
-const WAITS_PER_TRANSACTION = 128;
-/** How often the ends are read again. A malformed signal that a client has written directly never ends its wait. */
-const REREADS_MAX = 500;
+/** A wait with this prefix records that a loser is needed, and goes on (stopped-losers.ts). */
+export const CONTINUE_PREFIX = 'kvd:continue:';
 
 interface End {
   readonly record: StoredWait;
@@ -50,11 +56,13 @@ export class WaitCall extends Call {
   /** How many outcomes the handler had received when the code that waits for it was last traced. */
   tracedAt = -1;
   isTraceable = false;
-  /** The revision at which this run added it, if no run had done so before. */
-  firstAddedAt = 0;
+  /** True if it counts as awaited, because the handler needs the function that has lost a race with it. */
+  isNeeded = false;
   end: End | undefined;
   /** An end up to this revision no longer counts, because the wait was withdrawn then. */
   withdrawnAt = 0;
+  /** True if an earlier run has withdrawn it, until it loses in this run too. That run has gone further than this one. */
+  isWithdrawnLater = false;
   /** The wait ahead of it whose withdrawal is being committed, together with its own. */
   withdrawnWith: WaitCall | undefined;
   /** True if it was rejected because the job is to be canceled. */
@@ -64,6 +72,7 @@ export class WaitCall extends Call {
   /** The newest wait for the same signal, if this one has probably lost a race inside an async function. */
   successor: WaitCall | undefined;
   operation!: WaitOperation;
+  private knownRaceInputs: [race: unknown, input: object][] | undefined;
 
   constructor(
     identity: CallIdentity,
@@ -72,7 +81,27 @@ export class WaitCall extends Call {
     readonly number: number,
     onDemandChange: (wait: WaitCall, isUse: boolean) => void,
   ) {
-    super(identity, (isUse) => onDemandChange(this, isUse));
+    super(identity, (isUse) => {
+      this.knownRaceInputs = undefined;
+      onDemandChange(this, isUse);
+    });
+  }
+
+  /** The undecided races that depend on it. They are cached, because a fan-out asks for them before each outcome. */
+  get raceInputs(): readonly [race: unknown, input: object][] {
+    this.knownRaceInputs ??= [...this.promise.raceInputs()];
+    return this.knownRaceInputs;
+  }
+
+  /** A child is not traced to find losers, so this is how it finds the races of the async functions that await it. */
+  async traceRaceInputs(clock: number): Promise<void> {
+    this.tracedAt = clock;
+    this.knownRaceInputs = [...(await this.promise.trace()).raceInputs];
+  }
+
+  /** The name of the wait that lets it go on. */
+  get continueName(): string {
+    return CONTINUE_PREFIX + usableInWaitName(this.storedId);
   }
 
   /** An async function that has lost a race goes on sleeping, as it would anywhere in JavaScript, but takes no signal. */
@@ -87,6 +116,7 @@ export class WaitCall extends Call {
 }
 
 export class Waits {
+  readonly eventOrder: WaitOrder;
   /** The calls that have not settled, without the withdrawn losers of races. */
   private readonly outstanding = new Set<WaitCall>();
   /** True while the job is about to complete. The signals that the handler has not received then count as unread. */
@@ -100,28 +130,26 @@ export class Waits {
   private readonly superseded = new Set<WaitCall>();
   /** The waits that have a write in the queue. */
   private readonly queued = new Set<WaitCall>();
-  /** The waits that are being withdrawn in order to be added again together. */
-  private readonly requeued = new Set<WaitCall>();
-  /** The order in which they are added, which matters if one transaction cannot hold all. */
-  private requeueOrder: WaitCall[] = [];
-  /** The revision at which this run last added a wait, and its value when the ends of all waits were last read. */
-  private readonly lastAddedAt = { now: 0, whenRead: 0 };
-  private rereads = 0;
   /** The unsettled waits that are, or may come to be, inside an async function that has lost a race. Oldest first. */
   private readonly traceable: WaitCall[] = [];
   /** The waits to trace in the next turn, whatever their age. */
   private readonly untraced = new Set<WaitCall>();
   /** The waits that count as awaited while the handler is blocked. */
   private readonly revived: WaitCall[] = [];
+  /** The `continueName` of each wait that is needed. */
+  private readonly continued = new Set<string>();
 
   constructor(
     private readonly context: CallContext,
     private readonly isAwaitingSteps: () => boolean,
-  ) {}
+  ) {
+    this.eventOrder = new WaitOrder(context);
+  }
 
   /** Adds a stored wait to the replay. `outcome` is its place, if it has ended. */
   load(record: StoredWait, outcome?: Outcome): void {
     this.unclaimed.set(record.name, outcome === undefined ? { record } : { record, outcome });
+    if (outcome !== undefined) this.eventOrder.onAppended(record);
   }
 
   /** `build` returns the wait's operation, or throws if the arguments are invalid. */
@@ -133,13 +161,15 @@ export class Waits {
     try {
       if (typeof name !== 'string')
         throw badRequest(`the first argument of job.${WAIT_METHODS[type]}() is a name`);
-      if (name === CANCEL_REQUEST) throw badRequest('this name is reserved');
+      if (name === CANCEL_REQUEST || name.startsWith(CONTINUE_PREFIX))
+        throw badRequest('this name is reserved');
       if (context.scope.current() !== context.scope) throw badRequest(INSIDE_STEP);
       wait.operation = build({ ...context.target, name: wait.storedId });
     } catch (error) {
       this.refuse(wait, error);
     }
     if (type === 'signal') this.supersedeOlderWaits(wait);
+    wait.isNeeded = this.continued.size > 0 && this.continued.has(wait.continueName);
     this.track(wait);
     return wait;
   }
@@ -174,6 +204,7 @@ export class Waits {
     const receivers = this.receivers.get(wait.name);
     this.outstanding.delete(wait);
     this.superseded.delete(wait);
+    this.eventOrder.forget(wait);
     if (wait.isTraceable && (wait.isSettled || !wait.promise.isInsideLoser)) {
       wait.isTraceable = false;
       this.traceable.splice(this.traceable.indexOf(wait), 1);
@@ -220,7 +251,8 @@ export class Waits {
         ...(upcoming.length === 0 ? this.queued : upcoming.map((outcome) => this.waitOf(outcome))),
       ]),
     ].filter(
-      (wait): wait is WaitCall => wait !== undefined && wait.type !== 'child' && wait.tracedAt < clock,
+      (wait): wait is WaitCall =>
+        wait !== undefined && wait.type !== 'child' && !wait.isNeeded && wait.tracedAt < clock,
     );
     for (const wait of waits) wait.tracedAt = clock;
     return waits.length === 0
@@ -259,6 +291,15 @@ export class Waits {
     return losers.length > 0;
   }
 
+  /** Lets the loser with this `continueName` go on. Its wait counts as awaited from now on. */
+  continueLoser(name: string): void {
+    this.continued.add(name);
+    const wait = this.traceable.find((each) => each.continueName === name);
+    if (wait === undefined) return;
+    wait.isNeeded = true;
+    wait.promise.forgetContinuations();
+  }
+
   /** Must be called when the handler makes or uses a call, or receives an outcome. The losers then stop again. */
   onUnblocked(): void {
     for (const wait of this.revived.splice(0)) {
@@ -271,55 +312,16 @@ export class Waits {
     return type === 'wait' ? this.byName.get(name) : undefined;
   }
 
-  /**
-   * If a wait has ended before a wait for a signal was added, that signal may still have been sent first. So the ended waits are
-   * withdrawn, and are added in one transaction with that wait, for the cluster to order them. No stored step may
-   * follow `next`. Returns true while the handler must receive nothing.
-   */
-  requeueWithLaterWaits(next: Outcome | undefined): boolean {
-    if (this.requeued.size > 0 || this.requeueOrder.some((each) => this.queued.has(each))) return true;
-    this.requeueOrder = [];
-    const waits = next === undefined ? [] : this.waitsToOrderWith(next);
-    // The cluster orders only the waits of one transaction. To sort more, the time of each end has to be known.
-    const maySplit =
-      waits.length > WAITS_PER_TRANSACTION || waits.some((each) => this.rivalsOf(each).length > 1);
-    if (maySplit && !this.ensureEndsAreKnown(waits)) return true;
-    this.requeueOrder = waits.sort(byEventTime);
-    for (const each of waits) if (each.stored === 'yes') this.requeued.add(each);
-    for (const each of this.requeued) this.reconcile(each);
-    return this.requeued.size > 0;
-  }
-
-  /** Returns false if a later turn has to ask again, after the new waits have been added or the ends have been read. */
-  private ensureEndsAreKnown(waits: readonly WaitCall[]): boolean {
-    const { lastAddedAt, context } = this;
-    if (waits.some((each) => this.isNew(each))) return false;
-    // One revision ends only so many waits, so others may be about to receive a signal.
-    const isAboutToEnd = ({ type, name, stored, end }: WaitCall): boolean =>
-      type === 'signal' && stored === 'yes' && end === undefined && context.store.keptSignals.has(name);
-    this.rereads = lastAddedAt.whenRead === lastAddedAt.now ? this.rereads + 1 : 0;
-    if (this.rereads > REREADS_MAX || (this.rereads > 0 && !waits.some(isAboutToEnd))) return true;
-    lastAddedAt.whenRead = lastAddedAt.now;
-    context.store.requestEndedWaits();
-    context.schedule();
-    return false;
-  }
-
-  private waitsToOrderWith(next: Outcome): WaitCall[] {
+  /** What has to happen before the handler receives `next`, which no stored step may follow. */
+  reorderingBefore(next: Outcome): Reordering | undefined {
     const wait = this.waitOf(next);
-    if (wait === undefined || !this.mayRequeue(wait)) return [];
-    const { record } = wait.end as End;
-    const isLater = (each: WaitCall): boolean =>
-      this.isNew(each) ||
-      ((each.firstAddedAt > record.revision || hasEarlierSignal(each, record)) && this.isWanted(each));
-    const later = [...this.receivers].flatMap(([name, waits]) =>
-      name === record.signal ? [] : [...waits].filter(isLater),
-    );
-    if (later.length === 0 || this.hasStoredCallAfter(record)) return [];
-    const stored = [...this.outstanding].filter((each) => each.stored === 'yes' && this.canWithdraw(each));
-    const ended = stored.filter((each) => this.mayRequeue(each));
-    const pending = stored.filter(({ end }) => end === undefined);
-    return waitsToRequeue({ next: wait, later, ended, pending });
+    if (wait?.end === undefined || !this.context.hasEventHistory) return undefined;
+    const isWanted = (each: WaitCall): boolean =>
+      each.end === undefined
+        ? this.isWanted(each) && (each.stored === 'yes' || this.queued.has(each))
+        : each.end.outcome.receiver?.isWanted() === true;
+    const reordering = this.eventOrder.reorderingBefore(wait, isWanted);
+    return reordering && !this.hasStoredCallAfter(wait.end.record) ? reordering : undefined;
   }
 
   /** True if an earlier run has gone further than this one since that wait ended. It has then received it in its present place. */
@@ -327,12 +329,6 @@ export class Waits {
     for (const { record } of this.unclaimed.values())
       if (!record.reopened && (record.sinceMs ?? 0) >= endMs) return true;
     return false;
-  }
-
-  /** A withdrawal would undo it if an operator has ended a sleep early. */
-  private mayRequeue(wait: WaitCall): boolean {
-    const { outcome, endMs = 0, untilMs = 0 } = wait.end?.record ?? {};
-    return outcome !== undefined && this.canWithdraw(wait) && (outcome !== 'timeout' || endMs >= untilMs);
   }
 
   /** True if the wait is to be added for the first time. */
@@ -357,6 +353,7 @@ export class Waits {
       return this.refuse(wait, wait.operation.refusal);
     wait.isReplayed = record !== undefined;
     wait.withdrawnAt = this.context.store.withdrawals.get(wait.storedId) ?? 0;
+    wait.isWithdrawnLater = wait.withdrawnAt > 0;
     wait.stored = record === undefined || record.reopened ? 'no' : 'yes';
     if (record !== undefined && outcome !== undefined) this.setEnd(wait, { record, outcome });
     this.reconcile(wait);
@@ -371,7 +368,12 @@ export class Waits {
   /** A wait has ended while the handler was in memory. Returns false if that no longer counts. */
   onEnded(record: StoredWait): boolean {
     const wait = this.byName.get(record.name);
-    if (wait !== undefined && (record.revision <= wait.withdrawnAt || wait.end !== undefined)) return false;
+    if (wait !== undefined && record.revision <= wait.withdrawnAt) return false;
+    if (wait?.end !== undefined) {
+      if (!this.eventOrder.isMoved(wait, record)) return false;
+      wait.end.outcome.state = 'gone';
+    }
+    this.eventOrder.onAppended(record);
     const end = { record, outcome: this.context.order.append(record.name, 'wait', true) };
     if (wait === undefined) this.unclaimed.set(record.name, end);
     else this.setEnd(wait, end);
@@ -384,6 +386,7 @@ export class Waits {
     const error = wait.isCanceled ? undefined : errorOfWait(record, options.decoder);
     if (error !== undefined) wait.failure = { error };
     wait.end = end;
+    if (!wait.isSettled) this.eventOrder.onEnded(wait);
     order.offer(outcome, {
       // An older cluster cannot take the end back, so the handler receives it as it did in 0.5.0.
       isWanted: () =>
@@ -424,8 +427,7 @@ export class Waits {
     wait.stored = 'no';
     wait.withdrawnAt = revision;
     wait.withdrawnWith = undefined;
-    if (!this.requeued.delete(wait) || this.requeued.size > 0) return;
-    for (const each of [...this.requeueOrder, ...this.outstanding]) this.reconcile(each);
+    this.eventOrder.forget(wait);
   }
 
   private onDemandChange(wait: WaitCall, isUse: boolean): void {
@@ -443,8 +445,13 @@ export class Waits {
   /** Queues a write for the wait. What it does is decided when its turn has come, because the demand may change again. */
   private reconcile(wait: WaitCall): void {
     if (wait.end !== undefined) this.context.order.offer(wait.end.outcome);
-    if (wait.stored === 'no' && wait.hasLost) this.forget(wait);
-    if (this.queued.has(wait) || this.changeOf(wait) === undefined) return;
+    if (wait.stored === 'no' && wait.hasLost) {
+      wait.isWithdrawnLater = false;
+      this.forget(wait);
+    }
+    const wanted = this.changeOf(wait);
+    if (wanted === 'add' && !wait.isWithdrawnLater) this.eventOrder.onAdding(wait);
+    if (this.queued.has(wait) || wanted === undefined) return;
     this.queued.add(wait);
     let change: ReturnType<Waits['changeOf']>;
     let behind: WaitCall[] = [];
@@ -462,10 +469,9 @@ export class Waits {
       },
       onCommitted: (revision) => {
         this.queued.delete(wait);
-        if (change === 'add' && wait.withdrawnAt === 0 && !wait.isReplayed) wait.firstAddedAt = revision;
         if (change === 'add') {
           wait.stored = 'yes';
-          this.lastAddedAt.now = revision;
+          this.eventOrder.onAdding(wait, revision);
         }
         for (const each of [wait, ...behind]) {
           if (change === 'withdraw') this.onWithdrawn(each, revision);
@@ -484,12 +490,9 @@ export class Waits {
   /** A child is added even if its call has lost a race, and is never withdrawn. */
   private changeOf(wait: WaitCall): 'add' | 'withdraw' | undefined {
     if (wait.stored === 'unknown' || (wait.isSettled && !wait.isCanceled)) return undefined;
-    if (wait.stored === 'yes')
-      return this.canWithdraw(wait) && (this.requeued.has(wait) || !this.isWanted(wait))
-        ? 'withdraw'
-        : undefined;
+    if (wait.stored === 'yes') return this.canWithdraw(wait) && !this.isWanted(wait) ? 'withdraw' : undefined;
     if (wait.type === 'child') return wait.isSettled ? undefined : 'add';
-    return this.isWanted(wait) && this.requeued.size === 0 ? 'add' : undefined;
+    return this.isWanted(wait) ? 'add' : undefined;
   }
 
   private canWithdraw({ type, end }: WaitCall): boolean {
@@ -512,6 +515,12 @@ export class Waits {
   returnSignals(isReturning: boolean): void {
     this.isReturningSignals = isReturning;
     for (const receivers of this.receivers.values()) for (const wait of receivers) this.reconcile(wait);
+  }
+
+  /** The calls that have not settled, and that nothing is waiting for. */
+  get unused(): WaitCall[] {
+    const unsettled = [...this.byName.values()].filter(({ isSettled }) => !isSettled);
+    return unsettled.filter(({ promise }) => promise.demand !== 'awaited');
   }
 
   get isAnyOutstanding(): boolean {
@@ -561,20 +570,6 @@ export class Waits {
 
 function isStopped(wait: WaitCall): boolean {
   return wait.hasLost && wait.promise.isInsideLoser;
-}
-
-/** The order in which the cluster ends waits: a signal precedes a deadline of the same time. Pending waits come last. */
-function byEventTime(a: WaitCall, b: WaitCall): number {
-  const timeOf = ({ end }: WaitCall): number => end?.record.sentMs ?? end?.record.untilMs ?? Number.MAX_VALUE;
-  const numberOf = ({ end }: WaitCall): number => end?.record.number ?? Number.MAX_VALUE;
-  return timeOf(a) - timeOf(b) || numberOf(a) - numberOf(b) || a.number - b.number;
-}
-
-/** True if the wait has found a kept signal when it was added, which was sent before the other's signal or deadline. */
-function hasEarlierSignal({ end }: WaitCall, other: StoredWait): boolean {
-  const { sentMs, number = 0, sinceMs, endMs } = end?.record ?? {};
-  if (sentMs === undefined || sinceMs !== endMs) return false;
-  return other.outcome === 'signal' ? number < (other.number ?? 0) : sentMs <= (other.untilMs ?? 0);
 }
 
 /** In work(), the arguments of a wait may change while a job is suspended, and the stored ones apply. */

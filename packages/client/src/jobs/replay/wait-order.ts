@@ -1,0 +1,208 @@
+/**
+ * Keeps the waits that the handler has not received yet in the order of their events: the sending of a signal, a deadline, or
+ * the end of a child (docs/internals/WORKFLOWS.md, "The order of waits").
+ *
+ * The cluster ends pending waits in that order. But a handler that is catching up adds waits whose events are long past, and
+ * these end after waits with later events. The worker then moves those behind them, before the handler receives any.
+ *
+ * Rule H6: a wait is moved only if nothing that is stored depends on its place.
+ * Why safe: the history then still lists the outcomes in the order in which the handler receives them (H2).
+ */
+import type { StoredWait } from '@kvd/protocol';
+import { competitorsOf, withOvertakers } from './competitors.js';
+import type { CallContext } from './context.js';
+import type { WaitCall } from './waits.js';
+
+/** If the ended waits exceed one of these, only those are moved whose order decides a race. */
+const FEW_WAITS_MAX = 16;
+const FEW_BYTES_MAX = 64 * 1024;
+/** An upper bound for the fields of a record other than its value and its cause. */
+const RECORD_OVERHEAD_BYTES = 4_096;
+/** Half of what the cluster moves in one transaction. A single wait may exceed it. */
+const MOVED_BYTES_MAX = 512 * 1024;
+
+/** What has to happen before the handler receives a wait. */
+export type Reordering =
+  | { readonly type: 'add' }
+  | { readonly type: 'read' | 'move'; readonly run: () => Promise<void> };
+
+export class WaitOrder {
+  /** The waits that have ended, and have neither settled nor been withdrawn. */
+  private readonly ended = new Set<WaitCall>();
+  /** The ends that follow an end with a later event, by the name of the wait. */
+  private readonly lateNames = new Set<string>();
+  private readonly late = new Set<WaitCall>();
+  /** The waits that may end as soon as they are added, each with the revision that has added it. */
+  private readonly unread = new Map<WaitCall, number>();
+  /** The waits whose ends the cluster is about to report, each with the lowest revision of such a report. */
+  private readonly expected = new Map<WaitCall, number>();
+  /** The records that the cluster has not moved. A client has written them directly. */
+  private readonly unmovable = new WeakSet<StoredWait>();
+  private latestEvent: StoredWait | undefined;
+  private lastRevision = 0;
+
+  constructor(private readonly context: CallContext) {}
+
+  get isExpectingEnds(): boolean {
+    return this.expected.size > 0;
+  }
+
+  /** Must be called for every end, in the order of the history. */
+  onAppended(record: StoredWait): void {
+    this.lastRevision = Math.max(this.lastRevision, record.revision);
+    this.lateNames.delete(record.name);
+    if (this.latestEvent === undefined || byEvent(record, this.latestEvent) >= 0) this.latestEvent = record;
+    else this.lateNames.add(record.name);
+  }
+
+  /** The wait is about to be added, or was added at this revision. */
+  onAdding(wait: WaitCall, revision = Number.POSITIVE_INFINITY): void {
+    // A sleep that begins now ends after all events so far.
+    if (wait.type === 'signal' || (wait.type === 'sleep' && wait.withdrawnAt > 0))
+      this.unread.set(wait, revision);
+  }
+
+  onEnded(wait: WaitCall): void {
+    this.forget(wait);
+    this.ended.add(wait);
+    if (this.lateNames.has(wait.storedId)) this.late.add(wait);
+  }
+
+  /** For a wait that has settled or is withdrawn. */
+  forget(wait: WaitCall): void {
+    for (const waits of [this.ended, this.late, this.unread, this.expected]) waits.delete(wait);
+  }
+
+  /** True if this record gives the wait its new place. */
+  isMoved(wait: WaitCall, record: StoredWait): boolean {
+    return record.revision >= (this.expected.get(wait) ?? Number.POSITIVE_INFINITY);
+  }
+
+  /** Must be called after all ended waits have been read. */
+  stopExpecting(): void {
+    for (const { end } of this.expected.keys()) if (end !== undefined) this.unmovable.add(end.record);
+    this.expected.clear();
+  }
+
+  /** `next` is the wait that the handler would receive now. Returns undefined if no other event can have preceded its own. */
+  reorderingBefore(next: WaitCall, isWanted: (wait: WaitCall) => boolean): Reordering | undefined {
+    if (!this.isMovable(next)) return undefined;
+    const record = recordOf(next);
+    const isEarlier = (wait: WaitCall): boolean =>
+      wait.place > next.place && precedes(recordOf(wait), record);
+    let unread = this.addedAfter(record);
+    let earlier = [...this.late].filter(isEarlier);
+    if (unread.length + earlier.length === 0) return undefined;
+    const { isFanOut } = this;
+    if (isFanOut && this.isUntracedChild(next))
+      return { type: 'read', run: () => this.traceChildren([next]) };
+    const relevant = (waits: WaitCall[]): WaitCall[] =>
+      (isFanOut ? competitorsOf([next], waits) : waits).filter(isWanted);
+
+    unread = relevant(unread);
+    if (unread.some(({ stored }) => stored === 'no')) return { type: 'add' };
+    if (unread.length > 0) return { type: 'read', run: () => this.expectEnds(unread, record) };
+
+    earlier = relevant(earlier);
+    if (earlier.length === 0) return undefined;
+    const run = async (): Promise<void> => {
+      const ended = [...this.ended].filter((wait) => this.isMovable(wait) && isWanted(wait));
+      if (!isFanOut) return this.sort([...new Set([...earlier, ...ended])]);
+      await this.traceChildren(ended);
+      return this.sort(withOvertakers([next, ...earlier], ended));
+    };
+    return { type: 'move', run };
+  }
+
+  /** True if moving all ended waits, again for each signal of a backlog, would cost too much. */
+  private get isFanOut(): boolean {
+    if (this.ended.size > FEW_WAITS_MAX) return true;
+    return [...this.ended].reduce((sum, wait) => sum + (recordOf(wait).json?.length ?? 0), 0) > FEW_BYTES_MAX;
+  }
+
+  private isUntracedChild({ type, tracedAt }: WaitCall): boolean {
+    return type === 'child' && tracedAt < this.context.clock;
+  }
+
+  private async traceChildren(waits: readonly WaitCall[]): Promise<void> {
+    for (const wait of waits) if (this.isUntracedChild(wait)) await wait.traceRaceInputs(this.context.clock);
+  }
+
+  /** A call whose id was taken has no event. An end without a sequence has the place that 0.5.0 gave it. */
+  private isMovable(wait: WaitCall): boolean {
+    const record = recordOf(wait);
+    return record.sequence !== undefined && record.outcome !== 'duplicate' && !this.unmovable.has(record);
+  }
+
+  /** The waits that were not pending yet when this one ended. Those for the same signal receive later signals. */
+  private addedAfter({ revision, signal }: StoredWait): WaitCall[] {
+    const waits: WaitCall[] = [];
+    for (const [wait, addedAt] of this.unread) {
+      // The cluster would have reported its end before a later one.
+      if (addedAt < this.lastRevision) this.unread.delete(wait);
+      else if (addedAt > revision && (wait.type !== 'signal' || wait.name !== signal)) waits.push(wait);
+    }
+    return waits;
+  }
+
+  /** Finds out which of these waits have ended, or are about to end with an event that precedes that of `next`. */
+  private async expectEnds(waits: readonly WaitCall[], next: StoredWait): Promise<void> {
+    const { store } = this.context;
+    const expectEnd = async (wait: WaitCall): Promise<void> => {
+      // One revision ends only so many waits, so a signal may still be in its own key.
+      const signal = wait.type === 'signal' ? await store.firstSignalKey(wait.name) : undefined;
+      const { endMs, untilMs = Number.POSITIVE_INFINITY } = (await store.readWait(wait.storedId)) ?? {};
+      const isEnding = signal !== undefined || endMs !== undefined || untilMs < timeOf(next);
+      if (this.unread.delete(wait) && isEnding) this.expected.set(wait, 0);
+    };
+    await Promise.all(waits.map(expectEnd));
+  }
+
+  /** If the worker is lost between two transactions, the next one finds the waits out of order, and sorts them again. */
+  private async sort(waits: WaitCall[]): Promise<void> {
+    waits.sort((a, b) => byEvent(recordOf(a), recordOf(b)) || a.place - b.place);
+    const firstMoved = waits.findIndex((wait, index) => wait.place < (waits[index - 1]?.place ?? -1));
+    for (const batch of inBatches(waits.slice(firstMoved))) {
+      const revision = await this.context.store.moveWaits(batch.map(({ storedId }) => storedId));
+      for (const wait of batch) if (this.ended.has(wait)) this.expected.set(wait, revision);
+    }
+  }
+}
+
+function recordOf({ end }: WaitCall): StoredWait {
+  return end?.record as StoredWait;
+}
+
+/** An operator can end a sleep before its deadline. */
+function timeOf({ outcome, sentMs, endMs = 0, untilMs = endMs }: StoredWait): number {
+  return sentMs ?? (outcome === 'timeout' ? Math.min(untilMs, endMs) : endMs);
+}
+
+/** The order in which the cluster ends waits. A signal precedes any other event of the same millisecond. */
+function byEvent(a: StoredWait, b: StoredWait): number {
+  return timeOf(a) - timeOf(b) || (a.number ?? Number.MAX_VALUE) - (b.number ?? Number.MAX_VALUE);
+}
+
+/**
+ * Signals and ends are numbered by revision. A signal that was sent after the other wait had ended never precedes it, even in
+ * the same millisecond, because an earlier run may have received that wait already.
+ */
+function precedes(a: StoredWait, b: StoredWait): boolean {
+  return byEvent(a, b) < 0 && (a.number ?? 0) <= (b.sequence ?? 0);
+}
+
+function inBatches(waits: readonly WaitCall[]): WaitCall[][] {
+  const batches: WaitCall[][] = [];
+  let bytes = Number.POSITIVE_INFINITY;
+  for (const wait of waits) {
+    const { json = '', cause = '' } = recordOf(wait);
+    const size = RECORD_OVERHEAD_BYTES + Buffer.byteLength(json) + Buffer.byteLength(JSON.stringify(cause));
+    if (bytes + size > MOVED_BYTES_MAX) {
+      batches.push([]);
+      bytes = 0;
+    }
+    batches.at(-1)?.push(wait);
+    bytes += size;
+  }
+  return batches;
+}
