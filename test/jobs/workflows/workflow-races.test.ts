@@ -442,6 +442,26 @@ t.test('children with large results follow the signals that were sent before the
   t.strictSame(await queue.result('a'), [1, 2, 3, ...parts.map(() => true)]);
 });
 
+t.test('erasing a child does not change the race that it has won', async (t) => {
+  const reviews = newQueue();
+  const handler = async (job: Job): Promise<unknown> => {
+    const deadline = job.sleep('end', DAY_MS).then(() => 'deadline');
+    const review = job.call('review', reviews, null, { id: 'r' }).catch(() => undefined);
+    const winner = await Promise.race([review.then(() => 'child'), deadline]);
+    await deadline;
+    return [winner, await job.waitFor(`after ${winner}`)];
+  };
+  const queue = await start(t, handler, { maxCachedJobs: 0 });
+  await waitsFor(queue, 'end');
+  await queue.pause();
+  await endChild(t, queue, 'review', reviews);
+  await passDeadline(queue, 'end');
+  await reviews.erase('r');
+  for (const winner of ['child', 'deadline']) await queue.signal('a', `after ${winner}`);
+  await queue.resume();
+  t.strictSame(await queue.result('a'), ['child', null]);
+});
+
 t.test('a wait whose record cannot be moved does not stall its job', async (t) => {
   const queue = await start(t, async (job) => {
     const closing = job.sleep('end', DAY_MS);

@@ -632,14 +632,10 @@ export class ReferenceModel {
     for (const each of targets) {
       const key = each.type === 'key' ? text(each.key) : '';
       if (isScoped && callAt(view, key).outcome !== null) {
-        const sequence =
-          Math.min(nonNegativeInteger(waitFieldsOf(view, key)['sequence']), 2 ** 52) || undefined;
-        const after = putEntry(
-          versions,
-          key,
-          JSON.stringify({ endMs: note.wallMs, outcome: 'canceled', sequence }),
-          0,
-        );
+        const fields = waitFieldsOf(view, key);
+        const sequence = Math.min(nonNegativeInteger(fields['sequence']), 2 ** 52) || undefined;
+        const endMs = sequence === undefined ? note.wallMs : nonNegativeInteger(fields['endMs']);
+        const after = putEntry(versions, key, JSON.stringify({ endMs, outcome: 'canceled', sequence }), 0);
         versions.commit(
           this.queueModelFor([{ key, before: versions.stored(key), after }], note).settle([]),
           note,

@@ -85,9 +85,10 @@ export function redactedWaitOf(
   const ended = wait && queues.get(queueKey.queue)?.waits.getEnded(wait);
   if (!ended?.childOutcome) return null;
   const before = keySpace.recordToSupersede(key);
-  // Rule H1: the wait keeps its place in the job's history.
+  // Rules H1 and H6: the wait keeps its place in the job's history, and the time by which a worker would move it.
   const sequence = ended.sequence || undefined;
-  const value = Buffer.from(JSON.stringify({ endMs: wallMs, outcome: 'canceled', sequence }));
+  const endMs = sequence === undefined ? wallMs : ended.endMs;
+  const value = Buffer.from(JSON.stringify({ endMs, outcome: 'canceled', sequence }));
   return (
     before && [
       { key, before, after: keySpace.recordOfPut(keyBytes(key), value, before, accountOf(before), 0) },

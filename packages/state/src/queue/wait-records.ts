@@ -50,6 +50,7 @@ export interface EndedWait extends JobItem {
   readonly state: 'ended';
   /** The revision that ended the wait. */
   readonly revision: number;
+  readonly endMs: number;
   /** Its place among the job's ended waits, or 0 if it has none. */
   readonly sequence: number;
   /** True for a failed call that a retry has reopened. */
@@ -102,6 +103,7 @@ export function parseWait(
       id,
       name,
       revision,
+      endMs: asNonNegativeInteger(ended['endMs']) ?? 0,
       sequence: Math.min(asNonNegativeInteger(ended['sequence']) ?? 0, SEQUENCE_MAX),
       isReopened: ended['reopened'] === true,
       childOutcome,

@@ -248,13 +248,14 @@ test("erasing a child leaves its parent's wait in its place in the history", asy
   await commit(callChild());
   const [id = ''] = ids('running', 'children');
   await commit(op.complete('children', id, { result: 'secret' }));
-  const sequence = wait('p', 'call')?.sequence;
+  const { endMs, sequence } = wait('p', 'call') ?? {};
+  cluster.wallMs += 50;
   await cluster.as('root', {
     type: 'erase',
     origin: NO_ORIGIN,
     target: { type: 'job', queue: 'children', id },
   });
-  t.same(wait('p', 'call'), { endMs: cluster.wallMs, outcome: 'canceled', sequence });
+  t.same(wait('p', 'call'), { endMs, outcome: 'canceled', sequence });
 });
 
 test('a grandchild is refused if its ancestors occupy all slots of its group', async (t) => {
