@@ -13,9 +13,9 @@ const HUNT_SEEDS_MAX = 500;
 
 testSeeds(20);
 
-for (const { name, program } of REGRESSIONS)
+for (const { name, program, seed = 1 } of REGRESSIONS)
   t.test(name, async (t) => {
-    const failure = await check(program, 1, REGRESSION_TIMINGS);
+    const failure = await check(program, seed, REGRESSION_TIMINGS);
     t.equal(failure && describeFailure(failure), undefined);
   });
 

@@ -1,7 +1,12 @@
 /** Shrunk programs that have exposed faults. */
 import type { Program } from './program.js';
 
-export const REGRESSIONS: readonly { readonly name: string; readonly program: Program }[] = [
+/** `seed` is set if the fault needs a particular timing. */
+export const REGRESSIONS: readonly {
+  readonly name: string;
+  readonly seed?: number;
+  readonly program: Program;
+}[] = [
   {
     name: 'a signal that the loser of a race gives back is received before a later one',
     program: {
@@ -24,6 +29,25 @@ export const REGRESSIONS: readonly { readonly name: string; readonly program: Pr
         { name: 'approve', atMs: 1 },
         { name: 'approve', atMs: 1 },
       ],
+    },
+  },
+  {
+    name: 'a wait that has yielded to a newer one does not overtake an outcome that was received',
+    seed: 1740,
+    program: {
+      method: 'work',
+      body: {
+        type: 'pool',
+        rounds: 3,
+        parts: [
+          {
+            type: 'defer',
+            call: { type: 'signal', name: 'deferred', timeoutMs: 29 },
+            parts: [{ type: 'signal', name: 'approve', timeoutMs: 3 }],
+          },
+        ],
+      },
+      signals: [],
     },
   },
 ];

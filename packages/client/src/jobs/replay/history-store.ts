@@ -174,11 +174,12 @@ export class HistoryStore {
     return retryTransient(read, context.session.signal);
   }
 
-  /** The data of that signal, or undefined if there is none. */
-  async readSignal(name: string): Promise<unknown> {
+  /** That signal itself. Undefined if there is none, or if it is malformed. */
+  async readSignal(name: string): Promise<{ readonly sentMs: number; readonly json: string } | undefined> {
     const key = await this.firstSignalKey(name);
-    const json = key && jsonMembers((await this.read(key)) ?? '').get('data');
-    return json === undefined ? undefined : JSON.parse(json);
+    const fields = jsonMembers((key && (await this.read(key))) ?? '');
+    const json = fields.get('data');
+    return json === undefined ? undefined : { sentMs: Number(fields.get('sentMs')), json };
   }
 
   /** The times of a wait, also of one that is withdrawn. Undefined if it has never been added. */

@@ -110,8 +110,8 @@ export class StoppedLosers {
   private async overdueOutcomeOf(wait: WaitCall, { assigned }: Dispatch): Promise<Overdue | undefined> {
     if (wait.end !== undefined) return { wait, value: valueOfWait(wait.end.record) };
     const { store } = this.context;
-    const [data, times] = await Promise.all([store.readSignal(wait.name), store.readWait(wait.storedId)]);
-    if (data !== undefined) return { wait, value: data };
+    const [signal, times] = await Promise.all([store.readSignal(wait.name), store.readWait(wait.storedId)]);
+    if (signal !== undefined) return { wait, value: JSON.parse(signal.json) };
     // A wait that had lost before it was added has no deadline yet.
     const hasTimeout = wait.operation.type === 'add-wait' && wait.operation.timeoutMs !== null;
     return hasTimeout && (times?.untilMs ?? 0) <= assigned.startMs ? { wait, value: undefined } : undefined;

@@ -38,6 +38,8 @@ export class WaitOrder {
   private readonly expected = new Map<WaitCall, number>();
   /** The records that the cluster has not moved. A client has written them directly. */
   private readonly unmovable = new WeakSet<StoredWait>();
+  /** The withdrawn waits that cannot precede the given end. */
+  private readonly knownToFollow = new WeakMap<WaitCall, StoredWait>();
   private latestEvent: StoredWait | undefined;
   private lastRevision = 0;
 
@@ -99,7 +101,9 @@ export class WaitOrder {
     const relevant = (waits: WaitCall[]): WaitCall[] =>
       (isFanOut ? competitorsOf([next], waits) : waits).filter(isWanted);
 
-    unread = relevant(unread);
+    unread = relevant(unread).filter((wait) => this.knownToFollow.get(wait) !== record);
+    const withdrawn = unread.filter(({ wasWithdrawnEarlier }) => wasWithdrawnEarlier);
+    if (withdrawn.length > 0) return { type: 'read', run: () => this.checkWithdrawn(withdrawn, record) };
     if (unread.some(({ stored }) => stored === 'no')) return { type: 'add' };
     if (unread.length > 0) return { type: 'read', run: () => this.expectEnds(unread, record) };
 
@@ -143,6 +147,21 @@ export class WaitOrder {
       else if (addedAt > revision && (wait.type !== 'signal' || wait.name !== signal)) waits.push(wait);
     }
     return waits;
+  }
+
+  /** A replay writes nothing, so it adds a wait that an earlier run has withdrawn only if that could precede `next`. */
+  private async checkWithdrawn(waits: readonly WaitCall[], next: StoredWait): Promise<void> {
+    const { store } = this.context;
+    const check = async (wait: WaitCall): Promise<void> => {
+      const [signal, times] = await Promise.all([
+        wait.type === 'signal' ? store.readSignal(wait.name) : undefined,
+        store.readWait(wait.storedId),
+      ]);
+      const timeMs = Math.min(signal?.sentMs ?? Infinity, times?.untilMs ?? Infinity);
+      if (timeMs <= timeOf(next)) wait.wasWithdrawnEarlier = false;
+      else this.knownToFollow.set(wait, next);
+    };
+    await Promise.all(waits.map(check));
   }
 
   /** Finds out which of these waits have ended, or are about to end with an event that precedes that of `next`. */

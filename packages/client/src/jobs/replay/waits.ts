@@ -61,8 +61,8 @@ export class WaitCall extends Call {
   end: End | undefined;
   /** An end up to this revision no longer counts, because the wait was withdrawn then. */
   withdrawnAt = 0;
-  /** True if an earlier run has withdrawn it, until it loses in this run too. That run has gone further than this one. */
-  isWithdrawnLater = false;
+  /** True if an earlier run has withdrawn it, until this run adds it. A replay may be about to find that it has lost. */
+  wasWithdrawnEarlier = false;
   /** The wait ahead of it whose withdrawal is being committed, together with its own. */
   withdrawnWith: WaitCall | undefined;
   /** True if it was rejected because the job is to be canceled. */
@@ -353,7 +353,7 @@ export class Waits {
       return this.refuse(wait, wait.operation.refusal);
     wait.isReplayed = record !== undefined;
     wait.withdrawnAt = this.context.store.withdrawals.get(wait.storedId) ?? 0;
-    wait.isWithdrawnLater = wait.withdrawnAt > 0;
+    wait.wasWithdrawnEarlier = wait.withdrawnAt > 0;
     wait.stored = record === undefined || record.reopened ? 'no' : 'yes';
     if (record !== undefined && outcome !== undefined) this.setEnd(wait, { record, outcome });
     this.reconcile(wait);
@@ -445,12 +445,9 @@ export class Waits {
   /** Queues a write for the wait. What it does is decided when its turn has come, because the demand may change again. */
   private reconcile(wait: WaitCall): void {
     if (wait.end !== undefined) this.context.order.offer(wait.end.outcome);
-    if (wait.stored === 'no' && wait.hasLost) {
-      wait.isWithdrawnLater = false;
-      this.forget(wait);
-    }
+    if (wait.stored === 'no' && wait.hasLost) this.forget(wait);
     const wanted = this.changeOf(wait);
-    if (wanted === 'add' && !wait.isWithdrawnLater) this.eventOrder.onAdding(wait);
+    if (wanted === 'add') this.eventOrder.onAdding(wait);
     if (this.queued.has(wait) || wanted === undefined) return;
     this.queued.add(wait);
     let change: ReturnType<Waits['changeOf']>;
@@ -471,6 +468,7 @@ export class Waits {
         this.queued.delete(wait);
         if (change === 'add') {
           wait.stored = 'yes';
+          wait.wasWithdrawnEarlier = false;
           this.eventOrder.onAdding(wait, revision);
         }
         for (const each of [wait, ...behind]) {
