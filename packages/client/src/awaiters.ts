@@ -10,8 +10,6 @@
 import { sharedAcrossCopies } from '@kvd/protocol';
 import { setImmediate } from '@kvd/socket';
 
-/** Matches the name of a task in a stack trace. */
-export const TASK_NAME = /\bkvdTask\d+\b/;
 const FRAMES_MAX = 200;
 /** A stack trace shows the tasks of every copy of this package, so their names must differ. */
 const tasks = sharedAcrossCopies('tasks', { last: 0 });
@@ -55,7 +53,7 @@ export class TaskRunner {
 export async function awaitingTaskName(): Promise<string | undefined> {
   // After this, the functions that were on the stack have reached their `await`.
   await new Promise((resolve) => setImmediate(resolve));
-  return TASK_NAME.exec(awaitingFunctions())?.[0];
+  return /\bkvdTask\d+\b/.exec(awaitingFunctions())?.[0];
 }
 
 /** The names of the functions on the stack, and then of those that await the current microtask, innermost first. */

@@ -1,6 +1,5 @@
 /** Handlers that share a limiter with handlers that are evicted or lost. Each job either continues or fails. */
-import { setTimeout as sleep } from 'node:timers/promises';
-import { type Job, op, type Queue } from '@kvd/client';
+import type { Job, Queue } from '@kvd/client';
 import t from 'tap';
 import { until } from '../../support/kvd-process.js';
 import {
@@ -8,7 +7,6 @@ import {
   kv,
   MODES,
   newQueue,
-  outcomesOf,
   QUIET,
   reaches,
   start,
@@ -127,6 +125,7 @@ async function signalLate(queue: Queue): Promise<void> {
   await queue.signal('a', 'late');
 }
 
+const needLock = (job: Job): Promise<unknown> => loseWithLock(job, (acquire) => acquire());
 const stop = async (job: Job): Promise<unknown> => ({ reason: await job.waitFor('stop') });
 const go = (job: Job): Promise<unknown> => job.waitFor('next').then(() => job.waitFor('go'));
 const never = (): Promise<never> => new Promise(() => undefined);
@@ -166,171 +165,24 @@ for (const [mode, options] of MODES)
       t.equal((await queue.get('a'))?.unreadSignals, 1, 'the loser has not taken its signal');
     });
 
-/** A loser holds a lock that one branch needs, while another branch waits for the signal `stop`. */
-function behindLoser(
-  hold: (job: Job) => Promise<unknown>,
-  next: (job: Job) => unknown,
-  mode: 'finally' | 'no finally' = 'finally',
-): (job: Job) => Promise<unknown> {
-  return (job) => {
-    const acquire = newMutex();
-    const ask = async (): Promise<void> => {
-      const release = await acquire();
-      try {
-        await hold(job);
-        release();
-      } finally {
-        if (mode === 'finally') release();
-      }
-    };
-    const main = async (): Promise<unknown> => {
-      await Promise.race([ask(), job.sleep('patience', 1)]);
-      await acquire();
-      return await next(job);
-    };
-    return Promise.race([main(), stop(job)]);
-  };
-}
-
-// These cases share one test, because each takes until its job is rechecked.
-t.test('a loser goes on if a branch needs its lock, although another branch is waiting', async (t) => {
-  const effects: string[] = [];
-  const record = (job: Job, name: string): Promise<unknown> =>
-    job.step(name, () => effects.push(`${job.data as string} ${name}`) && name);
-  const holdAndRecord = async (job: Job): Promise<unknown> => {
-    await job.waitFor('late');
-    return record(job, 'held');
-  };
-  const finish = async (job: Job): Promise<unknown> => {
-    await job.sleep('rest', 1);
-    return record(job, 'next');
-  };
-  const cases = {
-    'then returns': behindLoser(
-      (job) => job.waitFor('late'),
-      () => 'next',
-      'no finally',
-    ),
-    'then finishes': behindLoser(
-      (job) => job.waitFor('late'),
-      (job) => job.finishWith('next'),
-    ),
-    'times out': behindLoser(
-      (job) => job.waitFor('never', { timeoutMs: 2_000 }),
-      () => 'next',
-    ),
-    'runs steps': behindLoser(holdAndRecord, finish),
-    'awaits an earlier call': (job: Job) => {
-      const ready = job.sleep('ready', 1);
-      return behindLoser(
-        (job) => job.waitFor('late'),
-        () => ready.then(() => 'next'),
-      )(job);
-    },
-    'needs two losers': (job: Job) => {
-      const locks = [newMutex(), newMutex()];
-      const ask = async (acquire: ReturnType<typeof newMutex>): Promise<void> => {
-        const release = await acquire();
-        await job.waitFor('never', { timeoutMs: 2_000 });
-        release();
-      };
-      const main = async (): Promise<unknown> => {
-        await Promise.race([...locks.map(ask), job.sleep('patience', 1)]);
-        for (const acquire of locks) await acquire();
-        return 'next';
-      };
-      return Promise.race([main(), stop(job)]);
-    },
-  };
-  const check = async ([mode, options]: (typeof MODES)[number], what: keyof typeof cases): Promise<void> => {
-    const [queue, label] = [newQueue(), `${what} (${mode})`];
-    const worker = queue.workflow(cases[what], { ...QUIET, ...options });
-    t.teardown(() => worker.close({ timeoutMs: 0 }));
-    await queue.add(label, { id: 'a' });
-    if (what !== 'times out' && what !== 'needs two losers') await signalLate(queue);
-    t.equal(await queue.result('a', { timeoutMs: 100_000 }), 'next', label);
-    t.strictSame(
-      effects.filter((effect) => effect.startsWith(label)),
-      what === 'runs steps' ? [`${label} held`, `${label} next`] : [],
-    );
-  };
-  const names = Object.keys(cases) as (keyof typeof cases)[];
-  await Promise.all(MODES.flatMap((mode) => names.map((what) => check(mode, what))));
-});
-
-const untilWarnedOfLoser = (queue: Queue): Promise<void> => {
-  const warning = new RegExp(`'${queue.name}'.*stopped at waitFor\\('late'\\)`);
-  return until(async () => warnings.some((message) => warning.test(message)), 'the warning');
-};
-
-// These cases share one test for the same reason.
-t.test('a loser that is not needed has no effect, and is reported', async (t) => {
-  const effects: string[] = [];
-  const pay = (job: Job): Promise<unknown> => job.step('pay', () => effects.push('pay'));
-  const limit = newLimiter();
-  const cases: Record<string, (job: Job) => Promise<unknown>> = {
-    compensates: (job) => pay(job).catch(() => job.transact('undo', op.put('undone', ''))),
-    'uses a limiter': (job) => limit(() => pay(job)),
-    'tries forever': async (job) => {
-      for (;;) await pay(job).catch(() => undefined);
-    },
-  };
-  const check = async ([mode, options]: (typeof MODES)[number], what: string): Promise<void> => {
-    const handler = async (job: Job): Promise<unknown> => {
-      const approve = async (): Promise<void> => {
-        await job.waitFor('late');
-        await cases[what]?.(job);
-      };
-      await Promise.race([approve(), job.sleep('patience', 1)]);
-      await Promise.race([job.waitFor('go'), never()]);
-      return job.waitFor('late');
-    };
-    const queue = await start(t, handler, options);
-    await signalLate(queue);
-    await untilWarnedOfLoser(queue);
-    await queue.signal('a', 'go');
-    await queue.result('a');
-    const outcomes = ['1 patience timeout', '2 go signal', '3 late#2 signal'];
-    t.strictSame(await outcomesOf(queue), outcomes, `${what} (${mode})`);
-  };
-  const checkWork = async (): Promise<void> => {
-    const queue = newQueue();
-    const hold = async (job: Job): Promise<unknown> => effects.push(String(await job.waitFor('late')));
-    const worker = queue.work(
-      behindLoser(hold, () => undefined),
-      QUIET,
-    );
-    t.teardown(() => worker.close({ timeoutMs: 0 }));
+t.test('a branch that may need the lock of a loser, or may be slow, is reported', async (t) => {
+  const [inAll, inRace, inWork] = [newQueue(), newQueue(), newQueue()];
+  const workers = [
+    inAll.workflow((job) => Promise.all([needLock(job), stop(job)]), QUIET),
+    inRace.workflow((job) => Promise.race([needLock(job), stop(job)]), QUIET),
+    inWork.work((job) => Promise.race([needLock(job), stop(job)]), QUIET),
+  ];
+  t.teardown(() => Promise.all(workers.map((worker) => worker.close())));
+  const expectWarning = async (queue: Queue): Promise<void> => {
     await queue.add(null, { id: 'a' });
     await signalLate(queue);
-    await untilWarnedOfLoser(queue);
+    const warning = new RegExp(`'${queue.name}'.*stopped at waitFor\\('late'\\)`);
+    await until(async () => warnings.some((message) => warning.test(message)), 'the warning');
+    await reaches(queue, 'suspended');
+    await queue.signal('a', 'stop');
+    await t.resolves(queue.result('a'));
   };
-  await Promise.all([
-    checkWork(),
-    ...MODES.flatMap((mode) => Object.keys(cases).map((what) => check(mode, what))),
-  ]);
-  t.strictSame([effects, await kv.get('undone')], [[], undefined]);
-});
-
-t.test('a branch that a timer of its own continues does not make a loser go on', async (t) => {
-  const effects: string[] = [];
-  const queue = newQueue();
-  const handler = (job: Job): unknown => {
-    const approve = async (): Promise<void> => {
-      await job.waitFor('late');
-      await job.step('pay', () => effects.push('pay'));
-    };
-    const main = async (): Promise<unknown> => {
-      await Promise.race([approve(), job.sleep('patience', 1)]);
-      await job.transact('send', op.signal(queue, job.id, 'late'));
-      await sleep(100);
-      return job.sleep('rest', 1).then(() => 'rested');
-    };
-    return Promise.race([main(), stop(job)]);
-  };
-  await start(t, handler, {}, queue);
-  t.equal(await queue.result('a'), 'rested');
-  t.strictSame(effects, []);
+  await Promise.all([inAll, inRace, inWork].map(expectWarning));
 });
 
 // These cases share one test, because each takes 90 s.

@@ -109,7 +109,6 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
 
   /** A step that is still running may make nested calls after the handler has ended. */
   get acceptsCalls(): boolean {
-    if (this.current?.trialRun !== undefined) return false;
     return (
       this.abandonment === undefined && (this.settlement === undefined || this.current?.isInsideStep === true)
     );
@@ -169,7 +168,6 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   private onSettled(settlement: Settlement): void {
     if (this.abandonment !== undefined)
       return settlement.how === 'returned' ? this.onLateActivity() : undefined;
-    if (this.current?.trialRun !== undefined) return this.current.trialRun.onHandlerEnd();
     this.settlement = settlement;
     if (this.current === undefined || this.hasEndedItself) this.conclude(settlement);
     else this.current.onHandlerEnd(settlement.how);
@@ -217,7 +215,6 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     end: (dispatch: Dispatch, reopen: readonly TxnOperation[]) => Promise<T>,
   ): Promise<T> {
     const execution = this.current;
-    if (execution?.trialRun !== undefined) return this.refuseCall(false);
     const action = async (): Promise<T> => {
       const mismatch =
         isCompletion && this.abandonment === undefined ? execution?.check.omittedCall() : undefined;
@@ -332,8 +329,6 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
 
   /** What a call gets when `acceptsCalls` is false. */
   refuseCall(isWait: boolean, error?: KvdError): Promise<never> {
-    const trialRun = this.current?.trialRun;
-    if (trialRun !== undefined) return trialRun.onCall(() => this.refuseCall(isWait, error));
     this.onLateActivity();
     this.rejections += 1;
     const { reason = error ?? jobLostError(this.dispatch.reference.id), isStopped = false } =

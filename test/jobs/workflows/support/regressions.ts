@@ -50,4 +50,35 @@ export const REGRESSIONS: readonly {
       signals: [],
     },
   },
+  {
+    name: 'a signal that a loser gives back is received before a later one of another name',
+    seed: 542,
+    program: {
+      method: 'workflow',
+      body: {
+        type: 'any',
+        parts: [
+          {
+            type: 'race',
+            parts: [
+              { type: 'signal', name: 'approve', timeoutMs: 8 },
+              {
+                type: 'step',
+                name: 'b',
+                takesMs: 0,
+                failures: 1,
+                error: 'ownClass',
+                attempts: 1,
+                backoffMs: 0,
+              },
+            ],
+          },
+          { type: 'signal', name: 'reject' },
+          { type: 'signal', name: 'approve' },
+        ],
+        isChained: false,
+      },
+      signals: [],
+    },
+  },
 ];

@@ -151,19 +151,18 @@ export class CallPromise<T> extends Promise<T> {
     return inputs;
   }
 
-  /** Like raceInputs(), but takes new stack traces, and does not change the demand. Also tells if the handler itself awaits it. */
-  async trace(): Promise<{ readonly raceInputs: Map<unknown, object>; readonly reachesHandler: boolean }> {
-    const result = { raceInputs: new Map<unknown, object>(), reachesHandler: false };
+  /** Like raceInputs(), but takes new stack traces, and does not change the demand. */
+  async traceRaceInputs(): Promise<Map<unknown, object>> {
+    const inputs = new Map<unknown, object>();
     const promises = new Set<CallPromise<unknown>>([this]);
     for (const promise of promises)
       for (const { waiter, demand, resolve } of promise.waiters()) {
         if (demand !== 'awaited') continue;
-        if ('derived' in waiter) result.raceInputs.set(resolve, waiter);
-        const { mark, isHandler } = await findMark(resolve as () => void);
+        if ('derived' in waiter) inputs.set(resolve, waiter);
+        const { mark } = await findMark(resolve as () => void);
         if (mark !== undefined) promises.add(mark as CallPromise<unknown>);
-        result.reachesHandler ||= isHandler;
       }
-    return result;
+    return inputs;
   }
 
   /** True if it has lost a race only because an async function that awaits it has. */

@@ -1,12 +1,9 @@
 /** A call that a handler has made outside of any step: a step, a transaction or a wait. */
-import { createHash } from 'node:crypto';
 import { errorMessage, KvdError, withCause } from '@kvd/protocol';
 import { CallPromise } from './call-promise.js';
 
 /** The maximum number of characters of a call's name quoted in a message. */
 const NAME_SHOWN_MAX = 200;
-/** The maximum number of characters of a call's id inside the name of another wait. */
-const ID_IN_WAIT_NAME_MAX = 100;
 
 export interface CallIdentity {
   readonly name: string;
@@ -69,12 +66,6 @@ export abstract class Call {
 /** Quotes the name of a call in a message. */
 export function quoted(id: string): string {
   return `'${id.slice(0, NAME_SHOWN_MAX)}'`;
-}
-
-/** The id itself, or its hash if it is long or has characters that the name of a wait cannot have. */
-export function usableInWaitName(id: string): string {
-  const isUsable = id.length <= ID_IN_WAIT_NAME_MAX && id.isWellFormed() && !/\p{Cc}/u.test(id);
-  return isUsable ? id : createHash('sha256').update(id).digest('hex');
 }
 
 const REFUSAL_CODES: ReadonlySet<string> = new Set(['KVD_BAD_REQUEST', 'KVD_TOO_LARGE', 'KVD_FORBIDDEN']);

@@ -7,13 +7,7 @@
  * subscribers, and some runtimes have none. Nothing is found then, and the wait counts as awaited.
  */
 import { sharedAcrossCopies } from '@kvd/protocol';
-import { awaitingFunctions, TASK_NAME } from '../../awaiters.js';
-
-interface Dependent {
-  readonly mark: object | undefined;
-  /** True if there is no mark, and the trace leads to the handler itself. */
-  readonly isHandler: boolean;
-}
+import { awaitingFunctions } from '../../awaiters.js';
 
 /** The objects that stand for the marked promises, by the name of the function that awaits each. */
 const marks = new Map<string, WeakRef<object>>();
@@ -48,12 +42,11 @@ export function hasMarks(): boolean {
 }
 
 /** The mark of the nearest promise that depends on the one that `resolve` would settle. `resolve` is not called. */
-export function findMark(resolve: (value: never) => unknown): Promise<Dependent> {
+export function findMark(resolve: (value: never) => unknown): Promise<{ readonly mark: object | undefined }> {
   return new Promise((onFound) => {
     const trace = (): Promise<never> => {
-      const functions = awaitingFunctions();
-      const [name = ''] = /\bkvdPromise\d+\b/.exec(functions) ?? [];
-      onFound({ mark: marks.get(name)?.deref(), isHandler: name === '' && TASK_NAME.test(functions) });
+      const [name = ''] = /\bkvdPromise\d+\b/.exec(awaitingFunctions()) ?? [];
+      onFound({ mark: marks.get(name)?.deref() });
       return new Promise(() => undefined);
     };
     void Promise.resolve().then(trace).then(resolve);

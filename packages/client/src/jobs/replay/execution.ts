@@ -44,11 +44,10 @@ import { type Outcome, ReplayOrder } from './replay-order.js';
 import { StepScope } from './step-scope.js';
 import { StepCall, type StepRequest, Steps } from './steps.js';
 import { StoppedLosers } from './stopped-losers.js';
-import type { TrialRun } from './trial-run.js';
 import { TurnTimer } from './turn-timer.js';
 import type { Reordering } from './wait-order.js';
 import type { WaitCallType, WaitOperation } from './wait-requests.js';
-import { CONTINUE_PREFIX, WaitCall, Waits } from './waits.js';
+import { WaitCall, Waits } from './waits.js';
 import { type Batch, WriteQueue } from './write-queue.js';
 
 /** What an execution needs from the run that it belongs to (handler-run.ts). */
@@ -173,11 +172,6 @@ export class Execution implements CallContext, ReactingHandler {
   /** True if the handler is waiting for something that only the cluster can end. */
   get isWaiting(): boolean {
     return this.steps.isBackingOff || this.waits.isAnyPending;
-  }
-
-  /** While this is set, the handler's calls must go to it. */
-  get trialRun(): TrialRun | undefined {
-    return this.phase === 'closed' ? undefined : this.losers.trialRun;
   }
 
   get hasOutstandingWaits(): boolean {
@@ -305,7 +299,6 @@ export class Execution implements CallContext, ReactingHandler {
     this.steps.close(reason);
     this.writes.dropNewCalls();
     this.progress.skip(false);
-    this.losers.trialRun?.end();
     this.schedule();
   }
 
@@ -369,7 +362,7 @@ export class Execution implements CallContext, ReactingHandler {
     if (tracing !== undefined) return this.waitFor(tracing);
     if (this.handleProgress()) return;
     const reordering = this.reordering();
-    if (reordering !== undefined && reordering.type !== 'add') return this.waitFor(reordering.run());
+    if (reordering !== undefined && reordering.type !== 'write') return this.waitFor(reordering.run());
     if (reordering === undefined && this.handlerEnd === undefined && this.deliverNext()) return;
     const missing = this.missingBeforeNewCall();
     if (missing !== undefined) return this.awaitMissingCall(missing.outcome, missing.call.id);
@@ -440,7 +433,6 @@ export class Execution implements CallContext, ReactingHandler {
     const backoffs = backoffWaitsOf(history.steps);
     for (const wait of history.waits) {
       this.rechecks.onEvent(wait.endMs ?? wait.sinceMs ?? 0);
-      if (wait.name.startsWith(CONTINUE_PREFIX)) continue;
       if (!backoffs.has(wait.name)) this.waits.load(wait);
       else if (wait.outcome === undefined) this.steps.pendingBackoffs.add(wait.name);
     }
@@ -462,17 +454,14 @@ export class Execution implements CallContext, ReactingHandler {
     }
     const { wait, sequence } = entry;
     this.store.seenSequence = sequence;
-    if (!this.appendRequest(wait.name) && !backoffs.has(wait.name))
+    if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
+    else if (!backoffs.has(wait.name))
       this.waits.load(wait, this.order.append(wait.name, 'wait', isRequired && wait.sequence !== undefined));
   }
 
-  /** Appends an ended wait that belongs to no call of the handler. Returns false for any other. */
-  private appendRequest(name: string): boolean {
-    if (name !== CANCEL_REQUEST && !name.startsWith(CONTINUE_PREFIX)) return false;
-    const receive = (): void =>
-      name === CANCEL_REQUEST ? this.cancellation.onRequest(this.target.id) : this.waits.continueLoser(name);
-    this.order.offer(this.order.append(name, 'step', true), { isWanted: () => true, receive });
-    return true;
+  private onCancelRequest(): void {
+    const receive = (): void => this.cancellation.onRequest(this.target.id);
+    this.order.offer(this.order.append(CANCEL_REQUEST, 'step', true), { isWanted: () => true, receive });
   }
 
   /** Returns false if the turn is over. */
@@ -495,8 +484,8 @@ export class Execution implements CallContext, ReactingHandler {
     for (const wait of waits) {
       this.store.seenSequence = Math.max(this.store.seenSequence, wait.sequence ?? 0);
       this.rechecks.onEvent(wait.endMs ?? 0);
-      if (!this.appendRequest(wait.name) && !this.steps.onWaitEnded(wait.name))
-        hasOutcome = this.waits.onEnded(wait) || hasOutcome;
+      if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
+      else if (!this.steps.onWaitEnded(wait.name)) hasOutcome = this.waits.onEnded(wait) || hasOutcome;
     }
     const isIdle =
       this.steps.outstanding.size === 0 &&
@@ -605,10 +594,6 @@ export class Execution implements CallContext, ReactingHandler {
     const isIdle = handlerEnd === undefined && !steps.isRunning && this.isWaiting;
     const loserCheck = isIdle ? this.losers.check(dispatch) : undefined;
     if (loserCheck !== undefined) return this.waitFor(loserCheck);
-    if (isIdle && this.losers.needsTrialRun && this.holds === 0 && !isHandingOver && !this.isReplayStalled) {
-      if (!writes.isEmpty) return this.commit(dispatch, writes.takeBatch());
-      return this.waitFor(this.losers.runTrial(dispatch).then(() => this.host.onEnd('replay')));
-    }
     const maySuspend = (): boolean =>
       handlerEnd === undefined &&
       !isHandingOver &&

@@ -174,12 +174,11 @@ export class HistoryStore {
     return retryTransient(read, context.session.signal);
   }
 
-  /** That signal itself. Undefined if there is none, or if it is malformed. */
-  async readSignal(name: string): Promise<{ readonly sentMs: number; readonly json: string } | undefined> {
+  /** When that signal was sent. Undefined if there is none. */
+  async firstSentMs(name: string): Promise<number | undefined> {
     const key = await this.firstSignalKey(name);
-    const fields = jsonMembers((key && (await this.read(key))) ?? '');
-    const json = fields.get('data');
-    return json === undefined ? undefined : { sentMs: Number(fields.get('sentMs')), json };
+    const sentMs = jsonMembers((key && (await this.read(key))) ?? '').get('sentMs');
+    return sentMs === undefined ? undefined : Number(sentMs);
   }
 
   /** The times of a wait, also of one that is withdrawn. Undefined if it has never been added. */

@@ -23,15 +23,7 @@ import { op } from '../../txn.js';
 import { errorsRecord, ReleasedSteps, resultRecords } from '../legacy/released-steps.js';
 import { isPermanent, markPermanent } from '../permanent-error.js';
 import { Branches } from './branches.js';
-import {
-  Call,
-  type CallIdentity,
-  isRefusal,
-  quoted,
-  refusalError,
-  replayError,
-  usableInWaitName,
-} from './call.js';
+import { Call, type CallIdentity, isRefusal, quoted, refusalError, replayError } from './call.js';
 import type { CallContext } from './context.js';
 import { encodeError } from './error-codec.js';
 import { tooManySteps } from './history-store.js';
@@ -98,6 +90,7 @@ interface AttemptIds {
 
 /** An upper bound for an error, the event and the framing of a record. */
 const RECORD_OVERHEAD_BYTES = 1_024;
+const BACKOFF_NAME_MAX = 100;
 
 export class Steps {
   /** The calls that have not settled. */
@@ -448,7 +441,7 @@ export class Steps {
     if (this.closeReason !== undefined) return;
     const { context } = this;
     const error = encodeError(thrown);
-    const backoff = delayMs === 0 ? '' : `${usableInWaitName(call.id)}#backoff${call.attempt}`;
+    const backoff = delayMs === 0 ? '' : backoffName(call);
     const event = { ...this.eventOf(call), attempt: call.attempt, error, backoff };
     context.writes.add({
       bytes: JSON.stringify(error).length + RECORD_OVERHEAD_BYTES,
@@ -542,4 +535,10 @@ export class Steps {
 function canceledBy(cancellation: KvdError, error: unknown): KvdError {
   if (error === cancellation) return cancellation;
   return markPermanent(withCause(new KvdError(cancellation.code, cancellation.message), error));
+}
+
+/** The name of a step can be any text, unlike that of a wait. */
+function backoffName({ id, attempt }: StepCall): string {
+  const isUsable = id.length <= BACKOFF_NAME_MAX && id.isWellFormed() && !/\p{Cc}/u.test(id);
+  return `${isUsable ? id : createHash('sha256').update(id).digest('hex')}#backoff${attempt}`;
 }

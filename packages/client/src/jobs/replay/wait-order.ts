@@ -21,9 +21,9 @@ const RECORD_OVERHEAD_BYTES = 4_096;
 /** Half of what the cluster moves in one transaction. A single wait may exceed it. */
 const MOVED_BYTES_MAX = 512 * 1024;
 
-/** What has to happen before the handler receives a wait. */
+/** What has to happen before the handler receives a wait. `write`: the pending writes are committed. */
 export type Reordering =
-  | { readonly type: 'add' }
+  | { readonly type: 'write' }
   | { readonly type: 'read' | 'move'; readonly run: () => Promise<void> };
 
 export class WaitOrder {
@@ -104,7 +104,7 @@ export class WaitOrder {
     unread = relevant(unread).filter((wait) => this.knownToFollow.get(wait) !== record);
     const withdrawn = unread.filter(({ wasWithdrawnEarlier }) => wasWithdrawnEarlier);
     if (withdrawn.length > 0) return { type: 'read', run: () => this.checkWithdrawn(withdrawn, record) };
-    if (unread.some(({ stored }) => stored === 'no')) return { type: 'add' };
+    if (unread.some(({ stored }) => stored === 'no')) return { type: 'write' };
     if (unread.length > 0) return { type: 'read', run: () => this.expectEnds(unread, record) };
 
     earlier = relevant(earlier);
@@ -138,13 +138,15 @@ export class WaitOrder {
     return record.sequence !== undefined && record.outcome !== 'duplicate' && !this.unmovable.has(record);
   }
 
-  /** The waits that were not pending yet when this one ended. Those for the same signal receive later signals. */
-  private addedAfter({ revision, signal }: StoredWait): WaitCall[] {
+  /** The waits that were not pending yet when this one ended. A new one for the same signal receives a later signal. */
+  private addedAfter({ revision, signal, outcome }: StoredWait): WaitCall[] {
+    const isNextReceiver = ({ type, name, withdrawnAt }: WaitCall): boolean =>
+      outcome === 'signal' && type === 'signal' && name === signal && withdrawnAt === 0;
     const waits: WaitCall[] = [];
     for (const [wait, addedAt] of this.unread) {
       // The cluster would have reported its end before a later one.
       if (addedAt < this.lastRevision) this.unread.delete(wait);
-      else if (addedAt > revision && (wait.type !== 'signal' || wait.name !== signal)) waits.push(wait);
+      else if (addedAt > revision && !isNextReceiver(wait)) waits.push(wait);
     }
     return waits;
   }
@@ -153,11 +155,11 @@ export class WaitOrder {
   private async checkWithdrawn(waits: readonly WaitCall[], next: StoredWait): Promise<void> {
     const { store } = this.context;
     const check = async (wait: WaitCall): Promise<void> => {
-      const [signal, times] = await Promise.all([
-        wait.type === 'signal' ? store.readSignal(wait.name) : undefined,
+      const [sentMs, times] = await Promise.all([
+        wait.type === 'signal' ? store.firstSentMs(wait.name) : undefined,
         store.readWait(wait.storedId),
       ]);
-      const timeMs = Math.min(signal?.sentMs ?? Infinity, times?.untilMs ?? Infinity);
+      const timeMs = Math.min(sentMs ?? Infinity, times?.untilMs ?? Infinity);
       if (timeMs <= timeOf(next)) wait.wasWithdrawnEarlier = false;
       else this.knownToFollow.set(wait, next);
     };
@@ -206,7 +208,7 @@ function byEvent(a: StoredWait, b: StoredWait): number {
  * Signals and ends are numbered by revision. A signal that was sent after the other wait had ended never precedes it, even in
  * the same millisecond, because an earlier run may have received that wait already.
  */
-function precedes(a: StoredWait, b: StoredWait): boolean {
+export function precedes(a: StoredWait, b: StoredWait): boolean {
   return byEvent(a, b) < 0 && (a.number ?? 0) <= (b.sequence ?? 0);
 }
 

@@ -15,19 +15,11 @@ import {
   type WaitTarget,
 } from '@kvd/protocol';
 import { badRequest } from '../../checks.js';
-import {
-  Call,
-  type CallIdentity,
-  isRefusal,
-  quoted,
-  refusalError,
-  replayError,
-  usableInWaitName,
-} from './call.js';
+import { Call, type CallIdentity, isRefusal, quoted, refusalError, replayError } from './call.js';
 import type { CallContext } from './context.js';
 import { hasMarks } from './continuations.js';
 import type { Outcome } from './replay-order.js';
-import { type Reordering, WaitOrder } from './wait-order.js';
+import { precedes, type Reordering, WaitOrder } from './wait-order.js';
 import {
   errorOfWait,
   valueOfWait,
@@ -42,8 +34,6 @@ const INSIDE_STEP =
 const OPERATION_OVERHEAD_BYTES = 1_024;
 /** After each outcome, this many of the oldest and of the newest waits are traced. Tracing all would take quadratic time. */
 const RETRACED_WAITS = 8;
-/** A wait with this prefix records that a loser is needed, and goes on (stopped-losers.ts). */
-export const CONTINUE_PREFIX = 'kvd:continue:';
 
 interface End {
   readonly record: StoredWait;
@@ -56,8 +46,6 @@ export class WaitCall extends Call {
   /** How many outcomes the handler had received when the code that waits for it was last traced. */
   tracedAt = -1;
   isTraceable = false;
-  /** True if it counts as awaited, because the handler needs the function that has lost a race with it. */
-  isNeeded = false;
   end: End | undefined;
   /** An end up to this revision no longer counts, because the wait was withdrawn then. */
   withdrawnAt = 0;
@@ -96,12 +84,7 @@ export class WaitCall extends Call {
   /** A child is not traced to find losers, so this is how it finds the races of the async functions that await it. */
   async traceRaceInputs(clock: number): Promise<void> {
     this.tracedAt = clock;
-    this.knownRaceInputs = [...(await this.promise.trace()).raceInputs];
-  }
-
-  /** The name of the wait that lets it go on. */
-  get continueName(): string {
-    return CONTINUE_PREFIX + usableInWaitName(this.storedId);
+    this.knownRaceInputs = [...(await this.promise.traceRaceInputs())];
   }
 
   /** An async function that has lost a race goes on sleeping, as it would anywhere in JavaScript, but takes no signal. */
@@ -136,8 +119,6 @@ export class Waits {
   private readonly untraced = new Set<WaitCall>();
   /** The waits that count as awaited while the handler is blocked. */
   private readonly revived: WaitCall[] = [];
-  /** The `continueName` of each wait that is needed. */
-  private readonly continued = new Set<string>();
 
   constructor(
     private readonly context: CallContext,
@@ -161,15 +142,13 @@ export class Waits {
     try {
       if (typeof name !== 'string')
         throw badRequest(`the first argument of job.${WAIT_METHODS[type]}() is a name`);
-      if (name === CANCEL_REQUEST || name.startsWith(CONTINUE_PREFIX))
-        throw badRequest('this name is reserved');
+      if (name === CANCEL_REQUEST) throw badRequest('this name is reserved');
       if (context.scope.current() !== context.scope) throw badRequest(INSIDE_STEP);
       wait.operation = build({ ...context.target, name: wait.storedId });
     } catch (error) {
       this.refuse(wait, error);
     }
     if (type === 'signal') this.supersedeOlderWaits(wait);
-    wait.isNeeded = this.continued.size > 0 && this.continued.has(wait.continueName);
     this.track(wait);
     return wait;
   }
@@ -251,8 +230,7 @@ export class Waits {
         ...(upcoming.length === 0 ? this.queued : upcoming.map((outcome) => this.waitOf(outcome))),
       ]),
     ].filter(
-      (wait): wait is WaitCall =>
-        wait !== undefined && wait.type !== 'child' && !wait.isNeeded && wait.tracedAt < clock,
+      (wait): wait is WaitCall => wait !== undefined && wait.type !== 'child' && wait.tracedAt < clock,
     );
     for (const wait of waits) wait.tracedAt = clock;
     return waits.length === 0
@@ -291,15 +269,6 @@ export class Waits {
     return losers.length > 0;
   }
 
-  /** Lets the loser with this `continueName` go on. Its wait counts as awaited from now on. */
-  continueLoser(name: string): void {
-    this.continued.add(name);
-    const wait = this.traceable.find((each) => each.continueName === name);
-    if (wait === undefined) return;
-    wait.isNeeded = true;
-    wait.promise.forgetContinuations();
-  }
-
   /** Must be called when the handler makes or uses a call, or receives an outcome. The losers then stop again. */
   onUnblocked(): void {
     for (const wait of this.revived.splice(0)) {
@@ -320,8 +289,24 @@ export class Waits {
       each.end === undefined
         ? this.isWanted(each) && (each.stored === 'yes' || this.queued.has(each))
         : each.end.outcome.receiver?.isWanted() === true;
-    const reordering = this.eventOrder.reorderingBefore(wait, isWanted);
-    return reordering && !this.hasStoredCallAfter(wait.end.record) ? reordering : undefined;
+    const { record } = wait.end;
+    const reordering: Reordering | undefined = [...this.queued].some((each) =>
+      this.passesSignalOn(each, record),
+    )
+      ? { type: 'write' }
+      : this.eventOrder.reorderingBefore(wait, isWanted);
+    return reordering && !this.hasStoredCallAfter(record) ? reordering : undefined;
+  }
+
+  /** True if the wait is about to give back a signal that precedes `next`, and another wait wants that. */
+  private passesSignalOn(wait: WaitCall, next: StoredWait): boolean {
+    const { end, name } = wait;
+    if (end?.record.outcome !== 'signal' || (this.receivers.get(name)?.size ?? 0) < 2) return false;
+    return (
+      precedes(end.record, next) &&
+      this.changeOf(wait) === 'withdraw' &&
+      this.rivalsOf(wait).some((rival) => this.isWanted(rival))
+    );
   }
 
   /** True if an earlier run has gone further than this one since that wait ended. It has then received it in its present place. */
@@ -513,12 +498,6 @@ export class Waits {
   returnSignals(isReturning: boolean): void {
     this.isReturningSignals = isReturning;
     for (const receivers of this.receivers.values()) for (const wait of receivers) this.reconcile(wait);
-  }
-
-  /** The calls that have not settled, and that nothing is waiting for. */
-  get unused(): WaitCall[] {
-    const unsettled = [...this.byName.values()].filter(({ isSettled }) => !isSettled);
-    return unsettled.filter(({ promise }) => promise.demand !== 'awaited');
   }
 
   get isAnyOutstanding(): boolean {
