@@ -3,7 +3,7 @@ import { ErrorDecoder } from '../../../../packages/client/src/jobs/replay/error-
 import { ReplayOrder } from '../../../../packages/client/src/jobs/replay/replay-order.js';
 import { StepScope } from '../../../../packages/client/src/jobs/replay/step-scope.js';
 import { Steps } from '../../../../packages/client/src/jobs/replay/steps.js';
-import { WaitCall } from '../../../../packages/client/src/jobs/replay/waits.js';
+import { WaitCall } from '../../../../packages/client/src/jobs/replay/wait-call.js';
 import { overrideProperty, wrap } from '../../../../packages/sim/src/bugs/patch.js';
 import type { Rule } from './oracle.js';
 

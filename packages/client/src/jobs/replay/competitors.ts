@@ -1,5 +1,5 @@
 /** Finds the waits whose order decides a race. In a fan-out, only those are moved (wait-order.ts). No I/O. */
-import type { WaitCall } from './waits.js';
+import type { WaitCall } from './wait-call.js';
 
 /** The `candidates` that are in a race with one of `waits`, but not in the same input of that race. */
 export function competitorsOf(waits: readonly WaitCall[], candidates: readonly WaitCall[]): WaitCall[] {

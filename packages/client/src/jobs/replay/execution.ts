@@ -45,9 +45,10 @@ import { StepScope } from './step-scope.js';
 import { StepCall, type StepRequest, Steps } from './steps.js';
 import { StoppedLosers } from './stopped-losers.js';
 import { TurnTimer } from './turn-timer.js';
+import { WaitCall } from './wait-call.js';
 import type { Reordering } from './wait-order.js';
 import type { WaitCallType, WaitOperation } from './wait-requests.js';
-import { WaitCall, Waits } from './waits.js';
+import { Waits } from './waits.js';
 import { type Batch, WriteQueue } from './write-queue.js';
 
 /** What an execution needs from the run that it belongs to (handler-run.ts). */

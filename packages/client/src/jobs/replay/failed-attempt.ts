@@ -8,7 +8,7 @@ import { CANCEL_REQUEST, isError, type RetryEvent } from '@kvd/protocol';
 import type { Call } from './call.js';
 import type { Cancellation } from './cancellation.js';
 import { StepCall } from './steps.js';
-import type { WaitCall } from './waits.js';
+import type { WaitCall } from './wait-call.js';
 
 export interface FailedAttempt {
   readonly calls: readonly Call[];

@@ -11,7 +11,8 @@ import { CallPromise } from './call-promise.js';
 import { type Combination, countBranches, isPending } from './combinations.js';
 import type { CallContext } from './context.js';
 import { standInOf } from './race-inputs.js';
-import type { WaitCall, Waits } from './waits.js';
+import type { WaitCall } from './wait-call.js';
+import type { Waits } from './waits.js';
 
 /** More waits, inputs or combinations than this are a fan-out, in which counting at each suspension would take quadratic time. */
 const COUNTED_MAX = 64;

@@ -11,7 +11,7 @@
 import type { StoredWait } from '@kvd/protocol';
 import { competitorsOf, withOvertakers } from './competitors.js';
 import type { CallContext } from './context.js';
-import type { WaitCall } from './waits.js';
+import type { WaitCall } from './wait-call.js';
 
 /** If the ended waits exceed one of these, only those are moved whose order decides a race. */
 const FEW_WAITS_MAX = 16;

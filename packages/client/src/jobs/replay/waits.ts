@@ -15,10 +15,11 @@ import {
   type WaitTarget,
 } from '@kvd/protocol';
 import { badRequest } from '../../checks.js';
-import { Call, type CallIdentity, isRefusal, quoted, refusalError, replayError } from './call.js';
+import { type Call, isRefusal, quoted, refusalError, replayError } from './call.js';
 import type { CallContext } from './context.js';
 import { hasMarks } from './continuations.js';
 import type { Outcome } from './replay-order.js';
+import { type End, WaitCall } from './wait-call.js';
 import { precedes, type Reordering, WaitOrder } from './wait-order.js';
 import {
   errorOfWait,
@@ -34,69 +35,6 @@ const INSIDE_STEP =
 const OPERATION_OVERHEAD_BYTES = 1_024;
 /** After each outcome, this many of the oldest and of the newest waits are traced. Tracing all would take quadratic time. */
 const RETRACED_WAITS = 8;
-
-interface End {
-  readonly record: StoredWait;
-  readonly outcome: Outcome;
-}
-
-export class WaitCall extends Call {
-  /** Whether the cluster has the wait. `unknown` until the call has been matched with the history. */
-  stored: 'unknown' | 'yes' | 'no' = 'unknown';
-  /** How many outcomes the handler had received when the code that waits for it was last traced. */
-  tracedAt = -1;
-  isTraceable = false;
-  end: End | undefined;
-  /** An end up to this revision no longer counts, because the wait was withdrawn then. */
-  withdrawnAt = 0;
-  /** True if an earlier run has withdrawn it, until this run adds it. A replay may be about to find that it has lost. */
-  wasWithdrawnEarlier = false;
-  /** The wait ahead of it whose withdrawal is being committed, together with its own. */
-  withdrawnWith: WaitCall | undefined;
-  /** True if it was rejected because the job is to be canceled. */
-  isCanceled = false;
-  /** True once a possible winner has settled: a wait that was pending beside it, or a step that began together with it. */
-  mayHaveLost = false;
-  /** The newest wait for the same signal, if this one has probably lost a race inside an async function. */
-  successor: WaitCall | undefined;
-  operation!: WaitOperation;
-  private knownRaceInputs: [race: unknown, input: object][] | undefined;
-
-  constructor(
-    identity: CallIdentity,
-    readonly type: WaitCallType,
-    /** Counts the waits of the handler. */
-    readonly number: number,
-    onDemandChange: (wait: WaitCall, isUse: boolean) => void,
-  ) {
-    super(identity, (isUse) => {
-      this.knownRaceInputs = undefined;
-      onDemandChange(this, isUse);
-    });
-  }
-
-  /** The undecided races that depend on it. They are cached, because a fan-out asks for them before each outcome. */
-  get raceInputs(): readonly [race: unknown, input: object][] {
-    this.knownRaceInputs ??= [...this.promise.raceInputs()];
-    return this.knownRaceInputs;
-  }
-
-  /** A child is not traced to find losers, so this is how it finds the races of the async functions that await it. */
-  async traceRaceInputs(clock: number): Promise<void> {
-    this.tracedAt = clock;
-    this.knownRaceInputs = [...(await this.promise.traceRaceInputs())];
-  }
-
-  /** An async function that has lost a race goes on sleeping, as it would anywhere in JavaScript, but takes no signal. */
-  override get hasLost(): boolean {
-    return super.hasLost && (this.type === 'signal' || !this.promise.isInsideLoser);
-  }
-
-  /** The place of its end in the history. An end that is not known yet follows all that are. */
-  get place(): number {
-    return this.end?.outcome.index ?? Number.POSITIVE_INFINITY;
-  }
-}
 
 export class Waits {
   readonly eventOrder: WaitOrder;

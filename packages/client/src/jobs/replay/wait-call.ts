@@ -1,0 +1,68 @@
+/** A call of `job.sleep()`, `job.waitFor()` or `job.call()`, and what the worker knows about its wait. No I/O. */
+import type { StoredWait } from '@kvd/protocol';
+import { Call, type CallIdentity } from './call.js';
+import type { Outcome } from './replay-order.js';
+import type { WaitCallType, WaitOperation } from './wait-requests.js';
+
+export interface End {
+  readonly record: StoredWait;
+  readonly outcome: Outcome;
+}
+
+export class WaitCall extends Call {
+  /** Whether the cluster has the wait. `unknown` until the call has been matched with the history. */
+  stored: 'unknown' | 'yes' | 'no' = 'unknown';
+  /** How many outcomes the handler had received when the code that waits for it was last traced. */
+  tracedAt = -1;
+  isTraceable = false;
+  end: End | undefined;
+  /** An end up to this revision no longer counts, because the wait was withdrawn then. */
+  withdrawnAt = 0;
+  /** True if an earlier run has withdrawn it, until this run adds it. A replay may be about to find that it has lost. */
+  wasWithdrawnEarlier = false;
+  /** The wait ahead of it whose withdrawal is being committed, together with its own. */
+  withdrawnWith: WaitCall | undefined;
+  /** True if it was rejected because the job is to be canceled. */
+  isCanceled = false;
+  /** True once a possible winner has settled: a wait that was pending beside it, or a step that began together with it. */
+  mayHaveLost = false;
+  /** The newest wait for the same signal, if this one has probably lost a race inside an async function. */
+  successor: WaitCall | undefined;
+  operation!: WaitOperation;
+  private knownRaceInputs: [race: unknown, input: object][] | undefined;
+
+  constructor(
+    identity: CallIdentity,
+    readonly type: WaitCallType,
+    /** Counts the waits of the handler. */
+    readonly number: number,
+    onDemandChange: (wait: WaitCall, isUse: boolean) => void,
+  ) {
+    super(identity, (isUse) => {
+      this.knownRaceInputs = undefined;
+      onDemandChange(this, isUse);
+    });
+  }
+
+  /** The undecided races that depend on it. They are cached, because a fan-out asks for them before each outcome. */
+  get raceInputs(): readonly [race: unknown, input: object][] {
+    this.knownRaceInputs ??= [...this.promise.raceInputs()];
+    return this.knownRaceInputs;
+  }
+
+  /** A child is not traced to find losers, so this is how it finds the races of the async functions that await it. */
+  async traceRaceInputs(clock: number): Promise<void> {
+    this.tracedAt = clock;
+    this.knownRaceInputs = [...(await this.promise.traceRaceInputs())];
+  }
+
+  /** An async function that has lost a race goes on sleeping, as it would anywhere in JavaScript, but takes no signal. */
+  override get hasLost(): boolean {
+    return super.hasLost && (this.type === 'signal' || !this.promise.isInsideLoser);
+  }
+
+  /** The place of its end in the history. An end that is not known yet follows all that are. */
+  get place(): number {
+    return this.end?.outcome.index ?? Number.POSITIVE_INFINITY;
+  }
+}
