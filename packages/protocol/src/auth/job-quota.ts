@@ -37,6 +37,7 @@ export function movedValueOf(operation: TxnOperation): Uint8Array | null {
     case 'resume-job':
     case 'request-cancel':
     case 'withdraw-wait':
+    case 'move-wait':
       return NO_VALUE;
     default:
       return null;

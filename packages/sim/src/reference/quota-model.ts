@@ -139,6 +139,7 @@ export function isQuotaExempt(operations: readonly TxnOperation[], clusterVersio
       'resume-job',
       'request-cancel',
       'withdraw-wait',
+      'move-wait',
     ].includes(each.type);
   });
   return supports(clusterVersion, 'strict-queues') && nonExempt.length === 0;

@@ -8,6 +8,7 @@ import {
   op,
   recordStepOperation,
   type StoredJob,
+  tokenIdOf,
   type TxnOperation,
   versionOf,
 } from '@kvd/protocol';
@@ -144,6 +145,25 @@ test('a moved wait follows all others, and keeps its outcome and its times', asy
   );
   t.ok(Number(wait('p', 'b')?.sequence) < Number(wait('p', 'a')?.sequence));
   t.strictSame({ ...wait('p', 'a'), sequence: 0 }, { ...before, sequence: 0 });
+});
+
+test('a worker whose quota is full can move a wait', async (t) => {
+  const { cluster, commit } = await withRunningJob();
+  await cluster.as('root', {
+    type: 'token-create',
+    origin: NO_ORIGIN,
+    name: 'worker',
+    token: tokenIdOf('worker'),
+    rights: {
+      admin: false,
+      grants: [{ access: 'write', prefix: bytes('kvd/queue/q/') }],
+      endsMs: 0,
+      rate: 0,
+    },
+    quota: { maxKeys: null, maxBytes: 1, rateBytes: null },
+  });
+  await commit(op.signal('q', 'p', 'go', 1), waitFor('a'));
+  t.match(await cluster.as('worker', txn(move('a'))), { results: [{ moved: true }] });
 });
 
 test('a transaction stops moving waits after 1 MiB', async (t) => {
