@@ -14,13 +14,15 @@ import { decodeAs, encodeAs } from '../msgpack/codec.js';
 import type { KeyRange } from '../operations/arguments.js';
 import { prefixEnd, rangeOfKey } from '../prefix.js';
 import { queuePrefix } from '../queue/queues.js';
-import { waitKey, waitsPrefix, waitWithoutValue } from '../queue/waits.js';
+import { endRevisionOf, waitKey, waitsPrefix, waitWithoutValue } from '../queue/waits.js';
 import { erasureTargetCodec } from './erasure-codec.js';
 import type { ErasureTarget } from './erasures.js';
 
 export type JobErasureTarget = Extract<ErasureTarget, { readonly type: 'job' }>;
 
-type Version = Pick<Entry, 'value' | 'modRevision'> & { readonly key: string | Uint8Array };
+type Version = Pick<Entry, 'value' | 'createRevision' | 'modRevision'> & {
+  readonly key: string | Uint8Array;
+};
 
 /** Every read of the history has a high fixed cost. After this many jobs of a queue, all its waits are read at once. */
 const SINGLE_READS_MAX = 16;
@@ -113,8 +115,11 @@ async function readLinks(reader: VersionReader, prefix: string): Promise<LinksBy
       const parent = /^kvd\/queue\/[^/]+\/wait\/[^/]+\//.exec(key)?.[0] ?? '';
       const links = byParent.get(parent) ?? new Map<string, Link>();
       byParent.set(parent, links);
-      if (wait.modRevision >= (links.get(nameOf(child))?.revision ?? 0))
-        links.set(nameOf(child), { child, revision: wait.modRevision, isCurrent: source === 'current' });
+      const revision = endRevisionOf(waitWithoutValue(wait.value)['endRevision'], wait);
+      const known = links.get(nameOf(child))?.revision ?? 0;
+      // A moved wait has the same revision as its former version.
+      if (revision > known || (revision === known && source === 'current'))
+        links.set(nameOf(child), { child, revision, isCurrent: source === 'current' });
     }
   }
   return byParent;

@@ -33,6 +33,8 @@ export interface WaitRecord {
   readonly outcome?: WaitOutcome;
   /** Orders the job's ended waits. Absent while it is pending, and if it ended below cluster version 8. */
   readonly sequence?: number;
+  /** @internal The revision that ended a wait for a child, if a later one has moved it. */
+  readonly endRevision?: number;
   /** When the signal that the wait received was sent. */
   readonly sentMs?: number;
   /** @internal The number in the key of that signal. */
@@ -66,6 +68,15 @@ export function waitWithoutValue(record: Uint8Array): Readonly<Record<string, un
   const end = head.indexOf(',"value":');
   const text = end < 0 ? head.toString() : `${head.toString('utf8', 0, end)}}`;
   return (parseRecordJson(text) ?? {}) as Record<string, unknown>;
+}
+
+/** The revision that ended a wait. A load gives its key new revisions, so the stored field counts only between those. */
+export function endRevisionOf(
+  stored: unknown,
+  { createRevision, modRevision }: { readonly createRevision: number; readonly modRevision: number },
+): number {
+  const isStored = Number.isSafeInteger(stored) && (stored as number) >= 0;
+  return isStored ? Math.min(Math.max(stored as number, createRevision), modRevision) : modRevision;
 }
 
 export const waitsPrefix = (id: string): string => `wait/${escapeJobId(id)}/`;

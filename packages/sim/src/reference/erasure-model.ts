@@ -6,6 +6,7 @@ import type { CommandResult, ErasureTarget, JobErasureTarget, TxnCommand } from 
 import { digits, text, utf8 } from './entries.js';
 import {
   endOf,
+  isCount,
   isLabel,
   isPending,
   type KeyView,
@@ -67,13 +68,16 @@ export function familyOf(keys: KeyView, root: JobErasureTarget): JobErasureTarge
   for (const parent of family) {
     const waits = waitsOf(keys, queuePrefixOf(utf8(parent.queue)), utf8(parent.id));
     for (const wait of [...waits.filter(isPending), ...waits.filter(({ condition }) => condition === null)]) {
-      const { outcome, child } = callAt(keys, wait.key);
+      const { outcome, child, endRevision } = callAt(keys, wait.key);
       if (child === null || family.some((job) => isSameJob(job, child))) continue;
       const queue = queuePrefixOf(utf8(child.queue));
       const id = utf8(child.id);
       const record = keys.get(`${queue}job/${id}`);
-      const isOver =
-        record === null || (record.modRevision <= wait.revision && endOf(keys, queue, id) !== null);
+      const endedAt = Math.max(
+        Math.min(endRevision ?? Infinity, wait.revision),
+        keys.get(wait.key)?.createRevision ?? 0,
+      );
+      const isOver = record === null || (record.modRevision <= endedAt && endOf(keys, queue, id) !== null);
       const isChild =
         wait.condition === null
           ? outcome !== null && isOver
@@ -96,9 +100,13 @@ export function copiesOfResult(keys: KeyView, job: JobErasureTarget): string[] {
 export function callAt(
   keys: KeyView,
   key: string,
-): { readonly outcome: string | null; readonly child: JobErasureTarget | null } {
+): {
+  readonly outcome: string | null;
+  readonly child: JobErasureTarget | null;
+  readonly endRevision: number | null;
+} {
   const wait = waitAt(keys, key);
-  if (wait === null) return { outcome: null, child: null };
+  if (wait === null) return { outcome: null, child: null, endRevision: null };
   const fields = parseJsonRecord(keys.get(key)?.value.replace(/,"value":.*/s, '}'));
   const { queue, id } = (fields['child'] ?? {}) as Record<string, unknown>;
   const decoded = (label: string): string => Buffer.from(label, 'latin1').toString();
@@ -108,6 +116,7 @@ export function callAt(
       ['done', 'failed', 'canceled'].find((each) => wait.condition === null && each === fields['outcome']) ??
       null,
     child: isJob ? { type: 'job', queue: decoded(queue), id: decoded(id) } : null,
+    endRevision: isCount(fields['endRevision']) ? fields['endRevision'] : null,
   };
 }
 

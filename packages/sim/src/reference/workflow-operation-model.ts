@@ -15,6 +15,7 @@ import type {
   WithdrawWait,
   EnqueueDone,
 } from '@kvd/protocol';
+import { callAt } from './erasure-model.js';
 import { enqueue } from './enqueue-model.js';
 import { digits, text, utf8 } from './entries.js';
 import { applyJobEvent } from './job-event-model.js';
@@ -216,14 +217,19 @@ export function withdrawWait(
   );
 }
 
-/** Rule H6: the wait gets the next sequence, and nothing else changes. */
+/** Rule H6: the wait gets the next sequence. A wait for a child remembers the revision that ended it (K4). */
 export function moveWait(branch: TxnBranchState, { wait: target }: MoveWait): Outcome {
   const { queue, id } = jobKeysOf(target);
   const key = subkeyPrefix(queue, 'wait', id) + utf8(target.name);
   const value = branch.changed.has(key) ? '' : (currentEntry(branch, key)?.value ?? '');
   const [, head, rest] = /^(\{"endMs":\d+,"outcome":"\w+","sequence":)\d+([,}].*)$/s.exec(value) ?? [];
   if (head === undefined || !isHeld(branch, target)) return { type: 'wait-moved', moved: false };
-  const moved = `${head}${nextSequenceOf(branch, queue, id)}${rest}`;
+  const { outcome, child, endRevision } = callAt(storedView(branch), key);
+  const added =
+    outcome !== null && child !== null && endRevision === null
+      ? `,"endRevision":${currentEntry(branch, key)?.modRevision}`
+      : '';
+  const moved = `${head}${nextSequenceOf(branch, queue, id)}${added}${rest}`;
   return writeOnce(branch, key, moved) ?? { type: 'wait-moved', moved: true };
 }
 

@@ -39,7 +39,7 @@ import {
   signalValue,
   timesIn,
   withdrawnWaitValue,
-  withSequence,
+  movedWaitValue,
 } from './wait-records.js';
 import { firstNumberOf, nextSequence } from './wait-sequence.js';
 
@@ -258,7 +258,7 @@ export class WaitOperations {
     );
   }
 
-  /** Rule H6: only the sequence changes. The worker decides whether anything depends on the former one. */
+  /** Rule H6: the outcome and the times stay the same. The worker decides whether anything depends on the former place. */
   move({ wait }: MoveWait): Outcome {
     const target = this.jobs.targetOf(wait.queue, wait.id);
     const item = { id: target.id, name: toKeyString(wait.name) };
@@ -269,7 +269,8 @@ export class WaitOperations {
     const record = this.storedValueOf(target.prefix + key) as Buffer;
     this.movedBytes += record.length;
     const job = this.jobs.inBranch(target);
-    const value = withSequence(
+    const value = movedWaitValue(
+      ended,
       record,
       nextSequence(target.queue, target.id, this.branch.revision, job.endedWaits),
     );

@@ -48,8 +48,10 @@ export interface PendingWait extends JobItem, WaitCondition {
 
 export interface EndedWait extends JobItem {
   readonly state: 'ended';
-  /** The revision that ended the wait. */
+  /** The revision that ended the wait, or last moved it. */
   readonly revision: number;
+  /** The revision that ended a wait for a child, if it has been moved since. */
+  readonly endRevision: number | undefined;
   readonly endMs: number;
   /** Its place among the job's ended waits, or 0 if it has none. */
   readonly sequence: number;
@@ -103,6 +105,7 @@ export function parseWait(
       id,
       name,
       revision,
+      endRevision: asNonNegativeInteger(ended['endRevision']),
       endMs: asNonNegativeInteger(ended['endMs']) ?? 0,
       sequence: Math.min(asNonNegativeInteger(ended['sequence']) ?? 0, SEQUENCE_MAX),
       isReopened: ended['reopened'] === true,
@@ -172,8 +175,11 @@ export function endedWaitValue(
   return Buffer.from(JSON.stringify(complete));
 }
 
-/** The record of an ended wait with another sequence. Null unless endedWaitValue() could have built both. */
-export function withSequence(record: Buffer, sequence: number): Buffer | null {
+/**
+ * The record of an ended wait with another sequence. Null unless endedWaitValue() could have built it. A wait for a child also
+ * records the revision that ended it, for rule K4, if there is room.
+ */
+export function movedWaitValue(wait: EndedWait, record: Buffer, sequence: number): Buffer | null {
   const { endMs, outcome, sequence: former } = waitWithoutValue(record);
   const headWith = (number: unknown): Buffer =>
     Buffer.from(JSON.stringify({ endMs, outcome, sequence: number }).slice(0, -1));
@@ -183,8 +189,13 @@ export function withSequence(record: Buffer, sequence: number): Buffer | null {
   const rest = record.subarray(head.length);
   if (!head.equals(record.subarray(0, head.length)) || !/^[,}]/.test(rest.toString('latin1', 0, 1)))
     return null;
-  const value = Buffer.concat([headWith(sequence), rest]);
-  return value.length <= VALUE_BYTES_MAX ? value : null;
+  const added =
+    wait.child !== null && wait.endRevision === undefined ? `,"endRevision":${wait.revision}` : '';
+  for (const field of [added, '']) {
+    const value = Buffer.concat([headWith(sequence), Buffer.from(field), rest]);
+    if (value.length <= VALUE_BYTES_MAX) return value;
+  }
+  return null;
 }
 
 /** The record of a failed call that a retry has reopened. It keeps only what leads to the child. */

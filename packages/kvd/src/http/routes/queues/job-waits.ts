@@ -101,5 +101,5 @@ function withRevision(record: string, revision: number): string {
 function waitJson(record: string): string | undefined {
   const fields = jsonMembers(record);
   if (fields.has('withdrawn') || fields.has('reopened')) return undefined;
-  return joinJsonMembers([...fields].filter(([name]) => name !== 'number' && name !== 'cause'));
+  return joinJsonMembers([...fields].filter(([name]) => !['number', 'cause', 'endRevision'].includes(name)));
 }
