@@ -74,6 +74,7 @@ const TIERS = {
     'test/jobs/workflows/enrollment.test.ts',
     'test/jobs/workflows/half-done-workflows.test.ts',
     'test/jobs/workflows/queue-drill-workflows.test.ts',
+    'test/jobs/workflows/workflow-backlog.test.ts',
     'test/keys/data-model.test.ts',
     'test/keys/expiring-keys.test.ts',
     'test/keys/expiry-order.test.ts',

@@ -1,4 +1,4 @@
-/** Finds the waits whose order decides a race. In a fan-out, only those are moved (wait-order.ts). No I/O. */
+/** Finds the waits whose order decides a race. Of a very large backlog, only those are moved (wait-order.ts). No I/O. */
 import type { WaitCall } from './wait-call.js';
 
 /** The `candidates` that are in a race with one of `waits`, but not in the same input of that race. */

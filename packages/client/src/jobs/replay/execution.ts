@@ -250,12 +250,16 @@ export class Execution implements CallContext, ReactingHandler {
       call.promise.waiterCount !== 1
     )
       return;
-    const { context, reference } = this.host.dispatch;
-    context.warnOnce(
+    this.warn(
       'loser',
-      `in job '${reference.id}' of queue '${reference.queue}', an async function that had lost a race has received the signal ${quoted(call.name)}`,
+      `an async function that had lost a race has received the signal ${quoted(call.name)}`,
       'to keep the signal for a later wait, race the call of waitFor() itself',
     );
+  }
+
+  warn(subject: string, what: string, advice: string): void {
+    const { context, reference } = this.host.dispatch;
+    context.warnOnce(subject, `in job '${reference.id}' of queue '${reference.queue}', ${what}`, advice);
   }
 
   failJob(error: KvdError): void {

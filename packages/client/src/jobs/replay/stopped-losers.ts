@@ -72,14 +72,14 @@ export class StoppedLosers {
     return ((await store.readWait(storedId))?.untilMs ?? Infinity) <= nowMs;
   }
 
-  private async warnIfOverdue({ context, reference, assigned }: Dispatch): Promise<void> {
+  private async warnIfOverdue({ assigned }: Dispatch): Promise<void> {
     const losers = this.waits.stoppedLosers.slice(-EXAMINED_MAX);
     const areOverdue = await Promise.all(losers.map((wait) => this.isOverdue(wait, assigned.startMs)));
     const overdue = losers[areOverdue.indexOf(true)];
     if (overdue === undefined) return;
-    context.warnOnce(
+    this.context.warn(
       'stopped loser',
-      `in job '${reference.id}' of queue '${reference.queue}', an async function that has lost a race is stopped at waitFor(${quoted(overdue.name)})`,
+      `an async function that has lost a race is stopped at waitFor(${quoted(overdue.name)})`,
       'this is harmless unless it holds a lock that another branch needs. If it does, race the call of waitFor() itself, inside the lock',
     );
   }

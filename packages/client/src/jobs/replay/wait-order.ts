@@ -9,13 +9,17 @@
  * Why safe: the history then still lists the outcomes in the order in which the handler receives them (H2).
  */
 import type { StoredWait } from '@kvd/protocol';
+import { quoted } from './call.js';
 import { competitorsOf, withOvertakers } from './competitors.js';
 import type { CallContext } from './context.js';
 import type { WaitCall } from './wait-call.js';
 
-/** If the ended waits exceed one of these, only those are moved whose order decides a race. */
-const FEW_WAITS_MAX = 16;
-const FEW_BYTES_MAX = 64 * 1024;
+/**
+ * Sorting all ended waits again for each signal of a backlog can take quadratic time. So it draws on a token bucket, which each
+ * outcome refills. While that is too low, only the waits of an undecided race are sorted, and the worker warns of the others.
+ */
+const BUDGET_BYTES_MAX = 64 * 1024 * 1024;
+const BUDGET_BYTES_PER_OUTCOME = 32 * 1024;
 /** An upper bound for the fields of a record other than its value and its cause. */
 const RECORD_OVERHEAD_BYTES = 4_096;
 /** Half of what the cluster moves in one transaction. A single wait may exceed it. */
@@ -38,8 +42,12 @@ export class WaitOrder {
   private readonly expected = new Map<WaitCall, number>();
   /** The records that the cluster has not moved. A client has written them directly. */
   private readonly unmovable = new WeakSet<StoredWait>();
-  /** The withdrawn waits that cannot precede the given end. */
-  private readonly knownToFollow = new WeakMap<WaitCall, StoredWait>();
+  /** The earliest event of each withdrawn wait, as read after the ends up to a revision. */
+  private readonly earliestEvents = new Map<
+    WaitCall,
+    { readonly timeMs: number; readonly revision: number }
+  >();
+  private budget = { bytes: BUDGET_BYTES_MAX, clock: 0 };
   private latestEvent: StoredWait | undefined;
   private lastRevision = 0;
 
@@ -72,7 +80,13 @@ export class WaitOrder {
 
   /** For a wait that has settled or is withdrawn. */
   forget(wait: WaitCall): void {
-    for (const waits of [this.ended, this.late, this.unread, this.expected]) waits.delete(wait);
+    for (const waits of [this.ended, this.late, this.unread, this.expected, this.earliestEvents])
+      waits.delete(wait);
+  }
+
+  /** A withdrawn wait may have given a signal of this name back. */
+  onSignalReturned(name: string): void {
+    for (const wait of this.earliestEvents.keys()) if (wait.name === name) this.earliestEvents.delete(wait);
   }
 
   /** True if this record gives the wait its new place. */
@@ -90,38 +104,51 @@ export class WaitOrder {
   reorderingBefore(next: WaitCall, isWanted: (wait: WaitCall) => boolean): Reordering | undefined {
     if (!this.isMovable(next)) return undefined;
     const record = recordOf(next);
-    const isEarlier = (wait: WaitCall): boolean =>
-      wait.place > next.place && precedes(recordOf(wait), record);
-    let unread = this.addedAfter(record);
-    let earlier = [...this.late].filter(isEarlier);
-    if (unread.length + earlier.length === 0) return undefined;
-    const { isFanOut } = this;
-    if (isFanOut && this.isUntracedChild(next))
-      return { type: 'read', run: () => this.traceChildren([next]) };
-    const relevant = (waits: WaitCall[]): WaitCall[] =>
-      (isFanOut ? competitorsOf([next], waits) : waits).filter(isWanted);
-
-    unread = relevant(unread).filter((wait) => this.knownToFollow.get(wait) !== record);
+    const unread = this.addedAfter(record).filter(
+      (wait) => !this.isKnownToFollow(wait, record) && isWanted(wait),
+    );
     const withdrawn = unread.filter(({ wasWithdrawnEarlier }) => wasWithdrawnEarlier);
     if (withdrawn.length > 0) return { type: 'read', run: () => this.checkWithdrawn(withdrawn, record) };
     if (unread.some(({ stored }) => stored === 'no')) return { type: 'write' };
     if (unread.length > 0) return { type: 'read', run: () => this.expectEnds(unread, record) };
 
-    earlier = relevant(earlier);
-    if (earlier.length === 0) return undefined;
+    const earlier = [...this.late].filter(
+      (wait) => wait.place > next.place && precedes(recordOf(wait), record),
+    );
+    if (!earlier.some(isWanted)) return undefined;
+    const ended = (): WaitCall[] => [...this.ended].filter((wait) => this.isMovable(wait) && isWanted(wait));
+    if (this.canSortAll())
+      return { type: 'move', run: () => this.sort([...new Set([...earlier.filter(isWanted), ...ended()])]) };
+
+    if ([next, ...earlier].some((wait) => this.isUntracedChild(wait)))
+      return { type: 'read', run: () => this.traceChildren([next, ...earlier]) };
+    const competitors = competitorsOf([next], earlier).filter(isWanted);
+    if (competitors.length === 0) return this.warnOfDisorder(next);
     const run = async (): Promise<void> => {
-      const ended = [...this.ended].filter((wait) => this.isMovable(wait) && isWanted(wait));
-      if (!isFanOut) return this.sort([...new Set([...earlier, ...ended])]);
-      await this.traceChildren(ended);
-      return this.sort(withOvertakers([next, ...earlier], ended));
+      await this.traceChildren(ended());
+      return this.sort(withOvertakers([next, ...competitors], ended()));
     };
     return { type: 'move', run };
   }
 
-  /** True if moving all ended waits, again for each signal of a backlog, would cost too much. */
-  private get isFanOut(): boolean {
-    if (this.ended.size > FEW_WAITS_MAX) return true;
-    return [...this.ended].reduce((sum, wait) => sum + (recordOf(wait).json?.length ?? 0), 0) > FEW_BYTES_MAX;
+  private isKnownToFollow(wait: WaitCall, record: StoredWait): boolean {
+    const earliest = this.earliestEvents.get(wait);
+    return earliest !== undefined && earliest.revision >= record.revision && earliest.timeMs > timeOf(record);
+  }
+
+  private canSortAll(): boolean {
+    const { clock } = this.context;
+    const refill = (clock - this.budget.clock) * BUDGET_BYTES_PER_OUTCOME;
+    this.budget = { bytes: Math.min(BUDGET_BYTES_MAX, this.budget.bytes + refill), clock };
+    return costOf([...this.ended]) <= this.budget.bytes;
+  }
+
+  private warnOfDisorder({ id }: WaitCall): undefined {
+    this.context.warn(
+      'backlog',
+      `the backlog is too large to sort, so ${quoted(id)} is received before an earlier event`,
+      'this matters only if the handler races the two later. Splitting the work among child jobs prevents it',
+    );
   }
 
   private isUntracedChild({ type, tracedAt }: WaitCall): boolean {
@@ -161,7 +188,7 @@ export class WaitOrder {
       ]);
       const timeMs = Math.min(sentMs ?? Infinity, times?.untilMs ?? Infinity);
       if (timeMs <= timeOf(next)) wait.wasWithdrawnEarlier = false;
-      else this.knownToFollow.set(wait, next);
+      else this.earliestEvents.set(wait, { timeMs, revision: this.lastRevision });
     };
     await Promise.all(waits.map(check));
   }
@@ -184,6 +211,7 @@ export class WaitOrder {
     waits.sort((a, b) => byEvent(recordOf(a), recordOf(b)) || a.place - b.place);
     const firstMoved = waits.findIndex((wait, index) => wait.place < (waits[index - 1]?.place ?? -1));
     for (const batch of inBatches(waits.slice(firstMoved))) {
+      this.budget.bytes = Math.max(0, this.budget.bytes - costOf(batch));
       const revision = await this.context.store.moveWaits(batch.map(({ storedId }) => storedId));
       for (const wait of batch) if (this.ended.has(wait)) this.expected.set(wait, revision);
     }
@@ -210,6 +238,11 @@ function byEvent(a: StoredWait, b: StoredWait): number {
  */
 export function precedes(a: StoredWait, b: StoredWait): boolean {
   return byEvent(a, b) < 0 && (a.number ?? 0) <= (b.sequence ?? 0);
+}
+
+/** An estimate that does not read the values. */
+function costOf(waits: readonly WaitCall[]): number {
+  return waits.reduce((sum, wait) => sum + RECORD_OVERHEAD_BYTES + (recordOf(wait).json?.length ?? 0), 0);
 }
 
 function inBatches(waits: readonly WaitCall[]): WaitCall[][] {

@@ -346,6 +346,8 @@ export class Waits {
 
   private onWithdrawn(wait: WaitCall, revision: number): void {
     if (wait.end !== undefined) wait.end.outcome.state = 'gone';
+    // It may have taken one even if its end has not been reported.
+    if (wait.type === 'signal') this.eventOrder.onSignalReturned(wait.name);
     wait.end = undefined;
     wait.stored = 'no';
     wait.withdrawnAt = revision;
