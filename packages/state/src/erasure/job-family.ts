@@ -3,11 +3,10 @@
  * (SYSTEM-KEYS.md). It reads only the current keys and their indexes.
  *
  * Rule K4: a wait leads to a child if both halves of their link name each other (J5). An ended wait has no other half.
- *   It leads to a child that no longer exists, or that has ended and is not newer than the end of the wait.
+ *   It leads to a child that no longer exists, or that has ended and is not newer than the wait.
  * Why: neither a reused id nor a wait that a client has written directly may cost an unfinished job its existence.
  */
 import {
-  endRevisionOf,
   ERASED_DESCENDANTS_MAX,
   type ErasureTarget,
   JOB_SIGNALS_MAX,
@@ -21,7 +20,7 @@ import { compareText, keyBytes, keyText } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { DELETE_RANGE_KEYS_MAX } from '../kv/delete-ranges.js';
 import { keyStringRangeOf } from '../kv/key-range.js';
-import { accountOf, entryOf, type KeyRecordChange, modRevisionOf } from '../kv/kv-record.js';
+import { accountOf, type KeyRecordChange, modRevisionOf } from '../kv/kv-record.js';
 import { fromKeyString, keyIn, parseQueueKey, prefixOf, toKeyString } from '../queue/queue-keys.js';
 import { type EndedWait, type JobRef, parseWaitKey } from '../queue/wait-records.js';
 
@@ -102,25 +101,15 @@ function childrenOf(model: StateModel, { queue, id }: JobRef): readonly JobRef[]
   if (index === undefined) return [];
   return [
     ...index.waits.pendingOf(id).filter((wait) => model.queues.links.childQueueOf(index, wait) !== undefined),
-    ...index.waits
-      .endedOf(id)
-      .filter((wait) => leadsToChild(model, keyIn(index, waitKey(id, wait.name)), wait)),
+    ...index.waits.endedOf(id).filter((wait) => leadsToChild(model, wait)),
   ].flatMap(({ child }) => child ?? []);
 }
 
-function leadsToChild(
-  { keySpace, queues }: StateModel,
-  key: string,
-  { child, endRevision }: EndedWait,
-): boolean {
+function leadsToChild({ keySpace, queues }: StateModel, { child, revision }: EndedWait): boolean {
   if (child === null) return false;
   const record = keySpace.peek(jobKeyOf(child));
   if (record === null) return true;
-  // The next lookup may overwrite the record.
-  const childRevision = modRevisionOf(record);
-  const wait = keySpace.peek(key);
-  if (wait === null || queues.get(child.queue)?.endOf(child.id) === undefined) return false;
-  return childRevision <= endRevisionOf(endRevision, entryOf(keyBytes(key), wait, true));
+  return modRevisionOf(record) <= revision && queues.get(child.queue)?.endOf(child.id) !== undefined;
 }
 
 /**

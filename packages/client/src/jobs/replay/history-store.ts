@@ -174,11 +174,11 @@ export class HistoryStore {
     return retryTransient(read, context.session.signal);
   }
 
-  /** When that signal was sent. Undefined if there is none. */
+  /** When that signal was sent. Undefined if there is none, or if it is malformed. */
   async firstSentMs(name: string): Promise<number | undefined> {
     const key = await this.firstSignalKey(name);
     const sentMs = jsonMembers((key && (await this.read(key))) ?? '').get('sentMs');
-    return sentMs === undefined ? undefined : Number(sentMs);
+    return /^\d+$/.test(sentMs ?? '') ? Number(sentMs) : undefined;
   }
 
   /** The times of a wait, also of one that is withdrawn. Undefined if it has never been added. */
