@@ -157,6 +157,48 @@ t.test('erasing a parent spares a later job with the id of a child whose wait wa
   t.equal((await reviews.get('reused'))?.data, 'unrelated');
 });
 
+t.test('erasing a parent still erases its child after a load has rewritten the moved wait', async (t) => {
+  const reviews = newQueue();
+  const queue = await start(t, async (job) => {
+    const review = job.call('review', reviews, 'secret', { id: 'r' });
+    while ((await Promise.race([job.waitFor('note'), review])) === 'note');
+  });
+  await waitsFor(queue, 'note');
+  await queue.pause();
+  for (let note = 0; note < 3; note += 1) await queue.signal('a', 'note', 'note');
+  await endChild(t, queue, 'review', reviews);
+  await queue.resume();
+  await queue.result('a');
+  const entries = await Promise.all(
+    [`${reviews.name}/job/r`, `${reviews.name}/done/r`, `${queue.name}/wait/a/review`].map((key) =>
+      kv.get(`kvd/queue/${key}`),
+    ),
+  );
+  t.match(entries[2]?.text(), /"endRevision"/);
+  await kv
+    .txn()
+    .then(...entries.flatMap((entry) => (entry ? op.put(entry.key, entry.value) : [])))
+    .commit();
+  t.match(await reviews.get('r'), { state: 'done', data: 'secret' });
+  await queue.erase('a');
+  t.equal(await reviews.get('r'), undefined);
+});
+
+t.test('a malformed signal does not stall a replay', async (t) => {
+  const handler = async (job: Job): Promise<unknown> => {
+    const last = job.waitFor('last').then(() => 'done');
+    await Promise.race([job.waitFor('loser'), job.waitFor('winner')]);
+    return last;
+  };
+  const queue = await start(t, handler, { alwaysReplay: true });
+  await waitsFor(queue, 'winner');
+  await queue.signal('a', 'winner');
+  await until(async () => (await queue.get('a'))?.waits?.['loser'] === undefined, 'the withdrawal');
+  await kv.put(`kvd/queue/${queue.name}/signal/a/loser/0000000000000001`, '{"sentMs":"x","data":1}');
+  await queue.signal('a', 'last');
+  t.equal(await queue.result('a'), 'done');
+});
+
 t.test('erasing a child does not change the race that it has won', async (t) => {
   const reviews = newQueue();
   const handler = async (job: Job): Promise<unknown> => {

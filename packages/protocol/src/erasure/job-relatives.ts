@@ -20,7 +20,7 @@ import type { ErasureTarget } from './erasures.js';
 
 export type JobErasureTarget = Extract<ErasureTarget, { readonly type: 'job' }>;
 
-type Version = Pick<Entry, 'value' | 'createRevision' | 'modRevision'> & {
+type Version = Pick<Entry, 'value' | 'modRevision'> & {
   readonly key: string | Uint8Array;
 };
 
@@ -115,7 +115,7 @@ async function readLinks(reader: VersionReader, prefix: string): Promise<LinksBy
       const parent = /^kvd\/queue\/[^/]+\/wait\/[^/]+\//.exec(key)?.[0] ?? '';
       const links = byParent.get(parent) ?? new Map<string, Link>();
       byParent.set(parent, links);
-      const revision = endRevisionOf(waitWithoutValue(wait.value)['endRevision'], wait);
+      const revision = endRevisionOf(waitWithoutValue(wait.value), wait.modRevision);
       const known = links.get(nameOf(child))?.revision ?? 0;
       // A moved wait has the same revision as its former version.
       if (revision > known || (revision === known && source === 'current'))

@@ -35,6 +35,8 @@ export interface WaitRecord {
   readonly sequence?: number;
   /** @internal The revision that ended a wait for a child, if a later one has moved it. */
   readonly endRevision?: number;
+  /** @internal That later revision. */
+  readonly moveRevision?: number;
   /** When the signal that the wait received was sent. */
   readonly sentMs?: number;
   /** @internal The number in the key of that signal. */
@@ -70,13 +72,17 @@ export function waitWithoutValue(record: Uint8Array): Readonly<Record<string, un
   return (parseRecordJson(text) ?? {}) as Record<string, unknown>;
 }
 
-/** The revision that ended a wait. A load gives its key new revisions, so the stored field counts only between those. */
+/**
+ * The revision that ended a wait, given its fields and the last revision of its key. If anything but a move has written the key
+ * since, such as a load that has rewritten the child too, that write counts as the end.
+ */
 export function endRevisionOf(
-  stored: unknown,
-  { createRevision, modRevision }: { readonly createRevision: number; readonly modRevision: number },
+  { endRevision, moveRevision }: Readonly<Record<string, unknown>>,
+  modRevision: number,
 ): number {
-  const isStored = Number.isSafeInteger(stored) && (stored as number) >= 0;
-  return isStored ? Math.min(Math.max(stored as number, createRevision), modRevision) : modRevision;
+  const isValid =
+    moveRevision === modRevision && Number.isSafeInteger(endRevision) && (endRevision as number) >= 0;
+  return isValid ? Math.min(endRevision as number, modRevision) : modRevision;
 }
 
 export const waitsPrefix = (id: string): string => `wait/${escapeJobId(id)}/`;

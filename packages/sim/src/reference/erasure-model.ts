@@ -73,11 +73,9 @@ export function familyOf(keys: KeyView, root: JobErasureTarget): JobErasureTarge
       const queue = queuePrefixOf(utf8(child.queue));
       const id = utf8(child.id);
       const record = keys.get(`${queue}job/${id}`);
-      const endedAt = Math.max(
-        Math.min(endRevision ?? Infinity, wait.revision),
-        keys.get(wait.key)?.createRevision ?? 0,
-      );
-      const isOver = record === null || (record.modRevision <= endedAt && endOf(keys, queue, id) !== null);
+      const isOver =
+        record === null ||
+        (record.modRevision <= (endRevision ?? wait.revision) && endOf(keys, queue, id) !== null);
       const isChild =
         wait.condition === null
           ? outcome !== null && isOver
@@ -109,6 +107,7 @@ export function callAt(
   if (wait === null) return { outcome: null, child: null, endRevision: null };
   const fields = parseJsonRecord(keys.get(key)?.value.replace(/,"value":.*/s, '}'));
   const { queue, id } = (fields['child'] ?? {}) as Record<string, unknown>;
+  const { endRevision, moveRevision } = fields;
   const decoded = (label: string): string => Buffer.from(label, 'latin1').toString();
   const isJob = isLabel(queue) && isLabel(id) && !queue.includes('/');
   return {
@@ -116,7 +115,8 @@ export function callAt(
       ['done', 'failed', 'canceled'].find((each) => wait.condition === null && each === fields['outcome']) ??
       null,
     child: isJob ? { type: 'job', queue: decoded(queue), id: decoded(id) } : null,
-    endRevision: isCount(fields['endRevision']) ? fields['endRevision'] : null,
+    endRevision:
+      isCount(endRevision) && moveRevision === wait.revision ? Math.min(endRevision, wait.revision) : null,
   };
 }
 

@@ -225,11 +225,13 @@ export function moveWait(branch: TxnBranchState, { wait: target }: MoveWait): Ou
   const [, head, rest] = /^(\{"endMs":\d+,"outcome":"\w+","sequence":)\d+([,}].*)$/s.exec(value) ?? [];
   if (head === undefined || !isHeld(branch, target)) return { type: 'wait-moved', moved: false };
   const { outcome, child, endRevision } = callAt(storedView(branch), key);
-  const added =
-    outcome !== null && child !== null && endRevision === null
-      ? `,"endRevision":${currentEntry(branch, key)?.modRevision}`
+  const endedAt = endRevision ?? currentEntry(branch, key)?.modRevision;
+  const move =
+    outcome !== null && child !== null
+      ? `,"endRevision":${endedAt},"moveRevision":${branch.versions.revision + 1}`
       : '';
-  const moved = `${head}${nextSequenceOf(branch, queue, id)}${added}${rest}`;
+  const others = rest?.replace(/^,"endRevision":\d+,"moveRevision":\d+/, '');
+  const moved = `${head}${nextSequenceOf(branch, queue, id)}${move}${others}`;
   return writeOnce(branch, key, moved) ?? { type: 'wait-moved', moved: true };
 }
 

@@ -3,7 +3,7 @@
  * (SYSTEM-KEYS.md). It reads only the current keys and their indexes.
  *
  * Rule K4: a wait leads to a child if both halves of their link name each other (J5). An ended wait has no other half.
- *   It leads to a child that no longer exists, or that has ended and is not newer than the wait.
+ *   It leads to a child that no longer exists, or that has ended and is not newer than the end of the wait.
  * Why: neither a reused id nor a wait that a client has written directly may cost an unfinished job its existence.
  */
 import {
@@ -105,11 +105,11 @@ function childrenOf(model: StateModel, { queue, id }: JobRef): readonly JobRef[]
   ].flatMap(({ child }) => child ?? []);
 }
 
-function leadsToChild({ keySpace, queues }: StateModel, { child, revision }: EndedWait): boolean {
+function leadsToChild({ keySpace, queues }: StateModel, { child, endRevision }: EndedWait): boolean {
   if (child === null) return false;
   const record = keySpace.peek(jobKeyOf(child));
   if (record === null) return true;
-  return modRevisionOf(record) <= revision && queues.get(child.queue)?.endOf(child.id) !== undefined;
+  return modRevisionOf(record) <= endRevision && queues.get(child.queue)?.endOf(child.id) !== undefined;
 }
 
 /**

@@ -273,6 +273,7 @@ export class WaitOperations {
       ended,
       record,
       nextSequence(target.queue, target.id, this.branch.revision, job.endedWaits),
+      this.branch.revision,
     );
     if (value === null || this.branch.isDeletedByRange(target.prefix + key)) return NOT_MOVED;
     job.endedWaits += 1;

@@ -3,6 +3,7 @@
  * ids are key strings. A client can store any bytes under these keys, so each parser returns null for a malformed one.
  */
 import {
+  endRevisionOf,
   jsonDepth,
   QUEUE_RECORD_BYTES_MAX,
   SIGNAL_NAME_BYTES_MAX,
@@ -50,8 +51,8 @@ export interface EndedWait extends JobItem {
   readonly state: 'ended';
   /** The revision that ended the wait, or last moved it. */
   readonly revision: number;
-  /** The revision that ended a wait for a child, if it has been moved since. */
-  readonly endRevision: number | undefined;
+  /** For a child, the revision that ended the wait, even if it has been moved since. */
+  readonly endRevision: number;
   readonly endMs: number;
   /** Its place among the job's ended waits, or 0 if it has none. */
   readonly sequence: number;
@@ -80,6 +81,8 @@ const TIME_DIGITS_MAX = 15;
 /** Leaves room to count on from any stored sequence. */
 const SEQUENCE_MAX = 2 ** 52;
 const WITHDRAWN_HEAD = '{"withdrawn":';
+const MOVE_FIELDS = /^,"endRevision":\d{1,16},"moveRevision":\d{1,16}(?=[,}])/;
+const MOVE_FIELDS_BYTES = 64;
 const DATA_FIELD = ',"data":';
 /** A signal's name and number. The leading zeros keep the number, and the one after it, a safe integer. */
 const NAME_AND_NUMBER = /^(.+)\/0(\d{15})$/s;
@@ -105,7 +108,7 @@ export function parseWait(
       id,
       name,
       revision,
-      endRevision: asNonNegativeInteger(ended['endRevision']),
+      endRevision: endRevisionOf(ended, revision),
       endMs: asNonNegativeInteger(ended['endMs']) ?? 0,
       sequence: Math.min(asNonNegativeInteger(ended['sequence']) ?? 0, SEQUENCE_MAX),
       isReopened: ended['reopened'] === true,
@@ -179,7 +182,12 @@ export function endedWaitValue(
  * The record of an ended wait with another sequence. Null unless endedWaitValue() could have built it. A wait for a child also
  * records the revision that ended it, for rule K4, if there is room.
  */
-export function movedWaitValue(wait: EndedWait, record: Buffer, sequence: number): Buffer | null {
+export function movedWaitValue(
+  wait: EndedWait,
+  record: Buffer,
+  sequence: number,
+  revision: number,
+): Buffer | null {
   const { endMs, outcome, sequence: former } = waitWithoutValue(record);
   const headWith = (number: unknown): Buffer =>
     Buffer.from(JSON.stringify({ endMs, outcome, sequence: number }).slice(0, -1));
@@ -189,10 +197,10 @@ export function movedWaitValue(wait: EndedWait, record: Buffer, sequence: number
   const rest = record.subarray(head.length);
   if (!head.equals(record.subarray(0, head.length)) || !/^[,}]/.test(rest.toString('latin1', 0, 1)))
     return null;
-  const added =
-    wait.child !== null && wait.endRevision === undefined ? `,"endRevision":${wait.revision}` : '';
-  for (const field of [added, '']) {
-    const value = Buffer.concat([headWith(sequence), Buffer.from(field), rest]);
+  const [formerMove = ''] = MOVE_FIELDS.exec(rest.toString('latin1', 0, MOVE_FIELDS_BYTES)) ?? [];
+  const move = wait.child === null ? '' : `,"endRevision":${wait.endRevision},"moveRevision":${revision}`;
+  for (const fields of [move, '']) {
+    const value = Buffer.concat([headWith(sequence), Buffer.from(fields), rest.subarray(formerMove.length)]);
     if (value.length <= VALUE_BYTES_MAX) return value;
   }
   return null;

@@ -147,7 +147,7 @@ export class WaitOrder {
     this.context.warn(
       'backlog',
       `the backlog is too large to sort, so ${quoted(id)} is received before an earlier event`,
-      'this matters only if the handler races the two later. Splitting the work among child jobs prevents it',
+      'this matters only if the handler races the two later. Smaller values and fewer branches in one job prevent it',
     );
   }
 

@@ -101,5 +101,7 @@ function withRevision(record: string, revision: number): string {
 function waitJson(record: string): string | undefined {
   const fields = jsonMembers(record);
   if (fields.has('withdrawn') || fields.has('reopened')) return undefined;
-  return joinJsonMembers([...fields].filter(([name]) => !['number', 'cause', 'endRevision'].includes(name)));
+  return joinJsonMembers(
+    [...fields].filter(([name]) => !['number', 'cause', 'endRevision', 'moveRevision'].includes(name)),
+  );
 }
