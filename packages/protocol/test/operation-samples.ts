@@ -571,9 +571,12 @@ export const SAMPLES: {
     anyResult: record({ type: ofType('wait-withdrawn'), withdrawn: fc.boolean() }),
   },
   'move-wait': {
-    operations: [{ operation: { type: 'move-wait', wait }, bytes: `92 24 ${WAIT_BYTES}`, level: 8 }],
+    operations: [
+      { operation: { type: 'move-wait', wait, before: null }, bytes: `93 24 ${WAIT_BYTES} c0`, level: 8 },
+      { operation: { type: 'move-wait', wait, before: 5 }, bytes: `93 24 ${WAIT_BYTES} 05`, level: 8 },
+    ],
     results: [{ result: { type: 'wait-moved', moved: true }, json: { moveWait: true }, bytes: '92 0e c3' }],
-    any: () => record({ type: ofType('move-wait'), wait: anyWait }),
+    any: () => record({ type: ofType('move-wait'), wait: anyWait, before: fc.option(uint) }),
     anyResult: record({ type: ofType('wait-moved'), moved: fc.boolean() }),
   },
   'call-job': {

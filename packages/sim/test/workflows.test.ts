@@ -76,7 +76,7 @@ function drawHistoryOperation(
     recordStepOperation(attempt, step, { replaces: true, resetsAttempts: random.chance(0.5) }),
     { type: 'withdraw-wait', wait, signal: random.pick(['s', 's-2', null]), reopens: false },
     { type: 'withdraw-wait', wait, signal: 's', reopens: random.chance(0.7) },
-    { type: 'move-wait', wait },
+    { type: 'move-wait', wait, before: random.pick([null, 1, 2 ** 50]) },
     { type: 'resume-job', queue, id, required: false, claim: random.pick([0, ...claims]) },
     op.requestCancel(queue, id, { required: false }),
     op.retry(queue, id, { required: false }),

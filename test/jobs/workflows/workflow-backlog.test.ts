@@ -1,5 +1,6 @@
 /** A workflow that catches up with many or large signals and results receives them in the order of their events. */
-import { type Job, op } from '@kvd/client';
+import { type Job, op, type Queue } from '@kvd/client';
+import { JOB_DATA_BYTES_MAX } from '@kvd/protocol';
 import t from 'tap';
 import { until } from '../../support/kvd-process.js';
 import {
@@ -13,7 +14,6 @@ import {
   QUIET,
   start,
   waitsFor,
-  warnings,
 } from './support/workflow-cluster.js';
 
 for (const [mode, options] of MODES)
@@ -106,40 +106,86 @@ t.test('children with large results follow the signals that were sent before the
   t.strictSame(await queue.result('a'), [1, 2, 3, ...parts.map(() => true)]);
 });
 
-t.test('a backlog that is too large to sort keeps the order within races, and is reported', async (t) => {
-  const [reviews, notes] = [newQueue(), Array.from({ length: 100 }, (_, note) => note)];
+const revisionOf = async (queue: Queue, wait: string): Promise<number | undefined> =>
+  (await kv.get(`kvd/queue/${queue.name}/wait/a/${wait}`))?.modRevision;
+
+for (const [mode, options] of MODES)
+  t.test(`a backlog of signals precedes a large value, which is not rewritten (${mode})`, async (t) => {
+    const notes = Array.from({ length: 100 }, (_, note) => note);
+    const handler = async (job: Job): Promise<unknown> => {
+      const attachment = job.waitFor('attachment').then(() => 'attachment');
+      const received = [];
+      for (const _note of notes) received.push(await job.waitFor('note'));
+      received.push(await Promise.race([job.waitFor('approval'), attachment]));
+      await attachment;
+      await job.step('record', () => undefined);
+      await job.waitFor('end');
+      return received;
+    };
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'note');
+    await queue.pause();
+    for (const note of notes) await queue.signal('a', 'note', note);
+    await queue.signal('a', 'approval', 'approved');
+    await queue.signal('a', 'attachment', 'x'.repeat(options.alwaysReplay ? 1 : 900_000));
+    const revision = await revisionOf(queue, 'attachment');
+    await queue.resume();
+    await until(async () => (await revisionOf(queue, 'end')) !== undefined, 'the last wait');
+    t.equal(await revisionOf(queue, 'attachment'), revision);
+    t.strictSame(
+      (await queue.history('a')).slice(-3).map(({ name }) => name),
+      ['approval', 'attachment', 'record'],
+    );
+    await queue.signal('a', 'end');
+    t.strictSame(await queue.result('a'), [...notes, 'approved']);
+  });
+
+t.test('interleaved signals of many branches arrive in order, with one move for each', async (t) => {
+  const branches = Array.from({ length: 300 }, (_, branch) => [`order ${branch}`, `payment ${branch}`]);
   const queue = await start(t, async (job) => {
-    const attachment = job.waitFor('attachment').then(() => undefined);
-    const deadline = job.sleep('end', DAY_MS).then(() => 'deadline');
-    const review = (async () => {
-      await job.call('review', reviews);
-      return 'child';
-    })();
-    const received = [];
-    for (const _note of notes) received.push(await Promise.race([job.waitFor('note'), review]));
-    received.push(await Promise.race([review, deadline]));
-    await attachment;
+    const received: unknown[] = [];
+    const listen = async (names: string[]): Promise<void> => {
+      for (const name of names) received.push(await job.waitFor(name));
+    };
+    await Promise.all(branches.map(listen));
     return received;
   });
-  await waitsFor(queue, 'note');
+  await waitsFor(queue, 'order 0');
   await queue.pause();
-  for (const note of notes) await queue.signal('a', 'note', note);
-  await queue.signal('a', 'attachment', 'x'.repeat(900_000));
-  await endChild(t, queue, 'review', reviews);
+  const names = branches.flat();
+  await kv
+    .txn()
+    .then(...names.map((name) => op.signal(queue, 'a', name, name)))
+    .commit();
+  await queue.resume();
+  t.strictSame(await queue.result('a'), names);
+  let writes = 0;
+  for await (const { version } of kv.scan({ prefix: `kvd/queue/${queue.name}/wait/a/` })) writes += version;
+  t.ok(writes >= names.length && writes <= 3 * names.length, `${writes} writes`);
+});
+
+t.test('a late signal of the largest size precedes a deadline', async (t) => {
+  const data = 'x'.repeat(JOB_DATA_BYTES_MAX - 2);
+  const queue = await start(t, async (job) => {
+    const deadline = job.sleep('end', DAY_MS).then(() => 'deadline');
+    await job.waitFor('order');
+    return Promise.race([job.waitFor('document').then((document) => document === data), deadline]);
+  });
+  await waitsFor(queue, 'order');
+  await queue.pause();
+  await queue.signal('a', 'order');
+  await queue.signal('a', 'document', data);
   await passDeadline(queue, 'end');
   await queue.resume();
-  t.strictSame(await queue.result('a'), [...notes, 'child']);
-  t.match(
-    warnings.splice(0).at(-1),
-    /too large to sort, so 'attachment' is received before an earlier event/,
-  );
+  t.equal(await queue.result('a'), true);
 });
 
 t.test('erasing a parent spares a later job with the id of a child whose wait was moved', async (t) => {
   const reviews = newQueue();
   const queue = await start(t, async (job) => {
-    const reviewed = Promise.all(['kept', 'reused'].map((id) => job.call(id, reviews, 'child', { id })));
-    while ((await Promise.race([job.waitFor('note'), reviewed])) === 'note');
+    const calls = ['kept', 'reused'].map((id) => job.call(id, reviews, 'child', { id }));
+    while ((await Promise.race([job.waitFor('note'), ...calls])) === 'note')
+      await job.step('file', () => undefined);
   });
   await waitsFor(queue, 'note');
   await queue.pause();
@@ -152,6 +198,7 @@ t.test('erasing a parent spares a later job with the id of a child whose wait wa
   await reviews.result('reused');
   await queue.resume();
   await queue.result('a');
+  t.match((await kv.get(`kvd/queue/${queue.name}/wait/a/reused`))?.text(), /"endRevision"/);
   await queue.erase('a');
   t.equal(await reviews.get('kept'), undefined);
   t.equal((await reviews.get('reused'))?.data, 'unrelated');
@@ -161,7 +208,8 @@ t.test('erasing a parent still erases its child after a load has rewritten the m
   const reviews = newQueue();
   const queue = await start(t, async (job) => {
     const review = job.call('review', reviews, 'secret', { id: 'r' });
-    while ((await Promise.race([job.waitFor('note'), review])) === 'note');
+    while ((await Promise.race([job.waitFor('note'), review])) === 'note')
+      await job.step('file', () => undefined);
   });
   await waitsFor(queue, 'note');
   await queue.pause();

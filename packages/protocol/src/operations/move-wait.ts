@@ -1,17 +1,19 @@
 /** The `move-wait` operation of a transaction (WORKFLOWS.md, "The order of waits"). See operation.ts. */
 import { newKeyPermission } from '../auth/required-permission.js';
 import { versionOf } from '../cluster-version.js';
-import { bool } from '../msgpack/codec.js';
+import { bool, optional, uint } from '../msgpack/codec.js';
 import { queuePrefix } from '../queue/queues.js';
 import { type WaitTarget, waitTarget } from './add-wait.js';
 import type { OperationDescription } from './operation.js';
 
-/** Moves an ended wait of a running job to the end of the job's history. Its outcome and its times stay the same. */
+/** Gives an ended wait of a running job another place in the job's history. Its outcome and its times stay the same. */
 export interface MoveWait {
   /** Identifies this kind of operation. */
   readonly type: 'move-wait';
   /** The job, and the name of the wait. */
   readonly wait: WaitTarget;
+  /** The `sequence` of the wait that it is to precede, or null for the end. A wait for a child moves only to the end. */
+  readonly before: number | null;
 }
 
 /** The result of moving a wait. */
@@ -23,7 +25,13 @@ export interface WaitMoved {
 }
 
 export const moveWait = {
-  encodings: [{ number: 36, clusterVersion: versionOf('event-history'), fields: { wait: waitTarget } }],
+  encodings: [
+    {
+      number: 36,
+      clusterVersion: versionOf('event-history'),
+      fields: { wait: waitTarget, before: optional(uint('sequence')) },
+    },
+  ],
   requiredPermissions: ({ wait }) => [newKeyPermission(queuePrefix(wait.queue))],
   result: {
     type: 'wait-moved',

@@ -2,8 +2,8 @@
  * Reads a job's event history from its keys, and puts its outcomes in order (WORKFLOWS.md, "The event history"). Replay,
  * retries, `queue.history()` and the HTTP API share this.
  *
- * Rule H1: steps are in the order of their keys, and ended waits in the order of their `sequence`. Each step names the last
- *   wait that precedes it.
+ * Rule H1: steps are in the order of their keys, and ended waits in the order of their `sequence`, except that one with
+ *   `before` directly precedes that sequence. Each step names the last wait that precedes it.
  * Why not by revision: a load or a restore gives the keys new revisions.
  */
 import { joinJsonMembers, jsonMembers, parseRecordJson } from '../json/json-scan.js';
@@ -104,7 +104,7 @@ export function parseStoredWait(name: string, record: string, revision?: number)
 const isCount = (value: unknown): boolean => Number.isSafeInteger(value) && (value as number) >= 0;
 const isText = (value: unknown): boolean => typeof value === 'string';
 const WAIT_FIELDS = new Map<string, (value: unknown) => boolean>([
-  ...['endMs', 'sequence', 'sentMs', 'number', 'sinceMs', 'untilMs', 'revision'].map(
+  ...['endMs', 'sequence', 'before', 'sentMs', 'number', 'sinceMs', 'untilMs', 'revision'].map(
     (field) => [field, isCount] as const,
   ),
   ['outcome', (value) => WAIT_OUTCOMES.includes(value as WaitOutcome)],
@@ -138,7 +138,8 @@ export function orderedEntries({ steps, waits }: StoredHistory): HistoryEntry[] 
   for (const step of steps) {
     // A step of a released worker names no wait, and comes as early as it can.
     const after = callEventOf(step)?.after ?? 0;
-    for (; (ended[next]?.sequence ?? Infinity) <= after; next += 1) entries.push(ended[next] as HistoryEntry);
+    for (; (ended[next]?.wait.before ?? ended[next]?.sequence ?? Infinity) <= after; next += 1)
+      entries.push(ended[next] as HistoryEntry);
     entries.push({ step });
   }
   return entries.concat(ended.slice(next));
@@ -148,6 +149,8 @@ export function orderedEntries({ steps, waits }: StoredHistory): HistoryEntry[] 
 export function byEnd(a: StoredWait, b: StoredWait): number {
   const deadlineOf = ({ outcome, untilMs = 0 }: StoredWait): number => (outcome === 'timeout' ? untilMs : 0);
   return (
+    (a.before ?? a.sequence ?? 0) - (b.before ?? b.sequence ?? 0) ||
+    Number(a.before === undefined) - Number(b.before === undefined) ||
     (a.sequence ?? 0) - (b.sequence ?? 0) ||
     a.revision - b.revision ||
     (a.endMs ?? 0) - (b.endMs ?? 0) ||

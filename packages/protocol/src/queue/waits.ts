@@ -33,6 +33,8 @@ export interface WaitRecord {
   readonly outcome?: WaitOutcome;
   /** Orders the job's ended waits. Absent while it is pending, and if it ended below cluster version 8. */
   readonly sequence?: number;
+  /** Set if a worker has moved the wait ahead of the one with this `sequence`, because its event was earlier. */
+  readonly before?: number;
   /** @internal The revision that ended a wait for a child, if a later one has moved it. */
   readonly endRevision?: number;
   /** @internal That later revision. */

@@ -217,21 +217,23 @@ export function withdrawWait(
   );
 }
 
-/** Rule H6: the wait gets the next sequence. A wait for a child remembers the revision that ended it (K4). */
-export function moveWait(branch: TxnBranchState, { wait: target }: MoveWait): Outcome {
+/** Rule H6: the wait gets the next sequence. A wait for a child takes no `before`, and remembers the revision that ended it (K4). */
+export function moveWait(branch: TxnBranchState, { wait: target, before }: MoveWait): Outcome {
   const { queue, id } = jobKeysOf(target);
   const key = subkeyPrefix(queue, 'wait', id) + utf8(target.name);
   const value = branch.changed.has(key) ? '' : (currentEntry(branch, key)?.value ?? '');
   const [, head, rest] = /^(\{"endMs":\d+,"outcome":"\w+","sequence":)\d+([,}].*)$/s.exec(value) ?? [];
   if (head === undefined || !isHeld(branch, target)) return { type: 'wait-moved', moved: false };
   const { outcome, child, endRevision } = callAt(storedView(branch), key);
+  if (outcome !== null && before !== null) return { type: 'wait-moved', moved: false };
   const endedAt = endRevision ?? currentEntry(branch, key)?.modRevision;
+  const place = before === null ? '' : `,"before":${before}`;
   const move =
     outcome !== null && child !== null
       ? `,"endRevision":${endedAt},"moveRevision":${branch.versions.revision + 1}`
       : '';
-  const others = rest?.replace(/^,"endRevision":\d+,"moveRevision":\d+/, '');
-  const moved = `${head}${nextSequenceOf(branch, queue, id)}${move}${others}`;
+  const others = rest?.replace(/^(,"before":\d+|,"endRevision":\d+,"moveRevision":\d+)/, '');
+  const moved = `${head}${nextSequenceOf(branch, queue, id)}${place}${move}${others}`;
   return writeOnce(branch, key, moved) ?? { type: 'wait-moved', moved: true };
 }
 

@@ -259,7 +259,7 @@ export class WaitOperations {
   }
 
   /** Rule H6: the outcome and the times stay the same. The worker decides whether anything depends on the former place. */
-  move({ wait }: MoveWait): Outcome {
+  move({ wait, before }: MoveWait): Outcome {
     const target = this.jobs.targetOf(wait.queue, wait.id);
     const item = { id: target.id, name: toKeyString(wait.name) };
     const key = waitKey(item.id, item.name);
@@ -269,12 +269,8 @@ export class WaitOperations {
     const record = this.storedValueOf(target.prefix + key) as Buffer;
     this.movedBytes += record.length;
     const job = this.jobs.inBranch(target);
-    const value = movedWaitValue(
-      ended,
-      record,
-      nextSequence(target.queue, target.id, this.branch.revision, job.endedWaits),
-      this.branch.revision,
-    );
+    const sequence = nextSequence(target.queue, target.id, this.branch.revision, job.endedWaits);
+    const value = movedWaitValue(ended, record, { sequence, before }, this.branch.revision);
     if (value === null || this.branch.isDeletedByRange(target.prefix + key)) return NOT_MOVED;
     job.endedWaits += 1;
     return this.jobs.write(target, [[key, value]]) ?? { type: 'wait-moved', moved: true };

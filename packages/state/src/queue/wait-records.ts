@@ -81,7 +81,7 @@ const TIME_DIGITS_MAX = 15;
 /** Leaves room to count on from any stored sequence. */
 const SEQUENCE_MAX = 2 ** 52;
 const WITHDRAWN_HEAD = '{"withdrawn":';
-const MOVE_FIELDS = /^,"endRevision":\d{1,16},"moveRevision":\d{1,16}(?=[,}])/;
+const MOVE_FIELDS = /^,(?:"before"|"endRevision":\d{1,16},"moveRevision"):\d{1,16}(?=[,}])/;
 const MOVE_FIELDS_BYTES = 64;
 const DATA_FIELD = ',"data":';
 /** A signal's name and number. The leading zeros keep the number, and the one after it, a safe integer. */
@@ -180,14 +180,15 @@ export function endedWaitValue(
 
 /**
  * The record of an ended wait with another sequence. Null unless endedWaitValue() could have built it. A wait for a child also
- * records the revision that ended it, for rule K4, if there is room.
+ * records the revision that ended it, for rule K4, if there is room. It cannot have `before`, which an erasure would drop.
  */
 export function movedWaitValue(
   wait: EndedWait,
   record: Buffer,
-  sequence: number,
+  { sequence, before }: { readonly sequence: number; readonly before: number | null },
   revision: number,
 ): Buffer | null {
+  if (before !== null && wait.childOutcome !== null) return null;
   const { endMs, outcome, sequence: former } = waitWithoutValue(record);
   const headWith = (number: unknown): Buffer =>
     Buffer.from(JSON.stringify({ endMs, outcome, sequence: number }).slice(0, -1));
@@ -199,7 +200,7 @@ export function movedWaitValue(
     return null;
   const [formerMove = ''] = MOVE_FIELDS.exec(rest.toString('latin1', 0, MOVE_FIELDS_BYTES)) ?? [];
   const move = wait.child === null ? '' : `,"endRevision":${wait.endRevision},"moveRevision":${revision}`;
-  for (const fields of [move, '']) {
+  for (const fields of before === null ? [move, ''] : [`,"before":${before}`]) {
     const value = Buffer.concat([headWith(sequence), Buffer.from(fields), rest.subarray(formerMove.length)]);
     if (value.length <= VALUE_BYTES_MAX) return value;
   }

@@ -27,9 +27,10 @@ const withdraw = (name: string, reopens = false): TxnOperation => ({
   signal: 'go',
   reopens,
 });
-const move = (name: string, claim = 0): TxnOperation => ({
+const move = (name: string, { claim = 0, before = null as number | null } = {}): TxnOperation => ({
   type: 'move-wait',
   wait: { ...waitOf('p', name), claim },
+  before,
 });
 const callChild = (data: unknown = 1) => op.call(waitOf('p', 'call'), op.enqueue('children', data));
 const notesOf = (job: StoredJob | undefined) => JSON.parse(text(job?.notes ?? bytes('')) || '{}');
@@ -138,13 +139,34 @@ test('a moved wait follows all others, and keeps its outcome and its times', asy
   await commit(waitFor('a'), waitFor('b'), waitFor('pending'));
   const before = wait('p', 'a');
   cluster.wallMs += 50;
-  const results = await commit(move('a'), move('a'), move('pending'), move('missing'), move('b', 1));
+  const results = await commit(
+    move('a'),
+    move('a'),
+    move('pending'),
+    move('missing'),
+    move('b', { claim: 1 }),
+  );
   t.match(
     results,
     [true, false, false, false, false].map((moved) => ({ moved })),
   );
   t.ok(Number(wait('p', 'b')?.sequence) < Number(wait('p', 'a')?.sequence));
   t.strictSame({ ...wait('p', 'a'), sequence: 0 }, { ...before, sequence: 0 });
+});
+
+test('a wait that is moved ahead names its successor until it is moved again', async (t) => {
+  const { commit, wait, ids } = await withRunningJob();
+  await commit(op.signal('q', 'p', 'go', 1), waitFor('a'), callChild());
+  await commit(op.complete('children', ids('running', 'children')[0] as string));
+  for (const before of [7, 8]) {
+    t.match(await commit(move('a', { before }), move('call', { before })), [
+      { moved: true },
+      { moved: false },
+    ]);
+    t.match(wait('p', 'a'), { before, outcome: 'signal', value: 1 });
+  }
+  await commit(move('a'));
+  t.equal(wait('p', 'a')?.before, undefined);
 });
 
 test('a worker whose quota is full can move a wait', async (t) => {

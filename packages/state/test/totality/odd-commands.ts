@@ -164,7 +164,7 @@ const OPERATIONS: Record<TxnOperation['type'], fc.Arbitrary<TxnOperation>> = {
   'cancel-job': operationOf('cancel-job', { queue: name, id: jobId }),
   'signal-job': operationOf('signal-job', { queue: name, id: jobId, name: label, data: json }),
   'add-wait': operationOf('add-wait', { wait, signal: fc.option(label), timeoutMs: fc.option(duration) }),
-  'move-wait': operationOf('move-wait', { wait }),
+  'move-wait': operationOf('move-wait', { wait, before: maybe(uint) }),
   'withdraw-wait': operationOf('withdraw-wait', { wait, signal: fc.option(label), reopens: flag }),
   'call-job': operationOf('call-job', { wait, ...groupedJob }),
 };

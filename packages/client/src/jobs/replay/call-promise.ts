@@ -135,36 +135,6 @@ export class CallPromise<T> extends Promise<T> {
     }
   }
 
-  /**
-   * The undecided races that depend on it, also through async functions, each with the input that does. A race is identified by
-   * the function that its inputs share. Any other function is in the result too, but has only one input.
-   */
-  raceInputs(): Map<unknown, object> {
-    const inputs = new Map<unknown, object>();
-    const promises = new Set<CallPromise<unknown>>([this]);
-    for (const promise of promises)
-      for (const { waiter, demand, resolve } of promise.waiters()) {
-        if (demand !== 'awaited') continue;
-        if ('derived' in waiter) inputs.set(resolve, waiter);
-        if (waiter.continuation !== undefined) promises.add(waiter.continuation);
-      }
-    return inputs;
-  }
-
-  /** Like raceInputs(), but takes new stack traces, and does not change the demand. */
-  async traceRaceInputs(): Promise<Map<unknown, object>> {
-    const inputs = new Map<unknown, object>();
-    const promises = new Set<CallPromise<unknown>>([this]);
-    for (const promise of promises)
-      for (const { waiter, demand, resolve } of promise.waiters()) {
-        if (demand !== 'awaited') continue;
-        if ('derived' in waiter) inputs.set(resolve, waiter);
-        const { mark } = await findMark(resolve as () => void);
-        if (mark !== undefined) promises.add(mark as CallPromise<unknown>);
-      }
-    return inputs;
-  }
-
   /** True if it has lost a race only because an async function that awaits it has. */
   get isInsideLoser(): boolean {
     return this.demand === 'lost' && [...this.waiters()].some(({ demand }) => demand === 'awaited');

@@ -98,8 +98,6 @@ export class Execution implements CallContext, ReactingHandler {
   private matchedCalls = 0;
   private phase: 'unloaded' | 'running' | 'closed' = 'unloaded';
   private handlerEnd: 'returned' | 'threw' | undefined;
-  /** The number of outcomes that earlier runs have stored, and the index after the last step among them. */
-  private replay = { outcomes: 0, steps: 0 };
   /** The names that concurrent calls have shared, and how many calls with each name are outstanding. */
   private readonly sharedNames = new Set<string>();
   private readonly outstandingByName = new Map<string, number>();
@@ -150,12 +148,8 @@ export class Execution implements CallContext, ReactingHandler {
     return this.host.dispatch.context.session.isCurrent;
   }
 
-  get isReplaying(): boolean {
-    return this.order.received < this.replay.outcomes;
-  }
-
   get isPastHistory(): boolean {
-    return this.phase !== 'unloaded' && !this.isReplaying;
+    return this.phase !== 'unloaded' && !this.order.isReplaying;
   }
 
   get isClosed(): boolean {
@@ -376,7 +370,7 @@ export class Execution implements CallContext, ReactingHandler {
     if (this.isBlocked) {
       if (this.reviveLosers()) return this.schedule();
       // An earlier run may have gone on to await a loser again, and received its outcome. That must not be withdrawn.
-      if (this.waits.hasEndedLoser(this.replay.outcomes) && this.writes.newCalls.length === 0) return;
+      if (this.waits.hasEndedLoser(this.order.stored.outcomes) && this.writes.newCalls.length === 0) return;
     }
     this.advance(dispatch);
   }
@@ -385,7 +379,7 @@ export class Execution implements CallContext, ReactingHandler {
   private reordering(): Reordering | undefined {
     const { next, received } = this.order;
     if (next === undefined || this.handlerEnd !== undefined || this.cancellation.isDue) return undefined;
-    return Math.max(next.index, received) >= this.replay.steps
+    return Math.max(next.index, received) >= this.order.stored.steps
       ? this.waits.reorderingBefore(next)
       : undefined;
   }
@@ -448,17 +442,17 @@ export class Execution implements CallContext, ReactingHandler {
     );
     this.check.hasRetried = lastRetry >= 0;
     for (const [index, entry] of entries.entries()) this.loadEntry(entry, index > lastRetry, backoffs);
-    this.replay.outcomes = this.order.length;
+    this.order.stored.outcomes = this.order.length;
     this.phase = 'running';
   }
 
   private loadEntry(entry: HistoryEntry, isRequired: boolean, backoffs: ReadonlySet<string>): void {
     if (entry.step !== undefined) {
-      if (this.steps.load(entry.step, isRequired)) this.replay.steps = this.order.length;
+      if (this.steps.load(entry.step, isRequired)) this.order.stored.steps = this.order.length;
       return;
     }
     const { wait, sequence } = entry;
-    this.store.seenSequence = sequence;
+    this.store.seenSequence = Math.max(this.store.seenSequence, sequence);
     if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
     else if (!backoffs.has(wait.name))
       this.waits.load(wait, this.order.append(wait.name, 'wait', isRequired && wait.sequence !== undefined));
@@ -511,13 +505,13 @@ export class Execution implements CallContext, ReactingHandler {
 
   /** A replay stores no progress. Returns true if the turn is over. */
   private handleProgress(): boolean {
-    const { progress, order, replay } = this;
+    const { progress, order } = this;
     if (!progress.hasWaiters) return false;
     const { isOrdered } = progress;
-    if (order.received >= replay.outcomes) {
+    if (!order.isReplaying) {
       if (isOrdered) this.saveProgress();
-    } else if (isOrdered) this.react(() => progress.skip(order.received < replay.steps));
-    else progress.skip(order.received < replay.steps);
+    } else if (isOrdered) this.react(() => progress.skip(order.isReplayingSteps));
+    else progress.skip(order.isReplayingSteps);
     return isOrdered;
   }
 
@@ -568,7 +562,7 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   private missingBeforeNewCall(): { readonly outcome: Outcome; readonly call: Call } | undefined {
-    if (!this.check.isStrict && (this.handlerEnd !== undefined || !this.isReplaying)) return undefined;
+    if (!this.check.isStrict && (this.handlerEnd !== undefined || !this.order.isReplaying)) return undefined;
     return this.check.missingBeforeNewCall(() => [...this.steps.startable, ...this.writes.newCalls]);
   }
 
@@ -589,7 +583,7 @@ export class Execution implements CallContext, ReactingHandler {
       this.holds === 0 &&
       this.host.shouldHandOver(steps.longestMs);
     if (steps.startable.length > 0 && !isHandingOver) {
-      this.replay = { outcomes: 0, steps: 0 };
+      Object.assign(this.order.stored, { outcomes: 0, steps: 0 });
       steps.startAll();
       // A function runs at once, and may have made further calls.
       return this.schedule();
@@ -610,7 +604,7 @@ export class Execution implements CallContext, ReactingHandler {
       !this.waits.hasRevivedLosers &&
       this.isWaiting &&
       !this.isReplayStalled;
-    const isLive = this.order.received >= this.replay.outcomes || handlerEnd !== undefined || this.holds > 0;
+    const isLive = !this.order.isReplaying || handlerEnd !== undefined || this.holds > 0;
     if (writes.isEmpty && progress.isUnsaved && (isLive || maySuspend())) return this.saveProgress();
     const batch = writes.takeBatch();
     const allowsSuspension = batch.writes.every((write) => write.allowsSuspension?.()) && !progress.isUnsaved;
@@ -680,7 +674,7 @@ export class Execution implements CallContext, ReactingHandler {
   private get isReplayStalled(): boolean {
     const { check, suspension } = this;
     return (
-      this.isReplaying &&
+      this.order.isReplaying &&
       (this.rechecks.hasBlockedBranch(suspension) || (check.isStrict && !suspension.hasBegunWait)) &&
       check.firstMissing !== undefined &&
       !this.timer.hasElapsed(`stalled ${this.clock}`, STALLED_REPLAY_MS)

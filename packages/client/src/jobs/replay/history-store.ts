@@ -194,11 +194,13 @@ export class HistoryStore {
     return (await retryTransient(() => kv.get(key, LINEARIZABLE), session.signal))?.text();
   }
 
-  /** Moves these ended waits to the end of the history, in this order. Returns the revision. */
-  moveWaits(names: readonly string[]): Promise<number> {
+  /** Moves these ended waits ahead of the one with the sequence `before`, or else to the end. Returns the revision. */
+  moveWaits(names: readonly string[], before: number | null): Promise<number> {
     const dispatch = this.dispatch();
     const { queue, id, claim } = dispatch.reference;
-    return dispatch.commit(names.map((name) => ({ type: 'move-wait', wait: { queue, id, claim, name } })));
+    return dispatch.commit(
+      names.map((name) => ({ type: 'move-wait', wait: { queue, id, claim, name }, before })),
+    );
   }
 
   /**

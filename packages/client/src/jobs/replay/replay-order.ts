@@ -13,7 +13,7 @@ export interface Receiver {
 }
 
 export interface Outcome {
-  readonly index: number;
+  index: number;
   readonly name: string;
   readonly type: 'step' | 'wait';
   /** False if a handler may pass over it: a released worker wrote it, or a retry has reopened something before it. */
@@ -31,6 +31,17 @@ export class ReplayOrder {
   private passed = 0;
   /** The index after the latest outcome that the handler has received. */
   received = 0;
+  /** The index after the outcomes that earlier runs have stored, and after the last step among them. */
+  readonly stored = { outcomes: 0, steps: 0 };
+
+  get isReplaying(): boolean {
+    return this.received < this.stored.outcomes;
+  }
+
+  /** True if the handler has yet to receive a step of an earlier run. */
+  get isReplayingSteps(): boolean {
+    return this.received < this.stored.steps;
+  }
 
   get length(): number {
     return this.outcomes.length;
@@ -51,6 +62,22 @@ export class ReplayOrder {
       state: 'held',
     };
     this.outcomes.push(outcome);
+    return outcome;
+  }
+
+  /** Puts a wait at the end, or directly ahead of `successor`, which no received outcome may follow. It has to be offered again. */
+  move(outcome: Outcome, successor?: Outcome): Outcome {
+    if (successor === undefined) {
+      outcome.state = 'gone';
+      return this.append(outcome.name, outcome.type, true);
+    }
+    const { outcomes, offered, stored } = this;
+    const [from, to] = [outcome.index, successor.index];
+    if (outcome.state === 'offered') offered.splice(offered.indexOf(outcome), 1);
+    outcome.state = 'held';
+    outcomes.copyWithin(to + 1, to, from)[to] = outcome;
+    for (let index = to; index <= from; index += 1) (outcomes[index] as Outcome).index = index;
+    if (to < stored.outcomes && stored.outcomes <= from) stored.outcomes += 1;
     return outcome;
   }
 

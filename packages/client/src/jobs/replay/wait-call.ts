@@ -29,7 +29,6 @@ export class WaitCall extends Call {
   /** The newest wait for the same signal, if this one has probably lost a race inside an async function. */
   successor: WaitCall | undefined;
   operation!: WaitOperation;
-  private knownRaceInputs: [race: unknown, input: object][] | undefined;
 
   constructor(
     identity: CallIdentity,
@@ -38,22 +37,7 @@ export class WaitCall extends Call {
     readonly number: number,
     onDemandChange: (wait: WaitCall, isUse: boolean) => void,
   ) {
-    super(identity, (isUse) => {
-      this.knownRaceInputs = undefined;
-      onDemandChange(this, isUse);
-    });
-  }
-
-  /** The undecided races that depend on it. They are cached, because a fan-out asks for them before each outcome. */
-  get raceInputs(): readonly [race: unknown, input: object][] {
-    this.knownRaceInputs ??= [...this.promise.raceInputs()];
-    return this.knownRaceInputs;
-  }
-
-  /** A child is not traced to find losers, so this is how it finds the races of the async functions that await it. */
-  async traceRaceInputs(clock: number): Promise<void> {
-    this.tracedAt = clock;
-    this.knownRaceInputs = [...(await this.promise.traceRaceInputs())];
+    super(identity, (isUse) => onDemandChange(this, isUse));
   }
 
   /** An async function that has lost a race goes on sleeping, as it would anywhere in JavaScript, but takes no signal. */

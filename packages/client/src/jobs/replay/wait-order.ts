@@ -3,23 +3,16 @@
  * the end of a child (docs/internals/WORKFLOWS.md, "The order of waits").
  *
  * The cluster ends pending waits in that order. But a handler that is catching up adds waits whose events are long past, and
- * these end after waits with later events. The worker then moves those behind them, before the handler receives any.
+ * these end after waits with later events. The worker then moves such a late wait ahead, before the handler receives any.
  *
  * Rule H6: a wait is moved only if nothing that is stored depends on its place.
  * Why safe: the history then still lists the outcomes in the order in which the handler receives them (H2).
  */
-import type { StoredWait } from '@kvd/protocol';
-import { quoted } from './call.js';
-import { competitorsOf, withOvertakers } from './competitors.js';
+import { type StoredWait, VALUE_BYTES_MAX } from '@kvd/protocol';
 import type { CallContext } from './context.js';
+import type { Outcome } from './replay-order.js';
 import type { WaitCall } from './wait-call.js';
 
-/**
- * Sorting all ended waits again for each signal of a backlog can take quadratic time. So it draws on a token bucket, which each
- * outcome refills. While that is too low, only the waits of an undecided race are sorted, and the worker warns of the others.
- */
-const BUDGET_BYTES_MAX = 64 * 1024 * 1024;
-const BUDGET_BYTES_PER_OUTCOME = 32 * 1024;
 /** An upper bound for the fields of a record other than its value and its cause. */
 const RECORD_OVERHEAD_BYTES = 4_096;
 /** Half of what the cluster moves in one transaction. A single wait may exceed it. */
@@ -30,6 +23,14 @@ export type Reordering =
   | { readonly type: 'write' }
   | { readonly type: 'read' | 'move'; readonly run: () => Promise<void> };
 
+/** An end that the cluster is about to report. */
+interface ExpectedEnd {
+  /** The lowest revision of such a report. */
+  readonly revision: number;
+  /** The outcome that the wait has been moved ahead of. Without it, the wait follows all others. */
+  readonly successor?: Outcome | undefined;
+}
+
 export class WaitOrder {
   /** The waits that have ended, and have neither settled nor been withdrawn. */
   private readonly ended = new Set<WaitCall>();
@@ -38,8 +39,7 @@ export class WaitOrder {
   private readonly late = new Set<WaitCall>();
   /** The waits that may end as soon as they are added, each with the revision that has added it. */
   private readonly unread = new Map<WaitCall, number>();
-  /** The waits whose ends the cluster is about to report, each with the lowest revision of such a report. */
-  private readonly expected = new Map<WaitCall, number>();
+  private readonly expected = new Map<WaitCall, ExpectedEnd>();
   /** The records that the cluster has not moved. A client has written them directly. */
   private readonly unmovable = new WeakSet<StoredWait>();
   /** The earliest event of each withdrawn wait, as read after the ends up to a revision. */
@@ -47,7 +47,6 @@ export class WaitOrder {
     WaitCall,
     { readonly timeMs: number; readonly revision: number }
   >();
-  private budget = { bytes: BUDGET_BYTES_MAX, clock: 0 };
   private latestEvent: StoredWait | undefined;
   private lastRevision = 0;
 
@@ -89,9 +88,10 @@ export class WaitOrder {
     for (const wait of this.earliestEvents.keys()) if (wait.name === name) this.earliestEvents.delete(wait);
   }
 
-  /** True if this record gives the wait its new place. */
-  isMoved(wait: WaitCall, record: StoredWait): boolean {
-    return record.revision >= (this.expected.get(wait) ?? Number.POSITIVE_INFINITY);
+  /** The move that this record reports, if it gives the wait its new place. */
+  moveOf(wait: WaitCall, { revision }: StoredWait): ExpectedEnd | undefined {
+    const expected = this.expected.get(wait);
+    return expected !== undefined && revision >= expected.revision ? expected : undefined;
   }
 
   /** Must be called after all ended waits have been read. */
@@ -113,50 +113,27 @@ export class WaitOrder {
     if (unread.length > 0) return { type: 'read', run: () => this.expectEnds(unread, record) };
 
     const earlier = [...this.late].filter(
-      (wait) => wait.place > next.place && precedes(recordOf(wait), record),
+      (wait) => wait.place > next.place && precedes(recordOf(wait), record) && isWanted(wait),
     );
-    if (!earlier.some(isWanted)) return undefined;
-    const ended = (): WaitCall[] => [...this.ended].filter((wait) => this.isMovable(wait) && isWanted(wait));
-    if (this.canSortAll())
-      return { type: 'move', run: () => this.sort([...new Set([...earlier.filter(isWanted), ...ended()])]) };
+    if (earlier.length === 0) return undefined;
+    const earliest = earlier.reduce((a, b) => (byEventAndPlace(a, b) < 0 ? a : b));
+    if (this.canMoveAhead(earliest, next)) return { type: 'move', run: () => this.move([earliest], next) };
+    const ended = [...this.ended].filter((wait) => this.isMovable(wait) && isWanted(wait));
+    return { type: 'move', run: () => this.sort([...new Set([...earlier, ...ended])]) };
+  }
 
-    if ([next, ...earlier].some((wait) => this.isUntracedChild(wait)))
-      return { type: 'read', run: () => this.traceChildren([next, ...earlier]) };
-    const competitors = competitorsOf([next], earlier).filter(isWanted);
-    if (competitors.length === 0) return this.warnOfDisorder(next);
-    const run = async (): Promise<void> => {
-      await this.traceChildren(ended());
-      return this.sort(withOvertakers([next, ...competitors], ended()));
-    };
-    return { type: 'move', run };
+  /**
+   * Moving the others to the end for each late wait would take quadratic time. But that is the only way if the handler has
+   * passed over `next`, because a replay reaches that place before it has made the call of `wait`.
+   */
+  private canMoveAhead(wait: WaitCall, next: WaitCall): boolean {
+    const hasRoom = wait.type !== 'child' && this.isMovable(wait) && sizeOf(wait) <= VALUE_BYTES_MAX;
+    return hasRoom && next.place >= this.context.order.received && recordOf(next).before === undefined;
   }
 
   private isKnownToFollow(wait: WaitCall, record: StoredWait): boolean {
     const earliest = this.earliestEvents.get(wait);
     return earliest !== undefined && earliest.revision >= record.revision && earliest.timeMs > timeOf(record);
-  }
-
-  private canSortAll(): boolean {
-    const { clock } = this.context;
-    const refill = (clock - this.budget.clock) * BUDGET_BYTES_PER_OUTCOME;
-    this.budget = { bytes: Math.min(BUDGET_BYTES_MAX, this.budget.bytes + refill), clock };
-    return costOf([...this.ended]) <= this.budget.bytes;
-  }
-
-  private warnOfDisorder({ id }: WaitCall): undefined {
-    this.context.warn(
-      'backlog',
-      `the backlog is too large to sort, so ${quoted(id)} is received before an earlier event`,
-      'this matters only if the handler races the two later. Smaller values and fewer branches in one job prevent it',
-    );
-  }
-
-  private isUntracedChild({ type, tracedAt }: WaitCall): boolean {
-    return type === 'child' && tracedAt < this.context.clock;
-  }
-
-  private async traceChildren(waits: readonly WaitCall[]): Promise<void> {
-    for (const wait of waits) if (this.isUntracedChild(wait)) await wait.traceRaceInputs(this.context.clock);
   }
 
   /** A call whose id was taken has no event. An end without a sequence has the place that 0.5.0 gave it. */
@@ -201,20 +178,24 @@ export class WaitOrder {
       const signal = wait.type === 'signal' ? await store.firstSignalKey(wait.name) : undefined;
       const { endMs, untilMs = Number.POSITIVE_INFINITY } = (await store.readWait(wait.storedId)) ?? {};
       const isEnding = signal !== undefined || endMs !== undefined || untilMs < timeOf(next);
-      if (this.unread.delete(wait) && isEnding) this.expected.set(wait, 0);
+      if (this.unread.delete(wait) && isEnding) this.expected.set(wait, { revision: 0 });
     };
     await Promise.all(waits.map(expectEnd));
   }
 
   /** If the worker is lost between two transactions, the next one finds the waits out of order, and sorts them again. */
   private async sort(waits: WaitCall[]): Promise<void> {
-    waits.sort((a, b) => byEvent(recordOf(a), recordOf(b)) || a.place - b.place);
+    waits.sort(byEventAndPlace);
     const firstMoved = waits.findIndex((wait, index) => wait.place < (waits[index - 1]?.place ?? -1));
-    for (const batch of inBatches(waits.slice(firstMoved))) {
-      this.budget.bytes = Math.max(0, this.budget.bytes - costOf(batch));
-      const revision = await this.context.store.moveWaits(batch.map(({ storedId }) => storedId));
-      for (const wait of batch) if (this.ended.has(wait)) this.expected.set(wait, revision);
-    }
+    for (const batch of inBatches(waits.slice(firstMoved))) await this.move(batch);
+  }
+
+  /** Moves the waits directly ahead of `next`, or else to the end. */
+  private async move(waits: readonly WaitCall[], next?: WaitCall): Promise<void> {
+    const { record, outcome: successor } = next?.end ?? {};
+    const names = waits.map(({ storedId }) => storedId);
+    const revision = await this.context.store.moveWaits(names, record?.sequence ?? null);
+    for (const wait of waits) if (this.ended.has(wait)) this.expected.set(wait, { revision, successor });
   }
 }
 
@@ -237,20 +218,24 @@ function byEvent(a: StoredWait, b: StoredWait): number {
  * the same millisecond, because an earlier run may have received that wait already.
  */
 export function precedes(a: StoredWait, b: StoredWait): boolean {
-  return byEvent(a, b) < 0 && (a.number ?? 0) <= (b.sequence ?? 0);
+  return byEvent(a, b) < 0 && (a.number ?? 0) <= (b.number ?? b.sequence ?? 0);
 }
 
-/** An estimate that does not read the values. */
-function costOf(waits: readonly WaitCall[]): number {
-  return waits.reduce((sum, wait) => sum + RECORD_OVERHEAD_BYTES + (recordOf(wait).json?.length ?? 0), 0);
+function byEventAndPlace(a: WaitCall, b: WaitCall): number {
+  return byEvent(recordOf(a), recordOf(b)) || a.place - b.place;
+}
+
+/** An upper bound for the size of its record. */
+function sizeOf(wait: WaitCall): number {
+  const { json = '', cause = '' } = recordOf(wait);
+  return RECORD_OVERHEAD_BYTES + Buffer.byteLength(json) + Buffer.byteLength(JSON.stringify(cause));
 }
 
 function inBatches(waits: readonly WaitCall[]): WaitCall[][] {
   const batches: WaitCall[][] = [];
   let bytes = Number.POSITIVE_INFINITY;
   for (const wait of waits) {
-    const { json = '', cause = '' } = recordOf(wait);
-    const size = RECORD_OVERHEAD_BYTES + Buffer.byteLength(json) + Buffer.byteLength(JSON.stringify(cause));
+    const size = sizeOf(wait);
     if (bytes + size > MOVED_BYTES_MAX) {
       batches.push([]);
       bytes = 0;

@@ -292,12 +292,13 @@ export class Waits {
   onEnded(record: StoredWait): boolean {
     const wait = this.byName.get(record.name);
     if (wait !== undefined && record.revision <= wait.withdrawnAt) return false;
-    if (wait?.end !== undefined) {
-      if (!this.eventOrder.isMoved(wait, record)) return false;
-      wait.end.outcome.state = 'gone';
-    }
+    const former = wait?.end?.outcome;
+    const move = wait && former && this.eventOrder.moveOf(wait, record);
+    if (former !== undefined && move === undefined) return false;
     this.eventOrder.onAppended(record);
-    const end = { record, outcome: this.context.order.append(record.name, 'wait', true) };
+    const { order } = this.context;
+    const outcome = former ? order.move(former, move?.successor) : order.append(record.name, 'wait', true);
+    const end = { record, outcome };
     if (wait === undefined) this.unclaimed.set(record.name, end);
     else this.setEnd(wait, end);
     return true;

@@ -69,6 +69,7 @@ export const JOB_WAIT = component(
         'A sleep ends with `timeout`. `duplicate` means that the child was not added, because its id was taken.',
       ),
       sequence: integer('Orders the ended waits of the job.'),
+      before: integer('Set if the wait has been moved ahead of the one with this `sequence`.'),
       sentMs: integer('When the signal was sent, in ms since 1970.'),
       value: anyJson('The data of the signal, or the result or the error of the child.'),
     },

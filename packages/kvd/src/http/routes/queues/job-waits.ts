@@ -81,15 +81,15 @@ export async function isCancelRequested(
   return waits?.has(CANCEL_REQUEST) ?? (await readWait(queue, CANCEL_REQUEST, job.id)) !== undefined;
 }
 
-/** The `sequence` of the job's last ended wait, or 0. */
+/** The highest `sequence` among the job's ended waits, or 0. */
 export async function lastSequenceOf(queue: QueueCall, job: StoredJob): Promise<number> {
   const delivered = deliveredWaitsOf(job);
   const waits =
     delivered === null
       ? await readWaits(historyReader(queue), queue.keys, job.id)
       : [...delivered].flatMap(([name, record]) => parseStoredWait(name, record) ?? []);
-  const last = orderedEntries({ steps: [], waits }).at(-1);
-  return last?.wait === undefined ? 0 : last.sequence;
+  const ended = orderedEntries({ steps: [], waits });
+  return ended.reduce((last, entry) => (entry.wait === undefined ? last : Math.max(last, entry.sequence)), 0);
 }
 
 /** The same form as in `job.notes`. */
