@@ -119,10 +119,10 @@ async function loseWithLock(
   return await next(acquire);
 }
 
-async function signalLate(queue: Queue): Promise<void> {
-  await until(async () => (await queue.get('a'))?.waits?.['patience']?.outcome === 'timeout', 'the loss');
-  await reaches(queue, 'suspended');
-  await queue.signal('a', 'late');
+async function signalLate(queue: Queue, id: string): Promise<void> {
+  await until(async () => (await queue.get(id))?.waits?.['patience']?.outcome === 'timeout', 'the loss');
+  await reaches(queue, 'suspended', id);
+  await queue.signal(id, 'late');
 }
 
 const needLock = (job: Job): Promise<unknown> => loseWithLock(job, (acquire) => acquire());
@@ -165,7 +165,7 @@ for (const [mode, options] of MODES)
       t.equal((await queue.get('a'))?.unreadSignals, 1, 'the loser has not taken its signal');
     });
 
-t.test('a branch that may need the lock of a loser, or may be slow, is reported', async (t) => {
+t.test('a branch that may need the lock of a loser, or may be slow, is reported in every job', async (t) => {
   const [inAll, inRace, inWork] = [newQueue(), newQueue(), newQueue()];
   const workers = [
     inAll.workflow((job) => Promise.all([needLock(job), stop(job)]), QUIET),
@@ -173,16 +173,18 @@ t.test('a branch that may need the lock of a loser, or may be slow, is reported'
     inWork.work((job) => Promise.race([needLock(job), stop(job)]), QUIET),
   ];
   t.teardown(() => Promise.all(workers.map((worker) => worker.close())));
-  const expectWarning = async (queue: Queue): Promise<void> => {
-    await queue.add(null, { id: 'a' });
-    await signalLate(queue);
-    const warning = new RegExp(`'${queue.name}'.*stopped at waitFor\\('late'\\)`);
+  const expectWarning = async (queue: Queue, id: string): Promise<void> => {
+    await queue.add(null, { id });
+    await signalLate(queue, id);
+    const warning = new RegExp(`'${id}' of queue '${queue.name}'.*stopped at waitFor\\('late'\\)`);
     await until(async () => warnings.some((message) => warning.test(message)), 'the warning');
-    await reaches(queue, 'suspended');
-    await queue.signal('a', 'stop');
-    await t.resolves(queue.result('a'));
+    await reaches(queue, 'suspended', id);
+    await queue.signal(id, 'stop');
+    await t.resolves(queue.result(id));
   };
-  await Promise.all([inAll, inRace, inWork].map(expectWarning));
+  await Promise.all(
+    [inAll, inRace, inWork].flatMap((queue) => ['a', 'b'].map((id) => expectWarning(queue, id))),
+  );
 });
 
 // These cases share one test, because each takes 90 s.
@@ -199,19 +201,20 @@ t.test('a job that needs what an unreachable handler holds fails, and a slow one
     inWork.work((job) => first(() => job.waitFor('go')), { ...QUIET, maxCachedJobs: 0 }),
     inWorkflow.workflow(hold, { ...QUIET, maxCachedJobs: 0, concurrency: 100 }),
     slow.work((job) => job.sleep('rest', 1).then(() => encoded), { ...QUIET, maxCachedJobs: 0 }),
-    fresh.work(() => first(async () => undefined), QUIET),
+    fresh.work(() => first(async () => undefined), { ...QUIET, concurrency: 2 }),
   ];
   t.teardown(() => Promise.all(workers.map((worker) => worker.close({ timeoutMs: 0 }))));
   for (const queue of [inWork, inWorkflow, slow]) await queue.add(null, { id: 'a', attempts: 1 });
   for (const queue of [inWork, inWorkflow]) await reaches(queue, 'suspended');
-  await fresh.add(null, { id: 'a' });
+  for (const id of ['a', 'b']) await fresh.add(null, { id });
   await Promise.all(Array.from({ length: 1_000 }, () => inWorkflow.add(null)));
   await until(async () => (await inWorkflow.status()).suspended === 1_001, 'the evictions');
   for (const queue of [inWork, inWorkflow]) await queue.signal('a', 'go');
   for (const queue of [inWork, inWorkflow])
     await t.rejects(queue.result('a', { timeoutMs: 200_000 }), { message: /deadlocked.*job\.signal/ });
   const warning = new RegExp(`'${fresh.name}' has made no call.*job\\.signal`);
-  await until(async () => warnings.some((message) => warning.test(message)), 'the warning about the new job');
+  const countWarnings = (): number => warnings.filter((message) => warning.test(message)).length;
+  await until(async () => countWarnings() === 2, 'a warning about each new job');
   t.equal((await fresh.get('a'))?.state, 'running', 'which may be a long job, and is not stopped');
   onEncoded('encoded');
   t.equal(await slow.result('a'), 'encoded');

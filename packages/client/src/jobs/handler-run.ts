@@ -28,6 +28,7 @@ import { isPermanent } from './permanent-error.js';
 import type { ReplayOptions, SkippedErrors } from './replay/context.js';
 import { Execution, type ExecutionHost } from './replay/execution.js';
 import { ignoreIfUnhandled } from './replay/unhandled.js';
+import { warn } from './warn.js';
 
 /** How a dispatch ends for the handler. `replay`: another run must start from the beginning, under the same dispatch. */
 export type RunEnd =
@@ -59,6 +60,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   private settlement: Settlement | undefined;
   private endDispatch: ((end: RunEnd) => void) | undefined;
   private hasRequestedResume = false;
+  private hasWarnedOfBlock = false;
   private rejections = 0;
   private spans: HandlerSpans | undefined;
   private dispatchedAtMs = 0;
@@ -243,17 +245,19 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   }
 
   onDeadlock(blockedMs: number): void {
-    const { context, reference } = this.dispatch;
     const silence = `has made no call for ${Math.round(blockedMs / 1_000)} s`;
     // A long job looks the same, and a released program may have those.
     if (this.activity === 'unknown')
-      return context.warnOnce(
-        'deadlock',
-        `job '${reference.id}' of queue '${reference.queue}' ${silence}, and may just be slow`,
-        EVICTED_HOLDER_ADVICE,
-      );
+      return this.warnOfBlock(`${silence}, and may just be slow`, EVICTED_HOLDER_ADVICE);
     const message = `the handler ${silence}, and is probably deadlocked: ${EVICTED_HOLDER_ADVICE}`;
     this.failAttempt(new KvdError('KVD_TIMEOUT', message, 'not-done'));
+  }
+
+  /** Unlike a worker's other warnings, this one names every job, because each may need an operator. */
+  warnOfBlock(what: string, advice: string): void {
+    const { id, queue } = this.dispatch.reference;
+    if (!this.hasWarnedOfBlock) warn(`job '${id}' of queue '${queue}' ${what}`, advice, 'KVD_BAD_REQUEST');
+    this.hasWarnedOfBlock = true;
   }
 
   onRetry({ reactions }: RetryEvent): void {

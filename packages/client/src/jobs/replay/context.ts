@@ -49,8 +49,8 @@ export interface CallContext {
   settle(call: Call, value?: unknown): void;
   /** Asks for another turn. */
   schedule(): void;
-  /** Warns about this job, once for each subject in a worker. */
-  warn(subject: string, what: string, advice: string): void;
+  /** Warns that the job may be blocked for good. */
+  warnOfBlock(what: string, advice: string): void;
   /** Fails the job without further attempts. */
   failJob(error: KvdError): void;
   /** Fails this attempt, even if the handler catches the error. */

@@ -62,6 +62,7 @@ export interface ExecutionHost {
   /** The handler has continued by itself while the job is suspended. */
   requestResume(): void;
   onRetry(retry: RetryEvent): void;
+  warnOfBlock(what: string, advice: string): void;
   /** `drained`: the handler has ended, and everything is stored. `replay`: the option `alwaysReplay` applies. */
   onEnd(how: 'drained' | 'suspended' | 'handed-over' | 'replay'): void;
   failJob(error: KvdError): void;
@@ -244,16 +245,16 @@ export class Execution implements CallContext, ReactingHandler {
       call.promise.waiterCount !== 1
     )
       return;
-    this.warn(
+    const { context, reference } = this.host.dispatch;
+    context.warnOnce(
       'loser',
-      `an async function that had lost a race has received the signal ${quoted(call.name)}`,
+      `in job '${reference.id}' of queue '${reference.queue}', an async function that had lost a race has received the signal ${quoted(call.name)}`,
       'to keep the signal for a later wait, race the call of waitFor() itself',
     );
   }
 
-  warn(subject: string, what: string, advice: string): void {
-    const { context, reference } = this.host.dispatch;
-    context.warnOnce(subject, `in job '${reference.id}' of queue '${reference.queue}', ${what}`, advice);
+  warnOfBlock(what: string, advice: string): void {
+    this.host.warnOfBlock(what, advice);
   }
 
   failJob(error: KvdError): void {

@@ -77,9 +77,8 @@ export class StoppedLosers {
     const areOverdue = await Promise.all(losers.map((wait) => this.isOverdue(wait, assigned.startMs)));
     const overdue = losers[areOverdue.indexOf(true)];
     if (overdue === undefined) return;
-    this.context.warn(
-      'stopped loser',
-      `an async function that has lost a race is stopped at waitFor(${quoted(overdue.name)})`,
+    this.context.warnOfBlock(
+      `has an async function that has lost a race, and is stopped at waitFor(${quoted(overdue.name)})`,
       'this is harmless unless it holds a lock that another branch needs. If it does, race the call of waitFor() itself, inside the lock',
     );
   }
