@@ -9,16 +9,10 @@
  * Why: the order in which it receives outcomes is then the order in which they are stored, which a replay follows.
  */
 import {
-  backoffWaitsOf,
   type CachedHandler,
-  CANCEL_REQUEST,
   hasLostWorker,
-  type HistoryEntry,
   type JobRecord,
   type KvdError,
-  orderedEntries,
-  repetitionsIn,
-  RETRY_STEP,
   type RetryEvent,
   type StoredHistory,
   type StoredWait,
@@ -30,11 +24,12 @@ import { untraced } from '../../tracing.js';
 import type { Dispatch } from '../dispatch.js';
 import { unwindEvicted } from '../evicted-handlers.js';
 import { type Call, type CallIdentity, quoted } from './call.js';
+import { CallLog } from './call-log.js';
 import { cancelChildren } from './cancel-children.js';
 import { Cancellation } from './cancellation.js';
 import type { Combination } from './combinations.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
-import { retryEventOf } from './failed-attempt.js';
+import { HistoryFeed } from './history-feed.js';
 import { HistoryStore } from './history-store.js';
 import { Progress } from './progress.js';
 import { reacting, type ReactingHandler } from './race-inputs.js';
@@ -94,14 +89,10 @@ export class Execution implements CallContext, ReactingHandler {
   private readonly losers: StoppedLosers;
   private readonly cancellation: Cancellation;
   private readonly progress = new Progress();
-  private readonly calls: Call[] = [];
-  /** The calls from this index on have not been matched with the history. */
-  private matchedCalls = 0;
+  private readonly feed: HistoryFeed;
+  private readonly calls = new CallLog(this);
   private phase: 'unloaded' | 'running' | 'closed' = 'unloaded';
   private handlerEnd: 'returned' | 'threw' | undefined;
-  /** The names that concurrent calls have shared, and how many calls with each name are outstanding. */
-  private readonly sharedNames = new Set<string>();
-  private readonly outstandingByName = new Map<string, number>();
   private readonly rechecks = new Rechecks();
   private lastSettled: Call | undefined;
   private isScheduled = false;
@@ -117,6 +108,7 @@ export class Execution implements CallContext, ReactingHandler {
     this.losers = new StoppedLosers(this, this.waits, () => this.steps.outstanding.size);
     this.cancellation = new Cancellation(this.steps, this.waits);
     this.check = new ReplayCheck(this);
+    this.feed = new HistoryFeed(this, this.steps, this.waits, this.cancellation, this.check);
     this.react(() => undefined);
   }
 
@@ -198,10 +190,8 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   identify(name: string): CallIdentity {
-    const siblings = this.outstandingByName.get(name) ?? 0;
-    this.outstandingByName.set(name, siblings + 1);
-    if (siblings > 0) this.sharedNames.add(name);
-    return { name, ...this.scope.allocate(name), begunAt: this.clock, hasSiblings: siblings > 0 };
+    const hasSiblings = this.calls.onBegun(name);
+    return { name, ...this.scope.allocate(name), begunAt: this.clock, hasSiblings };
   }
 
   private register(call: Call): Promise<unknown> {
@@ -215,7 +205,7 @@ export class Execution implements CallContext, ReactingHandler {
       cancellation.raise(this.clock, call);
       call.failure = { error: cancellation.error };
       this.settle(call);
-    } else this.calls.push(call);
+    } else this.calls.add(call);
     this.schedule();
     return call.promise;
   }
@@ -224,7 +214,7 @@ export class Execution implements CallContext, ReactingHandler {
     const { failure } = call;
     call.settledAt = this.clock;
     this.lastSettled = call;
-    this.outstandingByName.set(call.name, (this.outstandingByName.get(call.name) ?? 1) - 1);
+    this.calls.onSettled(call);
     this.waits.onSettled(call);
     this.cancellation.onSettled(call, this.clock);
     if (failure === undefined) return call.resolve(value);
@@ -353,8 +343,7 @@ export class Execution implements CallContext, ReactingHandler {
     const { children } = this.cancellation;
     if (children.length > 0) return this.waitFor(cancelChildren(dispatch, new Set(children.splice(0))));
     if (!this.receiveEndedWaits(dispatch)) return;
-    while (this.matchedCalls < this.calls.length && this.phase === 'running')
-      this.match(this.calls[this.matchedCalls++] as Call);
+    while (this.calls.hasUnmatched && this.phase === 'running') this.match(this.calls.takeUnmatched());
     if (this.phase !== 'running') return;
     if (this.waits.eventOrder.isExpectingEnds) return this.awaitExpectedEnds();
     this.waits.reconsiderSuperseded();
@@ -413,7 +402,7 @@ export class Execution implements CallContext, ReactingHandler {
     this.progress.skip(false);
     const hasWork =
       this.handlerEnd !== undefined ||
-      this.matchedCalls < this.calls.length ||
+      this.calls.hasUnmatched ||
       this.order.next !== undefined ||
       !this.writes.isEmpty ||
       this.idleWaiters.length > 0;
@@ -430,38 +419,9 @@ export class Execution implements CallContext, ReactingHandler {
 
   private onLoaded(history: StoredHistory): void {
     if (this.phase === 'closed') return;
-    const backoffs = backoffWaitsOf(history.steps);
-    for (const wait of history.waits) {
-      this.rechecks.onEvent(wait.endMs ?? wait.sinceMs ?? 0);
-      if (!backoffs.has(wait.name)) this.waits.load(wait);
-      else if (wait.outcome === undefined) this.steps.pendingBackoffs.add(wait.name);
-    }
-    this.steps.repetitions = repetitionsIn(history.steps);
-    const entries = orderedEntries(history);
-    const lastRetry = entries.findLastIndex(
-      ({ step }) => step?.name === RETRY_STEP && step.event?.type === 'retry' && step.event.isApplied,
-    );
-    this.check.hasRetried = lastRetry >= 0;
-    for (const [index, entry] of entries.entries()) this.loadEntry(entry, index > lastRetry, backoffs);
-    this.order.stored.outcomes = this.order.length;
+    for (const { endMs, sinceMs } of history.waits) this.rechecks.onEvent(endMs ?? sinceMs ?? 0);
+    this.feed.load(history);
     this.phase = 'running';
-  }
-
-  private loadEntry(entry: HistoryEntry, isRequired: boolean, backoffs: ReadonlySet<string>): void {
-    if (entry.step !== undefined) {
-      if (this.steps.load(entry.step, isRequired)) this.order.stored.steps = this.order.length;
-      return;
-    }
-    const { wait, sequence } = entry;
-    this.store.seenSequence = Math.max(this.store.seenSequence, sequence);
-    if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
-    else if (!backoffs.has(wait.name))
-      this.waits.load(wait, this.order.append(wait.name, 'wait', isRequired && wait.sequence !== undefined));
-  }
-
-  private onCancelRequest(): void {
-    const receive = (): void => this.cancellation.onRequest(this.target.id);
-    this.order.offer(this.order.append(CANCEL_REQUEST, 'step', true), { isWanted: () => true, receive });
   }
 
   /** Returns false if the turn is over. */
@@ -480,13 +440,8 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   private onWaitsEnded(waits: readonly StoredWait[]): void {
-    let hasOutcome = false;
-    for (const wait of waits) {
-      this.store.seenSequence = Math.max(this.store.seenSequence, wait.sequence ?? 0);
-      this.rechecks.onEvent(wait.endMs ?? 0);
-      if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
-      else if (!this.steps.onWaitEnded(wait.name)) hasOutcome = this.waits.onEnded(wait) || hasOutcome;
-    }
+    for (const { endMs = 0 } of waits) this.rechecks.onEvent(endMs);
+    const hasOutcome = this.feed.onWaitsEnded(waits);
     const isIdle =
       this.steps.outstanding.size === 0 &&
       this.writes.isEmpty &&
@@ -658,11 +613,8 @@ export class Execution implements CallContext, ReactingHandler {
 
   private get suspension(): Suspension {
     const { steps, waits, calls, clock } = this;
-    let hasBegunWait = steps.isBackingOff;
-    for (let i = calls.length - 1; !hasBegunWait && calls[i]?.begunAt === clock; i -= 1) {
-      const call = calls[i];
-      hasBegunWait = call instanceof WaitCall && waits.isPending(call);
-    }
+    const hasBegunWait =
+      steps.isBackingOff || calls.hasJustBegun((call) => call instanceof WaitCall && waits.isPending(call));
     return {
       clock,
       hasBegunWait,
@@ -693,7 +645,7 @@ export class Execution implements CallContext, ReactingHandler {
 
   /** If the handler has thrown the error of a step at once: how to replay without it, or why that is impossible. */
   afterUnrecognizedError(thrown: unknown): SkippedErrors | KvdError | undefined {
-    const call = this.calls.find((each) => each.failure?.error === thrown && each.settledAt === this.clock);
+    const call = this.calls.justRejectedWith(thrown);
     return call instanceof StepCall
       ? this.check.afterEscapedError(call, this.steps.hasLaterResult(call))
       : undefined;
@@ -706,23 +658,6 @@ export class Execution implements CallContext, ReactingHandler {
 
   /** The operations that tell the next attempt what to reopen. They belong in the transaction that ends this one. */
   retryOperations(thrown: unknown, isFinal: boolean): TxnOperation[] {
-    const { calls, cancellation, store } = this;
-    const { isWorkflow } = this.options;
-    try {
-      const event = retryEventOf({
-        calls,
-        thrown,
-        isFinal,
-        isWorkflow,
-        sharedNames: this.sharedNames,
-        cancellation,
-      });
-      if (event === undefined || store.isInline) return [];
-      const waits = this.hasEventHistory ? event.waits : [];
-      return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, waits } }]);
-    } catch {
-      // There is no room for the record, or a getter of the error has thrown. The next attempt replays the failure.
-      return [];
-    }
+    return this.calls.retryOperations(thrown, isFinal, this.cancellation);
   }
 }

@@ -1,0 +1,74 @@
+/** The calls of a handler in the order in which it has made them, and what a retry of the job has to know about them. No I/O. */
+import { RETRY_STEP, type TxnOperation } from '@kvd/protocol';
+import type { Call } from './call.js';
+import type { Cancellation } from './cancellation.js';
+import type { CallContext } from './context.js';
+import { retryEventOf } from './failed-attempt.js';
+
+export class CallLog {
+  private readonly calls: Call[] = [];
+  /** The calls from this index on have not been matched with the history. */
+  private matched = 0;
+  /** The names that concurrent calls have shared, and how many calls with each name are outstanding. */
+  private readonly sharedNames = new Set<string>();
+  private readonly outstandingByName = new Map<string, number>();
+
+  constructor(private readonly context: CallContext) {}
+
+  get length(): number {
+    return this.calls.length;
+  }
+
+  get hasUnmatched(): boolean {
+    return this.matched < this.calls.length;
+  }
+
+  /** A call with this name begins. Returns true if another one is outstanding. */
+  onBegun(name: string): boolean {
+    const siblings = this.outstandingByName.get(name) ?? 0;
+    this.outstandingByName.set(name, siblings + 1);
+    if (siblings > 0) this.sharedNames.add(name);
+    return siblings > 0;
+  }
+
+  add(call: Call): void {
+    this.calls.push(call);
+  }
+
+  onSettled({ name }: Call): void {
+    this.outstandingByName.set(name, (this.outstandingByName.get(name) ?? 1) - 1);
+  }
+
+  /** Requires `hasUnmatched`. */
+  takeUnmatched(): Call {
+    return this.calls[this.matched++] as Call;
+  }
+
+  /** True if the handler has made such a call since its last outcome. */
+  hasJustBegun(isSelected: (call: Call) => boolean): boolean {
+    const { calls, context } = this;
+    for (let i = calls.length - 1; calls[i]?.begunAt === context.clock; i -= 1)
+      if (isSelected(calls[i] as Call)) return true;
+    return false;
+  }
+
+  /** The call that has been rejected with this error, if that was the handler's last outcome. */
+  justRejectedWith(error: unknown): Call | undefined {
+    return this.calls.find((call) => call.failure?.error === error && call.settledAt === this.context.clock);
+  }
+
+  retryOperations(thrown: unknown, isFinal: boolean, cancellation: Cancellation): TxnOperation[] {
+    const { calls, sharedNames } = this;
+    const { store, options } = this.context;
+    const { isWorkflow } = options;
+    try {
+      const event = retryEventOf({ calls, thrown, isFinal, isWorkflow, sharedNames, cancellation });
+      if (event === undefined || store.isInline) return [];
+      const waits = this.context.hasEventHistory ? event.waits : [];
+      return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, waits } }]);
+    } catch {
+      // There is no room for the record, or a getter of the error has thrown. The next attempt replays the failure.
+      return [];
+    }
+  }
+}

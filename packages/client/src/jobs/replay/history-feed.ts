@@ -1,0 +1,74 @@
+/** Hands the outcomes that the cluster has stored to the parts of an execution: first the history, then each wait that ends. No I/O. */
+import {
+  backoffWaitsOf,
+  CANCEL_REQUEST,
+  type HistoryEntry,
+  orderedEntries,
+  repetitionsIn,
+  RETRY_STEP,
+  type StoredHistory,
+  type StoredWait,
+} from '@kvd/protocol';
+import type { Cancellation } from './cancellation.js';
+import type { CallContext } from './context.js';
+import type { ReplayCheck } from './replay-check.js';
+import type { Steps } from './steps.js';
+import type { Waits } from './waits.js';
+
+export class HistoryFeed {
+  constructor(
+    private readonly context: CallContext,
+    private readonly steps: Steps,
+    private readonly waits: Waits,
+    private readonly cancellation: Cancellation,
+    private readonly check: ReplayCheck,
+  ) {}
+
+  load(history: StoredHistory): void {
+    const { order } = this.context;
+    const backoffs = backoffWaitsOf(history.steps);
+    for (const wait of history.waits) {
+      if (!backoffs.has(wait.name)) this.waits.load(wait);
+      else if (wait.outcome === undefined) this.steps.pendingBackoffs.add(wait.name);
+    }
+    this.steps.repetitions = repetitionsIn(history.steps);
+    const entries = orderedEntries(history);
+    const lastRetry = entries.findLastIndex(
+      ({ step }) => step?.name === RETRY_STEP && step.event?.type === 'retry' && step.event.isApplied,
+    );
+    this.check.hasRetried = lastRetry >= 0;
+    for (const [index, entry] of entries.entries()) this.loadEntry(entry, index > lastRetry, backoffs);
+    order.stored.outcomes = order.length;
+  }
+
+  /** Returns true if one of these ends is an outcome of a call. */
+  onWaitsEnded(waits: readonly StoredWait[]): boolean {
+    const { store } = this.context;
+    let hasOutcome = false;
+    for (const wait of waits) {
+      store.seenSequence = Math.max(store.seenSequence, wait.sequence ?? 0);
+      if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
+      else if (!this.steps.onWaitEnded(wait.name)) hasOutcome = this.waits.onEnded(wait) || hasOutcome;
+    }
+    return hasOutcome;
+  }
+
+  private loadEntry(entry: HistoryEntry, isRequired: boolean, backoffs: ReadonlySet<string>): void {
+    const { order, store } = this.context;
+    if (entry.step !== undefined) {
+      if (this.steps.load(entry.step, isRequired)) order.stored.steps = order.length;
+      return;
+    }
+    const { wait, sequence } = entry;
+    store.seenSequence = Math.max(store.seenSequence, sequence);
+    if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
+    else if (!backoffs.has(wait.name))
+      this.waits.load(wait, order.append(wait.name, 'wait', isRequired && wait.sequence !== undefined));
+  }
+
+  private onCancelRequest(): void {
+    const { order } = this.context;
+    const receive = (): void => this.cancellation.onRequest(this.context.target.id);
+    order.offer(order.append(CANCEL_REQUEST, 'step', true), { isWanted: () => true, receive });
+  }
+}
