@@ -127,7 +127,7 @@ for (const [mode, options] of MODES)
     await queue.pause();
     for (const note of notes) await queue.signal('a', 'note', note);
     await queue.signal('a', 'approval', 'approved');
-    await queue.signal('a', 'attachment', 'x'.repeat(options.alwaysReplay ? 1 : 900_000));
+    await queue.signal('a', 'attachment', 'x'.repeat('alwaysReplay' in options ? 1 : 900_000));
     const revision = await revisionOf(queue, 'attachment');
     await queue.resume();
     await until(async () => (await revisionOf(queue, 'end')) !== undefined, 'the last wait');

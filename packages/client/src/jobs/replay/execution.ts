@@ -19,8 +19,7 @@ import {
   type TxnOperation,
   type WaitTarget,
 } from '@kvd/protocol';
-import { nextTick, queueMicrotask, setImmediate } from '@kvd/socket';
-import { untraced } from '../../tracing.js';
+import { nextTick, queueMicrotask } from '@kvd/socket';
 import type { Dispatch } from '../dispatch.js';
 import { unwindEvicted } from '../evicted-handlers.js';
 import { type Call, type CallIdentity, quoted } from './call.js';
@@ -39,6 +38,7 @@ import { type Outcome, ReplayOrder } from './replay-order.js';
 import { StepScope } from './step-scope.js';
 import { StepCall, type StepRequest, Steps } from './steps.js';
 import { StoppedLosers } from './stopped-losers.js';
+import { TurnLoop } from './turn-loop.js';
 import { TurnTimer } from './turn-timer.js';
 import { WaitCall } from './wait-call.js';
 import type { Reordering } from './wait-order.js';
@@ -95,8 +95,10 @@ export class Execution implements CallContext, ReactingHandler {
   private handlerEnd: 'returned' | 'threw' | undefined;
   private readonly rechecks = new Rechecks();
   private lastSettled: Call | undefined;
-  private isScheduled = false;
-  private inFlight: Promise<unknown> | undefined;
+  private readonly turns = new TurnLoop(
+    () => this.takeTurn(),
+    (error) => this.failAttempt(error),
+  );
   private readonly timer = new TurnTimer(() => this.schedule());
   private idleWaiters: (() => void)[] = [];
   /** How many callers of whileIdle() keep the job from being suspended. */
@@ -169,7 +171,7 @@ export class Execution implements CallContext, ReactingHandler {
   /** `blocked`: the handler waits for something other than its calls, such as a limiter. */
   get activity(): 'step' | 'busy' | 'blocked' {
     if (this.steps.isRunning) return 'step';
-    return this.isScheduled || this.inFlight !== undefined ? 'busy' : 'blocked';
+    return this.turns.isBusy ? 'busy' : 'blocked';
   }
 
   step(name: string, request: StepRequest): Promise<unknown> {
@@ -298,12 +300,7 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   schedule(): void {
-    if (this.isScheduled) return;
-    this.isScheduled = true;
-    setImmediate(() => {
-      this.isScheduled = false;
-      untraced(() => this.turn());
-    });
+    this.turns.schedule();
   }
 
   /** Lets the handler run. It has reacted when the microtasks are done, which is before the next tick. */
@@ -314,44 +311,24 @@ export class Execution implements CallContext, ReactingHandler {
     action();
   }
 
-  /** No turn is taken until the operation has ended. */
-  private waitFor(operation: Promise<unknown>): void {
-    this.inFlight = operation
-      .catch((error: unknown) => this.failAttempt(error))
-      .then(() => {
-        this.inFlight = undefined;
-        if (!this.isScheduled) this.turn();
-      });
-  }
-
-  private turn(): void {
-    try {
-      this.takeTurn();
-    } catch (error) {
-      // An exception in a timer would end the process, with all its other jobs.
-      this.failAttempt(error);
-    }
-  }
-
   private takeTurn(): void {
     const { dispatch } = this.host;
-    if (this.inFlight !== undefined) return;
-    if (dispatch.isTransitioning) return this.waitFor(dispatch.waitForTransition());
+    if (dispatch.isTransitioning) return this.turns.waitFor(dispatch.waitForTransition());
     if (this.phase === 'closed') return this.turnAfterClose(dispatch);
     if (dispatch.isEnded) return this.turnWhileSuspended();
     if (this.phase === 'unloaded' && !this.load()) return;
     const { children } = this.cancellation;
-    if (children.length > 0) return this.waitFor(cancelChildren(dispatch, new Set(children.splice(0))));
+    if (children.length > 0) return this.turns.waitFor(cancelChildren(dispatch, new Set(children.splice(0))));
     if (!this.receiveEndedWaits(dispatch)) return;
     while (this.calls.hasUnmatched && this.phase === 'running') this.match(this.calls.takeUnmatched());
     if (this.phase !== 'running') return;
     if (this.waits.eventOrder.isExpectingEnds) return this.awaitExpectedEnds();
     this.waits.reconsiderSuperseded();
     const tracing = this.handlerEnd === undefined ? this.traceLosers() : undefined;
-    if (tracing !== undefined) return this.waitFor(tracing);
+    if (tracing !== undefined) return this.turns.waitFor(tracing);
     if (this.handleProgress()) return;
     const reordering = this.reordering();
-    if (reordering !== undefined && reordering.type !== 'write') return this.waitFor(reordering.run());
+    if (reordering !== undefined && reordering.type !== 'write') return this.turns.waitFor(reordering.run());
     if (reordering === undefined && this.handlerEnd === undefined && this.deliverNext()) return;
     const missing = this.missingBeforeNewCall();
     if (missing !== undefined) return this.awaitMissingCall(missing.outcome, missing.call.id);
@@ -382,7 +359,7 @@ export class Execution implements CallContext, ReactingHandler {
       this.onWaitsEnded(waits);
       this.waits.eventOrder.stopExpecting();
     };
-    this.waitFor(this.store.readEnded().then(onRead));
+    this.turns.waitFor(this.store.readEnded().then(onRead));
   }
 
   /** Every stopped loser is traced again before the job may be suspended, and before it is canceled. */
@@ -412,7 +389,7 @@ export class Execution implements CallContext, ReactingHandler {
   /** Returns false if the history is being read. */
   private load(): boolean {
     const history = this.store.load((retry) => this.host.onRetry(retry));
-    if (history instanceof Promise) this.waitFor(history.then((loaded) => this.onLoaded(loaded)));
+    if (history instanceof Promise) this.turns.waitFor(history.then((loaded) => this.onLoaded(loaded)));
     else this.onLoaded(history);
     return !(history instanceof Promise);
   }
@@ -431,7 +408,7 @@ export class Execution implements CallContext, ReactingHandler {
         this.timer.clear();
       const ended = this.store.newlyEnded(json);
       if (ended instanceof Promise) {
-        this.waitFor(ended.then((waits) => this.onWaitsEnded(waits)));
+        this.turns.waitFor(ended.then((waits) => this.onWaitsEnded(waits)));
         return false;
       }
       this.onWaitsEnded(ended);
@@ -474,7 +451,7 @@ export class Execution implements CallContext, ReactingHandler {
   private saveProgress(): void {
     const { isOrdered } = this.progress;
     const saved = this.progress.save((json) => this.store.saveProgress(json));
-    this.waitFor(saved.then((settle) => (isOrdered ? this.react(settle) : settle())));
+    this.turns.waitFor(saved.then((settle) => (isOrdered ? this.react(settle) : settle())));
   }
 
   /** Returns true if the turn is over. */
@@ -545,10 +522,10 @@ export class Execution implements CallContext, ReactingHandler {
       return this.schedule();
     }
     const versionCheck = writes.checkVersion(dispatch);
-    if (versionCheck !== undefined) return this.waitFor(versionCheck);
+    if (versionCheck !== undefined) return this.turns.waitFor(versionCheck);
     const isIdle = handlerEnd === undefined && !steps.isRunning && this.isWaiting;
     const loserCheck = isIdle ? this.losers.check(dispatch) : undefined;
-    if (loserCheck !== undefined) return this.waitFor(loserCheck);
+    if (loserCheck !== undefined) return this.turns.waitFor(loserCheck);
     const maySuspend = (): boolean =>
       handlerEnd === undefined &&
       !isHandingOver &&
@@ -588,7 +565,7 @@ export class Execution implements CallContext, ReactingHandler {
         : isOnce
           ? dispatch.commitOnce(operations)
           : dispatch.commit(operations);
-    this.waitFor(this.writes.settle(batch, committed));
+    this.turns.waitFor(this.writes.settle(batch, committed));
   }
 
   private suspend(dispatch: Dispatch, batch: Batch): void {
@@ -597,7 +574,7 @@ export class Execution implements CallContext, ReactingHandler {
       batch.operations,
       this.hasEventHistory ? this.cachedHandler(dispatch) : null,
     );
-    this.waitFor(
+    this.turns.waitFor(
       this.writes.settle(batch, suspended).then(() => {
         if (this.phase !== 'running') return;
         if (!dispatch.isEnded) {
