@@ -26,6 +26,7 @@ const TIERS = {
     'test/jobs/queue-observability.test.ts',
     'test/jobs/tracing.test.ts',
     'test/jobs/typed-queues.test.ts',
+    'test/jobs/workflows/catch-up-property.test.ts',
     'test/jobs/workflows/client-workflows.test.ts',
     'test/jobs/workflows/error-classes.test.ts',
     'test/jobs/workflows/workflow-engine.test.ts',
