@@ -162,6 +162,20 @@ for (const [mode, options] of MODES) {
     t.strictSame(await queue.result('a'), ['1', '2']);
   });
 
+  t.test(`a branch keeps its turn for a signal when another one's wait loses a race (${mode})`, async (t) => {
+    const handler = async (job: Job): Promise<unknown> => {
+      const hasty = (): Promise<unknown> =>
+        Promise.race([job.waitFor('y'), job.waitFor('x')]).then(() => job.waitFor('x'));
+      return Promise.all([job.waitFor('x'), hasty()]);
+    };
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'y');
+    await queue.signal('a', 'y');
+    await waitsFor(queue, 'x#3');
+    for (const data of [1, 2]) await queue.signal('a', 'x', data);
+    t.strictSame(await queue.result('a'), [1, 2]);
+  });
+
   t.test(`a replay does not cancel a function that has lost a race (${mode})`, async (t) => {
     const queue = newQueue();
     const effects: string[] = [];

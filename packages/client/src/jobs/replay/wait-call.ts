@@ -22,6 +22,8 @@ export class WaitCall extends Call {
   wasWithdrawnEarlier = false;
   /** The wait ahead of it whose withdrawal is being committed, together with its own. */
   withdrawnWith: WaitCall | undefined;
+  /** True from such a withdrawal until it is added again. */
+  isDisplaced = false;
   /** True if it was rejected because the job is to be canceled. */
   isCanceled = false;
   /** True once a possible winner has settled: a wait that was pending beside it, or a step that began together with it. */

@@ -332,15 +332,25 @@ export class Waits {
     );
   }
 
-  /** The waits that have to be withdrawn together with this one. Each is claimed by one write of a batch. */
-  private claimWaitsBehind(loser: WaitCall): WaitCall[] {
-    const behind = this.rivalsOf(loser).filter(
-      (rival) =>
-        rival.stored === 'yes' &&
-        rival.place >= loser.place &&
-        (rival.withdrawnWith ?? loser) === loser &&
-        this.changeOf(rival) === undefined,
+  /** True if `rival` has to be withdrawn together with the loser, and no other write of the batch does that. */
+  private isDisplacedBy(loser: WaitCall, rival: WaitCall): boolean {
+    return (
+      rival.stored === 'yes' &&
+      rival.place >= loser.place &&
+      (rival.withdrawnWith ?? loser) === loser &&
+      this.changeOf(rival) === undefined
     );
+  }
+
+  private displacesOthers(wait: WaitCall): boolean {
+    return (
+      this.changeOf(wait) === 'withdraw' &&
+      this.rivalsOf(wait).some((rival) => this.isDisplacedBy(wait, rival))
+    );
+  }
+
+  private claimWaitsBehind(loser: WaitCall): WaitCall[] {
+    const behind = this.rivalsOf(loser).filter((rival) => this.isDisplacedBy(loser, rival));
     for (const rival of behind) rival.withdrawnWith = loser;
     return behind;
   }
@@ -352,6 +362,7 @@ export class Waits {
     wait.end = undefined;
     wait.stored = 'no';
     wait.withdrawnAt = revision;
+    wait.isDisplaced = wait.withdrawnWith !== undefined;
     wait.withdrawnWith = undefined;
     this.eventOrder.forget(wait);
   }
@@ -383,6 +394,8 @@ export class Waits {
       feature: 'waiting in a job',
       newCall: () => (this.isNew(wait) ? wait : undefined),
       receiver: () => (wait.type === 'signal' && this.changeOf(wait) === 'add' ? wait : undefined),
+      displaces: () => (this.displacesOthers(wait) ? wait.name : undefined),
+      displacedNumber: () => (wait.isDisplaced ? wait.number : undefined),
       allowsSuspension: () => change !== 'withdraw',
       operations: () => {
         change = this.changeOf(wait);
@@ -395,6 +408,7 @@ export class Waits {
         if (change === 'add') {
           wait.stored = 'yes';
           wait.wasWithdrawnEarlier = false;
+          wait.isDisplaced = false;
           this.eventOrder.onAdding(wait, revision);
         }
         for (const each of [wait, ...behind]) {

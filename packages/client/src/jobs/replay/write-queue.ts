@@ -10,6 +10,10 @@ export interface Write {
   readonly newCall?: () => Call | undefined;
   /** Set if this write adds a wait for a signal. */
   readonly receiver?: () => Call | undefined;
+  /** Set if this write withdraws the waits behind a loser too: the name of their signal. */
+  readonly displaces?: () => string | undefined;
+  /** Set if this write adds such a wait again: its number. It then goes first, so that no newer wait overtakes it. */
+  readonly displacedNumber?: () => number | undefined;
   /** Set if it needs capability `workflows`: the name of that feature. */
   readonly feature?: string | undefined;
   /** `once`: it must not be repeated if its outcome is unknown. Both kinds have a transaction of their own. */
@@ -63,21 +67,10 @@ export class WriteQueue {
   }
 
   takeBatch(): Batch {
-    let count = 0;
-    let bytes = 0;
-    const idLengths = new Map<string, number>();
-    for (const write of this.writes) {
-      // The waits of one transaction receive a signal in the alphabetical order of their ids, in which `go#10` precedes `go#2`.
-      const { name = '', storedId = '' } = write.receiver?.() ?? {};
-      if (storedId.length > (idLengths.get(name) ?? Infinity)) break;
-      if (storedId !== name) idLengths.set(name, storedId.length);
-      bytes += write.bytes;
-      const mustSplit = write.isolation !== undefined || this.writes[0]?.isolation !== undefined;
-      if (count > 0 && (mustSplit || count === BATCH_WRITES_MAX || bytes > BATCH_BYTES_MAX)) break;
-      count += 1;
-    }
+    const numberOf = (write: Write): number => write.displacedNumber?.() ?? Number.MAX_SAFE_INTEGER;
+    this.writes.sort((a, b) => numberOf(a) - numberOf(b));
     const batch = { writes: [] as Write[], operations: [] as TxnOperation[] };
-    for (const write of this.writes.splice(0, count)) {
+    for (const write of this.writes.splice(0, this.batchLength())) {
       try {
         batch.operations.push(...write.operations());
         batch.writes.push(write);
@@ -86,6 +79,29 @@ export class WriteQueue {
       }
     }
     return batch;
+  }
+
+  private batchLength(): number {
+    let count = 0;
+    let bytes = 0;
+    const idLengths = new Map<string, number>();
+    const [added, displaced] = [new Set<string | undefined>(), new Set<string | undefined>()];
+    for (const write of this.writes) {
+      const [receiver, signal] = [write.receiver?.(), write.displaces?.()];
+      // The displaced waits return only in the next transaction, so this one must add no other wait for their signal.
+      if (receiver !== undefined) added.add(receiver.name);
+      if (signal !== undefined) displaced.add(signal);
+      if (displaced.has(receiver?.name) || added.has(signal)) break;
+      // The waits of one transaction receive a signal in the alphabetical order of their ids, in which `go#10` precedes `go#2`.
+      const { name = '', storedId = '' } = receiver ?? {};
+      if (storedId.length > (idLengths.get(name) ?? Infinity)) break;
+      if (storedId !== name) idLengths.set(name, storedId.length);
+      bytes += write.bytes;
+      const mustSplit = write.isolation !== undefined || this.writes[0]?.isolation !== undefined;
+      if (count > 0 && (mustSplit || count === BATCH_WRITES_MAX || bytes > BATCH_BYTES_MAX)) break;
+      count += 1;
+    }
+    return count;
   }
 
   /** `commit` returns the revision. If it is refused, the writes are tried one by one, to find the one at fault. */
