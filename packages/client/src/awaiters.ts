@@ -53,7 +53,11 @@ export class TaskRunner {
 export async function awaitingTaskName(): Promise<string | undefined> {
   // After this, the functions that were on the stack have reached their `await`.
   await new Promise((resolve) => setImmediate(resolve));
-  return /\bkvdTask\d+\b/.exec(awaitingFunctions())?.[0];
+  return taskNameIn(awaitingFunctions());
+}
+
+export function taskNameIn(functions: string): string | undefined {
+  return /\bkvdTask\d+\b/.exec(functions)?.[0];
 }
 
 /** The names of the functions on the stack, and then of those that await the current microtask, innermost first. */

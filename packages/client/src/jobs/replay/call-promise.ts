@@ -148,20 +148,23 @@ export class CallPromise<T> extends Promise<T> {
 
   /**
    * Finds out whether the async functions that await this promise have lost a race, and follows their demand from then on. The
-   * answer can become stale, because nothing reports a further subscriber of a promise in between.
+   * answer can become stale, because nothing reports a further subscriber of a promise in between. Returns true if
+   * the handler's result depends on this promise.
    */
-  async findContinuations(): Promise<void> {
+  async findContinuations(): Promise<boolean> {
+    let isNeeded = false;
     const promises = new Set<CallPromise<unknown>>([this]);
     for (const promise of promises)
       for (const { waiter, demand, resolve } of promise.waiters()) {
         if (demand !== 'awaited') continue;
-        waiter.continuation = (await findMark(resolve as () => void)).mark as
-          | CallPromise<unknown>
-          | undefined;
+        const { mark, reachesHandler } = await findMark(resolve as () => void);
+        isNeeded ||= reachesHandler;
+        waiter.continuation = mark as CallPromise<unknown> | undefined;
         if (waiter.continuation !== undefined) promises.add(waiter.continuation);
       }
     for (const promise of promises) for (const listener of this.listeners) promise.listeners.add(listener);
     this.onChange(false);
+    return isNeeded;
   }
 
   private onChange(isUse: boolean): void {

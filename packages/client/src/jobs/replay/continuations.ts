@@ -7,7 +7,7 @@
  * subscribers, and some runtimes have none. Nothing is found then, and the wait counts as awaited.
  */
 import { sharedAcrossCopies } from '@kvd/protocol';
-import { awaitingFunctions } from '../../awaiters.js';
+import { awaitingFunctions, taskNameIn } from '../../awaiters.js';
 
 /** The objects that stand for the marked promises, by the name of the function that awaits each. */
 const marks = new Map<string, WeakRef<object>>();
@@ -41,12 +41,20 @@ export function hasMarks(): boolean {
   return marks.size > 0;
 }
 
-/** The mark of the nearest promise that depends on the one that `resolve` would settle. `resolve` is not called. */
-export function findMark(resolve: (value: never) => unknown): Promise<{ readonly mark: object | undefined }> {
+export interface TraceEnd {
+  /** That of the nearest marked promise. */
+  readonly mark: object | undefined;
+  /** True if the handler's result depends on the promise, with no marked one in between. */
+  readonly reachesHandler: boolean;
+}
+
+/** Finds what depends on the promise that `resolve` would settle. `resolve` is not called. */
+export function findMark(resolve: (value: never) => unknown): Promise<TraceEnd> {
   return new Promise((onFound) => {
     const trace = (): Promise<never> => {
-      const [name = ''] = /\bkvdPromise\d+\b/.exec(awaitingFunctions()) ?? [];
-      onFound({ mark: marks.get(name)?.deref() });
+      const functions = awaitingFunctions();
+      const [name = ''] = /\bkvdPromise\d+\b/.exec(functions) ?? [];
+      onFound({ mark: marks.get(name)?.deref(), reachesHandler: taskNameIn(functions) !== undefined });
       return new Promise(() => undefined);
     };
     void Promise.resolve().then(trace).then(resolve);
