@@ -74,7 +74,7 @@ async function handle(job: Job, { branches, timeline }: Scenario, observed: stri
     if (name.startsWith('child')) begun.set(name, job.call(name, 'children', ms));
   }
   const waitFor = (name: string): Promise<string> =>
-    (begun.get(name) ?? job.waitFor(name)).then((value) => `${name}=${value}`);
+    (begun.get(name) ?? job.waitFor(name)).then((value) => `${name}=${String(value)}`);
   const running = branches.map(async (races, index) => {
     for (const race of races) {
       const outcome = race.length > 0 ? Promise.race(race.map(waitFor)) : job.step('step', () => 'step');

@@ -183,9 +183,9 @@ for (const [mode, options] of MODES) {
         const receive = async (): Promise<unknown> => String(await job.waitFor('x'));
         const receiveLater = async (): Promise<unknown> => {
           await job.waitFor('y');
-          return await receive();
+          return receive();
         };
-        return await Promise.all([receive(), receiveLater()]);
+        return Promise.all([receive(), receiveLater()]);
       };
       const queue = await start(t, handler, options);
       await queue.signal('a', 'y');
