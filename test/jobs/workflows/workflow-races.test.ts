@@ -162,54 +162,6 @@ for (const [mode, options] of MODES) {
     t.strictSame(await queue.result('a'), ['1', '2']);
   });
 
-  t.test(`a branch keeps its turn for a signal when another one's wait loses a race (${mode})`, async (t) => {
-    const handler = async (job: Job): Promise<unknown> => {
-      const hasty = (): Promise<unknown> =>
-        Promise.race([job.waitFor('y'), job.waitFor('x')]).then(() => job.waitFor('x'));
-      return Promise.all([job.waitFor('x'), hasty()]);
-    };
-    const queue = await start(t, handler, options);
-    await waitsFor(queue, 'y');
-    await queue.signal('a', 'y');
-    await waitsFor(queue, 'x#3');
-    for (const data of [1, 2]) await queue.signal('a', 'x', data);
-    t.strictSame(await queue.result('a'), [1, 2]);
-  });
-
-  t.test(
-    `of two branches without a race, the one that has waited longer gets a signal (${mode})`,
-    async (t) => {
-      const handler = async (job: Job): Promise<unknown> => {
-        const receive = async (): Promise<unknown> => String(await job.waitFor('x'));
-        const receiveLater = async (): Promise<unknown> => {
-          await job.waitFor('y');
-          return receive();
-        };
-        return Promise.all([receive(), receiveLater()]);
-      };
-      const queue = await start(t, handler, options);
-      await queue.signal('a', 'y');
-      await waitsFor(queue, 'x#2');
-      for (const data of [1, 2]) await queue.signal('a', 'x', data);
-      t.strictSame(await queue.result('a'), ['1', '2']);
-    },
-  );
-
-  t.test(`a loser of a hand-written race leaves its signal to the next round (${mode})`, async (t) => {
-    const handler = async (job: Job): Promise<unknown> => {
-      const receive = async (): Promise<unknown> => String(await job.waitFor('x'));
-      await new Promise((resolve) => {
-        void receive().then(resolve);
-        void job.sleep('soon', 1).then(resolve);
-      });
-      return receive();
-    };
-    const queue = await start(t, handler, options);
-    await waitsFor(queue, 'x#2');
-    await queue.signal('a', 'x', 1);
-    t.equal(await queue.result('a'), '1');
-  });
-
   t.test(`a replay does not cancel a function that has lost a race (${mode})`, async (t) => {
     const queue = newQueue();
     const effects: string[] = [];

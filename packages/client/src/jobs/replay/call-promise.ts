@@ -56,6 +56,8 @@ const resolvers = new WeakMap<object, Resolver>();
 let combinatorEnds: ((end: 'lost' | 'abandoned') => void)[] | undefined;
 
 export class CallPromise<T> extends Promise<T> {
+  /** True if the latest findContinuations() has found that the handler's result depends on it. */
+  isNeeded = false;
   /** The number of `await` expressions that have been given this promise. */
   private awaits = 0;
   /** Stands for those expressions. */
@@ -148,10 +150,9 @@ export class CallPromise<T> extends Promise<T> {
 
   /**
    * Finds out whether the async functions that await this promise have lost a race, and follows their demand from then on. The
-   * answer can become stale, because nothing reports a further subscriber of a promise in between. Returns true if
-   * the handler's result depends on this promise.
+   * answer can become stale, because nothing reports a further subscriber of a promise in between.
    */
-  async findContinuations(): Promise<boolean> {
+  async findContinuations(): Promise<void> {
     let isNeeded = false;
     const promises = new Set<CallPromise<unknown>>([this]);
     for (const promise of promises)
@@ -163,8 +164,8 @@ export class CallPromise<T> extends Promise<T> {
         if (waiter.continuation !== undefined) promises.add(waiter.continuation);
       }
     for (const promise of promises) for (const listener of this.listeners) promise.listeners.add(listener);
+    this.isNeeded = isNeeded;
     this.onChange(false);
-    return isNeeded;
   }
 
   private onChange(isUse: boolean): void {

@@ -323,8 +323,8 @@ export class Execution implements CallContext, ReactingHandler {
     while (this.calls.hasUnmatched && this.phase === 'running') this.match(this.calls.takeUnmatched());
     if (this.phase !== 'running') return;
     if (this.waits.eventOrder.isExpectingEnds) return this.awaitExpectedEnds();
-    const tracing =
-      this.waits.reconsiderSuperseded() ?? (this.handlerEnd === undefined ? this.traceLosers() : undefined);
+    this.waits.reconsiderSuperseded();
+    const tracing = this.handlerEnd === undefined ? this.traceLosers() : undefined;
     if (tracing !== undefined) return this.turns.waitFor(tracing);
     if (this.handleProgress()) return;
     const reordering = this.reordering();

@@ -28,8 +28,6 @@ export class WaitCall extends Call {
   isCanceled = false;
   /** True once a possible winner has settled: a wait that was pending beside it, or a step that began together with it. */
   mayHaveLost = false;
-  /** True if a trace has then led from it to the handler. */
-  isNeeded = false;
   /** The newest wait for the same signal, if this one has probably lost a race inside an async function. */
   successor: WaitCall | undefined;
   operation!: WaitOperation;

@@ -49,7 +49,6 @@ export class Waits {
   /** The outstanding waits for each signal. */
   private readonly receivers = new Map<string, Set<WaitCall>>();
   private readonly superseded = new Set<WaitCall>();
-  private readonly newlySuperseded: WaitCall[] = [];
   /** The waits that have a write in the queue. */
   private readonly queued = new Set<WaitCall>();
   /** The unsettled waits that are, or may come to be, inside an async function that has lost a race. Oldest first. */
@@ -94,12 +93,15 @@ export class Waits {
 
   /**
    * A loser that continuations.ts cannot recognize would take the signal that a later round waits for. So a wait yields to a
-   * newer one for its signal if it may have lost, unless the next trace shows that the handler needs it.
+   * newer one for its signal if it may have lost, except while traces show that the handler needs it.
    */
   private supersedeOlderWaits(wait: WaitCall): void {
     for (const older of this.receivers.get(wait.name) ?? []) {
-      if (!older.mayHaveLost || older.isNeeded || older.promise.demand !== 'awaited') continue;
-      if (older.successor === undefined) this.newlySuperseded.push(older);
+      if (!older.mayHaveLost || older.promise.demand !== 'awaited') continue;
+      if (older.successor === undefined) {
+        older.tracedAt = -1;
+        this.untraced.add(older);
+      }
       older.successor = wait;
       this.superseded.add(older);
       this.reconcile(older);
@@ -146,18 +148,9 @@ export class Waits {
     }
   }
 
-  /** Whether a wait yields depends on other calls, so this is called in every turn. The turn has to wait for what it returns. */
-  reconsiderSuperseded(): Promise<unknown> | undefined {
+  /** Whether a wait yields depends on other calls, so this is called in every turn. */
+  reconsiderSuperseded(): void {
     for (const wait of this.superseded) this.reconcile(wait);
-    const keepIfNeeded = async (wait: WaitCall): Promise<void> => {
-      wait.isNeeded = await wait.promise.findContinuations();
-      if (!wait.isNeeded) return;
-      wait.successor = undefined;
-      this.superseded.delete(wait);
-      this.reconcile(wait);
-    };
-    const waits = this.newlySuperseded.splice(0);
-    return waits.length === 0 ? undefined : Promise.all(waits.map(keepIfNeeded));
   }
 
   /**
@@ -168,7 +161,7 @@ export class Waits {
   traceLosers(upcoming: readonly Outcome[], includesAllStopped: boolean): Promise<unknown> | undefined {
     const candidates = [...this.untraced];
     this.untraced.clear();
-    if (!hasMarks()) return undefined;
+    if (!hasMarks() && this.superseded.size === 0) return undefined;
     const { clock } = this.context;
     const waits = [
       ...new Set([
@@ -272,8 +265,9 @@ export class Waits {
 
   private isWanted(wait: WaitCall): boolean {
     if (wait.isSettled || wait.hasLost || (wait.type === 'signal' && this.isReturningSignals)) return false;
-    const { successor } = wait;
-    return successor === undefined || ((successor.isSettled || successor.hasLost) && !this.isAwaitingSteps());
+    const { successor, promise } = wait;
+    if (successor === undefined || promise.isNeeded) return true;
+    return (successor.isSettled || successor.hasLost) && !this.isAwaitingSteps();
   }
 
   /** Finds the call in the history, or else has it added. */
