@@ -81,4 +81,25 @@ export const REGRESSIONS: readonly {
       signals: [],
     },
   },
+  {
+    name: 'a loser that was passed over behind another is withdrawn with it',
+    seed: 2603,
+    program: {
+      method: 'work',
+      body: {
+        type: 'pool',
+        rounds: 3,
+        parts: [
+          {
+            type: 'race',
+            parts: [
+              { type: 'signal', name: 'approve', timeoutMs: 13 },
+              { type: 'transaction', name: 'a', fails: false },
+            ],
+          },
+        ],
+      },
+      signals: [{ name: 'approve', atMs: 17 }],
+    },
+  },
 ];

@@ -337,14 +337,14 @@ export class Waits {
     );
   }
 
-  /** True if `rival` has to be withdrawn together with the loser, and no other write of the batch does that. */
+  /**
+   * True if `rival` has to be withdrawn together with the loser, and no other write of the batch does that. That includes another
+   * loser that the handler has passed over, because a replay would receive it once the loser ahead of it is gone.
+   */
   private isDisplacedBy(loser: WaitCall, rival: WaitCall): boolean {
-    return (
-      rival.stored === 'yes' &&
-      rival.place >= loser.place &&
-      (rival.withdrawnWith ?? loser) === loser &&
-      this.changeOf(rival) === undefined
-    );
+    const isBehind = rival !== loser && rival.stored === 'yes' && rival.place >= loser.place;
+    if (!isBehind || (rival.withdrawnWith ?? loser) !== loser) return false;
+    return this.changeOf(rival) === undefined || rival.place < this.context.order.received;
   }
 
   private displacesOthers(wait: WaitCall): boolean {
