@@ -58,6 +58,8 @@ let combinatorEnds: ((end: 'lost' | 'abandoned') => void)[] | undefined;
 export class CallPromise<T> extends Promise<T> {
   /** True if the latest findContinuations() has found that the handler's result depends on it. */
   isNeeded = false;
+  /** What the first one has found. Unlike the later ones, it happens at the same point in every replay. */
+  wasNeededAtFirst: boolean | undefined;
   /** The number of `await` expressions that have been given this promise. */
   private awaits = 0;
   /** Stands for those expressions. */
@@ -165,7 +167,15 @@ export class CallPromise<T> extends Promise<T> {
       }
     for (const promise of promises) for (const listener of this.listeners) promise.listeners.add(listener);
     this.isNeeded = isNeeded;
+    this.wasNeededAtFirst ??= isNeeded;
     this.onChange(false);
+  }
+
+  /** True if nothing but one `await` takes the value, and a trace leads from there to the handler without a race. */
+  async isAwaitedByHandler(): Promise<boolean> {
+    if (this.awaits !== 1 || this.subscriptions.length > 0) return false;
+    const { mark, reachesHandler } = await findMark(this.resolve);
+    return reachesHandler && mark === undefined;
   }
 
   private onChange(isUse: boolean): void {

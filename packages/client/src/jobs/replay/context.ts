@@ -51,6 +51,8 @@ export interface CallContext {
   schedule(): void;
   /** Warns that the job may be blocked for good. */
   warnOfBlock(what: string, advice: string): void;
+  /** Warns of something that has happened in the job, once for each worker and `subject`. */
+  warnOnce(subject: string, what: string, advice: string): void;
   /** Fails the job without further attempts. */
   failJob(error: KvdError): void;
   /** Fails this attempt, even if the handler catches the error. */

@@ -199,6 +199,7 @@ export class Execution implements CallContext, ReactingHandler {
   private register(call: Call): Promise<unknown> {
     const { cancellation } = this;
     this.waits.onUnblocked();
+    this.waits.possibleLosers.onCall(call);
     // Handlers that start together react in the same microtasks. A combinator belongs to the one that made the last call.
     if (reacting.delete(this)) reacting.add(this);
     if (cancellation.rejects(call)) {
@@ -237,12 +238,16 @@ export class Execution implements CallContext, ReactingHandler {
       call.promise.waiterCount !== 1
     )
       return;
-    const { context, reference } = this.host.dispatch;
-    context.warnOnce(
+    this.warnOnce(
       'loser',
-      `in job '${reference.id}' of queue '${reference.queue}', an async function that had lost a race has received the signal ${quoted(call.name)}`,
+      `an async function that had lost a race has received the signal ${quoted(call.name)}`,
       'to keep the signal for a later wait, race the call of waitFor() itself',
     );
+  }
+
+  warnOnce(subject: string, what: string, advice: string): void {
+    const { context, reference } = this.host.dispatch;
+    context.warnOnce(subject, `in job '${reference.id}' of queue '${reference.queue}', ${what}`, advice);
   }
 
   warnOfBlock(what: string, advice: string): void {
@@ -326,6 +331,7 @@ export class Execution implements CallContext, ReactingHandler {
     this.waits.reconsiderSuperseded();
     const tracing = this.handlerEnd === undefined ? this.traceLosers() : undefined;
     if (tracing !== undefined) return this.turns.waitFor(tracing);
+    if (this.handlerEnd === undefined) this.waits.possibleLosers.warnOfYielding();
     if (this.handleProgress()) return;
     const reordering = this.reordering();
     if (reordering !== undefined && reordering.type !== 'write') return this.turns.waitFor(reordering.run());

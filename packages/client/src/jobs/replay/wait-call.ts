@@ -28,7 +28,9 @@ export class WaitCall extends Call {
   isCanceled = false;
   /** True once a possible winner has settled: a wait that was pending beside it, or a step that began together with it. */
   mayHaveLost = false;
-  /** The newest wait for the same signal, if this one has probably lost a race inside an async function. */
+  /** True if the handler did not simply await one of those. */
+  hasHiddenWinner = false;
+  /** The newest wait for the same signal, if this one may have lost a race (possible-losers.ts). */
   successor: WaitCall | undefined;
   operation!: WaitOperation;
 

@@ -18,6 +18,7 @@ import { badRequest } from '../../checks.js';
 import { type Call, isRefusal, quoted, refusalError, replayError } from './call.js';
 import type { CallContext } from './context.js';
 import { hasMarks } from './continuations.js';
+import { PossibleLosers } from './possible-losers.js';
 import type { Outcome } from './replay-order.js';
 import { type End, WaitCall } from './wait-call.js';
 import { precedes, type Reordering, WaitOrder } from './wait-order.js';
@@ -38,6 +39,7 @@ const RETRACED_WAITS = 8;
 
 export class Waits {
   readonly eventOrder: WaitOrder;
+  readonly possibleLosers: PossibleLosers;
   /** The calls that have not settled, without the withdrawn losers of races. */
   private readonly outstanding = new Set<WaitCall>();
   /** True while the job is about to complete. The signals that the handler has not received then count as unread. */
@@ -48,7 +50,6 @@ export class Waits {
   private readonly unclaimed = new Map<string, { readonly record: StoredWait; readonly outcome?: Outcome }>();
   /** The outstanding waits for each signal. */
   private readonly receivers = new Map<string, Set<WaitCall>>();
-  private readonly superseded = new Set<WaitCall>();
   /** The waits that have a write in the queue. */
   private readonly queued = new Set<WaitCall>();
   /** The unsettled waits that are, or may come to be, inside an async function that has lost a race. Oldest first. */
@@ -60,9 +61,10 @@ export class Waits {
 
   constructor(
     private readonly context: CallContext,
-    private readonly isAwaitingSteps: () => boolean,
+    isAwaitingSteps: () => boolean,
   ) {
     this.eventOrder = new WaitOrder(context);
+    this.possibleLosers = new PossibleLosers(context, this.receivers, isAwaitingSteps);
   }
 
   /** Adds a stored wait to the replay. `outcome` is its place, if it has ended. */
@@ -91,19 +93,14 @@ export class Waits {
     return wait;
   }
 
-  /**
-   * A loser that continuations.ts cannot recognize would take the signal that a later round waits for. So a wait yields to a
-   * newer one for its signal if it may have lost, except while traces show that the handler needs it.
-   */
   private supersedeOlderWaits(wait: WaitCall): void {
-    for (const older of this.receivers.get(wait.name) ?? []) {
-      if (!older.mayHaveLost || older.promise.demand !== 'awaited') continue;
+    for (const older of this.possibleLosers.of(wait.name)) {
       if (older.successor === undefined) {
         older.tracedAt = -1;
         this.untraced.add(older);
       }
       older.successor = wait;
-      this.superseded.add(older);
+      this.possibleLosers.superseded.add(older);
       this.reconcile(older);
     }
   }
@@ -115,7 +112,7 @@ export class Waits {
       this.traceable.push(wait);
       this.untraced.add(wait);
     }
-    if (wait.successor !== undefined) this.superseded.add(wait);
+    if (wait.successor !== undefined) this.possibleLosers.superseded.add(wait);
     if (wait.type === 'signal')
       this.receivers.set(wait.name, (this.receivers.get(wait.name) ?? new Set()).add(wait));
   }
@@ -124,7 +121,7 @@ export class Waits {
   private forget(wait: WaitCall): void {
     const receivers = this.receivers.get(wait.name);
     this.outstanding.delete(wait);
-    this.superseded.delete(wait);
+    this.possibleLosers.superseded.delete(wait);
     this.eventOrder.forget(wait);
     if (wait.isTraceable && (wait.isSettled || !wait.promise.isInsideLoser)) {
       wait.isTraceable = false;
@@ -138,19 +135,14 @@ export class Waits {
 
   /** Must be called for every call that settles, also for a step. */
   onSettled(call: Call): void {
-    const isWait = call instanceof WaitCall;
     this.onUnblocked();
-    if (isWait) this.forget(call);
-    for (const [name, receivers] of this.receivers) {
-      if (name === call.name) continue;
-      for (const wait of receivers)
-        wait.mayHaveLost ||= isWait ? call.begunAt <= wait.begunAt : call.begunAt === wait.begunAt;
-    }
+    if (call instanceof WaitCall) this.forget(call);
+    this.possibleLosers.onSettled(call);
   }
 
   /** Whether a wait yields depends on other calls, so this is called in every turn. */
   reconsiderSuperseded(): void {
-    for (const wait of this.superseded) this.reconcile(wait);
+    for (const wait of this.possibleLosers.superseded) this.reconcile(wait);
   }
 
   /**
@@ -159,25 +151,29 @@ export class Waits {
    * added are traced. Returns undefined if there is nothing to find out.
    */
   traceLosers(upcoming: readonly Outcome[], includesAllStopped: boolean): Promise<unknown> | undefined {
-    const candidates = [...this.untraced];
-    this.untraced.clear();
-    if (!hasMarks() && this.superseded.size === 0) return undefined;
     const { clock } = this.context;
-    const waits = [
-      ...new Set([
-        ...candidates,
-        ...this.traceable.slice(0, RETRACED_WAITS),
-        ...this.traceable.slice(-RETRACED_WAITS),
-        ...(includesAllStopped ? this.stoppedLosers : []),
-        ...(upcoming.length === 0 ? this.queued : upcoming.map((outcome) => this.waitOf(outcome))),
-      ]),
-    ].filter(
+    const untraced = [...this.untraced];
+    this.untraced.clear();
+    const hasLosers = hasMarks() || this.possibleLosers.superseded.size > 0;
+    // A wait for a signal is always traced when it begins, for possible-losers.ts.
+    const candidates = hasLosers
+      ? [
+          ...untraced,
+          ...this.traceable.slice(0, RETRACED_WAITS),
+          ...this.traceable.slice(-RETRACED_WAITS),
+          ...(includesAllStopped ? this.stoppedLosers : []),
+          ...(upcoming.length === 0 ? this.queued : upcoming.map((outcome) => this.waitOf(outcome))),
+        ]
+      : untraced.filter(({ type }) => type === 'signal');
+    const waits = [...new Set(candidates)].filter(
       (wait): wait is WaitCall => wait !== undefined && wait.type !== 'child' && wait.tracedAt < clock,
     );
     for (const wait of waits) wait.tracedAt = clock;
-    return waits.length === 0
-      ? undefined
-      : Promise.all(waits.map(({ promise }) => promise.findContinuations()));
+    const traces = [
+      ...waits.map(({ promise }) => promise.findContinuations()),
+      ...this.possibleLosers.traceNewCalls(),
+    ];
+    return traces.length === 0 ? undefined : Promise.all(traces);
   }
 
   /** True if an async function that has lost a race has stopped at a wait. */
@@ -265,9 +261,7 @@ export class Waits {
 
   private isWanted(wait: WaitCall): boolean {
     if (wait.isSettled || wait.hasLost || (wait.type === 'signal' && this.isReturningSignals)) return false;
-    const { successor, promise } = wait;
-    if (successor === undefined || promise.isNeeded) return true;
-    return (successor.isSettled || successor.hasLost) && !this.isAwaitingSteps();
+    return !this.possibleLosers.yields(wait);
   }
 
   /** Finds the call in the history, or else has it added. */
@@ -322,7 +316,10 @@ export class Waits {
         record.sequence === undefined
           ? !wait.isSettled
           : this.isWanted(wait) && wait.promise.demand !== 'none' && !this.isBehindLoser(wait),
-      receive: () => this.context.settle(wait, valueOfWait(record)),
+      receive: () => {
+        if (record.outcome === 'signal') this.possibleLosers.onSignal(wait);
+        this.context.settle(wait, valueOfWait(record));
+      },
     });
   }
 
