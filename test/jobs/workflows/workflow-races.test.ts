@@ -162,6 +162,31 @@ for (const [mode, options] of MODES) {
     t.strictSame(await queue.result('a'), ['1', '2']);
   });
 
+  for (const isCatchingUp of [false, true])
+    t.test(
+      `losers that are awaited again get their turns back${isCatchingUp ? ' after an outage' : ''} (${mode})`,
+      async (t) => {
+        const votes = Array.from({ length: 14 }, (_, vote) => vote);
+        const handler = async (job: Job): Promise<unknown> => {
+          const next = (vote: number): Promise<unknown> =>
+            vote % 2 === 0 ? job.waitFor('x') : (async () => await job.waitFor('x'))();
+          const losers = votes.slice(0, -2).map(next);
+          await Promise.race([...losers, job.sleep('soon', 1)]);
+          const newer = votes.slice(-2).map(next);
+          await job.waitFor('go');
+          return (await Promise.all([...losers, ...newer].toReversed())).toReversed();
+        };
+        const queue = await start(t, handler, options);
+        await waitsFor(queue, 'go');
+        if (isCatchingUp) await queue.pause();
+        await queue.signal('a', 'go');
+        if (!isCatchingUp) await waitsFor(queue, 'x');
+        for (const vote of votes) await queue.signal('a', 'x', vote);
+        await queue.resume();
+        t.strictSame(await queue.result('a'), votes);
+      },
+    );
+
   t.test(`a replay does not cancel a function that has lost a race (${mode})`, async (t) => {
     const queue = newQueue();
     const effects: string[] = [];

@@ -20,10 +20,10 @@ export class WaitCall extends Call {
   withdrawnAt = 0;
   /** True if an earlier run has withdrawn it, until this run adds it. A replay may be about to find that it has lost. */
   wasWithdrawnEarlier = false;
-  /** The wait ahead of it whose withdrawal is being committed, together with its own. */
+  /** The wait ahead of it whose write is being committed, together with its own withdrawal. */
   withdrawnWith: WaitCall | undefined;
-  /** True from such a withdrawal until it is added again. */
-  isDisplaced = false;
+  /** True if it has lost a race in this run, even if it is awaited again. */
+  hasEverLost = false;
   /** True if it was rejected because the job is to be canceled. */
   isCanceled = false;
   /** True once a possible winner has settled: a wait that was pending beside it, or a step that began together with it. */
@@ -47,6 +47,11 @@ export class WaitCall extends Call {
   /** An async function that has lost a race goes on sleeping, as it would anywhere in JavaScript, but takes no signal. */
   override get hasLost(): boolean {
     return super.hasLost && (this.type === 'signal' || !this.promise.isInsideLoser);
+  }
+
+  /** True if it waits for a signal, and newer waits may have been added while the cluster did not have it. */
+  get mayBeOvertaken(): boolean {
+    return this.type === 'signal' && this.stored === 'no' && (this.hasEverLost || this.withdrawnAt > 0);
   }
 
   /** The place of its end in the history. An end that is not known yet follows all that are. */

@@ -4,7 +4,8 @@
  *
  * Rule H3: a wait that has lost a race receives no outcome, and is withdrawn. It is added again if it is awaited again.
  * Why: the cluster then gives back a signal that the wait has taken, so that a later wait receives it. The
- *   waits behind it, which may have taken later signals, are withdrawn with it and added again. That keeps the order.
+ *   waits behind it, which may have taken later signals, are withdrawn with it and added again. So are the newer waits when it
+ *   is added again. That keeps the order.
  */
 import {
   CANCEL_REQUEST,
@@ -228,9 +229,9 @@ export class Waits {
         ? this.isWanted(each) && (each.stored === 'yes' || this.queued.has(each))
         : each.end.outcome.receiver?.isWanted() === true;
     const { record } = wait.end;
-    const reordering: Reordering | undefined = [...this.queued].some((each) =>
-      this.passesSignalOn(each, record),
-    )
+    const movesSignal = (each: WaitCall): boolean =>
+      this.passesSignalOn(each, record) || this.takesSignalBack(each, record);
+    const reordering: Reordering | undefined = [...this.queued].some(movesSignal)
       ? { type: 'write' }
       : this.eventOrder.reorderingBefore(wait, isWanted);
     return reordering && !this.hasStoredCallAfter(record) ? reordering : undefined;
@@ -244,6 +245,13 @@ export class Waits {
       precedes(end.record, next) &&
       this.changeOf(wait) === 'withdraw' &&
       this.rivalsOf(wait).some((rival) => this.isWanted(rival))
+    );
+  }
+
+  /** True if the wait is about to get its turn back from a wait whose signal is that of `next`, or precedes it. */
+  private takesSignalBack(wait: WaitCall, next: StoredWait): boolean {
+    return this.overtakersOf(wait).some(
+      ({ end }) => end !== undefined && (end.record === next || precedes(end.record, next)),
     );
   }
 
@@ -344,17 +352,29 @@ export class Waits {
     return this.changeOf(rival) === undefined || rival.place < this.context.order.received;
   }
 
-  private displacesOthers(wait: WaitCall): boolean {
-    return (
-      this.changeOf(wait) === 'withdraw' &&
-      this.rivalsOf(wait).some((rival) => this.isDisplacedBy(wait, rival))
+  /** The newer waits that are ahead of a wait that is to be added again. One whose place is final stays there (H6). */
+  private overtakersOf(wait: WaitCall): WaitCall[] {
+    if (!wait.mayBeOvertaken || this.changeOf(wait) !== 'add') return [];
+    const hasFinalPlace = ({ end, place }: WaitCall): boolean =>
+      end !== undefined &&
+      (end.record.outcome !== 'signal' ||
+        place < this.context.order.stored.steps ||
+        this.hasStoredCallAfter(end.record));
+    return this.rivalsOf(wait).filter(
+      (rival) =>
+        rival.number > wait.number &&
+        rival.stored === 'yes' &&
+        (rival.withdrawnWith ?? wait) === wait &&
+        this.canWithdraw(rival) &&
+        this.isWanted(rival) &&
+        !hasFinalPlace(rival),
     );
   }
 
-  private claimWaitsBehind(loser: WaitCall): WaitCall[] {
-    const behind = this.rivalsOf(loser).filter((rival) => this.isDisplacedBy(loser, rival));
-    for (const rival of behind) rival.withdrawnWith = loser;
-    return behind;
+  /** The waits that the write of this one has to withdraw. They are added again behind it. */
+  private displacedBy(wait: WaitCall): WaitCall[] {
+    if (this.changeOf(wait) !== 'withdraw') return this.overtakersOf(wait);
+    return this.rivalsOf(wait).filter((rival) => this.isDisplacedBy(wait, rival));
   }
 
   private onWithdrawn(wait: WaitCall, revision: number): void {
@@ -364,7 +384,6 @@ export class Waits {
     wait.end = undefined;
     wait.stored = 'no';
     wait.withdrawnAt = revision;
-    wait.isDisplaced = wait.withdrawnWith !== undefined;
     wait.withdrawnWith = undefined;
     this.eventOrder.forget(wait);
   }
@@ -384,37 +403,40 @@ export class Waits {
   /** Queues a write for the wait. What it does is decided when its turn has come, because the demand may change again. */
   private reconcile(wait: WaitCall): void {
     if (wait.end !== undefined) this.context.order.offer(wait.end.outcome);
-    if (wait.stored === 'no' && wait.hasLost) this.forget(wait);
+    const { hasLost } = wait;
+    wait.hasEverLost ||= hasLost;
+    if (wait.stored === 'no' && hasLost) this.forget(wait);
     const wanted = this.changeOf(wait);
     if (wanted === 'add') this.eventOrder.onAdding(wait);
     if (this.queued.has(wait) || wanted === undefined) return;
     this.queued.add(wait);
     let change: ReturnType<Waits['changeOf']>;
-    let behind: WaitCall[] = [];
+    let displaced: WaitCall[] = [];
     this.context.writes.add({
       bytes: bytesOf(wait.operation),
       feature: 'waiting in a job',
       newCall: () => (this.isNew(wait) ? wait : undefined),
       receiver: () => (wait.type === 'signal' && this.changeOf(wait) === 'add' ? wait : undefined),
-      displaces: () => (this.displacesOthers(wait) ? wait.name : undefined),
-      displacedNumber: () => (wait.isDisplaced ? wait.number : undefined),
-      allowsSuspension: () => change !== 'withdraw',
+      displaces: () => (this.displacedBy(wait).length > 0 ? wait.name : undefined),
+      formerTurn: () => (wait.mayBeOvertaken ? wait.number : undefined),
+      allowsSuspension: () => change !== 'withdraw' && displaced.length === 0,
       operations: () => {
         change = this.changeOf(wait);
-        behind = change === 'withdraw' ? this.claimWaitsBehind(wait) : [];
+        displaced = this.displacedBy(wait);
+        for (const each of displaced) each.withdrawnWith = wait;
         if (change === undefined) return [];
-        return [this.operationOf(wait, change), ...behind.map((each) => this.operationOf(each, 'withdraw'))];
+        const withdrawals = displaced.map((each) => this.operationOf(each, 'withdraw'));
+        return [this.operationOf(wait, change), ...withdrawals];
       },
       onCommitted: (revision) => {
         this.queued.delete(wait);
         if (change === 'add') {
           wait.stored = 'yes';
           wait.wasWithdrawnEarlier = false;
-          wait.isDisplaced = false;
           this.eventOrder.onAdding(wait, revision);
         }
-        for (const each of [wait, ...behind]) {
-          if (change === 'withdraw') this.onWithdrawn(each, revision);
+        for (const each of [wait, ...displaced]) {
+          if (change === 'withdraw' || each !== wait) this.onWithdrawn(each, revision);
           this.reconcile(each);
         }
       },

@@ -10,10 +10,10 @@ export interface Write {
   readonly newCall?: () => Call | undefined;
   /** Set if this write adds a wait for a signal. */
   readonly receiver?: () => Call | undefined;
-  /** Set if this write withdraws the waits behind a loser too: the name of their signal. */
+  /** Set if this write withdraws the waits behind its own wait too: the name of their signal. */
   readonly displaces?: () => string | undefined;
-  /** Set if this write adds such a wait again: its number. It then goes first, so that no newer wait overtakes it. */
-  readonly displacedNumber?: () => number | undefined;
+  /** Set if this write adds a wait for a signal again: its number. It then goes first, so that no newer wait overtakes it. */
+  readonly formerTurn?: () => number | undefined;
   /** Set if it needs capability `workflows`: the name of that feature. */
   readonly feature?: string | undefined;
   /** `once`: it must not be repeated if its outcome is unknown. Both kinds have a transaction of their own. */
@@ -67,7 +67,7 @@ export class WriteQueue {
   }
 
   takeBatch(): Batch {
-    const numberOf = (write: Write): number => write.displacedNumber?.() ?? Number.MAX_SAFE_INTEGER;
+    const numberOf = (write: Write): number => write.formerTurn?.() ?? Number.MAX_SAFE_INTEGER;
     this.writes.sort((a, b) => numberOf(a) - numberOf(b));
     const batch = { writes: [] as Write[], operations: [] as TxnOperation[] };
     for (const write of this.writes.splice(0, this.batchLength())) {
@@ -89,9 +89,9 @@ export class WriteQueue {
     for (const write of this.writes) {
       const [receiver, signal] = [write.receiver?.(), write.displaces?.()];
       // The displaced waits return only in the next transaction, so this one must add no other wait for their signal.
+      if (displaced.has(receiver?.name) || added.has(signal)) break;
       if (receiver !== undefined) added.add(receiver.name);
       if (signal !== undefined) displaced.add(signal);
-      if (displaced.has(receiver?.name) || added.has(signal)) break;
       // The waits of one transaction receive a signal in the alphabetical order of their ids, in which `go#10` precedes `go#2`.
       const { name = '', storedId = '' } = receiver ?? {};
       if (storedId.length > (idLengths.get(name) ?? Infinity)) break;
