@@ -60,14 +60,14 @@ export function taskNameIn(functions: string): string | undefined {
   return /\bkvdTask\d+\b/.exec(functions)?.[0];
 }
 
-/** The names of the functions on the stack, and then of those that await the current microtask, innermost first. */
+/** The names of the functions on the stack, and then of those that await the current microtask, each after `async:`. */
 export function awaitingFunctions(): string {
   // oxlint-disable-next-line typescript/unbound-method
   const { stackTraceLimit, prepareStackTrace } = Error;
   Reflect.set(Error, 'stackTraceLimit', FRAMES_MAX);
   // The usual formatter renames functions when source maps are enabled.
   Reflect.set(Error, 'prepareStackTrace', (_: Error, sites: readonly NodeJS.CallSite[]) =>
-    sites.map((site) => site.getFunctionName()).join(' '),
+    sites.map((site) => `${site.isAsync?.() ? 'async:' : ''}${site.getFunctionName()}`).join(' '),
   );
   const { stack } = new Error();
   Reflect.set(Error, 'prepareStackTrace', prepareStackTrace);

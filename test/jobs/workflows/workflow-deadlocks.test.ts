@@ -10,6 +10,7 @@ import {
   QUIET,
   reaches,
   start,
+  startWork,
   waitsFor,
   warnings,
 } from './support/workflow-cluster.js';
@@ -165,12 +166,41 @@ for (const [mode, options] of MODES)
       t.equal((await queue.get('a'))?.unreadSignals, 1, 'the loser has not taken its signal');
     });
 
+function besideListener(job: Job): Promise<unknown> {
+  void stop(job);
+  return needLock(job);
+}
+
+for (const [mode, options] of MODES) {
+  const needLockAndStep = async (job: Job): Promise<unknown> => {
+    await needLock(job);
+    await job.sleep('rest', 1);
+    return job.step('use', () => 'used');
+  };
+  for (const [what, handler] of Object.entries({
+    'another branch': (job: Job) => Promise.race([needLockAndStep(job), stop(job)]),
+    'a listener': (job: Job) => besideListener(job).then(() => job.step('use', () => 'used')),
+  }))
+    t.test(`in work(), a loser releases its lock although ${what} has a wait (${mode})`, async (t) => {
+      const queue = await startWork(t, handler, options);
+      await signalLate(queue, 'a');
+      t.equal(await queue.result('a', { timeoutMs: 30_000 }), 'used');
+    });
+
+  t.test(`a wait is refused if a loser has taken its signal to release a lock (${mode})`, async (t) => {
+    const queue = await start(t, (job) => needLock(job).then(() => job.waitFor('late')), options);
+    await until(async () => (await queue.get('a'))?.waits?.['patience']?.outcome === 'timeout', 'the loss');
+    await queue.signal('a', 'late');
+    await t.rejects(queue.result('a', { timeoutMs: 30_000 }), { message: /lost a race.*signal 'late'/ });
+  });
+}
+
 t.test('a branch that may need the lock of a loser, or may be slow, is reported in every job', async (t) => {
-  const [inAll, inRace, inWork] = [newQueue(), newQueue(), newQueue()];
+  const [inAll, inRace, withListener] = [newQueue(), newQueue(), newQueue()];
   const workers = [
     inAll.workflow((job) => Promise.all([needLock(job), stop(job)]), QUIET),
     inRace.workflow((job) => Promise.race([needLock(job), stop(job)]), QUIET),
-    inWork.work((job) => Promise.race([needLock(job), stop(job)]), QUIET),
+    withListener.workflow(besideListener, QUIET),
   ];
   t.teardown(() => Promise.all(workers.map((worker) => worker.close())));
   const expectWarning = async (queue: Queue, id: string): Promise<void> => {
@@ -179,11 +209,10 @@ t.test('a branch that may need the lock of a loser, or may be slow, is reported 
     const warning = new RegExp(`'${id}' of queue '${queue.name}'.*stopped at waitFor\\('late'\\)`);
     await until(async () => warnings.some((message) => warning.test(message)), 'the warning');
     await reaches(queue, 'suspended', id);
-    await queue.signal(id, 'stop');
-    await t.resolves(queue.result(id));
+    t.equal((await queue.get(id))?.waits?.['stop']?.outcome, undefined, 'the job goes on waiting');
   };
   await Promise.all(
-    [inAll, inRace, inWork].flatMap((queue) => ['a', 'b'].map((id) => expectWarning(queue, id))),
+    [inAll, inRace, withListener].flatMap((queue) => ['a', 'b'].map((id) => expectWarning(queue, id))),
   );
 });
 

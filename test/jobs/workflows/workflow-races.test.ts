@@ -169,7 +169,7 @@ for (const [mode, options] of MODES) {
         const votes = Array.from({ length: 14 }, (_, vote) => vote);
         const handler = async (job: Job): Promise<unknown> => {
           const next = (vote: number): Promise<unknown> =>
-            vote % 2 === 0 ? job.waitFor('x') : (async () => await job.waitFor('x'))();
+            vote % 2 === 0 ? job.waitFor('x') : (async () => Number(await job.waitFor('x')))();
           const losers = votes.slice(0, -2).map(next);
           await Promise.race([...losers, job.sleep('soon', 1)]);
           const newer = votes.slice(-2).map(next);

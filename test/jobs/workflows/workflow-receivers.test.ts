@@ -1,9 +1,9 @@
-/** Of several waits for one signal, the oldest receives it, unless it has lost a race. */
-import { type Job, op, type Queue, type WorkOptions } from '@kvd/client';
-import t, { type Test } from 'tap';
-import { kv, MODES, newQueue, QUIET, raise, start, waitsFor, warnings } from './support/workflow-cluster.js';
+/** Of several waits for one signal, the oldest receives it, unless it has lost a race. If that is unknown, a workflow fails. */
+import { type Job, op, type Queue } from '@kvd/client';
+import t from 'tap';
+import { kv, MODES, raise, start, startWork, waitsFor, warnings } from './support/workflow-cluster.js';
 
-const receive = async (job: Job): Promise<string> => String(await job.waitFor('x'));
+const receive = async (job: Job, name = 'x'): Promise<string> => String(await job.waitFor(name));
 async function receiveLater(job: Job): Promise<string> {
   await job.waitFor('y');
   return receive(job);
@@ -45,67 +45,97 @@ const HIDDEN_RECEIVERS: Record<string, Handler> = {
     }
     return Promise.all(receivers);
   },
-};
-const pool: Handler = (job) => Promise.all([limit(() => receive(job)), limit(() => receiveLater(job))]);
-
-/** At the signal `y`, each leaves a wait for `x` behind, and no trace leads from that to the race. */
-const TRACED_AT_FIRST: Record<string, Handler> = {
-  'a hand-written race': (job) => handWrittenRace(receive(job), job.waitFor('y')),
-  'a failed Promise.all()': (job) => {
-    const fail = async (): Promise<never> => raise(await job.waitFor('y'));
-    return Promise.all([receive(job), fail()]).catch(() => undefined);
+  'is in a pool': (job) => Promise.all([limit(() => receive(job)), limit(() => receiveLater(job))]),
+  'is in a pool whose other task has ended': (job) => {
+    const other = limit(() => job.waitFor('y'));
+    const all = Promise.all([limit(() => receive(job)), other, limit(() => other.then(() => receive(job)))]);
+    return all.then(([first, , second]) => [first, second]);
+  },
+  'is in a pool that races a set': async (job) => {
+    const running = new Set([receive(job), receive(job, 'y')]);
+    const [first] = running;
+    await Promise.race(running);
+    return Promise.all([first, receive(job)]);
   },
 };
-const NEVER_TRACED: Record<string, Handler> = {
-  'a race with a limiter': (job) => Promise.race([limit(() => receive(job)), job.waitFor('y')]),
-  'a race of two limiters': (job) =>
-    Promise.race([limit(() => receive(job)), limit(async () => String(await job.waitFor('y')))]),
-  'a race of callbacks': (job) => raceOfCallbacks(receive(job), job.waitFor('y')),
+
+const failAt = async (job: Job, name: string): Promise<never> => raise(await job.waitFor(name));
+
+/** At the signal `y`, each leaves a wait for `x` behind. */
+const VISIBLE_RACES: Record<string, Handler> = {
+  'a failed Promise.all()': (job) => Promise.all([receive(job), failAt(job, 'y')]).catch(() => undefined),
+  'a race of an iterator': (job) => Promise.race([receive(job), receive(job, 'y')].values()),
+  'a race inside a limiter': (job) => limit(() => Promise.race([receive(job), job.waitFor('y')])),
+};
+/** Here no trace leads from that wait to a combinator. */
+const HIDDEN_RACES: Record<string, Handler> = {
+  'a hand-written race': (job) => handWrittenRace(receive(job), job.waitFor('y')),
   'a hand-written race inside a limiter': (job) =>
     limit(() => handWrittenRace(receive(job), job.waitFor('y'))),
+  'a race of callbacks': (job) => raceOfCallbacks(receive(job), job.waitFor('y')),
+  'a race of callbacks on the calls': (job) => raceOfCallbacks(job.waitFor('x'), job.waitFor('y')),
+  'a race of callbacks whose winner has a step': (job) => {
+    const winner = async (): Promise<void> => {
+      await job.waitFor('y');
+      await job.step('note', () => undefined);
+    };
+    return raceOfCallbacks(receive(job), winner());
+  },
+  'a race with a limiter': (job) => Promise.race([limit(() => receive(job)), job.waitFor('y')]),
+  'a race of two limiters': (job) =>
+    Promise.race([limit(() => receive(job)), limit(() => receive(job, 'y'))]),
+  'a race with a limiter after a step': (job) =>
+    Promise.race([job.step('ask', () => undefined).then(() => limit(() => receive(job))), job.waitFor('y')]),
+  'a race with a limiter that has a step and a race of its own': (job) => {
+    const task = async (): Promise<void> => {
+      await Promise.race([receive(job), job.waitFor('never')]);
+      await job.step('record', () => undefined);
+    };
+    return Promise.race([limit(task), job.waitFor('y')]);
+  },
+  'a failed Promise.all() of limiters': (job) =>
+    Promise.all([limit(() => receive(job)), limit(() => failAt(job, 'y'))]).catch(() => undefined),
 };
+const REFUSAL = { code: 'KVD_JOB_FAILED', message: /lost a race.*signal 'x'.*Promise\.race/ };
 
+/** The next round begins at once, or after the signal `go`. */
 const withNextRound =
-  (race: Handler): Handler =>
+  (race: Handler, isLate = false): Handler =>
   async (job) => {
     await race(job);
+    if (isLate) await job.waitFor('go');
     return receive(job);
   };
 
-/** Like start(), for a worker of `work()`. */
-async function startWork(t: Test, handler: Handler, options: WorkOptions): Promise<Queue> {
-  const queue = newQueue();
-  const worker = queue.work(handler, { ...QUIET, ...options });
-  t.teardown(() => worker.close({ timeoutMs: 0 }));
-  await queue.add(null, { id: 'a' });
-  return queue;
-}
-
-/** Sends `y`, and then `x` twice. Returns the job's result, and whether the worker has warned of a guess. */
-async function outcomeOf(queue: Queue): Promise<{ result: unknown; hasWarned: boolean }> {
+/** Sends `y`, and once the job waits for `next`, `x` twice and `go`. Returns the job's result. */
+async function resultOf(queue: Queue, next = 'x#2'): Promise<unknown> {
   await queue.signal('a', 'y');
-  await waitsFor(queue, 'x#2');
+  await waitsFor(queue, next);
+  const signals = [1, 2].map((data) => op.signal(queue.name, 'a', 'x', data));
   await kv
     .txn()
-    .then(...[1, 2].map((data) => op.signal(queue.name, 'a', 'x', data)))
+    .then(...signals, ...(next === 'go' ? [op.signal(queue.name, 'a', 'go')] : []))
     .commit();
-  const result = await queue.result('a', { timeoutMs: 30_000 });
-  const isGuess = (message: string): boolean =>
-    message.includes(`queue '${queue.name}'`) && message.includes('may have lost a race');
-  return { result, hasWarned: warnings.some(isGuess) };
+  return queue.result('a', { timeoutMs: 30_000 });
 }
 
-/** The first wait for `x` is still needed when the second begins, and loses at the signal `stop`. */
-const LATE_LOSERS: Record<string, (job: Job) => Promise<unknown>> = {
-  'a later round': async (job) => {
-    const stop = job.waitFor('stop').then(() => Promise.reject(new Error('stopped')));
-    await Promise.all([receive(job), receiveLater(job), stop]).catch(() => undefined);
-    void job.waitFor('end');
-    return receive(job);
+const hasWarned = (queue: Queue): boolean =>
+  warnings.some((message) => message.includes(`queue '${queue.name}'`) && message.includes('lost a race'));
+
+/** Each keeps the promise of a function that loses, and takes its value after the signal `go`. */
+const KEPT_LOSERS: Record<string, Handler> = {
+  'a limiter': async (job) => {
+    const first = limit(() => receive(job));
+    await Promise.race([first, job.waitFor('y')]);
+    await job.waitFor('go');
+    return [await first, await receive(job)];
   },
-  'another branch': async (job) => {
-    const loser = handWrittenRace(receive(job), job.waitFor('stop')).then(() => job.waitFor('end'));
-    return (await Promise.all([loser, receiveLater(job)]))[1];
+  'a new callback in each round': async (job) => {
+    const first = receive(job);
+    await Promise.race([first.then(String), job.waitFor('y')]);
+    await Promise.race([first.then(String), job.sleep('remind', 1)]);
+    await job.waitFor('go');
+    return [await first.then(String), await receive(job)];
   },
 };
 
@@ -128,46 +158,82 @@ for (const [mode, options] of MODES) {
     `of two branches without a race, the one that has waited longer gets a signal (${mode})`,
     async (t) => {
       const queue = await start(t, (job) => Promise.all([receive(job), receiveLater(job)]), options);
-      t.strictSame(await outcomeOf(queue), { result: ['1', '2'], hasWarned: false });
+      t.strictSame([await resultOf(queue), hasWarned(queue)], [['1', '2'], false]);
     },
   );
 
   for (const [first, handler] of Object.entries(HIDDEN_RECEIVERS))
     t.test(`the older wait goes first if it ${first} (${mode})`, async (t) => {
       for (const begin of [start, startWork])
-        t.strictSame((await outcomeOf(await begin(t, handler, options))).result, ['1', '2']);
+        t.strictSame(await resultOf(await begin(t, handler, options)), ['1', '2']);
     });
 
-  t.test(`two receivers in a pool lose no signal, and work() keeps their order (${mode})`, async (t) => {
-    const { result, hasWarned } = await outcomeOf(await start(t, pool, options));
-    t.strictSame([(result as string[]).toSorted(), hasWarned], [['1', '2'], true]);
-    t.strictSame((await outcomeOf(await startWork(t, pool, options))).result, ['1', '2']);
+  for (const [through, handler] of Object.entries(KEPT_LOSERS))
+    t.test(`a loser behind ${through} drops no signal if it is awaited again (${mode})`, async (t) => {
+      t.strictSame(await resultOf(await start(t, handler, options), 'go'), ['1', '2']);
+    });
+
+  for (const [when, next] of [
+    ['at once', 'x#2'],
+    ['after the signal', 'go'],
+  ]) {
+    for (const [name, race] of Object.entries(VISIBLE_RACES))
+      t.test(`the loser of ${name} leaves its signal to a round that begins ${when} (${mode})`, async (t) => {
+        for (const begin of [start, startWork]) {
+          const queue = await begin(t, withNextRound(race, next === 'go'), options);
+          t.strictSame([await resultOf(queue, next), hasWarned(queue)], ['1', false]);
+        }
+      });
+
+    for (const [name, race] of Object.entries(HIDDEN_RACES))
+      t.test(
+        `after ${name}, a round that begins ${when} is refused, or work() warns (${mode})`,
+        async (t) => {
+          const handler = withNextRound(race, next === 'go');
+          await t.rejects(resultOf(await start(t, handler, options), next), REFUSAL);
+          const queue = await startWork(t, handler, options);
+          t.strictSame([await resultOf(queue, next), hasWarned(queue)], ['2', true], 'the order of 0.5.0');
+        },
+      );
+  }
+
+  t.test(`work() keeps the turn of a wait that is awaited after a hand-written race (${mode})`, async (t) => {
+    const handler: Handler = async (job) => {
+      const first = receive(job);
+      await handWrittenRace(first, job.waitFor('y'));
+      const second = receive(job);
+      return [await first, await second];
+    };
+    t.strictSame(await resultOf(await startWork(t, handler, options)), ['1', '2']);
+    await t.rejects(resultOf(await start(t, handler, options)), REFUSAL);
   });
 
-  for (const [name, race] of Object.entries({ ...TRACED_AT_FIRST, ...NEVER_TRACED }))
-    t.test(
-      `the loser of ${name} leaves its signal to the next round, or work() warns (${mode})`,
-      async (t) => {
-        const handler = withNextRound(race);
-        t.strictSame(await outcomeOf(await start(t, handler, options)), { result: '1', hasWarned: true });
-        const { result, hasWarned } = await outcomeOf(await startWork(t, handler, options));
-        t.ok(hasWarned);
-        if (name in TRACED_AT_FIRST) t.equal(result, '1');
-      },
-    );
-
-  for (const [receiver, handler] of Object.entries(LATE_LOSERS))
-    t.test(
-      `a wait that keeps its turn, and then loses, leaves its signal to ${receiver} (${mode})`,
-      async (t) => {
-        const queue = await start(t, handler, options);
-        await queue.signal('a', 'y');
-        await waitsFor(queue, 'x#2');
-        await queue.signal('a', 'stop');
-        await waitsFor(queue, 'end');
-        await queue.signal('a', 'end');
-        await queue.signal('a', 'x', 1);
-        t.equal(await queue.result('a', { timeoutMs: 30_000 }), '1');
-      },
-    );
+  t.test(
+    `a wait that keeps its turn, and then loses, leaves its signal to a later round (${mode})`,
+    async (t) => {
+      const handler: Handler = async (job) => {
+        await Promise.all([receive(job), receiveLater(job), failAt(job, 'stop')]).catch(() => undefined);
+        await job.waitFor('end');
+        return receive(job);
+      };
+      const queue = await start(t, handler, options);
+      await queue.signal('a', 'y');
+      await waitsFor(queue, 'x#2');
+      await queue.signal('a', 'stop');
+      await waitsFor(queue, 'end');
+      await queue.signal('a', 'x', 1);
+      await queue.signal('a', 'end');
+      t.equal(await queue.result('a', { timeoutMs: 30_000 }), '1');
+    },
+  );
 }
+
+for (const name of ['a hand-written race', 'a race with a limiter'])
+  t.test(`a job that was refused after ${name} gets its signal once the code is corrected`, async (t) => {
+    let race = HIDDEN_RACES[name] as Handler;
+    const queue = await start(t, (job) => withNextRound(race)(job));
+    await t.rejects(resultOf(queue), REFUSAL);
+    race = (job) => Promise.race([job.waitFor('x'), job.waitFor('y')]);
+    await queue.retry('a');
+    t.equal(await queue.result('a', { timeoutMs: 30_000 }), '1');
+  });

@@ -91,7 +91,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     return this.controller.signal;
   }
 
-  /** Created by the first step, wait or progress report. */
+  /** In work(), it is created by the first step, wait or progress report. */
   get execution(): Execution {
     this.current ??= new Execution(this);
     return this.current;
@@ -124,6 +124,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       id: reference.id,
       context: parseTraceContext(record.traceparent, record.tracestate),
     });
+    // A combinator can precede the first call, as when its inputs are inside a limiter.
+    if (this.options.isWorkflow) void this.execution;
     this.inSpanUntil(end, () => (this.runner as TaskRunner).run(handler)).then(
       (value) => this.onSettled({ how: 'returned', value }),
       (value: unknown) => this.onSettled({ how: 'threw', value }),

@@ -30,6 +30,19 @@ export async function start(
   return queue;
 }
 
+/** Like start(), for a worker of `work()`. */
+export async function startWork(
+  t: Test,
+  handler: (job: Job) => unknown,
+  options: WorkOptions = {},
+): Promise<Queue> {
+  const queue = newQueue();
+  const worker = queue.work(handler, { ...QUIET, ...options });
+  t.teardown(() => worker.close({ timeoutMs: 0 }));
+  await queue.add(null, { id: 'a' });
+  return queue;
+}
+
 export const reaches = (queue: Queue, state: string, id = 'a'): Promise<void> =>
   until(async () => (await queue.get(id))?.state === state, `job ${id} to be ${state}`);
 export const waitsFor = (queue: Queue, name: string): Promise<void> =>

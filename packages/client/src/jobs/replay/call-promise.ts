@@ -9,10 +9,11 @@
  *   get the same function for an outcome that settles the whole. Once it has been called, the other inputs are losers.
  *   If an ordinary promise calls it, combinators.ts reports that.
  *
- * A promise that an async function awaits has lost if that function has (continuations.ts).
+ * A promise that an async function awaits has lost if that function has lost or been abandoned (continuations.ts).
  */
 import { queueMicrotask } from '@kvd/socket';
 import { findMark, markPromise } from './continuations.js';
+import { reacting } from './reacting.js';
 
 /**
  * What the handler's code does with a promise, in ascending order of interest:
@@ -56,10 +57,19 @@ const resolvers = new WeakMap<object, Resolver>();
 let combinatorEnds: ((end: 'lost' | 'abandoned') => void)[] | undefined;
 
 export class CallPromise<T> extends Promise<T> {
-  /** True if the latest findContinuations() has found that the handler's result depends on it. */
+  /** How many inputs the combinators of all handlers have left behind. */
+  static losses = 0;
+  /** That count when it last happened to this promise. */
+  lastLoss = 0;
+  /** How often code has begun to depend on it. */
+  uses = 0;
+  /** True if a findContinuations() has begun here or passed through here. */
+  isTraced = false;
+  /** True if the latest one has reached the handler. */
   isNeeded = false;
-  /** What the first one has found. Unlike the later ones, it happens at the same point in every replay. */
-  wasNeededAtFirst: boolean | undefined;
+  /** True if the latest one was shorter than the first. */
+  isTraceCut = false;
+  private firstTraceLength: number | undefined;
   /** The number of `await` expressions that have been given this promise. */
   private awaits = 0;
   /** Stands for those expressions. */
@@ -110,12 +120,17 @@ export class CallPromise<T> extends Promise<T> {
     let highest = 0;
     for (const { waiter, demand } of this.waiters()) {
       this.isVisited = true;
-      const hasLost = demand === 'awaited' && waiter.continuation?.demand === 'lost';
+      const hasLost = demand === 'awaited' && waiter.continuation?.hasLost === true;
       this.isVisited = false;
       if (demand === 'awaited' && !hasLost) return demand;
       highest = Math.max(highest, DEMANDS.indexOf(hasLost ? 'lost' : demand));
     }
     return DEMANDS[highest] as Demand;
+  }
+
+  get hasLost(): boolean {
+    const { demand } = this;
+    return demand === 'lost' || demand === 'abandoned';
   }
 
   /** How many pieces of code wait for the value. */
@@ -139,15 +154,24 @@ export class CallPromise<T> extends Promise<T> {
     }
   }
 
-  /** True if it has lost a race only because an async function that awaits it has. */
+  /** True if it has lost only because an async function that awaits it has. */
   get isInsideLoser(): boolean {
-    return this.demand === 'lost' && [...this.waiters()].some(({ demand }) => demand === 'awaited');
+    return this.hasLost && [...this.waiters()].some(({ demand }) => demand === 'awaited');
   }
 
-  /** Counts as awaited until the next findContinuations(). */
-  forgetContinuations(): void {
+  /** Counts as awaited until the next findContinuations(). Returns the promises that it was known to lead to. */
+  forgetContinuations(): CallPromise<unknown>[] {
+    const continuations = new Set<CallPromise<unknown>>();
+    const promises: CallPromise<unknown>[] = [this];
+    for (const promise of promises)
+      for (const { waiter } of promise.waiters())
+        if (waiter.continuation !== undefined && !continuations.has(waiter.continuation)) {
+          continuations.add(waiter.continuation);
+          promises.push(waiter.continuation);
+        }
     for (const { waiter } of this.waiters()) waiter.continuation = undefined;
     this.onChange(false);
+    return [...continuations];
   }
 
   /**
@@ -155,30 +179,44 @@ export class CallPromise<T> extends Promise<T> {
    * answer can become stale, because nothing reports a further subscriber of a promise in between.
    */
   async findContinuations(): Promise<void> {
-    let isNeeded = false;
-    const promises = new Set<CallPromise<unknown>>([this]);
-    for (const promise of promises)
-      for (const { waiter, demand, resolve } of promise.waiters()) {
-        if (demand !== 'awaited') continue;
-        const { mark, reachesHandler } = await findMark(resolve as () => void);
-        isNeeded ||= reachesHandler;
-        waiter.continuation = mark as CallPromise<unknown> | undefined;
-        if (waiter.continuation !== undefined) promises.add(waiter.continuation);
-      }
-    for (const promise of promises) for (const listener of this.listeners) promise.listeners.add(listener);
-    this.isNeeded = isNeeded;
-    this.wasNeededAtFirst ??= isNeeded;
+    const { promises, reachesHandler, length } = await this.trace((waiter, continuation) => {
+      waiter.continuation = continuation;
+    });
+    for (const promise of promises) {
+      promise.isTraced = true;
+      promise.isNeeded = reachesHandler;
+      for (const listener of this.listeners) promise.listeners.add(listener);
+    }
+    this.firstTraceLength ??= length;
+    this.isTraceCut = length < this.firstTraceLength;
     this.onChange(false);
   }
 
-  /** True if nothing but one `await` takes the value, and a trace leads from there to the handler without a race. */
-  async isAwaitedByHandler(): Promise<boolean> {
-    if (this.awaits !== 1 || this.subscriptions.length > 0) return false;
-    const { mark, reachesHandler } = await findMark(this.resolve);
-    return reachesHandler && mark === undefined;
+  /** Like findContinuations(), but changes nothing. */
+  async reachesHandler(): Promise<boolean> {
+    return (await this.trace()).reachesHandler;
+  }
+
+  /** Follows every waiter, and those of the marked promises on the way. */
+  private async trace(
+    onFound?: (waiter: Waiter, continuation: CallPromise<unknown> | undefined) => void,
+  ): Promise<{ promises: Set<CallPromise<unknown>>; reachesHandler: boolean; length: number }> {
+    const result = { promises: new Set<CallPromise<unknown>>([this]), reachesHandler: false, length: 0 };
+    for (const promise of result.promises)
+      for (const { waiter, demand, resolve } of promise.waiters()) {
+        if (demand !== 'awaited') continue;
+        const { mark, reachesHandler, length } = await findMark(resolve as () => void);
+        const continuation = mark as CallPromise<unknown> | undefined;
+        result.reachesHandler ||= reachesHandler;
+        result.length += length;
+        onFound?.(waiter, continuation);
+        if (continuation !== undefined) result.promises.add(continuation);
+      }
+    return result;
   }
 
   private onChange(isUse: boolean): void {
+    if (isUse) this.uses += 1;
     for (const listener of this.listeners) listener(isUse);
   }
 
@@ -203,8 +241,12 @@ export class CallPromise<T> extends Promise<T> {
       settle = functions;
     }, this.listeners);
     // A callback may return a wait, or be an async function.
+    const fulfill = (value: Fulfilled | Rejected): void => {
+      if (derived.lastLoss > 0) for (const handler of reacting) handler.onInputFulfilled(derived);
+      settle[0](value);
+    };
     if (isResolver(onFulfilled)) void outcome.then(...settle);
-    else markPromise(outcome, derived, ...settle);
+    else markPromise(outcome, derived, fulfill, settle[1]);
     // Of the races that it has lost in a row, only the last one matters.
     if (this.subscriptions.length > 1 && this.subscriptions.slice(-2).every(CallPromise.hasLost))
       this.subscriptions.splice(-2, 1);
@@ -213,6 +255,8 @@ export class CallPromise<T> extends Promise<T> {
     if (isResolver(onFulfilled))
       combinatorEnds?.push((end) => {
         subscription.end = end;
+        CallPromise.losses += 1;
+        this.lastLoss = CallPromise.losses;
         this.onChange(false);
       });
     this.onChange(true);

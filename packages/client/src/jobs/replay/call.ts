@@ -54,8 +54,7 @@ export abstract class Call {
   }
 
   get hasLost(): boolean {
-    const { demand } = this.promise;
-    return demand === 'lost' || demand === 'abandoned';
+    return this.promise.hasLost;
   }
 
   get isSettled(): boolean {

@@ -6,7 +6,8 @@
  * So the three functions are wrapped while a worker runs. For code other than a handler's, a wrapper only calls the original.
  */
 import { CallPromise } from './call-promise.js';
-import { observeRaceInput, reacting } from './race-inputs.js';
+import { observeRaceInput } from './race-inputs.js';
+import { reacting } from './reacting.js';
 
 type Combinator = (this: unknown, inputs: unknown) => Promise<unknown>;
 
@@ -30,11 +31,11 @@ export function observeCombinators(): () => void {
 function wrap(name: (typeof NAMES)[number]): () => boolean {
   const original = Reflect.get(Promise, name) as Combinator;
   const wrapper = new Proxy(original, {
-    apply(_, receiver: unknown, [inputs]: unknown[]): Promise<unknown> {
-      if (name !== 'all' && receiver === Promise && Array.isArray(inputs)) inputs.forEach(observeRaceInput);
-      const [combined, ends] = CallPromise.combine(() => original.call(receiver, inputs));
-      if (reacting.size > 0 && Array.isArray(inputs))
-        [...reacting].at(-1)?.onCombinator({ result: combined, inputs: [...(inputs as unknown[])] });
+    apply(_, receiver: unknown, [iterable]: unknown[]): Promise<unknown> {
+      const inputs: unknown[] = [];
+      const observed = receiver === Promise && isIterable(iterable) ? observing(iterable, inputs) : iterable;
+      const [combined, ends] = CallPromise.combine(() => original.call(receiver, observed));
+      [...reacting].at(-1)?.onCombinator({ result: combined, inputs });
       if (ends.length === 0) return combined;
       const report = (): void => ends.forEach((end) => end(name === 'all' ? 'abandoned' : 'lost'));
       const onFulfilled = (value: unknown): unknown => {
@@ -54,4 +55,17 @@ function wrap(name: (typeof NAMES)[number]): () => boolean {
   // This has no effect if the built-in objects are frozen.
   Reflect.set(Promise, name, wrapper);
   return () => Reflect.get(Promise, name) === wrapper && Reflect.set(Promise, name, original);
+}
+
+function isIterable(value: unknown): value is Iterable<unknown> {
+  return typeof value === 'object' && value !== null && Symbol.iterator in value;
+}
+
+/** Observes each input just before the combinator subscribes to it, and adds it to `inputs`. */
+function* observing(iterable: Iterable<unknown>, inputs: unknown[]): Generator<unknown> {
+  for (const input of iterable) {
+    observeRaceInput(input);
+    inputs.push(input);
+    yield input;
+  }
 }

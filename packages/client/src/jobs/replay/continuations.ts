@@ -46,15 +46,26 @@ export interface TraceEnd {
   readonly mark: object | undefined;
   /** True if the handler's result depends on the promise, with no marked one in between. */
   readonly reachesHandler: boolean;
+  /** The number of awaiting functions in the trace. */
+  readonly length: number;
+}
+
+/** Finds what awaits the function that is running. */
+export function findMarkOfCaller(): TraceEnd {
+  const functions = awaitingFunctions();
+  const [name = ''] = /\bkvdPromise\d+\b/.exec(functions) ?? [];
+  return {
+    mark: marks.get(name)?.deref(),
+    reachesHandler: taskNameIn(functions) !== undefined,
+    length: functions.split('async:').length - 1,
+  };
 }
 
 /** Finds what depends on the promise that `resolve` would settle. `resolve` is not called. */
 export function findMark(resolve: (value: never) => unknown): Promise<TraceEnd> {
   return new Promise((onFound) => {
     const trace = (): Promise<never> => {
-      const functions = awaitingFunctions();
-      const [name = ''] = /\bkvdPromise\d+\b/.exec(functions) ?? [];
-      onFound({ mark: marks.get(name)?.deref(), reachesHandler: taskNameIn(functions) !== undefined });
+      onFound(findMarkOfCaller());
       return new Promise(() => undefined);
     };
     void Promise.resolve().then(trace).then(resolve);

@@ -22,8 +22,9 @@ import {
 import { nextTick, queueMicrotask } from '@kvd/socket';
 import type { Dispatch } from '../dispatch.js';
 import { unwindEvicted } from '../evicted-handlers.js';
-import { type Call, type CallIdentity, quoted } from './call.js';
+import type { Call, CallIdentity } from './call.js';
 import { CallLog } from './call-log.js';
+import type { CallPromise } from './call-promise.js';
 import { cancelChildren } from './cancel-children.js';
 import { Cancellation } from './cancellation.js';
 import type { Combination } from './combinations.js';
@@ -31,7 +32,7 @@ import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
 import { HistoryFeed } from './history-feed.js';
 import { HistoryStore } from './history-store.js';
 import { Progress } from './progress.js';
-import { reacting, type ReactingHandler } from './race-inputs.js';
+import { reacting, type ReactingHandler } from './reacting.js';
 import { Rechecks, type Suspension } from './rechecks.js';
 import { ReplayCheck } from './replay-check.js';
 import { type Outcome, ReplayOrder } from './replay-order.js';
@@ -94,7 +95,6 @@ export class Execution implements CallContext, ReactingHandler {
   private phase: 'unloaded' | 'running' | 'closed' = 'unloaded';
   private handlerEnd: 'returned' | 'threw' | undefined;
   private readonly rechecks = new Rechecks();
-  private lastSettled: Call | undefined;
   private readonly turns = new TurnLoop(
     () => this.takeTurn(),
     (error) => this.failAttempt(error),
@@ -106,7 +106,7 @@ export class Execution implements CallContext, ReactingHandler {
 
   constructor(private readonly host: ExecutionHost) {
     this.steps = new Steps(this);
-    this.waits = new Waits(this, () => [...this.steps.outstanding].some((call) => !call.hasLost));
+    this.waits = new Waits(this);
     this.losers = new StoppedLosers(this, this.waits, () => this.steps.outstanding.size);
     this.cancellation = new Cancellation(this.steps, this.waits);
     this.check = new ReplayCheck(this);
@@ -199,7 +199,7 @@ export class Execution implements CallContext, ReactingHandler {
   private register(call: Call): Promise<unknown> {
     const { cancellation } = this;
     this.waits.onUnblocked();
-    this.waits.possibleLosers.onCall(call);
+    this.waits.droppedSignals.onCall(call);
     // Handlers that start together react in the same microtasks. A combinator belongs to the one that made the last call.
     if (reacting.delete(this)) reacting.add(this);
     if (cancellation.rejects(call)) {
@@ -216,7 +216,6 @@ export class Execution implements CallContext, ReactingHandler {
   settle(call: Call, value?: unknown): void {
     const { failure } = call;
     call.settledAt = this.clock;
-    this.lastSettled = call;
     this.calls.onSettled(call);
     this.waits.onSettled(call);
     this.cancellation.onSettled(call, this.clock);
@@ -228,21 +227,11 @@ export class Execution implements CallContext, ReactingHandler {
   onCombinator(combination: Combination): void {
     this.rechecks.onCombinator(this.clock, combination);
     this.losers.onCombinator(combination);
+    this.waits.droppedSignals.onCombinator(combination);
   }
 
-  onLoserFulfilled(): void {
-    const call = this.lastSettled;
-    if (
-      !(call instanceof WaitCall) ||
-      call.end?.record.outcome !== 'signal' ||
-      call.promise.waiterCount !== 1
-    )
-      return;
-    this.warnOnce(
-      'loser',
-      `an async function that had lost a race has received the signal ${quoted(call.name)}`,
-      'to keep the signal for a later wait, race the call of waitFor() itself',
-    );
+  onInputFulfilled(input: CallPromise<unknown>): void {
+    this.waits.droppedSignals.onInputFulfilled(input);
   }
 
   warnOnce(subject: string, what: string, advice: string): void {
@@ -328,10 +317,11 @@ export class Execution implements CallContext, ReactingHandler {
     while (this.calls.hasUnmatched && this.phase === 'running') this.match(this.calls.takeUnmatched());
     if (this.phase !== 'running') return;
     if (this.waits.eventOrder.isExpectingEnds) return this.awaitExpectedEnds();
-    this.waits.reconsiderSuperseded();
     const tracing = this.handlerEnd === undefined ? this.traceLosers() : undefined;
     if (tracing !== undefined) return this.turns.waitFor(tracing);
-    if (this.handlerEnd === undefined) this.waits.possibleLosers.warnOfYielding();
+    if (this.handlerEnd === undefined) this.waits.droppedSignals.check();
+    if (this.phase !== 'running') return;
+    if (this.handlerEnd === undefined && this.losers.revive()) return this.schedule();
     if (this.handleProgress()) return;
     const reordering = this.reordering();
     if (reordering !== undefined && reordering.type !== 'write') return this.turns.waitFor(reordering.run());
@@ -540,7 +530,7 @@ export class Execution implements CallContext, ReactingHandler {
       writes.isEmpty &&
       this.order.next === undefined &&
       // The handler may be waiting for a timer of its own, which every eviction would restart.
-      !this.waits.hasRevivedLosers &&
+      !this.waits.awaitsOnlyLosers &&
       this.isWaiting &&
       !this.isReplayStalled;
     const isLive = !this.order.isReplaying || handlerEnd !== undefined || this.holds > 0;

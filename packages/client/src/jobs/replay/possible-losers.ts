@@ -1,85 +1,82 @@
 /**
- * Decides who goes first when a wait for a signal may have lost a race that continuations.ts cannot see, and the handler calls a
- * newer wait for that signal. A loser would take the signal of the later round, but any other wait must keep its turn. No I/O.
+ * Finds the waits for a signal that may have lost a race written with callbacks, which the worker cannot observe. No I/O.
  *
- * The older wait yields if a possible winner has settled, no trace shows that the handler needs it, and there is a sign of a race:
- * - The handler needed it when it began, as before a `Promise.all()` failed, or a hand-written race ended.
- * - The handler did not simply await that winner. This is a weak sign, so work() ignores it, and keeps the order of 0.5.0.
+ * Such a race needs a *possible winner*: a wait that was pending beside the wait, or a step that began together with it. It also
+ * leaves one of two signs. Either the trace of the wait has become shorter since it began, because a promise on its way has
+ * settled. Or no trace led from the winner to the handler either, and the worker did not see what became of its value.
  *
- * Either decision can be wrong, so the worker warns of both.
+ * A further subscriber and a pool can leave the same signs, so they never decide who receives a signal (dropped-signals.ts).
  */
-import { type Call, quoted } from './call.js';
-import type { CallContext } from './context.js';
+import { queueMicrotask } from '@kvd/socket';
+import type { Call } from './call.js';
 import { WaitCall } from './wait-call.js';
 
-const ADVICE =
-  'the worker cannot see what awaits it. Pass the call of waitFor() itself to Promise.race(), and give concurrent receivers different signal names';
-
 export class PossibleLosers {
-  /** The outstanding waits that have a successor. */
-  readonly superseded = new Set<WaitCall>();
-  /** The calls since the last trace. */
-  private readonly newCalls: Call[] = [];
-  /** Those among the possible winners that the handler simply awaits. */
-  private readonly awaitedCalls = new WeakSet<Call>();
+  /** The call that the handler receives next, if it is a possible winner. */
+  private winner: { readonly call: Call; isNeeded: boolean } | undefined;
+  /** The waits that the latest outcome has made possible losers, unless the reaction to it shows otherwise. */
+  private latest: WaitCall[] = [];
+  /** True until the function that awaited that outcome has run. */
+  private isWinnerRunning = false;
+  /** If that function makes another call, it has not won yet, and that call is the possible winner. */
+  private readonly inherited = new WeakMap<Call, readonly WaitCall[]>();
 
-  constructor(
-    private readonly context: CallContext,
-    /** The outstanding waits for each signal. */
-    private readonly receivers: ReadonlyMap<string, ReadonlySet<WaitCall>>,
-    private readonly isAwaitingSteps: () => boolean,
-  ) {}
+  /** `receivers`: the outstanding waits for each signal. */
+  constructor(private readonly receivers: ReadonlyMap<string, ReadonlySet<WaitCall>>) {}
 
-  onCall(call: Call): void {
-    if (this.context.options.isWorkflow) this.newCalls.push(call);
-  }
-
-  /** Traces the calls that have begun together with a wait for a signal. */
-  traceNewCalls(): Promise<void>[] {
-    const calls = this.newCalls.splice(0);
-    if (!calls.some(({ type }) => type === 'signal')) return [];
-    return calls.map(async (call) => {
-      if (await call.promise.isAwaitedByHandler()) this.awaitedCalls.add(call);
+  /** Must be called before the call settles. Returns undefined if there is nothing to find out. */
+  traceWinner(call: Call): Promise<void> | undefined {
+    if (this.winner?.call === call || this.waitsBeside(call).every(({ promise }) => promise.isNeeded))
+      return undefined;
+    const winner = { call, isNeeded: true };
+    this.winner = winner;
+    return call.promise.reachesHandler().then((isNeeded) => {
+      winner.isNeeded = isNeeded;
     });
   }
 
+  /** Must be called just before the promise of the call settles. */
   onSettled(call: Call): void {
-    const isWait = call instanceof WaitCall;
-    for (const [name, receivers] of this.receivers) {
-      if (name === call.name) continue;
-      for (const wait of receivers) {
-        if (isWait ? call.begunAt > wait.begunAt : call.begunAt !== wait.begunAt) continue;
-        wait.mayHaveLost = true;
-        wait.hasHiddenWinner ||= !this.awaitedCalls.has(call);
-      }
-    }
+    const waits = this.waitsBeside(call);
+    const isHidden = this.winner?.call === call && !this.winner.isNeeded;
+    for (const wait of waits) wait.hasPossibleWinner = true;
+    this.latest = isHidden
+      ? waits.filter(({ promise, hasHiddenWinner }) => !promise.isNeeded && !hasHiddenWinner)
+      : [];
+    if (this.latest.length === 0) return;
+    for (const wait of this.latest) wait.hasHiddenWinner = true;
+    this.isWinnerRunning = true;
+    queueMicrotask(() =>
+      queueMicrotask(() => {
+        this.isWinnerRunning = false;
+      }),
+    );
   }
 
-  /** Those that may have lost, among the waits for this signal. */
-  of(name: string): WaitCall[] {
-    const receivers = [...(this.receivers.get(name) ?? [])];
-    return receivers.filter(({ mayHaveLost, promise }) => mayHaveLost && promise.demand === 'awaited');
+  onCall(call: Call): void {
+    if (!this.isWinnerRunning) return;
+    this.inherited.set(call, this.latest);
+    this.onWinnerSeen();
   }
 
-  /** It is wanted again once its successor has ended, because the handler may be waiting for it after all. */
-  yields({ successor, promise, hasHiddenWinner }: WaitCall): boolean {
-    if (successor === undefined || promise.isNeeded) return false;
-    if (!promise.wasNeededAtFirst && !(hasHiddenWinner && this.context.options.isWorkflow)) return false;
-    return !(successor.isSettled || successor.hasLost) || this.isAwaitingSteps();
+  /** The value of the latest outcome has reached code that the worker can observe. */
+  onWinnerSeen(): void {
+    for (const wait of this.latest) wait.hasHiddenWinner = false;
+    this.latest = [];
   }
 
-  /** Must be called when the traces are up to date. */
-  warnOfYielding(): void {
-    const wait = [...this.superseded].find((each) => !each.hasLost && this.yields(each));
-    if (wait === undefined) return;
-    const what = `a wait for the signal ${quoted(wait.name)} lets a newer one go first, because it may have lost a race`;
-    this.context.warnOnce('yielding wait', what, ADVICE);
+  private waitsBeside(call: Call): WaitCall[] {
+    const isBeside = ({ begunAt }: WaitCall): boolean =>
+      call instanceof WaitCall ? call.begunAt <= begunAt : call.begunAt === begunAt;
+    const waits = [...this.receivers].flatMap(([name, each]) =>
+      name === call.name ? [] : [...each].filter(isBeside),
+    );
+    const inherited = this.inherited.get(call) ?? [];
+    return [...waits, ...inherited.filter(({ name, isSettled }) => name !== call.name && !isSettled)];
   }
+}
 
-  /** Must be called when the handler receives the wait's signal. */
-  onSignal({ name, successor, promise }: WaitCall): void {
-    if (successor === undefined || promise.isNeeded) return;
-    const what = `a wait has received the signal ${quoted(name)}, although it may have lost a race`;
-    this.context.warnOnce('possible loser', what, ADVICE);
-  }
+/** The wait must have just been traced. One that has been seen to lose is in a race that the worker can observe. */
+export function mayHaveLost({ promise, hasEverLost, hasPossibleWinner, hasHiddenWinner }: WaitCall): boolean {
+  return !promise.isNeeded && !hasEverLost && (hasHiddenWinner || (hasPossibleWinner && promise.isTraceCut));
 }

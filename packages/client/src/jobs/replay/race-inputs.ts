@@ -1,19 +1,12 @@
 /**
- * Observes an ordinary promise that a handler passes to `Promise.race()` or `any()`, usually that of an async function. A
- * CallPromise stands for it, and so knows when it has lost and when it is awaited again. Until the promise settles, it has a
- * prototype that forwards each use to that CallPromise.
+ * Observes an ordinary promise that a handler passes to `Promise.race()`, `any()` or `all()`, usually that of an async function.
+ * A CallPromise stands for it, and so knows when it has lost and when it is awaited again. Until the promise settles, and for good
+ * if it has lost then, it has a prototype that forwards each use to that CallPromise.
  */
 import { queueMicrotask } from '@kvd/socket';
 import { CallPromise } from './call-promise.js';
-import type { Combination } from './combinations.js';
 import { markPromise } from './continuations.js';
-
-/** The handler that is reacting to an outcome. */
-export interface ReactingHandler {
-  onCombinator(combination: Combination): void;
-  /** A promise that has lost a race has been fulfilled during the reaction. */
-  onLoserFulfilled(): void;
-}
+import { reacting } from './reacting.js';
 
 type Callbacks = [onFulfilled?: (value: unknown) => unknown, onRejected?: (error: unknown) => unknown];
 
@@ -28,8 +21,6 @@ interface Input {
 }
 
 const observed = new WeakMap<object, Input>();
-/** The promises of other code are left alone. */
-export const reacting = new Set<ReactingHandler>();
 
 const OBSERVED_PROTOTYPE = Object.create(Promise.prototype, {
   constructor: {
@@ -64,9 +55,11 @@ export function observeRaceInput(promise: unknown): void {
   }, new Set());
   const input: Input = { standIn, expectedRaces: 1, races: [] };
   const onSettled = (index: 0 | 1, outcome: unknown): void => {
-    if (index === 0 && standIn.demand === 'lost') for (const handler of reacting) handler.onLoserFulfilled();
-    Reflect.setPrototypeOf(promise, Promise.prototype);
-    observed.delete(promise);
+    if (index === 0) for (const handler of reacting) handler.onInputFulfilled(standIn);
+    if (index === 1 || !standIn.hasLost) {
+      Reflect.setPrototypeOf(promise, Promise.prototype);
+      observed.delete(promise);
+    }
     input.notify = (callbacks) => callbacks[index]?.(outcome);
     input.races.splice(0).forEach(input.notify);
     settle[index](outcome);

@@ -4,9 +4,12 @@
  *
  * Rule H2: the handler receives one outcome at a time: the earliest that one of its calls wants.
  */
+import type { Call } from './call.js';
 
 /** The call that an outcome belongs to. */
 export interface Receiver {
+  /** Undefined for a request to cancel. */
+  readonly call?: Call;
   /** False while a wait has lost a race, or nothing uses it. `offer()` must be called again when that changes. */
   isWanted(): boolean;
   receive(): void;

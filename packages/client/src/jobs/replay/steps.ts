@@ -236,7 +236,7 @@ export class Steps {
       }
       this.context.settle(call, call.type === 'step' ? JSON.parse(result) : undefined);
     };
-    this.context.order.offer(outcome, { isWanted: () => true, receive });
+    this.context.order.offer(outcome, { call, isWanted: () => true, receive });
   }
 
   /** Returns false if the wait is not the backoff of a step. */

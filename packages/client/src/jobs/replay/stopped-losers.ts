@@ -1,9 +1,10 @@
 /**
- * Warns when a branch of a handler may be waiting for a lock that a loser holds. An async function that has lost a race stops at
- * a wait for a signal (rule H3), and goes on only if the whole handler is blocked, so not while another branch has a wait.
+ * Notices when a branch of a handler may be waiting for a lock that a loser holds. An async function that has lost a race stops
+ * at a wait for a signal (rule H3), and goes on if the whole handler is blocked, but another branch may have a wait.
  *
- * Nothing shows what a branch is waiting for. So this counts branches and waits, once the loser's wait would have ended. A
- * branch that awaits another branch, or is queued in a pool, looks the same, and so the job must not fail.
+ * Nothing shows what a branch is waiting for, so this counts branches and waits. A branch that awaits another branch, or is queued
+ * in a pool, looks the same. In `work()`, the loser then goes on, as it did in 0.5.0. In `workflow()`, that would let a late signal
+ * run the steps of a function that has timed out, and failing would end healthy jobs. So it warns, once the wait would have ended.
  */
 import type { Dispatch } from '../dispatch.js';
 import { quoted } from './call.js';
@@ -44,6 +45,13 @@ export class StoppedLosers {
     return this.blockedAt?.clock === this.context.clock;
   }
 
+  /** Must be called when the traces are up to date. Returns true if losers go on. A replay follows its history. */
+  revive(): boolean {
+    const { options, order } = this.context;
+    if (options.isWorkflow || this.countSteps() > 0 || !this.hasBlockedBranch()) return false;
+    return this.waits.reviveLosers(order.isReplaying ? order.following : undefined);
+  }
+
   /** Must be called before a suspension, which has to wait for the read that it may return. */
   check(dispatch: Dispatch): Promise<void> | undefined {
     if (this.needsRecheck && this.blockedAt?.dispatch === dispatch) return undefined;
@@ -53,13 +61,17 @@ export class StoppedLosers {
 
   private hasBlockedBranch(): boolean {
     const { waits } = this;
-    if (this.results.length === 0 || !waits.hasStoppedLosers || waits.awaited.length > COUNTED_MAX)
-      return false;
+    if (!waits.hasStoppedLosers) return false;
+    const { awaited } = waits;
+    if (awaited.length === 0 || awaited.length > COUNTED_MAX) return false;
     this.results = this.results.filter((result) => isPending(result.deref()));
     const combinations = this.results.flatMap(
       (result) => this.combinations.get(result.deref() as object) ?? [],
     );
-    const waiters = waits.awaited.reduce((sum, { promise }) => sum + promise.waiterCount, 0);
+    // A listener that nothing awaits is no branch.
+    const waiters = awaited
+      .filter(({ type, promise }) => type !== 'signal' || promise.isNeeded)
+      .reduce((sum, { promise }) => sum + promise.waiterCount, 0);
     // Several races may share an input.
     const uncounted = new Set(combinations.flatMap(({ inputs }) => inputs).filter(isLive));
     return countBranches(combinations, (input) => uncounted.delete(input)) > waiters + this.countSteps();
@@ -86,5 +98,5 @@ export class StoppedLosers {
 
 /** False if the input has settled, or is known to be inside a loser. */
 function isLive(input: unknown): boolean {
-  return isPending(input) && (input instanceof CallPromise ? input : standInOf(input))?.demand !== 'lost';
+  return isPending(input) && (input instanceof CallPromise ? input : standInOf(input))?.hasLost !== true;
 }

@@ -17,8 +17,10 @@ import {
 } from '@kvd/protocol';
 import { badRequest } from '../../checks.js';
 import { type Call, isRefusal, quoted, refusalError, replayError } from './call.js';
+import type { CallPromise } from './call-promise.js';
 import type { CallContext } from './context.js';
 import { hasMarks } from './continuations.js';
+import { DroppedSignals } from './dropped-signals.js';
 import { PossibleLosers } from './possible-losers.js';
 import type { Outcome } from './replay-order.js';
 import { type End, WaitCall } from './wait-call.js';
@@ -40,7 +42,7 @@ const RETRACED_WAITS = 8;
 
 export class Waits {
   readonly eventOrder: WaitOrder;
-  readonly possibleLosers: PossibleLosers;
+  readonly droppedSignals: DroppedSignals;
   /** The calls that have not settled, without the withdrawn losers of races. */
   private readonly outstanding = new Set<WaitCall>();
   /** True while the job is about to complete. The signals that the handler has not received then count as unread. */
@@ -57,15 +59,13 @@ export class Waits {
   private readonly traceable: WaitCall[] = [];
   /** The waits to trace in the next turn, whatever their age. */
   private readonly untraced = new Set<WaitCall>();
-  /** The waits that count as awaited while the handler is blocked. */
-  private readonly revived: WaitCall[] = [];
+  /** The waits that count as awaited while the handler is blocked, each with the promises of the functions that it is inside. */
+  private readonly revived = new Map<WaitCall, readonly CallPromise<unknown>[]>();
+  private readonly possibleLosers = new PossibleLosers(this.receivers);
 
-  constructor(
-    private readonly context: CallContext,
-    isAwaitingSteps: () => boolean,
-  ) {
+  constructor(private readonly context: CallContext) {
     this.eventOrder = new WaitOrder(context);
-    this.possibleLosers = new PossibleLosers(context, this.receivers, isAwaitingSteps);
+    this.droppedSignals = new DroppedSignals(context, this.possibleLosers, (name) => this.receiversOf(name));
   }
 
   /** Adds a stored wait to the replay. `outcome` is its place, if it has ended. */
@@ -89,21 +89,8 @@ export class Waits {
     } catch (error) {
       this.refuse(wait, error);
     }
-    if (type === 'signal') this.supersedeOlderWaits(wait);
     this.track(wait);
     return wait;
-  }
-
-  private supersedeOlderWaits(wait: WaitCall): void {
-    for (const older of this.possibleLosers.of(wait.name)) {
-      if (older.successor === undefined) {
-        older.tracedAt = -1;
-        this.untraced.add(older);
-      }
-      older.successor = wait;
-      this.possibleLosers.superseded.add(older);
-      this.reconcile(older);
-    }
   }
 
   private track(wait: WaitCall): void {
@@ -113,7 +100,6 @@ export class Waits {
       this.traceable.push(wait);
       this.untraced.add(wait);
     }
-    if (wait.successor !== undefined) this.possibleLosers.superseded.add(wait);
     if (wait.type === 'signal')
       this.receivers.set(wait.name, (this.receivers.get(wait.name) ?? new Set()).add(wait));
   }
@@ -122,7 +108,6 @@ export class Waits {
   private forget(wait: WaitCall): void {
     const receivers = this.receivers.get(wait.name);
     this.outstanding.delete(wait);
-    this.possibleLosers.superseded.delete(wait);
     this.eventOrder.forget(wait);
     if (wait.isTraceable && (wait.isSettled || !wait.promise.isInsideLoser)) {
       wait.isTraceable = false;
@@ -138,12 +123,7 @@ export class Waits {
   onSettled(call: Call): void {
     this.onUnblocked();
     if (call instanceof WaitCall) this.forget(call);
-    this.possibleLosers.onSettled(call);
-  }
-
-  /** Whether a wait yields depends on other calls, so this is called in every turn. */
-  reconsiderSuperseded(): void {
-    for (const wait of this.possibleLosers.superseded) this.reconcile(wait);
+    this.droppedSignals.onSettled(call);
   }
 
   /**
@@ -155,9 +135,9 @@ export class Waits {
     const { clock } = this.context;
     const untraced = [...this.untraced];
     this.untraced.clear();
-    const hasLosers = hasMarks() || this.possibleLosers.superseded.size > 0;
-    // A wait for a signal is always traced when it begins, for possible-losers.ts.
-    const candidates = hasLosers
+    const next = upcoming.at(-1)?.receiver?.call;
+    // A wait for a signal is always traced when it begins, and after a possible winner (possible-losers.ts).
+    const candidates = hasMarks()
       ? [
           ...untraced,
           ...this.traceable.slice(0, RETRACED_WAITS),
@@ -165,16 +145,16 @@ export class Waits {
           ...(includesAllStopped ? this.stoppedLosers : []),
           ...(upcoming.length === 0 ? this.queued : upcoming.map((outcome) => this.waitOf(outcome))),
         ]
-      : untraced.filter(({ type }) => type === 'signal');
+      : [
+          ...untraced.filter(({ type }) => type === 'signal'),
+          next instanceof WaitCall && next.hasPossibleWinner ? next : undefined,
+        ];
     const waits = [...new Set(candidates)].filter(
       (wait): wait is WaitCall => wait !== undefined && wait.type !== 'child' && wait.tracedAt < clock,
     );
     for (const wait of waits) wait.tracedAt = clock;
-    const traces = [
-      ...waits.map(({ promise }) => promise.findContinuations()),
-      ...this.possibleLosers.traceNewCalls(),
-    ];
-    return traces.length === 0 ? undefined : Promise.all(traces);
+    if (waits.length > 0) return Promise.all(waits.map(({ promise }) => promise.findContinuations()));
+    return next && this.possibleLosers.traceWinner(next);
   }
 
   /** True if an async function that has lost a race has stopped at a wait. */
@@ -186,9 +166,9 @@ export class Waits {
     return this.traceable.filter(isStopped);
   }
 
-  /** True if such functions have been let go on, and the handler has done nothing since. */
-  get hasRevivedLosers(): boolean {
-    return this.revived.length > 0;
+  /** True if such functions have been let go on, and the handler has no other wait. */
+  get awaitsOnlyLosers(): boolean {
+    return this.revived.size > 0 && this.awaited.every((wait) => this.revived.has(wait));
   }
 
   /** True if a wait is about to be withdrawn, whose end is among the first `count` outcomes. */
@@ -196,24 +176,37 @@ export class Waits {
     return [...this.queued].some((wait) => wait.place < count && wait.hasLost);
   }
 
-  /** Lets the stopped losers go on, or only the one whose wait has this stored outcome. Returns false if there is none. */
+  /**
+   * Lets the stopped losers go on, or only the one whose wait has this stored outcome. One whose signal another wait wants stays
+   * stopped. Returns false if there is none.
+   */
   reviveLosers(outcome?: Outcome): boolean {
     const waits = outcome === undefined ? this.traceable : [this.waitOf(outcome)];
-    const losers = waits.filter((wait): wait is WaitCall => wait !== undefined && isStopped(wait));
+    const losers = waits.filter(
+      (wait): wait is WaitCall =>
+        wait !== undefined && isStopped(wait) && this.receiversOf(wait.name).length === 0,
+    );
     for (const wait of losers) {
       wait.tracedAt = this.context.clock;
-      wait.promise.forgetContinuations();
-      this.revived.push(wait);
+      this.revived.set(wait, wait.promise.forgetContinuations());
     }
     return losers.length > 0;
   }
 
+  /** The waits for this signal, without any loser. */
+  private receiversOf(name: string): WaitCall[] {
+    return [...(this.receivers.get(name) ?? [])].filter(
+      (wait) => this.isWanted(wait) && !this.revived.has(wait),
+    );
+  }
+
   /** Must be called when the handler makes or uses a call, or receives an outcome. The losers then stop again. */
   onUnblocked(): void {
-    for (const wait of this.revived.splice(0)) {
+    for (const wait of this.revived.keys()) {
       wait.tracedAt = -1;
       if (!wait.isSettled) this.untraced.add(wait);
     }
+    this.revived.clear();
   }
 
   private waitOf({ type, name }: Outcome): WaitCall | undefined {
@@ -268,8 +261,7 @@ export class Waits {
   }
 
   private isWanted(wait: WaitCall): boolean {
-    if (wait.isSettled || wait.hasLost || (wait.type === 'signal' && this.isReturningSignals)) return false;
-    return !this.possibleLosers.yields(wait);
+    return !wait.isSettled && !wait.hasLost && !(wait.type === 'signal' && this.isReturningSignals);
   }
 
   /** Finds the call in the history, or else has it added. */
@@ -319,13 +311,16 @@ export class Waits {
     wait.end = end;
     if (!wait.isSettled) this.eventOrder.onEnded(wait);
     order.offer(outcome, {
+      call: wait,
       // An older cluster cannot take the end back, so the handler receives it as it did in 0.5.0.
       isWanted: () =>
         record.sequence === undefined
           ? !wait.isSettled
           : this.isWanted(wait) && wait.promise.demand !== 'none' && !this.isBehindLoser(wait),
       receive: () => {
-        if (record.outcome === 'signal') this.possibleLosers.onSignal(wait);
+        // An older cluster gives a signal to any loser.
+        const isChecked = record.outcome === 'signal' && record.sequence !== undefined;
+        if (isChecked && !this.droppedSignals.admits(wait, this.revived.get(wait))) return;
         this.context.settle(wait, valueOfWait(record));
       },
     });
