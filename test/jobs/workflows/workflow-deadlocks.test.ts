@@ -191,7 +191,7 @@ for (const [mode, options] of MODES) {
     const queue = await start(t, (job) => needLock(job).then(() => job.waitFor('late')), options);
     await until(async () => (await queue.get('a'))?.waits?.['patience']?.outcome === 'timeout', 'the loss');
     await queue.signal('a', 'late');
-    await t.rejects(queue.result('a', { timeoutMs: 30_000 }), { message: /lost a race.*signal 'late'/ });
+    await t.rejects(queue.result('a', { timeoutMs: 30_000 }), { message: /'late' may have lost a race/ });
   });
 }
 

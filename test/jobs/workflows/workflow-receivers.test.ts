@@ -1,7 +1,18 @@
 /** Of several waits for one signal, the oldest receives it, unless it has lost a race. If that is unknown, a workflow fails. */
 import { type Job, op, type Queue } from '@kvd/client';
 import t from 'tap';
-import { kv, MODES, raise, start, startWork, waitsFor, warnings } from './support/workflow-cluster.js';
+import {
+  DAY_MS,
+  kv,
+  MODES,
+  newQueue,
+  QUIET,
+  raise,
+  start,
+  startWork,
+  waitsFor,
+  warnings,
+} from './support/workflow-cluster.js';
 
 const receive = async (job: Job, name = 'x'): Promise<string> => String(await job.waitFor(name));
 async function receiveLater(job: Job): Promise<string> {
@@ -51,6 +62,18 @@ const HIDDEN_RECEIVERS: Record<string, Handler> = {
     const all = Promise.all([limit(() => receive(job)), other, limit(() => other.then(() => receive(job)))]);
     return all.then(([first, , second]) => [first, second]);
   },
+  'is in a pool of callbacks': (job) =>
+    new Promise((resolve) => {
+      const results: string[] = [];
+      const task = async (name: string): Promise<void> => {
+        if (name === 'later') await job.waitFor('y');
+        const value = String(await job.waitFor('x'));
+        await job.step('record', () => undefined);
+        results[Number(name === 'later')] = value;
+        if (Object.keys(results).length === 2) resolve(results);
+      };
+      for (const name of ['first', 'later']) void task(name);
+    }),
   'is in a pool that races a set': async (job) => {
     const running = new Set([receive(job), receive(job, 'y')]);
     const [first] = running;
@@ -61,9 +84,13 @@ const HIDDEN_RECEIVERS: Record<string, Handler> = {
 
 const failAt = async (job: Job, name: string): Promise<never> => raise(await job.waitFor(name));
 
+const FAILED_ALLS: Record<string, Handler> = {
+  'an async function': (job) => Promise.all([receive(job), failAt(job, 'y')]).catch(() => undefined),
+  'a call': (job) => Promise.all([receive(job), job.waitFor('y').then(raise)]).catch(() => undefined),
+};
+
 /** At the signal `y`, each leaves a wait for `x` behind. */
 const VISIBLE_RACES: Record<string, Handler> = {
-  'a failed Promise.all()': (job) => Promise.all([receive(job), failAt(job, 'y')]).catch(() => undefined),
   'a race of an iterator': (job) => Promise.race([receive(job), receive(job, 'y')].values()),
   'a race inside a limiter': (job) => limit(() => Promise.race([receive(job), job.waitFor('y')])),
 };
@@ -93,10 +120,17 @@ const HIDDEN_RACES: Record<string, Handler> = {
     };
     return Promise.race([limit(task), job.waitFor('y')]);
   },
+  'a race with a limiter that throws': (job) =>
+    Promise.race([limit(() => failAt(job, 'x')), job.waitFor('y')]),
+  'a race with a limiter that waits for more': (job) =>
+    Promise.race([
+      Promise.all([limit(() => receive(job)), limit(() => receive(job, 'z'))]),
+      job.waitFor('y'),
+    ]),
   'a failed Promise.all() of limiters': (job) =>
     Promise.all([limit(() => receive(job)), limit(() => failAt(job, 'y'))]).catch(() => undefined),
 };
-const REFUSAL = { code: 'KVD_JOB_FAILED', message: /lost a race.*signal 'x'.*Promise\.race/ };
+const REFUSAL = { code: 'KVD_JOB_FAILED', message: /'x(#\d)?' may have lost a race.*'x#\d'.*Promise\.race/ };
 
 /** The next round begins at once, or after the signal `go`. */
 const withNextRound =
@@ -128,6 +162,15 @@ const KEPT_LOSERS: Record<string, Handler> = {
     const first = limit(() => receive(job));
     await Promise.race([first, job.waitFor('y')]);
     await job.waitFor('go');
+    return [await first, await receive(job)];
+  },
+  'a failed Promise.all()': async (job) => {
+    const branches = [receive(job), failAt(job, 'y')];
+    const go = job.waitFor('go');
+    const [first] = await Promise.all(branches).catch(async () => {
+      await Promise.all([go, Promise.allSettled(branches)]);
+      return branches;
+    });
     return [await first, await receive(job)];
   },
   'a new callback in each round': async (job) => {
@@ -185,6 +228,17 @@ for (const [mode, options] of MODES) {
         }
       });
 
+    for (const [name, race] of Object.entries(FAILED_ALLS))
+      t.test(
+        `if ${name} fails Promise.all(), a round that begins ${when} gets the signal (${mode})`,
+        async (t) => {
+          const handler = withNextRound(race, next === 'go');
+          t.equal(await resultOf(await start(t, handler, options), next), '1');
+          const queue = await startWork(t, handler, options);
+          t.strictSame([await resultOf(queue, next), hasWarned(queue)], ['2', true], 'the order of 0.5.0');
+        },
+      );
+
     for (const [name, race] of Object.entries(HIDDEN_RACES))
       t.test(
         `after ${name}, a round that begins ${when} is refused, or work() warns (${mode})`,
@@ -196,6 +250,54 @@ for (const [mode, options] of MODES) {
         },
       );
   }
+
+  t.test(`a listener that settles the loser of a race drops no signal (${mode})`, async (t) => {
+    const handler: Handler = async (job) => {
+      const seen: string[] = [];
+      let notify!: () => void;
+      const changed = new Promise<void>((resolve) => {
+        notify = resolve;
+      });
+      void (async () => {
+        for (;;) {
+          seen.push(await receive(job));
+          notify();
+        }
+      })();
+      await Promise.race([changed, job.waitFor('y')]);
+      await job.waitFor('go');
+      return seen;
+    };
+    const queue = await start(t, handler, options);
+    t.strictSame([await resultOf(queue, 'go'), hasWarned(queue)], [['1', '2'], false]);
+  });
+
+  t.test(`waits that begin before they are awaited can be repeated (${mode})`, async (t) => {
+    const handler: Handler = async (job) => {
+      const [first, other] = [receive(job), receive(job, 'y')];
+      await job.waitFor('go');
+      return [await first, await other, await receive(job)];
+    };
+    t.strictSame(await resultOf(await start(t, handler, options), 'go'), ['1', 'null', '2']);
+  });
+
+  t.test(`the wait that a quorum of callbacks leaves behind is noticed (${mode})`, async (t) => {
+    const handler: Handler = async (job) => {
+      await raceOfCallbacks(job.waitFor('x'), job.waitFor('x'));
+      return receive(job);
+    };
+    await t.rejects(resultOf(await start(t, handler, options)), REFUSAL);
+  });
+
+  t.test(`a loser that holds the only slot of a limiter is noticed (${mode})`, async (t) => {
+    const handler: Handler = async (job) => {
+      const first = limit(() => receive(job));
+      const next = first.then(() => limit(() => receive(job)));
+      await Promise.race([first, job.waitFor('y')]);
+      return Promise.race([next, job.waitFor('go').then(() => job.waitFor('never'))]);
+    };
+    await t.rejects(resultOf(await start(t, handler, options), 'go'), REFUSAL);
+  });
 
   t.test(`work() keeps the turn of a wait that is awaited after a hand-written race (${mode})`, async (t) => {
     const handler: Handler = async (job) => {
@@ -237,3 +339,14 @@ for (const name of ['a hand-written race', 'a race with a limiter'])
     await queue.retry('a');
     t.equal(await queue.result('a', { timeoutMs: 30_000 }), '1');
   });
+
+t.test('Promise.all() in a workflow keeps async stack traces, on which close() relies', async (t) => {
+  const queue = newQueue();
+  const worker = queue.workflow(async (job) => {
+    await job.step('first', () => undefined);
+    await Promise.all([worker.close({ timeoutMs: DAY_MS }), Promise.resolve()]);
+    return 'closed';
+  }, QUIET);
+  await queue.add(null, { id: 'a' });
+  t.equal(await queue.result('a', { timeoutMs: 30_000 }), 'closed');
+});

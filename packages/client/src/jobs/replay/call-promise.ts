@@ -57,10 +57,11 @@ const resolvers = new WeakMap<object, Resolver>();
 let combinatorEnds: ((end: 'lost' | 'abandoned') => void)[] | undefined;
 
 export class CallPromise<T> extends Promise<T> {
-  /** How many inputs the combinators of all handlers have left behind. */
-  static losses = 0;
-  /** That count when it last happened to this promise. */
-  lastLoss = 0;
+  static lastSerial = 0;
+  /** Numbers the promises of all handlers in the order of their creation. */
+  readonly serial = ++CallPromise.lastSerial;
+  /** `lastSerial` when a combinator last ended that had it as an input. */
+  lostAt = 0;
   /** How often code has begun to depend on it. */
   uses = 0;
   /** True if a findContinuations() has begun here or passed through here. */
@@ -241,12 +242,14 @@ export class CallPromise<T> extends Promise<T> {
       settle = functions;
     }, this.listeners);
     // A callback may return a wait, or be an async function.
-    const fulfill = (value: Fulfilled | Rejected): void => {
-      if (derived.lastLoss > 0) for (const handler of reacting) handler.onInputFulfilled(derived);
-      settle[0](value);
-    };
+    const reporting =
+      <Value>(callback: (value: Value) => void) =>
+      (value: Value): void => {
+        if (derived.lostAt > 0) for (const handler of reacting) handler.inputObserver.onInputSettled(derived);
+        callback(value);
+      };
     if (isResolver(onFulfilled)) void outcome.then(...settle);
-    else markPromise(outcome, derived, fulfill, settle[1]);
+    else markPromise(outcome, derived, reporting(settle[0]), reporting(settle[1]));
     // Of the races that it has lost in a row, only the last one matters.
     if (this.subscriptions.length > 1 && this.subscriptions.slice(-2).every(CallPromise.hasLost))
       this.subscriptions.splice(-2, 1);
@@ -255,8 +258,7 @@ export class CallPromise<T> extends Promise<T> {
     if (isResolver(onFulfilled))
       combinatorEnds?.push((end) => {
         subscription.end = end;
-        CallPromise.losses += 1;
-        this.lastLoss = CallPromise.losses;
+        this.lostAt = CallPromise.lastSerial;
         this.onChange(false);
       });
     this.onChange(true);

@@ -5,6 +5,7 @@
  *
  * So the three functions are wrapped while a worker runs. For code other than a handler's, a wrapper only calls the original.
  */
+import { AllInputs } from './all-inputs.js';
 import { CallPromise } from './call-promise.js';
 import { observeRaceInput } from './race-inputs.js';
 import { reacting } from './reacting.js';
@@ -32,12 +33,26 @@ function wrap(name: (typeof NAMES)[number]): () => boolean {
   const original = Reflect.get(Promise, name) as Combinator;
   const wrapper = new Proxy(original, {
     apply(_, receiver: unknown, [iterable]: unknown[]): Promise<unknown> {
+      const handler = reacting.size > 0 ? [...reacting].at(-1) : undefined;
+      // In work(), the branches of a failed Promise.all() go on, as they did in 0.5.0.
+      const branches =
+        name === 'all' && handler?.options.isWorkflow ? new AllInputs(handler.inputObserver) : undefined;
       const inputs: unknown[] = [];
-      const observed = receiver === Promise && isIterable(iterable) ? observing(iterable, inputs) : iterable;
+      const observe = (input: unknown): unknown => {
+        inputs.push(input);
+        if (name !== 'all') observeRaceInput(input);
+        return branches === undefined ? input : branches.observe(input);
+      };
+      const isObserved =
+        receiver === Promise && (name !== 'all' || handler !== undefined) && isIterable(iterable);
+      const observed = isObserved ? mapped(iterable, observe) : iterable;
       const [combined, ends] = CallPromise.combine(() => original.call(receiver, observed));
-      [...reacting].at(-1)?.onCombinator({ result: combined, inputs });
+      handler?.onCombinator({ result: combined, inputs });
       if (ends.length === 0) return combined;
-      const report = (): void => ends.forEach((end) => end(name === 'all' ? 'abandoned' : 'lost'));
+      const report = (): void => {
+        for (const end of ends) end(name === 'all' ? 'abandoned' : 'lost');
+        branches?.onFailed();
+      };
       const onFulfilled = (value: unknown): unknown => {
         if (name !== 'all') report();
         return value;
@@ -61,11 +76,7 @@ function isIterable(value: unknown): value is Iterable<unknown> {
   return typeof value === 'object' && value !== null && Symbol.iterator in value;
 }
 
-/** Observes each input just before the combinator subscribes to it, and adds it to `inputs`. */
-function* observing(iterable: Iterable<unknown>, inputs: unknown[]): Generator<unknown> {
-  for (const input of iterable) {
-    observeRaceInput(input);
-    inputs.push(input);
-    yield input;
-  }
+/** Each input is mapped just before the combinator subscribes to it. */
+function* mapped(iterable: Iterable<unknown>, map: (input: unknown) => unknown): Generator<unknown> {
+  for (const input of iterable) yield map(input);
 }

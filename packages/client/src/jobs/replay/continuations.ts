@@ -15,6 +15,17 @@ const marks = new Map<string, WeakRef<object>>();
 const collected = new FinalizationRegistry<string>((name) => marks.delete(name));
 const markNumbers = sharedAcrossCopies('promiseMarks', { last: 0 });
 
+export function newMarkName(): string {
+  markNumbers.last += 1;
+  return `kvdPromise${markNumbers.last}`;
+}
+
+/** From now on, findMark() returns `mark` for what a function of this name awaits. */
+export function setMark(name: string, mark: object): void {
+  marks.set(name, new WeakRef(mark));
+  collected.register(mark, name);
+}
+
 /** Subscribes to `promise`, as `then()` does. findMark() returns `mark` for what the promise depends on. */
 export function markPromise<T>(
   promise: Promise<T>,
@@ -22,10 +33,8 @@ export function markPromise<T>(
   onFulfilled: (value: T) => void,
   onRejected: (error: unknown) => void,
 ): void {
-  markNumbers.last += 1;
-  const name = `kvdPromise${markNumbers.last}`;
-  marks.set(name, new WeakRef(mark));
-  collected.register(mark, name);
+  const name = newMarkName();
+  setMark(name, mark);
   void {
     [name]: async (): Promise<void> => {
       try {
@@ -53,7 +62,7 @@ export interface TraceEnd {
 /** Finds what awaits the function that is running. */
 export function findMarkOfCaller(): TraceEnd {
   const functions = awaitingFunctions();
-  const [name = ''] = /\bkvdPromise\d+\b/.exec(functions) ?? [];
+  const name = functions.match(/\bkvdPromise\d+\b/g)?.find((each) => marks.has(each)) ?? '';
   return {
     mark: marks.get(name)?.deref(),
     reachesHandler: taskNameIn(functions) !== undefined,

@@ -12,34 +12,37 @@ import { CallPromise } from './call-promise.js';
 import type { Combination } from './combinations.js';
 import type { CallContext } from './context.js';
 import { findMarkOfCaller } from './continuations.js';
-import { mayHaveLost, type PossibleLosers } from './possible-losers.js';
-import { standInOf } from './race-inputs.js';
+import type { PossibleLosers } from './possible-losers.js';
+import { addWhilePending } from './race-inputs.js';
+import type { InputObserver } from './reacting.js';
 import type { WaitCall } from './wait-call.js';
-
-const ADVICE =
-  'pass the call of waitFor() itself to Promise.race(), and give concurrent receivers different signal names';
 
 /** A signal that a wait has received, although no trace led from that to the handler. */
 interface Receipt {
-  readonly name: string;
-  /** CallPromise.losses at that time. */
-  readonly losses: number;
-  /** True if the wait may have lost a race written with callbacks. */
-  readonly mayHaveLost: boolean;
-  /** True if a newer wait was pending, and the wait may be inside a loser whose end is yet to come. */
-  readonly isContested: boolean;
-  /** `call`: it has led to a call. `use`: it has led to code that the handler needs. */
-  effect: 'none' | 'call' | 'use';
+  readonly wait: WaitCall;
+  /** CallPromise.lastSerial at that time. */
+  readonly serial: number;
+  /** The serial of the first wait of the loop that this one belongs to. */
+  readonly loopSerial: number;
+  /** `call`: it has led to a call. `loop`: to another wait for the signal. `use`: to code that the handler needs. */
+  effect: 'none' | 'call' | 'loop' | 'use';
 }
 
-export class DroppedSignals {
+/** The handler can still use the signal, for example by awaiting a loser again. */
+interface Drop {
+  readonly wait: WaitCall;
+  isDropped(): boolean;
+}
+
+export class DroppedSignals implements InputObserver {
   /** The receipt that has led to the handler's present reaction, directly or through other calls. */
   private cause: Receipt | undefined;
   private readonly causes = new WeakMap<Call, Receipt>();
-  /** The ordinary inputs of combinators that have not been fulfilled. */
+  /** The ordinary inputs of races that have not settled. */
   private readonly inputs = new Set<CallPromise<unknown>>();
-  /** For each signal, a test of whether one has been dropped. The handler can still await a loser again. */
-  private readonly dropped = new Map<string, () => boolean>();
+  private readonly drops = new Set<Drop>();
+  /** The drop whose loser has settled in the present reaction. */
+  private unreported: Drop | undefined;
 
   constructor(
     private readonly context: CallContext,
@@ -50,27 +53,27 @@ export class DroppedSignals {
 
   /** Must be called before the wait receives a signal. Returns false if the job has failed instead. */
   admits(wait: WaitCall, revivedLosers: readonly CallPromise<unknown>[] | undefined): boolean {
-    const { name, number, promise } = wait;
-    if (revivedLosers !== undefined) this.onDropped(name, revivedLosers);
+    const { promise } = wait;
+    const loopSerial = this.causes.get(wait)?.loopSerial ?? promise.serial;
+    this.causes.delete(wait);
+    if (revivedLosers !== undefined) this.onReachedLosers(wait, revivedLosers, () => true);
     if (revivedLosers !== undefined || promise.isNeeded) return true;
-    const hasRival = this.receiversOf(name).some((rival) => rival.number > number);
-    const receipt: Receipt = {
-      name,
-      losses: CallPromise.losses,
-      mayHaveLost: mayHaveLost(wait),
-      isContested: hasRival && this.hasUntracedLoserSince(wait),
-      effect: 'none',
-    };
-    if (hasRival && receipt.mayHaveLost) this.refuse(name);
+    const suspicion = this.possibleLosers.suspicionOf(wait);
     // Code that has subscribed since the wait began can take the value at any time.
-    else if (receipt.mayHaveLost || !promise.isTraceCut) this.causes.set(wait, receipt);
-    return !this.context.isClosed;
-  }
-
-  private hasUntracedLoserSince({ lossesBefore }: WaitCall): boolean {
-    return [...this.inputs].some(
-      (input) => input.lastLoss > lossesBefore && !input.isTraced && input.hasLost,
+    if (suspicion === 'none' && promise.isTraceCut) return true;
+    const losers = [...this.inputs].filter(
+      (input) => input.lostAt >= promise.serial && !input.isTraced && input.hasLost,
     );
+    const rival = this.receiversOf(wait.name).find(({ number }) => number > wait.number);
+    if (rival !== undefined && (suspicion !== 'none' || losers.length > 0)) this.refuse(wait, rival);
+    const receipt: Receipt = { wait, serial: CallPromise.lastSerial, loopSerial, effect: 'none' };
+    const isInsideLoser = (): boolean => losers.some((loser) => this.inputs.has(loser) && loser.hasLost);
+    const isDropped = (): boolean =>
+      (receipt.effect === 'none' && suspicion === 'strong') ||
+      ((receipt.effect === 'none' || receipt.effect === 'call') && isInsideLoser());
+    this.causes.set(wait, receipt);
+    this.drops.add({ wait, isDropped });
+    return !this.context.isClosed;
   }
 
   onSettled(call: Call): void {
@@ -80,59 +83,82 @@ export class DroppedSignals {
 
   onCall(call: Call): void {
     const { cause } = this;
-    this.possibleLosers.onCall(call);
-    if (cause === undefined || cause.effect === 'use' || !this.context.isReacting) return;
-    const { mark, reachesHandler } = findMarkOfCaller();
-    cause.effect = reachesHandler || (mark instanceof CallPromise && isLive(mark)) ? 'use' : 'call';
+    if (!this.context.isReacting) return;
+    this.possibleLosers.onCall(call, isCallerNeeded);
+    if (cause === undefined || cause.effect === 'use') return;
+    if (isCallerNeeded()) cause.effect = 'use';
+    else if (call.type === 'signal' && call.name === cause.wait.name) cause.effect = 'loop';
+    else if (cause.effect === 'none') cause.effect = 'call';
     this.causes.set(call, cause);
   }
 
   onCombinator({ inputs }: Combination): void {
-    for (const standIn of inputs.map(standInOf)) if (standIn !== undefined) this.inputs.add(standIn);
+    for (const input of inputs) addWhilePending(input, this.inputs);
   }
 
-  onInputFulfilled(input: CallPromise<unknown>): void {
+  onInputSettled(input: CallPromise<unknown>): void {
     const { cause } = this;
-    this.inputs.delete(input);
-    if (isLive(input)) {
-      this.possibleLosers.onWinnerSeen();
-      if (cause !== undefined) cause.effect = 'use';
-    } else if (cause !== undefined && input.hasLost && input.lastLoss <= cause.losses)
-      this.onDropped(cause.name, [input], cause);
+    if (isLive(input)) this.possibleLosers.onWinnerSeen();
+    if (cause === undefined) return;
+    if (isLive(input)) cause.effect = 'use';
+    // A listener that is older than the race may have settled the loser, as with a condition variable.
+    const isListener = (): boolean => cause.effect === 'loop' && cause.loopSerial < input.serial;
+    if (input.hasLost && input.lostAt <= cause.serial)
+      this.onReachedLosers(cause.wait, [input], () => cause.effect !== 'use' && !isListener());
+  }
+
+  onBranchEnded(): void {
+    this.possibleLosers.onWinnerSeen();
+  }
+
+  onBranchesAbandoned(): void {
+    this.possibleLosers.onBranchesAbandoned();
   }
 
   /** Must be called when the handler has reacted, and the traces are up to date. */
   check(): void {
-    const { cause } = this;
-    if (cause?.effect === 'none' && cause.mayHaveLost) this.dropped.set(cause.name, () => true);
-    if (cause?.effect === 'call' && cause.isContested) return this.refuse(cause.name);
-    for (const [name, isDropped] of this.dropped) {
-      if (!isDropped()) this.dropped.delete(name);
-      else if (this.receiversOf(name).length > 0) this.refuse(name);
+    const { unreported, cause } = this;
+    this.possibleLosers.onReacted();
+    this.unreported = undefined;
+    if (unreported?.isDropped() && cause?.effect !== 'call') {
+      const what = `an async function that had lost a race has received the signal ${quoted(unreported.wait.name)}`;
+      this.context.warnOnce(
+        'loser',
+        what,
+        'to keep the signal for a later wait, race the call of waitFor() itself',
+      );
+    }
+    for (const drop of this.drops) {
+      const [rival] = drop.isDropped() ? this.receiversOf(drop.wait.name) : [];
+      if (rival !== undefined) this.refuse(drop.wait, rival);
+      if (rival !== undefined || !drop.isDropped()) this.drops.delete(drop);
     }
   }
 
-  private onDropped(name: string, losers: readonly CallPromise<unknown>[], receipt?: Receipt): void {
+  private onReachedLosers(
+    wait: WaitCall,
+    losers: readonly CallPromise<unknown>[],
+    isUnused: () => boolean,
+  ): void {
     const countUses = (): number => losers.reduce((sum, { uses }) => sum + uses, 0);
     const uses = countUses();
-    const isDropped = (): boolean => countUses() === uses && receipt?.effect !== 'use';
-    if (!isDropped()) return;
-    if (this.dropped.get(name)?.() !== true) this.dropped.set(name, isDropped);
-    const what = `an async function that had lost a race has received the signal ${quoted(name)}`;
-    this.context.warnOnce(
-      'loser',
-      what,
-      'to keep the signal for a later wait, race the call of waitFor() itself',
-    );
+    this.unreported = { wait, isDropped: () => countUses() === uses && isUnused() };
+    this.drops.add(this.unreported);
   }
 
-  private refuse(name: string): void {
+  private refuse(loser: WaitCall, rival: WaitCall): void {
     const { context } = this;
-    const problem = `a wait that may have lost a race takes the signal ${quoted(name)} from a later one`;
-    if (context.options.isWorkflow)
-      context.failJob(new KvdError('KVD_BAD_REQUEST', `${problem}, so the job is not retried: ${ADVICE}`));
-    else context.warnOnce('possible loser', problem, ADVICE);
+    const problem = `the wait ${quoted(loser.id)} may have lost a race, and would keep a signal from ${quoted(rival.id)}`;
+    const advice = 'pass the call of waitFor() itself to Promise.race(), or use another signal name';
+    if (!context.options.isWorkflow) return context.warnOnce('possible loser', problem, advice);
+    context.failJob(new KvdError('KVD_BAD_REQUEST', `${problem}: ${advice}, and then retry the job`));
   }
+}
+
+/** True if the handler awaits the function that is running. */
+function isCallerNeeded(): boolean {
+  const { mark, reachesHandler } = findMarkOfCaller();
+  return reachesHandler || (mark instanceof CallPromise && isLive(mark));
 }
 
 /** An input on a trace that did not reach the handler may itself be inside the loser. */

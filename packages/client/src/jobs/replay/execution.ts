@@ -24,7 +24,6 @@ import type { Dispatch } from '../dispatch.js';
 import { unwindEvicted } from '../evicted-handlers.js';
 import type { Call, CallIdentity } from './call.js';
 import { CallLog } from './call-log.js';
-import type { CallPromise } from './call-promise.js';
 import { cancelChildren } from './cancel-children.js';
 import { Cancellation } from './cancellation.js';
 import type { Combination } from './combinations.js';
@@ -32,7 +31,7 @@ import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
 import { HistoryFeed } from './history-feed.js';
 import { HistoryStore } from './history-store.js';
 import { Progress } from './progress.js';
-import { reacting, type ReactingHandler } from './reacting.js';
+import { type InputObserver, reacting, type ReactingHandler } from './reacting.js';
 import { Rechecks, type Suspension } from './rechecks.js';
 import { ReplayCheck } from './replay-check.js';
 import { type Outcome, ReplayOrder } from './replay-order.js';
@@ -230,8 +229,8 @@ export class Execution implements CallContext, ReactingHandler {
     this.waits.droppedSignals.onCombinator(combination);
   }
 
-  onInputFulfilled(input: CallPromise<unknown>): void {
-    this.waits.droppedSignals.onInputFulfilled(input);
+  get inputObserver(): InputObserver {
+    return this.waits.droppedSignals;
   }
 
   warnOnce(subject: string, what: string, advice: string): void {

@@ -3,7 +3,7 @@
  *
  * Such a race needs a *possible winner*: a wait that was pending beside the wait, or a step that began together with it. It also
  * leaves one of two signs. Either the trace of the wait has become shorter since it began, because a promise on its way has
- * settled. Or no trace led from the winner to the handler either, and the worker did not see what became of its value.
+ * settled. Or no trace led from the winner to the handler either, and yet other code has continued because of it.
  *
  * A further subscriber and a pool can leave the same signs, so they never decide who receives a signal (dropped-signals.ts).
  */
@@ -11,72 +11,125 @@ import { queueMicrotask } from '@kvd/socket';
 import type { Call } from './call.js';
 import { WaitCall } from './wait-call.js';
 
+/** `weak`: the code that has continued is hidden too, as when a pool starts its next task. */
+export type Suspicion = 'none' | 'weak' | 'strong';
+
+/** A function whose trace does not reach the handler. */
+interface Winner {
+  /** The names of its calls that were possible winners. */
+  readonly names: ReadonlySet<string>;
+  /** The waits beside those whose traces do not either. */
+  readonly waits: readonly WaitCall[];
+}
+
+/** The reaction to the outcome of such a call. */
+interface Reaction extends Winner {
+  /** True until the function that awaited the winner has run. */
+  isInWinner: boolean;
+  suspicion: Suspicion;
+}
+
 export class PossibleLosers {
   /** The call that the handler receives next, if it is a possible winner. */
-  private winner: { readonly call: Call; isNeeded: boolean } | undefined;
-  /** The waits that the latest outcome has made possible losers, unless the reaction to it shows otherwise. */
-  private latest: WaitCall[] = [];
-  /** True until the function that awaited that outcome has run. */
-  private isWinnerRunning = false;
-  /** If that function makes another call, it has not won yet, and that call is the possible winner. */
-  private readonly inherited = new WeakMap<Call, readonly WaitCall[]>();
+  private next: { readonly call: Call; isNeeded: boolean } | undefined;
+  private reaction: Reaction | undefined;
+  /** If the winner's function makes another call, it has not won yet. That call is then the possible winner. */
+  private readonly inherited = new Map<Call, Winner>();
+  private readonly suspicions = new WeakMap<WaitCall, Suspicion>();
+  private readonly besideWinner = new WeakSet<WaitCall>();
+  /** A combinator that has ended accounts for a shorter trace of these. */
+  private readonly besideCombinator = new WeakSet<WaitCall>();
 
   /** `receivers`: the outstanding waits for each signal. */
   constructor(private readonly receivers: ReadonlyMap<string, ReadonlySet<WaitCall>>) {}
 
+  hasPossibleWinner(wait: WaitCall): boolean {
+    return this.besideWinner.has(wait);
+  }
+
+  /** For a wait that has just been traced, without reaching the handler. */
+  suspicionOf(wait: WaitCall): Suspicion {
+    if (wait.hasEverLost) return 'none';
+    const isCut = wait.promise.isTraceCut && this.besideWinner.has(wait) && !this.besideCombinator.has(wait);
+    return isCut ? 'strong' : (this.suspicions.get(wait) ?? 'none');
+  }
+
   /** Must be called before the call settles. Returns undefined if there is nothing to find out. */
   traceWinner(call: Call): Promise<void> | undefined {
-    if (this.winner?.call === call || this.waitsBeside(call).every(({ promise }) => promise.isNeeded))
-      return undefined;
-    const winner = { call, isNeeded: true };
-    this.winner = winner;
+    if (this.next?.call === call) return undefined;
+    const next = { call, isNeeded: true };
+    this.next = next;
+    if (!this.waitsBeside(call).some(isHidden)) return undefined;
     return call.promise.reachesHandler().then((isNeeded) => {
-      winner.isNeeded = isNeeded;
+      next.isNeeded = isNeeded;
     });
   }
 
   /** Must be called just before the promise of the call settles. */
   onSettled(call: Call): void {
     const waits = this.waitsBeside(call);
-    const isHidden = this.winner?.call === call && !this.winner.isNeeded;
-    for (const wait of waits) wait.hasPossibleWinner = true;
-    this.latest = isHidden
-      ? waits.filter(({ promise, hasHiddenWinner }) => !promise.isNeeded && !hasHiddenWinner)
-      : [];
-    if (this.latest.length === 0) return;
-    for (const wait of this.latest) wait.hasHiddenWinner = true;
-    this.isWinnerRunning = true;
+    const earlierNames = this.inherited.get(call)?.names ?? [];
+    this.inherited.delete(call);
+    for (const wait of waits) this.besideWinner.add(wait);
+    if (this.next?.call !== call || this.next.isNeeded) return;
+    const reaction: Reaction = {
+      names: new Set([...earlierNames, call.name]),
+      waits: waits.filter(isHidden),
+      isInWinner: true,
+      suspicion: 'none',
+    };
+    if (reaction.waits.length === 0) return;
+    this.reaction = reaction;
     queueMicrotask(() =>
       queueMicrotask(() => {
-        this.isWinnerRunning = false;
+        reaction.isInWinner = false;
       }),
     );
   }
 
-  onCall(call: Call): void {
-    if (!this.isWinnerRunning) return;
-    this.inherited.set(call, this.latest);
-    this.onWinnerSeen();
+  /** `isCallerNeeded`: whether the handler awaits the code that has made the call. */
+  onCall(call: Call, isCallerNeeded: () => boolean): void {
+    const { reaction } = this;
+    if (reaction?.isInWinner) {
+      this.inherited.set(call, reaction);
+      this.reaction = undefined;
+    } else if (reaction?.suspicion === 'none') reaction.suspicion = isCallerNeeded() ? 'strong' : 'weak';
   }
 
-  /** The value of the latest outcome has reached code that the worker can observe. */
+  /** The latest outcome has reached a combinator, which accounts for what follows. */
   onWinnerSeen(): void {
-    for (const wait of this.latest) wait.hasHiddenWinner = false;
-    this.latest = [];
+    this.reaction = undefined;
+  }
+
+  /** A hidden wait may be inside one of the abandoned branches. Any other is found by its next trace. */
+  onBranchesAbandoned(): void {
+    for (const waits of this.receivers.values())
+      for (const wait of waits) {
+        if (isHidden(wait)) this.suspicions.set(wait, 'strong');
+        else this.besideCombinator.add(wait);
+      }
+  }
+
+  onReacted(): void {
+    const { names, waits = [], suspicion = 'none' } = this.reaction ?? {};
+    this.reaction = undefined;
+    for (const wait of waits) {
+      // The tasks of a pool often wait for the same signal.
+      const isWeak = suspicion === 'weak' && !names?.has(wait.name) && !this.suspicions.has(wait);
+      if (suspicion === 'strong' || isWeak) this.suspicions.set(wait, suspicion);
+    }
   }
 
   private waitsBeside(call: Call): WaitCall[] {
-    const isBeside = ({ begunAt }: WaitCall): boolean =>
-      call instanceof WaitCall ? call.begunAt <= begunAt : call.begunAt === begunAt;
-    const waits = [...this.receivers].flatMap(([name, each]) =>
-      name === call.name ? [] : [...each].filter(isBeside),
-    );
-    const inherited = this.inherited.get(call) ?? [];
-    return [...waits, ...inherited.filter(({ name, isSettled }) => name !== call.name && !isSettled)];
+    const beside = new Set(this.inherited.get(call)?.waits.filter(({ isSettled }) => !isSettled));
+    for (const waits of this.receivers.values())
+      for (const wait of waits)
+        if (call instanceof WaitCall ? call.begunAt <= wait.begunAt : call.begunAt === wait.begunAt)
+          beside.add(wait);
+    return [...beside].filter((wait) => wait !== call);
   }
 }
 
-/** The wait must have just been traced. One that has been seen to lose is in a race that the worker can observe. */
-export function mayHaveLost({ promise, hasEverLost, hasPossibleWinner, hasHiddenWinner }: WaitCall): boolean {
-  return !promise.isNeeded && !hasEverLost && (hasHiddenWinner || (hasPossibleWinner && promise.isTraceCut));
+function isHidden({ promise }: WaitCall): boolean {
+  return !promise.isNeeded;
 }

@@ -1,5 +1,5 @@
 /**
- * Observes an ordinary promise that a handler passes to `Promise.race()`, `any()` or `all()`, usually that of an async function.
+ * Observes an ordinary promise that a handler passes to `Promise.race()` or `any()`, usually that of an async function.
  * A CallPromise stands for it, and so knows when it has lost and when it is awaited again. Until the promise settles, and for good
  * if it has lost then, it has a prototype that forwards each use to that CallPromise.
  */
@@ -16,6 +16,8 @@ interface Input {
   expectedRaces: number;
   /** Their callbacks run when they would without kvd, so the same input wins. */
   readonly races: Callbacks[];
+  /** The sets that have the stand-in until the promise settles. */
+  readonly sets: Set<Set<unknown>>;
   /** Set once the promise has settled. */
   notify?: (callbacks: Callbacks) => void;
 }
@@ -53,10 +55,11 @@ export function observeRaceInput(promise: unknown): void {
   const standIn = new CallPromise<unknown>((...functions) => {
     settle = functions;
   }, new Set());
-  const input: Input = { standIn, expectedRaces: 1, races: [] };
+  const input: Input = { standIn, expectedRaces: 1, races: [], sets: new Set() };
   const onSettled = (index: 0 | 1, outcome: unknown): void => {
-    if (index === 0) for (const handler of reacting) handler.onInputFulfilled(standIn);
-    if (index === 1 || !standIn.hasLost) {
+    for (const handler of reacting) handler.inputObserver.onInputSettled(standIn);
+    for (const set of input.sets) set.delete(standIn);
+    if (!standIn.hasLost) {
       Reflect.setPrototypeOf(promise, Promise.prototype);
       observed.delete(promise);
     }
@@ -78,7 +81,13 @@ export function standInOf(promise: unknown): CallPromise<unknown> | undefined {
   return observed.get(promise as object)?.standIn;
 }
 
-function isPlainPromise(value: unknown): value is Promise<unknown> {
+/** If the promise is observed, its stand-in is in the set until it settles. */
+export function addWhilePending(promise: unknown, set: Set<CallPromise<unknown>>): void {
+  const input = observed.get(promise as object);
+  if (input !== undefined && input.notify === undefined) input.sets.add(set.add(input.standIn));
+}
+
+export function isPlainPromise(value: unknown): value is Promise<unknown> {
   return (
     value instanceof Promise &&
     Object.getPrototypeOf(value) === Promise.prototype &&

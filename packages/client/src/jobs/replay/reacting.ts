@@ -2,10 +2,20 @@
 import type { CallPromise } from './call-promise.js';
 import type { Combination } from './combinations.js';
 
+/** What becomes of the inputs of a handler's combinators. */
+export interface InputObserver {
+  /** An ordinary input of a race, or a loser that `then()` has derived from a call, is about to settle. */
+  onInputSettled(input: CallPromise<unknown>): void;
+  /** An ordinary input of a `Promise.all()` that has not failed is fulfilled. */
+  onBranchEnded(): void;
+  /** A `Promise.all()` has failed, and some of its ordinary inputs are pending. */
+  onBranchesAbandoned(): void;
+}
+
 export interface ReactingHandler {
+  readonly options: { readonly isWorkflow: boolean };
+  readonly inputObserver: InputObserver;
   onCombinator(combination: Combination): void;
-  /** An input of a combinator is about to be fulfilled: an ordinary promise, or a loser that `then()` has derived from a call. */
-  onInputFulfilled(input: CallPromise<unknown>): void;
 }
 
 export const reacting = new Set<ReactingHandler>();

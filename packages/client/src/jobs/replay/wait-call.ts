@@ -1,7 +1,6 @@
 /** A call of `job.sleep()`, `job.waitFor()` or `job.call()`, and what the worker knows about its wait. No I/O. */
 import type { StoredWait } from '@kvd/protocol';
 import { Call, type CallIdentity } from './call.js';
-import { CallPromise } from './call-promise.js';
 import type { Outcome } from './replay-order.js';
 import type { WaitCallType, WaitOperation } from './wait-requests.js';
 
@@ -27,12 +26,6 @@ export class WaitCall extends Call {
   hasEverLost = false;
   /** True if it was rejected because the job is to be canceled. */
   isCanceled = false;
-  /** True once a possible winner has settled (possible-losers.ts). */
-  hasPossibleWinner = false;
-  /** True if neither of the two had a trace that led to the handler, and nothing showed what became of the winner. */
-  hasHiddenWinner = false;
-  /** CallPromise.losses when it was called. */
-  readonly lossesBefore = CallPromise.losses;
   operation!: WaitOperation;
 
   constructor(

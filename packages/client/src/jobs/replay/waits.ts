@@ -147,7 +147,7 @@ export class Waits {
         ]
       : [
           ...untraced.filter(({ type }) => type === 'signal'),
-          next instanceof WaitCall && next.hasPossibleWinner ? next : undefined,
+          next instanceof WaitCall && this.possibleLosers.hasPossibleWinner(next) ? next : undefined,
         ];
     const waits = [...new Set(candidates)].filter(
       (wait): wait is WaitCall => wait !== undefined && wait.type !== 'child' && wait.tracedAt < clock,

@@ -1,0 +1,55 @@
+/**
+ * Observes the ordinary promises that a workflow passes to one `Promise.all()`. Each is awaited by a function whose name becomes a
+ * mark if the whole fails, so that the waits inside them count as abandoned (continuations.ts).
+ *
+ * Unlike race-inputs.ts, this ends no async stack trace, and costs little in a large fan-out. An input that is awaited again has a
+ * second subscriber, so the next trace ends before the mark.
+ */
+import { CallPromise, type Demand } from './call-promise.js';
+import { newMarkName, setMark } from './continuations.js';
+import { isPlainPromise } from './race-inputs.js';
+import type { InputObserver } from './reacting.js';
+
+class AbandonedPromise extends CallPromise<unknown> {
+  override get demand(): Demand {
+    return 'abandoned';
+  }
+}
+
+export class AllInputs {
+  private readonly name = newMarkName();
+  private follow: ((input: Promise<unknown>) => Promise<unknown>) | undefined;
+  private pending = 0;
+  /** Set once the whole has failed. */
+  private mark: AbandonedPromise | undefined;
+
+  constructor(private readonly observer: InputObserver) {}
+
+  /** Returns what the combinator has to subscribe to. */
+  observe(input: unknown): unknown {
+    if (!isPlainPromise(input)) return input;
+    this.pending += 1;
+    this.follow ??= {
+      [this.name]: async (promise: Promise<unknown>): Promise<unknown> => {
+        try {
+          const value = await promise;
+          this.pending -= 1;
+          if (this.mark === undefined) this.observer.onBranchEnded();
+          return value;
+        } catch (error) {
+          this.pending -= 1;
+          this.onFailed();
+          throw error;
+        }
+      },
+    }[this.name];
+    return this.follow?.(input);
+  }
+
+  onFailed(): void {
+    if (this.mark !== undefined || this.pending === 0) return;
+    this.mark = new AbandonedPromise(() => undefined, new Set());
+    setMark(this.name, this.mark);
+    this.observer.onBranchesAbandoned();
+  }
+}
