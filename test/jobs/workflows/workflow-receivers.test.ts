@@ -1,4 +1,5 @@
 /** Of several waits for one signal, the oldest receives it, unless it has lost a race. If that is unknown, a workflow fails. */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { type Job, op, type Queue } from '@kvd/client';
 import t from 'tap';
 import {
@@ -92,22 +93,15 @@ const FAILED_ALLS: Record<string, Handler> = {
 /** At the signal `y`, each leaves a wait for `x` behind. */
 const VISIBLE_RACES: Record<string, Handler> = {
   'a race of an iterator': (job) => Promise.race([receive(job), receive(job, 'y')].values()),
+  'a race after a timer': async (job) => {
+    await sleep(5);
+    return Promise.race([receive(job), job.waitFor('y')]);
+  },
   'a race inside a limiter': (job) => limit(() => Promise.race([receive(job), job.waitFor('y')])),
 };
 /** Here no trace leads from that wait to a combinator. */
 const HIDDEN_RACES: Record<string, Handler> = {
   'a hand-written race': (job) => handWrittenRace(receive(job), job.waitFor('y')),
-  'a hand-written race inside a limiter': (job) =>
-    limit(() => handWrittenRace(receive(job), job.waitFor('y'))),
-  'a race of callbacks': (job) => raceOfCallbacks(receive(job), job.waitFor('y')),
-  'a race of callbacks on the calls': (job) => raceOfCallbacks(job.waitFor('x'), job.waitFor('y')),
-  'a race of callbacks whose winner has a step': (job) => {
-    const winner = async (): Promise<void> => {
-      await job.waitFor('y');
-      await job.step('note', () => undefined);
-    };
-    return raceOfCallbacks(receive(job), winner());
-  },
   'a race with a limiter': (job) => Promise.race([limit(() => receive(job)), job.waitFor('y')]),
   'a race of two limiters': (job) =>
     Promise.race([limit(() => receive(job)), limit(() => receive(job, 'y'))]),
@@ -127,8 +121,26 @@ const HIDDEN_RACES: Record<string, Handler> = {
       Promise.all([limit(() => receive(job)), limit(() => receive(job, 'z'))]),
       job.waitFor('y'),
     ]),
+  'a race of a branch that Promise.all() has abandoned': async (job) => {
+    const branch = receive(job);
+    await Promise.all([branch, failAt(job, 'y')]).catch(() => Promise.race([branch, job.sleep('grace', 1)]));
+  },
   'a failed Promise.all() of limiters': (job) =>
     Promise.all([limit(() => receive(job)), limit(() => failAt(job, 'y'))]).catch(() => undefined),
+};
+/** Here the trace of that wait does not even change. */
+const CALLBACK_RACES: Record<string, Handler> = {
+  'a hand-written race inside a limiter': (job) =>
+    limit(() => handWrittenRace(receive(job), job.waitFor('y'))),
+  'a race of callbacks': (job) => raceOfCallbacks(receive(job), job.waitFor('y')),
+  'a race of callbacks on the calls': (job) => raceOfCallbacks(job.waitFor('x'), job.waitFor('y')),
+  'a race of callbacks whose winner has a step': (job) => {
+    const winner = async (): Promise<void> => {
+      await job.waitFor('y');
+      await job.step('note', () => undefined);
+    };
+    return raceOfCallbacks(receive(job), winner());
+  },
 };
 const REFUSAL = { code: 'KVD_JOB_FAILED', message: /'x(#\d)?' may have lost a race.*'x#\d'.*Promise\.race/ };
 
@@ -155,6 +167,17 @@ async function resultOf(queue: Queue, next = 'x#2'): Promise<unknown> {
 
 const hasWarned = (queue: Queue): boolean =>
   warnings.some((message) => message.includes(`queue '${queue.name}'`) && message.includes('lost a race'));
+
+/** What a handler does between starting a function and awaiting it. */
+const STARTED_EARLY: Record<string, Handler> = {
+  'starting another': async (job) => void receive(job, 'y'),
+  'a step in a limiter': (job) => limit(() => job.step('ask', () => undefined)),
+  'a callback': (job) => raceOfCallbacks(job.waitFor('y')),
+  'a failed Promise.all()': (job) =>
+    Promise.all([receive(job, 'z'), failAt(job, 'y')]).catch(() => undefined),
+  'a race with a promise that never settles': (job) =>
+    Promise.race([job.waitFor('y'), new Promise(() => undefined)]),
+};
 
 /** Each keeps the promise of a function that loses, and takes its value after the signal `go`. */
 const KEPT_LOSERS: Record<string, Handler> = {
@@ -239,16 +262,17 @@ for (const [mode, options] of MODES) {
         },
       );
 
-    for (const [name, race] of Object.entries(HIDDEN_RACES))
-      t.test(
-        `after ${name}, a round that begins ${when} is refused, or work() warns (${mode})`,
-        async (t) => {
-          const handler = withNextRound(race, next === 'go');
-          await t.rejects(resultOf(await start(t, handler, options), next), REFUSAL);
-          const queue = await startWork(t, handler, options);
-          t.strictSame([await resultOf(queue, next), hasWarned(queue)], ['2', true], 'the order of 0.5.0');
-        },
-      );
+    for (const [name, race] of Object.entries({ ...HIDDEN_RACES, ...CALLBACK_RACES }))
+      t.test(`after ${name}, a round that begins ${when} is refused or warned of (${mode})`, async (t) => {
+        const handler = withNextRound(race, next === 'go');
+        const workflow = await start(t, handler, options);
+        // Its loser looks like a function of STARTED_EARLY.
+        if (next === 'go' && name in CALLBACK_RACES)
+          t.strictSame([await resultOf(workflow, next), hasWarned(workflow)], ['2', true]);
+        else await t.rejects(resultOf(workflow, next), REFUSAL);
+        const queue = await startWork(t, handler, options);
+        t.strictSame([await resultOf(queue, next), hasWarned(queue)], ['2', true], 'the order of 0.5.0');
+      });
   }
 
   t.test(`a listener that settles the loser of a race drops no signal (${mode})`, async (t) => {
@@ -272,14 +296,16 @@ for (const [mode, options] of MODES) {
     t.strictSame([await resultOf(queue, 'go'), hasWarned(queue)], [['1', '2'], false]);
   });
 
-  t.test(`waits that begin before they are awaited can be repeated (${mode})`, async (t) => {
-    const handler: Handler = async (job) => {
-      const [first, other] = [receive(job), receive(job, 'y')];
-      await job.waitFor('go');
-      return [await first, await other, await receive(job)];
-    };
-    t.strictSame(await resultOf(await start(t, handler, options), 'go'), ['1', 'null', '2']);
-  });
+  for (const [what, meanwhile] of Object.entries(STARTED_EARLY))
+    t.test(`a function that is awaited after ${what} is no loser (${mode})`, async (t) => {
+      const handler: Handler = async (job) => {
+        const first = receive(job);
+        await meanwhile(job);
+        await job.waitFor('go');
+        return [await first, await receive(job)];
+      };
+      t.strictSame(await resultOf(await start(t, handler, options), 'go'), ['1', '2']);
+    });
 
   t.test(`the wait that a quorum of callbacks leaves behind is noticed (${mode})`, async (t) => {
     const handler: Handler = async (job) => {
@@ -350,3 +376,26 @@ t.test('Promise.all() in a workflow keeps async stack traces, on which close() r
   await queue.add(null, { id: 'a' });
   t.equal(await queue.result('a', { timeoutMs: 30_000 }), 'closed');
 });
+
+t.test(
+  'jobs whose steps end together continue one at a time, so no loser is held against another',
+  async (t) => {
+    const queue = newQueue();
+    let continuing = 0;
+    const handler = async (job: Job): Promise<number> => {
+      let most = 0;
+      for (let round = 0; round < 10; round += 1) {
+        await job.step('step', () => undefined);
+        continuing += 1;
+        for (let microtask = 0; microtask < 100; microtask += 1)
+          most = Math.max(most, await Promise.resolve(continuing));
+        continuing -= 1;
+      }
+      return most;
+    };
+    const jobs = await Promise.all(Array.from({ length: 20 }, () => queue.add(null)));
+    const worker = queue.workflow(handler, { ...QUIET, concurrency: jobs.length });
+    t.teardown(() => worker.close({ timeoutMs: 0 }));
+    t.strictSame(new Set(await Promise.all(jobs.map(({ id }) => queue.result(id)))), new Set([1]));
+  },
+);

@@ -8,7 +8,7 @@
 import { CallPromise, type Demand } from './call-promise.js';
 import { newMarkName, setMark } from './continuations.js';
 import { isPlainPromise } from './race-inputs.js';
-import type { InputObserver } from './reacting.js';
+import { reacting } from './reacting.js';
 
 class AbandonedPromise extends CallPromise<unknown> {
   override get demand(): Demand {
@@ -23,8 +23,6 @@ export class AllInputs {
   /** Set once the whole has failed. */
   private mark: AbandonedPromise | undefined;
 
-  constructor(private readonly observer: InputObserver) {}
-
   /** Returns what the combinator has to subscribe to. */
   observe(input: unknown): unknown {
     if (!isPlainPromise(input)) return input;
@@ -34,7 +32,7 @@ export class AllInputs {
         try {
           const value = await promise;
           this.pending -= 1;
-          if (this.mark === undefined) this.observer.onBranchEnded();
+          if (this.mark === undefined) for (const handler of reacting) handler.inputObserver.onBranchEnded();
           return value;
         } catch (error) {
           this.pending -= 1;
@@ -50,6 +48,6 @@ export class AllInputs {
     if (this.mark !== undefined || this.pending === 0) return;
     this.mark = new AbandonedPromise(() => undefined, new Set());
     setMark(this.name, this.mark);
-    this.observer.onBranchesAbandoned();
+    for (const handler of reacting) handler.inputObserver.onBranchesAbandoned();
   }
 }

@@ -35,8 +35,7 @@ function wrap(name: (typeof NAMES)[number]): () => boolean {
     apply(_, receiver: unknown, [iterable]: unknown[]): Promise<unknown> {
       const handler = reacting.size > 0 ? [...reacting].at(-1) : undefined;
       // In work(), the branches of a failed Promise.all() go on, as they did in 0.5.0.
-      const branches =
-        name === 'all' && handler?.options.isWorkflow ? new AllInputs(handler.inputObserver) : undefined;
+      const branches = name === 'all' && handler?.options.isWorkflow ? new AllInputs() : undefined;
       const inputs: unknown[] = [];
       const observe = (input: unknown): unknown => {
         inputs.push(input);

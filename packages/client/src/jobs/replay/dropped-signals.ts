@@ -5,6 +5,9 @@
  * Rule H7: signals go to the oldest wait that is not known to have lost. If that may be a loser, and another wait for the signal
  *   is pending or follows, `workflow()` fails the job. `work()` warns, because 0.5.0 let a loser take the signal.
  * Why: the other wait would hang or miss a signal. Letting it go first would swap the signals whenever the older one is needed.
+ *
+ * A function that the handler has started, and awaits only later, looks like a loser too. With one wait at a time, that is an
+ * ordinary program. So if the other wait begins only after the signal, and the older one may be such a function, both kinds warn.
  */
 import { KvdError } from '@kvd/protocol';
 import { type Call, quoted } from './call.js';
@@ -24,6 +27,8 @@ interface Receipt {
   readonly serial: number;
   /** The serial of the first wait of the loop that this one belongs to. */
   readonly loopSerial: number;
+  /** True if the handler may still await the wait's function without the worker noticing. */
+  readonly mayBeKept: boolean;
   /** `call`: it has led to a call. `loop`: to another wait for the signal. `use`: to code that the handler needs. */
   effect: 'none' | 'call' | 'loop' | 'use';
 }
@@ -31,6 +36,8 @@ interface Receipt {
 /** The handler can still use the signal, for example by awaiting a loser again. */
 interface Drop {
   readonly wait: WaitCall;
+  /** False if it only warrants a warning. */
+  readonly isRefused: boolean;
   isDropped(): boolean;
 }
 
@@ -40,6 +47,10 @@ export class DroppedSignals implements InputObserver {
   private readonly causes = new WeakMap<Call, Receipt>();
   /** The ordinary inputs of races that have not settled. */
   private readonly inputs = new Set<CallPromise<unknown>>();
+  /** The waits that the handler has begun itself, as opposed to a limiter. */
+  private readonly begunByHandler = new WeakSet<Call>();
+  /** CallPromise.lastSerial when the present reaction began. */
+  private reactionSerial = 0;
   private readonly drops = new Set<Drop>();
   /** The drop whose loser has settled in the present reaction. */
   private unreported: Drop | undefined;
@@ -56,35 +67,42 @@ export class DroppedSignals implements InputObserver {
     const { promise } = wait;
     const loopSerial = this.causes.get(wait)?.loopSerial ?? promise.serial;
     this.causes.delete(wait);
-    if (revivedLosers !== undefined) this.onReachedLosers(wait, revivedLosers, () => true);
+    if (revivedLosers !== undefined) this.onReachedLosers(wait, revivedLosers, true, () => true);
     if (revivedLosers !== undefined || promise.isNeeded) return true;
     const suspicion = this.possibleLosers.suspicionOf(wait);
-    // Code that has subscribed since the wait began can take the value at any time.
-    if (suspicion === 'none' && promise.isTraceCut) return true;
+    // Unless a race or a failure has cut the trace, other code has subscribed since the wait began.
+    const wasLeft =
+      suspicion === 'cut' || (promise.isTraceCut && this.possibleLosers.wasBesideFailedAll(wait));
+    const mayBeKept = promise.isTraceCut && !wasLeft;
     const losers = [...this.inputs].filter(
       (input) => input.lostAt >= promise.serial && !input.isTraced && input.hasLost,
     );
     const rival = this.receiversOf(wait.name).find(({ number }) => number > wait.number);
-    if (rival !== undefined && (suspicion !== 'none' || losers.length > 0)) this.refuse(wait, rival);
-    const receipt: Receipt = { wait, serial: CallPromise.lastSerial, loopSerial, effect: 'none' };
+    if (rival !== undefined && (suspicion !== 'none' || losers.length > 0)) this.report(wait, rival, true);
+
+    // What follows decides about the waits that begin later.
+    const receipt: Receipt = { wait, serial: CallPromise.lastSerial, loopSerial, mayBeKept, effect: 'none' };
     const isInsideLoser = (): boolean => losers.some((loser) => this.inputs.has(loser) && loser.hasLost);
     const isDropped = (): boolean =>
-      (receipt.effect === 'none' && suspicion === 'strong') ||
+      (receipt.effect === 'none' && suspicion !== 'none' && suspicion !== 'pool') ||
       ((receipt.effect === 'none' || receipt.effect === 'call') && isInsideLoser());
     this.causes.set(wait, receipt);
-    this.drops.add({ wait, isDropped });
+    const isInsideLimiter = !this.begunByHandler.has(wait) && suspicion !== 'callback' && !mayBeKept;
+    this.drops.add({ wait, isRefused: wasLeft || isInsideLimiter, isDropped });
     return !this.context.isClosed;
   }
 
   onSettled(call: Call): void {
     this.possibleLosers.onSettled(call);
     this.cause = this.causes.get(call);
+    this.reactionSerial = CallPromise.lastSerial;
   }
 
   onCall(call: Call): void {
     const { cause } = this;
     if (!this.context.isReacting) return;
     this.possibleLosers.onCall(call, isCallerNeeded);
+    if (call.type === 'signal' && isCallerNeeded()) this.begunByHandler.add(call);
     if (cause === undefined || cause.effect === 'use') return;
     if (isCallerNeeded()) cause.effect = 'use';
     else if (call.type === 'signal' && call.name === cause.wait.name) cause.effect = 'loop';
@@ -99,12 +117,20 @@ export class DroppedSignals implements InputObserver {
   onInputSettled(input: CallPromise<unknown>): void {
     const { cause } = this;
     if (isLive(input)) this.possibleLosers.onWinnerSeen();
+    // A race that an earlier outcome has already won shows that the handler keeps promises.
+    if (isLive(input) && input.serial > this.reactionSerial)
+      for (const drop of this.drops) if (!drop.isRefused) this.drops.delete(drop);
     if (cause === undefined) return;
     if (isLive(input)) cause.effect = 'use';
     // A listener that is older than the race may have settled the loser, as with a condition variable.
     const isListener = (): boolean => cause.effect === 'loop' && cause.loopSerial < input.serial;
     if (input.hasLost && input.lostAt <= cause.serial)
-      this.onReachedLosers(cause.wait, [input], () => cause.effect !== 'use' && !isListener());
+      this.onReachedLosers(
+        cause.wait,
+        [input],
+        !cause.mayBeKept,
+        () => cause.effect !== 'use' && !isListener(),
+      );
   }
 
   onBranchEnded(): void {
@@ -120,7 +146,7 @@ export class DroppedSignals implements InputObserver {
     const { unreported, cause } = this;
     this.possibleLosers.onReacted();
     this.unreported = undefined;
-    if (unreported?.isDropped() && cause?.effect !== 'call') {
+    if (unreported?.isRefused && unreported.isDropped() && cause?.effect !== 'call') {
       const what = `an async function that had lost a race has received the signal ${quoted(unreported.wait.name)}`;
       this.context.warnOnce(
         'loser',
@@ -130,7 +156,7 @@ export class DroppedSignals implements InputObserver {
     }
     for (const drop of this.drops) {
       const [rival] = drop.isDropped() ? this.receiversOf(drop.wait.name) : [];
-      if (rival !== undefined) this.refuse(drop.wait, rival);
+      if (rival !== undefined) this.report(drop.wait, rival, drop.isRefused);
       if (rival !== undefined || !drop.isDropped()) this.drops.delete(drop);
     }
   }
@@ -138,19 +164,20 @@ export class DroppedSignals implements InputObserver {
   private onReachedLosers(
     wait: WaitCall,
     losers: readonly CallPromise<unknown>[],
+    isRefused: boolean,
     isUnused: () => boolean,
   ): void {
     const countUses = (): number => losers.reduce((sum, { uses }) => sum + uses, 0);
     const uses = countUses();
-    this.unreported = { wait, isDropped: () => countUses() === uses && isUnused() };
+    this.unreported = { wait, isRefused, isDropped: () => countUses() === uses && isUnused() };
     this.drops.add(this.unreported);
   }
 
-  private refuse(loser: WaitCall, rival: WaitCall): void {
+  private report(loser: WaitCall, rival: WaitCall, isRefused: boolean): void {
     const { context } = this;
     const problem = `the wait ${quoted(loser.id)} may have lost a race, and would keep a signal from ${quoted(rival.id)}`;
     const advice = 'pass the call of waitFor() itself to Promise.race(), or use another signal name';
-    if (!context.options.isWorkflow) return context.warnOnce('possible loser', problem, advice);
+    if (!isRefused || !context.options.isWorkflow) return context.warnOnce('possible loser', problem, advice);
     context.failJob(new KvdError('KVD_BAD_REQUEST', `${problem}: ${advice}, and then retry the job`));
   }
 }

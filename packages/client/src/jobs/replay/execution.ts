@@ -92,6 +92,7 @@ export class Execution implements CallContext, ReactingHandler {
   private readonly feed: HistoryFeed;
   private readonly calls = new CallLog(this);
   private phase: 'unloaded' | 'running' | 'closed' = 'unloaded';
+  private isUsed = false;
   private handlerEnd: 'returned' | 'threw' | undefined;
   private readonly rechecks = new Rechecks();
   private readonly turns = new TurnLoop(
@@ -174,6 +175,7 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   step(name: string, request: StepRequest): Promise<unknown> {
+    this.onFirstUse();
     const scope = this.scope.current();
     if (scope === this.scope) return this.register(this.steps.begin(name, request));
     const result = this.steps.runNested(scope, name, request);
@@ -182,12 +184,20 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   wait(type: WaitCallType, name: string, build: (target: WaitTarget) => WaitOperation): Promise<unknown> {
+    this.onFirstUse();
     return this.register(this.waits.begin(type, name, build));
   }
 
   setProgress(json: string): Promise<void> {
+    this.onFirstUse();
     this.schedule();
     return this.progress.report(json, this.isReacting && !this.isInsideStep);
+  }
+
+  /** The handler may have awaited I/O, such as that of a schema, since this execution was created. */
+  private onFirstUse(): void {
+    if (!this.isUsed && !this.isReacting) this.react(() => undefined);
+    this.isUsed = true;
   }
 
   identify(name: string): CallIdentity {
@@ -452,6 +462,11 @@ export class Execution implements CallContext, ReactingHandler {
   /** Returns true if the turn is over. */
   private deliverNext(): boolean {
     const { order, cancellation } = this;
+    // Promises that settle in a reaction are attributed to its handler, so two must not share their microtasks.
+    if (reacting.size > 0 && (cancellation.isDue || order.next !== undefined)) {
+      this.schedule();
+      return true;
+    }
     if (cancellation.isDue) {
       this.react(() => cancellation.raise(++this.clock));
       return true;

@@ -11,8 +11,13 @@ import { queueMicrotask } from '@kvd/socket';
 import type { Call } from './call.js';
 import { WaitCall } from './wait-call.js';
 
-/** `weak`: the code that has continued is hidden too, as when a pool starts its next task. */
-export type Suspicion = 'none' | 'weak' | 'strong';
+/**
+ * - `pool`: hidden code has continued after a hidden winner, as when a pool starts its next task.
+ * - `callback`: the handler has continued after one.
+ * - `abandoned`: a `Promise.all()` has left branches behind.
+ * - `cut`: the trace has become shorter.
+ */
+export type Suspicion = 'none' | 'pool' | 'callback' | 'abandoned' | 'cut';
 
 /** A function whose trace does not reach the handler. */
 interface Winner {
@@ -37,8 +42,8 @@ export class PossibleLosers {
   private readonly inherited = new Map<Call, Winner>();
   private readonly suspicions = new WeakMap<WaitCall, Suspicion>();
   private readonly besideWinner = new WeakSet<WaitCall>();
-  /** A combinator that has ended accounts for a shorter trace of these. */
-  private readonly besideCombinator = new WeakSet<WaitCall>();
+  /** A `Promise.all()` that has failed accounts for a shorter trace of these. */
+  private readonly besideFailedAll = new WeakSet<WaitCall>();
 
   /** `receivers`: the outstanding waits for each signal. */
   constructor(private readonly receivers: ReadonlyMap<string, ReadonlySet<WaitCall>>) {}
@@ -47,11 +52,15 @@ export class PossibleLosers {
     return this.besideWinner.has(wait);
   }
 
+  wasBesideFailedAll(wait: WaitCall): boolean {
+    return this.besideFailedAll.has(wait);
+  }
+
   /** For a wait that has just been traced, without reaching the handler. */
   suspicionOf(wait: WaitCall): Suspicion {
     if (wait.hasEverLost) return 'none';
-    const isCut = wait.promise.isTraceCut && this.besideWinner.has(wait) && !this.besideCombinator.has(wait);
-    return isCut ? 'strong' : (this.suspicions.get(wait) ?? 'none');
+    const isCut = wait.promise.isTraceCut && this.besideWinner.has(wait) && !this.besideFailedAll.has(wait);
+    return isCut ? 'cut' : (this.suspicions.get(wait) ?? 'none');
   }
 
   /** Must be called before the call settles. Returns undefined if there is nothing to find out. */
@@ -93,7 +102,7 @@ export class PossibleLosers {
     if (reaction?.isInWinner) {
       this.inherited.set(call, reaction);
       this.reaction = undefined;
-    } else if (reaction?.suspicion === 'none') reaction.suspicion = isCallerNeeded() ? 'strong' : 'weak';
+    } else if (reaction?.suspicion === 'none') reaction.suspicion = isCallerNeeded() ? 'callback' : 'pool';
   }
 
   /** The latest outcome has reached a combinator, which accounts for what follows. */
@@ -105,8 +114,8 @@ export class PossibleLosers {
   onBranchesAbandoned(): void {
     for (const waits of this.receivers.values())
       for (const wait of waits) {
-        if (isHidden(wait)) this.suspicions.set(wait, 'strong');
-        else this.besideCombinator.add(wait);
+        if (isHidden(wait)) this.suspicions.set(wait, 'abandoned');
+        else this.besideFailedAll.add(wait);
       }
   }
 
@@ -115,8 +124,8 @@ export class PossibleLosers {
     this.reaction = undefined;
     for (const wait of waits) {
       // The tasks of a pool often wait for the same signal.
-      const isWeak = suspicion === 'weak' && !names?.has(wait.name) && !this.suspicions.has(wait);
-      if (suspicion === 'strong' || isWeak) this.suspicions.set(wait, suspicion);
+      const applies = suspicion === 'callback' || (suspicion === 'pool' && !names?.has(wait.name));
+      if (applies && (this.suspicions.get(wait) ?? 'pool') === 'pool') this.suspicions.set(wait, suspicion);
     }
   }
 
