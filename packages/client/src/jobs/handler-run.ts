@@ -192,7 +192,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     if (how === 'returned') {
       const { context, reference, notes, endedWaits } = this.dispatch;
       const isRequest = (json: string): boolean => json.includes(`"${CANCEL_REQUEST}":`);
-      if (this.current?.hasIgnoredCancellation ?? [notes.text, ...endedWaits].some(isRequest))
+      const { current } = this;
+      if (current?.isUsed ? current.hasIgnoredCancellation : [notes.text, ...endedWaits].some(isRequest))
         context.warnOnce(
           'cancellation',
           `job '${reference.id}' of queue '${reference.queue}' completes, although it was asked to cancel`,

@@ -17,7 +17,7 @@ import type { CallContext } from './context.js';
 import { findMarkOfCaller } from './continuations.js';
 import type { PossibleLosers } from './possible-losers.js';
 import { addWhilePending } from './race-inputs.js';
-import type { InputObserver } from './reacting.js';
+import type { InputObserver, ObservedInput } from './reacting.js';
 import type { WaitCall } from './wait-call.js';
 
 /** A signal that a wait has received, although no trace led from that to the handler. */
@@ -63,7 +63,7 @@ export class DroppedSignals implements InputObserver {
   ) {}
 
   /** Must be called before the wait receives a signal. Returns false if the job has failed instead. */
-  admits(wait: WaitCall, revivedLosers: readonly CallPromise<unknown>[] | undefined): boolean {
+  admits(wait: WaitCall, revivedLosers: readonly ObservedInput[] | undefined): boolean {
     const { promise } = wait;
     const loopSerial = this.causes.get(wait)?.loopSerial ?? promise.serial;
     this.causes.delete(wait);
@@ -114,7 +114,7 @@ export class DroppedSignals implements InputObserver {
     for (const input of inputs) addWhilePending(input, this.inputs);
   }
 
-  onInputSettled(input: CallPromise<unknown>): void {
+  onInputSettled(input: ObservedInput): void {
     const { cause } = this;
     if (isLive(input)) this.possibleLosers.onWinnerSeen();
     // A race that an earlier outcome has already won shows that the handler keeps promises.
@@ -163,7 +163,7 @@ export class DroppedSignals implements InputObserver {
 
   private onReachedLosers(
     wait: WaitCall,
-    losers: readonly CallPromise<unknown>[],
+    losers: readonly ObservedInput[],
     isRefused: boolean,
     isUnused: () => boolean,
   ): void {
@@ -189,6 +189,6 @@ function isCallerNeeded(): boolean {
 }
 
 /** An input on a trace that did not reach the handler may itself be inside the loser. */
-function isLive(input: CallPromise<unknown>): boolean {
+function isLive(input: ObservedInput): boolean {
   return input.demand === 'awaited' && (input.isNeeded || !input.isTraced);
 }

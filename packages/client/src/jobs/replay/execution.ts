@@ -84,6 +84,8 @@ export class Execution implements CallContext, ReactingHandler {
   readonly store = new HistoryStore(() => this.host.dispatch);
   readonly check: ReplayCheck;
   clock = 0;
+  /** True once the handler has made a call or reported progress. */
+  isUsed = false;
   private readonly steps: Steps;
   private readonly waits: Waits;
   private readonly losers: StoppedLosers;
@@ -92,7 +94,6 @@ export class Execution implements CallContext, ReactingHandler {
   private readonly feed: HistoryFeed;
   private readonly calls = new CallLog(this);
   private phase: 'unloaded' | 'running' | 'closed' = 'unloaded';
-  private isUsed = false;
   private handlerEnd: 'returned' | 'threw' | undefined;
   private readonly rechecks = new Rechecks();
   private readonly turns = new TurnLoop(

@@ -1,11 +1,21 @@
 /** The handlers that are reacting to an outcome. The promises and combinators of other code are left alone. */
-import type { CallPromise } from './call-promise.js';
 import type { Combination } from './combinations.js';
+
+/** The CallPromise that is an input of a combinator, or stands for one. */
+export interface ObservedInput {
+  readonly demand: string;
+  readonly hasLost: boolean;
+  readonly isTraced: boolean;
+  readonly isNeeded: boolean;
+  readonly serial: number;
+  readonly lostAt: number;
+  readonly uses: number;
+}
 
 /** What becomes of the inputs of a handler's combinators. */
 export interface InputObserver {
   /** An ordinary input of a race, or a loser that `then()` has derived from a call, is about to settle. */
-  onInputSettled(input: CallPromise<unknown>): void;
+  onInputSettled(input: ObservedInput): void;
   /** An ordinary input of a `Promise.all()` that has not failed is fulfilled. */
   onBranchEnded(): void;
   /** A `Promise.all()` has failed, and some of its ordinary inputs are pending. */

@@ -398,7 +398,8 @@ export class Waits {
   /** Queues a write for the wait. What it does is decided when its turn has come, because the demand may change again. */
   private reconcile(wait: WaitCall): void {
     if (wait.end !== undefined) this.context.order.offer(wait.end.outcome);
-    const { hasLost } = wait;
+    // Computing the demand for each link of a new chain of then() calls would take quadratic time.
+    const hasLost = wait.stored !== 'unknown' && wait.hasLost;
     wait.hasEverLost ||= hasLost;
     if (wait.stored === 'no' && hasLost) this.forget(wait);
     const wanted = this.changeOf(wait);
