@@ -102,4 +102,27 @@ export const REGRESSIONS: readonly {
       signals: [{ name: 'approve', atMs: 17 }],
     },
   },
+  {
+    name: 'a replay that adds a loser early does not take the signal of a newer wait',
+    seed: 7834,
+    program: {
+      method: 'workflow',
+      body: {
+        type: 'all',
+        parts: [
+          {
+            type: 'race',
+            parts: [
+              { type: 'signal', name: 'approve' },
+              { type: 'signal', name: 'approve', timeoutMs: 5 },
+            ],
+          },
+          { type: 'signal', name: 'approve' },
+        ],
+        isChained: true,
+      },
+      signals: [{ name: 'approve', atMs: 2 }],
+      cancelAtMs: 59,
+    },
+  },
 ];

@@ -349,7 +349,8 @@ export class Waits {
 
   /** The newer waits that are ahead of a wait that is to be added again. One whose place is final stays there (H6). */
   private overtakersOf(wait: WaitCall): WaitCall[] {
-    if (!wait.mayBeOvertaken || this.changeOf(wait) !== 'add') return [];
+    // A replay can add a wait that an earlier run has withdrawn before it finds that the wait has lost.
+    if (!wait.mayBeOvertaken || !wait.hasEverLost || this.changeOf(wait) !== 'add') return [];
     const hasFinalPlace = ({ end, place }: WaitCall): boolean =>
       end !== undefined &&
       (end.record.outcome !== 'signal' ||
