@@ -67,7 +67,7 @@ const KINDS = [
 
 /**
  * Generates the random commands of one run. Each run uses `paused` or its alias, not both: 0.4.0 has no defined result
- * for that.
+ * for that, because it depends on restarts. So no run uses the alias of `begun`, which the state machine writes itself.
  */
 function commandsFor(random: () => number, leader: KvState, leases: readonly number[]) {
   const pick = <T>(items: readonly T[]): T => items[Math.floor(random() * items.length)] as T;
@@ -80,7 +80,7 @@ function commandsFor(random: () => number, leader: KvState, leases: readonly num
       `ready/${pick(POSITIONS)}`,
       `later/0001700000000500-${pick(POSITIONS)}`,
       `step/${pick(IDS)}/00001`,
-      pick(['paused', 'limit', 'begun']) + slash,
+      pick([`paused${slash}`, `limit${slash}`, 'begun']),
     ]);
   const held = () => (leases.length === 0 ? {} : { lease: pick(leases) });
   const id = (): string => pick(IDS.slice(0, -1));
