@@ -109,7 +109,7 @@ export class Execution implements CallContext, ReactingHandler {
     this.steps = new Steps(this);
     this.waits = new Waits(this);
     this.losers = new StoppedLosers(this, this.waits, () => this.steps.outstanding.size);
-    this.cancellation = new Cancellation(this.steps, this.waits);
+    this.cancellation = new Cancellation(this, this.steps, this.waits);
     this.check = new ReplayCheck(this);
     this.feed = new HistoryFeed(this, this.steps, this.waits, this.cancellation, this.check);
     this.react(() => undefined);
@@ -207,18 +207,11 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   private register(call: Call): Promise<unknown> {
-    const { cancellation } = this;
     this.waits.onUnblocked();
     this.waits.droppedSignals.onCall(call);
     // Handlers that start together react in the same microtasks. A combinator belongs to the one that made the last call.
     if (reacting.delete(this)) reacting.add(this);
-    if (cancellation.rejects(call)) {
-      if (call instanceof StepCall) this.steps.outstanding.delete(call);
-      this.clock += 1;
-      cancellation.raise(this.clock, call);
-      call.failure = { error: cancellation.error };
-      this.settle(call);
-    } else this.calls.add(call);
+    if (!this.cancellation.holds(call)) this.calls.add(call);
     this.schedule();
     return call.promise;
   }
@@ -228,7 +221,7 @@ export class Execution implements CallContext, ReactingHandler {
     call.settledAt = this.clock;
     this.calls.onSettled(call);
     this.waits.onSettled(call);
-    this.cancellation.onSettled(call, this.clock);
+    this.cancellation.onSettled(call);
     if (failure === undefined) return call.resolve(value);
     this.check.onRejected(call, failure.error);
     call.reject(failure.error);
@@ -293,6 +286,7 @@ export class Execution implements CallContext, ReactingHandler {
     this.phase = 'closed';
     this.timer.clear();
     this.steps.close(reason);
+    this.cancellation.close(reason);
     this.writes.dropNewCalls();
     this.progress.skip(false);
     this.schedule();
@@ -368,11 +362,14 @@ export class Execution implements CallContext, ReactingHandler {
     this.turns.waitFor(this.store.readEnded().then(onRead));
   }
 
-  /** Every stopped loser is traced again before the job may be suspended, and before it is canceled. */
+  /** Every stopped loser is traced again before the job may be suspended, and whenever it could be canceled. */
   private traceLosers(): Promise<unknown> | undefined {
-    const { steps, order } = this;
+    const { steps, order, cancellation } = this;
     const isIdle = order.next === undefined && !steps.isRunning && steps.startable.length === 0;
-    return this.waits.traceLosers(order.throughNext(), isIdle || this.cancellation.isDue);
+    return this.waits.traceLosers(
+      order.throughNext(),
+      isIdle || cancellation.isDue || cancellation.hasSparedWaits,
+    );
   }
 
   private turnAfterClose(dispatch: Dispatch): void {
@@ -469,7 +466,8 @@ export class Execution implements CallContext, ReactingHandler {
       return true;
     }
     if (cancellation.isDue) {
-      this.react(() => cancellation.raise(++this.clock));
+      this.clock += 1;
+      this.react(() => cancellation.raise());
       return true;
     }
     const outcome = order.next;
@@ -500,7 +498,8 @@ export class Execution implements CallContext, ReactingHandler {
   private reviveLosers(): boolean {
     const { waits, order } = this;
     if (!waits.hasStoppedLosers) return false;
-    if (this.check.firstMissing !== undefined)
+    // A loser that has received a cancellation has left no outcome in the history.
+    if (this.check.firstMissing !== undefined && !this.cancellation.hasSparedWaits)
       return order.following !== undefined && waits.reviveLosers(order.following);
     return this.timer.hasElapsed(`blocked ${this.calls.length}`, BLOCKED_MS) && waits.reviveLosers();
   }
@@ -532,6 +531,7 @@ export class Execution implements CallContext, ReactingHandler {
       // A function runs at once, and may have made further calls.
       return this.schedule();
     }
+    if (writes.isEmpty) steps.recordInterrupted();
     const versionCheck = writes.checkVersion(dispatch);
     if (versionCheck !== undefined) return this.turns.waitFor(versionCheck);
     const isIdle = handlerEnd === undefined && !steps.isRunning && this.isWaiting;

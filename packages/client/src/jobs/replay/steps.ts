@@ -57,13 +57,15 @@ export class StepCall extends Call {
   recordId: string | undefined;
   /** True if a worker that was lost may have run it. A cancellation then lets it run again, so that its outcome is known. */
   mayHaveRun = false;
+  /** True if the function of another step waits for it. */
+  isUsedByStep = false;
   /** True if a released worker stored its error. */
   isOfReleasedWorker = false;
 
   constructor(
     identity: CallIdentity,
     readonly request: StepRequest,
-    onDemandChange: () => void,
+    onDemandChange: (isUse: boolean) => void,
   ) {
     super(identity, onDemandChange);
     this.type = request.type;
@@ -104,6 +106,8 @@ export class Steps {
   private readonly backingOff = new Map<string, StepCall>();
   /** The waits that delay an attempt, and have not ended. */
   readonly pendingBackoffs = new Set<string>();
+  /** The calls that a cancellation has ended, with their errors, until those are stored. */
+  private readonly interrupted = new Map<StepCall, KvdError>();
   private readonly failedNames = new Set<string>();
   private readonly stored = new Map<string, { readonly step: StoredStep; readonly outcome: Outcome }>();
   private readonly lastAttempts = new Map<string, CallEvent>();
@@ -160,7 +164,10 @@ export class Steps {
   begin(name: string, request: StepRequest): StepCall {
     const { context, branches } = this;
     const identity = context.identify(name);
-    const call = new StepCall(identity, request, () => context.schedule());
+    const call: StepCall = new StepCall(identity, request, (isUse) => {
+      call.isUsedByStep ||= isUse && context.scope.current() !== context.scope;
+      context.schedule();
+    });
     if (!context.isReacting && this.failedNames.has(name)) call.branch = branches.current;
     if (identity.hasSiblings && context.isReacting) branches.enter(call.id);
     this.outstanding.add(call);
@@ -255,13 +262,24 @@ export class Steps {
       if (call.isCancelable && this.backingOff.delete(backoff)) this.due.push(call);
   }
 
+  /**
+   * Stores the errors of the interrupted steps once the other steps have ended, because the first of them raises the cancellation
+   * (rule H4). Must be called when the handler has received every outcome, and no write is queued.
+   */
+  recordInterrupted(): void {
+    if (this.interrupted.size === 0) return;
+    const isLast = [...this.outstanding].every((call) => call.hasLost || this.interrupted.has(call));
+    for (const [call, error] of this.interrupted)
+      if ((isLast || call.isUsedByStep) && this.interrupted.delete(call)) this.recordFailure(call, error);
+  }
+
   startAll(): void {
     const { startable } = this;
     this.due = this.due.filter((call) => call.isOnHold);
     for (const call of startable) {
       const { request, mayHaveRun } = call;
       call.mayHaveRun = false;
-      if (call.cancellation !== undefined && !mayHaveRun) this.recordFailure(call, call.cancellation);
+      if (call.cancellation !== undefined && !mayHaveRun) this.interrupted.set(call, call.cancellation);
       else if (this.context.store.isFull) this.failAsUnstorable(call.id, tooManySteps());
       else if (request.type === 'step' && this.closeReason === undefined)
         void call.asyncContext.runInAsyncScope(() => this.run(call, request));
@@ -407,7 +425,7 @@ export class Steps {
     const { context } = this;
     const mayRetry = context.options.isWorkflow && !isPermanent(error);
     const delayMs = mayRetry ? backoffAfter(call.attempt, options, context.record) : null;
-    if (call.cancellation !== undefined) this.recordFailure(call, canceledBy(call.cancellation, error));
+    if (call.cancellation !== undefined) this.interrupted.set(call, canceledBy(call.cancellation, error));
     else if (delayMs === null) this.recordFailure(call, error);
     else this.recordAttempt(call, error, delayMs);
   }

@@ -9,7 +9,6 @@
  */
 import {
   CANCEL_REQUEST,
-  type KvdError,
   type StoredWait,
   type TxnOperation,
   typeOfWait,
@@ -490,10 +489,7 @@ export class Waits {
     return wait.end === undefined && demands.includes(wait.promise.demand) && this.isWanted(wait);
   }
 
-  /**
-   * The waits that a cancellation rejects, in the order of their calls. Rejecting any other would be an unhandled rejection, or go
-   * unnoticed.
-   */
+  /** The waits that the handler's code continues after, in the order of their calls. */
   get awaited(): WaitCall[] {
     const awaited = [...this.outstanding].filter(
       (wait) => wait.promise.demand === 'awaited' && this.isWanted(wait),
@@ -501,14 +497,20 @@ export class Waits {
     return awaited.sort((a, b) => a.number - b.number);
   }
 
+  /** In the order of their calls, including the withdrawn ones. */
+  get unsettled(): WaitCall[] {
+    const waits = new Set([...this.byName.values(), ...this.outstanding]);
+    return [...waits].filter(({ isSettled }) => !isSettled).sort((a, b) => a.number - b.number);
+  }
+
   /** Rejects the waits of a handler that has been given up (evicted-handlers.ts). */
   unwind(reason: unknown): void {
     for (const wait of this.outstanding) wait.reject(reason);
   }
 
-  cancel(wait: WaitCall, error: KvdError): void {
+  /** The wait must have its `failure`. */
+  cancel(wait: WaitCall): void {
     wait.isCanceled = true;
-    wait.failure = { error };
     this.context.settle(wait);
     this.reconcile(wait);
   }
