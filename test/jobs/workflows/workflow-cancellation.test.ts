@@ -109,7 +109,7 @@ for (const [mode, options] of MODES) {
       const unlocked = new Promise<void>((resolve) => {
         unlock = resolve;
       });
-      const holder = async (): Promise<unknown> => await job.waitFor('x').finally(unlock);
+      const holder = async (): Promise<unknown> => job.waitFor('x').finally(unlock);
       await Promise.race([holder(), job.sleep('soon', 1)]);
       await job.waitFor('go').catch(() => unlocked);
       await job.step('undo', () => undefined);
@@ -157,7 +157,7 @@ t.test('a step that awaits an interrupted step ends too', async (t) => {
     const first = ACTIVITIES['a step that stops']?.(job, () => undefined);
     const second = job.step('second', async () => {
       isRunning = true;
-      return await first;
+      return first;
     });
     return second.catch(codeOf);
   });

@@ -109,12 +109,16 @@ function newMutex(): () => Promise<() => void> {
 async function loseWithLock(
   job: Job,
   next: (acquire: ReturnType<typeof newMutex>) => unknown,
+  wait = (): Promise<unknown> => job.waitFor('late'),
 ): Promise<unknown> {
   const acquire = newMutex();
   const ask = async (): Promise<void> => {
     const release = await acquire();
-    await job.waitFor('late');
-    release();
+    try {
+      await wait();
+    } finally {
+      release();
+    }
   };
   await Promise.race([ask(), job.sleep('patience', 1)]);
   return await next(acquire);
@@ -143,8 +147,20 @@ const BESIDE_A_LOSER: Record<string, (job: Job) => Promise<unknown>> = {
     }),
   'a pool': (job) => {
     const limit = newLimiter();
-    const pool = (): unknown => Promise.all([limit(() => go(job)), limit(async () => undefined)]);
+    const pool = (): unknown => Promise.all([limit(() => go(job)), limit(async () => null)]);
     return Promise.race([loseWithLock(job, pool), stop(job)]);
+  },
+  'a pool, while the loser has branches and catches its errors': (job) => {
+    const limit = newLimiter();
+    const pool = (): unknown => Promise.all([limit(() => go(job)), limit(async () => null)]);
+    const ask = async (name: string): Promise<unknown> => {
+      try {
+        return await job.waitFor(name);
+      } catch {
+        return job.step('undo', () => undefined).catch(() => job.finishIfSignalsRead('undone'));
+      }
+    };
+    return loseWithLock(job, pool, () => Promise.all([ask('late'), ask('other')]));
   },
   'a wait that two races share': (job) => {
     const stopped = job.waitFor('stop');
@@ -162,7 +178,7 @@ for (const [mode, options] of MODES)
       for (const signal of ['late', 'next']) await queue.signal('a', signal);
       await waitsFor(queue, 'go');
       await queue.signal('a', 'go');
-      await queue.result('a');
+      t.not(await queue.result('a'), 'undone');
       t.equal((await queue.get('a'))?.unreadSignals, 1, 'the loser has not taken its signal');
     });
 
@@ -195,26 +211,53 @@ for (const [mode, options] of MODES) {
   });
 }
 
-t.test('a branch that may need the lock of a loser, or may be slow, is reported in every job', async (t) => {
-  const [inAll, inRace, withListener] = [newQueue(), newQueue(), newQueue()];
-  const workers = [
-    inAll.workflow((job) => Promise.all([needLock(job), stop(job)]), QUIET),
-    inRace.workflow((job) => Promise.race([needLock(job), stop(job)]), QUIET),
-    withListener.workflow(besideListener, QUIET),
-  ];
-  t.teardown(() => Promise.all(workers.map((worker) => worker.close())));
-  const expectWarning = async (queue: Queue, id: string): Promise<void> => {
-    await queue.add(null, { id });
-    await signalLate(queue, id);
-    const warning = new RegExp(`'${id}' of queue '${queue.name}'.*stopped at waitFor\\('late'\\)`);
-    await until(async () => warnings.some((message) => warning.test(message)), 'the warning');
-    await reaches(queue, 'suspended', id);
-    t.equal((await queue.get(id))?.waits?.['stop']?.outcome, undefined, 'the job goes on waiting');
-  };
-  await Promise.all(
-    [inAll, inRace, withListener].flatMap((queue) => ['a', 'b'].map((id) => expectWarning(queue, id))),
-  );
-});
+async function needGenerator(job: Job): Promise<unknown> {
+  const answers = (async function* () {
+    for (;;) yield await job.waitFor('late');
+  })();
+  await Promise.race([answers.next(), job.sleep('patience', 1)]);
+  return answers.next();
+}
+
+/** Each has a blocked branch, and continues at the signal `next`. */
+const BEHIND_A_LOSER: Record<string, (job: Job) => Promise<unknown>> = {
+  'Promise.all()': (job) => Promise.all([needLock(job), go(job)]),
+  'Promise.allSettled()': (job) => Promise.allSettled([needLock(job), go(job)]),
+  'a race': (job) => Promise.race([needLock(job), go(job)]),
+  'a handler with a listener': (job) => {
+    void go(job);
+    return needLock(job);
+  },
+  'a limiter': (job) => {
+    const use = (acquire: () => Promise<unknown>): unknown =>
+      newLimiter()(() => acquire().then(() => job.step('use', () => undefined)));
+    return Promise.allSettled([loseWithLock(job, use), go(job)]);
+  },
+  'a race with a generator': (job) => Promise.race([needGenerator(job), go(job)]),
+};
+const BLOCKED = { code: 'KVD_JOB_FAILED', message: /a branch is blocked by .* waitFor\('late'\)/ };
+
+for (const [mode, options] of MODES)
+  for (const [where, handler] of Object.entries(BEHIND_A_LOSER))
+    t.test(`a workflow fails if a branch in ${where} needs what a loser holds (${mode})`, async (t) => {
+      const queue = await start(t, handler, options);
+      await signalLate(queue, 'a');
+      await queue.signal('a', 'next');
+      await t.rejects(queue.result('a', { timeoutMs: 30_000 }), BLOCKED);
+    });
+
+t.test(
+  'an idle workflow that a loser blocks fails too, and goes on once the code is corrected',
+  async (t) => {
+    let branch = needLock;
+    const queue = await start(t, (job) => Promise.race([branch(job), stop(job)]));
+    await signalLate(queue, 'a');
+    await t.rejects(queue.result('a', { timeoutMs: 60_000 }), BLOCKED);
+    branch = (job) => Promise.race([job.waitFor('late'), job.sleep('patience', 1)]).then(() => 'free');
+    await queue.retry('a');
+    t.equal(await queue.result('a'), 'free');
+  },
+);
 
 // These cases share one test, because each takes 90 s.
 t.test('a job that needs what an unreachable handler holds fails, and a slow one does not', async (t) => {

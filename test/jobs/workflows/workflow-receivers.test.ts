@@ -134,6 +134,8 @@ const CALLBACK_RACES: Record<string, Handler> = {
     limit(() => handWrittenRace(receive(job), job.waitFor('y'))),
   'a race of callbacks': (job) => raceOfCallbacks(receive(job), job.waitFor('y')),
   'a race of callbacks on the calls': (job) => raceOfCallbacks(job.waitFor('x'), job.waitFor('y')),
+  'a race with a callback as its input': (job) =>
+    Promise.race([raceOfCallbacks(job.waitFor('x')), job.waitFor('y')]),
   'a race of callbacks whose winner has a step': (job) => {
     const winner = async (): Promise<void> => {
       await job.waitFor('y');
@@ -265,11 +267,7 @@ for (const [mode, options] of MODES) {
     for (const [name, race] of Object.entries({ ...HIDDEN_RACES, ...CALLBACK_RACES }))
       t.test(`after ${name}, a round that begins ${when} is refused or warned of (${mode})`, async (t) => {
         const handler = withNextRound(race, next === 'go');
-        const workflow = await start(t, handler, options);
-        // Its loser looks like a function of STARTED_EARLY.
-        if (next === 'go' && name in CALLBACK_RACES)
-          t.strictSame([await resultOf(workflow, next), hasWarned(workflow)], ['2', true]);
-        else await t.rejects(resultOf(workflow, next), REFUSAL);
+        await t.rejects(resultOf(await start(t, handler, options), next), REFUSAL);
         const queue = await startWork(t, handler, options);
         t.strictSame([await resultOf(queue, next), hasWarned(queue)], ['2', true], 'the order of 0.5.0');
       });
@@ -305,6 +303,17 @@ for (const [mode, options] of MODES) {
         return [await first, await receive(job)];
       };
       t.strictSame(await resultOf(await start(t, handler, options), 'go'), ['1', '2']);
+    });
+
+  for (const combinator of ['all', 'allSettled'] as const)
+    t.test(`a function in a limiter that ${combinator}() awaits later is no loser (${mode})`, async (t) => {
+      const handler: Handler = async (job) => {
+        const first = limit(() => receive(job));
+        await limit(() => job.step('ask', () => undefined));
+        await (Promise[combinator] as typeof Promise.all).call(Promise, [first, job.waitFor('go')]);
+        return receive(job);
+      };
+      t.equal(await resultOf(await start(t, handler, options), 'go'), '2');
     });
 
   t.test(`the wait that a quorum of callbacks leaves behind is noticed (${mode})`, async (t) => {

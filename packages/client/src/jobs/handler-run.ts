@@ -2,8 +2,8 @@
  * One call of a job's handler, from its start until it ends or the worker gives it up. While the job is suspended, the run
  * stays in the worker's cache, and the next dispatch continues it. A `Job` is the handler's view of its run.
  *
- * Rule: the waits of a run that has been given up settle only to end a deadlock (evicted-handlers.ts). Its steps reject, a
- *   little later each time.
+ * Rule: the waits of a run that has been given up settle only to find or end a deadlock (lock-probe.ts, evicted-handlers.ts).
+ *   Its steps reject, a little later each time.
  * Why: a rejected wait would run `catch` blocks although nothing has failed. A step may be inside a limiter that other jobs
  *   share, so it has to settle. The delay keeps a loop that catches every error from spinning.
  */
@@ -27,6 +27,7 @@ import { dropEvicted, keepEvicted, type WatchedHandler, watchForDeadlock } from 
 import { isPermanent } from './permanent-error.js';
 import type { ReplayOptions, SkippedErrors } from './replay/context.js';
 import { Execution, type ExecutionHost } from './replay/execution.js';
+import type { LockProbe } from './replay/lock-probe.js';
 import { ignoreIfUnhandled } from './replay/unhandled.js';
 import { warn } from './warn.js';
 
@@ -55,6 +56,7 @@ const REJECTIONS_PER_MS = 100;
 export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandler {
   /** Set once the worker has given the run up. `isStopped`: its job was lost, canceled or timed out, or cannot go on. */
   abandonment: { readonly reason: unknown; readonly isStopped: boolean } | undefined;
+  probe: LockProbe | undefined;
   private controller: AbortController | undefined;
   private current: Execution | undefined;
   private settlement: Settlement | undefined;
@@ -170,6 +172,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   }
 
   private onSettled(settlement: Settlement): void {
+    if (this.probe !== undefined) this.probe.hasWokenBranch = true;
     if (this.abandonment !== undefined)
       return settlement.how === 'returned' ? this.onLateActivity() : undefined;
     this.settlement = settlement;
@@ -263,6 +266,20 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     this.hasWarnedOfBlock = true;
   }
 
+  async runProbe(probe: LockProbe, conclude: () => KvdError | undefined): Promise<void> {
+    if (!this.acceptsCalls) return;
+    const abandonment = { reason: this.evictionError(), isStopped: false };
+    Object.assign(this, { abandonment, probe });
+    await probe.run(abandonment.reason);
+    this.probe = undefined;
+    // The job may have been lost meanwhile.
+    if (this.abandonment !== abandonment) return;
+    this.abandonment = undefined;
+    const error = conclude();
+    if (error === undefined) this.onEnd('replay');
+    else this.failJob(error);
+  }
+
   onRetry({ reactions }: RetryEvent): void {
     const { context, reference } = this.dispatch;
     if (reactions.length === 0 || this.options.isWorkflow) return;
@@ -336,6 +353,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
 
   /** What a call gets when `acceptsCalls` is false. */
   refuseCall(isWait: boolean, error?: KvdError): Promise<never> {
+    if (this.probe !== undefined) return this.probe.refuseCall();
     this.onLateActivity();
     this.rejections += 1;
     const { reason = error ?? jobLostError(this.dispatch.reference.id), isStopped = false } =

@@ -1,6 +1,6 @@
 /**
- * Observes the ordinary promises that a workflow passes to one `Promise.all()`. Each is awaited by a function whose name becomes a
- * mark if the whole fails, so that the waits inside them count as abandoned (continuations.ts).
+ * Observes the ordinary promises that a workflow passes to one `Promise.all()` or `allSettled()`. Each is awaited by a function
+ * whose name becomes a mark if the whole fails, so that the waits inside them count as abandoned (continuations.ts).
  *
  * Unlike race-inputs.ts, this ends no async stack trace, and costs little in a large fan-out. An input that is awaited again has a
  * second subscriber, so the next trace ends before the mark.
@@ -8,7 +8,7 @@
 import { CallPromise, type Demand } from './call-promise.js';
 import { newMarkName, setMark } from './continuations.js';
 import { isPlainPromise } from './race-inputs.js';
-import { reacting } from './reacting.js';
+import { reacting, type ReactingHandler } from './reacting.js';
 
 class AbandonedPromise extends CallPromise<unknown> {
   override get demand(): Demand {
@@ -23,6 +23,11 @@ export class AllInputs {
   /** Set once the whole has failed. */
   private mark: AbandonedPromise | undefined;
 
+  constructor(
+    private readonly handler: ReactingHandler,
+    private readonly canFail: boolean,
+  ) {}
+
   /** Returns what the combinator has to subscribe to. */
   observe(input: unknown): unknown {
     if (!isPlainPromise(input)) return input;
@@ -31,17 +36,22 @@ export class AllInputs {
       [this.name]: async (promise: Promise<unknown>): Promise<unknown> => {
         try {
           const value = await promise;
-          this.pending -= 1;
-          if (this.mark === undefined) for (const handler of reacting) handler.inputObserver.onBranchEnded();
+          this.onSettled(false);
           return value;
         } catch (error) {
-          this.pending -= 1;
-          this.onFailed();
+          this.onSettled(this.canFail);
           throw error;
         }
       },
     }[this.name];
     return this.follow?.(input);
+  }
+
+  private onSettled(failsWhole: boolean): void {
+    this.pending -= 1;
+    this.handler.onBranchSettled();
+    if (failsWhole) this.onFailed();
+    else if (this.mark === undefined) for (const handler of reacting) handler.inputObserver.onBranchEnded();
   }
 
   onFailed(): void {

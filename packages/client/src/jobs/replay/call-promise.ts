@@ -12,8 +12,8 @@
  * A promise that an async function awaits has lost if that function has lost or been abandoned (continuations.ts).
  */
 import { queueMicrotask } from '@kvd/socket';
-import { findMark, markPromise } from './continuations.js';
-import { reacting } from './reacting.js';
+import { findMark, findMarkOfCaller, markPromise } from './continuations.js';
+import { type ObservedInput, reacting } from './reacting.js';
 
 /**
  * What the handler's code does with a promise, in ascending order of interest:
@@ -330,6 +330,17 @@ export class CallPromise<T> extends Promise<T> {
     }
     return false;
   }
+}
+
+/** True if the handler awaits the function that is running. */
+export function isCallerNeeded(): boolean {
+  const { mark, reachesHandler } = findMarkOfCaller();
+  return reachesHandler || (mark instanceof CallPromise && isLive(mark));
+}
+
+/** An input on a trace that did not reach the handler may itself be inside the loser. */
+export function isLive(input: ObservedInput): boolean {
+  return input.demand === 'awaited' && (input.isNeeded || !input.isTraced);
 }
 
 /** True for the anonymous built-in functions with which the runtime subscribes to a promise. */

@@ -1,7 +1,7 @@
 /** Counts the branches that a handler has opened with the language's combinators. No I/O. */
 import { inspect, types } from 'node:util';
 
-/** A call of `Promise.all()`, `race()` or `any()`. */
+/** A call of `Promise.all()`, `allSettled()`, `race()` or `any()`. */
 export interface Combination {
   readonly result: Promise<unknown>;
   readonly inputs: readonly unknown[];

@@ -3,7 +3,8 @@
  * that decides it is an ordinary promise, such as that of an async function, the language offers no way to see that. A wait
  * that has lost would then take a signal that nobody receives (rule H3).
  *
- * So the three functions are wrapped while a worker runs. For code other than a handler's, a wrapper only calls the original.
+ * So these functions are wrapped while a worker runs, and so is `allSettled()`, whose branches may be blocked. For code other than
+ * a handler's, a wrapper only calls the original.
  */
 import { AllInputs } from './all-inputs.js';
 import { CallPromise } from './call-promise.js';
@@ -12,7 +13,7 @@ import { reacting } from './reacting.js';
 
 type Combinator = (this: unknown, inputs: unknown) => Promise<unknown>;
 
-const NAMES = ['race', 'any', 'all'] as const;
+const NAMES = ['race', 'any', 'all', 'allSettled'] as const;
 let users = 0;
 /** For each wrapper that is in place, a function that removes it, unless other code has wrapped it in turn. */
 const restores = new Map<string, () => boolean>();
@@ -31,29 +32,30 @@ export function observeCombinators(): () => void {
 
 function wrap(name: (typeof NAMES)[number]): () => boolean {
   const original = Reflect.get(Promise, name) as Combinator;
+  const isRace = name === 'race' || name === 'any';
   const wrapper = new Proxy(original, {
     apply(_, receiver: unknown, [iterable]: unknown[]): Promise<unknown> {
       const handler = reacting.size > 0 ? [...reacting].at(-1) : undefined;
       // In work(), the branches of a failed Promise.all() go on, as they did in 0.5.0.
-      const branches = name === 'all' && handler?.options.isWorkflow ? new AllInputs() : undefined;
+      const branches =
+        !isRace && handler?.options.isWorkflow ? new AllInputs(handler, name === 'all') : undefined;
       const inputs: unknown[] = [];
       const observe = (input: unknown): unknown => {
         inputs.push(input);
-        if (name !== 'all') observeRaceInput(input);
+        if (isRace) observeRaceInput(input);
         return branches === undefined ? input : branches.observe(input);
       };
-      const isObserved =
-        receiver === Promise && (name !== 'all' || handler !== undefined) && isIterable(iterable);
+      const isObserved = receiver === Promise && (isRace || handler !== undefined) && isIterable(iterable);
       const observed = isObserved ? mapped(iterable, observe) : iterable;
       const [combined, ends] = CallPromise.combine(() => original.call(receiver, observed));
       handler?.onCombinator({ result: combined, inputs });
-      if (ends.length === 0) return combined;
+      if (ends.length === 0 || name === 'allSettled') return combined;
       const report = (): void => {
-        for (const end of ends) end(name === 'all' ? 'abandoned' : 'lost');
+        for (const end of ends) end(isRace ? 'lost' : 'abandoned');
         branches?.onFailed();
       };
       const onFulfilled = (value: unknown): unknown => {
-        if (name !== 'all') report();
+        if (isRace) report();
         return value;
       };
       // A second subscriber would end the async stack traces that continuations.ts reads.

@@ -3,6 +3,7 @@ import type { JobRecord, KvdError, WaitTarget } from '@kvd/protocol';
 import type { Call, CallIdentity } from './call.js';
 import type { ErrorDecoder } from './error-codec.js';
 import type { HistoryStore } from './history-store.js';
+import type { LockProbe } from './lock-probe.js';
 import type { ReplayOrder } from './replay-order.js';
 import type { StepScope } from './step-scope.js';
 import type { WriteQueue } from './write-queue.js';
@@ -49,6 +50,8 @@ export interface CallContext {
   settle(call: Call, value?: unknown): void;
   /** Asks for another turn. */
   schedule(): void;
+  /** Gives the handler up for the probe. The job then fails with the error that `conclude` returns, or else is replayed. */
+  runProbe(probe: LockProbe, conclude: () => KvdError | undefined): Promise<void>;
   /** Warns that the job may be blocked for good. */
   warnOfBlock(what: string, advice: string): void;
   /** Warns of something that has happened in the job, once for each worker and `subject`. */

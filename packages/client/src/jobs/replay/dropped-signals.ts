@@ -7,14 +7,14 @@
  * Why: the other wait would hang or miss a signal. Letting it go first would swap the signals whenever the older one is needed.
  *
  * A function that the handler has started, and awaits only later, looks like a loser too. With one wait at a time, that is an
- * ordinary program. So if the other wait begins only after the signal, and the older one may be such a function, both kinds warn.
+ * ordinary program. So a workflow does not fail if it has used the function's promise before the other wait begins.
  */
 import { KvdError } from '@kvd/protocol';
 import { type Call, quoted } from './call.js';
-import { CallPromise } from './call-promise.js';
+import { CallPromise, isCallerNeeded, isLive } from './call-promise.js';
 import type { Combination } from './combinations.js';
 import type { CallContext } from './context.js';
-import { findMarkOfCaller } from './continuations.js';
+import { watchLaterUse } from './later-use.js';
 import type { PossibleLosers } from './possible-losers.js';
 import { addWhilePending } from './race-inputs.js';
 import type { InputObserver, ObservedInput } from './reacting.js';
@@ -37,7 +37,7 @@ interface Receipt {
 interface Drop {
   readonly wait: WaitCall;
   /** False if it only warrants a warning. */
-  readonly isRefused: boolean;
+  isRefused(): boolean;
   isDropped(): boolean;
 }
 
@@ -88,7 +88,10 @@ export class DroppedSignals implements InputObserver {
       ((receipt.effect === 'none' || receipt.effect === 'call') && isInsideLoser());
     this.causes.set(wait, receipt);
     const isInsideLimiter = !this.begunByHandler.has(wait) && suspicion !== 'callback' && !mayBeKept;
-    this.drops.add({ wait, isRefused: wasLeft || isInsideLimiter, isDropped });
+    const isLeft = wasLeft || isInsideLimiter;
+    const isWatched = this.context.options.isWorkflow && !isLeft && !mayBeKept && isDropped();
+    const isUsedLater = isWatched ? watchLaterUse() : undefined;
+    this.drops.add({ wait, isRefused: () => isLeft || isUsedLater?.() === false, isDropped });
     return !this.context.isClosed;
   }
 
@@ -119,7 +122,7 @@ export class DroppedSignals implements InputObserver {
     if (isLive(input)) this.possibleLosers.onWinnerSeen();
     // A race that an earlier outcome has already won shows that the handler keeps promises.
     if (isLive(input) && input.serial > this.reactionSerial)
-      for (const drop of this.drops) if (!drop.isRefused) this.drops.delete(drop);
+      for (const drop of this.drops) if (!drop.isRefused()) this.drops.delete(drop);
     if (cause === undefined) return;
     if (isLive(input)) cause.effect = 'use';
     // A listener that is older than the race may have settled the loser, as with a condition variable.
@@ -134,6 +137,8 @@ export class DroppedSignals implements InputObserver {
   }
 
   onBranchEnded(): void {
+    const { cause } = this;
+    if (cause !== undefined && cause.effect !== 'use' && isCallerNeeded()) cause.effect = 'use';
     this.possibleLosers.onWinnerSeen();
   }
 
@@ -146,7 +151,7 @@ export class DroppedSignals implements InputObserver {
     const { unreported, cause } = this;
     this.possibleLosers.onReacted();
     this.unreported = undefined;
-    if (unreported?.isRefused && unreported.isDropped() && cause?.effect !== 'call') {
+    if (unreported?.isRefused() && unreported.isDropped() && cause?.effect !== 'call') {
       const what = `an async function that had lost a race has received the signal ${quoted(unreported.wait.name)}`;
       this.context.warnOnce(
         'loser',
@@ -156,7 +161,7 @@ export class DroppedSignals implements InputObserver {
     }
     for (const drop of this.drops) {
       const [rival] = drop.isDropped() ? this.receiversOf(drop.wait.name) : [];
-      if (rival !== undefined) this.report(drop.wait, rival, drop.isRefused);
+      if (rival !== undefined) this.report(drop.wait, rival, drop.isRefused());
       if (rival !== undefined || !drop.isDropped()) this.drops.delete(drop);
     }
   }
@@ -169,7 +174,11 @@ export class DroppedSignals implements InputObserver {
   ): void {
     const countUses = (): number => losers.reduce((sum, { uses }) => sum + uses, 0);
     const uses = countUses();
-    this.unreported = { wait, isRefused, isDropped: () => countUses() === uses && isUnused() };
+    this.unreported = {
+      wait,
+      isRefused: () => isRefused,
+      isDropped: () => countUses() === uses && isUnused(),
+    };
     this.drops.add(this.unreported);
   }
 
@@ -180,15 +189,4 @@ export class DroppedSignals implements InputObserver {
     if (!isRefused || !context.options.isWorkflow) return context.warnOnce('possible loser', problem, advice);
     context.failJob(new KvdError('KVD_BAD_REQUEST', `${problem}: ${advice}, and then retry the job`));
   }
-}
-
-/** True if the handler awaits the function that is running. */
-function isCallerNeeded(): boolean {
-  const { mark, reachesHandler } = findMarkOfCaller();
-  return reachesHandler || (mark instanceof CallPromise && isLive(mark));
-}
-
-/** An input on a trace that did not reach the handler may itself be inside the loser. */
-function isLive(input: ObservedInput): boolean {
-  return input.demand === 'awaited' && (input.isNeeded || !input.isTraced);
 }

@@ -30,6 +30,7 @@ import type { Combination } from './combinations.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
 import { HistoryFeed } from './history-feed.js';
 import { HistoryStore } from './history-store.js';
+import type { LockProbe } from './lock-probe.js';
 import { Progress } from './progress.js';
 import { type InputObserver, reacting, type ReactingHandler } from './reacting.js';
 import { Rechecks, type Suspension } from './rechecks.js';
@@ -58,6 +59,9 @@ export interface ExecutionHost {
   requestResume(): void;
   onRetry(retry: RetryEvent): void;
   warnOfBlock(what: string, advice: string): void;
+  /** Set while runProbe() runs. */
+  readonly probe: LockProbe | undefined;
+  runProbe(probe: LockProbe, conclude: () => KvdError | undefined): Promise<void>;
   /** `drained`: the handler has ended, and everything is stored. `replay`: the option `alwaysReplay` applies. */
   onEnd(how: 'drained' | 'suspended' | 'handed-over' | 'replay'): void;
   failJob(error: KvdError): void;
@@ -231,6 +235,14 @@ export class Execution implements CallContext, ReactingHandler {
     this.rechecks.onCombinator(this.clock, combination);
     this.losers.onCombinator(combination);
     this.waits.droppedSignals.onCombinator(combination);
+  }
+
+  onBranchSettled(): void {
+    this.host.probe?.onActivity();
+  }
+
+  runProbe(probe: LockProbe, conclude: () => KvdError | undefined): Promise<void> {
+    return this.host.runProbe(probe, conclude);
   }
 
   get inputObserver(): InputObserver {

@@ -16,7 +16,7 @@ export interface ObservedInput {
 export interface InputObserver {
   /** An ordinary input of a race, or a loser that `then()` has derived from a call, is about to settle. */
   onInputSettled(input: ObservedInput): void;
-  /** An ordinary input of a `Promise.all()` that has not failed is fulfilled. */
+  /** An ordinary input of a `Promise.all()` that has not failed is fulfilled, or one of `allSettled()` settles. */
   onBranchEnded(): void;
   /** A `Promise.all()` has failed, and some of its ordinary inputs are pending. */
   onBranchesAbandoned(): void;
@@ -26,6 +26,8 @@ export interface ReactingHandler {
   readonly options: { readonly isWorkflow: boolean };
   readonly inputObserver: InputObserver;
   onCombinator(combination: Combination): void;
+  /** An ordinary input of one of its calls of `Promise.all()` or `allSettled()` has settled, also outside of a reaction. */
+  onBranchSettled(): void;
 }
 
 export const reacting = new Set<ReactingHandler>();

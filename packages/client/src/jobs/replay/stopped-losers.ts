@@ -4,13 +4,16 @@
  *
  * Nothing shows what a branch is waiting for, so this counts branches and waits. A branch that awaits another branch, or is queued
  * in a pool, looks the same. In `work()`, the loser then goes on, as it did in 0.5.0. In `workflow()`, that would let a late signal
- * run the steps of a function that has timed out, and failing would end healthy jobs. So it warns, once the wait would have ended.
+ * run the steps of a function that has timed out. So once the wait would have ended, lock-probe.ts finds out whether the branch
+ * depends on the loser, and the job fails if it does.
  */
+import { KvdError } from '@kvd/protocol';
 import type { Dispatch } from '../dispatch.js';
 import { quoted } from './call.js';
-import { CallPromise } from './call-promise.js';
+import { CallPromise, isLive } from './call-promise.js';
 import { type Combination, countBranches, isPending } from './combinations.js';
 import type { CallContext } from './context.js';
+import { LockProbe } from './lock-probe.js';
 import { standInOf } from './race-inputs.js';
 import type { WaitCall } from './wait-call.js';
 import type { Waits } from './waits.js';
@@ -19,6 +22,10 @@ import type { Waits } from './waits.js';
 const COUNTED_MAX = 64;
 /** Only the newest losers are looked up, because a loop can leave one behind in each round. */
 const EXAMINED_MAX = 8;
+const ADVICE = 'race the call of waitFor() itself, inside the lock';
+
+/** The clock of a probe, for the replay that follows it. */
+const probeClocks = new WeakMap<Dispatch, number>();
 
 export class StoppedLosers {
   /** The results of the oldest and the newest combinations. The references are weak, because a result may be large. */
@@ -26,6 +33,7 @@ export class StoppedLosers {
   private readonly combinations = new WeakMap<object, Combination>();
   /** When a branch was last found to have no wait. */
   private blockedAt: { readonly dispatch: Dispatch; readonly clock: number } | undefined;
+  private lastProbeClock = 0;
 
   constructor(
     private readonly context: CallContext,
@@ -54,9 +62,10 @@ export class StoppedLosers {
 
   /** Must be called before a suspension, which has to wait for the read that it may return. */
   check(dispatch: Dispatch): Promise<void> | undefined {
+    this.lastProbeClock = probeClocks.get(dispatch) ?? this.lastProbeClock;
     if (this.needsRecheck && this.blockedAt?.dispatch === dispatch) return undefined;
     this.blockedAt = this.hasBlockedBranch() ? { dispatch, clock: this.context.clock } : undefined;
-    return this.blockedAt && this.warnIfOverdue(dispatch);
+    return this.blockedAt && this.examine(dispatch);
   }
 
   private hasBlockedBranch(): boolean {
@@ -64,17 +73,19 @@ export class StoppedLosers {
     if (!waits.hasStoppedLosers) return false;
     const { awaited } = waits;
     if (awaited.length === 0 || awaited.length > COUNTED_MAX) return false;
-    this.results = this.results.filter((result) => isPending(result.deref()));
-    const combinations = this.results.flatMap(
-      (result) => this.combinations.get(result.deref() as object) ?? [],
-    );
+    const combinations = this.pendingCombinations();
     // A listener that nothing awaits is no branch.
     const waiters = awaited
       .filter(({ type, promise }) => type !== 'signal' || promise.isNeeded)
       .reduce((sum, { promise }) => sum + promise.waiterCount, 0);
     // Several races may share an input.
-    const uncounted = new Set(combinations.flatMap(({ inputs }) => inputs).filter(isLive));
+    const uncounted = new Set(combinations.flatMap(({ inputs }) => inputs).filter(isBranch));
     return countBranches(combinations, (input) => uncounted.delete(input)) > waiters + this.countSteps();
+  }
+
+  private pendingCombinations(): Combination[] {
+    this.results = this.results.filter((result) => isPending(result.deref()));
+    return this.results.flatMap((result) => this.combinations.get(result.deref() as object) ?? []);
   }
 
   /** The wait would have ended by now, because of its signal or its deadline. */
@@ -84,19 +95,48 @@ export class StoppedLosers {
     return ((await store.readWait(storedId))?.untilMs ?? Infinity) <= nowMs;
   }
 
-  private async warnIfOverdue({ assigned }: Dispatch): Promise<void> {
+  private async examine(dispatch: Dispatch): Promise<void> {
+    const { context } = this;
+    const { clock } = context;
     const losers = this.waits.stoppedLosers.slice(-EXAMINED_MAX);
-    const areOverdue = await Promise.all(losers.map((wait) => this.isOverdue(wait, assigned.startMs)));
-    const overdue = losers[areOverdue.indexOf(true)];
-    if (overdue === undefined) return;
-    this.context.warnOfBlock(
-      `has an async function that has lost a race, and is stopped at waitFor(${quoted(overdue.name)})`,
-      'this is harmless unless it holds a lock that another branch needs. If it does, race the call of waitFor() itself, inside the lock',
+    const areOverdue = await Promise.all(
+      losers.map((wait) => this.isOverdue(wait, dispatch.assigned.startMs)),
+    );
+    const overdue = losers.filter((_, index) => areOverdue[index]);
+    if (overdue.length === 0) return;
+    const names = [...new Set(overdue.map(({ name }) => `waitFor(${quoted(name)})`))].join(' or ');
+    const loser = `an async function that has lost a race, and is stopped at ${names}`;
+    // Each probe costs a replay, so probing at every suspension would take quadratic time.
+    if (!context.options.isWorkflow || clock < 2 * this.lastProbeClock)
+      return context.warnOfBlock(
+        `has ${loser}`,
+        `this is harmless unless it holds a lock that another branch needs. If it does, ${ADVICE}`,
+      );
+    probeClocks.set(dispatch, clock);
+    await this.probe(overdue, `a branch is blocked by ${loser}: ${ADVICE}, and then retry the job`);
+  }
+
+  private probe(losers: readonly WaitCall[], message: string): Promise<void> {
+    const probe = new LockProbe(losers);
+    const branches = this.pendingCombinations()
+      .flatMap(({ inputs }) => inputs)
+      .filter((input) => {
+        const observed = observedAs(input);
+        return observed !== undefined && isLive(observed) && isPending(input);
+      });
+    return this.context.runProbe(probe, () =>
+      probe.hasWokenBranch || !branches.every(isPending)
+        ? new KvdError('KVD_BAD_REQUEST', message)
+        : undefined,
     );
   }
 }
 
+function observedAs(input: unknown): CallPromise<unknown> | undefined {
+  return input instanceof CallPromise ? input : standInOf(input);
+}
+
 /** False if the input has settled, or is known to be inside a loser. */
-function isLive(input: unknown): boolean {
-  return isPending(input) && (input instanceof CallPromise ? input : standInOf(input))?.hasLost !== true;
+function isBranch(input: unknown): boolean {
+  return isPending(input) && observedAs(input)?.hasLost !== true;
 }
