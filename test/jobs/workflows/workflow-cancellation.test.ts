@@ -1,16 +1,21 @@
 /** A request to cancel reaches every branch that the handler awaits, wherever that branch is, so that each can compensate. */
-import type { Job, Queue } from '@kvd/client';
+import type { Job, Queue, WorkOptions } from '@kvd/client';
 import t from 'tap';
 import { until } from '../../support/kvd-process.js';
-import { DAY_MS, MODES, raise, reaches, start, waitsFor } from './support/workflow-cluster.js';
+import { DAY_MS, MODES, newLimiter, newQueue, raise, start, waitsFor } from './support/workflow-cluster.js';
 
 type Activity = (job: Job, onReady: () => void) => Promise<unknown>;
 type Context = { readonly signal: AbortSignal };
 
+const CANCELED = 'KVD_JOB_CANCELED';
 const untilAborted = ({ signal }: Context): Promise<unknown> =>
   new Promise((resolve) => signal.addEventListener('abort', resolve));
 const codeOf = (error: { code: string }): string => error.code;
 const resultOf = (queue: Queue): Promise<unknown> => queue.result('a', { timeoutMs: 30_000 });
+
+const countReleased = async (queue: Queue): Promise<number> =>
+  (await queue.history('a')).filter(({ name, outcome }) => name.startsWith('release') && outcome === 'done')
+    .length;
 
 /** Books something, waits for its confirmation, and otherwise compensates. */
 async function book(job: Job, name: string, activity: () => Promise<unknown>): Promise<void> {
@@ -77,12 +82,8 @@ for (const [mode, options] of MODES) {
         const queue = await start(t, handler, options);
         await until(async () => ready.size === 2, 'both branches');
         await queue.requestCancel('a');
-        t.strictSame(await resultOf(queue), ['KVD_JOB_CANCELED', 'KVD_JOB_CANCELED']);
-        const released = (await queue.history('a')).filter(({ name }) => name.startsWith('release'));
-        t.strictSame(
-          released.map(({ outcome }) => outcome),
-          ['done', 'done'],
-        );
+        t.strictSame(await resultOf(queue), [CANCELED, CANCELED]);
+        t.equal(await countReleased(queue), 2);
       });
 
   for (const [what, leave] of Object.entries(LEFT_BEHIND))
@@ -100,7 +101,7 @@ for (const [mode, options] of MODES) {
       await queue.requestCancel('a');
       await waitsFor(queue, 'refunded');
       await queue.signal('a', 'refunded');
-      t.equal(await resultOf(queue), 'KVD_JOB_CANCELED');
+      t.equal(await resultOf(queue), CANCELED);
     });
 
   t.test(`cleanup code gets the lock that a stopped loser holds (${mode})`, async (t) => {
@@ -135,34 +136,151 @@ for (const [mode, options] of MODES) {
     const queue = await start(t, handler, options);
     await until(async () => isRunning, 'the step');
     await queue.requestCancel('a');
-    t.strictSame([await resultOf(queue), ran], [['KVD_JOB_CANCELED', 'KVD_JOB_CANCELED'], []]);
+    t.strictSame([await resultOf(queue), ran], [[CANCELED, CANCELED], []]);
   });
 
-  t.test(`a step that a failed Promise.all() has put on hold delays nothing (${mode})`, async (t) => {
+  t.test(`a compensation is completed although another branch passes a sleep (${mode})`, async (t) => {
+    let hasSlept = false;
+    const queue = newQueue();
     const handler = async (job: Job): Promise<unknown> => {
-      const retried = job.step('retried', () => raise(new Error('busy')), { backoffMs: DAY_MS });
-      const refused = job.step('refused', () => raise(new Error('no')), { attempts: 1 });
-      return Promise.all([retried, refused]).catch(() => job.waitFor('operator').catch(codeOf));
+      const compensate = async (): Promise<string> => {
+        await job.step('undo 1', async () => {
+          await queue.signal('a', 'go');
+          await until(async () => hasSlept, 'the other branch');
+          await queue.requestCancel('a');
+        });
+        return job.step('undo 2', () => 'undone');
+      };
+      const other = async (): Promise<unknown> => {
+        await job.waitFor('go');
+        hasSlept = true;
+        return job.waitFor('never');
+      };
+      const saga = job.step('book', () => raise(new Error('no')), { attempts: 1 }).catch(compensate);
+      return Promise.all([saga, other().catch(codeOf)]);
+    };
+    await start(t, handler, options, queue);
+    t.strictSame(await resultOf(queue), ['undone', CANCELED]);
+  });
+
+  for (const combinator of ['race', 'all'] as const)
+    t.test(
+      `a job does not end while a branch of Promise.${combinator}() compensates (${mode})`,
+      async (t) => {
+        const handler = (job: Job): unknown => {
+          const branches = [book(job, 'room', async () => undefined), job.sleep('deadline', DAY_MS)];
+          return combinator === 'all' ? Promise.all(branches) : Promise.race(branches);
+        };
+        const queue = await start(t, handler, options);
+        await waitsFor(queue, 'deadline');
+        await queue.requestCancel('a');
+        await t.rejects(resultOf(queue), { message: /asked to cancel/ });
+        t.equal(await countReleased(queue), 1);
+      },
+    );
+
+  t.test(`a task that a limiter starts after the error receives it at its wait (${mode})`, async (t) => {
+    const handler = async (job: Job): Promise<unknown> => {
+      const limit = newLimiter();
+      const confirm = (name: string) => (): Promise<unknown> =>
+        book(job, name, () =>
+          Promise.race([job.waitFor(`${name} ready`), job.sleep(`${name} late`, DAY_MS)]),
+        );
+      await Promise.allSettled(['hotel', 'car'].map((name) => limit(confirm(name))));
+      return job.sleep('rest', 1).then(() => 'rested');
     };
     const queue = await start(t, handler, options);
-    await waitsFor(queue, 'operator');
+    await waitsFor(queue, 'hotel ready');
     await queue.requestCancel('a');
-    t.equal(await resultOf(queue), 'KVD_JOB_CANCELED');
+    t.strictSame([await resultOf(queue), await countReleased(queue)], ['rested', 2]);
+  });
+
+  t.test(`a job that ends with the error does not run the tasks that are queued (${mode})`, async (t) => {
+    let sent = 0;
+    const handler = (job: Job): unknown => {
+      const limit = newLimiter();
+      const send = (): Promise<unknown> =>
+        job.step('send', (context) => (++sent === 1 ? untilAborted(context).then(() => null) : null));
+      return Promise.all(Array.from({ length: 20 }, () => limit(send)));
+    };
+    const queue = await start(t, handler, options);
+    await until(async () => sent === 1, 'the first step');
+    await queue.requestCancel('a');
+    await t.rejects(resultOf(queue), { message: /asked to cancel/ });
+    t.ok(sent <= 2, `${sent} steps ran`);
+  });
+
+  t.test(`an async function that is compiled to then() calls receives the error (${mode})`, async (t) => {
+    const handler = (job: Job): unknown =>
+      new Promise((resolve) => {
+        job.waitFor('x').then(
+          (value) => resolve(value),
+          (error) => resolve(codeOf(error)),
+        );
+      });
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'x');
+    await queue.requestCancel('a');
+    t.equal(await resultOf(queue), CANCELED);
   });
 }
 
-t.test('a step that awaits an interrupted step ends too', async (t) => {
-  let isRunning = false;
-  const queue = await start(t, async (job) => {
-    const first = ACTIVITIES['a step that stops']?.(job, () => undefined);
-    const second = job.step('second', async () => {
-      isRunning = true;
-      return first;
+/** Each has a step that ends only after the error, or never. `onReady` tells when to ask. */
+const STEPS_THAT_DO_NOT_END: Record<string, Activity> = {
+  'awaits an interrupted step': (job, onReady) => {
+    const first = (async () => ACTIVITIES['a step that stops']?.(job, onReady))();
+    return Promise.allSettled([first, job.step('second', () => first)]).then(() => first);
+  },
+  'runs until another branch has the error': async (job, onReady) => {
+    let stop!: () => void;
+    const stopped = new Promise<void>((resolve) => {
+      stop = resolve;
     });
-    return second.catch(codeOf);
-  });
-  await until(async () => isRunning, 'the step');
-  await queue.requestCancel('a');
-  t.equal(await resultOf(queue), 'KVD_JOB_CANCELED');
-  await reaches(queue, 'done');
+    const late = book(job, 'late', () => job.step('monitor', () => stopped));
+    await book(job, 'early', async () => ACTIVITIES['a step that succeeds']?.(job, onReady)).catch(() =>
+      stop(),
+    );
+    return late;
+  },
+  'is on hold after a failed Promise.all()': async (job, onReady) => {
+    const retried = job.step('retried', () => raise(new Error('busy')), { backoffMs: DAY_MS });
+    const refused = job.step('refused', () => raise(new Error('no')), { attempts: 1 });
+    await Promise.all([retried, refused]).catch(onReady);
+    return job.waitFor('operator');
+  },
+};
+
+// These cases share one test, because each takes 10 s.
+t.test('a step that does not end delays the error only for a while', async (t) => {
+  const run = async (activity: Activity, options: WorkOptions): Promise<unknown> => {
+    let isReady = false;
+    const handler = async (job: Job): Promise<unknown> => {
+      const code = await activity(job, () => {
+        isReady = true;
+      }).catch(codeOf);
+      await job.sleep('replay', 100);
+      return code;
+    };
+    const queue = await start(t, handler, options);
+    await until(async () => isReady, 'the step');
+    await queue.requestCancel('a');
+    return queue.result('a', { timeoutMs: 60_000 });
+  };
+  const cases = Object.entries(STEPS_THAT_DO_NOT_END).flatMap(([what, activity]) =>
+    MODES.map(async ([mode, options]) =>
+      t.equal(await run(activity, options), CANCELED, `${what} (${mode})`),
+    ),
+  );
+  await Promise.all(cases);
+});
+
+t.test('a job whose step is backing off is not replayed because its handler is evicted', async (t) => {
+  let runs = 0;
+  const handler = (job: Job): unknown => {
+    runs += 1;
+    return job
+      .step('send', () => raise(new Error('busy')), { backoffMs: 300, attempts: 2 })
+      .catch(() => runs);
+  };
+  t.equal(await resultOf(await start(t, handler, { maxCachedJobs: 0 })), 2);
 });

@@ -6,6 +6,7 @@ import {
   DAY_MS,
   kv,
   MODES,
+  newLimiter,
   newQueue,
   QUIET,
   reaches,
@@ -14,16 +15,6 @@ import {
   waitsFor,
   warnings,
 } from './support/workflow-cluster.js';
-
-/** Runs one task at a time. */
-function newLimiter(): <T>(task: () => Promise<T>) => Promise<T> {
-  let last: Promise<unknown> = Promise.resolve();
-  return (task) => {
-    const result = last.then(task);
-    last = result.catch(() => undefined);
-    return result;
-  };
-}
 
 for (const [mode, options] of MODES)
   for (const isRaced of [false, true])
@@ -162,6 +153,14 @@ const BESIDE_A_LOSER: Record<string, (job: Job) => Promise<unknown>> = {
     };
     return loseWithLock(job, pool, () => Promise.all([ask('late'), ask('other')]));
   },
+  'a branch that its error would abort': (job) => {
+    let abort!: (error: unknown) => void;
+    const aborted = new Promise((_, reject) => {
+      abort = reject;
+    });
+    const wait = (): Promise<unknown> => job.waitFor('late').catch((error) => raise(abort(error) ?? error));
+    return loseWithLock(job, () => Promise.race([go(job), aborted]), wait);
+  },
   'a wait that two races share': (job) => {
     const stopped = job.waitFor('stop');
     const orStop = (work: unknown): Promise<unknown> =>
@@ -181,6 +180,21 @@ for (const [mode, options] of MODES)
       t.not(await queue.result('a'), 'undone');
       t.equal((await queue.get('a'))?.unreadSignals, 1, 'the loser has not taken its signal');
     });
+
+t.test('a loser is examined once if the handler has received no outcome yet', async (t) => {
+  const queue = newQueue();
+  await queue.add(null, { id: 'a' });
+  await queue.signal('a', 'late');
+  const handler = async (job: Job): Promise<unknown> => {
+    await Promise.race([(async () => ({ by: await job.waitFor('late') }))(), Promise.resolve()]);
+    return Promise.race([job.waitFor('go'), never()]);
+  };
+  const worker = queue.workflow(handler, QUIET);
+  t.teardown(() => worker.close());
+  await waitsFor(queue, 'go');
+  await queue.signal('a', 'go', 'gone');
+  t.equal(await queue.result('a'), 'gone');
+});
 
 function besideListener(job: Job): Promise<unknown> {
   void stop(job);

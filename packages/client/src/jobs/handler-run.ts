@@ -175,6 +175,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     if (this.probe !== undefined) this.probe.hasWokenBranch = true;
     if (this.abandonment !== undefined)
       return settlement.how === 'returned' ? this.onLateActivity() : undefined;
+    if (this.current?.defersEnd(() => this.onSettled(settlement))) return;
     this.settlement = settlement;
     if (this.current === undefined || this.hasEndedItself) this.conclude(settlement);
     else this.current.onHandlerEnd(settlement.how);
@@ -200,7 +201,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
         context.warnOnce(
           'cancellation',
           `job '${reference.id}' of queue '${reference.queue}' completes, although it was asked to cancel`,
-          'it has made no further call that can be canceled',
+          'it has made no further call that can be canceled. After a call has failed, only a sleep or a waitFor() can',
         );
       return this.giveUp({ type: 'returned', value });
     }
@@ -235,7 +236,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
         isCompletion ? [] : (execution?.retryOperations(undefined, false) ?? []),
       );
       // The handler's pending waits will never end, so it must not keep its place.
-      if (execution?.isWaiting) this.endDispatch?.({ type: 'returned', value: undefined });
+      if (execution?.isWaiting || execution?.hasDeferredEnd)
+        this.endDispatch?.({ type: 'returned', value: undefined });
       execution?.close(jobLostError(this.dispatch.reference.id));
       return result;
     };
@@ -323,6 +325,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     if (stopReason !== undefined || this.current !== undefined) {
       const reason = stopReason ?? (this.settlement === undefined ? this.evictionError() : HANDLER_ENDED);
       this.abandonment = { reason, isStopped: stopReason !== undefined };
+      // Such a step rejects now, and what the handler does then is no reason to resume the job.
+      if (this.current?.isBackingOff) this.hasRequestedResume = true;
       this.current?.close(reason);
       if (this.controller !== undefined) void this.signal;
       if (this.settlement === undefined && this.current?.hasOutstandingWaits)

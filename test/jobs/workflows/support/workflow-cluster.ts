@@ -74,6 +74,16 @@ export const raise = (error: unknown): never => {
   throw error;
 };
 
+/** Runs one task at a time. */
+export function newLimiter(): <T>(task: () => Promise<T>) => Promise<T> {
+  let last: Promise<unknown> = Promise.resolve();
+  return (task) => {
+    const result = last.then(task);
+    last = result.catch(() => undefined);
+    return result;
+  };
+}
+
 export const MODES = [
   ['in memory', {}],
   ['with alwaysReplay', { alwaysReplay: true }],

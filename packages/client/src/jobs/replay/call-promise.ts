@@ -134,6 +134,13 @@ export class CallPromise<T> extends Promise<T> {
     return demand === 'lost' || demand === 'abandoned';
   }
 
+  /** True if code that takes the value also takes an error. An async function that is compiled to `then()` calls has both callbacks. */
+  get takesRejection(): boolean {
+    if (this.demand === 'awaited') return true;
+    const hasBoth = (waiter: Waiter): boolean => typeof (waiter as Subscription).onRejected === 'function';
+    return [...this.waiters()].some(({ waiter, demand }) => demand === 'listened' && hasBoth(waiter));
+  }
+
   /** How many pieces of code wait for the value. */
   get waiterCount(): number {
     return (

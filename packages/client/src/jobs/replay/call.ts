@@ -57,6 +57,10 @@ export abstract class Call {
     return this.promise.hasLost;
   }
 
+  get isSleepOrSignal(): boolean {
+    return this.type === 'sleep' || this.type === 'signal';
+  }
+
   get isSettled(): boolean {
     return this.settledAt !== Number.POSITIVE_INFINITY;
   }

@@ -2,114 +2,181 @@
  * Decides when a request to cancel a job reaches its handler. The request is an outcome in the history, and everything
  * here follows from the order of outcomes, so a replay is canceled at the same place.
  *
- * Rule H4: every branch that the handler awaits receives KVD_JOB_CANCELED once, and not before the steps that were running have
- *   ended. A wait that nothing awaits then receives it when it is awaited.
- * Why: the handler has to know the outcomes of those steps in order to compensate, and cleanup code may await any branch.
+ * Rule H4: the branches of a handler receive KVD_JOB_CANCELED together, after the steps that were running have ended.
+ * Why: the handler has to know their outcomes in order to compensate, and its calls after that error must work.
+ *
+ * A running step may itself be waiting for another branch. So a branch that has a call held, or a step interrupted, waits only
+ * for a while. That timeout is an outcome too. late-branches.ts covers the branches that the error has not reached.
  */
 import { KvdError } from '@kvd/protocol';
 import { markPermanent } from '../permanent-error.js';
 import { type Call, quoted } from './call.js';
+import type { Combinations } from './combinations.js';
 import type { CallContext } from './context.js';
+import { LateBranches } from './late-branches.js';
 import { StepCall, type Steps } from './steps.js';
+import { TurnTimer } from './turn-timer.js';
 import { ignoreIfUnhandled } from './unhandled.js';
 import { WaitCall } from './wait-call.js';
 import type { Waits } from './waits.js';
+
+/** The step that records the timeout. */
+export const CANCEL_TIMEOUT_STEP = 'kvd:cancel-timeout';
+const CANCEL_TIMEOUT_MS = 10_000;
+const TIMEOUT_RECORD_BYTES = 1_024;
 
 export class Cancellation {
   /** Set from the request on. */
   error: KvdError | undefined;
   /** The number of the outcome with which the handler received the error. */
   raisedAt = Number.POSITIVE_INFINITY;
-  /**
-   * True from a failure until the next sleep or signal. The handler may be compensating, and a cancellation must not
-   * interrupt that, so only those two kinds of call receive it.
-   */
+  /** True from a failure until the next sleep or signal of any branch. */
   isHandlingFailure = false;
   /** The names of the waits whose children have yet to be asked to cancel themselves. */
   readonly children: string[] = [];
-  /** The calls since the request, which receive the error instead of beginning. */
+  readonly lateBranches: LateBranches;
+  /** The new calls that receive the error instead of beginning. */
   private readonly held: Call[] = [];
-  /** The waits that began before the error was raised, and that nothing awaited then. */
-  private spared: WaitCall[] = [];
+  /** The steps and children that follow a failure, with no sleep or signal in between. They are not interrupted. */
+  private readonly compensations = new WeakSet<Call>();
+  /** The call to whose outcome the handler is reacting. */
+  private cause: Call | undefined;
+  private timeout: 'none' | 'storing' | 'received' = 'none';
+  private readonly timer = new TurnTimer(() => this.context.schedule());
 
   constructor(
     private readonly context: CallContext,
     private readonly steps: Steps,
     private readonly waits: Waits,
-  ) {}
+    combinations: Combinations,
+  ) {
+    this.lateBranches = new LateBranches(context, steps, waits, combinations);
+  }
 
   get isPending(): boolean {
-    return this.error !== undefined && this.raisedAt === Number.POSITIVE_INFINITY;
+    return this.error !== undefined && !this.isRaised;
+  }
+
+  get isRaised(): boolean {
+    return this.raisedAt !== Number.POSITIVE_INFINITY;
   }
 
   onRequest(id: string): void {
     this.error = canceledError(`job '${id}' was asked to cancel`);
-    if (!this.isHandlingFailure) this.steps.cancel(this.error);
+    if (!this.isHandlingFailure) this.steps.cancel(this.error, (step) => this.rejects(step));
   }
 
-  /** Returns true if this new call does not begin, because it is to receive the error. */
+  /** Must be called for every new call. Returns true if it does not begin, because it is to receive the error. */
   holds(call: Call): boolean {
-    if (!this.rejects(call)) return false;
+    const { cause } = this;
+    const followsFailure = this.isHandlingFailure || (cause !== undefined && this.compensations.has(cause));
+    if (followsFailure && !call.isSleepOrSignal) this.compensations.add(call);
+    if (!(this.isRaised ? this.lateBranches.rejects(call, cause) : this.rejects(call))) return false;
     if (call instanceof StepCall) this.steps.outstanding.delete(call);
     this.held.push(call);
     return true;
   }
 
   private rejects(call: Call): boolean {
-    if (!this.isPending || (call instanceof StepCall && !call.isCancelable)) return false;
-    return !this.isHandlingFailure || call.type === 'sleep' || call.type === 'signal';
+    return (
+      this.isPending && (!(call instanceof StepCall) || call.isCancelable) && !this.compensations.has(call)
+    );
   }
 
   /** True if calls receive the error now. */
   get isDue(): boolean {
-    if (!this.isPending) return this.spared.some(isAwaited);
-    for (const step of this.steps.outstanding) if (!step.hasLost) return false;
-    return this.held.length > 0 || this.waits.awaited.some((wait) => this.rejects(wait));
+    if (this.isRaised) return this.held.length > 0 || this.lateBranches.awaitedWaits.length > 0;
+    return (
+      this.isPending && (this.steps.outstanding.size === 0 || this.timeout === 'received') && this.hasReceiver
+    );
   }
 
-  /** True if a wait receives the error once it is awaited. */
-  get hasSparedWaits(): boolean {
-    return this.spared.length > 0;
+  private get hasReceiver(): boolean {
+    const isReceiver = (wait: WaitCall): boolean =>
+      wait.promise.takesRejection && this.waits.isWanted(wait) && this.rejects(wait);
+    return this.held.length > 0 || [...this.waits.outstanding].some(isReceiver);
+  }
+
+  /** True while the timeout runs. The job must not be suspended then. */
+  get isDelayed(): boolean {
+    if (this.held.length > 0 || this.steps.hasInterrupted) return true;
+    // A loser may never end.
+    return this.isPending && [...this.steps.outstanding].every(({ hasLost }) => hasLost) && this.hasReceiver;
+  }
+
+  /** Must be called when the handler has received every outcome. Queues the writes that raise the error. */
+  advance(): void {
+    const { steps, context } = this;
+    if (this.error === undefined) return;
+    const mayRaise = steps.areAllInterrupted || this.isRaised || this.timeout === 'received';
+    if (mayRaise) steps.recordInterrupted();
+    if (this.timeout !== 'none' || !this.isDelayed || !this.timer.hasElapsed('cancel', CANCEL_TIMEOUT_MS))
+      return;
+    this.timeout = 'storing';
+    const { store } = context;
+    const name = CANCEL_TIMEOUT_STEP;
+    context.writes.add({
+      bytes: TIMEOUT_RECORD_BYTES,
+      allowsSuspension: () => false,
+      operations: () =>
+        store.operationsFor([
+          { name, result: 'null', event: { type: 'transaction', call: name, after: store.seenSequence } },
+        ]),
+      onCommitted: () => this.offerTimeout(),
+      onFailed: (error) => context.failAttempt(error),
+    });
+  }
+
+  /** Must be called when the job has been suspended. */
+  onSuspended(): void {
+    if (this.isPending && this.waits.awaited.some((wait) => this.compensations.has(wait)))
+      this.context.warnOnce(
+        'delayed cancellation',
+        'a cancellation waits for a child, which follows a failed call and so may be a compensation',
+        'if it is not, ask the child to cancel, and call job.sleep(name, 0) after handling such an error',
+      );
+  }
+
+  /** Gives the timeout its place in the history. It has no effect if a retry has forgotten the request. */
+  offerTimeout(): void {
+    const { order } = this.context;
+    const receive = (): void => {
+      if (this.isPending) this.timeout = 'received';
+    };
+    order.offer(order.append(CANCEL_TIMEOUT_STEP, 'step', true), { isWanted: () => true, receive });
   }
 
   /** Must be called for every call that settles. */
   onSettled(call: Call): void {
-    if (
-      call instanceof StepCall &&
-      call.cancellation !== undefined &&
-      call.failure !== undefined &&
-      this.isPending
-    ) {
-      const { code } = (call.failure.error ?? {}) as { readonly code?: unknown };
-      if (code === 'KVD_JOB_CANCELED') this.raise();
+    if (call instanceof StepCall && call.isInterrupted) {
+      ignoreIfUnhandled(call.failure?.error);
+      if (this.isPending) this.raise(call);
     }
+    this.cause = call;
     if (call.failure !== undefined) this.isHandlingFailure = true;
-    else if (call.type === 'sleep' || call.type === 'signal') this.isHandlingFailure = false;
+    else if (call.isSleepOrSignal) this.isHandlingFailure = false;
   }
 
-  /** Rejects the waits that the handler awaits, and the calls that have been held. */
-  raise(): void {
-    const calls = this.isPending ? this.raiseFirst() : this.spared.filter(isAwaited);
-    const error = ignoreIfUnhandled(this.error as KvdError);
+  /** Rejects the waits that the handler awaits, and the held calls. `interrupted` is a step that rejects along with them. */
+  raise(interrupted?: StepCall): void {
+    const held = this.held.splice(0);
+    const isFirst = this.isPending;
+    const waits = isFirst
+      ? this.waits.unsettled.filter((wait) => wait.isCancelable && this.rejects(wait))
+      : this.lateBranches.awaitedWaits;
+    const skipped = held.find(({ type }) => type === 'step');
+    // It may have been meant to clean up.
+    if (skipped !== undefined)
+      this.error = canceledError(`${this.error?.message}, so step ${quoted(skipped.id)} has not run`);
+    if (isFirst) this.raisedAt = this.context.clock;
+    const error = ignoreIfUnhandled(this.error);
+    const calls = new Set([...waits, ...held]);
+    if (isFirst) this.lateBranches.onRaised(new Set(interrupted ? [interrupted, ...calls] : calls));
     for (const call of calls) {
       call.failure = { error };
       if (call instanceof WaitCall) this.cancel(call);
       else this.context.settle(call);
     }
-    this.spared = this.spared.filter(({ isSettled }) => !isSettled);
-  }
-
-  private raiseFirst(): Set<Call> {
-    const held = this.held.splice(0);
-    const skipped = held.find(({ type }) => type === 'step');
-    // It may have been meant to clean up.
-    if (skipped !== undefined)
-      this.error = canceledError(`${this.error?.message}, so step ${quoted(skipped.id)} has not run`);
-    const { unsettled } = this.waits;
-    const rejected = unsettled.filter((wait) => isAwaited(wait) && this.rejects(wait));
-    this.raisedAt = this.context.clock;
-    this.spared = unsettled.filter(({ type }) => type !== 'child');
-    return new Set([...rejected, ...held]);
   }
 
   private cancel(wait: WaitCall): void {
@@ -120,13 +187,9 @@ export class Cancellation {
 
   /** Rejects the steps that have been held, so that a limiter around them gets its slots back. */
   close(reason: unknown): void {
+    this.timer.clear();
     for (const call of this.held) if (call instanceof StepCall) call.reject(ignoreIfUnhandled(reason));
   }
-}
-
-/** An async function that has lost a race goes on after a sleep, so it is canceled there like any other. */
-function isAwaited({ isSettled, promise, type }: WaitCall): boolean {
-  return !isSettled && (promise.demand === 'awaited' || (type === 'sleep' && promise.isInsideLoser));
 }
 
 function canceledError(message: string): KvdError {

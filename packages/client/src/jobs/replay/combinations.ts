@@ -5,6 +5,32 @@ import { inspect, types } from 'node:util';
 export interface Combination {
   readonly result: Promise<unknown>;
   readonly inputs: readonly unknown[];
+  readonly isRace: boolean;
+}
+
+const PRUNED_LENGTH_MIN = 64;
+
+/** The combinations of a handler. The references are weak, because a result may be large. */
+export class Combinations {
+  private results: WeakRef<Promise<unknown>>[] = [];
+  private readonly byResult = new WeakMap<object, Combination>();
+  private prunedLength = PRUNED_LENGTH_MIN;
+
+  add(combination: Combination): void {
+    this.byResult.set(combination.result, combination);
+    if (this.results.push(new WeakRef(combination.result)) > 2 * this.prunedLength) this.pending();
+  }
+
+  /** Those that have not settled. Of more than `max`, only the oldest and the newest are looked at. */
+  pending(max = Number.POSITIVE_INFINITY): Combination[] {
+    const middle = this.results.splice(max / 2, this.results.length - max);
+    const [oldest, newest] = [this.results.splice(0, max / 2), this.results].map((results) =>
+      results.filter((result) => isPending(result.deref())),
+    ) as [typeof middle, typeof middle];
+    this.results = [...oldest, ...middle, ...newest];
+    if (middle.length === 0) this.prunedLength = Math.max(PRUNED_LENGTH_MIN, this.results.length);
+    return [...oldest, ...newest].flatMap((result) => this.byResult.get(result.deref() as object) ?? []);
+  }
 }
 
 /** A handler is one branch, and each combination that has not settled adds one for every further input that counts. */

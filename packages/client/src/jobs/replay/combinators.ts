@@ -48,7 +48,7 @@ function wrap(name: (typeof NAMES)[number]): () => boolean {
       const isObserved = receiver === Promise && (isRace || handler !== undefined) && isIterable(iterable);
       const observed = isObserved ? mapped(iterable, observe) : iterable;
       const [combined, ends] = CallPromise.combine(() => original.call(receiver, observed));
-      handler?.onCombinator({ result: combined, inputs });
+      handler?.onCombinator({ result: combined, inputs, isRace });
       if (ends.length === 0 || name === 'allSettled') return combined;
       const report = (): void => {
         for (const end of ends) end(isRace ? 'lost' : 'abandoned');

@@ -55,6 +55,8 @@ export interface TraceEnd {
   readonly mark: object | undefined;
   /** True if the handler's result depends on the promise, with no marked one in between. */
   readonly reachesHandler: boolean;
+  /** True if the trace passes an observed input of a combinator, or a callback of `then()`. */
+  readonly isInBranch: boolean;
   /** The number of awaiting functions in the trace. */
   readonly length: number;
 }
@@ -62,10 +64,12 @@ export interface TraceEnd {
 /** Finds what awaits the function that is running. */
 export function findMarkOfCaller(): TraceEnd {
   const functions = awaitingFunctions();
-  const name = functions.match(/\bkvdPromise\d+\b/g)?.find((each) => marks.has(each)) ?? '';
+  const names = functions.match(/\bkvdPromise\d+\b/g);
+  const name = names?.find((each) => marks.has(each)) ?? '';
   return {
     mark: marks.get(name)?.deref(),
     reachesHandler: taskNameIn(functions) !== undefined,
+    isInBranch: names !== null,
     length: functions.split('async:').length - 1,
   };
 }

@@ -26,7 +26,7 @@ import type { Call, CallIdentity } from './call.js';
 import { CallLog } from './call-log.js';
 import { cancelChildren } from './cancel-children.js';
 import { Cancellation } from './cancellation.js';
-import type { Combination } from './combinations.js';
+import { type Combination, Combinations } from './combinations.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
 import { HistoryFeed } from './history-feed.js';
 import { HistoryStore } from './history-store.js';
@@ -94,11 +94,14 @@ export class Execution implements CallContext, ReactingHandler {
   private readonly waits: Waits;
   private readonly losers: StoppedLosers;
   private readonly cancellation: Cancellation;
+  private readonly combinations = new Combinations();
   private readonly progress = new Progress();
   private readonly feed: HistoryFeed;
   private readonly calls = new CallLog(this);
   private phase: 'unloaded' | 'running' | 'closed' = 'unloaded';
   private handlerEnd: 'returned' | 'threw' | undefined;
+  /** Set if the handler has ended after a cancellation. `end` is cleared once it has been called. */
+  private deferred: { end: (() => void) | undefined; readonly clock: number } | undefined;
   private readonly rechecks = new Rechecks();
   private readonly turns = new TurnLoop(
     () => this.takeTurn(),
@@ -112,8 +115,8 @@ export class Execution implements CallContext, ReactingHandler {
   constructor(private readonly host: ExecutionHost) {
     this.steps = new Steps(this);
     this.waits = new Waits(this);
-    this.losers = new StoppedLosers(this, this.waits, () => this.steps.outstanding.size);
-    this.cancellation = new Cancellation(this, this.steps, this.waits);
+    this.losers = new StoppedLosers(this, this.waits, this.combinations, () => this.steps.outstanding.size);
+    this.cancellation = new Cancellation(this, this.steps, this.waits, this.combinations);
     this.check = new ReplayCheck(this);
     this.feed = new HistoryFeed(this, this.steps, this.waits, this.cancellation, this.check);
     this.react(() => undefined);
@@ -167,6 +170,10 @@ export class Execution implements CallContext, ReactingHandler {
   /** True if the handler is waiting for something that only the cluster can end. */
   get isWaiting(): boolean {
     return this.steps.isBackingOff || this.waits.isAnyPending;
+  }
+
+  get isBackingOff(): boolean {
+    return this.steps.isBackingOff;
   }
 
   get hasOutstandingWaits(): boolean {
@@ -233,7 +240,7 @@ export class Execution implements CallContext, ReactingHandler {
 
   onCombinator(combination: Combination): void {
     this.rechecks.onCombinator(this.clock, combination);
-    this.losers.onCombinator(combination);
+    this.combinations.add(combination);
     this.waits.droppedSignals.onCombinator(combination);
   }
 
@@ -264,6 +271,28 @@ export class Execution implements CallContext, ReactingHandler {
 
   failAttempt(error: unknown): void {
     this.host.failAttempt(error);
+  }
+
+  /** Returns true if other branches may be compensating. `end` is then called when they have finished. */
+  defersEnd(end: () => void): boolean {
+    const mayDefer = this.options.isWorkflow && this.cancellation.isRaised && !this.host.dispatch.isEnded;
+    if (!mayDefer || this.deferred !== undefined) return false;
+    this.deferred = { end, clock: this.clock };
+    this.schedule();
+    return true;
+  }
+
+  get hasDeferredEnd(): boolean {
+    return this.deferred?.end !== undefined;
+  }
+
+  private endIfCompensated(): void {
+    const { deferred, cancellation } = this;
+    const end = deferred?.end;
+    if (!deferred || !end || cancellation.isDue || cancellation.lateBranches.delaysEnd(deferred.clock))
+      return;
+    deferred.end = undefined;
+    end();
   }
 
   /** The handler receives no further outcome. `onEnd('drained')` follows when its running steps are stored. */
@@ -335,6 +364,7 @@ export class Execution implements CallContext, ReactingHandler {
     if (this.waits.eventOrder.isExpectingEnds) return this.awaitExpectedEnds();
     const tracing = this.handlerEnd === undefined ? this.traceLosers() : undefined;
     if (tracing !== undefined) return this.turns.waitFor(tracing);
+    if (this.holds === 0) this.endIfCompensated();
     if (this.handlerEnd === undefined) this.waits.droppedSignals.check();
     if (this.phase !== 'running') return;
     if (this.handlerEnd === undefined && this.losers.revive()) return this.schedule();
@@ -380,7 +410,7 @@ export class Execution implements CallContext, ReactingHandler {
     const isIdle = order.next === undefined && !steps.isRunning && steps.startable.length === 0;
     return this.waits.traceLosers(
       order.throughNext(),
-      isIdle || cancellation.isDue || cancellation.hasSparedWaits,
+      isIdle || cancellation.isDue || cancellation.lateBranches.hasUnawaitedWaits,
     );
   }
 
@@ -511,7 +541,7 @@ export class Execution implements CallContext, ReactingHandler {
     const { waits, order } = this;
     if (!waits.hasStoppedLosers) return false;
     // A loser that has received a cancellation has left no outcome in the history.
-    if (this.check.firstMissing !== undefined && !this.cancellation.hasSparedWaits)
+    if (this.check.firstMissing !== undefined && !this.cancellation.lateBranches.hasUnawaitedWaits)
       return order.following !== undefined && waits.reviveLosers(order.following);
     return this.timer.hasElapsed(`blocked ${this.calls.length}`, BLOCKED_MS) && waits.reviveLosers();
   }
@@ -543,7 +573,7 @@ export class Execution implements CallContext, ReactingHandler {
       // A function runs at once, and may have made further calls.
       return this.schedule();
     }
-    if (writes.isEmpty) steps.recordInterrupted();
+    if (handlerEnd === undefined) this.cancellation.advance();
     const versionCheck = writes.checkVersion(dispatch);
     if (versionCheck !== undefined) return this.turns.waitFor(versionCheck);
     const isIdle = handlerEnd === undefined && !steps.isRunning && this.isWaiting;
@@ -559,6 +589,7 @@ export class Execution implements CallContext, ReactingHandler {
       // The handler may be waiting for a timer of its own, which every eviction would restart.
       !this.waits.awaitsOnlyLosers &&
       this.isWaiting &&
+      !this.cancellation.isDelayed &&
       !this.isReplayStalled;
     const isLive = !this.order.isReplaying || handlerEnd !== undefined || this.holds > 0;
     if (writes.isEmpty && progress.isUnsaved && (isLive || maySuspend())) return this.saveProgress();
@@ -606,6 +637,7 @@ export class Execution implements CallContext, ReactingHandler {
           return;
         }
         this.rechecks.onSuspended(this.clock, dispatch.assigned.startMs);
+        this.cancellation.onSuspended();
         this.host.onEnd('suspended');
       }),
     );

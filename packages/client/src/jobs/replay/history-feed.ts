@@ -9,7 +9,7 @@ import {
   type StoredHistory,
   type StoredWait,
 } from '@kvd/protocol';
-import type { Cancellation } from './cancellation.js';
+import { CANCEL_TIMEOUT_STEP, type Cancellation } from './cancellation.js';
 import type { CallContext } from './context.js';
 import type { ReplayCheck } from './replay-check.js';
 import type { Steps } from './steps.js';
@@ -56,7 +56,9 @@ export class HistoryFeed {
   private loadEntry(entry: HistoryEntry, isRequired: boolean, backoffs: ReadonlySet<string>): void {
     const { order, store } = this.context;
     if (entry.step !== undefined) {
-      if (this.steps.load(entry.step, isRequired)) order.stored.steps = order.length;
+      const isTimeout = entry.step.name === CANCEL_TIMEOUT_STEP;
+      if (isTimeout) this.cancellation.offerTimeout();
+      if (isTimeout || this.steps.load(entry.step, isRequired)) order.stored.steps = order.length;
       return;
     }
     const { wait, sequence } = entry;

@@ -3,6 +3,7 @@
  * that its `finally` blocks run, and observes whether other code continues. The handler is given up for that, and none of its calls
  * reaches the cluster any more. No I/O.
  */
+import { isError, KvdError } from '@kvd/protocol';
 import { setImmediate } from '@kvd/socket';
 import { isCallerNeeded } from './call-promise.js';
 import { ignoreIfUnhandled } from './unhandled.js';
@@ -16,16 +17,30 @@ const REJECTIONS_MAX = 100;
 export class LockProbe {
   /** True once code that the handler needs has continued. */
   hasWokenBranch = false;
-  private reason: unknown;
+  /** True if the loser's error has reached such code, as through an AbortController. A lock passes no error on. */
+  private hasErrorSpread = false;
   private rejections = 0;
+  private readonly refusal = new KvdError('KVD_CLOSED', 'the handler was evicted from memory', 'not-done');
 
-  constructor(private readonly losers: readonly WaitCall[]) {}
+  /** `branches`: the pending inputs of the handler's races. */
+  constructor(
+    private readonly losers: readonly WaitCall[],
+    private readonly branches: readonly Promise<unknown>[],
+  ) {}
+
+  get hasFoundLock(): boolean {
+    return this.hasWokenBranch && !this.hasErrorSpread;
+  }
 
   async run(reason: unknown): Promise<void> {
-    this.reason = reason;
+    const onSettled = (outcome: unknown): void => {
+      this.hasWokenBranch = true;
+      this.hasErrorSpread ||= outcome === reason || (isError(outcome) && outcome.cause === reason);
+    };
+    for (const branch of this.branches) branch.then(onSettled, onSettled);
     for (const wait of this.losers) wait.reject(reason);
     for (let turn = 0; turn < EVENT_LOOP_TURNS; turn += 1) {
-      ignoreIfUnhandled(reason);
+      for (const error of [reason, this.refusal]) ignoreIfUnhandled(error);
       await new Promise((resolve) => setImmediate(resolve));
     }
   }
@@ -39,7 +54,7 @@ export class LockProbe {
   refuseCall(): Promise<never> {
     this.onActivity();
     const rejection = new Promise<never>((_, reject) => {
-      if (++this.rejections <= REJECTIONS_MAX) reject(ignoreIfUnhandled(this.reason));
+      if (++this.rejections <= REJECTIONS_MAX) reject(ignoreIfUnhandled(this.refusal));
     });
     rejection.catch(() => undefined);
     return rejection;

@@ -5,6 +5,7 @@
  */
 import { queueMicrotask } from '@kvd/socket';
 import { CallPromise } from './call-promise.js';
+import { isPending } from './combinations.js';
 import { markPromise } from './continuations.js';
 import { reacting } from './reacting.js';
 
@@ -77,8 +78,14 @@ export function observeRaceInput(promise: unknown): void {
   Object.setPrototypeOf(promise, OBSERVED_PROTOTYPE);
 }
 
-export function standInOf(promise: unknown): CallPromise<unknown> | undefined {
-  return observed.get(promise as object)?.standIn;
+/** The CallPromise that is this input of a combinator, or stands for it. */
+export function observedAs(input: unknown): CallPromise<unknown> | undefined {
+  return input instanceof CallPromise ? input : observed.get(input as object)?.standIn;
+}
+
+/** False if the input has settled, or is known to be inside a loser. */
+export function isBranch(input: unknown): boolean {
+  return isPending(input) && observedAs(input)?.hasLost !== true;
 }
 
 /** If the promise is observed, its stand-in is in the set until it settles. */

@@ -57,15 +57,13 @@ export class StepCall extends Call {
   recordId: string | undefined;
   /** True if a worker that was lost may have run it. A cancellation then lets it run again, so that its outcome is known. */
   mayHaveRun = false;
-  /** True if the function of another step waits for it. */
-  isUsedByStep = false;
   /** True if a released worker stored its error. */
   isOfReleasedWorker = false;
 
   constructor(
     identity: CallIdentity,
     readonly request: StepRequest,
-    onDemandChange: (isUse: boolean) => void,
+    onDemandChange: () => void,
   ) {
     super(identity, onDemandChange);
     this.type = request.type;
@@ -74,6 +72,12 @@ export class StepCall extends Call {
   /** A transaction records what has happened, or releases something, so it is never interrupted. */
   get isCancelable(): boolean {
     return this.request.type === 'step' && this.request.options.cancelable !== false;
+  }
+
+  /** True if it has failed because of a cancellation. */
+  get isInterrupted(): boolean {
+    const { code } = (this.failure?.error ?? {}) as { readonly code?: unknown };
+    return this.cancellation !== undefined && code === 'KVD_JOB_CANCELED';
   }
 
   /** Its next attempt could otherwise follow its compensation. It gets that attempt if it is awaited again. */
@@ -164,10 +168,7 @@ export class Steps {
   begin(name: string, request: StepRequest): StepCall {
     const { context, branches } = this;
     const identity = context.identify(name);
-    const call: StepCall = new StepCall(identity, request, (isUse) => {
-      call.isUsedByStep ||= isUse && context.scope.current() !== context.scope;
-      context.schedule();
-    });
+    const call = new StepCall(identity, request, () => context.schedule());
     if (!context.isReacting && this.failedNames.has(name)) call.branch = branches.current;
     if (identity.hasSiblings && context.isReacting) branches.enter(call.id);
     this.outstanding.add(call);
@@ -255,22 +256,25 @@ export class Steps {
   }
 
   /** The running functions are asked to stop, but their outcomes count, so that the handler knows what to compensate. */
-  cancel(error: KvdError): void {
-    for (const call of this.outstanding) if (call.isCancelable) call.cancellation = error;
-    for (const [attempt, call] of this.running) if (call?.isCancelable) attempt.abort(error);
+  cancel(error: KvdError, isSelected: (call: StepCall) => boolean): void {
+    for (const call of this.outstanding) if (isSelected(call)) call.cancellation = error;
+    for (const [attempt, call] of this.running) if (call?.cancellation !== undefined) attempt.abort(error);
     for (const [backoff, call] of this.backingOff)
-      if (call.isCancelable && this.backingOff.delete(backoff)) this.due.push(call);
+      if (call.cancellation !== undefined && this.backingOff.delete(backoff)) this.due.push(call);
   }
 
-  /**
-   * Stores the errors of the interrupted steps once the other steps have ended, because the first of them raises the cancellation
-   * (rule H4). Must be called when the handler has received every outcome, and no write is queued.
-   */
+  get hasInterrupted(): boolean {
+    return this.interrupted.size > 0;
+  }
+
+  get areAllInterrupted(): boolean {
+    return this.interrupted.size === this.outstanding.size;
+  }
+
+  /** The first of these errors raises the cancellation, so they are stored after the outcomes of the other steps (rule H4). */
   recordInterrupted(): void {
-    if (this.interrupted.size === 0) return;
-    const isLast = [...this.outstanding].every((call) => call.hasLost || this.interrupted.has(call));
-    for (const [call, error] of this.interrupted)
-      if ((isLast || call.isUsedByStep) && this.interrupted.delete(call)) this.recordFailure(call, error);
+    for (const [call, error] of this.interrupted) this.recordFailure(call, error);
+    this.interrupted.clear();
   }
 
   startAll(): void {

@@ -10,11 +10,11 @@
 import { KvdError } from '@kvd/protocol';
 import type { Dispatch } from '../dispatch.js';
 import { quoted } from './call.js';
-import { CallPromise, isLive } from './call-promise.js';
-import { type Combination, countBranches, isPending } from './combinations.js';
+import { isLive } from './call-promise.js';
+import { type Combination, type Combinations, countBranches, isPending } from './combinations.js';
 import type { CallContext } from './context.js';
 import { LockProbe } from './lock-probe.js';
-import { standInOf } from './race-inputs.js';
+import { isBranch, observedAs } from './race-inputs.js';
 import type { WaitCall } from './wait-call.js';
 import type { Waits } from './waits.js';
 
@@ -24,29 +24,20 @@ const COUNTED_MAX = 64;
 const EXAMINED_MAX = 8;
 const ADVICE = 'race the call of waitFor() itself, inside the lock';
 
-/** The clock of a probe, for the replay that follows it. */
+/** Tells the replay that follows a probe at which clock it may probe again. */
 const probeClocks = new WeakMap<Dispatch, number>();
 
 export class StoppedLosers {
-  /** The results of the oldest and the newest combinations. The references are weak, because a result may be large. */
-  private results: WeakRef<Promise<unknown>>[] = [];
-  private readonly combinations = new WeakMap<object, Combination>();
   /** When a branch was last found to have no wait. */
   private blockedAt: { readonly dispatch: Dispatch; readonly clock: number } | undefined;
-  private lastProbeClock = 0;
+  private nextProbeClock = 0;
 
   constructor(
     private readonly context: CallContext,
     private readonly waits: Waits,
+    private readonly combinations: Combinations,
     private readonly countSteps: () => number,
   ) {}
-
-  onCombinator(combination: Combination): void {
-    if (combination.inputs.length > COUNTED_MAX) return;
-    this.combinations.set(combination.result, combination);
-    if (this.results.push(new WeakRef(combination.result)) > COUNTED_MAX)
-      this.results.splice(COUNTED_MAX / 2, 1);
-  }
 
   /** True if the job must be resumed from time to time, because the loser's signal does not do that. */
   get needsRecheck(): boolean {
@@ -62,7 +53,7 @@ export class StoppedLosers {
 
   /** Must be called before a suspension, which has to wait for the read that it may return. */
   check(dispatch: Dispatch): Promise<void> | undefined {
-    this.lastProbeClock = probeClocks.get(dispatch) ?? this.lastProbeClock;
+    this.nextProbeClock = probeClocks.get(dispatch) ?? this.nextProbeClock;
     if (this.needsRecheck && this.blockedAt?.dispatch === dispatch) return undefined;
     this.blockedAt = this.hasBlockedBranch() ? { dispatch, clock: this.context.clock } : undefined;
     return this.blockedAt && this.examine(dispatch);
@@ -84,8 +75,7 @@ export class StoppedLosers {
   }
 
   private pendingCombinations(): Combination[] {
-    this.results = this.results.filter((result) => isPending(result.deref()));
-    return this.results.flatMap((result) => this.combinations.get(result.deref() as object) ?? []);
+    return this.combinations.pending(COUNTED_MAX).filter(({ inputs }) => inputs.length <= COUNTED_MAX);
   }
 
   /** The wait would have ended by now, because of its signal or its deadline. */
@@ -107,36 +97,25 @@ export class StoppedLosers {
     const names = [...new Set(overdue.map(({ name }) => `waitFor(${quoted(name)})`))].join(' or ');
     const loser = `an async function that has lost a race, and is stopped at ${names}`;
     // Each probe costs a replay, so probing at every suspension would take quadratic time.
-    if (!context.options.isWorkflow || clock < 2 * this.lastProbeClock)
+    if (!context.options.isWorkflow || clock < this.nextProbeClock)
       return context.warnOfBlock(
         `has ${loser}`,
         `this is harmless unless it holds a lock that another branch needs. If it does, ${ADVICE}`,
       );
-    probeClocks.set(dispatch, clock);
+    probeClocks.set(dispatch, 2 * clock + 1);
     await this.probe(overdue, `a branch is blocked by ${loser}: ${ADVICE}, and then retry the job`);
   }
 
   private probe(losers: readonly WaitCall[], message: string): Promise<void> {
-    const probe = new LockProbe(losers);
     const branches = this.pendingCombinations()
       .flatMap(({ inputs }) => inputs)
-      .filter((input) => {
+      .filter((input): input is Promise<unknown> => {
         const observed = observedAs(input);
         return observed !== undefined && isLive(observed) && isPending(input);
       });
+    const probe = new LockProbe(losers, branches);
     return this.context.runProbe(probe, () =>
-      probe.hasWokenBranch || !branches.every(isPending)
-        ? new KvdError('KVD_BAD_REQUEST', message)
-        : undefined,
+      probe.hasFoundLock ? new KvdError('KVD_BAD_REQUEST', message) : undefined,
     );
   }
-}
-
-function observedAs(input: unknown): CallPromise<unknown> | undefined {
-  return input instanceof CallPromise ? input : standInOf(input);
-}
-
-/** False if the input has settled, or is known to be inside a loser. */
-function isBranch(input: unknown): boolean {
-  return isPending(input) && observedAs(input)?.hasLost !== true;
 }

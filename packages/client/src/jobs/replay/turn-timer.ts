@@ -1,4 +1,4 @@
-/** The one timer of an execution, by which it limits how long it waits for something. A new purpose replaces the old one. */
+/** A timer by which an execution limits how long it waits for something. A new purpose replaces the old one. */
 import { clearTimeout, setTimeout } from '@kvd/socket';
 
 export class TurnTimer {

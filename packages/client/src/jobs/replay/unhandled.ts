@@ -1,9 +1,10 @@
 /**
  * A handler may leave an async function running in the background, such as a loop that listens for a signal, without
  * expecting it to fail. When kvd rejects its calls, because the job is canceled or evicted, that rejection is unhandled and
- * would end the process, with all its other jobs. So those errors are ignored, during the turn in which kvd rejects with them.
+ * would end the process, with all its other jobs. So those errors, and errors that wrap them, are ignored during the turn in
+ * which kvd rejects with them.
  */
-import { sharedAcrossCopies } from '@kvd/protocol';
+import { isError, sharedAcrossCopies } from '@kvd/protocol';
 import { setImmediate } from '@kvd/socket';
 
 /** With a listener of its own, each copy of this package would take the other's for that of the application. */
@@ -20,7 +21,8 @@ export function ignoreIfUnhandled<T>(reason: T): T {
 }
 
 function onUnhandledRejection(reason: unknown): void {
-  if (ignored.has(reason) || process.listenerCount('unhandledRejection') > 1) return;
+  const isIgnored = ignored.has(reason) || (isError(reason) && ignored.has(reason.cause));
+  if (isIgnored || process.listenerCount('unhandledRejection') > 1) return;
   // This listener has kept Node.js from reporting a rejection of the application's own.
   setImmediate(() => void Promise.reject(reason));
 }

@@ -43,6 +43,11 @@ export class WaitCall extends Call {
     return super.hasLost && (this.type === 'signal' || !this.promise.isInsideLoser);
   }
 
+  /** True if code would notice a cancellation. A loser goes on after a sleep, so it is canceled there like any other function. */
+  get isCancelable(): boolean {
+    return this.promise.takesRejection || (this.type === 'sleep' && this.promise.isInsideLoser);
+  }
+
   /** True if it waits for a signal, and newer waits may have been added while the cluster did not have it. */
   get mayBeOvertaken(): boolean {
     return this.type === 'signal' && this.stored === 'no' && (this.hasEverLost || this.withdrawnAt > 0);

@@ -43,7 +43,7 @@ export class Waits {
   readonly eventOrder: WaitOrder;
   readonly droppedSignals: DroppedSignals;
   /** The calls that have not settled, without the withdrawn losers of races. */
-  private readonly outstanding = new Set<WaitCall>();
+  readonly outstanding = new Set<WaitCall>();
   /** True while the job is about to complete. The signals that the handler has not received then count as unread. */
   private isReturningSignals = false;
   private lastNumber = 0;
@@ -259,7 +259,7 @@ export class Waits {
     return this.changeOf(wait) === 'add' && wait.withdrawnAt === 0 && !wait.isReplayed;
   }
 
-  private isWanted(wait: WaitCall): boolean {
+  isWanted(wait: WaitCall): boolean {
     return !wait.isSettled && !wait.hasLost && !(wait.type === 'signal' && this.isReturningSignals);
   }
 
