@@ -67,6 +67,18 @@ const LEFT_BEHIND: Record<string, (job: Job, branch: () => Promise<unknown>) => 
     },
   };
 
+type Saga = (name: string) => Promise<unknown>;
+const WAITING_COMPENSATIONS: Record<string, (saga: Saga) => Promise<unknown>[]> = {
+  'while other branches await its own': (saga) => {
+    const hotel = saga('hotel');
+    return [hotel, hotel.then(String), hotel.then(String)];
+  },
+  'in each task of a limiter': (saga) => {
+    const limit = newLimiter();
+    return ['hotel', 'car', 'flight'].map((name) => limit(() => saga(name)));
+  },
+};
+
 for (const [mode, options] of MODES) {
   for (const [first, one] of Object.entries(ACTIVITIES))
     for (const [second, other] of Object.entries(ACTIVITIES))
@@ -195,6 +207,63 @@ for (const [mode, options] of MODES) {
     t.strictSame([await resultOf(queue), await countReleased(queue)], ['rested', 2]);
   });
 
+  for (const [where, branchesOf] of Object.entries(WAITING_COMPENSATIONS))
+    t.test(`a compensation can wait ${where} (${mode})`, async (t) => {
+      const handler = async (job: Job): Promise<unknown> => {
+        const saga = async (name: string): Promise<string> => {
+          await job.waitFor(name).catch(() => job.sleep('grace', 1));
+          return job.step('refund', () => 'refunded');
+        };
+        const outcomes = await Promise.allSettled(branchesOf(saga));
+        return outcomes.map(({ status }) => status);
+      };
+      const queue = await start(t, handler, options);
+      await waitsFor(queue, 'hotel');
+      await queue.requestCancel('a');
+      t.strictSame(await resultOf(queue), ['fulfilled', 'fulfilled', 'fulfilled']);
+    });
+
+  t.test(`a branch compensates to its end although another one awaits it (${mode})`, async (t) => {
+    const handler = (job: Job): unknown => {
+      const room = book(job, 'room', async () => undefined);
+      return Promise.all([room, room.then(String), job.sleep('deadline', DAY_MS)]);
+    };
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'deadline');
+    await queue.requestCancel('a');
+    await t.rejects(resultOf(queue), { message: /asked to cancel/ });
+    t.equal(await countReleased(queue), 1);
+  });
+
+  t.test(`a listener does not take the error from a handler that is in a limiter (${mode})`, async (t) => {
+    const limit = newLimiter();
+    let hasListenerFailed = false;
+    void limit(() => until(async () => hasListenerFailed, 'the error of the listener'));
+    const handler = async (job: Job): Promise<unknown> => {
+      job.waitFor('note').then(String, () => {
+        hasListenerFailed = true;
+      });
+      await limit(() => job.step('charge', () => undefined));
+      return job.waitFor('confirmed').catch(codeOf);
+    };
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'note');
+    await queue.requestCancel('a');
+    t.equal(await resultOf(queue), CANCELED);
+  });
+
+  t.test(`a compensation that has lost its own race does not delay the end (${mode})`, async (t) => {
+    const handler = async (job: Job): Promise<unknown> => {
+      const undo = async (): Promise<unknown> => job.call('undo', 'unserved', null);
+      await job.waitFor('x').catch(() => Promise.race([undo(), job.sleep('limit', 1)]));
+      return 'ended';
+    };
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'x');
+    await queue.requestCancel('a');
+    t.equal(await resultOf(queue), 'ended');
+  });
+
   t.test(`a job that ends with the error does not run the tasks that are queued (${mode})`, async (t) => {
     let sent = 0;
     const handler = (job: Job): unknown => {
@@ -242,6 +311,18 @@ const STEPS_THAT_DO_NOT_END: Record<string, Activity> = {
     );
     return late;
   },
+  'is awaited by cleanup code': async (job, onReady) => {
+    let stop!: () => void;
+    const stopped = new Promise<void>((resolve) => {
+      stop = resolve;
+    });
+    const early = book(job, 'early', async () => ACTIVITIES['a step that succeeds']?.(job, onReady));
+    const branches = [early, job.step('monitor', () => stopped)];
+    await Promise.all(branches).catch(() => stop());
+    await Promise.allSettled(branches);
+    await job.sleep('grace', 1).catch(() => raise(new Error('canceled twice')));
+    return early;
+  },
   'is on hold after a failed Promise.all()': async (job, onReady) => {
     const retried = job.step('retried', () => raise(new Error('busy')), { backoffMs: DAY_MS });
     const refused = job.step('refused', () => raise(new Error('no')), { attempts: 1 });
@@ -250,7 +331,7 @@ const STEPS_THAT_DO_NOT_END: Record<string, Activity> = {
   },
 };
 
-// These cases share one test, because each takes 10 s.
+// These cases share one test, because most take 10 s.
 t.test('a step that does not end delays the error only for a while', async (t) => {
   const run = async (activity: Activity, options: WorkOptions): Promise<unknown> => {
     let isReady = false;

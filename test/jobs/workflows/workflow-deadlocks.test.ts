@@ -9,6 +9,7 @@ import {
   newLimiter,
   newQueue,
   QUIET,
+  raise,
   reaches,
   start,
   startWork,

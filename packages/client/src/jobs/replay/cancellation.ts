@@ -39,6 +39,8 @@ export class Cancellation {
   private readonly held: Call[] = [];
   /** The steps and children that follow a failure, with no sleep or signal in between. They are not interrupted. */
   private readonly compensations = new WeakSet<Call>();
+  /** Those among them that the failure has led to, as opposed to the calls of other branches. */
+  private readonly reactions = new WeakSet<Call>();
   /** The call to whose outcome the handler is reacting. */
   private cause: Call | undefined;
   private timeout: 'none' | 'storing' | 'received' = 'none';
@@ -69,8 +71,11 @@ export class Cancellation {
   /** Must be called for every new call. Returns true if it does not begin, because it is to receive the error. */
   holds(call: Call): boolean {
     const { cause } = this;
-    const followsFailure = this.isHandlingFailure || (cause !== undefined && this.compensations.has(cause));
-    if (followsFailure && !call.isSleepOrSignal) this.compensations.add(call);
+    if (!call.isSleepOrSignal) {
+      if (cause !== undefined && (cause.failure !== undefined || this.reactions.has(cause)))
+        this.reactions.add(call);
+      if (this.isHandlingFailure || this.reactions.has(call)) this.compensations.add(call);
+    }
     if (!(this.isRaised ? this.lateBranches.rejects(call, cause) : this.rejects(call))) return false;
     if (call instanceof StepCall) this.steps.outstanding.delete(call);
     this.held.push(call);
@@ -85,7 +90,7 @@ export class Cancellation {
 
   /** True if calls receive the error now. */
   get isDue(): boolean {
-    if (this.isRaised) return this.held.length > 0 || this.lateBranches.awaitedWaits.length > 0;
+    if (this.isRaised) return this.held.length > 0 || this.lateBranches.hasDueWaits;
     return (
       this.isPending && (this.steps.outstanding.size === 0 || this.timeout === 'received') && this.hasReceiver
     );
@@ -110,8 +115,10 @@ export class Cancellation {
     if (this.error === undefined) return;
     const mayRaise = steps.areAllInterrupted || this.isRaised || this.timeout === 'received';
     if (mayRaise) steps.recordInterrupted();
-    if (this.timeout !== 'none' || !this.isDelayed || !this.timer.hasElapsed('cancel', CANCEL_TIMEOUT_MS))
-      return;
+    if (this.timeout !== 'none' || !this.isDelayed) return;
+    // A replay cannot tell since when a step has been on hold, so that needs the record too.
+    const isOnHold = [...steps.outstanding].every((step) => step.isOnHold);
+    if (!isOnHold && !this.timer.hasElapsed('cancel', CANCEL_TIMEOUT_MS)) return;
     this.timeout = 'storing';
     const { store } = context;
     const name = CANCEL_TIMEOUT_STEP;
@@ -163,7 +170,7 @@ export class Cancellation {
     const isFirst = this.isPending;
     const waits = isFirst
       ? this.waits.unsettled.filter((wait) => wait.isCancelable && this.rejects(wait))
-      : this.lateBranches.awaitedWaits;
+      : this.lateBranches.takeDueWaits();
     const skipped = held.find(({ type }) => type === 'step');
     // It may have been meant to clean up.
     if (skipped !== undefined)

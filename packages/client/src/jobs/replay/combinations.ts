@@ -18,7 +18,10 @@ export class Combinations {
 
   add(combination: Combination): void {
     this.byResult.set(combination.result, combination);
-    if (this.results.push(new WeakRef(combination.result)) > 2 * this.prunedLength) this.pending();
+    if (this.results.push(new WeakRef(combination.result)) <= 2 * this.prunedLength) return;
+    // isPending() would take time in proportion to the size of each result.
+    this.results = this.results.filter((result) => result.deref() !== undefined);
+    this.prunedLength = Math.max(PRUNED_LENGTH_MIN, this.results.length);
   }
 
   /** Those that have not settled. Of more than `max`, only the oldest and the newest are looked at. */
@@ -28,7 +31,6 @@ export class Combinations {
       results.filter((result) => isPending(result.deref())),
     ) as [typeof middle, typeof middle];
     this.results = [...oldest, ...middle, ...newest];
-    if (middle.length === 0) this.prunedLength = Math.max(PRUNED_LENGTH_MIN, this.results.length);
     return [...oldest, ...newest].flatMap((result) => this.byResult.get(result.deref() as object) ?? []);
   }
 }

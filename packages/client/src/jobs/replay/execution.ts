@@ -425,6 +425,8 @@ export class Execution implements CallContext, ReactingHandler {
     const hasWork =
       this.handlerEnd !== undefined ||
       this.calls.hasUnmatched ||
+      this.cancellation.isDue ||
+      this.cancellation.isDelayed ||
       this.order.next !== undefined ||
       !this.writes.isEmpty ||
       this.idleWaiters.length > 0;

@@ -6,25 +6,28 @@
  * Why: cleanup code that awaits the branch would wait for a signal that nobody sends. A step may be a compensation.
  */
 import type { Call } from './call.js';
-import { type Combinations, countBranches, isPending } from './combinations.js';
+import { type Combination, type Combinations, countBranches, isPending } from './combinations.js';
 import type { CallContext } from './context.js';
 import { findMarkOfCaller } from './continuations.js';
+import { QueuedBranches } from './queued-branches.js';
 import { isBranch } from './race-inputs.js';
 import { StepCall, type Steps } from './steps.js';
-import type { WaitCall } from './wait-call.js';
+import { WaitCall } from './wait-call.js';
 import type { Waits } from './waits.js';
 
 /** For each branch, how many outcomes may follow the end of the handler. This ends a loop that catches every error. */
 const COMPENSATIONS_MAX = 100;
 
 export class LateBranches {
-  /** The pending inputs of `Promise.all()` and `allSettled()`, if there were more branches than calls. Some are then queued in a limiter. */
-  private maybeQueued: unknown[] = [];
-  private hadQueued = false;
-  /** The sleeps and waits for signals that nothing awaited when the error was raised. */
+  /** The inputs of the handler's combinators that were pending when the error was raised. */
+  private inputs: unknown[] = [];
+  /** The sleeps and waits for signals that nothing awaited then. */
   private unawaited: WaitCall[] = [];
   /** The steps and children that were outstanding then, and those that their outcomes have led to. */
   private readonly unreached = new WeakSet<Call>();
+  private queued: QueuedBranches | undefined;
+  /** True until the next call, if only listeners may have received the error. The handler may be queued in a limiter. */
+  private mayBeUnnoticed = false;
   private receivers = 0;
   private raisedAt = 0;
 
@@ -44,68 +47,103 @@ export class LateBranches {
     this.unawaited = unsettled.filter((wait) => wait.isSleepOrSignal);
     this.receivers = rejected.size + steps.length + children.length;
     this.raisedAt = this.context.clock;
+    this.mayBeUnnoticed = [...rejected].every(
+      ({ type, promise }) => type === 'signal' && promise.isTraced && !promise.isNeeded,
+    );
     const combinations = this.combinations.pending();
-    // Several races may share an input.
-    const uncounted = new Set(combinations.flatMap(({ inputs }) => inputs).filter(isBranch));
+    this.inputs = combinations.flatMap(({ inputs }) => inputs).filter(isBranch);
+    this.findQueued(combinations);
+  }
+
+  /** They show as more branches than calls. */
+  private findQueued(combinations: readonly Combination[]): void {
+    const { context } = this;
+    // Several races may share an input, and a stopped loser may have branches of its own.
+    const uncounted = new Set(this.inputs);
     const branches = countBranches(combinations, (input) => uncounted.delete(input));
-    // A stopped loser may have branches of its own.
-    if (branches > this.receivers + this.waits.stoppedLosers.length)
-      this.maybeQueued = combinations.flatMap(({ inputs, isRace }) =>
-        isRace ? [] : inputs.filter(isBranch),
-      );
-    this.hadQueued = this.maybeQueued.length > 0;
-    if (this.hadQueued)
-      this.context.warnOnce(
-        'queued branches',
-        'some branches had no step or wait when the cancellation arrived, so their next steps and children run',
-        'if a limiter has queued them, let each task check first whether another has received the error',
-      );
+    const queued = branches - this.receivers - this.waits.stoppedLosers.length;
+    const [largest] = combinations
+      .filter(({ isRace }) => !isRace)
+      .sort((a, b) => b.inputs.length - a.inputs.length);
+    if (queued <= 0 || largest === undefined) return;
+    // In work(), a branch may be doing I/O of its own, which a replay does not see end at the same place.
+    if (context.options.isWorkflow) this.queued = new QueuedBranches(largest, queued);
+    context.warnOnce(
+      'queued branches',
+      'some branches had no step or wait when the cancellation arrived, so their next steps and children run',
+      'let each task of a limiter check first whether another has failed, and await Promise.allSettled() of the branches',
+    );
   }
 
   /** True if this new call receives the error. `cause`: the call to whose outcome the handler is reacting. */
   rejects(call: Call, cause: Call | undefined): boolean {
-    const isUnreached =
+    const followsUnreached =
       cause !== undefined && this.unreached.has(cause) && !(cause instanceof StepCall && cause.isInterrupted);
-    if (isUnreached) this.unreached.add(call);
-    if (!call.isSleepOrSignal) return false;
-    if (!isUnreached && !this.mayCallerHaveBeenQueued()) return false;
-    this.unreached.delete(call);
-    return true;
+    const isUnreached = followsUnreached || (this.mayBeUnnoticed && !this.context.isReacting);
+    this.mayBeUnnoticed = false;
+    if (!(call instanceof WaitCall && call.isSleepOrSignal)) {
+      if (isUnreached) this.unreached.add(call);
+      return false;
+    }
+    if ((!isUnreached && this.queued === undefined) || this.isCallerOutsideOfBranches()) return false;
+    if (!isUnreached) this.queued?.add(call);
+    return isUnreached;
   }
 
-  private mayCallerHaveBeenQueued(): boolean {
-    const { maybeQueued } = this;
-    while (maybeQueued.length > 0 && !isPending(maybeQueued.at(-1))) maybeQueued.pop();
-    if (maybeQueued.length === 0) return false;
+  /** The handler itself may continue because a late branch has ended. */
+  private isCallerOutsideOfBranches(): boolean {
     const { reachesHandler, isInBranch } = findMarkOfCaller();
-    return isInBranch || !reachesHandler;
+    return this.inputs.length > 0 && reachesHandler && !isInBranch;
   }
 
   get hasUnawaitedWaits(): boolean {
     return this.unawaited.length > 0;
   }
 
-  /** Those among them that are awaited by now. */
-  get awaitedWaits(): WaitCall[] {
-    this.unawaited = this.unawaited.filter(({ isSettled }) => !isSettled);
-    return this.unawaited.filter((wait) => wait.isCancelable);
+  get hasDueWaits(): boolean {
+    return this.unawaited.some(isDue) || this.dueWaitsOfQueued.length > 0;
+  }
+
+  /** The waits that receive the error now. */
+  takeDueWaits(): WaitCall[] {
+    const { unawaited, dueWaitsOfQueued } = this;
+    if (dueWaitsOfQueued.length > 0) this.queued?.onRejected(dueWaitsOfQueued);
+    this.unawaited = unawaited.filter((wait) => !wait.isSettled && !isDue(wait));
+    return [...unawaited.filter(isDue), ...dueWaitsOfQueued];
+  }
+
+  private get dueWaitsOfQueued(): WaitCall[] {
+    const waits = this.steps.outstanding.size === 0 ? (this.queued?.dueWaits ?? []) : [];
+    return waits.length > 0 && this.waits.awaited.some(({ type }) => type === 'child') ? [] : waits;
   }
 
   /**
    * True if the job must not end yet, although its handler ended at this clock. `Promise.all()` and `race()` reject with the first
-   * branch, while others may be compensating. Queued branches would all run, though.
+   * branch, while others may be compensating. The job does not wait for queued branches, which would all run.
    */
   delaysEnd(endedAt: number): boolean {
-    if (this.hadQueued || this.context.clock > endedAt + COMPENSATIONS_MAX * this.receivers) return false;
+    const { inputs, receivers, context } = this;
+    // A library may keep its branches without a combinator.
+    const hasBranches = inputs.length > 0 ? inputs.findLast(isPending) !== undefined : receivers > 1;
+    if (
+      !hasBranches ||
+      this.queued?.hasCompensatingBranch === false ||
+      context.clock > endedAt + COMPENSATIONS_MAX * receivers
+    )
+      return false;
+    for (const { hasLost } of this.steps.outstanding) if (!hasLost) return true;
     const waits = this.waits.awaited.filter(({ begunAt }) => begunAt >= this.raisedAt);
-    if ([...this.steps.outstanding].some(({ hasLost }) => !hasLost)) return true;
     if (waits.some(({ type }) => type === 'child')) return true;
     if (waits.length > 0)
-      this.context.warnOnce(
+      context.warnOnce(
         'unfinished branch',
         'the handler has ended after a cancellation, while another branch was at a sleep or a waitFor()',
         'if that branch compensates, await it before the handler ends',
       );
     return false;
   }
+}
+
+function isDue(wait: WaitCall): boolean {
+  return !wait.isSettled && wait.isCancelable;
 }
