@@ -59,6 +59,7 @@ class Stage {
   readonly handedTo: (ReplicaId | null)[] = [];
   readonly dismissed: Slot[] = [];
   readonly answers: Response[] = [];
+  readonly retried: PendingRequest[] = [];
   readonly neighbours = new Neighbors(
     identity(1),
     { address: addressOf(1), initialMembers: null },
@@ -134,7 +135,10 @@ class Stage {
       logDriver: live({ marker: () => this.marker }, { isWritable: true, truncatedThrough: 0 }),
       durableThrough: chosenThrough,
       traffic: { send: (to: ReplicaId, message: PeerMessage) => this.sent.push({ to, message }) },
-      retryRequest: (pending: PendingRequest, why: string) => pending.fail('KVD_UNAVAILABLE', why),
+      retryRequest: (pending: PendingRequest, why: string) => {
+        this.retried.push(pending);
+        pending.fail('KVD_UNAVAILABLE', why);
+      },
       onFailure: ({ slot }: { slot: Slot }) => this.dismissed.push(slot),
     };
     const deps = parts as unknown as MembershipDependencies;
@@ -318,6 +322,14 @@ test('a new leader, an unestablished leader and a leader with --readmit manual d
   t.strictSame(manual.proposedMembers, ['1v', '2v', "3v'"]);
   manual.carryOut();
   t.match(manual.report.members[2], { incarnation: incarnation(3, 1), role: 'voter' });
+  t.end();
+});
+
+test('a request for the members is retried while the leader is not established', (t) => {
+  const stage = new Stage(configurationOf([1, 2, 3]));
+  stage.isEstablished = false;
+  const pending = stage.ask(null);
+  t.equal(stage.retried[0], pending);
   t.end();
 });
 

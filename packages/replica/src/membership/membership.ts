@@ -628,10 +628,9 @@ export class MembershipManager {
 
   /** Answers a member list request or a dry run. */
   private handleQuery(pending: PendingRequest, query: MembersQuery): void {
-    if (!this.node.history.latest || !this.node.isEstablished) {
-      pending.fail('KVD_UNAVAILABLE', 'the leader was only just elected; try again');
-      return;
-    }
+    // This also happens without an election, while the voters of a new configuration have yet to promise.
+    if (!this.node.history.latest || !this.node.isEstablished)
+      return this.deps.retryRequest(pending, 'the leader was only just elected; try again');
     if (query.change === null) return this.reply(pending, null, '');
     const plan = this.plan(query.change);
     if (plan.type === 'refused' || plan.type === 'later') pending.fail('KVD_MEMBERS_REFUSED', plan.message);
