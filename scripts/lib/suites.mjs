@@ -30,6 +30,7 @@ const TIERS = {
     'test/jobs/workflows/client-workflows.test.ts',
     'test/jobs/workflows/error-classes.test.ts',
     'test/jobs/workflows/workflow-cancellation.test.ts',
+    'test/jobs/workflows/workflow-compensations.test.ts',
     'test/jobs/workflows/workflow-engine.test.ts',
     'test/jobs/workflows/workflow-races.test.ts',
     'test/jobs/workflows/workflow-receivers.test.ts',

@@ -175,7 +175,12 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     if (this.probe !== undefined) this.probe.hasWokenBranch = true;
     if (this.abandonment !== undefined)
       return settlement.how === 'returned' ? this.onLateActivity() : undefined;
-    if (this.current?.defersEnd(() => this.onSettled(settlement))) return;
+    const proceed = (): void => this.endHandler(settlement);
+    const end = settlement.how === 'threw' ? { proceed, failure: { error: settlement.value } } : { proceed };
+    if (this.hasEndedItself || !this.current?.defersEnd(end)) proceed();
+  }
+
+  private endHandler(settlement: Settlement): void {
     this.settlement = settlement;
     if (this.current === undefined || this.hasEndedItself) this.conclude(settlement);
     else this.current.onHandlerEnd(settlement.how);
@@ -216,6 +221,18 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     if (how === 'replay') return this.giveUp({ type: 'replay', skipped: this.skipped });
     if (how === 'handed-over') return this.giveUp({ type: how });
     this.endDispatch?.({ type: how });
+  }
+
+  /** Calls `finish` once no other branch is compensating (rule H9). A step would wait for itself. */
+  afterCompensations<T>(finish: () => Promise<T>): Promise<T> {
+    const { current } = this;
+    let proceed!: () => void;
+    const end = { proceed: (): void => proceed() };
+    if (!this.acceptsCalls || this.hasEndedItself || current?.isInsideStep || !current?.defersEnd(end))
+      return finish();
+    return new Promise<void>((resolve) => {
+      proceed = resolve;
+    }).then(finish);
   }
 
   /** Ends the job from within the handler, which may go on afterward. `end` receives what a release must commit with it. */

@@ -244,12 +244,12 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Completes the job and applies `operations` atomically, in the same transaction. Resolves with their results. A
    * handler that returns without calling this also completes the job. If the operations add a job with this job's id, that
-   * successor inherits the unread signals.
+   * successor inherits the unread signals. In a workflow that was asked to cancel, it waits for the branches that compensate.
    *
    * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. Nothing was done.
    */
   async finish(...operations: readonly TxnOperation[]): Promise<readonly OperationDone[]> {
-    return this.#finish(undefined, operations, false);
+    return this.#run.afterCompensations(() => this.#finish(undefined, operations, false));
   }
 
   /**
@@ -262,7 +262,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     result: Result,
     ...operations: readonly TxnOperation[]
   ): Promise<readonly OperationDone[]> {
-    return this.#finish(result, operations, false);
+    return this.#run.afterCompensations(() => this.#finish(result, operations, false));
   }
 
   /**
@@ -288,10 +288,8 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     };
     // It is a step, so that a replay is refused where the first run was. A completed job has no place for its result.
     try {
-      return await this.step(FINISH_STEP, tryToFinish, {
-        cancelable: false,
-        attempts: this.#run.options.isWorkflow ? 1 : undefined,
-      });
+      const options = { cancelable: false, attempts: this.#run.options.isWorkflow ? 1 : undefined };
+      return await this.#run.afterCompensations(() => this.step(FINISH_STEP, tryToFinish, options));
     } catch (error) {
       if (isFinished) return true;
       throw error;

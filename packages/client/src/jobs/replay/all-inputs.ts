@@ -39,6 +39,7 @@ export class AllInputs {
           this.onSettled(false);
           return value;
         } catch (error) {
+          if (this.mark !== undefined) this.handler.onLoserRejected(promise, error);
           this.onSettled(this.canFail);
           throw error;
         }

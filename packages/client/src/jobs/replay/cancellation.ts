@@ -91,9 +91,14 @@ export class Cancellation {
   /** True if calls receive the error now. */
   get isDue(): boolean {
     if (this.isRaised) return this.held.length > 0 || this.lateBranches.hasDueWaits;
-    return (
-      this.isPending && (this.steps.outstanding.size === 0 || this.timeout === 'received') && this.hasReceiver
-    );
+    if (!this.isPending) return false;
+    const isOnTime = this.steps.outstanding.size === 0 && !this.waits.awaitsOnlyLosers;
+    return (isOnTime || this.isOverdue) && this.hasReceiver;
+  }
+
+  /** True if the error no longer waits for steps, nor for a handler that is blocked behind its losers. */
+  get isOverdue(): boolean {
+    return this.isPending && this.timeout === 'received';
   }
 
   private get hasReceiver(): boolean {
@@ -116,7 +121,7 @@ export class Cancellation {
     const mayRaise = steps.areAllInterrupted || this.isRaised || this.timeout === 'received';
     if (mayRaise) steps.recordInterrupted();
     if (this.timeout !== 'none' || !this.isDelayed) return;
-    // A replay cannot tell since when a step has been on hold, so that needs the record too.
+    // A replay cannot tell since when a step has been on hold, or the handler blocked, so that needs the record too.
     const isOnHold = [...steps.outstanding].every((step) => step.isOnHold);
     if (!isOnHold && !this.timer.hasElapsed('cancel', CANCEL_TIMEOUT_MS)) return;
     this.timeout = 'storing';
@@ -162,6 +167,12 @@ export class Cancellation {
     this.cause = call;
     if (call.failure !== undefined) this.isHandlingFailure = true;
     else if (call.isSleepOrSignal) this.isHandlingFailure = false;
+  }
+
+  /** If only losers have received the error, it is raised again, at the next sleep or wait for a signal (rule H8). */
+  onLoserRejected(loser: Promise<unknown>, error: unknown): void {
+    if (this.isRaised && error === this.error && this.lateBranches.isLostIn(loser))
+      this.raisedAt = Number.POSITIVE_INFINITY;
   }
 
   /** Rejects the waits that the handler awaits, and the held calls. `interrupted` is a step that rejects along with them. */

@@ -28,6 +28,7 @@ import { cancelChildren } from './cancel-children.js';
 import { Cancellation } from './cancellation.js';
 import { type Combination, Combinations } from './combinations.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
+import { type DeferredEnd, DeferredEnds } from './deferred-ends.js';
 import { HistoryFeed } from './history-feed.js';
 import { HistoryStore } from './history-store.js';
 import type { LockProbe } from './lock-probe.js';
@@ -94,14 +95,13 @@ export class Execution implements CallContext, ReactingHandler {
   private readonly waits: Waits;
   private readonly losers: StoppedLosers;
   private readonly cancellation: Cancellation;
+  private readonly ends: DeferredEnds;
   private readonly combinations = new Combinations();
   private readonly progress = new Progress();
   private readonly feed: HistoryFeed;
   private readonly calls = new CallLog(this);
   private phase: 'unloaded' | 'running' | 'closed' = 'unloaded';
   private handlerEnd: 'returned' | 'threw' | undefined;
-  /** Set if the handler has ended after a cancellation. `end` is cleared once it has been called. */
-  private deferred: { end: (() => void) | undefined; readonly clock: number } | undefined;
   private readonly rechecks = new Rechecks();
   private readonly turns = new TurnLoop(
     () => this.takeTurn(),
@@ -117,6 +117,7 @@ export class Execution implements CallContext, ReactingHandler {
     this.waits = new Waits(this);
     this.losers = new StoppedLosers(this, this.waits, this.combinations, () => this.steps.outstanding.size);
     this.cancellation = new Cancellation(this, this.steps, this.waits, this.combinations);
+    this.ends = new DeferredEnds(this, this.cancellation);
     this.check = new ReplayCheck(this);
     this.feed = new HistoryFeed(this, this.steps, this.waits, this.cancellation, this.check);
     this.react(() => undefined);
@@ -248,6 +249,10 @@ export class Execution implements CallContext, ReactingHandler {
     this.host.probe?.onActivity();
   }
 
+  onLoserRejected(loser: Promise<unknown>, error: unknown): void {
+    this.cancellation.onLoserRejected(loser, error);
+  }
+
   runProbe(probe: LockProbe, conclude: () => KvdError | undefined): Promise<void> {
     return this.host.runProbe(probe, conclude);
   }
@@ -273,26 +278,13 @@ export class Execution implements CallContext, ReactingHandler {
     this.host.failAttempt(error);
   }
 
-  /** Returns true if other branches may be compensating. `end` is then called when they have finished. */
-  defersEnd(end: () => void): boolean {
-    const mayDefer = this.options.isWorkflow && this.cancellation.isRaised && !this.host.dispatch.isEnded;
-    if (!mayDefer || this.deferred !== undefined) return false;
-    this.deferred = { end, clock: this.clock };
-    this.schedule();
-    return true;
+  /** Returns true if other branches may be compensating. The end then proceeds when they have finished. */
+  defersEnd(end: DeferredEnd): boolean {
+    return this.ends.defers(end);
   }
 
   get hasDeferredEnd(): boolean {
-    return this.deferred?.end !== undefined;
-  }
-
-  private endIfCompensated(): void {
-    const { deferred, cancellation } = this;
-    const end = deferred?.end;
-    if (!deferred || !end || cancellation.isDue || cancellation.lateBranches.delaysEnd(deferred.clock))
-      return;
-    deferred.end = undefined;
-    end();
+    return !this.ends.isEmpty;
   }
 
   /** The handler receives no further outcome. `onEnd('drained')` follows when its running steps are stored. */
@@ -364,7 +356,7 @@ export class Execution implements CallContext, ReactingHandler {
     if (this.waits.eventOrder.isExpectingEnds) return this.awaitExpectedEnds();
     const tracing = this.handlerEnd === undefined ? this.traceLosers() : undefined;
     if (tracing !== undefined) return this.turns.waitFor(tracing);
-    if (this.holds === 0) this.endIfCompensated();
+    if (this.holds === 0 && this.ends.isDue) return this.react(() => this.ends.takeNext());
     if (this.handlerEnd === undefined) this.waits.droppedSignals.check();
     if (this.phase !== 'running') return;
     if (this.handlerEnd === undefined && this.losers.revive()) return this.schedule();
@@ -427,6 +419,7 @@ export class Execution implements CallContext, ReactingHandler {
       this.calls.hasUnmatched ||
       this.cancellation.isDue ||
       this.cancellation.isDelayed ||
+      this.ends.isDue ||
       this.order.next !== undefined ||
       !this.writes.isEmpty ||
       this.idleWaiters.length > 0;
@@ -542,7 +535,8 @@ export class Execution implements CallContext, ReactingHandler {
   private reviveLosers(): boolean {
     const { waits, order } = this;
     if (!waits.hasStoppedLosers) return false;
-    // A loser that has received a cancellation has left no outcome in the history.
+    // A loser that has received a cancellation has left no outcome of its own in the history.
+    if (this.cancellation.isOverdue) return waits.reviveLosers();
     if (this.check.firstMissing !== undefined && !this.cancellation.lateBranches.hasUnawaitedWaits)
       return order.following !== undefined && waits.reviveLosers(order.following);
     return this.timer.hasElapsed(`blocked ${this.calls.length}`, BLOCKED_MS) && waits.reviveLosers();

@@ -1,6 +1,6 @@
 /**
- * The branches that a cancellation has not reached when it is raised (cancellation.ts), and those that are still compensating when
- * the handler ends. No I/O.
+ * The branches that a cancellation has not reached when it is raised (cancellation.ts), and those that are still
+ * compensating. No I/O.
  *
  * Rule H8: a branch that has missed the error receives it at a sleep or a wait for a signal, and never at a step or a child.
  * Why: cleanup code that awaits the branch would wait for a signal that nobody sends. A step may be a compensation.
@@ -15,10 +15,9 @@ import { StepCall, type Steps } from './steps.js';
 import { WaitCall } from './wait-call.js';
 import type { Waits } from './waits.js';
 
-/** For each branch, how many outcomes may follow the end of the handler. This ends a loop that catches every error. */
-const COMPENSATIONS_MAX = 100;
-
 export class LateBranches {
+  /** How many calls have received the error, or were outstanding then. */
+  receivers = 0;
   /** The inputs of the handler's combinators that were pending when the error was raised. */
   private inputs: unknown[] = [];
   /** The sleeps and waits for signals that nothing awaited then. */
@@ -28,7 +27,11 @@ export class LateBranches {
   private queued: QueuedBranches | undefined;
   /** True until the next call, if only listeners may have received the error. The handler may be queued in a limiter. */
   private mayBeUnnoticed = false;
-  private receivers = 0;
+  /** How many losers have to end with the error to show that no other code has received it. */
+  private losersLeft = Number.POSITIVE_INFINITY;
+  private rejectedNames = new Set<string>();
+  /** The sleeps and waits for signals with which the branches may be compensating. */
+  private readonly compensations = new WeakSet<Call>();
   private raisedAt = 0;
 
   constructor(
@@ -53,6 +56,22 @@ export class LateBranches {
     const combinations = this.combinations.pending();
     this.inputs = combinations.flatMap(({ inputs }) => inputs).filter(isBranch);
     this.findQueued(combinations);
+    this.rejectedNames = new Set([...rejected].map(({ name }) => name));
+    // A loser may race several calls.
+    const races = combinations.filter(({ isRace }) => isRace);
+    this.losersLeft = [...rejected].some(({ promise }) => promise.isNeeded)
+      ? Number.POSITIVE_INFINITY
+      : this.receivers - (countBranches(races, isBranch) - 1);
+  }
+
+  /**
+   * This input of a combinator that has already settled is rejected with the error. Returns true if only such losers have received
+   * it. The handler may have been waiting for their locks.
+   */
+  isLostIn(loser: Promise<unknown>): boolean {
+    if (this.losersLeft === Number.POSITIVE_INFINITY || this.inputs.includes(loser)) return false;
+    this.losersLeft -= 1;
+    return this.losersLeft <= 0;
   }
 
   /** They show as more branches than calls. */
@@ -85,15 +104,16 @@ export class LateBranches {
       if (isUnreached) this.unreached.add(call);
       return false;
     }
-    if ((!isUnreached && this.queued === undefined) || this.isCallerOutsideOfBranches()) return false;
-    if (!isUnreached) this.queued?.add(call);
-    return isUnreached;
-  }
-
-  /** The handler itself may continue because a late branch has ended. */
-  private isCallerOutsideOfBranches(): boolean {
     const { reachesHandler, isInBranch } = findMarkOfCaller();
-    return this.inputs.length > 0 && reachesHandler && !isInBranch;
+    const isInHandler = reachesHandler && !isInBranch;
+    // The handler itself may continue because a late branch has ended.
+    if (isInHandler && this.inputs.length > 0) return false;
+    if (isUnreached) return true;
+    this.queued?.add(call);
+    // A loop that has caught the error repeats its call.
+    const isRepeated = call.begunAt === this.raisedAt && this.rejectedNames.has(call.name);
+    if (!isInHandler && !isRepeated) this.compensations.add(call);
+    return false;
   }
 
   get hasUnawaitedWaits(): boolean {
@@ -117,30 +137,24 @@ export class LateBranches {
     return waits.length > 0 && this.waits.awaited.some(({ type }) => type === 'child') ? [] : waits;
   }
 
-  /**
-   * True if the job must not end yet, although its handler ended at this clock. `Promise.all()` and `race()` reject with the first
-   * branch, while others may be compensating. The job does not wait for queued branches, which would all run.
-   */
-  delaysEnd(endedAt: number): boolean {
-    const { inputs, receivers, context } = this;
+  /** The calls at which branches may be compensating. The queued branches do not count, because they would all run. */
+  get unfinishedCalls(): Call[] {
+    const { inputs, waits } = this;
     // A library may keep its branches without a combinator.
-    const hasBranches = inputs.length > 0 ? inputs.findLast(isPending) !== undefined : receivers > 1;
-    if (
-      !hasBranches ||
-      this.queued?.hasCompensatingBranch === false ||
-      context.clock > endedAt + COMPENSATIONS_MAX * receivers
-    )
-      return false;
-    for (const { hasLost } of this.steps.outstanding) if (!hasLost) return true;
-    const waits = this.waits.awaited.filter(({ begunAt }) => begunAt >= this.raisedAt);
-    if (waits.some(({ type }) => type === 'child')) return true;
-    if (waits.length > 0)
-      context.warnOnce(
-        'unfinished branch',
-        'the handler has ended after a cancellation, while another branch was at a sleep or a waitFor()',
-        'if that branch compensates, await it before the handler ends',
-      );
-    return false;
+    const hasBranches = inputs.length > 0 ? inputs.findLast(isPending) !== undefined : this.receivers > 1;
+    if (!hasBranches || this.queued?.hasCompensatingBranch === false) return [];
+    const steps = [...this.steps.outstanding].filter(({ hasLost }) => !hasLost);
+    if (steps.length > 0) return steps;
+    const children = waits.awaited.filter(
+      ({ type, begunAt }) => type === 'child' && begunAt >= this.raisedAt,
+    );
+    if (children.length > 0) return children;
+    // The other branches of a combinator that has rejected are losers.
+    return waits.unsettled.filter(
+      (wait) =>
+        this.compensations.has(wait) &&
+        (wait.promise.takesRejection || (inputs.length > 0 && wait.promise.isInsideLoser)),
+    );
   }
 }
 

@@ -28,6 +28,8 @@ export interface ReactingHandler {
   onCombinator(combination: Combination): void;
   /** An ordinary input of one of its calls of `Promise.all()` or `allSettled()` has settled, also outside of a reaction. */
   onBranchSettled(): void;
+  /** An ordinary input of a combinator that has already settled is rejected. It may be that of another handler. */
+  onLoserRejected(loser: Promise<unknown>, error: unknown): void;
 }
 
 export const reacting = new Set<ReactingHandler>();
