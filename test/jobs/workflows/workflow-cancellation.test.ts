@@ -323,6 +323,11 @@ const STEPS_THAT_DO_NOT_END: Record<string, Activity> = {
     await job.sleep('grace', 1).catch(() => raise(new Error('canceled twice')));
     return early;
   },
+  'loses its race to the error': (job, onReady) =>
+    Promise.race([
+      job.step('monitor', () => new Promise(() => undefined)),
+      book(job, 'early', async () => ACTIVITIES['a step that succeeds']?.(job, onReady)),
+    ]),
   'is on hold after a failed Promise.all()': async (job, onReady) => {
     const retried = job.step('retried', () => raise(new Error('busy')), { backoffMs: DAY_MS });
     const refused = job.step('refused', () => raise(new Error('no')), { attempts: 1 });

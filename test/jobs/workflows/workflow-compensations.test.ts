@@ -2,7 +2,16 @@
 import type { Job, Queue } from '@kvd/client';
 import t from 'tap';
 import { until } from '../../support/kvd-process.js';
-import { DAY_MS, MODES, newLimiter, newQueue, raise, start, waitsFor } from './support/workflow-cluster.js';
+import {
+  DAY_MS,
+  MODES,
+  newLimiter,
+  newQueue,
+  raise,
+  start,
+  waitsFor,
+  warnings,
+} from './support/workflow-cluster.js';
 
 type Task = () => Promise<unknown>;
 
@@ -23,6 +32,7 @@ async function saga(job: Job, between: Task): Promise<void> {
     await job.waitFor('confirmed');
   } catch (error) {
     await job.step('release', () => undefined);
+    await job.setProgress('refunding');
     await between();
     await job.step('refund', () => undefined);
     throw error;
@@ -35,36 +45,64 @@ const ENDS: Record<string, (job: Job, error: unknown) => unknown> = {
   returns: () => 'ended',
   'calls finishWith()': (job) => job.finishWith('ended'),
   'calls finishWith() without awaiting it': (job) => void job.finishWith('ended').catch(() => undefined),
+  'calls finishWith() in a step': (job) =>
+    job.step('end', () => job.finishWith('ended')).catch(() => undefined),
   'calls finishIfSignalsRead()': (job) => job.finishIfSignalsRead('ended'),
 };
 
 const COMBINATIONS: Record<string, (branches: Promise<unknown>[]) => Promise<unknown>> = {
   'Promise.all()': (branches) => Promise.all(branches),
   'Promise.race()': (branches) => Promise.race(branches),
-  'a loop': async (branches) => {
-    for (const branch of branches) branch.catch(() => undefined);
-    for (const branch of branches) await branch;
-  },
 };
 
-/** Each hides what happens inside it from the worker, or lets it see that. */
-const LOCKS: Record<string, () => (task: Task) => Promise<unknown>> = {
-  'a limiter': newLimiter,
-  'a mutex': () => {
-    let unlocked = Promise.resolve();
-    return async (task) => {
-      const previous = unlocked;
-      let unlock!: () => void;
-      unlocked = new Promise((resolve) => {
-        unlock = resolve;
-      });
-      await previous;
-      try {
-        return await task();
-      } finally {
-        unlock();
-      }
-    };
+const SHARED_PROMISES: Record<string, (job: Job) => Promise<unknown>> = {
+  'a wait': (job) => job.waitFor('approved'),
+  'a function': async (job) => job.waitFor('approved'),
+};
+const ENCLOSURES: Record<string, (task: Task) => Promise<unknown>> = {
+  'outside a limiter': (task) => task(),
+  'inside a limiter': (task) => newLimiter()(task),
+};
+
+/** Unlike newLimiter(), it lets the worker see what is inside it. */
+function newMutex(): (task: Task) => Promise<unknown> {
+  let unlocked = Promise.resolve();
+  return async (task) => {
+    const previous = unlocked;
+    let unlock!: () => void;
+    unlocked = new Promise((resolve) => {
+      unlock = resolve;
+    });
+    await previous;
+    try {
+      return await task();
+    } finally {
+      unlock();
+    }
+  };
+}
+
+/** Each leaves something pending after the error that is no compensation. */
+const LEFTOVERS: Record<string, (job: Job) => Promise<unknown>> = {
+  'a promise that a listener would resolve': (job) => {
+    const listen = async (resolve: (value: unknown) => void): Promise<void> =>
+      resolve(await job.waitFor('stop'));
+    const stopped = new Promise((resolve) => void listen(resolve).catch(() => undefined));
+    return Promise.race([stopped, job.sleep('deadline', DAY_MS)]);
+  },
+  'a task that a limiter has just started': (job) => {
+    const limit = newLimiter();
+    for (const name of ['hotel', 'car']) void limit(async () => job.waitFor(name)).catch(() => undefined);
+    return job.sleep('deadline', DAY_MS);
+  },
+  'a child that has lost a race during the cleanup': async (job) => {
+    job.waitFor('note').then(String, () => undefined);
+    const notify = async (): Promise<unknown> => job.call('notify', 'unserved', null);
+    try {
+      await job.sleep('deadline', DAY_MS);
+    } finally {
+      await Promise.race([notify(), job.sleep('limit', 1)]);
+    }
   },
 };
 
@@ -88,7 +126,7 @@ for (const [mode, options] of MODES) {
         options,
       );
       await cancelAt(queue, 'deadline');
-      await waitsFor(queue, 'notify');
+      await until(async () => (await queue.get('a'))?.waits?.notify !== undefined, 'the child');
       await start(t, () => undefined, {}, children);
       const outcome = await resultOf(queue).catch(codeOf);
       t.strictSame(
@@ -126,57 +164,143 @@ for (const [mode, options] of MODES) {
       t.strictSame([await resultOf(queue), await hasRefunded(queue)], ['ended', true]);
     });
 
-  t.test(`a listener that waits again after the error does not fail the job (${mode})`, async (t) => {
-    const handler = async (job: Job): Promise<unknown> => {
-      const listen = async (): Promise<never> => {
-        for (;;) await job.waitFor('note').catch(() => undefined);
+  t.test(`a branch finishes the job although the handler has returned (${mode})`, async (t) => {
+    const handler = (job: Job): unknown => {
+      const acknowledged = async (): Promise<unknown> => {
+        await job.step('ask', () => undefined);
+        return job.waitFor('acknowledged');
       };
-      const acknowledged = async (): Promise<unknown> => job.waitFor('acknowledged');
-      try {
-        return await Promise.race([listen(), job.waitFor('confirmed')]);
-      } catch {
-        await Promise.race([acknowledged(), job.sleep('limit', 1)]);
-        return 'ended';
-      }
+      const compensate = async (): Promise<unknown> => {
+        await Promise.race([
+          acknowledged(),
+          job.step('pause', () => undefined).then(() => job.step('give up', () => undefined)),
+        ]);
+        return job.finishWith('refunded');
+      };
+      const branch = async (): Promise<unknown> => job.waitFor('confirmed').catch(compensate);
+      return Promise.race([branch(), job.sleep('deadline', DAY_MS)]).catch(() => 'ended');
     };
     const queue = await start(t, handler, options);
-    await cancelAt(queue, 'confirmed');
-    t.equal(await resultOf(queue), 'ended');
+    await cancelAt(queue, 'deadline');
+    t.equal(await resultOf(queue), 'refunded');
   });
 
-  for (const [what, newLock] of Object.entries(LOCKS)) {
-    const leaveLoser = (job: Job, exclusively: (task: Task) => Promise<unknown>): Promise<unknown> =>
-      Promise.race([exclusively(async () => job.waitFor('x')), job.sleep('soon', 1)]);
-
-    t.test(`a loser in ${what} does not use up the error of a handler behind it (${mode})`, async (t) => {
-      let isBehind = false;
-      const handler = async (job: Job): Promise<unknown> => {
-        const exclusively = newLock();
-        await leaveLoser(job, exclusively);
-        isBehind = true;
-        await exclusively(() => job.step('book', () => undefined));
-        const code = await job.waitFor('confirmed').catch(codeOf);
-        await job.sleep('grace', 1);
-        return code;
+  t.test(`branches without a combinator compensate after a race of their own (${mode})`, async (t) => {
+    const handler = (job: Job): unknown => {
+      const branch = async (name: string, steps: string[]): Promise<void> => {
+        await Promise.race([job.waitFor(name), job.sleep(`${name} late`, DAY_MS)]).catch(() => undefined);
+        for (const step of steps) await job.step(step, () => undefined);
       };
+      // Like p-map, this lets a trace of each branch reach the handler.
+      return new Promise((resolve) => {
+        void branch('car', ['release', 'notify', 'refund']).then(resolve);
+        void branch('hotel', []).then(resolve);
+      });
+    };
+    const queue = await start(t, handler, options);
+    await cancelAt(queue, 'hotel');
+    await resultOf(queue);
+    t.ok(await hasRefunded(queue));
+  });
+
+  t.test(`a compensation that waits for a shared limiter is completed (${mode})`, async (t) => {
+    const limit = newLimiter();
+    let isQueued = false;
+    void limit(() => until(async () => isQueued && (await queue.get('a')) !== undefined, 'the compensation'));
+    const handler = (job: Job): unknown => {
+      const enter = (): Promise<unknown> => {
+        isQueued = true;
+        return limit(async () => undefined);
+      };
+      return Promise.all([job.sleep('deadline', DAY_MS), saga(job, enter)]).catch(() => 'ended');
+    };
+    const queue = await start(t, handler, options);
+    await cancelAt(queue, 'deadline');
+    t.strictSame([await resultOf(queue), await hasRefunded(queue)], ['ended', true]);
+  });
+
+  t.test(`a limiter around a waiting finishWith() gets its slot back (${mode})`, async (t) => {
+    const limit = newLimiter();
+    const children = newQueue();
+    const handler = (job: Job): unknown => {
+      const branches = [job.sleep('deadline', DAY_MS), saga(job, () => job.call('notify', children, null))];
+      return Promise.all(branches).catch(() => limit(() => job.finishWith('ended')));
+    };
+    const queue = await start(t, handler, options);
+    await cancelAt(queue, 'deadline');
+    await waitsFor(queue, 'notify');
+    await start(t, () => undefined, {}, children);
+    t.strictSame([await resultOf(queue), await limit(async () => 'free')], ['ended', 'free']);
+  });
+
+  for (const [what, share] of Object.entries(SHARED_PROMISES))
+    for (const [where, enclose] of Object.entries(ENCLOSURES))
+      t.test(
+        `a handler ${where} that shares ${what} with a loser receives the error once (${mode})`,
+        async (t) => {
+          const body = async (job: Job): Promise<unknown> => {
+            const approval = share(job);
+            await Promise.race([(async () => approval)(), job.sleep('remind', 1)]);
+            await job.step('remind', () => undefined);
+            const code = await approval.catch(codeOf);
+            await newLimiter()(() => job.step('release', () => undefined));
+            await job.sleep('grace', 1);
+            return code;
+          };
+          const queue = await start(t, (job) => enclose(() => body(job)), options);
+          await until(
+            async () => (await queue.history('a')).some(({ name }) => name === 'remind#2'),
+            'the reminder',
+          );
+          await queue.requestCancel('a');
+          t.equal(await resultOf(queue), CANCELED);
+        },
+      );
+
+  for (const [what, leave] of Object.entries(LEFTOVERS))
+    t.test(`a job completes in spite of ${what} (${mode})`, async (t) => {
+      const handler = async (job: Job): Promise<unknown> => {
+        try {
+          return await leave(job);
+        } catch {
+          return job.step('undo', () => 'undone');
+        }
+      };
+      const queue = await start(t, handler, options);
+      await cancelAt(queue, 'deadline');
+      t.equal(await resultOf(queue), 'undone');
+    });
+
+  const behindLoser = (newLock: typeof newMutex, onBehind: () => void) => async (job: Job) => {
+    const exclusively = newLock();
+    const loser = async (): Promise<unknown> =>
+      job.waitFor('x').catch((cause) => raise(new Error('stopped', { cause })));
+    await Promise.race([exclusively(loser), job.sleep('soon', 1)]);
+    onBehind();
+    await exclusively(() => job.step('book', () => undefined));
+    const code = await job.waitFor('confirmed').catch(codeOf);
+    await job.sleep('grace', 1);
+    return code;
+  };
+
+  for (const [what, newLock] of [
+    ['a mutex', newMutex],
+    ['a limiter', newLimiter],
+  ] as const)
+    t.test(`a loser in ${what} does not use up the error unnoticed (${mode})`, async (t) => {
+      let isBehind = false;
+      const handler = behindLoser(newLock, () => {
+        isBehind = true;
+      });
       const queue = await start(t, handler, options);
       await until(async () => isBehind, 'the end of the race');
       await queue.requestCancel('a');
-      t.equal(await resultOf(queue), CANCELED);
+      if (newLock === newMutex) t.equal(await resultOf(queue), CANCELED);
+      else {
+        await waitsFor(queue, 'confirmed');
+        t.ok(warnings.some((message) => message.includes(`'${queue.name}', a loser of an earlier race`)));
+      }
     });
-
-    t.test(`a handler in ${what} beside such a loser receives the error once (${mode})`, async (t) => {
-      const handler = async (job: Job): Promise<unknown> => {
-        await leaveLoser(job, newLock());
-        const code = await newLock()(async () => job.waitFor('confirmed')).catch(codeOf);
-        await job.sleep('grace', 1);
-        return code;
-      };
-      const queue = await start(t, handler, options);
-      await cancelAt(queue, 'confirmed');
-      t.equal(await resultOf(queue), CANCELED);
-    });
-  }
 }
 
 t.test('a job fails if a branch keeps running steps after its handler has ended', async (t) => {
@@ -189,4 +313,31 @@ t.test('a job fails if a branch keeps running steps after its handler has ended'
   const queue = await start(t, handler);
   await cancelAt(queue, 'deadline');
   await t.rejects(resultOf(queue), { message: /another branch was at 'again#\d+'/ });
+});
+
+t.test('a job completes with a warning if a branch makes no further call', async (t) => {
+  const handler = (job: Job): unknown => {
+    const branches = [job.sleep('deadline', DAY_MS), saga(job, () => new Promise(() => undefined))];
+    return Promise.all(branches).catch(() => 'ended');
+  };
+  const queue = await start(t, handler);
+  await cancelAt(queue, 'deadline');
+  t.equal(await resultOf(queue), 'ended');
+  t.ok(warnings.some((message) => message.includes(`'${queue.name}', the handler has ended`)));
+});
+
+t.test('a call that a branch makes after the end of a canceled job is reported', async (t) => {
+  let proceed!: () => void;
+  const ended = new Promise<void>((resolve) => {
+    proceed = resolve;
+  });
+  const handler = (job: Job): unknown =>
+    Promise.race([job.sleep('deadline', DAY_MS), saga(job, () => ended), ended]).catch(() => 'ended');
+  const queue = await start(t, handler);
+  await cancelAt(queue, 'deadline');
+  t.equal(await resultOf(queue), 'ended');
+  proceed();
+  const isReported = (message: string): boolean =>
+    message.includes(`'${queue.name}', a branch has made a call after`);
+  await until(async () => warnings.some(isReported), 'the warning');
 });

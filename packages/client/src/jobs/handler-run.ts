@@ -176,8 +176,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     if (this.abandonment !== undefined)
       return settlement.how === 'returned' ? this.onLateActivity() : undefined;
     const proceed = (): void => this.endHandler(settlement);
-    const end = settlement.how === 'threw' ? { proceed, failure: { error: settlement.value } } : { proceed };
-    if (this.hasEndedItself || !this.current?.defersEnd(end)) proceed();
+    if (this.hasEndedItself || !this.current?.defersEnd(settlement, proceed)) proceed();
   }
 
   private endHandler(settlement: Settlement): void {
@@ -223,13 +222,11 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     this.endDispatch?.({ type: how });
   }
 
-  /** Calls `finish` once no other branch is compensating (rule H9). A step would wait for itself. */
+  /** Calls `finish` once no other branch is compensating (rule H9). */
   afterCompensations<T>(finish: () => Promise<T>): Promise<T> {
-    const { current } = this;
     let proceed!: () => void;
-    const end = { proceed: (): void => proceed() };
-    if (!this.acceptsCalls || this.hasEndedItself || current?.isInsideStep || !current?.defersEnd(end))
-      return finish();
+    const mayDefer = this.settlement === undefined && this.abandonment === undefined && !this.hasEndedItself;
+    if (!mayDefer || !this.current?.defersEnd({ how: 'finish' }, () => proceed())) return finish();
     return new Promise<void>((resolve) => {
       proceed = resolve;
     }).then(finish);
@@ -342,8 +339,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     if (stopReason !== undefined || this.current !== undefined) {
       const reason = stopReason ?? (this.settlement === undefined ? this.evictionError() : HANDLER_ENDED);
       this.abandonment = { reason, isStopped: stopReason !== undefined };
-      // Such a step rejects now, and what the handler does then is no reason to resume the job.
-      if (this.current?.isBackingOff) this.hasRequestedResume = true;
+      // Such a call rejects now, and what the handler does then is no reason to resume the job.
+      if (this.current?.isBackingOff || this.current?.hasDeferredEnd) this.hasRequestedResume = true;
       this.current?.close(reason);
       if (this.controller !== undefined) void this.signal;
       if (this.settlement === undefined && this.current?.hasOutstandingWaits)
@@ -376,6 +373,12 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   refuseCall(isWait: boolean, error?: KvdError): Promise<never> {
     if (this.probe !== undefined) return this.probe.refuseCall();
     this.onLateActivity();
+    if ((this.settlement !== undefined || this.hasEndedItself) && this.current?.isCanceled)
+      this.current.warnOnce(
+        'call after the end',
+        'a branch has made a call after the canceled job had ended, so that call has not run',
+        'if that branch compensates, await it before the handler ends',
+      );
     this.rejections += 1;
     const { reason = error ?? jobLostError(this.dispatch.reference.id), isStopped = false } =
       this.abandonment ?? {};

@@ -249,7 +249,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. Nothing was done.
    */
   async finish(...operations: readonly TxnOperation[]): Promise<readonly OperationDone[]> {
-    return this.#run.afterCompensations(() => this.#finish(undefined, operations, false));
+    return this.#run.afterCompensations(() => this.#finish(resultJsonOf(undefined), operations, false));
   }
 
   /**
@@ -262,7 +262,8 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     result: Result,
     ...operations: readonly TxnOperation[]
   ): Promise<readonly OperationDone[]> {
-    return this.#run.afterCompensations(() => this.#finish(result, operations, false));
+    const json = resultJsonOf(result);
+    return this.#run.afterCompensations(() => this.#finish(json, operations, false));
   }
 
   /**
@@ -275,7 +276,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     let isFinished = false;
     const tryToFinish = async (): Promise<boolean> => {
       try {
-        await this.#finish(result, operations, true);
+        await this.#finish(resultJsonOf(result), operations, true);
         isFinished = true;
       } catch (error) {
         const hasSignals =
@@ -297,14 +298,13 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   }
 
   #finish(
-    result: unknown,
+    json: string,
     operations: readonly TxnOperation[],
     ifSignalsRead: boolean,
   ): Promise<readonly OperationDone[]> {
     const run = this.#run;
     if (run.hasEndedItself) return this.#rejectAsEnded();
     if (run.abandonment?.isStopped === false) return run.refuseCall(false);
-    const json = resultJsonOf(result);
     return run.endItself(true, (dispatch) => dispatch.finish(json, operations, { ifSignalsRead }));
   }
 

@@ -11,6 +11,11 @@ import { isPlainPromise } from './race-inputs.js';
 import { reacting, type ReactingHandler } from './reacting.js';
 
 class AbandonedPromise extends CallPromise<unknown> {
+  /** It has the age of the inputs that it stands for. */
+  constructor(override readonly serial: number) {
+    super(() => undefined, new Set());
+  }
+
   override get demand(): Demand {
     return 'abandoned';
   }
@@ -18,6 +23,7 @@ class AbandonedPromise extends CallPromise<unknown> {
 
 export class AllInputs {
   private readonly name = newMarkName();
+  private readonly serial = ++CallPromise.lastSerial;
   private follow: ((input: Promise<unknown>) => Promise<unknown>) | undefined;
   private pending = 0;
   /** Set once the whole has failed. */
@@ -39,7 +45,7 @@ export class AllInputs {
           this.onSettled(false);
           return value;
         } catch (error) {
-          if (this.mark !== undefined) this.handler.onLoserRejected(promise, error);
+          if (this.mark !== undefined) this.handler.onLoserRejected({ promise, serial: this.serial }, error);
           this.onSettled(this.canFail);
           throw error;
         }
@@ -57,7 +63,7 @@ export class AllInputs {
 
   onFailed(): void {
     if (this.mark !== undefined || this.pending === 0) return;
-    this.mark = new AbandonedPromise(() => undefined, new Set());
+    this.mark = new AbandonedPromise(this.serial);
     setMark(this.name, this.mark);
     for (const handler of reacting) handler.inputObserver.onBranchesAbandoned();
   }

@@ -59,7 +59,7 @@ let combinatorEnds: ((end: 'lost' | 'abandoned') => void)[] | undefined;
 export class CallPromise<T> extends Promise<T> {
   static lastSerial = 0;
   /** Numbers the promises of all handlers in the order of their creation. */
-  readonly serial = ++CallPromise.lastSerial;
+  readonly serial: number = ++CallPromise.lastSerial;
   /** `lastSerial` when a combinator last ended that had it as an input. */
   lostAt = 0;
   /** How often code has begun to depend on it. */
@@ -167,19 +167,27 @@ export class CallPromise<T> extends Promise<T> {
     return this.hasLost && [...this.waiters()].some(({ demand }) => demand === 'awaited');
   }
 
+  /** The promises of the nearest functions around it that have themselves lost a race, or been abandoned. */
+  get enclosingLosers(): CallPromise<unknown>[] {
+    const continuations = this.continuations(({ isInsideLoser }) => isInsideLoser);
+    return continuations.filter(({ hasLost, isInsideLoser }) => hasLost && !isInsideLoser);
+  }
+
+  /** The promises that it is known to lead to, through those that `isFollowed` selects. */
+  private continuations(isFollowed: (promise: CallPromise<unknown>) => boolean): CallPromise<unknown>[] {
+    const promises = new Set<CallPromise<unknown>>([this]);
+    for (const promise of promises)
+      for (const { waiter } of isFollowed(promise) ? promise.waiters() : [])
+        if (waiter.continuation !== undefined) promises.add(waiter.continuation);
+    return [...promises].slice(1);
+  }
+
   /** Counts as awaited until the next findContinuations(). Returns the promises that it was known to lead to. */
   forgetContinuations(): CallPromise<unknown>[] {
-    const continuations = new Set<CallPromise<unknown>>();
-    const promises: CallPromise<unknown>[] = [this];
-    for (const promise of promises)
-      for (const { waiter } of promise.waiters())
-        if (waiter.continuation !== undefined && !continuations.has(waiter.continuation)) {
-          continuations.add(waiter.continuation);
-          promises.push(waiter.continuation);
-        }
+    const continuations = this.continuations(() => true);
     for (const { waiter } of this.waiters()) waiter.continuation = undefined;
     this.onChange(false);
-    return [...continuations];
+    return continuations;
   }
 
   /**

@@ -11,9 +11,13 @@
 import { KvdError } from '@kvd/protocol';
 import { markPermanent } from '../permanent-error.js';
 import { type Call, quoted } from './call.js';
+import { CanceledBranches } from './canceled-branches.js';
 import type { Combinations } from './combinations.js';
+import { Compensations } from './compensations.js';
 import type { CallContext } from './context.js';
 import { LateBranches } from './late-branches.js';
+import { LostCancellation } from './lost-cancellation.js';
+import type { Loser } from './reacting.js';
 import { StepCall, type Steps } from './steps.js';
 import { TurnTimer } from './turn-timer.js';
 import { ignoreIfUnhandled } from './unhandled.js';
@@ -35,10 +39,13 @@ export class Cancellation {
   /** The names of the waits whose children have yet to be asked to cancel themselves. */
   readonly children: string[] = [];
   readonly lateBranches: LateBranches;
+  /** Set while the error is raised. */
+  compensations: Compensations | undefined;
+  private lost: LostCancellation | undefined;
   /** The new calls that receive the error instead of beginning. */
   private readonly held: Call[] = [];
   /** The steps and children that follow a failure, with no sleep or signal in between. They are not interrupted. */
-  private readonly compensations = new WeakSet<Call>();
+  private readonly afterFailure = new WeakSet<Call>();
   /** Those among them that the failure has led to, as opposed to the calls of other branches. */
   private readonly reactions = new WeakSet<Call>();
   /** The call to whose outcome the handler is reacting. */
@@ -50,9 +57,9 @@ export class Cancellation {
     private readonly context: CallContext,
     private readonly steps: Steps,
     private readonly waits: Waits,
-    combinations: Combinations,
+    private readonly combinations: Combinations,
   ) {
-    this.lateBranches = new LateBranches(context, steps, waits, combinations);
+    this.lateBranches = new LateBranches(context, steps, waits);
   }
 
   get isPending(): boolean {
@@ -71,10 +78,11 @@ export class Cancellation {
   /** Must be called for every new call. Returns true if it does not begin, because it is to receive the error. */
   holds(call: Call): boolean {
     const { cause } = this;
+    this.compensations?.onCall(call);
     if (!call.isSleepOrSignal) {
       if (cause !== undefined && (cause.failure !== undefined || this.reactions.has(cause)))
         this.reactions.add(call);
-      if (this.isHandlingFailure || this.reactions.has(call)) this.compensations.add(call);
+      if (this.isHandlingFailure || this.reactions.has(call)) this.afterFailure.add(call);
     }
     if (!(this.isRaised ? this.lateBranches.rejects(call, cause) : this.rejects(call))) return false;
     if (call instanceof StepCall) this.steps.outstanding.delete(call);
@@ -84,7 +92,7 @@ export class Cancellation {
 
   private rejects(call: Call): boolean {
     return (
-      this.isPending && (!(call instanceof StepCall) || call.isCancelable) && !this.compensations.has(call)
+      this.isPending && (!(call instanceof StepCall) || call.isCancelable) && !this.afterFailure.has(call)
     );
   }
 
@@ -141,7 +149,7 @@ export class Cancellation {
 
   /** Must be called when the job has been suspended. */
   onSuspended(): void {
-    if (this.isPending && this.waits.awaited.some((wait) => this.compensations.has(wait)))
+    if (this.isPending && this.waits.awaited.some((wait) => this.afterFailure.has(wait)))
       this.context.warnOnce(
         'delayed cancellation',
         'a cancellation waits for a child, which follows a failed call and so may be a compensation',
@@ -169,10 +177,12 @@ export class Cancellation {
     else if (call.isSleepOrSignal) this.isHandlingFailure = false;
   }
 
-  /** If only losers have received the error, it is raised again, at the next sleep or wait for a signal (rule H8). */
-  onLoserRejected(loser: Promise<unknown>, error: unknown): void {
-    if (this.isRaised && error === this.error && this.lateBranches.isLostIn(loser))
-      this.raisedAt = Number.POSITIVE_INFINITY;
+  /** If only losers have received the error, the next wait of the handler receives it (rule H8). */
+  onLoserRejected(loser: Loser, error: unknown): void {
+    if (this.lost?.onLoserRejected(loser, error) !== true) return;
+    this.raisedAt = Number.POSITIVE_INFINITY;
+    this.compensations = undefined;
+    this.lost = undefined;
   }
 
   /** Rejects the waits that the handler awaits, and the held calls. `interrupted` is a step that rejects along with them. */
@@ -186,15 +196,32 @@ export class Cancellation {
     // It may have been meant to clean up.
     if (skipped !== undefined)
       this.error = canceledError(`${this.error?.message}, so step ${quoted(skipped.id)} has not run`);
-    if (isFirst) this.raisedAt = this.context.clock;
     const error = ignoreIfUnhandled(this.error);
     const calls = new Set([...waits, ...held]);
-    if (isFirst) this.lateBranches.onRaised(new Set(interrupted ? [interrupted, ...calls] : calls));
+    if (isFirst) this.onRaised(new Set(interrupted ? [interrupted, ...calls] : calls));
     for (const call of calls) {
       call.failure = { error };
       if (call instanceof WaitCall) this.cancel(call);
       else this.context.settle(call);
     }
+  }
+
+  private onRaised(rejected: ReadonlySet<Call>): void {
+    const { context, steps, waits, lateBranches } = this;
+    const children = waits.unsettled.filter(
+      (wait) => wait.type === 'child' && wait.isCancelable && !rejected.has(wait),
+    );
+    const outstanding = [...steps.outstanding, ...children];
+    const branches = new CanceledBranches(
+      context.clock,
+      this.combinations.pending(),
+      [...rejected],
+      outstanding,
+    );
+    this.raisedAt = context.clock;
+    lateBranches.onRaised(branches);
+    this.compensations = new Compensations(steps, waits, branches, lateBranches.queued);
+    this.lost = new LostCancellation(context, branches, this.error, waits.awaitsOnlyLosers);
   }
 
   private cancel(wait: WaitCall): void {

@@ -74,6 +74,12 @@ export function findMarkOfCaller(): TraceEnd {
   };
 }
 
+/** True if the code that is running is awaited by the handler, and is no input of a combinator. */
+export function isCallerHandler(): boolean {
+  const { reachesHandler, isInBranch } = findMarkOfCaller();
+  return reachesHandler && !isInBranch;
+}
+
 /** Finds what depends on the promise that `resolve` would settle. `resolve` is not called. */
 export function findMark(resolve: (value: never) => unknown): Promise<TraceEnd> {
   return new Promise((onFound) => {

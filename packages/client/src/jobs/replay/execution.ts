@@ -28,12 +28,12 @@ import { cancelChildren } from './cancel-children.js';
 import { Cancellation } from './cancellation.js';
 import { type Combination, Combinations } from './combinations.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
-import { type DeferredEnd, DeferredEnds } from './deferred-ends.js';
+import { DeferredEnds, type End } from './deferred-ends.js';
 import { HistoryFeed } from './history-feed.js';
 import { HistoryStore } from './history-store.js';
 import type { LockProbe } from './lock-probe.js';
 import { Progress } from './progress.js';
-import { type InputObserver, reacting, type ReactingHandler } from './reacting.js';
+import { type InputObserver, type Loser, reacting, type ReactingHandler } from './reacting.js';
 import { Rechecks, type Suspension } from './rechecks.js';
 import { ReplayCheck } from './replay-check.js';
 import { type Outcome, ReplayOrder } from './replay-order.js';
@@ -242,6 +242,7 @@ export class Execution implements CallContext, ReactingHandler {
   onCombinator(combination: Combination): void {
     this.rechecks.onCombinator(this.clock, combination);
     this.combinations.add(combination);
+    this.cancellation.compensations?.onCombinator(this.clock, combination);
     this.waits.droppedSignals.onCombinator(combination);
   }
 
@@ -249,7 +250,7 @@ export class Execution implements CallContext, ReactingHandler {
     this.host.probe?.onActivity();
   }
 
-  onLoserRejected(loser: Promise<unknown>, error: unknown): void {
+  onLoserRejected(loser: Loser, error: unknown): void {
     this.cancellation.onLoserRejected(loser, error);
   }
 
@@ -279,8 +280,8 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   /** Returns true if other branches may be compensating. The end then proceeds when they have finished. */
-  defersEnd(end: DeferredEnd): boolean {
-    return this.ends.defers(end);
+  defersEnd(end: End, proceed: () => void): boolean {
+    return this.ends.defers(end, proceed);
   }
 
   get hasDeferredEnd(): boolean {
@@ -320,6 +321,7 @@ export class Execution implements CallContext, ReactingHandler {
     this.timer.clear();
     this.steps.close(reason);
     this.cancellation.close(reason);
+    this.ends.close();
     this.writes.dropNewCalls();
     this.progress.skip(false);
     this.schedule();
@@ -356,7 +358,8 @@ export class Execution implements CallContext, ReactingHandler {
     if (this.waits.eventOrder.isExpectingEnds) return this.awaitExpectedEnds();
     const tracing = this.handlerEnd === undefined ? this.traceLosers() : undefined;
     if (tracing !== undefined) return this.turns.waitFor(tracing);
-    if (this.holds === 0 && this.ends.isDue) return this.react(() => this.ends.takeNext());
+    if (this.holds === 0 && !this.progress.isOrdered && this.ends.isDue())
+      return this.react(() => this.ends.takeNext());
     if (this.handlerEnd === undefined) this.waits.droppedSignals.check();
     if (this.phase !== 'running') return;
     if (this.handlerEnd === undefined && this.losers.revive()) return this.schedule();
@@ -419,7 +422,7 @@ export class Execution implements CallContext, ReactingHandler {
       this.calls.hasUnmatched ||
       this.cancellation.isDue ||
       this.cancellation.isDelayed ||
-      this.ends.isDue ||
+      this.ends.isDue() ||
       this.order.next !== undefined ||
       !this.writes.isEmpty ||
       this.idleWaiters.length > 0;
@@ -677,6 +680,11 @@ export class Execution implements CallContext, ReactingHandler {
     return call instanceof StepCall
       ? this.check.afterEscapedError(call, this.steps.hasLaterResult(call))
       : undefined;
+  }
+
+  /** True if the handler has received KVD_JOB_CANCELED. */
+  get isCanceled(): boolean {
+    return this.cancellation.isRaised;
   }
 
   /** True if the job was asked to cancel, and no call could receive that. */

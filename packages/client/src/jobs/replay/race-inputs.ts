@@ -63,7 +63,8 @@ export function observeRaceInput(promise: unknown): void {
     if (!standIn.hasLost) {
       Reflect.setPrototypeOf(promise, Promise.prototype);
       observed.delete(promise);
-    } else if (index === 1) for (const handler of reacting) handler.onLoserRejected(promise, outcome);
+    } else if (index === 1)
+      for (const handler of reacting) handler.onLoserRejected({ promise, serial: standIn.serial }, outcome);
     input.notify = (callbacks) => callbacks[index]?.(outcome);
     input.races.splice(0).forEach(input.notify);
     settle[index](outcome);

@@ -22,14 +22,21 @@ export interface InputObserver {
   onBranchesAbandoned(): void;
 }
 
+/** An ordinary input of a combinator that has already settled. */
+export interface Loser {
+  readonly promise: Promise<unknown>;
+  /** CallPromise.lastSerial when it became an input. */
+  readonly serial: number;
+}
+
 export interface ReactingHandler {
   readonly options: { readonly isWorkflow: boolean };
   readonly inputObserver: InputObserver;
   onCombinator(combination: Combination): void;
   /** An ordinary input of one of its calls of `Promise.all()` or `allSettled()` has settled, also outside of a reaction. */
   onBranchSettled(): void;
-  /** An ordinary input of a combinator that has already settled is rejected. It may be that of another handler. */
-  onLoserRejected(loser: Promise<unknown>, error: unknown): void;
+  /** The loser may be that of another handler. */
+  onLoserRejected(loser: Loser, error: unknown): void;
 }
 
 export const reacting = new Set<ReactingHandler>();

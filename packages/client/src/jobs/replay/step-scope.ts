@@ -63,6 +63,11 @@ export class StepScope {
     return scope?.root === this.root && scope.isRunning ? scope : this.root;
   }
 
+  /** True if this is the scope of the step `id`, or of a step inside it. */
+  isInside(id: string): boolean {
+    return this.prefix.startsWith(id + NESTED_STEP_SEPARATOR);
+  }
+
   allocate(name: string): { readonly id: string; readonly storedId: string } {
     return {
       id: this.prefix + this.ids.allocate(name),

@@ -1,0 +1,53 @@
+/**
+ * Notices that only the losers of earlier races have received a cancellation. That happens if the handler is waiting for a lock that
+ * such a loser holds. No I/O.
+ *
+ * Rule H8: the request is then pending again, but only if the handler is known not to have the error.
+ * Why: a loser may share a promise with the handler, and a second error would interrupt the handler's compensation.
+ */
+import { isError } from '@kvd/protocol';
+import type { CanceledBranches } from './canceled-branches.js';
+import { countBranches } from './combinations.js';
+import type { CallContext } from './context.js';
+import { isBranch } from './race-inputs.js';
+import type { Loser } from './reacting.js';
+
+const CAUSES_MAX = 100;
+
+export class LostCancellation {
+  /** How many losers have yet to end with the error. 0 if that no longer matters. */
+  private losersLeft: number;
+
+  /** `isHandlerBlocked`: it has no wait, and its stopped losers have been let go on. */
+  constructor(
+    private readonly context: CallContext,
+    private readonly branches: CanceledBranches,
+    private readonly error: unknown,
+    private readonly isHandlerBlocked: boolean,
+  ) {
+    const isNeeded = branches.rejected.some(({ promise }) => promise.isNeeded || promise.waiterCount > 1);
+    // A loser may race several calls.
+    const races = branches.combinations.filter(({ isRace }) => isRace);
+    this.losersLeft = isNeeded ? 0 : branches.receivers - (countBranches(races, isBranch) - 1);
+  }
+
+  /** Returns true if the handler has to receive the error again. */
+  onLoserRejected({ promise, serial }: Loser, error: unknown): boolean {
+    const { branches } = this;
+    if (this.losersLeft <= 0 || serial > branches.serial || !hasCause(error, this.error)) return false;
+    if (branches.inputs.includes(promise) || --this.losersLeft > 0) return false;
+    if (!this.isHandlerBlocked)
+      this.context.warnOnce(
+        'lost cancellation',
+        'a loser of an earlier race has received the cancellation, and no other call has',
+        'this is harmless if the handler shares a promise with it. Otherwise race the call of waitFor() itself, inside the limiter',
+      );
+    return this.isHandlerBlocked;
+  }
+}
+
+function hasCause(error: unknown, cause: unknown): boolean {
+  let each = error;
+  for (let depth = 0; depth < CAUSES_MAX && each !== cause && isError(each); depth += 1) each = each.cause;
+  return each === cause;
+}
