@@ -34,6 +34,7 @@ const TIERS = {
     'test/jobs/workflows/workflow-engine.test.ts',
     'test/jobs/workflows/workflow-races.test.ts',
     'test/jobs/workflows/workflow-receivers.test.ts',
+    'test/jobs/workflows/workflow-scopes.test.ts',
     'test/jobs/workflows/http-workflows.test.ts',
     'test/jobs/workflows/replay-property.test.ts',
     'test/keys/large-requests.test.ts',

@@ -11,7 +11,8 @@ import { firstFailure, testSeeds } from './support/seeds.js';
 const REGRESSION_TIMINGS = 2;
 const HUNT_SEEDS_MAX = 500;
 
-testSeeds(20);
+testSeeds('handlers', 20);
+testSeeds('canceled handlers', 20);
 
 for (const { name, program, seed = 1 } of REGRESSIONS)
   t.test(name, async (t) => {
@@ -19,9 +20,9 @@ for (const { name, program, seed = 1 } of REGRESSIONS)
     t.equal(failure && describeFailure(failure), undefined);
   });
 
-for (const { name, violates, plant } of PLANTED_BUGS)
+for (const { name, kind = 'handlers', violates, plant } of PLANTED_BUGS)
   t.test(`finds the planted bug: ${name}`, async (t) => {
     t.teardown(plant());
-    const failure = await firstFailure(1, HUNT_SEEDS_MAX);
+    const failure = await firstFailure(kind, 1, HUNT_SEEDS_MAX);
     t.ok(failure !== undefined && violates.includes(failure.rule), `seed ${failure?.seed}: ${failure?.rule}`);
   });

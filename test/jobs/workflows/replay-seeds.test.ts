@@ -2,4 +2,5 @@
 import { scaled } from '../../support/scale.js';
 import { testSeeds } from './support/seeds.js';
 
-testSeeds(scaled(300, 10_000));
+testSeeds('handlers', scaled(300, 10_000));
+testSeeds('canceled handlers', scaled(200, 3_000));

@@ -90,11 +90,6 @@ const LEFTOVERS: Record<string, (job: Job) => Promise<unknown>> = {
     const stopped = new Promise((resolve) => void listen(resolve).catch(() => undefined));
     return Promise.race([stopped, job.sleep('deadline', DAY_MS)]);
   },
-  'a task that a limiter has just started': (job) => {
-    const limit = newLimiter();
-    for (const name of ['hotel', 'car']) void limit(async () => job.waitFor(name)).catch(() => undefined);
-    return job.sleep('deadline', DAY_MS);
-  },
   'a child that has lost a race during the cleanup': async (job) => {
     job.waitFor('note').then(String, () => undefined);
     const notify = async (): Promise<unknown> => job.call('notify', 'unserved', null);
@@ -296,11 +291,18 @@ for (const [mode, options] of MODES) {
       await until(async () => isBehind, 'the end of the race');
       await queue.requestCancel('a');
       if (newLock === newMutex) t.equal(await resultOf(queue), CANCELED);
-      else {
-        await waitsFor(queue, 'confirmed');
-        t.ok(warnings.some((message) => message.includes(`'${queue.name}', a loser of an earlier race`)));
-      }
+      else await t.rejects(resultOf(queue), { message: /may have used up the cancellation.*'confirmed'/ });
     });
+
+  t.test(`a job fails if a compensation waits inside a limiter (${mode})`, async (t) => {
+    const handler = (job: Job): unknown => {
+      const grace = (): Promise<unknown> => newLimiter()(() => job.sleep('grace', DAY_MS));
+      return Promise.all([job.sleep('deadline', DAY_MS), saga(job, grace)]).catch(() => 'ended');
+    };
+    const queue = await start(t, handler, options);
+    await cancelAt(queue, 'deadline');
+    await t.rejects(resultOf(queue), { message: /another branch was at 'grace'/ });
+  });
 }
 
 t.test('a job fails if a branch keeps running steps after its handler has ended', async (t) => {
@@ -315,15 +317,14 @@ t.test('a job fails if a branch keeps running steps after its handler has ended'
   await t.rejects(resultOf(queue), { message: /another branch was at 'again#\d+'/ });
 });
 
-t.test('a job completes with a warning if a branch makes no further call', async (t) => {
+t.test('a job fails if a branch of Promise.all() makes no further call', async (t) => {
   const handler = (job: Job): unknown => {
     const branches = [job.sleep('deadline', DAY_MS), saga(job, () => new Promise(() => undefined))];
     return Promise.all(branches).catch(() => 'ended');
   };
   const queue = await start(t, handler);
   await cancelAt(queue, 'deadline');
-  t.equal(await resultOf(queue), 'ended');
-  t.ok(warnings.some((message) => message.includes(`'${queue.name}', the handler has ended`)));
+  await t.rejects(resultOf(queue), { message: /another branch was waiting for something other than a call/ });
 });
 
 t.test('a call that a branch makes after the end of a canceled job is reported', async (t) => {

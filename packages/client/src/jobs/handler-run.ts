@@ -25,6 +25,7 @@ import { TIMER_MS_MAX } from '../timeouts.js';
 import { attemptTimeoutError, type Dispatch, type DispatchListener, jobLostError } from './dispatch.js';
 import { dropEvicted, keepEvicted, type WatchedHandler, watchForDeadlock } from './evicted-handlers.js';
 import { isPermanent } from './permanent-error.js';
+import type { NonCancelableScope } from './replay/cancellation/scopes.js';
 import type { ReplayOptions, SkippedErrors } from './replay/context.js';
 import { Execution, type ExecutionHost } from './replay/execution.js';
 import type { LockProbe } from './replay/lock-probe.js';
@@ -63,6 +64,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   private endDispatch: ((end: RunEnd) => void) | undefined;
   private hasRequestedResume = false;
   private hasWarnedOfBlock = false;
+  private hasScopes = false;
   private rejections = 0;
   private spans: HandlerSpans | undefined;
   private dispatchedAtMs = 0;
@@ -111,11 +113,13 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     return this.dispatch.isEnded && !this.dispatch.isSuspended && this.abandonment === undefined;
   }
 
+  get isInsideStep(): boolean {
+    return this.current?.isInsideStep === true;
+  }
+
   /** A step that is still running may make nested calls after the handler has ended. */
   get acceptsCalls(): boolean {
-    return (
-      this.abandonment === undefined && (this.settlement === undefined || this.current?.isInsideStep === true)
-    );
+    return this.abandonment === undefined && (this.settlement === undefined || this.isInsideStep);
   }
 
   start(handler: () => unknown): Promise<RunEnd> {
@@ -205,7 +209,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
         context.warnOnce(
           'cancellation',
           `job '${reference.id}' of queue '${reference.queue}' completes, although it was asked to cancel`,
-          'it has made no further call that can be canceled. After a call has failed, only a sleep or a waitFor() can',
+          'it has made no further call that can be canceled. Without strictCancellation, after a call has failed only a sleep or a waitFor() can',
         );
       return this.giveUp({ type: 'returned', value });
     }
@@ -222,11 +226,21 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     this.endDispatch?.({ type: how });
   }
 
+  private get isLive(): boolean {
+    return this.settlement === undefined && this.abandonment === undefined && !this.hasEndedItself;
+  }
+
+  /** Runs the function of `job.nonCancelable()`. The runner's name shows its waits to be needed, whatever awaits the function. */
+  runScope(scope: NonCancelableScope, task: () => unknown): Promise<unknown> {
+    const run = (): Promise<unknown> => this.runner?.run(task) ?? new Promise((resolve) => resolve(task()));
+    this.hasScopes = true;
+    return this.isLive ? this.execution.runScope(scope, run) : run();
+  }
+
   /** Calls `finish` once no other branch is compensating (rule H9). */
-  afterCompensations<T>(finish: () => Promise<T>): Promise<T> {
+  afterCompensations<T>(scope: NonCancelableScope | undefined, finish: () => Promise<T>): Promise<T> {
     let proceed!: () => void;
-    const mayDefer = this.settlement === undefined && this.abandonment === undefined && !this.hasEndedItself;
-    if (!mayDefer || !this.current?.defersEnd({ how: 'finish' }, () => proceed())) return finish();
+    if (!this.isLive || !this.current?.defersEnd({ how: 'finish', scope }, () => proceed())) return finish();
     return new Promise<void>((resolve) => {
       proceed = resolve;
     }).then(finish);
@@ -373,10 +387,11 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   refuseCall(isWait: boolean, error?: KvdError): Promise<never> {
     if (this.probe !== undefined) return this.probe.refuseCall();
     this.onLateActivity();
-    if ((this.settlement !== undefined || this.hasEndedItself) && this.current?.isCanceled)
-      this.current.warnOnce(
+    const hasEnded = this.settlement !== undefined || this.hasEndedItself;
+    if (hasEnded && (this.hasScopes || this.current?.isCanceled))
+      this.current?.warnOnce(
         'call after the end',
-        'a branch has made a call after the canceled job had ended, so that call has not run',
+        'a branch has made a call after the job had ended, so that call has not run',
         'if that branch compensates, await it before the handler ends',
       );
     this.rejections += 1;

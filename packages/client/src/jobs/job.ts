@@ -21,6 +21,7 @@ import { resultJsonOf } from './dispatch.js';
 import type { HandlerRun } from './handler-run.js';
 import type { Jsonified, StepResult } from './json-types.js';
 import { isPermanent } from './permanent-error.js';
+import type { NonCancelableScope } from './replay/cancellation/scopes.js';
 import { checkSize } from './replay/history-store.js';
 import { checkStepOptions, type StepContext, type StepOptions } from './replay/step-options.js';
 import {
@@ -57,12 +58,14 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /** The job's group, or undefined if it has none. */
   readonly group: string | undefined;
   readonly #run: HandlerRun;
+  readonly #scope: NonCancelableScope | undefined;
   #hasWarnedOfProgress = false;
 
   /** @internal */
-  constructor(run: HandlerRun) {
+  constructor(run: HandlerRun, scope?: NonCancelableScope) {
     const { assigned, record } = run.dispatch;
     this.#run = run;
+    this.#scope = scope;
     this.id = assigned.id;
     this.data = record.data as Parsed;
     this.attempt = assigned.attempt;
@@ -112,9 +115,11 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     // worker.close() inside the step still finds that name in its stack trace.
     const named = (context: StepContext): unknown =>
       run.runner === null ? call(context) : run.runner.run(() => call(context));
-    return run.execution.step(name, { type: 'step', task: named, options: checked }) as Promise<
-      StepResult<Awaited<T>>
-    >;
+    return run.execution.step(
+      name,
+      { type: 'step', task: named, options: checked },
+      this.#scope !== undefined,
+    ) as Promise<StepResult<Awaited<T>>>;
   }
 
   /** After the job has been completed or released, there is nowhere to store a step. */
@@ -145,7 +150,11 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       return handled(Promise.reject(error));
     }
     if (run.hasEndedItself) return this.#rejectAsEnded();
-    return run.execution.step(name, { type: 'transaction', operations }) as Promise<void>;
+    return run.execution.step(
+      name,
+      { type: 'transaction', operations },
+      this.#scope !== undefined,
+    ) as Promise<void>;
   }
 
   /**
@@ -196,11 +205,33 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     return this.#wait('child', name, (target) => callOperation(target, parent, queue, data, options));
   }
 
+  /**
+   * Runs `task`, usually a compensation, and passes it a job whose steps, waits and children `queue.requestCancel()` does not affect.
+   * The job does not end before `task` has, even if the handler ends first. The call itself is not stored, so a replay runs `task` again.
+   *
+   * @throws KvdError KVD_BAD_REQUEST: `task` has no parameter for that job, or the call is inside a step
+   */
+  nonCancelable<T>(task: (job: Job<Data, Result, Parsed>) => T): Promise<Awaited<T>> {
+    const run = this.#run;
+    checkNoOptions('nonCancelable', arguments[1]);
+    // Calls on the outer job would look protected, and fail only once a job is canceled.
+    if (typeof task !== 'function' || task.length === 0)
+      throw badRequest(
+        "nonCancelable takes a function with a parameter, the job whose calls are protected: job.nonCancelable((job) => job.step('undo', …))",
+      );
+    if (run.isInsideStep)
+      throw badRequest('nonCancelable cannot be called inside a step; give that step cancelable: false');
+    const scope = { parent: this.#scope };
+    // The data may be the output of a schema.
+    const job = Object.assign(new Job<Data, Result, Parsed>(run, scope), this);
+    return run.runScope(scope, () => task(job)) as Promise<Awaited<T>>;
+  }
+
   #wait<T>(type: WaitCallType, name: string, build: (target: WaitTarget) => WaitOperation): Promise<T> {
     const run = this.#run;
     if (!run.acceptsCalls) return run.refuseCall(true);
     if (run.hasEndedItself) return this.#rejectAsEnded();
-    return run.execution.wait(type, name, build) as Promise<T>;
+    return run.execution.wait(type, name, build, this.#scope !== undefined) as Promise<T>;
   }
 
   #rejectAsEnded(): Promise<never> {
@@ -244,12 +275,15 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Completes the job and applies `operations` atomically, in the same transaction. Resolves with their results. A
    * handler that returns without calling this also completes the job. If the operations add a job with this job's id, that
-   * successor inherits the unread signals. In a workflow that was asked to cancel, it waits for the branches that compensate.
+   * successor inherits the unread signals. It waits for the functions of `nonCancelable()`, and in a workflow that was asked to
+   * cancel, for the branches that compensate.
    *
    * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. Nothing was done.
    */
   async finish(...operations: readonly TxnOperation[]): Promise<readonly OperationDone[]> {
-    return this.#run.afterCompensations(() => this.#finish(resultJsonOf(undefined), operations, false));
+    return this.#run.afterCompensations(this.#scope, () =>
+      this.#finish(resultJsonOf(undefined), operations, false),
+    );
   }
 
   /**
@@ -263,7 +297,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     ...operations: readonly TxnOperation[]
   ): Promise<readonly OperationDone[]> {
     const json = resultJsonOf(result);
-    return this.#run.afterCompensations(() => this.#finish(json, operations, false));
+    return this.#run.afterCompensations(this.#scope, () => this.#finish(json, operations, false));
   }
 
   /**
@@ -290,7 +324,9 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     // It is a step, so that a replay is refused where the first run was. A completed job has no place for its result.
     try {
       const options = { cancelable: false, attempts: this.#run.options.isWorkflow ? 1 : undefined };
-      return await this.#run.afterCompensations(() => this.step(FINISH_STEP, tryToFinish, options));
+      return await this.#run.afterCompensations(this.#scope, () =>
+        this.step(FINISH_STEP, tryToFinish, options),
+      );
     } catch (error) {
       if (isFinished) return true;
       throw error;

@@ -360,8 +360,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   }
 
   /**
-   * Asks a job to cancel itself. Its handler receives KVD_JOB_CANCELED once, from the wait that it awaits or from its next
-   * step or wait, and can then run further steps to compensate. Returns false if there is no such job, or if it has ended.
+   * Asks a job to cancel itself. Its handler receives KVD_JOB_CANCELED from the wait that it awaits or from its next
+   * step or wait, and can then compensate (see `job.nonCancelable()`). Returns false if there is no such job, or if it has ended.
    *
    * @throws KvdError KVD_LEVEL_TOO_LOW: it requires cluster version 8
    */

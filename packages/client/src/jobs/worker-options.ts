@@ -31,6 +31,11 @@ export interface WorkOptions<Data = unknown, Parsed = Jsonified<Data>> {
   /** For tests: whenever a wait ends and no step is running, the handler is discarded and replayed. Default: false. */
   readonly alwaysReplay?: boolean;
   /**
+   * After `queue.requestCancel()`, every step, transaction and wait rejects with KVD_JOB_CANCELED, except those of
+   * `job.nonCancelable()` and steps with `cancelable: false`. Otherwise calls work again after that error. Default: false.
+   */
+  readonly strictCancellation?: boolean;
+  /**
    * The classes that a step's error keeps when it is stored and replayed, besides the built-in ones. The keys of an object identify
    * them in stored errors. In an array their own names do, which a minifier changes.
    */
@@ -58,6 +63,7 @@ export function workerSettingsOf<Data>(
     ttlMs = DEFAULT_WORKER_TTL_MS,
     maxCachedJobs = DEFAULT_CACHED_JOBS,
     alwaysReplay = false,
+    strictCancellation = false,
     errorClasses = [],
     onFailed,
     signal,
@@ -70,7 +76,8 @@ export function workerSettingsOf<Data>(
   checkInteger('concurrency', concurrency, 1, WORKER_CONCURRENCY_MAX);
   checkInteger('ttlMs', ttlMs, LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX);
   checkInteger('maxCachedJobs', maxCachedJobs, 0, Number.MAX_SAFE_INTEGER);
-  if (typeof alwaysReplay !== 'boolean') throw badRequest('alwaysReplay: expected true or false');
+  for (const [name, value] of Object.entries({ alwaysReplay, strictCancellation }))
+    if (typeof value !== 'boolean') throw badRequest(`${name}: expected true or false`);
   const decoder = new ErrorDecoder(registerErrorClasses(errorClasses));
   const isWorkflow = method === 'workflow';
   return {
@@ -78,6 +85,7 @@ export function workerSettingsOf<Data>(
     ttlMs,
     maxCachedJobs,
     alwaysReplay,
+    strictCancellation,
     decoder,
     isWorkflow,
     ...(onFailed && { onFailed }),

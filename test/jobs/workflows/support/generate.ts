@@ -12,6 +12,26 @@ export function generateProgram(seed: number): Program {
   return new Generator(seededRandom(seed)).program();
 }
 
+/** A program with compensations in `job.nonCancelable()`, whose job is asked to cancel. */
+export function generateCanceledProgram(seed: number): Program {
+  const random = seededRandom(seed);
+  const withScopes = (statement: Statement, isSecondBlock = false): Statement => {
+    const isTry = statement.type === 'catch' || statement.type === 'finally';
+    const inner: Statement =
+      'parts' in statement
+        ? { ...statement, parts: statement.parts.map((part, index) => withScopes(part, isTry && index > 0)) }
+        : statement;
+    return random() < (isSecondBlock ? 0.7 : 0.1) ? { type: 'scope', parts: [inner] } : inner;
+  };
+  const program = new Generator(random).program();
+  return {
+    ...program,
+    body: withScopes(program.body),
+    cancelAtMs: Math.ceil(random() * EVENTS_WITHIN_MS),
+    strictCancellation: random() < 0.75,
+  };
+}
+
 const CALL_MIXES = [
   ['step', 'step', 'failing', 'failing', 'transaction', 'sleep', 'signal', 'signal', 'child'],
   ['step', 'failing', 'failing', 'failing', 'transaction', 'sleep'],

@@ -4,7 +4,7 @@
  */
 import { type Job, op, PermanentError } from '@kvd/client';
 import { errorOf } from './errors.js';
-import type { Oracle, RunObserver } from './oracle.js';
+import { isCancellation, type Oracle, type RunObserver } from './oracle.js';
 import { type Call, type Combinator, isCall, type Program, type Statement } from './program.js';
 
 export const QUEUE = 'q';
@@ -29,14 +29,15 @@ export interface Environment {
 }
 
 export class Interpreter {
-  private readonly observer: RunObserver;
+  /** The paths of the calls that have to reject, because they follow a strict cancellation. */
+  private readonly canceledPaths = new Set<string>();
 
   constructor(
     private readonly job: Job,
     private readonly environment: Environment,
-  ) {
-    this.observer = environment.oracle.onRun(job.id, (job.data as JobData).path);
-  }
+    private readonly observer: RunObserver = environment.oracle.onRun(job.id, (job.data as JobData).path),
+    private readonly isInScope = false,
+  ) {}
 
   async handle(): Promise<string> {
     const { path, body } = this.job.data as JobData;
@@ -93,6 +94,12 @@ export class Interpreter {
         await this.observe(`${path}/call`, promise);
         return;
       }
+      case 'scope':
+        return this.job.nonCancelable((job) =>
+          new Interpreter(job, this.environment, this.observer, true)
+            .runAll(parts, path, round)
+            .finally(this.observer.onScope(path)),
+        );
       case 'progress':
         await this.job.setProgress(path);
         return this.runAll(parts, path, round);
@@ -137,15 +144,25 @@ export class Interpreter {
     try {
       value = await promise;
     } catch (error) {
+      if (this.isInScope && isCancellation(error))
+        this.environment.oracle.report('scope-is-protected', `${path} is canceled`);
       this.observer.onOutcome(path, 'error', error);
       throw error;
     }
+    this.onEffect(path);
     this.observer.onOutcome(path, 'value', value);
     return value;
   }
 
+  private onEffect(path: string): void {
+    if (this.canceledPaths.has(path))
+      this.environment.oracle.report('stays-canceled', `${path} works after the cancellation`);
+  }
+
   private call(call: Call, path: string, round: number): Promise<unknown> {
     const { job } = this;
+    if (this.environment.oracle.isStrict && this.observer.isCanceled() && !this.isInScope)
+      this.canceledPaths.add(path);
     switch (call.type) {
       case 'step':
         return this.step(call, path, round);
@@ -169,6 +186,7 @@ export class Interpreter {
     const { job, environment } = this;
     const { name, takesMs, failures = 0, error = 'plain', attempts = 1, backoffMs = 0 } = step;
     const task = async (attempt: number): Promise<string> => {
+      this.onEffect(path);
       const token = await environment.oracle.onStep(job.id, path, attempt, environment.isLost);
       if (takesMs > 0) await environment.delay(takesMs);
       if (round + attempt > failures) return token;

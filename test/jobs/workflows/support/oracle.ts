@@ -13,6 +13,9 @@ export type Rule =
   | 'runs-once'
   | 'signals-in-order'
   | 'no-signal-lost'
+  | 'stays-canceled'
+  | 'scope-is-protected'
+  | 'scope-ends'
   | 'ends';
 
 export interface Violation {
@@ -24,6 +27,10 @@ export interface Violation {
 export interface RunObserver {
   onOutcome(path: string, how: 'value' | 'error', outcome: unknown): void;
   onEnd(): void;
+  /** A function of `job.nonCancelable()` begins. Returns what to call when it has ended. */
+  onScope(path: string): () => void;
+  /** True once the handler has received KVD_JOB_CANCELED. */
+  isCanceled(): boolean;
 }
 
 interface ObservedJob {
@@ -32,12 +39,18 @@ interface ObservedJob {
   readonly observations: string[];
   /** How much of that each run had observed when it ended. */
   readonly ends: number[];
+  /** Whether a run has reached the end of each scope that the job has to wait for, by path. */
+  readonly scopes: Map<string, boolean>;
 }
 
 const TOKEN = /<([^<>:]*):\w+>/g;
 const SIGNAL = /(\w+)!\d+/g;
 /** The errors with which the steps of a handler reject when its worker has given it up. */
 const GIVEN_UP = /KVD_(CLOSED|LOCK_LOST|LEASE_NOT_FOUND)/;
+
+export function isCancellation(outcome: unknown): boolean {
+  return (outcome as { code?: unknown } | null | undefined)?.code === 'KVD_JOB_CANCELED';
+}
 
 export class Oracle {
   violation: Violation | undefined;
@@ -54,25 +67,31 @@ export class Oracle {
   private readonly sent: string[] = [];
   private lastNumber = 0;
 
-  constructor(private readonly queue: Queue) {}
+  constructor(
+    private readonly queue: Queue,
+    readonly isStrict: boolean,
+  ) {}
 
   report(rule: Rule, message: string): void {
     this.violation ??= { rule, message };
   }
 
   onRun(id: string, jobPath: string): RunObserver {
-    const job = this.jobs.get(jobPath) ?? { id, observations: [], ends: [] };
+    const job: ObservedJob = this.jobs.get(jobPath) ?? { id, observations: [], ends: [], scopes: new Map() };
     this.jobs.set(jobPath, job);
     if (job.id !== id) this.report('runs-once', `the child at ${jobPath} was added twice`);
     const run = `run ${++this.lastNumber}`;
     this.trace.push(`${run} starts at '${jobPath}'`);
     let count = 0;
     let isGivenUp = false;
+    let isCanceled = false;
+    let hasEnded = false;
     return {
       onOutcome: (path, how, outcome) => {
         const observation = `${path} ${how} ${describe(outcome)}`;
         isGivenUp ||= GIVEN_UP.test(observation);
         if (isGivenUp) return;
+        isCanceled ||= isCancellation(outcome);
         this.trace.push(`${run} observes ${observation}`);
         const earlier = job.observations[count++];
         if (earlier === undefined) this.onNewObservation(job, path, observation);
@@ -83,7 +102,15 @@ export class Oracle {
         if (isGivenUp) return;
         this.trace.push(`${run} ends`);
         job.ends.push(count);
+        hasEnded = true;
       },
+      onScope: (path) => {
+        // After a cancellation, the other branches may get to their compensations only after the end of the handler.
+        const isAwaited = !hasEnded || (isCanceled && this.isStrict);
+        if (isAwaited && !isGivenUp) job.scopes.set(path, job.scopes.get(path) ?? false);
+        return () => isGivenUp || job.scopes.set(path, true);
+      },
+      isCanceled: () => isCanceled,
     };
   }
 
@@ -126,9 +153,11 @@ export class Oracle {
 
   /** Must be called when the first job has ended, and all signals have been sent. */
   onJobEnded({ state, error, unreadSignals = 0 }: JobView): void {
-    const { observations = [], ends = [] } = this.jobs.get('') ?? {};
+    const { observations = [], ends = [], scopes = [] } = this.jobs.get('') ?? {};
     if (ends.length === 0)
       this.report('ends', `the job is ${state}, but its handler has not ended: ${error}`);
+    for (const [path, hasEnded] of scopes)
+      if (!hasEnded) this.report('scope-ends', `the job is ${state} in the middle of ${path}: ${error}`);
     if (new Set(ends).size > 1)
       this.report('same-observations', `runs end after ${ends.join(', ')} outcomes`);
     const received = observations.flatMap((observation) => observation.match(SIGNAL) ?? []);

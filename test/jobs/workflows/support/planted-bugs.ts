@@ -1,4 +1,6 @@
 /** Bugs in the replay engine that the property test must find. Each is a patch, so the engine has no hooks for them. */
+import { Cancellation } from '../../../../packages/client/src/jobs/replay/cancellation/cancellation.js';
+import { NonCancelableScopes } from '../../../../packages/client/src/jobs/replay/cancellation/scopes.js';
 import { ErrorDecoder } from '../../../../packages/client/src/jobs/replay/error-codec.js';
 import { ReplayOrder } from '../../../../packages/client/src/jobs/replay/replay-order.js';
 import { StepScope } from '../../../../packages/client/src/jobs/replay/step-scope.js';
@@ -6,9 +8,12 @@ import { Steps } from '../../../../packages/client/src/jobs/replay/steps.js';
 import { WaitCall } from '../../../../packages/client/src/jobs/replay/wait-call.js';
 import { overrideProperty, wrap } from '../../../../packages/sim/src/bugs/patch.js';
 import type { Rule } from './oracle.js';
+import type { Kind } from './seeds.js';
 
 export interface PlantedBug {
   readonly name: string;
+  /** Default: `handlers`. */
+  readonly kind?: Kind;
   /** Any other violation means that the patch has broken something else. */
   readonly violates: readonly Rule[];
   /** Returns a function that removes the bug. */
@@ -61,5 +66,28 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     name: 'a wait that has lost a race takes a signal',
     violates: ['no-signal-lost', 'signals-in-order'],
     plant: () => overrideProperty(WaitCall.prototype, 'hasLost', () => false),
+  },
+  {
+    name: 'calls work again after a strict cancellation',
+    kind: 'canceled handlers',
+    violates: ['stays-canceled'],
+    plant: () =>
+      wrap(
+        Cancellation.prototype,
+        'holds',
+        (holds, cancellation) => (call) => !cancellation.isRaised && holds(call),
+      ),
+  },
+  {
+    name: 'the waits of a scope are canceled',
+    kind: 'canceled handlers',
+    violates: ['scope-is-protected'],
+    plant: () => overrideProperty(WaitCall.prototype, 'isProtected', () => false),
+  },
+  {
+    name: 'a job ends in the middle of a scope',
+    kind: 'canceled handlers',
+    violates: ['scope-ends'],
+    plant: () => wrap(NonCancelableScopes.prototype, 'isAnyOpen', () => () => false),
   },
 ];

@@ -39,6 +39,8 @@ export type Statement =
   | { readonly type: 'catch' | 'finally'; readonly parts: readonly Statement[] }
   /** `call` begins before the parts, and is awaited after them. */
   | { readonly type: 'defer'; readonly call: Call; readonly parts: readonly Statement[] }
+  /** The parts run in `job.nonCancelable()`. */
+  | { readonly type: 'scope'; readonly parts: readonly Statement[] }
   /** Awaits a report of progress, which a replay does not repeat. */
   | { readonly type: 'progress'; readonly parts: readonly Statement[] }
   /** `wait` races a sleep. Each time that it loses, the parts run. After the last round, it is awaited by itself. */
@@ -56,6 +58,7 @@ export interface Program {
   /** Further signals are sent whenever the job is idle. */
   readonly signals?: readonly { readonly name: string; readonly atMs: number }[];
   readonly cancelAtMs?: number;
+  readonly strictCancellation?: boolean;
 }
 
 export function isCall(statement: Statement): statement is Call {

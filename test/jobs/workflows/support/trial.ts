@@ -70,7 +70,7 @@ class Trial {
     private readonly kv: KvdClient,
   ) {
     this.queue = kv.queue(QUEUE);
-    this.oracle = new Oracle(this.queue);
+    this.oracle = new Oracle(this.queue, program.strictCancellation === true);
     this.worker = this.startWorker();
   }
 
@@ -107,6 +107,7 @@ class Trial {
       concurrency: 16,
       ttlMs: 600_000,
       errorClasses: [CardDeclined],
+      strictCancellation: oracle.isStrict,
       ...eviction,
       onFailed: (_job, error) => {
         if ((error as { code?: string }).code === 'KVD_NONDETERMINISTIC')

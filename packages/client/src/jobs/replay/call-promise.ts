@@ -167,10 +167,15 @@ export class CallPromise<T> extends Promise<T> {
     return this.hasLost && [...this.waiters()].some(({ demand }) => demand === 'awaited');
   }
 
+  /** True if it has lost as the input of a combinator. */
+  get hasLostItself(): boolean {
+    return this.hasLost && !this.isInsideLoser;
+  }
+
   /** The promises of the nearest functions around it that have themselves lost a race, or been abandoned. */
   get enclosingLosers(): CallPromise<unknown>[] {
     const continuations = this.continuations(({ isInsideLoser }) => isInsideLoser);
-    return continuations.filter(({ hasLost, isInsideLoser }) => hasLost && !isInsideLoser);
+    return continuations.filter(({ hasLostItself }) => hasLostItself);
   }
 
   /** The promises that it is known to lead to, through those that `isFollowed` selects. */

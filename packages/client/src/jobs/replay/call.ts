@@ -30,6 +30,8 @@ export abstract class Call {
   failure: { readonly error: unknown } | undefined;
   /** True if an earlier run has stored anything for it. */
   isReplayed = false;
+  /** True if it was made on the job that `job.nonCancelable()` has passed to its function. */
+  isInScope = false;
   resolve!: (value: unknown) => void;
   reject!: (error: unknown) => void;
 
@@ -55,6 +57,11 @@ export abstract class Call {
 
   get hasLost(): boolean {
     return this.promise.hasLost;
+  }
+
+  /** True if the handler has exempted it from a cancellation. */
+  get isProtected(): boolean {
+    return this.isInScope;
   }
 
   get isSleepOrSignal(): boolean {

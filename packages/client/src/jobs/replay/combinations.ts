@@ -6,6 +6,8 @@ export interface Combination {
   readonly result: Promise<unknown>;
   readonly inputs: readonly unknown[];
   readonly isRace: boolean;
+  /** True if a function of `job.nonCancelable()` has made it. */
+  readonly isInScope?: boolean;
 }
 
 const PRUNED_LENGTH_MIN = 64;

@@ -13,6 +13,7 @@ export interface ReplayOptions {
   /** True for `queue.workflow()`, which retries steps and requires an exact replay. */
   readonly isWorkflow: boolean;
   readonly alwaysReplay: boolean;
+  readonly strictCancellation: boolean;
   readonly decoder: ErrorDecoder;
 }
 

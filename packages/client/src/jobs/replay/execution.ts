@@ -24,11 +24,12 @@ import type { Dispatch } from '../dispatch.js';
 import { unwindEvicted } from '../evicted-handlers.js';
 import type { Call, CallIdentity } from './call.js';
 import { CallLog } from './call-log.js';
-import { cancelChildren } from './cancel-children.js';
-import { Cancellation } from './cancellation.js';
+import { cancelChildren } from './cancellation/cancel-children.js';
+import { Cancellation } from './cancellation/cancellation.js';
 import { type Combination, Combinations } from './combinations.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
-import { DeferredEnds, type End } from './deferred-ends.js';
+import { DeferredEnds, type End } from './cancellation/deferred-ends.js';
+import type { NonCancelableScope } from './cancellation/scopes.js';
 import { HistoryFeed } from './history-feed.js';
 import { HistoryStore } from './history-store.js';
 import type { LockProbe } from './lock-probe.js';
@@ -117,7 +118,7 @@ export class Execution implements CallContext, ReactingHandler {
     this.waits = new Waits(this);
     this.losers = new StoppedLosers(this, this.waits, this.combinations, () => this.steps.outstanding.size);
     this.cancellation = new Cancellation(this, this.steps, this.waits, this.combinations);
-    this.ends = new DeferredEnds(this, this.cancellation);
+    this.ends = new DeferredEnds(this, this.steps, this.waits, this.cancellation);
     this.check = new ReplayCheck(this);
     this.feed = new HistoryFeed(this, this.steps, this.waits, this.cancellation, this.check);
     this.react(() => undefined);
@@ -187,18 +188,29 @@ export class Execution implements CallContext, ReactingHandler {
     return this.turns.isBusy ? 'busy' : 'blocked';
   }
 
-  step(name: string, request: StepRequest): Promise<unknown> {
+  step(name: string, request: StepRequest, isInScope: boolean): Promise<unknown> {
     this.onFirstUse();
     const scope = this.scope.current();
-    if (scope === this.scope) return this.register(this.steps.begin(name, request));
+    if (scope === this.scope) return this.register(this.steps.begin(name, request), isInScope);
     const result = this.steps.runNested(scope, name, request);
     result.catch(() => undefined);
     return result;
   }
 
-  wait(type: WaitCallType, name: string, build: (target: WaitTarget) => WaitOperation): Promise<unknown> {
+  wait(
+    type: WaitCallType,
+    name: string,
+    build: (target: WaitTarget) => WaitOperation,
+    isInScope: boolean,
+  ): Promise<unknown> {
     this.onFirstUse();
-    return this.register(this.waits.begin(type, name, build));
+    return this.register(this.waits.begin(type, name, build), isInScope);
+  }
+
+  /** The job does not end before `run` has (rule H9). */
+  runScope<T>(scope: NonCancelableScope, run: () => Promise<T>): Promise<T> {
+    this.onFirstUse();
+    return this.ends.scopes.run(scope, run);
   }
 
   setProgress(json: string): Promise<void> {
@@ -218,7 +230,8 @@ export class Execution implements CallContext, ReactingHandler {
     return { name, ...this.scope.allocate(name), begunAt: this.clock, hasSiblings };
   }
 
-  private register(call: Call): Promise<unknown> {
+  private register(call: Call, isInScope: boolean): Promise<unknown> {
+    call.isInScope = isInScope;
     this.waits.onUnblocked();
     this.waits.droppedSignals.onCall(call);
     // Handlers that start together react in the same microtasks. A combinator belongs to the one that made the last call.
@@ -241,8 +254,8 @@ export class Execution implements CallContext, ReactingHandler {
 
   onCombinator(combination: Combination): void {
     this.rechecks.onCombinator(this.clock, combination);
-    this.combinations.add(combination);
-    this.cancellation.compensations?.onCombinator(this.clock, combination);
+    this.combinations.add({ ...combination, isInScope: this.ends.scopes.containsCaller() });
+    this.cancellation.inference?.compensations?.onCombinator(this.clock, combination);
     this.waits.droppedSignals.onCombinator(combination);
   }
 
@@ -251,7 +264,7 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   onLoserRejected(loser: Loser, error: unknown): void {
-    this.cancellation.onLoserRejected(loser, error);
+    this.cancellation.inference?.onLoserRejected(loser, error);
   }
 
   runProbe(probe: LockProbe, conclude: () => KvdError | undefined): Promise<void> {
@@ -405,7 +418,7 @@ export class Execution implements CallContext, ReactingHandler {
     const isIdle = order.next === undefined && !steps.isRunning && steps.startable.length === 0;
     return this.waits.traceLosers(
       order.throughNext(),
-      isIdle || cancellation.isDue || cancellation.lateBranches.hasUnawaitedWaits,
+      isIdle || cancellation.isDue || cancellation.inference?.hasUnawaitedWaits === true,
     );
   }
 
@@ -500,6 +513,8 @@ export class Execution implements CallContext, ReactingHandler {
   /** Returns true if the turn is over. */
   private deliverNext(): boolean {
     const { order, cancellation } = this;
+    if (cancellation.isPending && (this.check.firstMissing !== undefined || this.waits.hasUnclaimed))
+      cancellation.holdEarlySteps();
     // Promises that settle in a reaction are attributed to its handler, so two must not share their microtasks.
     if (reacting.size > 0 && (cancellation.isDue || order.next !== undefined)) {
       this.schedule();
@@ -540,7 +555,7 @@ export class Execution implements CallContext, ReactingHandler {
     if (!waits.hasStoppedLosers) return false;
     // A loser that has received a cancellation has left no outcome of its own in the history.
     if (this.cancellation.isOverdue) return waits.reviveLosers();
-    if (this.check.firstMissing !== undefined && !this.cancellation.lateBranches.hasUnawaitedWaits)
+    if (this.check.firstMissing !== undefined && !this.cancellation.inference?.hasUnawaitedWaits)
       return order.following !== undefined && waits.reviveLosers(order.following);
     return this.timer.hasElapsed(`blocked ${this.calls.length}`, BLOCKED_MS) && waits.reviveLosers();
   }
@@ -551,11 +566,12 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   private awaitMissingCall(outcome: Outcome, instead: string): void {
-    if (
-      this.handlerEnd !== undefined ||
-      this.timer.hasElapsed(`missing ${outcome.index}`, MISSING_CALL_WAIT_MS)
-    )
-      this.failJob(this.check.missingCallError(outcome, instead));
+    if (this.handlerEnd === undefined) {
+      if (!this.timer.hasElapsed(`missing ${outcome.index}`, MISSING_CALL_WAIT_MS)) return;
+      this.timer.clear();
+      if (this.cancellation.onReplayStalled()) return this.schedule();
+    }
+    this.failJob(this.check.missingCallError(outcome, instead));
   }
 
   /** The handler has received all that it can. Starts its new steps, writes, and ends or suspends the job. */
@@ -572,6 +588,8 @@ export class Execution implements CallContext, ReactingHandler {
       // A function runs at once, and may have made further calls.
       return this.schedule();
     }
+    const refusal = handlerEnd === undefined ? this.cancellation.inference?.refusal() : undefined;
+    if (refusal !== undefined) return this.failJob(refusal);
     if (handlerEnd === undefined) this.cancellation.advance();
     const versionCheck = writes.checkVersion(dispatch);
     if (versionCheck !== undefined) return this.turns.waitFor(versionCheck);
@@ -636,7 +654,7 @@ export class Execution implements CallContext, ReactingHandler {
           return;
         }
         this.rechecks.onSuspended(this.clock, dispatch.assigned.startMs);
-        this.cancellation.onSuspended();
+        this.cancellation.inference?.onSuspended();
         this.host.onEnd('suspended');
       }),
     );

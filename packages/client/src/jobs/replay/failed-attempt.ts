@@ -6,7 +6,7 @@
  */
 import { CANCEL_REQUEST, isError, type RetryEvent } from '@kvd/protocol';
 import type { Call } from './call.js';
-import type { Cancellation } from './cancellation.js';
+import type { Cancellation } from './cancellation/cancellation.js';
 import { StepCall } from './steps.js';
 import type { WaitCall } from './wait-call.js';
 

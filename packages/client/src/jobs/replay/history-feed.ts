@@ -9,7 +9,7 @@ import {
   type StoredHistory,
   type StoredWait,
 } from '@kvd/protocol';
-import { CANCEL_TIMEOUT_STEP, type Cancellation } from './cancellation.js';
+import { CANCEL_TIMEOUT_STEP, type Cancellation } from './cancellation/cancellation.js';
 import type { CallContext } from './context.js';
 import type { ReplayCheck } from './replay-check.js';
 import type { Steps } from './steps.js';
@@ -70,7 +70,7 @@ export class HistoryFeed {
 
   private onCancelRequest(): void {
     const { order } = this.context;
-    const receive = (): void => this.cancellation.onRequest(this.context.target.id);
+    const receive = (): void => this.cancellation.onRequest();
     order.offer(order.append(CANCEL_REQUEST, 'step', true), { isWanted: () => true, receive });
   }
 }

@@ -69,9 +69,13 @@ export class StepCall extends Call {
     this.type = request.type;
   }
 
+  override get isProtected(): boolean {
+    return this.isInScope || (this.request.type === 'step' && this.request.options.cancelable === false);
+  }
+
   /** A transaction records what has happened, or releases something, so it is never interrupted. */
   get isCancelable(): boolean {
-    return this.request.type === 'step' && this.request.options.cancelable !== false;
+    return this.type === 'step' && !this.isProtected;
   }
 
   /** True if it has failed because of a cancellation. */
@@ -229,6 +233,11 @@ export class Steps {
     return true;
   }
 
+  /** For a call that has not been matched with the history yet. */
+  hasStoredOutcome({ id }: StepCall): boolean {
+    return this.stored.has(id);
+  }
+
   /** True if a later call with the name of this failed one has a stored result. */
   hasLaterResult({ storedId }: StepCall): boolean {
     const hasStored = [...this.stored.values()].some(({ step }) => step.name === storedId);
@@ -263,12 +272,30 @@ export class Steps {
       if (call.cancellation !== undefined && this.backingOff.delete(backoff)) this.due.push(call);
   }
 
+  /** The calls that have no history, and have not started. */
+  get unstarted(): StepCall[] {
+    const transactions = this.context.writes.newCalls.filter((call) => call instanceof StepCall);
+    return [...this.due, ...transactions].filter(({ attempt }) => attempt === 1);
+  }
+
+  /** These calls, which must be `unstarted`, will not start. */
+  takeBack(calls: ReadonlySet<StepCall>): void {
+    this.due = this.due.filter((call) => !calls.has(call));
+    this.context.writes.dropNewCalls(calls);
+    for (const call of calls) this.outstanding.delete(call);
+  }
+
   get hasInterrupted(): boolean {
     return this.interrupted.size > 0;
   }
 
   get areAllInterrupted(): boolean {
     return this.interrupted.size === this.outstanding.size;
+  }
+
+  /** True if no outstanding step will end by itself. */
+  get areAllIdle(): boolean {
+    return [...this.outstanding].every((call) => call.isOnHold || this.interrupted.has(call));
   }
 
   /** The first of these errors raises the cancellation, so they are stored after the outcomes of the other steps (rule H4). */

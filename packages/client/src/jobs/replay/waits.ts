@@ -113,6 +113,8 @@ export class Waits {
       this.traceable.splice(this.traceable.indexOf(wait), 1);
       this.untraced.delete(wait);
     }
+    // Until it is withdrawn, a canceled wait may have a signal that the waits behind it have to receive first.
+    if (wait.isCanceled && this.changeOf(wait) === 'withdraw') return;
     if (receivers?.delete(wait) && receivers.size === 0) this.receivers.delete(wait.name);
     // They may have been behind it while it had lost.
     for (const { end } of receivers ?? []) if (end !== undefined) this.context.order.offer(end.outcome);
@@ -251,6 +253,13 @@ export class Waits {
   private hasStoredCallAfter({ endMs = 0 }: StoredWait): boolean {
     for (const { record } of this.unclaimed.values())
       if (!record.reopened && (record.sinceMs ?? 0) >= endMs) return true;
+    return false;
+  }
+
+  /** True if an earlier run has added a wait whose call the handler has not made yet. */
+  get hasUnclaimed(): boolean {
+    for (const { record } of this.unclaimed.values())
+      if (!record.reopened && record.name !== CANCEL_REQUEST) return true;
     return false;
   }
 
@@ -401,7 +410,7 @@ export class Waits {
     // Computing the demand for each link of a new chain of then() calls would take quadratic time.
     const hasLost = wait.stored !== 'unknown' && wait.hasLost;
     wait.hasEverLost ||= hasLost;
-    if (wait.stored === 'no' && hasLost) this.forget(wait);
+    if (wait.stored === 'no' && (hasLost || wait.isCanceled)) this.forget(wait);
     const wanted = this.changeOf(wait);
     if (wanted === 'add') this.eventOrder.onAdding(wait);
     if (this.queued.has(wait) || wanted === undefined) return;

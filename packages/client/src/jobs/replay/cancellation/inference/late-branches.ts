@@ -4,14 +4,15 @@
  * Rule H8: a branch that has missed the error receives it at a sleep or a wait for a signal, and never at a step or a child.
  * Why: cleanup code that awaits the branch would wait for a signal that nobody sends. A step may be a compensation.
  */
-import type { Call } from './call.js';
-import type { CanceledBranches } from './canceled-branches.js';
-import type { CallContext } from './context.js';
-import { isCallerHandler } from './continuations.js';
+import type { Call } from '../../call.js';
+import type { CanceledBranches } from '../canceled-branches.js';
+import type { CallContext } from '../../context.js';
+import { isCallerHandler } from '../../continuations.js';
+import { STRICT_ADVICE } from './advice.js';
 import { QueuedBranches } from './queued-branches.js';
-import { StepCall, type Steps } from './steps.js';
-import { WaitCall } from './wait-call.js';
-import type { Waits } from './waits.js';
+import { StepCall, type Steps } from '../../steps.js';
+import { WaitCall } from '../../wait-call.js';
+import type { Waits } from '../../waits.js';
 
 export class LateBranches {
   queued: QueuedBranches | undefined;
@@ -19,7 +20,7 @@ export class LateBranches {
   private hasInputs = false;
   /** The sleeps and waits for signals that nothing awaited then. */
   private unawaited: WaitCall[] = [];
-  /** The steps and children that were outstanding then, and those that their outcomes have led to. */
+  /** The calls that went on then, and those that their outcomes have led to. */
   private readonly unreached = new WeakSet<Call>();
   /** True until the next call, if only listeners may have received the error. The handler may be queued in a limiter. */
   private mayBeUnnoticed = false;
@@ -34,11 +35,11 @@ export class LateBranches {
   onRaised(branches: CanceledBranches): void {
     const rejected = new Set(branches.rejected);
     for (const call of branches.outstanding) this.unreached.add(call);
-    this.unawaited = this.waits.unsettled.filter((wait) => wait.isSleepOrSignal && !rejected.has(wait));
+    this.unawaited = this.waits.unsettled.filter((wait) => mayReceiveLate(wait) && !rejected.has(wait));
     this.mayBeUnnoticed = branches.rejected.every(
       ({ type, promise }) => type === 'signal' && promise.isTraced && !promise.isNeeded,
     );
-    this.hasInputs = branches.inputs.length > 0;
+    this.hasInputs = branches.inputs.size > 0;
     this.findQueued(branches);
   }
 
@@ -56,7 +57,7 @@ export class LateBranches {
     context.warnOnce(
       'queued branches',
       'some branches had no step or wait when the cancellation arrived, so their next steps and children run',
-      'let each task of a limiter check first whether another has failed, and await Promise.allSettled() of the branches',
+      `to prevent that, ${STRICT_ADVICE}`,
     );
   }
 
@@ -66,7 +67,7 @@ export class LateBranches {
       cause !== undefined && this.unreached.has(cause) && !(cause instanceof StepCall && cause.isInterrupted);
     const isUnreached = followsUnreached || (this.mayBeUnnoticed && !this.context.isReacting);
     this.mayBeUnnoticed = false;
-    if (!(call instanceof WaitCall && call.isSleepOrSignal)) {
+    if (!(call instanceof WaitCall && mayReceiveLate(call))) {
       if (isUnreached) this.unreached.add(call);
       return false;
     }
@@ -96,6 +97,10 @@ export class LateBranches {
     const waits = this.steps.outstanding.size === 0 ? (this.queued?.dueWaits ?? []) : [];
     return waits.length > 0 && this.waits.awaited.some(({ type }) => type === 'child') ? [] : waits;
   }
+}
+
+function mayReceiveLate({ isSleepOrSignal, isProtected }: WaitCall): boolean {
+  return isSleepOrSignal && !isProtected;
 }
 
 function isDue(wait: WaitCall): boolean {

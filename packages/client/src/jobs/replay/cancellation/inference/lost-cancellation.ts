@@ -6,15 +6,18 @@
  * Why: a loser may share a promise with the handler, and a second error would interrupt the handler's compensation.
  */
 import { isError } from '@kvd/protocol';
-import type { CanceledBranches } from './canceled-branches.js';
-import { countBranches } from './combinations.js';
-import type { CallContext } from './context.js';
-import { isBranch } from './race-inputs.js';
-import type { Loser } from './reacting.js';
+import type { CanceledBranches } from '../canceled-branches.js';
+import { countBranches } from '../../combinations.js';
+import type { CallContext } from '../../context.js';
+import { isBranch } from '../../race-inputs.js';
+import type { Loser } from '../../reacting.js';
+import { STRICT_ADVICE } from './advice.js';
 
 const CAUSES_MAX = 100;
 
 export class LostCancellation {
+  /** True if only losers are known to have the error, although the handler may have it too. */
+  isInDoubt = false;
   /** How many losers have yet to end with the error. 0 if that no longer matters. */
   private losersLeft: number;
 
@@ -35,12 +38,13 @@ export class LostCancellation {
   onLoserRejected({ promise, serial }: Loser, error: unknown): boolean {
     const { branches } = this;
     if (this.losersLeft <= 0 || serial > branches.serial || !hasCause(error, this.error)) return false;
-    if (branches.inputs.includes(promise) || --this.losersLeft > 0) return false;
-    if (!this.isHandlerBlocked)
+    if (branches.inputs.has(promise) || --this.losersLeft > 0) return false;
+    this.isInDoubt = !this.isHandlerBlocked;
+    if (this.isInDoubt)
       this.context.warnOnce(
         'lost cancellation',
         'a loser of an earlier race has received the cancellation, and no other call has',
-        'this is harmless if the handler shares a promise with it. Otherwise race the call of waitFor() itself, inside the limiter',
+        `this is harmless if the handler shares a promise with it. Otherwise ${STRICT_ADVICE}`,
       );
     return this.isHandlerBlocked;
   }

@@ -1,9 +1,9 @@
 /** Passes a request to cancel a job on to the children that its handler was waiting for (rule H4). */
 import { op, queuePrefix, readWaits } from '@kvd/protocol';
-import { compare } from '../../txn.js';
-import type { Dispatch } from '../dispatch.js';
-import { LINEARIZABLE, retryTransient } from '../retry.js';
-import { historyReader } from './history-store.js';
+import { compare } from '../../../txn.js';
+import type { Dispatch } from '../../dispatch.js';
+import { LINEARIZABLE, retryTransient } from '../../retry.js';
+import { historyReader } from '../history-store.js';
 
 const REQUESTS_IN_FLIGHT = 64;
 

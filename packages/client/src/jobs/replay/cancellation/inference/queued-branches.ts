@@ -3,9 +3,9 @@
  * so once the first inputs of their `Promise.all()` or `allSettled()` have ended, no branch that has received the error is left. The
  * waits that have begun since then receive it, and so on. No I/O.
  */
-import { type Combination, isPending } from './combinations.js';
-import { isBranch } from './race-inputs.js';
-import type { WaitCall } from './wait-call.js';
+import { type Combination, isPending } from '../../combinations.js';
+import { isBranch } from '../../race-inputs.js';
+import type { WaitCall } from '../../wait-call.js';
 
 export class QueuedBranches {
   /** The inputs whose branches have received the error, and then the others. */

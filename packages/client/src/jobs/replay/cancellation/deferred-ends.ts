@@ -1,0 +1,180 @@
+/**
+ * The end of a handler that has unfinished branches. `Promise.all()` and `race()` reject with the first branch, so the handler may end,
+ * or call `job.finish()`, while other branches are compensating. No I/O.
+ *
+ * Rule H9: such an end waits for the functions of `job.nonCancelable()`. After a cancellation, it also waits for the steps of other
+ *   branches, and for a while for a branch that has no call. If a branch may still be compensating then, the job fails instead.
+ * Why: a compensation must not be cut short unnoticed. Waiting longer would hang the job if the branch has only ignored the error. A
+ *   failed job keeps its history, so a retry can complete the compensation.
+ */
+import { errorMessage, KvdError, withCause } from '@kvd/protocol';
+import { type Call, quoted } from '../call.js';
+import type { CallContext } from '../context.js';
+import { isCallerHandler } from '../continuations.js';
+import type { StepScope } from '../step-scope.js';
+import type { StepCall, Steps } from '../steps.js';
+import { TurnTimer } from '../turn-timer.js';
+import type { Waits } from '../waits.js';
+import type { BranchState } from './canceled-branches.js';
+import type { Cancellation } from './cancellation.js';
+import { STRICT_ADVICE } from './inference/advice.js';
+import { type NonCancelableScope, NonCancelableScopes } from './scopes.js';
+
+/** How long to wait for a branch without a call. It may be a promise that never settles. */
+const BLOCKED_MS_MAX = 10_000;
+const CALLS_SHOWN_MAX = 3;
+
+export interface End {
+  readonly how: 'finish' | 'returned' | 'threw';
+  /** What the handler has returned or thrown. */
+  readonly value?: unknown;
+  /** The scope on whose job `finish()` was called. */
+  readonly scope?: NonCancelableScope | undefined;
+}
+
+interface DeferredEnd extends End {
+  readonly proceed: () => void;
+  readonly clock: number;
+  readonly stepScope: StepScope;
+  /** True if a branch may be waiting in this call of `job.finish()`. */
+  readonly isInBranch: boolean;
+}
+
+/** `blocked-scope`: a scope has no call, and may be waiting for the call of `job.finish()` that waits for it. */
+type EndState = BranchState | { readonly type: 'blocked-scope' };
+
+export class DeferredEnds {
+  readonly scopes = new NonCancelableScopes(() => this.onScopeClosed());
+  /** The calls of `job.finish()` in their order, and then the end of the handler. */
+  private ends: DeferredEnd[] = [];
+  private scopeClosedAt = 0;
+  private readonly timer = new TurnTimer(() => this.context.schedule());
+
+  constructor(
+    private readonly context: CallContext,
+    private readonly steps: Steps,
+    private readonly waits: Waits,
+    private readonly cancellation: Cancellation,
+  ) {}
+
+  get isEmpty(): boolean {
+    return this.ends.length === 0;
+  }
+
+  /** In work(), the branches of a handler are observed only in part, which is not enough for inference. */
+  private get awaitsBranches(): boolean {
+    const { isWorkflow, strictCancellation } = this.context.options;
+    return this.cancellation.isRaised && (isWorkflow || strictCancellation);
+  }
+
+  private onScopeClosed(): void {
+    this.scopeClosedAt = this.context.clock;
+    if (!this.isEmpty) this.context.schedule();
+  }
+
+  /** Returns false if the job may end at once. Otherwise `proceed` is called when it may. */
+  defers(end: End, proceed: () => void): boolean {
+    const { context } = this;
+    if (context.isClosed || !(this.awaitsBranches || this.scopes.isAnyOpen([end.scope]))) return false;
+    const isInBranch = isFinish(end) && (end.scope !== undefined || !isCallerHandler());
+    const ends = [
+      ...this.ends,
+      { ...end, proceed, clock: context.clock, stepScope: context.scope.current(), isInBranch },
+    ];
+    this.ends = [...ends.filter(isFinish), ...ends.filter((each) => !isFinish(each))];
+    context.schedule();
+    return true;
+  }
+
+  /** True if the first end proceeds now, or fails the job. */
+  isDue(): boolean {
+    const [end] = this.ends;
+    if (end === undefined || this.cancellation.isDue) return false;
+    const { type } = this.stateFor(end);
+    if (type !== 'blocked' && type !== 'blocked-scope') return type !== 'running';
+    return this.timer.hasElapsed(`${type} ${this.context.clock}`, BLOCKED_MS_MAX);
+  }
+
+  /** Requires `isDue()`. */
+  takeNext(): void {
+    const end = this.ends[0] as DeferredEnd;
+    const error = this.refusalOf(this.stateFor(end), end);
+    if (error !== undefined) return this.context.failJob(error);
+    this.ends.shift();
+    end.proceed();
+  }
+
+  /** The calls of `job.finish()` go on to be refused, so that a limiter around them gets its slots back. */
+  close(): void {
+    this.timer.clear();
+    for (const end of this.ends.splice(0)) if (isFinish(end)) end.proceed();
+  }
+
+  private stateFor(end: DeferredEnd): EndState {
+    const { inference, branches } = this.cancellation;
+    // The others are themselves waiting in a call of job.finish().
+    const steps = [...this.steps.outstanding].filter(
+      ({ id, hasLost }) => !hasLost && !this.ends.some(({ stepScope }) => stepScope.isInside(id)),
+    );
+    if (this.scopes.isAnyOpen(this.ends.map(({ scope }) => scope)))
+      return { type: isFinish(end) && !this.hasCallInScope(steps) ? 'blocked-scope' : 'running' };
+    if (branches === undefined || !this.awaitsBranches) return { type: 'done' };
+    const outcomes = this.context.clock - Math.max(end.clock, this.scopeClosedAt);
+    const state = inference?.compensations?.state(steps, outcomes) ?? branches.state(steps);
+    return state.type === 'blocked' && end.isInBranch ? { type: 'done' } : state;
+  }
+
+  private hasCallInScope(steps: readonly StepCall[]): boolean {
+    return [...steps, ...this.waits.outstanding].some(({ isInScope, hasLost }) => isInScope && !hasLost);
+  }
+
+  private refusalOf(state: EndState, end: End): KvdError | undefined {
+    switch (state.type) {
+      case 'done':
+      case 'running':
+        return undefined;
+      case 'blocked-scope':
+        return new KvdError(
+          'KVD_BAD_REQUEST',
+          'job.finish() waits for a function of job.nonCancelable() that makes no call: await that function first, or call ' +
+            'finish() on the job that the function receives. Then retry the job',
+        );
+      case 'blocked':
+        // A race may have an input that is not meant to settle, and a stopped loser never does.
+        if (
+          this.waits.hasStoppedLosers ||
+          this.cancellation.branches?.abandoning.every(({ isRace }) => isRace)
+        )
+          return undefined;
+        return unfinishedError(
+          end,
+          'waiting for something other than a call: await that branch, and reject any promise of your own that it waits for',
+        );
+      case 'unfinished':
+        return unfinishedError(
+          end,
+          `at ${namesOf(state.calls)}: await that branch after the last call of the handler, or ${STRICT_ADVICE}`,
+        );
+    }
+  }
+}
+
+function isFinish({ how }: End): boolean {
+  return how === 'finish';
+}
+
+function namesOf(calls: readonly Call[]): string {
+  return calls
+    .slice(0, CALLS_SHOWN_MAX)
+    .map(({ id }) => quoted(id))
+    .join(' and ');
+}
+
+function unfinishedError({ how, value }: End, where: string): KvdError {
+  const thrown = how === 'threw' ? ` (${errorMessage(value)})` : '';
+  const error = new KvdError(
+    'KVD_JOB_CANCELED',
+    `the job was asked to cancel, and its handler has ended${thrown} while another branch was ${where}. Then retry the job`,
+  );
+  return how === 'threw' ? withCause(error, value) : error;
+}

@@ -1,0 +1,47 @@
+/** The calls of `job.nonCancelable()`. A scope is open until its function has ended. No I/O. */
+import { awaitingFunctions } from '../../../awaiters.js';
+
+export interface NonCancelableScope {
+  /** The scope through whose job it was opened. */
+  readonly parent: NonCancelableScope | undefined;
+}
+
+/** The name of the function that awaits each scope. A minifier does not change a computed one. */
+const FRAME = 'kvdScope';
+// oxlint-disable-next-line typescript/return-await
+const awaiters = { [FRAME]: async <T>(task: () => Promise<T>): Promise<T> => await task() };
+
+export class NonCancelableScopes {
+  private readonly open = new Set<NonCancelableScope>();
+
+  constructor(private readonly onClosed: () => void) {}
+
+  /**
+   * An async stack trace ends at the two subscribers of the function's promise. So the waits of a scope never count as losers
+   * because the code around it has lost (continuations.ts).
+   */
+  run<T>(scope: NonCancelableScope, task: () => Promise<T>): Promise<T> {
+    const close = (): void => {
+      this.open.delete(scope);
+      this.onClosed();
+    };
+    this.open.add(scope);
+    const result = awaiters[FRAME](task);
+    void result.then(close, close);
+    return result.then((value) => value);
+  }
+
+  /** True if the async stack trace shows that a scope awaits the code that is running. */
+  containsCaller(): boolean {
+    return this.open.size > 0 && awaitingFunctions().includes(FRAME);
+  }
+
+  /** True if a scope is open, other than these and their ancestors. */
+  isAnyOpen(except: readonly (NonCancelableScope | undefined)[] = []): boolean {
+    const ignored = new Set<NonCancelableScope>();
+    for (const first of except)
+      for (let scope = first; scope !== undefined; scope = scope.parent)
+        if (this.open.has(scope)) ignored.add(scope);
+    return this.open.size > ignored.size;
+  }
+}
