@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Job, op, type Queue } from '@kvd/client';
 import t from 'tap';
+import { until } from '../../support/kvd-process.js';
 import {
   DAY_MS,
   kv,
@@ -132,6 +133,11 @@ const HIDDEN_RACES: Record<string, Handler> = {
 const CALLBACK_RACES: Record<string, Handler> = {
   'a hand-written race inside a limiter': (job) =>
     limit(() => handWrittenRace(receive(job), job.waitFor('y'))),
+  'a hand-written race with a limiter': (job) =>
+    handWrittenRace(
+      limit(() => receive(job)),
+      job.waitFor('y'),
+    ),
   'a race of callbacks': (job) => raceOfCallbacks(receive(job), job.waitFor('y')),
   'a race of callbacks on the calls': (job) => raceOfCallbacks(job.waitFor('x'), job.waitFor('y')),
   'a race with a callback as its input': (job) =>
@@ -143,6 +149,16 @@ const CALLBACK_RACES: Record<string, Handler> = {
     };
     return raceOfCallbacks(receive(job), winner());
   },
+};
+/** As losers of a hand-written race, these look like functions that the handler has started for their own sake. */
+const REPORTED_LOSERS: Record<string, Handler> = {
+  'a limiter that starts its task at once': (job) => {
+    const result = receive(job);
+    result.catch(() => undefined);
+    return result.then(String);
+  },
+  'a task that goes on with a step': (job) =>
+    limit(() => receive(job).then(() => job.step('record', String))),
 };
 const REFUSAL = { code: 'KVD_JOB_FAILED', message: /'x(#\d)?' may have lost a race.*'x#\d'.*Promise\.race/ };
 
@@ -174,6 +190,7 @@ const hasWarned = (queue: Queue): boolean =>
 const STARTED_EARLY: Record<string, Handler> = {
   'starting another': async (job) => void receive(job, 'y'),
   'a step in a limiter': (job) => limit(() => job.step('ask', () => undefined)),
+  'a function with a call': async (job) => receive(job, 'y').then(String),
   'a callback': (job) => raceOfCallbacks(job.waitFor('y')),
   'a failed Promise.all()': (job) =>
     Promise.all([receive(job, 'z'), failAt(job, 'y')]).catch(() => undefined),
@@ -314,6 +331,16 @@ for (const [mode, options] of MODES) {
         return receive(job);
       };
       t.equal(await resultOf(await start(t, handler, options), 'go'), '2');
+    });
+
+  for (const [what, loser] of Object.entries(REPORTED_LOSERS))
+    t.test(`a signal that is taken by ${what} is warned of (${mode})`, async (t) => {
+      const handler = withNextRound((job) => handWrittenRace(loser(job), job.waitFor('y')));
+      const queue = await start(t, handler, options);
+      await queue.signal('a', 'y');
+      await waitsFor(queue, 'x#2');
+      await queue.signal('a', 'x', 1);
+      await until(async () => hasWarned(queue), 'the warning');
     });
 
   t.test(`the wait that a quorum of callbacks leaves behind is noticed (${mode})`, async (t) => {

@@ -31,6 +31,10 @@ interface Receipt {
   readonly mayBeKept: boolean;
   /** `call`: it has led to a call. `loop`: to another wait for the signal. `use`: to code that the handler needs. */
   effect: 'none' | 'call' | 'loop' | 'use';
+  /** True if the wait may have lost a race written with callbacks. */
+  readonly isSuspected: boolean;
+  /** How many of the calls that it has led to have not settled. */
+  openCalls: number;
 }
 
 /** The handler can still use the signal, for example by awaiting a loser again. */
@@ -78,13 +82,25 @@ export class DroppedSignals implements InputObserver {
       (input) => input.lostAt >= promise.serial && !input.isTraced && input.hasLost,
     );
     const rival = this.receiversOf(wait.name).find(({ number }) => number > wait.number);
-    if (rival !== undefined && (suspicion !== 'none' || losers.length > 0)) this.report(wait, rival, true);
+    // An ordinary function that is awaited later leaves the sign `limiter` too, so the signal has to lead to nothing first.
+    const isWeak = suspicion === 'limiter';
+    if (rival !== undefined && ((suspicion !== 'none' && !isWeak) || losers.length > 0))
+      this.report(wait, rival, true);
 
     // What follows decides about the waits that begin later.
-    const receipt: Receipt = { wait, serial: CallPromise.lastSerial, loopSerial, mayBeKept, effect: 'none' };
+    const isSuspected = suspicion !== 'none' && suspicion !== 'pool';
+    const receipt: Receipt = {
+      wait,
+      serial: CallPromise.lastSerial,
+      loopSerial,
+      mayBeKept,
+      effect: 'none',
+      isSuspected,
+      openCalls: 0,
+    };
     const isInsideLoser = (): boolean => losers.some((loser) => this.inputs.has(loser) && loser.hasLost);
     const isDropped = (): boolean =>
-      (receipt.effect === 'none' && suspicion !== 'none' && suspicion !== 'pool') ||
+      (receipt.effect === 'none' && isSuspected && !isWeak) ||
       ((receipt.effect === 'none' || receipt.effect === 'call') && isInsideLoser());
     this.causes.set(wait, receipt);
     const isInsideLimiter = !this.begunByHandler.has(wait) && suspicion !== 'callback' && !mayBeKept;
@@ -92,12 +108,27 @@ export class DroppedSignals implements InputObserver {
     const isWatched = this.context.options.isWorkflow && !isLeft && !mayBeKept && isDropped();
     const isUsedLater = isWatched ? watchLaterUse() : undefined;
     this.drops.add({ wait, isRefused: () => isLeft || isUsedLater?.() === false, isDropped });
+    if (isWeak) this.watch(receipt, !this.begunByHandler.has(wait));
     return !this.context.isClosed;
+  }
+
+  /** The signal is dropped if the outcome that the handler receives next leads to no call, and to no promise that is used later. */
+  private watch(receipt: Receipt, isRefused: boolean): void {
+    const isUsedLater = receipt.mayBeKept ? undefined : watchLaterUse();
+    if (isUsedLater === undefined) return;
+    this.drops.add({
+      wait: receipt.wait,
+      isRefused: () => isRefused,
+      isDropped: () => receipt.effect !== 'use' && receipt.openCalls === 0 && !isUsedLater(),
+    });
   }
 
   onSettled(call: Call): void {
     this.possibleLosers.onSettled(call);
-    this.cause = this.causes.get(call);
+    const cause = this.causes.get(call);
+    this.cause = cause;
+    // The function may have been meant to run only these calls, so this warrants no more than a warning.
+    if (cause?.effect === 'call' && --cause.openCalls === 0 && cause.isSuspected) this.watch(cause, false);
     this.reactionSerial = CallPromise.lastSerial;
   }
 
@@ -110,6 +141,7 @@ export class DroppedSignals implements InputObserver {
     if (isCallerNeeded()) cause.effect = 'use';
     else if (call.type === 'signal' && call.name === cause.wait.name) cause.effect = 'loop';
     else if (cause.effect === 'none') cause.effect = 'call';
+    cause.openCalls += 1;
     this.causes.set(call, cause);
   }
 

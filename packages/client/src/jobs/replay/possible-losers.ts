@@ -5,6 +5,9 @@
  * leaves one of two signs. Either the trace of the wait has become shorter since it began, because a promise on its way has
  * settled. Or no trace led from the winner to the handler either, and yet other code has continued because of it.
  *
+ * A wait inside a limiter never has a trace that could become shorter. Its sign is that the handler continues, not directly but some
+ * microtasks later, after a winner that began together with it.
+ *
  * A further subscriber and a pool can leave the same signs, so they never decide who receives a signal (dropped-signals.ts).
  */
 import { queueMicrotask } from '@kvd/socket';
@@ -14,16 +17,19 @@ import { WaitCall } from './wait-call.js';
 /**
  * - `pool`: hidden code has continued after a hidden winner, as when a pool starts its next task.
  * - `callback`: the handler has continued after one.
+ * - `limiter`: the handler has continued after a winner that it needed, so the wait may have lost inside a limiter.
  * - `abandoned`: a `Promise.all()` has left branches behind.
  * - `cut`: the trace has become shorter.
  */
-export type Suspicion = 'none' | 'pool' | 'callback' | 'abandoned' | 'cut';
+export type Suspicion = 'none' | 'pool' | 'callback' | 'limiter' | 'abandoned' | 'cut';
 
-/** A function whose trace does not reach the handler. */
+/** A function that may win a race written with callbacks. */
 interface Winner {
+  /** True if its trace reaches the handler. */
+  readonly isNeeded: boolean;
   /** The names of its calls that were possible winners. */
   readonly names: ReadonlySet<string>;
-  /** The waits beside those whose traces do not either. */
+  /** The waits beside those whose traces do not reach the handler. */
   readonly waits: readonly WaitCall[];
 }
 
@@ -77,13 +83,17 @@ export class PossibleLosers {
   /** Must be called just before the promise of the call settles. */
   onSettled(call: Call): void {
     const waits = this.waitsBeside(call);
-    const earlierNames = this.inherited.get(call)?.names ?? [];
+    const earlier = this.inherited.get(call);
     this.inherited.delete(call);
     for (const wait of waits) this.besideWinner.add(wait);
-    if (this.next?.call !== call || this.next.isNeeded) return;
+    if (this.next?.call !== call) return;
+    const { isNeeded } = this.next;
+    const isTogether = (wait: WaitCall): boolean =>
+      wait.begunAt === call.begunAt || (earlier?.waits.includes(wait) ?? false);
     const reaction: Reaction = {
-      names: new Set([...earlierNames, call.name]),
-      waits: waits.filter(isHidden),
+      isNeeded,
+      names: new Set([...(earlier?.names ?? []), call.name]),
+      waits: waits.filter((wait) => isHidden(wait) && (!isNeeded || isTogether(wait))),
       isInWinner: true,
       suspicion: 'none',
     };
@@ -102,7 +112,9 @@ export class PossibleLosers {
     if (reaction?.isInWinner) {
       this.inherited.set(call, reaction);
       this.reaction = undefined;
-    } else if (reaction?.suspicion === 'none') reaction.suspicion = isCallerNeeded() ? 'callback' : 'pool';
+    } else if (reaction?.suspicion !== 'none') return;
+    else if (isCallerNeeded()) reaction.suspicion = reaction.isNeeded ? 'limiter' : 'callback';
+    else if (!reaction.isNeeded) reaction.suspicion = 'pool';
   }
 
   /** The latest outcome has reached a combinator, which accounts for what follows. */
@@ -124,7 +136,7 @@ export class PossibleLosers {
     this.reaction = undefined;
     for (const wait of waits) {
       // The tasks of a pool often wait for the same signal.
-      const applies = suspicion === 'callback' || (suspicion === 'pool' && !names?.has(wait.name));
+      const applies = suspicion === 'pool' ? !names?.has(wait.name) : suspicion !== 'none';
       if (applies && (this.suspicions.get(wait) ?? 'pool') === 'pool') this.suspicions.set(wait, suspicion);
     }
   }
