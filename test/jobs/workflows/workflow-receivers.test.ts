@@ -133,11 +133,6 @@ const HIDDEN_RACES: Record<string, Handler> = {
 const CALLBACK_RACES: Record<string, Handler> = {
   'a hand-written race inside a limiter': (job) =>
     limit(() => handWrittenRace(receive(job), job.waitFor('y'))),
-  'a hand-written race with a limiter': (job) =>
-    handWrittenRace(
-      limit(() => receive(job)),
-      job.waitFor('y'),
-    ),
   'a race of callbacks': (job) => raceOfCallbacks(receive(job), job.waitFor('y')),
   'a race of callbacks on the calls': (job) => raceOfCallbacks(job.waitFor('x'), job.waitFor('y')),
   'a race with a callback as its input': (job) =>
@@ -152,6 +147,7 @@ const CALLBACK_RACES: Record<string, Handler> = {
 };
 /** As losers of a hand-written race, these look like functions that the handler has started for their own sake. */
 const REPORTED_LOSERS: Record<string, Handler> = {
+  'a task of a limiter': (job) => limit(() => receive(job)),
   'a limiter that starts its task at once': (job) => {
     const result = receive(job);
     result.catch(() => undefined);
@@ -342,6 +338,19 @@ for (const [mode, options] of MODES) {
       await queue.signal('a', 'x', 1);
       await until(async () => hasWarned(queue), 'the warning');
     });
+
+  t.test(`the tasks of a limiter that wait for one signal are no losers (${mode})`, async (t) => {
+    const handler: Handler = async (job) => {
+      const [first, second] = [1, 2].map(() => limit(() => job.waitFor('x')));
+      await receive(job, 'y');
+      await job.step('notify', () => undefined);
+      return [await first, await second];
+    };
+    const queue = await start(t, handler, options);
+    await queue.signal('a', 'y');
+    await until(async () => (await queue.history('a')).some(({ name }) => name === 'notify'), 'the step');
+    t.strictSame([await resultOf(queue), hasWarned(queue)], [[1, 2], false]);
+  });
 
   t.test(`the wait that a quorum of callbacks leaves behind is noticed (${mode})`, async (t) => {
     const handler: Handler = async (job) => {

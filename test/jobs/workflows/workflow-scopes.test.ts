@@ -1,4 +1,6 @@
 /** With `job.nonCancelable()` and `strictCancellation`, a request to cancel stops everything but the compensations, and those finish. */
+import { once } from 'node:events';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { type Job, op, type Queue, type WorkOptions } from '@kvd/client';
 import t from 'tap';
 import { until } from '../../support/kvd-process.js';
@@ -28,6 +30,11 @@ const stepsOf = async (queue: Queue): Promise<string[]> =>
     .filter(({ type, outcome }) => type === 'step' && outcome === 'done')
     .map(({ name }) => name);
 const step = (job: Job, name: string): Promise<unknown> => job.step(name, () => undefined);
+
+function untilAborted(signal: AbortSignal, onReady: () => void): Promise<unknown> {
+  onReady();
+  return once(signal, 'abort').then(() => signal.reason);
+}
 
 async function cancelAt(queue: Queue, wait: string): Promise<void> {
   await waitsFor(queue, wait);
@@ -210,27 +217,118 @@ for (const [mode, modeOptions] of MODES) {
     );
 }
 
-t.test('a replay receives the result of a step that a limiter delays until after the request', async (t) => {
-  const queue = newQueue();
-  let runs = 0;
-  const handler = async (job: Job): Promise<unknown> => {
-    let release!: () => void;
-    const released = new Promise<void>((resolve) => {
-      release = resolve;
-    });
-    const watch = job.waitFor('x').catch(release);
-    if (++runs > 1) await released;
-    const room = await job.step('reserve', async ({ signal }) => {
-      await queue.requestCancel('a');
-      await until(async () => signal.aborted, 'the signal of the step');
-      return 'room 12';
-    });
-    await watch;
-    await job.nonCancelable((job) => job.sleep('replay', 1));
-    return room;
+/** What a handler calls through a limiter that other jobs use, and what the first run observes. The request follows `onReady`. */
+const DELAYED_CALLS: Record<
+  string,
+  [call: (job: Job, onReady: () => void) => Promise<unknown>, outcome: unknown]
+> = {
+  'a step that succeeds': [
+    (job, onReady) =>
+      job.step('reserve', ({ signal }) => untilAborted(signal, onReady).then(() => 'room 12')),
+    'room 12',
+  ],
+  'a step that is interrupted': [
+    (job, onReady) => job.step('reserve', ({ signal }) => untilAborted(signal, onReady).then(raise)),
+    CANCELED,
+  ],
+};
+
+for (const strictCancellation of [true, false])
+  for (const [what, [call, outcome]] of Object.entries(DELAYED_CALLS))
+    t.test(
+      `a replay makes ${what} after the request (${strictCancellation ? '' : 'not '}strict)`,
+      async (t) => {
+        let isReady = false;
+        let runs = 0;
+        const handler = async (job: Job): Promise<unknown> => {
+          const watch = job.waitFor('x').catch(codeOf);
+          if (++runs > 1) await watch;
+          const onReady = (): void => {
+            isReady = true;
+          };
+          const observed = await call(job, onReady).catch(codeOf);
+          await watch;
+          await (strictCancellation
+            ? job.nonCancelable((job) => job.sleep('replay', 1))
+            : job.sleep('replay', 1));
+          return observed;
+        };
+        const queue = await start(t, handler, { strictCancellation, alwaysReplay: true });
+        await until(async () => isReady, 'the step');
+        await queue.requestCancel('a');
+        t.strictSame([await resultOf(queue), runs > 1], [outcome, true]);
+      },
+    );
+
+t.test(
+  'a replay waits for a limiter, however long before the request that delays its first step',
+  async (t) => {
+    let runs = 0;
+    const handler = async (job: Job): Promise<unknown> => {
+      // A missing call otherwise fails a replay after 10 s.
+      if (++runs === 2) await sleep(11_000);
+      return book(job, 'hotel').catch(codeOf);
+    };
+    const queue = await start(t, handler, { ...STRICT, maxCachedJobs: 0 });
+    await cancelAt(queue, 'hotel');
+    t.strictSame(
+      [await resultOf(queue), await stepsOf(queue)],
+      [CANCELED, ['reserve hotel', 'release hotel']],
+    );
+  },
+);
+
+for (const how of ['returns', 'finishes'])
+  t.test(
+    `a compensation that fails after the handler ${how} fails the job, and a retry completes it`,
+    async (t) => {
+      let isDown = true;
+      const handler = (job: Job): unknown => {
+        const release = (job: Job): unknown =>
+          job.step('release', () => isDown && raise(new Error('down')), { attempts: 1 });
+        const branch = job.waitFor('x').catch(() => job.nonCancelable(release));
+        return Promise.all([branch, job.sleep('deadline', DAY_MS)]).catch((): unknown =>
+          how === 'returns' ? 'ended' : job.finishWith('ended'),
+        );
+      };
+      const queue = await start(t, handler, STRICT);
+      await cancelAt(queue, 'x');
+      await t.rejects(resultOf(queue), { message: /down/ });
+      isDown = false;
+      await queue.retry('a');
+      t.strictSame([await resultOf(queue), await stepsOf(queue)], ['ended', ['release']]);
+    },
+  );
+
+t.test('a retry from a compensation keeps the request, and one from the request forgets it', async (t) => {
+  const queue = await start(t, (job) => book(job, 'hotel').then(() => 'booked'), STRICT);
+  await cancelAt(queue, 'hotel');
+  await t.rejects(resultOf(queue), { message: /asked to cancel/ });
+  await queue.retry('a', { from: 'grace' });
+  await t.rejects(resultOf(queue), { message: /asked to cancel/ });
+  t.strictSame(await stepsOf(queue), ['reserve hotel', 'release hotel']);
+  await queue.retry('a', { from: 'kvd:cancel' });
+  await queue.signal('a', 'hotel');
+  t.equal(await resultOf(queue), 'booked');
+});
+
+t.test('a compensation that is lost in Promise.allSettled() is reported', async (t) => {
+  const handler = async (outer: Job): Promise<unknown> => {
+    await outer.waitFor('x').catch(String);
+    const traced = (...args: [Job]): unknown =>
+      args[0].step('refund', () => raise(new Error('down')), { attempts: 1 });
+    return Promise.allSettled([
+      outer.nonCancelable(traced),
+      outer.nonCancelable((_job) => step(outer, 'release')),
+    ]).then(() => 'ended');
   };
-  await start(t, handler, { ...STRICT, alwaysReplay: true }, queue);
-  t.strictSame([await resultOf(queue), runs > 1], ['room 12', true]);
+  const queue = await start(t, handler, STRICT);
+  await cancelAt(queue, 'x');
+  await resultOf(queue);
+  t.match(
+    warnings.filter((message) => message.includes(`'${queue.name}'`)),
+    [/'release' .* on the outer job/, /has failed \(down\)/],
+  );
 });
 
 t.test('a scope can finish the job, also from a nested scope', async (t) => {
@@ -254,19 +352,24 @@ t.test('a scope has the data that a schema has produced', async (t) => {
 });
 
 t.test('a function that nothing awaits can throw the error after its compensation', async (t) => {
+  let isReady = false;
+  const onReady = (): void => {
+    isReady = true;
+  };
   const handler = (job: Job): unknown => {
-    void book(job, 'hotel');
+    void book(job, 'hotel', () => job.step('pay', ({ signal }) => untilAborted(signal, onReady).then(raise)));
     return job.sleep('deadline', DAY_MS).catch(codeOf);
   };
   const queue = await start(t, handler, STRICT);
-  await cancelAt(queue, 'hotel');
+  await until(async () => isReady, 'the step');
+  await queue.requestCancel('a');
   t.strictSame([await resultOf(queue), await stepsOf(queue)], [CANCELED, ['reserve hotel', 'release hotel']]);
 });
 
 const MISTAKES: Record<string, [handler: (job: Job) => unknown, message: RegExp]> = {
   'a compensation outside of a scope': [
     (job) => job.waitFor('x').catch(() => step(job, 'release')),
-    /step 'release' has not run: if it compensates/,
+    /step 'release' has not run, because job\.nonCancelable\(\) does not protect it/,
   ],
   'a function without a parameter': [
     (job) => job.waitFor('x').catch(() => job.nonCancelable(() => step(job, 'release'))),

@@ -25,7 +25,7 @@ import { TIMER_MS_MAX } from '../timeouts.js';
 import { attemptTimeoutError, type Dispatch, type DispatchListener, jobLostError } from './dispatch.js';
 import { dropEvicted, keepEvicted, type WatchedHandler, watchForDeadlock } from './evicted-handlers.js';
 import { isPermanent } from './permanent-error.js';
-import type { NonCancelableScope } from './replay/cancellation/scopes.js';
+import type { Failure, NonCancelableScope } from './replay/cancellation/scopes.js';
 import type { ReplayOptions, SkippedErrors } from './replay/context.js';
 import { Execution, type ExecutionHost } from './replay/execution.js';
 import type { LockProbe } from './replay/lock-probe.js';
@@ -179,7 +179,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     if (this.probe !== undefined) this.probe.hasWokenBranch = true;
     if (this.abandonment !== undefined)
       return settlement.how === 'returned' ? this.onLateActivity() : undefined;
-    const proceed = (): void => this.endHandler(settlement);
+    const proceed = (failure?: Failure): void =>
+      this.endHandler(failure === undefined ? settlement : { how: 'threw', value: failure.error });
     if (this.hasEndedItself || !this.current?.defersEnd(settlement, proceed)) proceed();
   }
 
@@ -209,7 +210,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
         context.warnOnce(
           'cancellation',
           `job '${reference.id}' of queue '${reference.queue}' completes, although it was asked to cancel`,
-          'it has made no further call that can be canceled. Without strictCancellation, after a call has failed only a sleep or a waitFor() can',
+          `it has made no further call that can be canceled${this.options.strictCancellation ? '' : '. After a call has failed, only a sleep or a waitFor() can'}`,
         );
       return this.giveUp({ type: 'returned', value });
     }
@@ -239,10 +240,11 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
 
   /** Calls `finish` once no other branch is compensating (rule H9). */
   afterCompensations<T>(scope: NonCancelableScope | undefined, finish: () => Promise<T>): Promise<T> {
-    let proceed!: () => void;
-    if (!this.isLive || !this.current?.defersEnd({ how: 'finish', scope }, () => proceed())) return finish();
-    return new Promise<void>((resolve) => {
-      proceed = resolve;
+    let proceed!: (failure?: Failure) => void;
+    if (!this.isLive || !this.current?.defersEnd({ how: 'finish', scope }, (failure) => proceed(failure)))
+      return finish();
+    return new Promise<void>((resolve, reject) => {
+      proceed = (failure) => (failure === undefined ? resolve() : reject(failure.error));
     }).then(finish);
   }
 

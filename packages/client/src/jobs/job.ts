@@ -37,6 +37,8 @@ import {
 import { warn } from './warn.js';
 
 const FINISH_STEP = 'kvd:finish';
+/** An arrow function without parameters. Any other function with a `length` of 0 may still use its arguments. */
+const IGNORES_ARGUMENTS = /^(async\s*)?\(\s*\)\s*=>/;
 
 /** Options of `job.release()`. */
 export interface ReleaseOptions {
@@ -207,7 +209,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /**
    * Runs `task`, usually a compensation, and passes it a job whose steps, waits and children `queue.requestCancel()` does not affect.
-   * The job does not end before `task` has, even if the handler ends first. The call itself is not stored, so a replay runs `task` again.
+   * The job does not end before `task` has, even if the handler ends first. If `task` fails after that, the job fails with its error. The call itself is not stored, so a replay runs `task` again.
    *
    * @throws KvdError KVD_BAD_REQUEST: `task` has no parameter for that job, or the call is inside a step
    */
@@ -215,7 +217,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     const run = this.#run;
     checkNoOptions('nonCancelable', arguments[1]);
     // Calls on the outer job would look protected, and fail only once a job is canceled.
-    if (typeof task !== 'function' || task.length === 0)
+    if (typeof task !== 'function' || IGNORES_ARGUMENTS.test(String(task)))
       throw badRequest(
         "nonCancelable takes a function with a parameter, the job whose calls are protected: job.nonCancelable((job) => job.step('undo', …))",
       );

@@ -32,7 +32,6 @@ import {
   type RetryEvent,
   stepValue,
 } from './step-records.js';
-import { CANCEL_REQUEST } from './waits.js';
 
 /** Well below the limit of a transaction. */
 const OPERATIONS_MAX = 500;
@@ -144,7 +143,7 @@ function fromRequired({ id }: ReopenedJob, history: StoredHistory, { reactions }
   );
 }
 
-/** Forgets an outcome and all later ones, the pending waits, and a request to cancel. */
+/** Forgets an outcome and all later ones, and the pending waits. An earlier request to cancel stays, so that a compensation can be repeated. */
 function reopenFrom(job: ReopenedJob, history: StoredHistory, from: string): TxnOperation[] {
   const first = listEvents(history).find(({ name }) => name === from)?.entry;
   if (first === undefined)
@@ -173,7 +172,7 @@ function reopenFrom(job: ReopenedJob, history: StoredHistory, from: string): Txn
     const [outer = ''] = (callEventOf(step)?.call ?? step.name).split(NESTED_STEP_SEPARATOR);
     return !kept.has(step) || !(ended.has(outer) || ended.has(callEventOf(step)?.call ?? ''));
   });
-  const waits = history.waits.filter((wait) => !kept.has(wait) || wait.name === CANCEL_REQUEST);
+  const waits = history.waits.filter((wait) => !kept.has(wait));
   const replaced = steps.find(({ key }) => key !== null);
   const others = steps.map((step) => (step === replaced ? { ...step, key: null } : step));
   const counts =

@@ -32,7 +32,7 @@ interface Receipt {
   /** `call`: it has led to a call. `loop`: to another wait for the signal. `use`: to code that the handler needs. */
   effect: 'none' | 'call' | 'loop' | 'use';
   /** True if the wait may have lost a race written with callbacks. */
-  readonly isSuspected: boolean;
+  readonly mayHaveLost: boolean;
   /** How many of the calls that it has led to have not settled. */
   openCalls: number;
 }
@@ -43,6 +43,8 @@ interface Drop {
   /** False if it only warrants a warning. */
   isRefused(): boolean;
   isDropped(): boolean;
+  /** Default: any other wait for the signal. */
+  readonly isRival?: (wait: WaitCall) => boolean;
 }
 
 export class DroppedSignals implements InputObserver {
@@ -82,25 +84,22 @@ export class DroppedSignals implements InputObserver {
       (input) => input.lostAt >= promise.serial && !input.isTraced && input.hasLost,
     );
     const rival = this.receiversOf(wait.name).find(({ number }) => number > wait.number);
-    // An ordinary function that is awaited later leaves the sign `limiter` too, so the signal has to lead to nothing first.
-    const isWeak = suspicion === 'limiter';
-    if (rival !== undefined && ((suspicion !== 'none' && !isWeak) || losers.length > 0))
-      this.report(wait, rival, true);
+    const isSuspected = suspicion !== 'none' && suspicion !== 'limiter';
+    if (rival !== undefined && (isSuspected || losers.length > 0)) this.report(wait, rival, true);
 
     // What follows decides about the waits that begin later.
-    const isSuspected = suspicion !== 'none' && suspicion !== 'pool';
     const receipt: Receipt = {
       wait,
       serial: CallPromise.lastSerial,
       loopSerial,
       mayBeKept,
       effect: 'none',
-      isSuspected,
+      mayHaveLost: suspicion !== 'none' && suspicion !== 'pool',
       openCalls: 0,
     };
     const isInsideLoser = (): boolean => losers.some((loser) => this.inputs.has(loser) && loser.hasLost);
     const isDropped = (): boolean =>
-      (receipt.effect === 'none' && isSuspected && !isWeak) ||
+      (receipt.effect === 'none' && isSuspected && suspicion !== 'pool') ||
       ((receipt.effect === 'none' || receipt.effect === 'call') && isInsideLoser());
     this.causes.set(wait, receipt);
     const isInsideLimiter = !this.begunByHandler.has(wait) && suspicion !== 'callback' && !mayBeKept;
@@ -108,27 +107,29 @@ export class DroppedSignals implements InputObserver {
     const isWatched = this.context.options.isWorkflow && !isLeft && !mayBeKept && isDropped();
     const isUsedLater = isWatched ? watchLaterUse() : undefined;
     this.drops.add({ wait, isRefused: () => isLeft || isUsedLater?.() === false, isDropped });
-    if (isWeak) this.watch(receipt, !this.begunByHandler.has(wait));
+    if (suspicion === 'limiter') this.warnIfUnused(receipt);
     return !this.context.isClosed;
   }
 
-  /** The signal is dropped if the outcome that the handler receives next leads to no call, and to no promise that is used later. */
-  private watch(receipt: Receipt, isRefused: boolean): void {
-    const isUsedLater = receipt.mayBeKept ? undefined : watchLaterUse();
+  /**
+   * Warns if the outcome that the handler receives next leads to no call, and to no promise that is used later. A function that runs
+   * in the background does the same, so the job does not fail.
+   */
+  private warnIfUnused(receipt: Receipt): void {
+    const { wait } = receipt;
+    const isUsedLater = this.context.options.isWorkflow && !receipt.mayBeKept ? watchLaterUse() : undefined;
     if (isUsedLater === undefined) return;
-    this.drops.add({
-      wait: receipt.wait,
-      isRefused: () => isRefused,
-      isDropped: () => receipt.effect !== 'use' && receipt.openCalls === 0 && !isUsedLater(),
-    });
+    const isDropped = (): boolean => receipt.effect !== 'use' && receipt.openCalls === 0 && !isUsedLater();
+    // The tasks of a pool may all wait for this signal.
+    this.drops.add({ wait, isRefused: () => false, isDropped, isRival: ({ promise }) => promise.isNeeded });
   }
 
   onSettled(call: Call): void {
     this.possibleLosers.onSettled(call);
     const cause = this.causes.get(call);
     this.cause = cause;
-    // The function may have been meant to run only these calls, so this warrants no more than a warning.
-    if (cause?.effect === 'call' && --cause.openCalls === 0 && cause.isSuspected) this.watch(cause, false);
+    if (cause !== undefined && call !== cause.wait) cause.openCalls -= 1;
+    if (cause?.effect === 'call' && cause.openCalls === 0 && cause.mayHaveLost) this.warnIfUnused(cause);
     this.reactionSerial = CallPromise.lastSerial;
   }
 
@@ -192,7 +193,8 @@ export class DroppedSignals implements InputObserver {
       );
     }
     for (const drop of this.drops) {
-      const [rival] = drop.isDropped() ? this.receiversOf(drop.wait.name) : [];
+      const rivals = drop.isDropped() ? this.receiversOf(drop.wait.name) : [];
+      const rival = rivals.find((wait) => drop.isRival?.(wait) ?? true);
       if (rival !== undefined) this.report(drop.wait, rival, drop.isRefused());
       if (rival !== undefined || !drop.isDropped()) this.drops.delete(drop);
     }

@@ -22,14 +22,14 @@ import {
 import { nextTick, queueMicrotask } from '@kvd/socket';
 import type { Dispatch } from '../dispatch.js';
 import { unwindEvicted } from '../evicted-handlers.js';
-import type { Call, CallIdentity } from './call.js';
+import { type Call, type CallIdentity, quoted } from './call.js';
 import { CallLog } from './call-log.js';
 import { cancelChildren } from './cancellation/cancel-children.js';
 import { Cancellation } from './cancellation/cancellation.js';
 import { type Combination, Combinations } from './combinations.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
 import { DeferredEnds, type End } from './cancellation/deferred-ends.js';
-import type { NonCancelableScope } from './cancellation/scopes.js';
+import type { Failure, NonCancelableScope } from './cancellation/scopes.js';
 import { HistoryFeed } from './history-feed.js';
 import { HistoryStore } from './history-store.js';
 import type { LockProbe } from './lock-probe.js';
@@ -237,6 +237,12 @@ export class Execution implements CallContext, ReactingHandler {
     // Handlers that start together react in the same microtasks. A combinator belongs to the one that made the last call.
     if (reacting.delete(this)) reacting.add(this);
     if (!this.cancellation.holds(call)) this.calls.add(call);
+    else if (this.ends.scopes.containsCaller())
+      this.warnOnce(
+        'outer job',
+        `the call ${quoted(call.id)} is canceled inside job.nonCancelable(), because it was made on the outer job`,
+        'make it on the job that the function receives',
+      );
     this.schedule();
     return call.promise;
   }
@@ -293,7 +299,7 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   /** Returns true if other branches may be compensating. The end then proceeds when they have finished. */
-  defersEnd(end: End, proceed: () => void): boolean {
+  defersEnd(end: End, proceed: (failure?: Failure) => void): boolean {
     return this.ends.defers(end, proceed);
   }
 
@@ -529,7 +535,10 @@ export class Execution implements CallContext, ReactingHandler {
     if (outcome === undefined) return false;
     const missing = this.check.missingBefore(outcome);
     if (missing !== undefined) {
-      this.awaitMissingCall(missing, outcome.name);
+      // A request to cancel shows no change of the handler, which may be queued in a limiter for any time.
+      const isRequest = outcome.receiver?.call === undefined;
+      if (isRequest && this.isBlocked) return false;
+      this.awaitMissingCall(missing, outcome.name, isRequest ? STALLED_REPLAY_MS : MISSING_CALL_WAIT_MS);
       return true;
     }
     if (this.timer.purpose !== 'announced end') this.timer.clear();
@@ -565,9 +574,9 @@ export class Execution implements CallContext, ReactingHandler {
     return this.check.missingBeforeNewCall(() => [...this.steps.startable, ...this.writes.newCalls]);
   }
 
-  private awaitMissingCall(outcome: Outcome, instead: string): void {
+  private awaitMissingCall(outcome: Outcome, instead: string, waitMs = MISSING_CALL_WAIT_MS): void {
     if (this.handlerEnd === undefined) {
-      if (!this.timer.hasElapsed(`missing ${outcome.index}`, MISSING_CALL_WAIT_MS)) return;
+      if (!this.timer.hasElapsed(`missing ${outcome.index} ${waitMs}`, waitMs)) return;
       this.timer.clear();
       if (this.cancellation.onReplayStalled()) return this.schedule();
     }

@@ -112,9 +112,10 @@ export class PossibleLosers {
     if (reaction?.isInWinner) {
       this.inherited.set(call, reaction);
       this.reaction = undefined;
-    } else if (reaction?.suspicion !== 'none') return;
-    else if (isCallerNeeded()) reaction.suspicion = reaction.isNeeded ? 'limiter' : 'callback';
-    else if (!reaction.isNeeded) reaction.suspicion = 'pool';
+    } else if (reaction?.suspicion === 'none') {
+      if (isCallerNeeded()) reaction.suspicion = reaction.isNeeded ? 'limiter' : 'callback';
+      else if (!reaction.isNeeded) reaction.suspicion = 'pool';
+    }
   }
 
   /** The latest outcome has reached a combinator, which accounts for what follows. */

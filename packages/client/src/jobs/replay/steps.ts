@@ -281,7 +281,7 @@ export class Steps {
   /** These calls, which must be `unstarted`, will not start. */
   takeBack(calls: ReadonlySet<StepCall>): void {
     this.due = this.due.filter((call) => !calls.has(call));
-    this.context.writes.dropNewCalls(calls);
+    this.context.writes.dropCalls(calls);
     for (const call of calls) this.outstanding.delete(call);
   }
 

@@ -21,10 +21,17 @@ export function ignoreIfUnhandled<T>(reason: T): T {
 }
 
 function onUnhandledRejection(reason: unknown): void {
-  const isIgnored = ignored.has(reason) || (isError(reason) && ignored.has(reason.cause));
+  const isIgnored = [reason, isError(reason) && reason.cause].some(
+    (each) => ignored.has(each) || isCancellation(each),
+  );
   if (isIgnored || process.listenerCount('unhandledRejection') > 1) return;
   // This listener has kept Node.js from reporting a rejection of the application's own.
   setImmediate(() => void Promise.reject(reason));
+}
+
+/** An interrupted step rejects with a copy of the error. */
+export function isCancellation(error: unknown): boolean {
+  return isError(error) && (error as { code?: unknown }).code === 'KVD_JOB_CANCELED';
 }
 
 function stopIgnoring(): void {

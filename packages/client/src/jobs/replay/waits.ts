@@ -256,6 +256,12 @@ export class Waits {
     return false;
   }
 
+  /** For a call that has not been matched with the history yet. */
+  isStored({ storedId }: WaitCall): boolean {
+    const { record } = this.unclaimed.get(storedId) ?? {};
+    return record !== undefined && !record.reopened;
+  }
+
   /** True if an earlier run has added a wait whose call the handler has not made yet. */
   get hasUnclaimed(): boolean {
     for (const { record } of this.unclaimed.values())

@@ -50,11 +50,13 @@ export class WriteQueue {
     return this.writes.flatMap(({ newCall }) => newCall?.() ?? []);
   }
 
-  /** Without `calls`, keeps only the outcomes that are waiting to be stored. */
-  dropNewCalls(calls?: ReadonlySet<Call | undefined>): void {
-    this.writes = this.writes.filter(
-      ({ newCall }) => newCall === undefined || calls?.has(newCall()) === false,
-    );
+  /** Keeps only the outcomes that are waiting to be stored. */
+  dropNewCalls(): void {
+    this.writes = this.writes.filter(({ newCall }) => newCall === undefined);
+  }
+
+  dropCalls(calls: ReadonlySet<Call | undefined>): void {
+    this.writes = this.writes.filter(({ newCall }) => !calls.has(newCall?.()));
   }
 
   /** If the next write needs a cluster version that is not known yet, asks for it. Otherwise returns undefined. */

@@ -1,6 +1,6 @@
 /**
- * Decides when a request to cancel a job reaches its handler. The request is an outcome in the history, and everything
- * here follows from the order of outcomes, so a replay is canceled at the same place.
+ * Decides when a request to cancel a job reaches its handler. The request is an outcome in the history, so a replay is
+ * canceled at the same place. Only a limiter that other jobs use can move a call of a replay to the other side of the request.
  *
  * Rule H4: the branches of a handler receive KVD_JOB_CANCELED together, after the steps that were running have ended.
  * Why: the handler has to know their outcomes in order to compensate.
@@ -46,8 +46,8 @@ export class Cancellation {
   /** The new calls that receive the error instead of beginning. */
   private readonly held: Call[] = [];
   private heldCount = 0;
-  /** The waits that the request has found, and that are not protected. */
-  private exposedWaits: WaitCall[] = [];
+  /** With `strictCancellation`: the waits that receive the error when it is raised. */
+  private dueWaits: WaitCall[] = [];
   private timeout: 'none' | 'storing' | 'received' = 'none';
   private hasTimeoutRecord = false;
   private readonly timer = new TurnTimer(() => this.context.schedule());
@@ -78,22 +78,26 @@ export class Cancellation {
     const { order, target } = this.context;
     this.error = canceledError(`job '${target.id}' was asked to cancel`);
     // The handler may need the result of a child that has already ended in order to compensate.
-    this.exposedWaits = this.waits.unsettled.filter(
-      (wait) => !wait.isProtected && !(wait.type === 'child' && wait.place < order.received),
-    );
+    if (this.inference === undefined)
+      this.dueWaits = this.waits.unsettled.filter(
+        (wait) => !wait.isProtected && !(wait.type === 'child' && wait.place < order.received),
+      );
     this.steps.cancel(this.error, (step) => step.isCancelable && (this.inference?.interrupts(step) ?? true));
   }
 
   /**
-   * A limiter that other jobs use may let a replay make a call before the request, which an earlier run has made after it. That run
-   * has held the call, and stored nothing. Must be called before each outcome while the history has calls that the handler has not made.
+   * A replay may make a call before the request, which an earlier run has made after it. That run has held the call, and stored
+   * nothing. Must be called before each outcome while the history has calls that the handler has not made.
    */
   holdEarlySteps(): void {
-    if (this.hasTimeoutRecord) return;
+    // A step that a lost worker may have run has to run again, so that its outcome is known.
     const calls = this.earlySteps.filter(({ type, mayHaveRun }) => type === 'transaction' || !mayHaveRun);
-    // Otherwise the history may go on without the error.
-    if (calls.length < this.steps.outstanding.size) return;
-    if (![...this.waits.outstanding].some(({ isProtected }) => isProtected)) this.hold(calls);
+    // Another step or a protected wait may lead to the missing calls, and after a timeout the error has not waited for these steps.
+    const hasOtherCause =
+      calls.length < this.steps.outstanding.size ||
+      this.hasTimeoutRecord ||
+      [...this.waits.outstanding].some(({ isProtected }) => isProtected);
+    if (!hasOtherCause) this.takeBack(calls);
   }
 
   /** The replay has waited in vain for a call of its history, so the error waits for no step. Returns false if that changes nothing. */
@@ -102,7 +106,7 @@ export class Cancellation {
     const { earlySteps } = this;
     const wasWaiting = this.isPending && !this.isOverdue;
     if (wasWaiting) this.timeout = 'received';
-    this.hold(earlySteps);
+    this.takeBack(earlySteps);
     return wasWaiting || earlySteps.length > 0;
   }
 
@@ -112,7 +116,7 @@ export class Cancellation {
     );
   }
 
-  private hold(calls: readonly StepCall[]): void {
+  private takeBack(calls: readonly StepCall[]): void {
     this.steps.takeBack(new Set(calls));
     for (const call of calls) this.held.push(call);
   }
@@ -120,11 +124,23 @@ export class Cancellation {
   /** Must be called for every new call. Returns true if it does not begin, because it is to receive the error. */
   holds(call: Call): boolean {
     const isRejected = this.inference?.rejectsNew(call) ?? (this.error !== undefined && !call.isProtected);
-    // A limiter can delay a call of a replay, which an earlier run has made before the request.
-    if (!isRejected || (call instanceof StepCall && this.steps.hasStoredOutcome(call))) return false;
+    if (this.admitsLateCall(call) || !isRejected) return false;
     if (call instanceof StepCall) this.steps.outstanding.delete(call);
     this.held.push(call);
     this.heldCount += 1;
+    return true;
+  }
+
+  /** A replay may make a call after the request, which an earlier run has made before it. It is then treated as that run has treated it. */
+  private admitsLateCall(call: Call): boolean {
+    if (call instanceof WaitCall) {
+      if (!this.isPending || !this.waits.isStored(call)) return false;
+      if (this.inference === undefined && !call.isProtected) this.dueWaits.push(call);
+      return true;
+    }
+    if (this.error === undefined || !(call instanceof StepCall) || !this.steps.hasStoredOutcome(call))
+      return false;
+    if (call.isCancelable) call.cancellation = this.error;
     return true;
   }
 
@@ -143,7 +159,7 @@ export class Cancellation {
 
   private get hasReceiver(): boolean {
     if (this.held.length > 0) return true;
-    return this.inference?.hasReceiver ?? this.exposedWaits.some(({ isSettled }) => !isSettled);
+    return this.inference?.hasReceiver ?? this.dueWaits.some(({ isSettled }) => !isSettled);
   }
 
   /** True while the timeout runs. The job must not be suspended then. */
@@ -190,10 +206,7 @@ export class Cancellation {
 
   /** Must be called for every call that settles. */
   onSettled(call: Call): void {
-    if (call instanceof StepCall && call.isInterrupted) {
-      ignoreIfUnhandled(call.failure?.error);
-      if (this.isPending) this.raise(call);
-    }
+    if (call instanceof StepCall && call.isInterrupted && this.isPending) this.raise(call);
     // A function that nothing awaits may throw the error again after its compensation.
     if (this.isRaised) ignoreIfUnhandled(this.error);
     this.inference?.onSettled(call);
@@ -215,7 +228,7 @@ export class Cancellation {
         this.errorWith(`and keeps calling ${quoted(first.name)}: let the loop around it throw the error`),
       );
     const waits =
-      this.inference?.takeDueWaits() ?? this.exposedWaits.splice(0).filter(({ isSettled }) => !isSettled);
+      this.inference?.takeDueWaits() ?? this.dueWaits.splice(0).filter(({ isSettled }) => !isSettled);
     const error = ignoreIfUnhandled(this.errorFor(held));
     const calls = new Set([...waits, ...held]);
     if (this.isPending) this.onRaised(error, new Set(interrupted ? [interrupted, ...calls] : calls));
@@ -232,8 +245,10 @@ export class Cancellation {
     if (skipped === undefined) return this.error as KvdError;
     const problem = `so ${skipped.type} ${quoted(skipped.id)} has not run`;
     if (this.isPending) return this.errorWith(problem);
-    const advice = 'if it compensates, call it on the job that job.nonCancelable() passes to its function';
-    return withCause(this.errorWith(`${problem}: ${advice}`), this.error);
+    return withCause(
+      this.errorWith(`${problem}, because job.nonCancelable() does not protect it`),
+      this.error,
+    );
   }
 
   private errorWith(detail: string): KvdError {

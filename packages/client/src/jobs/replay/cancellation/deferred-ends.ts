@@ -7,18 +7,19 @@
  * Why: a compensation must not be cut short unnoticed. Waiting longer would hang the job if the branch has only ignored the error. A
  *   failed job keeps its history, so a retry can complete the compensation.
  */
-import { errorMessage, KvdError, withCause } from '@kvd/protocol';
+import { errorMessage, isError, KvdError, withCause } from '@kvd/protocol';
 import { type Call, quoted } from '../call.js';
 import type { CallContext } from '../context.js';
 import { isCallerHandler } from '../continuations.js';
 import type { StepScope } from '../step-scope.js';
 import type { StepCall, Steps } from '../steps.js';
 import { TurnTimer } from '../turn-timer.js';
+import { ignoreIfUnhandled, isCancellation } from '../unhandled.js';
 import type { Waits } from '../waits.js';
 import type { BranchState } from './canceled-branches.js';
 import type { Cancellation } from './cancellation.js';
-import { STRICT_ADVICE } from './inference/advice.js';
-import { type NonCancelableScope, NonCancelableScopes } from './scopes.js';
+import { STRICT_ADVICE } from './advice.js';
+import { type Failure, type NonCancelableScope, NonCancelableScopes } from './scopes.js';
 
 /** How long to wait for a branch without a call. It may be a promise that never settles. */
 const BLOCKED_MS_MAX = 10_000;
@@ -33,7 +34,8 @@ export interface End {
 }
 
 interface DeferredEnd extends End {
-  readonly proceed: () => void;
+  /** `failure`: a scope has failed meanwhile, which the handler could not see. */
+  readonly proceed: (failure?: Failure) => void;
   readonly clock: number;
   readonly stepScope: StepScope;
   /** True if a branch may be waiting in this call of `job.finish()`. */
@@ -44,10 +46,13 @@ interface DeferredEnd extends End {
 type EndState = BranchState | { readonly type: 'blocked-scope' };
 
 export class DeferredEnds {
-  readonly scopes = new NonCancelableScopes(() => this.onScopeClosed());
+  readonly scopes = new NonCancelableScopes((failure) => this.onScopeClosed(failure));
   /** The calls of `job.finish()` in their order, and then the end of the handler. */
   private ends: DeferredEnd[] = [];
   private scopeClosedAt = 0;
+  /** The first scope that has failed before the handler ended, and the first after that. */
+  private earlyFailure: Failure | undefined;
+  private lateFailure: Failure | undefined;
   private readonly timer = new TurnTimer(() => this.context.schedule());
 
   constructor(
@@ -67,15 +72,34 @@ export class DeferredEnds {
     return this.cancellation.isRaised && (isWorkflow || strictCancellation);
   }
 
-  private onScopeClosed(): void {
+  private onScopeClosed(failure?: Failure): void {
     this.scopeClosedAt = this.context.clock;
     if (!this.isEmpty) this.context.schedule();
+    if (failure === undefined) return;
+    ignoreIfUnhandled(failure.error);
+    if (isCancellation(failure.error)) return;
+    if (this.ends.some(({ isInBranch }) => !isInBranch)) this.lateFailure ??= failure;
+    else this.earlyFailure ??= failure;
+  }
+
+  /** `Promise.all()` drops the errors of all branches but the first. */
+  private warnOfHiddenFailure({ value }: End): void {
+    const { earlyFailure } = this;
+    if (earlyFailure === undefined || [value, isError(value) && value.cause].includes(earlyFailure.error))
+      return;
+    this.context.warnOnce(
+      'failed scope',
+      `a function of job.nonCancelable() has failed (${errorMessage(earlyFailure.error)}), and the handler ends without that error`,
+      'if that is intended, catch the error inside the function',
+    );
   }
 
   /** Returns false if the job may end at once. Otherwise `proceed` is called when it may. */
-  defers(end: End, proceed: () => void): boolean {
+  defers(end: End, proceed: DeferredEnd['proceed']): boolean {
     const { context } = this;
-    if (context.isClosed || !(this.awaitsBranches || this.scopes.isAnyOpen([end.scope]))) return false;
+    if (context.isClosed) return false;
+    this.warnOfHiddenFailure(end);
+    if (!this.awaitsBranches && !this.scopes.isAnyOpen([end.scope])) return false;
     const isInBranch = isFinish(end) && (end.scope !== undefined || !isCallerHandler());
     const ends = [
       ...this.ends,
@@ -100,8 +124,10 @@ export class DeferredEnds {
     const end = this.ends[0] as DeferredEnd;
     const error = this.refusalOf(this.stateFor(end), end);
     if (error !== undefined) return this.context.failJob(error);
+    const { lateFailure } = this;
+    this.lateFailure = undefined;
     this.ends.shift();
-    end.proceed();
+    end.proceed(lateFailure);
   }
 
   /** The calls of `job.finish()` go on to be refused, so that a limiter around them gets its slots back. */
@@ -112,7 +138,7 @@ export class DeferredEnds {
 
   private stateFor(end: DeferredEnd): EndState {
     const { inference, branches } = this.cancellation;
-    // The others are themselves waiting in a call of job.finish().
+    // A step that has lost a race may never end, and one that has called job.finish() is itself waiting here.
     const steps = [...this.steps.outstanding].filter(
       ({ id, hasLost }) => !hasLost && !this.ends.some(({ stepScope }) => stepScope.isInside(id)),
     );
@@ -148,7 +174,8 @@ export class DeferredEnds {
           return undefined;
         return unfinishedError(
           end,
-          'waiting for something other than a call: await that branch, and reject any promise of your own that it waits for',
+          'waiting for something other than a call: await that branch if it is queued in a limiter, and do not clear the ' +
+            'limiter. Reject any promise of your own that it waits for',
         );
       case 'unfinished':
         return unfinishedError(

@@ -6,6 +6,10 @@ export interface NonCancelableScope {
   readonly parent: NonCancelableScope | undefined;
 }
 
+export interface Failure {
+  readonly error: unknown;
+}
+
 /** The name of the function that awaits each scope. A minifier does not change a computed one. */
 const FRAME = 'kvdScope';
 // oxlint-disable-next-line typescript/return-await
@@ -14,20 +18,24 @@ const awaiters = { [FRAME]: async <T>(task: () => Promise<T>): Promise<T> => awa
 export class NonCancelableScopes {
   private readonly open = new Set<NonCancelableScope>();
 
-  constructor(private readonly onClosed: () => void) {}
+  /** `failure` is what the function has thrown. */
+  constructor(private readonly onClosed: (failure?: Failure) => void) {}
 
   /**
    * An async stack trace ends at the two subscribers of the function's promise. So the waits of a scope never count as losers
    * because the code around it has lost (continuations.ts).
    */
   run<T>(scope: NonCancelableScope, task: () => Promise<T>): Promise<T> {
-    const close = (): void => {
+    const close = (failure?: Failure): void => {
       this.open.delete(scope);
-      this.onClosed();
+      this.onClosed(failure);
     };
     this.open.add(scope);
     const result = awaiters[FRAME](task);
-    void result.then(close, close);
+    void result.then(
+      () => close(),
+      (error: unknown) => close({ error }),
+    );
     return result.then((value) => value);
   }
 

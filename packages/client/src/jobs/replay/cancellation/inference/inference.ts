@@ -12,7 +12,7 @@ import type { WaitCall } from '../../wait-call.js';
 import type { Waits } from '../../waits.js';
 import type { CanceledBranches } from '../canceled-branches.js';
 import type { Cancellation } from '../cancellation.js';
-import { STRICT_ADVICE } from './advice.js';
+import { STRICT_ADVICE } from '../advice.js';
 import { Compensations } from './compensations.js';
 import { LateBranches } from './late-branches.js';
 import { LostCancellation } from './lost-cancellation.js';
@@ -116,7 +116,9 @@ export class Inference {
 
   /** If the handler may never have seen the error, it must not go on to wait for a signal. Returns why the job fails. */
   refusal(): KvdError | undefined {
-    const wait = this.lost?.isInDoubt ? this.exposedWaits.find(({ type }) => type === 'signal') : undefined;
+    const wait = this.lost?.isInDoubt
+      ? this.awaitedWaits.find((each) => each.type === 'signal' && isLong(each))
+      : undefined;
     if (wait === undefined) return undefined;
     const problem = `a loser of an earlier race may have used up the cancellation, and the handler waits at ${quoted(wait.id)}`;
     return new KvdError('KVD_JOB_CANCELED', `${problem}: ${STRICT_ADVICE}. Then retry the job`);
@@ -125,17 +127,18 @@ export class Inference {
   /** Must be called when the job has been suspended. */
   onSuspended(): void {
     const { cancellation } = this;
-    if (cancellation.isPending && this.exposedWaits.some((wait) => this.afterFailure.has(wait)))
+    if (cancellation.isPending && this.awaitedWaits.some((wait) => this.afterFailure.has(wait)))
       this.context.warnOnce(
         'delayed cancellation',
         'a cancellation waits for a child, which follows a failed call and so may be a compensation',
         `if it is not, ask the child to cancel. To avoid this, ${STRICT_ADVICE}`,
       );
-    const wait = cancellation.isRaised ? this.exposedWaits.find(isLong) : undefined;
+    const wait = cancellation.isRaised ? this.awaitedWaits.find(isLong) : undefined;
     if (wait !== undefined) this.warnOfCaughtError(`waits at ${quoted(wait.id)}`);
   }
 
-  private get exposedWaits(): WaitCall[] {
+  /** Without the protected ones. */
+  private get awaitedWaits(): WaitCall[] {
     return this.waits.awaited.filter(({ isProtected }) => !isProtected);
   }
 

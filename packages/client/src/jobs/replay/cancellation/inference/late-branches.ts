@@ -8,7 +8,7 @@ import type { Call } from '../../call.js';
 import type { CanceledBranches } from '../canceled-branches.js';
 import type { CallContext } from '../../context.js';
 import { isCallerHandler } from '../../continuations.js';
-import { STRICT_ADVICE } from './advice.js';
+import { STRICT_ADVICE } from '../advice.js';
 import { QueuedBranches } from './queued-branches.js';
 import { StepCall, type Steps } from '../../steps.js';
 import { WaitCall } from '../../wait-call.js';

@@ -11,7 +11,7 @@ import { countBranches } from '../../combinations.js';
 import type { CallContext } from '../../context.js';
 import { isBranch } from '../../race-inputs.js';
 import type { Loser } from '../../reacting.js';
-import { STRICT_ADVICE } from './advice.js';
+import { STRICT_ADVICE } from '../advice.js';
 
 const CAUSES_MAX = 100;
 
