@@ -1,7 +1,7 @@
 /** With `job.nonCancelable()` and `strictCancellation`, a request to cancel stops everything but the compensations, and those finish. */
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type Job, op, type Queue, type WorkOptions } from '@kvd/client';
+import { type Job, op, PermanentError, type Queue, type WorkOptions } from '@kvd/client';
 import t from 'tap';
 import { until } from '../../support/kvd-process.js';
 import {
@@ -329,6 +329,75 @@ t.test('a compensation that is lost in Promise.allSettled() is reported', async 
     warnings.filter((message) => message.includes(`'${queue.name}'`)),
     [/'release' .* on the outer job/, /has failed \(down\)/],
   );
+});
+
+for (const [method, begin] of Object.entries({ workflow: start, work: startWork }))
+  t.test(`a replay of ${method}() makes the calls that precede the request first`, async (t) => {
+    const children = newQueue();
+    const handler = async (job: Job): Promise<unknown> => {
+      const watch = job.waitFor('x').catch(codeOf);
+      // This takes longer than loading the history.
+      for (let read = 0; read < 10; read += 1) await kv.get('anything');
+      await job.sleep('soon', 1);
+      const child = await job.call('child', children, null, { id: 'a' }).catch(codeOf);
+      return [await watch, child];
+    };
+    const queue = await begin(t, handler, { ...STRICT, maxCachedJobs: 0 });
+    await cancelAt(queue, 'child');
+    t.strictSame(await resultOf(queue), [CANCELED, CANCELED]);
+    t.match(await children.history('a'), [{ name: 'kvd:cancel' }]);
+    t.match(await queue.history('a'), [{ name: 'soon' }]);
+  });
+
+t.test(
+  'a retry from a step that has succeeded after the request runs it, and its compensation',
+  async (t) => {
+    const ran: string[] = [];
+    const queue = newQueue();
+    const handler = async (job: Job): Promise<unknown> => {
+      await job.step('reserve', async ({ signal }) => {
+        if (ran.push('reserve') > 1) return;
+        await queue.requestCancel('a');
+        await until(async () => signal.aborted, 'the signal of the step');
+      });
+      const release = (job: Job): unknown => job.step('release', () => ran.push('release'));
+      return job.waitFor('x').catch((error: unknown) => job.nonCancelable(release).then(() => raise(error)));
+    };
+    await start(t, handler, STRICT, queue);
+    await reaches(queue, 'failed');
+    await queue.retry('a', { from: 'reserve' });
+    await reaches(queue, 'failed');
+    t.strictSame(ran, ['reserve', 'release', 'reserve', 'release']);
+  },
+);
+
+const fail = (job: Job): unknown => job.step('mail', () => raise(new Error('down')), { attempts: 1 });
+
+t.test('a scope can handle the failure of a nested one after the handler has ended', async (t) => {
+  const handler = (job: Job): unknown => {
+    void job.nonCancelable((job) => job.nonCancelable(fail).catch(() => step(job, 'fallback')));
+    return 'ended';
+  };
+  const queue = await start(t, handler);
+  t.strictSame([await resultOf(queue), await stepsOf(queue)], ['ended', ['fallback']]);
+});
+
+t.test('a scope that fails does not replace a permanent error of the handler', async (t) => {
+  const handler = (job: Job): unknown => {
+    void job.nonCancelable((job) => job.step('mail', () => raise(new Error('down'))));
+    throw new PermanentError('declined');
+  };
+  const queue = await startWork(t, handler);
+  await t.rejects(resultOf(queue), { message: /declined/ });
+  t.equal((await queue.get('a'))?.attempt, 1);
+});
+
+t.test('finish() in a scope rejects if another scope fails meanwhile', async (t) => {
+  const handler = (job: Job): unknown => {
+    void job.nonCancelable(fail);
+    return job.nonCancelable((job) => job.finish());
+  };
+  await t.rejects(resultOf(await start(t, handler)), { message: /down/ });
 });
 
 t.test('a scope can finish the job, also from a nested scope', async (t) => {

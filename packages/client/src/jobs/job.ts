@@ -209,7 +209,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /**
    * Runs `task`, usually a compensation, and passes it a job whose steps, waits and children `queue.requestCancel()` does not affect.
-   * The job does not end before `task` has, even if the handler ends first. If `task` fails after that, the job fails with its error. The call itself is not stored, so a replay runs `task` again.
+   * The job does not end before `task` has, even if the handler ends first. If `task` fails after that, so does the job. The call itself is not stored, so a replay runs `task` again.
    *
    * @throws KvdError KVD_BAD_REQUEST: `task` has no parameter for that job, or the call is inside a step
    */

@@ -45,12 +45,16 @@ export class Interpreter {
       await this.run(body, path, 0);
       return `<${path}:child>`;
     } catch (error) {
-      // A retry of the job would reopen its failed steps, and rightly observe something else.
-      throw this.environment.method === 'work' ? new PermanentError('gave up', { cause: error }) : error;
+      throw this.finalError(error);
     } finally {
       this.observer.onEnd();
       this.environment.onHandlerEnd(path);
     }
+  }
+
+  /** A retry of the job would reopen its failed steps, and rightly observe something else. */
+  private finalError(error: unknown): unknown {
+    return this.environment.method === 'work' ? new PermanentError('gave up', { cause: error }) : error;
   }
 
   private async run(statement: Statement, path: string, round: number): Promise<void> {
@@ -98,6 +102,7 @@ export class Interpreter {
         return this.job.nonCancelable((job) =>
           new Interpreter(job, this.environment, this.observer, true)
             .runAll(parts, path, round)
+            .catch((error: unknown) => Promise.reject(this.finalError(error)))
             .finally(this.observer.onScope(path)),
         );
       case 'progress':

@@ -112,6 +112,8 @@ export class Execution implements CallContext, ReactingHandler {
   private idleWaiters: (() => void)[] = [];
   /** How many callers of whileIdle() keep the job from being suspended. */
   private holds = 0;
+  /** True once a request to cancel no longer waits for the calls that precede it. */
+  private hasAwaitedCalls = false;
 
   constructor(private readonly host: ExecutionHost) {
     this.steps = new Steps(this);
@@ -519,7 +521,7 @@ export class Execution implements CallContext, ReactingHandler {
   /** Returns true if the turn is over. */
   private deliverNext(): boolean {
     const { order, cancellation } = this;
-    if (cancellation.isPending && (this.check.firstMissing !== undefined || this.waits.hasUnclaimed))
+    if (cancellation.isPending && (this.check.firstMissing !== undefined || this.waits.hasUnclaimed()))
       cancellation.holdEarlySteps();
     // Promises that settle in a reaction are attributed to its handler, so two must not share their microtasks.
     if (reacting.size > 0 && (cancellation.isDue || order.next !== undefined)) {
@@ -533,18 +535,26 @@ export class Execution implements CallContext, ReactingHandler {
     }
     const outcome = order.next;
     if (outcome === undefined) return false;
+    if (this.feed.isRequestAheadOfCalls(outcome) && this.awaitsCallsBeforeRequest()) return !this.isBlocked;
     const missing = this.check.missingBefore(outcome);
     if (missing !== undefined) {
-      // A request to cancel shows no change of the handler, which may be queued in a limiter for any time.
-      const isRequest = outcome.receiver?.call === undefined;
-      if (isRequest && this.isBlocked) return false;
-      this.awaitMissingCall(missing, outcome.name, isRequest ? STALLED_REPLAY_MS : MISSING_CALL_WAIT_MS);
+      this.awaitMissingCall(missing, outcome.name);
       return true;
     }
     if (this.timer.purpose !== 'announced end') this.timer.clear();
     this.clock += 1;
     this.react(() => order.deliver(outcome));
     return true;
+  }
+
+  /** A limiter may delay these calls for any time. The wait is short only if the handler may have been changed. */
+  private awaitsCallsBeforeRequest(): boolean {
+    if (this.isBlocked) return true;
+    const { check } = this;
+    const isUnchanged = check.isStrict && !check.hasRetried && this.missingBeforeNewCall() === undefined;
+    const waitMs = isUnchanged ? STALLED_REPLAY_MS : MISSING_CALL_WAIT_MS;
+    this.hasAwaitedCalls ||= this.timer.hasElapsed(`request ${waitMs}`, waitMs);
+    return !this.hasAwaitedCalls;
   }
 
   /** True if the handler waits for something other than its calls. */
@@ -574,9 +584,9 @@ export class Execution implements CallContext, ReactingHandler {
     return this.check.missingBeforeNewCall(() => [...this.steps.startable, ...this.writes.newCalls]);
   }
 
-  private awaitMissingCall(outcome: Outcome, instead: string, waitMs = MISSING_CALL_WAIT_MS): void {
+  private awaitMissingCall(outcome: Outcome, instead: string): void {
     if (this.handlerEnd === undefined) {
-      if (!this.timer.hasElapsed(`missing ${outcome.index} ${waitMs}`, waitMs)) return;
+      if (!this.timer.hasElapsed(`missing ${outcome.index}`, MISSING_CALL_WAIT_MS)) return;
       this.timer.clear();
       if (this.cancellation.onReplayStalled()) return this.schedule();
     }

@@ -99,6 +99,16 @@ function causesOf(
   { thrown, isWorkflow, cancellation }: FailedAttempt,
   failures: readonly Failure[],
 ): Failure[] {
+  const chain = withCauses(thrown);
+  const received = failures.filter(({ settledAt }) => settledAt !== Number.POSITIVE_INFINITY);
+  const causes = received.filter(({ failure }) => chain.has(failure?.error));
+  const isBug = isError(thrown) && PROGRAMMING_ERRORS.has(thrown.name);
+  if (causes.length > 0 || !isWorkflow || isBug || !cancellation.isHandlingFailure) return causes;
+  return received.toSorted((a, b) => a.settledAt - b.settledAt).slice(-1);
+}
+
+/** The error, and those in its `cause` and `errors`, at any depth. */
+export function withCauses(thrown: unknown): Set<unknown> {
   const chain = new Set([thrown]);
   for (const error of chain) {
     if (!isError(error) || chain.size > CAUSES_MAX) continue;
@@ -106,11 +116,7 @@ function causesOf(
     for (const each of [cause, ...(Array.isArray(errors) ? errors : [])])
       if (each !== undefined) chain.add(each);
   }
-  const received = failures.filter(({ settledAt }) => settledAt !== Number.POSITIVE_INFINITY);
-  const causes = received.filter(({ failure }) => chain.has(failure?.error));
-  const isBug = isError(thrown) && PROGRAMMING_ERRORS.has(thrown.name);
-  if (causes.length > 0 || !isWorkflow || isBug || !cancellation.isHandlingFailure) return causes;
-  return received.toSorted((a, b) => a.settledAt - b.settledAt).slice(-1);
+  return chain;
 }
 
 /**

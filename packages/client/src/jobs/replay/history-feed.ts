@@ -12,10 +12,14 @@ import {
 import { CANCEL_TIMEOUT_STEP, type Cancellation } from './cancellation/cancellation.js';
 import type { CallContext } from './context.js';
 import type { ReplayCheck } from './replay-check.js';
+import type { Outcome } from './replay-order.js';
 import type { Steps } from './steps.js';
 import type { Waits } from './waits.js';
 
 export class HistoryFeed {
+  /** When the job was asked to cancel. */
+  private requestMs = 0;
+
   constructor(
     private readonly context: CallContext,
     private readonly steps: Steps,
@@ -47,10 +51,19 @@ export class HistoryFeed {
     let hasOutcome = false;
     for (const wait of waits) {
       store.seenSequence = Math.max(store.seenSequence, wait.sequence ?? 0);
-      if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
+      if (wait.name === CANCEL_REQUEST) this.onCancelRequest(wait);
       else if (!this.steps.onWaitEnded(wait.name)) hasOutcome = this.waits.onEnded(wait) || hasOutcome;
     }
     return hasOutcome;
+  }
+
+  /** True if this is a request to cancel, and the handler has yet to make a call that an earlier run has made before it. */
+  isRequestAheadOfCalls({ name, index, receiver }: Outcome): boolean {
+    if (name !== CANCEL_REQUEST || receiver?.call !== undefined) return false;
+    const matters = ({ isRequired, type }: Outcome): boolean => isRequired || type === 'wait';
+    return (
+      this.context.order.firstMissing(index, matters) !== undefined || this.waits.hasUnclaimed(this.requestMs)
+    );
   }
 
   private loadEntry(entry: HistoryEntry, isRequired: boolean, backoffs: ReadonlySet<string>): void {
@@ -63,13 +76,14 @@ export class HistoryFeed {
     }
     const { wait, sequence } = entry;
     store.seenSequence = Math.max(store.seenSequence, sequence);
-    if (wait.name === CANCEL_REQUEST) this.onCancelRequest();
+    if (wait.name === CANCEL_REQUEST) this.onCancelRequest(wait);
     else if (!backoffs.has(wait.name))
       this.waits.load(wait, order.append(wait.name, 'wait', isRequired && wait.sequence !== undefined));
   }
 
-  private onCancelRequest(): void {
+  private onCancelRequest({ endMs = 0 }: StoredWait): void {
     const { order } = this.context;
+    this.requestMs = endMs;
     const receive = (): void => this.cancellation.onRequest();
     order.offer(order.append(CANCEL_REQUEST, 'step', true), { isWanted: () => true, receive });
   }

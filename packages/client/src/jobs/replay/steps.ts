@@ -55,7 +55,10 @@ export class StepCall extends Call {
   cancellation: KvdError | undefined;
   /** What a retry names in order to reopen it. Undefined if that is impossible, or it has no outcome yet. */
   recordId: string | undefined;
-  /** True if a worker that was lost may have run it. A cancellation then lets it run again, so that its outcome is known. */
+  /**
+   * True if a lost worker may have run it, or a retry has forgotten its success. A cancellation then lets it run again, so that its
+   * outcome is known.
+   */
   mayHaveRun = false;
   /** True if a released worker stored its error. */
   isOfReleasedWorker = false;
@@ -194,7 +197,8 @@ export class Steps {
     call.isReplayed = attempt > 0;
     call.attempt = attempt + 1;
     call.mayHaveRun =
-      context.options.isWorkflow && context.wasInterrupted && !this.pendingBackoffs.has(backoff);
+      !this.pendingBackoffs.has(backoff) &&
+      ((context.options.isWorkflow && context.wasInterrupted) || this.repetitions.has(call.id));
     if (call.request.type === 'transaction') this.transact(call, call.request.operations);
     else if (this.pendingBackoffs.has(backoff)) this.backingOff.set(backoff, call);
     else this.due.push(call);

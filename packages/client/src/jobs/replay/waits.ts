@@ -262,10 +262,10 @@ export class Waits {
     return record !== undefined && !record.reopened;
   }
 
-  /** True if an earlier run has added a wait whose call the handler has not made yet. */
-  get hasUnclaimed(): boolean {
+  /** True if an earlier run has added a wait before this time, whose call the handler has not made yet. */
+  hasUnclaimed(beforeMs = Number.POSITIVE_INFINITY): boolean {
     for (const { record } of this.unclaimed.values())
-      if (!record.reopened && record.name !== CANCEL_REQUEST) return true;
+      if (!record.reopened && record.name !== CANCEL_REQUEST && (record.sinceMs ?? 0) < beforeMs) return true;
     return false;
   }
 

@@ -7,18 +7,19 @@
  * Why: a compensation must not be cut short unnoticed. Waiting longer would hang the job if the branch has only ignored the error. A
  *   failed job keeps its history, so a retry can complete the compensation.
  */
-import { errorMessage, isError, KvdError, withCause } from '@kvd/protocol';
+import { errorMessage, KvdError, withCause } from '@kvd/protocol';
 import { type Call, quoted } from '../call.js';
 import type { CallContext } from '../context.js';
 import { isCallerHandler } from '../continuations.js';
+import { withCauses } from '../failed-attempt.js';
 import type { StepScope } from '../step-scope.js';
 import type { StepCall, Steps } from '../steps.js';
 import { TurnTimer } from '../turn-timer.js';
 import { ignoreIfUnhandled, isCancellation } from '../unhandled.js';
 import type { Waits } from '../waits.js';
+import { STRICT_ADVICE } from './advice.js';
 import type { BranchState } from './canceled-branches.js';
 import type { Cancellation } from './cancellation.js';
-import { STRICT_ADVICE } from './advice.js';
 import { type Failure, type NonCancelableScope, NonCancelableScopes } from './scopes.js';
 
 /** How long to wait for a branch without a call. It may be a promise that never settles. */
@@ -50,9 +51,10 @@ export class DeferredEnds {
   /** The calls of `job.finish()` in their order, and then the end of the handler. */
   private ends: DeferredEnd[] = [];
   private scopeClosedAt = 0;
-  /** The first scope that has failed before the handler ended, and the first after that. */
-  private earlyFailure: Failure | undefined;
+  /** The first failure of a scope while an end was waiting, which that end takes on. */
   private lateFailure: Failure | undefined;
+  /** The first of the others, which the handler may or may not have seen. */
+  private otherFailure: Failure | undefined;
   private readonly timer = new TurnTimer(() => this.context.schedule());
 
   constructor(
@@ -78,18 +80,20 @@ export class DeferredEnds {
     if (failure === undefined) return;
     ignoreIfUnhandled(failure.error);
     if (isCancellation(failure.error)) return;
-    if (this.ends.some(({ isInBranch }) => !isInBranch)) this.lateFailure ??= failure;
-    else this.earlyFailure ??= failure;
+    const [end] = this.ends;
+    // The handler's own error may be permanent, and is the cause of the compensation.
+    const hasOwnError = end?.how === 'threw' && !isCancellation(end.value);
+    if (end === undefined || hasOwnError || failure.isNested) this.otherFailure ??= failure;
+    else this.lateFailure ??= failure;
   }
 
   /** `Promise.all()` drops the errors of all branches but the first. */
-  private warnOfHiddenFailure({ value }: End): void {
-    const { earlyFailure } = this;
-    if (earlyFailure === undefined || [value, isError(value) && value.cause].includes(earlyFailure.error))
-      return;
+  private warnOfHiddenFailure(value: unknown): void {
+    const { otherFailure } = this;
+    if (otherFailure === undefined || withCauses(value).has(otherFailure.error)) return;
     this.context.warnOnce(
       'failed scope',
-      `a function of job.nonCancelable() has failed (${errorMessage(earlyFailure.error)}), and the handler ends without that error`,
+      `a function of job.nonCancelable() has failed (${errorMessage(otherFailure.error)}), and the handler ends without that error`,
       'if that is intended, catch the error inside the function',
     );
   }
@@ -98,8 +102,10 @@ export class DeferredEnds {
   defers(end: End, proceed: DeferredEnd['proceed']): boolean {
     const { context } = this;
     if (context.isClosed) return false;
-    this.warnOfHiddenFailure(end);
-    if (!this.awaitsBranches && !this.scopes.isAnyOpen([end.scope])) return false;
+    if (!this.awaitsBranches && !this.scopes.isAnyOpen([end.scope])) {
+      this.warnOfHiddenFailure(end.value);
+      return false;
+    }
     const isInBranch = isFinish(end) && (end.scope !== undefined || !isCallerHandler());
     const ends = [
       ...this.ends,
@@ -126,6 +132,7 @@ export class DeferredEnds {
     if (error !== undefined) return this.context.failJob(error);
     const { lateFailure } = this;
     this.lateFailure = undefined;
+    this.warnOfHiddenFailure(lateFailure?.error ?? end.value);
     this.ends.shift();
     end.proceed(lateFailure);
   }

@@ -8,6 +8,8 @@ export interface NonCancelableScope {
 
 export interface Failure {
   readonly error: unknown;
+  /** True if a scope around it is open, which may handle the error. */
+  readonly isNested: boolean;
 }
 
 /** The name of the function that awaits each scope. A minifier does not change a computed one. */
@@ -34,7 +36,7 @@ export class NonCancelableScopes {
     const result = awaiters[FRAME](task);
     void result.then(
       () => close(),
-      (error: unknown) => close({ error }),
+      (error: unknown) => close({ error, isNested: this.openAncestors([scope.parent]).size > 0 }),
     );
     return result.then((value) => value);
   }
@@ -46,10 +48,15 @@ export class NonCancelableScopes {
 
   /** True if a scope is open, other than these and their ancestors. */
   isAnyOpen(except: readonly (NonCancelableScope | undefined)[] = []): boolean {
-    const ignored = new Set<NonCancelableScope>();
-    for (const first of except)
+    return this.open.size > this.openAncestors(except).size;
+  }
+
+  /** Including the scopes themselves. */
+  private openAncestors(scopes: readonly (NonCancelableScope | undefined)[]): Set<NonCancelableScope> {
+    const ancestors = new Set<NonCancelableScope>();
+    for (const first of scopes)
       for (let scope = first; scope !== undefined; scope = scope.parent)
-        if (this.open.has(scope)) ignored.add(scope);
-    return this.open.size > ignored.size;
+        if (this.open.has(scope)) ancestors.add(scope);
+    return ancestors;
   }
 }

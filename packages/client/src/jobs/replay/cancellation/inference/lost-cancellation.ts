@@ -5,15 +5,13 @@
  * Rule H8: the request is then pending again, but only if the handler is known not to have the error.
  * Why: a loser may share a promise with the handler, and a second error would interrupt the handler's compensation.
  */
-import { isError } from '@kvd/protocol';
 import type { CanceledBranches } from '../canceled-branches.js';
 import { countBranches } from '../../combinations.js';
 import type { CallContext } from '../../context.js';
+import { withCauses } from '../../failed-attempt.js';
 import { isBranch } from '../../race-inputs.js';
 import type { Loser } from '../../reacting.js';
 import { STRICT_ADVICE } from '../advice.js';
-
-const CAUSES_MAX = 100;
 
 export class LostCancellation {
   /** True if only losers are known to have the error, although the handler may have it too. */
@@ -37,7 +35,7 @@ export class LostCancellation {
   /** Returns true if the handler has to receive the error again. */
   onLoserRejected({ promise, serial }: Loser, error: unknown): boolean {
     const { branches } = this;
-    if (this.losersLeft <= 0 || serial > branches.serial || !hasCause(error, this.error)) return false;
+    if (this.losersLeft <= 0 || serial > branches.serial || !withCauses(error).has(this.error)) return false;
     if (branches.inputs.has(promise) || --this.losersLeft > 0) return false;
     this.isInDoubt = !this.isHandlerBlocked;
     if (this.isInDoubt)
@@ -48,10 +46,4 @@ export class LostCancellation {
       );
     return this.isHandlerBlocked;
   }
-}
-
-function hasCause(error: unknown, cause: unknown): boolean {
-  let each = error;
-  for (let depth = 0; depth < CAUSES_MAX && each !== cause && isError(each); depth += 1) each = each.cause;
-  return each === cause;
 }
