@@ -7,6 +7,7 @@
 import { CANCEL_REQUEST, isError, type RetryEvent } from '@kvd/protocol';
 import type { Call } from './call.js';
 import type { Cancellation } from './cancellation/cancellation.js';
+import { withCauses } from './error-causes.js';
 import { StepCall } from './steps.js';
 import type { WaitCall } from './wait-call.js';
 
@@ -24,7 +25,6 @@ export interface FailedAttempt {
 /** A failed call, or the cancellation. */
 type Failure = Pick<Call, 'name' | 'settledAt' | 'failure'> & { readonly call?: Call };
 
-const CAUSES_MAX = 100;
 const REACTIONS_MAX = 20;
 const PROGRAMMING_ERRORS: ReadonlySet<string> = new Set([
   'TypeError',
@@ -105,18 +105,6 @@ function causesOf(
   const isBug = isError(thrown) && PROGRAMMING_ERRORS.has(thrown.name);
   if (causes.length > 0 || !isWorkflow || isBug || !cancellation.isHandlingFailure) return causes;
   return received.toSorted((a, b) => a.settledAt - b.settledAt).slice(-1);
-}
-
-/** The error, and those in its `cause` and `errors`, at any depth. */
-export function withCauses(thrown: unknown): Set<unknown> {
-  const chain = new Set([thrown]);
-  for (const error of chain) {
-    if (!isError(error) || chain.size > CAUSES_MAX) continue;
-    const { cause, errors } = error as Error & { readonly errors?: unknown };
-    for (const each of [cause, ...(Array.isArray(errors) ? errors : [])])
-      if (each !== undefined) chain.add(each);
-  }
-  return chain;
 }
 
 /**

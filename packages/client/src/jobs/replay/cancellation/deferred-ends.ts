@@ -11,7 +11,7 @@ import { errorMessage, KvdError, withCause } from '@kvd/protocol';
 import { type Call, quoted } from '../call.js';
 import type { CallContext } from '../context.js';
 import { isCallerHandler } from '../continuations.js';
-import { withCauses } from '../failed-attempt.js';
+import { withCauses } from '../error-causes.js';
 import type { StepScope } from '../step-scope.js';
 import type { StepCall, Steps } from '../steps.js';
 import { TurnTimer } from '../turn-timer.js';

@@ -11,7 +11,6 @@ import { StepCall, type Steps } from '../../steps.js';
 import type { WaitCall } from '../../wait-call.js';
 import type { Waits } from '../../waits.js';
 import type { CanceledBranches } from '../canceled-branches.js';
-import type { Cancellation } from '../cancellation.js';
 import { STRICT_ADVICE } from '../advice.js';
 import { Compensations } from './compensations.js';
 import { LateBranches } from './late-branches.js';
@@ -20,6 +19,15 @@ import { LostCancellation } from './lost-cancellation.js';
 /** A job that waits longer than this after the error, or makes more calls, is reported. */
 const QUIET_WAIT_MS_MAX = 60_000;
 const QUIET_CALLS_MAX = 100;
+
+/** What inference needs from cancellation.ts. */
+interface CancellationState {
+  readonly error: KvdError | undefined;
+  readonly isPending: boolean;
+  readonly isRaised: boolean;
+  readonly isHandlingFailure: boolean;
+  renew(): void;
+}
 
 export class Inference {
   /** Set while the error is raised. */
@@ -38,7 +46,7 @@ export class Inference {
     private readonly context: CallContext,
     steps: Steps,
     private readonly waits: Waits,
-    private readonly cancellation: Cancellation,
+    private readonly cancellation: CancellationState,
   ) {
     this.lateBranches = new LateBranches(context, steps, waits);
   }

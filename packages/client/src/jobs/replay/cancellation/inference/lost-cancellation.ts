@@ -8,7 +8,7 @@
 import type { CanceledBranches } from '../canceled-branches.js';
 import { countBranches } from '../../combinations.js';
 import type { CallContext } from '../../context.js';
-import { withCauses } from '../../failed-attempt.js';
+import { withCauses } from '../../error-causes.js';
 import { isBranch } from '../../race-inputs.js';
 import type { Loser } from '../../reacting.js';
 import { STRICT_ADVICE } from '../advice.js';
