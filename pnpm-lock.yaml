@@ -213,6 +213,9 @@ importers:
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../protocol
+      '@kvd/socket':
+        specifier: workspace:*
+        version: link:../socket
 
   packages/embed:
     dependencies:

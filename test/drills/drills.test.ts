@@ -107,6 +107,11 @@ for (const line of lines.filter(({ drill }) => drill !== NEEDS_FIVE)) {
     skip: mayBeSkipped(line.drill) ? (line.reason ?? false) : false,
   }, (t) => {
     t.comment(`KVD_TEST_SEED=${seed}`);
+    t.strictSame(
+      line.checks.filter(({ ok }) => !ok),
+      [],
+      'no check failed',
+    );
     t.match(
       line,
       {

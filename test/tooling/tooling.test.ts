@@ -35,7 +35,7 @@ const arrows: Record<string, readonly string[]> = {
     'load-generator',
     'processes',
   ],
-  drills: ['protocol', 'client', 'checker', 'load-generator', 'processes'],
+  drills: ['protocol', 'socket', 'client', 'checker', 'load-generator', 'processes'],
   'load-generator': ['protocol', 'client'],
   kvd: [
     'paxos',

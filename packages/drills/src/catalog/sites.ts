@@ -19,6 +19,8 @@ const DELAYS_MS: readonly (readonly [Site, Site, number])[] = [
   ['berlin', 'boston', 10],
   ['paris', 'boston', 15],
 ];
+/** The one-way delay from a reader to another site. A client measures which replica is nearest, so this must exceed the noise. */
+const READER_DELAY_MS = 100;
 /** Even after flap damping has multiplied it by 64, leadership returns within the timeout of `context.until()`. */
 const HOLD_DOWN_MS = 300;
 const REQUEST_TIMEOUT_MS = 10_000;
@@ -42,7 +44,10 @@ export const SITE_DRILLS: readonly DrillDefinition[] = [
       await preferLeaderAt(context, ['berlin', 'paris']);
       const readers: StaleReader[] = [];
       try {
-        for (const site of SITES) readers.push(await StaleReader.start(site, context.cluster.endpoints));
+        for (const site of SITES) readers.push(await startReader(context, site));
+        await context.until('every site serves stale reads', () =>
+          readers.every(({ succeeded }) => succeeded > 0),
+        );
         await waitForLeaderAt(context, 'berlin');
         await context.repeatWithClient('site-loss', REQUEST_TIMEOUT_MS, (kv) =>
           loseBerlin(context, kv, readers),
@@ -56,6 +61,20 @@ export const SITE_DRILLS: readonly DrillDefinition[] = [
     },
   },
 ];
+
+async function startReader(context: DrillContext, site: Site): Promise<StaleReader> {
+  const local = replicasAt(context, site);
+  const route = await context.network.openClientLinks(context.others(...local), {
+    type: 'slow',
+    delayMs: READER_DELAY_MS,
+    jitterMs: 0,
+  });
+  return StaleReader.start(
+    site,
+    local.map((id) => context.cluster.address(id)),
+    route,
+  );
+}
 
 /** One round. The reader in Berlin stays connected to the other sites, so it has to fail over without going back. */
 async function loseBerlin(

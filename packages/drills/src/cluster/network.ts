@@ -3,12 +3,14 @@
  * pair. A replica sends only on connections that it dialed, so the proxy from a to b carries exactly the messages from
  * a to b.
  */
+import { HOST } from '@kvd/processes';
 import { type LinkCondition, type LinkEffect, LinkProxy, OPEN } from './link-proxy.js';
 
 export const BLOCKED: LinkCondition = { type: 'held' };
 
 export class DrillNetwork {
   private readonly links: { readonly from: number; readonly to: number; readonly proxy: LinkProxy }[] = [];
+  private readonly clientLinks: LinkProxy[] = [];
 
   /** Opens the links of the initial members. Replicas that join later talk to all directly. */
   async open(
@@ -24,6 +26,24 @@ export class DrillNetwork {
             to,
             proxy: await LinkProxy.open(Number(addressOf(to).split(':')[1]), random),
           });
+  }
+
+  /**
+   * Opens links with this condition from a client to the replicas `ids`. Returns a function that maps each address of those replicas
+   * to that of its link, and leaves other addresses as they are.
+   */
+  async openClientLinks(
+    ids: readonly number[],
+    condition: LinkCondition,
+  ): Promise<(address: string) => string> {
+    const routes = new Map<string, string>();
+    for (const { proxy } of this.links.filter(({ to }) => ids.includes(to))) {
+      const link = await LinkProxy.open(proxy.targetPort, proxy.random, 'all');
+      link.set(condition);
+      this.clientLinks.push(link);
+      routes.set(proxy.address, link.address).set(`${HOST}:${proxy.targetPort}`, link.address);
+    }
+    return (address) => routes.get(address) ?? address;
   }
 
   /** The value of kvd's --dial flag (`ID=HOST:PORT,…`) that makes replica `id` reach the others through the proxies. */
@@ -62,6 +82,7 @@ export class DrillNetwork {
 
   close(): void {
     for (const { proxy } of this.links) proxy.close();
+    for (const link of this.clientLinks) link.close();
   }
 
   private link(from: number, to: number): LinkProxy {

@@ -2,7 +2,8 @@
  * A client that makes stale reads of a drill's counter, which the other clients keep increasing, and records every read
  * that returns an older version than an earlier one.
  */
-import { connect, type KvdClient, KvdError } from '@kvd/client';
+import { KvdClient, KvdError } from '@kvd/client';
+import { ClientSocket } from '@kvd/socket';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { CONNECT_MS, OPERATION_MS } from './drill-client.js';
 import { COUNTER_KEY } from './workload.js';
@@ -24,13 +25,18 @@ export class StaleReader {
     this.finished = this.readUntilStopped();
   }
 
-  /** Connects a client at `site`, and starts reading. */
-  static async start(site: string, endpoints: readonly string[]): Promise<StaleReader> {
+  /** Connects a client at `site`, and starts reading. `route` returns the address through which it reaches a replica. */
+  static async start(
+    site: string,
+    endpoints: readonly string[],
+    route: (address: string) => string,
+  ): Promise<StaleReader> {
     const timeouts = { timeoutMs: OPERATION_MS, connectTimeoutMs: CONNECT_MS };
-    return new StaleReader(
-      site,
-      await connect({ endpoints, name: `reader-${site}`, consistency: 'stale', site, ...timeouts }),
+    const kv = await KvdClient.connect(
+      { endpoints, name: `reader-${site}`, consistency: 'stale', site, ...timeouts },
+      (address, options, events) => new ClientSocket(route(address), options, events),
     );
+    return new StaleReader(site, kv);
   }
 
   async stop(): Promise<void> {
