@@ -146,7 +146,7 @@ const CALLBACK_RACES: Record<string, Handler> = {
   },
 };
 /** As losers of a hand-written race, these look like functions that the handler has started for their own sake. */
-const REPORTED_LOSERS: Record<string, Handler> = {
+const BACKGROUND_LOSERS: Record<string, Handler> = {
   'a task of a limiter': (job) => limit(() => receive(job)),
   'a limiter that starts its task at once': (job) => {
     const result = receive(job);
@@ -329,15 +329,38 @@ for (const [mode, options] of MODES) {
       t.equal(await resultOf(await start(t, handler, options), 'go'), '2');
     });
 
-  for (const [what, loser] of Object.entries(REPORTED_LOSERS))
-    t.test(`a signal that is taken by ${what} is warned of (${mode})`, async (t) => {
+  for (const [what, loser] of Object.entries(BACKGROUND_LOSERS))
+    t.test(`a signal that is taken by ${what} is refused (${mode})`, async (t) => {
       const handler = withNextRound((job) => handWrittenRace(loser(job), job.waitFor('y')));
       const queue = await start(t, handler, options);
       await queue.signal('a', 'y');
       await waitsFor(queue, 'x#2');
       await queue.signal('a', 'x', 1);
-      await until(async () => hasWarned(queue), 'the warning');
+      await t.rejects(queue.result('a', { timeoutMs: 30_000 }), REFUSAL);
     });
+
+  t.test(
+    `a function in the background that has had its signal does not fail a later wait (${mode})`,
+    async (t) => {
+      const handler: Handler = async (job) => {
+        const note = async (): Promise<unknown> => {
+          const value = await job.waitFor('x');
+          await job.step('record', String);
+          return value;
+        };
+        const first = note();
+        await receive(job, 'y');
+        await job.waitFor('go');
+        const second = await job.waitFor('x');
+        return [await first, second];
+      };
+      const queue = await start(t, handler, options);
+      for (const name of ['y', 'x']) await queue.signal('a', name, 1);
+      await until(async () => (await queue.history('a')).some(({ name }) => name === 'record'), 'the step');
+      for (const name of ['go', 'x']) await queue.signal('a', name, 2);
+      t.strictSame(await queue.result('a', { timeoutMs: 30_000 }), [1, 2]);
+    },
+  );
 
   t.test(`the tasks of a limiter that wait for one signal are no losers (${mode})`, async (t) => {
     const handler: Handler = async (job) => {

@@ -33,6 +33,8 @@ interface Receipt {
   effect: 'none' | 'call' | 'loop' | 'use';
   /** True if the wait may have lost a race written with callbacks. */
   readonly mayHaveLost: boolean;
+  /** True if a function that the handler has started for its own sake accounts for all signs of that, and had no rival. */
+  readonly mayBeBackground: boolean;
   /** How many of the calls that it has led to have not settled. */
   openCalls: number;
 }
@@ -95,6 +97,7 @@ export class DroppedSignals implements InputObserver {
       mayBeKept,
       effect: 'none',
       mayHaveLost: suspicion !== 'none' && suspicion !== 'pool',
+      mayBeBackground: !wasLeft && this.begunByHandler.has(wait) && rival === undefined,
       openCalls: 0,
     };
     const isInsideLoser = (): boolean => losers.some((loser) => this.inputs.has(loser) && loser.hasLost);
@@ -107,21 +110,27 @@ export class DroppedSignals implements InputObserver {
     const isWatched = this.context.options.isWorkflow && !isLeft && !mayBeKept && isDropped();
     const isUsedLater = isWatched ? watchLaterUse() : undefined;
     this.drops.add({ wait, isRefused: () => isLeft || isUsedLater?.() === false, isDropped });
-    if (suspicion === 'limiter') this.warnIfUnused(receipt);
+    if (suspicion === 'limiter') this.dropIfUnused(receipt, isUsedLater);
     return !this.context.isClosed;
   }
 
   /**
-   * Warns if the outcome that the handler receives next leads to no call, and to no promise that is used later. A function that runs
-   * in the background does the same, so the job does not fail.
+   * The signal counts as dropped if the outcome that the handler receives next leads to no call, and to no promise that is used later.
+   * `watch` is set if that outcome is being watched already, which is possible only once.
    */
-  private warnIfUnused(receipt: Receipt): void {
+  private dropIfUnused(receipt: Receipt, watch?: () => boolean): void {
     const { wait } = receipt;
-    const isUsedLater = this.context.options.isWorkflow && !receipt.mayBeKept ? watchLaterUse() : undefined;
+    const isUsedLater =
+      this.context.options.isWorkflow && !receipt.mayBeKept ? (watch ?? watchLaterUse()) : undefined;
     if (isUsedLater === undefined) return;
     const isDropped = (): boolean => receipt.effect !== 'use' && receipt.openCalls === 0 && !isUsedLater();
     // The tasks of a pool may all wait for this signal.
-    this.drops.add({ wait, isRefused: () => false, isDropped, isRival: ({ promise }) => promise.isNeeded });
+    this.drops.add({
+      wait,
+      isRefused: () => !receipt.mayBeBackground,
+      isDropped,
+      isRival: ({ promise }) => promise.isNeeded,
+    });
   }
 
   onSettled(call: Call): void {
@@ -129,7 +138,7 @@ export class DroppedSignals implements InputObserver {
     const cause = this.causes.get(call);
     this.cause = cause;
     if (cause !== undefined && call !== cause.wait) cause.openCalls -= 1;
-    if (cause?.effect === 'call' && cause.openCalls === 0 && cause.mayHaveLost) this.warnIfUnused(cause);
+    if (cause?.effect === 'call' && cause.openCalls === 0 && cause.mayHaveLost) this.dropIfUnused(cause);
     this.reactionSerial = CallPromise.lastSerial;
   }
 
