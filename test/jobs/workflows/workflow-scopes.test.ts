@@ -27,7 +27,7 @@ const codeOf = (error: { code: string }): string => error.code;
 const resultOf = (queue: Queue): Promise<unknown> => queue.result('a', { timeoutMs: 30_000 });
 const stepsOf = async (queue: Queue): Promise<string[]> =>
   (await queue.history('a'))
-    .filter(({ type, outcome }) => type === 'step' && outcome === 'done')
+    .filter(({ name, type, outcome }) => type === 'step' && outcome === 'done' && name !== 'kvd:skipped')
     .map(({ name }) => name);
 const step = (job: Job, name: string): Promise<unknown> => job.step(name, () => undefined);
 
@@ -344,6 +344,8 @@ for (const [method, begin] of Object.entries({ workflow: start, work: startWork 
     };
     const queue = await begin(t, handler, { ...STRICT, maxCachedJobs: 0 });
     await cancelAt(queue, 'child');
+    await until(async () => (await children.history('a')).length > 0, 'the request to the child');
+    await start(t, (job) => job.waitFor('x'), {}, children);
     t.strictSame(await resultOf(queue), [CANCELED, CANCELED]);
     t.match(await children.history('a'), [{ name: 'kvd:cancel' }]);
     t.match(await queue.history('a'), [{ name: 'soon' }]);
@@ -458,6 +460,10 @@ const MISTAKES: Record<string, [handler: (job: Job) => unknown, message: RegExp]
   'a scope that calls finish() on the outer job': [
     (job) => job.waitFor('x').catch(() => job.nonCancelable((_inner) => job.finish())),
     /finish\(\) waits for a function of job\.nonCancelable\(\)/,
+  ],
+  'a branch of Promise.race() that never ends': [
+    (job) => Promise.race([job.waitFor('x'), new Promise(() => undefined)]).catch(String),
+    /another branch was waiting for something other than a call/,
   ],
   'a branch of Promise.all() that never ends': [
     (job) => Promise.all([job.waitFor('x'), new Promise(() => undefined)]).catch(String),

@@ -32,7 +32,8 @@ export interface WorkOptions<Data = unknown, Parsed = Jsonified<Data>> {
   readonly alwaysReplay?: boolean;
   /**
    * After `queue.requestCancel()`, every step, transaction and wait rejects with KVD_JOB_CANCELED, except those of
-   * `job.nonCancelable()` and steps with `cancelable: false`. Otherwise calls work again after that error. Default: false.
+   * `job.nonCancelable()` and steps with `cancelable: false`. The call of a child that already exists waits for its end, and
+   * resolves if the child completes. Without this option, calls work again after that error. Default: false.
    */
   readonly strictCancellation?: boolean;
   /**

@@ -2,6 +2,7 @@
 import { RETRY_STEP, type TxnOperation } from '@kvd/protocol';
 import type { Call } from './call.js';
 import type { Cancellation } from './cancellation/cancellation.js';
+import { SKIPPED_STEP } from './cancellation/skipped-calls.js';
 import type { CallContext } from './context.js';
 import { retryEventOf } from './failed-attempt.js';
 
@@ -65,7 +66,8 @@ export class CallLog {
       const event = retryEventOf({ calls, thrown, isFinal, isWorkflow, sharedNames, cancellation });
       if (event === undefined || store.isInline) return [];
       const waits = this.context.hasEventHistory ? event.waits : [];
-      return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, waits } }]);
+      const steps = cancellation.skipped.stored === undefined ? event.steps : [...event.steps, SKIPPED_STEP];
+      return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, steps, waits } }]);
     } catch {
       // There is no room for the record, or a getter of the error has thrown. The next attempt replays the failure.
       return [];

@@ -3,7 +3,7 @@ import { errorMessage, KvdError, withCause } from '@kvd/protocol';
 import { CallPromise } from './call-promise.js';
 
 /** The maximum number of characters of a call's name quoted in a message. */
-const NAME_SHOWN_MAX = 200;
+export const NAME_SHOWN_MAX = 200;
 
 export interface CallIdentity {
   readonly name: string;

@@ -24,7 +24,7 @@ import type { Dispatch } from '../dispatch.js';
 import { unwindEvicted } from '../evicted-handlers.js';
 import { type Call, type CallIdentity, quoted } from './call.js';
 import { CallLog } from './call-log.js';
-import { cancelChildren } from './cancellation/cancel-children.js';
+import { cancelChildren } from './cancellation/propagate.js';
 import { Cancellation } from './cancellation/cancellation.js';
 import { type Combination, Combinations } from './combinations.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
@@ -250,6 +250,7 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   settle(call: Call, value?: unknown): void {
+    if (this.cancellation.holdsFailure(call)) return;
     const { failure } = call;
     call.settledAt = this.clock;
     this.calls.onSettled(call);
@@ -371,11 +372,11 @@ export class Execution implements CallContext, ReactingHandler {
     if (this.phase === 'closed') return this.turnAfterClose(dispatch);
     if (dispatch.isEnded) return this.turnWhileSuspended();
     if (this.phase === 'unloaded' && !this.load()) return;
-    const { children } = this.cancellation;
-    if (children.length > 0) return this.turns.waitFor(cancelChildren(dispatch, new Set(children.splice(0))));
     if (!this.receiveEndedWaits(dispatch)) return;
     while (this.calls.hasUnmatched && this.phase === 'running') this.match(this.calls.takeUnmatched());
     if (this.phase !== 'running') return;
+    const { children } = this.cancellation;
+    if (children.hasUnasked) return this.turns.waitFor(cancelChildren(dispatch, children.takeUnasked()));
     if (this.waits.eventOrder.isExpectingEnds) return this.awaitExpectedEnds();
     const tracing = this.handlerEnd === undefined ? this.traceLosers() : undefined;
     if (tracing !== undefined) return this.turns.waitFor(tracing);
@@ -443,6 +444,7 @@ export class Execution implements CallContext, ReactingHandler {
       this.calls.hasUnmatched ||
       this.cancellation.isDue ||
       this.cancellation.isDelayed ||
+      this.cancellation.children.hasUnasked ||
       this.ends.isDue() ||
       this.order.next !== undefined ||
       !this.writes.isEmpty ||

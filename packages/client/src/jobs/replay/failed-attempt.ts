@@ -9,7 +9,7 @@ import type { Call } from './call.js';
 import type { Cancellation } from './cancellation/cancellation.js';
 import { withCauses } from './error-causes.js';
 import { StepCall } from './steps.js';
-import type { WaitCall } from './wait-call.js';
+import { WaitCall } from './wait-call.js';
 
 export interface FailedAttempt {
   readonly calls: readonly Call[];
@@ -79,16 +79,24 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
     .slice(0, REACTIONS_MAX)
     .flatMap((failure) => [...reactionsTo(failure)].reverse());
   const reopenedCalls = [...reopened].map(({ call }) => call);
+  // The children that have failed because of a cancellation are retried if that is forgotten.
+  const canceledChildren = reopenedCalls.includes(undefined) ? calls.filter(isCanceledAndFailed) : [];
   return {
     type: 'retry',
     steps: [...new Set(reopenedCalls.flatMap((call) => (call instanceof StepCall && call.recordId) || []))],
-    waits: [...reopenedCalls.filter((call) => isFinal && !(call instanceof StepCall)), ...laterWaits].map(
-      (call) => call?.storedId ?? CANCEL_REQUEST,
-    ),
+    waits: [
+      ...reopenedCalls.filter((call) => isFinal && !(call instanceof StepCall)),
+      ...canceledChildren,
+      ...laterWaits,
+    ].map((call) => call?.storedId ?? CANCEL_REQUEST),
     reactions: [...new Set(reactions.map(({ id }) => id))].slice(0, REACTIONS_MAX),
     needsFrom,
     isApplied: false,
   };
+}
+
+function isCanceledAndFailed(call: Call): boolean {
+  return call instanceof WaitCall && call.isCanceled && call.end?.record.outcome === 'failed';
 }
 
 /**

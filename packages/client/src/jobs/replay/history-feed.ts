@@ -10,6 +10,7 @@ import {
   type StoredWait,
 } from '@kvd/protocol';
 import { CANCEL_TIMEOUT_STEP, type Cancellation } from './cancellation/cancellation.js';
+import { SKIPPED_STEP } from './cancellation/skipped-calls.js';
 import type { CallContext } from './context.js';
 import type { ReplayCheck } from './replay-check.js';
 import type { Outcome } from './replay-order.js';
@@ -68,6 +69,10 @@ export class HistoryFeed {
 
   private loadEntry(entry: HistoryEntry, isRequired: boolean, backoffs: ReadonlySet<string>): void {
     const { order, store } = this.context;
+    if (entry.step?.name === SKIPPED_STEP) {
+      this.cancellation.skipped.stored = entry.step.result;
+      return;
+    }
     if (entry.step !== undefined) {
       const isTimeout = entry.step.name === CANCEL_TIMEOUT_STEP;
       if (isTimeout) this.cancellation.offerTimeout();

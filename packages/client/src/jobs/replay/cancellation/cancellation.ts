@@ -12,7 +12,7 @@
  *   again after the error, and inference/ decides which ones still receive it.
  * Why: the next task of a pool can run from a `catch` block, just like a compensation, so only the handler can tell them apart.
  */
-import { JOB_STEPS_MAX, JOB_WAITS_MAX, KvdError, withCause } from '@kvd/protocol';
+import { errorMessage, JOB_STEPS_MAX, JOB_WAITS_MAX, KvdError, withCause } from '@kvd/protocol';
 import { markPermanent } from '../../permanent-error.js';
 import { type Call, quoted } from '../call.js';
 import type { Combinations } from '../combinations.js';
@@ -23,7 +23,9 @@ import { ignoreIfUnhandled } from '../unhandled.js';
 import { WaitCall } from '../wait-call.js';
 import type { Waits } from '../waits.js';
 import { CanceledBranches } from './canceled-branches.js';
+import { CanceledChildren, isAdded } from './canceled-children.js';
 import { Inference } from './inference/inference.js';
+import { SkippedCalls } from './skipped-calls.js';
 
 /** The step that records the timeout. */
 export const CANCEL_TIMEOUT_STEP = 'kvd:cancel-timeout';
@@ -39,15 +41,15 @@ export class Cancellation {
   branches: CanceledBranches | undefined;
   /** True from a failure until the next sleep or signal of any branch. */
   isHandlingFailure = false;
-  /** The names of the waits whose children have yet to be asked to cancel themselves. */
-  readonly children: string[] = [];
+  readonly children = new CanceledChildren();
+  readonly skipped: SkippedCalls;
   /** Undefined with `strictCancellation`. */
   readonly inference: Inference | undefined;
-  /** The new calls that receive the error instead of beginning. */
+  /** The new calls that receive the error instead of beginning, and those of canceled children that have failed. */
   private readonly held: Call[] = [];
   private heldCount = 0;
-  /** With `strictCancellation`: the waits that receive the error when it is raised. */
-  private dueWaits: WaitCall[] = [];
+  /** With `strictCancellation`: the waits that the request has found unprotected, until the error is raised. */
+  private readonly exposedWaits: WaitCall[] = [];
   private timeout: 'none' | 'storing' | 'received' = 'none';
   private hasTimeoutRecord = false;
   private readonly timer = new TurnTimer(() => this.context.schedule());
@@ -58,6 +60,7 @@ export class Cancellation {
     private readonly waits: Waits,
     private readonly combinations: Combinations,
   ) {
+    this.skipped = new SkippedCalls(context);
     if (!context.options.strictCancellation) this.inference = new Inference(context, steps, waits, this);
   }
 
@@ -78,11 +81,15 @@ export class Cancellation {
     const { order, target } = this.context;
     this.error = canceledError(`job '${target.id}' was asked to cancel`);
     // The handler may need the result of a child that has already ended in order to compensate.
-    if (this.inference === undefined)
-      this.dueWaits = this.waits.unsettled.filter(
-        (wait) => !wait.isProtected && !(wait.type === 'child' && wait.place < order.received),
-      );
+    for (const wait of this.waits.unsettled)
+      if (!(wait.type === 'child' && wait.place < order.received)) this.expose(wait);
     this.steps.cancel(this.error, (step) => step.isCancelable && (this.inference?.interrupts(step) ?? true));
+  }
+
+  private expose(wait: WaitCall): void {
+    if (this.inference !== undefined || wait.isProtected) return;
+    if (wait.type === 'child') this.children.add(wait);
+    if (this.isPending) this.exposedWaits.push(wait);
   }
 
   /**
@@ -92,11 +99,11 @@ export class Cancellation {
   holdEarlySteps(): void {
     // A step that a lost worker may have run has to run again, so that its outcome is known.
     const calls = this.earlySteps.filter(({ type, mayHaveRun }) => type === 'transaction' || !mayHaveRun);
-    // Another step or a protected wait may lead to the missing calls, and after a timeout the error has not waited for these steps.
+    // Another step, or a wait that goes on, may lead to the missing calls. After a timeout, the error has not waited for these steps.
     const hasOtherCause =
       calls.length < this.steps.outstanding.size ||
       this.hasTimeoutRecord ||
-      [...this.waits.outstanding].some(({ isProtected }) => isProtected);
+      [...this.waits.outstanding].some((wait) => wait.isProtected || this.children.has(wait));
     if (!hasOtherCause) this.takeBack(calls);
   }
 
@@ -134,13 +141,23 @@ export class Cancellation {
   /** A replay may make a call after the request, which an earlier run has made before it. It is then treated as that run has treated it. */
   private admitsLateCall(call: Call): boolean {
     if (call instanceof WaitCall) {
-      if (!this.isPending || !this.waits.isStored(call)) return false;
-      if (this.inference === undefined && !call.isProtected) this.dueWaits.push(call);
+      const outlivesError = this.isRaised && call.type === 'child' && this.inference === undefined;
+      if (!(this.isPending || outlivesError) || !this.waits.isStored(call)) return false;
+      this.expose(call);
       return true;
     }
     if (this.error === undefined || !(call instanceof StepCall) || !this.steps.hasStoredOutcome(call))
       return false;
     if (call.isCancelable) call.cancellation = this.error;
+    return true;
+  }
+
+  /** Must be called before a call settles. Returns true if it is to receive the error instead of its child's failure (rule H11). */
+  holdsFailure(call: Call): boolean {
+    const hasFailed = call instanceof WaitCall && call.failure !== undefined && !call.isCanceled;
+    if (!hasFailed || !this.children.has(call)) return false;
+    this.waits.eventOrder.forget(call);
+    this.held.push(call);
     return true;
   }
 
@@ -159,7 +176,7 @@ export class Cancellation {
 
   private get hasReceiver(): boolean {
     if (this.held.length > 0) return true;
-    return this.inference?.hasReceiver ?? this.dueWaits.some(({ isSettled }) => !isSettled);
+    return this.inference?.hasReceiver ?? this.exposedWaits.some(isInterruptible);
   }
 
   /** True while the timeout runs. The job must not be suspended then. */
@@ -227,13 +244,14 @@ export class Cancellation {
       return this.context.failJob(
         this.errorWith(`and keeps calling ${quoted(first.name)}: let the loop around it throw the error`),
       );
-    const waits =
-      this.inference?.takeDueWaits() ?? this.dueWaits.splice(0).filter(({ isSettled }) => !isSettled);
+    const waits = this.inference?.takeDueWaits() ?? this.exposedWaits.splice(0).filter(isInterruptible);
     const error = ignoreIfUnhandled(this.errorFor(held));
     const calls = new Set([...waits, ...held]);
     if (this.isPending) this.onRaised(error, new Set(interrupted ? [interrupted, ...calls] : calls));
     for (const call of calls) {
-      call.failure = { error };
+      call.failure = { error: this.withFailureOfChild(call, error) };
+      if (this.inference === undefined && !(call instanceof WaitCall && isAdded(call)))
+        this.skipped.add(call);
       if (call instanceof WaitCall) this.cancel(call);
       else this.context.settle(call);
     }
@@ -251,6 +269,12 @@ export class Cancellation {
     );
   }
 
+  /** The child may have failed in its compensation. */
+  private withFailureOfChild(call: Call, error: KvdError): KvdError {
+    if (!(call instanceof WaitCall && this.children.has(call)) || call.failure === undefined) return error;
+    return withCause(this.errorWith(`and so was its ${errorMessage(call.failure.error)}`), error);
+  }
+
   private errorWith(detail: string): KvdError {
     return canceledError(`job '${this.context.target.id}' was asked to cancel, ${detail}`);
   }
@@ -258,7 +282,9 @@ export class Cancellation {
   private onRaised(error: KvdError, rejected: ReadonlySet<Call>): void {
     const goesOn = (wait: WaitCall): boolean =>
       (wait.type === 'child' || wait.isProtected) && wait.promise.takesRejection && !rejected.has(wait);
-    const outstanding = [...this.steps.outstanding, ...this.waits.unsettled.filter(goesOn)];
+    const waits = this.waits.unsettled.filter(goesOn);
+    const outstanding = [...this.steps.outstanding, ...waits];
+    for (const wait of waits) if (this.children.has(wait)) this.children.keepAwaited(wait);
     const { clock } = this.context;
     this.error = error;
     this.branches = new CanceledBranches(clock, this.combinations.pending(), [...rejected], outstanding);
@@ -267,8 +293,7 @@ export class Cancellation {
 
   private cancel(wait: WaitCall): void {
     this.waits.cancel(wait);
-    const isAdded = wait.stored !== 'unknown';
-    if (wait.type === 'child' && isAdded && wait.end === undefined) this.children.push(wait.storedId);
+    if (isAdded(wait) && wait.end === undefined) this.children.add(wait);
   }
 
   /** Rejects the steps that have been held, so that a limiter around them gets its slots back. */
@@ -276,6 +301,10 @@ export class Cancellation {
     this.timer.clear();
     for (const call of this.held) if (call instanceof StepCall) call.reject(ignoreIfUnhandled(reason));
   }
+}
+
+function isInterruptible(wait: WaitCall): boolean {
+  return !wait.isSettled && !isAdded(wait);
 }
 
 function canceledError(message: string): KvdError {

@@ -2,8 +2,8 @@
  * The end of a handler that has unfinished branches. `Promise.all()` and `race()` reject with the first branch, so the handler may end,
  * or call `job.finish()`, while other branches are compensating. No I/O.
  *
- * Rule H9: such an end waits for the functions of `job.nonCancelable()`. After a cancellation, it also waits for the steps of other
- *   branches, and for a while for a branch that has no call. If a branch may still be compensating then, the job fails instead.
+ * Rule H9: such an end waits for the functions of `job.nonCancelable()`. After a cancellation, it also waits for the steps and
+ *   children of other branches, and for a while for a branch that has no call. If one may still be compensating then, the job fails.
  * Why: a compensation must not be cut short unnoticed. Waiting longer would hang the job if the branch has only ignored the error. A
  *   failed job keeps its history, so a retry can complete the compensation.
  */
@@ -133,6 +133,7 @@ export class DeferredEnds {
     const { lateFailure } = this;
     this.lateFailure = undefined;
     this.warnOfHiddenFailure(lateFailure?.error ?? end.value);
+    this.cancellation.skipped.save();
     this.ends.shift();
     end.proceed(lateFailure);
   }
@@ -144,7 +145,7 @@ export class DeferredEnds {
   }
 
   private stateFor(end: DeferredEnd): EndState {
-    const { inference, branches } = this.cancellation;
+    const { inference, branches, children } = this.cancellation;
     // A step that has lost a race may never end, and one that has called job.finish() is itself waiting here.
     const steps = [...this.steps.outstanding].filter(
       ({ id, hasLost }) => !hasLost && !this.ends.some(({ stepScope }) => stepScope.isInside(id)),
@@ -152,6 +153,7 @@ export class DeferredEnds {
     if (this.scopes.isAnyOpen(this.ends.map(({ scope }) => scope)))
       return { type: isFinish(end) && !this.hasCallInScope(steps) ? 'blocked-scope' : 'running' };
     if (branches === undefined || !this.awaitsBranches) return { type: 'done' };
+    if (children.isAnyAwaited) return { type: 'running' };
     const outcomes = this.context.clock - Math.max(end.clock, this.scopeClosedAt);
     const state = inference?.compensations?.state(steps, outcomes) ?? branches.state(steps);
     return state.type === 'blocked' && end.isInBranch ? { type: 'done' } : state;
@@ -173,12 +175,8 @@ export class DeferredEnds {
             'finish() on the job that the function receives. Then retry the job',
         );
       case 'blocked':
-        // A race may have an input that is not meant to settle, and a stopped loser never does.
-        if (
-          this.waits.hasStoppedLosers ||
-          this.cancellation.branches?.abandoning.every(({ isRace }) => isRace)
-        )
-          return undefined;
+        // A stopped loser never settles.
+        if (this.waits.hasStoppedLosers) return undefined;
         return unfinishedError(
           end,
           'waiting for something other than a call: await that branch if it is queued in a limiter, and do not clear the ' +

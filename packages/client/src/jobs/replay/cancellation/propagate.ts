@@ -5,13 +5,14 @@ import type { Dispatch } from '../../dispatch.js';
 import { LINEARIZABLE, retryTransient } from '../../retry.js';
 import { historyReader } from '../history-store.js';
 
-const REQUESTS_IN_FLIGHT = 64;
+const BATCH_REQUESTS_MAX = 64;
 
 /** `names` are those of the waits, which have the children's ids. A replay repeats the requests, without effect. */
 export async function cancelChildren(
   { context, reference }: Dispatch,
   names: ReadonlySet<string>,
 ): Promise<void> {
+  if (names.size === 0) return;
   const { kv, keys, session } = context;
   const { queue, id } = reference;
   const waits = await retryTransient(
@@ -26,15 +27,20 @@ export async function cancelChildren(
       '=',
       JSON.stringify({ queue, id, name }),
     );
-    return () =>
-      kv
-        .txn()
-        .if(isLinked)
-        .then(op.requestCancel(child.queue, child.id, { required: false }))
-        .commit();
+    return { isLinked, operation: op.requestCancel(child.queue, child.id, { required: false }) };
   });
-  while (requests.length > 0)
-    await Promise.all(
-      requests.splice(0, REQUESTS_IN_FLIGHT).map((request) => retryTransient(request, session.signal)),
+  const commit = async (batch: typeof requests): Promise<void> => {
+    const { succeeded } = await retryTransient(
+      () =>
+        kv
+          .txn()
+          .if(...batch.map(({ isLinked }) => isLinked))
+          .then(...batch.map(({ operation }) => operation))
+          .commit(),
+      session.signal,
     );
+    // One child that has just ended must not keep the others from being asked.
+    if (!succeeded && batch.length > 1) await Promise.all(batch.map((request) => commit([request])));
+  };
+  while (requests.length > 0) await commit(requests.splice(0, BATCH_REQUESTS_MAX));
 }

@@ -1,0 +1,206 @@
+/** With `strictCancellation`, a handler learns what its children have done, and the history lists what has not been done. */
+import { type Job, op, type Queue } from '@kvd/client';
+import t, { type Test } from 'tap';
+import { until } from '../../support/kvd-process.js';
+import {
+  DAY_MS,
+  kv,
+  MODES,
+  newQueue,
+  QUIET,
+  reaches,
+  start,
+  startWork,
+  waitsFor,
+} from './support/workflow-cluster.js';
+
+const CANCELED = 'KVD_JOB_CANCELED';
+const codeOf = (error: { code: string }): string => error.code;
+const resultOf = (queue: Queue): Promise<unknown> => queue.result('a', { timeoutMs: 30_000 });
+const skippedBy = async (queue: Queue): Promise<unknown> =>
+  (await queue.history('a')).find(({ name }) => name === 'kvd:skipped')?.value;
+const isAsked = (children: Queue, id: string): Promise<void> =>
+  until(async () => (await children.history(id)).length > 0, `the request to ${id}`);
+
+/** The child `car` fails with the cancellation. Any other completes in spite of it, at the signal `go`. */
+function serve(t: Test, children: Queue): void {
+  const handler = (job: Job): unknown =>
+    job.id === 'car' ? job.waitFor('x') : job.nonCancelable((job) => job.waitFor('go'));
+  const worker = children.workflow(handler, QUIET);
+  t.teardown(() => worker.close());
+}
+
+const JOINS: Record<string, (branches: Promise<unknown>[]) => Promise<unknown>> = {
+  'Promise.all()': (branches) => Promise.all(branches),
+  'Promise.race()': (branches) => Promise.race(branches),
+  callbacks: (branches) =>
+    new Promise((_, reject) => {
+      for (const branch of branches) branch.catch(reject);
+    }),
+};
+
+for (const [mode, modeOptions] of MODES) {
+  const options = { ...modeOptions, strictCancellation: true };
+
+  for (const [method, begin] of Object.entries({ workflow: start, work: startWork }))
+    for (const [what, join] of Object.entries(JOINS))
+      t.test(
+        `${method}() undoes a child that completes after the error, with ${what} (${mode})`,
+        async (t) => {
+          const children = newQueue();
+          const released: unknown[] = [];
+          let hasEnded = false;
+          const book = async (job: Job, id: string): Promise<void> => {
+            const booking = await job.call(id, children, null, { id });
+            try {
+              await job.waitFor('confirmed');
+            } finally {
+              await job.nonCancelable((job) => job.step('release', () => released.push(booking)));
+            }
+          };
+          const handler = async (job: Job): Promise<unknown> => {
+            const code = await join([book(job, 'hotel'), book(job, 'car')]).catch(codeOf);
+            hasEnded = true;
+            return code;
+          };
+          serve(t, children);
+          const queue = await begin(t, handler, options);
+          await waitsFor(queue, 'car');
+          await queue.requestCancel('a');
+          await until(async () => hasEnded, 'the end of the handler');
+          await reaches(queue, 'suspended');
+          await children.signal('hotel', 'go', 'room 12');
+          t.strictSame([await resultOf(queue), released], [CANCELED, ['room 12']]);
+        },
+      );
+
+  for (const [what, join] of Object.entries(JOINS))
+    t.test(`a child that is first awaited after the error is undone, with ${what} (${mode})`, async (t) => {
+      const children = newQueue();
+      const released: unknown[] = [];
+      const book = async (job: Job): Promise<void> => {
+        const call = job.call('hotel', children, null, { id: 'hotel' });
+        await job.waitFor('confirmed').catch(String);
+        const booking = await call;
+        await job.step('release', () => released.push(booking), { cancelable: false });
+      };
+      const queue = await start(t, (job) => join([book(job), job.waitFor('stop')]).catch(codeOf), options);
+      await waitsFor(queue, 'stop');
+      await queue.requestCancel('a');
+      await reaches(queue, 'suspended');
+      await children.signal('hotel', 'go', 'room 12');
+      serve(t, children);
+      t.strictSame([await resultOf(queue), released], [CANCELED, ['room 12']]);
+    });
+
+  t.test(`the error names the failure of a child, and a retry continues that child (${mode})`, async (t) => {
+    const children = newQueue();
+    serve(t, children);
+    const queue = await start(t, (job) => job.call('car', children, null, { id: 'car' }), options);
+    await waitsFor(queue, 'car');
+    await queue.requestCancel('a');
+    await t.rejects(resultOf(queue), { message: /'a' was asked to cancel.*child job 'car'.* has failed/ });
+    await queue.retry('a');
+    await children.signal('car', 'x', 'booked');
+    t.equal(await resultOf(queue), 'booked');
+  });
+
+  t.test(`a fan-out ends with its last child, and deleting a child ends that wait (${mode})`, async (t) => {
+    const children = newQueue();
+    const handler = (job: Job): unknown =>
+      Promise.all(['car', 'hotel'].map((id) => job.call(id, children, null, { id }))).catch(codeOf);
+    serve(t, children);
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'hotel');
+    await queue.requestCancel('a');
+    await reaches(children, 'failed', 'car');
+    await isAsked(children, 'hotel');
+    await reaches(queue, 'suspended');
+    await children.cancel('hotel');
+    t.strictSame([await resultOf(queue), await skippedBy(queue)], [CANCELED, undefined]);
+  });
+
+  t.test(`a child that nothing awaits is asked to cancel, and delays nothing (${mode})`, async (t) => {
+    const children = newQueue();
+    const handler = async (job: Job): Promise<unknown> => {
+      void job.call('mail', children, null, { id: 'mail' });
+      await Promise.race([job.call('slow', children, null, { id: 'slow' }), job.sleep('soon', 1)]);
+      return job.sleep('deadline', DAY_MS).catch(codeOf);
+    };
+    const queue = await start(t, handler, options);
+    await waitsFor(queue, 'deadline');
+    await queue.requestCancel('a');
+    t.equal(await resultOf(queue), CANCELED);
+    for (const id of ['mail', 'slow']) t.match(await children.history(id), [{ name: 'kvd:cancel' }]);
+  });
+
+  for (const how of ['returns', 'finishes'])
+    t.test(
+      `the history lists the calls whose errors a handler discards before it ${how} (${mode})`,
+      async (t) => {
+        const handler = async (job: Job): Promise<unknown> => {
+          await job.waitFor('x').catch(String);
+          await Promise.allSettled([
+            job.step('release', String),
+            job.transact('record', op.put('released', '')),
+            job.call('refund', 'refunds'),
+          ]);
+          await job.nonCancelable((job) => job.sleep('grace', 1));
+          return how === 'returns' ? 'ended' : job.finishWith('ended');
+        };
+        const queue = await start(t, handler, options);
+        await waitsFor(queue, 'x');
+        await queue.requestCancel('a');
+        t.strictSame(
+          [await resultOf(queue), await skippedBy(queue)],
+          ['ended', ['release', 'record', 'refund']],
+        );
+      },
+    );
+}
+
+t.test('a retry forgets the list of skipped calls', async (t) => {
+  const handler = (job: Job): unknown => job.waitFor('x').finally((): unknown => job.step('release', String));
+  const queue = await start(t, handler, { strictCancellation: true });
+  await waitsFor(queue, 'x');
+  await queue.requestCancel('a');
+  await reaches(queue, 'failed');
+  t.strictSame(await skippedBy(queue), ['release']);
+  await queue.retry('a');
+  await queue.signal('a', 'x', 'sent');
+  t.strictSame([await resultOf(queue), await skippedBy(queue)], ['sent', undefined]);
+});
+
+t.test('a child that has compensated is retried with its own `from`, and then its parent', async (t) => {
+  const children = newQueue();
+  const saga = (job: Job): unknown =>
+    job.waitFor('x').finally((): unknown => job.step('release', String, { cancelable: false }));
+  const worker = children.workflow(saga, QUIET);
+  t.teardown(() => worker.close());
+  const queue = await start(t, (job) => job.call('car', children, null, { id: 'car' }), {
+    strictCancellation: true,
+  });
+  await waitsFor(queue, 'car');
+  await queue.requestCancel('a');
+  await reaches(queue, 'failed');
+  await children.retry('car', { from: 'kvd:cancel' });
+  await reaches(children, 'suspended', 'car');
+  await queue.retry('a');
+  await waitsFor(queue, 'car');
+  await children.signal('car', 'x', 'booked');
+  t.equal(await resultOf(queue), 'booked');
+});
+
+t.test('every child of a large fan-out is asked, also if one of them denies its link', async (t) => {
+  const children = newQueue();
+  const ids = Array.from({ length: 150 }, (_, index) => `c${index}`);
+  const handler = (job: Job): unknown => Promise.all(ids.map((id) => job.call(id, children, null, { id })));
+  const queue = await start(t, handler, { strictCancellation: true });
+  await waitsFor(queue, 'c149');
+  // The same link in other bytes fails the comparison, as that of a child which has just ended does.
+  const key = `kvd/queue/${children.name}/parent/c0`;
+  await kv.put(key, `${(await kv.get(key))?.text()} `);
+  await queue.requestCancel('a');
+  for (const id of ids.slice(1)) await isAsked(children, id);
+  t.strictSame(await children.history('c0'), []);
+});
