@@ -8,6 +8,7 @@ import {
   MODES,
   newQueue,
   QUIET,
+  raise,
   reaches,
   start,
   startWork,
@@ -203,4 +204,26 @@ t.test('every child of a large fan-out is asked, also if one of them denies its 
   await queue.requestCancel('a');
   for (const id of ids.slice(1)) await isAsked(children, id);
   t.strictSame(await children.history('c0'), []);
+});
+
+t.test('a parent sees what its child has thrown, and needs `from` once it has compensated', async (t) => {
+  const children = newQueue();
+  const worker = children.workflow(
+    (job) => job.waitFor('x').catch(() => raise(new RangeError('no refund'))),
+    QUIET,
+  );
+  t.teardown(() => worker.close());
+  let cause: unknown;
+  const handler = (job: Job): unknown =>
+    job.call('car', children).catch(async (error: Error) => {
+      cause = error.cause;
+      await job.nonCancelable((job) => job.step('release', String).then(() => job.sleep('grace', 1)));
+      throw error;
+    });
+  const queue = await start(t, handler, { strictCancellation: true });
+  await waitsFor(queue, 'car');
+  await queue.requestCancel('a');
+  await reaches(queue, 'failed');
+  t.type(cause, RangeError);
+  await t.rejects(queue.retry('a'), { message: /ran 'release' after its failure/ });
 });

@@ -104,10 +104,13 @@ function isCanceledAndFailed(call: Call): boolean {
  * a failure is taken to mean that one, unless the error is a bug, which new code and a plain retry repair.
  */
 function causesOf(
-  { thrown, isWorkflow, cancellation }: FailedAttempt,
+  { calls, thrown, isWorkflow, cancellation }: FailedAttempt,
   failures: readonly Failure[],
 ): Failure[] {
-  const chain = withCauses(thrown);
+  const chain = new Set(withCauses(thrown));
+  // The call of a canceled child has an error of its own.
+  if (calls.some((call) => isCanceledAndFailed(call) && chain.has(call.failure?.error)))
+    chain.add(cancellation.error);
   const received = failures.filter(({ settledAt }) => settledAt !== Number.POSITIVE_INFINITY);
   const causes = received.filter(({ failure }) => chain.has(failure?.error));
   const isBug = isError(thrown) && PROGRAMMING_ERRORS.has(thrown.name);

@@ -12,7 +12,7 @@
  *   again after the error, and inference/ decides which ones still receive it.
  * Why: the next task of a pool can run from a `catch` block, just like a compensation, so only the handler can tell them apart.
  */
-import { errorMessage, JOB_STEPS_MAX, JOB_WAITS_MAX, KvdError, withCause } from '@kvd/protocol';
+import { JOB_STEPS_MAX, JOB_WAITS_MAX, KvdError, withCause } from '@kvd/protocol';
 import { markPermanent } from '../../permanent-error.js';
 import { type Call, quoted } from '../call.js';
 import type { Combinations } from '../combinations.js';
@@ -269,10 +269,11 @@ export class Cancellation {
     );
   }
 
-  /** The child may have failed in its compensation. */
+  /** The child may have failed in its compensation, so what it has thrown is the cause. */
   private withFailureOfChild(call: Call, error: KvdError): KvdError {
     if (!(call instanceof WaitCall && this.children.has(call)) || call.failure === undefined) return error;
-    return withCause(this.errorWith(`and so was its ${errorMessage(call.failure.error)}`), error);
+    const { message, cause } = call.failure.error as KvdError;
+    return withCause(this.errorWith(`and so was its ${message}`), cause ?? error);
   }
 
   private errorWith(detail: string): KvdError {
