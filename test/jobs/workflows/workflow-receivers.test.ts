@@ -7,6 +7,7 @@ import {
   DAY_MS,
   kv,
   MODES,
+  newLimiter,
   newQueue,
   QUIET,
   raise,
@@ -423,6 +424,147 @@ for (const [mode, options] of MODES) {
     },
   );
 }
+
+/** Each settles with `promise`, or when `onTimer` calls back. */
+const TIMEOUTS: Record<string, (promise: Promise<unknown>, onTimer: Timer) => Promise<unknown>> = {
+  'passes on its resolvers': (promise, onTimer) =>
+    new Promise((resolve, reject) => {
+      onTimer(resolve);
+      promise.then(resolve, reject);
+    }),
+  'has a callback': (promise, onTimer) =>
+    new Promise((resolve) => {
+      onTimer(resolve);
+      void promise.then((value) => resolve(value));
+    }),
+  'awaits in a function, as p-timeout does': (promise, onTimer) =>
+    new Promise((resolve) => {
+      onTimer(resolve);
+      void (async () => resolve(await promise))();
+    }),
+};
+type Timer = (callback: (value: undefined) => void) => void;
+
+/** Starts a job whose own timer fires while it waits for `x`, and sends one `x` when it waits for `next`. */
+async function signalAfterTimer(
+  begin: (handler: Handler) => Promise<Queue>,
+  handler: (job: Job, onTimer: Timer) => Promise<unknown>,
+  next = 'x#2',
+): Promise<Queue> {
+  let fire!: (value: undefined) => void;
+  const queue = await begin((job) =>
+    handler(job, (callback) => {
+      fire = callback;
+    }),
+  );
+  await waitsFor(queue, 'x');
+  fire(undefined);
+  await waitsFor(queue, next);
+  await queue.signal('a', 'x', 1);
+  return queue;
+}
+const warns = (queue: Queue): Promise<void> => until(async () => hasWarned(queue), 'the warning');
+
+for (const [how, timeout] of Object.entries(TIMEOUTS))
+  for (const [what, loser] of Object.entries({ call: (job: Job) => job.waitFor('x'), function: receive })) {
+    const withTimeout = (next: Handler) => async (job: Job, onTimer: Timer) => {
+      await timeout(loser(job), onTimer);
+      return next(job);
+    };
+
+    t.test(`a ${what} that has lost to a timer which ${how} takes no signal unnoticed`, async (t) => {
+      const queue = await signalAfterTimer((handler) => start(t, handler), withTimeout(receive));
+      await t.rejects(queue.result('a', { timeoutMs: 30_000 }), REFUSAL);
+
+      const late = withTimeout(withNextRound(async () => undefined, true));
+      const lateQueue = await signalAfterTimer((handler) => start(t, handler), late, 'go');
+      await lateQueue.signal('a', 'go');
+      await t.rejects(lateQueue.result('a', { timeoutMs: 30_000 }), REFUSAL, 'between two rounds');
+
+      const hidden = withTimeout((job) => limit(() => receive(job)));
+      await t.resolves(warns(await signalAfterTimer((handler) => start(t, handler), hidden)), 'in a limiter');
+
+      const workQueue = await signalAfterTimer((handler) => startWork(t, handler), withTimeout(receive));
+      await warns(workQueue);
+      await workQueue.signal('a', 'x', 2);
+      t.equal(await workQueue.result('a', { timeoutMs: 30_000 }), '2', 'the order of 0.5.0');
+    });
+  }
+
+t.test('a job that was refused because of a timer gets its signal once it uses timeoutMs', async (t) => {
+  let isCorrected = false;
+  const handler = async (job: Job, onTimer: Timer): Promise<unknown> => {
+    const first = job.waitFor('x', isCorrected ? { timeoutMs: DAY_MS } : {});
+    if (!isCorrected) await TIMEOUTS['has a callback']?.(first, onTimer);
+    return (isCorrected ? await first : undefined) ?? (await job.waitFor('x'));
+  };
+  const queue = await signalAfterTimer((each) => start(t, each), handler);
+  await t.rejects(queue.result('a', { timeoutMs: 30_000 }), REFUSAL);
+  isCorrected = true;
+  await queue.retry('a');
+  t.equal(await queue.result('a', { timeoutMs: 30_000 }), 1);
+});
+
+/** Both waits are needed, although code continues by itself between them. */
+const SELF_RESUMED: Record<string, (job: Job, onTimer: Timer) => Promise<unknown>> = {
+  'the handler': async (job, onTimer) => {
+    const first = receive(job);
+    await new Promise(onTimer);
+    return Promise.all([first, receive(job)]);
+  },
+  'the handler, for a second time,': async (job, onTimer) => {
+    const first = receive(job);
+    await new Promise(onTimer);
+    const second = receive(job);
+    await kv.get('anything');
+    return Promise.all([first, second]);
+  },
+  'a limiter that other jobs use': (job, onTimer) =>
+    Promise.all([limit(() => receive(job)), limit(() => new Promise(onTimer).then(() => receive(job)))]),
+};
+for (const [who, handler] of Object.entries(SELF_RESUMED))
+  t.test(`a wait that is awaited is no loser when ${who} continues by itself`, async (t) => {
+    const queue = await signalAfterTimer((each) => start(t, each), handler);
+    await queue.signal('a', 'x', 2);
+    t.strictSame([await queue.result('a', { timeoutMs: 30_000 }), hasWarned(queue)], [['1', '2'], false]);
+  });
+
+t.test('a loser that blocks the handler gets its signal although a timer has fired since', async (t) => {
+  const handler: Handler = async (job) => {
+    let unlock!: (value: string) => void;
+    const unlocked = new Promise((resolve) => {
+      unlock = resolve;
+    });
+    const loser = async (): Promise<void> => unlock(await receive(job));
+    await Promise.race([loser(), job.waitFor('y')]);
+    const note = job.waitFor('z');
+    await sleep(1);
+    await Promise.all([note, job.step('note', String)]);
+    return unlocked;
+  };
+  const queue = await start(t, handler);
+  await waitsFor(queue, 'y');
+  for (const name of ['y', 'z', 'x']) await queue.signal('a', name, 1);
+  t.equal(await queue.result('a', { timeoutMs: 30_000 }), '1');
+});
+
+for (const [slots, newLimit] of Object.entries({ 'one slot': newLimiter, 'free slots': () => limit }))
+  for (const [mode, options] of MODES)
+    t.test(`a next round in a limiter with ${slots} misses no signal unnoticed (${mode})`, async (t) => {
+      const handler: Handler = async (job) => {
+        const limited = newLimit();
+        await handWrittenRace(
+          limited(() => receive(job)),
+          job.waitFor('y'),
+        );
+        return limited(() => receive(job));
+      };
+      const queue = await start(t, handler, options);
+      await waitsFor(queue, 'x');
+      await queue.signal('a', 'y');
+      await queue.signal('a', 'x', 1);
+      await t.resolves(warns(queue));
+    });
 
 for (const name of ['a hand-written race', 'a race with a limiter'])
   t.test(`a job that was refused after ${name} gets its signal once the code is corrected`, async (t) => {

@@ -18,26 +18,9 @@ import { watchLaterUse } from './later-use.js';
 import type { PossibleLosers } from './possible-losers.js';
 import { addWhilePending } from './race-inputs.js';
 import type { InputObserver, ObservedInput } from './reacting.js';
+import type { Receipt } from './receipt.js';
+import { UnusedSignals } from './unused-signals.js';
 import type { WaitCall } from './wait-call.js';
-
-/** A signal that a wait has received, although no trace led from that to the handler. */
-interface Receipt {
-  readonly wait: WaitCall;
-  /** CallPromise.lastSerial at that time. */
-  readonly serial: number;
-  /** The serial of the first wait of the loop that this one belongs to. */
-  readonly loopSerial: number;
-  /** True if the handler may still await the wait's function without the worker noticing. */
-  readonly mayBeKept: boolean;
-  /** `call`: it has led to a call. `loop`: to another wait for the signal. `use`: to code that the handler needs. */
-  effect: 'none' | 'call' | 'loop' | 'use';
-  /** True if the wait may have lost a race written with callbacks. */
-  readonly mayHaveLost: boolean;
-  /** True if a function that the handler has started for its own sake accounts for all signs of that, and had no rival. */
-  readonly mayBeBackground: boolean;
-  /** How many of the calls that it has led to have not settled. */
-  openCalls: number;
-}
 
 /** The handler can still use the signal, for example by awaiting a loser again. */
 interface Drop {
@@ -62,13 +45,16 @@ export class DroppedSignals implements InputObserver {
   private readonly drops = new Set<Drop>();
   /** The drop whose loser has settled in the present reaction. */
   private unreported: Drop | undefined;
+  private readonly unused: UnusedSignals;
 
   constructor(
     private readonly context: CallContext,
     private readonly possibleLosers: PossibleLosers,
     /** The waits for a signal that have not lost, and were not let go on. */
     private readonly receiversOf: (name: string) => WaitCall[],
-  ) {}
+  ) {
+    this.unused = new UnusedSignals(possibleLosers, receiversOf, this.causes);
+  }
 
   /** Must be called before the wait receives a signal. Returns false if the job has failed instead. */
   admits(wait: WaitCall, revivedLosers: readonly ObservedInput[] | undefined): boolean {
@@ -98,8 +84,10 @@ export class DroppedSignals implements InputObserver {
       effect: 'none',
       mayHaveLost: suspicion !== 'none' && suspicion !== 'pool',
       mayBeBackground: !wasLeft && this.begunByHandler.has(wait) && rival === undefined,
+      mayHoldOnlySlot: !this.begunByHandler.has(wait) && rival === undefined && loopSerial === promise.serial,
       openCalls: 0,
     };
+    this.unused.add(receipt);
     const isInsideLoser = (): boolean => losers.some((loser) => this.inputs.has(loser) && loser.hasLost);
     const isDropped = (): boolean =>
       (receipt.effect === 'none' && isSuspected && suspicion !== 'pool') ||
@@ -137,6 +125,7 @@ export class DroppedSignals implements InputObserver {
     this.possibleLosers.onSettled(call);
     const cause = this.causes.get(call);
     this.cause = cause;
+    if (cause !== undefined) this.unused.onChange(cause.wait.name);
     if (cause !== undefined && call !== cause.wait) cause.openCalls -= 1;
     if (cause?.effect === 'call' && cause.openCalls === 0 && cause.mayHaveLost) this.dropIfUnused(cause);
     this.reactionSerial = CallPromise.lastSerial;
@@ -144,7 +133,8 @@ export class DroppedSignals implements InputObserver {
 
   onCall(call: Call): void {
     const { cause } = this;
-    if (!this.context.isReacting) return;
+    if (call.type === 'signal') this.unused.onChange(call.name);
+    if (!this.context.isReacting) return this.possibleLosers.onSelfResumedCall(call, isCallerNeeded);
     this.possibleLosers.onCall(call, isCallerNeeded);
     if (call.type === 'signal' && isCallerNeeded()) this.begunByHandler.add(call);
     if (cause === undefined || cause.effect === 'use') return;
@@ -207,6 +197,7 @@ export class DroppedSignals implements InputObserver {
       if (rival !== undefined) this.report(drop.wait, rival, drop.isRefused());
       if (rival !== undefined || !drop.isDropped()) this.drops.delete(drop);
     }
+    for (const [loser, rival] of this.unused.takeConflicts()) this.report(loser, rival, false);
   }
 
   private onReachedLosers(
@@ -228,7 +219,9 @@ export class DroppedSignals implements InputObserver {
   private report(loser: WaitCall, rival: WaitCall, isRefused: boolean): void {
     const { context } = this;
     const problem = `the wait ${quoted(loser.id)} may have lost a race, and would keep a signal from ${quoted(rival.id)}`;
-    const advice = 'pass the call of waitFor() itself to Promise.race(), or use another signal name';
+    const advice =
+      'pass the call of waitFor() itself to Promise.race(), use its timeoutMs in place of a timer, or use another signal name';
+    if (context.isClosed) return;
     if (!isRefused || !context.options.isWorkflow) return context.warnOnce('possible loser', problem, advice);
     context.failJob(new KvdError('KVD_BAD_REQUEST', `${problem}: ${advice}, and then retry the job`));
   }

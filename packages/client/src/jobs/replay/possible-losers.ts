@@ -8,6 +8,8 @@
  * A wait inside a limiter never has a trace that could become shorter. Its sign is that the handler continues, not directly but some
  * microtasks later, after a winner that began together with it.
  *
+ * The winner can also be a timer of the handler, as with p-timeout. Its sign is a call that no outcome has led to.
+ *
  * A further subscriber and a pool can leave the same signs, so they never decide who receives a signal (dropped-signals.ts).
  */
 import { queueMicrotask } from '@kvd/socket';
@@ -16,7 +18,7 @@ import { WaitCall } from './wait-call.js';
 
 /**
  * - `pool`: hidden code has continued after a hidden winner, as when a pool starts its next task.
- * - `callback`: the handler has continued after one.
+ * - `callback`: the handler has continued after one, or by itself.
  * - `limiter`: the handler has continued after a winner that it needed, so the wait may have lost inside a limiter.
  * - `abandoned`: a `Promise.all()` has left branches behind.
  * - `cut`: the trace has become shorter.
@@ -50,12 +52,20 @@ export class PossibleLosers {
   private readonly besideWinner = new WeakSet<WaitCall>();
   /** A `Promise.all()` that has failed accounts for a shorter trace of these. */
   private readonly besideFailedAll = new WeakSet<WaitCall>();
+  /** The serial of the first call that code made when it last continued by itself. */
+  private selfResumedSerial = 0;
+  /** What has continued by itself since the last turn. */
+  private selfResumed: 'hidden code' | 'handler' | undefined;
 
   /** `receivers`: the outstanding waits for each signal. */
   constructor(private readonly receivers: ReadonlyMap<string, ReadonlySet<WaitCall>>) {}
 
   hasPossibleWinner(wait: WaitCall): boolean {
-    return this.besideWinner.has(wait);
+    return this.besideWinner.has(wait) || this.mayHaveLostToTimer(wait);
+  }
+
+  mayHaveLostToTimer(wait: WaitCall): boolean {
+    return wait.promise.serial < this.selfResumedSerial;
   }
 
   wasBesideFailedAll(wait: WaitCall): boolean {
@@ -118,6 +128,28 @@ export class PossibleLosers {
     }
   }
 
+  /** For a call outside of any reaction. Hidden code is not suspected, because a limiter that other jobs use continues in this way too. */
+  onSelfResumedCall(call: Call, isCallerNeeded: () => boolean): void {
+    if (this.selfResumed === 'handler' || this.receivers.size === 0) return;
+    const caller = isCallerNeeded() ? 'handler' : 'hidden code';
+    if (this.selfResumed === caller) return;
+    if (this.selfResumed === undefined) this.selfResumedSerial = call.promise.serial;
+    this.selfResumed = caller;
+    for (const waits of this.receivers.values())
+      for (const wait of waits) {
+        this.expireTrace(wait);
+        if (caller !== 'handler' || !this.mayHaveLostToTimer(wait)) continue;
+        this.besideWinner.add(wait);
+        if (isHidden(wait) && this.suspicions.get(wait) !== 'abandoned')
+          this.suspicions.set(wait, 'callback');
+      }
+  }
+
+  /** A trace usually holds until the next outcome, but not in a handler that continues by itself. */
+  expireTrace(wait: WaitCall): void {
+    if (this.mayHaveLostToTimer(wait)) wait.tracedAt = -1;
+  }
+
   /** The latest outcome has reached a combinator, which accounts for what follows. */
   onWinnerSeen(): void {
     this.reaction = undefined;
@@ -135,6 +167,7 @@ export class PossibleLosers {
   onReacted(): void {
     const { names, waits = [], suspicion = 'none' } = this.reaction ?? {};
     this.reaction = undefined;
+    this.selfResumed = undefined;
     for (const wait of waits) {
       // The tasks of a pool often wait for the same signal.
       const applies = suspicion === 'pool' ? !names?.has(wait.name) : suspicion !== 'none';

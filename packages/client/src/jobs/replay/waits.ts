@@ -323,6 +323,8 @@ export class Waits {
     const error = wait.isCanceled ? undefined : errorOfWait(record, options.decoder);
     if (error !== undefined) wait.failure = { error };
     wait.end = end;
+    // Another trace would stop a loser that has been let go on.
+    if (wait.type === 'signal' && !this.revived.has(wait)) this.possibleLosers.expireTrace(wait);
     if (!wait.isSettled) this.eventOrder.onEnded(wait);
     order.offer(outcome, {
       call: wait,
