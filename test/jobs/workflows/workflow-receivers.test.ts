@@ -479,7 +479,7 @@ for (const [how, timeout] of Object.entries(TIMEOUTS))
       const late = withTimeout(withNextRound(async () => undefined, true));
       const lateQueue = await signalAfterTimer((handler) => start(t, handler), late, 'go');
       await lateQueue.signal('a', 'go');
-      await t.rejects(lateQueue.result('a', { timeoutMs: 30_000 }), REFUSAL, 'between two rounds');
+      await t.resolves(warns(lateQueue), 'between two rounds');
 
       const hidden = withTimeout((job) => limit(() => receive(job)));
       await t.resolves(warns(await signalAfterTimer((handler) => start(t, handler), hidden)), 'in a limiter');
@@ -519,6 +519,21 @@ const SELF_RESUMED: Record<string, (job: Job, onTimer: Timer) => Promise<unknown
     await kv.get('anything');
     return Promise.all([first, second]);
   },
+  'another branch, beside a pool,': (job, onTimer) => {
+    const other = async (): Promise<void> => {
+      await new Promise(onTimer);
+      await job.step('note', String);
+    };
+    const pool = [1, 2].map(() => limit(() => receive(job)));
+    return Promise.all([...pool, other()]).then((results) => results.slice(0, 2));
+  },
+  'a branch beside a limiter': (job, onTimer) => {
+    const other = async (): Promise<unknown> => {
+      await new Promise(onTimer);
+      return job.waitFor('x').then(String);
+    };
+    return Promise.all([limit(() => receive(job)), other()]);
+  },
   'a limiter that other jobs use': (job, onTimer) =>
     Promise.all([limit(() => receive(job)), limit(() => new Promise(onTimer).then(() => receive(job)))]),
 };
@@ -528,6 +543,17 @@ for (const [who, handler] of Object.entries(SELF_RESUMED))
     await queue.signal('a', 'x', 2);
     t.strictSame([await queue.result('a', { timeoutMs: 30_000 }), hasWarned(queue)], [['1', '2'], false]);
   });
+
+t.test('a limiter that is used twice beside a step causes no warning', async (t) => {
+  const twice = async (job: Job): Promise<unknown> => [
+    await limit(() => receive(job)),
+    await limit(() => receive(job)),
+  ];
+  const queue = await start(t, (job) => Promise.all([twice(job), job.step('note', () => 0)]));
+  await waitsFor(queue, 'x');
+  for (const data of [1, 2]) await queue.signal('a', 'x', data);
+  t.strictSame([await queue.result('a', { timeoutMs: 30_000 }), hasWarned(queue)], [[['1', '2'], 0], false]);
+});
 
 t.test('a loser that blocks the handler gets its signal although a timer has fired since', async (t) => {
   const handler: Handler = async (job) => {

@@ -15,6 +15,7 @@ import { CallPromise, isCallerNeeded, isLive } from './call-promise.js';
 import type { Combination } from './combinations.js';
 import type { CallContext } from './context.js';
 import { watchLaterUse } from './later-use.js';
+import type { OwnTimers } from './own-timers.js';
 import type { PossibleLosers } from './possible-losers.js';
 import { addWhilePending } from './race-inputs.js';
 import type { InputObserver, ObservedInput } from './reacting.js';
@@ -50,10 +51,11 @@ export class DroppedSignals implements InputObserver {
   constructor(
     private readonly context: CallContext,
     private readonly possibleLosers: PossibleLosers,
+    private readonly timers: OwnTimers,
     /** The waits for a signal that have not lost, and were not let go on. */
     private readonly receiversOf: (name: string) => WaitCall[],
   ) {
-    this.unused = new UnusedSignals(possibleLosers, receiversOf, this.causes);
+    this.unused = new UnusedSignals(possibleLosers, timers, receiversOf, this.causes);
   }
 
   /** Must be called before the wait receives a signal. Returns false if the job has failed instead. */
@@ -134,9 +136,9 @@ export class DroppedSignals implements InputObserver {
   onCall(call: Call): void {
     const { cause } = this;
     if (call.type === 'signal') this.unused.onChange(call.name);
-    if (!this.context.isReacting) return this.possibleLosers.onSelfResumedCall(call, isCallerNeeded);
-    this.possibleLosers.onCall(call, isCallerNeeded);
     if (call.type === 'signal' && isCallerNeeded()) this.begunByHandler.add(call);
+    if (!this.context.isReacting) return this.timers.onCall(call, isCallerNeeded);
+    this.possibleLosers.onCall(call, isCallerNeeded);
     if (cause === undefined || cause.effect === 'use') return;
     if (isCallerNeeded()) cause.effect = 'use';
     else if (call.type === 'signal' && call.name === cause.wait.name) cause.effect = 'loop';
@@ -146,7 +148,10 @@ export class DroppedSignals implements InputObserver {
   }
 
   onCombinator({ inputs }: Combination): void {
-    for (const input of inputs) addWhilePending(input, this.inputs);
+    for (const input of inputs) {
+      addWhilePending(input, this.inputs);
+      this.possibleLosers.onCombinatorInput(input);
+    }
   }
 
   onInputSettled(input: ObservedInput): void {
@@ -182,6 +187,7 @@ export class DroppedSignals implements InputObserver {
   check(): void {
     const { unreported, cause } = this;
     this.possibleLosers.onReacted();
+    this.timers.onTurn();
     this.unreported = undefined;
     if (unreported?.isRefused() && unreported.isDropped() && cause?.effect !== 'call') {
       const what = `an async function that had lost a race has received the signal ${quoted(unreported.wait.name)}`;
@@ -197,7 +203,8 @@ export class DroppedSignals implements InputObserver {
       if (rival !== undefined) this.report(drop.wait, rival, drop.isRefused());
       if (rival !== undefined || !drop.isDropped()) this.drops.delete(drop);
     }
-    for (const [loser, rival] of this.unused.takeConflicts()) this.report(loser, rival, false);
+    for (const { loser, rival, isRefused } of this.unused.takeConflicts())
+      this.report(loser, rival, isRefused);
   }
 
   private onReachedLosers(

@@ -8,17 +8,16 @@
  * A wait inside a limiter never has a trace that could become shorter. Its sign is that the handler continues, not directly but some
  * microtasks later, after a winner that began together with it.
  *
- * The winner can also be a timer of the handler, as with p-timeout. Its sign is a call that no outcome has led to.
- *
  * A further subscriber and a pool can leave the same signs, so they never decide who receives a signal (dropped-signals.ts).
  */
 import { queueMicrotask } from '@kvd/socket';
 import type { Call } from './call.js';
+import { CallPromise } from './call-promise.js';
 import { WaitCall } from './wait-call.js';
 
 /**
  * - `pool`: hidden code has continued after a hidden winner, as when a pool starts its next task.
- * - `callback`: the handler has continued after one, or by itself.
+ * - `callback`: the handler has continued after one.
  * - `limiter`: the handler has continued after a winner that it needed, so the wait may have lost inside a limiter.
  * - `abandoned`: a `Promise.all()` has left branches behind.
  * - `cut`: the trace has become shorter.
@@ -40,6 +39,8 @@ interface Reaction extends Winner {
   /** True until the function that awaited the winner has run. */
   isInWinner: boolean;
   suspicion: Suspicion;
+  /** True if the winner is itself the input of a combinator. */
+  readonly isInput: boolean;
 }
 
 export class PossibleLosers {
@@ -52,20 +53,19 @@ export class PossibleLosers {
   private readonly besideWinner = new WeakSet<WaitCall>();
   /** A `Promise.all()` that has failed accounts for a shorter trace of these. */
   private readonly besideFailedAll = new WeakSet<WaitCall>();
-  /** The serial of the first call that code made when it last continued by itself. */
-  private selfResumedSerial = 0;
-  /** What has continued by itself since the last turn. */
-  private selfResumed: 'hidden code' | 'handler' | undefined;
+  /** The outcome of their possible winner has reached neither a combinator nor a call of the winner's function. */
+  private readonly besideUnexplainedWinner = new WeakSet<WaitCall>();
+  private readonly combinatorInputs = new WeakSet<CallPromise<unknown>>();
 
   /** `receivers`: the outstanding waits for each signal. */
   constructor(private readonly receivers: ReadonlyMap<string, ReadonlySet<WaitCall>>) {}
 
   hasPossibleWinner(wait: WaitCall): boolean {
-    return this.besideWinner.has(wait) || this.mayHaveLostToTimer(wait);
+    return this.besideWinner.has(wait);
   }
 
-  mayHaveLostToTimer(wait: WaitCall): boolean {
-    return wait.promise.serial < this.selfResumedSerial;
+  hasUnexplainedWinner(wait: WaitCall): boolean {
+    return this.besideUnexplainedWinner.has(wait);
   }
 
   wasBesideFailedAll(wait: WaitCall): boolean {
@@ -106,6 +106,7 @@ export class PossibleLosers {
       waits: waits.filter((wait) => isHidden(wait) && (!isNeeded || isTogether(wait))),
       isInWinner: true,
       suspicion: 'none',
+      isInput: this.combinatorInputs.has(call.promise),
     };
     if (reaction.waits.length === 0) return;
     this.reaction = reaction;
@@ -128,26 +129,8 @@ export class PossibleLosers {
     }
   }
 
-  /** For a call outside of any reaction. Hidden code is not suspected, because a limiter that other jobs use continues in this way too. */
-  onSelfResumedCall(call: Call, isCallerNeeded: () => boolean): void {
-    if (this.selfResumed === 'handler' || this.receivers.size === 0) return;
-    const caller = isCallerNeeded() ? 'handler' : 'hidden code';
-    if (this.selfResumed === caller) return;
-    if (this.selfResumed === undefined) this.selfResumedSerial = call.promise.serial;
-    this.selfResumed = caller;
-    for (const waits of this.receivers.values())
-      for (const wait of waits) {
-        this.expireTrace(wait);
-        if (caller !== 'handler' || !this.mayHaveLostToTimer(wait)) continue;
-        this.besideWinner.add(wait);
-        if (isHidden(wait) && this.suspicions.get(wait) !== 'abandoned')
-          this.suspicions.set(wait, 'callback');
-      }
-  }
-
-  /** A trace usually holds until the next outcome, but not in a handler that continues by itself. */
-  expireTrace(wait: WaitCall): void {
-    if (this.mayHaveLostToTimer(wait)) wait.tracedAt = -1;
+  onCombinatorInput(input: unknown): void {
+    if (input instanceof CallPromise) this.combinatorInputs.add(input);
   }
 
   /** The latest outcome has reached a combinator, which accounts for what follows. */
@@ -165,10 +148,10 @@ export class PossibleLosers {
   }
 
   onReacted(): void {
-    const { names, waits = [], suspicion = 'none' } = this.reaction ?? {};
+    const { names, waits = [], suspicion = 'none', isInput } = this.reaction ?? {};
     this.reaction = undefined;
-    this.selfResumed = undefined;
     for (const wait of waits) {
+      if (!isInput && !names?.has(wait.name)) this.besideUnexplainedWinner.add(wait);
       // The tasks of a pool often wait for the same signal.
       const applies = suspicion === 'pool' ? !names?.has(wait.name) : suspicion !== 'none';
       if (applies && (this.suspicions.get(wait) ?? 'pool') === 'pool') this.suspicions.set(wait, suspicion);

@@ -20,6 +20,7 @@ import type { CallPromise } from './call-promise.js';
 import type { CallContext } from './context.js';
 import { hasMarks } from './continuations.js';
 import { DroppedSignals } from './dropped-signals.js';
+import { OwnTimers } from './own-timers.js';
 import { PossibleLosers } from './possible-losers.js';
 import type { Outcome } from './replay-order.js';
 import { type End, WaitCall } from './wait-call.js';
@@ -61,10 +62,13 @@ export class Waits {
   /** The waits that count as awaited while the handler is blocked, each with the promises of the functions that it is inside. */
   private readonly revived = new Map<WaitCall, readonly CallPromise<unknown>[]>();
   private readonly possibleLosers = new PossibleLosers(this.receivers);
+  private readonly timers = new OwnTimers(this.receivers);
 
   constructor(private readonly context: CallContext) {
     this.eventOrder = new WaitOrder(context);
-    this.droppedSignals = new DroppedSignals(context, this.possibleLosers, (name) => this.receiversOf(name));
+    this.droppedSignals = new DroppedSignals(context, this.possibleLosers, this.timers, (name) =>
+      this.receiversOf(name),
+    );
   }
 
   /** Adds a stored wait to the replay. `outcome` is its place, if it has ended. */
@@ -148,7 +152,7 @@ export class Waits {
         ]
       : [
           ...untraced.filter(({ type }) => type === 'signal'),
-          next instanceof WaitCall && this.possibleLosers.hasPossibleWinner(next) ? next : undefined,
+          next instanceof WaitCall && this.hasPossibleWinner(next) ? next : undefined,
         ];
     const waits = [...new Set(candidates)].filter(
       (wait): wait is WaitCall => wait !== undefined && wait.type !== 'child' && wait.tracedAt < clock,
@@ -156,6 +160,10 @@ export class Waits {
     for (const wait of waits) wait.tracedAt = clock;
     if (waits.length > 0) return Promise.all(waits.map(({ promise }) => promise.findContinuations()));
     return next && this.possibleLosers.traceWinner(next);
+  }
+
+  private hasPossibleWinner(wait: WaitCall): boolean {
+    return this.possibleLosers.hasPossibleWinner(wait) || this.timers.mayHaveLost(wait);
   }
 
   /** True if an async function that has lost a race has stopped at a wait. */
@@ -324,7 +332,7 @@ export class Waits {
     if (error !== undefined) wait.failure = { error };
     wait.end = end;
     // Another trace would stop a loser that has been let go on.
-    if (wait.type === 'signal' && !this.revived.has(wait)) this.possibleLosers.expireTrace(wait);
+    if (!this.revived.has(wait)) this.timers.expireTrace(wait);
     if (!wait.isSettled) this.eventOrder.onEnded(wait);
     order.offer(outcome, {
       call: wait,
