@@ -20,6 +20,7 @@ import {
   QUIET,
   raise,
   reaches,
+  warnings,
 } from './workflows/support/workflow-cluster.js';
 
 const TRACE_ID = '4bf92f3577b34da6a3ce929d0e0e4736';
@@ -231,3 +232,15 @@ for (const hook of ['onStart', 'onEnd'])
     t.teardown(() => worker.close());
     t.equal(await queue.result((await queue.add(null)).id), 1);
   });
+
+t.test('a worker warns once if the SDK has no context manager', async (t) => {
+  const countWarnings = (): number => warnings.filter((each) => each.includes('no context manager')).length;
+  t.equal(countWarnings(), 0, 'not while there was one');
+  context.disable();
+  t.teardown(instrument());
+  const queue = newQueue();
+  const worker = queue.work((job) => job.step('s', () => 1));
+  t.teardown(() => worker.close());
+  for (const data of [1, 2]) await queue.result((await queue.add(data)).id);
+  t.equal(countWarnings(), 1);
+});

@@ -22,6 +22,8 @@ import {
 import { currentContext, endSpan, HANDLER_KEY, handlerOf, type HandlerState, startSpan } from './spans.js';
 
 export class JobTracing implements Instrumentation {
+  private hasWarned = false;
+
   constructor(private readonly tracer: Tracer) {}
 
   untraced<T>(work: () => T): T {
@@ -62,10 +64,22 @@ export class JobTracing implements Instrumentation {
         if (parent === ROOT_CONTEXT) parent = trace.setSpan(parent, span);
         handler.first ??= span;
         handler.latest = span;
-        return context.with(trace.setSpan(ROOT_CONTEXT, span).setValue(HANDLER_KEY, handler), work);
+        const active = trace.setSpan(ROOT_CONTEXT, span).setValue(HANDLER_KEY, handler);
+        if (span.isRecording()) this.checkContextManager(active);
+        return context.with(active, work);
       },
       end: (failure) => handler.latest && endSpan(handler.latest, failure),
     };
+  }
+
+  /** The SDK may be registered after `instrument()`, so this waits for a job. */
+  private checkContextManager(active: Context): void {
+    if (this.hasWarned || context.with(active, () => context.active()) !== ROOT_CONTEXT) return;
+    this.hasWarned = true;
+    process.emitWarning(
+      "OpenTelemetry has no context manager, so steps and child jobs start traces of their own: call the provider's register()",
+      'KvdWarning',
+    );
   }
 
   async traceStep(name: string, attempt: number, task: () => Promise<unknown>): Promise<unknown> {
