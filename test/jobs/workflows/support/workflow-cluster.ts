@@ -55,9 +55,12 @@ export const outcomesOf = async (queue: Queue): Promise<string[]> =>
 /** Moves the deadline of a sleep to the present, and waits until it is in the past. */
 export async function passDeadline(queue: Queue, name: string): Promise<void> {
   const key = `kvd/queue/${queue.name}/wait/a/${name}`;
-  await kv.put(key, JSON.stringify({ sinceMs: 0, untilMs: Date.now() + 1 }));
+  const untilMs = Date.now() + 1;
+  await kv.put(key, JSON.stringify({ sinceMs: 0, untilMs }));
   await until(async () => (await queue.get('a'))?.waits?.[name]?.outcome === 'timeout', 'the deadline');
-  await nextMillisecond();
+  const { endMs = 0 } = (await queue.get('a'))?.waits?.[name] ?? {};
+  // The leader reads its clock once per tick, and a signal that has the time of the deadline is still in time.
+  if (endMs <= untilMs) await until(async () => (await timeOfWrite()) > untilMs, 'the next tick');
 }
 /** Runs the child that the job waits for under this name, and waits until its end is in the past. */
 export async function endChild(t: Test, queue: Queue, name: string, children: Queue): Promise<void> {
@@ -65,6 +68,10 @@ export async function endChild(t: Test, queue: Queue, name: string, children: Qu
   t.teardown(() => worker.close());
   await until(async () => (await queue.get('a'))?.waits?.[name]?.outcome === 'done', 'the end of the child');
   await nextMillisecond();
+}
+async function timeOfWrite(): Promise<number> {
+  const probes = kv.queue('probes');
+  return (await probes.get((await probes.add(null)).id))?.addedMs ?? 0;
 }
 async function nextMillisecond(): Promise<void> {
   const nowMs = Date.now();
