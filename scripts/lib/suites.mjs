@@ -29,6 +29,7 @@ const TIERS = {
     'test/jobs/workflows/catch-up-property.test.ts',
     'test/jobs/workflows/client-workflows.test.ts',
     'test/jobs/workflows/error-classes.test.ts',
+    'test/jobs/workflows/simultaneous-events.test.ts',
     'test/jobs/workflows/strict-cancellation.test.ts',
     'test/jobs/workflows/workflow-cancellation.test.ts',
     'test/jobs/workflows/workflow-compensations.test.ts',

@@ -107,6 +107,8 @@ const WAIT_FIELDS = new Map<string, (value: unknown) => boolean>([
   ...['endMs', 'sequence', 'before', 'sentMs', 'number', 'sinceMs', 'untilMs', 'revision'].map(
     (field) => [field, isCount] as const,
   ),
+  ['endRevision', isCount],
+  ['moveRevision', isCount],
   ['outcome', (value) => WAIT_OUTCOMES.includes(value as WaitOutcome)],
   ['reopened', (value) => value === true],
   ['cause', isText],

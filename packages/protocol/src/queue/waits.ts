@@ -6,7 +6,7 @@ import { checkText } from '../commands/command-fields.js';
 import { KvdError } from '../errors.js';
 import { sortableDigits } from '../journal/journals.js';
 import { parseRecordJson } from '../json/json-scan.js';
-import { QUEUE_RECORD_BYTES_MAX } from '../limits.js';
+import { JOB_WAITS_MAX, QUEUE_RECORD_BYTES_MAX } from '../limits.js';
 import { type Codec, codec } from '../msgpack/codec.js';
 import { escapeJobId } from './queues.js';
 
@@ -85,6 +85,17 @@ export function endRevisionOf(
   const isValid =
     moveRevision === modRevision && Number.isSafeInteger(endRevision) && (endRevision as number) >= 0;
   return isValid ? Math.min(endRevision as number, modRevision) : modRevision;
+}
+
+/** A revision ends at most this many waits by itself, and a transaction sends at most this many signals. */
+const NUMBERS_PER_REVISION = 1_024;
+
+/**
+ * The first number of the waits that end, and the signals that are sent, in a revision. Lower numbers stand for the waits that
+ * ended without one.
+ */
+export function firstNumberOf(revision: number): number {
+  return JOB_WAITS_MAX + revision * NUMBERS_PER_REVISION + 1;
 }
 
 export const waitsPrefix = (id: string): string => `wait/${escapeJobId(id)}/`;

@@ -3,6 +3,7 @@ import {
   type AddWait,
   type CallJob,
   type Enqueue,
+  firstNumberOf,
   JOB_SIGNALS_MAX,
   JOB_WAITS_MAX,
   type MoveWait,
@@ -41,7 +42,7 @@ import {
   withdrawnWaitValue,
   movedWaitValue,
 } from './wait-records.js';
-import { firstNumberOf, nextSequence } from './wait-sequence.js';
+import { nextSequence } from './wait-sequence.js';
 
 /** What these operations need from those that add jobs. */
 export interface JobAdder {

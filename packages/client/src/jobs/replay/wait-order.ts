@@ -8,7 +8,7 @@
  * Rule H6: a wait is moved only if nothing that is stored depends on its place.
  * Why safe: the history then still lists the outcomes in the order in which the handler receives them (H2).
  */
-import { type StoredWait, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { endRevisionOf, firstNumberOf, type StoredWait, VALUE_BYTES_MAX } from '@kvd/protocol';
 import type { CallContext } from './context.js';
 import type { Outcome } from './replay-order.js';
 import type { WaitCall } from './wait-call.js';
@@ -185,7 +185,7 @@ export class WaitOrder {
 
   /** If the worker is lost between two transactions, the next one finds the waits out of order, and sorts them again. */
   private async sort(waits: WaitCall[]): Promise<void> {
-    waits.sort(byEventAndPlace);
+    sortByEvent(waits);
     const firstMoved = waits.findIndex((wait, index) => wait.place < (waits[index - 1]?.place ?? -1));
     for (const batch of inBatches(waits.slice(firstMoved))) await this.move(batch);
   }
@@ -218,7 +218,34 @@ function byEvent(a: StoredWait, b: StoredWait): number {
  * the same millisecond, because an earlier run may have received that wait already.
  */
 export function precedes(a: StoredWait, b: StoredWait): boolean {
-  return byEvent(a, b) < 0 && (a.number ?? 0) <= (b.number ?? b.sequence ?? 0);
+  const endNumber = timeOf(a) === timeOf(b) ? firstSequenceOf(b) : b.sequence;
+  return byEvent(a, b) < 0 && (a.number ?? 0) <= (b.number ?? endNumber ?? 0);
+}
+
+/** A move gives a wait a new sequence. That of a child can be told from the revision that ended it. */
+function firstSequenceOf(record: StoredWait): number | undefined {
+  const revision = endRevisionOf({ ...record }, record.revision);
+  return revision < record.revision ? firstNumberOf(revision) : record.sequence;
+}
+
+/**
+ * Unlike byEvent(), this keeps a child ahead of the signals that were sent after its end in the same millisecond. That is not
+ * possible if a deadline has that time too, because all signals precede the deadline, which may precede the child.
+ */
+function sortByEvent(waits: WaitCall[]): void {
+  const deadlines = new Set(
+    waits.map(recordOf).flatMap((each) => (each.outcome === 'timeout' ? timeOf(each) : [])),
+  );
+  const numbers = new Map<WaitCall, number>();
+  for (const wait of waits) {
+    const record = recordOf(wait);
+    const isChild = wait.type === 'child' && !deadlines.has(timeOf(record));
+    numbers.set(wait, isChild ? (firstSequenceOf(record) ?? 0) + 0.5 : (record.number ?? Number.MAX_VALUE));
+  }
+  const numberOf = (wait: WaitCall): number => numbers.get(wait) as number;
+  waits.sort(
+    (a, b) => timeOf(recordOf(a)) - timeOf(recordOf(b)) || numberOf(a) - numberOf(b) || a.place - b.place,
+  );
 }
 
 function byEventAndPlace(a: WaitCall, b: WaitCall): number {
