@@ -63,6 +63,8 @@ const DUPLICATE_NUMBER_BASE = 100;
 const RUN_MS_MIN = 30_000;
 /** Several times the number of events in the busiest runs. A run that exceeds this is in an endless loop. */
 const EVENTS_MAX = 3_000_000;
+/** The limit grows at this rate. Slow motion does not slow the Sender's retries, so a long outage has many events, but no loop. */
+const EVENTS_PER_MS_MAX = 3;
 
 export interface RunOptions {
   /** Overrides components of the replicas, to plant a bug. */
@@ -275,7 +277,7 @@ export class World {
       });
       network.flush();
       if (!hasStepped) return false;
-      if (clock.events > EVENTS_MAX)
+      if (clock.events > EVENTS_MAX + EVENTS_PER_MS_MAX * clock.nowMs)
         this.violation ??= liveness(
           'busy',
           `${clock.events} events in ${(clock.nowMs / 1000).toFixed(0)} virtual seconds`,
