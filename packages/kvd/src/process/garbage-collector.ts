@@ -4,7 +4,7 @@
  * Optimized code refers weakly to the hidden classes (V8 calls them maps) of the objects that it handles, and is
  * discarded when one of them is collected. In an idle replica no request exists, so nothing else keeps the hidden classes
  * of requests alive. V8 retains such a hidden class only if its constructor is already marked when the final pause of a
- * collection begins. That holds after incremental marking, but not for `gc()`, which does all its marking in the pause.
+ * collection begins. That usually holds after incremental marking, but not for `gc()`, which does all its marking in the pause.
  * V8's memory reducer never retains any, which is why bin/memory.cjs turns it off.
  */
 import { setFlagsFromString } from 'node:v8';
