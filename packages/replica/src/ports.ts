@@ -263,6 +263,8 @@ export interface StateMachine {
   journals(request: JournalsRequest, done: Done<JournalsPage>): void;
   /** Returns null if a long poll has no result yet. takeJobChanges() reports when to retry. */
   jobs(request: JobsRequest): JobsPage | null;
+  /** True if any job queue exists. */
+  readonly hasQueues: boolean;
   /** Lists the queues that the token may read, with the number of jobs in each state at the time `wallMs`. */
   queues(request: QueuesRequest, token: TokenId, wallMs: number): QueuesPage;
   /**

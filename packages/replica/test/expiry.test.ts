@@ -24,7 +24,7 @@ const withTtl = (ttlMs: number): Uint8Array => keyed(txn(op.put('a', '', { ttlMs
 
 test('the leader proposes, and accepts a TTL, only as far as its clock can be trusted', async (t) => {
   const facts = { isOnlyVoter: false, leadership: 1 };
-  const state = { hasExpiringKeys: false, expiryClockMs: 0, appliedThrough: 4 };
+  const state = { hasExpiringKeys: false, hasQueues: false, expiryClockMs: 0, appliedThrough: 4 };
   const node = { isEstablished: true, claimedThrough: 5 };
   const clock = new LeaderClock({
     state,

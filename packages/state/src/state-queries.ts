@@ -299,6 +299,10 @@ export abstract class StateQueries {
     return queues.timers.nextRound(now, keySpace, isWanted, queues.isStrict);
   }
 
+  get hasQueues(): boolean {
+    return !this.model.queues.isEmpty;
+  }
+
   /** The first wall-clock time after `nowMs` at which a queue's timer or a key's expiry may be due, or null. */
   nextTimerMs(nowMs: number): number | null {
     const { queues, expiry } = this.model;

@@ -71,6 +71,7 @@ export class WitnessState implements StateMachine {
   };
   readonly hasLeases = false;
   readonly hasExpiringKeys = false;
+  readonly hasQueues = false;
   readonly expiryClockMs = 0;
   readonly dirtyBytes = 0;
   readonly compactRevision = 0;

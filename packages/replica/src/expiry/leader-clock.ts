@@ -11,7 +11,7 @@ export const CLOCK_TOLERANCE_MS = 1_000;
 const TTL_ERROR_MAX = 0.05;
 
 export interface LeaderClockDependencies {
-  readonly state: Pick<StateMachine, 'hasExpiringKeys' | 'expiryClockMs' | 'appliedThrough'>;
+  readonly state: Pick<StateMachine, 'hasExpiringKeys' | 'hasQueues' | 'expiryClockMs' | 'appliedThrough'>;
   readonly node: Pick<PaxosNode, 'isEstablished' | 'claimedThrough'>;
   readonly clusterVersion: () => number;
   /** True if this replica is the only voter, so that it has to do without other clocks. */
@@ -47,10 +47,14 @@ export class LeaderClock {
     return this.clock?.peekMs() ?? this.tickedMs ?? Number.MAX_SAFE_INTEGER - 1;
   }
 
-  /** The time for the next batch. A TTL counts from it, so it is more exact than the last tick if TTLs are in use. */
+  /**
+   * The time for the next batch. A TTL counts from it, and it decides whether a signal meets a deadline. So it is more exact than the
+   * last tick if TTLs or job queues are in use. Reads use it too, so that they never find a write in the future.
+   */
   get batchMs(): number {
     if (this.tickedMs === null) return 0;
-    return this.hasAdmittedTtl || this.deps.state.hasExpiringKeys ? this.nowMs : this.tickedMs;
+    const { state } = this.deps;
+    return this.hasAdmittedTtl || state.hasExpiringKeys || state.hasQueues ? this.nowMs : this.tickedMs;
   }
 
   /**

@@ -116,8 +116,6 @@ export class RequestServer {
   nowTick = 0;
   /** The wall-clock time at the last tick. */
   wallMs = 0;
-  /** The wall-clock time that is recorded in the log, shown to users, and used to start jobs. */
-  private agreedMs = 0;
   private isClockManual = false;
 
   constructor(
@@ -345,7 +343,7 @@ export class RequestServer {
         pending.reply({
           type: 'cluster-version',
           version: this.deps.versions.current,
-          nowMs: Math.floor(this.agreedMs),
+          nowMs: Math.floor(this.leaderClock.batchMs),
           isClockManual: this.isClockManual,
         });
       else if (request.type === 'erasures') this.serveErasures(pending, request);
@@ -389,7 +387,7 @@ export class RequestServer {
   private get now(): ClockReading {
     return {
       clusterMs: this.deps.clock.read(this.state.clusterMs),
-      wallMs: this.agreedMs,
+      wallMs: this.leaderClock.batchMs,
       isManual: this.isClockManual,
     };
   }
@@ -619,7 +617,6 @@ export class RequestServer {
   }
 
   setAgreedTime(agreedMs: number, clock?: HostClock): void {
-    this.agreedMs = agreedMs;
     this.isClockManual = clock?.isManual === true;
     this.leaderClock.tick(agreedMs, clock);
   }

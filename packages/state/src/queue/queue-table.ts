@@ -74,6 +74,10 @@ export class QueueTable {
     return this.inOrder.skipWhile((queue) => queue.name <= name);
   }
 
+  get isEmpty(): boolean {
+    return this.queues.size === 0;
+  }
+
   values(): Iterable<QueueIndex> {
     return this.queues.values();
   }

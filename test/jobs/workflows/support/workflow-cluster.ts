@@ -59,8 +59,8 @@ export async function passDeadline(queue: Queue, name: string): Promise<void> {
   await kv.put(key, JSON.stringify({ sinceMs: 0, untilMs }));
   await until(async () => (await queue.get('a'))?.waits?.[name]?.outcome === 'timeout', 'the deadline');
   const { endMs = 0 } = (await queue.get('a'))?.waits?.[name] ?? {};
-  // The leader reads its clock once per tick, and a signal that has the time of the deadline is still in time.
-  if (endMs <= untilMs) await until(async () => (await timeOfWrite()) > untilMs, 'the next tick');
+  // A signal that has the time of the deadline is still in time.
+  if (endMs <= untilMs) await until(async () => (await timeOfWrite()) > untilMs, 'a later timestamp');
 }
 /** Runs the child that the job waits for under this name, and waits until its end is in the past. */
 export async function endChild(t: Test, queue: Queue, name: string, children: Queue): Promise<void> {
