@@ -62,15 +62,34 @@ export function taskNameIn(functions: string): string | undefined {
 
 /** The names of the functions on the stack, and then of those that await the current microtask, each after `async:`. */
 export function awaitingFunctions(): string {
-  // oxlint-disable-next-line typescript/unbound-method
-  const { stackTraceLimit, prepareStackTrace } = Error;
-  Reflect.set(Error, 'stackTraceLimit', FRAMES_MAX);
-  // The usual formatter renames functions when source maps are enabled.
-  Reflect.set(Error, 'prepareStackTrace', (_: Error, sites: readonly NodeJS.CallSite[]) =>
+  return stackTrace(awaitingFunctions, FRAMES_MAX, (sites) =>
     sites.map((site) => `${site.isAsync?.() ? 'async:' : ''}${site.getFunctionName()}`).join(' '),
   );
-  const { stack } = new Error();
+}
+
+/** True if `callee`, which is running, was called by a program's code, as opposed to the runtime. */
+export function isCalledByProgram(callee: Callee): boolean {
+  const file = stackTrace(callee, 1, ([site]) => (site?.isAsync?.() ? '' : (site?.getFileName() ?? '')));
+  return file !== '' && !file.startsWith('node:');
+}
+
+type Callee = (...parameters: never[]) => unknown;
+
+/** Formats up to `limit` of the frames below `callee`. */
+function stackTrace(
+  callee: Callee,
+  limit: number,
+  format: (sites: readonly NodeJS.CallSite[]) => string,
+): string {
+  // oxlint-disable-next-line typescript/unbound-method
+  const { stackTraceLimit, prepareStackTrace } = Error;
+  Reflect.set(Error, 'stackTraceLimit', limit);
+  // The usual formatter renames functions when source maps are enabled.
+  Reflect.set(Error, 'prepareStackTrace', (_: Error, sites: readonly NodeJS.CallSite[]) => format(sites));
+  const holder: { stack?: string } = {};
+  Error.captureStackTrace?.(holder, callee);
+  const { stack = '' } = holder;
   Reflect.set(Error, 'prepareStackTrace', prepareStackTrace);
   Reflect.set(Error, 'stackTraceLimit', stackTraceLimit);
-  return String(stack);
+  return stack;
 }

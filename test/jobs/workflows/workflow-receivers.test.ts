@@ -305,7 +305,7 @@ for (const [mode, options] of MODES) {
       return seen;
     };
     const queue = await start(t, handler, options);
-    t.strictSame([await resultOf(queue, 'go'), hasWarned(queue)], [['1', '2'], false]);
+    t.strictSame(await resultOf(queue, 'go'), ['1', '2']);
   });
 
   for (const [what, meanwhile] of Object.entries(STARTED_EARLY))
@@ -373,7 +373,7 @@ for (const [mode, options] of MODES) {
     const queue = await start(t, handler, options);
     await queue.signal('a', 'y');
     await until(async () => (await queue.history('a')).some(({ name }) => name === 'notify'), 'the step');
-    t.strictSame([await resultOf(queue), hasWarned(queue)], [[1, 2], false]);
+    t.strictSame(await resultOf(queue), [1, 2]);
   });
 
   t.test(`the wait that a quorum of callbacks leaves behind is noticed (${mode})`, async (t) => {
@@ -541,10 +541,11 @@ for (const [who, handler] of Object.entries(SELF_RESUMED))
   t.test(`a wait that is awaited is no loser when ${who} continues by itself`, async (t) => {
     const queue = await signalAfterTimer((each) => start(t, each), handler);
     await queue.signal('a', 'x', 2);
-    t.strictSame([await queue.result('a', { timeoutMs: 30_000 }), hasWarned(queue)], [['1', '2'], false]);
+    t.strictSame(await queue.result('a', { timeoutMs: 30_000 }), ['1', '2']);
+    t.equal(hasWarned(queue), /pool|limiter/.test(who), 'only a hidden wait causes a warning');
   });
 
-t.test('a limiter that is used twice beside a step causes no warning', async (t) => {
+t.test('a limiter that is used twice beside a step is not refused', async (t) => {
   const twice = async (job: Job): Promise<unknown> => [
     await limit(() => receive(job)),
     await limit(() => receive(job)),
@@ -552,7 +553,7 @@ t.test('a limiter that is used twice beside a step causes no warning', async (t)
   const queue = await start(t, (job) => Promise.all([twice(job), job.step('note', () => 0)]));
   await waitsFor(queue, 'x');
   for (const data of [1, 2]) await queue.signal('a', 'x', data);
-  t.strictSame([await queue.result('a', { timeoutMs: 30_000 }), hasWarned(queue)], [[['1', '2'], 0], false]);
+  t.strictSame(await queue.result('a', { timeoutMs: 30_000 }), [['1', '2'], 0]);
 });
 
 t.test('a loser that blocks the handler gets its signal although a timer has fired since', async (t) => {

@@ -212,6 +212,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
           `job '${reference.id}' of queue '${reference.queue}' completes, although it was asked to cancel`,
           `it has made no further call that can be canceled${this.options.strictCancellation ? '' : '. After a call has failed, only a sleep or a waitFor() can'}`,
         );
+      execution?.onCompleted();
       return this.giveUp({ type: 'returned', value });
     }
     const permanent = this.options.isWorkflow || isPermanent(value);
@@ -265,6 +266,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
         this.dispatch,
         isCompletion ? [] : (execution?.retryOperations(undefined, false) ?? []),
       );
+      if (isCompletion) execution?.onCompleted();
       // The handler's pending waits will never end, so it must not keep its place.
       if (execution?.isWaiting || execution?.hasDeferredEnd)
         this.endDispatch?.({ type: 'returned', value: undefined });

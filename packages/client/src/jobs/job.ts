@@ -21,6 +21,7 @@ import { resultJsonOf } from './dispatch.js';
 import type { HandlerRun } from './handler-run.js';
 import type { Jsonified, StepResult } from './json-types.js';
 import { isPermanent } from './permanent-error.js';
+import { FINISH_STEP } from './replay/call.js';
 import type { NonCancelableScope } from './replay/cancellation/scopes.js';
 import { checkSize } from './replay/history-store.js';
 import { checkStepOptions, type StepContext, type StepOptions } from './replay/step-options.js';
@@ -36,7 +37,6 @@ import {
 } from './replay/wait-requests.js';
 import { warn } from './warn.js';
 
-const FINISH_STEP = 'kvd:finish';
 /** An arrow function without parameters. Any other function with a `length` of 0 may still use its arguments. */
 const IGNORES_ARGUMENTS = /^(async\s*)?\(\s*\)\s*=>/;
 

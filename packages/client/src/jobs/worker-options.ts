@@ -37,6 +37,11 @@ export interface WorkOptions<Data = unknown, Parsed = Jsonified<Data>> {
    */
   readonly strictCancellation?: boolean;
   /**
+   * Fails a job if the worker cannot see that its handler awaits a `waitFor()`, unless that has `background: true`. Such a wait
+   * may have lost a race, and would take the signal of a later one. It requires the async stack traces of V8. Default: false.
+   */
+  readonly strictSignals?: boolean;
+  /**
    * The classes that a step's error keeps when it is stored and replayed, besides the built-in ones. The keys of an object identify
    * them in stored errors. In an array their own names do, which a minifier changes.
    */
@@ -65,6 +70,7 @@ export function workerSettingsOf<Data>(
     maxCachedJobs = DEFAULT_CACHED_JOBS,
     alwaysReplay = false,
     strictCancellation = false,
+    strictSignals = false,
     errorClasses = [],
     onFailed,
     signal,
@@ -77,7 +83,7 @@ export function workerSettingsOf<Data>(
   checkInteger('concurrency', concurrency, 1, WORKER_CONCURRENCY_MAX);
   checkInteger('ttlMs', ttlMs, LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX);
   checkInteger('maxCachedJobs', maxCachedJobs, 0, Number.MAX_SAFE_INTEGER);
-  for (const [name, value] of Object.entries({ alwaysReplay, strictCancellation }))
+  for (const [name, value] of Object.entries({ alwaysReplay, strictCancellation, strictSignals }))
     if (typeof value !== 'boolean') throw badRequest(`${name}: expected true or false`);
   const decoder = new ErrorDecoder(registerErrorClasses(errorClasses));
   const isWorkflow = method === 'workflow';
@@ -87,6 +93,7 @@ export function workerSettingsOf<Data>(
     maxCachedJobs,
     alwaysReplay,
     strictCancellation,
+    strictSignals,
     decoder,
     isWorkflow,
     ...(onFailed && { onFailed }),

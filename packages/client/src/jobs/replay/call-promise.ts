@@ -12,6 +12,7 @@
  * A promise that an async function awaits has lost if that function has lost or been abandoned (continuations.ts).
  */
 import { queueMicrotask } from '@kvd/socket';
+import { isCalledByProgram } from '../../awaiters.js';
 import { findMark, findMarkOfCaller, markPromise } from './continuations.js';
 import { type ObservedInput, reacting } from './reacting.js';
 
@@ -40,8 +41,16 @@ interface Subscription extends Waiter {
   readonly onFulfilled: unknown;
   readonly onRejected: unknown;
   readonly derived: CallPromise<unknown>;
+  /** True if the program has passed the resolver of a `new Promise`, as a hand-written race does. */
+  readonly isForwarded: boolean;
   /** Set if a combinator has made the call, and has settled. */
   end?: 'lost' | 'abandoned';
+}
+
+interface Deferred<T> {
+  readonly promise: Promise<T>;
+  resolve(value: T): void;
+  reject(error: unknown): void;
 }
 
 /** A built-in function that settles a promise, so that a second call has no effect. */
@@ -78,8 +87,15 @@ export class CallPromise<T> extends Promise<T> {
   /** The reads of `constructor` in the current microtask that no call of `then()` has explained. */
   private constructorReads = 0;
   private isSubscribing = false;
+  private isInFinally = false;
   private readonly subscriptions: Subscription[] = [];
   private readonly resolve: (value: never) => void;
+  private isSettled = false;
+  /**
+   * Takes the callbacks that precede the first `await`, and settles just before this promise. They would otherwise end the async stack
+   * trace of that `await`, as when the loser of a race is awaited again.
+   */
+  private early: Deferred<unknown> | undefined;
   /** True while `demand` is computed. A function can wait for its own promise. */
   private isVisited = false;
 
@@ -98,11 +114,25 @@ export class CallPromise<T> extends Promise<T> {
     private readonly listeners: Set<DemandListener>,
   ) {
     let ownResolve!: (value: T) => void;
+    let ownReject!: (error: unknown) => void;
     super((resolve, reject) => {
       ownResolve = resolve;
-      executor(resolve, reject);
+      ownReject = reject;
     });
     this.resolve = ownResolve;
+    executor(
+      (value) => {
+        this.isSettled = true;
+        this.early?.resolve(value);
+        ownResolve(value);
+      },
+      (error) => {
+        this.isSettled = true;
+        this.early?.reject(error);
+        if (this.early !== undefined) void this.ignoreRejection();
+        ownReject(error);
+      },
+    );
   }
 
   /** Runs a combinator. Returns its result, and for each of its inputs of this class a function that reports its end. */
@@ -139,6 +169,13 @@ export class CallPromise<T> extends Promise<T> {
     if (this.demand === 'awaited') return true;
     const hasBoth = (waiter: Waiter): boolean => typeof (waiter as Subscription).onRejected === 'function';
     return [...this.waiters()].some(({ waiter, demand }) => demand === 'listened' && hasBoth(waiter));
+  }
+
+  /** True if the value goes to the resolver of a `new Promise`, which other code may have called already. */
+  get isForwarded(): boolean {
+    return [...this.waiters()].some(
+      ({ waiter, demand }) => demand === 'awaited' && (waiter as Subscription).isForwarded,
+    );
   }
 
   /** How many pieces of code wait for the value. */
@@ -268,12 +305,14 @@ export class CallPromise<T> extends Promise<T> {
         if (derived.lostAt > 0) for (const handler of reacting) handler.inputObserver.onInputSettled(derived);
         callback(value);
       };
-    if (isResolver(onFulfilled)) void outcome.then(...settle);
+    if (isResolver(onFulfilled) && !this.isInFinally) void outcome.then(...settle);
     else markPromise(outcome, derived, reporting(settle[0]), reporting(settle[1]));
     // Of the races that it has lost in a row, only the last one matters.
     if (this.subscriptions.length > 1 && this.subscriptions.slice(-2).every(CallPromise.hasLost))
       this.subscriptions.splice(-2, 1);
-    const subscription: Subscription = { onFulfilled, onRejected, derived };
+    // oxlint-disable-next-line typescript/unbound-method
+    const isForwarded = !combinatorEnds && isResolver(onFulfilled) && isCalledByProgram(this.then);
+    const subscription: Subscription = { onFulfilled, onRejected, derived, isForwarded };
     this.subscriptions.push(subscription);
     if (isResolver(onFulfilled))
       combinatorEnds?.push((end) => {
@@ -285,10 +324,22 @@ export class CallPromise<T> extends Promise<T> {
     return derived;
   }
 
+  /** The built-in method calls then() with functions that look like resolvers, but run the program's callback. */
+  override finally(onFinally?: (() => void) | null): Promise<T> {
+    this.isInFinally = true;
+    const derived = super.finally(onFinally);
+    this.isInFinally = false;
+    return derived;
+  }
+
   private subscribe<Fulfilled, Rejected>(
     onFulfilled: Callback<T, Fulfilled>,
     onRejected: Callback<unknown, Rejected>,
   ): Promise<Fulfilled | Rejected> {
+    if (!this.isSettled && this.awaits + this.constructorReads === 0) {
+      this.early ??= deferred();
+      return (this.early.promise as Promise<T>).then(onFulfilled, onRejected);
+    }
     // The built-in then() reads `constructor` as well.
     this.isSubscribing = true;
     const outcome = super.then(onFulfilled, onRejected);
@@ -361,6 +412,14 @@ export function isCallerNeeded(): boolean {
 /** An input on a trace that did not reach the handler may itself be inside the loser. */
 export function isLive(input: ObservedInput): boolean {
   return input.demand === 'awaited' && (input.isNeeded || !input.isTraced);
+}
+
+function deferred<T>(): Deferred<T> {
+  let settle!: Omit<Deferred<T>, 'promise'>;
+  const promise = new Promise<T>((resolve, reject) => {
+    settle = { resolve, reject };
+  });
+  return { promise, ...settle };
 }
 
 /** True for the anonymous built-in functions with which the runtime subscribes to a promise. */

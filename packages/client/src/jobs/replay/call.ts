@@ -4,6 +4,8 @@ import { CallPromise } from './call-promise.js';
 
 /** The maximum number of characters of a call's name quoted in a message. */
 export const NAME_SHOWN_MAX = 200;
+/** The step in which `job.finishIfSignalsRead()` runs. */
+export const FINISH_STEP = 'kvd:finish';
 
 export interface CallIdentity {
   readonly name: string;

@@ -14,6 +14,7 @@ export interface ReplayOptions {
   readonly isWorkflow: boolean;
   readonly alwaysReplay: boolean;
   readonly strictCancellation: boolean;
+  readonly strictSignals: boolean;
   readonly decoder: ErrorDecoder;
 }
 

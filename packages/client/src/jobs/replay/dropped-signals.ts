@@ -14,13 +14,13 @@ import { type Call, quoted } from './call.js';
 import { CallPromise, isCallerNeeded, isLive } from './call-promise.js';
 import type { Combination } from './combinations.js';
 import type { CallContext } from './context.js';
+import { LOSER_ADVICE } from './hidden-waits.js';
 import { watchLaterUse } from './later-use.js';
 import type { OwnTimers } from './own-timers.js';
 import type { PossibleLosers } from './possible-losers.js';
 import { addWhilePending } from './race-inputs.js';
 import type { InputObserver, ObservedInput } from './reacting.js';
 import type { Receipt } from './receipt.js';
-import { UnusedSignals } from './unused-signals.js';
 import type { WaitCall } from './wait-call.js';
 
 /** The handler can still use the signal, for example by awaiting a loser again. */
@@ -46,7 +46,6 @@ export class DroppedSignals implements InputObserver {
   private readonly drops = new Set<Drop>();
   /** The drop whose loser has settled in the present reaction. */
   private unreported: Drop | undefined;
-  private readonly unused: UnusedSignals;
 
   constructor(
     private readonly context: CallContext,
@@ -54,9 +53,7 @@ export class DroppedSignals implements InputObserver {
     private readonly timers: OwnTimers,
     /** The waits for a signal that have not lost, and were not let go on. */
     private readonly receiversOf: (name: string) => WaitCall[],
-  ) {
-    this.unused = new UnusedSignals(possibleLosers, timers, receiversOf, this.causes);
-  }
+  ) {}
 
   /** Must be called before the wait receives a signal. Returns false if the job has failed instead. */
   admits(wait: WaitCall, revivedLosers: readonly ObservedInput[] | undefined): boolean {
@@ -64,7 +61,7 @@ export class DroppedSignals implements InputObserver {
     const loopSerial = this.causes.get(wait)?.loopSerial ?? promise.serial;
     this.causes.delete(wait);
     if (revivedLosers !== undefined) this.onReachedLosers(wait, revivedLosers, true, () => true);
-    if (revivedLosers !== undefined || promise.isNeeded) return true;
+    if (revivedLosers !== undefined || promise.isNeeded || wait.isBackground) return true;
     const suspicion = this.possibleLosers.suspicionOf(wait);
     // Unless a race or a failure has cut the trace, other code has subscribed since the wait began.
     const wasLeft =
@@ -73,7 +70,8 @@ export class DroppedSignals implements InputObserver {
     const losers = [...this.inputs].filter(
       (input) => input.lostAt >= promise.serial && !input.isTraced && input.hasLost,
     );
-    const rival = this.receiversOf(wait.name).find(({ number }) => number > wait.number);
+    const rivals = this.receiversOf(wait.name).filter(({ number }) => number > wait.number);
+    const [rival] = rivals;
     const isSuspected = suspicion !== 'none' && suspicion !== 'limiter';
     if (rival !== undefined && (isSuspected || losers.length > 0)) this.report(wait, rival, true);
 
@@ -86,10 +84,9 @@ export class DroppedSignals implements InputObserver {
       effect: 'none',
       mayHaveLost: suspicion !== 'none' && suspicion !== 'pool',
       mayBeBackground: !wasLeft && this.begunByHandler.has(wait) && rival === undefined,
-      mayHoldOnlySlot: !this.begunByHandler.has(wait) && rival === undefined && loopSerial === promise.serial,
+      rivalAfterTimer: rivals.find((each) => each.promise.isNeeded && this.timers.isBetween(wait, each)),
       openCalls: 0,
     };
-    this.unused.add(receipt);
     const isInsideLoser = (): boolean => losers.some((loser) => this.inputs.has(loser) && loser.hasLost);
     const isDropped = (): boolean =>
       (receipt.effect === 'none' && isSuspected && suspicion !== 'pool') ||
@@ -127,7 +124,6 @@ export class DroppedSignals implements InputObserver {
     this.possibleLosers.onSettled(call);
     const cause = this.causes.get(call);
     this.cause = cause;
-    if (cause !== undefined) this.unused.onChange(cause.wait.name);
     if (cause !== undefined && call !== cause.wait) cause.openCalls -= 1;
     if (cause?.effect === 'call' && cause.openCalls === 0 && cause.mayHaveLost) this.dropIfUnused(cause);
     this.reactionSerial = CallPromise.lastSerial;
@@ -135,7 +131,6 @@ export class DroppedSignals implements InputObserver {
 
   onCall(call: Call): void {
     const { cause } = this;
-    if (call.type === 'signal') this.unused.onChange(call.name);
     if (call.type === 'signal' && isCallerNeeded()) this.begunByHandler.add(call);
     if (!this.context.isReacting) return this.timers.onCall(call, isCallerNeeded);
     this.possibleLosers.onCall(call, isCallerNeeded);
@@ -148,10 +143,7 @@ export class DroppedSignals implements InputObserver {
   }
 
   onCombinator({ inputs }: Combination): void {
-    for (const input of inputs) {
-      addWhilePending(input, this.inputs);
-      this.possibleLosers.onCombinatorInput(input);
-    }
+    for (const input of inputs) addWhilePending(input, this.inputs);
   }
 
   onInputSettled(input: ObservedInput): void {
@@ -203,8 +195,13 @@ export class DroppedSignals implements InputObserver {
       if (rival !== undefined) this.report(drop.wait, rival, drop.isRefused());
       if (rival !== undefined || !drop.isDropped()) this.drops.delete(drop);
     }
-    for (const { loser, rival, isRefused } of this.unused.takeConflicts())
-      this.report(loser, rival, isRefused);
+    if (cause !== undefined) this.checkTimer(cause);
+  }
+
+  /** A timer is weak evidence of a race, so it counts only once the signal has led to nothing that the handler needs. */
+  private checkTimer({ wait, rivalAfterTimer: rival, effect, openCalls }: Receipt): void {
+    if (rival === undefined || effect === 'use' || effect === 'loop' || openCalls > 0) return;
+    if (this.receiversOf(wait.name).includes(rival)) this.report(wait, rival, true);
   }
 
   private onReachedLosers(
@@ -226,10 +223,9 @@ export class DroppedSignals implements InputObserver {
   private report(loser: WaitCall, rival: WaitCall, isRefused: boolean): void {
     const { context } = this;
     const problem = `the wait ${quoted(loser.id)} may have lost a race, and would keep a signal from ${quoted(rival.id)}`;
-    const advice =
-      'pass the call of waitFor() itself to Promise.race(), use its timeoutMs in place of a timer, or use another signal name';
     if (context.isClosed) return;
-    if (!isRefused || !context.options.isWorkflow) return context.warnOnce('possible loser', problem, advice);
-    context.failJob(new KvdError('KVD_BAD_REQUEST', `${problem}: ${advice}, and then retry the job`));
+    if (!isRefused || !context.options.isWorkflow)
+      return context.warnOnce('possible loser', problem, LOSER_ADVICE);
+    context.failJob(new KvdError('KVD_BAD_REQUEST', `${problem}: ${LOSER_ADVICE}. Then retry the job`));
   }
 }

@@ -317,6 +317,10 @@ export class Execution implements CallContext, ReactingHandler {
     this.schedule();
   }
 
+  onCompleted(): void {
+    this.waits.hidden.onCompleted(this.steps.outstanding, this.waits.outstanding);
+  }
+
   /** Runs `action` when everything that the handler has asked for is stored. The job is not suspended meanwhile. */
   async whileIdle<T>(returnsSignals: boolean, action: () => Promise<T>): Promise<T> {
     this.holds += 1;

@@ -12,7 +12,6 @@
  */
 import { queueMicrotask } from '@kvd/socket';
 import type { Call } from './call.js';
-import { CallPromise } from './call-promise.js';
 import { WaitCall } from './wait-call.js';
 
 /**
@@ -39,8 +38,6 @@ interface Reaction extends Winner {
   /** True until the function that awaited the winner has run. */
   isInWinner: boolean;
   suspicion: Suspicion;
-  /** True if the winner is itself the input of a combinator. */
-  readonly isInput: boolean;
 }
 
 export class PossibleLosers {
@@ -53,20 +50,9 @@ export class PossibleLosers {
   private readonly besideWinner = new WeakSet<WaitCall>();
   /** A `Promise.all()` that has failed accounts for a shorter trace of these. */
   private readonly besideFailedAll = new WeakSet<WaitCall>();
-  /** The outcome of their possible winner has reached neither a combinator nor a call of the winner's function. */
-  private readonly besideUnexplainedWinner = new WeakSet<WaitCall>();
-  private readonly combinatorInputs = new WeakSet<CallPromise<unknown>>();
 
   /** `receivers`: the outstanding waits for each signal. */
   constructor(private readonly receivers: ReadonlyMap<string, ReadonlySet<WaitCall>>) {}
-
-  hasPossibleWinner(wait: WaitCall): boolean {
-    return this.besideWinner.has(wait);
-  }
-
-  hasUnexplainedWinner(wait: WaitCall): boolean {
-    return this.besideUnexplainedWinner.has(wait);
-  }
 
   wasBesideFailedAll(wait: WaitCall): boolean {
     return this.besideFailedAll.has(wait);
@@ -106,7 +92,6 @@ export class PossibleLosers {
       waits: waits.filter((wait) => isHidden(wait) && (!isNeeded || isTogether(wait))),
       isInWinner: true,
       suspicion: 'none',
-      isInput: this.combinatorInputs.has(call.promise),
     };
     if (reaction.waits.length === 0) return;
     this.reaction = reaction;
@@ -129,10 +114,6 @@ export class PossibleLosers {
     }
   }
 
-  onCombinatorInput(input: unknown): void {
-    if (input instanceof CallPromise) this.combinatorInputs.add(input);
-  }
-
   /** The latest outcome has reached a combinator, which accounts for what follows. */
   onWinnerSeen(): void {
     this.reaction = undefined;
@@ -148,10 +129,9 @@ export class PossibleLosers {
   }
 
   onReacted(): void {
-    const { names, waits = [], suspicion = 'none', isInput } = this.reaction ?? {};
+    const { names, waits = [], suspicion = 'none' } = this.reaction ?? {};
     this.reaction = undefined;
     for (const wait of waits) {
-      if (!isInput && !names?.has(wait.name)) this.besideUnexplainedWinner.add(wait);
       // The tasks of a pool often wait for the same signal.
       const applies = suspicion === 'pool' ? !names?.has(wait.name) : suspicion !== 'none';
       if (applies && (this.suspicions.get(wait) ?? 'pool') === 'pool') this.suspicions.set(wait, suspicion);

@@ -15,8 +15,8 @@ export interface Receipt {
   readonly mayHaveLost: boolean;
   /** True if a function that the handler has started for its own sake accounts for all signs of that, and had no rival. */
   readonly mayBeBackground: boolean;
-  /** True if a limiter may have begun the wait as the first of its tasks, and be about to start the next. */
-  readonly mayHoldOnlySlot: boolean;
+  /** The handler's wait for the signal, if it began after a timer to which this one may have lost. */
+  readonly rivalAfterTimer: WaitCall | undefined;
   /** How many of the calls that it has led to have not settled. */
   openCalls: number;
 }

@@ -26,6 +26,8 @@ export class WaitCall extends Call {
   hasEverLost = false;
   /** True if it was rejected because the job is to be canceled. */
   isCanceled = false;
+  /** True if the handler has declared that it is meant to receive its signal (rule H12). */
+  isBackground = false;
   operation!: WaitOperation;
 
   constructor(

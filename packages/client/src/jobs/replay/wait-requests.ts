@@ -31,6 +31,11 @@ import type { ErrorDecoder } from './error-codec.js';
 export interface WaitForOptions {
   /** How long to wait for the signal, in ms, up to 366 days. Default: no limit. */
   readonly timeoutMs?: number | undefined;
+  /**
+   * Declares that the wait is meant to receive its signal although the handler does not await it directly, as in a listener or inside
+   * a limiter. The worker then neither refuses it as the possible loser of a race, nor warns. Default: false.
+   */
+  readonly background?: boolean | undefined;
 }
 
 /** The queue of a child job: its name, or the result of `kv.queue()`, whose types, schema and default options then apply. */
@@ -50,8 +55,12 @@ export type ChildResult<Queue, Fallback> = Queue extends { result(id: string): P
 /** The method of a job that adds each type of wait. */
 export const WAIT_METHODS = { sleep: 'sleep', signal: 'waitFor', child: 'call' } as const;
 export type WaitCallType = keyof typeof WAIT_METHODS;
-/** `refusal`: why the wait must not be added. It does not count if an earlier run has added it. */
-export type WaitOperation = (AddWait | CallJob) & { readonly refusal?: unknown };
+export type WaitOperation = (AddWait | CallJob) & {
+  /** Why the wait must not be added. It does not count if an earlier run has added it. */
+  readonly refusal?: unknown;
+  /** The option `background`, which is not stored. */
+  readonly isBackground?: boolean;
+};
 
 /** What `job.call()` needs to know about the calling job. */
 export interface Parent {
@@ -64,12 +73,17 @@ export function sleepOperation(target: WaitTarget, ms: number, options: unknown)
   return op.wait(target, { timeoutMs: waitDurationOf('the duration', ms) });
 }
 
-export function waitForOperation(target: WaitTarget, signal: string, options: WaitForOptions): AddWait {
-  const { timeoutMs = Infinity } = checkOptionNames('waitFor', options, ['timeoutMs']);
-  return op.wait(target, {
+export function waitForOperation(target: WaitTarget, signal: string, options: WaitForOptions): WaitOperation {
+  const { timeoutMs = Infinity, background = false } = checkOptionNames('waitFor', options, [
+    'timeoutMs',
+    'background',
+  ]);
+  if (typeof background !== 'boolean') throw badRequest('background: expected true or false');
+  const wait = op.wait(target, {
     signal,
     timeoutMs: timeoutMs === Infinity ? undefined : waitDurationOf('timeoutMs', timeoutMs),
   });
+  return { ...wait, isBackground: background };
 }
 
 export function callOperation(

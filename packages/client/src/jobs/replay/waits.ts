@@ -20,6 +20,7 @@ import type { CallPromise } from './call-promise.js';
 import type { CallContext } from './context.js';
 import { hasMarks } from './continuations.js';
 import { DroppedSignals } from './dropped-signals.js';
+import { HiddenWaits } from './hidden-waits.js';
 import { OwnTimers } from './own-timers.js';
 import { PossibleLosers } from './possible-losers.js';
 import type { Outcome } from './replay-order.js';
@@ -43,6 +44,7 @@ const RETRACED_WAITS = 8;
 export class Waits {
   readonly eventOrder: WaitOrder;
   readonly droppedSignals: DroppedSignals;
+  readonly hidden: HiddenWaits;
   /** The calls that have not settled, without the withdrawn losers of races. */
   readonly outstanding = new Set<WaitCall>();
   /** True while the job is about to complete. The signals that the handler has not received then count as unread. */
@@ -62,13 +64,13 @@ export class Waits {
   /** The waits that count as awaited while the handler is blocked, each with the promises of the functions that it is inside. */
   private readonly revived = new Map<WaitCall, readonly CallPromise<unknown>[]>();
   private readonly possibleLosers = new PossibleLosers(this.receivers);
-  private readonly timers = new OwnTimers(this.receivers);
 
   constructor(private readonly context: CallContext) {
     this.eventOrder = new WaitOrder(context);
-    this.droppedSignals = new DroppedSignals(context, this.possibleLosers, this.timers, (name) =>
-      this.receiversOf(name),
-    );
+    const receiversOf = (name: string): WaitCall[] => this.receiversOf(name);
+    const timers = new OwnTimers(this.receivers);
+    this.droppedSignals = new DroppedSignals(context, this.possibleLosers, timers, receiversOf);
+    this.hidden = new HiddenWaits(context, this.receivers);
   }
 
   /** Adds a stored wait to the replay. `outcome` is its place, if it has ended. */
@@ -88,7 +90,9 @@ export class Waits {
         throw badRequest(`the first argument of job.${WAIT_METHODS[type]}() is a name`);
       if (name === CANCEL_REQUEST) throw badRequest('this name is reserved');
       if (context.scope.current() !== context.scope) throw badRequest(INSIDE_STEP);
-      wait.operation = build({ ...context.target, name: wait.storedId });
+      const { isBackground = false, ...operation } = build({ ...context.target, name: wait.storedId });
+      wait.operation = operation;
+      wait.isBackground = isBackground;
     } catch (error) {
       this.refuse(wait, error);
     }
@@ -103,8 +107,9 @@ export class Waits {
       this.traceable.push(wait);
       this.untraced.add(wait);
     }
-    if (wait.type === 'signal')
-      this.receivers.set(wait.name, (this.receivers.get(wait.name) ?? new Set()).add(wait));
+    if (wait.type !== 'signal') return;
+    this.receivers.set(wait.name, (this.receivers.get(wait.name) ?? new Set()).add(wait));
+    this.hidden.onWaiting(wait);
   }
 
   /** For a wait that has settled, or has lost and is withdrawn. A loop of races would otherwise take quadratic time. */
@@ -141,7 +146,7 @@ export class Waits {
     const untraced = [...this.untraced];
     this.untraced.clear();
     const next = upcoming.at(-1)?.receiver?.call;
-    // A wait for a signal is always traced when it begins, and after a possible winner (possible-losers.ts).
+    // A wait for a signal is always traced when it begins, and before it receives its outcome (rule H12).
     const candidates = hasMarks()
       ? [
           ...untraced,
@@ -152,18 +157,19 @@ export class Waits {
         ]
       : [
           ...untraced.filter(({ type }) => type === 'signal'),
-          next instanceof WaitCall && this.hasPossibleWinner(next) ? next : undefined,
+          next instanceof WaitCall && next.type === 'signal' ? next : undefined,
         ];
     const waits = [...new Set(candidates)].filter(
       (wait): wait is WaitCall => wait !== undefined && wait.type !== 'child' && wait.tracedAt < clock,
     );
     for (const wait of waits) wait.tracedAt = clock;
-    if (waits.length > 0) return Promise.all(waits.map(({ promise }) => promise.findContinuations()));
+    if (waits.length > 0) return this.trace(waits);
     return next && this.possibleLosers.traceWinner(next);
   }
 
-  private hasPossibleWinner(wait: WaitCall): boolean {
-    return this.possibleLosers.hasPossibleWinner(wait) || this.timers.mayHaveLost(wait);
+  private async trace(waits: readonly WaitCall[]): Promise<void> {
+    await Promise.all(waits.map(({ promise }) => promise.findContinuations()));
+    for (const wait of waits) this.hidden.onTraced(wait);
   }
 
   /** True if an async function that has lost a race has stopped at a wait. */
@@ -331,8 +337,8 @@ export class Waits {
     const error = wait.isCanceled ? undefined : errorOfWait(record, options.decoder);
     if (error !== undefined) wait.failure = { error };
     wait.end = end;
-    // Another trace would stop a loser that has been let go on.
-    if (!this.revived.has(wait)) this.timers.expireTrace(wait);
+    // It may have lost to a timer since its last trace. Another trace would stop a loser that has been let go on.
+    if (wait.type === 'signal' && !this.revived.has(wait)) wait.tracedAt = -1;
     if (!wait.isSettled) this.eventOrder.onEnded(wait);
     order.offer(outcome, {
       call: wait,
@@ -342,9 +348,11 @@ export class Waits {
           ? !wait.isSettled
           : this.isWanted(wait) && wait.promise.demand !== 'none' && !this.isBehindLoser(wait),
       receive: () => {
+        if (record.outcome === 'signal' && !this.hidden.admits(wait)) return;
         // An older cluster gives a signal to any loser.
         const isChecked = record.outcome === 'signal' && record.sequence !== undefined;
         if (isChecked && !this.droppedSignals.admits(wait, this.revived.get(wait))) return;
+        if (record.outcome === 'signal') this.hidden.onSignal(wait);
         this.context.settle(wait, valueOfWait(record));
       },
     });
@@ -414,6 +422,7 @@ export class Waits {
     // A step that awaits a wait from outside would hold its worker for as long as that takes.
     if (isUse && scope.current() !== scope) return this.refuse(wait, badRequest(INSIDE_STEP));
     if (isUse) this.onUnblocked();
+    if (isUse && wait.type === 'signal') wait.tracedAt = -1;
     // A trace may have found that a loser is awaited again.
     if (isUse || (!this.outstanding.has(wait) && !wait.hasLost)) this.track(wait);
     this.reconcile(wait);
