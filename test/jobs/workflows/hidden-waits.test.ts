@@ -165,6 +165,7 @@ const VISIBLE: Record<string, (job: Job) => Promise<unknown>> = {
   },
   'a callback of finally()': async (job) => {
     const seen: number[] = [];
+    // oxlint-disable-next-line typescript/no-misused-promises
     await job.step('ask', () => undefined).finally(async () => seen.push(await receive(job)));
     return [...seen, await receive(job)];
   },
