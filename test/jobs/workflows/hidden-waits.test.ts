@@ -220,7 +220,8 @@ for (const [what, handler] of Object.entries(ABANDONED))
     const queue = await start(t, handler);
     await waitsFor(queue, 'x#2');
     await send(queue, 'x');
-    await t.resolves(until(async () => hasWarned(queue), 'the warning'));
+    // A newer V8 ends a trace at a resolver that has been used, and rule H7 then fails the job.
+    await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
   });
 
 for (const end of ['return', 'finishIfSignalsRead'])
