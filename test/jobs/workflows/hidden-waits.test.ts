@@ -6,6 +6,7 @@ import {
   DAY_MS,
   MODES,
   newLimiter,
+  newMutex,
   newQueue,
   start,
   startWork,
@@ -38,24 +39,6 @@ function newTaskQueue(): Limit {
     new Promise((resolve, reject) => {
       if (tasks.push(() => task().then((value) => resolve(value), reject)) === 1) void drain();
     });
-}
-
-/** An async stack trace passes through it. */
-function newMutex(): Limit {
-  let released = Promise.resolve();
-  return async (task) => {
-    const previous = released;
-    let release!: () => void;
-    released = new Promise((resolve) => {
-      release = resolve;
-    });
-    await previous;
-    try {
-      return await task();
-    } finally {
-      release();
-    }
-  };
 }
 
 const LIMITS: Record<string, () => Limit> = {

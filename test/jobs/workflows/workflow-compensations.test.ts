@@ -6,6 +6,7 @@ import {
   DAY_MS,
   MODES,
   newLimiter,
+  newMutex,
   newQueue,
   raise,
   start,
@@ -63,24 +64,6 @@ const ENCLOSURES: Record<string, (task: Task) => Promise<unknown>> = {
   'outside a limiter': (task) => task(),
   'inside a limiter': (task) => newLimiter()(task),
 };
-
-/** Unlike newLimiter(), it lets the worker see what is inside it. */
-function newMutex(): (task: Task) => Promise<unknown> {
-  let unlocked = Promise.resolve();
-  return async (task) => {
-    const previous = unlocked;
-    let unlock!: () => void;
-    unlocked = new Promise((resolve) => {
-      unlock = resolve;
-    });
-    await previous;
-    try {
-      return await task();
-    } finally {
-      unlock();
-    }
-  };
-}
 
 /** Each leaves something pending after the error that is no compensation. */
 const LEFTOVERS: Record<string, (job: Job) => Promise<unknown>> = {

@@ -91,6 +91,24 @@ export function newLimiter(): <T>(task: () => Promise<T>) => Promise<T> {
   };
 }
 
+/** Unlike newLimiter(), it lets the worker see what is inside it. */
+export function newMutex(): <T>(task: () => Promise<T>) => Promise<T> {
+  let unlocked = Promise.resolve();
+  return async (task) => {
+    const previous = unlocked;
+    let unlock!: () => void;
+    unlocked = new Promise((resolve) => {
+      unlock = resolve;
+    });
+    await previous;
+    try {
+      return await task();
+    } finally {
+      unlock();
+    }
+  };
+}
+
 export const MODES = [
   ['in memory', {}],
   ['with alwaysReplay', { alwaysReplay: true }],
