@@ -73,7 +73,7 @@ export function isCalledByProgram(callee: Callee): boolean {
   return file !== '' && !file.startsWith('node:');
 }
 
-type Callee = (...parameters: never[]) => unknown;
+export type Callee = (...parameters: never[]) => unknown;
 
 /** Formats up to `limit` of the frames below `callee`. */
 function stackTrace(

@@ -4,10 +4,13 @@ import t from 'tap';
 import { until } from '../../support/kvd-process.js';
 import {
   DAY_MS,
+  kv,
   MODES,
   newLimiter,
   newMutex,
   newQueue,
+  QUIET,
+  raise,
   start,
   startWork,
   waitsFor,
@@ -137,6 +140,14 @@ const VISIBLE: Record<string, (job: Job) => Promise<unknown>> = {
     await Promise.race([first, job.step('ask', () => undefined)]);
     return [await first, await receive(job)];
   },
+  'a losing function that is returned': async (job) => {
+    const first = async (): Promise<number> => {
+      const loser = receive(job);
+      await Promise.race([loser, job.step('ask', () => undefined)]);
+      return loser;
+    };
+    return [await first(), await receive(job)];
+  },
   'a call with a separate catch()': async (job) => {
     const first = job.waitFor('x');
     first.catch(() => undefined);
@@ -186,26 +197,117 @@ for (const [mode, options] of MODES) {
     });
 }
 
+/** Each waits for one signal x. */
+const FORWARDED: Record<string, (job: Job) => Promise<unknown>> = {
+  'a call': (job) => job.waitFor('x'),
+  'an async function': receive,
+  'a function that runs a step first': async (job) => {
+    await job.step('prepare', () => undefined);
+    return await receive(job);
+  },
+  'a callback': (job) => job.step('prepare', () => undefined).then(() => receive(job)),
+  'a race': (job) => Promise.race([job.waitFor('x'), job.waitFor('never')]),
+  'a Promise.all()': (job) => Promise.all([receive(job)]),
+};
 const ABANDONED: Record<string, (job: Job) => Promise<unknown>> = {
-  'is never awaited': (job) => {
+  'a call that is never awaited': (job) => {
     void job.waitFor('x');
     return job.waitFor('x');
   },
-  'has lost to a fallback that is pending': (job) =>
-    new Promise((resolve, reject) => {
-      job.waitFor('x').then(resolve, reject);
-      job.step('ask', () => undefined).then(() => resolve(job.waitFor('x')), reject);
-    }),
 };
+for (const [what, loser] of Object.entries(FORWARDED))
+  for (const limiter of ['no limiter', 'a chain of promises'])
+    ABANDONED[`${what} that has lost to a pending fallback in ${limiter}`] = (job) =>
+      new Promise((resolve, reject) => {
+        const fallback = (): void => resolve(LIMITS[limiter]?.()(() => job.waitFor('x')));
+        loser(job).then(resolve, reject);
+        job.sleep('patience', 1).then(fallback, reject);
+      });
 for (const [what, handler] of Object.entries(ABANDONED))
-  t.test(`a call that ${what} is refused or reported`, async (t) => {
-    await t.rejects(resultOf(await start(t, handler, STRICT)), REFUSAL);
-    const queue = await start(t, handler);
-    await waitsFor(queue, 'x#2');
-    await send(queue, 'x');
-    // A newer V8 ends a trace at a resolver that has been used, and rule H7 then fails the job.
-    await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+  t.test(`${what} is refused or reported`, async (t) => {
+    for (const begin of [start, startWork]) {
+      await t.rejects(resultOf(await begin(t, handler, STRICT)), /strictSignals refuses the wait 'x/);
+      const queue = await begin(t, handler);
+      await waitsFor(queue, 'x#2');
+      await send(queue, 'x');
+      // A newer V8 ends a trace at a resolver that has been used, and rule H7 then fails the job.
+      await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+    }
   });
+
+for (const [what, loser] of Object.entries(FORWARDED))
+  t.test(`${what} that has lost to a timer before a replay is refused or reported`, async (t) => {
+    for (const strictSignals of [true, false]) {
+      let fire: (() => void) | undefined;
+      const handler = async (job: Job): Promise<unknown> => {
+        await new Promise((resolve, reject) => {
+          loser(job).then(resolve, reject);
+          fire ??= () => resolve(undefined);
+        });
+        return job.waitFor('x');
+      };
+      const queue = await start(t, handler, { strictSignals, alwaysReplay: true });
+      if (strictSignals) {
+        await t.rejects(resultOf(queue), REFUSAL);
+        continue;
+      }
+      await waitsFor(queue, 'x');
+      fire?.();
+      await waitsFor(queue, 'x#2');
+      await send(queue, 'x');
+      await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+    }
+  });
+
+t.test(
+  'a function that is forwarded before its first call is refused, also after a slow schema',
+  async (t) => {
+    const validate = (value: unknown): Promise<{ value: unknown }> =>
+      new Promise((resolve) => setImmediate(resolve, { value }));
+    for (const method of ['workflow', 'work'] as const)
+      for (const schema of [undefined, { '~standard': { version: 1, vendor: 'test', validate } } as const]) {
+        const queue = kv.queue(newQueue().name, { schema });
+        const handler = (job: Job): Promise<unknown> =>
+          new Promise((resolve, reject) => void newMutex()(() => receive(job)).then(resolve, reject));
+        const worker = queue[method](handler, { ...QUIET, ...STRICT });
+        t.teardown(() => worker.close({ timeoutMs: 0 }));
+        await queue.add(null, { id: 'a' });
+        await t.rejects(resultOf(queue), REFUSAL);
+      }
+  },
+);
+
+t.test('a forwarded function that has visibly lost takes no signal', async (t) => {
+  const queue = await start(t, async (job) => {
+    const wrapped = new Promise((resolve, reject) => void receive(job).then(resolve, reject));
+    await Promise.race([wrapped, job.waitFor('y')]);
+    return job.waitFor('x');
+  });
+  await send(queue, 'y', 'x');
+  t.strictSame([await resultOf(queue), hasWarned(queue)], [2, false]);
+});
+
+t.test('forwarding has the same outcomes in the same order inside and outside of a handler', async (t) => {
+  const { then } = Promise.prototype;
+  const observe = async (): Promise<unknown[]> => {
+    const seen: unknown[] = [];
+    const record = (name: string, promise: Promise<unknown>): Promise<unknown> =>
+      promise.then(
+        (value) => seen.push(`${name} gave ${value}`),
+        (error) => seen.push(`${name} threw ${error}`),
+      );
+    for (const input of [() => Promise.resolve(1), () => Promise.reject(2), async () => await 3])
+      for (const onRejected of [undefined, () => 4, raise, () => Promise.resolve(5)]) {
+        const target = new Promise((resolve) => void record('then()', input().then(resolve, onRejected)));
+        void record('the target', target);
+        for (let tick = 0; tick < 8; tick++) seen.push(await tick);
+      }
+    return seen;
+  };
+  const queue = await start(t, observe);
+  t.strictSame(await resultOf(queue), await observe());
+  t.equal(Promise.prototype.then, then, 'the method is restored');
+});
 
 for (const end of ['return', 'finishIfSignalsRead'])
   t.test(`${end} reports a listener that it interrupts, and waits for a protected one`, async (t) => {

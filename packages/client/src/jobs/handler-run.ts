@@ -131,7 +131,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       context: parseTraceContext(record.traceparent, record.tracestate),
     });
     // A combinator can precede the first call, as when its inputs are inside a limiter.
-    if (this.options.isWorkflow) void this.execution;
+    if (this.options.isWorkflow || this.options.strictSignals) void this.execution;
     this.inSpanUntil(end, () => (this.runner as TaskRunner).run(handler)).then(
       (value) => this.onSettled({ how: 'returned', value }),
       (value: unknown) => this.onSettled({ how: 'threw', value }),

@@ -71,10 +71,11 @@ import { OrderedAdds } from './ordered-adds.js';
 import { historyReader } from './replay/history-store.js';
 import { pause, LINEARIZABLE } from './retry.js';
 import { waitForResult, type ResultOptions } from './result.js';
+import { observeForwarding } from './replay/forwarding.js';
 import { DataSchema, isPromise, type StandardSchema } from './schema.js';
 import { TransactionBatcher } from './transaction-batcher.js';
 import { warn } from './warn.js';
-import { workerSettingsOf, type WorkOptions } from './worker-options.js';
+import { type WorkerSettings, workerSettingsOf, type WorkOptions } from './worker-options.js';
 import { type Handler, stopFailedJob, Worker } from './worker.js';
 
 /** Options of `kv.queue()`. */
@@ -270,22 +271,23 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     if (typeof handler !== 'function') throw badRequest(`${method}: expected a function`);
     const { kv, queryJobs, keys, resources, defaults, versionCache } = this;
     const context = { kv, queryJobs, keys, resources, defaults, versionCache };
-    const worker = new Worker<Data>(
-      context,
-      this.withSchema(handler as Handler<Data>, settings.isWorkflow),
-      settings,
-    );
+    const worker = new Worker<Data>(context, this.withSchema(handler as Handler<Data>, settings), settings);
     if (signal?.aborted) void worker.close();
     else if (signal !== undefined) onAbort(signal, () => void worker.close());
     return worker;
   }
 
-  private withSchema(handler: Handler<Data>, isWorkflow: boolean): Handler<Data> {
+  private withSchema(
+    handler: Handler<Data>,
+    { isWorkflow, strictSignals }: WorkerSettings<Data>,
+  ): Handler<Data> {
     const { schema } = this;
     if (schema === undefined) return handler;
     return async (job) => {
       const data = await schema.toOutput(job.id, job.text());
       if (isWorkflow) await schema.checkDeterminism(job.id, job.text(), data);
+      // The schema may have awaited I/O since the job began.
+      if (isWorkflow || strictSignals) observeForwarding();
       return await handler(Object.assign(job, { data }));
     };
   }

@@ -12,8 +12,9 @@
  * A promise that an async function awaits has lost if that function has lost or been abandoned (continuations.ts).
  */
 import { queueMicrotask } from '@kvd/socket';
-import { isCalledByProgram } from '../../awaiters.js';
+import type { Callee } from '../../awaiters.js';
 import { findMark, findMarkOfCaller, markPromise } from './continuations.js';
+import { isForwarding, isResolver } from './forwarding.js';
 import { type ObservedInput, reacting } from './reacting.js';
 
 /**
@@ -34,6 +35,16 @@ type DemandListener = (isUse: boolean) => void;
 interface Waiter {
   /** The nearest promise that depends on that code, once findContinuations() has found one. */
   continuation?: CallPromise<unknown> | undefined;
+  /** True if the program has passed the resolver of a `new Promise`, as a hand-written race does. */
+  readonly isForwarded?: boolean;
+}
+
+/** What depends on a promise. */
+interface Trace {
+  readonly promises: Set<CallPromise<unknown>>;
+  reachesHandler: boolean;
+  isForwarded: boolean;
+  length: number;
 }
 
 /** One call of `then()`. */
@@ -41,8 +52,6 @@ interface Subscription extends Waiter {
   readonly onFulfilled: unknown;
   readonly onRejected: unknown;
   readonly derived: CallPromise<unknown>;
-  /** True if the program has passed the resolver of a `new Promise`, as a hand-written race does. */
-  readonly isForwarded: boolean;
   /** Set if a combinator has made the call, and has settled. */
   end?: 'lost' | 'abandoned';
 }
@@ -77,6 +86,8 @@ export class CallPromise<T> extends Promise<T> {
   isTraced = false;
   /** True if the latest one has reached the handler. */
   isNeeded = false;
+  /** True if the latest one has passed the resolver of a `new Promise`, which other code may have called already. */
+  isForwarded = false;
   /** True if the latest one was shorter than the first. */
   isTraceCut = false;
   private firstTraceLength: number | undefined;
@@ -171,13 +182,6 @@ export class CallPromise<T> extends Promise<T> {
     return [...this.waiters()].some(({ waiter, demand }) => demand === 'listened' && hasBoth(waiter));
   }
 
-  /** True if the value goes to the resolver of a `new Promise`, which other code may have called already. */
-  get isForwarded(): boolean {
-    return [...this.waiters()].some(
-      ({ waiter, demand }) => demand === 'awaited' && (waiter as Subscription).isForwarded,
-    );
-  }
-
   /** How many pieces of code wait for the value. */
   get waiterCount(): number {
     return (
@@ -237,7 +241,7 @@ export class CallPromise<T> extends Promise<T> {
    * answer can become stale, because nothing reports a further subscriber of a promise in between.
    */
   async findContinuations(): Promise<void> {
-    const { promises, reachesHandler, length } = await this.trace((waiter, continuation) => {
+    const { promises, reachesHandler, isForwarded, length } = await this.trace((waiter, continuation) => {
       waiter.continuation = continuation;
     });
     for (const promise of promises) {
@@ -245,6 +249,7 @@ export class CallPromise<T> extends Promise<T> {
       promise.isNeeded = reachesHandler;
       for (const listener of this.listeners) promise.listeners.add(listener);
     }
+    this.isForwarded = isForwarded;
     this.firstTraceLength ??= length;
     this.isTraceCut = length < this.firstTraceLength;
     this.onChange(false);
@@ -258,14 +263,15 @@ export class CallPromise<T> extends Promise<T> {
   /** Follows every waiter, and those of the marked promises on the way. */
   private async trace(
     onFound?: (waiter: Waiter, continuation: CallPromise<unknown> | undefined) => void,
-  ): Promise<{ promises: Set<CallPromise<unknown>>; reachesHandler: boolean; length: number }> {
-    const result = { promises: new Set<CallPromise<unknown>>([this]), reachesHandler: false, length: 0 };
+  ): Promise<Trace> {
+    const result: Trace = { promises: new Set([this]), reachesHandler: false, isForwarded: false, length: 0 };
     for (const promise of result.promises)
       for (const { waiter, demand, resolve } of promise.waiters()) {
         if (demand !== 'awaited') continue;
-        const { mark, reachesHandler, length } = await findMark(resolve as () => void);
+        const { mark, reachesHandler, isForwarded, length } = await findMark(resolve as () => void);
         const continuation = mark as CallPromise<unknown> | undefined;
         result.reachesHandler ||= reachesHandler;
+        result.isForwarded ||= isForwarded || waiter.isForwarded === true;
         result.length += length;
         onFound?.(waiter, continuation);
         if (continuation !== undefined) result.promises.add(continuation);
@@ -286,6 +292,16 @@ export class CallPromise<T> extends Promise<T> {
 
   // oxlint-disable-next-line unicorn/no-thenable
   override then<Fulfilled = T, Rejected = never>(
+    onFulfilled?: Callback<T, Fulfilled>,
+    onRejected?: Callback<unknown, Rejected>,
+  ): Promise<Fulfilled | Rejected> {
+    // oxlint-disable-next-line typescript/unbound-method
+    return this.chain(this.then, onFulfilled, onRejected);
+  }
+
+  /** Does the work of `then`, which is the method of this promise or of the one that it stands for. */
+  chain<Fulfilled = T, Rejected = never>(
+    then: Callee,
     onFulfilled?: Callback<T, Fulfilled>,
     onRejected?: Callback<unknown, Rejected>,
   ): Promise<Fulfilled | Rejected> {
@@ -310,8 +326,7 @@ export class CallPromise<T> extends Promise<T> {
     // Of the races that it has lost in a row, only the last one matters.
     if (this.subscriptions.length > 1 && this.subscriptions.slice(-2).every(CallPromise.hasLost))
       this.subscriptions.splice(-2, 1);
-    // oxlint-disable-next-line typescript/unbound-method
-    const isForwarded = !combinatorEnds && isResolver(onFulfilled) && isCalledByProgram(this.then);
+    const isForwarded = !combinatorEnds && isForwarding(then, onFulfilled);
     const subscription: Subscription = { onFulfilled, onRejected, derived, isForwarded };
     this.subscriptions.push(subscription);
     if (isResolver(onFulfilled))
@@ -420,13 +435,4 @@ function deferred<T>(): Deferred<T> {
     settle = { resolve, reject };
   });
   return { promise, ...settle };
-}
-
-/** True for the anonymous built-in functions with which the runtime subscribes to a promise. */
-function isResolver(callback: unknown): boolean {
-  return (
-    typeof callback === 'function' &&
-    callback.name === '' &&
-    Function.prototype.toString.call(callback).endsWith('{ [native code] }')
-  );
 }

@@ -8,6 +8,7 @@
  */
 import { sharedAcrossCopies } from '@kvd/protocol';
 import { awaitingFunctions, taskNameIn } from '../../awaiters.js';
+import { FORWARDING_FRAME, subscribeUnobserved } from './forwarding.js';
 
 /** The objects that stand for the marked promises, by the name of the function that awaits each. */
 const marks = new Map<string, WeakRef<object>>();
@@ -57,6 +58,8 @@ export interface TraceEnd {
   readonly reachesHandler: boolean;
   /** True if the trace passes an observed input of a combinator, or a callback of `then()`. */
   readonly isInBranch: boolean;
+  /** True if a promise on the way to the handler is forwarded to a `new Promise`. */
+  readonly isForwarded: boolean;
   /** The number of awaiting functions in the trace. */
   readonly length: number;
 }
@@ -66,10 +69,14 @@ export function findMarkOfCaller(): TraceEnd {
   const functions = awaitingFunctions();
   const names = functions.match(/\bkvdPromise\d+\b/g);
   const name = names?.find((each) => marks.has(each)) ?? '';
+  const task = taskNameIn(functions);
   return {
     mark: marks.get(name)?.deref(),
-    reachesHandler: taskNameIn(functions) !== undefined,
+    reachesHandler: task !== undefined,
     isInBranch: names !== null,
+    isForwarded: functions
+      .slice(0, task === undefined ? undefined : functions.indexOf(task))
+      .includes(FORWARDING_FRAME),
     length: functions.split('async:').length - 1,
   };
 }
@@ -87,6 +94,6 @@ export function findMark(resolve: (value: never) => unknown): Promise<TraceEnd> 
       onFound(findMarkOfCaller());
       return new Promise(() => undefined);
     };
-    void Promise.resolve().then(trace).then(resolve);
+    subscribeUnobserved(Promise.resolve().then(trace), resolve);
   });
 }

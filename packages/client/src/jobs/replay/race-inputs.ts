@@ -34,7 +34,7 @@ const OBSERVED_PROTOTYPE = Object.create(Promise.prototype, {
   },
   // oxlint-disable-next-line unicorn/no-thenable
   then: {
-    value(this: Promise<unknown>, ...callbacks: Callbacks): Promise<unknown> {
+    value: function then(this: Promise<unknown>, ...callbacks: Callbacks): Promise<unknown> {
       const input = observed.get(this);
       if (input === undefined) return Promise.prototype.then.apply(this, callbacks);
       if (input.expectedRaces > 0) {
@@ -42,7 +42,7 @@ const OBSERVED_PROTOTYPE = Object.create(Promise.prototype, {
         // If the promise has settled already, this is the microtask in which the race would see that.
         queueMicrotask(() => (input.notify ? input.notify(callbacks) : input.races.push(callbacks)));
       }
-      return input.standIn.then(...callbacks);
+      return input.standIn.chain(then, ...callbacks);
     },
   },
 }) as object;
