@@ -219,6 +219,11 @@ t.test('finishWith() commits a result together with operations, or neither', asy
   const queue = kv.queue('finish-with');
   work(t, queue, async (job) => {
     const refusal = await job.finishWith(new Map(), op.add('invoices', 1)).catch(({ code }) => code);
+    for (const result of [null, 'paid', { paid: true }])
+      await t.rejects(job.finish(result as never), {
+        code: 'KVD_BAD_REQUEST',
+        message: /use job.finishWith/,
+      });
     await job.finishWith({ refusal }, op.add('invoices', 1));
     return 'ignored';
   });

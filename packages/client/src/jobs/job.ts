@@ -141,10 +141,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   transact(name: string, ...operations: readonly TxnOperation[]): Promise<void> {
     const run = this.#run;
     if (!run.acceptsCalls) return run.refuseCall(false);
-    if (
-      typeof name !== 'string' ||
-      operations.some((each) => typeof each !== 'object' || each === null || Array.isArray(each))
-    ) {
+    if (typeof name !== 'string' || !operations.every(isOperation)) {
       const error = badRequest(
         "transact takes a name and operations: job.transact('record', op.put(…), op.add(…))",
       );
@@ -343,6 +340,10 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     const run = this.#run;
     if (run.hasEndedItself) return this.#rejectAsEnded();
     if (run.abandonment?.isStopped === false) return run.refuseCall(false);
+    if (!operations.every(isOperation))
+      throw badRequest(
+        'expected operations, as in job.finish(op.put(…), op.add(…)). To store a result, use job.finishWith(result, …)',
+      );
     return run.endItself(true, (dispatch) => dispatch.finish(json, operations, { ifSignalsRead }));
   }
 
@@ -385,6 +386,11 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   get isStopped(): boolean {
     return this.signal.aborted;
   }
+}
+
+/** The transaction checks its contents. */
+function isOperation(value: unknown): boolean {
+  return typeof (value as Partial<TxnOperation> | null | undefined)?.type === 'string';
 }
 
 /** Prevents an unhandled rejection. The failure reaches the worker in another way, or no longer matters. */
