@@ -203,11 +203,11 @@ const FORWARDED: Record<string, (job: Job) => Promise<unknown>> = {
   'an async function': receive,
   'a function that runs a step first': async (job) => {
     await job.step('prepare', () => undefined);
-    return await receive(job);
+    return receive(job);
   },
   'a callback': (job) => job.step('prepare', () => undefined).then(() => receive(job)),
   'a race': (job) => Promise.race([job.waitFor('x'), job.waitFor('never')]),
-  'a Promise.all()': (job) => Promise.all([receive(job)]),
+  'a Promise.all()': (job) => Promise.all([receive(job), job.step('ask', () => undefined)]),
 };
 const ABANDONED: Record<string, (job: Job) => Promise<unknown>> = {
   'a call that is never awaited': (job) => {
@@ -288,25 +288,29 @@ t.test('a forwarded function that has visibly lost takes no signal', async (t) =
 });
 
 t.test('forwarding has the same outcomes in the same order inside and outside of a handler', async (t) => {
-  const { then } = Promise.prototype;
+  const then = Reflect.get(Promise.prototype, 'then');
   const observe = async (): Promise<unknown[]> => {
     const seen: unknown[] = [];
     const record = (name: string, promise: Promise<unknown>): Promise<unknown> =>
       promise.then(
-        (value) => seen.push(`${name} gave ${value}`),
+        (value) => seen.push(`${name} gave ${String(value)}`),
         (error) => seen.push(`${name} threw ${error}`),
       );
-    for (const input of [() => Promise.resolve(1), () => Promise.reject(2), async () => await 3])
+    for (const input of [
+      () => Promise.resolve(1),
+      () => Promise.reject(2),
+      () => Promise.resolve(3).then(Number),
+    ])
       for (const onRejected of [undefined, () => 4, raise, () => Promise.resolve(5)]) {
         const target = new Promise((resolve) => void record('then()', input().then(resolve, onRejected)));
         void record('the target', target);
-        for (let tick = 0; tick < 8; tick++) seen.push(await tick);
+        for (let tick = 0; tick < 8; tick++) seen.push(await Promise.resolve(tick));
       }
     return seen;
   };
   const queue = await start(t, observe);
   t.strictSame(await resultOf(queue), await observe());
-  t.equal(Promise.prototype.then, then, 'the method is restored');
+  t.equal(Reflect.get(Promise.prototype, 'then'), then, 'the method is restored');
 });
 
 for (const end of ['return', 'finishIfSignalsRead'])

@@ -92,7 +92,7 @@ function forward(promise: Promise<unknown>, resolver: Callback, onRejected: unkn
           if (typeof onRejected === 'function') run(onRejected as Callback, error);
           else reject(error);
         }
-        return await new Promise(() => undefined);
+        return new Promise(() => undefined);
       },
     };
     // That promise never settles. It only leads the trace on, to whatever awaits the `new Promise`.
