@@ -1,7 +1,7 @@
 /**
  * Spawns and controls the child process that runs an embedded replica, a replica that an application (the "host
  * program") starts with startReplica(). The two exchange IPC messages. Besides those of replica-run.ts, the host sends
- * `start`, and the child sends `waits` (for its disk) and `found` (a shared replica).
+ * `start`, and the child sends `waits` (during startup) and `found` (a shared replica).
  */
 import type { FromReplica, EmbeddedOptions, ToReplica } from '@kvd/kvd';
 import { replicaEnvironment } from '@kvd/processes';
@@ -15,10 +15,11 @@ import { ReplicaRun } from './replica-run.js';
 const EXECUTABLE = fileURLToPath(new URL('../../../bin/kvd-embedded', import.meta.url));
 
 type FoundMessage = Extract<FromReplica, { readonly type: 'found' }>;
+type WaitsMessage = Extract<FromReplica, { readonly type: 'waits' }>;
 
 export class ReplicaProcess extends ReplicaRun {
   readonly #child: ChildProcess;
-  #hasWarned = false;
+  readonly #warnedSubjects = new Set<string>();
   /** For the candidate of a shared replica: resolves when that replica is running, in this process or another. */
   readonly found: Promise<FoundMessage>;
   /** Resolves when release() is called. */
@@ -54,8 +55,7 @@ export class ReplicaProcess extends ReplicaRun {
     this.found = new Promise((resolve) => {
       this.#child.on('message', (message: FromReplica) => {
         if (message.type === 'found') resolve(message);
-        else if (message.type === 'waits')
-          this.#warn(`the replica is waiting for its disk: ${message.reason}`);
+        else if (message.type === 'waits') this.#warnOfWait(message);
         else this.onMessage(message);
       });
     });
@@ -84,9 +84,10 @@ export class ReplicaProcess extends ReplicaRun {
     if (this.#child.connected) this.#child.send(message, () => undefined);
   }
 
-  /** Warns only once, because a disk may be unavailable for a long time. */
-  #warn(text: string): void {
-    if (!this.#hasWarned) process.emitWarning(text, 'KvdWarning');
-    this.#hasWarned = true;
+  /** Warns only once for each subject, because a disk or a cluster may be unavailable for a long time. */
+  #warnOfWait({ subject, reason }: WaitsMessage): void {
+    if (!this.#warnedSubjects.has(subject))
+      process.emitWarning(`the replica is waiting for ${subject}: ${reason}`, 'KvdWarning');
+    this.#warnedSubjects.add(subject);
   }
 }

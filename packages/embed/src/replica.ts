@@ -3,6 +3,7 @@
  * replica. The replica runs in a child process, which the handle restarts after a crash. Clients from
  * `replica.connect()` reach the child through a Unix socket.
  */
+import path from 'node:path';
 import { type CloseOptions, type ConnectOptions, connectByPipe, type KvdClient } from '@kvd/client';
 import type { EmbeddedOptions } from '@kvd/kvd';
 import {
@@ -58,6 +59,7 @@ export async function startReplica(options: ReplicaOptions): Promise<Replica> {
   const log = openLog(target);
   try {
     const cwd = process.cwd();
+    warnIfInBuildOutput(hostOptions, cwd);
     const start: StartRun = (each) =>
       shared ? new SharedReplica(each, cwd, log) : new ReplicaProcess(each, cwd, log);
     const firstProcess = start(hostOptions);
@@ -66,6 +68,17 @@ export async function startReplica(options: ReplicaOptions): Promise<Replica> {
     log.close();
     throw error;
   }
+}
+
+/** A standalone server of Next.js changes into its build output, so that is where a relative path leads. */
+function warnIfInBuildOutput({ data, ephemeral }: EmbeddedOptions, cwd: string): void {
+  if (typeof data !== 'string' || ephemeral === true) return;
+  const directory = path.resolve(cwd, data);
+  if (!directory.split(path.sep).includes('.next')) return;
+  process.emitWarning(
+    `the data directory ${directory} is inside .next, which the next build deletes: move it, and pass its absolute path`,
+    'KvdWarning',
+  );
 }
 
 /** The child process receives a copy of the options, so they cannot contain functions or other uncloneable values. */

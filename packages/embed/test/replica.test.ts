@@ -149,6 +149,42 @@ test('a crashed replica is restarted, until it is in a crash loop', async (t) =>
   await t.rejects(kv.get('a'), { code: 'KVD_CLOSED' });
 });
 
+function collectWarnings(t: Test): string[] {
+  const warnings: string[] = [];
+  const listener = ({ name, message }: Error): number => warnings.push(`${name}: ${message}`);
+  process.on('warning', listener);
+  t.teardown(() => void process.off('warning', listener));
+  return warnings;
+}
+
+for (const shared of [false, true])
+  test(`a replica says once why it cannot join, and starts when it can (shared: ${shared})`, async (t) => {
+    const folder = t.testdir({});
+    const warnings = collectWarnings(t);
+    const [one = '', two = '', three = ''] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
+    const joining = start(t, {
+      id: 2,
+      listen: two,
+      join: [one, three],
+      data: path.join(folder, '2'),
+      shared,
+    });
+    await until(() => warnings.length > 0, 'the warning');
+    await start(t, { id: 1, listen: one, data: path.join(folder, '1') });
+    t.equal((await joining).id, 2);
+    t.equal(warnings.length, 1);
+    t.match(warnings[0], /^KvdWarning: the replica is waiting for the cluster to join: 127\.0\.0\.1:\d+: \w/);
+  });
+
+test('a data directory in the build output of Next.js causes a warning', async (t) => {
+  const folder = t.testdir({});
+  const warnings = collectWarnings(t);
+  for (const data of ['my.next/data', '.next/standalone/data', '.next/standalone/../../data'])
+    await (await startReplica({ data: `${folder}/${data}` })).stop();
+  t.equal(warnings.length, 1);
+  t.match(warnings[0], /^KvdWarning: .*\.next\/standalone\/data is inside \.next/);
+});
+
 test('a failed start reports the reason', async (t) => {
   const folder = t.testdir({ used: {} });
   const data = path.join(folder, 'used');

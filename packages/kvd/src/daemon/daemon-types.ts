@@ -8,6 +8,7 @@ import type { KvState } from '@kvd/state';
 import type { UpgradeHandler } from '../http/http-server.js';
 import type { Fields } from '../log/fields.js';
 import type { DaemonLog } from '../log/log.js';
+import type { JoinWaitListener } from '../network/discovery.js';
 import type { HostPort } from '../options/addresses.js';
 import type { KvdOptions } from '../options/kvd-options.js';
 import type { ExitCode } from '../process/exit-codes.js';
@@ -22,6 +23,8 @@ export interface DaemonPorts {
   readonly isEmbedded?: boolean;
   /** Called with the reason while startup is waiting for the disk. */
   readonly onWait?: DiskWaitListener;
+  /** Called for each new problem while startup is waiting for the cluster to join. */
+  readonly onJoinWait?: JoinWaitListener;
   /** Replaces the wall clock of the log in a test cluster. Default: none. */
   readonly manualClock?: ManualClockPort | undefined;
 }

@@ -64,7 +64,7 @@ export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Prom
   await certificates?.loadRevocations();
   // Opening may take long, so a temporary listener responds on the port meanwhile. It is closed even if opening fails.
   const startupListener = new StartupListener(options, certificates, trace, ports.onWait);
-  const openingDirectory = openDataDirectory(options, trace, certificates, startupListener);
+  const openingDirectory = openDataDirectory(options, trace, certificates, startupListener, ports.onJoinWait);
   await openingDirectory.catch(() => undefined);
   await startupListener.close();
   const directory = await openingDirectory;

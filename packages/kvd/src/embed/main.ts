@@ -89,7 +89,7 @@ async function run(start: StartMessage): Promise<void> {
   requireReplicaPlatform();
   // Called with a reason while startup waits for the disk, and with null when the wait is over.
   const onWait: DiskWaitListener = (reason) => {
-    if (reason !== null) void sendToHost({ type: 'waits', reason });
+    if (reason !== null) void sendToHost({ type: 'waits', subject: 'its disk', reason });
   };
   const options = await readEmbeddedOptions(start.options, { onWait });
   const fingerprint = fingerprintOf(start);
@@ -119,6 +119,8 @@ async function run(start: StartMessage): Promise<void> {
     version: buildVersion(),
     isEmbedded: true,
     onWait,
+    onJoinWait: (address, reason) =>
+      void sendToHost({ type: 'waits', subject: 'the cluster to join', reason: `${address}: ${reason}` }),
   }).catch((error: unknown) => {
     sharedDirectory?.removeIfCreated();
     throw error;

@@ -37,7 +37,7 @@ export type FromReplica =
       readonly fingerprint: string;
       readonly differs: boolean;
     }
-  /** Startup is waiting for the disk. */
-  | { readonly type: 'waits'; readonly reason: string }
+  /** Startup is waiting, without a time limit. Sent over IPC only. */
+  | { readonly type: 'waits'; readonly subject: 'its disk' | 'the cluster to join'; readonly reason: string }
   /** The replica is exiting because it cannot start or continue. */
   | { readonly type: 'failed'; readonly exitCode: number; readonly reason: string };

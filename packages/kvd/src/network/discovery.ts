@@ -46,16 +46,20 @@ export interface DiscoveredCluster {
   })[];
 }
 
+/** Receives an address that has not reported a cluster, and the reason. */
+export type JoinWaitListener = (address: string, reason: string) => void;
+
 /**
  * Polls, without a time limit, until a replica at one of `addresses` reports its cluster. Each distinct problem is
- * logged once. `certificates` is null without TLS.
+ * logged once, and passed to `onWait`. `certificates` is null without TLS.
  */
 export async function findCluster(
   addresses: readonly string[],
   trace: Trace,
   certificates: Certificates | null = null,
+  onWait?: JoinWaitListener,
 ): Promise<DiscoveredCluster> {
-  const discovered = await pollUntil(addresses, trace, certificates, (cluster) => cluster);
+  const discovered = await pollUntil(addresses, trace, certificates, (cluster) => cluster, { onWait });
   if (discovered === null) throw new Error('cluster discovery ended without a result');
   return discovered;
 }
@@ -81,7 +85,8 @@ export async function matchesCurrentMembers(
     return ready ? 'mismatch' : null;
   };
   if (addresses.length === 0) return false;
-  return (await pollUntil(addresses, trace, certificates, decide, MEMBERS_TIMEOUT_MS)) === 'match';
+  const decision = await pollUntil(addresses, trace, certificates, decide, { timeoutMs: MEMBERS_TIMEOUT_MS });
+  return decision === 'match';
 }
 
 /** Polls with exponential backoff until `decide` returns something other than null. Returns null on timeout. */
@@ -90,13 +95,17 @@ async function pollUntil<T>(
   trace: Trace,
   certificates: Certificates | null,
   decide: (cluster: DiscoveredCluster) => T | null,
-  timeoutMs = Number.POSITIVE_INFINITY,
+  {
+    timeoutMs = Number.POSITIVE_INFINITY,
+    onWait,
+  }: { timeoutMs?: number; onWait?: JoinWaitListener | undefined },
 ): Promise<T | null> {
   const loggedProblems = new Set<string>();
   const onProblem = (address: string, reason: string): void => {
     if (loggedProblems.has(`${address} ${reason}`)) return;
     loggedProblems.add(`${address} ${reason}`);
     trace.event('warn', 'join-waits', { address, reason });
+    onWait?.(address, reason);
   };
   const deadlineMs = performance.now() + timeoutMs;
   for (let backOffMs = BACK_OFF_MIN_MS; ; backOffMs = Math.min(BACK_OFF_MAX_MS, backOffMs * 2)) {

@@ -21,6 +21,7 @@ import {
   matchesCurrentMembers,
   type DiscoveredCluster,
   findCluster,
+  type JoinWaitListener,
   queryAll,
 } from '../network/discovery.js';
 import { formatPeers, NO_ADDRESS, parseAddress, parsePeers, type PeerAddress } from '../options/addresses.js';
@@ -65,6 +66,7 @@ export async function openDataDirectory(
   trace: Trace,
   certificates: Certificates | null,
   startupListener: Pick<StartupListener, 'onWait' | 'step'>,
+  onJoinWait?: JoinWaitListener,
 ): Promise<DataDirectory> {
   const { id: replicaId, peers, join, witness, ephemeral } = options;
   // The initial members for openDirectory(): a list with --peers, '' with --join, and null if neither is given.
@@ -97,7 +99,7 @@ export async function openDataDirectory(
   startupListener.step = 'is looking for the cluster to join';
   if (opened.isNew) trace.event('info', 'directory-formatted', { ...opened.identity });
   try {
-    return await resolveMembership(opened, options, trace, certificates);
+    return await resolveMembership(opened, options, trace, certificates, onJoinWait);
   } catch (error) {
     await opened.close();
     throw error instanceof DirectoryError ? startError(error, options) : error;
@@ -110,6 +112,7 @@ async function resolveMembership(
   options: KvdOptions,
   trace: Trace,
   certificates: Certificates | null,
+  onJoinWait: JoinWaitListener | undefined,
 ): Promise<DataDirectory> {
   const { initialCluster, identity } = opened;
   const { id } = options;
@@ -129,7 +132,7 @@ async function resolveMembership(
   // An incarnation identifies one data directory. If the log lists this one as a member, no discovery is needed.
   const isMember = ownMember?.incarnation === identity.incarnation;
   const knowsPeers = storedInitialMembers !== null || membersInLog.length > 0;
-  const cluster = isMember ? null : await clusterToJoin(options, knowsPeers, trace, certificates);
+  const cluster = isMember ? null : await clusterToJoin(options, knowsPeers, trace, certificates, onJoinWait);
   if (cluster !== null) adoptCluster(opened, cluster, id, trace);
   const fallbackPeers = storedInitialMembers === null ? membersInLog : [];
   const seedPeers = [...peersFromFlag, ...(cluster?.members ?? fallbackPeers)]
@@ -236,6 +239,7 @@ async function clusterToJoin(
   knowsPeers: boolean,
   trace: Trace,
   certificates: Certificates | null,
+  onWait: JoinWaitListener | undefined,
 ): Promise<DiscoveredCluster | null> {
   if (join === null) {
     if (knowsPeers) return null;
@@ -243,7 +247,7 @@ async function clusterToJoin(
     throw new StartError(EXIT.badUsage, message);
   }
   trace.event('info', 'joining', { asked: join });
-  if (!knowsPeers) return findCluster(join, trace, certificates);
+  if (!knowsPeers) return findCluster(join, trace, certificates, onWait);
   const onProblem = (address: string, reason: string): void =>
     trace.event('info', 'join-unanswered', { address, reason });
   return queryAll(join, onProblem, certificates);
