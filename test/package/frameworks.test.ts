@@ -1,7 +1,16 @@
 /** The packed package in real frameworks, bundlers and test runners, with the files of docs/FRAMEWORKS.md. */
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  appendFileSync,
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -13,6 +22,7 @@ import { codeBlocksOf } from '../docs/support/manual.js';
 import { root, startCluster } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
+import { type ExportedSpan, WORKFLOW_FILES, WORKFLOW_PACKAGES } from './support/next-workflow.js';
 
 const TOOLS = [
   'esbuild',
@@ -124,6 +134,12 @@ async function untilListening(url: string): Promise<void> {
   await until(() => fetch(url).then(Boolean, () => false), url);
 }
 
+function readSpans(file: string): ExportedSpan[] {
+  // What follows the last newline is empty, or is still being written.
+  const lines = readFileSync(file, 'utf8').split('\n').slice(0, -1);
+  return lines.map((line) => JSON.parse(line) as ExportedSpan);
+}
+
 t.before(async () => {
   write('package.json', '{"private":true}');
   for (const [file, text] of Object.entries(FILES)) write(file, text);
@@ -143,6 +159,7 @@ t.before(async () => {
     '--install-links',
     `kvd@file:${staged}`,
     ...TOOLS,
+    ...WORKFLOW_PACKAGES,
   ]);
 });
 
@@ -248,7 +265,7 @@ t.test('Express under PM2 keeps its sessions and its replica through a reload', 
   t.same(new Set(minutesLeft), new Set([30]), 'the keys expire with their cookies');
 });
 
-t.test('a Next.js standalone build contains the replica', async (t) => {
+t.test('a Next.js standalone build contains the replica, and traces a typed workflow', async (t) => {
   write(
     'app/greeting/route.js',
     `import { getKv } from '../../lib/kv.js';
@@ -258,11 +275,15 @@ export async function POST() {
   return new Response(await queue.result('a'));
 }`,
   );
-  await run(bin('next'), ['build']);
+  for (const [file, text] of Object.entries(WORKFLOW_FILES)) write(file, text);
+  appendFileSync(path.join(project, 'lib/workers.js'), "\nimport './order-workers';\n");
+  t.match(await run(bin('next'), ['build']), /Running TypeScript/, 'the build checks the types');
   const deployed = path.join(folder, 'deployed');
   renameSync(path.join(project, '.next/standalone'), deployed);
   const [port = 0] = await freePorts(1);
   const url = `http://127.0.0.1:${port}`;
+  const spansFile = path.join(folder, 'spans.jsonl');
+  writeFileSync(spansFile, '');
   const server = spawn(process.execPath, [path.join(deployed, 'server.js')], {
     env: {
       ...process.env,
@@ -270,6 +291,7 @@ export async function POST() {
       HOSTNAME: '127.0.0.1',
       NEXT_MANUAL_SIG_HANDLE: 'true',
       DATA_DIRECTORY: path.join(folder, 'next-data'),
+      SPANS_FILE: spansFile,
     },
     stdio: ['ignore', 'ignore', 'inherit'],
   });
@@ -282,6 +304,22 @@ export async function POST() {
   for (const status of [201, 409])
     t.equal((await fetch(`${url}/names/ada`, { method: 'PUT', body: 'x' })).status, status);
   t.equal(await (await fetch(`${url}/greeting`, { method: 'POST' })).text(), 'Hello, Ada');
+
+  const order = await fetch(`${url}/orders`, { method: 'POST', body: '{"cents":500}' });
+  t.strictSame(await order.json(), { paid: '500 EUR', invoice: 'R-500' });
+  // Next.js ends this span after the response, and thus after the spans of all steps.
+  const requestSpan = () => readSpans(spansFile).find(({ name }) => name === 'POST /orders');
+  await until(() => requestSpan() !== undefined, 'the span of the request');
+  const requestTraceId = requestSpan()?.traceId;
+  const namesInTrace = readSpans(spansFile)
+    .filter(({ name, traceId }) => traceId === requestTraceId && /^(send|step) /.test(name))
+    .map(({ name }) => name);
+  t.strictSame(
+    namesInTrace.sort(),
+    ['send invoices', 'send orders', 'step charge', 'step confirm', 'step number'],
+    "the request's trace has the job, its child, and the steps of both",
+  );
+
   server.kill('SIGTERM');
   t.strictSame(await once(server, 'exit'), [0, null], 'the handler of the recipe ends the server');
 });

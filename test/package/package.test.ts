@@ -187,7 +187,7 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
       `the parser of ${name} is packed`,
     );
   }
-  // Together, these pages import all four entry points.
+  // Together, these pages import every entry point except kvd/otel, which frameworks.test.ts covers.
   for (const page of ['README.md', 'docs/TUTORIAL.md', 'docs/LEVEL.md']) {
     const { code = '', prints = /a program/ } = (await programOf(page)) ?? {};
     const program = withAddresses(code, (id) => `127.0.0.1:${port + id - 1}`);
