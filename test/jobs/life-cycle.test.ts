@@ -222,7 +222,7 @@ t.test('finishWith() commits a result together with operations, or neither', asy
     for (const result of [null, 'paid', { paid: true }])
       await t.rejects(job.finish(result as never), {
         code: 'KVD_BAD_REQUEST',
-        message: /use job.finishWith/,
+        message: /job.finishWith/,
       });
     await job.finishWith({ refusal }, op.add('invoices', 1));
     return 'ignored';

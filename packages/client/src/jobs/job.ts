@@ -342,7 +342,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     if (run.abandonment?.isStopped === false) return run.refuseCall(false);
     if (!operations.every(isOperation))
       throw badRequest(
-        'expected operations, as in job.finish(op.put(…), op.add(…)). To store a result, use job.finishWith(result, …)',
+        'expected one argument for each operation: job.finish(op.put(…), op.add(…)), or with a result, job.finishWith(result, op.put(…))',
       );
     return run.endItself(true, (dispatch) => dispatch.finish(json, operations, { ifSignalsRead }));
   }
