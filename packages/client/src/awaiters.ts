@@ -69,8 +69,14 @@ export function awaitingFunctions(): string {
 
 /** True if `callee`, which is running, was called by a program's code, as opposed to the runtime. */
 export function isCalledByProgram(callee: Callee): boolean {
-  const file = stackTrace(callee, 1, ([site]) => (site?.isAsync?.() ? '' : (site?.getFileName() ?? '')));
-  return file !== '' && !file.startsWith('node:');
+  // If the formatter cannot be replaced, the result is an ordinary stack trace.
+  return stackTrace(callee, 1, ([site]) => String(site !== undefined && isInProgram(site))) === 'true';
+}
+
+function isInProgram(site: NodeJS.CallSite): boolean {
+  if (site.isAsync?.()) return false;
+  const file = site.getFileName();
+  return file ? !file.startsWith('node:') : site.isEval();
 }
 
 export type Callee = (...parameters: never[]) => unknown;

@@ -1,9 +1,13 @@
 /** A wait that the handler does not visibly await is refused under `strictSignals`, and otherwise reported (rule H12). */
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
 import type { Job, Queue, WaitForOptions } from '@kvd/client';
 import t from 'tap';
+import { root } from '../../support/cluster.js';
 import { until } from '../../support/kvd-process.js';
 import {
   DAY_MS,
+  follower,
   kv,
   MODES,
   newLimiter,
@@ -206,6 +210,7 @@ const FORWARDED: Record<string, (job: Job) => Promise<unknown>> = {
     return receive(job);
   },
   'a callback': (job) => job.step('prepare', () => undefined).then(() => receive(job)),
+  'a subclass of Promise': (job) => class extends Promise<unknown> {}.resolve(receive(job)),
   'a race': (job) => Promise.race([job.waitFor('x'), job.waitFor('never')]),
   'a Promise.all()': (job) => Promise.all([receive(job), job.step('ask', () => undefined)]),
 };
@@ -276,6 +281,59 @@ t.test(
       }
   },
 );
+
+t.test('forwarding in evaluated code is refused', async (t) => {
+  // oxlint-disable-next-line no-eval
+  const forward = eval('(promise) => new Promise((resolve) => promise.then(resolve))');
+  await t.rejects(resultOf(await start(t, (job) => forward(receive(job)), STRICT)), REFUSAL);
+});
+
+/** `worker` is code that starts a worker for `queue`, whose job has the signal x. `before` runs before kvd is loaded. */
+async function resultInNewProcess(worker: string, flags: string[] = [], before = ''): Promise<string> {
+  const queue = newQueue();
+  await queue.add(null, { id: 'a' });
+  await send(queue, 'x');
+  const program = `${before}
+const { connect } = await import('@kvd/client');
+const kv = await connect({ endpoints: '${follower}', timeoutMs: 60_000 });
+const queue = kv.queue('${queue.name}');
+${worker}
+console.log(String(await queue.result('a').catch(({ message }) => message)));
+await kv.close();`;
+  const args = [...flags, '--input-type=module', '--eval', program];
+  return (await promisify(execFile)(process.execPath, args, { cwd: `${root}/test` })).stdout;
+}
+
+const HOSTS: Record<string, [flags: string[], before: string, inHandler: string]> = {
+  'frozen built-in objects': [['--frozen-intrinsics'], '', ''],
+  'a fixed formatter for stack traces': [
+    [],
+    "Object.defineProperty(Error, 'prepareStackTrace', { value: undefined, writable: false });",
+    '',
+  ],
+  'a wrapper of then() that is added during a job': [
+    [],
+    '',
+    'const { then } = Promise.prototype; Promise.prototype.then = function (a, b) { return then.call(this, a, b); };',
+  ],
+};
+for (const [host, [flags, before, inHandler]] of Object.entries(HOSTS))
+  t.test(`a workflow with strictSignals completes in a process with ${host}`, async (t) => {
+    const worker = `const receive = async (job) => await job.waitFor('x');
+queue.workflow(async (job) => { ${inHandler} return receive(job); }, { strictSignals: true });`;
+    t.equal(await resultInNewProcess(worker, flags, before), '1\n');
+  });
+
+t.test('work() leaves then() alone until a handler waits for a signal', async (t) => {
+  const worker = `const { then } = Promise.prototype;
+queue.work(async (job) => {
+  await job.step('ask', () => undefined);
+  const wasWrapped = Promise.prototype.then !== then;
+  const signal = job.waitFor('x');
+  return [wasWrapped, Promise.prototype.then !== then, await signal].join();
+});`;
+  t.equal(await resultInNewProcess(worker), 'false,true,1\n');
+});
 
 t.test('a forwarded function that has visibly lost takes no signal', async (t) => {
   const queue = await start(t, async (job) => {

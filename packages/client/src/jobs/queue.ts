@@ -277,17 +277,14 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     return worker;
   }
 
-  private withSchema(
-    handler: Handler<Data>,
-    { isWorkflow, strictSignals }: WorkerSettings<Data>,
-  ): Handler<Data> {
+  private withSchema(handler: Handler<Data>, settings: WorkerSettings<Data>): Handler<Data> {
     const { schema } = this;
     if (schema === undefined) return handler;
     return async (job) => {
       const data = await schema.toOutput(job.id, job.text());
-      if (isWorkflow) await schema.checkDeterminism(job.id, job.text(), data);
+      if (settings.isWorkflow) await schema.checkDeterminism(job.id, job.text(), data);
       // The schema may have awaited I/O since the job began.
-      if (isWorkflow || strictSignals) observeForwarding();
+      observeForwarding(settings);
       return await handler(Object.assign(job, { data }));
     };
   }

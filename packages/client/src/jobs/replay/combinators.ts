@@ -8,6 +8,7 @@
  */
 import { AllInputs } from './all-inputs.js';
 import { CallPromise } from './call-promise.js';
+import { setNextInput } from './forwarding.js';
 import { observeRaceInput } from './race-inputs.js';
 import { reacting } from './reacting.js';
 
@@ -79,5 +80,13 @@ function isIterable(value: unknown): value is Iterable<unknown> {
 
 /** Each input is mapped just before the combinator subscribes to it. */
 function* mapped(iterable: Iterable<unknown>, map: (input: unknown) => unknown): Generator<unknown> {
-  for (const input of iterable) yield map(input);
+  for (const input of iterable) {
+    const mappedInput = map(input);
+    setNextInput(mappedInput);
+    try {
+      yield mappedInput;
+    } finally {
+      setNextInput(undefined);
+    }
+  }
 }

@@ -30,7 +30,7 @@ import { type Combination, Combinations } from './combinations.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
 import { DeferredEnds, type End } from './cancellation/deferred-ends.js';
 import type { Failure, NonCancelableScope } from './cancellation/scopes.js';
-import { observeForwarding } from './forwarding.js';
+import { observeForwarding, onSignalWait } from './forwarding.js';
 import { HistoryFeed } from './history-feed.js';
 import { HistoryStore } from './history-store.js';
 import type { LockProbe } from './lock-probe.js';
@@ -207,6 +207,7 @@ export class Execution implements CallContext, ReactingHandler {
     isInScope: boolean,
   ): Promise<unknown> {
     this.onFirstUse();
+    if (type === 'signal') onSignalWait();
     return this.register(this.waits.begin(type, name, build), isInScope);
   }
 
@@ -236,7 +237,7 @@ export class Execution implements CallContext, ReactingHandler {
   private register(call: Call, isInScope: boolean): Promise<unknown> {
     call.isInScope = isInScope;
     // The function that makes this call may be forwarded next, also after a timer of the handler.
-    if (!this.isReacting) observeForwarding();
+    if (!this.isReacting) observeForwarding(this.options);
     this.waits.onUnblocked();
     this.waits.droppedSignals.onCall(call);
     // Handlers that start together react in the same microtasks. A combinator belongs to the one that made the last call.
@@ -369,7 +370,7 @@ export class Execution implements CallContext, ReactingHandler {
   private react(action: () => void): void {
     reacting.add(this);
     queueMicrotask(() => nextTick(() => reacting.delete(this)));
-    observeForwarding();
+    observeForwarding(this.options);
     this.schedule();
     action();
   }

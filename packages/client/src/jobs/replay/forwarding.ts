@@ -9,16 +9,28 @@
 import { sharedAcrossCopies } from '@kvd/protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
 import { type Callee, isCalledByProgram } from '../../awaiters.js';
+import type { ReplayOptions } from './context.js';
 
 type Callback = (value: unknown) => unknown;
 type Then = (this: unknown, onFulfilled?: unknown, onRejected?: unknown) => Promise<unknown>;
 
 /** A minifier does not change a computed name. */
 export const FORWARDING_FRAME = 'kvdForwarding';
+
+interface Wrapping {
+  users: number;
+  /** Set while `then()` is wrapped. */
+  active?:
+    | { readonly original: Then; readonly wrapper: Then; readonly descriptor: PropertyDescriptor }
+    | undefined;
+  /** The input to which a combinator subscribes next. Knowing that saves a stack trace. */
+  nextInput?: unknown;
+}
+
 /** A second wrapper would take the calls of the first for those of a program. */
-const wrapping = sharedAcrossCopies<{ users: number; original?: Then; wrapper?: Then }>('forwarding', {
-  users: 0,
-});
+const wrapping = sharedAcrossCopies<Wrapping>('forwarding', { users: 0 });
+/** True once any handler has waited for a signal. */
+let usesSignals = false;
 
 /** True for the anonymous built-in functions that settle a promise. */
 export function isResolver(callback: unknown): boolean {
@@ -34,44 +46,70 @@ export function isForwarding(then: Callee, onFulfilled: unknown): boolean {
   return isResolver(onFulfilled) && isCalledByProgram(then);
 }
 
-/** Marks forwarding until the pending microtasks have run. */
-export function observeForwarding(): void {
+/** A handler is about to wait for a signal. */
+export function onSignalWait(): void {
+  if (usesSignals) return;
+  usesSignals = true;
+  observeUntilNextTick();
+}
+
+/** Marks forwarding until the pending microtasks have run. That slows promises down, so a plain `work()` does without it if it can. */
+export function observeForwarding({
+  isWorkflow,
+  strictSignals,
+}: Pick<ReplayOptions, 'isWorkflow' | 'strictSignals'>): void {
+  if (isWorkflow || strictSignals || usesSignals) observeUntilNextTick();
+}
+
+function observeUntilNextTick(): void {
   wrapping.users += 1;
   if (wrapping.users === 1) wrap();
   queueMicrotask(() => nextTick(stopObserving));
 }
 
+/** Must be called just before a combinator subscribes to `input`, and with undefined after that. */
+export function setNextInput(input: unknown): void {
+  wrapping.nextInput = input;
+}
+
 /** Calls `promise.then(callback)`, which never counts as forwarding. */
 export function subscribeUnobserved(promise: Promise<unknown>, callback: unknown): void {
-  void (wrapping.original ?? currentThen()).call(promise, callback);
+  void (wrapping.active?.original ?? currentThen()).call(promise, callback);
 }
 
 function currentThen(): Then {
   return Reflect.get(Promise.prototype, 'then') as Then;
 }
 
+/** Returns false if the built-in objects are frozen. An assignment would throw then. */
+function defineThen(descriptor: PropertyDescriptor): boolean {
+  // oxlint-disable-next-line unicorn/no-thenable
+  return Reflect.defineProperty(Promise.prototype, 'then', descriptor);
+}
+
 function wrap(): void {
   const original = currentThen();
+  const descriptor = Reflect.getOwnPropertyDescriptor(Promise.prototype, 'then') as PropertyDescriptor;
   const wrapper: Then = function then(onFulfilled, onRejected) {
-    const isMarked =
-      // Other code may have kept the wrapper.
-      wrapping.wrapper === wrapper &&
-      isForwarding(wrapper, onFulfilled) &&
-      this instanceof Promise &&
-      Object.getPrototypeOf(this) === Promise.prototype;
-    if (!isMarked) return original.call(this, onFulfilled, onRejected);
-    return forward(this, onFulfilled as Callback, onRejected);
+    // Other code may have kept the wrapper, or have wrapped it in turn. Every call then seems to come from a program.
+    const isInPlace = wrapping.active?.wrapper === wrapper && currentThen() === wrapper;
+    if (!isInPlace || this === wrapping.nextInput || !isForwarding(wrapper, onFulfilled))
+      return original.call(this, onFulfilled, onRejected);
+    const resolver = onFulfilled as Callback;
+    if (this instanceof Promise && Object.getPrototypeOf(this) === Promise.prototype)
+      return forward(this, resolver, onRejected);
+    // A subclass has to create the result. A callback ends the trace, which also makes a wait hidden.
+    return original.call(this, (value: unknown) => resolver(value), onRejected);
   };
-  Object.assign(wrapping, { original, wrapper });
-  // This has no effect if the built-in objects are frozen.
-  Reflect.set(Promise.prototype, 'then', wrapper);
+  if (defineThen({ value: wrapper, writable: true })) wrapping.active = { original, wrapper, descriptor };
 }
 
 function stopObserving(): void {
   wrapping.users -= 1;
-  if (wrapping.users > 0) return;
-  if (currentThen() === wrapping.wrapper) Reflect.set(Promise.prototype, 'then', wrapping.original);
-  Object.assign(wrapping, { original: undefined, wrapper: undefined });
+  const { users, active } = wrapping;
+  if (users > 0 || active === undefined) return;
+  wrapping.active = undefined;
+  if (currentThen() === active.wrapper) defineThen(active.descriptor);
 }
 
 /** Has the same effect and result as `promise.then(resolver, onRejected)`. */
