@@ -1,7 +1,7 @@
 /** A wait that the handler does not visibly await is refused under `strictSignals`, and otherwise reported (rule H12). */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import type { Job, Queue, WaitForOptions } from '@kvd/client';
+import { type Job, op, type Queue, type WaitForOptions } from '@kvd/client';
 import t from 'tap';
 import { root } from '../../support/cluster.js';
 import { until } from '../../support/kvd-process.js';
@@ -281,6 +281,27 @@ t.test(
       }
   },
 );
+
+t.test('strictSignals reports a handler that continues unobserved, but not the I/O of a step', async (t) => {
+  const io = (): Promise<unknown> => new Promise((resolve) => setImmediate(resolve));
+  const pauses: [(job: Job) => Promise<unknown>, boolean][] = [
+    [io, true],
+    [(job) => job.step('ask', () => undefined).then(io), true],
+    [(job) => job.step('ask', () => io().then(() => job.step('nested', io))), false],
+    [(job) => job.setProgress(1), false],
+    [(job) => job.transact('note', op.put('note', '')), false],
+    [(job) => job.finishIfSignalsRead(), false],
+  ];
+  for (const [pause, isReported] of pauses)
+    for (const method of ['workflow', 'work'] as const) {
+      const queue = newQueue();
+      await queue.add(null, { id: 'a' });
+      await send(queue, 'x');
+      const worker = queue[method]((job) => pause(job).then(() => receive(job)), { ...QUIET, ...STRICT });
+      t.teardown(() => worker.close({ timeoutMs: 0 }));
+      t.strictSame([await resultOf(queue), hasWarned(queue)], [1, isReported], `${method}: ${String(pause)}`);
+    }
+});
 
 t.test('forwarding in evaluated code is refused', async (t) => {
   // oxlint-disable-next-line no-eval

@@ -192,8 +192,9 @@ export class Execution implements CallContext, ReactingHandler {
   }
 
   step(name: string, request: StepRequest, isInScope: boolean): Promise<unknown> {
-    this.onFirstUse();
     const scope = this.scope.current();
+    if (scope === this.scope) this.waits.hidden.beforeCall();
+    this.onFirstUse();
     if (scope === this.scope) return this.register(this.steps.begin(name, request), isInScope);
     const result = this.steps.runNested(scope, name, request);
     result.catch(() => undefined);
@@ -206,6 +207,7 @@ export class Execution implements CallContext, ReactingHandler {
     build: (target: WaitTarget) => WaitOperation,
     isInScope: boolean,
   ): Promise<unknown> {
+    this.waits.hidden.beforeCall();
     this.onFirstUse();
     if (type === 'signal') onSignalWait();
     return this.register(this.waits.begin(type, name, build), isInScope);

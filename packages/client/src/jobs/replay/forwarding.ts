@@ -61,6 +61,10 @@ export function observeForwarding({
   if (isWorkflow || strictSignals || usesSignals) observeUntilNextTick();
 }
 
+export function isForwardingObserved(): boolean {
+  return wrapping.active !== undefined;
+}
+
 function observeUntilNextTick(): void {
   wrapping.users += 1;
   if (wrapping.users === 1) wrap();

@@ -9,7 +9,9 @@
  */
 import { KvdError } from '@kvd/protocol';
 import { type Call, FINISH_STEP, quoted } from './call.js';
+import { isCallerNeeded } from './call-promise.js';
 import type { CallContext } from './context.js';
+import { isForwardingObserved } from './forwarding.js';
 import type { WaitCall } from './wait-call.js';
 
 export const LOSER_ADVICE =
@@ -27,6 +29,16 @@ export class HiddenWaits {
     private readonly context: CallContext,
     private readonly receivers: ReadonlyMap<string, ReadonlySet<WaitCall>>,
   ) {}
+
+  /** Must be called first thing when the handler makes a call. The function that makes it may have been forwarded unobserved. */
+  beforeCall(): void {
+    if (!this.context.options.strictSignals || isForwardingObserved() || !isCallerNeeded()) return;
+    this.context.warnOnce(
+      'unobserved handler',
+      'strictSignals may miss a race that is written with new Promise',
+      'await timers and I/O only inside of steps, and do not freeze the built-in objects',
+    );
+  }
 
   /** Refuses a wait as early as possible, so that a test finds it whenever its signal comes. */
   onTraced(wait: WaitCall): void {
