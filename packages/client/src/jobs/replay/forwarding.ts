@@ -9,13 +9,17 @@
 import { sharedAcrossCopies } from '@kvd/protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
 import { type Callee, isCalledByProgram } from '../../awaiters.js';
-import type { ReplayOptions } from './context.js';
 
 type Callback = (value: unknown) => unknown;
 type Then = (this: unknown, onFulfilled?: unknown, onRejected?: unknown) => Promise<unknown>;
 
 /** A minifier does not change a computed name. */
 export const FORWARDING_FRAME = 'kvdForwarding';
+
+interface WorkerKind {
+  readonly isWorkflow: boolean;
+  readonly strictSignals: boolean;
+}
 
 interface Wrapping {
   users: number;
@@ -54,10 +58,7 @@ export function onSignalWait(): void {
 }
 
 /** Marks forwarding until the pending microtasks have run. That slows promises down, so a plain `work()` does without it if it can. */
-export function observeForwarding({
-  isWorkflow,
-  strictSignals,
-}: Pick<ReplayOptions, 'isWorkflow' | 'strictSignals'>): void {
+export function observeForwarding({ isWorkflow, strictSignals }: WorkerKind): void {
   if (isWorkflow || strictSignals || usesSignals) observeUntilNextTick();
 }
 
