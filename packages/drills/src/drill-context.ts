@@ -40,6 +40,7 @@ export interface DrillContextOptions {
 const CHAOS_REQUEST_TIMEOUT_MS = 1_000;
 const LEADER_TIMEOUT_MS = 20_000;
 const CONDITION_TIMEOUT_MS = 30_000;
+const WARM_UP_MS = 300;
 
 export class DrillContext {
   readonly network = new DrillNetwork();
@@ -49,6 +50,8 @@ export class DrillContext {
   readonly checks: DrillCheck[] = [];
   /** The origin of all timestamps. It is reset when the load begins. */
   startMs = performance.now();
+  /** When the drill's time is over. */
+  private endMs: number;
 
   constructor(
     readonly setting: DrillSettings,
@@ -56,6 +59,7 @@ export class DrillContext {
     readonly options: DrillContextOptions,
   ) {
     this.random = seededRandom(setting.seed);
+    this.endMs = setting.durationMs;
     this.load = new LoadGenerator(setting, cluster.endpoints, () => this.now);
   }
 
@@ -171,16 +175,24 @@ export class DrillContext {
 
   // Waiting. Methods that wait for a condition throw an Error on timeout.
 
+  /** Lets the load run before the first fault. If a slow machine needs longer for that, the drill ends later. */
+  async warmUp(): Promise<void> {
+    await this.sleep(WARM_UP_MS);
+    const sleptUntilMs = this.now;
+    await this.until('the clients have performed every kind of operation', () => this.load.isWarm);
+    this.endMs += this.now - sleptUntilMs;
+  }
+
   /** Repeats `round` until the drill's time is over, and at least once. `count` begins with 1. */
   async repeat(round: (count: number) => Promise<void>): Promise<void> {
     let count = 0;
     do await round(++count);
-    while (this.now < this.setting.durationMs);
+    while (this.now < this.endMs);
   }
 
   /** Waits until the drill's time is over. */
   sleepUntilEnd(): Promise<void> {
-    return sleep(Math.max(0, this.setting.durationMs - this.now));
+    return sleep(Math.max(0, this.endMs - this.now));
   }
 
   /** Waits for a random time from `fromMs` to `toMs`. */

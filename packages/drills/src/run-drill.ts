@@ -27,7 +27,6 @@ import { DrillContext, type DrillContextOptions } from './drill-context.js';
 const GAP_MS_MAX = 5_000;
 /** Time allowed after all faults are cleared for every client to be served, and for all states to converge. */
 const RECOVERY_MS_MAX = 30_000;
-const WARM_UP_MS = 300;
 const CHECK_MS_MAX = 60_000;
 const PROGRESS_MS = 200;
 /** A replica logs this when the state hashes of the others show that its state has diverged. */
@@ -96,7 +95,7 @@ async function injectFaultsUnderLoad(
     await load.start();
     loadStartMs = context.now;
     progressTimer = setInterval(() => context.options.progress.progress(load, context.now), PROGRESS_MS);
-    await context.sleep(WARM_UP_MS);
+    await context.warmUp();
     await drill.injectFaults(context);
     checkLinkEffects(drill, context);
     context.check('the drill was done', true, `${context.injections.length} injections`);

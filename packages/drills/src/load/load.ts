@@ -41,6 +41,8 @@ import {
 const THINK_MS = 3;
 /** The pause after a failure, which can be immediate if nothing is listening. */
 const FAILURE_PAUSE_MS = 60;
+/** The plain operations that a warm-up takes at least. */
+const WARM_UP_OPERATIONS = 60;
 const READ_OPERATIONS: readonly string[] = ['get', 'scan', 'audit'];
 /** Timeout of operations after all faults have been cleared. */
 const FINAL_TIMEOUT_MS = 15_000;
@@ -68,6 +70,7 @@ export class LoadGenerator {
   private readonly connections: KvdClient[] = [];
   /** One for each client. It resolves when the client has stopped. */
   private loops: readonly Promise<void>[] = [];
+  private plainSuccesses = 0;
   private stopping = false;
 
   /** `endpoints` changes in place when a replica is replaced. `now` returns the milliseconds since the drill began. */
@@ -135,6 +138,13 @@ export class LoadGenerator {
     return [...SHARED_KEYS, ...this.workloads.flatMap((workload) => workload.writeOnceKeys)];
   }
 
+  /** True once every check has operations to look at, however slow the machine is. */
+  get isWarm(): boolean {
+    const { tallies, audits } = this.ledger;
+    const counts = [tallies.transfer.done.size, tallies.add.done.size, audits.length];
+    return this.plainSuccesses >= WARM_UP_OPERATIONS && counts.every((count) => count > 0);
+  }
+
   /** Returns true if every client has completed a write since this time. */
   allSucceededSince(sinceMs: number): boolean {
     return this.lastWrites.every((lastWriteMs) => lastWriteMs > sinceMs);
@@ -195,6 +205,7 @@ export class LoadGenerator {
       const id = this.recorder.invoke(workload.client, call);
       const completion = await client.perform(call);
       this.recorder.complete(id, completion);
+      if (completion.outcome === 'ok') this.plainSuccesses += 1;
       return completion;
     };
     while (!this.stopping) {
