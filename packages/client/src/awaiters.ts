@@ -60,17 +60,36 @@ export function taskNameIn(functions: string): string | undefined {
   return /\bkvdTask\d+\b/.exec(functions)?.[0];
 }
 
-/** The names of the functions on the stack, and then of those that await the current microtask, each after `async:`. */
+/**
+ * The names of the functions on the stack, and then of those that await the current microtask, each after `async:`. As in an
+ * ordinary stack trace, a `Promise.all()` is followed by the position of the input, such as `(index 2)`.
+ */
 export function awaitingFunctions(): string {
-  return stackTrace(awaitingFunctions, FRAMES_MAX, (sites) =>
-    sites.map((site) => `${site.isAsync?.() ? 'async:' : ''}${site.getFunctionName()}`).join(' '),
-  );
+  return stackTrace(awaitingFunctions, FRAMES_MAX, (sites) => sites.map(nameOfSite).join(' '));
+}
+
+function nameOfSite(site: NodeJS.CallSite): string {
+  if (!site.isAsync?.()) return String(site.getFunctionName());
+  const index = site.getPromiseIndex?.() ?? null;
+  return `async:${site.getFunctionName()}${index === null ? '' : ` (index ${index})`}`;
+}
+
+/** False if isCalledByProgram() cannot work, because the formatter of stack traces is fixed. */
+export function canReadCallSites(): boolean {
+  return Reflect.getOwnPropertyDescriptor(Error, 'prepareStackTrace')?.writable !== false;
 }
 
 /** True if `callee`, which is running, was called by a program's code, as opposed to the runtime. */
 export function isCalledByProgram(callee: Callee): boolean {
   // If the formatter cannot be replaced, the result is an ordinary stack trace.
   return stackTrace(callee, 1, ([site]) => String(site !== undefined && isInProgram(site))) === 'true';
+}
+
+/** True if `callee`, which is running, was called by the built-in function of this name, and that by a program's code. */
+export function isCalledThrough(builtIn: string, callee: Callee): boolean {
+  const matches = ([first, second]: readonly NodeJS.CallSite[]): boolean =>
+    first?.getFunctionName() === builtIn && second !== undefined && isInProgram(second);
+  return stackTrace(callee, 2, (sites) => String(matches(sites))) === 'true';
 }
 
 function isInProgram(site: NodeJS.CallSite): boolean {

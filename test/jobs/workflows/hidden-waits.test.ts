@@ -29,8 +29,10 @@ const STRICT = { strictSignals: true };
 const REFUSAL = { code: 'KVD_JOB_FAILED', message: /strictSignals refuses the wait 'x'.*background: true/ };
 
 const resultOf = (queue: Queue): Promise<unknown> => queue.result('a', { timeoutMs: 30_000 });
-const hasWarned = (queue: Queue): boolean =>
-  warnings.some((message) => message.includes(`queue '${queue.name}'`));
+const io = (): Promise<unknown> => new Promise((resolve) => setImmediate(resolve));
+const warningsOf = (queue: Queue): string[] =>
+  warnings.filter((message) => message.includes(`queue '${queue.name}'`));
+const hasWarned = (queue: Queue): boolean => warningsOf(queue).length > 0;
 const hasFailed = async (queue: Queue): Promise<boolean> => (await queue.get('a'))?.state === 'failed';
 async function send(queue: Queue, ...names: string[]): Promise<void> {
   for (const [index, name] of names.entries()) await queue.signal('a', name, index + 1);
@@ -283,7 +285,6 @@ t.test(
 );
 
 t.test('strictSignals reports a handler that continues unobserved, but not the I/O of a step', async (t) => {
-  const io = (): Promise<unknown> => new Promise((resolve) => setImmediate(resolve));
   const pauses: [(job: Job) => Promise<unknown>, boolean][] = [
     [io, true],
     [(job) => job.step('ask', () => undefined).then(io), true],
@@ -301,6 +302,129 @@ t.test('strictSignals reports a handler that continues unobserved, but not the I
       t.teardown(() => worker.close({ timeoutMs: 0 }));
       t.strictSame([await resultOf(queue), hasWarned(queue)], [1, isReported], `${method}: ${String(pause)}`);
     }
+});
+
+const savedThen = Reflect.get(Promise.prototype, 'then');
+const nap = async (job: Job): Promise<void> => {
+  await job.sleep('nap', DAY_MS);
+};
+
+type Forward = (loser: () => Promise<unknown>, resolve: (value: unknown) => void) => unknown;
+/** Each is a way to forward a promise that the wrapper of then() does not see. */
+const UNOBSERVED: Record<string, [before: () => unknown, forward: Forward]> = {
+  'through a saved reference': [() => undefined, (loser, resolve) => savedThen.call(loser(), resolve)],
+  'before its first call, after I/O': [io, (loser, resolve) => Promise.resolve().then(loser).then(resolve)],
+};
+/** Each is pending when the signal x comes. */
+const FALLBACKS: Record<string, (job: Job) => Promise<unknown>> = {
+  'a call': (job) => job.waitFor('y'),
+  'an async function': async (job) => Number(await job.waitFor('y')),
+  'a race': (job) => Promise.race([job.waitFor('y'), nap(job)]),
+  'a Promise.all()': (job) => Promise.all([job.step('ask', () => undefined), job.waitFor('y')]),
+};
+const raceWith =
+  (way: (typeof UNOBSERVED)[string], loser: Handler, fallback: Handler) =>
+  async (job: Job): Promise<unknown> => {
+    const [before, forward] = way;
+    await before();
+    await new Promise((resolve, reject) => {
+      forward(() => loser(job, {}), resolve);
+      Promise.resolve()
+        .then(() => job.sleep('patience', 1))
+        .then(() => resolve(fallback(job, {})), reject);
+    });
+    return job.waitFor('x');
+  };
+
+for (const [how, way] of Object.entries(UNOBSERVED)) {
+  const cases = [
+    ...Object.keys(FORWARDED).map((loser) => [loser, 'an async function'] as const),
+    ...Object.keys(FALLBACKS).map((fallback) => ['an async function', fallback] as const),
+  ];
+  for (const [loser, fallback] of cases)
+    t.test(`${loser} that is forwarded ${how} and loses to ${fallback} is refused or reported`, async (t) => {
+      const handler = raceWith(way, FORWARDED[loser] as Handler, FALLBACKS[fallback] as Handler);
+      for (const begin of [start, startWork])
+        for (const strictSignals of [true, false]) {
+          const queue = await begin(t, handler, { strictSignals });
+          await until(async () => {
+            const { state, waits } = (await queue.get('a')) ?? {};
+            return state === 'failed' || (waits?.x !== undefined && waits.y !== undefined);
+          }, 'the fallback');
+          await send(queue, 'x', 'y');
+          if (strictSignals) await t.rejects(resultOf(queue), REFUSAL);
+          else await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+        }
+    });
+
+  t.test(`strictSignals reports forwarding ${how}, even if the fallback makes no call`, async (t) => {
+    for (const begin of [start, startWork]) {
+      const handler = raceWith(way, receive, () => new Promise(() => undefined));
+      const queue = await begin(t, handler, STRICT);
+      await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+    }
+  });
+}
+
+/** In each, another call is pending when the first of two signals x comes. Each gives [1, 2]. */
+const CONCURRENT: Record<string, (job: Job) => Promise<unknown>> = {
+  'nested branches': async (job) => {
+    const branch = async (): Promise<unknown> => (await Promise.all([receive(job), job.waitFor('y')]))[0];
+    return (await Promise.all([branch(), Promise.all([job.waitFor('y'), receive(job)])]))
+      .flat()
+      .filter((each) => Number(each) < 3);
+  },
+  'a race of a call and a function': async (job) => [
+    await Promise.race([job.waitFor('x'), nap(job)]),
+    await Promise.race([receive(job), job.waitFor('never')]),
+  ],
+  'a function that is awaited later': async (job) => {
+    const later = (async () => Number(await job.waitFor('y')))();
+    const first = await receive(job);
+    await later;
+    return [first, await receive(job)];
+  },
+};
+for (const [what, handler] of Object.entries(CONCURRENT))
+  t.test(`the traces of ${what} are not taken for a hand-written race, also after I/O`, async (t) => {
+    for (const begin of [start, startWork])
+      for (const before of [() => Promise.resolve(), io]) {
+        const queue = await begin(t, (job) => before().then(() => handler(job)));
+        await waitsFor(queue, 'x');
+        await send(queue, 'x', 'x');
+        // The job may have completed.
+        for (const value of [3, 4]) await queue.signal('a', 'y', value).catch(() => undefined);
+        t.strictSame(
+          [await resultOf(queue), warningsOf(queue).filter((each) => !/unread/.test(each))],
+          [[1, 2], []],
+        );
+      }
+  });
+
+t.test('a step whose body awaits another step is not taken for a hand-written race', async (t) => {
+  let release!: (value: undefined) => void;
+  const released = new Promise((resolve) => {
+    release = resolve;
+  });
+  let onBegun!: (value: undefined) => void;
+  const begun = new Promise((resolve) => {
+    onBegun = resolve;
+  });
+  const handler = async (job: Job): Promise<unknown> => {
+    const slow = job.step('slow', () => released);
+    const outer = job.step('outer', async () => {
+      onBegun(undefined);
+      await slow;
+    });
+    const value = await receive(job);
+    release(undefined);
+    await outer;
+    return value;
+  };
+  const queue = await start(t, handler, STRICT);
+  await begun;
+  await send(queue, 'x');
+  t.strictSame([await resultOf(queue), hasWarned(queue)], [1, false]);
 });
 
 t.test('forwarding in evaluated code is refused', async (t) => {
@@ -354,6 +478,22 @@ queue.work(async (job) => {
   return [wasWrapped, Promise.prototype.then !== then, await signal].join();
 });`;
   t.equal(await resultInNewProcess(worker), 'false,true,1\n');
+});
+
+t.test('work() reports a function that was forwarded before the first waitFor of its process', async (t) => {
+  const worker = `queue.work((job) => new Promise((resolve) => {
+  const patience = job.step('ask', () => undefined);
+  const receive = async (...steps) => {
+    await patience;
+    for (const step of steps) await job.step(step, () => undefined);
+    return await job.waitFor('x');
+  };
+  receive().then(resolve);
+  patience.then(() => resolve(receive('fall back')));
+}));
+console.log(await new Promise((resolve) => process.once('warning', ({ message }) => resolve(message))));
+process.exit();`;
+  t.match(await resultInNewProcess(worker), /a signal from 'x#2'/);
 });
 
 t.test('a forwarded function that has visibly lost takes no signal', async (t) => {

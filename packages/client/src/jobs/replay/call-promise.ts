@@ -37,11 +37,22 @@ interface Waiter {
   continuation?: CallPromise<unknown> | undefined;
   /** True if the program has passed the resolver of a `new Promise`, as a hand-written race does. */
   readonly isForwarded?: boolean;
+  /** True if it is a `Promise.race()` or `any()` that also has an input which is not observed. */
+  hasUnobservedRival?: boolean;
+}
+
+/** The way from a promise to the nearest marked one, or to the handler. */
+export interface Link {
+  /** The function through which the value enters it. The inputs of a `Promise.race()` share that. */
+  readonly resolve: unknown;
+  /** See TraceEnd. */
+  readonly branch: string;
 }
 
 /** What depends on a promise. */
 interface Trace {
   readonly promises: Set<CallPromise<unknown>>;
+  readonly links: Link[];
   reachesHandler: boolean;
   isForwarded: boolean;
   length: number;
@@ -70,9 +81,15 @@ interface Resolver {
   readonly listeners: (() => void)[];
 }
 
+/** An input of this class to which a combinator has subscribed. */
+interface CombinedInput {
+  readonly waiter: Waiter;
+  onEnd(end: 'lost' | 'abandoned'): void;
+}
+
 const resolvers = new WeakMap<object, Resolver>();
 /** Set while a combinator subscribes to its inputs. */
-let combinatorEnds: ((end: 'lost' | 'abandoned') => void)[] | undefined;
+let combinedInputs: CombinedInput[] | undefined;
 
 export class CallPromise<T> extends Promise<T> {
   static lastSerial = 0;
@@ -146,14 +163,14 @@ export class CallPromise<T> extends Promise<T> {
     );
   }
 
-  /** Runs a combinator. Returns its result, and for each of its inputs of this class a function that reports its end. */
-  static combine<Result>(combinator: () => Result): [Result, NonNullable<typeof combinatorEnds>] {
-    const outer = combinatorEnds;
-    combinatorEnds = [];
+  /** Runs a combinator. Returns its result, and its inputs of this class. */
+  static combine<Result>(combinator: () => Result): [Result, CombinedInput[]] {
+    const outer = combinedInputs;
+    combinedInputs = [];
     try {
-      return [combinator(), combinatorEnds];
+      return [combinator(), combinedInputs];
     } finally {
-      combinatorEnds = outer;
+      combinedInputs = outer;
     }
   }
 
@@ -260,19 +277,31 @@ export class CallPromise<T> extends Promise<T> {
     return (await this.trace()).reachesHandler;
   }
 
+  /** Like findContinuations(), but changes nothing. */
+  async findLinks(): Promise<Link[]> {
+    return (await this.trace()).links;
+  }
+
   /** Follows every waiter, and those of the marked promises on the way. */
   private async trace(
     onFound?: (waiter: Waiter, continuation: CallPromise<unknown> | undefined) => void,
   ): Promise<Trace> {
-    const result: Trace = { promises: new Set([this]), reachesHandler: false, isForwarded: false, length: 0 };
+    const result: Trace = {
+      promises: new Set([this]),
+      links: [],
+      reachesHandler: false,
+      isForwarded: false,
+      length: 0,
+    };
     for (const promise of result.promises)
       for (const { waiter, demand, resolve } of promise.waiters()) {
         if (demand !== 'awaited') continue;
-        const { mark, reachesHandler, isForwarded, length } = await findMark(resolve as () => void);
+        const { mark, reachesHandler, isForwarded, branch, length } = await findMark(resolve as () => void);
         const continuation = mark as CallPromise<unknown> | undefined;
         result.reachesHandler ||= reachesHandler;
         result.isForwarded ||= isForwarded || waiter.isForwarded === true;
         result.length += length;
+        if (branch !== undefined && !waiter.hasUnobservedRival) result.links.push({ resolve, branch });
         onFound?.(waiter, continuation);
         if (continuation !== undefined) result.promises.add(continuation);
       }
@@ -326,14 +355,17 @@ export class CallPromise<T> extends Promise<T> {
     // Of the races that it has lost in a row, only the last one matters.
     if (this.subscriptions.length > 1 && this.subscriptions.slice(-2).every(CallPromise.hasLost))
       this.subscriptions.splice(-2, 1);
-    const isForwarded = !combinatorEnds && isForwarding(then, onFulfilled);
+    const isForwarded = !combinedInputs && isForwarding(then, onFulfilled);
     const subscription: Subscription = { onFulfilled, onRejected, derived, isForwarded };
     this.subscriptions.push(subscription);
     if (isResolver(onFulfilled))
-      combinatorEnds?.push((end) => {
-        subscription.end = end;
-        this.lostAt = CallPromise.lastSerial;
-        this.onChange(false);
+      combinedInputs?.push({
+        waiter: subscription,
+        onEnd: (end) => {
+          subscription.end = end;
+          this.lostAt = CallPromise.lastSerial;
+          this.onChange(false);
+        },
       });
     this.onChange(true);
     return derived;

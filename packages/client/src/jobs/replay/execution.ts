@@ -278,6 +278,10 @@ export class Execution implements CallContext, ReactingHandler {
     this.host.probe?.onActivity();
   }
 
+  onThenBypassed(): void {
+    if (!this.isInsideStep) this.waits.hidden.onThenBypassed();
+  }
+
   onLoserRejected(loser: Loser, error: unknown): void {
     this.cancellation.inference?.onLoserRejected(loser, error);
   }
@@ -434,11 +438,13 @@ export class Execution implements CallContext, ReactingHandler {
 
   /** Every stopped loser is traced again before the job may be suspended, and whenever it could be canceled. */
   private traceLosers(): Promise<unknown> | undefined {
-    const { steps, order, cancellation } = this;
+    const { steps, waits, order, cancellation } = this;
     const isIdle = order.next === undefined && !steps.isRunning && steps.startable.length === 0;
-    return this.waits.traceLosers(
-      order.throughNext(),
-      isIdle || cancellation.isDue || cancellation.inference?.hasUnawaitedWaits === true,
+    const includesAllStopped =
+      isIdle || cancellation.isDue || cancellation.inference?.hasUnawaitedWaits === true;
+    return (
+      waits.traceLosers(order.throughNext(), includesAllStopped) ??
+      waits.hidden.compareTraces(order.next?.receiver?.call, steps.outstanding, waits.outstanding)
     );
   }
 

@@ -5,10 +5,13 @@
  *
  * So while a handler runs, `Promise.prototype.then` is wrapped, and puts a function with a known name into that link. The callbacks
  * run when they would without it. Any other use of `then()` only calls the original.
+ *
+ * A saved reference to `then` bypasses the wrapper, but still reads `Promise[Symbol.species]`. For `strictSignals`, that is reported.
  */
 import { sharedAcrossCopies } from '@kvd/protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
-import { type Callee, isCalledByProgram } from '../../awaiters.js';
+import { type Callee, canReadCallSites, isCalledByProgram, isCalledThrough } from '../../awaiters.js';
+import { reacting } from './reacting.js';
 
 type Callback = (value: unknown) => unknown;
 type Then = (this: unknown, onFulfilled?: unknown, onRejected?: unknown) => Promise<unknown>;
@@ -27,8 +30,12 @@ interface Wrapping {
   active?:
     | { readonly original: Then; readonly wrapper: Then; readonly descriptor: PropertyDescriptor }
     | undefined;
+  /** Set while `Promise[Symbol.species]` is replaced. Each copy of this package has a listener. */
+  species?: { readonly descriptor: PropertyDescriptor; readonly listeners: Set<() => void> } | undefined;
   /** The input to which a combinator subscribes next. Knowing that saves a stack trace. */
   nextInput?: unknown;
+  /** True while this file calls the original `then()`. */
+  isCallingOriginal?: boolean;
 }
 
 /** A second wrapper would take the calls of the first for those of a program. */
@@ -60,6 +67,7 @@ export function onSignalWait(): void {
 /** Marks forwarding until the pending microtasks have run. That slows promises down, so a plain `work()` does without it if it can. */
 export function observeForwarding({ isWorkflow, strictSignals }: WorkerKind): void {
   if (isWorkflow || strictSignals || usesSignals) observeUntilNextTick();
+  if (strictSignals) observeBypass();
 }
 
 export function isForwardingObserved(): boolean {
@@ -72,6 +80,27 @@ function observeUntilNextTick(): void {
   queueMicrotask(() => nextTick(stopObserving));
 }
 
+function reportBypass(): void {
+  for (const handler of reacting) handler.onThenBypassed();
+}
+
+/** Lasts as long as the wrapper of `then()`. */
+function observeBypass(): void {
+  const descriptor = Reflect.getOwnPropertyDescriptor(Promise, Symbol.species);
+  if (wrapping.active === undefined || descriptor?.get === undefined) return;
+  if (wrapping.species === undefined) {
+    const listeners = new Set<() => void>();
+    const get = function (this: unknown): unknown {
+      if (!wrapping.isCallingOriginal && isCalledThrough('then', get))
+        for (const listener of listeners) listener();
+      return descriptor.get?.call(this);
+    };
+    wrapping.species = { descriptor, listeners };
+    Reflect.defineProperty(Promise, Symbol.species, { get });
+  }
+  wrapping.species.listeners.add(reportBypass);
+}
+
 /** Must be called just before a combinator subscribes to `input`, and with undefined after that. */
 export function setNextInput(input: unknown): void {
   wrapping.nextInput = input;
@@ -79,7 +108,21 @@ export function setNextInput(input: unknown): void {
 
 /** Calls `promise.then(callback)`, which never counts as forwarding. */
 export function subscribeUnobserved(promise: Promise<unknown>, callback: unknown): void {
-  void (wrapping.active?.original ?? currentThen()).call(promise, callback);
+  void callOriginal(wrapping.active?.original ?? currentThen(), promise, callback);
+}
+
+function callOriginal(
+  then: Then,
+  promise: unknown,
+  onFulfilled: unknown,
+  onRejected?: unknown,
+): Promise<unknown> {
+  wrapping.isCallingOriginal = true;
+  try {
+    return then.call(promise, onFulfilled, onRejected);
+  } finally {
+    wrapping.isCallingOriginal = false;
+  }
 }
 
 function currentThen(): Then {
@@ -93,27 +136,33 @@ function defineThen(descriptor: PropertyDescriptor): boolean {
 }
 
 function wrap(): void {
+  if (!canReadCallSites()) return;
   const original = currentThen();
   const descriptor = Reflect.getOwnPropertyDescriptor(Promise.prototype, 'then') as PropertyDescriptor;
   const wrapper: Then = function then(onFulfilled, onRejected) {
     // Other code may have kept the wrapper, or have wrapped it in turn. Every call then seems to come from a program.
     const isInPlace = wrapping.active?.wrapper === wrapper && currentThen() === wrapper;
-    if (!isInPlace || this === wrapping.nextInput || !isForwarding(wrapper, onFulfilled))
-      return original.call(this, onFulfilled, onRejected);
+    const isObserved = isInPlace || wrapping.species !== undefined;
+    if (!isObserved || this === wrapping.nextInput || !isForwarding(wrapper, onFulfilled))
+      return callOriginal(original, this, onFulfilled, onRejected);
+    // That counts as a bypass, unless the present wrapper is the caller.
+    if (!isInPlace) return original.call(this, onFulfilled, onRejected);
     const resolver = onFulfilled as Callback;
     if (this instanceof Promise && Object.getPrototypeOf(this) === Promise.prototype)
       return forward(this, resolver, onRejected);
     // A subclass has to create the result. A callback ends the trace, which also makes a wait hidden.
-    return original.call(this, (value: unknown) => resolver(value), onRejected);
+    return callOriginal(original, this, (value: unknown) => resolver(value), onRejected);
   };
   if (defineThen({ value: wrapper, writable: true })) wrapping.active = { original, wrapper, descriptor };
 }
 
 function stopObserving(): void {
   wrapping.users -= 1;
-  const { users, active } = wrapping;
+  const { users, active, species } = wrapping;
   if (users > 0 || active === undefined) return;
   wrapping.active = undefined;
+  wrapping.species = undefined;
+  if (species !== undefined) Reflect.defineProperty(Promise, Symbol.species, species.descriptor);
   if (currentThen() === active.wrapper) defineThen(active.descriptor);
 }
 

@@ -5,14 +5,16 @@
  * Rule H12: unless the handler has declared it with `background: true`, a hidden wait fails the job under `strictSignals`. Without
  *   that option, the worker warns if it takes a signal that another wait could have had.
  * Why that finds losers: a trace ends at a race that has settled, and each wait is traced just before it receives a signal. A
- *   `new Promise` can be decided without having settled, so a wait that is forwarded to one is hidden too.
+ *   `new Promise` can be decided without having settled, so a wait that is forwarded to one is hidden too (forwarding.ts,
+ *   merged-traces.ts).
  */
 import { KvdError } from '@kvd/protocol';
 import { type Call, FINISH_STEP, quoted } from './call.js';
 import { isCallerNeeded } from './call-promise.js';
 import type { CallContext } from './context.js';
 import { isForwardingObserved } from './forwarding.js';
-import type { WaitCall } from './wait-call.js';
+import { callsBeside, mergesWithAny } from './merged-traces.js';
+import { WaitCall } from './wait-call.js';
 
 export const LOSER_ADVICE =
   'pass the call of waitFor() itself to Promise.race(), use its timeoutMs in place of a timer, ' +
@@ -23,6 +25,8 @@ export class HiddenWaits {
   private readonly takers = new Map<string, WaitCall>();
   /** True once any hidden wait has received a signal. */
   private hasReceived = false;
+  /** The wait that has been compared with the other calls since its latest trace. */
+  private compared: WaitCall | undefined;
 
   /** `receivers`: the outstanding waits for each signal. */
   constructor(
@@ -32,16 +36,32 @@ export class HiddenWaits {
 
   /** Must be called first thing when the handler makes a call. The function that makes it may have been forwarded unobserved. */
   beforeCall(): void {
-    if (!this.context.options.strictSignals || isForwardingObserved() || !isCallerNeeded()) return;
-    this.context.warnOnce(
-      'unobserved handler',
-      'strictSignals may miss a race that is written with new Promise',
-      'await timers and I/O only inside of steps, and do not freeze the built-in objects',
-    );
+    if (this.context.options.strictSignals && !isForwardingObserved() && isCallerNeeded())
+      this.warnOfUnobserved(
+        'await timers and I/O only inside of steps, and do not freeze the built-in objects',
+      );
+  }
+
+  onThenBypassed(): void {
+    if (this.context.options.strictSignals)
+      this.warnOfUnobserved('call then() as a method of the promise, not through a saved reference');
+  }
+
+  /** Must be called before the handler receives the outcome of `next`. Returns undefined if there is nothing to find out. */
+  compareTraces(next: Call | undefined, ...outstanding: Iterable<Call>[]): Promise<void> | undefined {
+    if (!(next instanceof WaitCall) || next.end?.record.outcome !== 'signal') return undefined;
+    if (next === this.compared || next.isBackground || isHidden(next)) return undefined;
+    this.compared = next;
+    const others = callsBeside(next, ...outstanding);
+    if (others.length === 0) return undefined;
+    return mergesWithAny(next, others).then((merges) => {
+      next.promise.isForwarded ||= merges;
+    });
   }
 
   /** Refuses a wait as early as possible, so that a test finds it whenever its signal comes. */
   onTraced(wait: WaitCall): void {
+    if (wait === this.compared) this.compared = undefined;
     if (wait.type !== 'signal' || wait.isSettled) return;
     if (!['awaited', 'listened'].includes(wait.promise.demand) || !this.admits(wait)) return;
     // A call whose promise is unused receives no outcome, but the cluster gives it the signal all the same.
@@ -95,6 +115,14 @@ export class HiddenWaits {
 
   private rivalsOf(wait: WaitCall): WaitCall[] {
     return [...(this.receivers.get(wait.name) ?? [])].filter((each) => each !== wait && !each.isSettled);
+  }
+
+  private warnOfUnobserved(advice: string): void {
+    this.context.warnOnce(
+      'unobserved handler',
+      'strictSignals may miss a race that is written with new Promise',
+      advice,
+    );
   }
 
   private warn(wait: WaitCall, rival: WaitCall): void {
