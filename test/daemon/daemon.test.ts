@@ -206,6 +206,13 @@ test('a usage error exits with code 2 and a one-line explanation', async (t) => 
   t.match(help.stdout, /--election-timeout-ms/);
 });
 
+test('the path of the data directory may pass through a directory that does not exist', async (t) => {
+  const directory = t.testdir({});
+  const kvd = await new KvdProcess(t, one(first(await freePorts(1)), `${directory}/missing/../data`)).ready();
+  t.equal(await kvd.kill('SIGTERM'), 0);
+  t.same(readdirSync(directory), ['data']);
+});
+
 test('kvd waits for an address that its machine does not have yet, and can be stopped meanwhile', async (t) => {
   const port = first(await freePorts(1));
   const kvd = new KvdProcess(t, one(port, join(t.testdir({}), 'data'), '--listen', '203.0.113.1:1'));

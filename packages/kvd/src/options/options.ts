@@ -3,6 +3,7 @@
  * no file except the --config file, and prints nothing. Every error is a StartError (exit 2).
  */
 import { readFileSync } from 'node:fs';
+import { normalize } from 'node:path';
 import { JsonError, parseJson, readPlainText, fsErrorReason } from '@kvd/protocol';
 import * as v from 'valibot';
 import { badUsage, type StartError } from '../process/exit-codes.js';
@@ -190,7 +191,7 @@ function toOptions(values: OptionValues, bootstrapOptions: KvdOptions['bootstrap
     allowHosts: required(values, 'allow-host'),
     allowOrigins: required(values, 'allow-origin'),
     witness: witnessOf(values, id),
-    dataDirectory: required(values, 'data'),
+    dataDirectory: withoutDetours(required(values, 'data')),
     tls: tlsOf(values),
     tickMs: values['tick-ms'] ?? fractionOf(heartbeatMs, 2, TICK_MS),
     electionTimeoutMs,
@@ -296,4 +297,9 @@ function witnessOf({ witness = false, peers, join }: OptionValues, id: number): 
   if (ownEntry !== undefined) return witness || ownEntry.role === 'witness';
   if (witness) return true;
   return join === undefined ? null : false;
+}
+
+/** Storage resolves `a/../b` without looking at `a`, but a system call needs `a` to exist. All parts must mean the same directory. */
+function withoutDetours(directory: string): string {
+  return directory.includes('..') ? normalize(directory) : directory;
 }
