@@ -330,6 +330,25 @@ t.test('a suspect that waits for an idle worker does not hold back the jobs behi
   t.equal(await queue.result('suspect', DEADLINE), 'done');
 });
 
+t.test('a worker warns that a suspect needs a second worker for the job that it awaits', async (t) => {
+  const queue = kv.queue('awaiting-suspect');
+  await queue.add('poison', { id: 'suspect', attempts: 2 });
+  await runUntilCrash(t, kv, follower, [queue.name]);
+  const warnings: string[] = [];
+  const onWarning = ({ message }: Error): number => warnings.push(message);
+  process.on('warning', onWarning);
+  t.teardown(() => process.off('warning', onWarning));
+  work(
+    t,
+    queue,
+    async (job) => (job.id === 'suspect' ? queue.result((await queue.add('other')).id) : 'done'),
+    2,
+  );
+  await until(async () => warnings.some((each) => /'suspect'.*second worker/.test(each)), 'the warning');
+  work(t, queue, () => 'done', 1);
+  t.equal(await queue.result('suspect', DEADLINE), 'done');
+});
+
 t.test('a suspect that has run until it was suspended resumes beside other jobs', async (t) => {
   const queue = kv.queue('resumed');
   await queue.add('poison', { id: 'workflow', attempts: 2 });

@@ -566,6 +566,12 @@ export class Worker<Data = unknown> {
     const { assigned } = dispatch;
     const { run } = task.handler as RunningHandler<Data>;
     const start = (): Promise<RunEnd> => this.runWithinConcurrency(dispatch, task, isCached);
+    if (isIsolated(assigned) && !isCached)
+      this.warnOnce(
+        'isolation',
+        `job '${dispatch.reference.id}' of queue '${this.queue.keys.queue}' is suspected of crashing its worker, and runs alone`,
+        'the other jobs of the queue need a second worker until it ends, also any whose result() it awaits',
+      );
     try {
       return await (hasLostWorker(assigned) && !isCached
         ? runSuspect(start, isIsolated(assigned), [this.closing.signal, run.signal])
