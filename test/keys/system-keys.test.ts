@@ -182,6 +182,54 @@ t.test('erasing a job erases its descendants, and the copy of its result', async
   );
 });
 
+t.test('erasing a job erases a retried child, but no later job with its id', async (t) => {
+  const parents = kv.queue<string>('retrying');
+  const children = kv.queue<string>('retried');
+  const workers = [
+    parents.work(async (job) => {
+      await job.call('child', children, job.data, { id: job.id, attempts: 1 }).catch(String);
+      await job.waitFor('end');
+    }),
+    children.work(() => Promise.reject(new Error('no')), { onFailed: () => undefined }),
+  ];
+  t.teardown(() => Promise.all(workers.map((worker) => worker.close())));
+  const erasers = {
+    client: (id: string) => parents.erase(id),
+    http: (job: string) => post('erase', { queue: parents.name, job }),
+  };
+  const fates = ['retried', 'reused', 'loaded'];
+  const ids = Object.keys(erasers).flatMap((api) => fates.map((fate) => `${api}-${fate}`));
+  for (const id of ids) {
+    await parents.add(`patient-${id}`, { id });
+    await until(async () => (await parents.get(id))?.waits?.end !== undefined, 'the failure of the child');
+  }
+  await Promise.all(workers.map((worker) => worker.close()));
+  for (const [api, erase] of Object.entries(erasers)) {
+    await children.retry(`${api}-retried`);
+    t.notMatch(await erase(`${api}-retried`), { childrenUnknown: true });
+    t.notOk(await historyHas(`patient-${api}-retried`));
+
+    await children.cancel(`${api}-reused`);
+    await children.add('another patient', { id: `${api}-reused` });
+    t.notMatch(await erase(`${api}-reused`), { childrenUnknown: true });
+    t.match(await children.get(`${api}-reused`), { data: 'another patient' });
+    await children.retry(`${api}-loaded`);
+  }
+
+  const prefix = 'kvd/queue/retr';
+  const file = path.join(t.testdir({ 'dump.jsonl': await kvctl('dump', prefix) }), 'dump.jsonl');
+  await kv.delete({ prefix });
+  await kvctl('load', file);
+  for (const [api, erase] of Object.entries(erasers)) {
+    t.match(
+      await erase(`${api}-loaded`),
+      { childrenUnknown: true },
+      'a load hides whether it is the same job',
+    );
+    t.ok(await children.get(`${api}-loaded`));
+  }
+});
+
 t.test('a fan-out that exceeds a transaction is loaded, restored and erased whole', async (t) => {
   const prefix = 'kvd/queue/fan';
   const lease = await kv.lease.grant({ ttlMs: 60_000 });

@@ -43,8 +43,8 @@ export interface EraseResult {
   /** The revision that the erasure created. */
   readonly revision: number;
   /**
-   * Set by `queue.erase()` if the job may have had child jobs that could not be found, because the history is compacted or
-   * the token may not read it. If it had any, erase them by their own ids.
+   * Set by `queue.erase()` if the job may have had child jobs that could not be found, because the history is compacted, predates
+   * a load, or may not be read with this token. If it had any, erase them by their own ids.
    */
   readonly childrenUnknown?: true;
 }

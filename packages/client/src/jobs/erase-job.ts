@@ -2,10 +2,9 @@
 import {
   findJobRelatives,
   type JobErasureTarget,
-  type JobRelative,
+  type JobRelatives,
   jobTargetOf,
   KvdError,
-  mayHaveLostLinks,
   type VersionReader,
   withCause,
 } from '@kvd/protocol';
@@ -41,12 +40,11 @@ export async function eraseJob(
   }
 }
 
-/** `isPartial`: the job may have had further children. */
 async function familyOf(
   reads: HistoryReads,
   job: JobErasureTarget,
   options: EraseOptions,
-): Promise<{ readonly relatives: readonly JobRelative[]; readonly isPartial: boolean }> {
+): Promise<JobRelatives> {
   const readOptions = { ...commonOptionsOf(options), consistency: 'linearizable' } as const;
   const reader: VersionReader = {
     current: (range) => reads.scan({ ...range, ...readOptions }),
@@ -57,8 +55,7 @@ async function familyOf(
     compactRevision: ({ from }) => reads.compactRevisionOf(from, readOptions),
   };
   try {
-    const relatives = await findJobRelatives(reader, job);
-    return { relatives, isPartial: await mayHaveLostLinks(reader, job) };
+    return await findJobRelatives(reader, job);
   } catch (error) {
     if (!(error instanceof KvdError && error.code === 'KVD_FORBIDDEN')) throw error;
     // The permission to erase does not include reading.

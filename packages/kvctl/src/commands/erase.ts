@@ -188,7 +188,7 @@ async function runErase(
     );
     if (childrenUnknown)
       out.log(
-        'kvctl: not all of the history could be searched; if a job with this id was deleted earlier and left child jobs behind, erase them by their own ids',
+        'kvctl: the history may not show all child jobs; if a deleted job with this id has left some behind, or a child was retried, erase them by their own ids',
       );
     if (erased === 0 && target.type === 'key' && printable(target.key).endsWith('/'))
       out.hint('this erased only the key of exactly that name; use --prefix to erase the keys below it');

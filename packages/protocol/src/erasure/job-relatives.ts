@@ -1,7 +1,7 @@
 /**
  * Finds what must be erased together with a job, by reading keys and their history (SYSTEM-KEYS.md). The state machine
- * follows the links in the current keys. The links of a deleted job are only in the history, which apply cannot read,
- * so the client or the HTTP route erases those relatives first.
+ * follows the links in the current keys. The links of a deleted job or a retried child are only in the history, which apply
+ * cannot read, so the client or the HTTP route erases those relatives first.
  *
  * Rule: a relative is listed after its own descendants.
  * Why: erasing a job hides its links. In this order, a call that is interrupted finds the rest when it is repeated.
@@ -20,7 +20,7 @@ import type { ErasureTarget } from './erasures.js';
 
 export type JobErasureTarget = Extract<ErasureTarget, { readonly type: 'job' }>;
 
-type Version = Pick<Entry, 'value' | 'modRevision'> & {
+type Version = Pick<Entry, 'value' | 'createRevision' | 'modRevision'> & {
   readonly key: string | Uint8Array;
 };
 
@@ -44,27 +44,32 @@ export interface JobRelative {
   readonly revision: number;
 }
 
-export async function findJobRelatives(
-  reader: VersionReader,
-  root: JobErasureTarget,
-): Promise<readonly JobRelative[]> {
+export interface JobRelatives {
+  readonly relatives: readonly JobRelative[];
+  /** True if the job may have had further children. */
+  readonly isPartial: boolean;
+}
+
+export async function findJobRelatives(reader: VersionReader, root: JobErasureTarget): Promise<JobRelatives> {
   const relatives = await copiesOfResult(reader, root);
+  let hasUncertainChild = false;
   const linksOf = linkFinder(reader);
   // A Map's iterator also visits the entries that are added meanwhile.
   const family = new Map([[nameOf(root), root]]);
   for (const parent of family.values()) {
     for (const link of await linksOf(parent)) {
-      if (family.has(nameOf(link.child)) || !(await isStillChild(reader, parent, link))) continue;
+      if (family.has(nameOf(link.child))) continue;
+      const relation = await relationOf(reader, parent, link);
+      hasUncertainChild ||= relation === 'uncertain';
+      if (relation === 'uncertain' || relation === 'unrelated') continue;
       family.set(nameOf(link.child), link.child);
-      relatives.push({ target: link.child, isLinked: link.isCurrent, revision: link.revision });
+      const isLinked = link.isCurrent && relation === 'child';
+      relatives.push({ target: link.child, isLinked, revision: link.revision });
     }
   }
-  return relatives.reverse();
-}
-
-/** True if links may be in the compacted history. The age of the job proves nothing, because an earlier one may have had its id. */
-export async function mayHaveLostLinks(reader: VersionReader, root: JobErasureTarget): Promise<boolean> {
-  return (await reader.compactRevision(keyOf(root, 'job'))) > 0;
+  // Links may be in the compacted history. The age of the job proves nothing, because an earlier one may have had its id.
+  const isPartial = hasUncertainChild || (await reader.compactRevision(keyOf(root, 'job'))) > 0;
+  return { relatives: relatives.reverse(), isPartial };
 }
 
 /** Returns the job that a stored record names, or null if no job can have that queue and id. */
@@ -125,22 +130,30 @@ async function readLinks(reader: VersionReader, prefix: string): Promise<LinksBy
   return byParent;
 }
 
-/** Rule K4: a later job with the child's id is left alone, and so is an unfinished job that never named this parent. */
-async function isStillChild(
+/**
+ * What the job with the child's id is to the parent (rule K4):
+ * - `child`: a current wait would lead the state machine to it.
+ * - `former child`: it has been retried or changed since the wait ended, but the history shows that it is the same job.
+ * - `uncertain`: it is older than the end of the wait, but the history does not show that it has named this parent.
+ */
+async function relationOf(
   reader: VersionReader,
   parent: JobErasureTarget,
   { child, revision }: Link,
-): Promise<boolean> {
+): Promise<'child' | 'former child' | 'uncertain' | 'unrelated'> {
   const [half] = await all(reader.current(keyOf(child, 'parent')));
   const named = half === undefined ? null : jobTargetOf(parseRecordJson(Buffer.from(half.value).toString()));
-  if (named !== null) return nameOf(named) === nameOf(parent);
+  if (named !== null && nameOf(named) === nameOf(parent)) return 'child';
   const [record] = await all(reader.current(keyOf(child, 'job')));
-  if (record === undefined) return true;
-  if (record.modRevision > revision) return false;
+  if (record === undefined) return named === null ? 'child' : 'unrelated';
+  if (record.createRevision > revision) return 'unrelated';
+  if (named !== null) return 'uncertain';
   const ends = await all(reader.current(keyOf(child, 'done')), reader.current(keyOf(child, 'failed')));
-  return (
-    ends.length > 0 || (await parentsOf(reader, child)).some(({ job }) => nameOf(job) === nameOf(parent))
+  if (ends.length > 0 && record.modRevision <= revision) return 'child';
+  const hasNamedParent = (await parentsOf(reader, child)).some(
+    ({ job, sinceRevision }) => nameOf(job) === nameOf(parent) && sinceRevision >= record.createRevision,
   );
+  return hasNamedParent ? 'former child' : 'uncertain';
 }
 
 /** The parents' waits for this job that the state machine cannot find. */
@@ -165,16 +178,22 @@ async function copiesOfResult(reader: VersionReader, child: JobErasureTarget): P
   return copies;
 }
 
-/** The jobs that `parent/ID` names or has named, each with the name of its wait. */
-async function parentsOf(
-  reader: VersionReader,
-  child: JobErasureTarget,
-): Promise<readonly { readonly job: JobErasureTarget; readonly name: string }[]> {
+interface Parent {
+  readonly job: JobErasureTarget;
+  /** The name of its wait. */
+  readonly name: string;
+  readonly sinceRevision: number;
+}
+
+/** The jobs that `parent/ID` names or has named. */
+async function parentsOf(reader: VersionReader, child: JobErasureTarget): Promise<readonly Parent[]> {
   const range = keyOf(child, 'parent');
-  return (await all(reader.current(range), reader.former(range))).flatMap(({ value }) => {
+  return (await all(reader.current(range), reader.former(range))).flatMap(({ value, modRevision }) => {
     const record = (parseRecordJson(Buffer.from(value).toString()) ?? {}) as { readonly name?: unknown };
     const job = jobTargetOf(record);
-    return job !== null && typeof record.name === 'string' ? { job, name: record.name } : [];
+    return job !== null && typeof record.name === 'string'
+      ? { job, name: record.name, sinceRevision: modRevision }
+      : [];
   });
 }
 

@@ -50,7 +50,7 @@ const ERASE_RESULT = component(
       id: ERASED.id,
       erased: ERASED.erased,
       childrenUnknown: boolean(
-        'Present if the job may have had child jobs that only the compacted history linked to it.',
+        'Present if the job may have had child jobs that the retained history does not link to it.',
       ),
       wouldErase: integer('The number of keys that would be deleted.'),
     },

@@ -14,7 +14,6 @@ import {
   INTERNAL_TOKEN,
   type KeyRange,
   KvdError,
-  mayHaveLostLinks,
   partialObjectRefusal,
   rangesOfErasure,
   readErasureTarget,
@@ -64,9 +63,7 @@ export async function postErase(call: HttpCall, targets: ErasureRouteTargets): P
   if (target.type !== 'job' || targets.replica.refusalOf(erasePermissions(target), call.token) !== null)
     return mutate({ type: 'erase', target });
 
-  const reader = versionReaderOf(call, targets);
-  const relatives = await findJobRelatives(reader, target);
-  const isPartial = await mayHaveLostLinks(reader, target);
+  const { relatives, isPartial } = await findJobRelatives(versionReaderOf(call, targets), target);
   for (const relative of relatives) checkPermission(call, targets, relative.target);
   const results: Extract<SuccessResult, { type: 'erased' }>[] = [];
   const collect: ResultRenderer = (result) => {
@@ -151,7 +148,7 @@ async function dryRun(
   if (refusal !== null) return httpErrorResponse('KVD_BAD_REQUEST', refusal);
   const covered = [erasureTargetAt(target, version)];
   const relatives =
-    target.type === 'job' ? await findJobRelatives(versionReaderOf(call, targets), target) : [];
+    target.type === 'job' ? (await findJobRelatives(versionReaderOf(call, targets), target)).relatives : [];
   for (const relative of relatives) {
     checkPermission(call, targets, relative.target);
     if (!relative.isLinked || supports(version, 'scoped-erasure')) covered.push(relative.target);
