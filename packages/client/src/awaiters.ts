@@ -85,11 +85,13 @@ export function isCalledByProgram(callee: Callee): boolean {
   return stackTrace(callee, 1, ([site]) => String(site !== undefined && isInProgram(site))) === 'true';
 }
 
-/** True if `callee`, which is running, was called by the built-in function of this name, and that by a program's code. */
-export function isCalledThrough(builtIn: string, callee: Callee): boolean {
-  const matches = ([first, second]: readonly NodeJS.CallSite[]): boolean =>
-    first?.getFunctionName() === builtIn && second !== undefined && isInProgram(second);
-  return stackTrace(callee, 2, (sites) => String(matches(sites))) === 'true';
+/** If a program has called the built-in function of this name, and that has called `callee`, returns its file. Otherwise ''. */
+export function fileThatCallsThrough(builtIn: string, callee: Callee): string {
+  return stackTrace(callee, 2, ([first, second]) =>
+    first?.getFunctionName() === builtIn && second !== undefined && isInProgram(second)
+      ? (second.getFileName() ?? 'evaluated code')
+      : '',
+  );
 }
 
 function isInProgram(site: NodeJS.CallSite): boolean {

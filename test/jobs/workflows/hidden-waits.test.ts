@@ -352,8 +352,7 @@ for (const [how, way] of Object.entries(UNOBSERVED)) {
             return state === 'failed' || (waits?.x !== undefined && waits.y !== undefined);
           }, 'the fallback');
           await send(queue, 'x', 'y');
-          if (strictSignals) await t.rejects(resultOf(queue), REFUSAL);
-          else await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+          await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
         }
     });
 
@@ -378,6 +377,16 @@ const CONCURRENT: Record<string, (job: Job) => Promise<unknown>> = {
     await Promise.race([job.waitFor('x'), nap(job)]),
     await Promise.race([receive(job), job.waitFor('never')]),
   ],
+  'a race of two functions': async (job) => [
+    await Promise.race([receive(job), nap(job)]),
+    await Promise.race([receive(job), nap(job)]),
+  ],
+  'a race with a thenable': async (job) => {
+    // oxlint-disable-next-line unicorn/no-thenable
+    const thenable = { then: (onFulfilled: () => void) => void nap(job).then(onFulfilled, onFulfilled) };
+    return [await Promise.race([job.waitFor('x'), thenable]), await receive(job)];
+  },
+  'two protected scopes': (job) => Promise.all([job.nonCancelable(receive), job.nonCancelable(receive)]),
   'a function that is awaited later': async (job) => {
     const later = (async () => Number(await job.waitFor('y')))();
     const first = await receive(job);
@@ -416,15 +425,15 @@ t.test('a step whose body awaits another step is not taken for a hand-written ra
       onBegun(undefined);
       await slow;
     });
-    const value = await receive(job);
+    const values = [await receive(job), await receive(job)];
     release(undefined);
     await outer;
-    return value;
+    return values;
   };
-  const queue = await start(t, handler, STRICT);
+  const queue = await start(t, handler);
   await begun;
-  await send(queue, 'x');
-  t.strictSame([await resultOf(queue), hasWarned(queue)], [1, false]);
+  await send(queue, 'x', 'x');
+  t.strictSame([await resultOf(queue), hasWarned(queue)], [[1, 2], false]);
 });
 
 t.test('forwarding in evaluated code is refused', async (t) => {

@@ -37,8 +37,6 @@ interface Waiter {
   continuation?: CallPromise<unknown> | undefined;
   /** True if the program has passed the resolver of a `new Promise`, as a hand-written race does. */
   readonly isForwarded?: boolean;
-  /** True if it is a `Promise.race()` or `any()` that also has an input which is not observed. */
-  hasUnobservedRival?: boolean;
 }
 
 /** The way from a promise to the nearest marked one, or to the handler. */
@@ -81,15 +79,9 @@ interface Resolver {
   readonly listeners: (() => void)[];
 }
 
-/** An input of this class to which a combinator has subscribed. */
-interface CombinedInput {
-  readonly waiter: Waiter;
-  onEnd(end: 'lost' | 'abandoned'): void;
-}
-
 const resolvers = new WeakMap<object, Resolver>();
 /** Set while a combinator subscribes to its inputs. */
-let combinedInputs: CombinedInput[] | undefined;
+let combinatorEnds: ((end: 'lost' | 'abandoned') => void)[] | undefined;
 
 export class CallPromise<T> extends Promise<T> {
   static lastSerial = 0;
@@ -163,14 +155,14 @@ export class CallPromise<T> extends Promise<T> {
     );
   }
 
-  /** Runs a combinator. Returns its result, and its inputs of this class. */
-  static combine<Result>(combinator: () => Result): [Result, CombinedInput[]] {
-    const outer = combinedInputs;
-    combinedInputs = [];
+  /** Runs a combinator. Returns its result, and for each of its inputs of this class a function that reports its end. */
+  static combine<Result>(combinator: () => Result): [Result, NonNullable<typeof combinatorEnds>] {
+    const outer = combinatorEnds;
+    combinatorEnds = [];
     try {
-      return [combinator(), combinedInputs];
+      return [combinator(), combinatorEnds];
     } finally {
-      combinedInputs = outer;
+      combinatorEnds = outer;
     }
   }
 
@@ -301,7 +293,7 @@ export class CallPromise<T> extends Promise<T> {
         result.reachesHandler ||= reachesHandler;
         result.isForwarded ||= isForwarded || waiter.isForwarded === true;
         result.length += length;
-        if (branch !== undefined && !waiter.hasUnobservedRival) result.links.push({ resolve, branch });
+        if (branch !== undefined) result.links.push({ resolve, branch });
         onFound?.(waiter, continuation);
         if (continuation !== undefined) result.promises.add(continuation);
       }
@@ -355,17 +347,14 @@ export class CallPromise<T> extends Promise<T> {
     // Of the races that it has lost in a row, only the last one matters.
     if (this.subscriptions.length > 1 && this.subscriptions.slice(-2).every(CallPromise.hasLost))
       this.subscriptions.splice(-2, 1);
-    const isForwarded = !combinedInputs && isForwarding(then, onFulfilled);
+    const isForwarded = !combinatorEnds && isForwarding(then, onFulfilled);
     const subscription: Subscription = { onFulfilled, onRejected, derived, isForwarded };
     this.subscriptions.push(subscription);
     if (isResolver(onFulfilled))
-      combinedInputs?.push({
-        waiter: subscription,
-        onEnd: (end) => {
-          subscription.end = end;
-          this.lostAt = CallPromise.lastSerial;
-          this.onChange(false);
-        },
+      combinatorEnds?.push((end) => {
+        subscription.end = end;
+        this.lostAt = CallPromise.lastSerial;
+        this.onChange(false);
       });
     this.onChange(true);
     return derived;

@@ -48,13 +48,11 @@ function wrap(name: (typeof NAMES)[number]): () => boolean {
       };
       const isObserved = receiver === Promise && (isRace || handler !== undefined) && isIterable(iterable);
       const observed = isObserved ? mapped(iterable, observe) : iterable;
-      const [combined, calls] = CallPromise.combine(() => original.call(receiver, observed));
+      const [combined, ends] = CallPromise.combine(() => original.call(receiver, observed));
       handler?.onCombinator({ result: combined, inputs, isRace });
-      if (calls.length === 0 || name === 'allSettled') return combined;
-      if (isRace && calls.length < inputs.filter((input) => input instanceof Promise).length)
-        for (const { waiter } of calls) waiter.hasUnobservedRival = true;
+      if (ends.length === 0 || name === 'allSettled') return combined;
       const report = (): void => {
-        for (const call of calls) call.onEnd(isRace ? 'lost' : 'abandoned');
+        for (const end of ends) end(isRace ? 'lost' : 'abandoned');
         branches?.onFailed();
       };
       const onFulfilled = (value: unknown): unknown => {

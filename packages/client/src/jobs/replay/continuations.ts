@@ -89,9 +89,9 @@ export function findMarkOfCaller(): TraceEnd {
 
 function branchIn(functions: string, end: string | undefined): string | undefined {
   if (end === undefined) return undefined;
-  const endAt = functions.indexOf(end);
+  const endAt = functions.search(new RegExp(`\\b${end}\\b`));
   const positions = functions.slice(0, endAt).match(/\(index \d+\)/g) ?? [];
-  // The functions beyond a task tell the handler from the body of a step.
+  // The functions beyond a task tell the handler from the body of a step, and from each `job.nonCancelable()`.
   return [functions.slice(endAt), '/', ...positions.toReversed()].join('');
 }
 

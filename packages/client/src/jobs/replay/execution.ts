@@ -278,8 +278,8 @@ export class Execution implements CallContext, ReactingHandler {
     this.host.probe?.onActivity();
   }
 
-  onThenBypassed(): void {
-    if (!this.isInsideStep) this.waits.hidden.onThenBypassed();
+  onThenBypassed(file: string): void {
+    if (!this.isInsideStep) this.waits.hidden.onThenBypassed(file);
   }
 
   onLoserRejected(loser: Loser, error: unknown): void {

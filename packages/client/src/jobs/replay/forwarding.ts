@@ -10,7 +10,7 @@
  */
 import { sharedAcrossCopies } from '@kvd/protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
-import { type Callee, canReadCallSites, isCalledByProgram, isCalledThrough } from '../../awaiters.js';
+import { type Callee, canReadCallSites, fileThatCallsThrough, isCalledByProgram } from '../../awaiters.js';
 import { reacting } from './reacting.js';
 
 type Callback = (value: unknown) => unknown;
@@ -31,7 +31,9 @@ interface Wrapping {
     | { readonly original: Then; readonly wrapper: Then; readonly descriptor: PropertyDescriptor }
     | undefined;
   /** Set while `Promise[Symbol.species]` is replaced. Each copy of this package has a listener. */
-  species?: { readonly descriptor: PropertyDescriptor; readonly listeners: Set<() => void> } | undefined;
+  species?:
+    | { readonly descriptor: PropertyDescriptor; readonly listeners: Set<(file: string) => void> }
+    | undefined;
   /** The input to which a combinator subscribes next. Knowing that saves a stack trace. */
   nextInput?: unknown;
   /** True while this file calls the original `then()`. */
@@ -80,8 +82,8 @@ function observeUntilNextTick(): void {
   queueMicrotask(() => nextTick(stopObserving));
 }
 
-function reportBypass(): void {
-  for (const handler of reacting) handler.onThenBypassed();
+function reportBypass(file: string): void {
+  for (const handler of reacting) handler.onThenBypassed(file);
 }
 
 /** Lasts as long as the wrapper of `then()`. */
@@ -89,10 +91,10 @@ function observeBypass(): void {
   const descriptor = Reflect.getOwnPropertyDescriptor(Promise, Symbol.species);
   if (wrapping.active === undefined || descriptor?.get === undefined) return;
   if (wrapping.species === undefined) {
-    const listeners = new Set<() => void>();
+    const listeners = new Set<(file: string) => void>();
     const get = function (this: unknown): unknown {
-      if (!wrapping.isCallingOriginal && isCalledThrough('then', get))
-        for (const listener of listeners) listener();
+      const file = wrapping.isCallingOriginal ? '' : fileThatCallsThrough('then', get);
+      if (file !== '') for (const listener of listeners) listener(file);
       return descriptor.get?.call(this);
     };
     wrapping.species = { descriptor, listeners };

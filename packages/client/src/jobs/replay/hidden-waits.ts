@@ -5,15 +5,14 @@
  * Rule H12: unless the handler has declared it with `background: true`, a hidden wait fails the job under `strictSignals`. Without
  *   that option, the worker warns if it takes a signal that another wait could have had.
  * Why that finds losers: a trace ends at a race that has settled, and each wait is traced just before it receives a signal. A
- *   `new Promise` can be decided without having settled, so a wait that is forwarded to one is hidden too (forwarding.ts,
- *   merged-traces.ts).
+ *   `new Promise` can be decided without having settled, so a wait that is forwarded to one is hidden too (forwarding.ts).
  */
 import { KvdError } from '@kvd/protocol';
 import { type Call, FINISH_STEP, quoted } from './call.js';
 import { isCallerNeeded } from './call-promise.js';
 import type { CallContext } from './context.js';
 import { isForwardingObserved } from './forwarding.js';
-import { callsBeside, mergesWithAny } from './merged-traces.js';
+import { MergedTraces } from './merged-traces.js';
 import { WaitCall } from './wait-call.js';
 
 export const LOSER_ADVICE =
@@ -21,12 +20,11 @@ export const LOSER_ADVICE =
   'or give it { background: true } if it is meant to receive the signal';
 
 export class HiddenWaits {
-  /** For each signal, the latest undeclared hidden wait that has received it. */
+  /** For each signal, the latest undeclared wait that has received it, although it was hidden or may have lost. */
   private readonly takers = new Map<string, WaitCall>();
   /** True once any hidden wait has received a signal. */
   private hasReceived = false;
-  /** The wait that has been compared with the other calls since its latest trace. */
-  private compared: WaitCall | undefined;
+  private readonly mergedTraces = new MergedTraces();
 
   /** `receivers`: the outstanding waits for each signal. */
   constructor(
@@ -42,26 +40,28 @@ export class HiddenWaits {
       );
   }
 
-  onThenBypassed(): void {
+  onThenBypassed(file: string): void {
     if (this.context.options.strictSignals)
-      this.warnOfUnobserved('call then() as a method of the promise, not through a saved reference');
+      this.warnOfUnobserved(
+        `${file} calls then() through a saved reference, and not as a method of the promise`,
+      );
   }
 
-  /** Must be called before the handler receives the outcome of `next`. Returns undefined if there is nothing to find out. */
+  /**
+   * Must be called before the handler receives the outcome of `next`. Returns undefined if there is nothing to find out.
+   * `strictSignals` does without this, because it reports every way to forward a promise unobserved.
+   */
   compareTraces(next: Call | undefined, ...outstanding: Iterable<Call>[]): Promise<void> | undefined {
-    if (!(next instanceof WaitCall) || next.end?.record.outcome !== 'signal') return undefined;
-    if (next === this.compared || next.isBackground || isHidden(next)) return undefined;
-    this.compared = next;
-    const others = callsBeside(next, ...outstanding);
-    if (others.length === 0) return undefined;
-    return mergesWithAny(next, others).then((merges) => {
-      next.promise.isForwarded ||= merges;
-    });
+    if (this.context.options.strictSignals) return undefined;
+    const conclusion = this.mergedTraces.conclude((wait) => this.addTaker(wait));
+    if (conclusion !== undefined || !(next instanceof WaitCall)) return conclusion;
+    if (next.end?.record.outcome !== 'signal' || next.isBackground || isHidden(next)) return undefined;
+    return this.mergedTraces.compare(next, this.receivers.get(next.name) ?? [], ...outstanding);
   }
 
   /** Refuses a wait as early as possible, so that a test finds it whenever its signal comes. */
   onTraced(wait: WaitCall): void {
-    if (wait === this.compared) this.compared = undefined;
+    if (!wait.isSettled) this.mergedTraces.invalidate(wait);
     if (wait.type !== 'signal' || wait.isSettled) return;
     if (!['awaited', 'listened'].includes(wait.promise.demand) || !this.admits(wait)) return;
     // A call whose promise is unused receives no outcome, but the cluster gives it the signal all the same.
@@ -84,7 +84,10 @@ export class HiddenWaits {
   onSignal(wait: WaitCall): void {
     if (!isHidden(wait)) return;
     this.hasReceived = true;
-    if (wait.isBackground) return;
+    if (!wait.isBackground) this.addTaker(wait);
+  }
+
+  private addTaker(wait: WaitCall): void {
     this.takers.set(wait.name, wait);
     const rival = this.rivalsOf(wait).find(({ hasLost }) => !hasLost);
     if (rival !== undefined) this.warn(wait, rival);

@@ -12,13 +12,12 @@ export interface Failure {
   readonly isNested: boolean;
 }
 
-/** The name of the function that awaits each scope. A minifier does not change a computed one. */
+/** With a number, the name of the function that awaits a scope. A minifier does not change a computed one. */
 const FRAME = 'kvdScope';
-// oxlint-disable-next-line typescript/return-await
-const awaiters = { [FRAME]: async <T>(task: () => Promise<T>): Promise<T> => await task() };
 
 export class NonCancelableScopes {
   private readonly open = new Set<NonCancelableScope>();
+  private lastNumber = 0;
 
   /** `failure` is what the function has thrown. */
   constructor(private readonly onClosed: (failure?: Failure) => void) {}
@@ -33,7 +32,9 @@ export class NonCancelableScopes {
       this.onClosed(failure);
     };
     this.open.add(scope);
-    const result = awaiters[FRAME](task);
+    const name = `${FRAME}${++this.lastNumber}`;
+    // oxlint-disable-next-line typescript/return-await
+    const result = { [name]: async (): Promise<T> => await task() }[name]?.() as Promise<T>;
     void result.then(
       () => close(),
       (error: unknown) => close({ error, isNested: this.openAncestors([scope.parent]).size > 0 }),
