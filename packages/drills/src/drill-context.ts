@@ -175,11 +175,14 @@ export class DrillContext {
 
   // Waiting. Methods that wait for a condition throw an Error on timeout.
 
-  /** Lets the load run before the first fault. If a slow machine needs longer for that, the drill ends later. */
+  /**
+   * Lets the load run before the first fault. If a slow machine needs longer for that, the drill ends later. It also goes on if some
+   * kind of operation never succeeds, because its checks report that more precisely than a timeout.
+   */
   async warmUp(): Promise<void> {
     await this.sleep(WARM_UP_MS);
     const sleptUntilMs = this.now;
-    await this.until('the clients have performed every kind of operation', () => this.load.isWarm);
+    await this.cluster.waitFor(CONDITION_TIMEOUT_MS, () => this.load.isWarm);
     this.endMs += this.now - sleptUntilMs;
   }
 
