@@ -13,6 +13,8 @@ import {
   newLimiter,
   newMutex,
   newQueue,
+  outcomesOf,
+  passDeadline,
   QUIET,
   raise,
   start,
@@ -36,6 +38,14 @@ const hasWarned = (queue: Queue): boolean => warningsOf(queue).length > 0;
 const hasFailed = async (queue: Queue): Promise<boolean> => (await queue.get('a'))?.state === 'failed';
 async function send(queue: Queue, ...names: string[]): Promise<void> {
   for (const [index, name] of names.entries()) await queue.signal('a', name, index + 1);
+}
+
+function newLatch(): [opened: Promise<void>, open: () => void] {
+  let open!: () => void;
+  const opened = new Promise<void>((resolve) => {
+    open = resolve;
+  });
+  return [opened, open];
 }
 
 /** One loop runs all tasks, and starts the first at once. It makes the same calls as a listener. */
@@ -74,10 +84,7 @@ for (const [limiter, newLimit] of Object.entries(LIMITS))
         for (const begin of [start, startWork])
           for (const strictSignals of [true, false]) {
             const received: unknown[] = [];
-            let fire!: (value: undefined) => void;
-            const timer = new Promise((resolve) => {
-              fire = resolve;
-            });
+            const [timer, fire] = newLatch();
             const handler = async (job: Job): Promise<unknown> => {
               const limit = newLimit();
               const loser = limit(async () => received.push(await job.waitFor('x')));
@@ -89,7 +96,7 @@ for (const [limiter, newLimit] of Object.entries(LIMITS))
               async () => /suspended|failed/.test(String((await queue.get('a'))?.state)),
               'the wait',
             );
-            fire(undefined);
+            fire();
             await send(queue, 'y', 'x');
             if (strictSignals) {
               await t.rejects(resultOf(queue), REFUSAL);
@@ -304,6 +311,17 @@ t.test('strictSignals reports a handler that continues unobserved, but not the I
     }
 });
 
+/** True if an async stack trace passes a `new Promise` that is decided but pending. Only then can a bypass hide a loser. */
+const tracesPassLosers = await new Promise<boolean>((report) => {
+  const trace = (): void => report(/awaitsRace/.test(String(new Error().stack)));
+  const race = new Promise((resolve) => {
+    resolve(new Promise(() => undefined));
+    void io().then(trace).then(resolve);
+  });
+  void (async function awaitsRace() {
+    await race;
+  })();
+});
 const savedThen = Reflect.get(Promise.prototype, 'then');
 const nap = async (job: Job): Promise<void> => {
   await job.sleep('nap', DAY_MS);
@@ -321,6 +339,7 @@ const FALLBACKS: Record<string, (job: Job) => Promise<unknown>> = {
   'an async function': async (job) => Number(await job.waitFor('y')),
   'a race': (job) => Promise.race([job.waitFor('y'), nap(job)]),
   'a Promise.all()': (job) => Promise.all([job.step('ask', () => undefined), job.waitFor('y')]),
+  'a protected scope': (job) => job.nonCancelable((job) => job.waitFor('y')),
 };
 const raceWith =
   (way: (typeof UNOBSERVED)[string], loser: Handler, fallback: Handler) =>
@@ -340,6 +359,7 @@ for (const [how, way] of Object.entries(UNOBSERVED)) {
   const cases = [
     ...Object.keys(FORWARDED).map((loser) => [loser, 'an async function'] as const),
     ...Object.keys(FALLBACKS).map((fallback) => ['an async function', fallback] as const),
+    ['a Promise.all()', 'a Promise.all()'] as const,
   ];
   for (const [loser, fallback] of cases)
     t.test(`${loser} that is forwarded ${how} and loses to ${fallback} is refused or reported`, async (t) => {
@@ -356,6 +376,20 @@ for (const [how, way] of Object.entries(UNOBSERVED)) {
         }
     });
 
+  t.test(`a function that is forwarded ${how} and holds the mutex of its fallback is reported`, async (t) => {
+    for (const begin of [start, startWork]) {
+      const queue = await begin(t, async (job) => {
+        await job.step('begin', () => undefined);
+        const mutex = newMutex();
+        const task = (): Promise<unknown> => mutex(() => receive(job));
+        return raceWith(way, task, task)(job);
+      });
+      await until(async () => (await outcomesOf(queue)).join().includes('patience'), 'the fallback');
+      await send(queue, 'x');
+      await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+    }
+  });
+
   t.test(`strictSignals reports forwarding ${how}, even if the fallback makes no call`, async (t) => {
     for (const begin of [start, startWork]) {
       const handler = raceWith(way, receive, () => new Promise(() => undefined));
@@ -364,6 +398,72 @@ for (const [how, way] of Object.entries(UNOBSERVED)) {
     }
   });
 }
+
+t.test('a race that is formed after I/O, of functions that were started before, is reported', async (t) => {
+  for (const begin of [start, startWork])
+    for (const strictSignals of [true, false]) {
+      const [pause, endPause] = newLatch();
+      const after = async (job: Job, name: string): Promise<void> => {
+        await job.sleep(name, DAY_MS);
+      };
+      const handler = async (job: Job): Promise<unknown> => {
+        const loser = after(job, 'delay').then(() => receive(job));
+        const patience = after(job, 'patience');
+        await pause;
+        return new Promise((resolve, reject) => {
+          loser.then(resolve, reject);
+          patience.then(() => resolve(receive(job)), reject);
+        });
+      };
+      const queue = await begin(t, handler, { strictSignals });
+      await waitsFor(queue, 'patience');
+      endPause();
+      await passDeadline(queue, 'delay');
+      await passDeadline(queue, 'patience');
+      await send(queue, 'x');
+      await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+    }
+});
+
+t.test('work() observes the start of a handler once its worker has made a call', async (t) => {
+  const queue = newQueue();
+  const handler = (job: Job): Promise<unknown> => {
+    if (job.id !== 'a') return job.step('ask', () => 0);
+    const mutex = newMutex();
+    return new Promise((resolve, reject) => {
+      mutex(() => receive(job)).then(resolve, reject);
+      job.sleep('patience', 1).then(() => resolve(mutex(() => receive(job))), reject);
+    });
+  };
+  const worker = queue.work(handler, QUIET);
+  t.teardown(() => worker.close({ timeoutMs: 0 }));
+  await queue.result((await queue.add(null)).id);
+  await queue.add(null, { id: 'a' });
+  await until(async () => (await outcomesOf(queue)).join().includes('patience'), 'the fallback');
+  await send(queue, 'x');
+  await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+});
+
+t.test('I/O outside of steps is reported only if an undeclared wait shares its signal', async (t) => {
+  const cases: [names: string[], background: boolean, isReported: boolean][] = [
+    [['x', 'x'], false, tracesPassLosers],
+    [['x', 'x'], true, false],
+    [['x', 'y'], false, false],
+  ];
+  for (const [names, background, isReported] of cases)
+    for (const begin of [start, startWork]) {
+      const queue = await begin(t, async (job) => {
+        await io();
+        const values = [];
+        for (const name of names) values.push(await job.waitFor(name, { background }));
+        return values;
+      });
+      await send(queue, ...names);
+      t.strictSame(await resultOf(queue), [1, 2]);
+      if (isReported) t.match(warningsOf(queue), [/'x#2'.*only inside of steps.*background: true/]);
+      else t.strictSame(warningsOf(queue), []);
+    }
+});
 
 /** In each, another call is pending when the first of two signals x comes. Each gives [1, 2]. */
 const CONCURRENT: Record<string, (job: Job) => Promise<unknown>> = {
@@ -403,30 +503,25 @@ for (const [what, handler] of Object.entries(CONCURRENT))
         await send(queue, 'x', 'x');
         // The job may have completed.
         for (const value of [3, 4]) await queue.signal('a', 'y', value).catch(() => undefined);
+        const expected = before === io ? /unread|only inside of steps/ : /unread/;
         t.strictSame(
-          [await resultOf(queue), warningsOf(queue).filter((each) => !/unread/.test(each))],
+          [await resultOf(queue), warningsOf(queue).filter((each) => !expected.test(each))],
           [[1, 2], []],
         );
       }
   });
 
 t.test('a step whose body awaits another step is not taken for a hand-written race', async (t) => {
-  let release!: (value: undefined) => void;
-  const released = new Promise((resolve) => {
-    release = resolve;
-  });
-  let onBegun!: (value: undefined) => void;
-  const begun = new Promise((resolve) => {
-    onBegun = resolve;
-  });
+  const [released, release] = newLatch();
+  const [begun, onBegun] = newLatch();
   const handler = async (job: Job): Promise<unknown> => {
     const slow = job.step('slow', () => released);
     const outer = job.step('outer', async () => {
-      onBegun(undefined);
+      onBegun();
       await slow;
     });
     const values = [await receive(job), await receive(job)];
-    release(undefined);
+    release();
     await outer;
     return values;
   };
@@ -478,10 +573,10 @@ queue.workflow(async (job) => { ${inHandler} return receive(job); }, { strictSig
     t.equal(await resultInNewProcess(worker, flags, before), '1\n');
   });
 
-t.test('work() leaves then() alone until a handler waits for a signal', async (t) => {
+t.test('work() leaves then() alone until a handler makes a call', async (t) => {
   const worker = `const { then } = Promise.prototype;
 queue.work(async (job) => {
-  await job.step('ask', () => undefined);
+  await job.setProgress(1);
   const wasWrapped = Promise.prototype.then !== then;
   const signal = job.waitFor('x');
   return [wasWrapped, Promise.prototype.then !== then, await signal].join();
@@ -489,20 +584,54 @@ queue.work(async (job) => {
   t.equal(await resultInNewProcess(worker), 'false,true,1\n');
 });
 
-t.test('work() reports a function that was forwarded before the first waitFor of its process', async (t) => {
-  const worker = `queue.work((job) => new Promise((resolve) => {
-  const patience = job.step('ask', () => undefined);
-  const receive = async (...steps) => {
-    await patience;
-    for (const step of steps) await job.step(step, () => undefined);
-    return await job.waitFor('x');
-  };
-  receive().then(resolve);
-  patience.then(() => resolve(receive('fall back')));
+/** Each forwards the function `receive` in the first job of a process, and may wrap the fallback in `protect`. */
+const FIRST_JOBS: Record<string, [race: string, protect: string]> = {
+  'before the first call': ['receive().then(resolve); begin();', '(task) => task(job)'],
+  'before the first waitFor': ['begin(); receive().then(resolve);', '(task) => job.nonCancelable(task)'],
+};
+for (const [when, [race, protect]] of Object.entries(FIRST_JOBS))
+  t.test(`work() reports a function that was forwarded ${when} of its process`, async (t) => {
+    const worker = `queue.work((job) => new Promise((resolve) => {
+  let open;
+  const opened = new Promise((resolve) => { open = resolve; });
+  const receive = async () => { await opened; return await job.waitFor('x'); };
+  const fallback = async (job) => { await job.step('fall back', () => undefined); return await job.waitFor('x'); };
+  const begin = () => job.step('ask', () => undefined).then(() => { open(); resolve((${protect})(fallback)); });
+  ${race}
 }));
 console.log(await new Promise((resolve) => process.once('warning', ({ message }) => resolve(message))));
 process.exit();`;
-  t.match(await resultInNewProcess(worker), /a signal from 'x#2'/);
+    t.match(await resultInNewProcess(worker), /a signal from 'x#2'/);
+  });
+
+t.test(
+  'the first job of work() in a process may wait twice for a signal, also after a slow schema',
+  async (t) => {
+    const worker = `process.on('warning', ({ message }) => console.log(message));
+const validate = (value) => new Promise((resolve) => setImmediate(resolve, { value }));
+kv.queue(queue.name, { schema: { '~standard': { version: 1, vendor: 'test', validate } } }).work(async (job) => {
+  await job.step('ask', () => undefined);
+  return [await job.waitFor('x'), await job.waitFor('x', { timeoutMs: 0 })].join();
+});`;
+    t.equal(await resultInNewProcess(worker), '1,\n');
+  },
+);
+
+t.test('the built-in objects are restored when the last worker has closed', async (t) => {
+  const worker = `const builtIns = () => [Promise.prototype.then, Promise.race, Promise.__lookupGetter__(Symbol.species)];
+const before = builtIns();
+const worker = queue.workflow((job) => job.waitFor('x'));
+await queue.result('a');
+await worker.close();
+console.log(builtIns().map((each, index) => each === before[index]).join());`;
+  t.equal(await resultInNewProcess(worker), 'true,true,true\n1\n');
+});
+
+t.test('frozen built-in objects are reported if a handler waits twice for a signal', async (t) => {
+  const worker = `process.on('warning', ({ message }) => console.log(message));
+queue.workflow(async (job) => [await job.waitFor('x'), await job.waitFor('x', { timeoutMs: 0 })].join());`;
+  const output = await resultInNewProcess(worker, ['--frozen-intrinsics']);
+  t.equal(/'x#2'.*do not freeze/.test(output), tracesPassLosers, output);
 });
 
 t.test('a forwarded function that has visibly lost takes no signal', async (t) => {

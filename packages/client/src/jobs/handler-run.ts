@@ -28,6 +28,7 @@ import { isPermanent } from './permanent-error.js';
 import type { Failure, NonCancelableScope } from './replay/cancellation/scopes.js';
 import type { ReplayOptions, SkippedErrors } from './replay/context.js';
 import { Execution, type ExecutionHost } from './replay/execution.js';
+import { observeForwarding } from './replay/forwarding.js';
 import type { LockProbe } from './replay/lock-probe.js';
 import { ignoreIfUnhandled } from './replay/unhandled.js';
 import { warn } from './warn.js';
@@ -130,6 +131,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       id: reference.id,
       context: parseTraceContext(record.traceparent, record.tracestate),
     });
+    observeForwarding(this.options);
     // A combinator can precede the first call, as when its inputs are inside a limiter.
     if (this.options.isWorkflow || this.options.strictSignals) void this.execution;
     this.inSpanUntil(end, () => (this.runner as TaskRunner).run(handler)).then(

@@ -30,7 +30,7 @@ import { type Combination, Combinations } from './combinations.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
 import { DeferredEnds, type End } from './cancellation/deferred-ends.js';
 import type { Failure, NonCancelableScope } from './cancellation/scopes.js';
-import { observeForwarding, onSignalWait } from './forwarding.js';
+import { observeAfterCall, observeForwarding } from './forwarding.js';
 import { HistoryFeed } from './history-feed.js';
 import { HistoryStore } from './history-store.js';
 import type { LockProbe } from './lock-probe.js';
@@ -124,6 +124,8 @@ export class Execution implements CallContext, ReactingHandler {
     this.ends = new DeferredEnds(this, this.steps, this.waits, this.cancellation);
     this.check = new ReplayCheck(this);
     this.feed = new HistoryFeed(this, this.steps, this.waits, this.cancellation, this.check);
+    // In work(), the handler is making its first call.
+    this.waits.hidden.bypasses.beforeCall();
     this.react(() => undefined);
   }
 
@@ -193,7 +195,7 @@ export class Execution implements CallContext, ReactingHandler {
 
   step(name: string, request: StepRequest, isInScope: boolean): Promise<unknown> {
     const scope = this.scope.current();
-    if (scope === this.scope) this.waits.hidden.beforeCall();
+    if (scope === this.scope) this.waits.hidden.bypasses.beforeCall();
     this.onFirstUse();
     if (scope === this.scope) return this.register(this.steps.begin(name, request), isInScope);
     const result = this.steps.runNested(scope, name, request);
@@ -207,9 +209,8 @@ export class Execution implements CallContext, ReactingHandler {
     build: (target: WaitTarget) => WaitOperation,
     isInScope: boolean,
   ): Promise<unknown> {
-    this.waits.hidden.beforeCall();
+    this.waits.hidden.bypasses.beforeCall();
     this.onFirstUse();
-    if (type === 'signal') onSignalWait();
     return this.register(this.waits.begin(type, name, build), isInScope);
   }
 
@@ -240,6 +241,8 @@ export class Execution implements CallContext, ReactingHandler {
     call.isInScope = isInScope;
     // The function that makes this call may be forwarded next, also after a timer of the handler.
     if (!this.isReacting) observeForwarding(this.options);
+    observeAfterCall(this.options);
+    this.waits.hidden.bypasses.onRunning();
     this.waits.onUnblocked();
     this.waits.droppedSignals.onCall(call);
     // Handlers that start together react in the same microtasks. A combinator belongs to the one that made the last call.
@@ -276,10 +279,6 @@ export class Execution implements CallContext, ReactingHandler {
 
   onBranchSettled(): void {
     this.host.probe?.onActivity();
-  }
-
-  onThenBypassed(file: string): void {
-    if (!this.isInsideStep) this.waits.hidden.onThenBypassed(file);
   }
 
   onLoserRejected(loser: Loser, error: unknown): void {
@@ -377,6 +376,7 @@ export class Execution implements CallContext, ReactingHandler {
     reacting.add(this);
     queueMicrotask(() => nextTick(() => reacting.delete(this)));
     observeForwarding(this.options);
+    this.waits.hidden.bypasses.onRunning();
     this.schedule();
     action();
   }

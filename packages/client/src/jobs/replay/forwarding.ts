@@ -6,12 +6,11 @@
  * So while a handler runs, `Promise.prototype.then` is wrapped, and puts a function with a known name into that link. The callbacks
  * run when they would without it. Any other use of `then()` only calls the original.
  *
- * A saved reference to `then` bypasses the wrapper, but still reads `Promise[Symbol.species]`. For `strictSignals`, that is reported.
+ * A saved reference to `then` bypasses the wrapper, but still reads `Promise[Symbol.species]`. That is recorded (bypasses.ts).
  */
 import { sharedAcrossCopies } from '@kvd/protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
 import { type Callee, canReadCallSites, fileThatCallsThrough, isCalledByProgram } from '../../awaiters.js';
-import { reacting } from './reacting.js';
 
 type Callback = (value: unknown) => unknown;
 type Then = (this: unknown, onFulfilled?: unknown, onRejected?: unknown) => Promise<unknown>;
@@ -24,16 +23,21 @@ interface WorkerKind {
   readonly strictSignals: boolean;
 }
 
+/** Lasts from the moment when a handler may run until the pending microtasks have run. */
+export interface Period {
+  /** Set if code may have forwarded a promise past the wrapper. It says how to avoid that. */
+  bypass?: string;
+}
+
 interface Wrapping {
   users: number;
+  period?: Period | undefined;
   /** Set while `then()` is wrapped. */
   active?:
     | { readonly original: Then; readonly wrapper: Then; readonly descriptor: PropertyDescriptor }
     | undefined;
-  /** Set while `Promise[Symbol.species]` is replaced. Each copy of this package has a listener. */
-  species?:
-    | { readonly descriptor: PropertyDescriptor; readonly listeners: Set<(file: string) => void> }
-    | undefined;
+  /** Set while `Promise[Symbol.species]` is replaced. */
+  species?: PropertyDescriptor | undefined;
   /** The input to which a combinator subscribes next. Knowing that saves a stack trace. */
   nextInput?: unknown;
   /** True while this file calls the original `then()`. */
@@ -42,8 +46,8 @@ interface Wrapping {
 
 /** A second wrapper would take the calls of the first for those of a program. */
 const wrapping = sharedAcrossCopies<Wrapping>('forwarding', { users: 0 });
-/** True once any handler has waited for a signal. */
-let usesSignals = false;
+/** The workers whose handlers have made a call, each identified by its options. */
+const workersWithCalls = new WeakSet<WorkerKind>();
 
 /** True for the anonymous built-in functions that settle a promise. */
 export function isResolver(callback: unknown): boolean {
@@ -59,48 +63,22 @@ export function isForwarding(then: Callee, onFulfilled: unknown): boolean {
   return isResolver(onFulfilled) && isCalledByProgram(then);
 }
 
-/** A handler is about to wait for a signal. */
-export function onSignalWait(): void {
-  if (usesSignals) return;
-  usesSignals = true;
-  observeUntilNextTick();
-}
-
 /** Marks forwarding until the pending microtasks have run. That slows promises down, so a plain `work()` does without it if it can. */
-export function observeForwarding({ isWorkflow, strictSignals }: WorkerKind): void {
-  if (isWorkflow || strictSignals || usesSignals) observeUntilNextTick();
-  if (strictSignals) observeBypass();
-}
-
-export function isForwardingObserved(): boolean {
-  return wrapping.active !== undefined;
-}
-
-function observeUntilNextTick(): void {
+export function observeForwarding(worker: WorkerKind): void {
   wrapping.users += 1;
-  if (wrapping.users === 1) wrap();
+  wrapping.period ??= {};
   queueMicrotask(() => nextTick(stopObserving));
+  if (worker.isWorkflow || worker.strictSignals || workersWithCalls.has(worker)) wrap(wrapping.period);
 }
 
-function reportBypass(file: string): void {
-  for (const handler of reacting) handler.onThenBypassed(file);
+/** Must be called when a handler makes a call. */
+export function observeAfterCall(worker: WorkerKind): void {
+  workersWithCalls.add(worker);
+  if (wrapping.period !== undefined) wrap(wrapping.period);
 }
 
-/** Lasts as long as the wrapper of `then()`. */
-function observeBypass(): void {
-  const descriptor = Reflect.getOwnPropertyDescriptor(Promise, Symbol.species);
-  if (wrapping.active === undefined || descriptor?.get === undefined) return;
-  if (wrapping.species === undefined) {
-    const listeners = new Set<(file: string) => void>();
-    const get = function (this: unknown): unknown {
-      const file = wrapping.isCallingOriginal ? '' : fileThatCallsThrough('then', get);
-      if (file !== '') for (const listener of listeners) listener(file);
-      return descriptor.get?.call(this);
-    };
-    wrapping.species = { descriptor, listeners };
-    Reflect.defineProperty(Promise, Symbol.species, { get });
-  }
-  wrapping.species.listeners.add(reportBypass);
+export function currentPeriod(): Period | undefined {
+  return wrapping.period;
 }
 
 /** Must be called just before a combinator subscribes to `input`, and with undefined after that. */
@@ -137,15 +115,14 @@ function defineThen(descriptor: PropertyDescriptor): boolean {
   return Reflect.defineProperty(Promise.prototype, 'then', descriptor);
 }
 
-function wrap(): void {
-  if (!canReadCallSites()) return;
+function wrap(period: Period): void {
+  if (wrapping.active !== undefined) return;
   const original = currentThen();
   const descriptor = Reflect.getOwnPropertyDescriptor(Promise.prototype, 'then') as PropertyDescriptor;
   const wrapper: Then = function then(onFulfilled, onRejected) {
     // Other code may have kept the wrapper, or have wrapped it in turn. Every call then seems to come from a program.
     const isInPlace = wrapping.active?.wrapper === wrapper && currentThen() === wrapper;
-    const isObserved = isInPlace || wrapping.species !== undefined;
-    if (!isObserved || this === wrapping.nextInput || !isForwarding(wrapper, onFulfilled))
+    if (wrapping.active === undefined || this === wrapping.nextInput || !isForwarding(wrapper, onFulfilled))
       return callOriginal(original, this, onFulfilled, onRejected);
     // That counts as a bypass, unless the present wrapper is the caller.
     if (!isInPlace) return original.call(this, onFulfilled, onRejected);
@@ -155,17 +132,44 @@ function wrap(): void {
     // A subclass has to create the result. A callback ends the trace, which also makes a wait hidden.
     return callOriginal(original, this, (value: unknown) => resolver(value), onRejected);
   };
-  if (defineThen({ value: wrapper, writable: true })) wrapping.active = { original, wrapper, descriptor };
+  if (!canReadCallSites() || !defineThen({ value: wrapper, writable: true })) {
+    period.bypass = 'do not freeze the built-in objects';
+    return;
+  }
+  wrapping.active = { original, wrapper, descriptor };
+  observeSpecies();
+}
+
+/** Redefining the getter is slow, so it stays in place until restoreSpecies(). Outside of a period, it only calls the original. */
+function observeSpecies(): void {
+  if (wrapping.species !== undefined) return;
+  const descriptor = Reflect.getOwnPropertyDescriptor(Promise, Symbol.species);
+  if (descriptor?.get === undefined) return;
+  const get = function (this: unknown): unknown {
+    const { period, active, isCallingOriginal } = wrapping;
+    if (active !== undefined && period !== undefined && !isCallingOriginal && period.bypass === undefined) {
+      const file = fileThatCallsThrough('then', get);
+      if (file !== '')
+        period.bypass = `call then() as a method of the promise, and not through a saved reference as in ${file}`;
+    }
+    return descriptor.get?.call(this);
+  };
+  if (Reflect.defineProperty(Promise, Symbol.species, { get })) wrapping.species = descriptor;
+}
+
+/** Must be called when the last worker has ended. A worker of another copy of this package replaces the getter again. */
+export function restoreSpecies(): void {
+  if (wrapping.species !== undefined) Reflect.defineProperty(Promise, Symbol.species, wrapping.species);
+  wrapping.species = undefined;
 }
 
 function stopObserving(): void {
   wrapping.users -= 1;
-  const { users, active, species } = wrapping;
-  if (users > 0 || active === undefined) return;
+  const { users, active } = wrapping;
+  if (users > 0) return;
   wrapping.active = undefined;
-  wrapping.species = undefined;
-  if (species !== undefined) Reflect.defineProperty(Promise, Symbol.species, species.descriptor);
-  if (currentThen() === active.wrapper) defineThen(active.descriptor);
+  wrapping.period = undefined;
+  if (active !== undefined && currentThen() === active.wrapper) defineThen(active.descriptor);
 }
 
 /** Has the same effect and result as `promise.then(resolver, onRejected)`. */

@@ -5,23 +5,23 @@
  * Rule H12: unless the handler has declared it with `background: true`, a hidden wait fails the job under `strictSignals`. Without
  *   that option, the worker warns if it takes a signal that another wait could have had.
  * Why that finds losers: a trace ends at a race that has settled, and each wait is traced just before it receives a signal. A
- *   `new Promise` can be decided without having settled, so a wait that is forwarded to one is hidden too (forwarding.ts).
+ *   `new Promise` can be decided without having settled, so a wait that is forwarded to one is hidden too (forwarding.ts). If the
+ *   handler may have done that unobserved (bypasses.ts), the warning applies to all its undeclared waits.
  */
 import { KvdError } from '@kvd/protocol';
+import { Bypasses } from './bypasses.js';
 import { type Call, FINISH_STEP, quoted } from './call.js';
-import { isCallerNeeded } from './call-promise.js';
 import type { CallContext } from './context.js';
-import { isForwardingObserved } from './forwarding.js';
 import { MergedTraces } from './merged-traces.js';
 import { WaitCall } from './wait-call.js';
 
-export const LOSER_ADVICE =
-  'pass the call of waitFor() itself to Promise.race(), use its timeoutMs in place of a timer, ' +
-  'or give it { background: true } if it is meant to receive the signal';
+const DECLARE_ADVICE = 'give the wait { background: true } if it is meant to receive the signal';
+export const LOSER_ADVICE = `pass the call of waitFor() itself to Promise.race(), use its timeoutMs in place of a timer, or ${DECLARE_ADVICE}`;
 
 export class HiddenWaits {
-  /** For each signal, the latest undeclared wait that has received it, although it was hidden or may have lost. */
-  private readonly takers = new Map<string, WaitCall>();
+  readonly bypasses: Bypasses;
+  /** For each signal, the latest undeclared wait that has received it, or else one that was hidden or may have lost. */
+  private readonly takers = new Map<string, { readonly wait: WaitCall; readonly isSuspect: boolean }>();
   /** True once any hidden wait has received a signal. */
   private hasReceived = false;
   private readonly mergedTraces = new MergedTraces();
@@ -30,30 +30,13 @@ export class HiddenWaits {
   constructor(
     private readonly context: CallContext,
     private readonly receivers: ReadonlyMap<string, ReadonlySet<WaitCall>>,
-  ) {}
-
-  /** Must be called first thing when the handler makes a call. The function that makes it may have been forwarded unobserved. */
-  beforeCall(): void {
-    if (this.context.options.strictSignals && !isForwardingObserved() && isCallerNeeded())
-      this.warnOfUnobserved(
-        'await timers and I/O only inside of steps, and do not freeze the built-in objects',
-      );
+  ) {
+    this.bypasses = new Bypasses(context);
   }
 
-  onThenBypassed(file: string): void {
-    if (this.context.options.strictSignals)
-      this.warnOfUnobserved(
-        `${file} calls then() through a saved reference, and not as a method of the promise`,
-      );
-  }
-
-  /**
-   * Must be called before the handler receives the outcome of `next`. Returns undefined if there is nothing to find out.
-   * `strictSignals` does without this, because it reports every way to forward a promise unobserved.
-   */
+  /** Must be called before the handler receives the outcome of `next`. Returns undefined if there is nothing to find out. */
   compareTraces(next: Call | undefined, ...outstanding: Iterable<Call>[]): Promise<void> | undefined {
-    if (this.context.options.strictSignals) return undefined;
-    const conclusion = this.mergedTraces.conclude((wait) => this.addTaker(wait));
+    const conclusion = this.mergedTraces.conclude((wait) => this.addTaker(wait, true));
     if (conclusion !== undefined || !(next instanceof WaitCall)) return conclusion;
     if (next.end?.record.outcome !== 'signal' || next.isBackground || isHidden(next)) return undefined;
     return this.mergedTraces.compare(next, this.receivers.get(next.name) ?? [], ...outstanding);
@@ -63,6 +46,7 @@ export class HiddenWaits {
   onTraced(wait: WaitCall): void {
     if (!wait.isSettled) this.mergedTraces.invalidate(wait);
     if (wait.type !== 'signal' || wait.isSettled) return;
+    this.bypasses.check();
     if (!['awaited', 'listened'].includes(wait.promise.demand) || !this.admits(wait)) return;
     // A call whose promise is unused receives no outcome, but the cluster gives it the signal all the same.
     const unused = this.rivalsOf(wait).find(
@@ -82,21 +66,29 @@ export class HiddenWaits {
   }
 
   onSignal(wait: WaitCall): void {
-    if (!isHidden(wait)) return;
-    this.hasReceived = true;
-    if (!wait.isBackground) this.addTaker(wait);
+    this.hasReceived ||= isHidden(wait);
+    if (!wait.isBackground) this.addTaker(wait, isHidden(wait));
   }
 
-  private addTaker(wait: WaitCall): void {
-    this.takers.set(wait.name, wait);
+  private addTaker(wait: WaitCall, isSuspect: boolean): void {
+    if (isSuspect || !this.takers.get(wait.name)?.isSuspect) this.takers.set(wait.name, { wait, isSuspect });
+    if (!isSuspect && this.bypasses.check() === undefined) return;
     const rival = this.rivalsOf(wait).find(({ hasLost }) => !hasLost);
-    if (rival !== undefined) this.warn(wait, rival);
+    if (rival !== undefined) this.onWaiting(rival);
   }
 
   /** A wait for a signal has begun, or is awaited again. */
   onWaiting(rival: WaitCall): void {
     const taker = this.takers.get(rival.name);
-    if (taker !== undefined) this.warn(taker, rival);
+    if (taker === undefined) return;
+    if (taker.isSuspect) return this.warn(taker.wait, rival);
+    const advice = this.bypasses.check();
+    if (advice === undefined) return;
+    this.context.warnOnce(
+      'unobserved handler',
+      `the worker cannot see whether ${quoted(taker.wait.id)} has lost a race, and keeps a signal from ${quoted(rival.id)}`,
+      `${advice}, or ${DECLARE_ADVICE}`,
+    );
   }
 
   /** The job has completed. A listener's signal counts as read, even if it has not been dealt with. */
@@ -118,14 +110,6 @@ export class HiddenWaits {
 
   private rivalsOf(wait: WaitCall): WaitCall[] {
     return [...(this.receivers.get(wait.name) ?? [])].filter((each) => each !== wait && !each.isSettled);
-  }
-
-  private warnOfUnobserved(advice: string): void {
-    this.context.warnOnce(
-      'unobserved handler',
-      'strictSignals may miss a race that is written with new Promise',
-      advice,
-    );
   }
 
   private warn(wait: WaitCall, rival: WaitCall): void {

@@ -35,8 +35,6 @@ export interface ReactingHandler {
   onCombinator(combination: Combination): void;
   /** An ordinary input of one of its calls of `Promise.all()` or `allSettled()` has settled, also outside of a reaction. */
   onBranchSettled(): void;
-  /** Code in this file has called the built-in `then()` without the wrapper (forwarding.ts). It may be that of another handler. */
-  onThenBypassed(file: string): void;
   /** The loser may be that of another handler. */
   onLoserRejected(loser: Loser, error: unknown): void;
 }
