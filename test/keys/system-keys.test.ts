@@ -197,7 +197,7 @@ t.test('erasing a job erases a retried child, but no later job with its id', asy
     client: (id: string) => parents.erase(id),
     http: (job: string) => post('erase', { queue: parents.name, job }),
   };
-  const fates = ['retried', 'reused', 'loaded'];
+  const fates = ['retried', 'reused', 'replaced', 'loaded'];
   const ids = Object.keys(erasers).flatMap((api) => fates.map((fate) => `${api}-${fate}`));
   for (const id of ids) {
     await parents.add(`patient-${id}`, { id });
@@ -213,6 +213,14 @@ t.test('erasing a job erases a retried child, but no later job with its id', asy
     await children.add('another patient', { id: `${api}-reused` });
     t.notMatch(await erase(`${api}-reused`), { childrenUnknown: true });
     t.match(await children.get(`${api}-reused`), { data: 'another patient' });
+
+    const id = `${api}-replaced`;
+    await kv
+      .txn()
+      .then(op.cancel(children, id), op.enqueue(children, 'another patient', { id }))
+      .commit();
+    await erase(id);
+    t.match(await children.get(id), { data: 'another patient' }, 'a replacement in one transaction');
     await children.retry(`${api}-loaded`);
   }
 

@@ -133,8 +133,8 @@ async function readLinks(reader: VersionReader, prefix: string): Promise<LinksBy
 /**
  * What the job with the child's id is to the parent (rule K4):
  * - `child`: a current wait would lead the state machine to it.
- * - `former child`: it has been retried or changed since the wait ended, but the history shows that it is the same job.
- * - `uncertain`: it is older than the end of the wait, but the history does not show that it has named this parent.
+ * - `former child`: it has been retried since the wait ended, but the history shows that it is the same job.
+ * - `uncertain`: its key is older than the end of the wait, but the history does not show that it has named this parent.
  */
 async function relationOf(
   reader: VersionReader,
@@ -150,8 +150,9 @@ async function relationOf(
   if (named !== null) return 'uncertain';
   const ends = await all(reader.current(keyOf(child, 'done')), reader.current(keyOf(child, 'failed')));
   if (ends.length > 0 && record.modRevision <= revision) return 'child';
+  // Only adding a job writes its record. A replacement in one transaction keeps the `createRevision`.
   const hasNamedParent = (await parentsOf(reader, child)).some(
-    ({ job, sinceRevision }) => nameOf(job) === nameOf(parent) && sinceRevision >= record.createRevision,
+    ({ job, sinceRevision }) => nameOf(job) === nameOf(parent) && sinceRevision >= record.modRevision,
   );
   return hasNamedParent ? 'former child' : 'uncertain';
 }
