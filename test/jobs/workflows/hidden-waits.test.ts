@@ -425,10 +425,10 @@ t.test('a race that is formed after I/O, of functions that were started before, 
     }
 });
 
-t.test('work() observes the start of a handler once its worker has made a call', async (t) => {
+t.test('work() observes the start of a handler once its worker has waited for a signal', async (t) => {
   const queue = newQueue();
   const handler = (job: Job): Promise<unknown> => {
-    if (job.id !== 'a') return job.step('ask', () => 0);
+    if (job.id !== 'a') return job.waitFor('y', { timeoutMs: 0 }).then(String);
     const mutex = newMutex();
     return new Promise((resolve, reject) => {
       mutex(() => receive(job)).then(resolve, reject);
@@ -442,6 +442,25 @@ t.test('work() observes the start of a handler once its worker has made a call',
   await until(async () => (await outcomesOf(queue)).join().includes('patience'), 'the fallback');
   await send(queue, 'x');
   await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+});
+
+t.test('a shared limiter, and a saved then() inside a step, are no bypass', async (t) => {
+  const limit = newLimiter();
+  const queue = await start(t, async (job) => {
+    void limit(io);
+    await limit(() => job.step('ask', () => undefined));
+    const [opened, open] = newLatch();
+    const slow = job.step('slow', async () => {
+      await opened;
+      await savedThen.call(Promise.resolve(), String);
+    });
+    const first = await receive(job);
+    open();
+    await slow;
+    return [first, await receive(job)];
+  });
+  await send(queue, 'x', 'x');
+  t.strictSame([await resultOf(queue), warningsOf(queue)], [[1, 2], []]);
 });
 
 t.test('I/O outside of steps is reported only if an undeclared wait shares its signal', async (t) => {
@@ -573,10 +592,10 @@ queue.workflow(async (job) => { ${inHandler} return receive(job); }, { strictSig
     t.equal(await resultInNewProcess(worker, flags, before), '1\n');
   });
 
-t.test('work() leaves then() alone until a handler makes a call', async (t) => {
+t.test('work() leaves then() alone until a handler waits for a signal', async (t) => {
   const worker = `const { then } = Promise.prototype;
 queue.work(async (job) => {
-  await job.setProgress(1);
+  await job.step('ask', () => undefined);
   const wasWrapped = Promise.prototype.then !== then;
   const signal = job.waitFor('x');
   return [wasWrapped, Promise.prototype.then !== then, await signal].join();
@@ -584,25 +603,21 @@ queue.work(async (job) => {
   t.equal(await resultInNewProcess(worker), 'false,true,1\n');
 });
 
-/** Each forwards the function `receive` in the first job of a process, and may wrap the fallback in `protect`. */
-const FIRST_JOBS: Record<string, [race: string, protect: string]> = {
-  'before the first call': ['receive().then(resolve); begin();', '(task) => task(job)'],
-  'before the first waitFor': ['begin(); receive().then(resolve);', '(task) => job.nonCancelable(task)'],
-};
-for (const [when, [race, protect]] of Object.entries(FIRST_JOBS))
-  t.test(`work() reports a function that was forwarded ${when} of its process`, async (t) => {
-    const worker = `queue.work((job) => new Promise((resolve) => {
-  let open;
-  const opened = new Promise((resolve) => { open = resolve; });
-  const receive = async () => { await opened; return await job.waitFor('x'); };
-  const fallback = async (job) => { await job.step('fall back', () => undefined); return await job.waitFor('x'); };
-  const begin = () => job.step('ask', () => undefined).then(() => { open(); resolve((${protect})(fallback)); });
-  ${race}
+t.test('work() reports a function that was forwarded before the first waitFor of its process', async (t) => {
+  const worker = `queue.work((job) => new Promise((resolve) => {
+  const patience = job.step('ask', () => undefined);
+  const receive = async (...steps) => {
+    await patience;
+    for (const step of steps) await job.step(step, () => undefined);
+    return await job.waitFor('x');
+  };
+  receive().then(resolve);
+  patience.then(() => resolve(receive('fall back')));
 }));
 console.log(await new Promise((resolve) => process.once('warning', ({ message }) => resolve(message))));
 process.exit();`;
-    t.match(await resultInNewProcess(worker), /a signal from 'x#2'/);
-  });
+  t.match(await resultInNewProcess(worker), /a signal from 'x#2'/);
+});
 
 t.test(
   'the first job of work() in a process may wait twice for a signal, also after a slow schema',
@@ -625,6 +640,18 @@ await queue.result('a');
 await worker.close();
 console.log(builtIns().map((each, index) => each === before[index]).join());`;
   t.equal(await resultInNewProcess(worker), 'true,true,true\n1\n');
+});
+
+t.test('a getter of Promise[Symbol.species] that is defined during a job outlasts the worker', async (t) => {
+  const worker = `const get = function () { return this; };
+const worker = queue.workflow((job) => {
+  Object.defineProperty(Promise, Symbol.species, { get });
+  return job.waitFor('x');
+});
+await queue.result('a');
+await worker.close();
+console.log(Promise.__lookupGetter__(Symbol.species) === get);`;
+  t.equal(await resultInNewProcess(worker), 'true\n1\n');
 });
 
 t.test('frozen built-in objects are reported if a handler waits twice for a signal', async (t) => {

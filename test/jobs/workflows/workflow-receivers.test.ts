@@ -542,7 +542,9 @@ for (const [who, handler] of Object.entries(SELF_RESUMED))
     const queue = await signalAfterTimer((each) => start(t, each), handler);
     await queue.signal('a', 'x', 2);
     t.strictSame(await queue.result('a', { timeoutMs: 30_000 }), ['1', '2']);
-    t.equal(hasWarned(queue), /pool|limiter/.test(who), 'only a hidden wait causes a warning');
+    const hidden = `queue '${queue.name}', the worker cannot see what awaits`;
+    const isReported = warnings.some((message) => message.includes(hidden));
+    t.equal(isReported, /pool|limiter/.test(who), 'only a hidden wait is reported as one');
   });
 
 t.test('a limiter that is used twice beside a step is not refused', async (t) => {

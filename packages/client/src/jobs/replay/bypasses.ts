@@ -8,7 +8,7 @@ import type { CallContext } from './context.js';
 import { findMark } from './continuations.js';
 import { currentPeriod, type Period } from './forwarding.js';
 
-const OWN_IO_ADVICE = 'await timers and I/O only inside of steps';
+const OWN_IO_ADVICE = 'await timers, I/O and the locks that other code shares only inside of steps';
 
 /** False in a runtime whose traces show a lost race by themselves, such as Node.js 26. Undefined before the first call of a handler. */
 let canHideLosers: boolean | undefined;
@@ -34,11 +34,13 @@ export class Bypasses {
   constructor(private readonly context: CallContext) {}
 
   /** Must be called first thing when the handler makes a call. */
-  beforeCall(): void {
+  beforeCall(kind: 'step' | 'wait'): void {
     if (canHideLosers === undefined) void probeRuntime();
     if (currentPeriod() !== undefined) return;
-    this.advice ??= OWN_IO_ADVICE;
-    if (this.context.options.strictSignals && isCallerNeeded()) this.warn(OWN_IO_ADVICE);
+    const isNeeded = isCallerNeeded();
+    if (isNeeded) this.warnIfStrict(OWN_IO_ADVICE);
+    // A step that the handler does not visibly await is usually the task of a limiter that other code has released.
+    if (isNeeded || kind === 'wait') this.advice ??= OWN_IO_ADVICE;
   }
 
   /** Must be called when the handler reacts or makes a call, after observeForwarding(). */
@@ -50,12 +52,13 @@ export class Bypasses {
   /** If there has been a bypass that can hide a loser, returns how to avoid it. */
   check(): string | undefined {
     const bypass = this.period?.bypass;
-    if (bypass !== undefined && this.context.options.strictSignals) this.warn(bypass);
+    if (bypass !== undefined) this.warnIfStrict(bypass);
     this.advice ??= bypass;
     return canHideLosers ? this.advice : undefined;
   }
 
-  private warn(advice: string): void {
+  private warnIfStrict(advice: string): void {
+    if (!this.context.options.strictSignals) return;
     const what = 'strictSignals may miss a race that is written with new Promise';
     this.context.warnOnce('unobserved handler', what, advice);
   }

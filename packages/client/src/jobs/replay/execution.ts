@@ -124,8 +124,8 @@ export class Execution implements CallContext, ReactingHandler {
     this.ends = new DeferredEnds(this, this.steps, this.waits, this.cancellation);
     this.check = new ReplayCheck(this);
     this.feed = new HistoryFeed(this, this.steps, this.waits, this.cancellation, this.check);
-    // In work(), the handler is making its first call.
-    this.waits.hidden.bypasses.beforeCall();
+    // In work(), the handler is making its first call, which may be a wait.
+    this.waits.hidden.bypasses.beforeCall('wait');
     this.react(() => undefined);
   }
 
@@ -195,7 +195,7 @@ export class Execution implements CallContext, ReactingHandler {
 
   step(name: string, request: StepRequest, isInScope: boolean): Promise<unknown> {
     const scope = this.scope.current();
-    if (scope === this.scope) this.waits.hidden.bypasses.beforeCall();
+    if (scope === this.scope) this.waits.hidden.bypasses.beforeCall('step');
     this.onFirstUse();
     if (scope === this.scope) return this.register(this.steps.begin(name, request), isInScope);
     const result = this.steps.runNested(scope, name, request);
@@ -209,7 +209,7 @@ export class Execution implements CallContext, ReactingHandler {
     build: (target: WaitTarget) => WaitOperation,
     isInScope: boolean,
   ): Promise<unknown> {
-    this.waits.hidden.bypasses.beforeCall();
+    this.waits.hidden.bypasses.beforeCall('wait');
     this.onFirstUse();
     return this.register(this.waits.begin(type, name, build), isInScope);
   }
@@ -241,7 +241,7 @@ export class Execution implements CallContext, ReactingHandler {
     call.isInScope = isInScope;
     // The function that makes this call may be forwarded next, also after a timer of the handler.
     if (!this.isReacting) observeForwarding(this.options);
-    observeAfterCall(this.options);
+    observeAfterCall(this.options, call.type === 'signal');
     this.waits.hidden.bypasses.onRunning();
     this.waits.onUnblocked();
     this.waits.droppedSignals.onCall(call);

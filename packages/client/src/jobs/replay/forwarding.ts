@@ -11,6 +11,7 @@
 import { sharedAcrossCopies } from '@kvd/protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
 import { type Callee, canReadCallSites, fileThatCallsThrough, isCalledByProgram } from '../../awaiters.js';
+import { isInsideAnyStep } from './step-scope.js';
 
 type Callback = (value: unknown) => unknown;
 type Then = (this: unknown, onFulfilled?: unknown, onRejected?: unknown) => Promise<unknown>;
@@ -37,7 +38,7 @@ interface Wrapping {
     | { readonly original: Then; readonly wrapper: Then; readonly descriptor: PropertyDescriptor }
     | undefined;
   /** Set while `Promise[Symbol.species]` is replaced. */
-  species?: PropertyDescriptor | undefined;
+  species?: { readonly get: () => unknown; readonly descriptor: PropertyDescriptor } | undefined;
   /** The input to which a combinator subscribes next. Knowing that saves a stack trace. */
   nextInput?: unknown;
   /** True while this file calls the original `then()`. */
@@ -46,8 +47,10 @@ interface Wrapping {
 
 /** A second wrapper would take the calls of the first for those of a program. */
 const wrapping = sharedAcrossCopies<Wrapping>('forwarding', { users: 0 });
-/** The workers whose handlers have made a call, each identified by its options. */
-const workersWithCalls = new WeakSet<WorkerKind>();
+/** True once any handler has waited for a signal. */
+let usesSignals = false;
+/** The workers whose handlers have made a call since then, each identified by its options. */
+const observedWorkers = new WeakSet<WorkerKind>();
 
 /** True for the anonymous built-in functions that settle a promise. */
 export function isResolver(callback: unknown): boolean {
@@ -68,12 +71,14 @@ export function observeForwarding(worker: WorkerKind): void {
   wrapping.users += 1;
   wrapping.period ??= {};
   queueMicrotask(() => nextTick(stopObserving));
-  if (worker.isWorkflow || worker.strictSignals || workersWithCalls.has(worker)) wrap(wrapping.period);
+  if (worker.isWorkflow || worker.strictSignals || observedWorkers.has(worker)) wrap(wrapping.period);
 }
 
 /** Must be called when a handler makes a call. */
-export function observeAfterCall(worker: WorkerKind): void {
-  workersWithCalls.add(worker);
+export function observeAfterCall(worker: WorkerKind, isSignalWait: boolean): void {
+  usesSignals ||= isSignalWait;
+  if (!usesSignals) return;
+  observedWorkers.add(worker);
   if (wrapping.period !== undefined) wrap(wrapping.period);
 }
 
@@ -148,18 +153,22 @@ function observeSpecies(): void {
   const get = function (this: unknown): unknown {
     const { period, active, isCallingOriginal } = wrapping;
     if (active !== undefined && period !== undefined && !isCallingOriginal && period.bypass === undefined) {
-      const file = fileThatCallsThrough('then', get);
+      const file = isInsideAnyStep() ? '' : fileThatCallsThrough('then', get);
       if (file !== '')
         period.bypass = `call then() as a method of the promise, and not through a saved reference as in ${file}`;
     }
     return descriptor.get?.call(this);
   };
-  if (Reflect.defineProperty(Promise, Symbol.species, { get })) wrapping.species = descriptor;
+  if (Reflect.defineProperty(Promise, Symbol.species, { get })) wrapping.species = { get, descriptor };
 }
 
 /** Must be called when the last worker has ended. A worker of another copy of this package replaces the getter again. */
 export function restoreSpecies(): void {
-  if (wrapping.species !== undefined) Reflect.defineProperty(Promise, Symbol.species, wrapping.species);
+  const { species } = wrapping;
+  // Other code may have replaced it in turn.
+  if (species === undefined || Reflect.getOwnPropertyDescriptor(Promise, Symbol.species)?.get !== species.get)
+    return;
+  Reflect.defineProperty(Promise, Symbol.species, species.descriptor);
   wrapping.species = undefined;
 }
 

@@ -15,6 +15,10 @@ const runningScope = new AsyncLocalStorage<StepScope>();
 /** How many step functions are running in this process. */
 let runningScopes = 0;
 
+export function isInsideAnyStep(): boolean {
+  return runningScope.getStore()?.isRunning === true;
+}
+
 class Numbering {
   private readonly taken = new Set<string>();
   /** For each name, the number at which the search for a free number starts. All lower numbers are taken. */
@@ -46,7 +50,7 @@ export class StepScope {
   /** The errors that the calls have thrown so far, by `storedId`. */
   private readonly errors = new Map<string, unknown[]>();
   private readonly root: StepScope;
-  private isRunning = false;
+  isRunning = false;
 
   /** Without arguments: the scope of a handler. `attempt.reason` is set when the outer step has been given up. */
   constructor(
