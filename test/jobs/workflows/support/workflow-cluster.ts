@@ -55,27 +55,27 @@ export const outcomesOf = async (queue: Queue): Promise<string[]> =>
 /** Moves the deadline of a sleep to the present, and waits until it is in the past. */
 export async function passDeadline(queue: Queue, name: string): Promise<void> {
   const key = `kvd/queue/${queue.name}/wait/a/${name}`;
-  const untilMs = Date.now() + 1;
+  const untilMs = (await timeOfWrite()) + 1;
   await kv.put(key, JSON.stringify({ sinceMs: 0, untilMs }));
   await until(async () => (await queue.get('a'))?.waits?.[name]?.outcome === 'timeout', 'the deadline');
   const { endMs = 0 } = (await queue.get('a'))?.waits?.[name] ?? {};
   // A signal that has the time of the deadline is still in time.
-  if (endMs <= untilMs) await until(async () => (await timeOfWrite()) > untilMs, 'a later timestamp');
+  if (endMs <= untilMs) await waitUntilAfter(untilMs);
 }
 /** Runs the child that the job waits for under this name, and waits until its end is in the past. */
 export async function endChild(t: Test, queue: Queue, name: string, children: Queue): Promise<void> {
   const worker = children.work(() => undefined, QUIET);
   t.teardown(() => worker.close());
   await until(async () => (await queue.get('a'))?.waits?.[name]?.outcome === 'done', 'the end of the child');
-  await nextMillisecond();
+  await waitUntilAfter(await timeOfWrite());
 }
+/** The time in the log can differ from this machine's clock by several milliseconds. */
 async function timeOfWrite(): Promise<number> {
   const probes = kv.queue('probes');
   return (await probes.get((await probes.add(null)).id))?.addedMs ?? 0;
 }
-async function nextMillisecond(): Promise<void> {
-  const nowMs = Date.now();
-  await until(async () => Date.now() > nowMs, 'the next millisecond');
+function waitUntilAfter(timeMs: number): Promise<void> {
+  return until(async () => (await timeOfWrite()) > timeMs, 'a later timestamp');
 }
 export const raise = (error: unknown): never => {
   throw error;
