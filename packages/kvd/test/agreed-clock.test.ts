@@ -47,3 +47,22 @@ test('a right clock is not dragged along by its only remaining peer', async (t) 
   t.same(hear([-HOUR], HOUR), [0, 'confirmed']);
   t.same(hear([], HOUR), [0, 'confirmed']);
 });
+
+test('a small correction never gives a later event an earlier time', async (t) => {
+  let [trueMs, skewMs, latestMs] = [100 * HOUR, 0, 0];
+  const clock = new AgreedClock(() => skewMs, {
+    wallMs: () => Math.floor(trueMs),
+    monotonicMs: () => trueMs,
+  });
+  for (skewMs of [0, -3, 4, 400, -50, 0]) {
+    let setbacks = 0;
+    for (let tick = 0; tick < 2_000; tick++) {
+      trueMs += 0.3;
+      for (const timeMs of [clock.peekMs(), clock.nowMs()]) {
+        if (timeMs < latestMs) setbacks += 1;
+        latestMs = timeMs;
+      }
+    }
+    t.same([setbacks, Math.abs(latestMs - (trueMs - skewMs)) <= 1], [0, true], `a skew of ${skewMs} ms`);
+  }
+});

@@ -8,6 +8,8 @@
  * the difference has lasted for JUMP_DELAY_MS, because the peers' clocks are polled only every few seconds. A replica
  * without peers has no other clock to compare with, and waits for JUMP_DELAY_ALONE_MS.
  *
+ * A small correction never sets this clock back, because timestamps order the signals of a workflow. It stands still instead.
+ *
  * Two clocks that disagree have no majority. If this clock was confirmed earlier, it casts the third vote. Otherwise it
  * follows the earlier of the two, so that nothing happens early (EXPIRY.md, X5).
  */
@@ -34,6 +36,8 @@ export class AgreedClock implements HostClock {
   readonly #peerCount: () => number;
   /** This clock minus the monotonic clock. */
   #offsetMs: number;
+  /** The time that this clock showed before its last small correction. */
+  #earliestMs = Number.NEGATIVE_INFINITY;
   /** The monotonic time since which this clock has differed from its target, or null if it matches. */
   #divergedSinceMs: number | null = null;
   #trust: ClockTrust = 'unchecked';
@@ -55,7 +59,7 @@ export class AgreedClock implements HostClock {
   }
 
   peekMs(): number {
-    return Math.round(this.#clocks.monotonicMs() + this.#offsetMs);
+    return this.#timeAt(this.#clocks.monotonicMs());
   }
 
   /** Returns integer milliseconds since 1970. Called on every tick. */
@@ -70,10 +74,15 @@ export class AgreedClock implements HostClock {
     const isBetter = TRUST_RANKS[target.trust] > TRUST_RANKS[this.#trust];
     if (isBetter || hasJumped) this.#trust = target.trust;
     if (isBetter || hasJumped || isWithinTolerance) {
+      this.#earliestMs = isWithinTolerance ? this.#timeAt(monotonicMs) : Number.NEGATIVE_INFINITY;
       this.#offsetMs = target.offsetMs;
       this.#divergedSinceMs = null;
     }
-    return Math.round(monotonicMs + this.#offsetMs);
+    return this.#timeAt(monotonicMs);
+  }
+
+  #timeAt(monotonicMs: number): number {
+    return Math.max(this.#earliestMs, Math.round(monotonicMs + this.#offsetMs));
   }
 
   /** `localMs` is this machine's wall clock minus the monotonic clock. */
