@@ -39,12 +39,13 @@ test('a put is streamed step by step, and /v1/slots reports the same timestamps'
   t.teardown(() => daemon.stop());
   await untilReady(t, daemon);
   const stop = new AbortController();
-  const { body } = await fetch(`http://127.0.0.1:${port}/v1/live`, { signal: stop.signal });
+  // Node.js cancels an unread body when its response is garbage-collected.
+  const response = await fetch(`http://127.0.0.1:${port}/v1/live`, { signal: stop.signal });
   t.equal((await call(port, 'DELETE', '/v1/kv?prefix=z/')).status, 200);
   t.equal((await call(port, 'PUT', '/v1/kv/a', '1')).status, 200);
   const steps: Step[] = [];
   let text = '';
-  for await (const chunk of body ?? []) {
+  for await (const chunk of response.body ?? []) {
     text += Buffer.from(chunk).toString();
     const events = text.split('\n\n');
     text = events.pop() ?? '';
