@@ -425,23 +425,57 @@ t.test('a race that is formed after I/O, of functions that were started before, 
     }
 });
 
-t.test('work() observes the start of a handler once its worker has waited for a signal', async (t) => {
+/** The loser makes its first call after it has been forwarded. The fallback makes none while the loser holds the mutex. */
+function raceForMutex(job: Job): Promise<unknown> {
+  const mutex = newMutex();
+  return new Promise((resolve, reject) => {
+    mutex(() => receive(job)).then(resolve, reject);
+    job.sleep('patience', 1).then(() => resolve(mutex(() => receive(job))), reject);
+  });
+}
+/** Only a stack trace tells each of these returned promises from forwarding. */
+async function returnManyPromises(): Promise<void> {
+  const returnPromise = async (): Promise<void> => Promise.resolve();
+  for (let count = 0; count < 20_000; count++) await returnPromise();
+}
+
+/** What a worker of work() has done before the job with the race, and in that job before the race. */
+const PASTS: Record<string, [earlierJob: (job: Job) => unknown, beforeRace?: (job: Job) => unknown]> = {
+  'no call': [() => undefined],
+  'a wait for a signal': [(job) => job.waitFor('y', { timeoutMs: 0 })],
+  'a busy job': [returnManyPromises],
+  'a busy job and a step': [returnManyPromises, (job) => job.step('ask', () => undefined)],
+  'a busy start of the same job': [() => undefined, returnManyPromises],
+};
+for (const [past, [earlierJob, beforeRace]] of Object.entries(PASTS))
+  t.test(`work() reports a race that is formed before its waitFor, after ${past}`, async (t) => {
+    const queue = newQueue();
+    const worker = queue.work(async (job) => {
+      if (job.id !== 'a') return earlierJob(job);
+      await beforeRace?.(job);
+      return raceForMutex(job);
+    }, QUIET);
+    t.teardown(() => worker.close({ timeoutMs: 0 }));
+    await queue.result((await queue.add(null)).id);
+    await queue.add(null, { id: 'a' });
+    await until(async () => (await outcomesOf(queue)).join().includes('patience'), 'the fallback');
+    await send(queue, 'x');
+    await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+  });
+
+t.test('work() keeps observing its handlers once one has waited for a signal', async (t) => {
   const queue = newQueue();
-  const handler = (job: Job): Promise<unknown> => {
-    if (job.id !== 'a') return job.waitFor('y', { timeoutMs: 0 }).then(String);
-    const mutex = newMutex();
-    return new Promise((resolve, reject) => {
-      mutex(() => receive(job)).then(resolve, reject);
-      job.sleep('patience', 1).then(() => resolve(mutex(() => receive(job))), reject);
-    });
-  };
-  const worker = queue.work(handler, QUIET);
+  const worker = queue.work(async (job) => {
+    const first = await receive(job);
+    await returnManyPromises();
+    return [first, await receive(job)];
+  }, QUIET);
   t.teardown(() => worker.close({ timeoutMs: 0 }));
-  await queue.result((await queue.add(null)).id);
-  await queue.add(null, { id: 'a' });
-  await until(async () => (await outcomesOf(queue)).join().includes('patience'), 'the fallback');
-  await send(queue, 'x');
-  await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+  for (const id of ['a', 'b']) {
+    await queue.add(null, { id });
+    for (const value of [1, 2]) await queue.signal(id, 'x', value);
+    t.strictSame([await queue.result(id), warningsOf(queue)], [[1, 2], []]);
+  }
 });
 
 t.test('a shared limiter, and a saved then() inside a step, are no bypass', async (t) => {
@@ -592,16 +626,25 @@ queue.workflow(async (job) => { ${inHandler} return receive(job); }, { strictSig
     t.equal(await resultInNewProcess(worker, flags, before), '1\n');
   });
 
-t.test('work() leaves then() alone until a handler waits for a signal', async (t) => {
-  const worker = `const { then } = Promise.prototype;
+t.test(
+  'work() stops wrapping then() when that gets costly, until a handler waits for a signal',
+  async (t) => {
+    const worker = `const { then } = Promise.prototype;
 queue.work(async (job) => {
+  const wrapped = [];
+  const check = () => wrapped.push(Promise.prototype.then !== then);
+  check();
+  for (let count = 0; count < 20_000; count++) await (async () => Promise.resolve())();
+  check();
   await job.step('ask', () => undefined);
-  const wasWrapped = Promise.prototype.then !== then;
+  check();
   const signal = job.waitFor('x');
-  return [wasWrapped, Promise.prototype.then !== then, await signal].join();
+  check();
+  return [...wrapped, await signal].join();
 });`;
-  t.equal(await resultInNewProcess(worker), 'false,true,1\n');
-});
+    t.equal(await resultInNewProcess(worker), `${tracesPassLosers},false,false,true,1\n`);
+  },
+);
 
 t.test('work() reports a function that was forwarded before the first waitFor of its process', async (t) => {
   const worker = `queue.work((job) => new Promise((resolve) => {

@@ -28,8 +28,8 @@ import { isPermanent } from './permanent-error.js';
 import type { Failure, NonCancelableScope } from './replay/cancellation/scopes.js';
 import type { ReplayOptions, SkippedErrors } from './replay/context.js';
 import { Execution, type ExecutionHost } from './replay/execution.js';
-import { observeForwarding } from './replay/forwarding.js';
 import type { LockProbe } from './replay/lock-probe.js';
+import { Observation } from './replay/observation.js';
 import { ignoreIfUnhandled } from './replay/unhandled.js';
 import { warn } from './warn.js';
 
@@ -59,6 +59,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   /** Set once the worker has given the run up. `isStopped`: its job was lost, canceled or timed out, or cannot go on. */
   abandonment: { readonly reason: unknown; readonly isStopped: boolean } | undefined;
   probe: LockProbe | undefined;
+  readonly observation: Observation;
   private controller: AbortController | undefined;
   private current: Execution | undefined;
   private settlement: Settlement | undefined;
@@ -85,6 +86,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     public runner: TaskRunner | null,
   ) {
     dispatch.listener = this;
+    this.observation = new Observation(options);
   }
 
   /** Created on demand, because that is slow. */
@@ -131,7 +133,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       id: reference.id,
       context: parseTraceContext(record.traceparent, record.tracestate),
     });
-    observeForwarding(this.options);
+    this.observation.beginPeriod();
     // A combinator can precede the first call, as when its inputs are inside a limiter.
     if (this.options.isWorkflow || this.options.strictSignals) void this.execution;
     this.inSpanUntil(end, () => (this.runner as TaskRunner).run(handler)).then(

@@ -71,7 +71,7 @@ import { OrderedAdds } from './ordered-adds.js';
 import { historyReader } from './replay/history-store.js';
 import { pause, LINEARIZABLE } from './retry.js';
 import { waitForResult, type ResultOptions } from './result.js';
-import { observeForwarding } from './replay/forwarding.js';
+import { Observation } from './replay/observation.js';
 import { DataSchema, isPromise, type StandardSchema } from './schema.js';
 import { TransactionBatcher } from './transaction-batcher.js';
 import { warn } from './warn.js';
@@ -284,7 +284,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       const data = await schema.toOutput(job.id, job.text());
       if (settings.isWorkflow) await schema.checkDeterminism(job.id, job.text(), data);
       // The schema may have awaited I/O since the job began.
-      observeForwarding(settings);
+      new Observation(settings).beginPeriod();
       return await handler(Object.assign(job, { data }));
     };
   }

@@ -4,6 +4,7 @@ import type { Call, CallIdentity } from './call.js';
 import type { ErrorDecoder } from './error-codec.js';
 import type { HistoryStore } from './history-store.js';
 import type { LockProbe } from './lock-probe.js';
+import type { Observation } from './observation.js';
 import type { ReplayOrder } from './replay-order.js';
 import type { StepScope } from './step-scope.js';
 import type { WriteQueue } from './write-queue.js';
@@ -29,6 +30,7 @@ export interface CallContext {
   readonly options: ReplayOptions;
   readonly record: JobRecord;
   readonly skipped: SkippedErrors;
+  readonly observation: Observation;
   readonly scope: StepScope;
   readonly order: ReplayOrder;
   readonly writes: WriteQueue;

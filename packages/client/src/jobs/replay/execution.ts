@@ -30,10 +30,10 @@ import { type Combination, Combinations } from './combinations.js';
 import type { CallContext, ReplayOptions, SkippedErrors } from './context.js';
 import { DeferredEnds, type End } from './cancellation/deferred-ends.js';
 import type { Failure, NonCancelableScope } from './cancellation/scopes.js';
-import { observeAfterCall, observeForwarding } from './forwarding.js';
 import { HistoryFeed } from './history-feed.js';
 import { HistoryStore } from './history-store.js';
 import type { LockProbe } from './lock-probe.js';
+import type { Observation } from './observation.js';
 import { Progress } from './progress.js';
 import { type InputObserver, type Loser, reacting, type ReactingHandler } from './reacting.js';
 import { Rechecks, type Suspension } from './rechecks.js';
@@ -54,6 +54,7 @@ import { type Batch, WriteQueue } from './write-queue.js';
 export interface ExecutionHost {
   readonly options: ReplayOptions;
   readonly skipped: SkippedErrors;
+  readonly observation: Observation;
   /** The latest dispatch of the job. It has ended while the job is suspended. */
   readonly dispatch: Dispatch;
   /** True if the worker is closing, so that no further step should start. */
@@ -135,6 +136,10 @@ export class Execution implements CallContext, ReactingHandler {
 
   get skipped(): SkippedErrors {
     return this.host.skipped;
+  }
+
+  get observation(): Observation {
+    return this.host.observation;
   }
 
   get record(): JobRecord {
@@ -239,10 +244,7 @@ export class Execution implements CallContext, ReactingHandler {
 
   private register(call: Call, isInScope: boolean): Promise<unknown> {
     call.isInScope = isInScope;
-    // The function that makes this call may be forwarded next, also after a timer of the handler.
-    if (!this.isReacting) observeForwarding(this.options);
-    observeAfterCall(this.options, call.type === 'signal');
-    this.waits.hidden.bypasses.onRunning();
+    this.waits.hidden.bypasses.afterCall(call);
     this.waits.onUnblocked();
     this.waits.droppedSignals.onCall(call);
     // Handlers that start together react in the same microtasks. A combinator belongs to the one that made the last call.
@@ -375,8 +377,7 @@ export class Execution implements CallContext, ReactingHandler {
   private react(action: () => void): void {
     reacting.add(this);
     queueMicrotask(() => nextTick(() => reacting.delete(this)));
-    observeForwarding(this.options);
-    this.waits.hidden.bypasses.onRunning();
+    this.waits.hidden.bypasses.beforeRunning();
     this.schedule();
     action();
   }

@@ -19,13 +19,16 @@ type Then = (this: unknown, onFulfilled?: unknown, onRejected?: unknown) => Prom
 /** A minifier does not change a computed name. */
 export const FORWARDING_FRAME = 'kvdForwarding';
 
-interface WorkerKind {
-  readonly isWorkflow: boolean;
-  readonly strictSignals: boolean;
+/** Limits the time that a worker spends on this (observation.ts). */
+export interface Budget {
+  /** Pays for one period or one stack trace. Returns false if the budget has run out. */
+  spend(): boolean;
 }
 
 /** Lasts from the moment when a handler may run until the pending microtasks have run. */
 export interface Period {
+  /** Those of the workers that take part. The period ends early when all have run out. */
+  readonly budgets: Set<Budget>;
   /** Set if code may have forwarded a promise past the wrapper. It says how to avoid that. */
   bypass?: string;
 }
@@ -47,10 +50,6 @@ interface Wrapping {
 
 /** A second wrapper would take the calls of the first for those of a program. */
 const wrapping = sharedAcrossCopies<Wrapping>('forwarding', { users: 0 });
-/** True once any handler has waited for a signal. */
-let usesSignals = false;
-/** The workers whose handlers have made a call since then, each identified by its options. */
-const observedWorkers = new WeakSet<WorkerKind>();
 
 /** True for the anonymous built-in functions that settle a promise. */
 export function isResolver(callback: unknown): boolean {
@@ -66,20 +65,14 @@ export function isForwarding(then: Callee, onFulfilled: unknown): boolean {
   return isResolver(onFulfilled) && isCalledByProgram(then);
 }
 
-/** Marks forwarding until the pending microtasks have run. That slows promises down, so a plain `work()` does without it if it can. */
-export function observeForwarding(worker: WorkerKind): void {
+/** Marks forwarding until the pending microtasks have run, as far as the budget allows. */
+export function observeForwarding(budget: Budget): void {
+  if (!budget.spend()) return;
   wrapping.users += 1;
-  wrapping.period ??= {};
+  wrapping.period ??= { budgets: new Set() };
+  wrapping.period.budgets.add(budget);
   queueMicrotask(() => nextTick(stopObserving));
-  if (worker.isWorkflow || worker.strictSignals || observedWorkers.has(worker)) wrap(wrapping.period);
-}
-
-/** Must be called when a handler makes a call. */
-export function observeAfterCall(worker: WorkerKind, isSignalWait: boolean): void {
-  usesSignals ||= isSignalWait;
-  if (!usesSignals) return;
-  observedWorkers.add(worker);
-  if (wrapping.period !== undefined) wrap(wrapping.period);
+  wrap(wrapping.period);
 }
 
 export function currentPeriod(): Period | undefined {
@@ -127,7 +120,9 @@ function wrap(period: Period): void {
   const wrapper: Then = function then(onFulfilled, onRejected) {
     // Other code may have kept the wrapper, or have wrapped it in turn. Every call then seems to come from a program.
     const isInPlace = wrapping.active?.wrapper === wrapper && currentThen() === wrapper;
-    if (wrapping.active === undefined || this === wrapping.nextInput || !isForwarding(wrapper, onFulfilled))
+    const isCandidate =
+      wrapping.active !== undefined && this !== wrapping.nextInput && isResolver(onFulfilled);
+    if (!isCandidate || !payForTrace() || !isCalledByProgram(wrapper))
       return callOriginal(original, this, onFulfilled, onRejected);
     // That counts as a bypass, unless the present wrapper is the caller.
     if (!isInPlace) return original.call(this, onFulfilled, onRejected);
@@ -153,7 +148,7 @@ function observeSpecies(): void {
   const get = function (this: unknown): unknown {
     const { period, active, isCallingOriginal } = wrapping;
     if (active !== undefined && period !== undefined && !isCallingOriginal && period.bypass === undefined) {
-      const file = isInsideAnyStep() ? '' : fileThatCallsThrough('then', get);
+      const file = isInsideAnyStep() || !payForTrace() ? '' : fileThatCallsThrough('then', get);
       if (file !== '')
         period.bypass = `call then() as a method of the promise, and not through a saved reference as in ${file}`;
     }
@@ -172,10 +167,21 @@ export function restoreSpecies(): void {
   wrapping.species = undefined;
 }
 
+/** Ends the period, and returns false, if no budget is left. */
+function payForTrace(): boolean {
+  let isPaid = false;
+  for (const budget of wrapping.period?.budgets ?? []) isPaid = budget.spend() || isPaid;
+  if (!isPaid) endPeriod();
+  return isPaid;
+}
+
 function stopObserving(): void {
   wrapping.users -= 1;
-  const { users, active } = wrapping;
-  if (users > 0) return;
+  if (wrapping.users === 0) endPeriod();
+}
+
+function endPeriod(): void {
+  const { active } = wrapping;
   wrapping.active = undefined;
   wrapping.period = undefined;
   if (active !== undefined && currentThen() === active.wrapper) defineThen(active.descriptor);
