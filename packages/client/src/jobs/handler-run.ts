@@ -26,8 +26,8 @@ import { attemptTimeoutError, type Dispatch, type DispatchListener, jobLostError
 import { dropEvicted, keepEvicted, type WatchedHandler, watchForDeadlock } from './evicted-handlers.js';
 import { isPermanent } from './permanent-error.js';
 import type { Failure, NonCancelableScope } from './replay/cancellation/scopes.js';
-import type { ReplayOptions, SkippedErrors } from './replay/context.js';
-import { Execution, type ExecutionHost } from './replay/execution.js';
+import type { ExecutionHost, ReplayOptions, SkippedErrors } from './replay/context.js';
+import { Execution } from './replay/execution.js';
 import type { LockProbe } from './replay/lock-probe.js';
 import { Observation } from './replay/observation.js';
 import { ignoreIfUnhandled } from './replay/unhandled.js';

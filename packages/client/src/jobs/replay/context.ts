@@ -1,5 +1,6 @@
 /** What the parts of an execution share (execution.ts). */
-import type { JobRecord, KvdError, WaitTarget } from '@kvd/protocol';
+import type { JobRecord, KvdError, RetryEvent, WaitTarget } from '@kvd/protocol';
+import type { Dispatch } from '../dispatch.js';
 import type { Call, CallIdentity } from './call.js';
 import type { ErrorDecoder } from './error-codec.js';
 import type { HistoryStore } from './history-store.js';
@@ -24,6 +25,28 @@ export interface SkippedErrors {
   readonly storedIds: ReadonlySet<string>;
   /** The names of those steps, each with whether a further call with that name could get the wrong outcome. */
   readonly names: ReadonlyMap<string, 'unsafe' | 'safe'>;
+}
+
+/** What an execution needs from the run that it belongs to (handler-run.ts). */
+export interface ExecutionHost {
+  readonly options: ReplayOptions;
+  readonly skipped: SkippedErrors;
+  readonly observation: Observation;
+  /** The latest dispatch of the job. It has ended while the job is suspended. */
+  readonly dispatch: Dispatch;
+  /** True if the worker is closing, so that no further step should start. */
+  shouldHandOver(longestStepMs: number): boolean;
+  /** The handler has continued by itself while the job is suspended. */
+  requestResume(): void;
+  onRetry(retry: RetryEvent): void;
+  warnOfBlock(what: string, advice: string): void;
+  /** Set while runProbe() runs. */
+  readonly probe: LockProbe | undefined;
+  runProbe(probe: LockProbe, conclude: () => KvdError | undefined): Promise<void>;
+  /** `drained`: the handler has ended, and everything is stored. `replay`: the option `alwaysReplay` applies. */
+  onEnd(how: 'drained' | 'suspended' | 'handed-over' | 'replay'): void;
+  failJob(error: KvdError): void;
+  failAttempt(error: unknown): void;
 }
 
 export interface CallContext {
