@@ -30,6 +30,8 @@ const TIERS = {
     'test/jobs/workflows/client-workflows.test.ts',
     'test/jobs/workflows/error-classes.test.ts',
     'test/jobs/workflows/hidden-waits.test.ts',
+    'test/jobs/workflows/promise-wrappers.test.ts',
+    'test/jobs/workflows/unobserved-races.test.ts',
     'test/jobs/workflows/simultaneous-events.test.ts',
     'test/jobs/workflows/strict-cancellation.test.ts',
     'test/jobs/workflows/workflow-cancellation.test.ts',
