@@ -66,3 +66,11 @@ test('a small correction never gives a later event an earlier time', async (t) =
     t.same([setbacks, Math.abs(latestMs - (trueMs - skewMs)) <= 1], [0, true], `a skew of ${skewMs} ms`);
   }
 });
+
+test('a time that was never checked, or many small corrections, do not keep the clock ahead', async (t) => {
+  const hear = clockWithError(400);
+  t.same(hear([]), [400, 'unchecked']);
+  t.same(hear([0, 0]), [0, 'confirmed']);
+  for (let peerMs = -400; peerMs > -4_000; peerMs -= 400)
+    t.ok(hear([peerMs, peerMs])[0] - peerMs < 500, `peers at ${peerMs} ms`);
+});

@@ -74,7 +74,9 @@ export class AgreedClock implements HostClock {
     const isBetter = TRUST_RANKS[target.trust] > TRUST_RANKS[this.#trust];
     if (isBetter || hasJumped) this.#trust = target.trust;
     if (isBetter || hasJumped || isWithinTolerance) {
-      this.#earliestMs = isWithinTolerance ? this.#timeAt(monotonicMs) : Number.NEGATIVE_INFINITY;
+      const shownMs = this.#timeAt(monotonicMs);
+      const isSmall = !isBetter && shownMs - (monotonicMs + target.offsetMs) < SKEW_TOLERANCE_MS;
+      this.#earliestMs = isSmall ? shownMs : Number.NEGATIVE_INFINITY;
       this.#offsetMs = target.offsetMs;
       this.#divergedSinceMs = null;
     }
