@@ -52,10 +52,11 @@ queue.workflow(async (job) => { ${inHandler} return receive(job); }, { strictSig
 t.test(
   'work() stops wrapping then() when that gets costly, until a handler waits for a signal',
   async (t) => {
-    const worker = `const { then } = Promise.prototype;
+    const worker = `const builtIns = () => [Promise.prototype.then, Promise.__lookupGetter__(Symbol.species)];
+const before = builtIns();
 queue.work(async (job) => {
   const wrapped = [];
-  const check = () => wrapped.push(Promise.prototype.then !== then);
+  const check = () => wrapped.push(builtIns().some((each, index) => each !== before[index]));
   check();
   for (let count = 0; count < 20_000; count++) await (async () => Promise.resolve())();
   check();
@@ -106,6 +107,23 @@ await queue.result('a');
 await worker.close();
 console.log(builtIns().map((each, index) => each === before[index]).join());`;
   t.equal(await resultInNewProcess(worker), 'true,true,true\n1\n');
+});
+
+t.test('a handler that begins after its worker has closed leaves the built-in objects alone', async (t) => {
+  const worker = `const species = () => Promise.__lookupGetter__(Symbol.species);
+const before = species();
+const slow = await new Promise((onValidating) => {
+  const validate = (value) => new Promise((resolve) => onValidating(async () => {
+    await worker.close({ timeoutMs: 0 });
+    resolve({ value });
+  }));
+  const worker = kv.queue(queue.name, { schema: { '~standard': { version: 1, vendor: 'test', validate } } }).work(String);
+});
+await slow();
+await new Promise((resolve) => setImmediate(resolve));
+console.log(species() === before);
+process.exit();`;
+  t.equal(await resultInNewProcess(worker), 'true\n');
 });
 
 t.test('a getter of Promise[Symbol.species] that is defined during a job outlasts the worker', async (t) => {

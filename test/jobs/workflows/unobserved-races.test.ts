@@ -205,6 +205,22 @@ t.test('work() keeps observing its handlers once one has waited for a signal', a
   }
 });
 
+t.test('a warning about one kind of bypass does not suppress that about another', async (t) => {
+  const queue = newQueue();
+  const worker = queue.work(async (job) => {
+    await (job.id === 'a' ? returnManyPromises() : io());
+    return [await receive(job), await receive(job)];
+  }, QUIET);
+  t.teardown(() => worker.close({ timeoutMs: 0 }));
+  for (const id of ['a', 'b']) {
+    await queue.add(null, { id });
+    for (const value of [1, 2]) await queue.signal(id, 'x', value);
+    await queue.result(id);
+  }
+  const advice = warningsOf(queue).map((each) => /strictSignals|inside of steps/.exec(each)?.[0]);
+  t.strictSame(advice, tracesPassLosers ? ['strictSignals', 'inside of steps'] : []);
+});
+
 t.test('a shared limiter, and a saved then() inside a step, are no bypass', async (t) => {
   const limit = newLimiter();
   const queue = await start(t, async (job) => {

@@ -46,7 +46,7 @@ import type { Jsonified } from './json-types.js';
 import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy/claiming.js';
 import type { QueryJobs, QueueClient } from './operations.js';
 import { observeCombinators } from './replay/combinators.js';
-import { probeRuntime } from './replay/observation.js';
+import { beginObserving } from './replay/observation.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
 import { StartGate } from './start-gate.js';
 import { WorkerSession } from './worker-session.js';
@@ -194,10 +194,9 @@ export class Worker<Data = unknown> {
     const unregister = queue.resources.add(() => this.shutDown(performance.now(), undefined));
     const workers = workersByClient.get(queue.resources) ?? new Set();
     workersByClient.set(queue.resources, workers.add(this));
-    void probeRuntime();
-    const stopObserving = observeCombinators();
+    const observers = [beginObserving(options), observeCombinators()];
     this.mainLoopDone = untraced(() => this.run()).finally(() => {
-      stopObserving();
+      for (const stopObserving of observers) stopObserving();
       workers.delete(this);
       unregister();
     });

@@ -50,9 +50,14 @@ export class Bypasses {
     return canHideLosers() ? this.advice : undefined;
   }
 
+  /** A worker warns once for each kind of bypass. */
+  warn(what: string, advice: string, alternative?: string): void {
+    const fullAdvice = alternative === undefined ? advice : `${advice}, or ${alternative}`;
+    this.context.warnOnce(`bypass: ${advice}`, what, fullAdvice);
+  }
+
   private warnIfStrict(advice: string): void {
     if (!this.context.options.strictSignals) return;
-    const what = 'strictSignals may miss a race that is written with new Promise';
-    this.context.warnOnce('unobserved handler', what, advice);
+    this.warn('strictSignals may miss a race that is written with new Promise', advice);
   }
 }

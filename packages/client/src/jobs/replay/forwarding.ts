@@ -31,6 +31,8 @@ export interface Period {
   readonly budgets: Set<Budget>;
   /** Set if code may have forwarded a promise past the wrapper. It says how to avoid that. */
   bypass?: string;
+  /** True if restoreSpecies() has to wait for its end. */
+  restoresSpecies?: boolean;
 }
 
 interface Wrapping {
@@ -157,9 +159,13 @@ function observeSpecies(): void {
   if (Reflect.defineProperty(Promise, Symbol.species, { get })) wrapping.species = { get, descriptor };
 }
 
-/** Must be called when the last worker has ended. A worker of another copy of this package replaces the getter again. */
+/** Must be called when the last worker has ended, or one has run out of its budget. Any later period replaces the getter again. */
 export function restoreSpecies(): void {
-  const { species } = wrapping;
+  const { species, period } = wrapping;
+  if (period !== undefined) {
+    period.restoresSpecies = true;
+    return;
+  }
   // Other code may have replaced it in turn.
   if (species === undefined || Reflect.getOwnPropertyDescriptor(Promise, Symbol.species)?.get !== species.get)
     return;
@@ -181,10 +187,11 @@ function stopObserving(): void {
 }
 
 function endPeriod(): void {
-  const { active } = wrapping;
+  const { active, period } = wrapping;
   wrapping.active = undefined;
   wrapping.period = undefined;
   if (active !== undefined && currentThen() === active.wrapper) defineThen(active.descriptor);
+  if (period?.restoresSpecies) restoreSpecies();
 }
 
 /** Has the same effect and result as `promise.then(resolver, onRejected)`. */

@@ -84,10 +84,10 @@ export class HiddenWaits {
     if (taker.isSuspect) return this.warn(taker.wait, rival);
     const advice = this.bypasses.check();
     if (advice === undefined) return;
-    this.context.warnOnce(
-      'unobserved handler',
+    this.bypasses.warn(
       `the worker cannot see whether ${quoted(taker.wait.id)} has lost a race, and keeps a signal from ${quoted(rival.id)}`,
-      `${advice}, or ${DECLARE_ADVICE}`,
+      advice,
+      DECLARE_ADVICE,
     );
   }
 

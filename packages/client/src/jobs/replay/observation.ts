@@ -7,7 +7,7 @@
  */
 import { TaskRunner } from '../../awaiters.js';
 import { findMark } from './continuations.js';
-import { type Budget, observeForwarding } from './forwarding.js';
+import { type Budget, observeForwarding, restoreSpecies } from './forwarding.js';
 
 /** The number of periods and stack traces, each of which takes 10 to 25 µs. */
 const PLAIN_WORKER_BUDGET = 5_000;
@@ -21,8 +21,20 @@ interface WorkerKind {
 const budgets = new WeakMap<WorkerKind, WorkerBudget>();
 let tracesHideLosers: boolean | undefined;
 
+/** Must be called when a worker starts. Returns the function to call when it has ended. */
+export function beginObserving(worker: WorkerKind): () => void {
+  void probeRuntime();
+  return () => budgetOf(worker).close();
+}
+
+function budgetOf(worker: WorkerKind): WorkerBudget {
+  const budget = budgets.get(worker) ?? new WorkerBudget(worker);
+  budgets.set(worker, budget);
+  return budget;
+}
+
 /** Finds out whether a trace leads through a `new Promise` that has been resolved with a pending promise. Takes a few microtasks. */
-export async function probeRuntime(): Promise<void> {
+async function probeRuntime(): Promise<void> {
   if (tracesHideLosers !== undefined) return;
   tracesHideLosers = true;
   let resolve!: (value: unknown) => void;
@@ -50,9 +62,17 @@ class WorkerBudget implements Budget {
 
   spend(): boolean {
     if (!this.isLimited) return true;
+    if (this.hasRunOut) return false;
     this.remaining -= 1;
     this.hasRunOut = this.remaining < 0;
+    if (this.hasRunOut) restoreSpecies();
     return !this.hasRunOut;
+  }
+
+  /** A handler may still begin, after a slow schema. */
+  close(): void {
+    this.isLimited = true;
+    this.hasRunOut = true;
   }
 }
 
@@ -62,8 +82,7 @@ export class Observation {
   private readonly beganWithLimit: boolean;
 
   constructor(worker: WorkerKind) {
-    this.budget = budgets.get(worker) ?? new WorkerBudget(worker);
-    budgets.set(worker, this.budget);
+    this.budget = budgetOf(worker);
     this.beganWithLimit = this.budget.isLimited;
   }
 
