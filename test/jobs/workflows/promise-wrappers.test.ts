@@ -109,6 +109,17 @@ console.log(builtIns().map((each, index) => each === before[index]).join());`;
   t.equal(await resultInNewProcess(worker), 'true,true,true\n1\n');
 });
 
+t.test('the species getter is restored when the only worker that observes has closed', async (t) => {
+  const worker = `const species = () => Promise.__lookupGetter__(Symbol.species);
+const before = species();
+kv.queue('idle-' + queue.name).work(String);
+const worker = queue.workflow((job) => job.waitFor('x'));
+await queue.result('a');
+await worker.close();
+console.log(species() === before);`;
+  t.equal(await resultInNewProcess(worker), 'true\n1\n');
+});
+
 t.test('a handler that begins after its worker has closed leaves the built-in objects alone', async (t) => {
   const worker = `const species = () => Promise.__lookupGetter__(Symbol.species);
 const before = species();

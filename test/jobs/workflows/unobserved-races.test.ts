@@ -221,6 +221,22 @@ t.test('a warning about one kind of bypass does not suppress that about another'
   t.strictSame(advice, tracesPassLosers ? ['strictSignals', 'inside of steps'] : []);
 });
 
+t.test('two kinds of bypass in one run of a handler are both reported', async (t) => {
+  const queue = newQueue();
+  await queue.add(null, { id: 'a' });
+  await send(queue, 'x', 'x');
+  const worker = queue.workflow(async (job) => {
+    await io();
+    await job.step('ask', () => undefined);
+    await new Promise((resolve) => savedThen.call(Promise.resolve(), resolve));
+    return [await receive(job), await receive(job)];
+  }, QUIET);
+  t.teardown(() => worker.close({ timeoutMs: 0 }));
+  await resultOf(queue);
+  const advice = warningsOf(queue).map((each) => /saved reference|inside of steps/.exec(each)?.[0]);
+  t.strictSame(advice, tracesPassLosers ? ['inside of steps', 'saved reference'] : []);
+});
+
 t.test('a shared limiter, and a saved then() inside a step, are no bypass', async (t) => {
   const limit = newLimiter();
   const queue = await start(t, async (job) => {

@@ -13,7 +13,8 @@ const GAP_ADVICE = 'give the worker { strictSignals: true }, so that it observes
 
 /** Under `strictSignals`, a bypass is reported as soon as it is found, so that a test shows it whatever the signals are. */
 export class Bypasses {
-  private advice: string | undefined;
+  /** How to avoid each kind of bypass that this run has shown. */
+  private readonly advice = new Set<string>();
   /** The latest in which the handler has run. */
   private period: Period | undefined;
 
@@ -25,7 +26,7 @@ export class Bypasses {
     const isNeeded = isCallerNeeded();
     if (isNeeded) this.warnIfStrict(OWN_IO_ADVICE);
     // A step that the handler does not visibly await is usually the task of a limiter that other code has released.
-    if (isNeeded || kind === 'wait') this.advice ??= OWN_IO_ADVICE;
+    if (isNeeded || kind === 'wait') this.advice.add(OWN_IO_ADVICE);
   }
 
   /** The function that has made this call may be forwarded next, also after a timer of the handler. */
@@ -42,16 +43,23 @@ export class Bypasses {
     this.period = currentPeriod();
   }
 
-  /** If there has been a bypass that can hide a loser, returns how to avoid it. */
-  check(): string | undefined {
+  /** Returns true if there has been a bypass that can hide a loser. */
+  check(): boolean {
     const bypass = this.context.observation.hasGap ? GAP_ADVICE : this.period?.bypass;
-    if (bypass !== undefined) this.warnIfStrict(bypass);
-    this.advice ??= bypass;
-    return canHideLosers() ? this.advice : undefined;
+    if (bypass !== undefined) {
+      this.warnIfStrict(bypass);
+      this.advice.add(bypass);
+    }
+    return canHideLosers() && this.advice.size > 0;
+  }
+
+  /** Warns of the bypasses that check() has found. `alternative` is another way to avoid the warning. */
+  warnOfEach(what: string, alternative: string): void {
+    for (const advice of this.advice) this.warn(what, advice, alternative);
   }
 
   /** A worker warns once for each kind of bypass. */
-  warn(what: string, advice: string, alternative?: string): void {
+  private warn(what: string, advice: string, alternative?: string): void {
     const fullAdvice = alternative === undefined ? advice : `${advice}, or ${alternative}`;
     this.context.warnOnce(`bypass: ${advice}`, what, fullAdvice);
   }

@@ -8,7 +8,7 @@
  */
 import { AllInputs } from './all-inputs.js';
 import { CallPromise } from './call-promise.js';
-import { restoreSpecies, setNextInput } from './forwarding.js';
+import { setNextInput } from './forwarding.js';
 import { observeRaceInput } from './race-inputs.js';
 import { reacting } from './reacting.js';
 
@@ -28,7 +28,6 @@ export function observeCombinators(): () => void {
     users -= 1;
     if (users > 0) return;
     for (const [name, restore] of restores) if (restore()) restores.delete(name);
-    restoreSpecies();
   };
 }
 

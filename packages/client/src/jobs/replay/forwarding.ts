@@ -159,7 +159,7 @@ function observeSpecies(): void {
   if (Reflect.defineProperty(Promise, Symbol.species, { get })) wrapping.species = { get, descriptor };
 }
 
-/** Must be called when the last worker has ended, or one has run out of its budget. Any later period replaces the getter again. */
+/** Must be called when a worker has ended, or has run out of its budget. Any later period replaces the getter again. */
 export function restoreSpecies(): void {
   const { species, period } = wrapping;
   if (period !== undefined) {

@@ -72,7 +72,7 @@ export class HiddenWaits {
 
   private addTaker(wait: WaitCall, isSuspect: boolean): void {
     if (isSuspect || !this.takers.get(wait.name)?.isSuspect) this.takers.set(wait.name, { wait, isSuspect });
-    if (!isSuspect && this.bypasses.check() === undefined) return;
+    if (!isSuspect && !this.bypasses.check()) return;
     const rival = this.rivalsOf(wait).find(({ hasLost }) => !hasLost);
     if (rival !== undefined) this.onWaiting(rival);
   }
@@ -82,11 +82,9 @@ export class HiddenWaits {
     const taker = this.takers.get(rival.name);
     if (taker === undefined) return;
     if (taker.isSuspect) return this.warn(taker.wait, rival);
-    const advice = this.bypasses.check();
-    if (advice === undefined) return;
-    this.bypasses.warn(
+    if (!this.bypasses.check()) return;
+    this.bypasses.warnOfEach(
       `the worker cannot see whether ${quoted(taker.wait.id)} has lost a race, and keeps a signal from ${quoted(rival.id)}`,
-      advice,
       DECLARE_ADVICE,
     );
   }

@@ -73,6 +73,7 @@ class WorkerBudget implements Budget {
   close(): void {
     this.isLimited = true;
     this.hasRunOut = true;
+    restoreSpecies();
   }
 }
 
