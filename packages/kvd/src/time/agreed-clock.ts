@@ -8,7 +8,8 @@
  * the difference has lasted for JUMP_DELAY_MS, because the peers' clocks are polled only every few seconds. A replica
  * without peers has no other clock to compare with, and waits for JUMP_DELAY_ALONE_MS.
  *
- * A small correction never sets this clock back, because timestamps order the signals of a workflow. It stands still instead.
+ * Timestamps order the signals of a workflow. So while this clock is less than SKEW_TOLERANCE_MS ahead of its target, it
+ * stands still. It is set back only if it is further ahead, or when its trust improves.
  *
  * Two clocks that disagree have no majority. If this clock was confirmed earlier, it casts the third vote. Otherwise it
  * follows the earlier of the two, so that nothing happens early (EXPIRY.md, X5).
