@@ -141,8 +141,8 @@ test('npx --no fails outside a project', async (t) => {
   assertNoDecoyDownloaded(t);
 });
 
-test('an installation from Git has the files in bin/ that Bun and Deno are given', async (t) => {
-  // npm runs scripts/prepare.mjs in a clone, and packs the result. Unpacking the package saves that second build.
+test('the files that a Git install takes from a built clone include those that Bun and Deno are given', async (t) => {
+  // Unpacking the package stands for scripts/prepare.mjs, which takes minutes. git-install.test.ts runs that too.
   const clone = project('clone', { ...rootManifest, scripts: {} });
   cpSync(path.join(root, 'bin'), path.join(clone, 'bin'), { recursive: true });
   await sh(`mkdir dist; tar -xzf '${archiveOf('kvd')}' -C dist; npm pack`, clone);

@@ -1,0 +1,45 @@
+/** Installs the last commit of this repository from its Git URL, as docs/INSTALL.md says. npm clones and builds it. */
+import { execFile } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { promisify } from 'node:util';
+import t from 'tap';
+import { codeBlocksOf } from '../docs/support/manual.js';
+import { root } from '../support/cluster.js';
+
+const project = mkdtempSync(path.join(tmpdir(), 'kvd-git-install-'));
+t.teardown(() => rmSync(project, { recursive: true, force: true }));
+
+async function sh(script: string, cwd = project): Promise<string> {
+  return (await promisify(execFile)('sh', ['-ec', script], { cwd })).stdout.trim();
+}
+
+function blockOf(page: string, text: string): string {
+  const block = codeBlocksOf(page).find(({ code }) => code.includes(text));
+  if (block === undefined) throw new Error(`${page} has no block with ${text}`);
+  return block.code.trim();
+}
+
+const commit = await sh('git rev-parse HEAD', root);
+writeFileSync(path.join(project, 'package.json'), '{ "private": true }');
+const install = blockOf('docs/INSTALL.md', 'npm install git+')
+  .replace('URL', pathToFileURL(root).href)
+  .replace('COMMIT', commit);
+await sh(`npm_config_allow_git=root ${install}`);
+
+t.test('the programs run through npx, and from the files that Bun and Deno are given', async (t) => {
+  const page = readFileSync(path.join(root, 'docs/INSTALL.md'), 'utf8');
+  for (const name of ['kvd', 'kvctl']) {
+    const file = `node_modules/kvd/bin/${name}`;
+    t.match(page, file);
+    for (const command of [`npx --no -- ${name}`, `node ${file}`])
+      t.match(await sh(`${command} --version`), `+${commit.slice(0, 7)}`, command);
+  }
+});
+
+t.test("the README's program runs", async (t) => {
+  writeFileSync(path.join(project, 'hello.mjs'), blockOf('README.md', 'startReplica'));
+  t.equal(await sh('node hello.mjs'), 'hello, world');
+});
