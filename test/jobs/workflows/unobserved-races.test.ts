@@ -228,7 +228,7 @@ t.test('two kinds of bypass in one run of a handler are both reported', async (t
   const worker = queue.workflow(async (job) => {
     await io();
     await job.step('ask', () => undefined);
-    await new Promise((resolve) => savedThen.call(Promise.resolve(), resolve));
+    await new Promise((resolve) => void savedThen.call(Promise.resolve(), resolve));
     return [await receive(job), await receive(job)];
   }, QUIET);
   t.teardown(() => worker.close({ timeoutMs: 0 }));
