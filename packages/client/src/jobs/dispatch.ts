@@ -218,7 +218,7 @@ export class Dispatch {
       context.warnOnce(
         'signals',
         `job '${id}' of queue '${queue}' has completed with ${changed.unreadSignals} unread signal${changed.unreadSignals === 1 ? '' : 's'}`,
-        'they are discarded with the job. In the client, job.finishIfSignalsRead() prevents that',
+        'such signals are discarded with the job. In the client, job.finishIfSignalsRead() prevents that',
       );
     return results;
   }
