@@ -11,7 +11,7 @@ import { connect } from '@kvd/client';
 import { type Test, test } from 'tap';
 import { root } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
-import { codeBlocksOf } from '../docs/support/manual.js';
+import { codeContaining } from '../docs/support/manual.js';
 import { freePorts } from '../support/ports.js';
 
 const SHOP = path.join(root, 'packages/client/examples/shop.mjs');
@@ -111,7 +111,7 @@ test('no order is lost or billed twice while instances of the shop are killed', 
 });
 
 test('the example in docs/EMBED.md keeps counting when one of its instances is killed', async (t) => {
-  const program = codeBlocksOf('docs/EMBED.md').find(({ code }) => code.includes('createServer'))?.code ?? '';
+  const program = codeContaining('docs/EMBED.md', 'createServer');
   const [first = 0] = await freePorts(7);
   const file = path.join(t.testdir({}), 'visits.mjs');
   writeFileSync(

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import t from 'tap';
-import { codeBlocksOf } from '../docs/support/manual.js';
+import { codeContaining } from '../docs/support/manual.js';
 import { root } from '../support/cluster.js';
 
 const project = mkdtempSync(path.join(tmpdir(), 'kvd-git-install-'));
@@ -16,15 +16,9 @@ async function sh(script: string, cwd = project): Promise<string> {
   return (await promisify(execFile)('sh', ['-ec', script], { cwd })).stdout.trim();
 }
 
-function blockOf(page: string, text: string): string {
-  const block = codeBlocksOf(page).find(({ code }) => code.includes(text));
-  if (block === undefined) throw new Error(`${page} has no block with ${text}`);
-  return block.code.trim();
-}
-
 const commit = await sh('git rev-parse HEAD', root);
 writeFileSync(path.join(project, 'package.json'), '{ "private": true }');
-const install = blockOf('docs/INSTALL.md', 'npm install git+')
+const install = codeContaining('docs/INSTALL.md', 'npm install git+')
   .replace('URL', pathToFileURL(root).href)
   .replace('COMMIT', commit);
 await sh(`npm_config_allow_git=root ${install}`);
@@ -40,6 +34,6 @@ t.test('the programs run through npx, and from the files that Bun and Deno are g
 });
 
 t.test("the README's program runs", async (t) => {
-  writeFileSync(path.join(project, 'hello.mjs'), blockOf('README.md', 'startReplica'));
+  writeFileSync(path.join(project, 'hello.mjs'), codeContaining('README.md', 'startReplica'));
   t.equal(await sh('node hello.mjs'), 'hello, world');
 });

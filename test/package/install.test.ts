@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import tap, { type Test, test } from 'tap';
-import { codeBlocksOf } from '../docs/support/manual.js';
+import { codeContaining } from '../docs/support/manual.js';
 import { root, runProgram, startCluster } from '../support/cluster.js';
 import { type Manifest, manifestInArchive, Registry } from './support/registry.js';
 
@@ -63,9 +63,9 @@ function project(name: string, manifest: object = { private: true }): string {
 
 /** The block of INSTALL.md that contains `text`, with its system directories moved into `home`. */
 function documented(text: string): string {
-  const block = codeBlocksOf('docs/INSTALL.md').find(({ code }) => code.includes(text));
-  if (block === undefined) throw new Error(`INSTALL.md has no block with ${text}`);
-  return block.code.replaceAll('VERSION', version).replace(/ \/(?=opt|usr)/g, ` ${home}/`);
+  return codeContaining('docs/INSTALL.md', text)
+    .replaceAll('VERSION', version)
+    .replace(/ \/(?=opt|usr)/g, ` ${home}/`);
 }
 
 async function startupLogOf(program: string): Promise<string> {

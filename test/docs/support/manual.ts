@@ -55,6 +55,13 @@ export function codeBlocksOf(page: string): CodeBlock[] {
   return blocks;
 }
 
+/** The code of the page's first block that contains `text`. */
+export function codeContaining(page: string, text: string): string {
+  const block = codeBlocksOf(page).find(({ code }) => code.includes(text));
+  if (block === undefined) throw new Error(`${page} has no block with ${text}`);
+  return block.code;
+}
+
 /**
  * The JavaScript of a page as one program, or null if it has none. Each block sees the names of earlier blocks, and may
  * declare them again. `kv` is a connected client, unless the page begins by declaring its own.
