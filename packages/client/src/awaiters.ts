@@ -60,18 +60,13 @@ export function taskNameIn(functions: string): string | undefined {
   return /\bkvdTask\d+\b/.exec(functions)?.[0];
 }
 
-/**
- * The names of the functions on the stack, and then of those that await the current microtask, each after `async:`. As in an
- * ordinary stack trace, a `Promise.all()` is followed by the position of the input, such as `(index 2)`.
- */
+/** The names of the functions on the stack, and then of those that await the current microtask, each after `async:`. */
 export function awaitingFunctions(): string {
   return stackTrace(awaitingFunctions, FRAMES_MAX, (sites) => sites.map(nameOfSite).join(' '));
 }
 
 function nameOfSite(site: NodeJS.CallSite): string {
-  if (!site.isAsync?.()) return String(site.getFunctionName());
-  const index = site.getPromiseIndex?.() ?? null;
-  return `async:${site.getFunctionName()}${index === null ? '' : ` (index ${index})`}`;
+  return `${site.isAsync?.() ? 'async:' : ''}${site.getFunctionName()}`;
 }
 
 /** False if isCalledByProgram() cannot work, because the formatter of stack traces is fixed. */

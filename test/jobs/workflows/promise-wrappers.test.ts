@@ -1,6 +1,6 @@
 /** The wrappers of `Promise` work in unusual processes, change no outcome, and are removed again (rule H12). */
 import { execFile } from 'node:child_process';
-import { promisify } from 'node:util';
+import { inspect, promisify } from 'node:util';
 import {} from '@kvd/client';
 import t from 'tap';
 import { root } from '../../support/cluster.js';
@@ -154,6 +154,31 @@ t.test('frozen built-in objects are reported if a handler waits twice for a sign
 queue.workflow(async (job) => [await job.waitFor('x'), await job.waitFor('x', { timeoutMs: 0 })].join());`;
   const output = await resultInNewProcess(worker, ['--frozen-intrinsics']);
   t.equal(/'x#2'.*do not freeze/.test(output), tracesPassLosers, output);
+});
+
+t.test('the promises of a handler have their usual constructor, and look as usual', async (t) => {
+  class Subclass extends Promise<unknown> {}
+  const observe = (): unknown[] => {
+    const [plain, assigned] = [Promise.resolve(1), Promise.resolve(2)];
+    const derived = Subclass.resolve(3).then(Number);
+    assigned.constructor = Subclass;
+    const objects = [plain, assigned, derived, Object.create(plain), new Proxy(derived, {})];
+    return [
+      ...objects.map(({ constructor }) => constructor.name),
+      Promise.resolve(plain) === plain,
+      Object.keys(plain),
+      inspect(plain).includes('constructor'),
+    ];
+  };
+  t.strictSame(await resultOf(await start(t, observe)), observe());
+});
+
+t.test('a runtime without promise hooks is reported if a handler waits twice for a signal', async (t) => {
+  const before = "(await import('node:v8')).default.promiseHooks = undefined;";
+  const worker = `process.on('warning', ({ message }) => console.log(message));
+queue.workflow(async (job) => [await job.waitFor('x'), await job.waitFor('x', { timeoutMs: 0 })].join());`;
+  const output = await resultInNewProcess(worker, [], before);
+  t.match(output, tracesPassLosers ? /^[^\n]*'x#2'.*promise hooks.*\n1,\n$/ : /^1,\n$/);
 });
 
 t.test('forwarding has the same outcomes in the same order inside and outside of a handler', async (t) => {

@@ -1,4 +1,5 @@
 /** A hand-written race is reported even if the wrapper of `then()` has not seen it, and correct handlers are not (rule H12). */
+import { EventEmitter } from 'node:events';
 import { type Job, op } from '@kvd/client';
 import t from 'tap';
 import { until } from '../../support/kvd-process.js';
@@ -152,6 +153,108 @@ t.test('a race that is formed after I/O, of functions that were started before, 
     }
 });
 
+/** Each runs `form` when the handler is not reacting. */
+const ESCAPES: Record<string, (later: Promise<void>, form: () => void) => unknown> = {
+  'after I/O': async (later, form) => {
+    await later;
+    form();
+  },
+  'in a callback of other code': (later, form) => {
+    outside.once('event', form);
+    return later;
+  },
+};
+const outside = new EventEmitter();
+/** None of these makes a call while the loser waits, or one whose trace looks like that of a second source of the race. */
+const QUIET_FALLBACKS: Record<string, (job: Job, unlocked: Promise<void>) => Promise<unknown>> = {
+  'awaits its lock': async (job, unlocked) => {
+    await unlocked;
+    return receive(job);
+  },
+  'is in a scope': (job) => job.nonCancelable(receive),
+  'is a Promise.all()': (job) => Promise.all([receive(job), undefined]),
+};
+
+for (const [when, escape] of Object.entries(ESCAPES))
+  for (const isStartedEarly of [true, false])
+    for (const [what, fallback] of Object.entries(QUIET_FALLBACKS))
+      t.test(
+        `a race that is formed ${when} without a call is reported, if its loser ${isStartedEarly ? 'is older' : 'is new'} and its fallback ${what}`,
+        async (t) => {
+          const variants = [
+            [start, true, false],
+            [start, false, true],
+            [startWork, false, false],
+          ] as const;
+          for (const [begin, strictSignals, isSaved] of variants) {
+            const [later, go] = newLatch();
+            const handler = (job: Job): Promise<unknown> =>
+              new Promise((resolve, reject) => {
+                const [turn, giveTurn] = newLatch();
+                const [unlocked, unlock] = newLatch();
+                const lose = async (): Promise<void> => {
+                  await turn;
+                  await Promise.all([receive(job), undefined]);
+                  unlock();
+                };
+                const early = isStartedEarly ? lose() : undefined;
+                void escape(later, () => {
+                  const loser = early ?? lose();
+                  void (isSaved ? savedThen.call(loser, resolve) : loser.then(resolve));
+                });
+                const fallBack = async (): Promise<void> => {
+                  await job.sleep('delay', DAY_MS);
+                  giveTurn();
+                  await job.sleep('patience', DAY_MS);
+                  resolve(fallback(job, unlocked));
+                };
+                fallBack().catch(reject);
+              });
+            const queue = await begin(t, handler, { strictSignals });
+            await waitsFor(queue, 'delay');
+            go();
+            outside.emit('event');
+            await passDeadline(queue, 'delay');
+            await passDeadline(queue, 'patience');
+            await send(queue, 'x');
+            await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+          }
+        },
+      );
+
+t.test('a race that a step forms with a function of its handler is reported', async (t) => {
+  const [released, release] = newLatch();
+  const [formed, onFormed] = newLatch();
+  const queue = await start(t, async (job) => {
+    const loser = receive(job).then(release);
+    await job.step('race', async () => {
+      await io();
+      await new Promise((resolve) => {
+        resolve(released);
+        void loser.then(resolve);
+        onFormed();
+      });
+    });
+    return receive(job);
+  });
+  await formed;
+  await send(queue, 'x');
+  await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+});
+
+t.test('I/O that a handler starts and does not await is no bypass', async (t) => {
+  const buffered: Promise<unknown>[] = [];
+  const handler = async (job: Job): Promise<unknown> => {
+    buffered.push(io().then(io));
+    return [await receive(job), await receive(job)];
+  };
+  const queue = await start(t, handler, STRICT);
+  await waitsFor(queue, 'x');
+  await Promise.all(buffered);
+  await send(queue, 'x', 'x');
+  t.strictSame([await resultOf(queue), warningsOf(queue)], [[1, 2], []]);
+});
+
 /** The loser makes its first call after it has been forwarded. The fallback makes none while the loser holds the mutex. */
 function raceForMutex(job: Job): Promise<unknown> {
   const mutex = newMutex();
@@ -234,15 +337,15 @@ t.test('two kinds of bypass in one run of a handler are both reported', async (t
   t.teardown(() => worker.close({ timeoutMs: 0 }));
   await resultOf(queue);
   const advice = warningsOf(queue).map((each) => /saved reference|inside of steps/.exec(each)?.[0]);
-  t.strictSame(advice, tracesPassLosers ? ['inside of steps', 'saved reference'] : []);
+  t.strictSame(new Set(advice), new Set(tracesPassLosers ? ['inside of steps', 'saved reference'] : []));
 });
 
 t.test('a shared limiter, and a saved then() inside a step, are no bypass', async (t) => {
   const limit = newLimiter();
+  const [opened, open] = newLatch();
   const queue = await start(t, async (job) => {
     void limit(io);
     await limit(() => job.step('ask', () => undefined));
-    const [opened, open] = newLatch();
     const slow = job.step('slow', async () => {
       await opened;
       await savedThen.call(Promise.resolve(), String);

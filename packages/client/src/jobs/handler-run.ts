@@ -133,10 +133,9 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       id: reference.id,
       context: parseTraceContext(record.traceparent, record.tracestate),
     });
-    this.observation.beginPeriod();
     // A combinator can precede the first call, as when its inputs are inside a limiter.
     if (this.options.isWorkflow || this.options.strictSignals) void this.execution;
-    this.inSpanUntil(end, () => (this.runner as TaskRunner).run(handler)).then(
+    this.inSpanUntil(end, () => (this.runner as TaskRunner).run(() => this.observation.start(handler))).then(
       (value) => this.onSettled({ how: 'returned', value }),
       (value: unknown) => this.onSettled({ how: 'threw', value }),
     );

@@ -284,8 +284,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       const data = await schema.toOutput(job.id, job.text());
       if (settings.isWorkflow) await schema.checkDeterminism(job.id, job.text(), data);
       // The schema may have awaited I/O since the job began.
-      new Observation(settings).beginPeriod();
-      return await handler(Object.assign(job, { data }));
+      return await new Observation(settings).start(() => handler(Object.assign(job, { data })));
     };
   }
 

@@ -7,8 +7,8 @@ import { isCallerNeeded } from './call-promise.js';
 import type { CallContext } from './context.js';
 import { currentPeriod, type Period } from './forwarding.js';
 import { canHideLosers } from './observation.js';
+import { OWN_IO_ADVICE, reasonToDistrust, stopWatching } from './provenance.js';
 
-const OWN_IO_ADVICE = 'await timers, I/O and the locks that other code shares only inside of steps';
 const GAP_ADVICE = 'give the worker { strictSignals: true }, so that it observes every job from its start';
 
 /** Under `strictSignals`, a bypass is reported as soon as it is found, so that a test shows it whatever the signals are. */
@@ -21,17 +21,17 @@ export class Bypasses {
   constructor(private readonly context: CallContext) {}
 
   /** Must be called first thing when the handler makes a call. */
-  beforeCall(kind: 'step' | 'wait'): void {
-    if (currentPeriod() !== undefined || this.context.observation.hasGap) return;
-    const isNeeded = isCallerNeeded();
-    if (isNeeded) this.warnIfStrict(OWN_IO_ADVICE);
-    // A step that the handler does not visibly await is usually the task of a limiter that other code has released.
-    if (isNeeded || kind === 'wait') this.advice.add(OWN_IO_ADVICE);
+  beforeCall(): void {
+    if (!this.context.options.strictSignals || currentPeriod() !== undefined) return;
+    // A call that the handler does not visibly await is usually the task of a limiter that other code has released.
+    if (!this.context.observation.hasGap && isCallerNeeded()) this.warnIfStrict(OWN_IO_ADVICE);
   }
 
   /** The function that has made this call may be forwarded next, also after a timer of the handler. */
-  afterCall({ type }: Call): void {
+  afterCall({ type, promise }: Call): void {
     if (type === 'signal') this.context.observation.onSignalWait();
+    // No wait for a signal leads to the promise of another call.
+    else void stopWatching(promise);
     if (type === 'signal' || !this.context.isReacting) this.beforeRunning();
     else this.check();
   }
@@ -43,14 +43,21 @@ export class Bypasses {
     this.period = currentPeriod();
   }
 
+  /** Must be called before a wait that the handler seems to await receives a signal. */
+  beforeSignal({ promise }: Call): void {
+    if (canHideLosers() && !this.context.observation.hasGap) this.add(reasonToDistrust(promise));
+  }
+
   /** Returns true if there has been a bypass that can hide a loser. */
   check(): boolean {
-    const bypass = this.context.observation.hasGap ? GAP_ADVICE : this.period?.bypass;
-    if (bypass !== undefined) {
-      this.warnIfStrict(bypass);
-      this.advice.add(bypass);
-    }
+    this.add(this.context.observation.hasGap ? GAP_ADVICE : this.period?.bypass);
     return canHideLosers() && this.advice.size > 0;
+  }
+
+  private add(advice: string | undefined): void {
+    if (advice === undefined) return;
+    this.warnIfStrict(advice);
+    this.advice.add(advice);
   }
 
   /** Warns of the bypasses that check() has found. `alternative` is another way to avoid the warning. */

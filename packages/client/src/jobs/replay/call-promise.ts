@@ -15,6 +15,7 @@ import { queueMicrotask } from '@kvd/socket';
 import type { Callee } from '../../awaiters.js';
 import { findMark, findMarkOfCaller, markPromise } from './continuations.js';
 import { isForwarding, isResolver } from './forwarding.js';
+import { onSubscription, stopWatching } from './provenance.js';
 import { type ObservedInput, reacting } from './reacting.js';
 
 /**
@@ -39,18 +40,9 @@ interface Waiter {
   readonly isForwarded?: boolean;
 }
 
-/** The way from a promise to the nearest marked one, or to the handler. */
-export interface Link {
-  /** The function through which the value enters it. The inputs of a `Promise.race()` share that. */
-  readonly resolve: unknown;
-  /** See TraceEnd. */
-  readonly branch: string;
-}
-
 /** What depends on a promise. */
 interface Trace {
   readonly promises: Set<CallPromise<unknown>>;
-  readonly links: Link[];
   reachesHandler: boolean;
   isForwarded: boolean;
   length: number;
@@ -269,18 +261,12 @@ export class CallPromise<T> extends Promise<T> {
     return (await this.trace()).reachesHandler;
   }
 
-  /** Like findContinuations(), but changes nothing. */
-  async findLinks(): Promise<Link[]> {
-    return (await this.trace()).links;
-  }
-
   /** Follows every waiter, and those of the marked promises on the way. */
   private async trace(
     onFound?: (waiter: Waiter, continuation: CallPromise<unknown> | undefined) => void,
   ): Promise<Trace> {
     const result: Trace = {
       promises: new Set([this]),
-      links: [],
       reachesHandler: false,
       isForwarded: false,
       length: 0,
@@ -288,12 +274,11 @@ export class CallPromise<T> extends Promise<T> {
     for (const promise of result.promises)
       for (const { waiter, demand, resolve } of promise.waiters()) {
         if (demand !== 'awaited') continue;
-        const { mark, reachesHandler, isForwarded, branch, length } = await findMark(resolve as () => void);
+        const { mark, reachesHandler, isForwarded, length } = await findMark(resolve as () => void);
         const continuation = mark as CallPromise<unknown> | undefined;
         result.reachesHandler ||= reachesHandler;
         result.isForwarded ||= isForwarded || waiter.isForwarded === true;
         result.length += length;
-        if (branch !== undefined) result.links.push({ resolve, branch });
         onFound?.(waiter, continuation);
         if (continuation !== undefined) result.promises.add(continuation);
       }
@@ -326,6 +311,7 @@ export class CallPromise<T> extends Promise<T> {
     onFulfilled?: Callback<T, Fulfilled>,
     onRejected?: Callback<unknown, Rejected>,
   ): Promise<Fulfilled | Rejected> {
+    onSubscription(this);
     if (isResolver(onFulfilled) && this.constructorReads > 0) this.constructorReads -= 1;
     const outcome = this.subscribe(
       this.recording(onFulfilled, onFulfilled),
@@ -455,5 +441,5 @@ function deferred<T>(): Deferred<T> {
   const promise = new Promise<T>((resolve, reject) => {
     settle = { resolve, reject };
   });
-  return { promise, ...settle };
+  return { promise: stopWatching(promise), ...settle };
 }

@@ -60,11 +60,6 @@ export interface TraceEnd {
   readonly isInBranch: boolean;
   /** True if a promise on the way to the handler is forwarded to a `new Promise`. */
   readonly isForwarded: boolean;
-  /**
-   * Names the mark or else the task, and then the position in each `Promise.all()` on the way, the outermost first. Undefined if the
-   * trace reaches neither.
-   */
-  readonly branch: string | undefined;
   /** The number of awaiting functions in the trace. */
   readonly length: number;
 }
@@ -82,17 +77,8 @@ export function findMarkOfCaller(): TraceEnd {
     isForwarded: functions
       .slice(0, task === undefined ? undefined : functions.indexOf(task))
       .includes(FORWARDING_FRAME),
-    branch: branchIn(functions, name || task),
     length: functions.split('async:').length - 1,
   };
-}
-
-function branchIn(functions: string, end: string | undefined): string | undefined {
-  if (end === undefined) return undefined;
-  const endAt = functions.search(new RegExp(`\\b${end}\\b`));
-  const positions = functions.slice(0, endAt).match(/\(index \d+\)/g) ?? [];
-  // The functions beyond a task tell the handler from the body of a step, and from each `job.nonCancelable()`.
-  return [functions.slice(endAt), '/', ...positions.toReversed()].join('');
 }
 
 /** True if the code that is running is awaited by the handler, and is no input of a combinator. */

@@ -60,8 +60,6 @@ export class Execution implements TurnContext, ReactingHandler {
     this.ends = new DeferredEnds(this, this.steps, this.waits, this.cancellation);
     this.check = new ReplayCheck(this);
     this.turns = new Turns(this, host);
-    // In work(), the handler is making its first call, which may be a wait.
-    this.waits.hidden.bypasses.beforeCall('wait');
     this.react(() => undefined);
   }
 
@@ -135,7 +133,7 @@ export class Execution implements TurnContext, ReactingHandler {
 
   step(name: string, request: StepRequest, isInScope: boolean): Promise<unknown> {
     const scope = this.scope.current();
-    if (scope === this.scope) this.waits.hidden.bypasses.beforeCall('step');
+    if (scope === this.scope) this.waits.hidden.bypasses.beforeCall();
     this.onFirstUse();
     if (scope === this.scope) return this.register(this.steps.begin(name, request), isInScope);
     const result = this.steps.runNested(scope, name, request);
@@ -149,7 +147,7 @@ export class Execution implements TurnContext, ReactingHandler {
     build: (target: WaitTarget) => WaitOperation,
     isInScope: boolean,
   ): Promise<unknown> {
-    this.waits.hidden.bypasses.beforeCall('wait');
+    this.waits.hidden.bypasses.beforeCall();
     this.onFirstUse();
     return this.register(this.waits.begin(type, name, build), isInScope);
   }

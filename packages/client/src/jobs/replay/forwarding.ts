@@ -31,8 +31,8 @@ export interface Period {
   readonly budgets: Set<Budget>;
   /** Set if code may have forwarded a promise past the wrapper. It says how to avoid that. */
   bypass?: string;
-  /** True if restoreSpecies() has to wait for its end. */
-  restoresSpecies?: boolean;
+  /** They run when it has ended. */
+  readonly cleanups: Set<() => void>;
 }
 
 interface Wrapping {
@@ -71,7 +71,7 @@ export function isForwarding(then: Callee, onFulfilled: unknown): boolean {
 export function observeForwarding(budget: Budget): void {
   if (!budget.spend()) return;
   wrapping.users += 1;
-  wrapping.period ??= { budgets: new Set() };
+  wrapping.period ??= { budgets: new Set(), cleanups: new Set() };
   wrapping.period.budgets.add(budget);
   queueMicrotask(() => nextTick(stopObserving));
   wrap(wrapping.period);
@@ -163,7 +163,7 @@ function observeSpecies(): void {
 export function restoreSpecies(): void {
   const { species, period } = wrapping;
   if (period !== undefined) {
-    period.restoresSpecies = true;
+    period.cleanups.add(restoreSpecies);
     return;
   }
   // Other code may have replaced it in turn.
@@ -191,7 +191,7 @@ function endPeriod(): void {
   wrapping.active = undefined;
   wrapping.period = undefined;
   if (active !== undefined && currentThen() === active.wrapper) defineThen(active.descriptor);
-  if (period?.restoresSpecies) restoreSpecies();
+  for (const cleanUp of period?.cleanups ?? []) cleanUp();
 }
 
 /** Has the same effect and result as `promise.then(resolver, onRejected)`. */

@@ -12,19 +12,17 @@ import { KvdError } from '@kvd/protocol';
 import { Bypasses } from './bypasses.js';
 import { type Call, FINISH_STEP, quoted } from './call.js';
 import type { CallContext } from './context.js';
-import { MergedTraces } from './merged-traces.js';
-import { WaitCall } from './wait-call.js';
+import type { WaitCall } from './wait-call.js';
 
 const DECLARE_ADVICE = 'give the wait { background: true } if it is meant to receive the signal';
 export const LOSER_ADVICE = `pass the call of waitFor() itself to Promise.race(), use its timeoutMs in place of a timer, or ${DECLARE_ADVICE}`;
 
 export class HiddenWaits {
   readonly bypasses: Bypasses;
-  /** For each signal, the latest undeclared wait that has received it, or else one that was hidden or may have lost. */
+  /** For each signal, the latest undeclared wait that has received it, or else one that was hidden. */
   private readonly takers = new Map<string, { readonly wait: WaitCall; readonly isSuspect: boolean }>();
   /** True once any hidden wait has received a signal. */
   private hasReceived = false;
-  private readonly mergedTraces = new MergedTraces();
 
   /** `receivers`: the outstanding waits for each signal. */
   constructor(
@@ -34,17 +32,8 @@ export class HiddenWaits {
     this.bypasses = new Bypasses(context);
   }
 
-  /** Must be called before the handler receives the outcome of `next`. Returns undefined if there is nothing to find out. */
-  compareTraces(next: Call | undefined, ...outstanding: Iterable<Call>[]): Promise<void> | undefined {
-    const conclusion = this.mergedTraces.conclude((wait) => this.addTaker(wait, true));
-    if (conclusion !== undefined || !(next instanceof WaitCall)) return conclusion;
-    if (next.end?.record.outcome !== 'signal' || next.isBackground || isHidden(next)) return undefined;
-    return this.mergedTraces.compare(next, this.receivers.get(next.name) ?? [], ...outstanding);
-  }
-
   /** Refuses a wait as early as possible, so that a test finds it whenever its signal comes. */
   onTraced(wait: WaitCall): void {
-    if (!wait.isSettled) this.mergedTraces.invalidate(wait);
     if (wait.type !== 'signal' || wait.isSettled) return;
     this.bypasses.check();
     if (!['awaited', 'listened'].includes(wait.promise.demand) || !this.admits(wait)) return;
@@ -66,11 +55,10 @@ export class HiddenWaits {
   }
 
   onSignal(wait: WaitCall): void {
-    this.hasReceived ||= isHidden(wait);
-    if (!wait.isBackground) this.addTaker(wait, isHidden(wait));
-  }
-
-  private addTaker(wait: WaitCall, isSuspect: boolean): void {
+    const isSuspect = isHidden(wait);
+    this.hasReceived ||= isSuspect;
+    if (wait.isBackground) return;
+    if (!isSuspect) this.bypasses.beforeSignal(wait);
     if (isSuspect || !this.takers.get(wait.name)?.isSuspect) this.takers.set(wait.name, { wait, isSuspect });
     if (!isSuspect && !this.bypasses.check()) return;
     const rival = this.rivalsOf(wait).find(({ hasLost }) => !hasLost);

@@ -8,6 +8,7 @@
 import { TaskRunner } from '../../awaiters.js';
 import { findMark } from './continuations.js';
 import { type Budget, observeForwarding, restoreSpecies } from './forwarding.js';
+import { startObserved, trackProvenance } from './provenance.js';
 
 /** The number of periods and stack traces, each of which takes 10 to 25 µs. */
 const PLAIN_WORKER_BUDGET = 5_000;
@@ -92,9 +93,16 @@ export class Observation {
     return this.beganWithLimit && this.budget.hasRunOut;
   }
 
-  /** Must be called before the handler runs. */
+  /** Calls the handler. */
+  start<T>(handler: () => T): T {
+    this.beginPeriod();
+    return startObserved(handler);
+  }
+
+  /** Must be called before the handler continues. */
   beginPeriod(): void {
     observeForwarding(this.budget);
+    if (canHideLosers()) trackProvenance();
   }
 
   onSignalWait(): void {

@@ -183,10 +183,7 @@ export class Turns {
     const isIdle = order.next === undefined && !steps.isRunning && steps.startable.length === 0;
     const includesAllStopped =
       isIdle || cancellation.isDue || cancellation.inference?.hasUnawaitedWaits === true;
-    return (
-      waits.traceLosers(order.throughNext(), includesAllStopped) ??
-      waits.hidden.compareTraces(order.next?.receiver?.call, steps.outstanding, waits.outstanding)
-    );
+    return waits.traceLosers(order.throughNext(), includesAllStopped);
   }
 
   private turnAfterClose(dispatch: Dispatch): void {
