@@ -162,15 +162,34 @@ t.test('the promises of a handler have their usual constructor, and look as usua
     const [plain, assigned] = [Promise.resolve(1), Promise.resolve(2)];
     const derived = Subclass.resolve(3).then(Number);
     assigned.constructor = Subclass;
+    const copy = Object.create(null, Object.getOwnPropertyDescriptors(plain));
     const objects = [plain, assigned, derived, Object.create(plain), new Proxy(derived, {})];
     return [
       ...objects.map(({ constructor }) => constructor.name),
       Promise.resolve(plain) === plain,
       Object.keys(plain),
+      Object.keys(assigned),
+      typeof copy.constructor,
       inspect(plain).includes('constructor'),
     ];
   };
   t.strictSame(await resultOf(await start(t, observe)), observe());
+});
+
+t.test('a promise that other code has awaited is not kept alive', async (t) => {
+  const worker = `const io = () => new Promise((resolve) => setImmediate(resolve));
+queue.workflow(async (job) => {
+  let page = Promise.resolve([]);
+  const reference = new WeakRef(page);
+  await io().then(() => page.then(String));
+  page = undefined;
+  await job.step('ask', io);
+  gc();
+  const isCollected = reference.deref() === undefined;
+  await job.waitFor('x');
+  return isCollected;
+});`;
+  t.equal(await resultInNewProcess(worker, ['--expose-gc']), 'true\n');
 });
 
 t.test('a runtime without promise hooks is reported if a handler waits twice for a signal', async (t) => {

@@ -1,5 +1,5 @@
 /** A hand-written race is reported even if the wrapper of `then()` has not seen it, and correct handlers are not (rule H12). */
-import { EventEmitter } from 'node:events';
+import { EventEmitter, once } from 'node:events';
 import { type Job, op } from '@kvd/client';
 import t from 'tap';
 import { until } from '../../support/kvd-process.js';
@@ -19,6 +19,7 @@ import {
 } from './support/signal-races.js';
 import {
   DAY_MS,
+  kv,
   newLimiter,
   newMutex,
   newQueue,
@@ -172,7 +173,7 @@ const QUIET_FALLBACKS: Record<string, (job: Job, unlocked: Promise<void>) => Pro
     return receive(job);
   },
   'is in a scope': (job) => job.nonCancelable(receive),
-  'is a Promise.all()': (job) => Promise.all([receive(job), undefined]),
+  'is a Promise.all()': (job) => Promise.all([receive(job), Promise.resolve()]),
 };
 
 for (const [when, escape] of Object.entries(ESCAPES))
@@ -194,7 +195,7 @@ for (const [when, escape] of Object.entries(ESCAPES))
                 const [unlocked, unlock] = newLatch();
                 const lose = async (): Promise<void> => {
                   await turn;
-                  await Promise.all([receive(job), undefined]);
+                  await Promise.all([receive(job), Promise.resolve()]);
                   unlock();
                 };
                 const early = isStartedEarly ? lose() : undefined;
@@ -222,27 +223,98 @@ for (const [when, escape] of Object.entries(ESCAPES))
         },
       );
 
-t.test('a race that a step forms with a function of its handler is reported', async (t) => {
-  const [released, release] = newLatch();
-  const [formed, onFormed] = newLatch();
-  const queue = await start(t, async (job) => {
-    const loser = receive(job).then(release);
-    await job.step('race', async () => {
-      await io();
-      await new Promise((resolve) => {
-        resolve(released);
-        void loser.then(resolve);
-        onFormed();
+/** Each waits for one signal x. */
+const STARTED: Record<string, (job: Job) => Promise<unknown>> = {
+  ...FORWARDED,
+  'an input of an earlier race': async (job) => {
+    const input = receive(job);
+    await Promise.race([input, Promise.resolve()]);
+    return input;
+  },
+};
+for (const [what, begin] of Object.entries(STARTED))
+  t.test(`a race that a step forms with ${what} of its handler is refused or reported`, async (t) => {
+    let isFormed = false;
+    const queue = await start(t, async (job) => {
+      const [released, release] = newLatch();
+      const started = begin(job);
+      const lose = async (): Promise<void> => {
+        await started;
+        release();
+      };
+      await job.step('race', async () => {
+        await io();
+        await new Promise((resolve, reject) => {
+          resolve(released);
+          lose().then(resolve, reject);
+          isFormed = true;
+        });
+      });
+      return receive(job);
+    });
+    await until(async () => isFormed || hasFailed(queue), 'the race');
+    await send(queue, 'x');
+    await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
+  });
+
+t.test('a race whose loser the handler of another job has started is reported', async (t) => {
+  const [later, go] = newLatch();
+  const queue = await start(t, (job) => {
+    const [released, release] = newLatch();
+    const started = receive(job);
+    const lose = async (): Promise<void> => {
+      await started;
+      release();
+    };
+    return new Promise((resolve) => {
+      resolve(released.then(() => receive(job)));
+      outside.once('job', () => {
+        const loser = lose();
+        void later.then(() => void loser.then(resolve));
       });
     });
-    return receive(job);
   });
-  await formed;
+  await waitsFor(queue, 'x');
+  await resultOf(await start(t, () => outside.emit('job')));
+  go();
   await send(queue, 'x');
   await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
 });
 
-t.test('I/O that a handler starts and does not await is no bypass', async (t) => {
+/** Each is pending while the handler receives its signals, and no wait leads to it. */
+const SHARED_WITH_STEP: Record<string, (job: Job) => Promise<unknown>> = {
+  'the abort of the job': (job) => once(job.signal, 'abort'),
+  'a callback of a step': (job) => job.step('endless', () => once(job.signal, 'abort')).then(String),
+  'an async function': nap,
+};
+for (const [what, begin] of Object.entries(SHARED_WITH_STEP))
+  t.test(`a step may race ${what}, which its handler has begun`, async (t) => {
+    const received: number[] = [];
+    const handler = async (job: Job): Promise<unknown> => {
+      const shared = begin(job);
+      await job.step('ask', () => Promise.race([io(), shared]));
+      received.push(await receive(job), await receive(job));
+      return shared;
+    };
+    const queue = await start(t, handler, STRICT);
+    await send(queue, 'x', 'x');
+    await until(() => received.length > 0, 'the signals');
+    t.strictSame([received, warningsOf(queue)], [[1, 2], []]);
+  });
+
+t.test('a handler may return a call, also behind a schema', async (t) => {
+  const validate = (value: unknown): Promise<{ value: unknown }> => io().then(() => ({ value }));
+  for (const schema of [undefined, { '~standard': { version: 1, vendor: 'test', validate } } as const]) {
+    const queue = kv.queue(newQueue().name, { schema });
+    const worker = queue.workflow((job) => job.waitFor('x'), { ...QUIET, ...STRICT });
+    t.teardown(() => worker.close({ timeoutMs: 0 }));
+    await queue.add(null, { id: 'a' });
+    await send(queue, 'x');
+    t.strictSame([await resultOf(queue), warningsOf(queue)], [1, []]);
+  }
+});
+
+t.test('I/O that a handler starts, and other code awaits, is no bypass once it has ended', async (t) => {
   const buffered: Promise<unknown>[] = [];
   const handler = async (job: Job): Promise<unknown> => {
     buffered.push(io().then(io));
@@ -342,10 +414,10 @@ t.test('two kinds of bypass in one run of a handler are both reported', async (t
 
 t.test('a shared limiter, and a saved then() inside a step, are no bypass', async (t) => {
   const limit = newLimiter();
-  const [opened, open] = newLatch();
   const queue = await start(t, async (job) => {
     void limit(io);
     await limit(() => job.step('ask', () => undefined));
+    const [opened, open] = newLatch();
     const slow = job.step('slow', async () => {
       await opened;
       await savedThen.call(Promise.resolve(), String);

@@ -135,7 +135,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     });
     // A combinator can precede the first call, as when its inputs are inside a limiter.
     if (this.options.isWorkflow || this.options.strictSignals) void this.execution;
-    this.inSpanUntil(end, () => (this.runner as TaskRunner).run(() => this.observation.start(handler))).then(
+    this.inSpanUntil(end, () => this.observation.start(() => (this.runner as TaskRunner).run(handler))).then(
       (value) => this.onSettled({ how: 'returned', value }),
       (value: unknown) => this.onSettled({ how: 'threw', value }),
     );

@@ -284,7 +284,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       const data = await schema.toOutput(job.id, job.text());
       if (settings.isWorkflow) await schema.checkDeterminism(job.id, job.text(), data);
       // The schema may have awaited I/O since the job began.
-      return await new Observation(settings).start(() => handler(Object.assign(job, { data })));
+      // oxlint-disable-next-line typescript/return-await -- The async stack trace must reach the worker at once.
+      return await new Observation(settings).start(async () => await handler(Object.assign(job, { data })));
     };
   }
 

@@ -7,7 +7,7 @@ import { isCallerNeeded } from './call-promise.js';
 import type { CallContext } from './context.js';
 import { currentPeriod, type Period } from './forwarding.js';
 import { canHideLosers } from './observation.js';
-import { OWN_IO_ADVICE, reasonToDistrust, stopWatching } from './provenance.js';
+import { mayLeadToEscaped, OWN_IO_ADVICE } from './provenance.js';
 
 const GAP_ADVICE = 'give the worker { strictSignals: true }, so that it observes every job from its start';
 
@@ -28,10 +28,8 @@ export class Bypasses {
   }
 
   /** The function that has made this call may be forwarded next, also after a timer of the handler. */
-  afterCall({ type, promise }: Call): void {
+  afterCall({ type }: Call): void {
     if (type === 'signal') this.context.observation.onSignalWait();
-    // No wait for a signal leads to the promise of another call.
-    else void stopWatching(promise);
     if (type === 'signal' || !this.context.isReacting) this.beforeRunning();
     else this.check();
   }
@@ -45,7 +43,8 @@ export class Bypasses {
 
   /** Must be called before a wait that the handler seems to await receives a signal. */
   beforeSignal({ promise }: Call): void {
-    if (canHideLosers() && !this.context.observation.hasGap) this.add(reasonToDistrust(promise));
+    if (!canHideLosers() || this.context.observation.hasGap) return;
+    this.add(promise.bypass ?? (mayLeadToEscaped(promise) ? OWN_IO_ADVICE : undefined));
   }
 
   /** Returns true if there has been a bypass that can hide a loser. */

@@ -15,7 +15,7 @@ import { queueMicrotask } from '@kvd/socket';
 import type { Callee } from '../../awaiters.js';
 import { findMark, findMarkOfCaller, markPromise } from './continuations.js';
 import { isForwarding, isResolver } from './forwarding.js';
-import { onSubscription, stopWatching } from './provenance.js';
+import { reasonToDistrustSubscriber, stopWatching } from './provenance.js';
 import { type ObservedInput, reacting } from './reacting.js';
 
 /**
@@ -38,6 +38,8 @@ interface Waiter {
   continuation?: CallPromise<unknown> | undefined;
   /** True if the program has passed the resolver of a `new Promise`, as a hand-written race does. */
   readonly isForwarded?: boolean;
+  /** Set if the worker has not observed that code (provenance.ts). It says how to avoid that. */
+  bypass?: string | undefined;
 }
 
 /** What depends on a promise. */
@@ -45,6 +47,7 @@ interface Trace {
   readonly promises: Set<CallPromise<unknown>>;
   reachesHandler: boolean;
   isForwarded: boolean;
+  bypass?: string | undefined;
   length: number;
 }
 
@@ -89,6 +92,8 @@ export class CallPromise<T> extends Promise<T> {
   isNeeded = false;
   /** True if the latest one has passed the resolver of a `new Promise`, which other code may have called already. */
   isForwarded = false;
+  /** Set if the latest one has passed a waiter with a `bypass`. */
+  bypass: string | undefined;
   /** True if the latest one was shorter than the first. */
   isTraceCut = false;
   private firstTraceLength: number | undefined;
@@ -131,6 +136,7 @@ export class CallPromise<T> extends Promise<T> {
       ownResolve = resolve;
       ownReject = reject;
     });
+    stopWatching(this);
     this.resolve = ownResolve;
     executor(
       (value) => {
@@ -242,15 +248,18 @@ export class CallPromise<T> extends Promise<T> {
    * answer can become stale, because nothing reports a further subscriber of a promise in between.
    */
   async findContinuations(): Promise<void> {
-    const { promises, reachesHandler, isForwarded, length } = await this.trace((waiter, continuation) => {
-      waiter.continuation = continuation;
-    });
+    const { promises, reachesHandler, isForwarded, bypass, length } = await this.trace(
+      (waiter, continuation) => {
+        waiter.continuation = continuation;
+      },
+    );
     for (const promise of promises) {
       promise.isTraced = true;
       promise.isNeeded = reachesHandler;
       for (const listener of this.listeners) promise.listeners.add(listener);
     }
     this.isForwarded = isForwarded;
+    this.bypass = bypass;
     this.firstTraceLength ??= length;
     this.isTraceCut = length < this.firstTraceLength;
     this.onChange(false);
@@ -278,6 +287,7 @@ export class CallPromise<T> extends Promise<T> {
         const continuation = mark as CallPromise<unknown> | undefined;
         result.reachesHandler ||= reachesHandler;
         result.isForwarded ||= isForwarded || waiter.isForwarded === true;
+        result.bypass ??= waiter.bypass;
         result.length += length;
         onFound?.(waiter, continuation);
         if (continuation !== undefined) result.promises.add(continuation);
@@ -311,7 +321,6 @@ export class CallPromise<T> extends Promise<T> {
     onFulfilled?: Callback<T, Fulfilled>,
     onRejected?: Callback<unknown, Rejected>,
   ): Promise<Fulfilled | Rejected> {
-    onSubscription(this);
     if (isResolver(onFulfilled) && this.constructorReads > 0) this.constructorReads -= 1;
     const outcome = this.subscribe(
       this.recording(onFulfilled, onFulfilled),
@@ -334,7 +343,8 @@ export class CallPromise<T> extends Promise<T> {
     if (this.subscriptions.length > 1 && this.subscriptions.slice(-2).every(CallPromise.hasLost))
       this.subscriptions.splice(-2, 1);
     const isForwarded = !combinatorEnds && isForwarding(then, onFulfilled);
-    const subscription: Subscription = { onFulfilled, onRejected, derived, isForwarded };
+    const bypass = reasonToDistrustSubscriber(this);
+    const subscription: Subscription = { onFulfilled, onRejected, derived, isForwarded, bypass };
     this.subscriptions.push(subscription);
     if (isResolver(onFulfilled))
       combinatorEnds?.push((end) => {
@@ -389,6 +399,7 @@ export class CallPromise<T> extends Promise<T> {
     if (this.isSubscribing) return;
     // What was found for an earlier `await` does not hold for another.
     this.awaiter.continuation = undefined;
+    this.awaiter.bypass ??= reasonToDistrustSubscriber(this);
     this.constructorReads += 1;
     queueMicrotask(() => {
       this.awaits += this.constructorReads;
@@ -441,5 +452,6 @@ function deferred<T>(): Deferred<T> {
   const promise = new Promise<T>((resolve, reject) => {
     settle = { resolve, reject };
   });
-  return { promise: stopWatching(promise), ...settle };
+  stopWatching(promise);
+  return { promise, ...settle };
 }

@@ -86,9 +86,13 @@ export function setNextInput(input: unknown): void {
   wrapping.nextInput = input;
 }
 
-/** Calls `promise.then(callback)`, which never counts as forwarding. */
-export function subscribeUnobserved(promise: Promise<unknown>, callback: unknown): void {
-  void callOriginal(wrapping.active?.original ?? currentThen(), promise, callback);
+/** Calls `promise.then()`, which never counts as forwarding. */
+export function subscribeUnobserved(
+  promise: Promise<unknown>,
+  onFulfilled: unknown,
+  onRejected?: unknown,
+): void {
+  void callOriginal(wrapping.active?.original ?? currentThen(), promise, onFulfilled, onRejected);
 }
 
 function callOriginal(
@@ -97,11 +101,13 @@ function callOriginal(
   onFulfilled: unknown,
   onRejected?: unknown,
 ): Promise<unknown> {
+  // A getter of `constructor` may subscribe in turn.
+  const { isCallingOriginal = false } = wrapping;
   wrapping.isCallingOriginal = true;
   try {
     return then.call(promise, onFulfilled, onRejected);
   } finally {
-    wrapping.isCallingOriginal = false;
+    wrapping.isCallingOriginal = isCallingOriginal;
   }
 }
 

@@ -93,10 +93,10 @@ export class Observation {
     return this.beganWithLimit && this.budget.hasRunOut;
   }
 
-  /** Calls the handler. */
-  start<T>(handler: () => T): T {
+  /** `run` is an async function that awaits the handler. */
+  start<T>(run: () => Promise<T>): Promise<T> {
     this.beginPeriod();
-    return startObserved(handler);
+    return startObserved(run);
   }
 
   /** Must be called before the handler continues. */

@@ -7,6 +7,7 @@ import { queueMicrotask } from '@kvd/socket';
 import { CallPromise } from './call-promise.js';
 import { isPending } from './combinations.js';
 import { markPromise } from './continuations.js';
+import { stopWatching } from './provenance.js';
 import { reacting } from './reacting.js';
 
 type Callbacks = [onFulfilled?: (value: unknown) => unknown, onRejected?: (error: unknown) => unknown];
@@ -76,6 +77,7 @@ export function observeRaceInput(promise: unknown): void {
     (error) => onSettled(1, error),
   );
   observed.set(promise, input);
+  stopWatching(promise);
   Object.setPrototypeOf(promise, OBSERVED_PROTOTYPE);
 }
 
