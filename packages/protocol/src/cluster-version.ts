@@ -105,6 +105,10 @@ const CAPABILITIES = {
   'event-history': 8,
   /** A job stores the trace context of the request that has added it. */
   'trace-context': 8,
+
+  // Release 0.7.0
+  /** A job's signals are ordered by their positions in the log, not by the leader's clock. */
+  'log-ordered-signals': 9,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

@@ -1,6 +1,7 @@
 /** Workers of 0.5.0 and of this release finish each other's workflows, at every wait, and across an upgrade of the replica. */
 import path from 'node:path';
 import { connect, type Job, type KvdClient, op } from '@kvd/client';
+import { CLUSTER_VERSION } from '@kvd/protocol';
 import t from 'tap';
 import { kvdBin, startCluster } from '../../support/cluster.js';
 import { until } from '../../support/kvd-process.js';
@@ -119,9 +120,9 @@ t.test('a workflow continues in another release', async (t) => {
   await cluster.kill(1);
   program = kvdBin;
   await cluster.restart(1);
-  await awaitVersion(8);
+  await awaitVersion(CLUSTER_VERSION);
   await finish([...begunByOld, ...begunByNew], kv);
   await finish(begunForWorkflow, kv, 'workflow');
-  await finish(await begin('new to old at version 8', kv), old);
-  await finish(await begin('old to new at version 8', old), kv);
+  await finish(await begin('new to old after the upgrade', kv), old);
+  await finish(await begin('old to new after the upgrade', old), kv);
 });
