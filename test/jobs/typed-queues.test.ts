@@ -119,6 +119,47 @@ t.test('a workflow warns once if its schema generates a value that is not stored
   );
 });
 
+t.test('a schema sees only the values of the caller and its own', async (t) => {
+  const seen = new Set<unknown>();
+  const language = z.preprocess((text?: string) => {
+    seen.add(text);
+    return text?.toLowerCase();
+  }, z.string().default('en'));
+  const queue = kv.queue<object>('own-values', { schema: z.object({ language }) });
+  await queue.add({}, { id: 'a' });
+  t.strictSame([(await queue.get('a'))?.data, [...seen]], [{ language: 'en' }, [undefined, 'en']]);
+});
+
+for (const [name, schema] of Object.entries({
+  'throws for its own output': z.object({
+    tags: z.preprocess((text?: string) => text?.split(',') ?? ['new'], z.array(z.string())),
+  }),
+  'notices that a field is missing': z
+    .object({ plan: z.string().optional() })
+    .transform(({ plan }) => ({ plan: plan ?? 'free', hasChosen: plan !== undefined })),
+  'has a default of another type': z.object({ at: z.any().default(new Date(5)) }),
+}))
+  t.test(`the handler receives the output of a schema that ${name}`, async (t) => {
+    const queue = kv.queue<object>('same-output', { schema });
+    await queue.add({});
+    await kv
+      .txn()
+      .then(op.enqueue(queue, {}, { id: name }))
+      .commit();
+    const seen: unknown[] = [];
+    const worker = queue.work((job) => seen.push(job.data));
+    await queue.result(name);
+    await worker.close();
+    t.strictSame(seen, [schema.parse({}), schema.parse({})]);
+  });
+
+t.test('a generated default is stored beside one that cannot be', async (t) => {
+  const key = z.string().default(() => randomUUID());
+  const queue = kv.queue('mixed', { schema: z.object({ key, lines: z.array(z.object({ key })) }) });
+  await queue.add({ lines: [{}] }, { id: 'a' });
+  t.match((await queue.get('a'))?.text(), /^{"lines":\[{}\],"key":"[\w-]{36}"}$/);
+});
+
 t.test('a schema leaves the stored data as it was sent', async (t) => {
   const schema = z.object({ n: z.number() }).transform(({ n }) => ({ n, double: 2 * n, extra: undefined }));
   const exact = '{"n":12345678901234567890,"other":1}';

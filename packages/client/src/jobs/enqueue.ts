@@ -37,7 +37,7 @@ export function enqueue(queue: string, data: unknown, options?: EnqueueOptions):
 export function enqueue(queue: QueueReference, data: unknown, options?: EnqueueOptions): Enqueue {
   const { defaults = {}, schema } = (typeof queue === 'object' ? (queue ?? {}) : {}) as QueueSettings;
   const name = queueNameOf(queue);
-  const stored = schema === undefined ? data : schema.toStored(data);
+  const stored = schema === undefined ? data : schema.toStored(data, false);
   if (schema !== undefined && isPromise(stored)) {
     stored.catch(() => undefined);
     throw badRequest(

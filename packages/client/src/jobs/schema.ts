@@ -50,8 +50,6 @@ type Eventual<T> = T | Promise<T>;
 
 const ISSUES_NAMED_MAX = 10;
 const IN_FULL = { depth: null, maxArrayLength: null, maxStringLength: null };
-/** Differs from every plausible default. */
-const OTHER_VALUE = [[null]];
 
 export class DataSchema {
   private hasWarned = false;
@@ -68,38 +66,90 @@ export class DataSchema {
       );
   }
 
+  /** @throws KvdError KVD_BAD_REQUEST */
+  check(data: unknown): Eventual<Validation> {
+    return then(this.validate(writeJson(data, 'data')), (validation) => {
+      if (validation.issues) throw this.mismatch('the data', validation.issues);
+      return validation;
+    });
+  }
+
   /**
-   * Returns what to store for a new job. The defaults of its fields are stored too, so that a generated id or time is the same
-   * in every attempt and replay.
+   * Returns what to store for a new job. Only the data as it was given decides whether it is valid.
+   *
+   * Rule: the defaults that the schema has supplied are stored too, if the schema returns the same with them as without.
+   * Why: a generated id or time is then the same in every attempt and replay, and the handler still receives what the schema
+   *   returns for the data that was added. The schema sees no value that is not the caller's or its own.
+   *
+   * @param canWait false if the caller needs a synchronous result
    * @throws KvdError KVD_BAD_REQUEST
    */
-  toStored(data: unknown): Eventual<unknown> {
+  toStored(data: unknown, canWait = true): Eventual<unknown> {
     const text = writeJson(data, 'data');
-    return then(this.validate(text), ({ value, issues }) => {
-      if (issues) throw this.mismatch('the data', issues);
+    const given = new JsonText(text);
+    return then(this.check(given), ({ value: output }) => {
       const input: unknown = JSON.parse(text);
-      const added = addedFieldsOf(value, input);
+      const added = addedFieldsOf(output, input);
       // A JsonText may have numbers that parsing has rounded.
-      if (added.length === 0 || writeJson(input, 'data') !== text) return new JsonText(text);
-      return added.reduce<Eventual<unknown>>(
-        (stored, field) => then(stored, (sofar) => this.withDefault(sofar, field)),
-        input,
+      if (added.length === 0 || writeJson(input, 'data') !== text) return given;
+      return then(all(added.map((field) => this.acceptsAsInput(text, field, canWait))), (isAccepted) => {
+        const defaults = added.filter((_, index) => isAccepted[index]);
+        if (defaults.length === 0) return given;
+        return then(this.keepsOutput(text, defaults, output, canWait), (isKept) =>
+          isKept ? withFields(text, defaults) : given,
+        );
+      });
+    });
+  }
+
+  /** True if the schema reads the field, and returns it unchanged. A field that it computes is not part of its input. */
+  private acceptsAsInput(text: string, { path, json }: Field, canWait: boolean): Eventual<boolean> {
+    const input: unknown = JSON.parse(text);
+    let value: unknown = JSON.parse(json);
+    let isRead = false;
+    defineField(input, path, {
+      get: () => {
+        isRead = true;
+        return value;
+      },
+      set: (newValue: unknown) => {
+        value = newValue;
+      },
+    });
+    return then(
+      this.tryToValidate(input, canWait),
+      (valid) => valid !== undefined && isRead && jsonOf(fieldAt(valid.value, path)) === json,
+    );
+  }
+
+  /** True if the defaults change nothing in the output, apart from what differs in every validation anyway. */
+  private keepsOutput(
+    text: string,
+    defaults: readonly Field[],
+    output: unknown,
+    canWait: boolean,
+  ): Eventual<boolean> {
+    return then(this.tryToValidate(withFields(text, defaults), canWait), (filled) => {
+      if (filled === undefined) return false;
+      if (isSame(filled.value, output)) return true;
+      return then(
+        this.tryToValidate(JSON.parse(text), canWait),
+        (again) => again !== undefined && hasCommonParts(filled.value, output, again.value),
       );
     });
   }
 
-  /** Adds the field if it is a default: the schema takes its value from the input. A transformation would ignore that. */
-  private withDefault(input: unknown, { path, json }: Field): Eventual<unknown> {
-    const filled = withField(input, path, JSON.parse(json));
-    const gives = ({ value, issues }: Validation): boolean =>
-      !issues && jsonOf(fieldAt(value, path)) === json;
-    return then(this.validate(JSON.stringify(filled)), (withValue) =>
-      gives(withValue)
-        ? then(this.validate(JSON.stringify(withField(input, path, OTHER_VALUE))), (withOther) =>
-            gives(withOther) ? input : filled,
-          )
-        : input,
-    );
+  /** Undefined if the schema refuses the value or throws, as it may for its own output. */
+  private tryToValidate(value: unknown, canWait: boolean): Eventual<Validation | undefined> {
+    try {
+      const validation = this.schema['~standard'].validate(value) as Eventual<Validation>;
+      const valid = then(validation, (each) => (each.issues ? undefined : each));
+      if (!isPromise(valid)) return valid;
+      const settled = valid.catch(() => undefined);
+      return canWait ? settled : undefined;
+    } catch {
+      return undefined;
+    }
   }
 
   /** Returns the data for the handler. The error is permanent, because every attempt would find the same data. */
@@ -113,9 +163,7 @@ export class DataSchema {
   async checkDeterminism(id: string, text: string, output: unknown): Promise<void> {
     if (this.hasWarned) return;
     const { value } = await this.validate(text);
-    // An output may have values that are not JSON, such as a bigint or a new function each time.
-    const isSame = isDeepStrictEqual(value, output) || inspect(value, IN_FULL) === inspect(output, IN_FULL);
-    if (isSame || this.hasWarned) return;
+    if (isSame(value, output) || this.hasWarned) return;
     this.hasWarned = true;
     warn(
       `the schema of queue '${this.queue}' gives job '${id}' other data in every replay`,
@@ -140,8 +188,25 @@ export function isPromise(value: unknown): value is Promise<unknown> {
   return typeof (value as Partial<Promise<unknown>> | null)?.then === 'function';
 }
 
-function then<T>(value: Eventual<T>, next: (value: T) => unknown): Eventual<unknown> {
+function then<T, U>(value: Eventual<T>, next: (value: T) => Eventual<U>): Eventual<U> {
   return isPromise(value) ? (value as Promise<T>).then(next) : next(value);
+}
+
+function all<T>(values: Eventual<T>[]): Eventual<T[]> {
+  return values.some(isPromise) ? Promise.all(values as Promise<T>[]) : (values as T[]);
+}
+
+/** An output may have values that are not JSON, such as a bigint or a new function each time. */
+function isSame(a: unknown, b: unknown): boolean {
+  return isDeepStrictEqual(a, b) || inspect(a, IN_FULL) === inspect(b, IN_FULL);
+}
+
+/** True if `value` has all that `a` and `b` have in common, and has their types where they differ. */
+function hasCommonParts(value: unknown, a: unknown, b: unknown): boolean {
+  if (isSame(a, b)) return isSame(value, a);
+  if (!isObject(value) || !isObject(a) || !isObject(b))
+    return typeof value === typeof a || typeof value === typeof b;
+  return Object.keys({ ...value, ...a }).every((key) => hasCommonParts(value[key], a[key], b[key]));
 }
 
 function describe({ message, path = [] }: Issue): string {
@@ -158,7 +223,7 @@ function jsonOf(value: unknown): string | undefined {
   }
 }
 
-/** The fields that only `output` has. Arrays are not searched, because each field costs two validations of all the data. */
+/** The fields that only `output` has. Arrays are not searched, because each field costs a validation of all the data. */
 function addedFieldsOf(output: unknown, input: unknown, parent: readonly string[] = []): Field[] {
   if (!isRecord(input) || !isRecord(output)) return [];
   return Object.entries(output).flatMap(([key, value]) => {
@@ -173,12 +238,25 @@ function fieldAt(value: unknown, path: readonly string[]): unknown {
   return path.reduce((parent, key) => (isRecord(parent) ? parent[key] : undefined), value);
 }
 
-function withField(input: unknown, [key, ...rest]: readonly string[], value: unknown): unknown {
-  if (key === undefined) return value;
-  const record = input as Record<string, unknown>;
-  return { ...record, [key]: withField(record[key], rest, value) };
+function withFields(text: string, fields: readonly Field[]): unknown {
+  const data: unknown = JSON.parse(text);
+  for (const { path, json } of fields) defineField(data, path, { value: JSON.parse(json), writable: true });
+  return data;
+}
+
+function defineField(data: unknown, path: readonly string[], descriptor: PropertyDescriptor): void {
+  const parent = fieldAt(data, path.slice(0, -1));
+  Object.defineProperty(parent, path.at(-1) as string, {
+    ...descriptor,
+    enumerable: true,
+    configurable: true,
+  });
+}
+
+function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === 'object' && value !== null;
 }
 
 function isRecord(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
+  return isObject(value) && !Array.isArray(value);
 }
