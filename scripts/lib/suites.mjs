@@ -24,6 +24,7 @@ const TIERS = {
     'test/erasure/erasure-api.test.ts',
     'test/http/openapi.test.ts',
     'test/jobs/queue-observability.test.ts',
+    'test/jobs/results.test.ts',
     'test/jobs/tracing.test.ts',
     'test/jobs/typed-queues.test.ts',
     'test/jobs/workflows/catch-up-property.test.ts',

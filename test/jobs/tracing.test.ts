@@ -27,7 +27,11 @@ const TRACE_ID = '4bf92f3577b34da6a3ce929d0e0e4736';
 const traceparentOf = (span: string): string => `00-${TRACE_ID}-${span.repeat(16)}-01`;
 
 const exporter = new InMemorySpanExporter();
-new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+const started: ReadableSpan[] = [];
+const recorder = Object.assign(new SimpleSpanProcessor(exporter), {
+  onStart: (span: ReadableSpan) => void started.push(span),
+});
+new NodeTracerProvider({ spanProcessors: [recorder] }).register();
 const uninstrument = instrument();
 t.beforeEach(() => exporter.reset());
 
@@ -56,6 +60,7 @@ for (const [mode, options] of MODES)
     const [orders, children] = [newQueue(), newQueue()];
     const handler = async (job: Job): Promise<void> => {
       await job.step('reserve', () => kv.get('stock').then(() => null));
+      await job.transact('record', op.put('reserved', '1'));
       await job.call('ship', children);
       await job.step('charge', ({ attempt }) => attempt > 1 || raise(new Error('busy')), { backoffMs: 1 });
       await job.sleep('rest', 1);
@@ -74,6 +79,7 @@ for (const [mode, options] of MODES)
       `${job} > step reserve > get`,
       `${job} > step charge`,
       `${job} > step charge!`,
+      `${job} > txn`,
       child,
       `${child} > process ${children.name}`,
       `${child} > process ${children.name} > step pack`,
@@ -114,7 +120,11 @@ t.test('concurrent adds and transactions each have a span under their own caller
     inSpan('e', () => kv.txn().then(op.enqueue(queue, 5)).else(op.enqueue('never', 6)).commit()),
   ]);
   const sends = ['a', 'b', 'c', 'd', 'e'].flatMap((name) => [name, `${name} > send concurrent`]);
-  t.strictSame(paths(), [...sends, 'e > txn']);
+  t.strictSame(paths(), [...sends, 'e > send never', 'e > txn']);
+  t.strictSame(
+    ['send concurrent', 'send never'].map((name) => spanNamed(name)?.attributes['kvd.job.added']),
+    [true, false],
+  );
   const stored = [];
   for await (const { traceparent } of queue.jobs()) stored.push(traceparent?.split('-')[1]);
   t.equal(new Set(stored).size, 5);
@@ -211,8 +221,48 @@ t.test('a job that is built in the root context starts a trace', async (t) => {
   t.strictSame(paths(), ['request', 'request > txn', 'send fresh']);
 });
 
+t.test('the methods of a queue have one span each, with their name', async (t) => {
+  const queue = newQueue();
+  await inSpan('request', () =>
+    Promise.allSettled([queue.get('a'), queue.result('a'), queue.signal('a', 'go')]),
+  );
+  t.strictSame(paths(), [
+    'request',
+    'request > queue.get',
+    'request > queue.result!',
+    'request > queue.signal',
+  ]);
+  t.match(spanNamed('queue.get')?.attributes, { 'server.port': Number });
+});
+
+t.test(
+  'every span has ended and names the system, also if tracing is turned off during a request',
+  async (t) => {
+    await inSpan('request', async () => {
+      const txn = kv
+        .txn()
+        .then(op.enqueue('then', 1))
+        .else(op.enqueue('else', 1, { id: 'a' }));
+      await t.rejects(txn.commit({ signal: AbortSignal.abort() }));
+      const read = kv.get('a');
+      uninstrument();
+      await read;
+    });
+    t.has(spanNamed('send else')?.attributes, { 'messaging.message.id': 'a', 'error.type': 'KVD_CLOSED' });
+    const faulty = started
+      .filter(({ instrumentationScope }) => instrumentationScope.name === 'kvd')
+      .filter(
+        ({ ended, attributes }) =>
+          !ended || (attributes['messaging.system'] ?? attributes['db.system.name']) !== 'kvd',
+      );
+    t.strictSame(
+      faulty.map(({ name }) => name),
+      [],
+    );
+  },
+);
+
 t.test('nothing is traced or stored once tracing is turned off', async (t) => {
-  uninstrument();
   const queue = newQueue();
   const worker = queue.work((job) => job.step('s', () => 1));
   const { id } = await inSpan('request', () => queue.add(null));

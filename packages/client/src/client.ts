@@ -25,6 +25,7 @@ import {
   waitForPurge,
 } from './erasures.js';
 import { ErasureRecords } from './erasure-records.js';
+import { DeletedJobs } from './jobs/deleted-jobs.js';
 import { eraseJob } from './jobs/erase-job.js';
 import { ClusterVersionCache } from './jobs/cluster-version.js';
 import { countJobs, listQueues, type QueueSummary } from './jobs/list-queues.js';
@@ -124,6 +125,7 @@ export class KvdClient {
   readonly erasureRecords: ErasureRecords;
   private readonly caller: Caller;
   private readonly reads: Reads;
+  private readonly deletedJobs: DeletedJobs;
   private readonly writes: Writes;
   private readonly context: ClientContext;
   private readonly resources = new HeldResources();
@@ -135,6 +137,7 @@ export class KvdClient {
     this.clusterVersion = new ClusterVersionCache(caller);
     this.erasureRecords = new ErasureRecords(caller, this.clusterVersion);
     this.reads = new Reads(caller);
+    this.deletedJobs = new DeletedJobs(this.reads);
     this.writes = new Writes(caller, this.reads);
     this.lease = new Leases(caller);
     const { reads, writes, lease: leases } = this;
@@ -454,6 +457,7 @@ export class KvdClient {
       jobQueryFor(caller, name),
       (keys, readOptions) => countJobs(caller, this, keys, readOptions),
       eraseById,
+      this.deletedJobs,
       resources,
       clusterVersion,
       name,

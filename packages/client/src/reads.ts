@@ -353,6 +353,28 @@ export class Reads {
     }
   }
 
+  /** Returns the last change of a key at or before `revision`, or undefined if the history has none. */
+  async lastChangeOf(
+    key: string,
+    revision: number,
+    options: ReadOptions,
+  ): Promise<HistoryRevision | undefined> {
+    const consistency = this.caller.consistency(options);
+    const task = { type: 'history-back', consistency, ...rangeOfKey(Buffer.from(key)), limit: 1 } as const;
+    for (let before: HistoryPosition | null = { revision: revision + 1, index: 0 }; before !== null; ) {
+      const page: HistoryPage = await this.caller.submit(
+        { ...task, before },
+        asHistory,
+        options,
+        undefined,
+        'history',
+      );
+      if (page.revisions[0] !== undefined) return toHistoryRevision(page.revisions[0]);
+      before = page.next;
+    }
+    return undefined;
+  }
+
   /** Returns the oldest revision at which a key can be read, or 0 if nothing has been compacted. */
   async compactRevisionOf(key: Uint8Array, options: ReadOptions): Promise<number> {
     const consistency = this.caller.consistency(options);

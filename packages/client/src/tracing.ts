@@ -1,4 +1,4 @@
-/** Gives the jobs that a transaction adds their trace context, if `kvd/otel` is in use. Otherwise nothing here does any work. */
+/** The client's side of tracing: the spans of calls and of added jobs. Without `kvd/otel`, nothing here does any work. */
 import {
   addsJob,
   currentInstrumentation,
@@ -23,6 +23,10 @@ type Branches = readonly [success: readonly TxnOperation[], failure: readonly Tx
 export function untraced<T>(work: () => T): T {
   const instrumentation = currentInstrumentation();
   return instrumentation === undefined ? work() : instrumentation.untraced(work);
+}
+
+export function traceCall<T>(name: string, call: () => Promise<T>): Promise<T> {
+  return currentInstrumentation()?.traceCall?.(name, call) ?? call();
 }
 
 /** The operation may be committed later, and together with those of other callers. */
@@ -54,6 +58,12 @@ async function commitWithSpans<Result extends TxnResult>(
 ): Promise<Result> {
   const traced = (branch: 0 | 1): TxnOperation[] =>
     branches[branch].map((operation, index) => withTraceContext(operation, spans[branch]?.[index]?.context));
+  const sends = branches.flatMap((operations, branch) =>
+    operations.flatMap((operation, index) => {
+      const span = spans[branch]?.[index];
+      return span === undefined ? [] : [{ span, branch, index, id: (operation as Enqueue).id || undefined }];
+    }),
+  );
   try {
     let result: Result;
     try {
@@ -62,11 +72,13 @@ async function commitWithSpans<Result extends TxnResult>(
       if (!(error instanceof KvdError && mayBeDueToTraceContext(error))) throw error;
       result = await commit(branches);
     }
-    for (const [index, done] of result.results.entries())
-      if (done.type !== 'wait-added' || done.added) spans[result.succeeded ? 0 : 1]?.[index]?.end(done.id);
+    for (const { span, branch, index, id } of sends) {
+      const done = branch === (result.succeeded ? 0 : 1) ? result.results[index] : undefined;
+      span.end(done?.id ?? id, done?.added ?? false);
+    }
     return result;
   } catch (error) {
-    for (const span of spans[0] ?? []) span?.fail(error);
+    for (const { span, id } of sends) span.fail(error, id);
     throw error;
   }
 }

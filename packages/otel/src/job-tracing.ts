@@ -19,6 +19,7 @@ import {
   trace,
   type Tracer,
 } from '@opentelemetry/api';
+import { traceCall } from './request-tracing.js';
 import { currentContext, endSpan, HANDLER_KEY, handlerOf, type HandlerState, startSpan } from './spans.js';
 
 export class JobTracing implements Instrumentation {
@@ -34,13 +35,18 @@ export class JobTracing implements Instrumentation {
     return currentContext();
   }
 
+  traceCall<T>(name: string, call: () => Promise<T>): Promise<T> {
+    return traceCall(this.tracer, name, call);
+  }
+
   startSend(queue: string, caller: object = currentContext()): SendSpan {
     const options = { kind: SpanKind.PRODUCER, attributes: attributesOf('send', queue) };
     const span = startSpan(this.tracer, `send ${queue}`, options, caller as Context);
     return {
       context: toTraceContext(span.spanContext()),
-      end: (jobId) => endSpan(span.setAttributes({ 'messaging.message.id': jobId })),
-      fail: (error) => endSpan(span, { error }),
+      end: (jobId, isAdded) =>
+        endSpan(span.setAttributes({ 'messaging.message.id': jobId, 'kvd.job.added': isAdded })),
+      fail: (error, jobId) => endSpan(span.setAttributes({ 'messaging.message.id': jobId }), { error }),
     };
   }
 
@@ -86,6 +92,7 @@ export class JobTracing implements Instrumentation {
     const parent = currentContext();
     const { queue, jobId } = handlerOf(parent) ?? {};
     const attributes = {
+      'messaging.system': 'kvd',
       'messaging.destination.name': queue,
       'messaging.message.id': jobId,
       'kvd.step.name': name,

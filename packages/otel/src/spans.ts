@@ -56,6 +56,7 @@ export function endSpan(span: Span, failure?: { readonly error: unknown }): void
 function recordError(span: Span, error: unknown): void {
   const message = errorMessage(error);
   span.setStatus({ code: SpanStatusCode.ERROR, message });
+  span.setAttribute('error.type', '_OTHER');
   try {
     const { code, name } = Object(error) as { readonly code?: unknown; readonly name?: unknown };
     span.setAttribute('error.type', [code, name].find((each) => typeof each === 'string') ?? '_OTHER');

@@ -13,13 +13,15 @@ export interface Instrumentation {
   traceHandler(job: TracedJob): HandlerSpans;
   /** Runs one attempt of a step's function. */
   traceStep(name: string, attempt: number, task: () => Promise<unknown>): Promise<unknown>;
+  /** Runs a call in one client span, however many requests it makes. An older `kvd/otel` lacks it. */
+  traceCall?<T>(name: string, call: () => Promise<T>): Promise<T>;
 }
 
-/** A span that is neither ended nor failed is discarded. */
+/** Exactly one of its methods must be called. */
 export interface SendSpan {
   readonly context: TraceContext | undefined;
-  end(jobId: string | undefined): void;
-  fail(error: unknown): void;
+  end(jobId: string | undefined, isAdded?: boolean): void;
+  fail(error: unknown, jobId?: string): void;
 }
 
 export interface TracedJob {

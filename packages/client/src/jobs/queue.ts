@@ -50,8 +50,10 @@ import { badRequest, checkObject } from '../checks.js';
 import { onAbort } from '../abort.js';
 import type { EraseOptions, EraseResult } from '../erasures.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
+import { traceCall } from '../tracing.js';
 import { op, type OperationDone } from '../txn.js';
 import type { ClusterVersionCache } from './cluster-version.js';
+import type { DeletedJobs } from './deleted-jobs.js';
 import { withDefaults } from './job-defaults.js';
 import {
   parseIdFromKey,
@@ -164,6 +166,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     private readonly queryJobs: QueryJobs,
     private readonly countJobs: (keys: QueueKeys, options: ReadOptions) => Promise<QueueStatus>,
     private readonly eraseJob: (id: string, options: EraseOptions) => Promise<EraseResult>,
+    private readonly deletedJobs: DeletedJobs,
     private readonly resources: HeldResources,
     private readonly versionCache: ClusterVersionCache,
     /** The name of the queue. */
@@ -291,7 +294,9 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /** Returns the job with this id, in any state, or undefined if there is none. */
   async get(id: string, options?: ReadOptions): Promise<JobView<Data, Result> | undefined> {
-    const { jobs } = await this.queryJobs({ type: 'job', id, waitsForEnd: false }, options);
+    const { jobs } = await traceCall('queue.get', () =>
+      this.queryJobs({ type: 'job', id, waitsForEnd: false }, options),
+    );
     return jobs[0] && viewOf<Data, Result>(jobs[0]);
   }
 
@@ -344,8 +349,10 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    */
   async result(id: string, options: ResultOptions = {}): Promise<Jsonified<Result>> {
     checkOptions(options);
-    return waitForResult(this.kv, this.queryJobs, this.keys, id, options, (revision) =>
-      stopFailedJob(this.resources, this.keys.queue, id, revision),
+    return traceCall('queue.result', () =>
+      waitForResult(this.deletedJobs, this.queryJobs, this.keys, id, options, (revision) =>
+        stopFailedJob(this.resources, this.keys.queue, id, revision),
+      ),
     ) as Promise<Jsonified<Result>>;
   }
 
@@ -398,10 +405,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    *   cluster version 7
    */
   async signal(id: string, name: string, data?: unknown, options?: MutationOptions): Promise<boolean> {
-    const { results } = await this.kv
-      .txn()
-      .then(op.signal(this.name, id, name, data))
-      .commit(options);
+    const txn = this.kv.txn().then(op.signal(this.name, id, name, data));
+    const { results } = await traceCall('queue.signal', () => txn.commit(options));
     return results[0]?.type === 'job-signaled' && results[0].signaled;
   }
 
@@ -494,7 +499,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     const jobOptions = withDefaults({ ...options }, this.defaults);
     keys.checkSchedule(id, timetable, data, jobOptions);
     // The data is stored as it is, because a generated default must not be shared by all jobs of the schedule.
-    if (this.schema !== undefined) await this.schema.toStored(data);
+    if (this.schema !== undefined) await this.schema.check(data);
     const stored = (await kv.get(keys.keyOf('schedule', id), LINEARIZABLE))?.text();
     // The cluster has ended the schedule by its own clock, which may be ahead of this one.
     const hasEnded = stored !== undefined && hasScheduleEnded(stored);

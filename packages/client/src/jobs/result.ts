@@ -3,21 +3,20 @@
  * returned a result or has `keepMs`. For a deleted job, the history records how it ended.
  */
 import {
-  cancellationReason,
-  CANCELLED,
   isStillUnfinished,
   type JobsPage,
   jsonMembers,
   KvdError,
-  parseRecordJson,
   type QueueKeys,
+  withCause,
 } from '@kvd/protocol';
-import { performance } from '@kvd/socket';
+import { clearTimeout, performance, setTimeout } from '@kvd/socket';
+import { onAbort } from '../abort.js';
 import { checkTimeout } from '../checks.js';
-import type { HistoryRevision } from '../reads.js';
+import { TIMER_MS_MAX } from '../timeouts.js';
+import type { DeletedJobOutcome, DeletedJobs } from './deleted-jobs.js';
 import { viewOf } from './job-view.js';
-import { wasCompletedWithoutRecord } from './legacy/completion.js';
-import type { QueryJobs, QueueClient } from './operations.js';
+import type { QueryJobs } from './operations.js';
 import { LINEARIZABLE } from './retry.js';
 import { warn } from './warn.js';
 
@@ -29,14 +28,12 @@ export interface ResultOptions {
   readonly signal?: AbortSignal;
 }
 
-type HistoryEvent = HistoryRevision['events'][number];
-
 const LONG_POLL_MS = 30_000;
 /** The response to assume when a long poll times out. A `next` other than null means that the job is still pending. */
 const NOT_FINISHED: Pick<JobsPage, 'jobs' | 'next' | 'revision'> = { jobs: [], next: '', revision: 0 };
 
 export async function waitForResult(
-  kv: QueueClient,
+  deletedJobs: DeletedJobs,
   queryJobs: QueryJobs,
   keys: QueueKeys,
   id: string,
@@ -67,64 +64,46 @@ export async function waitForResult(
         typeof job.error === 'string' ? job.error : (jsonMembers(job.json()).get('error') ?? ''),
       );
     }
-    if (job === undefined) return outcomeFromHistory(kv, keys, id);
+    if (job === undefined) {
+      const outcome = await lookUpWithin(untilMs - performance.now(), signal, timeoutError, (isWanted) =>
+        deletedJobs.outcomeOf(keys, id, page.revision, isWanted),
+      );
+      return resultOfDeleted(keys, id, outcome);
+    }
     if (job.resultError !== undefined)
       warn(`job '${id}' is done, but result() has no value for it`, job.resultError, 'KVD_BAD_REQUEST');
     return job.result;
   }
 }
 
-/**
- * Finds out how a deleted job ended, from the revision that deleted it. That revision records a completion (rule J10). If it
- * deleted a `done` or `failed` key, the job had ended earlier. Any other job was canceled. An erasure leaves no previous
- * value in the history.
- */
-async function outcomeFromHistory(kv: QueueClient, keys: QueueKeys, id: string): Promise<undefined> {
-  let deletion: HistoryRevision | undefined;
-  for await (const change of kv.history({ ...LINEARIZABLE, key: keys.keyOf('job', id) }))
-    if (change.events.some(({ type }) => type === 'delete')) deletion = change;
-  if (
-    deletion?.events.every(({ previous }) => previous !== undefined) ||
-    deletion?.reason.startsWith(CANCELLED)
-  ) {
-    const events = await eventsOf(kv, keys, deletion.revision);
-    const deleted = (kind: 'running' | 'done' | 'failed'): HistoryEvent | undefined =>
-      events.find((event) => event.type === 'delete' && event.keyText() === keys.keyOf(kind, id));
-    if (isRecordedAsCompleted(keys, events, deleted('running'))) return undefined;
-    if (deletion.reason.startsWith(CANCELLED)) throw jobFailedError(id, deletion.reason);
-    if (wasCompletedWithoutRecord(keys, events, id)) return undefined;
-    if (deleted('done') === undefined && deleted('failed') === undefined)
-      throw jobFailedError(id, cancellationReason(deletion.reason));
-  }
-  const message = `queue '${keys.queue}' has no job '${id}': it never existed, or its outcome is no longer retained`;
+/** Waits for a lookup until the time is up or the signal fires. Its reads may be shared, so they are not aborted. */
+function lookUpWithin(
+  leftMs: number,
+  signal: AbortSignal | undefined,
+  timeoutError: KvdError,
+  lookUp: (isWanted: () => boolean) => Promise<DeletedJobOutcome>,
+): Promise<DeletedJobOutcome> {
+  let isWanted = true;
+  let timer: NodeJS.Timeout | undefined;
+  let stopListening: (() => void) | undefined;
+  return new Promise<DeletedJobOutcome>((resolve, reject) => {
+    const abort = (): void => reject(withCause(new KvdError('KVD_CLOSED', 'aborted'), signal?.reason));
+    if (signal?.aborted) return abort();
+    if (signal !== undefined) stopListening = onAbort(signal, abort);
+    if (leftMs <= TIMER_MS_MAX) timer = setTimeout(() => reject(timeoutError), Math.max(0, leftMs));
+    lookUp(() => isWanted).then(resolve, reject);
+  }).finally(() => {
+    isWanted = false;
+    clearTimeout(timer);
+    stopListening?.();
+  });
+}
+
+function resultOfDeleted({ queue }: QueueKeys, id: string, outcome: DeletedJobOutcome): undefined {
+  if (outcome.type === 'completed') return undefined;
+  if (outcome.type === 'canceled') throw jobFailedError(id, outcome.reason);
+  const message = `queue '${queue}' has no job '${id}': it never existed, or its outcome is no longer retained`;
   throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
-}
-
-/** True if the job's sequence number is among those that the revision lists as completed by its worker. */
-function isRecordedAsCompleted(
-  keys: QueueKeys,
-  events: readonly HistoryEvent[],
-  running: HistoryEvent | undefined,
-): boolean {
-  const { worker, place } = (parseRecordJson(running?.previous?.text() ?? '') ?? {}) as Record<
-    string,
-    unknown
-  >;
-  if (typeof worker !== 'string') return false;
-  const record = events.find((event) => event.keyText() === keys.keyOf('completed', worker));
-  const completed = parseRecordJson(record?.type === 'put' ? record.text() : '');
-  return Array.isArray(completed) && completed.includes(place);
-}
-
-/** The events of a revision in this queue. */
-async function eventsOf(
-  kv: QueueClient,
-  { prefix }: QueueKeys,
-  revision: number,
-): Promise<readonly HistoryEvent[]> {
-  for await (const { events } of kv.history({ ...LINEARIZABLE, prefix, fromRevision: revision, limit: 1 }))
-    return events;
-  return [];
 }
 
 function jobFailedError(id: string, reason: string): KvdError {

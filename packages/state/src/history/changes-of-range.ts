@@ -38,13 +38,16 @@ export function* findRangeChanges(
   const erasedAt = model.erasures.lastRevision > compactRevision ? model.erasures.latestIn(range) : 0;
   const completeSince = erasedAt > compactRevision ? erasedAt + 1 : 0;
   if (completeSince > 0 && completeSince >= before) return null;
+  const isOneKey = range.to === `${range.from}\0`;
+  const { history } = model.keySpace;
   // Start with the versions that have not been written to disk yet.
-  const found = new Set(model.keySpace.history.changesOf((key) => isInRange(key, range)));
+  const found = new Set(
+    isOneKey ? history.changesOfKey(range.from) : history.changesOf((key) => isInRange(key, range)),
+  );
   const foundSince = (since: Revision): RangeChanges => ({
     revisions: [...found].filter((each) => each < before).sort((a, b) => b - a),
     since: Math.max(since, completeSince),
   });
-  const isOneKey = range.to === `${range.from}\0`;
   const versions = store.range(
     ...(isOneKey
       ? spans.rangesBack(generation, range.from, before, compactRevision, revision)

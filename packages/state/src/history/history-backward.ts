@@ -20,6 +20,9 @@ import {
   missingHistoryError,
 } from './history-pages.js';
 
+/** The last change of one key is cheap to look up, so a long scan for it does not pay. */
+const LAST_CHANGE_SCAN_EVENTS = 256;
+
 /**
  * A page of the changes before `query.before`. The history is read in parts, each a run of consecutive events of one
  * revision: `part.index` is the index of its first event, and `part.more` says that another part follows. A position
@@ -42,7 +45,10 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
     // The cursor is ahead of this replica if the previous page came from a more current one. The check then throws.
     if (this.nextRevision > this.revision) this.model.checkRevision(this.nextRevision, this.range);
     try {
-      yield* this.readSequentially(initialScanEvents);
+      const isLastChangeOfKey = this.query.limit === 1 && this.range.to === `${this.range.from}\0`;
+      yield* this.readSequentially(
+        isLastChangeOfKey ? Math.min(initialScanEvents, LAST_CHANGE_SCAN_EVENTS) : initialScanEvents,
+      );
       if (!this.isFull && !this.isAtEnd) {
         const changes = yield* findRangeChanges(this.model, this.query, this.nextRevision + 1);
         yield* changes === null ? this.readSequentially(FALLBACK_SCAN_EVENTS) : this.readChanges(changes);

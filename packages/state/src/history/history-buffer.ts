@@ -87,6 +87,17 @@ export class HistoryLayer {
       if (version.revision > revision) break;
       yield version;
     }
+    yield* this.bulkDeletedVersionsOf(key);
+  }
+
+  /** All versions of one key. Their records are valid only until the layer is flushed. */
+  *versionsOfKey(key: string): Generator<Version> {
+    this.index();
+    for (const i of this.byKey.get(key) ?? []) yield this.version(i);
+    yield* this.bulkDeletedVersionsOf(key);
+  }
+
+  private *bulkDeletedVersionsOf(key: string): Generator<Version> {
     for (const deletion of this.deleted) {
       const i = deletion.deleteSet.indexOf(key);
       if (i >= 0) yield versionIn(deletion, i);
@@ -209,6 +220,12 @@ export class HistoryBuffer {
     for (const layer of this.layers())
       for (const [key, { revision: createdAt, superseded: supersededAt }] of layer.versions())
         if (isWanted(key)) yield* [createdAt, supersededAt];
+  }
+
+  /** Like changesOf() for one key, without visiting the others. */
+  *changesOfKey(key: string): Generator<Revision> {
+    for (const layer of this.layers())
+      for (const { revision, superseded } of layer.versionsOfKey(key)) yield* [revision, superseded];
   }
 
   /** Begins a flush: returns the layer to write, and starts a new active layer. */

@@ -3,14 +3,8 @@
  * deletes the job's keys itself. Those delete `running/ID` before `job/ID`, whereas a cancellation deletes it afterward.
  */
 import type { QueueKeys } from '@kvd/protocol';
-import type { HistoryRevision } from '../../reads.js';
 
-export function wasCompletedWithoutRecord(
-  keys: QueueKeys,
-  events: HistoryRevision['events'],
-  id: string,
-): boolean {
-  const deleted = events.filter(({ type }) => type === 'delete').map((event) => event.keyText());
+export function wasCompletedWithoutRecord(keys: QueueKeys, deleted: readonly string[], id: string): boolean {
   const runningIndex = deleted.indexOf(keys.keyOf('running', id));
   return runningIndex >= 0 && runningIndex < deleted.indexOf(keys.keyOf('job', id));
 }

@@ -36,6 +36,7 @@ import {
   type StepTask,
 } from './step-options.js';
 import type { StepScope } from './step-scope.js';
+import { tracedWrite } from './traced-write.js';
 import { ignoreIfUnhandled } from './unhandled.js';
 import type { Write } from './write-queue.js';
 
@@ -431,11 +432,12 @@ export class Steps {
   }
 
   private transact(call: StepCall, operations: readonly TxnOperation[]): void {
-    this.context.writes.add({
+    const write: Write = {
       ...this.successWrite(call, 'null', operations),
       ...this.asTransaction(call.id, (error) => this.recordFailure(call, error)),
       newCall: () => call,
-    });
+    };
+    this.context.writes.add(tracedWrite(write, call.asyncContext));
   }
 
   /** `onError` receives the errors that the stored data has caused. */
