@@ -67,3 +67,18 @@ test('an idle cluster measures only a disk that is slow or preferred, and notice
   cluster.at(third).replica.slowMs = 300;
   t.same(writers(), [third]);
 });
+
+test('a preferred voter that could be elected, but reaches no write quorum, is passed over', async (t) => {
+  const { cluster, leader, preferred, third } = await preferFaulty((replica) => replica.killRole('proposer'));
+  const change = { type: 'accept-quorum', size: 3 } as const;
+  cluster.request(leader, { type: 'members', timeoutMs: 10_000, change, plan: false, force: true });
+  cluster.advance(3_000);
+  cluster.isolate(preferred);
+  cluster.reconnect(preferred, leader);
+  cluster.at(preferred).replica.onPeerDisconnected(cluster.at(third).identity);
+  cluster.at(third).replica.onPeerDisconnected(cluster.at(preferred).identity);
+  cluster.at(preferred).replica.restoreRole('proposer');
+  cluster.advance(15_000);
+  t.notOk(cluster.at(leader).events.includes('leader-preferred'));
+  t.same(cluster.leaders(), [leader]);
+});

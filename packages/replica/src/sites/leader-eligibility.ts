@@ -1,9 +1,17 @@
 /**
  * Knows which voters could not serve as the leader now, so that the leader preference passes them over. Their progress
  * reports do not show that: a voter whose state has failed, or lags far behind its log, still votes normally. So in a
- * cluster with sites, such a voter sends `cannot-lead` to all its peers once per heartbeat interval.
+ * cluster with sites, such a voter sends `cannot-lead` to all its peers once per heartbeat interval. So does a voter
+ * that is connected to too few others, because they would otherwise keep letting it campaign first.
  */
-import { type Identity, type Incarnation, memberOf } from '@kvd/paxos';
+import {
+  type Configuration,
+  type Identity,
+  type Incarnation,
+  isPhase1Quorum,
+  isPhase2Quorum,
+  memberOf,
+} from '@kvd/paxos';
 import { supports } from '@kvd/protocol';
 import type { ReplicaContext } from '../replica-context.js';
 import type { SiteTracker } from './site-tracker.js';
@@ -15,6 +23,16 @@ const SLOWER_BY_MS = 50;
 
 export function isSlower(latencyMs: number, otherLatencyMs: number): boolean {
   return latencyMs > otherLatencyMs + SLOWER_BY_MS;
+}
+
+/** A leader needs a phase-1 quorum to be elected, and a phase-2 quorum to write. Either can be the larger one. */
+export function reachesQuorums(
+  configuration: Configuration,
+  voter: Identity,
+  peers: readonly Identity[],
+): boolean {
+  const reached = new Map([voter, ...peers].map(({ replicaId, incarnation }) => [replicaId, incarnation]));
+  return isPhase1Quorum(configuration, reached) && isPhase2Quorum(configuration, reached);
 }
 
 export interface LeaderEligibilityDependencies
@@ -38,8 +56,11 @@ export class LeaderEligibility {
   }
 
   canLead({ incarnation }: Identity): boolean {
-    const { identity, canLead } = this.deps;
-    return incarnation === identity.incarnation ? canLead() : !this.ineligibleUntilTick.has(incarnation);
+    const { identity, node, neighbors, canLead } = this.deps;
+    if (incarnation !== identity.incarnation) return !this.ineligibleUntilTick.has(incarnation);
+    const configuration = node.history.latest?.configuration;
+    const peers = neighbors.all.map((neighbor) => neighbor.identity);
+    return canLead() && configuration !== undefined && reachesQuorums(configuration, identity, peers);
   }
 
   onCannotLead({ incarnation }: Identity): void {
@@ -47,11 +68,11 @@ export class LeaderEligibility {
   }
 
   tick(): void {
-    const { sites, canLead } = this.deps;
+    const { sites, identity } = this.deps;
     this.ticks += 1;
     for (const [incarnation, untilTick] of this.ineligibleUntilTick)
       if (this.ticks > untilTick) this.ineligibleUntilTick.delete(incarnation);
-    if (sites.isInUse && this.ticks >= this.nextNoticeTick && !canLead()) this.notifyPeers();
+    if (sites.isInUse && this.ticks >= this.nextNoticeTick && !this.canLead(identity)) this.notifyPeers();
   }
 
   private notifyPeers(): void {

@@ -12,11 +12,11 @@
  * A leader that an operator chose with `move-leader` is *pinned*: it stays until it loses leadership for another reason,
  * or the preference is set again.
  */
-import { type Identity, type Incarnation, isPhase1Quorum, type Member, type ReplicaId } from '@kvd/paxos';
+import type { Identity, Incarnation, Member, ReplicaId } from '@kvd/paxos';
 import type { MembershipDependencies } from '../membership/dependencies.js';
 import type { ProgressTracker } from '../membership/progress-tracker.js';
 import { HoldDown, LEADER_HOLD_DOWN_MS } from './hold-down.js';
-import { isSlower } from './leader-eligibility.js';
+import { isSlower, reachesQuorums } from './leader-eligibility.js';
 
 /** An announced manual transfer pins the receiver if it becomes leader within this many election timeouts. */
 const MANUAL_TRANSFER_ELECTIONS = 5;
@@ -178,17 +178,14 @@ export class LeaderPreference {
   }
 
   /**
-   * A healthy voter reports regularly, can write and serve, is connected to enough voters to be elected, and is not
+   * A healthy voter reports regularly, can write and serve, is connected to a quorum of each phase, and is not
    * slower than this leader.
    */
   private isHealthy(voter: Member): boolean {
     const report = this.progress.reports.freshReportOf(voter);
     if (report === null || report.slowMs === null || !this.progress.isConnected(voter)) return false;
-    const reached = new Map(
-      [voter, ...report.hears].map(({ replicaId, incarnation }) => [replicaId, incarnation]),
-    );
     return (
-      isPhase1Quorum(this.progress.latest.configuration, reached) &&
+      reachesQuorums(this.progress.latest.configuration, voter, report.hears) &&
       this.progress.eligibility.canLead(voter) &&
       !isSlower(report.slowMs, this.deps.slowMs())
     );
