@@ -72,6 +72,7 @@ const NEEDED: readonly (readonly [string, string])[] = [
   ['two jobs of a group run at once', 'two-jobs-of-a-group'],
   ['the order of a group is lost on a retry', 'order-lost-on-retry'],
   ['a signal is lost', 'signal-lost'],
+  ['a slower clock reorders signals', 'signals-ordered-by-clock'],
   ['a withdrawn wait keeps its signal', 'withdrawn-signal-lost'],
   ['a child job is added twice', 'child-added-twice'],
   ['a suspended job misses the end of its wait', 'wake-up-lost'],

@@ -106,8 +106,8 @@ function drawHistoryCommand(random: Random, lease: number, { expected }: Pair): 
 }
 
 /** The command that the leader would propose for the timers that are due. */
-function timersOf({ state, clusterMs }: Pair): Command {
-  const wallMs = START_MS + clusterMs;
+function timersOf({ state, clusterMs, behindMs }: Pair): Command {
+  const wallMs = START_MS + clusterMs - behindMs;
   const { queues, schedules } = state.dueQueueWork({ clusterMs, wallMs });
   return {
     type: 'tend-queues',
@@ -150,10 +150,16 @@ async function startPair(
 const drawMalformed = (random: Random, lease: number): Command =>
   txn(drawWorkflowFuzzOperation(random, lease));
 
+function drawWithClockSteps(random: Random, lease: number, pair: Pair): Command {
+  if (random.chance(0.1)) pair.behindMs += random.pick([100, 1_000]);
+  return random.chance(0.15) ? drawMalformed(random, lease) : drawHistoryCommand(random, lease, pair);
+}
+
 const DRAWS = [
   ['ordinary operations', drawCommand, 'event-history'],
   ['the event history', drawHistoryCommand, 'event-history'],
   ['malformed records', drawMalformed, 'event-history'],
+  ['a clock that goes backward', drawWithClockSteps, 'log-ordered-signals'],
   ['ordinary operations at cluster version 7', drawCommand, 'workflows'],
   ['malformed records at cluster version 7', drawMalformed, 'workflows'],
 ] as const;

@@ -103,5 +103,6 @@ export { expiryIndexRecordOf } from './expiry/expiry-index.js';
 export { ExpiryTable } from './expiry/expiry-table.js';
 export { expiresMsOf } from './kv/kv-record.js';
 export { WaitOperations } from './queue/wait-operations.js';
+export { JobClocks } from './queue/job-clocks.js';
 export { WaitResolver } from './queue/wait-resolver.js';
 export type { BusyWorker } from './queue/upcoming-work.js';

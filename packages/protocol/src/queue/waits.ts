@@ -59,6 +59,14 @@ export interface WaitRecord {
   readonly value?: unknown;
 }
 
+/**
+ * The place of a wait's deadline among the times of its job's events, or infinity if it has none. `untilMs` is on the
+ * leader's clock, and `sinceMs` on the job's, which stands still after the leader's has gone backward (rule J11).
+ */
+export function deadlineMsOf(wait: { readonly sinceMs?: number; readonly untilMs?: number | null }): number {
+  return Math.max(wait.sinceMs ?? 0, wait.untilMs ?? Number.POSITIVE_INFINITY);
+}
+
 /** A request to cancel a job is stored as an ended wait with this name, and so has a place in the job's history. */
 export const CANCEL_REQUEST = 'kvd:cancel';
 

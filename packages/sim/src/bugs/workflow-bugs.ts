@@ -1,6 +1,6 @@
 /** Planted bugs in groups and workflows (WORKFLOWS.md). job-bugs.ts explains the form of the definitions. */
 import { signalKey } from '@kvd/protocol';
-import { JobDispatcher, JobEvents, WaitOperations, WaitResolver } from '@kvd/state';
+import { JobClocks, JobDispatcher, JobEvents, WaitOperations, WaitResolver } from '@kvd/state';
 import { type Bug, inClass } from './bug.js';
 import { overrideProperty } from './patch.js';
 
@@ -53,6 +53,13 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
         draft.delete(`kvd/queue/${queue.name}/${signalKey(next.id, next.name, next.number)}`);
       return ending;
     }),
+  },
+  {
+    name: 'signals-ordered-by-clock',
+    title: "a signal gets the leader's time, even if an earlier one has a later time",
+    scenario: 'failover-to-slower-clock',
+    seed: 1,
+    ...inClass(JobClocks, 'read', () => (_id, wallMs) => wallMs),
   },
   {
     name: 'withdrawn-signal-lost',

@@ -31,6 +31,11 @@ export interface Delivery {
   readonly waits: Readonly<Record<string, WaitRecord>>;
 }
 
+interface StoredSignal {
+  readonly sentMs?: number;
+  readonly data?: unknown;
+}
+
 interface ObservedJob {
   readonly queue: string;
   readonly id: string;
@@ -115,13 +120,16 @@ export class WorkflowChecker {
 
       const stored = keys
         .filter((key) => key.startsWith(queuePrefix(queue) + signalsPrefix(id)))
-        .map((key) => JSON.stringify((JSON.parse(read(key) ?? '{}') as { data?: unknown }).data));
+        .map((key) => JSON.parse(read(key) ?? '{}') as StoredSignal);
       for (const data of job.signals.keys()) {
-        const count = stored.filter((each) => each === data).length + Number(job.receivers.has(data));
+        const count =
+          stored.filter((each) => JSON.stringify(each.data) === data).length +
+          Number(job.receivers.has(data));
         if (count !== 1)
           throw safety('J3', `the signal ${data} for job ${id} is received or stored ${count} times`);
       }
       checkSignalOrder(job);
+      checkSignalTimes(job, [...stored, ...waits.map(({ wait }) => ({ ...wait, data: wait.value }))]);
     }
   }
 
@@ -190,6 +198,17 @@ function checkSignalOrder({ id, signals, receivers, withdrawals }: ObservedJob):
     if (previous !== undefined && placeOf(data) < placeOf(previous))
       throw safety('H1', `job ${id} received the signal ${data} before ${previous}, which was sent earlier`);
     previousByName.set(name, data);
+  }
+}
+
+/** Workers decide races by the times of signals, so those must not contradict the order of the log. */
+function checkSignalTimes({ id, signals }: ObservedJob, stored: readonly StoredSignal[]): void {
+  let latestMs = 0;
+  for (const data of signals.keys()) {
+    const { sentMs = latestMs } = stored.find((each) => JSON.stringify(each.data) === data) ?? {};
+    if (sentMs < latestMs)
+      throw safety('J11', `the signal ${data} for job ${id} would win against one that was sent earlier`);
+    latestMs = sentMs;
   }
 }
 

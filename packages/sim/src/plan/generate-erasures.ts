@@ -5,7 +5,7 @@
 import { Random, times } from '../run/random.js';
 import { sortedByTime } from './fault-random.js';
 import { EXTENDED_SEEDS_FROM } from './generate-sites.js';
-import { drawWorkflows } from './generate-workflows.js';
+import { drawClockStepMs, drawWorkflows } from './generate-workflows.js';
 import type { OperationKind, Plan, PlannedOperation } from './plan.js';
 
 /**
@@ -44,7 +44,8 @@ export function withOptionalFeature(plan: Plan): Plan {
 
 function withWorkflows(random: Random, plan: Plan): Plan {
   const added = drawWorkflows(random, plan, random.integer(0, 2));
-  return { ...plan, operations: sortedByTime([...plan.operations, ...added]) };
+  const clockStep = random.chance(0.5) && { failoverClockStepMs: drawClockStepMs(plan.seed) };
+  return { ...plan, ...clockStep, operations: sortedByTime([...plan.operations, ...added]) };
 }
 
 /** The settings that every run with erasures needs. */

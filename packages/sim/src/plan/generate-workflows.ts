@@ -1,9 +1,14 @@
 /** Draws the producers and workers of workflows (workload/workflows.ts) for the plan of a simulator run. */
-import { type Random, times } from '../run/random.js';
+import { Random, times } from '../run/random.js';
 import type { OperationKind, Plan, PlannedOperation } from './plan.js';
 
 const WORKERS = 8;
 const PRODUCERS = 10;
+
+/** Draws `failoverClockStepMs`: a step that the clock makes up for soon, late, or not within the run. */
+export function drawClockStepMs(seed: number): number {
+  return new Random(seed, 'clock steps').pick([700, 5_000, 3_600_000]);
+}
 
 /** Workers start at even intervals, and their leases overlap, so that there nearly always is one. */
 export function drawWorkflows(

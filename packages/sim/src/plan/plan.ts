@@ -320,6 +320,8 @@ export interface Plan {
    * replica takes its own wall clock for the agreed one. Default: false.
    */
   readonly hasAgreedClock?: boolean;
+  /** If set, the wall clock of each new leader steps back to this far behind the slowest clock. */
+  readonly failoverClockStepMs?: number;
   /** Absent if the machines have no sites. Requires `hasSteadyClocks`. */
   readonly sites?: SitePlan;
   /** If true, authentication may be enabled, so all clients present an admin token. Default: false. */

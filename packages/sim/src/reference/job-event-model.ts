@@ -30,6 +30,7 @@ import {
   storedView,
   type TxnBranchState,
   writeOnce,
+  eventMsOf,
 } from './txn-branch.js';
 
 type Outcome = TxnOperationResult | ErrorCode;
@@ -147,14 +148,15 @@ function requestCancel(
   id: string,
   state: JobState | null,
 ): NewState | ErrorCode {
-  const { changed, context } = branch;
+  const { changed } = branch;
   if (currentEntry(branch, `${queue}job/${id}`) === null || changed.has(`${queue}done/${id}`)) return null;
   const key = subkeyPrefix(queue, 'wait', id) + CANCEL_REQUEST;
   const unchanged = state?.name ?? 'waiting';
   if (currentEntry(branch, key) !== null) return unchanged;
   if (state?.name === 'running' && changed.has(`${queue}suspended/${id}`)) return 'KVD_BAD_REQUEST';
-  const end = { outcome: 'canceled', endMs: context.wallMs, sequence: nextSequenceOf(branch, queue, id) };
-  const failure = writeOnce(branch, key, endedWaitValueOf({ sinceMs: context.wallMs }, end));
+  const endMs = eventMsOf(branch, { queue, id });
+  const end = { outcome: 'canceled', endMs, sequence: nextSequenceOf(branch, queue, id) };
+  const failure = writeOnce(branch, key, endedWaitValueOf({ sinceMs: endMs }, end));
   if (failure !== null || state?.name !== 'suspended') return failure ?? unchanged;
   return endSuspension(branch, { queue, id, state }) ?? 'waiting';
 }

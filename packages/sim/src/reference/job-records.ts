@@ -308,6 +308,17 @@ export function lastSequenceOf(keys: KeyView, queue: string, id: string): number
   return Math.min(Math.max(0, ...sequences), 2 ** 52);
 }
 
+/** Rule J11: the time of the job's next event. */
+export function jobClockOf(keys: KeyView, queue: string, id: string, wallMs: number): number {
+  const timesMs = [
+    ...signalsOf(keys, queue, id).map(({ sentMs }) => sentMs),
+    ...waitsOf(keys, queue, id).map(
+      ({ key, condition }) => condition?.sinceMs ?? nonNegativeInteger(waitFieldsOf(keys, key)['endMs']),
+    ),
+  ];
+  return Math.max(wallMs, ...timesMs.filter((timeMs) => timeMs < 1e15));
+}
+
 /** Rule H1: the sequences and signal numbers of a revision are above this number, and those of earlier ones are not. */
 export function numbersBefore(revision: number): number {
   return JOB_WAITS_MAX + 1_024 * revision;

@@ -33,6 +33,7 @@ import {
   storedView,
   type TxnBranchState,
   writeOnce,
+  eventMsOf,
 } from './txn-branch.js';
 import { nonNegativeInteger, parseJsonRecord } from './versions.js';
 
@@ -123,7 +124,7 @@ function endSleep(branch: TxnBranchState, job: MovedJob, dueMs: number): Outcome
   if (sleep === undefined) return NOT_MOVED;
   const end = {
     outcome: 'timeout',
-    endMs: branch.context.wallMs,
+    endMs: eventMsOf(branch, job),
     sequence: nextSequenceOf(branch, queue, id),
   };
   return (

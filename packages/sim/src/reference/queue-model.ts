@@ -130,7 +130,7 @@ export class QueueModel {
     const { wallMs } = this.time;
     const dueQueues = dueQueueNames.map((name) => `kvd/queue/${utf8(name)}/`);
     const queuesToProcess = (): ReadonlySet<string> => new Set([...draft.affectedQueues, ...dueQueues]);
-    const waits = new WaitModel(draft, wallMs, this.hasLifeCycle, (jobKey) => this.deleteJob(jobKey));
+    const waits = new WaitModel(draft, wallMs, this.time.clusterVersion, (jobKey) => this.deleteJob(jobKey));
     // A new job may reuse an id, so remove what the previous job with that id left behind.
     for (const [jobKey, newKeys] of hasStrictQueues ? addedJobs : []) {
       waits.releaseChildren(jobKey);

@@ -1,7 +1,7 @@
 /** The state of one transaction branch in the reference model (txn-model.ts), which its operations read and change. */
 import { type ErrorCode, supports } from '@kvd/protocol';
 import { putEntry } from './entries.js';
-import { type KeyView, lastSequenceOf, numbersBefore, viewOf } from './job-records.js';
+import { jobClockOf, type KeyView, lastSequenceOf, numbersBefore, viewOf } from './job-records.js';
 import type { ModelEntry, MvccModel } from './versions.js';
 
 /** The context that a transaction needs besides the keys. */
@@ -95,4 +95,15 @@ export function nextSequenceOf(branch: TxnBranchState, queue: string, id: string
   if (!hasLifeCycle(branch.context)) return undefined;
   const earlier = [storedView(branch), currentView(branch)].map((keys) => lastSequenceOf(keys, queue, id));
   return Math.max(numbersBefore(branch.versions.revision + 1), ...earlier) + 1;
+}
+
+/** The time of the job's signals and waits in this branch. */
+export function eventMsOf(
+  branch: TxnBranchState,
+  { queue, id }: { readonly queue: string; readonly id: string },
+): number {
+  const { clusterVersion, wallMs } = branch.context;
+  return supports(clusterVersion, 'log-ordered-signals')
+    ? jobClockOf(storedView(branch), queue, id, wallMs)
+    : wallMs;
 }

@@ -2,6 +2,7 @@
  * The reference model of how the state machine ends waits, resumes suspended jobs and cancels children (WORKFLOWS.md,
  * rules J3 and J5). It has no budget: a simulated revision never reaches the limit on moves.
  */
+import { supports } from '@kvd/protocol';
 import {
   endedWaitValueOf,
   endOf,
@@ -9,6 +10,7 @@ import {
   isAwaited,
   isDone,
   isPending,
+  jobClockOf,
   lastSequenceOf,
   numbersBefore,
   parentOf,
@@ -27,13 +29,18 @@ type Ending = Omit<WaitEnd, 'endMs' | 'sequence'>;
 
 /** In all methods, `queue` is the key prefix `kvd/queue/NAME/`. */
 export class WaitModel {
-  /** @param hasHistory false in a cluster without capability `event-history` */
+  private readonly hasHistory: boolean;
+  private readonly hasJobClocks: boolean;
+
   constructor(
     private readonly draft: QueueDraft,
     private readonly wallMs: number,
-    private readonly hasHistory: boolean,
+    clusterVersion: number,
     private readonly deleteJob: (jobKey: string) => void,
-  ) {}
+  ) {
+    this.hasHistory = supports(clusterVersion, 'event-history');
+    this.hasJobClocks = supports(clusterVersion, 'log-ordered-signals');
+  }
 
   /** Works until nothing is left to do. Waits time out only in `dueQueues`. */
   settle(dueQueues: readonly string[]): void {
@@ -88,9 +95,11 @@ export class WaitModel {
    */
   private firstToEnd(queue: string, { id, condition }: PendingWait): PendingWait | undefined {
     const pending = waitsOf(this.draft, queue, id).filter(isPending);
+    const [earliest] = pending.toSorted((a, b) => untilMsOf(a) - untilMsOf(b));
+    const eventMs = this.eventMsOf(queue, id);
     const overdueAt = (timeMs: number): PendingWait | undefined =>
-      pending.filter((wait) => untilMsOf(wait) < timeMs).sort((a, b) => untilMsOf(a) - untilMsOf(b))[0];
-    if (condition.child !== undefined) return overdueAt(this.wallMs);
+      earliest !== undefined && this.deadlineOf(earliest) < timeMs ? earliest : undefined;
+    if (condition.child !== undefined) return overdueAt(eventMs);
     if (condition.signal === undefined) return undefined;
     const [first] = pending
       .flatMap((wait) => {
@@ -98,7 +107,16 @@ export class WaitModel {
         return signal === undefined ? [] : { wait, ...signal };
       })
       .sort((a, b) => a.sentMs - b.sentMs || a.number - b.number);
-    return first && (overdueAt(Math.min(first.sentMs, this.wallMs)) ?? first.wait);
+    return first && (overdueAt(Math.min(first.sentMs, eventMs)) ?? first.wait);
+  }
+
+  private eventMsOf(queue: string, id: string): number {
+    return this.hasJobClocks ? jobClockOf(this.draft, queue, id, this.wallMs) : this.wallMs;
+  }
+
+  /** On the job's clock, no deadline precedes the beginning of its wait. */
+  private deadlineOf(wait: PendingWait): number {
+    return Math.max(untilMsOf(wait), this.hasJobClocks ? wait.condition.sinceMs : 0);
   }
 
   private canEndNow(queue: string, wait: PendingWait): boolean {
@@ -110,10 +128,11 @@ export class WaitModel {
   private end(queue: string, wait: PendingWait): void {
     const { draft } = this;
     const { key, id, condition } = wait;
+    const endMs = this.eventMsOf(queue, id);
     const ending = condition.child === undefined ? this.takeSignal(queue, wait) : this.takeChildOutcome(wait);
     const sequence = Math.max(lastSequenceOf(draft, queue, id), numbersBefore(draft.revision)) + 1;
     const end = this.hasHistory ? { ...ending, sequence } : { outcome: ending.outcome, value: ending.value };
-    draft.put(key, endedWaitValueOf(condition, { ...end, endMs: this.wallMs }));
+    draft.put(key, endedWaitValueOf(condition, { ...end, endMs }));
     draft.resume(queue, id, this.hasHistory);
   }
 
@@ -131,8 +150,7 @@ export class WaitModel {
   /** A signal that was sent after the deadline stays in its key. */
   private takeSignal(queue: string, wait: PendingWait): Ending {
     const signal = this.signalFor(queue, wait);
-    const { untilMs = Number.POSITIVE_INFINITY } = wait.condition;
-    if (signal === undefined || signal.sentMs > untilMs) return { outcome: 'timeout' };
+    if (signal === undefined || signal.sentMs > this.deadlineOf(wait)) return { outcome: 'timeout' };
     this.draft.delete(signal.key);
     return { outcome: 'signal', value: signal.data, signal };
   }

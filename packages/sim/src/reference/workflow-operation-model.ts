@@ -45,6 +45,7 @@ import {
   storedView,
   type TxnBranchState,
   writeOnce,
+  eventMsOf,
 } from './txn-branch.js';
 import { nonNegativeInteger } from './versions.js';
 
@@ -76,7 +77,7 @@ export function signalJob(branch: TxnBranchState, operation: SignalJob): Outcome
   if (!isUnfinished(branch, job)) return { type: 'job-signaled', signaled: false };
   const key = newSignalKeyOf(branch, job, utf8(operation.name));
   branch.added.get(job.jobKey)?.add(key);
-  const value = `{"sentMs":${branch.context.wallMs},"data":${text(operation.data)}}`;
+  const value = `{"sentMs":${eventMsOf(branch, job)},"data":${text(operation.data)}}`;
   return writeOnce(branch, key, value) ?? { type: 'job-signaled', signaled: true };
 }
 
@@ -102,7 +103,10 @@ export function addWait(branch: TxnBranchState, { wait, signal, timeoutMs }: Add
   // Rule H3: a wait that was withdrawn keeps its deadline.
   const kept = hasLifeCycle(branch.context) ? withdrawnTimesAt(storedView(branch), key) : null;
   const condition: WaitCondition = {
-    ...(kept ?? { sinceMs: wallMs, ...(timeoutMs !== null && { untilMs: wallMs + timeoutMs }) }),
+    ...(kept ?? {
+      sinceMs: eventMsOf(branch, jobKeysOf(wait)),
+      ...(timeoutMs !== null && { untilMs: wallMs + timeoutMs }),
+    }),
     ...(signal !== null && { signal: utf8(signal) }),
   };
   return writeOnce(branch, key, JSON.stringify(condition)) ?? WAIT_ADDED;
@@ -115,14 +119,17 @@ export function callJob(branch: TxnBranchState, operation: CallJob): Outcome {
   if (hasLifeCycle(branch.context) && isBlockedByAncestors(branch, operation)) return 'KVD_BAD_REQUEST';
   const enqueued = formerChildOf(branch, key, operation) ?? enqueue(branch, operation);
   if (typeof enqueued === 'string') return enqueued;
-  const { wallMs } = branch.context;
+  const parent = jobKeysOf(operation.wait);
+  const eventMs = eventMsOf(branch, parent);
   const child = jobKeysOf({ queue: operation.queue, id: enqueued.id });
-  const condition: WaitCondition = { sinceMs: wallMs, child: { queue: utf8(operation.queue), id: child.id } };
+  const condition: WaitCondition = {
+    sinceMs: eventMs,
+    child: { queue: utf8(operation.queue), id: child.id },
+  };
   if (!enqueued.added) {
-    const parent = jobKeysOf(operation.wait);
     const end = {
       outcome: 'duplicate',
-      endMs: wallMs,
+      endMs: eventMs,
       sequence: nextSequenceOf(branch, parent.queue, parent.id),
     };
     return writeOnce(branch, key, endedWaitValueOf(condition, end)) ?? WAIT_ADDED;
@@ -202,10 +209,10 @@ export function withdrawWait(
   const isCall = wait.condition?.child !== undefined || [...CHILD_OUTCOMES, 'duplicate'].includes(outcome);
   if (isCall && !reopens) return NOT_WITHDRAWN;
 
-  const { wallMs } = branch.context;
+  const eventMs = eventMsOf(branch, job);
   const child = outcome === 'failed' ? jobIn(fields['child']) : null;
   let rest: object | null = null;
-  if (child !== null) rest = { endMs: wallMs, outcome, reopened: true, sinceMs: wallMs, child };
+  if (child !== null) rest = { endMs: eventMs, outcome, reopened: true, sinceMs: eventMs, child };
   else if (!reopens && isCount(sinceMs))
     rest = { withdrawn: { sinceMs, ...(isCount(untilMs) && { untilMs }) } };
   return (

@@ -245,6 +245,10 @@ export class World {
 
   onLeading(id: ReplicaId): void {
     this.leaderships.push({ atMs: this.clock.nowMs, id });
+    const { failoverClockStepMs } = this.plan;
+    if (failoverClockStepMs === undefined) return;
+    const slowestMs = Math.min(...this.hosts.map(({ wallOffsetMs }) => wallOffsetMs));
+    for (const host of this.hosts) if (host.id === id) host.wallOffsetMs = slowestMs - failoverClockStepMs;
   }
 
   onDown(host: NetworkNode): void {

@@ -24,6 +24,8 @@ export class Pair {
   });
   private slot = 0;
   clusterMs = 0;
+  /** How far the leader's wall clock has been set back. */
+  behindMs = 0;
   level = 0;
   /** The reference model's results for the latest slot. */
   expectedResults: readonly CommandResult[] = [];
@@ -56,7 +58,7 @@ export class Pair {
     const batch: Batch = {
       ballot: { counter: 1, replicaId: 1 },
       clusterMs,
-      wallMs: START_MS + clusterMs,
+      wallMs: START_MS + clusterMs - this.behindMs,
       commands: commands.map(encodeCommand),
     };
     const value = { type: 'batch', bytes: encodeBatch(batch) } as const;

@@ -152,15 +152,21 @@ export class BranchJobs {
     return stored + (job?.signals.length ?? 0);
   }
 
+  /** The time of the job's signals and waits in this branch (J11). */
+  eventMs({ id, queue }: Target): number {
+    const { wallMs } = this.context;
+    return queue?.waits.eventMs(id, wallMs) ?? wallMs;
+  }
+
   /** Returns the record of a wait that this branch ends. */
   endedWaitValue(target: Target, condition: WaitCondition, outcome: WaitOutcome): Buffer {
-    const { wallMs, queues } = this.context;
+    const { queues } = this.context;
     const job = this.inBranch(target);
     const sequence = queues.hasLifeCycle
       ? nextSequence(target.queue, target.id, this.branch.revision, job.endedWaits)
       : undefined;
     job.endedWaits += 1;
-    return endedWaitValue(condition, { outcome, endMs: wallMs, sequence });
+    return endedWaitValue(condition, { outcome, endMs: this.eventMs(target), sequence });
   }
 
   write({ prefix }: Target, changes: readonly KeyChange[]): ErrorResult | null {

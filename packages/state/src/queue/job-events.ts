@@ -289,7 +289,7 @@ export class JobEvents {
     if (state === 'running' && this.branch.hasChanged(`${prefix}suspended/${id}`))
       return CANCELS_NEW_SUSPENSION;
     if (queue.waits.waitCount(id) >= JOB_WAITS_MAX) return TOO_MANY_WAITS;
-    const condition = { sinceMs: this.context.wallMs, untilMs: null, signal: null, child: null };
+    const condition = { sinceMs: this.jobs.eventMs(target), untilMs: null, signal: null, child: null };
     const request: KeyChange = [key, this.jobs.endedWaitValue(target, condition, 'canceled')];
     if (state === 'suspended') return this.resume(target, queue, 0, [request]);
     return this.jobs.write(target, [request]) ?? listed;

@@ -7,8 +7,9 @@
  *
  * The two halves of a link between a parent and a child may be in different queues, so child-links.ts compares them.
  */
-import { JOB_SIGNALS_MAX, JOB_WAITS_MAX, signalKey, waitKey } from '@kvd/protocol';
+import { deadlineMsOf, JOB_SIGNALS_MAX, JOB_WAITS_MAX, signalKey, waitKey } from '@kvd/protocol';
 import { compareText } from '@kvd/storage';
+import { JobClocks, type TimedEvent } from './job-clocks.js';
 import { SortedSet } from './sorted-set.js';
 import type { EndedWait, JobItem, JobRef, ParentLink, PendingWait, Signal } from './wait-records.js';
 
@@ -61,6 +62,7 @@ export class JobWaits {
   private readonly deadlines = new SortedSet<PendingWait>(
     (a, b) => compareText(a.id, b.id) || (a.untilMs ?? 0) - (b.untilMs ?? 0) || byName(a, b),
   );
+  private readonly clocks = new JobClocks();
   private readonly receptionOf = new Map<PendingWait, Reception>();
   private readonly dueEntries = new Map<PendingWait, DueWait>();
   private readonly waitCounts = new Map<string, number>();
@@ -69,7 +71,7 @@ export class JobWaits {
   /** @param rules Withdrawn waits count only from capability `event-history` on. */
   constructor(
     private readonly isDone: (id: string) => boolean,
-    private readonly rules: { readonly hasLifeCycle: boolean },
+    private readonly rules: { readonly hasLifeCycle: boolean; readonly hasJobClocks: boolean },
   ) {}
 
   get isEmpty(): boolean {
@@ -79,6 +81,16 @@ export class JobWaits {
   /** True if there is work that needs no timer. */
   get hasWorkNow(): boolean {
     return this.orphans.size + this.abandoned.size > 0 || this.due.first?.dueMs === AT_ONCE;
+  }
+
+  /** The time of an event of this job, in a batch with the time `wallMs` (J11). */
+  eventMs(id: string, wallMs: number): number {
+    return this.rules.hasJobClocks ? this.clocks.read(id, wallMs) : wallMs;
+  }
+
+  /** The wait's deadline on the job's clock, or infinity. Its timer goes by `untilMs`. */
+  deadlineMs(wait: PendingWait): number {
+    return this.rules.hasJobClocks ? deadlineMsOf(wait) : (wait.untilMs ?? Number.POSITIVE_INFINITY);
   }
 
   waitCount(id: string): number {
@@ -159,16 +171,16 @@ export class JobWaits {
    * The wait to end next, if the job has waits that can receive a signal: the one whose signal was sent first, or else one whose
    * deadline had passed by then.
    */
-  firstToEnd(id: string, wallMs: number): PendingWait | undefined {
+  firstToEnd(id: string, nowMs: number): PendingWait | undefined {
     const reception = this.receptions.firstAfter((each) => each.wait.id < id);
     if (reception?.wait.id !== id) return undefined;
-    return this.firstOverdue(id, Math.min(reception.signal.sentMs, wallMs)) ?? reception.wait;
+    return this.firstOverdue(id, Math.min(reception.signal.sentMs, nowMs)) ?? reception.wait;
   }
 
   /** The job's pending wait with the earliest deadline, if that is before this time. */
   firstOverdue(id: string, timeMs: number): PendingWait | undefined {
     const timed = this.deadlines.firstAfter((each) => each.id < id);
-    return timed?.id === id && (timed.untilMs ?? 0) < timeMs ? timed : undefined;
+    return timed?.id === id && this.deadlineMs(timed) < timeMs ? timed : undefined;
   }
 
   /** The keys of the signals that the job has not received, relative to the queue's prefix. */
@@ -216,6 +228,8 @@ export class JobWaits {
     if (wait?.state === 'ended') this.endedInOrder.add(wait);
     if (previous !== undefined && hasResult(previous)) this.results.delete(previous);
     if (wait !== null && hasResult(wait)) this.results.add(wait);
+    if (previous !== undefined) this.clocks.delete(latestEventOf(previous));
+    if (wait !== null) this.clocks.add(latestEventOf(wait));
     addTo(this.waitCounts, key.id, Number(wait !== null) - Number(previous !== undefined));
     this.onDoneChanged(key.id);
   }
@@ -230,6 +244,9 @@ export class JobWaits {
   /** Indexes the key of a signal. A null time means that it was deleted. */
   setSignal(key: Omit<Signal, 'sentMs'>, sentMs: number | null): void {
     const before = this.signals.size;
+    const previous = this.signals.get(key);
+    if (previous !== undefined) this.clocks.delete({ ...key, timeMs: previous.sentMs });
+    if (sentMs !== null) this.clocks.add({ ...key, timeMs: sentMs });
     this.signals.delete(key);
     if (sentMs !== null) this.signals.add({ ...key, sentMs });
     addTo(this.signalCounts, key.id, this.signals.size - before);
@@ -308,10 +325,15 @@ function hasResult(wait: PendingWait | EndedWait): wait is WaitWithResult {
   return wait.state === 'ended' && wait.child !== null && wait.childOutcome !== 'canceled';
 }
 
+function latestEventOf(wait: PendingWait | EndedWait): TimedEvent {
+  return { id: wait.id, name: wait.name, timeMs: wait.state === 'ended' ? wait.endMs : wait.sinceMs };
+}
+
 function bySequence(a: EndedWait, b: EndedWait): number {
   return compareText(a.id, b.id) || a.sequence - b.sequence || byName(a, b);
 }
 
+/** The order of the log (J11). The numbers alone would not do: those of 0.5.0 count per name, and a load keeps foreign ones. */
 function bySending({ wait: a, signal: x }: Reception, { wait: b, signal: y }: Reception): number {
   return compareText(a.id, b.id) || x.sentMs - y.sentMs || x.number - y.number || byName(a, b);
 }

@@ -122,7 +122,7 @@ export class QueueIndex {
   /** @param rules of the cluster version in effect. They change what the index answers, never what it holds. */
   constructor(
     readonly name: string,
-    readonly rules: { readonly hasLifeCycle: boolean },
+    readonly rules: { readonly hasLifeCycle: boolean; readonly hasJobClocks: boolean },
   ) {
     this.waits = new JobWaits((id) => this.done.get(id) !== undefined, rules);
   }

@@ -46,6 +46,8 @@ export class QueueTable {
   isStrict = true;
   /** True if the cluster version supports capability `job-life-cycle`. */
   hasLifeCycle = false;
+  /** True if the cluster version supports capability `log-ordered-signals`. */
+  hasJobClocks = false;
   /**
    * The existing keys that are malformed or of STRICT_KINDS, and so must be reindexed when `isStrict` changes. Null
    * once the cluster has reached capability `strict-queues`, since the cluster version never decreases.
@@ -92,6 +94,7 @@ export class QueueTable {
 
   /** Must be called before each slot is applied. Reindexes the keys whose meaning changes with the cluster version. */
   setClusterVersion(clusterVersion: number, keys: { lookup(key: string): KvRecord | null }): void {
+    this.hasJobClocks = supports(clusterVersion, 'log-ordered-signals');
     const hasLifeCycle = supports(clusterVersion, 'job-life-cycle');
     if (hasLifeCycle !== this.hasLifeCycle) {
       this.hasLifeCycle = hasLifeCycle;

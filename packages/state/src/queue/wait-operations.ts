@@ -85,7 +85,7 @@ export class WaitOperations {
     if (this.jobs.signalCount(target) >= JOB_SIGNALS_MAX) return TOO_MANY_SIGNALS;
     const key = this.newSignalKey(target, toKeyString(operation.name));
     return (
-      this.putSignal(target, key, signalValue(this.context.wallMs, operation.data)) ?? {
+      this.putSignal(target, key, signalValue(this.jobs.eventMs(target), operation.data)) ?? {
         type: 'job-signaled',
         signaled: true,
       }
@@ -120,7 +120,7 @@ export class WaitOperations {
     const key = waitKey(target.id, toKeyString(wait.name));
     const stored = queues.hasLifeCycle ? this.storedValueOf(target.prefix + key) : null;
     const times = (stored && parseWithdrawnWait(stored)) ?? {
-      sinceMs: wallMs,
+      sinceMs: this.jobs.eventMs(target),
       untilMs: timeoutMs === null ? null : wallMs + timeoutMs,
     };
     const value = pendingWaitValue({
@@ -144,7 +144,7 @@ export class WaitOperations {
 
     const child = this.jobs.targetOf(operation.queue, enqueued.id);
     const condition = {
-      sinceMs: this.context.wallMs,
+      sinceMs: this.jobs.eventMs(parent),
       untilMs: null,
       signal: null,
       child: { queue: toKeyString(operation.queue), id: child.id },
@@ -248,7 +248,7 @@ export class WaitOperations {
     const times = reopens ? null : timesIn(fields);
     let change: KeyChange = [key, times && withdrawnWaitValue(times)];
     if (ended?.childOutcome === 'failed' && ended.child !== null)
-      change = [key, reopenedWaitValue(ended.child, this.context.wallMs)];
+      change = [key, reopenedWaitValue(ended.child, this.jobs.eventMs(target))];
     const hasSignal = signal !== null && ended !== undefined && fields['outcome'] === 'signal';
     return (
       this.jobs.write(target, [change]) ??

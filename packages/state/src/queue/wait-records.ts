@@ -77,7 +77,7 @@ export interface ParentLink extends JobRef {
 /** The first field of a wait or a signal, with its time, fits in this many bytes. */
 const HEAD_BYTES = 40;
 const CHILD_OUTCOMES = ['done', 'failed', 'canceled'] as const;
-const TIME_DIGITS_MAX = 15;
+export const TIME_DIGITS_MAX = 15;
 /** Leaves room to count on from any stored sequence. */
 const SEQUENCE_MAX = 2 ** 52;
 const WITHDRAWN_HEAD = '{"withdrawn":';

@@ -57,17 +57,18 @@ export class WaitResolver {
     if (orphans.first !== undefined) return this.cancelOrphan(draft, queue, orphans.first);
     const next = due.first;
     if (next === undefined || next.dueMs > dueMs) return 0;
-    const first = queue.rules.hasLifeCycle ? this.firstToEnd(queue, next.wait, wallMs) : undefined;
-    return this.endWait(draft, queue, first ?? next.wait, wallMs);
+    const eventMs = queue.waits.eventMs(next.wait.id, wallMs);
+    const first = queue.rules.hasLifeCycle ? this.firstToEnd(queue, next.wait, eventMs) : undefined;
+    return this.endWait(draft, queue, first ?? next.wait, eventMs);
   }
 
   /**
    * A job receives its signals in the order in which they were sent, whatever their names. A deadline precedes every later
    * signal or end of a child, even if its timer has not fired yet.
    */
-  private firstToEnd({ waits }: QueueIndex, due: PendingWait, wallMs: number): PendingWait | undefined {
-    if (due.child !== null) return waits.firstOverdue(due.id, wallMs);
-    return due.signal === null ? undefined : waits.firstToEnd(due.id, wallMs);
+  private firstToEnd({ waits }: QueueIndex, due: PendingWait, eventMs: number): PendingWait | undefined {
+    if (due.child !== null) return waits.firstOverdue(due.id, eventMs);
+    return due.signal === null ? undefined : waits.firstToEnd(due.id, eventMs);
   }
 
   /** Deletes one pending wait of a done job. If it is for a child, the child continues without a parent. */
@@ -86,15 +87,15 @@ export class WaitResolver {
     return Math.max(1, draft.size - sizeBefore);
   }
 
-  endWait(draft: RevisionDraft, queue: QueueIndex, wait: PendingWait, wallMs: number): number {
+  endWait(draft: RevisionDraft, queue: QueueIndex, wait: PendingWait, endMs: number): number {
     const ending =
       wait.child === null
         ? this.takeSignal(draft, queue, wait)
         : this.takeChildOutcome(draft, queue, wait, wait.child.id);
     const { outcome, value } = ending;
     const end: WaitEnd = queue.rules.hasLifeCycle
-      ? { ...ending, endMs: wallMs, sequence: nextSequence(queue, wait.id, draft.revision) }
-      : { outcome, value, endMs: wallMs };
+      ? { ...ending, endMs, sequence: nextSequence(queue, wait.id, draft.revision) }
+      : { outcome, value, endMs };
     draft.put(keyIn(queue, waitKey(wait.id, wait.name)), endedWaitValue(wait, end));
     const job = queue.suspended.get(wait.id);
     if (job !== undefined) this.mover.resume(draft, queue, job);
@@ -104,8 +105,7 @@ export class WaitResolver {
   /** A signal that was sent after the deadline loses, even if the timer has not fired yet. It is kept for a later wait. */
   takeSignal(draft: RevisionDraft, queue: QueueIndex, wait: PendingWait): Ending {
     const signal = queue.waits.signalFor(wait);
-    if (signal === undefined || (wait.untilMs !== null && signal.sentMs > wait.untilMs))
-      return { outcome: 'timeout' };
+    if (signal === undefined || signal.sentMs > queue.waits.deadlineMs(wait)) return { outcome: 'timeout' };
     const key = keyIn(queue, signalKey(signal.id, signal.name, signal.number));
     const value = signalDataOf(draft.valueOf(key, VALUE_BYTES_MAX) ?? EMPTY);
     draft.delete(key);

@@ -182,7 +182,7 @@ export class HistoryStore {
   }
 
   /** The times of a wait, also of one that is withdrawn. Undefined if it has never been added. */
-  async readWait(storedId: string): Promise<Pick<WaitRecord, 'endMs' | 'untilMs'> | undefined> {
+  async readWait(storedId: string): Promise<Pick<WaitRecord, 'endMs' | 'sinceMs' | 'untilMs'> | undefined> {
     const { context, reference } = this.dispatch();
     const record = await this.read(context.keys.prefix + waitKey(reference.id, storedId));
     if (record === undefined) return undefined;

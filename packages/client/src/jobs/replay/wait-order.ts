@@ -8,7 +8,7 @@
  * Rule H6: a wait is moved only if nothing that is stored depends on its place.
  * Why safe: the history then still lists the outcomes in the order in which the handler receives them (H2).
  */
-import { endRevisionOf, firstNumberOf, type StoredWait, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { deadlineMsOf, endRevisionOf, firstNumberOf, type StoredWait, VALUE_BYTES_MAX } from '@kvd/protocol';
 import type { CallContext } from './context.js';
 import type { Outcome } from './replay-order.js';
 import type { WaitCall } from './wait-call.js';
@@ -163,7 +163,7 @@ export class WaitOrder {
         wait.type === 'signal' ? store.firstSentMs(wait.name) : undefined,
         store.readWait(wait.storedId),
       ]);
-      const timeMs = Math.min(sentMs ?? Infinity, times?.untilMs ?? Infinity);
+      const timeMs = Math.min(sentMs ?? Infinity, deadlineMsOf(times ?? {}));
       if (timeMs <= timeOf(next)) wait.wasWithdrawnEarlier = false;
       else this.earliestEvents.set(wait, { timeMs, revision: this.lastRevision });
     };
@@ -176,8 +176,9 @@ export class WaitOrder {
     const expectEnd = async (wait: WaitCall): Promise<void> => {
       // One revision ends only so many waits, so a signal may still be in its own key.
       const signal = wait.type === 'signal' ? await store.firstSignalKey(wait.name) : undefined;
-      const { endMs, untilMs = Number.POSITIVE_INFINITY } = (await store.readWait(wait.storedId)) ?? {};
-      const isEnding = signal !== undefined || endMs !== undefined || untilMs < timeOf(next);
+      const times = (await store.readWait(wait.storedId)) ?? {};
+      const isEnding =
+        signal !== undefined || times.endMs !== undefined || deadlineMsOf(times) < timeOf(next);
       if (this.unread.delete(wait) && isEnding) this.expected.set(wait, { revision: 0 });
     };
     await Promise.all(waits.map(expectEnd));
@@ -204,8 +205,9 @@ function recordOf({ end }: WaitCall): StoredWait {
 }
 
 /** An operator can end a sleep before its deadline. */
-function timeOf({ outcome, sentMs, endMs = 0, untilMs = endMs }: StoredWait): number {
-  return sentMs ?? (outcome === 'timeout' ? Math.min(untilMs, endMs) : endMs);
+function timeOf(record: StoredWait): number {
+  const { outcome, sentMs, endMs = 0 } = record;
+  return sentMs ?? (outcome === 'timeout' ? Math.min(deadlineMsOf(record), endMs) : endMs);
 }
 
 /** The order in which the cluster ends waits. A signal precedes any other event of the same millisecond. */
