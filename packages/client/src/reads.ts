@@ -87,7 +87,7 @@ export interface PointInTime {
   /** 0 if nothing had been stored yet. */
   readonly revision: number;
   readonly madeMs: number;
-  /** The keys that expire at or before this time are omitted (X8). 0 omits none. */
+  /** The keys that expire at or before this time are omitted (X4). 0 omits none. */
   readonly expiredMs: number;
 }
 

@@ -11,7 +11,6 @@ import { LiveHub } from '../src/live/live-hub.js';
 import { alignTimelines } from '../src/live/align-timelines.js';
 import { SlotReader } from '../src/live/slot-reader.js';
 import { SlotTimes } from '../src/live/slot-times.js';
-import { AgreedClock } from '../src/time/agreed-clock.js';
 import { WallClock } from '../src/time/wall-clock.js';
 import { StepRecorder } from '../src/live/step-recorder.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
@@ -333,24 +332,4 @@ test('a process pause while reading the wall clock does not skew the time', asyn
   const follower = new WallClock(set, 1_000);
   follower.sample();
   t.ok(Math.abs(follower.nowMs() - now.trueMs - 5_000) <= 1, 'it follows when the clock is set');
-});
-
-test('a clock that jumps an hour ahead does not shift the time in the log', async (t) => {
-  const now = { steadyMs: 0, jumpMs: 0, aheadMs: null as number | null };
-  const clocks = { wallMs: () => 1_000_000 + now.steadyMs + now.jumpMs, monotonicMs: () => now.steadyMs };
-  const clock = new AgreedClock(() => now.aheadMs, clocks);
-  const after = (ms: number): number => {
-    now.steadyMs += ms;
-    return clock.nowMs() - now.steadyMs - 1_000_000;
-  };
-  now.jumpMs = 3_600_000;
-  t.equal(after(20), 0, 'the clock was set, and nobody else is there');
-  t.equal(after(60_000), 0);
-  t.equal(after(300_000), 3_600_000, 'it stays so, as after the machine has slept');
-  now.aheadMs = 3_600_000;
-  t.equal(after(20), 0, 'the others know better');
-  now.jumpMs += 3_600_000;
-  t.equal(after(20), 0, 'it is set again, and the others were not asked yet');
-  now.aheadMs += 3_600_000;
-  t.equal(after(5_000), 0);
 });

@@ -143,12 +143,10 @@ export interface ReplicaPorts {
   readonly recorder?: Recorder;
   readonly random: Random;
   /**
-   * Reads a clock that is never set, and keeps running while the process is paused or the machine sleeps. If absent, no
+   * Reads a clock that never runs slow or backward, even while the process is paused or the machine sleeps. If absent, no
    * round trips are measured, and every read with a staleness bound is linearizable.
    */
   readonly steadyMs?: () => number;
-  /** The clock for staleness bounds, which in doubt must run fast. Default: `steadyMs`. */
-  readonly stalenessClockMs?: () => number;
   /** Evaluates cron expressions for job schedules. If absent, cron schedules add no jobs. */
   readonly nextTime?: NextTime;
   /**
@@ -361,7 +359,7 @@ export type ClockTrust = 'unchecked' | 'disputed' | 'confirmed';
 /** The host's agreed clock, by which keys expire. */
 export interface HostClock {
   readonly trust: ClockTrust;
-  /** While the clock is disputed: how far the two clocks are apart. */
+  /** How far two disputed clocks are apart, or the size of a step that the peers have yet to confirm. */
   readonly disputedMs?: number;
   /** True in a test cluster whose clock moves only when the test advances it. */
   readonly isManual?: boolean;

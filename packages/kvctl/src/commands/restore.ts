@@ -294,7 +294,7 @@ interface PointInTimeArgs {
 
 /**
  * Returns the revision that --revision or --at selects, which is undefined if neither was given, and the time up to which
- * its keys count as expired (X8). For --at it also prints to stderr which revision was found. `kvctl get` and `scan` use
+ * its keys count as expired (X4). For --at it also prints to stderr which revision was found. `kvctl get` and `scan` use
  * it too.
  */
 export async function pointOf(

@@ -111,16 +111,8 @@ export function createMonitors(context: DaemonContext, dependencies: MonitorDepe
     isDiskFull: () => diskSpace.freeBytesOnReserve !== null,
   });
   // The clock for timestamps in the log. It follows the majority of the replicas' wall clocks.
-  const agreedClock = new AgreedClock(
-    () => peerPoller.clockOffsetMs,
-    SYSTEM_CLOCKS,
-    () => peerPoller.clockCount,
-  );
-  const agreedMs = (): number => {
-    if (manualClock !== null) return manualClock.peekMs();
-    if (agreedClock.trust !== 'confirmed') peerPoller.pollNewPeers();
-    return agreedClock.nowMs();
-  };
+  const agreedClock = new AgreedClock(peerPoller);
+  const agreedMs = (): number => manualClock?.peekMs() ?? agreedClock.nowMs();
   const tickMeters = [slowness, loopLag, wallClock, hourStats];
   const logClock = manualClock ?? agreedClock;
   const ticker = new Ticker(options.tickMs, replica, tickMeters, agreedMs, logClock);
@@ -146,6 +138,6 @@ function createPeerPoller(
       return sizes.reduce((sum, size) => sum + size.read(performance.now(), revision), 0);
     },
     clock: systemClock,
-    nowMs: Date.now,
+    clocks: SYSTEM_CLOCKS,
   });
 }

@@ -54,8 +54,7 @@ export function createReplica(
     trace,
     recorder: meters.recorder,
     random: Math.random,
-    steadyMs: exactSteadyMs,
-    stalenessClockMs: createStalenessClock(exactSteadyMs, () => Date.now()),
+    steadyMs: createStalenessClock(exactSteadyMs, () => Date.now()),
     nextTime,
     // Runs a task at the end of the current turn of the event loop.
     endOfTurn: (task) => void setImmediate(task),

@@ -36,7 +36,7 @@ type Read<R = Request> = R extends Request ? Omit<R, 'timeoutMs' | 'consistency'
 export type ListFormat = 'lines' | 'object';
 
 export class HttpCall {
-  /** The response omits the keys that expire at or before this time (X8). Set by point-in-time.ts; 0 omits none. */
+  /** The response omits the keys that expire at or before this time (X4). Set by point-in-time.ts; 0 omits none. */
   expiredMs = 0;
 
   constructor(

@@ -6,7 +6,9 @@
  * log to retain, in case an archiver connects here next.
  */
 import type { LogReaders, ReaderReport } from '../archive/log-readers.js';
+import { type ClockSample, medianOf, type PeerClocks } from '../time/agreed-clock.js';
 import type { Clock, Timer } from '../time/clock.js';
+import type { Clocks } from '../time/wall-clock.js';
 
 interface PeerPollerPorts {
   /** The replicas that are connected now. */
@@ -17,11 +19,11 @@ interface PeerPollerPorts {
   readonly stateBytes: () => number;
   readonly readers: LogReaders;
   readonly clock: Clock;
-  readonly nowMs: () => number;
+  readonly clocks: Clocks;
 }
 
 interface PollRequest {
-  /** When the request was sent, on the sender's clock. The response echoes it. */
+  /** When the request was sent, on the sender's monotonic clock. The response echoes it. */
   readonly askedMs: number;
 }
 
@@ -31,9 +33,7 @@ interface PollResponse extends PollRequest {
   readonly readers: readonly ReaderReport[];
 }
 
-interface PeerSample {
-  /** How far the local clock is ahead of the peer's. */
-  readonly offsetMs: number;
+interface PeerSample extends ClockSample {
   readonly stateBytes: number;
 }
 
@@ -41,16 +41,16 @@ interface PeerSample {
 const REQUEST_TOPIC = 'facts-asked';
 const RESPONSE_TOPIC = 'facts-told';
 const FAST_POLL_MS = 2_000;
-const NEW_PEER_POLL_MS = 50;
+const REFRESH_MS = 50;
 const POLL_MS = 5_000;
 /** A response with a longer round trip says little about the peer's clock. */
 const ROUND_TRIP_MS_MAX = 1_000;
 
-export class PeerPoller {
+export class PeerPoller implements PeerClocks {
   readonly #ports: PeerPollerPorts;
   readonly #samples = new Map<number, PeerSample>();
   #timer: Timer | null = null;
-  #newPeersPolledMs = 0;
+  #refreshedMs = 0;
 
   constructor(ports: PeerPollerPorts) {
     this.#ports = ports;
@@ -72,22 +72,21 @@ export class PeerPoller {
   /** How far this clock is ahead of the cluster's median clock, or null if no peer has responded. */
   get clockOffsetMs(): number | null {
     if (this.#samples.size === 0) return null;
-    const peerOffsetsMs = [...this.#samples.values()].map(({ offsetMs }) => offsetMs);
-    // This replica's own clock counts too, with an offset of 0.
-    return Math.round(medianOf([0, ...peerOffsetsMs]));
+    const { wallMs, monotonicMs } = this.#ports.clocks;
+    const localMs = wallMs() - monotonicMs();
+    return Math.round(localMs - medianOf([localMs, ...this.samples.map(({ offsetMs }) => offsetMs)]));
   }
 
-  /** The number of peers whose clocks `clockOffsetMs` includes. */
-  get clockCount(): number {
-    return this.#samples.size;
+  get samples(): readonly ClockSample[] {
+    return [...this.#samples.values()];
   }
 
-  /** Polls the peers that have not responded yet, without waiting for the next round. May be called on every tick. */
-  pollNewPeers(): void {
-    const nowMs = this.#ports.nowMs();
-    if (Math.abs(nowMs - this.#newPeersPolledMs) < NEW_PEER_POLL_MS) return;
-    this.#newPeersPolledMs = nowMs;
-    this.#send(this.#ports.peers().filter((id) => !this.#samples.has(id)));
+  /** Does not wait for the next round. May be called on every tick. */
+  refresh(sinceMs: number): void {
+    const nowMs = this.#ports.clocks.monotonicMs();
+    if (nowMs - this.#refreshedMs < REFRESH_MS) return;
+    this.#refreshedMs = nowMs;
+    this.#send(this.#ports.peers().filter((id) => (this.#samples.get(id)?.askedMs ?? -Infinity) < sinceMs));
   }
 
   /** Returns 0 if unknown. */
@@ -102,10 +101,10 @@ export class PeerPoller {
   }
 
   #onRequest(from: number, { askedMs }: PollRequest): void {
-    const { nowMs, stateBytes, readers, sendToHost } = this.#ports;
+    const { clocks, stateBytes, readers, sendToHost } = this.#ports;
     const response: PollResponse = {
       askedMs,
-      wallMs: nowMs(),
+      wallMs: clocks.wallMs(),
       stateBytes: stateBytes(),
       readers: readers.report(),
     };
@@ -113,13 +112,13 @@ export class PeerPoller {
   }
 
   #onResponse(from: number, { askedMs, wallMs: peerWallMs, stateBytes, readers }: PollResponse): void {
-    const receivedMs = this.#ports.nowMs();
+    const receivedMs = this.#ports.clocks.monotonicMs();
     this.#ports.readers.merge(readers);
     // As in NTP, assume that the peer read its clock halfway through the round trip.
     const halfwayMs = (askedMs + receivedMs) / 2;
-    // A negative round trip means that the local clock was set back in the meantime.
+    // A negative round trip means that an earlier process has sent the request.
     if (receivedMs >= askedMs && receivedMs - askedMs <= ROUND_TRIP_MS_MAX)
-      this.#samples.set(from, { stateBytes, offsetMs: halfwayMs - peerWallMs });
+      this.#samples.set(from, { stateBytes, askedMs, offsetMs: peerWallMs - halfwayMs });
   }
 
   #poll(): void {
@@ -129,19 +128,11 @@ export class PeerPoller {
   }
 
   #send(peers: readonly number[]): void {
-    const request: PollRequest = { askedMs: this.#ports.nowMs() };
+    const request: PollRequest = { askedMs: this.#ports.clocks.monotonicMs() };
     for (const id of peers) this.#ports.sendToHost(id, REQUEST_TOPIC, Buffer.from(JSON.stringify(request)));
   }
 }
 
 function parseBody(body: Uint8Array): unknown {
   return JSON.parse(Buffer.from(body).toString());
-}
-
-/** The middle value, or the mean of the two middle values. */
-function medianOf(values: readonly number[]): number {
-  const sorted = [...values].sort((a, b) => a - b);
-  const middle = sorted.length / 2;
-  const middleValues = sorted.slice(Math.ceil(middle) - 1, Math.floor(middle) + 1);
-  return middleValues.reduce((sum, each) => sum + each, 0) / middleValues.length;
 }

@@ -2,7 +2,7 @@
  * Hides the keys that a read at a time must not return. Such a read is served by the last revision up to that time, and a
  * revision keeps the keys that expire after its own time (X4). The client, kvctl and the HTTP API share this.
  *
- * Rule X8: a read at a time omits the keys whose expiry time is at or before it, if a later revision exists.
+ * Rule X4: a read at a time omits the keys whose expiry time is at or before it, if a later revision exists.
  * Why safe: every renewal up to that time is then part of the revision that is read. Without a later revision, the time
  *   may still be ahead, and a key may yet be renewed. That is a read of the present, which the log decides (X6).
  */

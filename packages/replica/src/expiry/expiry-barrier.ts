@@ -5,7 +5,7 @@
  *   that key, and then begins again. (X6 in EXPIRY.md)
  * Why safe: it returns the contents of a revision, so the clock decides only how long it waits.
  *
- * A stale read must work without a leader, so it hides due keys by this replica's clock.
+ * A stale read must work without any other replica, so it hides due keys by this replica's clock, even if that is unchecked.
  */
 import type { Slot } from '@kvd/paxos';
 import { hasOnlySystemKeys, type ScanPage, type ScanRequest } from '@kvd/protocol';
@@ -13,14 +13,14 @@ import type { ReplySink } from '../api.js';
 import type { StateMachine } from '../ports.js';
 import type { PendingRequest } from '../requests/pending-request.js';
 import { BY_REVISION, type ExpiryTime } from './expiry-time.js';
-import type { LeaderClock } from './leader-clock.js';
+import { type LeaderClock, UNKNOWN_TIME_MS } from './leader-clock.js';
 
 export interface ExpiryBarrierDependencies {
   readonly state: Pick<
     StateMachine,
     'hasExpiringKeys' | 'expiryClockMs' | 'isExpiryDecided' | 'appliedThrough'
   >;
-  readonly clock: Pick<LeaderClock, 'nowMs' | 'trust'>;
+  readonly clock: Pick<LeaderClock, 'nowMs'>;
   /** Makes the leader expire the due keys without waiting for its timer. */
   readonly expireNow: () => void;
   readonly serve: (pending: PendingRequest, slot: Slot) => void;
@@ -59,10 +59,9 @@ export class ExpiryBarrier {
     return this.staleScans.get(pending.sink)?.get(nameOfPage(request));
   }
 
-  /** An unchecked clock hides nothing, so the read fails on a key that only this clock says is due. */
+  /** Before its first tick a replica has no time, so the read fails on any key with a TTL. */
   private staleTime(dueMs: number): ExpiryTime {
-    const { clock, state } = this.deps;
-    return { expiredMs: clock.trust === 'unchecked' ? Math.min(dueMs, state.expiryClockMs) : dueMs, dueMs };
+    return { expiredMs: dueMs === UNKNOWN_TIME_MS ? 0 : dueMs, dueMs };
   }
 
   /**

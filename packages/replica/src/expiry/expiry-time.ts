@@ -16,7 +16,7 @@ export class ExpiryUndecidedError extends KvdError {
   constructor() {
     super(
       'KVD_UNAVAILABLE',
-      'a key may have expired, but too few replicas have confirmed the clock of this one; try again, or try another replica',
+      'a key may have expired, but this replica has only just started; try again, or try another replica',
     );
   }
 }

@@ -1,6 +1,6 @@
 /**
  * The leader's timer for keys with a TTL: it finds expired keys, and proposes `expire-keys` to delete them.
- * It also sets back an expiry clock that a wrong machine clock has left in the future (X7).
+ * It also sets back an expiry clock that a wrong machine clock has left in the future (X2).
  *
  * Rule: one command of bounded size is in flight at a time. (X1 in EXPIRY.md)
  * Why: other writes then get their turn between any two, however many keys expire at once.

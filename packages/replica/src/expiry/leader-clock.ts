@@ -7,6 +7,8 @@ import { operationsOf } from '../requests/client-commands.js';
 
 /** Clocks that differ by no more than this agree. */
 export const CLOCK_TOLERANCE_MS = 1_000;
+/** The time before the first tick, at which any key may be due. */
+export const UNKNOWN_TIME_MS = Number.MAX_SAFE_INTEGER - 1;
 /** The fraction of a TTL by which it may be wrong because clocks disagree. */
 const TTL_ERROR_MAX = 0.05;
 
@@ -42,9 +44,9 @@ export class LeaderClock {
     return trust === 'unchecked' && this.deps.isOnlyVoter() ? 'confirmed' : trust;
   }
 
-  /** The agreed time. Before the first tick, any key may be due. */
+  /** The agreed time. */
   get nowMs(): number {
-    return this.clock?.peekMs() ?? this.tickedMs ?? Number.MAX_SAFE_INTEGER - 1;
+    return this.clock?.peekMs() ?? this.tickedMs ?? UNKNOWN_TIME_MS;
   }
 
   /**
@@ -94,7 +96,9 @@ export class LeaderClock {
 
   /** By how much a TTL that starts now may be wrong. */
   private get errorMs(): number {
-    return Math.max(this.clock?.disputedMs ?? 0, this.deps.state.expiryClockMs - this.nowMs);
+    // Reading the clock can reveal a step, so that comes first.
+    const { nowMs } = this;
+    return Math.max(this.clock?.disputedMs ?? 0, this.deps.state.expiryClockMs - nowMs);
   }
 
   private hasAppliedInheritedSlots(): boolean {

@@ -50,7 +50,7 @@ export class FreshnessTracker {
   /** True if the state includes every write that was acknowledged more than `maxStalenessMs` ago. */
   isWithin(maxStalenessMs: number): boolean {
     const { state } = this.deps.ports;
-    const nowMs = this.readClock();
+    const nowMs = this.deps.ports.steadyMs?.();
     if (nowMs === undefined) return false;
     this.lastReadMs = nowMs;
     return this.proofs.some(
@@ -81,14 +81,9 @@ export class FreshnessTracker {
     if (this.proofs.length < PROOFS_MAX) this.proofs.push({ atMs, slot });
   }
 
-  private readClock(): number | undefined {
-    const { stalenessClockMs, steadyMs } = this.deps.ports;
-    return (stalenessClockMs ?? steadyMs)?.();
-  }
-
   private requestProof(leader: ReplicaId): void {
     const { options, identity, traffic } = this.deps;
-    const nowMs = this.readClock();
+    const nowMs = this.deps.ports.steadyMs?.();
     if (nowMs === undefined || nowMs - this.lastRequestMs < REQUEST_SPACING * options.heartbeatMs) return;
     this.lastRequestMs = nowMs;
     const isUrgent = nowMs - this.lastReadMs < URGENT_MS;

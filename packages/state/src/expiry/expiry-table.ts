@@ -53,7 +53,7 @@ export class ExpiryTable extends Table {
   }
 
   /**
-   * Rule: the clock is set back only if it still shows `fromMs`. (X7)
+   * Rule: the clock is set back only if it still shows `fromMs`. (X2)
    * Why safe: the leader found no key that had expired by that time, and every key that was stored since expires later.
    */
   rewind(fromMs: number, toMs: number): void {
