@@ -58,7 +58,7 @@ export const WORKFLOW_BUGS: readonly Bug[] = [
     name: 'signals-ordered-by-clock',
     title: "a signal gets the leader's time, even if an earlier one has a later time",
     scenario: 'failover-to-slower-clock',
-    seed: 1,
+    seed: 2,
     ...inClass(JobClocks, 'read', () => (_id, wallMs) => wallMs),
   },
   {
