@@ -100,6 +100,7 @@ const TIERS = {
     'test/package/package.test.ts',
     'test/security/browser.test.ts',
     'test/security/secure.test.ts',
+    'test/security/token-file.test.ts',
     'test/sim/regressions.test.ts',
     'test/sim/seeds.test.ts',
     'test/sites/leader-preference.test.ts',

@@ -22,7 +22,7 @@ import { splitAddress } from './http.js';
 import { type Encoding, parseBytes, printableAs } from './io/bytes.js';
 import { type OutputFormat, Output } from './io/output.js';
 import { fetchReplicaReports, type ReplicaReport } from './replicas.js';
-import { getToken, loadTokenFrom } from './auth/current-token.js';
+import { getToken, loadTokenFrom, tokenSource } from './auth/current-token.js';
 import { type StopHandler, stoppable } from './stop.js';
 
 /** Global options as yargs parses them. */
@@ -228,7 +228,7 @@ export class Context {
     const identity = {
       principal,
       name: `kvctl-${process.pid}`,
-      ...defined({ token: getToken() || undefined }),
+      token: tokenSource(),
     };
     // The client would keep retrying a refused connection. If it has not connected after a short delay, check whether
     // anything listens at the endpoints, and abort the attempt if nothing does.

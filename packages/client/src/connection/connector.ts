@@ -229,10 +229,14 @@ export class Connector implements SenderHost<Link> {
    */
   onRefused(link: Link, code: ErrorCode, operation: Operation): boolean {
     if (!this.failOverIfUnavailable(link, code, operation.usesNearest)) this.onProgress(link, this.now());
-    if (code !== 'KVD_UNAUTHENTICATED') return false;
+    return code === 'KVD_UNAUTHENTICATED' && this.dropIfTokenChanged(link);
+  }
+
+  /** Closes the link if the application's token has changed since the link authenticated, and returns whether it did. */
+  dropIfTokenChanged(link: Link): boolean {
     const token = this.currentToken();
     if (token === link.token || token instanceof KvdError) return false;
-    this.drop(link, new KvdError(code, 'its token is out of date'), 'unneeded');
+    this.drop(link, new KvdError('KVD_UNAUTHENTICATED', 'its token is out of date'), 'unneeded');
     return true;
   }
 

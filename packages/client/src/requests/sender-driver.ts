@@ -81,6 +81,7 @@ export class SenderDriver {
         },
         wake: () => this.startSweeper(false),
         onRefused: (link, error) => this.connector.failOverIfUnavailable(link, error.code, watchesUseNearest),
+        dropIfTokenChanged: (link) => this.connector.dropIfTokenChanged(link),
       },
       now,
       options.random,

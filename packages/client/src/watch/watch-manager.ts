@@ -19,6 +19,8 @@ export interface WatchManagerHost {
   wake(): void;
   /** Called when the replica at the end of `link` cannot serve a watch for now, so that the client can fail over. */
   onRefused(link: Link, error: KvdError): void;
+  /** Closes `link` if the application has a newer token, and returns whether it did. */
+  dropIfTokenChanged(link: Link): boolean;
 }
 
 /** How often the link is checked while only watches use it. */
@@ -46,6 +48,7 @@ export class WatchManager {
       nextWatchId: () => ++this.lastWatchId,
       onWaiting: () => this.onWaiting(),
       onRefused: (link: Link, error: KvdError) => host.onRefused(link, error),
+      dropIfTokenChanged: (link: Link) => host.dropIfTokenChanged(link),
       onClosed: (subscription: Subscription) => this.onClosed(subscription),
     };
   }

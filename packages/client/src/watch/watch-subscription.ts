@@ -21,6 +21,8 @@ export interface SubscriptionHost {
   onWaiting(): void;
   /** The replica at the end of `link` cannot serve the watch. */
   onRefused(link: Link, error: KvdError): void;
+  /** Closes `link` if the application has a newer token, and returns whether it did. */
+  dropIfTokenChanged(link: Link): boolean;
   onClosed(subscription: Subscription): void;
 }
 
@@ -126,6 +128,10 @@ export class Subscription {
     if (MAY_RESUME.has(code)) {
       this.host.onRefused(link, error);
       this.retry();
+      return;
+    }
+    if (code === 'KVD_UNAUTHENTICATED' && this.host.dropIfTokenChanged(link)) {
+      this.linkLost(link);
       return;
     }
     if (code === 'KVD_COMPACTED') {
