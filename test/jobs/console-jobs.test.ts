@@ -217,6 +217,37 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
     await trips.cancel('t');
   });
 
+  await t.test('a queue shows its workers, and a failed workflow the attempts of its step', async (t) => {
+    const bills = kv.queue('bills');
+    await bills.add(null, { id: 'b' });
+    await open(page, 'jobs');
+    const row = page.getByRole('listitem').filter({ hasText: 'bills' });
+    await row.locator('.warning', { hasText: '0 workers' }).waitFor();
+    const worker = bills.workflow(
+      async (job) => {
+        try {
+          await job.step('charge', () => Promise.reject(new Error('declined')), {
+            attempts: 5,
+            backoffMs: 1,
+          });
+        } finally {
+          await job.step('notify', () => undefined);
+        }
+      },
+      { onFailed: () => undefined },
+    );
+    t.teardown(() => worker.close());
+    await row.getByText('1 worker', { exact: true }).waitFor();
+    await open(page, 'jobs?queue=bills&state=failed');
+    const attempts = 'step charge failed after 5 attempts';
+    await page.getByRole('list', { name: 'Jobs' }).getByText(attempts).waitFor();
+    await page.getByText('1 worker', { exact: true }).waitFor();
+    await worker.close();
+    await page.getByText('0 workers').waitFor();
+    await open(page, 'jobs?queue=bills&job=b');
+    await page.getByRole('region', { name: 'Summary' }).getByText(attempts).waitFor();
+  });
+
   await t.test('the pages are accessible, and fit a narrow screen', async (t) => {
     await page.setViewportSize({ width: 375, height: 800 });
     for (const [place, text] of [

@@ -6,8 +6,10 @@ import { prettyPrint } from '../data/json-text.js';
 import { hasNavigated, hrefOf } from '../state/route.js';
 import { formatZonedDateTime, plural } from '../ui/format.js';
 import { type ChildrenProps, HelpText, Preformatted } from '../ui/text.js';
+import { useFailedStep } from './failed-step.js';
 import type { Job, JobState } from './jobs.js';
 import type { JobRef } from './paths.js';
+import type { QueueSummary } from './queues.js';
 
 /** How many characters of a value are shown while it is collapsed, and while it is expanded. */
 const COLLAPSED_LENGTH = 80;
@@ -59,14 +61,26 @@ export function Time({ ms }: { readonly ms: number }) {
   );
 }
 
+/** It is a warning if jobs are waiting for a queue that has no workers. */
+export function WorkerCount({ queue: { workers, counts } }: { readonly queue: QueueSummary }) {
+  return (
+    <span class={workers === 0 && counts.waiting > 0 ? 'badge warning' : 'help'}>
+      {plural(workers, 'worker')}
+    </span>
+  );
+}
+
 /** The group, the attempts and the times of a job. */
 export function JobSummary({ job }: { readonly job: Job }) {
   const { state, group, attempt, attempts, addedMs, startMs, endMs } = job;
   const isDue = state === 'waiting' || state === 'delayed' || state === 'suspended';
   const times = { added: addedMs, [isDue ? 'due' : 'started']: startMs, finished: endMs };
+  const failedStep = useFailedStep(job);
   return (
     <small class="help">
       {group !== undefined && `group ${escapeForDisplay(group)}, `}
+      {failedStep !== undefined &&
+        `step ${escapeForDisplay(failedStep.name)} failed after ${plural(failedStep.attempt ?? 1, 'attempt')}; job: `}
       {attempts === undefined ? plural(attempt, 'attempt') : `${attempt} of ${attempts} attempts`}
       {Object.entries(times).map(([label, ms]) =>
         ms ? (

@@ -8,7 +8,7 @@ import { count } from '../ui/format.js';
 import { usePolling } from '../ui/polling.js';
 import { EmptyState, ErrorMessage, HelpText } from '../ui/text.js';
 import { SearchForm } from './job-search.js';
-import { hrefOfQueue } from './parts.js';
+import { hrefOfQueue, WorkerCount } from './parts.js';
 import { QUEUES_PREFIX } from './paths.js';
 import { COUNTED_STATES, listQueues, type QueueSummary } from './queues.js';
 
@@ -44,13 +44,15 @@ export function QueueList() {
   );
 }
 
-function QueueRow({ name, counts, isPaused }: QueueSummary) {
+function QueueRow(queue: QueueSummary) {
+  const { name, counts, isPaused } = queue;
   const firstState = counts.failed > 0 ? 'failed' : COUNTED_STATES.find((state) => counts[state] > 0);
   return (
     <li>
       <span class="queue-name">
         <a href={hrefOfQueue(name, firstState)}>{escapeForDisplay(name)}</a>
         {isPaused && <span class="badge warning">paused</span>}
+        <WorkerCount queue={queue} />
       </span>
       <div class="job-counts">
         {COUNTED_STATES.map((state) => (

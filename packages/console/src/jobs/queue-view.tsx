@@ -18,7 +18,16 @@ import {
 } from './actions.js';
 import { SearchForm } from './job-search.js';
 import { JOB_STATES, type JobState, listJobs } from './jobs.js';
-import { hrefOfQueue, JobLink, JobSummary, JobValues, JsonField, PageTitle, Time } from './parts.js';
+import {
+  hrefOfQueue,
+  JobLink,
+  JobSummary,
+  JobValues,
+  JsonField,
+  PageTitle,
+  Time,
+  WorkerCount,
+} from './parts.js';
 import { apiPath } from './paths.js';
 import { QueueLimits } from './queue-limits.js';
 import { readQueue, type Schedule } from './queues.js';
@@ -41,6 +50,11 @@ export function QueueView({ queue, state }: QueueProps) {
         Queue {escapeForDisplay(queue)}
         {result?.isPaused ? ', paused' : ''}
       </PageTitle>
+      {result !== null && (
+        <div>
+          <WorkerCount queue={result} />
+        </div>
+      )}
       <SearchForm queue={queue} />
       {result !== null && <QueueLimits queue={result} actions={actions} />}
       <ul class="cards" aria-label="Schedules" hidden={!result?.schedules.length}>

@@ -26,6 +26,7 @@ export interface QueueSummary {
   readonly name: Bytes;
   readonly counts: JobCounts;
   readonly isPaused: boolean;
+  readonly workers: number;
 }
 
 export interface Schedule {
@@ -54,6 +55,7 @@ export async function listQueues(limit: number, signal: AbortSignal): Promise<Qu
       name,
       counts: counted?.get(name) ?? (await countStateKeys(name, signal)),
       isPaused: await readIsPaused(name, signal),
+      workers: await countWorkers(name, signal),
     })),
   );
 }
@@ -67,10 +69,11 @@ export async function listQueueNames(signal: AbortSignal): Promise<Bytes[]> {
 export async function readQueue(name: Bytes, signal: AbortSignal): Promise<QueueDetails> {
   const readSetting = async (key: string): Promise<JsonRecord> =>
     JsonRecord.fromBytes((await readEntry(queuePrefix(name) + key, 0, signal))?.value);
-  const [counted, done, isPaused, concurrency, rateLimit, schedules] = await Promise.all([
+  const [counted, done, isPaused, workers, concurrency, rateLimit, schedules] = await Promise.all([
     readCounts(`/v1/queues?name=${percentEncode(name)}`, 1, signal),
     countKeys(`${queuePrefix(name)}done/`, signal),
     readIsPaused(name, signal),
+    countWorkers(name, signal),
     readSetting('concurrency'),
     readSetting('limit'),
     readSchedules(name, signal),
@@ -82,6 +85,7 @@ export async function readQueue(name: Bytes, signal: AbortSignal): Promise<Queue
     name,
     counts: { ...counts, done },
     isPaused,
+    workers,
     concurrency: {
       total: concurrency.integer('total') || null,
       perGroup: concurrency.integer('perGroup') || 1,
@@ -147,6 +151,13 @@ async function countStateKeys(name: Bytes, signal: AbortSignal): Promise<JobCoun
 async function countKeys(prefix: Bytes, signal: AbortSignal): Promise<number> {
   const path = `/v1/kv?prefix=${percentEncode(prefix)}&count_only`;
   return (await callJson<{ readonly count: number }>(path, { signal })).count;
+}
+
+/** A worker whose connection has closed stays registered until its lease expires, but gets no jobs. */
+async function countWorkers(name: Bytes, signal: AbortSignal): Promise<number> {
+  const registered = await countKeys(`${queuePrefix(name)}worker/`, signal);
+  if (registered === 0) return 0;
+  return Math.max(0, registered - (await countKeys(`${queuePrefix(name)}offline/`, signal)));
 }
 
 async function readIsPaused(name: Bytes, signal: AbortSignal): Promise<boolean> {

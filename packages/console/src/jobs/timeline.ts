@@ -65,7 +65,7 @@ interface ListedSubkey extends Subkey {
 const BACKOFF_NAME = /#backoff\d+$/;
 
 /** `record` is a line of the history, or a pending wait. */
-function parseCall(name: Bytes, record: JsonRecord): CallEntry {
+export function parseCall(name: Bytes, record: JsonRecord): CallEntry {
   const signal = record.bytes('signal');
   const child = record.record('child').jobRef();
   const typeOfPending = signal !== undefined ? 'signal' : child !== undefined ? 'child' : 'sleep';
