@@ -103,6 +103,19 @@ t.test('JSON that cannot be stored: the error has the line and the reason', asyn
   t.same(await read('[{"key":"a","value":"1"},\n{"key":"b","value":"2"}]', { fromLine: 2 }), ['b=2']);
 });
 
+t.test('a file for consul without flags is stored as written, with a note on --format consul', async (t) => {
+  const entries = ENTRIES.map(({ key, value }) => ({ key, value: base64(value) }));
+  const asWritten = entries.map(({ key, value }) => `${key}=${value}`);
+  const text = JSON.stringify(entries, null, 2);
+  const [note, ...stored] = await read(text);
+  t.match(note, /^1: .*--format consul/);
+  t.same(stored, asWritten);
+  const mixed = [{ key: 'a', flags: 7, value: base64('1') }, { key: 'folder/', value: '' }, ...entries];
+  t.match((await read(JSON.stringify(mixed), { file: 'kv.json' })).join(), '--format consul');
+  t.same(await read(text, { format: 'json' }), asWritten);
+  t.same(await read(text, { format: 'consul' }), SAME);
+});
+
 t.test('the output of etcdctl and consul is read', async (t) => {
   const kvs = ENTRIES.map(({ key, value }, index) => {
     return {

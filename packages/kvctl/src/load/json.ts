@@ -10,6 +10,7 @@ import {
   type JsonFields,
   type JsonNode,
   JsonReader,
+  parseBase64,
   parseJson,
   TextError,
   describeInvalidUtf8,
@@ -128,6 +129,11 @@ class JsonFileParser {
       (format !== 'json' || node.items.some((item) => this.isEntry(item)))
     ) {
       for (const item of node.items) this.addEntry(item, format);
+      if (format === 'auto' && this.encoding === 'text' && this.isAlsoConsulImport(node.items))
+        this.settings.note(
+          this.reader.lineAt(node.start),
+          'values without "flags" are stored as written; if they are base64 for consul kv import, --format consul decodes them',
+        );
     } else if (this.isEntry(node) || isScalar(node)) {
       // A scalar is reported as a bad entry.
       this.addEntry(node, format);
@@ -136,6 +142,19 @@ class JsonFileParser {
       // c and b. A document such as {"port":1} is exempt, because a later {"port":2} simply replaces its one key.
       this.addSettings(node, [], isSinglePair(node) ? null : node.start);
     }
+  }
+
+  /** True if `--format consul` would accept these entries too, but store other values. Consul does not require "flags". */
+  private isAlsoConsulImport(items: readonly JsonNode[]): boolean {
+    let differs = false;
+    for (const item of items) {
+      if (item.type !== 'object') return false;
+      const fields = JSON.parse(this.rawTextOf(item)) as JsonFields;
+      const value = fields['value'] ?? '';
+      if (typeof value !== 'string' || !isPaddedBase64(value)) return false;
+      differs ||= value !== '' && exportFormatOf(fields) === 'json';
+    }
+    return differs;
   }
 
   /**
@@ -225,6 +244,11 @@ function entriesOfEtcdExport(document: JsonNode): readonly JsonNode[] | null {
   const kvs = findMember(document, /^kvs$/);
   if (kvs?.type === 'array') return header?.type === 'object' ? kvs.items : null;
   return findMember(header, /^cluster_id$/) === undefined ? null : [];
+}
+
+function isPaddedBase64(text: string): boolean {
+  const bytes = parseBase64(text);
+  return bytes !== null && Buffer.from(bytes).toString('base64') === text.replace(/[\r\n]/g, '');
 }
 
 /** Whether the text would load without problems under --format json. */
