@@ -1,11 +1,15 @@
 name: Set up
 description: Installs Node.js and Go, and restores the Go programs that earlier runs have built.
+inputs:
+  node-version:
+    description: The release of Node.js.
+    required: true
 runs:
   using: composite
   steps:
     - uses: actions/setup-node@v5
       with:
-        node-version: 20
+        node-version: ${{ inputs.node-version }}
     - uses: actions/setup-go@v6
       with:
         go-version: stable
