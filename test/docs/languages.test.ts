@@ -73,6 +73,37 @@ for (const section of readFileSync(path.join(root, PAGE), 'utf8').split(/^##+ /m
   });
 }
 
+/** The first run lasts until a lease has expired that is twice as long as the claim. */
+const SLOW_WORKFLOW = `
+import time
+def outlast_claim():
+    base = "http://127.0.0.1:15000/v1"
+    lease = json.load(urlopen(f"{base}/leases", b'{"ttlMs": 6000}'))["lease"]
+    with suppress(OSError):
+        while urlopen(f"{base}/leases/{lease}").read():
+            time.sleep(0.1)
+    return {17: (1.0, "tea")}
+def slow(job):
+    print(job.step("prices", outlast_claim))
+    job.join(job.start("wait", "pause", timeout_ms=86_400_000, signal="go"))
+post("slow", id="1", attempts=1)
+work_once("slow", slow, ttl_ms=3000)
+post("slow/1/signal", name="go")
+print(work_once("slow", slow)["state"])
+`;
+const workerBlocks = codeBlocksOf(PAGE).filter(({ code }) => code.includes('def work_once'));
+
+t.test(
+  'the Python worker keeps its claim through a slow step, and replays the same value',
+  { skip: skipReasonOf(workerBlocks) },
+  async (t) => {
+    const [worker = ''] = workerBlocks[0]?.code.split('def check_stock') ?? [];
+    const program = withAddresses(worker + SLOW_WORKFLOW, (id) => cluster.address(id));
+    const { stdout } = await promisify(execFile)('python3', ['-c', program], { env, timeout: TIMEOUT_MS });
+    t.equal(stdout, `${"{'17': [1.0, 'tea']}\n".repeat(2)}done\n`);
+  },
+);
+
 function skipReasonOf(example: readonly CodeBlock[]): string | false {
   if (!IS_FULL_RUN && example.some(({ code }) => SLOW_COMMANDS.test(code))) return 'only test:all runs it';
   for (const { language } of example) {

@@ -7,6 +7,7 @@ import json
 import sys
 import time
 from http.client import HTTPException
+from threading import Event, Thread
 from urllib.error import HTTPError
 from urllib.parse import quote
 from urllib.request import Request, urlopen
@@ -34,17 +35,30 @@ def post(path, body=""):
         time.sleep(0.2)
 
 
+def send(job, action, body=""):
+    return post(f"{quote(job['id'], safe='')}/{action}?claim={job['claim']}", body)
+
+
+def renew_claim(job, ended):
+    """Another worker gets the job unless its claim is renewed within the TTL."""
+    while not ended.wait(job["ttlMs"] / 1000 / 3):
+        if send(job, "keep-alive") is None:
+            return
+
+
 def handle(data):
     return {"words": len(data["text"].split())}
 
 
 while True:
-    # The job is reassigned after ttl_ms. For longer work, post ID/keep-alive?claim=… periodically.
     job = post("take?wait_ms=20000&ttl_ms=30000")
     if job is None:
         continue
+    ended = Event()
+    Thread(target=renew_claim, args=(job, ended), daemon=True).start()
     try:
         action, body = "finish", json.dumps(handle(job["data"]))
     except Exception as error:
         action, body = "fail", repr(error)
-    post(f"{quote(job['id'], safe='')}/{action}?claim={job['claim']}", body)
+    send(job, action, body)
+    ended.set()
