@@ -5,11 +5,12 @@
 #   sh kubernetes-rollout.sh [--namespace NAME] [--context NAME]
 #
 # It evicts pods instead of deleting them. The API server then applies the PodDisruptionBudget, and refuses to evict a
-# healthy pod while another is not ready, even if a node is being drained at the same time.
+# healthy pod while another is not ready, even if a node is being drained at the same time. A pod that is not ready
+# serves no writes, so it is replaced at once.
 set -eu
 
 # Without the budget, every eviction would succeed at once.
-kubectl "$@" get poddisruptionbudget kvd >/dev/null
+policy=$(kubectl "$@" get poddisruptionbudget kvd --output 'jsonpath={.spec.unhealthyPodEvictionPolicy}')
 
 reported=
 while :; do
@@ -25,20 +26,29 @@ END
     if [ "$updated" = "$replicas" ] && [ "$ready" = "$replicas" ]; then exit 0; fi
 
     outdated=$(kubectl "$@" get pods --selector "app=kvd,controller-revision-hash!=$revision" --output 'jsonpath={.items[*].metadata.name}')
+    refused=
     for pod in $outdated; do
       eviction='{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"'$pod'"}}'
       if response=$(echo "$eviction" | kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$pod/eviction" --filename - 2>&1); then
+        refused=
         break
       fi
       case $response in
-        # The budget does not allow it yet, or the pod has just gone.
-        *TooManyRequests* | *NotFound*) ;;
+        # The budget does not allow it yet.
+        *TooManyRequests*) refused=yes ;;
+        # The pod has just gone.
+        *NotFound*) ;;
         *)
           echo "cannot evict $pod: $response" >&2
           exit 1
           ;;
       esac
     done
+    if [ -n "$refused" ] && [ "$policy" != AlwaysAllow ] && [ $((replicas - ${ready:-0})) -gt 1 ]; then
+      echo 'several pods are not ready, and the PodDisruptionBudget allows no eviction: set its unhealthyPodEvictionPolicy' \
+        'to AlwaysAllow, or delete those pods with kubectl delete pod, and run this script again' >&2
+      exit 1
+    fi
   fi
   sleep 1
 done

@@ -33,6 +33,8 @@ metadata:
   name: kvd
 spec:
   maxUnavailable: 1
+  # By default, not even a crashing pod can be evicted once two are down, so no rollout could repair them.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector: { matchLabels: { app: kvd } }
 ---
 apiVersion: apps/v1

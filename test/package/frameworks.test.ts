@@ -33,7 +33,7 @@ const TOOLS = [
   'react-dom',
   'express@5',
   'express-session',
-  'pm2@6',
+  'pm2@7',
   '@yarnpkg/cli-dist@4',
 ];
 
@@ -254,6 +254,7 @@ t.test('Express under PM2 keeps its sessions and its replica through a reload', 
   t.same(wrong, []);
   t.equal(await view(), `view ${views + 1}`);
   t.notMatch(readFileSync(path.join(project, 'kvd.log'), 'utf8'), /"event":"stopped"/);
+  t.notMatch(readFileSync(path.join(home, 'pm2.log'), 'utf8'), /still alive/, 'PM2 has killed nothing');
 
   await run(bin('pm2'), ['delete', 'all'], env);
   await using replica = await startReplica({ data: path.join(project, 'data/kvd') });

@@ -19,6 +19,8 @@ case $output in Error*) echo "$output" >&2; exit 1 ;; esac
 echo "$output"
 `;
 
+const manifest = readFileSync(path.join(root, 'docs/deploy/kubernetes.yaml'), 'utf8');
+
 interface Pod {
   readonly name: string;
   revision: 'old' | 'new';
@@ -33,6 +35,7 @@ class StatefulSet {
   }));
   readonly evicted: string[] = [];
   hasBudget = true;
+  unhealthyPodEvictionPolicy = /^ {2}unhealthyPodEvictionPolicy: (\w+)/m.exec(manifest)?.[1] ?? '';
   mayEvict = true;
   /** The controller has not seen the new template when the script first asks. */
   #isObserved = false;
@@ -40,7 +43,7 @@ class StatefulSet {
   kubectl(command: string): string {
     const [, words = ''] = /^--namespace shop (.*)/.exec(command) ?? [];
     if (words.startsWith('get poddisruptionbudget kvd'))
-      return this.hasBudget ? 'kvd' : 'Error from server (NotFound)';
+      return this.hasBudget ? this.unhealthyPodEvictionPolicy : 'Error from server (NotFound)';
     if (words.startsWith('get statefulset kvd')) return this.#status(words);
     const [, revision] = /^get pods .*controller-revision-hash!=(\w+)/.exec(words) ?? [];
     if (revision !== undefined)
@@ -71,7 +74,8 @@ class StatefulSet {
 
   #evict(pod: Pod): string {
     if (!this.mayEvict) return 'Error from server (Forbidden)';
-    if (this.hasBudget && this.pods.some((other) => other !== pod && !other.isReady))
+    const isExempt = !pod.isReady && this.unhealthyPodEvictionPolicy === 'AlwaysAllow';
+    if (this.hasBudget && !isExempt && this.pods.some((other) => other !== pod && !other.isReady))
       return 'Error from server (TooManyRequests)';
     this.evicted.push(pod.name);
     pod.revision = 'new';
@@ -97,7 +101,6 @@ async function rollOut(t: Test, set: StatefulSet): Promise<string> {
 }
 
 test('the manifest leaves the replacement of pods to evictions, and allows one at a time', async (t) => {
-  const manifest = readFileSync(path.join(root, 'docs/deploy/kubernetes.yaml'), 'utf8');
   t.match(manifest, /^ {2}updateStrategy: \{ type: OnDelete\b/m);
   t.match(manifest, 'kind: PodDisruptionBudget\nmetadata:\n  name: kvd\nspec:\n  maxUnavailable: 1\n');
 });
@@ -107,6 +110,20 @@ test('a pod that is not ready is replaced first, and the script ends when all ar
   for (const pod of set.pods) pod.isReady = pod.name !== 'kvd-1';
   t.match(await rollOut(t, set), /3 of 3 pods are up to date, and 3 are ready\n$/);
   t.same(set.evicted, ['kvd-1', 'kvd-0', 'kvd-2']);
+});
+
+test('pods that all crash are replaced', async (t) => {
+  const set = new StatefulSet();
+  for (const pod of set.pods) pod.isReady = false;
+  t.match(await rollOut(t, set), /3 of 3 pods are up to date, and 3 are ready\n$/);
+});
+
+test('a budget that protects crashing pods ends the script with advice', async (t) => {
+  const set = new StatefulSet();
+  set.unhealthyPodEvictionPolicy = '';
+  for (const pod of set.pods) pod.isReady = false;
+  await t.rejects(rollOut(t, set), /unhealthyPodEvictionPolicy to AlwaysAllow/);
+  t.same(set.evicted, []);
 });
 
 test('the script does not trust a status that describes the previous template', async (t) => {
