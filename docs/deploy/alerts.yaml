@@ -127,7 +127,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The token of Prometheus may not see {{ $value }} queues, so their alerts cannot fire. It needs `--read kvd/metrics/`."
-      # These two use the metrics of `kvctl archive run --metrics`, scraped by a job named kvd-archive.
+      - alert: KvdPurgeOutstanding
+        # A replica that is cut off may not know that a purge is complete, so only those that are ready count.
+        expr: min(kvd_purge_outstanding_seconds and on (instance) kvd_ready == 1) > 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A replica may still have values that were erased {{ $value | humanizeDuration }} ago. `kvctl erasures` shows which, and why."
+      # These three use the metrics of `kvctl archive run --metrics`, scraped by a job named kvd-archive.
       - alert: KvdArchiveBehind
         expr: kvd_archive_behind_seconds > 300 or up{job="kvd-archive"} == 0
         for: 2m
@@ -142,6 +149,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The archive on {{ $labels.instance }} has a gap: `kvctl archive status` shows what cannot be restored."
+      - alert: KvdArchivePurgeOutstanding
+        expr: kvd_archive_purge_outstanding == 1 unless kvd_archive_purge_overdue_seconds < 3600
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive on {{ $labels.instance }} has not purged erased values in time. See its log for the reason."
       - alert: KvdCertificateEnds
         expr: kvd_tls_expiry_timestamp_seconds - time() < 21 * 86400
         labels: { severity: warning }

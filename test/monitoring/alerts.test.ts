@@ -145,6 +145,12 @@ const CASES: Readonly<Record<string, Cases>> = {
   KvdQueueMetricsRefused: simply('kvd_queues_omitted 1 reason="permission"', always(2), NO, {
     'kvd_queues_omitted 1 reason="limit"': always(7),
   }),
+  KvdPurgeOutstanding: simply('kvd_purge_outstanding_seconds 1', '3000+60x20', always(60), {
+    'kvd_ready 1': YES,
+    // This replica is cut off, and has not seen the erasure.
+    'kvd_ready 2': NO,
+    'kvd_purge_outstanding_seconds 2': NO,
+  }),
   KvdArchiveBehind: {
     fires: {
       'it lags': { 'kvd_archive_behind_seconds archive': always(400) },
@@ -159,6 +165,9 @@ const CASES: Readonly<Record<string, Cases>> = {
     },
     quiet: { 'after a stop without one': { 'kvd_archive_gaps_total archive': '0 stale _x8 0x10' } },
   },
+  KvdArchivePurgeOutstanding: simply('kvd_archive_purge_overdue_seconds archive', '3600+60x20', NO, {
+    'kvd_archive_purge_outstanding archive': YES,
+  }),
   KvdCertificateEnds: simply(
     'kvd_tls_expiry_timestamp_seconds 1 of="ca"',
     always(20 * 86_400),

@@ -63,6 +63,21 @@ test('promtool accepts every metric except the deprecated ones, which can be hid
   }
 });
 
+test('a purge is reported as outstanding while a member is down', async (t) => {
+  const cluster = await startCluster({ replicas: 3 });
+  t.teardown(() => cluster.close());
+  const kv = await cluster.connect();
+  t.teardown(() => kv.close());
+  const ageSeconds = async (): Promise<number> =>
+    Number(/^kvd_purge_outstanding_seconds\S* (\S+)$/m.exec(await scrape(cluster.address(1)))?.[1]);
+  t.equal(await ageSeconds(), 0);
+  await cluster.stop(3);
+  await kv.erase({ key: 'a' });
+  await cluster.waitFor('an outstanding purge', async () => (await ageSeconds()) > 0 || undefined);
+  await cluster.restart(3);
+  await cluster.waitFor('the end of the purge', async () => (await ageSeconds()) === 0 || undefined);
+});
+
 test("promtool accepts the archiver's metrics", { skip }, async (t) => {
   const metrics = {
     behindMs: 1,
@@ -70,6 +85,7 @@ test("promtool accepts the archiver's metrics", { skip }, async (t) => {
     gaps: 0,
     baseMs: 1,
     isPurgeOutstanding: false,
+    purgeOverdueMs: 0,
     purgedThrough: 0,
   };
   assertConforms(t, metricsText(metrics), 'the archiver');

@@ -117,7 +117,7 @@ function membersWithoutReport(
 }
 
 /** Queries only the given addresses, in parallel. */
-async function fetchEndpointReports(
+export async function fetchEndpointReports(
   endpoints: readonly string[],
   timeoutMs: number,
   stragglersMs: number,

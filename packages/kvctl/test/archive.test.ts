@@ -100,8 +100,9 @@ test('a restore point is selected by timestamp; a gap is reported, and no revisi
   const name = readdirSync(archiver.directory).findLast(isBeforeGap) ?? '';
   const file = path.join(archiver.directory, name);
   const bytes = readFileSync(file);
-  const middle = Math.floor(bytes.length / 2);
-  bytes[middle] = (bytes[middle] ?? 0) ^ 4;
+  // This is in the first block, because damage after the target would not matter.
+  const offset = 48;
+  bytes[offset] = (bytes[offset] ?? 0) ^ 4;
   writeFileSync(file, bytes);
   const checked = await archiver.kvctl('check');
   t.match(jsonLines(checked), [{ damages: [{ name, reason: /checksum|hash/ }] }]);
@@ -124,11 +125,13 @@ test('a restore point is selected by timestamp; a gap is reported, and no revisi
   archiver.program = ahead(kvctlBin);
   archiver.start('--keep', '1d');
   await archiver.until(later);
+  await until(async () => archiver.events('base').at(-1)?.['revision'] === later, 'a new base snapshot');
   await archiver.end('SIGTERM');
   archiver.start('--keep', '1d');
   await until(async () => (await archiver.kvctl('check')).code === 0, 'the end of what is old and damaged');
   t.match(await archiver.status(), { gaps: [], damages: [], revision: later });
   await archiver.end('SIGTERM');
+  t.match(archiver.events('base').at(-1), { revision: later, why: /expire/ }, 'a small log gets a base too');
   const stranger = await startCluster({ replicas: 1 });
   t.teardown(() => stranger.close());
   const foreign = await archiver.kvctl('run', '-e', stranger.address(1));

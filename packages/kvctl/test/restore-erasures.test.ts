@@ -10,7 +10,7 @@ import { fileURLToPath } from 'node:url';
 import t, { type Test, test } from 'tap';
 import { useEmptyReserve, useSmallCache } from '../../data-directory/test/disk-stubs.js';
 import { openState } from '../../recovery/src/recover/open-copy.js';
-import { contentOf, erase, filesWith, follow, HOUR } from '../../recovery/test/archive/followed.js';
+import { CLUSTER, contentOf, erase, filesWith, follow, HOUR } from '../../recovery/test/archive/followed.js';
 import { keyed, put, scratch } from '../../state/test/helpers.js';
 import { runCli } from '../src/cli/run-cli.js';
 
@@ -97,6 +97,53 @@ test('while a purge is outstanding, an earlier point of the archive is restored 
   await followed.save(HOUR + 6);
   t.ok((await ArchivePurger.open(new ArchiveDirectory(followed.folder.path))).isOutstanding);
   await assertErased(t, 'archive', 'restore', followed.folder.path, '--revision', '3');
+});
+
+test('damage before an unpurged erasure leaves earlier points restorable, but only with a list', async (t) => {
+  const { followed, list } = await erasedCluster(t);
+  const { folder, state } = followed;
+  await followed.do(5, HOUR + 6, [put('other', 'UNREADABLE')]);
+  await followed.do(5, HOUR + 7, [erase('other')]);
+  await followed.save(HOUR + 8);
+  await ArchivePurger.open(new ArchiveDirectory(folder.path));
+  const file = join(folder.path, filesWith(folder.path, 'UNREADABLE')[0] ?? '');
+  writeFileSync(file, readFileSync(file, 'latin1').replace('UNREADABLE', 'unreadable'), 'latin1');
+
+  const words = ['archive', 'restore', folder.path, '--revision', '3'];
+  const cluster = ['--data', join(scratch(t), 'new'), '--peers', '1=127.0.0.1:1'];
+  await t.rejects(kvctl(...words, ...cluster), /is intact, but .*--erasures/);
+  // The erasure before the damage is found in the log.
+  writeFileSync(list, '');
+  await assertErased(t, ...words, '--erasures', list);
+  writeFileSync(
+    list,
+    state.erasures
+      .list(0, 9)
+      .map((erasure) => JSON.stringify(erasureJson(erasure)))
+      .join('\n'),
+  );
+  const restored = await restore(t, ...words, '--erasures', list);
+  t.same(await contentOf(restored.state), []);
+  await closeStore(restored.state);
+});
+
+test('a record that was removed before the backup is not recorded again', async (t) => {
+  const { followed, backup, list } = await erasedCluster(t);
+  const { erasures } = followed.state.model;
+  await followed.do(5, HOUR + 6, [erase('q/')]);
+  writeFileSync(
+    list,
+    erasures
+      .list(0, 1)
+      .map((erasure) => JSON.stringify(erasureJson(erasure, CLUSTER)))
+      .join(),
+  );
+  erasures.complete(2, HOUR + 7);
+  erasures.forget(1, followed.state.revision);
+  writeFileSync(backup, await followed.backup(HOUR + 8));
+  const { state } = await restore(t, 'snapshot', 'restore', backup, '--erasures', list);
+  t.match(state.erasures.list(0, 9), { length: 1, 0: { id: 2 } });
+  await closeStore(state);
 });
 
 test('a backup of format 1 gets the cluster version that erasures require', async (t) => {

@@ -20,7 +20,13 @@ export {
   isPurgeOutstanding,
   readPurgeRecord,
 } from './archive/purge-record.js';
-export { restoreFromArchive, bootstrapFromRestoredState, unpurgedErasures } from './archive/point-in-time.js';
+export { retentionStepMs } from './archive/maintenance.js';
+export {
+  restoreFromArchive,
+  bootstrapFromRestoredState,
+  type UnpurgedErasures,
+  unpurgedErasures,
+} from './archive/point-in-time.js';
 export {
   type DecodedLogItem,
   encodeLogItem,
@@ -40,7 +46,12 @@ export {
 } from './backup/backup-source.js';
 export { BackupWriter } from './backup/backup-writer.js';
 export { erasedKeyFilter, missingErasures, type RestorePoint } from './erasure/missing-erasures.js';
-export { type ReappliedErasures, reapplyErasures, restorePointOf } from './erasure/reapply-erasures.js';
+export {
+  type ReappliedErasures,
+  reapplyErasures,
+  restorePointOf,
+  restorePointOfBackup,
+} from './erasure/reapply-erasures.js';
 export { restoreBackupWithErasures } from './erasure/restore-with-erasures.js';
 export type { DescribedCommand, DescribedValue } from './recover/describe-commands.js';
 export type { SlotStatus } from './recover/log-analysis.js';

@@ -92,6 +92,8 @@ export class ArchiveFollower {
   /** The run of #maintain() or #purge() that is in progress, if any. */
   #maintenance: Promise<void> | null = null;
   #lastMaintenanceMs = Number.NEGATIVE_INFINITY;
+  /** The source's wall clock at the last maintenance, or 0 if it is unknown. Base snapshots are dated by that clock. */
+  #replicaNowMs = 0;
   /** The earliest time for the next attempt to purge. */
   #nextPurgeMs = 0;
   /** True while a purge runs or waits for a retry. More base snapshots for erasures would only fill the disk then. */
@@ -151,6 +153,7 @@ export class ArchiveFollower {
       gaps: this.#gaps,
       baseMs: latestBase?.wallMs ?? 0,
       isPurgeOutstanding: this.#purger.isOutstanding,
+      purgeOverdueMs: this.#purger.overdueMs(this.#options.purgeWithinMs ?? 0),
       purgedThrough: this.#purger.purgedThrough,
     };
   }
@@ -297,7 +300,7 @@ export class ArchiveFollower {
     // Both replace segments, so they never overlap.
     if (this.#maintenance !== null) return;
     if (performance.now() - this.#lastMaintenanceMs >= MAINTENANCE_INTERVAL_MS)
-      this.#maintenance = this.#maintain();
+      this.#maintenance = this.#maintain(source);
     else if (this.#isPurgeDue()) this.#maintenance = this.#purge();
   }
 
@@ -307,6 +310,8 @@ export class ArchiveFollower {
     if (base === null) return 'the archived log starts here';
     // A release with a bug fix may compute a different state from the same log.
     if (base.version !== version) return `the kvd version changed from ${base.version} to ${version}`;
+    const isOld = this.#replicaNowMs - base.wallMs >= this.#recovery.retentionStepMs(this.#options.keepMs);
+    if (isOld && this.#log.savedThrough > base.slot) return 'the log can expire only up to a snapshot';
     return this.#recovery.isLogWorthABase(this.#log.bytes, base)
       ? 'the log has grown larger than a snapshot'
       : '';
@@ -333,7 +338,7 @@ export class ArchiveFollower {
     const { report, signal } = this.#options;
     try {
       this.#isPurging = true;
-      const outcome = await this.#purger.purge(signal);
+      const outcome = await this.#purger.purge(signal, this.#options.keepMs);
       this.#isPurging = false;
       if (outcome.type === 'needs-base') this.#forgetBase();
       else this.#hasReportedErasure = false;
@@ -353,12 +358,18 @@ export class ArchiveFollower {
   }
 
   /** Deletes expired files and merges small ones. Also detects that files already written have disappeared. */
-  async #maintain(): Promise<void> {
+  async #maintain(source: Source): Promise<void> {
     const { keepMs, report } = this.#options;
     try {
+      if (Number.isFinite(keepMs)) this.#replicaNowMs = await this.#sources.readClockMs(source);
       const { savedThrough: lastSlotWritten } = this.#log;
       const base = this.#base;
-      const lastSlotOnDisk = await this.#recovery.maintainArchive(this.#directory, keepMs);
+      const lastSlotOnDisk = await this.#recovery.maintainArchive(
+        this.#directory,
+        keepMs,
+        Date.now(),
+        this.#replicaNowMs,
+      );
       // A base snapshot that was finished in the meantime may have been missing from the listing of the directory.
       if (lastSlotOnDisk < lastSlotWritten && base !== null && base === this.#base) {
         this.#forgetBase();

@@ -16,6 +16,8 @@ export interface ArchiveMetrics {
   readonly baseMs: number;
   /** True while the archive may contain values that have been erased. */
   readonly isPurgeOutstanding: boolean;
+  /** How long that has been so beyond --purge-within, or 0. */
+  readonly purgeOverdueMs: number;
   /** The last erasure whose values have been purged from the archive. */
   readonly purgedThrough: number;
 }
@@ -62,7 +64,7 @@ export async function serveMetrics(address: HostPort, read: () => ArchiveMetrics
 }
 
 export function metricsText(metrics: ArchiveMetrics): string {
-  const { behindMs, revision, gaps, baseMs, isPurgeOutstanding, purgedThrough } = metrics;
+  const { behindMs, revision, gaps, baseMs, isPurgeOutstanding, purgeOverdueMs, purgedThrough } = metrics;
   const lines = [
     ['behind_seconds', 'gauge', 'Age of the latest point in time that can be restored', behindMs / 1_000],
     ['revision', 'gauge', 'The last revision in the archive', revision],
@@ -78,6 +80,12 @@ export function metricsText(metrics: ArchiveMetrics): string {
       'gauge',
       '1 while the archive may contain erased values',
       Number(isPurgeOutstanding),
+    ],
+    [
+      'purge_overdue_seconds',
+      'gauge',
+      'How long a purge has been outstanding beyond --purge-within, or 0',
+      purgeOverdueMs / 1_000,
     ],
     ['purged_erasure', 'gauge', 'The last erasure whose values were purged from the archive', purgedThrough],
   ] as const;

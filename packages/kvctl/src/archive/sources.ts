@@ -4,6 +4,7 @@
  * status report from each replica, in which `chosenThrough` is the last slot that it knows to be committed.
  */
 import {
+  fetchEndpointReports,
   fetchReplicaReports,
   numberOf,
   type ClusterAccess,
@@ -78,6 +79,13 @@ export class SourceSelector {
     if (bestWithSlot !== undefined) return { type: 'source', source: sourceOf(bestWithSlot) };
     const missing = reports.filter((report) => !report.reachable).map(({ address }) => address);
     return { type: 'cut', source: sourceOf(best), missing };
+  }
+
+  /** The replica's wall clock, or 0 if it does not respond or its release is older than 0.7.0. */
+  async readClockMs({ address }: Source): Promise<number> {
+    const { timeoutMs, tls } = this.#options;
+    const [report] = await fetchEndpointReports([address], timeoutMs, timeoutMs, tls);
+    return report === undefined ? 0 : numberOf(report, 'wallMs');
   }
 
   /** Lower is better. In order of importance: no recent failure, ready and not lagging, not the leader. */

@@ -12,7 +12,7 @@ import {
   timeJson,
 } from '@kvd/protocol';
 import { existsSync, realpathSync, statSync } from 'node:fs';
-import type { ReappliedErasures } from '@kvd/recovery';
+import type { ReappliedErasures, UnpurgedErasures } from '@kvd/recovery';
 import { optionalText, single } from '../cli/option-kinds.js';
 import type { Context } from '../context.js';
 import { refused, usage } from '../errors.js';
@@ -95,6 +95,24 @@ export function reportUnknownErasures(
       ? `kvctl: the list of erasures ends at ${timeJson(latestMs)}; repeat any later erasure`
       : `kvctl: warning: ${defect}, so values that were erased after this copy was made may come back`,
   );
+}
+
+/**
+ * Warns if an archive cannot tell what a later command has erased.
+ * @throws ArchiveError, BackupError: the cause is an unusable file, and no list stands in for it
+ */
+export function checkUnpurgedErasures(
+  { out }: Pick<Context, 'out'>,
+  { obstacle }: UnpurgedErasures,
+  listed: readonly Erasure[] | undefined,
+): void {
+  if (obstacle === null) return;
+  const problem = `the archive cannot tell what was erased later (${obstacle.message})`;
+  if (listed === undefined && obstacle.kind !== 'out-of-range') {
+    obstacle.message = `this recovery point is intact, but ${problem}; nothing was done. Pass the saved list with --erasures, or an empty file to accept that erased values come back`;
+    throw obstacle;
+  }
+  out.log(`kvctl: warning: ${problem}, so erased values may come back unless --erasures lists them`);
 }
 
 function defectOf(listed: readonly Erasure[] | undefined): string | null {

@@ -10,6 +10,7 @@
 import type { ArchiveDirectory, ArchiveReport } from '@kvd/recovery';
 import { parseMetricsAddress, serveMetrics } from '../archive/metrics-port.js';
 import {
+  checkUnpurgedErasures,
   erasuresOption,
   readErasuresFile,
   reappliedOutput,
@@ -164,8 +165,9 @@ export const ARCHIVE_COMMANDS: CommandRows = {
             const unpurged = await recovery.unpurgedErasures(args.directory, afterSlot, {
               scratch: scratchPath,
             });
+            checkUnpurgedErasures(context, unpurged, listed);
             const point = recovery.restorePointOf(state, restored.wallMs);
-            const reapplied = await recovery.reapplyErasures(state, point, unpurged, listed ?? []);
+            const reapplied = await recovery.reapplyErasures(state, point, unpurged.erasures, listed ?? []);
             const erased = reappliedOutput(
               listed !== undefined || reapplied.applied > 0 ? reapplied : undefined,
             );

@@ -15,8 +15,13 @@ import {
   restoreCountsJson,
   supports,
 } from '@kvd/protocol';
-import type { RestorePoint } from '@kvd/recovery';
-import { erasuresOption, readErasuresFile, reportUnknownErasures } from '../backup/erasures-file.js';
+import type { RestorePoint, UnpurgedErasures } from '@kvd/recovery';
+import {
+  checkUnpurgedErasures,
+  erasuresOption,
+  readErasuresFile,
+  reportUnknownErasures,
+} from '../backup/erasures-file.js';
 import { listedErasures } from '../backup/legacy/listed-erasures.js';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { withRecoveryModule } from '../backup/with-recovery.js';
@@ -60,8 +65,10 @@ export const RESTORE_COMMANDS: CommandRows = {
           // True if the backup or archive comes from another cluster, whose lease ids may refer to other leases.
           const isFromOtherCluster = source !== null && source.clusterId !== (await clusterIdOf(context));
           const isErased = await erasedKeyFilterOf(context, client, source, revision, listed);
-          if (listed !== undefined || isFromOtherCluster || (await hasForgottenSince(client, source)))
+          if (listed !== undefined || isFromOtherCluster || (await hasForgottenSince(client, source))) {
+            if (source?.unpurged !== undefined) checkUnpurgedErasures(context, source.unpurged, listed);
             reportUnknownErasures(context, listed);
+          }
           let restoredCount = 0;
           // Called with the keys of each transaction. There are several transactions only with --in-parts.
           const onPart = async (keys: readonly KeyToRestore[]): Promise<void> => {
@@ -182,7 +189,7 @@ async function erasedKeyFilterOf(
   const own = source !== null && isLegacy ? await listedErasures(context, client) : [];
   const point = source?.point ?? { revision, wallMs: null, erasures: [] };
   return withRecoveryModule(async ({ erasedKeyFilter, missingErasures }) =>
-    erasedKeyFilter(missingErasures(point, source?.unpurged ?? [], listed ?? [], own)),
+    erasedKeyFilter(missingErasures(point, source?.unpurged?.erasures ?? [], listed ?? [], own)),
   );
 }
 
@@ -225,7 +232,7 @@ interface KeyRestoreSource {
   readonly entries: AsyncIterable<Entry>;
   readonly point: RestorePoint;
   /** The erasures that an archive knows of, but has not purged yet. */
-  readonly unpurged: readonly Erasure[];
+  readonly unpurged?: UnpurgedErasures;
 }
 
 /**
@@ -246,12 +253,12 @@ async function withSource(
     if (hasPointInTime)
       throw usage('a backup is a single point in time: --revision and --at cannot be combined with --backup');
     if (backup === '-') throw usage('--backup needs a file, because it is read twice');
-    return withRecoveryModule(async ({ checkBackup, entriesOfBackup }) => {
-      const { header, erasures } = await checkBackup(await openInput(backup));
-      const point = { revision: header.head.revision, wallMs: header.wallMs, erasures };
+    return withRecoveryModule(async ({ checkBackup, entriesOfBackup, restorePointOfBackup }) => {
+      const checked = await checkBackup(await openInput(backup));
+      const point = restorePointOfBackup(checked);
       const entries = entriesOfBackup(await openInput(backup), keyRange);
       try {
-        await work({ clusterId: header.clusterId, revision: point.revision, entries, point, unpurged: [] });
+        await work({ clusterId: checked.header.clusterId, revision: point.revision, entries, point });
       } finally {
         await entries.return();
       }

@@ -81,8 +81,7 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
           const checked = await withProgress('checking', 'keys', async (show) =>
             recovery.checkBackup(await openInput(file), show),
           );
-          const { head, wallMs } = checked.header;
-          const point = { revision: head.revision, wallMs, erasures: checked.erasures };
+          const point = recovery.restorePointOfBackup(checked);
           const json = {
             file,
             ...backupJson(checked),

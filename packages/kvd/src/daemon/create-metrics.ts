@@ -41,12 +41,21 @@ export function createMetrics(
     recentLag: () => meters.loopLag.recent(),
     diskSpace: () => monitors.diskSpace.read(),
     clockOffsetMs: () => monitors.peerPoller.clockOffsetMs,
-    ...(state !== null && { keys: () => state.keys, queues: createQueueMetrics(state, replica, monitors) }),
+    ...(state !== null && {
+      keys: () => state.keys,
+      purgeOutstandingMs: () => purgeOutstandingMs(state),
+      queues: createQueueMetrics(state, replica, monitors),
+    }),
     ...(certificates !== null && { tls: () => tlsStatusOf(certificates, later().http) }),
   };
   return new Metrics(options.id, version, monitors.requestMeter, sources, {
     hideDeprecated: options.hideDeprecatedMetrics,
   });
+}
+
+function purgeOutstandingMs({ erasures }: KvState): number {
+  const [oldest] = erasures.list(erasures.completedThrough, 1);
+  return oldest === undefined ? 0 : Math.max(0, Date.now() - oldest.wallMs);
 }
 
 function createQueueMetrics(state: KvState, replica: Replica, monitors: Monitors): QueueMetrics {

@@ -269,6 +269,7 @@ class RunningDaemon implements Daemon {
       repairs: diskSpace.repairs,
       dataLevel: directory.opened.requiredClusterVersion(),
       // The first slot that is kept in spool files for an archiver that is behind.
+      wallMs: Date.now(),
       logKeptFrom: archive.spool.firstSpooledSlot,
       stateBytesOf: (id) => peerPoller.stateBytesOf(id),
       clockOffsetMs: peerPoller.clockOffsetMs ?? 0,

@@ -38,6 +38,8 @@ export interface MetricSources {
   readonly diskSpace: () => DiskSpace;
   /** The number of keys. Undefined on a witness, a replica that votes but stores no keys. */
   readonly keys?: () => number;
+  /** The age of the oldest erasure that is not complete, or 0. Undefined on a witness. */
+  readonly purgeOutstandingMs?: () => number;
   /** Undefined on a witness. */
   readonly queues?: Pick<QueueMetrics, 'scrape'>;
   /** How far this machine's clock is ahead of the others. Null if no other replica has reported its time. */
@@ -137,7 +139,7 @@ export class Metrics {
     this.#registry.setDefaultLabels(this.#defaultLabels);
     this.#registry.registerMetric(meter.histogram);
     const counts = this.#counts;
-    const { diskSpace, clients, slowMs, recentLag, keys, tls, etcdBytes } = sources;
+    const { diskSpace, clients, slowMs, recentLag, keys, purgeOutstandingMs, tls, etcdBytes } = sources;
     const byPeer = (read: (stats: PeerStats) => Reading) => (): Reading =>
       Object.fromEntries(sources.peers().map((stats) => [stats.id, read(stats)]));
     const startSeconds = Date.now() / 1e3 - process.uptime();
@@ -331,6 +333,17 @@ export class Metrics {
     if (!hideDeprecated) this.#register([this.#registry], deprecatedMetrics(sources));
     if (keys !== undefined)
       this.#register([this.#registry], [['kvd_keys', 'Number of keys; a witness does not report it', keys]]);
+    if (purgeOutstandingMs !== undefined)
+      this.#register(
+        [this.#registry],
+        [
+          [
+            'kvd_purge_outstanding_seconds',
+            'Age of the oldest erasure that a member has yet to purge, or 0; a witness does not report it',
+            () => purgeOutstandingMs() / 1e3,
+          ],
+        ],
+      );
     if (tls !== undefined)
       this.#register(
         [this.#registry],

@@ -90,6 +90,11 @@ export class ArchivePurger {
     return waitedMs >= 0 && waitedMs < withinMs / 2;
   }
 
+  /** How long the purge has been outstanding beyond `withinMs`, or 0. */
+  overdueMs(withinMs: number, nowMs = Date.now()): number {
+    return this.isOutstanding ? Math.max(0, nowMs - this.#record.outstandingSinceMs - withinMs) : 0;
+  }
+
   /** True if the log has an erase command that a base backup at this slot does not include. */
   hasEraseAfter(slot: Slot): boolean {
     return this.#record.eraseSlot > slot;
@@ -130,8 +135,11 @@ export class ArchivePurger {
     return this.#update(({ eraseSlot }) => (eraseSlot <= slot ? { eraseSlot: 0 } : {}));
   }
 
-  /** Must not run while segments are being merged. If the signal aborts, it throws, and can be repeated later. */
-  async purge(signal?: AbortSignal): Promise<PurgeOutcome> {
+  /**
+   * Must not run while segments are being merged. If the signal aborts, it throws, and can be repeated later.
+   * @param keepMs the archive's retention period
+   */
+  async purge(signal?: AbortSignal, keepMs = Number.POSITIVE_INFINITY): Promise<PurgeOutcome> {
     const { directory } = this;
     const { bases, segments } = await directory.list();
     const erasureId = this.#record.unpurged.at(-1)?.id;
@@ -153,7 +161,7 @@ export class ArchivePurger {
           `nothing was purged: ${name} is a symbolic link to a missing file; replace the link with that file, or delete both`,
         );
     const erasures = [...this.#record.unpurged, ...(await erasuresOfBase(directory, base))];
-    const losses = await redactArchive(directory, slot, erasures, signal);
+    const losses = await redactArchive(directory, slot, erasures, keepMs, signal);
     await directory.removeScratch();
     const { wallMs } = await readBase(directory, base);
     // A damaged segment is deleted all the same. The archiver then finds the log incomplete, and takes a new base.

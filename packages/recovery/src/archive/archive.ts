@@ -25,7 +25,7 @@ import {
   type RecoveryWindow,
   recoveryWindowsOf,
 } from './recovery-windows.js';
-import { mergeSegments, segmentsToMerge, expiredFilesOf } from './maintenance.js';
+import { deleteExpired, mergeSegments, segmentsToMerge } from './maintenance.js';
 import { readEffects, readRedactedHeader } from './redaction/effects-format.js';
 import { ERASURE_LIST, readErasureList } from './redaction/redactor.js';
 
@@ -108,18 +108,19 @@ async function readOnce(directory: ArchiveDirectory): Promise<ArchiveReport> {
  * Deletes the files that are not needed to restore any point in the last `keepMs`, and merges small files. The caller
  * must hold the archive's lock (archive-lock.ts). The current time is capped at the latest time that the replicas
  * reported, so that a fast local clock cannot cause the archive to be deleted. Returns the last slot in the archive.
+ * @param replicaNowMs a replica's current time, if known. The files of an idle cluster do not show that time passes
  */
 export async function maintainArchive(
   directory: ArchiveDirectory,
   keepMs: number,
   nowMs = Date.now(),
+  replicaNowMs = 0,
 ): Promise<Slot> {
   const { bases, segments, logWindows } = await readArchive(directory);
-  const newestMs = Math.max(maxOf(bases, 'wallMs'), maxOf(segments, 'latestMs'));
-  const expired = expiredFilesOf(bases, segments, Math.min(nowMs, newestMs) - keepMs);
-  if (expired.length > 0) await directory.remove(expired);
+  const newestMs = Math.max(replicaNowMs, maxOf(bases, 'wallMs'), maxOf(segments, 'latestMs'));
+  const expired = await deleteExpired(directory, bases, segments, Math.min(nowMs, newestMs) - keepMs);
   for (const window of logWindows) {
-    const mergeable = segmentsToMerge(window).filter(({ name }) => !expired.includes(name));
+    const mergeable = segmentsToMerge(window, keepMs).filter(({ name }) => !expired.includes(name));
     if (mergeable.length > 1) await mergeSegments(directory, mergeable);
   }
   return logWindows.at(-1)?.lastSlot ?? 0;

@@ -6,11 +6,16 @@
  * An archive, kept for point-in-time recovery, holds base backups (the full state at `slot`, taken at `wallMs`) and log
  * segments (slots `first` to `last`). A segment's `completeMs` says that everything chosen up to that time is archived.
  * A recovery window is a run of segments without gaps, together with its base backups.
+ *
+ * Rule: every point of the retention period can be restored, and a change leaves the archive within half a period more.
+ * Why: a change leaves when the next base backup is older than the period. That backup follows within one retention
+ *   step, and the segment that dates it ends within another.
  */
 import { createHash, type Hash } from 'node:crypto';
-import { type ArchiveDirectory, segmentName } from './archive-directory.js';
+import { type ArchiveDirectory, isRedacted, segmentName } from './archive-directory.js';
+import { isDamage } from './damage.js';
 import { encodeLogItem, LOG_MAGIC, type LogEnd } from './log-format.js';
-import { readSegmentBlocks } from './segments.js';
+import { readSegmentBlocks, writeSegmentTail } from './segments.js';
 import { type BaseBackup, maxOf, type ArchiveSegment, type RecoveryWindow } from './recovery-windows.js';
 
 /** How many consecutive segments are merged into one. */
@@ -25,6 +30,11 @@ const SMALL_SEGMENT_BYTES_MAX = 16 * 1024 * 1024;
  */
 const MERGE_TIERS_MS = [60_000, 3_600_000];
 
+/** The longest time from a change to the next base backup, and the longest that a merged segment may cover. */
+export function retentionStepMs(keepMs: number): number {
+  return keepMs / 4;
+}
+
 /**
  * The files that are not needed to restore any point since `cutoffMs`. A pure function.
  * @param segments all segments in the directory, including those outside any recovery window
@@ -34,6 +44,18 @@ export function expiredFilesOf(
   segments: readonly ArchiveSegment[],
   cutoffMs: number,
 ): string[] {
+  const oldestKept = lastBaseBy(bases, segments, cutoffMs) ?? bases.toSorted((a, b) => a.slot - b.slot)[0];
+  if (oldestKept === undefined) return [];
+  const expiredBases = bases.filter(({ slot }) => slot < oldestKept.slot);
+  return [...expiredBases, ...segments.filter(({ last }) => last <= oldestKept.slot)].map(({ name }) => name);
+}
+
+/** The newest base backup that was taken by `cutoffMs`. A restore to that time starts from it. */
+function lastBaseBy(
+  bases: readonly BaseBackup[],
+  segments: readonly ArchiveSegment[],
+  cutoffMs: number,
+): BaseBackup | undefined {
   const ascending = [...bases].sort((a, b) => a.slot - b.slot);
   // A replica with a slow clock must not make its base backup, and everything before it, look expired. So a backup's
   // time is the latest of: its own, that of the backups before it, and that of the segment that contains its slot.
@@ -43,17 +65,40 @@ export function expiredFilesOf(
     latestMs = Math.max(latestMs, wallMs, segment?.completeMs ?? 0);
     return latestMs <= cutoffMs;
   });
-  // The first backup to keep is the newest one taken by `cutoffMs`: a restore to `cutoffMs` starts from it.
-  const oldestKept = ascending[isTakenByCutoff.lastIndexOf(true)] ?? ascending[0];
-  if (oldestKept === undefined) return [];
-  const expiredBases = bases.filter(({ slot }) => slot < oldestKept.slot);
-  return [...expiredBases, ...segments.filter(({ last }) => last <= oldestKept.slot)].map(({ name }) => name);
+  return ascending[isTakenByCutoff.lastIndexOf(true)];
+}
+
+/** Deletes what is not needed to restore any point since `cutoffMs`. Returns the names of the files that are gone. */
+export async function deleteExpired(
+  directory: ArchiveDirectory,
+  bases: readonly BaseBackup[],
+  segments: readonly ArchiveSegment[],
+  cutoffMs: number,
+): Promise<readonly string[]> {
+  const expired = expiredFilesOf(bases, segments, cutoffMs);
+  // These go first, so that a full disk gets space for the shortened segment.
+  if (expired.length > 0) await directory.remove(expired);
+  const slot = lastBaseBy(bases, segments, cutoffMs)?.slot ?? 0;
+  for (const segment of segments) {
+    if (segment.first > slot || segment.last <= slot || isRedacted(segment)) continue;
+    try {
+      await writeSegmentTail(directory, segment, slot);
+    } catch (error) {
+      // The points before the damage can still be restored. The file expires with the next base backup.
+      if (isDamage(error)) continue;
+      throw error;
+    }
+    await directory.remove([segment.name]);
+    expired.push(segment.name);
+  }
+  return expired;
 }
 
 /** Consecutive segments that should be merged; empty if there are too few. A pure function. */
-export function segmentsToMerge(window: RecoveryWindow): readonly ArchiveSegment[] {
+export function segmentsToMerge(window: RecoveryWindow, keepMs: number): readonly ArchiveSegment[] {
+  const tierMsMax = retentionStepMs(keepMs) / MERGED_SEGMENTS_MAX;
   for (const tierMs of MERGE_TIERS_MS) {
-    const run = firstMergeableRun(window, tierMs);
+    const run = firstMergeableRun(window, Math.min(tierMs, tierMsMax));
     if (run.length > 0) return run;
   }
   return [];

@@ -10,7 +10,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { ClusterId, Slot } from '@kvd/paxos';
-import type { Erasure, Revision } from '@kvd/protocol';
+import type { Erasure, ExportedErasure, Revision } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
 import { ArchiveError, asPromise, BackupError } from '@kvd/storage';
 import { ambiguousTimeMessage, type ClockStamp } from '@kvd/state';
@@ -23,11 +23,12 @@ import {
 import { DEFAULT_REVISION_STEP, SLOT_STEP } from '../bootstrap/convert-snapshot.js';
 import { restorePointOf } from '../erasure/reapply-erasures.js';
 import { ArchiveDirectory, isMissing, isRedacted } from './archive-directory.js';
+import { ifDamaged, isDamage } from './damage.js';
 import { readPurgeRecord } from './purge-record.js';
 import { readErasureList } from './redaction/redactor.js';
 import { restoreEffects } from './redaction/restore-effects.js';
 import { slotsAt } from './time-lookup.js';
-import { replayArchive, type ArchiveReplayResult } from './replay.js';
+import { replayArchive, ReplayStoppedError, type ArchiveReplayResult } from './replay.js';
 import {
   type BaseBackup,
   inRestoreOrder,
@@ -93,6 +94,15 @@ export async function restoreFromArchive(
   throw new ArchiveError('ambiguous', ambiguousTimeMessage(atMs, candidates));
 }
 
+export interface UnpurgedErasures {
+  readonly erasures: readonly Erasure[];
+  /**
+   * Why the outcome of an erase command is unknown, so that `erasures` may be incomplete. Its kind is `out-of-range` if the
+   * log ends before that command. Null if all outcomes are known.
+   */
+  readonly obstacle: ArchiveError | BackupError | null;
+}
+
 /**
  * Returns the erasures that a restore must apply, so that no recovery point has an erased key: those that the archive has
  * not purged yet, and those for which a purge has left placeholders. Those that are only in the log are found by
@@ -104,18 +114,54 @@ export async function unpurgedErasures(
   path: string,
   afterSlot: Slot,
   options: ReplayOptions = {},
-): Promise<readonly Erasure[]> {
+): Promise<UnpurgedErasures> {
   const directory = new ArchiveDirectory(path);
+  // The bases are read first, because a base's erasures are recorded before it gets its name.
+  const { clusterId, bases } = await readArchive(directory);
   const record = await readPurgeRecord(directory);
   const eraseSlot = record?.eraseSlot ?? 0;
   // The list is read last, because a purge adds an erasure to it before it removes that erasure from the record.
   const unpurged = [...(record?.unpurged ?? []), ...(await readErasureList(directory))];
   // A restore to a revision may stop in the middle of `afterSlot`.
-  if (eraseSlot === 0 || eraseSlot < afterSlot) return unpurged;
-  const later = await restoreToTarget(directory, { slot: eraseSlot }, options);
-  const { erasures } = restorePointOf(later.state, null);
-  await later.close();
-  return [...erasures, ...unpurged];
+  const needsReplay = eraseSlot > 0 && eraseSlot >= afterSlot;
+  const replayed = needsReplay
+    ? await erasuresInLog(directory, eraseSlot, options)
+    : { erasures: [], obstacle: null };
+  return {
+    erasures: [...replayed.erasures, ...unpurged].map(
+      (erasure): ExportedErasure => ({ ...erasure, cluster: clusterId }),
+    ),
+    obstacle: maxOf(bases, 'slot') >= eraseSlot ? null : replayed.obstacle,
+  };
+}
+
+/** Replays the log through `eraseSlot`, or as far as it is usable. Only a replay shows whether a command succeeded. */
+async function erasuresInLog(
+  directory: ArchiveDirectory,
+  eraseSlot: Slot,
+  options: ReplayOptions,
+): Promise<UnpurgedErasures> {
+  const replayThrough = async (slot: Slot): Promise<UnpurgedErasures> => {
+    const restored = await restoreToTarget(directory, { slot }, options);
+    const { appliedThrough } = restored.state;
+    const { erasures } = restorePointOf(restored.state, null);
+    await restored.close();
+    if (appliedThrough >= slot) return { erasures, obstacle: null };
+    return {
+      erasures,
+      obstacle: new ArchiveError('out-of-range', `the log breaks off after slot ${appliedThrough}`),
+    };
+  };
+  try {
+    return await replayThrough(eraseSlot);
+  } catch (obstacle) {
+    if (!isDamage(obstacle)) throw obstacle;
+    const usable =
+      obstacle instanceof ReplayStoppedError
+        ? await replayThrough(obstacle.usableThrough).catch(ifDamaged(null))
+        : null;
+    return { erasures: usable?.erasures ?? [], obstacle };
+  }
 }
 
 /**

@@ -41,6 +41,17 @@ const NEAR_REVISIONS = 100_000;
 
 type Entry = Extract<LogItem, { type: 'entry' }>;
 
+/** The log cannot be read or applied beyond a slot, so only targets up to that slot can be restored. */
+export class ReplayStoppedError extends ArchiveError {
+  constructor(
+    kind: 'damaged' | 'apply-failed',
+    message: string,
+    readonly usableThrough: Slot,
+  ) {
+    super(kind, message);
+  }
+}
+
 export interface ArchiveReplayResult {
   /** The caller closes it. */
   readonly state: KvState;
@@ -139,7 +150,7 @@ class Replay {
 
   async run(items: AsyncIterable<LogItem>): Promise<void> {
     const { state, target } = this;
-    const { hasFailedPastTarget } = await this.replayItems(items);
+    const { hasFailedPastTarget } = await this.replayItems(this.untilLaterDamage(items));
     const { revision: targetRevision } = target;
     if (targetRevision !== undefined && state.revision < targetRevision)
       throw new ArchiveError('out-of-range', `the archive ends at revision ${state.revision}`);
@@ -148,6 +159,18 @@ class Replay {
     if (hasFailedPastTarget || hasEntriesToDiscard) await asPromise<void>((done) => state.reload(done));
     if (this.targetEntry !== null) await applyOffline(state, this.targetEntry, targetRevision);
     await this.flush.finish();
+  }
+
+  /** Ends at damage that lies past the target, where the log serves only for verification. */
+  private async *untilLaterDamage(items: AsyncIterable<LogItem>): AsyncGenerator<LogItem> {
+    try {
+      yield* items;
+    } catch (error) {
+      if (!(error instanceof ArchiveError && error.kind === 'damaged')) throw error;
+      const { appliedThrough } = this.state;
+      if (!this.isPastTarget(appliedThrough + 1))
+        throw new ReplayStoppedError('damaged', error.message, appliedThrough);
+    }
   }
 
   /**
@@ -163,7 +186,7 @@ class Replay {
         this.verifyCheckpoint(item);
         if (this.hasReachedTarget) break;
       } else if (item.type === 'entry') {
-        if (!this.hasReachedTarget && this.isPastTarget(item)) await this.onTargetReached();
+        if (!this.hasReachedTarget && this.isPastTarget(item.slot)) await this.onTargetReached();
         if (this.hasReachedTarget) {
           this.bytesPastTarget += item.value.type === 'batch' ? item.value.bytes.length : 0;
           if (this.bytesPastTarget > BYTES_PAST_TARGET_MAX) break;
@@ -187,9 +210,10 @@ class Replay {
     } catch (error) {
       if (!(error instanceof ApplyError)) throw error;
       if (this.hasReachedTarget) return false;
-      throw new ArchiveError(
+      throw new ReplayStoppedError(
         'apply-failed',
         `${error.message}. Revision ${revision} is the last one before that slot: restore it with --revision ${revision}, or use a release without this bug`,
+        entry.slot - 1,
       );
     }
   }
@@ -209,13 +233,13 @@ class Replay {
     } else if (!hasReachedTarget) await this.flush.onApplied(FLUSH_KEYS, FLUSH_BYTES);
   }
 
-  /** True if the state has already reached the target before this entry. */
-  private isPastTarget(entry: Entry): boolean {
+  /** True if the state has already reached the target before this slot. */
+  private isPastTarget(slot: Slot): boolean {
     const {
       revision: targetRevision = Number.POSITIVE_INFINITY,
       slot: targetSlot = Number.POSITIVE_INFINITY,
     } = this.target;
-    return entry.slot > targetSlot || this.state.revision >= targetRevision;
+    return slot > targetSlot || this.state.revision >= targetRevision;
   }
 
   private async onTargetReached(): Promise<void> {

@@ -8,7 +8,7 @@
  * it did with them.
  */
 import { createHash } from 'node:crypto';
-import type { Erasure } from '@kvd/protocol';
+import type { Erasure, Revision } from '@kvd/protocol';
 import { type Block, BlockReader, readU53, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
 import { decodeChunk, isCurrentRecord, KIND_ERASURE, StateRecords } from '@kvd/state';
 import {
@@ -31,6 +31,8 @@ export interface CheckedBackup {
   readonly leases: number;
   readonly idempotencyKeys: number;
   readonly erasures: readonly Erasure[];
+  /** The revision of the last erasure whose record was removed, or 0. */
+  readonly forgottenThrough: Revision;
 }
 
 export class BackupDecoder {
@@ -90,6 +92,7 @@ export class BackupDecoder {
       leases: leases.size,
       idempotencyKeys: results.idempotencyKeys + legacyIdempotency.size,
       erasures: this.erasures,
+      forgottenThrough: this.state.erasures.forgotten?.revision ?? 0,
     };
   }
 

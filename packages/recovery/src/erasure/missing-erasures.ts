@@ -2,6 +2,7 @@
  * Decides which erasures of a list an old state has not applied, and which of its keys they erase. No I/O. The list may
  * come from another cluster than the state, as it does after an earlier restore (docs/internals/ERASURE.md).
  */
+import type { ClusterId } from '@kvd/paxos';
 import {
   type Entry,
   type Erasure,
@@ -20,6 +21,9 @@ export interface RestorePoint {
   readonly wallMs: number | null;
   /** The state's own erasure table. */
   readonly erasures: readonly Erasure[];
+  /** The revision of the last erasure whose record was removed from that table (E6). Default: none was removed. */
+  readonly forgottenThrough?: Revision;
+  readonly clusterId?: ClusterId | undefined;
 }
 
 export interface MissingErasure {
@@ -42,13 +46,14 @@ export function missingErasures(
   point: RestorePoint,
   ...lists: readonly (readonly Erasure[])[]
 ): readonly MissingErasure[] {
+  const clusterLists = lists.flatMap(splitByCluster).map(distinctByRevision);
   // Erasures in the same millisecond can be equal in all four fields, so they are counted.
   const knownCounts = new Map<string, number>();
-  for (const erasure of point.erasures) increment(knownCounts, identityOf(erasure));
+  for (const erasure of appliedErasures(point, clusterLists)) increment(knownCounts, identityOf(erasure));
   const missing: MissingErasure[] = [];
-  for (const list of lists.flatMap(splitByCluster)) {
+  for (const list of clusterLists) {
     const listedCounts = new Map<string, number>();
-    for (const erasure of distinctByRevision(list)) {
+    for (const erasure of list) {
       const identity = identityOf(erasure);
       if (increment(listedCounts, identity) <= (knownCounts.get(identity) ?? 0)) continue;
       increment(knownCounts, identity);
@@ -57,6 +62,36 @@ export function missingErasures(
     }
   }
   return missing;
+}
+
+/**
+ * Returns the state's erasure table, and the listed erasures whose records were removed from it.
+ *
+ * Rule: an erasure up to `forgottenThrough` counts as removed only if the state descends from its cluster's state of that
+ *   time: the cluster is the state's own, or the state has inherited a later record of it.
+ * Why: its age alone proves nothing. A cluster that was restored without the list still has the erased values, even after
+ *   it has removed later records of its own.
+ *
+ * @param clusterLists the erasures of one cluster each, in ascending order
+ */
+function appliedErasures(
+  { erasures, clusterId, forgottenThrough = 0 }: RestorePoint,
+  clusterLists: readonly (readonly Erasure[])[],
+): Iterable<Erasure> {
+  const applied = new Map(erasures.map((erasure) => [recordKeyOf(erasure), erasure]));
+  // A removed record may itself be inherited, so each pass can reach one more cluster in a chain of restores.
+  let sizeBefore: number;
+  do {
+    sizeBefore = applied.size;
+    for (const list of clusterLists) {
+      const lastShared = list.findLast(
+        (each) => clusterOf(each) === clusterId || applied.has(recordKeyOf(each)),
+      );
+      const through = Math.min(lastShared?.revision ?? 0, forgottenThrough);
+      for (const erasure of list) if (erasure.revision <= through) applied.set(recordKeyOf(erasure), erasure);
+    }
+  } while (applied.size > sizeBefore);
+  return applied.values();
 }
 
 /**
@@ -93,14 +128,22 @@ export function erasedKeyFilter(
 
 /** A saved list has an erasure once for each cluster that has applied it. These are not several equal erasures. */
 function splitByCluster(list: readonly Erasure[]): (readonly Erasure[])[] {
-  const clusterOf = (erasure: Erasure): unknown => ('cluster' in erasure ? erasure.cluster : null);
   return [...new Set(list.map(clusterOf))].map((id) => list.filter((erasure) => clusterOf(erasure) === id));
 }
 
 /** In ascending order. A file that was concatenated from several exports lists the same erasure repeatedly. */
 function distinctByRevision(list: readonly Erasure[]): readonly Erasure[] {
-  const distinct = new Map(list.map((erasure) => [`${erasure.revision} ${identityOf(erasure)}`, erasure]));
+  const distinct = new Map(list.map((erasure) => [recordKeyOf(erasure), erasure]));
   return [...distinct.values()].sort((a, b) => a.revision - b.revision);
+}
+
+function clusterOf(erasure: Erasure): unknown {
+  return 'cluster' in erasure ? erasure.cluster : null;
+}
+
+/** A restored cluster inherits its records with these keys. */
+function recordKeyOf(erasure: Erasure): string {
+  return `${erasure.revision} ${identityOf(erasure)}`;
 }
 
 function identityOf({ target, wallMs, principal, reason }: Erasure): string {

@@ -13,6 +13,7 @@ import {
   versionOf,
 } from '@kvd/protocol';
 import { applyOffline, eraseOffline, flushOffline, type KvState, storedKeysIn } from '@kvd/state';
+import type { CheckedBackup } from '../backup/backup-decoder.js';
 import { type MissingErasure, missingErasures, type RestorePoint } from './missing-erasures.js';
 
 /** The state is flushed when this many keys have changed in memory. */
@@ -42,7 +43,18 @@ export interface ReappliedErasures {
 
 /** @param wallMs as in RestorePoint */
 export function restorePointOf(state: KvState, wallMs: number | null): RestorePoint {
-  return { revision: state.revision, wallMs, erasures: state.erasures.list(0, state.erasures.lastId) };
+  return {
+    revision: state.revision,
+    wallMs,
+    erasures: state.erasures.list(0, state.erasures.lastId),
+    clusterId: state.configurations.at(-1)?.configuration.clusterId,
+    forgottenThrough: state.model.erasures.forgotten?.revision ?? 0,
+  };
+}
+
+export function restorePointOfBackup({ header, erasures, forgottenThrough }: CheckedBackup): RestorePoint {
+  const { head, wallMs, clusterId } = header;
+  return { revision: head.revision, wallMs, erasures, clusterId, forgottenThrough };
 }
 
 /**

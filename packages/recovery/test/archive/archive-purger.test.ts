@@ -67,7 +67,7 @@ async function restoredContent(path: string, revision: number): Promise<string[]
   await reapplyErasures(
     state,
     restorePointOf(state, wallMs),
-    await unpurgedErasures(path, state.appliedThrough),
+    (await unpurgedErasures(path, state.appliedThrough)).erasures,
   );
   const content = await contentOf(state);
   await restored.close();
@@ -204,5 +204,9 @@ test('neither a restart nor a later erasure postpones a purge', async (t) => {
   t.same(
     [3 * HOUR, 4 * HOUR].map((nowMs) => purger.mayWait(4 * HOUR, nowMs)),
     [true, false],
+  );
+  t.same(
+    [5 * HOUR, 7 * HOUR].map((nowMs) => purger.overdueMs(4 * HOUR, nowMs)),
+    [0, HOUR],
   );
 });

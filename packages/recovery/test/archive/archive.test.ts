@@ -175,10 +175,12 @@ test("a point in time is found even if the leader's clock was temporarily wrong"
   const file = join(folder.path, damaged?.name ?? '');
   writeFileSync(file, readFileSync(file).fill(0, 300, 400));
   t.ok(beside);
-  const back = await restoreFromArchive(folder.path, { atMs: HOUR + 3.5 * minute });
-  t.same(await contentOf(back.state), ['a=3'], 'damage elsewhere does not matter');
-  await back.close();
-  await t.rejects(restoreFromArchive(folder.path, { atMs: HOUR + 12.5 * minute }), {
+  for (const i of [3, 12]) {
+    const back = await restoreFromArchive(folder.path, { atMs: HOUR + (i + 0.5) * minute });
+    t.same(await contentOf(back.state), [`a=${i}`], 'later damage does not matter');
+    await back.close();
+  }
+  await t.rejects(restoreFromArchive(folder.path, { atMs: HOUR + 14.5 * minute }), {
     message: /checksum|length/,
   });
 });

@@ -70,13 +70,13 @@ export class Followed {
   }
 
   /** Saves the log, takes a base backup, and purges its erasures. */
-  async purge(wallMs: number): Promise<PurgeOutcome> {
+  async purge(wallMs: number, keepMs?: number): Promise<PurgeOutcome> {
     this.mark();
     await this.save(wallMs);
     const purger = await ArchivePurger.open(this.folder);
     await purger.onErasureTable(this.state.erasures.list(0, this.state.erasures.lastId));
     await this.base(wallMs);
-    return purger.purge();
+    return purger.purge(undefined, keepMs);
   }
 
   async backup(wallMs: number): Promise<Buffer> {

@@ -46,7 +46,7 @@ async function restoredLines(
     await reapplyErasures(
       state,
       restorePointOf(state, wallMs),
-      await unpurgedErasures(folder.path, state.appliedThrough),
+      (await unpurgedErasures(folder.path, state.appliedThrough)).erasures,
     );
     return (await scanAll(state)).map(lineOf);
   } finally {

@@ -79,3 +79,21 @@ test('an erasure that is listed for two clusters is one erasure', async (t) => {
   ];
   t.same(missingErasures({ revision: 3, wallMs: HOUR, erasures: [erasureOf('p/', 2, HOUR)] }, list), []);
 });
+
+test('removed records are recognized through a chain of restores, but an erasure that a restore missed is not', async (t) => {
+  const listOf = (cluster: string, ...revisions: readonly number[]) =>
+    revisions.map((revision) => ({ ...erasureOf(`${revision}/`, revision, revision), cluster }));
+  // Cluster b was restored from a backup of a at revision 2, without the list. Cluster c was restored from b.
+  const list = [...listOf('a', 1, 2, 3), ...listOf('b', 2, 101, 102)];
+  const point = {
+    clusterId: 'c',
+    revision: 200,
+    wallMs: HOUR,
+    erasures: listOf('c', 102),
+    forgottenThrough: 101,
+  };
+  t.same(
+    missingErasures(point, list).map(({ erasure }) => erasure.revision),
+    [3],
+  );
+});

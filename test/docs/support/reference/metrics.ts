@@ -37,6 +37,7 @@ function replicaMetrics(): MetricDescription[] {
     recentLag: notScraped,
     diskSpace: notScraped,
     keys: notScraped,
+    purgeOutstandingMs: notScraped,
     queues: { scrape: notScraped },
     clockOffsetMs: notScraped,
     etcdBytes: notScraped,
@@ -53,6 +54,7 @@ function archiveMetrics(): MetricDescription[] {
     gaps: 0,
     baseMs: 0,
     isPurgeOutstanding: false,
+    purgeOverdueMs: 0,
     purgedThrough: 0,
   });
   return [...text.matchAll(/^# HELP (\S+) (.*)\.\n# TYPE \S+ (\w+)$/gm)].map(

@@ -44,6 +44,8 @@ export interface DaemonInfo {
   readonly dataLevel?: number;
   /** How far this replica's clock is ahead of the others. Default: 0. */
   readonly clockOffsetMs?: number;
+  /** The replica's wall clock, in ms since 1970. */
+  readonly wallMs?: number;
   /** The size of another replica's state, or 0 if unknown. */
   readonly stateBytesOf?: (id: number) => number;
   /** Whether the console may inject faults into this cluster. Default: false. */
@@ -93,6 +95,7 @@ export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
     ...(repairs.length > 0 && { repairs }),
     ...(Number.isFinite(logKeptFrom) && { logKeptFrom }),
     ...(Math.abs(clockOffsetMs) >= REPORTED_CLOCK_OFFSET_MS_MIN && { clockOffsetMs }),
+    ...(info.wallMs !== undefined && { wallMs: info.wallMs }),
     ...(isLocal && { local: true }),
     ...(tls !== null && { tls }),
   };

@@ -8,6 +8,7 @@ import { checkBackup } from '../../backup/backup-source.js';
 import { type ArchiveDirectory, isRedacted, redactedSegmentName } from '../archive-directory.js';
 import { readArchive } from '../archive.js';
 import { ifDamaged, isDamage } from '../damage.js';
+import { retentionStepMs } from '../maintenance.js';
 import { type BaseBackup, isLogWorthABase, maxOf, type RecoveryWindow } from '../recovery-windows.js';
 import { endOfSegment } from '../segments.js';
 import { EffectsWriter, NO_SUMMARY } from './effects-format.js';
@@ -20,14 +21,16 @@ const MERGED_BYTES_MAX = 8 * 1024 * 1024;
 /**
  * Returns a message for each part of the archive that was unusable, and so could not be kept.
  * @param baseSlot the slot of the base backup that includes the erasures
+ * @param keepMs the archive's retention period
  */
 export async function redactArchive(
   directory: ArchiveDirectory,
   baseSlot: Slot,
   erasures: readonly Erasure[],
+  keepMs: number,
   signal?: AbortSignal,
 ): Promise<readonly string[]> {
-  const redaction = new Redaction(directory, await Redactor.open(directory, erasures), signal);
+  const redaction = new Redaction(directory, await Redactor.open(directory, erasures), keepMs, signal);
   await redaction.convertThrough(baseSlot);
   // The originals can replace what followed a damaged file, but only now, before they are deleted.
   if (!(await redaction.redactFiles())) {
@@ -46,6 +49,7 @@ class Redaction {
   constructor(
     private readonly directory: ArchiveDirectory,
     private readonly redactor: Redactor,
+    private readonly keepMs: number,
     private readonly signal: AbortSignal | undefined,
   ) {
     this.#converter = new LogConverter(directory, redactor, signal);
@@ -86,7 +90,12 @@ class Redaction {
     const { redactedWindows } = await readArchive(this.directory);
     const redacted = redactedWindows.findLast(({ bases }) => bases.some(({ slot }) => slot <= base.slot));
     if (redacted !== undefined && redacted.lastSlot >= lastSlot) return;
-    if (redacted === undefined || !canReplace(redacted, base)) await this.#converter.convertBase(base);
+    // Retention deletes only up to a base, so omitting this one must not leave its neighbors too far apart.
+    const nextBaseMs = window.bases.find(({ slot }) => slot >= lastSlot)?.wallMs ?? window.completeMs;
+    const isNeededForRetention =
+      nextBaseMs - (redacted?.bases.at(-1)?.wallMs ?? 0) > 2 * retentionStepMs(this.keepMs);
+    if (redacted === undefined || isNeededForRetention || !canReplace(redacted, base))
+      await this.#converter.convertBase(base);
     try {
       await this.#converter.convertLog({ window, base }, lastSlot);
     } catch (error) {

@@ -157,6 +157,7 @@ export const REPLICA_STATUS = component(
       clockOffsetMs: number(
         'Present if the clock differs noticeably from those of the others: how far it is ahead.',
       ),
+      wallMs: integer("The replica's wall clock, in ms since 1970."),
       local: boolean('True in a local cluster, which allows fault injection.'),
       tls: TLS_STATUS,
     },
