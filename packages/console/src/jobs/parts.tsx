@@ -64,7 +64,7 @@ export function Time({ ms }: { readonly ms: number }) {
 /** It is a warning if jobs are waiting for a queue that has no workers. */
 export function WorkerCount({ queue: { workers, counts } }: { readonly queue: QueueSummary }) {
   return (
-    <span class={workers === 0 && counts.waiting > 0 ? 'badge warning' : 'help'}>
+    <span class={workers === 0 && counts.waiting > 0 ? 'badge warning' : 'badge help'}>
       {plural(workers, 'worker')}
     </span>
   );
