@@ -106,6 +106,9 @@ importers:
       '@kvd/etcd':
         specifier: workspace:*
         version: link:../etcd
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
@@ -151,12 +154,12 @@ importers:
       '@kvd/diagnostics':
         specifier: workspace:*
         version: link:../diagnostics
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../protocol
-      '@kvd/replica':
-        specifier: workspace:*
-        version: link:../replica
       '@preact/signals':
         specifier: ^2.11.4
         version: 2.11.4(preact@11.3.0)
@@ -175,6 +178,9 @@ importers:
 
   packages/data-directory:
     dependencies:
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
@@ -323,6 +329,9 @@ importers:
       '@kvd/etcd':
         specifier: workspace:*
         version: link:../etcd
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
@@ -365,9 +374,16 @@ importers:
       valibot:
         specifier: ^1.5.0
         version: 1.5.0(typescript@6.0.3)
+      ws:
+        specifier: ^8.23.0
+        version: 8.23.0
       yargs:
         specifier: ^18.2.0
         version: 18.2.0
+    devDependencies:
+      '@types/ws':
+        specifier: ^8.18.2
+        version: 8.18.2
 
   packages/level:
     dependencies:
@@ -396,6 +412,15 @@ importers:
       '@types/cli-progress':
         specifier: ^3.11.6
         version: 3.11.6
+
+  packages/log:
+    dependencies:
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
 
   packages/otel:
     dependencies:
@@ -460,6 +485,9 @@ importers:
       '@kvd/data-directory':
         specifier: workspace:*
         version: link:../data-directory
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
@@ -481,6 +509,9 @@ importers:
 
   packages/replica:
     dependencies:
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
@@ -503,6 +534,9 @@ importers:
       '@kvd/data-directory':
         specifier: workspace:*
         version: link:../data-directory
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
@@ -534,6 +568,9 @@ importers:
 
   packages/state:
     dependencies:
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
@@ -549,15 +586,15 @@ importers:
 
   packages/storage:
     dependencies:
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../protocol
-      '@kvd/replica':
-        specifier: workspace:*
-        version: link:../replica
       crc-32:
         specifier: ^1.2.2
         version: 1.2.2
@@ -589,15 +626,15 @@ importers:
 
   packages/transport:
     dependencies:
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../protocol
-      '@kvd/replica':
-        specifier: workspace:*
-        version: link:../replica
       '@kvd/socket':
         specifier: workspace:*
         version: link:../socket

@@ -55,7 +55,7 @@ for (const needs of ['log', 'snapshot'] as const)
     for (let i = 0; i < 12; i += 1) {
       erase(roles);
       cluster.advance(10_000);
-      for (const { id, waitingFor } of cluster.at(leader).replica.purgeCoordinator.progress)
+      for (const { id, waitingFor } of cluster.at(leader).replica.store?.purgeCoordinator.progress ?? [])
         reasons.add(`${id}: ${waitingFor}`);
     }
     cluster.until(() => {
@@ -125,7 +125,7 @@ test('a replica that recorded a wrong revision for its purge repairs itself from
   erase(roles);
   cluster.until(() => state.erasures.completedThrough === 1);
   Object.assign(replica.ports.purger ?? {}, { purgedRevision: 1_000 });
-  replica.stateManager.trust.onDiverged('injected', leader);
+  replica.log.stateManager.trust.onDiverged('injected', leader);
   cluster.until(() => events.includes('snapshot-installed'));
   t.ok(events.includes('snapshot-aborted'));
   write(roles, 1);

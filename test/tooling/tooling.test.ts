@@ -21,7 +21,7 @@ const root = fileURLToPath(new URL('../..', import.meta.url));
 /** The packages that each package may import. All of them are below it in this list. */
 const arrows: Record<string, readonly string[]> = {
   playground: ['sim', 'console', 'replica', 'protocol', 'paxos'],
-  benchmarks: ['client', 'data-directory', 'etcd', 'paxos', 'protocol', 'replica', 'processes'],
+  benchmarks: ['client', 'data-directory', 'etcd', 'paxos', 'protocol', 'log', 'replica', 'processes'],
   test: ['client', 'protocol', 'processes', 'socket'],
   embed: ['client', 'kvd', 'protocol', 'processes', 'socket'],
   kvctl: [
@@ -40,6 +40,7 @@ const arrows: Record<string, readonly string[]> = {
   kvd: [
     'paxos',
     'protocol',
+    'log',
     'replica',
     'socket',
     'client',
@@ -51,17 +52,18 @@ const arrows: Record<string, readonly string[]> = {
     'etcd',
   ],
   etcd: ['protocol', 'replica'],
-  sim: ['paxos', 'protocol', 'replica', 'client', 'storage', 'state', 'data-directory', 'checker'],
-  console: ['diagnostics', 'protocol', 'replica'],
+  sim: ['paxos', 'protocol', 'log', 'replica', 'client', 'storage', 'state', 'data-directory', 'checker'],
+  console: ['diagnostics', 'protocol', 'log'],
   level: ['protocol', 'client'],
   otel: ['protocol', 'client'],
   client: ['protocol', 'socket'],
-  transport: ['paxos', 'protocol', 'replica', 'socket'],
-  recovery: ['paxos', 'protocol', 'replica', 'storage', 'state', 'data-directory'],
-  'data-directory': ['paxos', 'processes', 'protocol', 'replica', 'storage', 'state'],
-  state: ['paxos', 'protocol', 'replica', 'storage'],
-  storage: ['paxos', 'protocol', 'replica'],
-  replica: ['paxos', 'protocol'],
+  transport: ['paxos', 'protocol', 'log', 'socket'],
+  recovery: ['paxos', 'protocol', 'log', 'replica', 'storage', 'state', 'data-directory'],
+  'data-directory': ['paxos', 'processes', 'protocol', 'log', 'replica', 'storage', 'state'],
+  state: ['paxos', 'protocol', 'log', 'replica', 'storage'],
+  storage: ['paxos', 'protocol', 'log'],
+  replica: ['paxos', 'protocol', 'log'],
+  log: ['paxos', 'protocol'],
   socket: ['protocol'],
   protocol: [],
   processes: [],
@@ -70,9 +72,13 @@ const arrows: Record<string, readonly string[]> = {
   paxos: [],
 };
 
+/** The packages of the replicated log. They know nothing of the key-value service. */
+const LOG_PACKAGES = ['paxos', 'log', 'storage', 'transport'];
+
 /** Packages that must behave alike on real and on simulated machines, with the builtins that each may use. */
 const deterministic: Record<string, readonly string[]> = {
   paxos: [],
+  log: [],
   replica: ['node:assert', 'node:buffer', 'node:crypto', 'node:zlib'],
 };
 
@@ -139,6 +145,22 @@ for (const name of packageNames()) {
     t.end();
   });
 }
+
+test('the packages of the log import no code for keys, jobs or tokens', async (t) => {
+  const allowed = [...LOG_PACKAGES, 'protocol/base', 'socket', 'processes'].map((name) => `@kvd/${name}`);
+  const imported = new Set(LOG_PACKAGES.flatMap(sourceFiles).flatMap(importsOf));
+  t.strictSame(
+    [...imported].filter((name) => name.startsWith('@kvd/') && !allowed.includes(name)),
+    [],
+  );
+  const base = new Set(['packages/protocol/src/base.ts']);
+  for (const file of base) for (const next of relativeImportsOf(file)) base.add(next);
+  const feature = /\/(auth|commands|cron|erasure|journal|operations|queue|restore)\//;
+  t.strictSame(
+    [...base].filter((file) => feature.test(file)),
+    [],
+  );
+});
 
 test('the cycle detector finds an import cycle', (t) => {
   const imports = { a: ['b', 'c'], b: ['c'], c: ['d'], d: ['b'] };

@@ -16,7 +16,8 @@
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
 import { initialIdsAndRoles, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol';
-import type { Done, Purger } from '@kvd/replica';
+import { type Done, WitnessState } from '@kvd/log';
+import type { Purger } from '@kvd/replica';
 import {
   closeStore,
   type CompactableStore,
@@ -32,7 +33,7 @@ import {
   StoreError,
   writeAll,
 } from '@kvd/storage';
-import { DEFAULT_STATE_OPTIONS, KvState, type KvStateOptions, WitnessState } from '@kvd/state';
+import { DEFAULT_STATE_OPTIONS, KvState, type KvStateOptions } from '@kvd/state';
 import type { DiskWaitOptions } from './verify/reader-process.js';
 import type { DirectoryDisk, StorePart } from './directory-disk.js';
 import { DirectoryPurger } from './directory-purger.js';

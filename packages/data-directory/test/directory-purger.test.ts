@@ -3,13 +3,14 @@ import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { LogEntry, Persist } from '@kvd/paxos';
 import type { Command } from '@kvd/protocol';
-import { type SnapshotReader, UnscrubbedSnapshotError } from '@kvd/replica';
+import type { SnapshotReader } from '@kvd/log';
+import { UnscrubbedSnapshotError } from '@kvd/replica';
 import { DEFAULT_STATE_OPTIONS, StateSnapshot } from '@kvd/state';
 import { SECTOR_BYTES } from '@kvd/storage';
-import t, { type Test, test } from 'tap';
 import { findMarkers } from '../../../test/erasure/support/file-search.js';
 import { until } from '../../../test/support/kvd-process.js';
 import {
+  kvStateOf,
   apply,
   BALLOT,
   bytes,
@@ -28,6 +29,7 @@ import {
 import type { OpenedDirectory } from '../src/directory.js';
 import { openDirectory } from '../src/file-disk.js';
 import { verifyInProcess } from './disk-stubs.js';
+import t, { type Test, test } from 'tap';
 
 const STATE = { ...DEFAULT_STATE_OPTIONS, cacheBytes: 1024 * 1024, spanRevisions: 4 };
 const REQUEST = { replicaId: 1, initialCluster: '1=127.0.0.1:1', reserve: false, state: STATE };
@@ -66,14 +68,14 @@ async function create(t: Test, witness = false): Promise<{ path: string; opened:
     chosenThrough: 1,
     configurations: [{ slot: 1, configuration }],
   });
-  if (!witness) await apply(opened.state, value);
+  if (!witness) await apply(kvStateOf(opened.state), value);
   return { path, opened };
 }
 
 async function eraseAndScrub({ state }: OpenedDirectory): Promise<void> {
-  await run(state, [ERASE]);
-  await flush(state);
-  await until(() => state.erasures.scrubbedThrough === 1, 'the scrub');
+  await run(kvStateOf(state), [ERASE]);
+  await flush(kvStateOf(state));
+  await until(() => kvStateOf(state).erasures.scrubbedThrough === 1, 'the scrub');
 }
 
 test('the log and the earlier rounds of its WAL are purged, and a power failure meanwhile loses nothing', async (t) => {
@@ -150,15 +152,21 @@ test('versions in all spans are purged, and so are values that history compactio
 test('a state that a snapshot replaced is purged, and one that is being installed delays the purge', async (t) => {
   const [receiver, sender] = [await create(t), await create(t)];
   for (const { opened } of [receiver, sender]) {
-    await run(opened.state, [put('patient/17/a', SECRET), put('patient/17/b', SECRET.padEnd(2_000))]);
-    await flush(opened.state);
+    await run(kvStateOf(opened.state), [
+      put('patient/17/a', SECRET),
+      put('patient/17/b', SECRET.padEnd(2_000)),
+    ]);
+    await flush(kvStateOf(opened.state));
   }
   await eraseAndScrub(sender.opened);
   const reader = await call<SnapshotReader>((done) => sender.opened.state.openSnapshot(done));
   const chunks = await readSnapshot(reader);
   reader.close();
-  await install(receiver.opened.state, chunks, sender.opened.state.appliedThrough);
-  await until(() => receiver.opened.state.erasures.scrubbedThrough === 1, 'the old state to be deleted');
+  await install(kvStateOf(receiver.opened.state), chunks, sender.opened.state.appliedThrough);
+  await until(
+    () => kvStateOf(receiver.opened.state).erasures.scrubbedThrough === 1,
+    'the old state to be deleted',
+  );
   t.match(findMarkers(receiver.path, [SECRET]), [/in state\//, /in values\//]);
   await purge(receiver.opened);
   t.same(findMarkers(receiver.path, [SECRET]), []);
@@ -172,8 +180,8 @@ test('a state that a snapshot replaced is purged, and one that is being installe
 test('a snapshot that has not scrubbed a purged erasure is refused before any of it is written', async (t) => {
   const [receiver, { opened: sender }] = [await create(t), await create(t)];
   for (const { state } of [receiver.opened, sender]) {
-    await run(state, [put('patient/17/a', SECRET), put('patient/17/b', SECRET.padEnd(2_000))]);
-    await flush(state);
+    await run(kvStateOf(state), [put('patient/17/a', SECRET), put('patient/17/b', SECRET.padEnd(2_000))]);
+    await flush(kvStateOf(state));
   }
   await eraseAndScrub(receiver.opened);
   await purge(receiver.opened);
@@ -190,13 +198,13 @@ test('a snapshot that has not scrubbed a purged erasure is refused before any of
     call<SnapshotReader>((done) => sender.state.openSnapshot(done));
 
   const beforeErasure = await openSnapshot();
-  await run(sender.state, [ERASE]);
+  await run(kvStateOf(sender.state), [ERASE]);
   sender.state.freeze();
   const beforeScrub = await call<SnapshotReader>((done) =>
     sender.state.writeFrozen(() => done(null, new StateSnapshot(kept(sender.state).store, 'all'))),
   );
   t.equal(beforeScrub.slot, sender.state.appliedThrough, 'this snapshot has the erasure');
-  const refusal = new UnscrubbedSnapshotError(0, sender.state.revision);
+  const refusal = new UnscrubbedSnapshotError(0, kvStateOf(sender.state).revision);
   await t.rejects(receive(beforeErasure), refusal);
   await t.rejects(receive(beforeScrub), refusal);
   await receive(await openSnapshot());

@@ -4,7 +4,7 @@
  */
 import type { RecoveredLog } from '@kvd/paxos';
 import { type Command, type Entry, CLUSTER_VERSION } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
+import { type Done, WitnessState } from '@kvd/log';
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
@@ -27,7 +27,6 @@ import {
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { crc32 } from 'node:zlib';
-import t, { type Test, test } from 'tap';
 import {
   DirectoryError,
   DiskAckFile,
@@ -38,20 +37,13 @@ import {
   type Pair,
   type StoreOp,
 } from '@kvd/storage';
+import { ALL_VALUES, generationPrefix, kvKey, LAST_VALUE_KEY, type LoadedState, loadState } from '@kvd/state';
 import { type OpenDirectoryOptions, type OpenedDirectory, openOnDisk } from '../src/directory.js';
 import { FileDisk, levelDbOptions, openDirectory } from '../src/file-disk.js';
 import { decodeIdentity, encodeIdentity } from '../src/identity-file.js';
-import {
-  ALL_VALUES,
-  generationPrefix,
-  kvKey,
-  LAST_VALUE_KEY,
-  type LoadedState,
-  loadState,
-  WitnessState,
-} from '@kvd/state';
 import { verifyInChild } from '../src/verify/verify-child.js';
 import {
+  kvStateOf,
   BALLOT,
   call,
   del,
@@ -66,6 +58,7 @@ import {
   scratch,
   text,
 } from '../../state/test/helpers.js';
+import t, { type Test, test } from 'tap';
 
 const REQUEST = { replicaId: 1, initialCluster: INITIAL_CLUSTER };
 const CLUSTER = 'cd'.repeat(16);
@@ -100,8 +93,8 @@ async function fill({ log, state }: OpenedDirectory): Promise<void> {
     const accepted = [entry(slot, `value ${slot} ${'x'.repeat(200)}`)];
     const chosenThrough = Math.min(slot - 1, 30);
     await call<number>((done) => log.write(persist(accepted, { promised: BALLOT, chosenThrough }), done));
-    if (slot <= 30) await run(state, [...smallPuts(slot), put(`key ${slot}`, valueOf(slot))]);
-    if (slot % 3 === 0) await flush(state);
+    if (slot <= 30) await run(kvStateOf(state), [...smallPuts(slot), put(`key ${slot}`, valueOf(slot))]);
+    if (slot % 3 === 0) await flush(kvStateOf(state));
   }
   await call<number>((done) => log.write(persist([], { cutThrough: 5 }), done));
 }
@@ -217,8 +210,8 @@ test('promises and accepted, chosen and applied slots survive a restart', async 
     [31, 32, 33, 34, 35, 36, 37, 38, 39, 40],
   );
   t.equal(state.appliedThrough, 30);
-  t.equal(state.revision, 30 * (1 + SMALL_PUTS));
-  t.equal(text(state.get(Buffer.from('key 7'))?.value ?? Buffer.of()), valueOf(7));
+  t.equal(kvStateOf(state).revision, 30 * (1 + SMALL_PUTS));
+  t.equal(text(kvStateOf(state).get(Buffer.from('key 7'))?.value ?? Buffer.of()), valueOf(7));
   await call<void>((done) => kept(state).scrub(done));
   await opened.close();
 });
@@ -317,7 +310,7 @@ test('an older state that stores values in the state database remains usable, an
   await call<void>((done) => store.close(done));
   const again = await openDirectory(path, REQUEST);
   t.strictSame(again.repairNotices, []);
-  t.equal(text(again.state.get(Buffer.from('key 1'))?.value ?? Buffer.of()), valueOf(31));
+  t.equal(text(kvStateOf(again.state).get(Buffer.from('key 1'))?.value ?? Buffer.of()), valueOf(31));
   await again.close();
 });
 
@@ -362,7 +355,7 @@ test('a deleted key that was resurrected under an earlier release is detected at
   t.match(again.repairNotices, [
     /^the state was dropped and is being rebuilt: .*(keys with hash|out-of-line values)/,
   ]);
-  t.equal(again.state.get(Buffer.from('key 7')), null);
+  t.equal(kvStateOf(again.state).get(Buffer.from('key 7')), null);
   await again.close();
   t.ok(existsSync(join(path, 'state', 'IN-ORDER')));
 });
@@ -631,8 +624,8 @@ for (const size of ['small', 'large'] as const) {
     // More data than startup verifies record by record.
     for (let i = 0; size === 'large' && i < 45; i += 1) {
       const puts = Array.from({ length: 1000 }, (_, k) => put(`${i} ${k}`, randomBytes(200).toString('hex')));
-      await run(filled.state, puts);
-      await flush(filled.state);
+      await run(kvStateOf(filled.state), puts);
+      await flush(kvStateOf(filled.state));
     }
     await filled.close();
     // Opening the directory writes LevelDB's WAL files out as tables.

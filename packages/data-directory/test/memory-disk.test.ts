@@ -7,6 +7,7 @@ import type { OpenDirectoryOptions, OpenedDirectory } from '../src/directory.js'
 import { MemoryDisk, openMemoryDirectory } from '../src/memory-disk.js';
 import { SMALL_CACHE } from '../../state/test/fresh-store.js';
 import {
+  kvStateOf,
   BALLOT,
   call,
   entry,
@@ -35,9 +36,9 @@ async function fill({ log, state }: OpenedDirectory): Promise<void> {
     await call<number>((done) =>
       log.write(persist([entry(slot, 'x')], { promised: BALLOT, chosenThrough: slot - 1 }), done),
     );
-    await run(state, [put(`key ${slot}`, 'v')]);
+    await run(kvStateOf(state), [put(`key ${slot}`, 'v')]);
   }
-  await flush(state);
+  await flush(kvStateOf(state));
 }
 
 test('a crash loses only what was not synced', async (t) => {
@@ -45,7 +46,7 @@ test('a crash loses only what was not synced', async (t) => {
   const open = opener(disk);
   const first = await open();
   await fill(first);
-  await run(first.state, [put('not flushed', '')]);
+  await run(kvStateOf(first.state), [put('not flushed', '')]);
   let acknowledged = false;
   first.log.write(persist([entry(11, 'lost')]), () => (acknowledged = true));
   disk.crash();
@@ -58,7 +59,7 @@ test('a crash loses only what was not synced', async (t) => {
   );
   t.same(second.log.recovered.promised, BALLOT);
   t.equal(second.state.appliedThrough, 10);
-  t.equal(text(second.state.get(Buffer.from('key 3'))?.value ?? Buffer.of()), 'v');
+  t.equal(text(kvStateOf(second.state).get(Buffer.from('key 3'))?.value ?? Buffer.of()), 'v');
   t.same(second.repairNotices, []);
 });
 

@@ -20,6 +20,7 @@ import { BadSectors, noBadSectors } from '../../../test/durability/support/bad-s
 import { openDirectory } from '../src/file-disk.js';
 import { withReadRetries } from '@kvd/storage';
 import {
+  kvStateOf,
   BALLOT,
   call,
   entry,
@@ -61,8 +62,8 @@ async function fill(path: string, openings: number): Promise<Used> {
       await call<number>((done) =>
         log.write(persist(accepted, { promised: BALLOT, chosenThrough: slot }), done),
       );
-      await run(state, [put(`key ${slot}`, 'v'.repeat(2_000)), put(`small ${slot}`, 'v')]);
-      await flush(state);
+      await run(kvStateOf(state), [put(`key ${slot}`, 'v'.repeat(2_000)), put(`small ${slot}`, 'v')]);
+      await flush(kvStateOf(state));
     }
     await opened.close();
     ({ incarnation } = identity);

@@ -2,14 +2,14 @@
  * Tests the archive spool, which retains the log while an archive is offline. test/backup/archive-disconnected.test.ts
  * covers this with real replicas.
  */
-import { encodeBatch } from '@kvd/replica';
+import { encodeBatch } from '@kvd/log';
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
-import path from 'node:path';
 import { type Test, test } from 'tap';
 import { until } from '../../../test/support/kvd-process.js';
 import { ArchiveSpool } from '../src/archive/archive-spool.js';
 import { LogReaders } from '../src/archive/log-readers.js';
 import { FakeClock } from './fake-clock.js';
+import path from 'node:path';
 
 const GIB = 1024 ** 3;
 

@@ -12,7 +12,8 @@ import {
   type ScanRequest,
   type WatchRequest,
 } from '@kvd/protocol';
-import type { PaxosRole, ReplicaApi, ReplicaStatus, ReplySink, WatchSink } from '@kvd/replica';
+import type { PaxosRole } from '@kvd/log';
+import type { ReplicaApi, ReplicaStatus, ReplySink, WatchSink } from '@kvd/replica';
 
 export const unavailable: Response = {
   type: 'error',

@@ -2,14 +2,9 @@
  * The wire protocol between clients and replicas: commands, requests, responses, errors and limits, with their binary
  * and JSON encodings. It does no I/O and depends on no other kvd package, so a client pulls in no server code.
  */
-export * from './copies.js';
-export * from './errors.js';
-export * from './membership/founding.js';
+export * from './base.js';
 export * from './journal/journal-gap.js';
 export * from './journal/journals.js';
-export * from './limits.js';
-export type * from './membership/members.js';
-export * from './membership/sites.js';
 export type * from './erasure/erasures.js';
 export * from './erasure/erasure-codec.js';
 export * from './erasure/erasure-json.js';
@@ -18,8 +13,6 @@ export * from './erasure/job-relatives.js';
 export * from './erasure/legacy/unscoped-prefix.js';
 export * from './erasure/partial-object.js';
 export * from './erasure/purge-status.js';
-export type * from './membership/identifiers.js';
-export { unsupportedPlatformReason } from './platforms.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';
 export * from './system-keyspace.js';
 export * from './queue/queues.js';
@@ -43,7 +36,6 @@ export * from './commands/replace-origin.js';
 export type * from './commands/commands.js';
 export { parseInt64 } from './commands/int64.js';
 export { checkLeaseId, leaseNumber } from './commands/lease-id.js';
-export * from './cluster-version.js';
 export {
   decodeResult,
   encodeResult,
@@ -140,20 +132,11 @@ export * from './auth/admin-token-recovery.js';
 export * from './auth/auth-report.js';
 export * from './auth/authorize.js';
 export * from './auth/key-ranges.js';
-export * from './capacity-reserve.js';
 
 export * from './requests/frame-codec.js';
 export * from './requests/history.js';
 export * from './requests/requests.js';
 export * from './requests/responses.js';
-
-export * from './fifo.js';
-
-export * from './msgpack/codec.js';
-export { identifier } from './msgpack/identifier-codec.js';
-export { MsgpackReader, type ReaderPurpose } from './msgpack/msgpack-reader.js';
-export { MsgpackWriter } from './msgpack/msgpack-writer.js';
-export * from './msgpack/packed.js';
 
 export { commandSummary, requestSummary } from './json/command-json.js';
 export { countedAttempt, hasLostWorker, jobDataOf, isIsolated, jobJson } from './json/job-json.js';
@@ -161,11 +144,9 @@ export * from './json/entry-json.js';
 export * from './json/json.js';
 export * from './commands/operation-id.js';
 export * from './json/error-json.js';
-export * from './json/json-object.js';
 export { JsonError, type JsonMember, type JsonNode, JsonReader, parseJson } from './json/json-reader.js';
 export * from './json/json-scan.js';
 export * from './json/json-text.js';
-export { membersQueryJson, parseMembersReport, readMembersQuery } from './json/members-json.js';
 export * from './json/txn-json.js';
 
 export * from './requests/read-at-time.js';
@@ -175,16 +156,6 @@ export * from './restore/presence-keys.js';
 export * from './restore/queue-copy.js';
 export * from './restore/restore.js';
 
-export * from './text/certificates.js';
-export * from './text/error-text.js';
-export * from './text/option-names.js';
-export { closestName } from './text/did-you-mean.js';
-export * from './text/tls-errors.js';
-export * from './text/wrong-endpoint.js';
-export { fsErrorReason } from './text/fs-error-reason.js';
-export { parseTime } from './text/time-text.js';
-export * from './text/pasted-text.js';
-export * from './text/plain-text.js';
 export {
   type ManualClockRequest,
   type ManualClockResponse,

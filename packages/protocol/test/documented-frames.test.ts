@@ -3,8 +3,8 @@
  * from those of the codecs.
  */
 import { readFileSync } from 'node:fs';
-import { encodeBatch, encodePeerMessage, type PeerMessage } from '@kvd/replica';
-import t, { type Test } from 'tap';
+import { encodeBatch } from '@kvd/log';
+import { encodePeerMessage, type PeerMessage } from '@kvd/replica';
 import {
   encodeClientHello,
   encodeCommand,
@@ -18,6 +18,7 @@ import {
   ERRORS,
   PROTOCOL_VERSION,
 } from '../src/index.js';
+import t, { type Test } from 'tap';
 
 const manual = readFileSync(new URL('../../../docs/internals/WIRE.md', import.meta.url), 'utf8');
 const codeBlocks = [...manual.matchAll(/^```\n([\s\S]*?)^```$/gm)].map((match) => match[1] ?? '');
@@ -121,7 +122,7 @@ t.test('the documented type numbers of peer messages match the codec', async (t)
     {
       type: 'forward-asked',
       forwardId: 1,
-      token: 'a'.repeat(32),
+      tenant: 'a'.repeat(32),
       request: { type: 'mutate', timeoutMs: 1, command: putCommand },
     },
     { type: 'forward-reply', forwardId: 1, response: { type: 'result', result: { type: 'done' } } },

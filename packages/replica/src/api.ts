@@ -1,20 +1,8 @@
 /**
- * The interface between a replica and its host, the program that runs it (the daemon or the simulator): options, ports,
- * status, events and methods. Ports are the interfaces through which the replica does all its I/O.
- *
- * Terms used below: the state is the database that results from applying the log, and a flush writes its changes to
- * disk. A witness is a member that votes but keeps no state. An incarnation is the unique id of a data directory, which
- * changes when the disk is lost. A token is the credential that authenticates a client.
+ * The interface between a kvd replica and its host (the daemon or the simulator). It adds the key-value service to the
+ * interface of the replicated log (api.ts in @kvd/log). A token is the credential that authenticates a client.
  */
-import type {
-  ClusterId,
-  MemberRole,
-  NodeOptions,
-  PaxosNode,
-  RecoveredLog,
-  ReplicaId,
-  Slot,
-} from '@kvd/paxos';
+import type { Slot } from '@kvd/paxos';
 import type {
   RequiredPermission,
   NextTime,
@@ -22,28 +10,19 @@ import type {
   Request,
   Response,
   Revision,
-  SiteLayout,
   TokenId,
   WatchMessage,
   WatchRequest,
 } from '@kvd/protocol';
+import type { LogApi, LogOptions, LogPorts, LogStatus, ResponseSink, WitnessState } from '@kvd/log';
 import type { HistoryBounds, RetainedHistory } from './leadership/retention.js';
-import type { LogStore, Purger, Random, Recorder, StateMachine, Trace, Transport } from './ports.js';
-import type { ApplyFailure } from './state/apply-failure.js';
+import type { Purger, KvStateMachine } from './ports.js';
+import type { Trace } from './log-events.js';
 
-/** The roles of a replica that can be killed and rebuilt individually (chaos testing). */
-export type PaxosRole = 'acceptor' | 'learner' | 'proposer';
-
-/**
- * Receives the responses to requests. There is one for each client connection, HTTP server or test. It is called at
- * most once for each requestId.
- */
-export interface ReplySink {
+/** Receives the responses to requests. There is one for each client connection, HTTP server or test. */
+export interface ReplySink extends ResponseSink<Response> {
   /** The token that its requests are authenticated with, if any. */
   readonly token?: TokenId;
-  /** The replica that forwarded the requests to us; absent if they came from a client. */
-  readonly from?: ReplicaId;
-  reply(requestId: number, response: Response): void;
 }
 
 /** Receives the messages of watches. There is one for each client connection or HTTP stream. */
@@ -57,230 +36,40 @@ export interface WatchSink {
   notify(watchId: number, message: WatchMessage): void;
 }
 
-/** A member of the initial cluster. */
-export interface InitialReplica {
-  readonly id: ReplicaId;
-  /** The replica's address, from the options with which this process was started. */
-  readonly address: string;
-  /** Defaults to 'voter'. */
-  readonly role?: 'voter' | 'witness';
-}
-
-export interface ReplicaOptions {
-  /** The initial members of a new cluster, sorted by id. Null if this replica joins an existing cluster. */
-  readonly initialMembers: readonly InitialReplica[] | null;
-  /** Other replicas to contact, from this process's startup options. They may know a newer configuration than we do. */
-  readonly seedPeers?: readonly { readonly id: ReplicaId; readonly address: string }[];
-  /** Addresses where any member may be found. */
-  readonly fallbackAddresses?: readonly string[];
-  /** A leader that is much slower than the others for this long transfers leadership; 0 disables this. */
-  readonly slowLeaderMs?: number;
-  /**
-   * Addresses that only this replica uses, such as those of a proxy or a tunnel. They override the addresses in the
-   * log.
-   */
-  readonly dialOverrides?: readonly { readonly id: ReplicaId; readonly address: string }[];
-  /** The size of a phase-2 quorum; 0 means a majority. Used only when the cluster is bootstrapped. */
-  readonly acceptQuorum?: number;
-  /** Whether a leader automatically readmits a member that has lost its disk. */
-  readonly readmit?: 'auto' | 'manual';
-  /** The name of this replica's site. */
-  readonly site?: string;
-  /** How long a voter at a preferred site must be healthy before it gets leadership. Defaults to LEADER_HOLD_DOWN_MS. */
-  readonly leaderHoldDownMs?: number;
-  /** True if the cluster version must not rise until an operator finalizes the upgrade. */
-  readonly holdUpgrade?: boolean;
-  /** True if the directory keeps no state. Then this replica can only be a witness. */
-  readonly witness?: boolean;
-  /** The cluster's id if this replica bootstraps it. */
-  readonly newClusterId: ClusterId;
-  /** Whether this replica may take part in bootstrapping a cluster. False once its damaged data was moved aside. */
-  readonly mayBootstrap: boolean;
-  /** HOST:PORT where peers reach this replica. */
-  readonly address: string;
-  /** The number of slots after which a new configuration takes effect. Used only when the cluster is bootstrapped. */
-  readonly alpha: number;
-  readonly tickMs: number;
-  readonly electionTimeoutMs: number;
-  readonly heartbeatMs: number;
-  /** The pipelining limit: the number of slots in which new values may be in flight at once. */
-  readonly inFlightSlots: number;
-  /** The limits of a batch (the commands in one slot), in bytes and, below, in commands. */
-  readonly batchBytes: number;
-  readonly batchCommands: number;
-  /** How many applied slots stay in the log for replicas that lag. */
-  readonly snapshotSlots: number;
+export interface ReplicaOptions extends LogOptions {
   /** The history retention that applies until another one is set. Defaults to one week, limited to half a GiB. */
   readonly history?: HistoryBounds;
-  /** The maximum number of entries in one promise (phase 1b) message; more are sent in pages. Defaults to 1,024. */
-  readonly promiseEntries?: number;
-  /**
-   * The highest cluster version (feature level) that this replica supports. Defaults to `CLUSTER_VERSION`. The
-   * simulator uses it to emulate older releases.
-   */
-  readonly supportedVersion?: number;
-  /**
-   * Replicas compare hashes of their states, to detect divergence, at slots that are multiples of this. All replicas
-   * need the same value. Defaults to DIGEST_SLOTS.
-   */
-  readonly digestSlots?: number;
-  /** Changes to the state are flushed when they reach this age. Defaults to FLUSH_MS. */
-  readonly flushMs?: number;
-  /** A follower without clients applies up to this many slots together. Defaults to APPLY_BATCH_SLOTS. */
-  readonly applyBatchSlots?: number;
-  /** Applying yields to the event loop after this many changed keys. Defaults to APPLY_KEYS_PER_TURN. */
-  readonly applyKeysPerTurn?: number;
 }
 
-export interface ReplicaPorts {
-  readonly log: LogStore;
-  readonly state: StateMachine;
-  readonly transport: Transport;
+export interface ReplicaPorts extends LogPorts {
+  readonly state: KvStateMachine | WitnessState;
+  readonly trace: Trace;
   /** If absent, this replica never reports an erasure as purged. */
   readonly purger?: Purger;
-  readonly trace: Trace;
-  /** Records the replica's protocol steps for live tracing. If absent, they are never recorded. */
-  readonly recorder?: Recorder;
-  readonly random: Random;
-  /**
-   * Reads a clock that never runs slow or backward, even while the process is paused or the machine sleeps. If absent, no
-   * round trips are measured, and every read with a staleness bound is linearizable.
-   */
-  readonly steadyMs?: () => number;
   /** Evaluates cron expressions for job schedules. If absent, cron schedules add no jobs. */
   readonly nextTime?: NextTime;
-  /**
-   * Calls `task` after all inputs that arrived together have been delivered. Requests of one event loop turn thus share
-   * a slot or a read round (Raft's ReadIndex), instead of the first one getting its own.
-   */
-  readonly endOfTurn: (task: () => void) => void;
-  readonly listeners?: ReplicaListeners;
-  /**
-   * Creates the Paxos core; defaults to a PaxosNode. A simulator creates one that breaks a rule, to check that this is
-   * detected.
-   */
-  readonly createCore?: (options: NodeOptions, log: RecoveredLog) => PaxosNode;
 }
 
 /** A replica's own status. Its field names are those of GET /v1/status. */
-export interface ReplicaStatus {
-  readonly id: ReplicaId;
-  readonly address: string;
-  /** A replica that lost its disk is also a `learner`. `founding` means that slot 1 is not chosen yet. */
-  readonly role: 'leader' | 'follower' | 'candidate' | 'learner' | 'witness' | 'founding' | 'stopped';
-  /** Why the replica is not an ordinary voter; empty if it is. */
-  readonly reason: string;
-  readonly clusterId: ClusterId;
-  /** The leader as known to this replica, or 0 if none. */
-  readonly leader: ReplicaId;
-  /** The highest ballot promised, as `counter.replica`. */
-  readonly ballot: string;
-  readonly chosenThrough: Slot;
-  readonly appliedThrough: Slot;
-  /** The log is truncated through this slot. */
-  readonly cutThrough: Slot;
+export interface ReplicaStatus extends LogStatus {
   readonly revision: Revision;
-  /** The running hash of the state at appliedThrough. */
-  readonly stateHash: string;
-  readonly incarnation: string;
-  /** Can this replica serve linearizable requests, itself or through the leader? */
-  readonly ready: boolean;
-  /** Why the others should not rely on this replica yet, although it responds. Absent if they may. */
-  readonly catchingUp?: string;
-  /** Present while the replica is stuck: applying this slot has failed at least twice, and not because of the disk. */
-  readonly applyFailure?: ApplyFailure;
-  /** The roles that were killed by chaos testing. */
-  readonly down: readonly PaxosRole[];
   /** True if authentication is enabled, as far as this replica knows. A witness never knows. */
   readonly needsToken: boolean;
-  readonly pendingRequests: number;
   /** The tokens with the highest load. Absent if no token has sent requests to this replica in the last few seconds. */
   readonly busiest?: readonly TokenUse[];
   readonly watches: number;
   /** The history through this revision is compacted. Reads below it are refused. */
   readonly compactRevision: Revision;
   readonly history?: RetainedHistory;
-  /** Present while the replica is copying a snapshot of the state from another replica. */
-  readonly copying?: { readonly from: ReplicaId; readonly bytes: number; readonly ms: number };
-  /** The slot of the latest configuration that the replica knows, or 0 if it knows none. */
-  readonly configurationSlot: Slot;
-  /** The cluster version, which every member supports (PROTOCOL.md, "Cluster versions"). */
-  readonly level: number;
-  /** The highest cluster version that this replica supports. */
-  readonly ownLevel: number;
-  /** True if this replica was started with --hold-upgrade. */
-  readonly holdsUpgrade?: boolean;
-  /** This replica's site, or empty if it has none. */
-  readonly site?: string;
-  /** The sites at which the leader should be, best first. */
-  readonly preferredSites?: readonly string[];
-  /** Present on a leader that stays outside the first preferred site because `move-leader` put it there. */
-  readonly leaderPinned?: true;
-  /** Absent if no member has a site. */
-  readonly layout?: SiteLayout;
-  readonly members: readonly {
-    readonly id: ReplicaId;
-    readonly address: string;
-    readonly role: MemberRole;
-    readonly incarnation: string;
-    /** Is there a connection to the incarnation that the configuration lists? Always true for the replica itself. */
-    readonly connected: boolean;
-    readonly chosenThrough: Slot;
-    /** The highest cluster version that the member supports, or null if there is no connection to it. */
-    readonly level: number | null;
-    /** True if the member is connected, and was started with --hold-upgrade. */
-    readonly holdsUpgrade?: boolean;
-    /** Empty if the member has no site. */
-    readonly site?: string;
-    /** The round trip from this replica. Null if it is not measured, as in a cluster without sites. */
-    readonly roundTripMs?: number | null;
-  }[];
 }
 
-/** Events reported to the host. Each function is called synchronously and must not throw. */
-export interface ReplicaListeners {
-  /** The leader, the members or the readiness changed. */
-  readonly onChange?: () => void;
-  /** Called when the cluster's id becomes known. The host persists it with the directory's identity. */
-  readonly onCluster?: (clusterId: ClusterId) => void;
-  /** The log or the state failed, or the data directory turned out to be an older copy of itself. */
-  readonly onFailure?: (failure: ReplicaFailure) => void;
-  /** Called when a flush or reload of the state begins. Returns a function that is called when it ends. */
-  readonly onStateWork?: (work: 'flush' | 'reload') => (error: Error | null) => void;
-  /** A state that was damaged or had diverged was replaced by a peer's. `reason` describes the problem. */
-  readonly onStateRebuilt?: (reason: string) => void;
-  /** Called for a message that a peer's host sent with sendToHost(). `body` is a view on the received frame. */
-  readonly onHostMessage?: (from: ReplicaId, topic: string, body: Uint8Array) => void;
-}
-
-export type ReplicaFailure =
-  /** A write of the log failed. When the host expects it to work again, it calls recoverLog(). */
-  | { readonly kind: 'log'; readonly error: Error }
-  /** The state could not be read or written. The replica keeps voting, and repairs the state automatically. */
-  | { readonly kind: 'state'; readonly error: Error }
+/** The methods that the host of a replica calls. */
+export interface ReplicaApi extends LogApi {
   /**
-   * A peer has seen a newer write than this directory holds, so the directory is considered lost. Safety rule S5 of
-   * PROTOCOL.md: a replica that has forgotten its votes must not vote under the same incarnation.
-   */
-  | { readonly kind: 'rolled-back' }
-  /** The configuration of `slot` does not include this replica, and it is no longer needed. It must stop. */
-  | { readonly kind: 'removed'; readonly slot: Slot };
-
-/** The methods that the host of a replica calls. Every call is synchronous; slow work completes through the ports. */
-export interface ReplicaApi {
-  /** Starts the replica. Called once, after the host has stored its reference to the replica, and before any input. */
-  start(): void;
-  /**
-   * Called every tickMs. While isIdle, the host may instead call it twice in a row every 2 × tickMs. `wallMs` is the
-   * wall-clock time. `agreedMs` is the time recorded in the log, which is shown to users and determines when jobs
+   * `agreedMs` is the time recorded in the log, which is shown to users and determines when jobs
    * start. It defaults to `wallMs`. `clock` is its source; without one, `agreedMs` counts as confirmed.
    */
   tick(wallMs: number, agreedMs?: number, clock?: HostClock): void;
-  /**
-   * True if there has been nothing but heartbeats and the members' periodic status reports for a while. Then no urgent
-   * work is waiting for a tick.
-   */
-  readonly isIdle: boolean;
   request(sink: ReplySink, requestId: number, request: Request): void;
   /** Called when the sink is gone. Drops its pending requests, or only `requestId` if that is given. */
   dropRequests(sink: ReplySink, requestId?: number): void;
@@ -306,36 +95,8 @@ export interface ReplicaApi {
    */
   chargeRateLimit(token: TokenId): string | null;
   status(): ReplicaStatus;
-  /**
-   * Sends a message to the host of a peer. The protocol does not depend on it, and it may be lost. Returns false if it
-   * was not sent, for instance because the peer's release does not support such messages.
-   */
-  sendToHost(to: ReplicaId, topic: string, body: Uint8Array): boolean;
-  /** The current latency of a synced write in ms, including process stalls. The host measures it. */
-  slowMs: number;
-  /**
-   * Set by the host while the disk has no space for another vote, even if no write has failed yet. Membership changes
-   * are then planned without relying on this replica.
-   */
-  isDiskFull: boolean;
-  /**
-   * Set by the host if external readers, such as archives, copy the log: returns the next slot that the slowest of
-   * them needs, or Infinity if there is none. Log truncation is postponed accordingly.
-   */
-  logNeededFrom: () => Slot;
   /** Like `logNeededFrom`, but only for the archives that were active recently. Even a purge waits for those. */
   activeArchiveNeedsFrom: () => Slot;
-  /**
-   * Chaos testing: drops the role's in-memory state. The role receives nothing until restoreRole rebuilds it from disk.
-   */
-  killRole(role: PaxosRole): void;
-  restoreRole(role: PaxosRole): void;
-  /** Opens and verifies the log again after it failed, and rebuilds all roles from it. */
-  recoverLog(done: (error: Error | null) => void): void;
-  /** Starts an election at once, without a probe (pre-vote). Used by failure drills. */
-  campaign(): void;
-  /** Transfers leadership, flushes, and stops. After `done`, no messages or responses are sent. */
-  stop(done: () => void): void;
 }
 
 /** A token's load on a replica during the last few seconds. */

@@ -1,36 +1,35 @@
 /**
- * One replica of the cluster. This class wires up the components and implements the methods that the host calls
- * (documented in api.ts, and under TransportHandler in ports.ts). Each input goes to the components that it concerns;
- * then the main loop (loop.ts) runs until no more progress is possible without waiting.
+ * One kvd replica: the key-value service on the replicated log. This class plugs the service's components into the log
+ * (service.ts in @kvd/log), and implements the methods that the host calls (api.ts).
  *
- * The host is the kvd daemon, with LevelDB and WebSockets, or the simulator, with virtual disks and a virtual network.
- * A replica has no clock, timer, randomness or promise of its own. It does I/O through ports: interfaces that the host
- * implements.
- *
- * Each component receives only the dependencies that it declares (replica-context.ts), never this object. Callbacks are
- * written as `() => this.loop.drain()`, not bound once, because the simulator injects bugs by replacing methods.
+ * Like the log, it has no clock, timer, randomness or promise of its own. Callbacks are not bound once, because the
+ * simulator injects bugs by replacing methods.
  */
 import {
-  type ClusterId,
-  type Identity,
-  type PaxosNode,
-  type ReplicaId,
-  type Slot,
-  ZERO_BALLOT,
-} from '@kvd/paxos';
-import {
-  errorResponse,
-  CLUSTER_VERSION,
-  type RequiredPermission,
-  type Refusal,
   type Request,
+  type Refusal,
+  type RequiredPermission,
   type Revision,
   type TokenId,
   type WatchRequest,
+  errorResponse,
 } from '@kvd/protocol';
+import type { ClusterId, Identity, ReplicaId, Slot } from '@kvd/paxos';
+import {
+  type ForwardedRequest,
+  type LogHooks,
+  type LogService,
+  type PaxosRole,
+  ReplicatedLog,
+  STOPPING_REFUSAL,
+  Tracer,
+  type TransportHandler,
+  WITNESS_REFUSAL,
+  rethrowAsInternalError,
+} from '@kvd/log';
+import { FairScheduler } from './flow-control/fair-scheduler.js';
 import type {
   HostClock,
-  PaxosRole,
   ReplicaApi,
   ReplicaOptions,
   ReplicaPorts,
@@ -38,504 +37,132 @@ import type {
   ReplySink,
   WatchSink,
 } from './api.js';
-import { MainLoop, rethrowAsInternalError } from './loop.js';
-import { ClusterClock } from './leadership/cluster-clock.js';
-import { LeaderMaintenance } from './leadership/leader-maintenance.js';
-import { JournalTrimmer } from './leadership/journal-trimmer.js';
-import { KeyExpirer } from './expiry/key-expirer.js';
-import { LeaderQueueTimers } from './leadership/queue-timers.js';
-import { SlowLeaderMonitor } from './leadership/leader-health.js';
-import { PurgeCoordinator } from './erasure/purge-coordinator.js';
-import { ReplicaPurger } from './erasure/replica-purger.js';
-import { CatchUpServer } from './log/catch-up.js';
-import { CatchUpReporter } from './log/catch-up-reporter.js';
-import { DiskProber } from './log/disk-prober.js';
-import { LogDriver } from './log/log-driver.js';
-import { ClusterVersionManager } from './membership/cluster-version-manager.js';
-import { MembershipManager } from './membership/membership.js';
-import { ChangeNotifier } from './change-notifier.js';
-import { Neighbors } from './peers/neighbors.js';
-import { PeerInbox } from './peers/peer-inbox.js';
-import { PeerTraffic } from './peers/peer-traffic.js';
-import type { TransportHandler } from './ports.js';
 import { InternalRequests } from './requests/internal-requests.js';
+import type { KvRequest } from './requests/kv-request.js';
+import { type PeerMessage, kvPeerCodec } from './peer-protocol.js';
+import { ReplicaPurger } from './erasure/replica-purger.js';
 import { RequestServer } from './requests/request-server.js';
-import { RoleManager } from './role-manager.js';
-import { ServingStatus, type ServingRefusal } from './serving-status.js';
-import { SiteTracker } from './sites/site-tracker.js';
-import { FreshnessTracker } from './stale-reads/freshness-tracker.js';
-import { StateManager } from './state/state-manager.js';
-import { describeStatus, type StatusSources } from './status.js';
-import { StepTracer } from './live-trace/step-tracer.js';
-import { WatchHub } from './watches/watch-hub.js';
-import { WatchAuthorizer } from './watches/watch-authorizer.js';
-import { decodePeerFrame, type PeerMessage } from './wire/peer-codec.js';
-import { Tracer } from './tracer.js';
+import { Store } from './store.js';
+import type { StoreServer } from './requests/store-server.js';
+import { describeHistory } from './leadership/retention.js';
 import { refusalOfCommand } from './requests/client-commands.js';
-import { createCore } from './create-core.js';
-
-const STOPPING_REFUSAL: ServingRefusal = { code: 'KVD_UNAVAILABLE', message: 'the replica is stopping' };
-/**
- * The number of ticks after the last request in which work may still be pending, such as a flush or a late response.
- */
-const IDLE_TICKS = 20;
-/**
- * The host wakes an idle replica only on every second tick. That is allowed only if an election timeout spans at least
- * this many ticks, and at least four heartbeat intervals.
- */
-const IDLE_ELECTION_TICKS_MIN = 8;
-/** The grace period after stop(), in which the next leader may still respond to requests. */
-const SHUTDOWN_GRACE_MS = 1_000;
-/** Without a leader, watches stay open for at least this long, and for at least this many election timeouts. */
-const LEADERLESS_MS_MIN = 10_000;
-const LEADERLESS_ELECTIONS = 5;
-/** The messages that replicas exchange when the cluster is idle. */
-const ROUTINE_MESSAGES: ReadonlySet<PeerMessage['type']> = new Set([
-  'heartbeat',
-  'heartbeat-answer',
-  'eager-answer',
-  'report',
-  'owner-message',
-  'ping',
-  'pong',
-  'cannot-lead',
-  'freshness-request',
-  'freshness-proof',
-]);
 
 export class Replica implements ReplicaApi, TransportHandler {
-  readonly identity: Identity;
-  /** Writes structured log lines. */
-  readonly tracer: Tracer;
-  /** Reports events to the console's live trace. */
-  readonly steps: StepTracer;
-  readonly neighbors: Neighbors;
-  readonly versions: ClusterVersionManager;
-  readonly serving: ServingStatus;
-  /** The Paxos roles that chaos testing has shut down. */
-  readonly killedRoles = new Set<PaxosRole>();
-  readonly notifier: ChangeNotifier;
-  readonly roles: RoleManager;
-  readonly inbox: PeerInbox;
-  readonly loop: MainLoop;
-  readonly internalRequests: InternalRequests;
-  /** The Paxos core. */
-  readonly node: PaxosNode;
-  readonly logDriver: LogDriver;
-  readonly traffic: PeerTraffic;
-  readonly clock: ClusterClock;
-  readonly sites: SiteTracker;
-  readonly freshness: FreshnessTracker;
+  readonly log: ReplicatedLog;
   readonly requests: RequestServer;
-  readonly watches: WatchHub;
-  readonly membership: MembershipManager;
-  readonly stateManager: StateManager;
-  readonly catchUp: CatchUpServer;
-  readonly watchAuthorizer: WatchAuthorizer;
+  readonly internalRequests: InternalRequests;
   readonly purger: ReplicaPurger;
-  readonly purgeCoordinator: PurgeCoordinator;
-  private readonly catchUpReporter: CatchUpReporter;
-  private readonly diskProber: DiskProber;
-  private readonly maintenance: LeaderMaintenance;
-  private readonly journalTrimmer: JournalTrimmer;
-  private readonly queueTimers: LeaderQueueTimers;
-  private readonly keyExpirer: KeyExpirer;
-  private readonly slowLeader: SlowLeaderMonitor;
-  private readonly statusSources: StatusSources;
-  // The host sets these: the latency of a synced write, whether the disk is full, and the next slot that an
-  // archive (a continuous backup) needs.
-  slowMs = 0;
-  isDiskFull = false;
-  logNeededFrom = (): Slot => Number.POSITIVE_INFINITY;
+  /** Null on a witness, which only forwards requests and purges its log. */
+  readonly store: Store | null;
+  private readonly scheduler: FairScheduler;
   activeArchiveNeedsFrom = (): Slot => Number.POSITIVE_INFINITY;
-  stopped = false;
-  /** The callback passed to stop(). Non-null from the moment that shutdown begins. */
-  private onStopped: (() => void) | null = null;
-  /** Ticks until stop() fails the requests that are still unanswered. */
-  private shutdownTicksLeft = 0;
-  private readonly mayBeIdle: boolean;
-  /** Ticks since the last request or message that was not routine. */
-  private idleTicks = 0;
-  private readonly toTicks = (ms: number): number => Math.max(1, Math.round(ms / this.options.tickMs));
+  // The arguments of the current tick.
+  private agreedMs = 0;
+  private hostClock: HostClock | undefined;
 
-  /** Builds the components from the lowest layer up. Each calls a higher one only through the callbacks given here. */
   constructor(
     readonly options: ReplicaOptions,
     readonly ports: ReplicaPorts,
   ) {
-    const { log, state, transport, random } = ports;
-    const { supportedVersion = CLUSTER_VERSION, tickMs, electionTimeoutMs } = options;
-    const { identity, configurations } = log.recovered;
-    this.identity = identity;
-    const { killedRoles, toTicks } = this;
-    const slowMs = (): number => this.slowMs;
-    const isDiskFull = (): boolean => this.isDiskFull;
-    const logNeededFrom = (): Slot => this.logNeededFrom();
-    const isStopped = (): boolean => this.stopped;
-
-    this.tracer = new Tracer(ports.trace, identity.replicaId);
-    this.steps = new StepTracer(identity.replicaId, ports.recorder);
-    this.neighbors = new Neighbors(identity, options, configurations.at(-1)?.configuration);
-    this.versions = new ClusterVersionManager(
-      supportedVersion,
-      identity,
-      this.neighbors,
-      () => this.node,
-      options.holdUpgrade,
-    );
-    const { tracer, steps, neighbors, versions } = this;
-    this.node = createCore({
-      identity,
-      options,
-      ports,
-      versions,
-      neighbors,
-      toTicks,
-      mayServe: () => !this.serving.isStateBehindLog,
-      wantsChosenNotice: () =>
-        (this.watches.size > 0 || this.requests.staleReads.wantsChosenNotice) &&
-        versions.supportsNotices(this.node.leader),
-      campaignDelayTicks: () => this.membership.preference.campaignDelayTicks,
-      isQuorumDistant: () => this.sites.isQuorumDistant,
+    const state = 'revision' in ports.state ? ports.state : null;
+    this.scheduler = new FairScheduler(options.tickMs, () => this.log.steps.nowMs());
+    this.log = new ReplicatedLog(options, ports, this.createService());
+    const { log, scheduler } = this;
+    const { node, versions, logDriver, toTicks, stateManager } = log;
+    const tracer = new Tracer(ports.trace, log.identity.replicaId);
+    this.requests = new RequestServer({
+      log,
+      state,
+      scheduler,
+      readStale: (pending) => this.serverFor(pending)?.readStale(pending),
     });
-    this.logDriver = new LogDriver(log, {
-      onPersisted: (marker, deferredMessages, persist) =>
-        this.loop.onPersisted(marker, deferredMessages, persist),
-      onLogFailure: (error) => this.loop.onLogFailure(error),
-    });
-    const { node, logDriver } = this;
-    this.traffic = new PeerTraffic(
-      logDriver,
-      transport,
-      (peer) =>
-        versions.supportsNotices(peer)
-          ? { ballot: node.leadingBallot ?? ZERO_BALLOT, appliedThrough: state.appliedThrough }
-          : null,
-      (peer, type) => node.mayDelay(peer, type),
-    );
-    this.clock = new ClusterClock(tickMs, electionTimeoutMs);
-    this.catchUp = new CatchUpServer(log, logDriver, () => node.chosenThrough, {
-      send: (to, message) => this.loop.respondToFetch(to, message),
-      persistChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
-      onReadFailure: (error) => tracer.event('error', 'log-read-failed', { error: error.message }),
-    });
-    const { traffic, clock, catchUp } = this;
-    this.sites = new SiteTracker({ identity, options, ports, node, neighbors, traffic, slowMs, toTicks });
-    this.freshness = new FreshnessTracker({ identity, options, ports, node, neighbors, traffic });
-    const { sites, freshness } = this;
-
-    // Membership and the state
-    this.membership = new MembershipManager({
-      identity,
-      options,
-      ports,
-      tracer,
-      node,
-      logDriver,
-      neighbors,
-      versions,
-      traffic,
-      sites,
-      slowMs,
-      isDiskFull,
-      toTicks,
-      canLead: () => this.onStopped === null && !this.isDiskFull && this.serving.canLead,
-      durableThrough: () => this.stateManager.durableThrough,
-      retryRequest: (pending, why) => this.requests.retry(pending, why),
-      onFailure: (failure) => this.loop.onFailure(failure),
-    });
-    const { membership } = this;
-    this.diskProber = new DiskProber({
-      node,
-      logDriver,
-      slowMs,
-      toTicks,
-      isPreferredToLeader: () => membership.preference.isPreferredToLeader,
-    });
-    this.stateManager = new StateManager({
-      options,
-      ports,
-      tracer,
-      node,
-      logDriver,
-      neighbors,
-      traffic,
-      logNeededFrom,
-      isStopped,
-      toTicks,
-      membership,
-      purgeThrough: () => this.purger.truncateThrough,
-      purgedRevision: () => this.purger.purgedRevision,
-      onUnscrubbedSnapshot: (snapshot) => this.purger.onUnscrubbedSnapshot(snapshot),
-      onApplied: (entry, results) => this.loop.onApplied(entry, results),
-      onSkipped: (slot) => this.loop.onSkipped(slot),
-      onTrustChanged: (error) => this.loop.onTrustChanged(error),
-      onProgress: () => this.loop.onProgress(),
-    });
-    const { stateManager } = this;
-    this.serving = new ServingStatus({
-      identity,
-      options,
-      ports,
-      node,
-      logDriver,
-      killedRoles,
-      stateManager,
-    });
-    const { serving } = this;
+    this.internalRequests = new InternalRequests({ node, versions, requests: this.requests });
     this.purger = new ReplicaPurger({
       options,
       ports,
+      state,
       tracer,
       node,
       logDriver,
       toTicks,
-      isStopped,
       stateManager,
+      isStopped: () => log.stopped,
       activeArchiveNeedsFrom: () => this.activeArchiveNeedsFrom(),
     });
-    const { purger } = this;
-    this.catchUpReporter = new CatchUpReporter({
-      node,
-      logDriver,
-      neighbors,
-      versions,
-      traffic,
-      toTicks,
-      receiver: stateManager.receiver,
-    });
+    const { internalRequests, purger } = this;
+    this.store =
+      state && new Store({ log, state, options, ports, tracer, scheduler, internalRequests, purger });
+  }
 
-    // Requests and watches
-    // Random, so that a late response to a request forwarded before a restart matches no new request.
-    const firstForwardId = 1 + Math.floor(random() * 2 ** 48);
-    this.requests = new RequestServer(
-      {
-        identity,
-        options,
-        steps,
-        neighbors,
-        versions,
-        traffic,
-        toTicks,
-        ports,
-        node,
-        clock,
-        sites,
-        freshness,
-        membership,
-        stateManager,
-        serving,
-        sendInternal: (command, done) => this.internalRequests.send(command, done),
-        expireNow: () => this.keyExpirer.startRound(),
-        purgeProgress: () => this.purgeCoordinator.progress,
-        drain: () => this.loop.drain(),
-      },
-      firstForwardId,
-    );
-    const { requests } = this;
-    this.internalRequests = new InternalRequests({ ports, node, versions, requests });
-    this.watches = this.createWatchHub();
-    this.watchAuthorizer = new WatchAuthorizer(state, this.watches, tracer, tickMs);
-    const { watches, watchAuthorizer } = this;
-
-    // The leader's background work
-    this.maintenance = new LeaderMaintenance(
-      state,
-      tickMs,
-      this.internalRequests.propose,
-      () => this.versions.current,
-      options.history,
-    );
-    this.journalTrimmer = new JournalTrimmer(state, tickMs, this.internalRequests.propose);
-    this.keyExpirer = new KeyExpirer({
-      state,
-      tickMs,
-      clock: requests.leaderClock,
-      clusterVersion: () => versions.current,
-      hasWaitingReads: () => requests.expiryBarrier.hasWaitingReads,
-      isLeading: () => !this.stopped && this.node.isEstablished,
-      propose: this.internalRequests.propose,
-      drain: () => this.loop.drain(),
-      onReadFailure: (error) => this.stateManager.onReadFailure(error),
-    });
-    this.queueTimers = new LeaderQueueTimers(
-      state,
-      // Without a cron evaluator from the host, cron schedules never fire.
-      ports.nextTime ?? (() => ({ kind: 'never' })),
-      this.internalRequests.propose,
-      this.tracer,
-      (error) => this.stateManager.onReadFailure(error),
-    );
-    this.purgeCoordinator = new PurgeCoordinator({
-      identity,
-      options,
-      ports,
-      node,
-      neighbors,
-      traffic,
-      toTicks,
-      membership,
-      ownPurger: purger,
-      propose: this.internalRequests.propose,
-    });
-    const { purgeCoordinator } = this;
-    const { progress } = membership;
-    this.slowLeader = new SlowLeaderMonitor({ identity, options, tracer, node, slowMs }, progress);
-    this.mayBeIdle = progress.electionTicks >= Math.max(IDLE_ELECTION_TICKS_MIN, 4 * progress.reportTicks);
-
-    // The components that drive the others
-    this.notifier = new ChangeNotifier({
-      ports,
-      tracer,
-      steps,
-      node,
-      logDriver,
-      neighbors,
-      membership,
-      serving,
-      requests,
-    });
-    const { notifier } = this;
-    this.loop = new MainLoop({
-      identity,
-      options,
-      ports,
-      tracer,
-      steps,
-      node,
-      logDriver,
-      traffic,
-      killedRoles,
-      isStopped,
-      membership,
-      stateManager,
-      requests,
-      watches,
-      watchAuthorizer,
-      catchUp,
-      purgeCoordinator,
-      notifier,
-      finishStop: () => this.finishStop(),
-    });
-    this.roles = new RoleManager({
-      ports,
-      tracer,
-      steps,
-      node,
-      logDriver,
-      killedRoles,
-      stateManager,
-      watches,
-      loop: this.loop,
-    });
-    this.inbox = new PeerInbox({
-      ports,
-      steps,
-      node,
-      traffic,
-      membership,
-      stateManager,
-      requests,
-      notifier,
-      sites,
-      freshness,
-      purger,
-      purgeCoordinator,
-      catchUpReporter: this.catchUpReporter,
-    });
-    this.statusSources = {
-      identity,
-      options,
-      ports,
-      node,
-      logDriver,
-      neighbors,
-      versions,
-      sites,
-      membership,
-      killedRoles,
-      isStopped,
-      stateManager,
-      serving,
-      requests,
-      watches,
+  private createService(): LogService {
+    return {
+      codec: kvPeerCodec,
+      scheduler: this.scheduler,
+      hooks: this.createHooks(),
+      onForwarded: (from, forward: ForwardedRequest<Request>, sink) =>
+        this.requests.onForwarded(from, forward, sink),
+      intercept: (pending: KvRequest) => this.requests.intercept(pending),
+      handleAsLeader: (pending: KvRequest) => this.serverFor(pending)?.handleAsLeader(pending),
+      serve: (pending: KvRequest, slot) => this.serverFor(pending)?.serve(pending, slot),
+      batchTimeMs: () => this.store?.server.leaderClock.batchMs ?? 0,
+      mayPropose: () => this.store?.server.leaderClock.mayPropose ?? false,
+      mayForward: () => this.requests.mayForward,
+      forwardedTenantOf: (pending: KvRequest, to) => this.requests.forwardedTokenOf(pending, to),
+      senderOf: ({ tenant }) => this.requests.nameOf(tenant),
     };
   }
 
-  private createWatchHub(): WatchHub {
-    const { tickMs, electionTimeoutMs } = this.options;
-    const leaderlessMs = Math.max(LEADERLESS_MS_MIN, LEADERLESS_ELECTIONS * electionTimeoutMs);
-    return new WatchHub(this.ports.state, this.tracer, {
-      tickMs,
-      leaderlessMs,
-      requestCurrentRevision: (callback) =>
-        this.internalRequests.requestCurrentRevision(leaderlessMs, callback),
-      onStateFailure: (error) => this.stateManager.onReadFailure(error),
-    });
+  private createHooks(): LogHooks {
+    return {
+      onLeaderTick: (clusterMs) => this.store?.tickAsLeader({ clusterMs, wallMs: this.agreedMs }),
+      onTick: () => {
+        this.purger.tick();
+        this.store?.purgeCoordinator.tick();
+        this.store?.server.setAgreedTime(this.agreedMs, this.hostClock);
+        this.requests.tick();
+      },
+      afterTick: () => this.store?.afterTick(),
+      afterSubmit: () => this.store?.afterSubmit(),
+      afterApply: () => this.store?.afterApply(),
+      afterReads: () => {
+        this.requests.staleReads.pump();
+        this.store?.server.pump();
+      },
+      onApplied: (slot) => {
+        this.log.steps.onApplied(slot, this.store?.state.revision ?? 0);
+        this.store?.server.reader.onApplied(slot);
+      },
+      onStateReplaced: () => this.store?.watches.onStateReplaced(),
+      onStateDistrusted: (reason) => this.store?.onStateDistrusted(reason),
+      isFollowingLog: () => this.store !== null && this.store.watches.size > 0,
+      wantsChosenNotice: () => this.requests.staleReads.wantsChosenNotice,
+      truncateThrough: () => this.purger.truncateThrough,
+      createInstaller: () => this.ports.state.createInstaller(this.purger.purgedRevision),
+      onSnapshotRefused: (snapshot) => this.purger.onSnapshotRefused(snapshot),
+      onPeerMessage: (from, message: PeerMessage) => this.onPurgeMessage(from, message),
+      onStopping: () => this.store?.watches.endAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message),
+    };
   }
 
-  /** Called once, before any input. Reports what the replica knows to the host, and resumes from where it stopped. */
-  start(): void {
-    this.stateManager.finishInstall(this.ports.log.recovered);
-    this.notifier.checkConfiguration();
-    this.tracer.event('info', 'replica-start', {
-      ...this.identity,
-      chosenThrough: this.node.chosenThrough,
-    });
-    this.steps.record({ type: 'started' });
-    this.loop.drain();
+  /** On a witness, fails the request and returns null. */
+  private serverFor(pending: KvRequest): StoreServer | null {
+    if (this.store !== null) return this.store.server;
+    pending.fail(WITNESS_REFUSAL.code, WITNESS_REFUSAL.message);
+    return null;
   }
 
-  /** The log on disk holds the chosen slots above `cutThrough` (where it is truncated) through `chosenThrough`. */
-  get heldSlots(): { readonly cutThrough: Slot; readonly chosenThrough: Slot } {
-    const { truncatedThrough, chosenThrough, hasFailed } = this.logDriver;
-    return { cutThrough: truncatedThrough, chosenThrough: hasFailed ? 0 : chosenThrough };
+  private onPurgeMessage(from: Identity, message: PeerMessage): void {
+    if (message.type === 'purge') {
+      this.purger.onTarget(from.replicaId, message);
+      this.log.traffic.sendForService(from.replicaId, this.purger.status);
+    } else if (message.type === 'purge-status') this.store?.purgeCoordinator.onStatus(from, message);
+    else if (message.type === 'catch-up-progress') this.purger.laggingPeers.onProgress(from, message);
   }
 
-  // Inputs
-
-  /**
-   * `wallMs` is this machine's clock. `agreedMs` is the wall-clock time that is recorded in the log and starts jobs.
-   */
   tick(wallMs: number, agreedMs = wallMs, clock?: HostClock): void {
-    if (this.stopped) return;
-    this.idleTicks += 1;
-    // A large message that is still arriving shows that its sender is alive, and may be delaying other messages.
-    for (const peer of this.ports.transport.peersWithPartialFrames()) {
-      this.node.step({ type: 'arriving', peer });
-      this.stateManager.receiver.onPartialFrame(peer);
-    }
-    this.freshness.tick();
-    this.node.step({ type: 'tick' });
-    // Tell waiting followers of chosen slots that no later proposal has announced.
-    if (this.node.hasPendingNotice) this.node.step({ type: 'tell-chosen' });
-    const { leadingBallot } = this.node;
-    if (leadingBallot !== null) {
-      this.clock.startLeadership(leadingBallot, this.ports.state.clusterMs);
-      this.clock.tick(this.node.confirmedRound);
-      // Established: this leader knows everything that was chosen under older ballots.
-      if (this.node.isEstablished) {
-        const nowMs = this.clock.read(this.ports.state.clusterMs);
-        this.maintenance.tick(nowMs);
-        this.journalTrimmer.tick(nowMs);
-        this.keyExpirer.tick();
-        this.queueTimers.tick({ clusterMs: nowMs, wallMs: agreedMs }, this.versions.current);
-      }
-    }
-    this.sites.tick();
-    this.membership.tick();
-    this.slowLeader.tick();
-    this.diskProber.tick();
-    this.serving.tick();
-    this.stateManager.tick();
-    this.catchUpReporter.tick();
-    this.purger.tick();
-    this.purgeCoordinator.tick();
-    this.requests.tick(wallMs, agreedMs, clock);
-    this.watches.tick(this.node.leader !== 0);
-    this.watchAuthorizer.tick(wallMs);
-    this.shutdownTicksLeft -= 1;
-    this.loop.drain();
+    this.agreedMs = agreedMs;
+    this.hostClock = clock;
+    this.log.tick(wallMs);
   }
 
   /**
@@ -543,46 +170,31 @@ export class Replica implements ReplicaApi, TransportHandler {
    * they have work in progress.
    */
   runTimers(clock: HostClock): boolean {
-    if (this.stopped) return false;
-    const wallMs = clock.peekMs();
-    this.requests.setAgreedTime(wallMs, clock);
-    const { leadingBallot, isEstablished } = this.node;
-    if (leadingBallot === null || !isEstablished) return false;
-    this.loop.applyDeferredSlots();
-    const { clusterMs } = this.ports.state;
-    this.clock.startLeadership(leadingBallot, clusterMs);
-    this.keyExpirer.startRound();
-    this.queueTimers.tick({ clusterMs: this.clock.read(clusterMs), wallMs }, this.versions.current);
-    const isBusy = this.keyExpirer.isBusy || this.queueTimers.isBusy;
-    this.loop.drain();
-    return isBusy;
-  }
-
-  get isIdle(): boolean {
-    return this.mayBeIdle && this.idleTicks >= IDLE_TICKS;
+    return !this.log.stopped && this.store !== null && this.store.runTimers(clock);
   }
 
   request(sink: ReplySink, requestId: number, request: Request): void {
-    this.idleTicks = 0;
-    this.loop.applyDeferredSlots();
-    const refusal = this.onStopped ? STOPPING_REFUSAL : refusalOfCommand(request);
+    this.log.wake();
+    const refusal = this.log.isStopping ? STOPPING_REFUSAL : refusalOfCommand(request);
     if (refusal !== null) {
       sink.reply(requestId, errorResponse(refusal.code, refusal.message));
       return;
     }
     // `false`: the request comes from a client, and was not forwarded by a peer.
     const pending = rethrowAsInternalError(() => this.requests.request(sink, requestId, request, false));
-    if (request.type === 'mutate' && pending !== null) this.watches.onMutation(pending);
-    this.loop.drainAtEndOfTurn();
+    if (request.type === 'mutate' && pending !== null) this.store?.watches.onMutation(pending);
+    this.log.loop.drainAtEndOfTurn();
   }
 
   dropRequests(sink: ReplySink, requestId?: number): void {
-    this.requests.dropRequests(sink, requestId);
-    if (!this.stopped && this.requests.hasWork) this.loop.drainAtEndOfTurn();
+    const { log } = this;
+    log.requests.dropRequests(sink, requestId);
+    if (requestId === undefined) this.store?.server.presence.onClosed(sink);
+    if (!log.stopped && log.requests.hasWork) log.loop.drainAtEndOfTurn();
   }
 
   refusalOf(requiredPermissions: readonly RequiredPermission[], token: TokenId): Refusal | null {
-    return this.ports.state.refusalOf(() => requiredPermissions, token, this.requests.wallMs);
+    return this.store?.state.refusalOf(() => requiredPermissions, token, this.log.requests.wallMs) ?? null;
   }
 
   chargeRateLimit(token: TokenId): string | null {
@@ -590,42 +202,45 @@ export class Replica implements ReplicaApi, TransportHandler {
   }
 
   watch(sink: WatchSink, watchId: number, request: WatchRequest): void {
-    this.idleTicks = 0;
-    this.loop.applyDeferredSlots();
-    const { serving, watchAuthorizer } = this;
-    const refusal = this.onStopped
+    const { log, store } = this;
+    log.wake();
+    const refusal = log.isStopping
       ? STOPPING_REFUSAL
-      : (serving.refusal ?? serving.localReadRefusal ?? watchAuthorizer.refusalOf(sink, request));
-    if (refusal === null) {
-      rethrowAsInternalError(() => this.watches.open(sink, watchId, request));
-      this.loop.drainAtEndOfTurn();
-    } else sink.notify(watchId, { type: 'ended', ...refusal, resumeRevision: request.fromRevision });
+      : (log.serving.readRefusal ?? store?.watchAuthorizer.refusalOf(sink, request));
+    if (refusal) sink.notify(watchId, { type: 'ended', ...refusal, resumeRevision: request.fromRevision });
+    else {
+      rethrowAsInternalError(() => store?.watches.open(sink, watchId, request));
+      log.loop.drainAtEndOfTurn();
+    }
   }
 
   unwatch(sink: WatchSink, watchId: number): void {
-    this.watches.close(sink, watchId);
+    this.store?.watches.close(sink, watchId);
   }
 
   dropWatches(sink: WatchSink): void {
-    this.watches.dropWatches(sink);
+    this.store?.watches.dropWatches(sink);
   }
 
   deliveredThrough(sink: WatchSink): Revision | null {
-    return this.watches.deliveredThrough(sink);
+    return this.store === null ? 0 : this.store.watches.deliveredThrough(sink);
   }
 
-  onPeerFrame(from: Identity, bytes: Uint8Array): number {
-    if (this.stopped) return 0;
-    let messages = 0;
-    let hasOnlyAccepts = true;
-    decodePeerFrame(bytes, ({ marker, message }) => {
-      messages += 1;
-      hasOnlyAccepts &&= message.type === 'accept';
-      if (!ROUTINE_MESSAGES.has(message.type)) this.idleTicks = 0;
-      rethrowAsInternalError(() => this.inbox.dispatch(from, marker, message));
-    });
-    this.loop.drain(hasOnlyAccepts ? 'may-defer-apply' : 'apply-now');
-    return messages;
+  status(): ReplicaStatus {
+    const { store, requests } = this;
+    const { members, ...status } = this.log.status();
+    // The auth tokens that cause the most load, by name.
+    const busiest = this.scheduler.busiest((token) => requests.nameOf(token));
+    return {
+      ...status,
+      revision: store?.state.revision ?? 0,
+      needsToken: requests.isAuthEnabled,
+      ...(busiest.length > 0 && { busiest }),
+      watches: store?.watches.size ?? 0,
+      compactRevision: store?.state.compactRevision ?? 0,
+      history: describeHistory(store?.state ?? null, this.options.history),
+      members,
+    };
   }
 
   onPeerConnected(
@@ -635,93 +250,84 @@ export class Replica implements ReplicaApi, TransportHandler {
     supportedVersion: number,
     holdsUpgrade = false,
   ): void {
-    this.neighbors.onConnected(from, address, supportedVersion, holdsUpgrade);
-    this.sites.onConnected();
-    this.purgeCoordinator.onConnected(from);
-    this.membership.onConnected(from);
-    if (clusterId !== '') this.node.onClusterExists();
-    this.notifier.updatePeers();
-    this.notifier.notifyHost();
+    this.store?.purgeCoordinator.onConnected(from);
+    this.log.onPeerConnected(from, address, clusterId, supportedVersion, holdsUpgrade);
   }
 
-  isLeading(): boolean {
-    return this.node.isEstablished;
+  stop(done: () => void): void {
+    this.log.stop(() => {
+      this.store?.watches.stop();
+      done();
+    });
   }
 
-  onDuplicateGone(from: Identity): void {
-    // Two processes ran on copies of the peer's data directory, so the survivor's votes must not count. Pretend to have
-    // seen an impossibly high marker (log write number) from it, so that its directory counts as rolled back. The peer
-    // is notified in response to its next message.
-    this.node.step({ type: 'marker-heard', from, marker: Number.MAX_SAFE_INTEGER });
+  // The rest concerns only the log.
+
+  get isIdle(): boolean {
+    return this.log.isIdle;
+  }
+
+  get slowMs(): number {
+    return this.log.slowMs;
+  }
+
+  set slowMs(value: number) {
+    this.log.slowMs = value;
+  }
+
+  get isDiskFull(): boolean {
+    return this.log.isDiskFull;
+  }
+
+  set isDiskFull(value: boolean) {
+    this.log.isDiskFull = value;
+  }
+
+  get logNeededFrom(): () => Slot {
+    return this.log.logNeededFrom;
+  }
+
+  set logNeededFrom(value: () => Slot) {
+    this.log.logNeededFrom = value;
+  }
+
+  start(): void {
+    this.log.start();
+  }
+
+  onPeerFrame(from: Identity, bytes: Uint8Array): number {
+    return this.log.onPeerFrame(from, bytes);
   }
 
   onPeerDisconnected(from: Identity): void {
-    if (this.stopped || !this.neighbors.onDisconnected(from)) return;
-    this.sites.onDisconnected(from);
-    this.notifier.updatePeers();
-    this.notifier.notifyHost();
-    // Another process with the same id may still be connected.
-    if (this.neighbors.has(from.replicaId)) return;
-    if (this.node.leader === from.replicaId)
-      this.steps.setCampaignReason(`the connection to the leader, replica ${from.replicaId}, closed`);
-    this.node.step({ type: 'disconnected', peer: from.replicaId });
-    this.requests.onForwardsLost(from.replicaId, 'the connection to the leader closed');
-    this.loop.drain();
-    this.notifier.notifyHost();
+    this.log.onPeerDisconnected(from);
+  }
+
+  onDuplicateGone(from: Identity): void {
+    this.log.onDuplicateGone(from);
+  }
+
+  isLeading(): boolean {
+    return this.log.isLeading();
   }
 
   campaign(): void {
-    this.steps.setCampaignReason('it was instructed to campaign');
-    this.node.step({ type: 'campaign' });
-    this.loop.drain();
+    this.log.campaign();
   }
 
   killRole(role: PaxosRole): void {
-    if (!this.stopped) this.roles.kill(role);
-    this.loop.drain();
+    this.log.killRole(role);
   }
 
   restoreRole(role: PaxosRole): void {
-    if (!this.stopped) this.roles.restore(role);
+    this.log.restoreRole(role);
   }
 
   recoverLog(done: (error: Error | null) => void): void {
-    this.roles.recoverLog(done);
-  }
-
-  status(): ReplicaStatus {
-    return describeStatus(this.statusSources);
+    this.log.recoverLog(done);
   }
 
   sendToHost(to: ReplicaId, topic: string, body: Uint8Array): boolean {
-    if (this.stopped || !this.neighbors.supports(to, 'host-messages')) return false;
-    return this.traffic.send(to, { type: 'owner-message', topic, body });
-  }
-
-  // Shutdown
-
-  stop(done: () => void): void {
-    if (this.onStopped || this.stopped) return;
-    this.loop.applyDeferredSlots();
-    this.onStopped = done;
-    this.tracer.event('info', 'replica-stop');
-    this.node.step({ type: 'transfer', to: this.membership.progress.successor });
-    this.node.killRole('proposer');
-    if (!this.logDriver.hasFailed) this.stateManager.applier.flush();
-    if (this.neighbors.ids.length > 0) this.shutdownTicksLeft = this.toTicks(SHUTDOWN_GRACE_MS);
-    this.watches.endAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message);
-    this.loop.drain();
-  }
-
-  /** Completes the shutdown once all requests are answered and everything is flushed. */
-  private finishStop(): void {
-    if (!this.onStopped || this.stopped || this.stateManager.applier.isFlushing) return;
-    if (this.requests.unanswered > 0 && this.shutdownTicksLeft > 0) return;
-    this.steps.record({ type: 'stopped' });
-    this.stopped = true;
-    this.requests.failAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message);
-    this.watches.stop();
-    this.stateManager.close();
-    this.onStopped();
+    return this.log.sendToHost(to, topic, body);
   }
 }

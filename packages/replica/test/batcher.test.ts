@@ -1,10 +1,11 @@
 import type { Value } from '@kvd/paxos';
 import type { Response } from '@kvd/protocol';
 import { test } from 'tap';
-import { Batcher } from '../src/requests/batcher.js';
-import { ClusterClock } from '../src/leadership/cluster-clock.js';
+import type { PendingRequest } from '@kvd/log';
+import { Batcher } from '../../log/src/requests/batcher.js';
+import { ClusterClock } from '../../log/src/leadership/cluster-clock.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
-import { PendingRequest } from '../src/requests/pending-request.js';
+import { KvRequest } from '../src/requests/kv-request.js';
 
 const LIMITS = { batchBytes: 1_000, batchCommands: 100, queueBytesMax: 10_000 };
 const NOOP: Value = { type: 'noop' };
@@ -21,7 +22,7 @@ class Leader {
     for (let i = 0; i < count; i += 1) {
       const request = { type: 'mutate', timeoutMs: 1_000, command: new Uint8Array([i]) } as const;
       const sink = { reply: (_id: number, response: Response) => void this.answers.push(response) };
-      this.batcher.add(new PendingRequest(sink, i, request, 10, false, { count: 0 }, 0), request.command);
+      this.batcher.add(new KvRequest(sink, i, request, 10, false, { count: 0 }, 0), request.command);
     }
   }
 

@@ -1,14 +1,5 @@
 /** Unit tests of individual replica components: the cluster clock, state hashes, the log, and how requests complete. */
-import {
-  ConfigurationHistory,
-  type Envelope,
-  type Message,
-  type PaxosNode,
-  type Persist,
-  type RecoveredLog,
-  type ReplicaId,
-  ZERO_BALLOT,
-} from '@kvd/paxos';
+import { ConfigurationHistory, type PaxosNode, type ReplicaId } from '@kvd/paxos';
 import {
   decodeCommand,
   encodeCommand,
@@ -24,63 +15,27 @@ import {
 } from '@kvd/protocol';
 import { test } from 'tap';
 import type { ReplySink } from '../src/api.js';
-import { CatchUpServer } from '../src/log/catch-up.js';
-import { ClusterClock } from '../src/leadership/cluster-clock.js';
-import { SPLIT, StateDigests } from '../src/state/state-digests.js';
 import { LeaderMaintenance } from '../src/leadership/leader-maintenance.js';
 import { JournalTrimmer } from '../src/leadership/journal-trimmer.js';
-import { LogDriver } from '../src/log/log-driver.js';
-import { LogWindow } from '../src/log/log-window.js';
-import { PendingRequest } from '../src/requests/pending-request.js';
-import { ClusterVersionManager, type VersionCheck } from '../src/membership/cluster-version-manager.js';
-import { Neighbors } from '../src/peers/neighbors.js';
+import { KvRequest } from '../src/requests/kv-request.js';
+import { ClusterVersionManager } from '../../log/src/membership/cluster-version-manager.js';
+import { type VersionCheck, VersionGate } from '../src/requests/version-gate.js';
+import { Neighbors } from '../../log/src/peers/neighbors.js';
 import { compactionTargets } from '../src/leadership/retention.js';
-import type { HistoryMark, LogStore, StateMachine } from '../src/ports.js';
-import type { MessageOf } from '../src/wire/peer-codec.js';
+import type { HistoryMark, KvStateMachine } from '../src/ports.js';
+import { type MessageOf, kvPeerCodec } from '../src/peer-protocol.js';
 import { type RequestServerDependencies, RequestServer } from '../src/requests/request-server.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
 import { StateReader } from '../src/requests/state-reader.js';
-import { SnapshotReceiver } from '../src/state/snapshot-receiver.js';
-import { StepTracer } from '../src/live-trace/step-tracer.js';
-import { ForwardDeduplicator } from '../src/requests/forward-deduplicator.js';
+import { StepTracer } from '../../log/src/live-trace/step-tracer.js';
 import { NO_EXPIRY } from './no-expiry.js';
+import { RequestRouter, type RequestRouterDependencies } from '../../log/src/requests/request-router.js';
 
 const KEEP_ALL = { keepRevisions: 0, keepMs: 0 };
 const NOT_COMPACTED = { compactRevision: 0, compactRevisionOf: () => 0 };
 
 const codeOf = (response: Response | undefined): string =>
   response?.type === 'error' ? response.code : 'no error';
-
-test('cluster time advances by at most one election timeout per confirmed round', (t) => {
-  const clock = new ClusterClock(20, 100);
-  clock.startLeadership({ counter: 1, replicaId: 1 }, 5000);
-  clock.tick(0);
-  t.equal(clock.read(5000), 5000, 'without a confirmed round it stands still');
-  for (let i = 0; i < 50; i++) clock.tick(1);
-  t.equal(clock.read(5000), 5100, 'one round is worth 100 ms however many ticks follow');
-  clock.tick(2);
-  t.equal(clock.read(5000), 5120);
-  t.equal(clock.read(9000), 9000, 'it never runs behind the state');
-  t.end();
-});
-
-test("a new leadership starts at the state's cluster time, with no allowance to advance it", (t) => {
-  const clock = new ClusterClock(20, 100);
-  const ballot = (counter: number) => ({ counter, replicaId: 1 });
-  clock.startLeadership(ballot(1), 0);
-  clock.tick(1);
-  clock.startLeadership(ballot(2), 700);
-  clock.tick(0);
-  t.equal(clock.read(700), 700);
-  // The replica led alone through an idle period. Meanwhile another leader took over at time 700, and granted leases
-  // based on that time.
-  for (let round = 1; round <= 100; round++) clock.tick(round);
-  clock.startLeadership(ballot(2), 750);
-  t.equal(clock.read(750), 2700, 'it is the same leadership');
-  clock.startLeadership(ballot(3), 750);
-  t.equal(clock.read(750), 750, 'time that was in no batch is forgotten');
-  t.end();
-});
 
 test('a lease granted just before a tick lives for its full TTL', (t) => {
   const ended: number[] = [];
@@ -90,7 +45,7 @@ test('a lease granted just before a tick lives for its full TTL', (t) => {
   const state = { dueLeases, authState, retention: KEEP_ALL, ...NOT_COMPACTED };
   let nowMs = 0;
   const housekeeper = new LeaderMaintenance(
-    state as unknown as StateMachine,
+    state as unknown as KvStateMachine,
     50,
     () => ended.push(nowMs),
     () => 0,
@@ -114,7 +69,7 @@ test('the cluster time is proposed only while there are leases and no writes, an
   const told: number[] = [];
   let nowMs = 0;
   const housekeeper = new LeaderMaintenance(
-    state as unknown as StateMachine,
+    state as unknown as KvStateMachine,
     50,
     (command, done) => {
       t.match(decodeCommand(command), { type: 'expire-leases', leases: [] });
@@ -156,20 +111,20 @@ test('history is retained as configured, by default for a week within a size lim
       revisions: revisions * i,
       bytes: bytes * i,
     }));
-  const stateOf = (keepRevisions: number, keepMs: number, bytes = 1): StateMachine => {
+  const stateOf = (keepRevisions: number, keepMs: number, bytes = 1): KvStateMachine => {
     const marks = { user: hourly(bytes * MiB), system: hourly(bytes * MiB) };
     const state = { revision: 240_000, compactRevision: 0, retention: { keepRevisions, keepMs }, marks };
-    return state as unknown as StateMachine;
+    return state as unknown as KvStateMachine;
   };
   const usual = [100_000, 300_000] as const;
-  const at = (state: StateMachine, level = 6, bounds = { ms: 168 * HOUR, bytes: 512 * MiB }) =>
+  const at = (state: KvStateMachine, level = 6, bounds = { ms: 168 * HOUR, bytes: 512 * MiB }) =>
     compactionTargets(state, 240 * HOUR, level, bounds);
   t.same(at(stateOf(...usual)), { all: 72_000, system: 140_000 }, 'a week, and 100,000 revisions');
   t.same(at(stateOf(...usual, 8)), { all: 176_000, system: 176_000 }, 'what fits into 512 MiB');
   t.same(at(stateOf(...usual, 1_000)), { all: 239_000, system: 239_000 }, 'the latest change always stays');
   t.same(at(stateOf(...usual), 5), { all: 140_000, system: 0 }, 'older members go on as they did');
   t.same(at(stateOf(50_000, 0, 1_000)), { all: 190_000, system: 0 }, 'an old policy has no size limit');
-  const limited = (state: StateMachine) => at(Object.assign(state, { isRetentionSizeLimited: true }));
+  const limited = (state: KvStateMachine) => at(Object.assign(state, { isRetentionSizeLimited: true }));
   t.same(limited(stateOf(0, 720 * HOUR, 8)), { all: 176_000, system: 176_000 }, 'a new one has');
   t.same(limited(stateOf(0, 200 * HOUR)), { all: 40_000, system: 0 }, 'and within it, the policy decides');
   t.same(at(stateOf(0, 24 * HOUR, 1_000)), { all: 216_000, system: 0 });
@@ -189,7 +144,7 @@ test('a leader trims journals in chunks that one command may delete, and deletes
     { prefix: 'b/', before: 2 },
   ];
   let asked = 0;
-  const state: Pick<StateMachine, 'expiredJournalEntries'> = {
+  const state: Pick<KvStateMachine, 'expiredJournalEntries'> = {
     expiredJournalEntries: (_, only) => surplus.filter(({ prefix }) => only?.includes(prefix) ?? true),
   };
   const trimmer = new JournalTrimmer(state, 100, (bytes, done) => {
@@ -229,7 +184,7 @@ test('a round of journal trimming stops when the retention is raised or the repl
   let surplus = Array.from({ length: 50_000 }, (_, i) => ({ prefix: `${i}/`, before: 10 }));
   const waiting: ((response: Response) => void)[] = [];
   let isBusy = true;
-  const state: Pick<StateMachine, 'expiredJournalEntries'> = {
+  const state: Pick<KvStateMachine, 'expiredJournalEntries'> = {
     expiredJournalEntries: (_, only) => (only === undefined ? surplus : surplus.slice(0, 1)),
   };
   let asked = 0;
@@ -253,207 +208,14 @@ test('a round of journal trimming stops when the retention is raised or the repl
   t.end();
 });
 
-test("a replica whose state hash differs from the majority's detects it, and the majority continues", (t) => {
-  const [leader, follower, wrong] = [new StateDigests(), new StateDigests(), new StateDigests()];
-  leader.onApplied(1024, () => 'aa');
-  follower.onApplied(1024, () => 'aa');
-  wrong.onApplied(1024, () => 'bb');
-  leader.onPeer(2, follower.latest);
-  leader.onPeer(3, wrong.latest);
-  const verdict = leader.tally(1, [1, 2, 3]);
-  t.same(verdict, { slot: 1024, hash: 'aa' });
-  t.equal(follower.compare(verdict), 'agrees');
-  t.equal(leader.compare(verdict), 'agrees');
-  t.equal(wrong.compare(verdict), 'contradicted');
-  t.end();
-});
-
-test('if all replicas responded and no hash has a majority, all of them stop', (t) => {
-  const leader = new StateDigests();
-  leader.onApplied(1024, () => 'aa');
-  t.same(leader.tally(1, [1, 2]), { slot: 0, hash: '' }, 'not before all have answered');
-  leader.onPeer(2, { slot: 1024, hash: 'bb' });
-  const verdict = leader.tally(1, [1, 2]);
-  t.same(verdict, { slot: 1024, hash: SPLIT });
-  t.equal(leader.compare(verdict), 'split');
-  leader.onPeer(2, new StateDigests().latest);
-  t.same(leader.tally(1, [1, 2]), { slot: 0, hash: '' }, 'its state has been replaced');
-  t.end();
-});
-
-test('hashes are compared at every 1,024th slot only', (t) => {
-  const digests = new StateDigests();
-  digests.onApplied(1000, () => {
-    throw new Error('no hash is asked for');
-  });
-  t.equal(digests.latest.slot, 0);
-  t.end();
-});
-
-test('the retained log of applied slots is limited by slot count and by bytes', (t) => {
-  const small = new LogWindow(1_000, 1_000_000);
-  for (let slot = 1; slot <= 5_000; slot++) small.onApplied(slot, 10);
-  t.equal(small.truncatableThrough(5_000), 4_000, 'a thousand slots stay');
-  t.equal(small.truncatableThrough(4_500), 3_840, 'beyond the bound, no slot is kept for a late flush');
-  const large = new LogWindow(1_000, 1_000_000);
-  for (let slot = 1; slot <= 50; slot++) large.onApplied(slot, 100_000);
-  t.equal(large.truncatableThrough(50), 40, 'ten large ones fill it');
-  t.equal(large.truncatableThrough(20), 20, 'slots that are not durable always stay');
-  large.onApplied(900, 100_000);
-  t.equal(large.truncatableThrough(900), 40, 'after a snapshot it knows nothing yet');
-  t.end();
-});
-
-const RECOVERED: RecoveredLog = {
-  identity: { replicaId: 1, incarnation: 'a'.repeat(32) },
-  marker: 7,
-  promised: ZERO_BALLOT,
-  chosenThrough: 0,
-  cutThrough: 0,
-  configurations: [],
-  accepted: [],
-};
-
-/** A mock log whose writes complete only when the test calls `complete`. */
-function heldLog(): {
-  log: LogStore;
-  writes: Persist[];
-  complete: (error: Error | null) => void;
-  reloads: () => number;
-} {
-  const writes: Persist[] = [];
-  let done: ((error: Error | null, marker: number) => void) | null = null;
-  let marker = 7;
-  let reloads = 0;
-  const log: LogStore = {
-    recovered: RECOVERED,
-    write: (batch, then) => {
-      writes.push(batch);
-      done = then;
-    },
-    read: () => undefined,
-    reload: (then) => {
-      reloads += 1;
-      then(null, { ...RECOVERED, marker });
-    },
-    close: () => undefined,
-  };
-  const complete = (error: Error | null): void => {
-    const then = done;
-    done = null;
-    if (!error) marker += 1;
-    then?.(error, marker);
-  };
-  return { log, writes, complete, reloads: () => reloads };
-}
-
-const PROMISE: Envelope = {
-  to: [2],
-  message: {
-    type: 'promise',
-    ballot: { counter: 1, replicaId: 2, incarnation: 'b'.repeat(32) },
-    fromSlot: 1,
-    throughSlot: null,
-    accepted: [],
-    chosenThrough: 0,
-  },
-};
-const PREPARE: Envelope = {
-  to: [2],
-  message: {
-    type: 'prepare',
-    ballot: { counter: 1, replicaId: 1, incarnation: 'a'.repeat(32) },
-    fromSlot: 1,
-  },
-};
-
-function driverOf(log: LogStore): { driver: LogDriver; left: string[]; failures: string[] } {
-  const left: string[] = [];
-  const failures: string[] = [];
-  const driver = new LogDriver(log, {
-    onPersisted: (_marker, after) => left.push(...after.map(({ message }) => message.type)),
-    onLogFailure: (error) => failures.push(error.message),
-  });
-  return { driver, left, failures };
-}
-
-test('S1: a message that depends on a write is sent only after the write completes', (t) => {
-  const { log, complete } = heldLog();
-  const { driver, left } = driverOf(log);
-  driver.write({ entries: [] }, [PROMISE]);
-  t.same(left, []);
-  complete(null);
-  t.same(left, ['promise']);
-  t.equal(driver.marker, 8);
-  t.end();
-});
-
-test('after a failed write, no message that depended on it is sent', (t) => {
-  const { log, complete } = heldLog();
-  const { driver, left, failures } = driverOf(log);
-  driver.write({ entries: [] }, [PROMISE]);
-  complete(new Error('no space'));
-  t.same(left, []);
-  t.same(failures, ['no space']);
-  t.ok(driver.hasFailed);
-  t.end();
-});
-
-test('a peer is directed to a snapshot for unreadable slots, but not while the log is down', (t) => {
-  const reads: ((error: Error | null, entries: []) => void)[] = [];
-  const { log: held } = heldLog();
-  let reloadError: Error | null = null;
-  const log: LogStore = {
-    ...held,
-    recovered: { ...RECOVERED, chosenThrough: 9 },
-    read: (_from, _through, _bytesMax, done) => reads.push(done),
-    reload: (done) => done(reloadError, { ...RECOVERED, chosenThrough: 9 }),
-  };
-  const { driver } = driverOf(log);
-  const sent: Message[] = [];
-  const catchUp = new CatchUpServer(log, driver, () => 9, {
-    send: (_to, message) => sent.push(message),
-    persistChosenThrough: () => undefined,
-    onReadFailure: () => undefined,
-  });
-  const answerTo = (error: Error): Message | undefined => {
-    catchUp.serve(2, 1, 9);
-    reads.pop()?.(error, []);
-    return sent.pop();
-  };
-  t.match(answerTo(new Error('slot 3 is missing')), { type: 'cut', cutThrough: 1 });
-  catchUp.serve(2, 1, 9);
-  reloadError = new Error('no space left on device');
-  driver.reload(() => undefined);
-  reads.pop()?.(new Error('the log is closed'), []);
-  t.match(sent, [{ type: 'chosen', entries: [] }]);
-  t.end();
-});
-
-test('an acceptor killed while its promise is being written does not send the promise', (t) => {
-  const { log, complete, reloads } = heldLog();
-  const { driver, left } = driverOf(log);
-  driver.write({ entries: [] }, [PROMISE, PREPARE]);
-  driver.dropRole('acceptor');
-  let reloaded = false;
-  driver.reload(() => {
-    reloaded = true;
-  });
-  t.equal(reloads(), 0, 'the log is read only after the write under way');
-  complete(null);
-  t.ok(reloaded);
-  t.same(left, [], 'nor does the proposer use a ballot that only that promise put on disk');
-  t.end();
-});
-
-function pendingOf(retrySafe: boolean): { pending: PendingRequest; answers: Response[] } {
+function pendingOf(retrySafe: boolean): { pending: KvRequest; answers: Response[] } {
   const answers: Response[] = [];
   const origin = retrySafe
     ? { session: 9, sequence: 1, lowestUnanswered: 1 }
     : { session: 0, sequence: 0, lowestUnanswered: 0 };
   const command = encodeCommand({ type: 'put', origin, key: Buffer.from('k'), value: Buffer.from('v') });
   const sink = { reply: (_id: number, response: Response) => answers.push(response) };
-  const pending = new PendingRequest(
+  const pending = new KvRequest(
     sink,
     1,
     { type: 'mutate', timeoutMs: 100, command },
@@ -478,7 +240,7 @@ test('a storage error during a read counts as a state failure, but a request tha
     };
     const failed: Error[] = [];
     const reader = new StateReader(
-      state as unknown as StateMachine,
+      state as unknown as KvStateMachine,
       {
         isReadable: () => true,
         retry: () => t.fail('it is answered'),
@@ -496,7 +258,7 @@ test('a storage error during a read counts as a state failure, but a request tha
       key: Buffer.from('k'),
       revision: 0,
     } as const;
-    const pending = new PendingRequest(sink as ReplySink, 1, request, 5, false, { count: 0 }, 0);
+    const pending = new KvRequest(sink as ReplySink, 1, request, 5, false, { count: 0 }, 0);
     try {
       reader.read(pending, request, 1, { clusterMs: 0, wallMs: 0 });
     } catch (error) {
@@ -546,42 +308,37 @@ test('a rejection applies only to its own attempt, unless the state machine stor
 });
 
 /** Creates the request server of a follower of `leader`, and records the requests that it forwards. */
-function requestsTo(leader: number): {
-  requests: RequestServer;
-  node: { leader: number };
-  forwards: { id: number; request: Request }[];
-} {
+function requestsTo(leader: number) {
   const forwards: { id: number; request: Request }[] = [];
   const node = { isLeading: false, leader };
-  const replica = {
-    identity: RECOVERED.identity,
+  const scheduler = new FairScheduler(20);
+  const parts = {
+    identity: { replicaId: 1, incarnation: 'a'.repeat(32) },
     options: { tickMs: 20, electionTimeoutMs: 5_000 },
     node,
-    ports: {
-      state: {
-        appliedThrough: 0,
-        authState: {
-          rateOf: () => 0,
-          rateBytesOf: () => 0,
-          nameOf: (token: string) => (token === 'stranger' ? '' : token),
-        },
-      },
-    },
+    ports: { state: { appliedThrough: 0 } },
+    service: { codec: kvPeerCodec, scheduler },
     steps: new StepTracer(1),
     toTicks: (ms: number) => ms / 20,
     serving: { refusal: null, isApplied: () => true },
-    versions: { checkRequest: () => ({ type: 'passed' }), current: 0 },
-    neighbors: { withId: () => [] },
     traffic: {
       send: (_to: ReplicaId, { forwardId, request }: MessageOf<'forward'>) =>
         forwards.push({ id: forwardId, request }) > 0,
     },
   };
-  return { requests: new RequestServer(replica as unknown as RequestServerDependencies, 1), node, forwards };
+  const requests = new RequestRouter(parts as unknown as RequestRouterDependencies, 1);
+  const authState = {
+    rateOf: () => 0,
+    rateBytesOf: () => 0,
+    nameOf: (token: string) => (token === 'stranger' ? '' : token),
+  };
+  const deps = { log: { ...parts, requests }, state: { authState }, scheduler };
+  const server = new RequestServer(deps as unknown as RequestServerDependencies);
+  return { server, requests, scheduler, node, forwards };
 }
 
 test("a follower forwards only a fair share of one token's large requests, and another token's requests immediately", async (t) => {
-  const { requests, forwards } = requestsTo(2);
+  const { server, requests, scheduler, forwards } = requestsTo(2);
   const ask = (token: string, bytes: number): void => {
     const command = encodeCommand({
       type: 'put',
@@ -589,16 +346,21 @@ test("a follower forwards only a fair share of one token's large requests, and a
       key: Buffer.from('k'),
       value: Buffer.alloc(bytes),
     });
-    requests.request({ token, reply: () => {} }, 1, { type: 'mutate', timeoutMs: 5_000, command }, false);
+    server.request({ token, reply: () => {} }, 1, { type: 'mutate', timeoutMs: 5_000, command }, false);
   };
   for (const token of ['flood', 'stranger']) ask(token, 1);
-  t.notOk(requests.scheduler.isActive, 'a token that does not exist is no company');
+  t.notOk(scheduler.isActive, 'a token that does not exist is no company');
   forwards.length = 0;
   ask('other', 1);
   for (let i = 0; i < 6; i += 1) ask('flood', 1_000_000);
   ask('other', 1);
   t.equal(forwards.length, 4, 'two of each');
-  requests.onForwardReply(2, forwards[1]?.id ?? 0, { type: 'result', result: { type: 'done' } }, 0);
+  requests.onForwardReply(
+    2,
+    forwards[1]?.id ?? 0,
+    { type: 'result', result: { type: 'done' } } as Response,
+    0,
+  );
   requests.submit();
   t.equal(forwards.length, 5, 'an answer makes room');
   requests.onForwardsLost(2, 'the connection ended');
@@ -607,11 +369,11 @@ test("a follower forwards only a fair share of one token's large requests, and a
 });
 
 test('a request with an unknown outcome is retried for at most half the lifetime of an Idempotency-Key, even after a suspend', (t) => {
-  const { requests, forwards } = requestsTo(2);
+  const { server, requests, forwards } = requestsTo(2);
   const hour = 3_600_000;
   const ask = (timeoutMs: number): Response[] => {
     const { pending, answers } = pendingOf(true);
-    requests.request(pending.sink, 1, { ...pending.request, timeoutMs }, false);
+    server.request(pending.sink, 1, { ...pending.request, timeoutMs }, false);
     return answers;
   };
   requests.tick(1_000);
@@ -635,10 +397,10 @@ test('a request with an unknown outcome is retried for at most half the lifetime
 });
 
 test('a leadership transfer is not retried, but other membership changes are', (t) => {
-  const { requests, forwards } = requestsTo(2);
+  const { server, requests, forwards } = requestsTo(2);
   const ask = (change: MemberChange): void => {
     const request = { type: 'members', timeoutMs: 1_000, change, plan: false, force: false } as const;
-    requests.request({ reply: () => undefined }, 1, request, false);
+    server.request({ reply: () => undefined }, 1, request, false);
   };
   ask({ type: 'move-leader', replicaId: 0 });
   ask({ type: 'remove', replicaId: 3 });
@@ -652,11 +414,11 @@ test('a leadership transfer is not retried, but other membership changes are', (
 });
 
 test('a mutation without a session or idempotency key is never sent twice; one with a session is', (t) => {
-  const { requests, forwards } = requestsTo(2);
+  const { server, requests, forwards } = requestsTo(2);
   const plain = pendingOf(false);
-  requests.request(plain.pending.sink, 1, plain.pending.request, false);
+  server.request(plain.pending.sink, 1, plain.pending.request, false);
   const safe = pendingOf(true);
-  requests.request(safe.pending.sink, 2, safe.pending.request, false);
+  server.request(safe.pending.sink, 2, safe.pending.request, false);
   t.equal(forwards.length, 2);
   requests.onForwardsLost(2, 'the connection ended');
   requests.tick(0);
@@ -664,7 +426,7 @@ test('a mutation without a session or idempotency key is never sent twice; one w
   requests.onForwardReply(
     2,
     forwards[2]?.id ?? 0,
-    { type: 'result', result: { type: 'put', revision: 3 } },
+    { type: 'result', result: { type: 'put', revision: 3 } } as Response,
     0,
   );
   t.equal(safe.answers.length, 1);
@@ -674,9 +436,9 @@ test('a mutation without a session or idempotency key is never sent twice; one w
 });
 
 test('an unanswered request is retried with increasing backoff, regardless of earlier rejections', (t) => {
-  const { requests, forwards } = requestsTo(2);
+  const { server, requests, forwards } = requestsTo(2);
   const { pending, answers } = pendingOf(true);
-  requests.request(pending.sink, 1, { ...pending.request, timeoutMs: 1_000_000 }, false);
+  server.request(pending.sink, 1, { ...pending.request, timeoutMs: 1_000_000 }, false);
   for (let tick = 0; tick < 20; tick++) {
     requests.onForwardReply(
       2,
@@ -704,9 +466,9 @@ test('an unanswered request is retried with increasing backoff, regardless of ea
 });
 
 test('a stopping replica does not report "nothing was done" for a request in flight to the leader', (t) => {
-  const { requests } = requestsTo(2);
+  const { server, requests } = requestsTo(2);
   const onItsWay = pendingOf(false);
-  requests.request(onItsWay.pending.sink, 1, onItsWay.pending.request, false);
+  server.request(onItsWay.pending.sink, 1, onItsWay.pending.request, false);
   requests.failAll('KVD_UNAVAILABLE', 'the replica is stopping');
   t.equal(codeOf(onItsWay.answers[0]), 'KVD_OUTCOME_UNKNOWN');
   t.end();
@@ -736,11 +498,14 @@ test('an established leader, not a lagging replica, decides whether the cluster 
     const node = { history, chosenThrough: 1, isLeading: false, isEstablished: false, leader: 0, ...at };
     const levels = new ClusterVersionManager(
       CLUSTER_VERSION,
-      RECOVERED.identity,
+      { replicaId: 1, incarnation: 'a'.repeat(32) },
       neighbours,
       () => node as PaxosNode,
     );
-    return levels.checkRequest(request, token);
+    return new VersionGate({ node: node as PaxosNode, versions: levels, neighbors: neighbours }).checkRequest(
+      request,
+      token,
+    );
   };
   t.equal(judge({}).type, 'passed', 'without a leader the request waits for one');
   t.equal(judge({ leader: 3 }).type, 'passed', 'the leader is asked');
@@ -766,9 +531,9 @@ test('an established leader, not a lagging replica, decides whether the cluster 
 });
 
 test('a request waits for a leader until its timeout if there is none', (t) => {
-  const { requests, node, forwards } = requestsTo(0);
+  const { server, requests, node, forwards } = requestsTo(0);
   const first = pendingOf(false);
-  requests.request(first.pending.sink, 1, first.pending.request, false);
+  server.request(first.pending.sink, 1, first.pending.request, false);
   requests.tick(0);
   t.equal(forwards.length, 0);
   node.leader = 3;
@@ -776,63 +541,8 @@ test('a request waits for a leader until its timeout if there is none', (t) => {
   t.equal(forwards.length, 1);
   node.leader = 0;
   const second = pendingOf(false);
-  requests.request(second.pending.sink, 2, second.pending.request, false);
+  server.request(second.pending.sink, 2, second.pending.request, false);
   for (let i = 0; i < 10; i++) requests.tick(0);
   t.equal(codeOf(second.answers[0]), 'KVD_UNAVAILABLE');
-  t.end();
-});
-
-/** A snapshot receiver whose sender never responds. `asked` records the peer of each fetch request. */
-function receiverOfNothing(): { receiver: SnapshotReceiver; asked: ReplicaId[]; aborted: () => number } {
-  const asked: ReplicaId[] = [];
-  let aborted = 0;
-  const installer = { write: () => undefined, finish: () => undefined, abort: () => undefined };
-  const receiver = new SnapshotReceiver(
-    { createInstaller: () => installer } as unknown as StateMachine,
-    10,
-    600,
-    {
-      send: (to, message) => void (message.type === 'snapshot-fetch' && asked.push(to)),
-      isConnected: () => true,
-      beforeInstall: () => '',
-      onInstalled: () => undefined,
-      onRefused: () => undefined,
-      onAborted: () => void (aborted += 1),
-    },
-    false,
-  );
-  return { receiver, asked, aborted: () => aborted };
-}
-
-test('a peer that sends no snapshot does not increase the timeout for the next peer', (t) => {
-  const { receiver, asked, aborted } = receiverOfNothing();
-  receiver.start(2, 0);
-  while (aborted() === 0) receiver.tick();
-  receiver.start(3, 0);
-  for (let tick = 0; tick < 10; tick++) receiver.tick();
-  t.same(asked.slice(-2), [3, 3]);
-  t.end();
-});
-
-test('a snapshot transfer is aborted if the peer sends long messages but no snapshot', (t) => {
-  const { receiver, aborted } = receiverOfNothing();
-  receiver.start(2, 0);
-  for (let tick = 0; tick < 1_000; tick++) {
-    if (tick % 10 === 0) receiver.onPartialFrame(2);
-    receiver.tick();
-  }
-  t.equal(aborted(), 1);
-  t.end();
-});
-
-test('a forwarded request is accepted only once, whatever arrived in between', (t) => {
-  const taken = new ForwardDeduplicator();
-  const first = 2 ** 48 - 5;
-  for (let id = first; id < first + 600; id++) t.ok(taken.recordIfNew(2, id), `number ${id}`);
-  for (let id = first; id < first + 600; id++) t.notOk(taken.recordIfNew(2, id), `number ${id} again`);
-  t.ok(taken.recordIfNew(3, first), 'another replica has numbers of its own');
-  t.ok(taken.recordIfNew(2, 7), 'and so has another life of the same one');
-  t.notOk(taken.recordIfNew(2, 7));
-  t.ok(taken.recordIfNew(2, first + 600), 'late ones are taken as well');
   t.end();
 });

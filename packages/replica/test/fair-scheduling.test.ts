@@ -9,14 +9,14 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import { test } from 'tap';
-import { ClusterClock } from '../src/leadership/cluster-clock.js';
-import type { StateMachine } from '../src/ports.js';
-import { Batcher } from '../src/requests/batcher.js';
+import { RoundRobinQueue, type PendingRequest } from '@kvd/log';
+import { ClusterClock } from '../../log/src/leadership/cluster-clock.js';
+import type { KvStateMachine } from '../src/ports.js';
+import { Batcher } from '../../log/src/requests/batcher.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
-import { PendingRequest } from '../src/requests/pending-request.js';
-import { ReadRoundQueue } from '../src/requests/read-round-queue.js';
+import { KvRequest } from '../src/requests/kv-request.js';
+import { ReadRoundQueue } from '../../log/src/requests/read-round-queue.js';
 import { StateReader, type StateRequest } from '../src/requests/state-reader.js';
-import { RoundRobinQueue } from '../src/flow-control/round-robin-queue.js';
 import { refusalOfCommand } from '../src/requests/client-commands.js';
 import { NO_EXPIRY } from './no-expiry.js';
 
@@ -34,9 +34,9 @@ const SCAN: StateRequest = {
   reverse: false,
 };
 
-function pendingOf(token: TokenId, request: Request, answers: Response[] = []): PendingRequest {
+function pendingOf(token: TokenId, request: Request, answers: Response[] = []): KvRequest {
   const sink = { token, reply: (_id: number, response: Response) => void answers.push(response) };
-  return new PendingRequest(sink, 1, request, 1_000, false, { count: 0 }, 0);
+  return new KvRequest(sink, 1, request, 1_000, false, { count: 0 }, 0);
 }
 
 test("tokens are served round-robin, and each token's requests stay in order", async (t) => {
@@ -63,9 +63,9 @@ test('scan concurrency is limited, another token is served next, and abandoned s
     },
   };
   let isReadable = true;
-  const retried: PendingRequest[] = [];
+  const retried: KvRequest[] = [];
   const reader = new StateReader(
-    state as unknown as StateMachine,
+    state as unknown as KvStateMachine,
     {
       isReadable: () => isReadable,
       retry: (pending) => void retried.push(pending),
@@ -74,7 +74,7 @@ test('scan concurrency is limited, another token is served next, and abandoned s
     },
     new FairScheduler(20),
   );
-  const read = (pending: PendingRequest): PendingRequest => {
+  const read = (pending: KvRequest): KvRequest => {
     reader.read(pending, SCAN, 1, { clusterMs: 0, wallMs: 0 });
     return pending;
   };
@@ -109,7 +109,7 @@ test("another token's command is admitted to a full queue and goes into the next
   t.ok(add(ADMIN));
   const { requests = [] } = batcher.takeBatch({ counter: 1, replicaId: 1 }, 0, 0) ?? {};
   t.same(
-    requests.map(({ token }) => token),
+    requests.map(({ tenant }) => tenant),
     [SMALL, ADMIN],
   );
 });
@@ -131,7 +131,7 @@ test('a token may fill all slots while it is alone, and gets only its fair share
   const propose = (): TokenId[] => {
     const { requests = [] } = batcher.takeBatch(ballot, 0, 0) ?? {};
     batcher.onProposed(++slot, ballot, requests);
-    return requests.map(({ token }) => token);
+    return requests.map(({ tenant }) => tenant);
   };
   const pass = (ms: number): void => {
     for (let i = 0; i < ms / 20; i += 1) shares.tick();
@@ -187,7 +187,7 @@ test("a transaction's cost depends on its operations, and a token that floods wi
     batcher.onProposed(1, ballot, batch.requests);
     clock.ms += ms;
     batcher.onApplied({ slot: 1, value: batch.value }, Array(batch.requests.length).fill({ type: 'done' }));
-    return batch.requests.map(({ token }) => token);
+    return batch.requests.map(({ tenant }) => tenant);
   };
   add(ADMIN, 1);
   slotOf(2);
@@ -210,7 +210,7 @@ test("only a fair share of one token's many reads is served per turn, and anothe
   for (const token of [...Array<TokenId>(1_500).fill(SMALL), ADMIN]) queue.add(pendingOf(token, SCAN));
   queue.onConfirmed([{ token: queue.takeReadToken(1) ?? 0, slot: 1 }]);
   const served: TokenId[] = [];
-  const serve = ({ token }: PendingRequest): void => {
+  const serve = ({ tenant: token }: PendingRequest): void => {
     served.push(token);
     shares.onRead(token, 0);
   };

@@ -1,13 +1,14 @@
 /** Which refused snapshots convince a replica that the revision of its purge is wrong (rule E4 of ERASURE.md). */
 import { test } from 'tap';
 import { ReplicaPurger, type ReplicaPurgerDependencies } from '../src/erasure/replica-purger.js';
+import { UnscrubbedSnapshotError } from '../src/erasure/unscrubbed-snapshot-error.js';
 
 /** The replica has truncated its log through slot 100 and recorded revision 50. Each snapshot has scrubbed revision 7. */
 function requiredAfter(...refused: [from: number, snapshotId: number, slot: number][]): number {
   const deps = { logDriver: { truncatedThrough: 100 }, ports: { purger: { purgedRevision: 50 } } };
   const purger = new ReplicaPurger(deps as unknown as ReplicaPurgerDependencies);
   for (const [from, snapshotId, slot] of refused)
-    purger.onUnscrubbedSnapshot({ from, snapshotId, slot, scrubbedRevision: 7 });
+    purger.onSnapshotRefused({ from, snapshotId, slot, error: new UnscrubbedSnapshotError(7, 50) });
   return purger.purgedRevision;
 }
 

@@ -1,8 +1,15 @@
 /** Test doubles for WatchHub: a state with an in-memory history, and sinks that record their messages. */
-import type { Entry, HistoryPage, KvEvent, RevisionEvents, WatchMessage } from '@kvd/protocol';
-import { KvdError } from '@kvd/protocol';
+import {
+  type Entry,
+  type HistoryPage,
+  type KvEvent,
+  type RevisionEvents,
+  type WatchMessage,
+  KvdError,
+} from '@kvd/protocol';
+import type { Done } from '@kvd/log';
 import type { WatchSink } from '../src/api.js';
-import type { Done, HistoryQuery } from '../src/ports.js';
+import type { HistoryQuery } from '../src/ports.js';
 import type { WatchedState } from '../src/watches/watch-hub.js';
 
 export const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);

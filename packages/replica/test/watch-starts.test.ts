@@ -1,6 +1,6 @@
 import type { CommandResult } from '@kvd/protocol';
 import { test } from 'tap';
-import type { PendingRequest } from '../src/requests/pending-request.js';
+import type { KvRequest } from '../src/requests/kv-request.js';
 import type { Watcher } from '../src/watches/watcher.js';
 import { type CurrentRevisionResult, WatchStarts } from '../src/watches/watch-starts.js';
 
@@ -19,7 +19,7 @@ function beginWith(result: CommandResult): number {
     (_, now) => begins.push(now),
   );
   starts.add({} as Watcher);
-  const change = { answered: false } as PendingRequest;
+  const change = { answered: false } as KvRequest;
   starts.onMutation(change);
   answer({ type: 'revision', revision: 14, wasRetried: true });
   change.onFinished?.({ type: 'result', result });

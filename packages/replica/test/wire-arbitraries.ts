@@ -1,5 +1,6 @@
 /** fast-check generators of everything that replicas send each other and keep in their logs. */
 import type { Ballot, Configuration, ConfigurationAt, LogEntry, Message, Value } from '@kvd/paxos';
+import { NO_LEADER } from '@kvd/log';
 import {
   bytes,
   id,
@@ -12,8 +13,7 @@ import {
   uint,
   value,
 } from '../../protocol/test/arbitraries.js';
-import { NO_LEADER } from '../src/wire/batch.js';
-import type { PeerMessage } from '../src/wire/peer-codec.js';
+import type { PeerMessage } from '../src/peer-protocol.js';
 import fc from 'fast-check';
 
 export const batch = record({

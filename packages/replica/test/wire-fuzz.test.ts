@@ -1,12 +1,8 @@
 /** Fuzzes the decoders of peer frames with random and corrupted input. */
 import { KvdError } from '@kvd/protocol';
+import { decodePeerHello, encodePeerHello } from '@kvd/log';
 import { fuzz, sample } from '../../protocol/test/fuzzer.js';
-import {
-  decodePeerFrame,
-  decodePeerHello,
-  encodePeerHello,
-  encodePeerMessage,
-} from '../src/wire/peer-codec.js';
+import { decodePeerFrame, encodePeerMessage } from '../src/peer-protocol.js';
 import * as gen from './wire-arbitraries.js';
 
 const ignore = (): void => {};

@@ -9,23 +9,22 @@ import {
   encodeCommand,
 } from '@kvd/protocol';
 import { decode, decodeMulti, encode } from '@msgpack/msgpack';
-import { uint } from '../../protocol/test/arbitraries.js';
-import { hex, holds, unhex, utf8 } from '../../protocol/test/frames.js';
-import { decodeBatch, encodeBatch, peekBatchBallot } from '../src/wire/batch.js';
 import {
+  decodeBatch,
+  encodeBatch,
+  peekBatchBallot,
   ballotCodec,
   configurationCodec,
   configurationsCodec,
   logEntryCodec,
   valueCodec,
-} from '../src/wire/log-codec.js';
-import {
-  decodePeerFrame,
   decodePeerHello,
   encodePeerHello,
-  encodePeerMessage,
   type PeerEnvelope,
-} from '../src/wire/peer-codec.js';
+} from '@kvd/log';
+import { uint } from '../../protocol/test/arbitraries.js';
+import { hex, holds, unhex, utf8 } from '../../protocol/test/frames.js';
+import { decodePeerFrame, encodePeerMessage, type PeerMessage } from '../src/peer-protocol.js';
 import fc from 'fast-check';
 import t from 'tap';
 import * as gen from './wire-arbitraries.js';
@@ -44,8 +43,8 @@ const configuration = {
 
 const reencode = <T>(codec: Codec<T>, value: T): T => decodeAs(codec, encodeAs(codec, value), 'value');
 
-function peerEnvelopes(frame: Uint8Array): PeerEnvelope[] {
-  const envelopes: PeerEnvelope[] = [];
+function peerEnvelopes(frame: Uint8Array): PeerEnvelope<PeerMessage>[] {
+  const envelopes: PeerEnvelope<PeerMessage>[] = [];
   decodePeerFrame(frame, (envelope) => envelopes.push(envelope));
   return envelopes;
 }

@@ -1,6 +1,7 @@
 /** Hooks with which a test overrides components of a replica, to plant a bug. By default nothing is overridden. */
 import type { Identity } from '@kvd/paxos';
-import type { LogStore, Replica, ReplicaPorts } from '@kvd/replica';
+import type { LogStore } from '@kvd/log';
+import type { Replica, ReplicaPorts } from '@kvd/replica';
 import type { KvState } from '@kvd/state';
 
 /** The process that an overridden component belongs to. */

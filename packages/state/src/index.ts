@@ -97,7 +97,6 @@ export { salvageResults } from './result-store/salvage-results.js';
 export { MemoryIdempotencyTable } from './session/legacy/memory-idempotency-table.js';
 export { IdempotencyTable } from './session/idempotency-table.js';
 export { decodeChunk, encodeItem, type SnapshotItem, StateSnapshot } from './snapshot/snapshot.js';
-export { WitnessState } from './witness-state.js';
 export { createMemoryState } from './memory-state.js';
 export { expiryIndexRecordOf } from './expiry/expiry-index.js';
 export { ExpiryTable } from './expiry/expiry-table.js';

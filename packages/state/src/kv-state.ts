@@ -11,21 +11,15 @@
  * sessions, tokens and so on). Every write ends with the head, the state's metadata record.
  *
  * The state's data is stored under a key prefix, called its generation (state-records.ts). A snapshot is installed
- * under a new generation, next to the old state. The methods without comments are documented in `StateMachine`.
+ * under a new generation, next to the old state. The methods without comments are documented in `KvStateMachine`.
  *
  * `epoch` is incremented whenever the whole state is replaced, by a reload or a snapshot. Background work compares it
  * to detect that the state it began with is gone.
  */
 import type { Slot, Value } from '@kvd/paxos';
 import type { CommandResult, Revision } from '@kvd/protocol';
-import type {
-  Done,
-  ErasureState,
-  SnapshotInstaller,
-  SnapshotReader,
-  StateMachine,
-  AppliedRevision,
-} from '@kvd/replica';
+import type { Done, SnapshotInstaller, SnapshotReader } from '@kvd/log';
+import type { ErasureState, KvStateMachine, AppliedRevision } from '@kvd/replica';
 import {
   asStoreError,
   failureOf,
@@ -63,7 +57,15 @@ import {
 import { type FrozenState, inPages, operationsOf } from './persistence/frozen-state.js';
 import { StateQueries } from './state-queries.js';
 
-export class KvState extends StateQueries implements StateMachine {
+/**
+ * A flush costs a sync, and avoids writing values that are overwritten before it. With 10,000 keys of 100 B, flushing
+ * every 4,000 changes makes a put a sixth cheaper than flushing every 1,000. Larger flushes save little more, and a
+ * restart must reapply whatever was not flushed.
+ */
+const FLUSH_KEYS = 4000;
+const FLUSH_BYTES = 8 * 1024 * 1024;
+
+export class KvState extends StateQueries implements KvStateMachine {
   /** The last slot whose effects are on disk. */
   durableThrough: Slot;
 
@@ -129,13 +131,18 @@ export class KvState extends StateQueries implements StateMachine {
     return { slot, revision, stateHash: runningHash.toString() };
   }
 
-  get dirtyKeys(): number {
+  get dirtyRecords(): number {
     const { keySpace, tables } = this.model;
-    let size = Math.max(keySpace.writeBack.dirtyKeys, keySpace.history.size);
+    let size = Math.max(keySpace.writeBack.dirtyRecords, keySpace.history.size);
     for (const { dirtySize } of tables.all) size += dirtySize;
     return size;
   }
 
+  get needsFlush(): boolean {
+    return this.dirtyRecords >= FLUSH_KEYS || this.dirtyBytes >= FLUSH_BYTES;
+  }
+
+  /** About how many bytes the next flush writes. */
   get dirtyBytes(): number {
     return this.model.keySpace.writeBack.activeBytes + this.model.tables.results.dirtyBytes;
   }
@@ -504,7 +511,7 @@ export class KvState extends StateQueries implements StateMachine {
     this.diskHead = newHead;
     // Under load the sweep, which deletes unreferenced values (state-store.ts), is deferred to a later round, because
     // it is more efficient in large batches.
-    if (this.frozen === null && this.dirtyKeys === 0) this.store.sweep();
+    if (this.frozen === null && this.dirtyRecords === 0) this.store.sweep();
   }
 
   private get isScrubDue(): boolean {

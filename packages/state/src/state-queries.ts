@@ -37,12 +37,11 @@ import {
   type TokenId,
   supports,
 } from '@kvd/protocol';
+import type { Done, LeaderBallot } from '@kvd/log';
 import type {
-  Done,
   HistoryBackQuery,
   HistoryMarks,
   HistoryQuery,
-  LeaderBallot,
   ClockReading,
   WorkerPresenceState,
   DueQueueWork,

@@ -8,14 +8,15 @@ import {
   type ScanPage,
   type ScanRequest,
 } from '@kvd/protocol';
-import { type Batch, encodeBatch, type SnapshotReader, type StateMachine } from '@kvd/replica';
+import { type Batch, encodeBatch, type SnapshotReader, type WitnessState } from '@kvd/log';
+import type { KvStateMachine } from '@kvd/replica';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Test } from 'tap';
-import { KvState } from '../src/kv-state.js';
 import type { OpenedDirectory } from '@kvd/data-directory';
 import { asPromise as call } from '@kvd/storage';
+import { KvState } from '../src/kv-state.js';
 
 export { call };
 
@@ -95,7 +96,7 @@ export function batch(commands: readonly Command[], clusterMs = 0): Value {
 }
 
 /** Applies the value in the next slot. */
-export async function apply(state: StateMachine, value: Value): Promise<readonly CommandResult[]> {
+export async function apply(state: KvStateMachine, value: Value): Promise<readonly CommandResult[]> {
   await new Promise<void>((resolve, reject) => {
     const ready = state.prepare(value, (error) => (error === null ? resolve() : reject(error)));
     if (ready) resolve();
@@ -104,14 +105,14 @@ export async function apply(state: StateMachine, value: Value): Promise<readonly
 }
 
 export function run(
-  state: StateMachine,
+  state: KvStateMachine,
   commands: readonly Command[],
   clusterMs = 0,
 ): Promise<readonly CommandResult[]> {
   return apply(state, batch(commands, clusterMs));
 }
 
-export async function flush(state: StateMachine): Promise<void> {
+export async function flush(state: KvStateMachine): Promise<void> {
   state.freeze();
   await call<void>((done) => state.writeFrozen(done));
 }
@@ -132,12 +133,12 @@ export function scanRequest(more: Partial<ScanRequest> = {}): ScanRequest {
   };
 }
 
-export function scanPage(state: StateMachine, more: Partial<ScanRequest> = {}): Promise<ScanPage> {
+export function scanPage(state: KvStateMachine, more: Partial<ScanRequest> = {}): Promise<ScanPage> {
   return call<ScanPage>((done) => state.scan(scanRequest(more), done));
 }
 
 /** All pages of a scan. */
-export async function scanAll(state: StateMachine, more: Partial<ScanRequest> = {}): Promise<Entry[]> {
+export async function scanAll(state: KvStateMachine, more: Partial<ScanRequest> = {}): Promise<Entry[]> {
   const entries: Entry[] = [];
   let from: Uint8Array | null = more.from ?? bytes('');
   while (from !== null) {
@@ -158,11 +159,17 @@ export async function readSnapshot(reader: SnapshotReader, bytesMax = 1000): Pro
 }
 
 export async function install(
-  state: StateMachine,
+  state: KvStateMachine,
   chunks: readonly Uint8Array[],
   slot: number,
 ): Promise<void> {
   const installer = state.createInstaller();
   for (const chunk of chunks) await call<void>((done) => installer.write(chunk, done));
   await call<void>((done) => installer.finish(slot, done));
+}
+
+/** The state of a directory that does not belong to a witness. */
+export function kvStateOf<State extends KvStateMachine>(state: State | WitnessState): State {
+  if ('revision' in state) return state;
+  throw new Error('a witness keeps no state');
 }

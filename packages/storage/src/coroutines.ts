@@ -6,8 +6,8 @@
  * A coroutine yields a function that starts an operation. `run()` calls that function, and resumes the coroutine with
  * the result. For example: `yield* wait((done) => store.batch(ops, done))`.
  */
-import { KvdError } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
+import { KvdError } from '@kvd/protocol/base';
+import type { Done } from '@kvd/log';
 import {
   forEachPair,
   type KeyRange,

@@ -3,7 +3,7 @@
  * used), BackupError, and ArchiveError. An archive is a directory of backups and log entries for point-in-time
  * recovery; the "recovery target" is the point to restore. Each error has a `kind`.
  */
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/protocol/base';
 
 /**
  * - `damaged`: the bytes read differ from those written.

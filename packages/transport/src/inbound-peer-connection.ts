@@ -9,7 +9,7 @@
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
-import { INITIAL_CLUSTER_BYTES_MAX, KvdError } from '@kvd/protocol';
+import { INITIAL_CLUSTER_BYTES_MAX, KvdError } from '@kvd/protocol/base';
 import {
   decodePeerHello,
   DIALED_HEADER,
@@ -17,7 +17,7 @@ import {
   encodePeerHello,
   CLUSTER_VERSION_HEADER,
   type LogEvent,
-} from '@kvd/replica';
+} from '@kvd/log';
 import type { WebSocket } from 'ws';
 import {
   asBytes,

@@ -7,8 +7,8 @@
  * with which it bootstraps the cluster. `clusterId` and `founding` are compared only if neither end's is empty.
  */
 import type { IncomingHttpHeaders } from 'node:http';
-import { initialIdsAndRoles } from '@kvd/protocol';
-import type { PeerHello } from '@kvd/replica';
+import { initialIdsAndRoles } from '@kvd/protocol/base';
+import type { PeerHello } from '@kvd/log';
 import { CLOSE, type CloseCode } from '@kvd/socket';
 import type { Duplex } from 'node:stream';
 import { type ConnectionOptions, TLSSocket } from 'node:tls';

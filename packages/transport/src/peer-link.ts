@@ -13,7 +13,7 @@
  */
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
-import { errorMessage, PEER_FRAME_BYTES_MAX, describeTlsError } from '@kvd/protocol';
+import { errorMessage, PEER_FRAME_BYTES_MAX, describeTlsError } from '@kvd/protocol/base';
 import {
   decodePeerHello,
   DIALED_HEADER,
@@ -21,7 +21,7 @@ import {
   encodePeerHello,
   CLUSTER_VERSION_HEADER,
   type LogEvent,
-} from '@kvd/replica';
+} from '@kvd/log';
 import { WebSocket } from 'ws';
 import {
   asBytes,

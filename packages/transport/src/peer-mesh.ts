@@ -16,7 +16,13 @@
 import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
 import type { ClusterId, Identity, Incarnation, ReplicaId } from '@kvd/paxos';
-import { KvdError, CLUSTER_VERSION, PEER_FRAME_BYTES_MAX, PROTOCOL_VERSION, supports } from '@kvd/protocol';
+import {
+  KvdError,
+  CLUSTER_VERSION,
+  PEER_FRAME_BYTES_MAX,
+  PROTOCOL_VERSION,
+  supports,
+} from '@kvd/protocol/base';
 import {
   CLUSTER_VERSION_HEADER,
   type PeerAddresses,
@@ -25,7 +31,7 @@ import {
   type Trace,
   type Transport,
   type TransportHandler,
-} from '@kvd/replica';
+} from '@kvd/log';
 import { WebSocketServer } from 'ws';
 import { CLOSE, LivenessCheck, refuseUpgrade, serverOptions } from '@kvd/socket';
 import { LogLimiter } from './log-limits.js';

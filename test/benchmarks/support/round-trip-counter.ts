@@ -9,7 +9,7 @@ import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Replica, ReplySink, WatchSink } from '@kvd/replica';
-import { ClientListener } from '@kvd/transport';
+import { ClientListener } from '../../../packages/kvd/src/clients/client-listener.js';
 import { CountedCluster } from '../../replication/support/counted-cluster.js';
 import { defaultOptions } from '../../replication/support/default-options.js';
 
@@ -98,7 +98,7 @@ export class RoundTripCounter {
   }
 
   private listenerOf(leader: Replica): ClientListener {
-    const { replicaId } = leader.identity;
+    const { replicaId } = leader.log.identity;
     const send = (deliver: () => void): void => void this.toClient.push({ deliver, hops: this.hops });
     const delayed = (sink: WatchSink): WatchSink => {
       const delayedSink = this.watchSinks.get(sink) ?? {

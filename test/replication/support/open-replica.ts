@@ -5,7 +5,8 @@
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import type { KvdOptions } from '@kvd/kvd';
 import { CLUSTER_VERSION } from '@kvd/protocol';
-import { type LogEvent, type Purger, Replica, type Transport } from '@kvd/replica';
+import { type LogEvent, type Purger, Replica } from '@kvd/replica';
+import type { Transport } from '@kvd/log';
 import { DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
 import { MemoryDisk, openMemoryDirectory } from '@kvd/data-directory';
 import { type Schedule, scheduleMicrotask } from '@kvd/storage';

@@ -17,7 +17,8 @@ import {
   encodeRequest,
   encodeResponse,
 } from '@kvd/protocol';
-import { decodeBatch, decodePeerFrame, encodeBatch, encodeLogEntry, encodePeerMessage } from '@kvd/replica';
+import { decodeBatch, encodeBatch, encodeLogEntry } from '@kvd/log';
+import { decodePeerFrame, encodePeerMessage } from '@kvd/replica';
 import { decode, Decoder, Encoder } from '@msgpack/msgpack';
 import { randomBytes } from 'node:crypto';
 import { defineBenchmark, integerOption, numberOption } from '../benchmark.js';

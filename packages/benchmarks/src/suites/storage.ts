@@ -11,7 +11,7 @@
 import { openDirectory } from '@kvd/data-directory';
 import type { Value } from '@kvd/paxos';
 import { encodeCommand } from '@kvd/protocol';
-import { encodeBatch } from '@kvd/replica';
+import { encodeBatch } from '@kvd/log';
 import { randomBytes } from 'node:crypto';
 import { defineBenchmark, integerOption } from '../benchmark.js';
 import { ownCpuUs } from '../harness/measure.js';
@@ -81,7 +81,7 @@ export const benchmark = defineBenchmark({
         await stages.apply.measure(() => {
           results = state.apply(slot, value);
         });
-        if (state.dirtyKeys >= flushKeys) {
+        if (state.dirtyRecords >= flushKeys) {
           await stages.flush.measure(() => {
             // `freeze()` sets the current dirty keys apart, and `writeFrozen()` writes them.
             state.freeze();

@@ -22,7 +22,7 @@ import {
   type WatchRequest,
 } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
-import { ClientListener } from '@kvd/transport';
+import { ClientListener } from '../../../kvd/src/clients/client-listener.js';
 
 const CLUSTER_ID = 'c'.repeat(32);
 

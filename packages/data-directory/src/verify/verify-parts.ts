@@ -2,7 +2,7 @@
  * Verifies a replica's Paxos log and its state (the key-value data), given as open databases. kvd runs this on LevelDB
  * in a child process (verify-main.ts); the simulator runs it in memory.
  */
-import type { Done } from '@kvd/replica';
+import type { Done } from '@kvd/log';
 import { asStoreError, type OrderedStore, type AckFile, type WalFile, WriteAheadLog } from '@kvd/storage';
 import { checkStateLoads, scrubState } from '@kvd/state';
 import { verifyLog } from './verify-log.js';

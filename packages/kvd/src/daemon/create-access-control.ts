@@ -34,9 +34,8 @@ export function createAccessControl(
   requestMeter: RequestMeter,
 ): AccessControl {
   const { options, directory, certificates, trace } = context;
-  const { state } = directory.opened;
   const auditLog = options.logReads
-    ? new ReadAuditLog(trace, (token) => state.authState.nameOf(token))
+    ? new ReadAuditLog(trace, (token) => replica.requests.nameOf(token))
     : null;
   const members = (): readonly string[] => replica.status().members.map(({ address }) => address);
   const originRules = createOriginRules(

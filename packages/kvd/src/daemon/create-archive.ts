@@ -28,7 +28,7 @@ export function createArchive(
   const source: Archive['source'] = {
     state,
     log: directory.opened.log,
-    storedSlots: () => replica.heldSlots,
+    storedSlots: () => replica.log.heldSlots,
     status: () => replica.status(),
     version,
   };

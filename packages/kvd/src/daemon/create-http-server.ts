@@ -33,8 +33,8 @@ interface HttpDependencies {
 }
 
 export function createHttpServer(context: DaemonContext, dependencies: HttpDependencies): HttpServer {
-  const { directory, certificates, log } = context;
-  const { mesh, clients, access } = dependencies;
+  const { certificates, log } = context;
+  const { replica, mesh, clients, access } = dependencies;
   const ports: HttpServerPorts = {
     targets: createRouteTargets(context, dependencies),
     upgrades: new Map<string, UpgradeHandler>([
@@ -44,7 +44,7 @@ export function createHttpServer(context: DaemonContext, dependencies: HttpDepen
     originRules: access.originRules,
     certificates,
     connections: access.connections,
-    nameOf: (token) => directory.opened.state.authState.nameOf(token),
+    nameOf: (token) => replica.requests.nameOf(token),
     log,
   };
   return new HttpServer(ports, { ...DEFAULT_HTTP_LIMITS, connections: access.connections.acceptedMax });

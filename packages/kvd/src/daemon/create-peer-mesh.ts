@@ -5,7 +5,8 @@
  */
 import { Socket } from 'node:net';
 import { INTERNAL_TOKEN } from '@kvd/protocol';
-import type { Replica, TransportHandler } from '@kvd/replica';
+import type { Replica } from '@kvd/replica';
+import type { TransportHandler } from '@kvd/log';
 import { DEFAULT_PEER_LIMITS, PeerMesh } from '@kvd/transport';
 import { withLinkDelays } from '../faults/link-delays.js';
 import { RivalClusterDetector } from '../network/rival-cluster-detector.js';

@@ -1,6 +1,6 @@
 /** Wires the listener for WebSocket clients (/client, the native protocol) to the replica. */
 import type { Replica } from '@kvd/replica';
-import { ClientListener } from '@kvd/transport';
+import { ClientListener } from '../clients/client-listener.js';
 import { tokenOf } from '../auth/identity.js';
 import type { UpgradeHandler } from '../http/http-server.js';
 import { SocketBytes } from '../metrics/socket-bytes.js';

@@ -3,7 +3,7 @@
  */
 import { randomBytes } from 'node:crypto';
 import type { ReplicaOptions } from '@kvd/replica';
-import { WitnessState } from '@kvd/state';
+import { WitnessState } from '@kvd/log';
 import type { KvdOptions } from '../options/kvd-options.js';
 import type { DataDirectory } from '../storage/data-directory.js';
 

@@ -6,7 +6,8 @@
  * in-memory state. After `downMs` the replica rebuilds the role from disk. Off by default (`failRate` 0). No disk or
  * network faults are injected here.
  */
-import type { LogEvent, PaxosRole, Random, ReplicaApi } from '@kvd/replica';
+import type { LogEvent, ReplicaApi } from '@kvd/replica';
+import type { PaxosRole, Random } from '@kvd/log';
 import type { Fields } from '../log/fields.js';
 import type { ChaosSettings } from '../options/kvd-options.js';
 import type { Clock, Timer } from '../time/clock.js';

@@ -6,11 +6,12 @@
  * kvctl writes the one-way delays to DIR/delays.json, in ms by receiver and sender: `{"1":{"3":15},"3":{"1":15}}`.
  */
 import { readFileSync } from 'node:fs';
-import path from 'node:path';
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
-import type { Trace, TransportHandler } from '@kvd/replica';
+import type { Trace } from '@kvd/replica';
+import type { TransportHandler } from '@kvd/log';
 import { systemClock } from '../time/clock.js';
+import path from 'node:path';
 
 type DelayTable = Readonly<Record<ReplicaId, Readonly<Record<ReplicaId, number>>>>;
 

@@ -1,5 +1,6 @@
 /** The options of a daemon after parsing and validation, with the defaults applied. options.ts produces them. */
-import type { HistoryBounds, PaxosRole } from '@kvd/replica';
+import type { HistoryBounds } from '@kvd/replica';
+import type { PaxosRole } from '@kvd/log';
 import type { TlsSettings } from '../tls/tls-settings.js';
 import type { InitialMember, HostPort, PeerAddress } from './addresses.js';
 import type { OptionValue } from './option-table.js';

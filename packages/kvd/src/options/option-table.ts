@@ -13,8 +13,7 @@ import {
   REQUEST_BYTES_MAX,
   whyInvalidSite,
 } from '@kvd/protocol';
-import { LEADER_HOLD_DOWN_MS, type PaxosRole } from '@kvd/replica';
-import * as v from 'valibot';
+import { LEADER_HOLD_DOWN_MS, type PaxosRole } from '@kvd/log';
 import {
   formatAddress,
   type HostPort,
@@ -29,6 +28,7 @@ import { expandHome } from './home-path.js';
 import { parseHostName, parseOrigin } from './host-names.js';
 import { integerIn } from './integer-schema.js';
 import { DAY_MS, MIB } from './units.js';
+import * as v from 'valibot';
 
 /** Wraps a parser so that it rejects addresses that cannot be connected to. */
 function reachable<T>(

@@ -4,7 +4,7 @@
  */
 import { performance } from 'node:perf_hooks';
 import type { Persist, RecoveredLog } from '@kvd/paxos';
-import type { Done, LogStore, ReplicaListeners } from '@kvd/replica';
+import type { Done, LogStore, ReplicaListeners } from '@kvd/log';
 
 export type StorePart = 'log' | 'state';
 

@@ -6,7 +6,8 @@
  * The replica rebuilds a failed state store by itself, and can keep voting meanwhile. The guard never accesses a store
  * directly: it asks the replica to reopen the log with recoverLog().
  */
-import type { LogEvent, ReplicaApi, ReplicaFailure } from '@kvd/replica';
+import type { LogEvent, ReplicaApi } from '@kvd/replica';
+import type { ReplicaFailure } from '@kvd/log';
 import { StoreError, type StoreErrorKind } from '@kvd/storage';
 import type { Clock } from '../time/clock.js';
 

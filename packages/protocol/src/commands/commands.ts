@@ -24,9 +24,6 @@ import type { LeaseId, Origin, Revision, SessionId } from './base-types.js';
 
 export type * from './base-types.js';
 
-/** Milliseconds on the cluster's clock. Only a leader confirmed by a majority can advance it. */
-export type ClusterMs = number & { readonly _flavour?: 'ClusterMs' };
-
 /** The operator of a condition. The key's field is on its left, and the given value on its right. */
 export type Comparison = '=' | '!=' | '<' | '>';
 

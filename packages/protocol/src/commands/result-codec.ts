@@ -4,8 +4,7 @@
  * applying the command again (safety rule S8 in PROTOCOL.md: exactly once). This is therefore also an on-disk format,
  * and type numbers never change.
  */
-import { ERROR_CODES, type ErrorCode } from '../errors.js';
-import { MESSAGE_TEXT_BYTES_MAX, TXN_OPERATIONS_MAX } from '../limits.js';
+import { TXN_OPERATIONS_MAX } from '../limits.js';
 import {
   bool,
   type Codec,
@@ -13,7 +12,6 @@ import {
   decodeAs,
   encodeAs,
   list,
-  message,
   uint,
   Union,
   stringEnum,
@@ -25,22 +23,10 @@ import {
   type TxnOperationResult,
 } from '../operations/operations.js';
 import type { CommandResult, OperationOutcome, Revision } from './commands.js';
+import { errorCode, messageText } from '../requests/log-requests.js';
 
 /** The estimated size of the result of one transaction operation, without the keys and values in it. */
 const OPERATION_RESULT_OVERHEAD_BYTES = 48;
-
-const CODE_NUMBERS = new Map(ERROR_CODES.map((code, number) => [code, number]));
-
-/** Written as the index in ERROR_CODES. */
-export const errorCode: Codec<ErrorCode> = codec(
-  (out, code) => out.uint(CODE_NUMBERS.get(code) ?? 0),
-  (reader) => {
-    const number = reader.readUint('error code');
-    return ERROR_CODES[number] ?? reader.refuse(`no error has the number ${number}`);
-  },
-);
-
-export const messageText = message('message', MESSAGE_TEXT_BYTES_MAX);
 
 /**
  * The answer to a client that asks what became of an earlier write. `never`: the write was not applied and never will

@@ -16,3 +16,6 @@ export type Incarnation = string & { readonly _flavour?: 'Incarnation' };
 
 /** 32 lower-case hex digits that identify a cluster. */
 export type ClusterId = string & { readonly _flavour?: 'ClusterId' };
+
+/** Milliseconds on the cluster's clock. Only a leader confirmed by a majority can advance it. */
+export type ClusterMs = number & { readonly _flavour?: 'ClusterMs' };

@@ -29,7 +29,6 @@ import {
   CLIENT_NAME_BYTES_MAX,
   INVALID_REQUESTS_PER_FRAME_MAX,
   MEMBERS_MAX,
-  PROTOCOL_VERSION,
   REPLICA_ID_MAX,
 } from '../limits.js';
 import {
@@ -59,6 +58,7 @@ import { type ReadBounds, type Request, requestBytesHint, requestCodec } from '.
 import type { ClusterId, ReplicaId } from '../membership/identifiers.js';
 import type { MemberReport } from '../membership/members.js';
 import { SITE_BYTES_MAX } from '../membership/sites.js';
+import { readHello } from './log-requests.js';
 
 /**
  * The type numbers of items. Both directions share them: a hello is answered by a welcome, a request by a response, a
@@ -319,26 +319,6 @@ export function decodeServerFrame(bytes: Uint8Array, handler: ServerFrameHandler
       handler.onWelcome({ type: 'welcome', ...readHello(reader, length, extendedWelcome, 'welcome') });
     else reader.refuse(`unexpected item from a replica: type ${type} with ${length} fields`);
   }
-}
-
-/**
- * Reads the rest of a hello or a welcome, after its type number. The protocol version is checked first, because other
- * versions may have other fields. `length` is the item's array length, and `rest` decodes the fields after the version.
- * @throws KvdError KVD_PROTOCOL_VERSION, KVD_BAD_FRAME
- */
-export function readHello<T>(
-  reader: MsgpackReader,
-  length: number,
-  rest: Codec<T>,
-  what: string,
-): T & { readonly protocolVersion: number } {
-  const protocolVersion = reader.readUint('protocol version');
-  if (protocolVersion !== PROTOCOL_VERSION) {
-    const message = `the other side uses protocol version ${protocolVersion}, but this side uses ${PROTOCOL_VERSION}`;
-    throw new KvdError('KVD_PROTOCOL_VERSION', message);
-  }
-  if (length !== 2 + rest.width) reader.refuse(`${what}: ${2 + rest.width} fields expected, not ${length}`);
-  return { protocolVersion, ...rest.read(reader) };
 }
 
 /**

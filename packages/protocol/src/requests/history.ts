@@ -4,7 +4,7 @@
  * made the change, when and why. In the tables below, `[1, …]` gives a type number on the wire, which never changes.
  */
 import { entryBytesHint, entryCodec } from '../commands/entry-codec.js';
-import { errorCode, messageText } from '../commands/result-codec.js';
+import { errorCode, messageText } from './log-requests.js';
 import {
   IDEMPOTENCY_KEY_BYTES_MAX,
   KEY_BYTES_MAX,
@@ -27,7 +27,8 @@ import {
   uint,
   Union,
 } from '../msgpack/codec.js';
-import type { ClusterMs, Entry, Revision } from '../commands/commands.js';
+import type { ClusterMs } from '../membership/identifiers.js';
+import type { Entry, Revision } from '../commands/commands.js';
 
 const OVERHEAD_BYTES = 64;
 

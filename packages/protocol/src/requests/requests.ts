@@ -16,18 +16,14 @@ import { clusterVersionOfCommand } from '../commands/command-peek.js';
 import type { Revision } from '../commands/commands.js';
 import { versionOf } from '../cluster-version.js';
 import { journalName, nameCodec } from '../journal/journals.js';
-import { membersQueryJson, parseMembersQuery } from '../json/members-json.js';
 import {
   ERASED_KEYS_MAX,
   JOB_ID_BYTES_MAX,
   JOURNAL_NAME_BYTES_MAX,
   KEY_BYTES_MAX,
-  MEMBERS_JSON_BYTES_MAX,
   RANGE_END_BYTES_MAX,
   REQUEST_BYTES_MAX,
-  TIMEOUT_MS_MAX,
 } from '../limits.js';
-import type { MembersQuery } from '../membership/members.js';
 import {
   bin,
   bool,
@@ -58,6 +54,7 @@ import {
   readPermission,
   writePermission,
 } from '../auth/required-permission.js';
+import { membersRequestCodec, type MutateRequest, timeoutCodec as timeoutMs } from './log-requests.js';
 import { positionCodec, revision, type WatchRequest } from './history.js';
 
 /**
@@ -75,13 +72,6 @@ export interface ReadBounds {
   readonly maxStalenessMs: number | null;
 }
 
-/** Proposes a command for the log. */
-export interface MutateRequest {
-  readonly type: 'mutate';
-  readonly timeoutMs: number;
-  readonly command: Uint8Array;
-}
-
 export interface GetRequest {
   readonly type: 'get';
   readonly timeoutMs: number;
@@ -91,18 +81,8 @@ export interface GetRequest {
   readonly revision: Revision;
 }
 
-/**
- * Reports the members and their state, and applies a membership change if one is given. Handled by the leader
- * (members.ts).
- */
-export interface MembersRequest extends MembersQuery {
-  readonly type: 'members';
-  readonly timeoutMs: number;
-}
-
 const OVERHEAD_BYTES = 64;
 
-const timeoutMs = uint('timeout in ms', TIMEOUT_MS_MAX);
 const consistency = stringEnum<Consistency>('consistency', ['linearizable', 'stale']);
 const from = bin('from', KEY_BYTES_MAX);
 /** Ranges are the keys k with from <= k < to. An empty `to` means no upper bound. */
@@ -144,20 +124,6 @@ const get: Codec<GetRequest> = codec(
     revision: reader.readUint('revision'),
   }),
   4,
-);
-
-/** The timeout, then the other fields as JSON (members-json.ts). */
-const members: Codec<MembersRequest> = codec(
-  (out, request) => {
-    timeoutMs.write(out, request.timeoutMs);
-    out.str(JSON.stringify(membersQueryJson(request)), MEMBERS_JSON_BYTES_MAX);
-  },
-  (reader) => ({
-    type: 'members',
-    timeoutMs: timeoutMs.read(reader),
-    ...parseMembersQuery(reader.readStr('members request', MEMBERS_JSON_BYTES_MAX)),
-  }),
-  2,
 );
 
 /** The permissions that a request requires. */
@@ -216,7 +182,7 @@ const REQUESTS = {
    * revisions.
    */
   history: defineRequest(5, { ...readFields, from, to, start: positionCodec, limit }, rangeReadPermissions),
-  members: defineRequest(6, members, () => ADMIN),
+  members: defineRequest(6, membersRequestCodec, () => ADMIN),
   /**
    * Reports whether authentication is enabled and which token came with the request; this requires no permission. With
    * `list`, reports all tokens.
@@ -392,13 +358,6 @@ export function clusterVersionOfRequest(request: Request): number {
 /** True for the request that raises the cluster version. The leader must support that version, but not the cluster. */
 export function isFinalization(request: Request): boolean {
   return request.type === 'members' && request.change?.type === 'finalize-upgrade';
-}
-
-/** Whether the request may change anything. A membership request with `plan` is only a dry run. */
-export function isMutation(request: Request): boolean {
-  return (
-    request.type === 'mutate' || (request.type === 'members' && request.change !== null && !request.plan)
-  );
 }
 
 /** About how many bytes a request takes. */

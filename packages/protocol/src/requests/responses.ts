@@ -9,10 +9,9 @@
 import { isUint8Array } from 'node:util/types';
 import { entryBytesHint, entryCodec } from '../commands/entry-codec.js';
 import { leaseIdCodec } from '../commands/lease-id.js';
-import { errorCode, messageText, resultBytesHint, resultCodec } from '../commands/result-codec.js';
+import { resultBytesHint, resultCodec } from '../commands/result-codec.js';
 import { erasuresPageCodec } from '../erasure/erasure-codec.js';
-import { type ErrorCode, ERRORS, type Outcome } from '../errors.js';
-import { parseMembersReport } from '../json/members-json.js';
+import type { ErrorCode, Outcome } from '../errors.js';
 import {
   ERASED_KEYS_MAX,
   JOB_ID_BYTES_MAX,
@@ -22,7 +21,6 @@ import {
   KEY_BYTES_MAX,
   LEASE_KEYS_MAX,
   LEASE_PAGE_MAX,
-  MEMBERS_JSON_BYTES_MAX,
   PAGE_ENTRIES_MAX,
   PRINCIPAL_BYTES_MAX,
   QUEUE_PAGE_MAX,
@@ -32,7 +30,6 @@ import {
   TOKENS_MAX,
   VALUE_BYTES_MAX,
 } from '../limits.js';
-import type { MembersReport } from '../membership/members.js';
 import {
   bin,
   bool,
@@ -63,6 +60,7 @@ import type { AuthReport, ReportedToken } from '../auth/auth-report.js';
 import { historyBytesHint, positionCodec, revision, revisionCodec } from './history.js';
 import { JOB_STATES, type JobState } from '../operations/move-job.js';
 import type { CommandResult, Entry, Revision } from '../commands/commands.js';
+import { errorFields, membersReportCodec } from './log-requests.js';
 
 const OVERHEAD_BYTES = 64;
 
@@ -81,11 +79,6 @@ export interface Lease extends Decoded<typeof leaseFields> {
 }
 
 const lease = extensibleRecord<Lease>('lease', leaseFields, ['leaseId', { leaseId: leaseIdCodec }]);
-
-const membersReport: Codec<MembersReport> = codec(
-  (out, report) => out.str(JSON.stringify(report), MEMBERS_JSON_BYTES_MAX),
-  (reader) => parseMembersReport(reader.readStr('members report', MEMBERS_JSON_BYTES_MAX)),
-);
 
 /** Handwritten for speed, because every put is answered by a result and every get by an entry. */
 const result: Codec<{ readonly type: 'result'; readonly result: CommandResult }> = codec(
@@ -251,14 +244,7 @@ const RESPONSES = {
     },
   ],
   /** A replica rejected the request, or could not complete it. */
-  error: [
-    4,
-    {
-      code: errorCode,
-      message: messageText,
-      outcome: stringEnum<Outcome>('outcome', ['not-done', 'unknown']),
-    },
-  ],
+  error: [4, errorFields],
   leases: [5, { leases: list('leases', LEASE_PAGE_MAX, lease), more: hasMorePages, revision }],
   history: [
     6,
@@ -275,7 +261,7 @@ const RESPONSES = {
       compactRevision: uint('compact revision'),
     },
   ],
-  members: [7, { report: membersReport }],
+  members: [7, { report: membersReportCodec }],
   auth: [8, { report: authReport }],
   journals: [9, { journals: list('journals', JOURNAL_PAGE_MAX, journalState), more: hasMorePages, revision }],
   /** `last`: the last index assigned, or the one before the first index. */
@@ -335,10 +321,6 @@ export type QueuesPage = ResponseOf<'queues'>;
 export type RevisionAt = ResponseOf<'revision-at'>;
 
 export const responseCodec = new Union<Response>('response', RESPONSES);
-
-export function errorResponse(code: ErrorCode, message: string): Response {
-  return { type: 'error', code, message, outcome: ERRORS[code].outcome };
-}
 
 /**
  * Returns the error in a response, or null if there is none. Errors have two forms. If a replica rejected the request,

@@ -26,7 +26,7 @@ import {
   str,
   uint,
 } from '@kvd/protocol';
-import { decodeBatch, valueBytesHint, valueCodec } from '@kvd/replica';
+import { decodeBatch, valueBytesHint, valueCodec } from '@kvd/log';
 import {
   ArchiveError,
   type Block,

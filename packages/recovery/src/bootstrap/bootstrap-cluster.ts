@@ -29,7 +29,7 @@ import {
   withPlacement,
 } from '@kvd/paxos';
 import { PAGE_BYTES_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
-import type { Done, SnapshotReader } from '@kvd/replica';
+import type { Done, SnapshotReader } from '@kvd/log';
 import {
   asPromise,
   BackupError,

@@ -81,7 +81,7 @@ export async function reapplyErasures(
     if (kept > 0) earlier.push(each.erasure);
     for (const target of targets) {
       await eraseOffline(state, { ...each.erasure, target });
-      if (state.dirtyKeys >= FLUSH_KEYS) await flushOffline(state);
+      if (state.dirtyRecords >= FLUSH_KEYS) await flushOffline(state);
     }
   }
   // A record at a new revision would cover the kept keys (E1), so these erasures are recorded at their own.

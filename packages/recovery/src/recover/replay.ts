@@ -8,7 +8,7 @@
  */
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
-import { decodeBatch } from '@kvd/replica';
+import { decodeBatch } from '@kvd/log';
 import { DEFAULT_STATE_OPTIONS, flushOffline, type KvState } from '@kvd/state';
 import { asPromise, closeStore, damaged, type OrderedLogStore } from '@kvd/storage';
 import { createState, openLog, openState } from './open-copy.js';
@@ -110,7 +110,7 @@ export async function replay(
         // False: a command failed, and the state is back at its last flush. The outer loop resumes from there, and the
         // skipper then leaves the failing command out.
         if (!(await skipper.apply(state, entry))) break;
-        if (state.dirtyKeys >= FLUSH_KEYS) await flushOffline(state);
+        if (state.dirtyRecords >= FLUSH_KEYS) await flushOffline(state);
         recordRevision();
       }
     }

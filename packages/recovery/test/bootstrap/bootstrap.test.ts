@@ -2,15 +2,15 @@
  * Seeding a new cluster from a state: what its directories contain, what is rejected, and what an interruption leaves
  * behind.
  */
-import type { Done, SnapshotReader } from '@kvd/replica';
+import type { Done, SnapshotReader } from '@kvd/log';
 import { cpSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test, test } from 'tap';
 import type { BackupError } from '@kvd/storage';
 import { openDirectory, type OpenedDirectory } from '@kvd/data-directory';
 import { createMemoryState, type KvState } from '@kvd/state';
 import { type BootstrapRequest, bootstrapCluster } from '../../src/bootstrap/bootstrap-cluster.js';
 import {
+  kvStateOf,
   apply,
   call,
   flush,
@@ -24,6 +24,7 @@ import {
   text,
 } from '../../../state/test/helpers.js';
 import { useEmptyReserve, useSmallCache, verifyInProcess } from '../../../data-directory/test/disk-stubs.js';
+import t, { type Test, test } from 'tap';
 
 const CLUSTER = 'cd'.repeat(16);
 const STEP = 1_000_000;
@@ -118,7 +119,7 @@ test('every member gets a directory that lists all members and has the same stat
     t.match(copy, { appliedThrough: 10_000, durableThrough: 10_000, contentHash: seeded.contentHash });
     t.equal(copy.stateHash, seeded.stateHash);
     await call<void>((done) => kept(copy).scrub(done));
-    const entries = (await scanAll(copy)).map(({ key, value }) => [text(key), text(value)]);
+    const entries = (await scanAll(kvStateOf(copy))).map(({ key, value }) => [text(key), text(value)]);
     t.same(
       entries,
       (await scanAll(state)).map(({ key, value }) => [text(key), text(value)]),

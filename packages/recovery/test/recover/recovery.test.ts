@@ -24,7 +24,7 @@ import { openRecovery, type Recovery } from '../../src/recover/recovery.js';
 import { RecoverError } from '../../src/recover/recover-error.js';
 import { LevelStore } from '@kvd/storage';
 import { stateKey } from '@kvd/state';
-import { apply, batch, call, flush, put, scratch, text } from '../../../state/test/helpers.js';
+import { kvStateOf, apply, batch, call, flush, put, scratch, text } from '../../../state/test/helpers.js';
 
 const INITIAL_CLUSTER = [1, 2, 3, 4, 5].map((id) => `${id}=127.0.0.1:${id}`).join(',');
 const CLUSTER = 'c'.repeat(32);
@@ -83,8 +83,8 @@ async function survivors(t: Test, written: readonly Written[]): Promise<string[]
     const promised = entries.map(({ ballot }) => ballot).reduce((a, b) => (b.counter > a.counter ? b : a));
     const persist: Persist = { entries, promised, chosenThrough: known, configurations };
     await call((done) => directory.log.write(persist, done));
-    for (const { slot, value } of chosen) if (slot <= applied) await apply(directory.state, value);
-    if (applied > 0) await flush(directory.state);
+    for (const { slot, value } of chosen) if (slot <= applied) await apply(kvStateOf(directory.state), value);
+    if (applied > 0) await flush(kvStateOf(directory.state));
     if (cut > 0) await call((done) => directory.log.write({ entries: [], cutThrough: cut }, done));
     directory.setClusterId(CLUSTER);
     await directory.close();
@@ -210,7 +210,7 @@ t.test('a new cluster has every kept write, a new id, and higher revisions', asy
     t.equal(directory.clusterId, seeded.clusterId);
     t.equal(directory.isNew, false);
     for (let slot = 2; slot <= 21; slot += 1) {
-      const entry = directory.state.get(Buffer.from(`k${slot}`));
+      const entry = kvStateOf(directory.state).get(Buffer.from(`k${slot}`));
       t.equal(text(entry?.value ?? Buffer.of()), `v${slot}`);
     }
     await directory.close();

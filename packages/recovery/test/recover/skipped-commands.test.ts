@@ -1,7 +1,7 @@
 /** Recovery from a log with commands that fail to apply: it finds every failing command and loses nothing else. */
 import type { LogEntry, Value } from '@kvd/paxos';
 import { type Command, encodeCommand, CLUSTER_VERSION, NO_ORIGIN } from '@kvd/protocol';
-import { ApplyError } from '@kvd/replica';
+import { ApplyError } from '@kvd/log';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { openDirectory } from '@kvd/data-directory';
@@ -15,11 +15,12 @@ import {
   type StateModel,
   WriteBack,
 } from '@kvd/state';
+import { StoreError } from '@kvd/storage';
 import { wrap } from '../../../sim/src/bugs/patch.js';
 import { openRecovery, type Recovery } from '../../src/recover/recovery.js';
 import type { SkipRequest } from '../../src/recover/skipped-commands.js';
-import { StoreError } from '@kvd/storage';
 import {
+  kvStateOf,
   apply,
   batch,
   call,
@@ -89,8 +90,8 @@ async function directoryWith(t: Test, values: readonly Value[], applied = 0): Pr
   await call((done) =>
     directory.log.write({ entries, promised: ballot, chosenThrough: entries.length, configurations }, done),
   );
-  for (const { value } of entries.slice(0, 1 + applied)) await apply(directory.state, value);
-  await flush(directory.state);
+  for (const { value } of entries.slice(0, 1 + applied)) await apply(kvStateOf(directory.state), value);
+  await flush(kvStateOf(directory.state));
   directory.setClusterId(CLUSTER);
   await directory.close();
   return path;

@@ -6,7 +6,7 @@
  *   that keeps restarting, or keeps failing to install the same snapshot, counts as stalled.
  */
 import type { Identity, Incarnation, ReplicaId, Slot } from '@kvd/paxos';
-import type { MessageOf } from '../wire/peer-codec.js';
+import type { MessageOf } from '../peer-protocol.js';
 
 /** A peer that has not reported for this long is down or partitioned. */
 const SILENT_MS = 10_000;

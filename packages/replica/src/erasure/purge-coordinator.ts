@@ -7,10 +7,9 @@
  */
 import type { Identity, Incarnation, Member, Slot } from '@kvd/paxos';
 import { encodeCommand, type ErasureId, type PurgeProgress, supports } from '@kvd/protocol';
-import type { MembershipManager } from '../membership/membership.js';
-import type { PurgeTarget } from '../ports.js';
-import type { ReplicaContext } from '../replica-context.js';
-import type { MessageOf } from '../wire/peer-codec.js';
+import type { MembershipManager, ReplicaContext } from '@kvd/log';
+import type { PurgeTarget, KvStateMachine } from '../ports.js';
+import type { MessageOf } from '../peer-protocol.js';
 import type { ReplicaPurger } from './replica-purger.js';
 
 const POLL_MS = 250;
@@ -31,10 +30,8 @@ interface Round {
 }
 
 export interface PurgeCoordinatorDependencies
-  extends Pick<
-    ReplicaContext,
-    'identity' | 'options' | 'ports' | 'node' | 'neighbors' | 'traffic' | 'toTicks'
-  > {
+  extends Pick<ReplicaContext, 'identity' | 'options' | 'node' | 'neighbors' | 'traffic' | 'toTicks'> {
+  readonly state: Pick<KvStateMachine, 'erasures' | 'appliedThrough'>;
   readonly membership: Pick<MembershipManager, 'progress' | 'wantsProposalPause'>;
   readonly ownPurger: ReplicaPurger;
   /** Proposes an internal command. `done` is called when it has been applied or has failed. */
@@ -52,7 +49,7 @@ export class PurgeCoordinator {
   constructor(private readonly deps: PurgeCoordinatorDependencies) {}
 
   get progress(): readonly PurgeProgress[] {
-    const { lastId } = this.deps.ports.state.erasures;
+    const { lastId } = this.deps.state.erasures;
     return this.members.map((member) => {
       const { purgedThrough = null, waitingFor = '', quarantined = [] } = this.statusOf(member) ?? {};
       const isDone = this.purgedThroughOf(member) >= lastId;
@@ -64,11 +61,10 @@ export class PurgeCoordinator {
   }
 
   tick(): void {
-    const { node, ports, toTicks } = this.deps;
+    const { node, state, toTicks } = this.deps;
     this.ticks += 1;
     if (!node.isLeading) return this.reset();
-    if (!node.isEstablished || ports.state.erasures.lastId === 0 || this.ticks % toTicks(POLL_MS) !== 0)
-      return;
+    if (!node.isEstablished || state.erasures.lastId === 0 || this.ticks % toTicks(POLL_MS) !== 0) return;
     this.beginRoundIfDue();
     this.poll();
     this.completeErasures();
@@ -123,12 +119,12 @@ export class PurgeCoordinator {
   }
 
   private purgedThroughOf(replica: Identity): ErasureId {
-    return this.statusOf(replica)?.purgedThrough ?? this.deps.ports.state.erasures.completedThrough;
+    return this.statusOf(replica)?.purgedThrough ?? this.deps.state.erasures.completedThrough;
   }
 
   private beginRoundIfDue(): void {
-    const { identity, ports, toTicks } = this.deps;
-    const { erasures, appliedThrough } = ports.state;
+    const { identity, state, toTicks } = this.deps;
+    const { erasures, appliedThrough } = state;
     const { round } = this;
     if (round?.target.erasureId === erasures.lastId) return;
     if ([identity, ...this.peers].every((replica) => this.purgedThroughOf(replica) >= erasures.lastId))
@@ -143,7 +139,7 @@ export class PurgeCoordinator {
 
   /** Sends the target to the replicas that have not purged it, and asks those whose status is unknown. */
   private poll(): void {
-    const { identity, ownPurger, traffic, toTicks, ports } = this.deps;
+    const { identity, ownPurger, traffic, toTicks, state } = this.deps;
     const { round } = this;
     if (round !== null)
       round.isAnnounced ||=
@@ -151,8 +147,8 @@ export class PurgeCoordinator {
     const target = round?.isAnnounced === true ? round.target : NO_TARGET;
     ownPurger.onTarget(identity.replicaId, target);
     for (const peer of this.peers)
-      if ((this.statusOf(peer)?.purgedThrough ?? 0) < ports.state.erasures.lastId)
-        traffic.send(peer.replicaId, { type: 'purge', ...target });
+      if ((this.statusOf(peer)?.purgedThrough ?? 0) < state.erasures.lastId)
+        traffic.sendForService<MessageOf<'purge'>>(peer.replicaId, { type: 'purge', ...target });
   }
 
   private havePeersStored(slot: Slot): boolean {
@@ -164,7 +160,7 @@ export class PurgeCoordinator {
 
   private completeErasures(): void {
     const through = Math.min(...this.members.map((member) => this.purgedThroughOf(member)));
-    if (this.isCompleting || through <= this.deps.ports.state.erasures.completedThrough) return;
+    if (this.isCompleting || through <= this.deps.state.erasures.completedThrough) return;
     this.isCompleting = true;
     this.deps.propose(encodeCommand({ type: 'complete-erasures', through }), () => {
       this.isCompleting = false;

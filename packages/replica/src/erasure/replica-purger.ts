@@ -7,12 +7,13 @@
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
-import type { PurgeTarget } from '../ports.js';
-import type { ReplicaContext } from '../replica-context.js';
-import type { UnscrubbedSnapshot } from '../state/snapshot-receiver.js';
-import type { StateManager } from '../state/state-manager.js';
-import { type MessageOf, QUARANTINED_MAX } from '../wire/peer-codec.js';
+import type { ReplicaContext, StateManager, RefusedSnapshot } from '@kvd/log';
+import type { PurgeTarget, KvStateMachine } from '../ports.js';
+import { type MessageOf, QUARANTINED_MAX } from '../peer-protocol.js';
 import { LaggingPeers } from './lagging-peers.js';
+import type { ReplicaPorts } from '../api.js';
+import type { Trace } from '../log-events.js';
+import { UnscrubbedSnapshotError } from './unscrubbed-snapshot-error.js';
 
 /** An archiver that never catches up must not keep erased values in the files forever. */
 const ARCHIVE_WAIT_MS_MAX = 10 * 60_000;
@@ -24,10 +25,11 @@ const RETRY_MS = 5_000;
 const SNAPSHOT_GRACE_MS = 10_000;
 
 export interface ReplicaPurgerDependencies
-  extends Pick<
-    ReplicaContext,
-    'options' | 'ports' | 'tracer' | 'node' | 'logDriver' | 'toTicks' | 'isStopped'
-  > {
+  extends Pick<ReplicaContext, 'options' | 'node' | 'logDriver' | 'toTicks' | 'isStopped'> {
+  readonly ports: Pick<ReplicaPorts, 'purger'>;
+  /** Null on a witness, which has only its log to purge. */
+  readonly state: Pick<KvStateMachine, 'erasures'> | null;
+  readonly tracer: Trace;
   readonly stateManager: Pick<StateManager, 'unusableReason' | 'copying' | 'truncator' | 'sender'>;
   readonly activeArchiveNeedsFrom: () => Slot;
 }
@@ -81,11 +83,12 @@ export class ReplicaPurger {
    * Why safe: every purged erasure is in a truncated slot, and slots do not depend on the state. The first snapshot
    *   shows that the peer had applied those erasures. The second was begun after that, so it has scrubbed them (E2).
    */
-  onUnscrubbedSnapshot({ from, snapshotId, slot, scrubbedRevision }: UnscrubbedSnapshot): void {
+  onSnapshotRefused({ from, snapshotId, slot, error }: RefusedSnapshot): void {
+    if (!(error instanceof UnscrubbedSnapshotError)) return;
     const previousId = this.refusedSnapshotIds.get(from) ?? Number.POSITIVE_INFINITY;
     this.refusedSnapshotIds.delete(from);
     if (slot < this.deps.logDriver.truncatedThrough) return;
-    if (snapshotId > previousId) this.correctedRevision = scrubbedRevision;
+    if (snapshotId > previousId) this.correctedRevision = error.scrubbedRevision;
     else this.refusedSnapshotIds.set(from, snapshotId);
   }
 
@@ -121,7 +124,7 @@ export class ReplicaPurger {
 
   /** Why the files cannot be rewritten for this target yet, or '' if they can. */
   whyNotReady(target: PurgeTarget): string {
-    const { stateManager, logDriver, ports, options } = this.deps;
+    const { stateManager, logDriver, state } = this.deps;
     if (logDriver.hasFailed) return 'its log has failed';
     if (stateManager.unusableReason !== '') return 'its state is being repaired';
     // The snapshot may be older than the erasure.
@@ -129,7 +132,7 @@ export class ReplicaPurger {
     // Even if the log is truncated, the archiver may need the spool, which the rewrite deletes.
     if (this.isKeepingLogForArchive(target.slot)) return this.whyLogIsKept(target);
     if (logDriver.truncatedThrough < target.slot) return this.whyNotTruncated(target);
-    const isScrubbed = options.witness === true || ports.state.erasures.scrubbedThrough >= target.erasureId;
+    const isScrubbed = state === null || state.erasures.scrubbedThrough >= target.erasureId;
     return isScrubbed ? '' : 'the erased values are being deleted from its state';
   }
 
@@ -184,7 +187,7 @@ export class ReplicaPurger {
     this.isRewriting = true;
     this.correctedRevision = null;
     this.refusedSnapshotIds.clear();
-    this.rewritingRevision = ports.state.erasures.list(target.erasureId - 1, 1)[0]?.revision ?? 0;
+    this.rewritingRevision = this.deps.state?.erasures.list(target.erasureId - 1, 1)[0]?.revision ?? 0;
     ports.purger?.purge(target, (error) => {
       this.isRewriting = false;
       if (isStopped()) return;

@@ -1,7 +1,8 @@
 import type { Revision } from '@kvd/protocol';
+import { SnapshotRefusedError } from '@kvd/log';
 
-/** The refusal of a snapshot under rule E4 of ERASURE.md. Neither the snapshot nor the receiver's disk is damaged. */
-export class UnscrubbedSnapshotError extends Error {
+/** The refusal of a snapshot under rule E4 of ERASURE.md. */
+export class UnscrubbedSnapshotError extends SnapshotRefusedError {
   constructor(
     readonly scrubbedRevision: Revision,
     purgedRevision: Revision,

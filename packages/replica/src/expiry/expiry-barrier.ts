@@ -10,27 +10,27 @@
 import type { Slot } from '@kvd/paxos';
 import { hasOnlySystemKeys, type ScanPage, type ScanRequest } from '@kvd/protocol';
 import type { ReplySink } from '../api.js';
-import type { StateMachine } from '../ports.js';
-import type { PendingRequest } from '../requests/pending-request.js';
+import type { KvStateMachine } from '../ports.js';
+import type { KvRequest } from '../requests/kv-request.js';
 import { BY_REVISION, type ExpiryTime } from './expiry-time.js';
 import { type LeaderClock, UNKNOWN_TIME_MS } from './leader-clock.js';
 
 export interface ExpiryBarrierDependencies {
   readonly state: Pick<
-    StateMachine,
+    KvStateMachine,
     'hasExpiringKeys' | 'expiryClockMs' | 'isExpiryDecided' | 'appliedThrough'
   >;
   readonly clock: Pick<LeaderClock, 'nowMs'>;
   /** Makes the leader expire the due keys without waiting for its timer. */
   readonly expireNow: () => void;
-  readonly serve: (pending: PendingRequest, slot: Slot) => void;
+  readonly serve: (pending: KvRequest, slot: Slot) => void;
 }
 
 /** How many of a client's latest pages are remembered. */
 const STALE_PAGES_MAX = 256;
 
 export class ExpiryBarrier {
-  private waiting: PendingRequest[] = [];
+  private waiting: KvRequest[] = [];
   /** For each client, the times of its stale scans, by the page that each will request next. */
   private readonly staleScans = new WeakMap<ReplySink, Map<string, number>>();
 
@@ -41,19 +41,19 @@ export class ExpiryBarrier {
   }
 
   /** The time for a read of the current revision. */
-  timeOf(pending: PendingRequest): ExpiryTime {
+  timeOf(pending: KvRequest): ExpiryTime {
     const dueMs = this.dueMsOf(pending);
     return pending.isStaleRead ? this.staleTime(dueMs) : { expiredMs: 0, dueMs };
   }
 
   /** The time for a page of a scan. All pages of a stale scan hide the keys that were due at its first. */
-  timeOfPage(pending: PendingRequest, request: ScanRequest): ExpiryTime {
+  timeOfPage(pending: KvRequest, request: ScanRequest): ExpiryTime {
     if (request.revision === 0) return this.timeOf(pending);
     const dueMs = this.timeOfStaleScan(pending, request);
     return dueMs === undefined ? BY_REVISION : this.staleTime(dueMs);
   }
 
-  private timeOfStaleScan(pending: PendingRequest, request: ScanRequest): number | undefined {
+  private timeOfStaleScan(pending: KvRequest, request: ScanRequest): number | undefined {
     if (!pending.isStaleRead) return undefined;
     if (request.revision === 0) return this.dueMsOf(pending);
     return this.staleScans.get(pending.sink)?.get(nameOfPage(request));
@@ -68,7 +68,7 @@ export class ExpiryBarrier {
    * Whether the client may continue to read at the current revision, which then must contain no due key at all.
    * Without `range`, it may read any key.
    */
-  mayBeginSnapshot(pending: PendingRequest, range?: Pick<ScanRequest, 'from' | 'to'>): boolean {
+  mayBeginSnapshot(pending: KvRequest, range?: Pick<ScanRequest, 'from' | 'to'>): boolean {
     const { state } = this.deps;
     if (pending.isStaleRead || !state.hasExpiringKeys || state.isExpiryDecided(this.dueMsOf(pending)))
       return true;
@@ -76,7 +76,7 @@ export class ExpiryBarrier {
   }
 
   /** Called with each page of a scan. */
-  onPage(pending: PendingRequest, request: ScanRequest, { revision, next }: ScanPage): void {
+  onPage(pending: KvRequest, request: ScanRequest, { revision, next }: ScanPage): void {
     const dueMs = this.timeOfStaleScan(pending, request);
     if (dueMs === undefined || next === null) return;
     const scans = this.staleScans.get(pending.sink) ?? new Map<string, number>();
@@ -85,7 +85,7 @@ export class ExpiryBarrier {
     if (scans.size > STALE_PAGES_MAX) scans.delete(scans.keys().next().value as string);
   }
 
-  wait(pending: PendingRequest): void {
+  wait(pending: KvRequest): void {
     this.waiting.push(pending);
     this.deps.expireNow();
   }
@@ -100,7 +100,7 @@ export class ExpiryBarrier {
     }
   }
 
-  takeWaiting(): readonly PendingRequest[] {
+  takeWaiting(): readonly KvRequest[] {
     return this.waiting.splice(0).filter(({ answered }) => !answered);
   }
 
@@ -108,7 +108,7 @@ export class ExpiryBarrier {
    * A read's time never advances, so keys that keep becoming due cannot starve it. It includes the expiry clock, because
    * a command may have found a key absent without creating a revision.
    */
-  private dueMsOf(pending: PendingRequest): number {
+  private dueMsOf(pending: KvRequest): number {
     const { clock, state } = this.deps;
     pending.dueMs = Math.min(pending.dueMs, Math.max(clock.nowMs, state.expiryClockMs));
     return pending.dueMs;

@@ -6,7 +6,7 @@
  * Why: other writes then get their turn between any two, however many keys expire at once.
  */
 import { encodeCommand, errorIn, EXPIRE_KEYS_MAX, KvdError, type Response, supports } from '@kvd/protocol';
-import type { StateMachine } from '../ports.js';
+import type { KvStateMachine } from '../ports.js';
 import { CLOCK_TOLERANCE_MS, type LeaderClock } from './leader-clock.js';
 
 /** Keys that expire within this interval share a command. A backlog is worked off without waiting. */
@@ -15,7 +15,7 @@ const COMMAND_KEY_BYTES_MAX = 128 * 1024;
 
 export interface KeyExpirerDependencies {
   readonly state: Pick<
-    StateMachine,
+    KvStateMachine,
     'hasExpiringKeys' | 'mayHaveExpiredKeys' | 'expiredKeys' | 'expiryClockMs'
   >;
   readonly tickMs: number;

@@ -2,7 +2,7 @@
 import type { PaxosNode, Slot } from '@kvd/paxos';
 import { clusterVersionOfCommand, supports } from '@kvd/protocol';
 import type { ClockTrust, HostClock } from '../api.js';
-import type { StateMachine } from '../ports.js';
+import type { KvStateMachine } from '../ports.js';
 import { operationsOf } from '../requests/client-commands.js';
 
 /** Clocks that differ by no more than this agree. */
@@ -13,7 +13,7 @@ export const UNKNOWN_TIME_MS = Number.MAX_SAFE_INTEGER - 1;
 const TTL_ERROR_MAX = 0.05;
 
 export interface LeaderClockDependencies {
-  readonly state: Pick<StateMachine, 'hasExpiringKeys' | 'hasQueues' | 'expiryClockMs' | 'appliedThrough'>;
+  readonly state: Pick<KvStateMachine, 'hasExpiringKeys' | 'hasQueues' | 'expiryClockMs' | 'appliedThrough'>;
   readonly node: Pick<PaxosNode, 'isEstablished' | 'claimedThrough'>;
   readonly clusterVersion: () => number;
   /** True if this replica is the only voter, so that it has to do without other clocks. */

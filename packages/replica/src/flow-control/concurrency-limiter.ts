@@ -5,8 +5,8 @@
  * Why it matters: a thousand concurrent scans would take memory and time from all other requests.
  */
 import { UsageByOwner, type TokenId } from '@kvd/protocol';
-import type { PendingRequest } from '../requests/pending-request.js';
-import { RoundRobinQueue } from './round-robin-queue.js';
+import { RoundRobinQueue } from '@kvd/log';
+import type { KvRequest } from '../requests/kv-request.js';
 
 /** Must call `release` exactly once, when it has finished with the state. */
 type Work = (release: () => void) => void;
@@ -14,7 +14,7 @@ type Work = (release: () => void) => void;
 export class ConcurrencyLimiter {
   private running = 0;
   private isStarting = false;
-  private readonly waiting = new RoundRobinQueue<{ readonly pending: PendingRequest; readonly work: Work }>();
+  private readonly waiting = new RoundRobinQueue<{ readonly pending: KvRequest; readonly work: Work }>();
 
   private readonly runningByToken = new UsageByOwner();
 
@@ -28,7 +28,7 @@ export class ConcurrencyLimiter {
     this.runningByToken.get(token) < this.perTokenMax();
 
   /** Runs the work now or later, or not at all if the request has ended by then. */
-  run(pending: PendingRequest, work: Work): void {
+  run(pending: KvRequest, work: Work): void {
     this.waiting.add(pending.token, { pending, work });
     this.startWaiting();
   }

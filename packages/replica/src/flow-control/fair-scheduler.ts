@@ -13,8 +13,9 @@
  *   is served later sees a newer state.
  */
 import { UsageByOwner, NO_TOKEN, INTERNAL_TOKEN, type TokenId } from '@kvd/protocol';
+import type { Scheduler } from '@kvd/log';
 import type { TokenUse } from '../api.js';
-import type { PendingRequest } from '../requests/pending-request.js';
+import type { KvRequest } from '../requests/kv-request.js';
 import { operationsOf } from '../requests/client-commands.js';
 
 /**
@@ -54,14 +55,14 @@ function isExempt(token: TokenId): boolean {
   return token === NO_TOKEN || token === INTERNAL_TOKEN;
 }
 
-export class FairScheduler {
+export class FairScheduler implements Scheduler {
   private nowMs = 0;
   /** The token that sent the latest request, and when. */
   private lastRequest = { token: NO_TOKEN, atMs: Number.NEGATIVE_INFINITY };
   /** When tokens last contended: one sent a request within CONTENTION_MS of a request from another. */
   private contendedAtMs = Number.NEGATIVE_INFINITY;
   /** The cost of each command in flight: its size plus COMMAND_COST per operation, but at most SHARE_BYTES. */
-  private readonly costByRequest = new Map<PendingRequest, number>();
+  private readonly costByRequest = new Map<KvRequest, number>();
   /** The cost of each token's commands that are in flight. */
   private readonly inFlightCostByToken = new UsageByOwner();
   private readonly pausedUntilMs = new Map<TokenId, number>();
@@ -98,7 +99,7 @@ export class FairScheduler {
   }
 
   /** Records a request from a client or another replica. */
-  onRequest({ token, request }: PendingRequest): void {
+  onRequest({ token, request }: KvRequest): void {
     if (isExempt(token)) return;
     if (token !== this.lastRequest.token && this.nowMs < this.lastRequest.atMs + CONTENTION_MS)
       this.contendedAtMs = this.nowMs;
@@ -146,7 +147,7 @@ export class FairScheduler {
   }
 
   /** Counts a command against its token's share, until onSlotFinished(). */
-  onProposed(pending: PendingRequest, command: Uint8Array): void {
+  onProposed(pending: KvRequest, command: Uint8Array): void {
     if (!this.isActive || isExempt(pending.token)) return;
     const operations = command.length < FEW_OPERATIONS_BYTES ? 1 : operationsOf(command).length;
     const cost = Math.min(SHARE_BYTES, command.length + operations * COMMAND_COST);
@@ -154,13 +155,8 @@ export class FairScheduler {
     this.inFlightCostByToken.add(pending.token, cost);
   }
 
-  /**
-   * Called when the commands of a slot are no longer in flight.
-   * @param queuedBytes the bytes that each token has queued in the batcher
-   * @param proposedMs the time of the proposal by exactMs, if the slot was chosen and applied
-   */
   onSlotFinished(
-    requests: readonly (PendingRequest | null)[],
+    requests: readonly (KvRequest | null)[],
     queuedBytes: UsageByOwner,
     proposedMs?: number,
   ): void {

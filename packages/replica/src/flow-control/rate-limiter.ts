@@ -9,8 +9,8 @@
  * the leader, so for requests that only the leader serves, such as writes, the limit holds across the cluster.
  */
 import { hasCapacityFor, NO_TOKEN, type Request, type TokenId } from '@kvd/protocol';
+import type { OutstandingCounter } from '@kvd/log';
 import type { AuthState } from '../ports.js';
-import type { OutstandingCounter } from '../requests/pending-request.js';
 import { operationsOf } from '../requests/client-commands.js';
 import { TokenBucket } from './token-bucket.js';
 
@@ -90,13 +90,13 @@ export class RateLimiter {
   /** @param totalUnanswered counts the unanswered requests of all tokens */
   constructor(
     private readonly totalUnanswered: OutstandingCounter,
-    private readonly rates: () => Pick<AuthState, 'rateOf' | 'rateBytesOf'>,
+    private readonly rates: () => Pick<AuthState, 'rateOf' | 'rateBytesOf'> | undefined,
     private readonly tickMs: number,
   ) {}
 
   /** Admits or rejects a request. `unansweredMax` is the limit for all unanswered requests together. */
   admit(token: TokenId, request: Request, unansweredMax: number): Admission {
-    const rate = token === NO_TOKEN ? 0 : this.rates().rateOf(token);
+    const rate = token === NO_TOKEN ? 0 : (this.rates()?.rateOf(token) ?? 0);
     const allowance = this.allowanceOf(token, rate);
     if (!hasCapacityFor(allowance.count, this.totalUnanswered.count, unansweredMax))
       return rejected(`too many pending requests (${this.totalUnanswered.count}); try again`);
@@ -105,12 +105,12 @@ export class RateLimiter {
     const refusal = rate === 0 ? null : this.charge(token);
     if (refusal !== null) return rejected(refusal);
     if (token === NO_TOKEN || request.type !== 'mutate') return allowance.admitted;
-    return allowance.admitBytes(request.command, this.rates().rateBytesOf(token));
+    return allowance.admitBytes(request.command, this.rates()?.rateBytesOf(token) ?? 0);
   }
 
   /** Charges one request against the token's rate. Returns why the token must wait, or null if it need not. */
   charge(token: TokenId): string | null {
-    const rate = token === NO_TOKEN ? 0 : this.rates().rateOf(token);
+    const rate = token === NO_TOKEN ? 0 : (this.rates()?.rateOf(token) ?? 0);
     if (rate === 0) return null;
     const { requests } = this.allowanceOf(token, rate);
     if (requests.available < 1) return `rate limit exceeded: this token may send ${rate} requests per second`;

@@ -15,7 +15,7 @@ import {
   NO_ORIGIN,
   type Response,
 } from '@kvd/protocol';
-import type { StateMachine } from '../ports.js';
+import type { KvStateMachine } from '../ports.js';
 
 const TRIM_EVERY_MS = 1_000;
 /** Stored in the history as the reason for each deletion, by wrapping the command in a `noted` command. */
@@ -40,7 +40,7 @@ export class JournalTrimmer {
   private readonly firstEntryByPrefix = new Map<string, number>();
 
   constructor(
-    private readonly state: Pick<StateMachine, 'expiredJournalEntries'>,
+    private readonly state: Pick<KvStateMachine, 'expiredJournalEntries'>,
     private readonly tickMs: number,
     private readonly propose: (command: Uint8Array, done: (response: Response) => void) => void,
   ) {}

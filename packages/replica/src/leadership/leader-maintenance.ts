@@ -9,7 +9,7 @@
  * again when it applies the command, so no lease expires early.
  */
 import { type ClusterMs, encodeCommand, EXPIRE_LEASES_MAX, type Revision } from '@kvd/protocol';
-import type { StateMachine } from '../ports.js';
+import type { KvStateMachine } from '../ports.js';
 import {
   DEFAULT_HISTORY_BOUNDS,
   type HistoryBounds,
@@ -37,7 +37,7 @@ export class LeaderMaintenance {
   private pendingCompactions = 0;
 
   constructor(
-    private readonly state: StateMachine,
+    private readonly state: KvStateMachine,
     private readonly tickMs: number,
     private readonly propose: (command: Uint8Array, done: () => void) => void,
     private readonly clusterVersion: () => number,

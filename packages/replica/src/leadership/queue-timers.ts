@@ -15,8 +15,8 @@ import {
   type ScheduleTime,
   supports,
 } from '@kvd/protocol';
-import type { ClockReading, DueQueueWork, DueSchedule, StateMachine } from '../ports.js';
-import type { Tracer } from '../tracer.js';
+import type { ClockReading, DueQueueWork, DueSchedule, KvStateMachine } from '../ports.js';
+import type { Trace } from '../log-events.js';
 
 /** After the state machine has rejected a command, the schedules of its queue are not proposed for this long. */
 const REFUSED_BACKOFF_MS = 10_000;
@@ -49,11 +49,11 @@ export class LeaderQueueTimers {
   private readonly unknownZones = new Set<string>();
 
   constructor(
-    private readonly state: Pick<StateMachine, 'dueQueueWork'>,
+    private readonly state: Pick<KvStateMachine, 'dueQueueWork'>,
     /** Evaluates cron expressions and time zones. */
     private readonly nextTime: NextTime,
     private readonly propose: (command: Uint8Array, done: (response: Response) => void) => void,
-    private readonly tracer: Pick<Tracer, 'event'>,
+    private readonly tracer: Trace,
     private readonly onReadFailure: (error: Error) => void,
   ) {}
 

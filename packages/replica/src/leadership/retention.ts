@@ -18,7 +18,7 @@ import {
   type Revision,
   supports,
 } from '@kvd/protocol';
-import type { HistoryMark, StateMachine } from '../ports.js';
+import type { HistoryMark, KvStateMachine } from '../ports.js';
 
 /** How much history is kept, by age and by size. The age applies only until an operator sets a retention. */
 export interface HistoryBounds {
@@ -63,7 +63,7 @@ const SLACK_MARKS = 4;
 
 /** Computes the revisions through which the history should be compacted now. */
 export function compactionTargets(
-  state: StateMachine,
+  state: KvStateMachine,
   nowMs: ClusterMs,
   clusterVersion: number,
   bounds: HistoryBounds,
@@ -86,7 +86,12 @@ export function compactionTargets(
 }
 
 /** For GET /v1/status. */
-export function describeHistory(state: StateMachine, bounds = DEFAULT_HISTORY_BOUNDS): RetainedHistory {
+export function describeHistory(
+  state: KvStateMachine | null,
+  bounds = DEFAULT_HISTORY_BOUNDS,
+): RetainedHistory {
+  // A witness keeps no history.
+  if (state === null) return { ms: 0, bytes: 0, bytesMax: 0, keepRevisions: 0, programsCompactRevision: 0 };
   const [first, last] = [state.marks.user[0], state.marks.user.at(-1)];
   return {
     ms: state.clusterMs - (first?.clusterMs ?? state.clusterMs),
@@ -97,17 +102,17 @@ export function describeHistory(state: StateMachine, bounds = DEFAULT_HISTORY_BO
   };
 }
 
-function isSizeLimited(state: StateMachine): boolean {
+function isSizeLimited(state: KvStateMachine): boolean {
   return !hasCustomRetention(state) || state.isRetentionSizeLimited;
 }
 
 /** True if a retention other than the default has been set. */
-function hasCustomRetention({ retention }: StateMachine): boolean {
+function hasCustomRetention({ retention }: KvStateMachine): boolean {
   return retention.keepRevisions !== DEFAULT_KEEP_REVISIONS || retention.keepMs !== DEFAULT_KEEP_MS;
 }
 
 /** The revision through which neither `keepRevisions` nor `keepMs` requires the history to be kept. */
-function targetByRetention(state: StateMachine, nowMs: ClusterMs): Revision {
+function targetByRetention(state: KvStateMachine, nowMs: ClusterMs): Revision {
   const { revision, compactRevision, marks, retention } = state;
   const { keepRevisions, keepMs } = retention;
   const targets: Revision[] = [];

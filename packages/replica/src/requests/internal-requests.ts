@@ -1,15 +1,15 @@
 /** Internal requests, which a replica sends to the cluster on its own behalf, for instance to expire leases. */
 import { NO_TOKEN, INTERNAL_TOKEN, type Response } from '@kvd/protocol';
+import type { ReplicaContext } from '@kvd/log';
 import type { CurrentRevisionResult } from '../watches/watch-starts.js';
-import type { PendingRequest } from './pending-request.js';
-import type { ReplicaContext } from '../replica-context.js';
+import type { KvRequest } from './kv-request.js';
 import type { RequestServer } from './request-server.js';
 
 /** The timeout of the commands that a leader proposes on its own behalf. */
 const COMMAND_TIMEOUT_MS = 2_000;
 
-export interface InternalRequestDependencies extends Pick<ReplicaContext, 'ports' | 'node' | 'versions'> {
-  readonly requests: Pick<RequestServer, 'request'>;
+export interface InternalRequestDependencies extends Pick<ReplicaContext, 'node' | 'versions'> {
+  readonly requests: Pick<RequestServer, 'request' | 'isAuthEnabled'>;
 }
 
 export class InternalRequests {
@@ -28,7 +28,7 @@ export class InternalRequests {
   /** `isLocal`: do not forward the command; it fails if this replica is not the leader. */
   private mutate(command: Uint8Array, done: (response: Response) => void, isLocal: boolean): void {
     const request = { type: 'mutate', timeoutMs: COMMAND_TIMEOUT_MS, command } as const;
-    const token = this.deps.ports.state.authState.enabled ? INTERNAL_TOKEN : NO_TOKEN;
+    const token = this.deps.requests.isAuthEnabled ? INTERNAL_TOKEN : NO_TOKEN;
     const reply = (_: number, response: Response): void => done(response);
     this.deps.requests.request({ reply, token }, 0, request, isLocal);
   }
@@ -43,7 +43,7 @@ export class InternalRequests {
     // The release that introduced chosen-slot notices also introduced the `now` request.
     if (!node.isLeading && node.leader !== 0 && !versions.supportsNotices(node.leader))
       return callback({ type: 'not-asked' });
-    let pending: PendingRequest | null = null;
+    let pending: KvRequest | null = null;
     const reply = (_: number, response: Response): void => {
       if (response.type === 'entry')
         callback({ type: 'revision', revision: response.revision, wasRetried: (pending?.attempts ?? 1) > 1 });

@@ -3,8 +3,8 @@
  * job to finish.
  */
 import type { JobsPage, JobsRequest } from '@kvd/protocol';
-import type { StateMachine } from '../ports.js';
-import type { PendingRequest } from './pending-request.js';
+import type { KvStateMachine } from '../ports.js';
+import type { KvRequest } from './kv-request.js';
 
 /** The key that identifies what the request waits for. `of` is the kind of subject, such as a worker. */
 export function longPollKeyOf({ queue, of, name }: Pick<JobsRequest, 'queue' | 'of' | 'name'>): string {
@@ -13,16 +13,16 @@ export function longPollKeyOf({ queue, of, name }: Pick<JobsRequest, 'queue' | '
 
 export class JobLongPoll {
   /** The waiting requests, by longPollKeyOf(). */
-  private readonly waiting = new Map<string, readonly PendingRequest[]>();
+  private readonly waiting = new Map<string, readonly KvRequest[]>();
 
   constructor(
-    private readonly state: Pick<StateMachine, 'jobs' | 'takeJobChanges' | 'revision'>,
+    private readonly state: Pick<KvStateMachine, 'jobs' | 'takeJobChanges' | 'revision'>,
     /** Authorizes the request again, and calls poll(). */
-    private readonly serve: (pending: PendingRequest) => void,
+    private readonly serve: (pending: KvRequest) => void,
   ) {}
 
   /** Responds to the request, now or later. If it times out, it gets an empty page. */
-  poll(pending: PendingRequest, request: JobsRequest): void {
+  poll(pending: KvRequest, request: JobsRequest): void {
     const page = this.state.jobs(request);
     if (page !== null) return pending.reply(page);
     // For the first waiter, tell the state to start collecting changes. sweep() turns that off again.

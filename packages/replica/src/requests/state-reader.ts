@@ -1,5 +1,5 @@
 /**
- * Serves reads from this replica's state machine. The caller (request-server.ts) has already checked permissions and
+ * Serves reads from this replica's state machine. The caller (store-server.ts) has already checked permissions and
  * waited until the state is recent enough. Cheap reads are answered at once. "Long" reads (scans, history, journals,
  * and gets at a past revision) are asynchronous, and only a few run at a time.
  */
@@ -16,9 +16,9 @@ import {
 } from '@kvd/protocol';
 import type { ExpiryBarrier } from '../expiry/expiry-barrier.js';
 import { ExpiryUndecidedError } from '../expiry/expiry-time.js';
-import type { ClockReading, StateMachine } from '../ports.js';
+import type { ClockReading, KvStateMachine } from '../ports.js';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
-import type { PendingRequest } from './pending-request.js';
+import type { KvRequest } from './kv-request.js';
 import { ConcurrencyLimiter } from '../flow-control/concurrency-limiter.js';
 import { RevisionsBySlot } from './revisions-by-slot.js';
 
@@ -47,7 +47,7 @@ export interface StateReaderHandler {
   /** Can the state be read, and has it applied the slot? */
   isReadable(slot: Slot): boolean;
   /** Retries a request elsewhere or later, because the state was replaced while the request waited. */
-  retry(pending: PendingRequest, reason: string): void;
+  retry(pending: KvRequest, reason: string): void;
   onFailure(error: Error): void;
   readonly expiry: Pick<ExpiryBarrier, 'timeOf' | 'timeOfPage' | 'mayBeginSnapshot' | 'onPage' | 'wait'>;
 }
@@ -59,7 +59,7 @@ export class StateReader {
   );
 
   constructor(
-    private readonly state: StateMachine,
+    private readonly state: KvStateMachine,
     private readonly handler: StateReaderHandler,
     private readonly scheduler: FairScheduler,
   ) {}
@@ -73,7 +73,7 @@ export class StateReader {
    *   arrived is at or below it, and everything that arrived later is above it
    * @throws Error the state could not be read; see fail()
    */
-  read(pending: PendingRequest, request: StateRequest, slot: Slot, now: ClockReading): void {
+  read(pending: KvRequest, request: StateRequest, slot: Slot, now: ClockReading): void {
     const { state } = this;
     switch (request.type) {
       case 'get': {
@@ -104,7 +104,7 @@ export class StateReader {
     }
   }
 
-  private readLong(pending: PendingRequest, request: LongRequest, slot: Slot, now: ClockReading): void {
+  private readLong(pending: KvRequest, request: LongRequest, slot: Slot, now: ClockReading): void {
     this.longReads.run(pending, (release) => {
       const reply = (error: Error | null, response: Response): void => {
         release();
@@ -121,7 +121,7 @@ export class StateReader {
   }
 
   private queryState(
-    pending: PendingRequest,
+    pending: KvRequest,
     request: LongRequest,
     now: ClockReading,
     reply: (error: Error | null, response: Response) => void,
@@ -152,7 +152,7 @@ export class StateReader {
   }
 
   private scan(
-    pending: PendingRequest,
+    pending: KvRequest,
     request: ScanRequest,
     reply: (error: Error | null, response: Response) => void,
   ): void {
@@ -171,7 +171,7 @@ export class StateReader {
   }
 
   /** Ends a request for which the state could not be read, unless it only has to wait for a key to expire. */
-  fail(pending: PendingRequest, error: Error): void {
+  fail(pending: KvRequest, error: Error): void {
     if (error instanceof ExpiryUndecidedError && !pending.isStaleRead)
       return this.handler.expiry.wait(pending);
     // The request itself is at fault. Any other error means that the state failed.

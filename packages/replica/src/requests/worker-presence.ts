@@ -21,7 +21,7 @@ import {
   type Response,
 } from '@kvd/protocol';
 import type { ReplySink } from '../api.js';
-import type { StateMachine } from '../ports.js';
+import type { KvStateMachine } from '../ports.js';
 
 type WorkerName = Pick<JobsRequest, 'queue' | 'name'>;
 
@@ -39,7 +39,7 @@ export class WorkerPresence {
   private readonly workers = new Map<string, TrackedWorker>();
 
   constructor(
-    private readonly state: Pick<StateMachine, 'presenceOf' | 'unreportedStartOf'>,
+    private readonly state: Pick<KvStateMachine, 'presenceOf' | 'unreportedStartOf'>,
     /** Sends an internal command to the leader. */
     private readonly send: (command: Uint8Array, done: (response: Response) => void) => void,
   ) {}

@@ -8,26 +8,25 @@
  * A client that has just written through the leader is often slightly ahead of its nearest replica. So a read waits for
  * its revision here for up to an election timeout, which is cheaper than a request to another site.
  */
-import type { ReadBounds } from '@kvd/protocol';
-import type { StateMachine } from '../ports.js';
-import type { PendingRequest } from '../requests/pending-request.js';
-import type { FreshnessTracker } from './freshness-tracker.js';
+import type { ReadBounds, Revision } from '@kvd/protocol';
+import type { FreshnessTracker } from '@kvd/log';
+import type { KvRequest } from '../requests/kv-request.js';
 
 /** The replica asks to be notified of chosen slots for this many election timeouts after a read with a `minRevision`. */
 const NOTICE_ELECTIONS = 25;
 
 interface WaitingRead {
-  readonly pending: PendingRequest;
+  readonly pending: KvRequest;
   readonly bounds: ReadBounds;
   readonly untilTick: number;
 }
 
 export interface StaleReadGateDependencies {
-  readonly state: Pick<StateMachine, 'revision'>;
+  readonly revision: () => Revision;
   readonly freshness: Pick<FreshnessTracker, 'isWithin'>;
   readonly electionTicks: number;
-  readonly readLocally: (pending: PendingRequest) => void;
-  readonly readLinearizably: (pending: PendingRequest) => void;
+  readonly readLocally: (pending: KvRequest) => void;
+  readonly readLinearizably: (pending: KvRequest) => void;
 }
 
 export class StaleReadGate {
@@ -42,7 +41,7 @@ export class StaleReadGate {
     return this.ticks < this.noticesUntilTick;
   }
 
-  admit(pending: PendingRequest, bounds: ReadBounds): void {
+  admit(pending: KvRequest, bounds: ReadBounds): void {
     const { electionTicks } = this.deps;
     if (bounds.minRevision > 0) this.noticesUntilTick = this.ticks + NOTICE_ELECTIONS * electionTicks;
     this.decide({ pending, bounds, untilTick: this.ticks + electionTicks });
@@ -61,7 +60,7 @@ export class StaleReadGate {
   }
 
   hasRevision({ minRevision }: ReadBounds): boolean {
-    return this.deps.state.revision >= minRevision;
+    return this.deps.revision() >= minRevision;
   }
 
   isFreshEnough({ maxStalenessMs }: ReadBounds): boolean {

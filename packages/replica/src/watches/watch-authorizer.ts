@@ -7,7 +7,8 @@
  */
 import { requiredPermissionsOfWatch, NO_TOKEN, type Refusal, type WatchRequest } from '@kvd/protocol';
 import type { WatchSink } from '../api.js';
-import type { AuthState, StateMachine, Trace } from '../ports.js';
+import type { AuthState, KvStateMachine } from '../ports.js';
+import type { Trace } from '../log-events.js';
 import type { WatchHub } from './watch-hub.js';
 
 /** The interval between checks for tokens that have expired by the clock. */
@@ -26,7 +27,7 @@ export class WatchAuthorizer {
   private readonly expiryCheckTicks: number;
 
   constructor(
-    private readonly state: Pick<StateMachine, 'authState' | 'refusalOf'>,
+    private readonly state: Pick<KvStateMachine, 'authState' | 'refusalOf'>,
     private readonly watches: Pick<WatchHub, 'endWhere' | 'size'>,
     private readonly trace: Trace,
     tickMs: number,

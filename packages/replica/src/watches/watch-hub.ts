@@ -42,8 +42,8 @@ import {
   type WatchRequest,
 } from '@kvd/protocol';
 import type { WatchSink } from '../api.js';
-import type { ErasureState, StateMachine } from '../ports.js';
-import type { PendingRequest } from '../requests/pending-request.js';
+import type { ErasureState, KvStateMachine } from '../ports.js';
+import type { KvRequest } from '../requests/kv-request.js';
 import { WatchClient, Watcher, type WatchGroup } from './watcher.js';
 import { hasCode, WatchReads } from './watch-reads.js';
 import {
@@ -56,11 +56,11 @@ import {
 } from './watch-messages.js';
 import { WatchRanges } from './watch-ranges.js';
 import { type CurrentRevisionResult, type CurrentRevisionError, WatchStarts } from './watch-starts.js';
-import type { Tracer } from '../tracer.js';
 import { ProgressSchedule } from './progress-schedule.js';
 import { SlowClients } from './slow-clients.js';
 import { RecentRevisions } from './recent-revisions.js';
 import { MissedChanges } from './missed-changes.js';
+import type { Trace } from '../log-events.js';
 
 /** A watcher without events gets a progress notification at about this interval. */
 const PROGRESS_MS = 5_000;
@@ -78,7 +78,7 @@ export interface WatchHubOptions {
 }
 
 export type WatchedState = Pick<
-  StateMachine,
+  KvStateMachine,
   'revision' | 'compactRevisionOf' | 'takeRevisions' | 'watchRevisions' | 'history'
 > & { readonly erasures: Pick<ErasureState, 'lastId'> };
 
@@ -115,7 +115,7 @@ export class WatchHub {
 
   constructor(
     private readonly state: WatchedState,
-    private readonly tracer: Pick<Tracer, 'event'>,
+    private readonly tracer: Trace,
     {
       tickMs = 20,
       watchesMax = WATCHES_MAX,
@@ -189,7 +189,7 @@ export class WatchHub {
   }
 
   /** Records an incoming mutation, which affects where watches "from now" start (watch-starts.ts). */
-  onMutation(pending: PendingRequest): void {
+  onMutation(pending: KvRequest): void {
     this.starts.onMutation(pending);
   }
 

@@ -5,7 +5,7 @@
  * in the history share a read.
  */
 import { type HistoryPage, KvdError } from '@kvd/protocol';
-import type { StateMachine } from '../ports.js';
+import type { KvStateMachine } from '../ports.js';
 import type { Watcher } from './watcher.js';
 
 const CONCURRENT_READS_MAX = 4;
@@ -29,7 +29,7 @@ export class WatchReads {
   private isPumping = false;
 
   constructor(
-    private readonly state: Pick<StateMachine, 'history'>,
+    private readonly state: Pick<KvStateMachine, 'history'>,
     private readonly handler: WatchReadsHandler,
   ) {}
 

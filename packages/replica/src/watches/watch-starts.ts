@@ -16,7 +16,7 @@
  * Watches share one request as long as no write arrives between them.
  */
 import { type ErrorCode, type Response, type Revision, createdRevisionOf } from '@kvd/protocol';
-import type { PendingRequest } from '../requests/pending-request.js';
+import type { KvRequest } from '../requests/kv-request.js';
 import type { Watcher } from './watcher.js';
 
 /** The result of requesting the cluster's current revision. */
@@ -39,7 +39,7 @@ interface StartGroup {
   /** This replica's revision when the first of the watchers arrived. */
   readonly revisionAtOpen: Revision;
   /** Writes that arrived after the watchers, and have no response yet. */
-  readonly laterWrites: Set<PendingRequest>;
+  readonly laterWrites: Set<KvRequest>;
   /** The lowest revision that a write from `laterWrites` created. Infinity if none has. */
   firstLaterRevision: Revision;
   /** The leader's response to a retried request, kept until `laterWrites` is empty. Null before the response. */
@@ -85,7 +85,7 @@ export class WatchStarts {
   }
 
   /** Called when a write arrives at this replica. */
-  onMutation(pending: PendingRequest): void {
+  onMutation(pending: KvRequest): void {
     this.seal();
     if (this.groups.size === 0 || pending.answered) return;
     // Only groups without a response are affected. A write that arrives after the response gets a higher revision
@@ -94,7 +94,7 @@ export class WatchStarts {
     pending.onFinished = (response) => this.onWriteFinished(pending, response);
   }
 
-  private onWriteFinished(pending: PendingRequest, response: Response | null): void {
+  private onWriteFinished(pending: KvRequest, response: Response | null): void {
     const isUnknown = response?.type === 'error' && response.outcome === 'unknown';
     for (const group of this.groups) {
       if (!group.laterWrites.delete(pending)) continue;

@@ -62,7 +62,7 @@ export const DATA_BUGS: readonly Bug[] = [
         leaderMs = Math.floor(wallMs - EPOCH_MS);
         tick(wallMs);
       });
-      replica.clock.read = (stateMs) => Math.max(stateMs, leaderMs);
+      replica.log.clock.read = (stateMs) => Math.max(stateMs, leaderMs);
     },
   },
   {
@@ -221,8 +221,8 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'a command is proposed and applied although not every member supports it',
     replicas: 3,
     scenario: 'rolling-upgrade',
-    replica: ({ versions }) => {
-      versions.checkRequest = () => ({ type: 'passed' });
+    replica: ({ requests }) => {
+      requests.versionGate.checkRequest = () => ({ type: 'passed' });
     },
     ...inClass(StateModel, 'clusterVersionAt', (_, model) => () => model.supportedVersion),
   },
@@ -281,8 +281,8 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'answer-before-apply',
     title: "a follower relays the leader's response before it has applied the command",
     replicas: 3,
-    replica: ({ requests }) => {
-      requests.deferredResponses.add = (pending) => pending.sendHeldResponse();
+    replica: ({ log }) => {
+      log.requests.deferredResponses.add = (pending) => pending.sendHeldResponse();
     },
   },
   {

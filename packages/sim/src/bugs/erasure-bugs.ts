@@ -36,7 +36,7 @@ export const ERASURE_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'erase-with-witness',
     seed: 4,
-    replica: ({ stateManager, ports, node }) => {
+    replica: ({ ports, log: { stateManager, node } }) => {
       // The argument is the highest slot that is safe to truncate. This one keeps S9, but ignores W1.
       wrap(
         stateManager.truncator,
@@ -58,8 +58,9 @@ export const ERASURE_BUGS: readonly Bug[] = [
     title: "a linearizable read hides a key by the leader's clock, although its renewal is in flight",
     scenario: 'keys-renewed',
     seed: 2,
-    replica: ({ requests }) => {
-      wrap(requests.expiryBarrier, 'timeOf', (timeOf) => (pending) => {
+    replica: ({ store }) => {
+      if (store === null) return;
+      wrap(store.server.expiryBarrier, 'timeOf', (timeOf) => (pending) => {
         const { dueMs } = timeOf(pending);
         return { expiredMs: dueMs, dueMs };
       });
@@ -69,14 +70,15 @@ export const ERASURE_BUGS: readonly Bug[] = [
     name: 'scan-omits-renewed-keys',
     title: 'the later pages of a scan hide the versions whose expiry time has passed since its revision',
     scenario: 'keys-renewed',
-    replica: ({ requests }) => {
+    replica: ({ store }) => {
+      if (store === null) return;
       wrap(
-        requests.expiryBarrier,
+        store.server.expiryBarrier,
         'timeOfPage',
         (timeOfPage) => (pending, request) =>
           request.revision === 0
             ? timeOfPage(pending, request)
-            : { expiredMs: requests.leaderClock.nowMs, dueMs: 0 },
+            : { expiredMs: store.server.leaderClock.nowMs, dueMs: 0 },
       );
     },
   },

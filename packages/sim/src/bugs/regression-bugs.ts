@@ -19,7 +19,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'quick-restarts',
     seed: 1,
-    replica: ({ requests: { forwarder } }) => {
+    replica: ({
+      log: {
+        requests: { forwarder },
+      },
+    }) => {
       forwarder.nextId = 1;
     },
   },
@@ -29,7 +33,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'rolling-restart',
     seed: 160,
-    replica: ({ requests }) =>
+    replica: ({ log: { requests } }) =>
       wrap(requests, 'failAll', (failAll) => (code, message) => {
         // A `forwardId` of 0 means that the request is not in flight to the leader.
         for (const pending of requests.requests) pending.forwardId = 0;
@@ -42,7 +46,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'damaged-record',
     seed: 22,
-    replica: ({ stateManager: { trust } }) =>
+    replica: ({
+      log: {
+        stateManager: { trust },
+      },
+    }) =>
       // `false` claims that no peer has a snapshot, so the repair is always a reload.
       wrap(trust, 'onFailure', (onFailure) => (reason) => onFailure(reason, false)),
   },
@@ -52,7 +60,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 5,
     scenario: 'damaged-source',
     seed: 13,
-    replica: ({ catchUp }) => {
+    replica: ({ log: { catchUp } }) => {
       catchUp.onUnreadable = () => undefined;
     },
   },
@@ -62,7 +70,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'read-error-and-laggard',
     seed: 78,
-    replica: ({ stateManager }) =>
+    replica: ({ log: { stateManager } }) =>
       wrap(stateManager, 'onPeerMessage', (onPeerMessage) => (from, message) => {
         if (message.type !== 'snapshot-fetch' || stateManager.trust.isTrusted) onPeerMessage(from, message);
       }),
@@ -73,7 +81,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 5,
     scenario: 'damaged-source',
     seed: 116,
-    replica: ({ stateManager }) => {
+    replica: ({ log: { stateManager } }) => {
       stateManager.onSnapshotUnreadable = () => undefined;
     },
   },
@@ -83,7 +91,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'disk-full',
     seed: 1589,
-    replica: ({ stateManager: { trust } }) =>
+    replica: ({
+      log: {
+        stateManager: { trust },
+      },
+    }) =>
       wrap(trust, 'onNoSnapshot', (onNoSnapshot) => (whileInstalling) => {
         if (whileInstalling) onNoSnapshot(true);
       }),
@@ -93,7 +105,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'after one write error, no snapshot can be installed again (seed 107669)',
     replicas: 3,
     scenario: 'snapshot-write-errors',
-    replica: ({ stateManager }) => {
+    replica: ({ log: { stateManager } }) => {
       stateManager.onInstallFailure = () => stateManager.applier.resume();
     },
   },
@@ -103,7 +115,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'read-error-and-laggard',
     seed: 104,
-    replica: ({ stateManager }) => {
+    replica: ({ log: { stateManager } }) => {
       // '' allows every snapshot.
       stateManager.whyNotInstallable = () => '';
     },
@@ -114,7 +126,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 4,
     scenario: 'snapshots-given-up',
     seed: 11,
-    replica: ({ stateManager: { sender } }) => {
+    replica: ({
+      log: {
+        stateManager: { sender },
+      },
+    }) => {
       sender.onReceiverAborted = () => undefined;
     },
   },
@@ -125,7 +141,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a reelected leader resumes from its own unreplicated cluster time (leaders-take-turns, seed 1)',
     scenario: 'leaders-take-turns',
     seed: 7,
-    replica: ({ clock }) =>
+    replica: ({ log: { clock } }) =>
       wrap(
         clock,
         'startLeadership',
@@ -138,7 +154,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'bad-network',
     seed: 17,
-    replica: ({ inbox: { forwardDeduplicator } }) => {
+    replica: ({
+      log: {
+        inbox: { forwardDeduplicator },
+      },
+    }) => {
       forwardDeduplicator.recordIfNew = () => true;
     },
   },
@@ -148,7 +168,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a removed replica that knows only a witness never learns that it was removed (seed 910000113)',
     replicas: 3,
     scenario: 'witness-names-members',
-    replica: ({ membership }) => {
+    replica: ({ log: { membership } }) => {
       membership.onChosen = () => false;
     },
   },

@@ -130,7 +130,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
   {
     name: 'unmarked-catch-up',
     title: 'a peer that is behind gets accepted values as if they were chosen',
-    replica: ({ logDriver }) => {
+    replica: ({ log: { logDriver } }) => {
       overrideProperty(logDriver, 'chosenThrough', () => Number.MAX_SAFE_INTEGER);
     },
   },
@@ -138,7 +138,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'digest-never-speaks',
     title: 'state hashes are never compared',
     scenario: 'state-diverges',
-    replica: ({ stateManager }) => {
+    replica: ({ log: { stateManager } }) => {
       stateManager.digests.onApplied = () => undefined;
     },
   },

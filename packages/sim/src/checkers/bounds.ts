@@ -11,14 +11,14 @@ const APPLY_QUEUE_MAX = 1024;
 
 export function checkBounds(replica: Replica, id: number): void {
   const { alpha } = replica.options;
-  const { acceptor, learner } = replica.node.context;
+  const { acceptor, learner } = replica.log.node.context;
   const check = (what: string, size: number, bound: number): void => {
     if (size > bound)
       throw safety('bounds', `replica ${id}: ${what} has ${size} entries, exceeding the limit of ${bound}`);
   };
   check('accepted entries', acceptor?.accepted.size ?? 0, alpha + 1);
   check('known values', learner?.chosenOutOfOrder.size ?? 0, alpha + 1);
-  check('slots in flight', replica.node.proposer?.leadership?.inFlight.size ?? 0, alpha);
-  check('apply queue', replica.stateManager.applier.queue.length, APPLY_QUEUE_MAX);
-  check('requests', replica.requests.unanswered, PENDING_MAX);
+  check('slots in flight', replica.log.node.proposer?.leadership?.inFlight.size ?? 0, alpha);
+  check('apply queue', replica.log.stateManager.applier.queue.length, APPLY_QUEUE_MAX);
+  check('requests', replica.log.requests.unanswered, PENDING_MAX);
 }

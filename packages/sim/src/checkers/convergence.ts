@@ -69,7 +69,7 @@ export class ConvergenceCheck {
    */
   private isConnectedToMember({ identity }: Host): boolean {
     return this.members.some(
-      ({ replica }) => identity !== null && replica?.neighbors.find(identity) !== undefined,
+      ({ replica }) => identity !== null && replica?.log.neighbors.find(identity) !== undefined,
     );
   }
 }

@@ -34,7 +34,7 @@ export function checkRun(run: CheckedRun): void {
   const hasAllWrites = plan.operations.every(({ seed }) => seed === undefined);
   // The key-value data of each member other than a witness. It is final only if all members have caught up.
   const finalStates = hasCaughtUp
-    ? convergence.dataMembers.flatMap(({ id, state }) => (state === null ? [] : { id, state }))
+    ? convergence.dataMembers.flatMap(({ id, kvState: state }) => (state === null ? [] : { id, state }))
     : [];
   // The final value of every accessed key on every replica.
   const finals = finalStates.flatMap(({ id, state }) =>

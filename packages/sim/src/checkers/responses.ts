@@ -19,8 +19,8 @@ import type {
   RevisionNote,
   TxnOperationResult,
 } from '@kvd/protocol';
-import type { StateMachine } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
+import type { KvStateMachine } from '@kvd/replica';
 import { text } from '../reference/entries.js';
 import { requestedRange, rangeOf } from '../reference/txn-model.js';
 import type { ReferenceModel } from '../reference/reference.js';
@@ -235,7 +235,11 @@ function checkHistoryPage(
 }
 
 /** Compares a replica's final state with the reference model. */
-export function checkFinalState({ versions, leases }: ReferenceModel, state: StateMachine, id: number): void {
+export function checkFinalState(
+  { versions, leases }: ReferenceModel,
+  state: KvStateMachine,
+  id: number,
+): void {
   for (const key of versions.keys()) {
     const held = showStoredEntry(state, key);
     const expected = showEntry(versions.stored(key));
@@ -254,7 +258,7 @@ export function checkFinalState({ versions, leases }: ReferenceModel, state: Sta
  * Formats the entry, or returns null if its record is damaged. A replica detects damage only when it reads the record,
  * and this may be the first read.
  */
-function showStoredEntry(state: StateMachine, key: string): string | null {
+function showStoredEntry(state: KvStateMachine, key: string): string | null {
   try {
     return showEntry(state.get(bytes(key)));
   } catch (error) {

@@ -23,16 +23,10 @@ import {
   type TokenStorageUsage,
   type TxnCommand,
 } from '@kvd/protocol';
-import {
-  type Batch,
-  compareLeaders,
-  decodeBatch,
-  type LeaderBallot,
-  NO_LEADER,
-  type StateMachine,
-} from '@kvd/replica';
-import type { ReferenceModel } from '../reference/reference.js';
+import { type Batch, compareLeaders, decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/log';
 import { crc32 } from 'node:zlib';
+import type { KvStateMachine } from '@kvd/replica';
+import type { ReferenceModel } from '../reference/reference.js';
 import { bytesOf, ENTIRE_KEYSPACE } from '../workload/keys.js';
 import { safety } from './violation.js';
 import { showResult } from './responses.js';
@@ -43,7 +37,7 @@ const ALL_BYTES = bytesOf(ENTIRE_KEYSPACE);
 
 /** The parts of a state machine that this checker inspects. */
 type StateMachineView = Pick<
-  StateMachine,
+  KvStateMachine,
   | 'appliedThrough'
   | 'revision'
   | 'compactRevision'

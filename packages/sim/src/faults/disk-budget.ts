@@ -121,7 +121,7 @@ export class DiskBudget {
 
 /** Configurations that this leader has proposed and that are not chosen yet. */
 function configurationsInFlight({ replica }: Host): Configuration[] {
-  const proposals = replica?.node.proposer?.leadership?.inFlight.values() ?? [];
+  const proposals = replica?.log.node.proposer?.leadership?.inFlight.values() ?? [];
   return [...proposals].flatMap(({ value }) => (value.type === 'configuration' ? [value.configuration] : []));
 }
 

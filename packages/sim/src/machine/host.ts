@@ -16,8 +16,8 @@ import {
   type ReplicaOptions,
   type ReplicaPorts,
   type ReplySink,
-  type StateMachine,
 } from '@kvd/replica';
+import type { StateMachine } from '@kvd/log';
 import { DirectoryError } from '@kvd/storage';
 import { KvState } from '@kvd/state';
 import { type MemoryProcessPorts, type OpenedDirectory, openMemoryDirectory } from '@kvd/data-directory';
@@ -71,7 +71,7 @@ export class Host implements NetworkNode {
   replica: Replica | null = null;
   state: StateMachine | null = null;
   /** The same object as `state`, or null on a witness, which votes but stores no keys. */
-  private kvState: KvState | null = null;
+  kvState: KvState | null = null;
   /**
    * Incremented whenever a process starts or ends. Callbacks capture it, and do nothing if it has changed, because
    * their process is gone.
@@ -413,7 +413,7 @@ export class Host implements NetworkNode {
     if (kvState !== null) overrides.state?.(kvState, context);
     this.kvState = kvState;
     this.state = opened.state;
-    observeState(this.state, opened.identity, kvState !== null, world);
+    observeState(this.state, opened.identity, kvState, world);
     observeReceivedSnapshots(this.state, opened.identity, this.disk, world);
     const storageGuard = this.createStorageGuard(opened);
     const options = this.createReplicaOptions(opened);

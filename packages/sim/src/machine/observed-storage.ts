@@ -5,8 +5,10 @@
  * and `eventLog.trace()` adds a line to the readable trace.
  */
 import type { Identity, Persist, Slot } from '@kvd/paxos';
-import type { LogStore, StateMachine } from '@kvd/replica';
+import type { LogStore, StateMachine } from '@kvd/log';
 import { StoreError } from '@kvd/storage';
+import type { CommandResult } from '@kvd/protocol';
+import type { KvStateMachine } from '@kvd/replica';
 import { safety } from '../checkers/violation.js';
 import { EVENT_KIND } from '../run/event-log.js';
 import type { VirtualDisk } from './disk.js';
@@ -87,19 +89,19 @@ function describePersist({ promised, entries, chosenThrough, configurations, cut
   return parts.join(', ');
 }
 
-/** `hasState` is false for a witness, which applies slots but keeps no state. */
+/** `kvState` is the same object as `state`, or null for a witness, which applies slots but keeps no state. */
 export function observeState(
   state: StateMachine,
   identity: Identity,
-  hasState: boolean,
+  kvState: KvStateMachine | null,
   world: CheckerContext,
 ): void {
   const { eventLog, states, protocol } = world;
   const onLoaded = (): void => {
     const { durableThrough, appliedThrough } = state;
-    const configurations = hasState ? state.configurations : null;
+    const configurations = kvState !== null ? state.configurations : null;
     world.guard(() => protocol.onLoaded(identity, { durableThrough, appliedThrough, configurations }));
-    if (hasState) world.guard(() => states.onLoaded(identity, state));
+    if (kvState !== null) world.guard(() => states.onLoaded(identity, kvState));
   };
   const apply = state.apply.bind(state);
   const reload = state.reload.bind(state);
@@ -107,7 +109,8 @@ export function observeState(
     world.guard(() => protocol.onApplied(identity, slot, value));
     const results = apply(slot, value);
     eventLog.mark(EVENT_KIND.apply, identity.replicaId, slot);
-    if (hasState) world.guard(() => states.onApplied(identity, slot, value, results, state));
+    if (kvState !== null)
+      world.guard(() => states.onApplied(identity, slot, value, results as CommandResult[], kvState));
     return results;
   };
   state.reload = (done) =>
@@ -115,7 +118,7 @@ export function observeState(
       if (error === null) onLoaded();
       done(error, undefined);
     });
-  observeSnapshots(state, identity, world);
+  if (kvState !== null) observeSnapshots(kvState, identity, world);
   afterInstall(state, (slot) => {
     onLoaded();
     world.guard(() => protocol.onInstalled(identity, slot));
@@ -127,7 +130,7 @@ export function observeState(
  * Shows every chunk of the snapshots that the replica sends to the erasure checker. A reload or an install can undo
  * erasures, so a snapshot that is still being opened then begins again at the revision of the new state.
  */
-function observeSnapshots(state: StateMachine, { replicaId }: Identity, world: CheckerContext): void {
+function observeSnapshots(state: KvStateMachine, { replicaId }: Identity, world: CheckerContext): void {
   const openSnapshot = state.openSnapshot.bind(state);
   const reload = state.reload.bind(state);
   const requests = new Set<{ revision: number }>();
@@ -167,8 +170,8 @@ export function observeReceivedSnapshots(
   world: CheckerContext,
 ): void {
   const createInstaller = state.createInstaller.bind(state);
-  state.createInstaller = (purgedRevision) => {
-    const installer = createInstaller(purgedRevision);
+  state.createInstaller = (...conditions) => {
+    const installer = createInstaller(...conditions);
     const write = installer.write.bind(installer);
     installer.write = (chunk, done) =>
       write(chunk, (error) => {
@@ -184,8 +187,8 @@ export function observeReceivedSnapshots(
 /** Calls `callback` after a snapshot has replaced the state. */
 export function afterInstall(state: StateMachine, callback: (slot: Slot) => void): void {
   const createInstaller = state.createInstaller.bind(state);
-  state.createInstaller = (purgedRevision) => {
-    const installer = createInstaller(purgedRevision);
+  state.createInstaller = (...conditions) => {
+    const installer = createInstaller(...conditions);
     const finish = installer.finish.bind(installer);
     installer.finish = (slot, done) =>
       finish(slot, (error) => {

@@ -84,6 +84,6 @@ export function replicaOptions(
     // Most runs are short, so flush often enough for crashes to coincide with flushes.
     flushMs: plan.seed % 4 === 0 ? 1000 : 100,
     // Simulated slots are small, so only a low limit makes a replica yield while it applies a backlog.
-    ...(batchesReplication(plan) ? { applyKeysPerTurn: 8 } : { applyBatchSlots: 1 }),
+    ...(batchesReplication(plan) ? { applyRecordsPerTurn: 8 } : { applyBatchSlots: 1 }),
   };
 }

@@ -4,7 +4,8 @@
  * the process, which is then restarted. A failure of the state machine is only logged. A replica that was removed from
  * the cluster exits permanently.
  */
-import type { Replica, ReplicaFailure } from '@kvd/replica';
+import type { Replica } from '@kvd/replica';
+import type { ReplicaFailure } from '@kvd/log';
 import { KvState } from '@kvd/state';
 import type { OpenedDirectory } from '@kvd/data-directory';
 import { StoreError } from '@kvd/storage';

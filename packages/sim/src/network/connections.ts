@@ -111,7 +111,7 @@ export class Connections {
       world.guard(() => checkResponse(response));
       const responseFrame = encodeResponse(requestId, response);
       // The revision is lower now if the replica has reloaded its state meanwhile.
-      const revision = Math.min(arrivalRevision, host.state?.revision ?? 0);
+      const revision = Math.min(arrivalRevision, host.kvState?.revision ?? 0);
       world.guard(() => world.erasures.checkClientFrame(to, revision, responseFrame));
       this.addToDigest(to, client.id, responseFrame);
       world.eventLog.trace(to, () => `responds to client ${client.id} ${describeResponse(response)}`);
@@ -126,7 +126,7 @@ export class Connections {
           ...IGNORE_CLIENT_FRAMES,
           onRequest: (requestId, request) => {
             if (identity !== null) checkResponse = world.monotonicReads.onRequest(identity, request);
-            arrivalRevision = host.state?.revision ?? 0;
+            arrivalRevision = host.kvState?.revision ?? 0;
             host.replica?.request(sink, requestId, request);
           },
         }),
@@ -167,7 +167,7 @@ export class Connections {
         if (host.processNumber !== processNumber) return;
         world.guard(() => checkMessage(message));
         const frame = encodeWatchMessage(watchId, message);
-        world.guard(() => world.erasures.checkClientFrame(to, host.state?.revision ?? 0, frame));
+        world.guard(() => world.erasures.checkClientFrame(to, host.kvState?.revision ?? 0, frame));
         this.addToDigest(to, watcherId, frame);
         eventLog.trace(to, () => `notifies watcher ${watcherId} ${describeWatchMessage(message)}`);
         const bytes = isSlow ? frame.length * SLOW_WEIGHT : frame.length;

@@ -44,5 +44,5 @@ export function findTarget({ hosts }: SimCluster, target: FaultTarget): Host {
 
 /** The counter of this machine's ballot (7 in the ballot "7.2") if it is a leader, otherwise 0. */
 function leaderBallotCounterOf({ replica }: Host): number {
-  return replica?.node.isLeading === true ? Number(replica.node.status().ballot.split('.')[0]) : 0;
+  return replica?.log.node.isLeading === true ? Number(replica.log.node.status().ballot.split('.')[0]) : 0;
 }

@@ -7,7 +7,8 @@
  */
 import { formatBallot } from '@kvd/paxos';
 import type { JsonFields } from '@kvd/protocol';
-import { decodePeerFrame, type PeerMessage, type Recorder, stepJson } from '@kvd/replica';
+import { decodePeerFrame, type PeerMessage } from '@kvd/replica';
+import { type Recorder, stepJson } from '@kvd/log';
 import type { Violation } from '../checkers/violation.js';
 import type { Plan } from '../plan/plan.js';
 import type { VirtualClock } from './clock.js';

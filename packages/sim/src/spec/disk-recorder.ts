@@ -7,7 +7,7 @@ import {
   type Slot,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import type { LogStore, StateMachine } from '@kvd/replica';
+import type { LogStore, StateMachine } from '@kvd/log';
 import { wrap } from '../bugs/patch.js';
 import type { Argument, Step } from './step.js';
 
@@ -74,8 +74,8 @@ export class DiskRecorder {
 
   observeState(state: StateMachine): void {
     this.state = state;
-    wrap(state, 'createInstaller', (createInstaller) => (purgedRevision) => {
-      const installer = createInstaller(purgedRevision);
+    wrap(state, 'createInstaller', (createInstaller) => (...conditions) => {
+      const installer = createInstaller(...conditions);
       wrap(installer, 'finish', (finish) => (slot, done) => {
         this.recordStateChange();
         this.snapshotSlots.add(slot);

@@ -47,7 +47,7 @@ export class BackgroundFlush {
     const { state } = this;
     // While a flush is running, allow twice as many dirty keys before blocking on it.
     const thresholdFactor = this.#isBusy ? 2 : 1;
-    if (state.dirtyKeys >= thresholdFactor * keys || state.dirtyBytes >= bytes) {
+    if (state.dirtyRecords >= thresholdFactor * keys || state.dirtyBytes >= bytes) {
       await this.#writing;
       state.freeze();
       this.#isBusy = true;

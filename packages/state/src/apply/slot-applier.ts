@@ -11,14 +11,13 @@
  */
 import type { Slot, Value } from '@kvd/paxos';
 import { type ClusterMs, type CommandResult, NO_TOKEN, INTERNAL_TOKEN, supports } from '@kvd/protocol';
-import { compareLeaders, type LeaderBallot } from '@kvd/replica';
+import { compareLeaders, type LeaderBallot, addConfiguration, trimConfigurations } from '@kvd/log';
 import { releaseUnusedNames } from '../journal/apply-journal.js';
 import type { PreparedRanges } from '../kv/delete-ranges.js';
 import type { KvStateOptions } from '../kv-state-options.js';
 import { type DecodedBatch, DONE, errorResult, requiredVersionAt, NO_BATCH } from './batches.js';
 import { COMMANDS_PER_SLOT, NO_IDEMPOTENCY_KEY } from './command-context.js';
 import { CommandDispatcher } from './command-dispatcher.js';
-import { addConfiguration, trimConfigurations } from './configurations.js';
 import type { StateModel } from './state-model.js';
 
 /**

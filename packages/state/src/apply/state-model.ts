@@ -15,7 +15,7 @@ import {
   type Revision,
   supports,
 } from '@kvd/protocol';
-import type { LeaderBallot } from '@kvd/replica';
+import { type LeaderBallot, clusterVersionAt } from '@kvd/log';
 import type { Hash64, OrderedStore, Coroutine } from '@kvd/storage';
 import type { AuthTable } from '../auth/auth-table.js';
 import { PermissionChecker } from '../auth/permission-checker.js';
@@ -35,7 +35,6 @@ import { ResultStore } from '../result-store/result-store.js';
 import { IdempotencyTable } from '../session/idempotency-table.js';
 import { SessionPager } from '../session/session-pager.js';
 import type { SessionTable } from '../session/session-table.js';
-import { clusterVersionAt } from './configurations.js';
 
 export class StateModel {
   /** The number that prefixes this state's keys on disk. Each installed snapshot gets a new one (state-records.ts). */

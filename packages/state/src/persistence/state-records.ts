@@ -56,13 +56,8 @@ import {
   type Revision,
   uint,
 } from '@kvd/protocol';
-import {
-  configurationsCodec,
-  type HistoryMark,
-  type HistoryMarks,
-  type LeaderBallot,
-  NO_LEADER,
-} from '@kvd/replica';
+import { configurationsCodec, type LeaderBallot, NO_LEADER } from '@kvd/log';
+import type { HistoryMark, HistoryMarks } from '@kvd/replica';
 import {
   decodeRecord,
   extendedRecord,

@@ -113,7 +113,7 @@ export class WriteBack {
     this.cache = new RecordCache(cacheBytes);
   }
 
-  get dirtyKeys(): number {
+  get dirtyRecords(): number {
     return this.active.size + (this.frozen?.size ?? 0);
   }
 

@@ -9,7 +9,8 @@
  */
 import type { Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
-import { type Done, type SnapshotInstaller, UnscrubbedSnapshotError } from '@kvd/replica';
+import type { Done, SnapshotInstaller } from '@kvd/log';
+import { UnscrubbedSnapshotError } from '@kvd/replica';
 import {
   asStoreError,
   withReaders,

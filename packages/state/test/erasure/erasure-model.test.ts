@@ -1,13 +1,6 @@
 /** Compares every read of the history with a simple model, under random erasures, flushes, compactions and crashes. */
-import {
-  type Command,
-  type Entry,
-  type HistoryPage,
-  type HistoryPosition,
-  type KvEvent,
-} from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/replica';
-import assert from 'node:assert/strict';
+import type { Command, Entry, HistoryPage, HistoryPosition, KvEvent } from '@kvd/protocol';
+import type { SnapshotReader } from '@kvd/log';
 import { test } from 'tap';
 import { ErasureIndex } from '../../src/erasure/erasure-index.js';
 import type { KeyChange } from '../../src/history/key-changes.js';
@@ -29,6 +22,7 @@ import {
   text,
 } from '../helpers.js';
 import { erasableState, eraseKey, erasePrefix, scrubbed } from './erasure-fixture.js';
+import assert from 'node:assert/strict';
 
 const KEYS = ['a', 'a\0', 'a/1', 'a/2', 'a/3', 'a/30', 'b', 'b/1', 'b/2', 'c'];
 const PREFIXES = ['a', 'a/', 'a/3', 'b/', 'z'];

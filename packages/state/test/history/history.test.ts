@@ -19,8 +19,7 @@ import {
   type TxnOperation,
 } from '@kvd/protocol';
 import type { Value } from '@kvd/paxos';
-import type { Done } from '@kvd/replica';
-import assert from 'node:assert/strict';
+import type { Done } from '@kvd/log';
 import { test } from 'tap';
 import {
   type KeyRange,
@@ -53,6 +52,7 @@ import {
   text,
 } from '../helpers.js';
 import { scaled } from '../../../../test/support/scale.js';
+import assert from 'node:assert/strict';
 
 /** Most values in the fuzz test are stored out of line, and some inline. */
 const OPTIONS = {

@@ -12,7 +12,9 @@ import {
   versionOf,
   type TxnOperation,
 } from '@kvd/protocol';
-import { encodeBatch, type SnapshotReader } from '@kvd/replica';
+import { encodeBatch, type SnapshotReader } from '@kvd/log';
+import { BackupWriter, restoreBackup } from '@kvd/recovery';
+import { openDirectory } from '@kvd/data-directory';
 import { CACHED_JOURNALS_MAX, JournalTable, RESTORE_STEP } from '../../src/journal/journal-table.js';
 import { SequenceAllocator } from '../../src/journal/sequence-allocator.js';
 import {
@@ -21,8 +23,6 @@ import {
   MARKS_MAX,
   withTimeMark,
 } from '../../src/journal/time-marks.js';
-import { BackupWriter, restoreBackup } from '@kvd/recovery';
-import { openDirectory } from '@kvd/data-directory';
 import { createMemoryState } from '../../src/memory-state.js';
 import type { KvState } from '../../src/kv-state.js';
 import type { StateSnapshot } from '../../src/snapshot/snapshot.js';

@@ -16,14 +16,13 @@ import {
   SESSION_TTL_MS,
   type TxnCommand,
 } from '@kvd/protocol';
-import { encodeBatch, NO_LEADER, type SnapshotReader } from '@kvd/replica';
-import assert from 'node:assert/strict';
+import { encodeBatch, NO_LEADER, type SnapshotReader } from '@kvd/log';
 import { test } from 'tap';
+import { MemoryContent, MemoryStore, scheduleMicrotask } from '@kvd/storage';
 import { DELETE_RANGE_KEYS_MAX } from '../../src/kv/delete-ranges.js';
 import { ACTIVITY_GRANULARITY_MS } from '../../src/session/session-table.js';
 import { createMemoryState } from '../../src/memory-state.js';
 import { KvState } from '../../src/kv-state.js';
-import { MemoryContent, MemoryStore, scheduleMicrotask } from '@kvd/storage';
 import { initialStateOps, freshState } from '../../src/persistence/state-loader.js';
 import { KINDS, freshStore, one, SMALL_CACHE, smallState } from '../fresh-store.js';
 import {
@@ -47,6 +46,7 @@ import {
   text,
 } from '../helpers.js';
 import { scaled } from '../../../../test/support/scale.js';
+import assert from 'node:assert/strict';
 
 /** Most values in the fuzz test are stored out of line, and some inline. */
 const OPTIONS = {

@@ -1,8 +1,8 @@
 /** Snapshot installation: complete, truncated, corrupted, interrupted and superseded snapshots. */
-import type { SnapshotReader } from '@kvd/replica';
+import type { SnapshotReader } from '@kvd/log';
 import { test } from 'tap';
-import { KvState } from '../../src/kv-state.js';
 import { MemoryContent, MemoryStore } from '@kvd/storage';
+import { KvState } from '../../src/kv-state.js';
 import { initialStateOps, freshState } from '../../src/persistence/state-loader.js';
 import { bytes, call, flush, install, keyed, put, readSnapshot, run, scanAll, text } from '../helpers.js';
 import { freshStore, smallState } from '../fresh-store.js';
@@ -74,7 +74,7 @@ test('a snapshot installed on another disk yields the same state, with all store
   await run(other, [put('not even flushed', '1')]);
   await install(other, chunks, slot);
   t.equal(other.durableThrough, slot);
-  t.equal(other.dirtyKeys, 0);
+  t.equal(other.dirtyRecords, 0);
   t.same(await contents(other), await contents(state));
   await call<void>((done) => other.scrub(done));
 

@@ -1,6 +1,6 @@
 /** A state stored in two databases: a batch is atomic, wherever a crash interrupts it. */
 import { messageOf } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
+import type { Done } from '@kvd/log';
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { test } from 'tap';

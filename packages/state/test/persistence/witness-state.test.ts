@@ -1,6 +1,6 @@
 /** The data directory and the state of a witness, whose durable position is that of its log on disk. */
 import type { Configuration, ConfigurationAt, LogEntry, Value } from '@kvd/paxos';
-import type { Done, SnapshotReader } from '@kvd/replica';
+import { type SnapshotReader, WitnessState } from '@kvd/log';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
@@ -12,9 +12,8 @@ import {
   type OpenedDirectory,
   openMemoryDirectory,
 } from '@kvd/data-directory';
-import { KvState } from '../../src/kv-state.js';
 import { StoreError } from '@kvd/storage';
-import { WitnessState } from '../../src/witness-state.js';
+import { KvState } from '../../src/kv-state.js';
 import { SMALL_CACHE } from '../fresh-store.js';
 import {
   BALLOT,
@@ -26,8 +25,6 @@ import {
   IDENTITY,
   persist,
   put,
-  run,
-  scanRequest,
   scratch,
 } from '../helpers.js';
 
@@ -165,48 +162,18 @@ test('a witness with a corrupt log starts over as a witness, without a vote', as
   t.equal(disk.state, undefined);
 });
 
-test('a witness skips slots in order, with an error for each command', async (t) => {
+test('a witness skips slots in order, with an empty result for each command', async (t) => {
   const { state } = await witness();
   const value = batch([put('a', '1'), put('b', '2')]);
-  t.equal(
-    state.prepare(value, () => {}),
-    true,
-  );
-  t.match(state.apply(1, value), [REFUSED, REFUSED]);
+  t.strictSame(state.apply(1, value), [null, null]);
   t.same(state.apply(2, NOOP), []);
   t.same(state.apply(3, { type: 'batch', bytes: bytes('no batch') }), []);
   t.throws(() => state.apply(5, NOOP), /S6/);
-  t.match(state, { appliedThrough: 3, revision: 0, stateHash: '', clusterMs: 0, dirtyKeys: 0 });
-  t.same(state.takeRevisions(), []);
-  t.same(state.dueLeases(1e12, 10), []);
+  t.match(state, { appliedThrough: 3, stateHash: '', clusterMs: 0 });
 });
 
-test('a witness serves neither reads nor snapshots', async (t) => {
+test('a witness serves no snapshots', async (t) => {
   const { state } = await witness();
-  await run(state, [put('a', '1')]);
-  const stale = { timeoutMs: 1000, consistency: 'stale' as const };
-  t.throws(() => state.get(bytes('a')), REFUSED);
-  t.throws(() => state.leases({ type: 'leases', ...stale, lease: 0, after: 0 }), REFUSED);
-  const ways: ((done: Done<unknown>) => void)[] = [
-    (done) => state.getAt({ type: 'get', ...stale, key: bytes('a'), revision: 1 }, done),
-    (done) => state.scan(scanRequest(), done),
-    (done) => {
-      const from = { from: bytes(''), to: bytes(''), start: { revision: 1, index: 0 }, limit: 0 };
-      state.history({ ...from, previous: false }, done);
-    },
-    (done) => state.openSnapshot(done),
-  ];
-  for (const ask of ways) {
-    let returned = false;
-    const answered = call<unknown>((done) =>
-      ask((error, result) => {
-        t.ok(returned, 'answered after the call returned');
-        done(error, result);
-      }),
-    );
-    returned = true;
-    await t.rejects(answered, REFUSED);
-  }
   await t.rejects(
     call<SnapshotReader>((done) => state.openSnapshot(done)),
     REFUSED,
@@ -310,7 +277,7 @@ test('a witness does not skip to a snapshot with records, or after an abort or a
   const withRecords = state.createInstaller();
   await t.rejects(
     call<void>((done) => withRecords.write(bytes('records'), done)),
-    { name: 'StoreError', kind: 'damaged' },
+    /has no records/,
   );
   const aborted = state.createInstaller();
   aborted.abort();
@@ -319,7 +286,7 @@ test('a witness does not skip to a snapshot with records, or after an abort or a
   for (const installer of [withRecords, aborted, overtaken])
     await t.rejects(
       call<void>((done) => installer.finish(7, done)),
-      { name: 'StoreError' },
+      /has no records|has ended|was reloaded/,
     );
   t.equal(state.appliedThrough, 0);
 });

@@ -12,14 +12,14 @@
  * write (`marker`) that stores it (record-envelope.ts). Each `decode…Record` function verifies and decodes one. No I/O.
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, MarkerNumber, Slot } from '@kvd/paxos';
-import { bool, encodeAs, list, record, str, uint } from '@kvd/protocol';
+import { bool, encodeAs, list, record, str, uint } from '@kvd/protocol/base';
 import {
   ballotCodec,
   decodeConfigurations,
   decodeLogEntry,
   encodeConfigurations,
   encodeLogEntry,
-} from '@kvd/replica';
+} from '@kvd/log';
 import { numberKey, readU53 } from '../bytes/bytes.js';
 import { extendedRecord } from '../bytes/extended-record.js';
 import {

@@ -25,7 +25,7 @@ import {
   type RecoveredLog,
   type Slot,
 } from '@kvd/paxos';
-import type { Done, LogStore } from '@kvd/replica';
+import type { Done, LogStore } from '@kvd/log';
 import { keyText } from '../bytes/bytes.js';
 import { storedCrc } from '../bytes/record-envelope.js';
 import type { CompactableStore, Pair, StoreOp } from '../database/ordered-store.js';

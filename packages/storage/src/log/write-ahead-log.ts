@@ -11,8 +11,8 @@
  *   earlier writes, so the database never has a gap, and the file is overwritten only when nothing depends on it.
  */
 import type { MarkerNumber } from '@kvd/paxos';
-import { supports } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
+import { supports } from '@kvd/protocol/base';
+import type { Done } from '@kvd/log';
 import { keyText } from '../bytes/bytes.js';
 import { addChecksum } from '../bytes/record-envelope.js';
 import type { OrderedStore, StoreOp } from '../database/ordered-store.js';

@@ -27,7 +27,16 @@ import { checkTablesInChild, openDirectory } from '@kvd/data-directory';
 import { liveTables, manifestPathOf } from '../../src/leveldb/level-manifest.js';
 import { LevelStore, type LevelStoreOptions } from '../../src/leveldb/level-store.js';
 import { checkTable, checkTables } from '../../src/leveldb/table-check.js';
-import { call, INITIAL_CLUSTER, flush, put, randomFrom, run, scratch } from '../../../state/test/helpers.js';
+import {
+  kvStateOf,
+  call,
+  INITIAL_CLUSTER,
+  flush,
+  put,
+  randomFrom,
+  run,
+  scratch,
+} from '../../../state/test/helpers.js';
 
 const FOOTER_BYTES = 48;
 const TRAILER_BYTES = 5;
@@ -230,10 +239,10 @@ test('a state can be checked while a replica has it open', async (t) => {
   const request = { replicaId: 1, initialCluster: INITIAL_CLUSTER };
   const filled = await openDirectory(path, request);
   await run(
-    filled.state,
+    kvStateOf(filled.state),
     count(200).map((number) => put(`key ${number}`, 'v'.repeat(number * 5))),
   );
-  await flush(filled.state);
+  await flush(kvStateOf(filled.state));
   await filled.close();
   const opened = await openDirectory(path, request);
   const { signal } = new AbortController();

@@ -1,11 +1,11 @@
 /** The acceptor's log, in memory and on LevelDB: what it persists, truncates and rejects, and how it fails. */
 import type { Configuration, LogEntry, Persist, RecoveredLog } from '@kvd/paxos';
-import type { Done } from '@kvd/replica';
+import type { Done } from '@kvd/log';
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
-import type { KeyRange, OrderedStore } from '../../src/database/ordered-store.js';
 import { createMemoryLog, levelDbOptions, verifyLogPart } from '@kvd/data-directory';
+import type { KeyRange, OrderedStore } from '../../src/database/ordered-store.js';
 import { MemoryContent, MemoryStore } from '../../src/database/memory-store.js';
 import { OrderedLogStore } from '../../src/log/log-store.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';

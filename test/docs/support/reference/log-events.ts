@@ -17,7 +17,7 @@ export interface LoggedEvent extends EventDescription {
 }
 
 /** The packages that run in a replica and have a log. */
-const PACKAGES = ['kvd', 'replica', 'transport', 'etcd'];
+const PACKAGES = ['kvd', 'log', 'replica', 'transport', 'etcd'];
 const LEVELS = ['debug', 'info', 'warn', 'error', 'fatal'];
 /** The functions that take an event name as an argument. */
 const LOG_FUNCTION = /\b(?:event|log|logEvent|logConnection|warnAndPrint)$/;
@@ -26,8 +26,10 @@ const PINO_METHOD = /\blogger\.(\w+)$/;
 const MAY_LOG = /\b(?:event|log|logEvent|logConnection|warnAndPrint|logger\.\w+)\(/;
 
 export function declaredEvents(root: string): string[] {
-  const source = readFileSync(path.join(root, 'packages/replica/src/log-events.ts'), 'utf8');
-  return [...source.matchAll(/\| '([^']+)'/g)].map(([, name = '']) => name);
+  const source = ['log', 'replica']
+    .map((name) => readFileSync(path.join(root, `packages/${name}/src/log-events.ts`), 'utf8'))
+    .join('');
+  return [...source.matchAll(/\| '([^']+)'/g)].map(([, name = '']) => name).sort();
 }
 
 /** Parses the rows of the page's tables: event, level, fields, meaning. */

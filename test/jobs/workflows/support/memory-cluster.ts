@@ -13,7 +13,7 @@ import {
   type Request,
   type Response,
 } from '@kvd/protocol';
-import { encodeBatch } from '@kvd/replica';
+import { encodeBatch } from '@kvd/log';
 import { createMemoryState, DEFAULT_STATE_OPTIONS } from '@kvd/state';
 import { asPromise } from '@kvd/storage';
 import { utf8 } from '../../../../packages/client/src/bytes.js';

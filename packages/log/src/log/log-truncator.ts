@@ -1,0 +1,123 @@
+/**
+ * Log truncation (Raft: log compaction): deletes old slots whose effects are already in the state on disk (safety rule
+ * S9 of PROTOCOL.md). Slots are kept longer for lagging replicas, for the receiver of a snapshot, for an archive (a
+ * continuous backup that copies the log), and in clusters with a witness (a voter without state). After an erasure, the log is truncated early, but only as far as is safe.
+ */
+import type { ChosenEntry, PaxosNode, Slot } from '@kvd/paxos';
+import { hasWitness } from '@kvd/paxos';
+import type { StateMachine } from '../ports.js';
+import type { LogDriver } from './log-driver.js';
+import { LogWindow } from './log-window.js';
+
+/** The log is truncated in steps of at most this many slots, so that no write takes long. */
+const TRUNCATE_STEP_SLOTS = 256;
+/**
+ * The log keeps at most this many bytes of applied batches, however few slots that is. With a quarter of this, a
+ * replica that missed two seconds of large writes would need a snapshot.
+ */
+export const LOG_RETENTION_BYTES = 256 * 1024 * 1024;
+/**
+ * While an archive reads the log, this many times as many slots are kept, within the same byte limit. The archive may
+ * be offline for a few minutes.
+ */
+const ARCHIVE_WINDOW_FACTOR = 10;
+
+export interface LogTruncatorHandler {
+  /** The slot of the oldest snapshot that is being sent. Its receiver needs the log from there on. */
+  snapshotNeedsFrom(): Slot;
+  /** The next slot that a peer needs after our snapshot has reached it, or Infinity if there is no such peer. */
+  catchUpNeedsFrom(): Slot;
+  /** The next slot that the slowest archive needs, or Infinity if there is no archive. */
+  archiveNeedsFrom(): Slot;
+  /** Every data voter (a voter that is not a witness) has everything through this slot on disk. */
+  heldThrough(): Slot;
+  /** The slots through this one may contain erased values, and must go as soon as that is safe. 0 if there are none. */
+  purgeThrough(): Slot;
+}
+
+export class LogTruncator {
+  private readonly window: LogWindow;
+  private readonly archiveWindow: LogWindow;
+  private requestedThrough: Slot = 0;
+
+  constructor(
+    /** How many applied slots stay in the log, so that a lagging replica needs no snapshot. */
+    private readonly snapshotSlots: number,
+    private readonly state: StateMachine,
+    private readonly node: PaxosNode,
+    private readonly driver: LogDriver,
+    private readonly handler: LogTruncatorHandler,
+  ) {
+    this.window = new LogWindow(snapshotSlots, LOG_RETENTION_BYTES);
+    this.archiveWindow = new LogWindow(ARCHIVE_WINDOW_FACTOR * snapshotSlots, LOG_RETENTION_BYTES);
+  }
+
+  /** The log is truncated through this slot, at the latest when the current write completes. */
+  get truncatedThrough(): Slot {
+    return Math.max(this.requestedThrough, this.driver.truncatedThrough);
+  }
+
+  onApplied({ slot, value }: ChosenEntry): void {
+    const bytes = value.type === 'batch' ? value.bytes.length : 0;
+    this.window.onApplied(slot, bytes);
+    this.archiveWindow.onApplied(slot, bytes);
+  }
+
+  /**
+   * Truncates one step, if there is enough to truncate. Must not be called while the state is distrusted. Alpha is the
+   * number of slots after which a new configuration takes effect, and so the furthest that a leader may propose ahead.
+   *
+   * Rule: only slots in the durable state are truncated, and the last alpha slots are always kept. (S9)
+   * Why safe: a replica that accepted a slot had everything alpha slots below it on disk (S11). So a majority has what
+   *   is truncated here, and one of them can supply a newer state if ours is lost later.
+   */
+  truncate(): void {
+    const { truncatedThrough } = this.driver;
+    const safeThrough = this.safeThrough();
+    const purgeThrough = this.purgeBound(safeThrough);
+    const through = Math.max(purgeThrough, Math.min(safeThrough, this.unwantedThrough()));
+    const isWorthAStep = through - truncatedThrough >= Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots);
+    if (!isWorthAStep && purgeThrough <= truncatedThrough) return;
+    this.requestedThrough = Math.min(through, truncatedThrough + TRUNCATE_STEP_SLOTS);
+    this.node.step({ type: 'cut', through: this.requestedThrough });
+  }
+
+  /** The highest slot whose truncation endangers no value (S9, W1). */
+  private safeThrough(): Slot {
+    return Math.min(
+      this.state.durableThrough - this.node.history.alpha,
+      this.handler.snapshotNeedsFrom() - 1,
+      this.witnessBound(),
+    );
+  }
+
+  /**
+   * The slot through which a purge truncates now. It overrides the retention, but no safety rule (rule E3 of
+   * ERASURE.md). It waits until its whole target is safe, because a part of it would gain nothing.
+   */
+  purgeBound(safeThrough: Slot): Slot {
+    const through = this.handler.purgeThrough();
+    return through <= safeThrough ? through : 0;
+  }
+
+  /** The highest slot that is outside the retention for lagging replicas and for archives. */
+  private unwantedThrough(): Slot {
+    const { durableThrough } = this.state;
+    return Math.min(
+      this.window.truncatableThrough(durableThrough),
+      this.handler.catchUpNeedsFrom() - 1,
+      // Keep what an archive still needs, but no more than the archive window.
+      Math.max(this.handler.archiveNeedsFrom() - 1, this.archiveWindow.truncatableThrough(durableThrough)),
+    );
+  }
+
+  /**
+   * The highest slot that may be truncated as far as witnesses are concerned (rule W1 of MEMBERSHIP.md). With a
+   * witness, no log is truncated above what every data voter holds, because the witness's entry, or ours, may be the
+   * only remaining copy of a value. This applies until the slots that a witness voted on are truncated.
+   */
+  witnessBound(): Slot {
+    const isBound = this.node.history.all.some(({ configuration }) => hasWitness(configuration));
+    return isBound ? this.handler.heldThrough() : Number.POSITIVE_INFINITY;
+  }
+}

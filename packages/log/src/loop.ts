@@ -1,0 +1,274 @@
+/**
+ * The replica's main loop. After each input it takes the Paxos core's effects (its `Ready`, as in etcd's raft),
+ * executes them, applies the chosen slots and responds to requests, until no more progress is possible without waiting.
+ * It also handles failures of the log and the state.
+ *
+ * "The state" is the service's state machine. "The host" is the program that runs the replica: the kvd daemon or the
+ * simulator. "Ports" are the interfaces through which the host provides the disk and the network.
+ */
+import type {
+  ChosenEntry,
+  Envelope,
+  MarkerNumber,
+  Message,
+  Persist,
+  Ready,
+  ReplicaId,
+  Slot,
+} from '@kvd/paxos';
+import { KvdError } from '@kvd/protocol/base';
+import type { ReplicaComponents } from './components.js';
+import type { ChangeNotifier } from './change-notifier.js';
+import type { ReplicaFailure } from './api.js';
+
+/** A slot with more commands than this is a sign of load: another slot will follow soon. */
+const NOTICE_COMMANDS_MAX = 8;
+
+/** Applying this many small slots in a row costs much less than applying each in a wake-up of its own. */
+const APPLY_BATCH_SLOTS = 16;
+/** Slots with more bytes than this in total are worth a wake-up. Deferring them would only make the pause longer. */
+const APPLY_BATCH_BYTES = 16 * 1024;
+
+/** Whether a run of the loop has to apply the chosen slots, or may leave them to a later run. */
+type ApplyPolicy = 'apply-now' | 'may-defer-apply';
+
+export interface MainLoopDependencies
+  extends Pick<
+    ReplicaComponents,
+    | 'identity'
+    | 'options'
+    | 'ports'
+    | 'tracer'
+    | 'steps'
+    | 'node'
+    | 'logDriver'
+    | 'traffic'
+    | 'killedRoles'
+    | 'isStopped'
+    | 'membership'
+    | 'stateManager'
+    | 'requests'
+    | 'service'
+    | 'catchUp'
+  > {
+  readonly notifier: ChangeNotifier;
+  /** Completes a shutdown once all requests are answered and everything is flushed. */
+  readonly finishStop: () => void;
+}
+
+export class MainLoop {
+  private isRunning = false;
+  /** True while an endOfTurn callback is scheduled. */
+  private isDrainScheduled = false;
+  /** True if the last run left chosen slots to a later one. */
+  private isApplyDeferred = false;
+
+  constructor(private readonly deps: MainLoopDependencies) {}
+
+  private run(policy: ApplyPolicy): void {
+    const { requests, node, stateManager, notifier } = this.deps;
+    const { hooks } = this.deps.service;
+    do {
+      requests.submit();
+      hooks.afterSubmit?.();
+      for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
+      this.isApplyDeferred = policy === 'may-defer-apply' && this.mayDeferApply;
+      if (!this.isApplyDeferred) stateManager.applier.pump(node.chosenThrough);
+      hooks.afterApply?.();
+      requests.pump();
+      hooks.afterReads?.();
+      notifier.check();
+      this.notifyChosen();
+    } while (node.hasReady || requests.hasWork);
+  }
+
+  /**
+   * True on a follower on which nothing waits for the few slots that are chosen but not applied. While the leader sends
+   * one accept after the other, such a follower only votes, and applies the slots in batches. Any other input, at the
+   * latest the next tick, applies them.
+   *
+   * Why safe: a vote depends on the log, never on the state, and a follower's state may lag by any amount.
+   */
+  private get mayDeferApply(): boolean {
+    const { node, options, ports, requests, service, stateManager } = this.deps;
+    if (node.isLeading || requests.hasRecentRequests || service.hooks.isFollowingLog?.() === true)
+      return false;
+    const { applyBatchSlots = APPLY_BATCH_SLOTS } = options;
+    const waitingSlots = node.chosenThrough - ports.state.appliedThrough;
+    return (
+      waitingSlots > 0 &&
+      waitingSlots < applyBatchSlots &&
+      stateManager.applier.queuedBytes < APPLY_BATCH_BYTES
+    );
+  }
+
+  /** Executes the core's effects. */
+  private execute(ready: Ready): void {
+    const { steps, node, traffic, membership, logDriver, stateManager, catchUp, requests } = this.deps;
+    steps.onReady(ready, node.isLeading);
+    // The callback tells the core of a `fetch` (a request for missing log entries) that could not be sent.
+    traffic.transmit(ready.send, (peer, type) => {
+      if (type === 'fetch') node.step({ type: 'unsent', peer });
+    });
+    if (ready.send.some(({ message }) => message.type === 'heartbeat')) membership.onHeartbeat();
+    if (ready.persist) logDriver.write(ready.persist, ready.sendAfterPersist);
+    else traffic.transmit(ready.sendAfterPersist);
+    stateManager.applier.push(ready.chosen);
+    for (const { to, fromSlot, throughSlot } of ready.fetches) catchUp.serve(to, fromSlot, throughSlot);
+    requests.onReady(ready);
+    stateManager.startSnapshot(ready.snapshotFrom);
+  }
+
+  /** A log write is on disk, so the messages that waited for it are sent. `marker` is the write's sequence number. */
+  onPersisted(marker: MarkerNumber, deferredMessages: readonly Envelope[], persist: Persist): void {
+    const { steps, traffic, node, stateManager, isStopped } = this.deps;
+    if (isStopped()) return;
+    steps.onWritten(persist, deferredMessages);
+    traffic.transmit(deferredMessages);
+    node.step({ type: 'persisted', marker });
+    stateManager.applier.onChosenThroughWritten();
+    this.drain('may-defer-apply');
+  }
+
+  /** The state manager has applied a slot. */
+  onApplied(entry: ChosenEntry, results: readonly unknown[]): void {
+    const { service, requests, notifier, membership } = this.deps;
+    service.hooks.onApplied?.(entry.slot);
+    requests.onApplied(entry, results);
+    if (entry.value.type === 'configuration') notifier.checkConfiguration();
+    membership.onApplied(entry.slot);
+  }
+
+  /** The slots through this one were skipped by installing a snapshot. */
+  onSkipped(slot: Slot): void {
+    const { requests, notifier, membership, service } = this.deps;
+    requests.onSkipped(slot);
+    notifier.checkConfiguration();
+    membership.onApplied(slot);
+    service.hooks.onStateReplaced?.();
+  }
+
+  /**
+   * Sends followers that wait for it a notice of the newly chosen slots. Under load this is skipped, because the next
+   * proposal follows soon and carries the same information. If none follows, the next tick sends the notice.
+   */
+  private notifyChosen(): void {
+    const { node, requests } = this.deps;
+    if (node.hasPendingNotice && requests.lastSlotCommands <= NOTICE_COMMANDS_MAX)
+      node.step({ type: 'tell-chosen' });
+  }
+
+  /**
+   * Sends the answer to a `fetch`. The recipient may be this replica itself: a learner role that was rebuilt after a
+   * failure fetches from its own log, if no peer is further ahead.
+   */
+  respondToFetch(to: ReplicaId, message: Message): void {
+    const { identity, traffic, node, logDriver } = this.deps;
+    if (to !== identity.replicaId) {
+      traffic.send(to, message);
+      return;
+    }
+    node.step({ type: 'message', from: identity, marker: logDriver.marker, message });
+    this.drain();
+  }
+
+  /**
+   * Runs the loop; called after each input. It terminates because ports complete only asynchronously. After an error
+   * the loop never runs again, and the host exits.
+   */
+  drain(policy: ApplyPolicy = 'apply-now'): void {
+    if (this.isRunning || this.deps.isStopped()) return;
+    this.isRunning = true;
+    try {
+      this.run(policy);
+    } catch (error) {
+      // Also throw in a separate event loop turn, so that the process ends even if a caller catches the throw below.
+      this.deps.ports.endOfTurn(() => {
+        throw asInternalError(error);
+      });
+      throw asInternalError(error);
+    }
+    this.isRunning = false;
+    this.deps.finishStop();
+  }
+
+  /** Called before an input that reads the state at once, such as a stale read. */
+  applyDeferredSlots(): void {
+    if (this.isApplyDeferred) this.drain();
+  }
+
+  /** Defers the loop, so that the requests of one event loop turn share a slot or a read round. */
+  drainAtEndOfTurn(): void {
+    if (this.isDrainScheduled) return;
+    this.isDrainScheduled = true;
+    this.deps.ports.endOfTurn(this.endTurn);
+  }
+
+  private readonly endTurn = (): void => {
+    this.isDrainScheduled = false;
+    this.drain();
+  };
+
+  /** Called when an operation has completed that the host may be waiting for. */
+  onProgress(): void {
+    this.drain();
+    this.deps.notifier.notifyHost();
+  }
+
+  // Failures
+
+  /**
+   * The log cannot be written. The replica stops voting, because a promise or an acceptance must be on disk before it
+   * is sent (safety rule S1 of PROTOCOL.md).
+   */
+  onLogFailure(error: Error): void {
+    this.deps.tracer.event('error', 'log-failed', { error: error.message });
+    this.deps.node.onLogFailure();
+    // Reports at once that this replica cannot vote.
+    this.deps.membership.onStateChanged();
+    this.onFailure({ kind: 'log', error });
+  }
+
+  /**
+   * Called with an error when the state can no longer be trusted (it failed, or differs from that of a majority), and
+   * with null when it is repaired. In between, this replica must not lead, so its proposer role is shut down.
+   */
+  onTrustChanged(error: Error | null): void {
+    const { node, membership, requests, service, stateManager, notifier, killedRoles, ports } = this.deps;
+    membership.onStateChanged();
+    if (error !== null) {
+      node.killRole('proposer');
+      requests.onStateDistrusted();
+      service.hooks.onStateDistrusted?.(stateManager.unusableReason);
+      ports.listeners?.onFailure?.({ kind: 'state', error });
+    } else {
+      service.hooks.onStateReplaced?.();
+      if (!killedRoles.has('proposer')) node.restoreRole('proposer', ports.log.recovered);
+    }
+    notifier.notifyHost();
+  }
+
+  /** Notifies the host. */
+  onFailure(failure: ReplicaFailure): void {
+    this.deps.ports.listeners?.onFailure?.(failure);
+    this.onProgress();
+  }
+}
+
+/**
+ * Turns a KvdError from the replica's own work into a plain Error. Callers treat a KvdError as the fault of the client
+ * or peer that sent the input, and carry on. But after a bug the replica must stop: its work is half done, and could
+ * contradict messages that it has already sent.
+ */
+function asInternalError(error: unknown): unknown {
+  if (!(error instanceof KvdError)) return error;
+  return new Error(`internal error in this replica: ${error.code}: ${error.message}`, { cause: error });
+}
+
+export function rethrowAsInternalError<Result>(work: () => Result): Result {
+  try {
+    return work();
+  } catch (error) {
+    throw asInternalError(error);
+  }
+}

@@ -1,0 +1,62 @@
+/**
+ * Tracks the cluster version, which gates new features during a rolling upgrade: the log may contain only what every
+ * member supports (PROTOCOL.md, "Cluster versions").
+ */
+import { type Identity, clusterVersionOf, type Member, type PaxosNode, type ReplicaId } from '@kvd/paxos';
+import { supports } from '@kvd/protocol/base';
+import type { Neighbors } from '../peers/neighbors.js';
+import type { InitialReplica } from '../api.js';
+
+export class ClusterVersionManager {
+  constructor(
+    /** The highest cluster version that this replica supports. */
+    readonly supported: number,
+    private readonly self: Identity,
+    private readonly neighbors: Neighbors,
+    private readonly node: () => PaxosNode,
+    /** True if this replica was started with --hold-upgrade. */
+    private readonly holdsUpgrade = false,
+  ) {}
+
+  /** The highest cluster version that the member supports, or null if it is not connected. */
+  ofMember(member: Member): number | null {
+    if (member.incarnation === this.self.incarnation) return this.supported;
+    return this.neighbors.find(member)?.supportedVersion ?? null;
+  }
+
+  /** True if the member is connected, and was started with --hold-upgrade. */
+  isHeldBy(member: Member): boolean {
+    if (member.incarnation === this.self.incarnation) return this.holdsUpgrade;
+    return this.neighbors.find(member)?.holdsUpgrade ?? false;
+  }
+
+  /**
+   * The cluster version that applies to proposals in the next slot. It never decreases, so it also holds for all later
+   * slots.
+   */
+  get current(): number {
+    const { history, chosenThrough } = this.node();
+    return history.isBootstrapped ? clusterVersionOf(history.at(chosenThrough + 1)) : 0;
+  }
+
+  /** The highest cluster version that all initial members support, for bootstrap; 0 while one is not connected. */
+  ofInitialMembers(initialMembers: readonly InitialReplica[]): number {
+    const others = initialMembers.filter(({ id }) => id !== this.self.replicaId);
+    // Math.min() of no values is Infinity, which here marks a member that is not connected.
+    const versions = others.map(({ id }) =>
+      Math.min(...this.neighbors.withId(id).map(({ supportedVersion }) => supportedVersion)),
+    );
+    return versions.every(Number.isFinite) ? Math.min(this.supported, ...versions) : 0;
+  }
+
+  /**
+   * Does the peer support the messages `notice` (a slot was chosen) and `forward-answer` (a response with the applied
+   * slot)? For a peer that is not connected, the cluster version decides.
+   */
+  supportsNotices(peer: ReplicaId): boolean {
+    const peers = this.neighbors.withId(peer);
+    const versions =
+      peers.length === 0 ? [this.current] : peers.map(({ supportedVersion }) => supportedVersion);
+    return supports(Math.min(...versions), 'chosen-notification');
+  }
+}

@@ -1,0 +1,129 @@
+/** Dispatches each peer message to the component of the replica that handles it. */
+import type { Identity, MarkerNumber, Message } from '@kvd/paxos';
+import type { ReplicaComponents } from '../components.js';
+import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
+import type { ChangeNotifier } from '../change-notifier.js';
+import { ForwardDeduplicator } from '../requests/forward-deduplicator.js';
+import type { CatchUpReporter } from '../log/catch-up-reporter.js';
+import { NO_MARKER } from './peer-traffic.js';
+import type { ServiceMessage } from '../wire/peer-codec.js';
+
+export interface PeerInboxDependencies
+  extends Pick<
+    ReplicaComponents,
+    | 'ports'
+    | 'steps'
+    | 'node'
+    | 'traffic'
+    | 'membership'
+    | 'stateManager'
+    | 'requests'
+    | 'sites'
+    | 'freshness'
+    | 'service'
+  > {
+  readonly notifier: Pick<ChangeNotifier, 'updatePeers'>;
+  readonly catchUpReporter: Pick<CatchUpReporter, 'onLinkBacklogged'>;
+}
+
+export class PeerInbox {
+  readonly forwardDeduplicator = new ForwardDeduplicator();
+
+  constructor(private readonly deps: PeerInboxDependencies) {}
+
+  /** The messages are described in wire/peer-messages.ts. `marker` is the number of the sender's last synced write. */
+  dispatch(from: Identity, marker: MarkerNumber, message: PeerMessage | ServiceMessage): void {
+    const { requests, stateManager, node, membership, sites, freshness, service, traffic } = this.deps;
+    if (!service.codec.isLogMessage(message)) return service.hooks.onPeerMessage?.(from, message);
+    switch (message.type) {
+      // A client's request that a follower passes on to the leader. `forward-asked` also names its tenant.
+      case 'forward':
+      case 'forward-asked':
+        if (this.forwardDeduplicator.recordIfNew(from.replicaId, message.forwardId))
+          service.onForwarded(from, message, traffic.forwardSink(from.replicaId));
+        return;
+      // The leader's response. Older releases send `forward-reply`, without the slot that it depends on (hence 0).
+      case 'forward-reply':
+        requests.onForwardReply(from.replicaId, message.forwardId, message.response, 0);
+        return;
+      case 'forward-answer':
+        this.onForwardResponse(from, marker, message);
+        return;
+      case 'snapshot-fetch':
+      case 'snapshot-chunk':
+      case 'snapshot-gone':
+        stateManager.onPeerMessage(from.replicaId, message);
+        return;
+      case 'report':
+        // The core checks every marker, to detect a peer whose data directory was rolled back to an older copy.
+        node.step({ type: 'marker-heard', from, marker });
+        membership.onReport(from, message);
+        return;
+      // A message for the program that hosts this replica, not for the replica itself.
+      case 'owner-message':
+        this.deps.ports.listeners?.onHostMessage?.(from.replicaId, message.topic, message.body);
+        return;
+      // The leader says that this replica was removed from the cluster.
+      case 'dismissed':
+        membership.onDismissed(message);
+        return;
+      case 'ping':
+        sites.onPing(from, message);
+        return;
+      case 'pong':
+        sites.onPong(from, message);
+        return;
+      case 'manual-transfer':
+        membership.preference.onManualTransfer();
+        return;
+      case 'cannot-lead':
+        membership.progress.eligibility.onCannotLead(from);
+        return;
+      case 'freshness-request':
+        freshness.prover.onRequest(from.replicaId, message);
+        return;
+      case 'freshness-proof':
+        freshness.onProof(message);
+        return;
+      case 'catch-up-progress':
+        service.hooks.onPeerMessage?.(from, message);
+        return;
+      default:
+        this.stepCore(from, marker, message);
+    }
+  }
+
+  /** Handles a message of the Paxos protocol itself. */
+  private stepCore(from: Identity, marker: MarkerNumber, message: Message): void {
+    const { steps, stateManager, node, membership, notifier, freshness } = this.deps;
+    // The daemon recognizes a leadership transfer by the words "handed over", for its metrics.
+    if (message.type === 'take-over') steps.setCampaignReason(`replica ${from.replicaId} handed over to it`);
+    stateManager.onPeerMessage(from.replicaId, message);
+    steps.onMessage(from.replicaId, message);
+    node.step({ type: 'message', from, marker, message });
+    if (message.type === 'heartbeat') {
+      membership.onHeartbeat();
+      freshness.onHeartbeat(from.replicaId);
+      // Only a heartbeat that has overtaken a backlog has no marker (peer-traffic.ts).
+      if (marker === NO_MARKER) this.deps.catchUpReporter.onLinkBacklogged();
+    }
+    if (message.type === 'heartbeat-answer' || message.type === 'eager-answer')
+      freshness.prover.onHeartbeatResponse();
+    if (message.type === 'chosen' && membership.onChosen(message.entries)) notifier.updatePeers();
+  }
+
+  /**
+   * Handles the leader's response to a request that we forwarded. The client gets it only once we have applied the log
+   * through `appliedThrough`, so the Paxos core is first told that those slots are chosen.
+   */
+  private onForwardResponse(from: Identity, marker: MarkerNumber, reply: MessageOf<'forward-answer'>): void {
+    const { forwardId, response, ballot, appliedThrough } = reply;
+    // The ballot is zero if the sender no longer leads. It then cannot send a leader's `notice`.
+    const message: Message =
+      ballot.counter > 0
+        ? { type: 'notice', ballot, chosenThrough: appliedThrough }
+        : { type: 'chosen', entries: [], chosenThrough: appliedThrough };
+    this.deps.node.step({ type: 'message', from, marker, message });
+    this.deps.requests.onForwardReply(from.replicaId, forwardId, response, appliedThrough);
+  }
+}

@@ -1,0 +1,235 @@
+/**
+ * The ports: the interfaces through which a replica reaches its log, state machine, network and trace. The host (the
+ * program that runs the replica) implements them: the kvd daemon with LevelDB, WebSockets and pino, the simulator with
+ * a virtual disk and network. References such as S6 are safety rules of PROTOCOL.md.
+ *
+ * A port completes through a callback, never through a promise, and completes synchronously only where that is
+ * documented. The completion becomes an input of the replica. A replica has no clock, timer or randomness of its own.
+ */
+import type {
+  ClusterId,
+  ConfigurationAt,
+  Identity,
+  LogEntry,
+  MarkerNumber,
+  Persist,
+  RecoveredLog,
+  ReplicaId,
+  Slot,
+  Value,
+} from '@kvd/paxos';
+import type { ClusterMs } from '@kvd/protocol/base';
+import type { LogEvent } from './log-events.js';
+import type { LeaderBallot } from './wire/batch.js';
+import type { SlotStage, Step } from './live-trace/step.js';
+
+/**
+ * The longest delay of `Transport.sendDelayed()`. It is also the most that a write is held up when a follower that the
+ * leader relies on stalls.
+ */
+export const SEND_DELAY_MS = 10;
+
+export type Done<T> = (error: Error | null, result: T) => void;
+
+/** The acceptor's log. Every write is synced. At most one write is in flight at a time. */
+export interface LogStore {
+  /** What the last opening or reload found. */
+  readonly recovered: RecoveredLog;
+  /**
+   * Writes a batch atomically, syncs it, and completes with its marker: the sequence number of the write. It is called
+   * again only after `done`. After an error, every write fails with the same error until reload().
+   */
+  write(batch: Persist, done: Done<MarkerNumber>): void;
+  /**
+   * Reads entries from `fromSlot` through `throughSlot`, ascending and without gaps: as many as fit into
+   * `bytesMax`, but at least one, and fewer or none where the log ends. A damaged record is an error.
+   */
+  read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void;
+  /** Reads everything from disk again, as a new process would. Waits for a write that is in flight. */
+  reload(done: Done<RecoveredLog>): void;
+  close(done: Done<void>): void;
+}
+
+/**
+ * The state that chosen commands are applied to. Its commands, results and snapshots are opaque to the log. Changes
+ * accumulate in memory, and are flushed to disk from time to time with freeze() and writeFrozen().
+ */
+export interface StateMachine {
+  /** The last slot applied in memory; 0: the state is empty. */
+  readonly appliedThrough: Slot;
+  /** The last slot whose effects are on disk. */
+  readonly durableThrough: Slot;
+  /** Cluster time (cluster-clock.ts). It advances with the timestamps of the applied batches. */
+  readonly clusterMs: ClusterMs;
+  /** The highest ballot of the applied batches. A batch of a lower ballot has no effect. */
+  readonly leader: LeaderBallot;
+  /** Running hash of what was applied, 16 hex digits. */
+  readonly stateHash: string;
+  /** The applied configurations (member lists) that still govern later slots, ascending. (S9) */
+  readonly configurations: readonly ConfigurationAt[];
+  /** How many changed records wait for a flush. Its growth measures the work of a slot. */
+  readonly dirtyRecords?: number;
+  /** True if so much has changed that a flush should not wait for its timer. */
+  readonly needsFlush?: boolean;
+
+  /**
+   * Loads the data that apply() will need and cannot read synchronously. If it returns true, apply() may be
+   * called immediately. If it returns false, apply() may be called after `done`, and for no other slot before that.
+   * `done` may be called synchronously.
+   */
+  prepare?(value: Value, done: Done<void>): boolean;
+  /**
+   * Applies the next slot; any other slot violates rule S6 and throws. It reads nothing but the state and the value,
+   * and gives the same results on every replica.
+   *
+   * Returns one result for each command of a batch, in order, or none if the batch had no effect because its leader was
+   * superseded.
+   *
+   * An ApplyError, from here or from prepare(), means a bug in the state machine. Any other error means that its disk
+   * failed. After either, the state must be reloaded.
+   */
+  apply(slot: Slot, value: Value): readonly unknown[];
+  /** Sets aside the unflushed changes through the last applied slot for writeFrozen(), and returns that slot. */
+  freeze(): Slot;
+  /** Writes what was frozen, with its appliedThrough, as one atomic, synced batch. One at a time. */
+  writeFrozen(done: Done<void>): void;
+  /**
+   * Opens a reader of the state as it is on disk, to send it to a peer. It does not flush first, because that could put
+   * the state on disk ahead of the log, which would be mistaken for an installed snapshot.
+   */
+  openSnapshot(done: Done<SnapshotReader>): void;
+  /** Opens a writer for a peer's snapshot. The current state stays in use until finish() replaces it. (S10) */
+  createInstaller(): SnapshotInstaller;
+  /** Drops what is in memory and reads everything from disk again, as a new process would. */
+  reload(done: Done<void>): void;
+}
+
+export interface SnapshotReader {
+  readonly slot: Slot;
+  readonly configurations: readonly ConfigurationAt[];
+  /** Reads the next chunk, or null after the last. */
+  next(bytesMax: number, done: Done<Uint8Array | null>): void;
+  close(): void;
+}
+
+export interface SnapshotInstaller {
+  /** Fails with a SnapshotRefusedError if the snapshot is intact but unsuitable. */
+  write(records: Uint8Array, done: Done<void>): void;
+  /**
+   * Checks the hash of the contents, then replaces the whole state in one synced step. After an error (damaged or
+   * incomplete contents) the current state is kept. Otherwise appliedThrough and durableThrough are `slot`.
+   */
+  finish(slot: Slot, done: Done<void>): void;
+  abort(): void;
+}
+
+/** A replica to stay connected with. */
+export interface PeerAddresses {
+  readonly id: ReplicaId;
+  /** HOST:PORT. */
+  readonly address: string;
+  /** Fallback addresses, tried in turn while the replica is not found. */
+  readonly fallbacks?: readonly string[];
+}
+
+/** The network. Sending never blocks and may fail silently. Messages sent with send() arrive in order. */
+export interface Transport {
+  /**
+   * Sends one or more encoded peer messages (peer-codec). Returns false if they were definitely not sent, because there
+   * is no connection or too much is queued. True does not mean that they arrive.
+   */
+  send(to: ReplicaId, bytes: Uint8Array): boolean;
+  /**
+   * Like send(), but the message may wait for up to SEND_DELAY_MS, to travel together with later ones. The order is
+   * kept: the next send() to the same peer releases it.
+   */
+  sendDelayed(to: ReplicaId, bytes: Uint8Array): boolean;
+  /**
+   * True if so much is in flight to this peer that further messages must queue. Always false for a peer whose release
+   * does not support sendPriority().
+   */
+  isBacklogged(to: ReplicaId): boolean;
+  /**
+   * Sends an urgent message ahead of everything in flight. Returns false if it was not sent, for instance when nothing
+   * else is in flight.
+   */
+  sendPriority(to: ReplicaId, bytes: Uint8Array): boolean;
+  /** The peers from which a frame has begun to arrive since the last call, and is not complete. */
+  peersWithPartialFrames(): readonly ReplicaId[];
+  /** Sets the replicas to stay connected with. Called again when the configuration changes. */
+  setPeers(peers: readonly PeerAddresses[]): void;
+  /**
+   * From now on, the handshake identifies this cluster, and requires that a peer belongs to it and supports its cluster
+   * version.
+   */
+  setCluster(clusterId: ClusterId, clusterVersion: number): void;
+  /**
+   * True if a replica of another cluster was found at the peer's address, and the peer has not been found since. If
+   * absent, always false.
+   */
+  isReplaced?(id: ReplicaId): boolean;
+  /** Why peers ignore this replica, or '' if they do not. If absent, they never do. */
+  whyMuted?(): string;
+}
+
+/** What a transport reports to the replica. */
+export interface TransportHandler {
+  /**
+   * Handles a frame and returns the number of messages in it. Throws KvdError(KVD_BAD_FRAME) if the bytes are not a
+   * valid frame; the connection is then closed.
+   */
+  onPeerFrame(from: Identity, bytes: Uint8Array): number;
+  /**
+   * `clusterId` is the cluster that the peer knows, or '' if it knows none yet. `supportedVersion` is the highest
+   * cluster version that it supports. `holdsUpgrade` is true if it was started with --hold-upgrade.
+   */
+  onPeerConnected(
+    from: Identity,
+    address: string,
+    clusterId: ClusterId,
+    supportedVersion: number,
+    holdsUpgrade?: boolean,
+  ): void;
+  onPeerDisconnected(from: Identity): void;
+  /** Does this replica lead, with a responsive quorum? */
+  isLeading(): boolean;
+  /**
+   * Called when two processes have run on copies of the peer's data directory, and only one is left. The survivor does
+   * not know what the other promised, so its votes must no longer count. (S5)
+   */
+  onDuplicateGone(from: Identity): void;
+}
+
+/** Records events, for operators and for the simulator. It never influences behavior. */
+export interface Trace<Event extends string = LogEvent> {
+  event(
+    level: 'debug' | 'info' | 'warn' | 'error',
+    name: Event,
+    fields: Readonly<Record<string, unknown>>,
+  ): void;
+}
+
+/**
+ * Records the steps of the replica's work for observers. Unlike the replica, it has a clock. It never influences
+ * behavior.
+ */
+export interface Recorder {
+  /** True while there is an observer. Otherwise step() receives only elections, which are rare. */
+  readonly isRecording: boolean;
+  /** Sampling: should the steps of the next request be recorded? Called once for each request while isRecording. */
+  shouldSampleRequest(): boolean;
+  step(step: Step): void;
+  /**
+   * Records that a slot has reached this stage. It is called for every slot at all times, so it must be cheap.
+   *
+   * @param revision the service's own number for the state, once the slot is applied
+   * @param atMs the time of the event, if that is not now
+   */
+  mark(stage: SlotStage, slot: Slot, revision?: number, atMs?: number): void;
+  /** Records the votes, besides its own, that this replica had counted when the slot was chosen. */
+  recordVotes(slot: Slot, votes: readonly ReplicaId[]): void;
+  nowMs(): number;
+}
+
+/** Returns numbers from 0 (inclusive) to 1. The host seeds the generator. */
+export type Random = () => number;

@@ -1,0 +1,222 @@
+/**
+ * Write batching on the leader: queues clients' mutations while a log write is in flight, proposes them as one batch
+ * (the value of one slot), and responds to each with its result when the slot is applied. A batch is proposed in only
+ * one slot. If it is not chosen there, its requests are handed back to the caller to be retried.
+ *
+ * Batches take commands from the tenants in round-robin order, and the fair
+ * scheduler may hold back a tenant that has used more than its share.
+ */
+import type { ChosenEntry, Slot, Value } from '@kvd/paxos';
+import { hasCapacityFor, UsageByOwner } from '@kvd/protocol/base';
+import { compareLeaders, encodeBatch, type LeaderBallot, peekBatchBallot } from '../wire/batch.js';
+import type { ClusterClock } from '../leadership/cluster-clock.js';
+import type { PendingRequest } from './pending-request.js';
+import { RoundRobinQueue } from './round-robin-queue.js';
+import type { Scheduler } from './scheduler.js';
+
+interface ProposedBatch {
+  readonly ballot: LeaderBallot;
+  /** The requests in the order of the commands; null for a request that was handed back to be retried. */
+  readonly requests: (PendingRequest | null)[];
+  /** True if the value was proposed during the current leadership, so it will be chosen soon. */
+  isInFlight: boolean;
+  /** When the batch was proposed, by the scheduler's clock. */
+  readonly atMs: number;
+}
+
+export interface BatcherLimits {
+  readonly batchBytes: number;
+  readonly batchCommands: number;
+  /** The maximum bytes of commands that may be queued for proposal. */
+  readonly queueBytesMax: number;
+}
+
+export class Batcher {
+  private readonly queue = new RoundRobinQueue<PendingRequest>();
+  private queuedBytes = 0;
+  /** The queued bytes by tenant. */
+  private readonly bytesByTenant = new UsageByOwner();
+  private readonly proposedBySlot = new Map<Slot, ProposedBatch>();
+  /** Commands that were proposed in this leadership and are not applied yet. */
+  private inFlightCommands = 0;
+
+  constructor(
+    private readonly limits: BatcherLimits,
+    private readonly clock: ClusterClock,
+    private readonly scheduler?: Scheduler,
+  ) {}
+
+  get queuedCommands(): number {
+    return this.queue.size;
+  }
+
+  /** True if a command is queued whose tenant is within its fair share. */
+  get hasNext(): boolean {
+    return (
+      this.queue.size > 0 &&
+      (this.scheduler?.isActive !== true || this.queue.skipBlocked(this.scheduler.mayPropose))
+    );
+  }
+
+  canEnqueue(tenant: string): boolean {
+    return hasCapacityFor(this.bytesByTenant.get(tenant), this.queuedBytes, this.limits.queueBytesMax);
+  }
+
+  /** True if a full batch is queued. It gets a slot even while the disk is busy. */
+  get isFull(): boolean {
+    return this.queuedCommands >= this.limits.batchCommands || this.queuedBytes >= this.limits.batchBytes;
+  }
+
+  /**
+   * True if it pays to propose another slot now: at least as many commands are queued as are in flight. A slot costs
+   * about as much as twenty commands, so commands that arrive one by one wait for more, or for a slot to complete.
+   */
+  get isWorthASlot(): boolean {
+    return this.queuedCommands >= this.inFlightCommands;
+  }
+
+  add(pending: PendingRequest, command: Uint8Array): void {
+    pending.loggedCommand = command;
+    this.queue.add(pending.tenant, pending);
+    this.addQueuedBytes(pending.tenant, command.length);
+  }
+
+  private addQueuedBytes(tenant: string, bytes: number): void {
+    this.queuedBytes += bytes;
+    this.bytesByTenant.add(tenant, bytes);
+  }
+
+  /**
+   * The next batch, to be proposed at `ballot`, or null if all queued requests have been answered in the meantime.
+   * `stateClusterMs` is the state machine's cluster time, from which the batch's timestamp is
+   * derived.
+   */
+  takeBatch(
+    ballot: LeaderBallot,
+    stateClusterMs: number,
+    wallMs: number,
+  ): { readonly value: Value; readonly requests: PendingRequest[] } | null {
+    const requests: PendingRequest[] = [];
+    const commands: Uint8Array[] = [];
+    let bytes = 0;
+    while (requests.length < this.limits.batchCommands) {
+      const pending = this.hasNext ? this.queue.peek() : undefined;
+      if (pending === undefined) break;
+      // Only a peek so far: a command that does not fit stays queued for the next batch.
+      const command = commandOf(pending);
+      if (commands.length > 0 && bytes + command.length > this.limits.batchBytes) break;
+      this.queue.take();
+      this.addQueuedBytes(pending.tenant, -command.length);
+      if (pending.answered) continue;
+      this.scheduler?.onProposed(pending, command);
+      requests.push(pending);
+      commands.push(command);
+      bytes += command.length;
+    }
+    if (commands.length === 0) return null;
+    const encoded = encodeBatch({ ballot, clusterMs: this.clock.read(stateClusterMs), wallMs, commands });
+    return { value: { type: 'batch', bytes: encoded }, requests };
+  }
+
+  /**
+   * Records a proposed batch. Returns the requests that we proposed in this slot under an earlier ballot. They can no
+   * longer be chosen there.
+   */
+  onProposed(slot: Slot, ballot: LeaderBallot, requests: PendingRequest[]): readonly PendingRequest[] {
+    const earlier = this.proposedBySlot.get(slot);
+    if (earlier) this.endInFlight(earlier);
+    for (const pending of requests) pending.mayHaveEffect = true;
+    this.inFlightCommands += requests.length;
+    this.proposedBySlot.set(slot, {
+      ballot,
+      requests,
+      isInFlight: true,
+      atMs: this.scheduler?.exactMs() ?? 0,
+    });
+    return earlier === undefined ? [] : requestsStillWaiting(earlier);
+  }
+
+  /**
+   * Responds to the requests that were proposed in the slot. If another value was chosen, or our batch had no effect
+   * because our leadership was superseded, returns those requests instead, to be retried.
+   */
+  onApplied(entry: ChosenEntry, results: readonly unknown[]): readonly PendingRequest[] {
+    const proposed = this.proposedBySlot.get(entry.slot);
+    if (!proposed) return [];
+    this.proposedBySlot.delete(entry.slot);
+    // There are no results if the state machine ignored the batch, because it had applied one of a higher ballot.
+    const wasApplied = results.length > 0 && isProposedAt(proposed.ballot, entry.value);
+    this.endInFlight(proposed, wasApplied);
+    if (!wasApplied) return requestsStillWaiting(proposed);
+    for (const [i, pending] of proposed.requests.entries()) {
+      pending?.reply({ type: 'result', result: results[i] });
+    }
+    return [];
+  }
+
+  /** Called when a snapshot has covered the slots through this one. The outcome of our batches in them is unknown. */
+  takeSkipped(slot: Slot): PendingRequest[] {
+    const skipped: PendingRequest[] = [];
+    for (const [batchSlot, proposed] of this.proposedBySlot) {
+      if (batchSlot > slot) continue;
+      this.proposedBySlot.delete(batchSlot);
+      this.endInFlight(proposed);
+      skipped.push(...requestsStillWaiting(proposed));
+    }
+    return skipped;
+  }
+
+  /**
+   * Called when the leadership ends. Returns the requests that may be retried at the next leader: those that were never
+   * proposed, and those that are safe to send twice.
+   *
+   * A proposed batch may be lost, and its slot may stay undecided for as long as nothing else is proposed. So only
+   * requests that must not be sent twice keep waiting for their slot.
+   */
+  takeRetryable(): PendingRequest[] {
+    const retryable: PendingRequest[] = [];
+    for (const proposed of this.proposedBySlot.values()) {
+      this.endInFlight(proposed);
+      for (const [i, pending] of proposed.requests.entries()) {
+        if (!pending?.retrySafe) continue;
+        proposed.requests[i] = null;
+        retryable.push(pending);
+      }
+    }
+    for (const pending of this.queue.takeAll()) {
+      this.addQueuedBytes(pending.tenant, -commandOf(pending).length);
+      retryable.push(pending);
+    }
+    return retryable.filter((pending) => !pending.answered);
+  }
+
+  /** Stops counting the batch as in flight. `wasApplied` is true if it was chosen and applied. */
+  private endInFlight(proposed: ProposedBatch, wasApplied = false): void {
+    if (!proposed.isInFlight) return;
+    this.inFlightCommands -= proposed.requests.length;
+    this.scheduler?.onSlotFinished(
+      proposed.requests,
+      this.bytesByTenant,
+      wasApplied ? proposed.atMs : undefined,
+    );
+    proposed.isInFlight = false;
+  }
+}
+
+/** The requests that still wait for the slot. */
+function requestsStillWaiting({ requests }: ProposedBatch): PendingRequest[] {
+  return requests.filter((pending) => pending !== null);
+}
+
+/**
+ * True if the chosen value is the batch proposed at this ballot. Comparing ballots is enough, because a slot has at
+ * most one value for each ballot (safety rule S4 of PROTOCOL.md).
+ */
+function isProposedAt(ballot: LeaderBallot, value: Value): boolean {
+  return value.type === 'batch' && compareLeaders(peekBatchBallot(value.bytes), ballot) === 0;
+}
+
+function commandOf(pending: PendingRequest): Uint8Array {
+  if (pending.loggedCommand === null) throw new Error('only commands are batched');
+  return pending.loggedCommand;
+}

@@ -1,0 +1,293 @@
+/**
+ * Applies chosen slots to the state machine, in order and exactly once (safety rule S6 of PROTOCOL.md). Newly chosen
+ * slots come from a queue in memory. After a restart, or if the queue was full, they are replayed from the log.
+ *
+ * It also decides when the state's changes are flushed to disk. A flush first freezes the changes through some slot: it
+ * sets them aside, so that applying can continue. It writes them only once the log on disk records that slot as chosen
+ * (`driver.chosenThrough`, the durable commit index), so that the state on disk is never ahead of the log.
+ */
+import type { ChosenEntry, LogEntry, Slot } from '@kvd/paxos';
+import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import type { LogDriver } from '../log/log-driver.js';
+import type { LogStore, StateMachine } from '../ports.js';
+import { ApplyError } from './apply-failure.js';
+
+export interface ApplierHandler {
+  onApplied(entry: ChosenEntry, results: readonly unknown[]): void;
+  /** Called after slots were applied from an I/O callback rather than the main loop. Responses may wait for them. */
+  onAppliedAsync(): void;
+  /** The log is truncated beyond the state, so a snapshot is needed. */
+  onStateBehindLog(): void;
+  /** Reading or writing the state failed. Nothing is applied until resume(). */
+  onStateFailure(error: Error): void;
+  /** Asks the Paxos core to write its commit index to the log, because a flush or a replay waits for it. */
+  persistChosenThrough(): void;
+  /** Runs the task in a later turn of the event loop, after the inputs that have arrived meanwhile. */
+  yieldThen(task: () => void): void;
+  /** Called when the write of a flush begins. Returns a function that is called when it ends. */
+  onFlush?(): ((error: Error | null) => void) | undefined;
+}
+
+/** The maximum number of chosen entries that wait in memory to be applied. Later ones are read from the log. */
+const QUEUE_SLOTS_MAX = 1024;
+const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
+/**
+ * Changes are flushed after this long at the latest. The sync of a flush delays log writes on the same disk, so flushes
+ * are kept rare enough to affect fewer than one in a hundred isolated commands.
+ */
+const FLUSH_MS = 1000;
+
+/**
+ * Applying yields to the event loop when about this many records have changed, so that a replica that replays or catches up
+ * still sends and answers heartbeats. Records measure the work better than bytes do: a small command may change several.
+ */
+const APPLY_RECORDS_PER_TURN = 2000;
+
+export class Applier {
+  queue: ChosenEntry[] = [];
+  queuedBytes = 0;
+  /** True while waiting for a read (of the next entry's data, or of a page of the log), or for the next turn. */
+  private isWaiting = false;
+  private paused = false;
+  /** Incremented on each pause. Completions from an older generation are ignored. */
+  private generation = 0;
+  /** The current flush: the last slot that it includes, and whether its write has begun. */
+  private currentFlush: { readonly slot: Slot; hasWriteBegun: boolean } | null = null;
+  /** A write of the state is in flight, possibly one from before the last pause. */
+  private isStateWriteInFlight = false;
+  /** The ticks for which there have been unflushed changes. */
+  private dirtyTicks = 0;
+  /** The slot at which apply last threw, or 0 if it never did. */
+  private failedSlot: Slot = 0;
+
+  constructor(
+    private readonly state: StateMachine,
+    private readonly log: LogStore,
+    private readonly driver: LogDriver,
+    private readonly tickMs: number,
+    private readonly handler: ApplierHandler,
+    private readonly flushMs = FLUSH_MS,
+    private readonly recordsPerTurn = APPLY_RECORDS_PER_TURN,
+  ) {}
+
+  get isPaused(): boolean {
+    return this.paused;
+  }
+
+  get isFlushing(): boolean {
+    return this.currentFlush !== null;
+  }
+
+  push(entries: readonly ChosenEntry[]): void {
+    for (const entry of entries) {
+      const bytes = entry.value.type === 'batch' ? entry.value.bytes.length : 0;
+      if (this.queue.length >= QUEUE_SLOTS_MAX || this.queuedBytes + bytes > QUEUE_BYTES_MAX) return;
+      this.queue.push(entry);
+      this.queuedBytes += bytes;
+    }
+  }
+
+  /** Applies as many slots as possible without waiting, up to `chosenThrough`, the Paxos core's commit index. */
+  pump(chosenThrough: Slot): void {
+    let changedRecords = 0;
+    while (!this.isWaiting && !this.paused && this.state.appliedThrough < chosenThrough) {
+      if (changedRecords >= this.recordsPerTurn) {
+        this.pumpInNextTurn(chosenThrough);
+        return;
+      }
+      if (this.mustFlushBeforeRetry) {
+        this.flush();
+        return;
+      }
+      const entry = this.takeNext(this.state.appliedThrough + 1);
+      if (!entry) {
+        this.replay(this.state.appliedThrough + 1, chosenThrough);
+        return;
+      }
+      if (!this.prepare(entry, chosenThrough)) return;
+      changedRecords += this.apply(entry);
+    }
+  }
+
+  private pumpInNextTurn(chosenThrough: Slot): void {
+    const { generation } = this;
+    this.isWaiting = true;
+    this.handler.yieldThen(() => {
+      if (generation !== this.generation) return;
+      this.isWaiting = false;
+      this.pump(chosenThrough);
+      this.handler.onAppliedAsync();
+    });
+  }
+
+  tick(): void {
+    if (this.paused || this.state.appliedThrough === this.state.durableThrough) {
+      this.dirtyTicks = 0;
+      return;
+    }
+    this.dirtyTicks += 1;
+    if (this.dirtyTicks * this.tickMs >= this.flushMs) this.flush();
+  }
+
+  /** Freezes the state now. It is written when the log's chosenThrough covers it. */
+  flush(): void {
+    if (
+      this.currentFlush ||
+      this.isStateWriteInFlight ||
+      this.paused ||
+      this.state.appliedThrough === this.state.durableThrough
+    )
+      return;
+    this.dirtyTicks = 0;
+    this.currentFlush = { slot: this.state.freeze(), hasWriteBegun: false };
+    this.writeFlush();
+  }
+
+  /** Called when the log's chosenThrough has advanced. */
+  onChosenThroughWritten(): void {
+    this.writeFlush();
+  }
+
+  /**
+   * Stops applying, because chaos testing killed the Paxos learner, or the state is distrusted (it failed or diverged)
+   * or about to be replaced. Completions in flight are ignored.
+   */
+  pause(): void {
+    this.paused = true;
+    this.generation += 1;
+    this.isWaiting = false;
+    this.currentFlush = null;
+  }
+
+  /** Resumes from the state's current position. */
+  resume(): void {
+    this.paused = false;
+    this.queue = [];
+    this.queuedBytes = 0;
+    this.dirtyTicks = 0;
+  }
+
+  /** Removes and returns the queued entry for `slot`, or null if it is not queued. Drops all earlier entries. */
+  private takeNext(slot: Slot): ChosenEntry | null {
+    let staleCount = 0;
+    while (staleCount < this.queue.length && (this.queue[staleCount] as ChosenEntry).slot < slot)
+      staleCount += 1;
+    const entry = this.queue[staleCount];
+    const found = entry?.slot === slot ? entry : null;
+    for (const removed of this.queue.splice(0, found ? staleCount + 1 : staleCount)) {
+      this.queuedBytes -= removed.value.type === 'batch' ? removed.value.bytes.length : 0;
+    }
+    return found;
+  }
+
+  /** Returns false while the data that the entry reads is being loaded. apply() is called when that completes. */
+  private prepare(entry: ChosenEntry, chosenThrough: Slot): boolean {
+    if (this.state.prepare === undefined) return true;
+    const { generation } = this;
+    // Set before the call, because it may complete synchronously.
+    this.isWaiting = true;
+    const isLoaded = this.catchFailure(() =>
+      this.state.prepare?.(entry.value, (error) => {
+        if (generation !== this.generation) return;
+        this.isWaiting = false;
+        if (error) {
+          this.fail(error);
+          return;
+        }
+        this.apply(entry);
+        this.pump(chosenThrough);
+        this.handler.onAppliedAsync();
+      }),
+    );
+    if (isLoaded === true) this.isWaiting = false;
+    return isLoaded === true;
+  }
+
+  /** Returns an estimate of the number of records that the slot changed. */
+  private apply(entry: ChosenEntry): number {
+    const dirtyRecordsBefore = this.state.dirtyRecords ?? 0;
+    const results = this.catchFailure(() => this.state.apply(entry.slot, entry.value));
+    if (!results) return 0;
+    const changedRecords = Math.max(results.length, (this.state.dirtyRecords ?? 0) - dirtyRecordsBefore);
+    this.handler.onApplied(entry, results);
+    if (this.state.needsFlush === true) this.flush();
+    return changedRecords;
+  }
+
+  /**
+   * A slot at which apply threw is retried only when everything before it is on disk. Each failure reloads the state
+   * from disk, and would otherwise temporarily undo the latest changes.
+   */
+  private get mustFlushBeforeRetry(): boolean {
+    const { appliedThrough, durableThrough } = this.state;
+    return appliedThrough + 1 === this.failedSlot && durableThrough < appliedThrough;
+  }
+
+  /** Refills the queue with a page of entries from the log, starting at `fromSlot`, and continues applying. */
+  private replay(fromSlot: Slot, chosenThrough: Slot): void {
+    if (fromSlot <= this.driver.truncatedThrough) {
+      this.handler.onStateBehindLog();
+      return;
+    }
+    // Above its chosenThrough, the log may hold values that were not chosen.
+    const through = Math.min(chosenThrough, this.driver.chosenThrough);
+    if (through < fromSlot) {
+      this.handler.persistChosenThrough();
+      return;
+    }
+    const { generation } = this;
+    this.isWaiting = true;
+    this.log.read(fromSlot, through, PAGE_BYTES_MAX, (error, entries) => {
+      if (generation !== this.generation) return;
+      this.isWaiting = false;
+      // The log failed, not the state. Both will be reloaded.
+      if (error && this.driver.hasFailed) return;
+      if (error) {
+        this.fail(error);
+        return;
+      }
+      this.queue = entries.map(({ slot, value }: LogEntry) => ({ slot, value }));
+      this.queuedBytes = 0;
+      for (const { value } of this.queue) this.queuedBytes += value.type === 'batch' ? value.bytes.length : 0;
+      if (entries.length === 0) return;
+      this.pump(chosenThrough);
+      this.handler.onAppliedAsync();
+    });
+  }
+
+  private writeFlush(): void {
+    const { currentFlush, generation } = this;
+    if (!currentFlush || currentFlush.hasWriteBegun) return;
+    if (this.driver.chosenThrough < currentFlush.slot) {
+      this.handler.persistChosenThrough();
+      return;
+    }
+    currentFlush.hasWriteBegun = true;
+    this.isStateWriteInFlight = true;
+    const onEnded = this.handler.onFlush?.();
+    this.state.writeFrozen((error) => {
+      onEnded?.(error);
+      this.isStateWriteInFlight = false;
+      if (generation !== this.generation) return;
+      this.currentFlush = null;
+      if (error) this.fail(error);
+      else if (this.state.needsFlush === true) this.flush();
+    });
+  }
+
+  /** Runs `action`. If it throws, reports a failure of the state and returns null. */
+  private catchFailure<T>(action: () => T): T | null {
+    try {
+      return action();
+    } catch (error) {
+      this.fail(error as Error);
+      return null;
+    }
+  }
+
+  private fail(error: Error): void {
+    if (error instanceof ApplyError) this.failedSlot = error.failure.slot;
+    this.pause();
+    this.handler.onStateFailure(error);
+  }
+}

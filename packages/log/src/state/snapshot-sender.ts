@@ -1,0 +1,163 @@
+/**
+ * Sends snapshots (copies of the state) to peers that have fallen behind or whose own state is damaged. The
+ * receiver drives the transfer: it requests chunk 0, 1, 2, …, and each request acknowledges the chunk before. The last
+ * chunk has no records and only marks the end. A transfer is abandoned when its receiver is silent.
+ *
+ * While a snapshot is being sent, the log is retained from the snapshot's slot on, because the receiver needs those
+ * slots next. (Safety rule S9 of PROTOCOL.md, which limits log truncation.) After the transfer, catch-up-retention.ts
+ * retains them.
+ */
+import type { ReplicaId, Slot } from '@kvd/paxos';
+import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
+import type { SnapshotReader, StateMachine } from '../ports.js';
+import type { CatchUpRetention } from './catch-up-retention.js';
+
+interface OutgoingSnapshot {
+  readonly id: number;
+  readonly reader: SnapshotReader;
+  /** The retention's `appliedBytes` when the snapshot was opened. */
+  readonly openedAtBytes: number;
+  /** The number of the chunk that is being read or sent. -1 before the first chunk. */
+  sequence: number;
+  /** The chunk numbered `sequence`, kept for retransmission; null while it is being read. */
+  chunk: { readonly records: Uint8Array; readonly last: boolean } | null;
+  /** Ticks of the replica's timer since the receiver's last request. */
+  idleTicks: number;
+}
+
+/** The maximum number of concurrent transfers. Further requests are ignored, and their receivers retransmit them. */
+const SENDING_MAX = 2;
+
+export class SnapshotSender {
+  private readonly sending = new Map<ReplicaId, OutgoingSnapshot>();
+  /** The receivers whose snapshot is still being opened. */
+  private readonly opening = new Set<ReplicaId>();
+  private nextId = 1;
+
+  constructor(
+    private readonly state: StateMachine,
+    private readonly timeoutTicks: number,
+    private readonly send: (to: ReplicaId, message: PeerMessage) => void,
+    private readonly onFailure: (error: Error) => void,
+    private readonly retention: CatchUpRetention,
+  ) {}
+
+  /** The first slot of the log that a receiver still needs, or Infinity if no snapshot is being sent. */
+  get logNeededFrom(): Slot {
+    let slot = Number.POSITIVE_INFINITY;
+    for (const { reader } of this.sending.values()) slot = Math.min(slot, reader.slot);
+    return slot;
+  }
+
+  onFetch(to: ReplicaId, fetch: MessageOf<'snapshot-fetch'>): void {
+    const sending = this.sending.get(to);
+    // Id 0 requests a new snapshot. If a transfer is still at chunk 0, the request is a retransmission. If the transfer
+    // is further along, the receiver has started over.
+    if (fetch.snapshotId === 0) {
+      if (!sending) this.open(to);
+      else if (sending.sequence === 0) this.sendChunk(to, sending);
+      else {
+        this.close(to);
+        this.open(to);
+      }
+      return;
+    }
+    if (!sending || sending.id !== fetch.snapshotId) {
+      this.send(to, { type: 'snapshot-gone', snapshotId: fetch.snapshotId });
+      return;
+    }
+    sending.idleTicks = 0;
+    if (fetch.sequence === sending.sequence) this.sendChunk(to, sending);
+    else if (fetch.sequence === sending.sequence + 1 && sending.chunk) this.advance(to, sending);
+  }
+
+  /** Called when the receiver cancels the transfer. With id 0, it has not seen the first chunk. */
+  onReceiverAborted(by: ReplicaId, snapshotId: number): void {
+    const sending = this.sending.get(by);
+    if (sending && (sending.id === snapshotId || (snapshotId === 0 && sending.sequence === 0)))
+      this.close(by);
+  }
+
+  tick(): void {
+    for (const [to, sending] of this.sending) {
+      sending.idleTicks += 1;
+      if (sending.idleTicks > this.timeoutTicks) this.finish(to, sending);
+    }
+  }
+
+  closeAll(): void {
+    for (const to of this.sending.keys()) this.close(to);
+  }
+
+  private open(to: ReplicaId): void {
+    if (this.sending.size + this.opening.size >= SENDING_MAX) this.closeFinished();
+    if (this.opening.has(to) || this.sending.size + this.opening.size >= SENDING_MAX) return;
+    this.opening.add(to);
+    this.state.openSnapshot((error, reader) => {
+      this.opening.delete(to);
+      if (error) {
+        this.onFailure(error);
+        return;
+      }
+      const sending: OutgoingSnapshot = {
+        id: this.nextId++,
+        reader,
+        openedAtBytes: this.retention.appliedBytes,
+        sequence: -1,
+        chunk: null,
+        idleTicks: 0,
+      };
+      this.sending.set(to, sending);
+      this.advance(to, sending);
+    });
+  }
+
+  /**
+   * Makes room for waiting receivers by dropping snapshots whose last chunk was sent a while ago. The receiver's final
+   * acknowledgment may have been lost.
+   */
+  private closeFinished(): void {
+    for (const [to, sending] of this.sending) {
+      if (sending.chunk?.last && sending.idleTicks >= this.timeoutTicks / 10) this.finish(to, sending);
+    }
+  }
+
+  private advance(to: ReplicaId, sending: OutgoingSnapshot): void {
+    if (sending.chunk?.last) {
+      // The receiver has acknowledged the last chunk.
+      this.finish(to, sending);
+      return;
+    }
+    sending.sequence += 1;
+    sending.chunk = null;
+    sending.reader.next(PAGE_BYTES_MAX, (error, records) => {
+      if (this.sending.get(to) !== sending) return;
+      if (error) {
+        this.close(to);
+        this.onFailure(error);
+        return;
+      }
+      sending.chunk = { records: records ?? new Uint8Array(0), last: records === null };
+      this.sendChunk(to, sending);
+    });
+  }
+
+  private sendChunk(to: ReplicaId, sending: OutgoingSnapshot): void {
+    if (!sending.chunk) return;
+    const { id: snapshotId, sequence, reader, chunk } = sending;
+    const { slot, configurations } = reader;
+    this.send(to, { type: 'snapshot-chunk', snapshotId, sequence, slot, configurations, ...chunk });
+  }
+
+  /** Ends a transfer that the receiver has not canceled. Once the last chunk is sent, it may have installed it. */
+  private finish(to: ReplicaId, { chunk, reader, openedAtBytes }: OutgoingSnapshot): void {
+    if (chunk?.last) this.retention.onSnapshotSent(to, reader.slot, openedAtBytes);
+    this.close(to);
+  }
+
+  private close(to: ReplicaId): void {
+    this.sending.get(to)?.reader.close();
+    this.sending.delete(to);
+  }
+}

@@ -1,0 +1,521 @@
+/**
+ * Manages this replica's state (the data that results from applying the log) for the replica's main loop. It
+ * applies chosen slots, flushes the state to disk, sends and receives snapshots, and compares state hashes with peers.
+ *
+ * The state becomes "distrusted" if reading, writing or applying fails, or if its hash differs from the majority's. It
+ * is then repaired by a reload from disk or by a peer's snapshot (state-trust.ts). Meanwhile the replica serves nothing
+ * and does not lead, but it still votes, because its log is independent of the state.
+ *
+ * A witness is a member that votes but keeps no state. A *digest* is a slot together with the hash of the state after
+ * that slot. Safety rules of PROTOCOL.md that are cited here:
+ * - S9: the log is truncated only behind the state that is on disk.
+ * - S10: a snapshot replaces the state atomically.
+ * - S12: replicas that applied the same slots have the same state.
+ */
+import {
+  type ChosenEntry,
+  type ConfigurationAt,
+  type Digest,
+  type PaxosNode,
+  type RecoveredLog,
+  type ReplicaId,
+  type Slot,
+  votersOf,
+} from '@kvd/paxos';
+import { KvdError } from '@kvd/protocol/base';
+import type { LogOptions, LogPorts, LogStatus } from '../api.js';
+import { LogTruncator } from '../log/log-truncator.js';
+import type { LogDriver } from '../log/log-driver.js';
+import { logBaseOf } from '../log/log-head.js';
+import type { ReplicaContext } from '../replica-context.js';
+import { Applier, type ApplierHandler } from './applier.js';
+import { ApplyError, type ApplyFailure, ApplyFailureTracker } from './apply-failure.js';
+import { CatchUpRetention } from './catch-up-retention.js';
+import { StateDigests } from './state-digests.js';
+import { StateTrust } from './state-trust.js';
+import { SnapshotReceiver } from './snapshot-receiver.js';
+import { SnapshotSender } from './snapshot-sender.js';
+import type { PeerMessage } from '../wire/peer-messages.js';
+import type { MembershipManager } from '../membership/membership.js';
+import type { Tracer } from '../tracer.js';
+import { durableThrough } from './durable-through.js';
+
+const SNAPSHOT_TIMEOUT_MS = 30_000;
+/** The interval between attempts to repair the state. */
+const REPAIR_EVERY_MS = 1000;
+/**
+ * The interval while the replica is stuck, which means that applying one slot keeps throwing (apply-failure.ts). Each
+ * attempt reloads the state, and few succeed.
+ */
+const STUCK_REPAIR_EVERY_MS = 5000;
+/** If a reloaded state fails again within this time, a peer's snapshot is preferred to another reload. */
+const RELOAD_PROBATION_MS = 60_000;
+/** The snapshot id of the single, empty chunk that `sendLogBase()` sends to a witness. */
+const LOG_BASE_SNAPSHOT_ID = 1;
+
+export interface StateManagerDependencies
+  extends Pick<
+    ReplicaContext,
+    | 'options'
+    | 'ports'
+    | 'service'
+    | 'tracer'
+    | 'node'
+    | 'logDriver'
+    | 'neighbors'
+    | 'traffic'
+    | 'logNeededFrom'
+    | 'isStopped'
+    | 'toTicks'
+  > {
+  /** `heldThrough`: all voters other than witnesses have every chosen value through this slot on disk. */
+  readonly membership: Pick<MembershipManager, 'heldThrough'>;
+  /** Called after a slot was applied. */
+  readonly onApplied: (entry: ChosenEntry, results: readonly unknown[]) => void;
+  /** Called when the slots through `slot` were skipped by installing a snapshot. */
+  readonly onSkipped: (slot: Slot) => void;
+  /** Called with the error that made the state distrusted, or with null when it is trusted again. */
+  readonly onTrustChanged: (error: Error | null) => void;
+  /** Tells the main loop that an asynchronous operation has completed. */
+  readonly onProgress: () => void;
+}
+
+export class StateManager {
+  readonly trust: StateTrust;
+  readonly applier: Applier;
+  readonly truncator: LogTruncator;
+  readonly digests: StateDigests;
+  readonly sender: SnapshotSender;
+  readonly receiver: SnapshotReceiver;
+  private readonly catchUpRetention: CatchUpRetention;
+  private readonly applyFailures: ApplyFailureTracker;
+  /** True if the state is distrusted because of a bug in apply, which implies nothing about the disk. */
+  private isDistrustedForBug = false;
+  /** The number of ticks on which a repair of the distrusted state was possible. */
+  private repairTicks = 0;
+  /** The last peer that was asked for a snapshot and had none. 0 if there is no such peer. */
+  private lastPeerWithoutSnapshot: ReplicaId = 0;
+  /**
+   * The ticks to wait after an aborted transfer before requesting another snapshot. This applies when the slots that
+   * the state needs next are truncated from our log. Repairs of a distrusted state have their own interval.
+   */
+  private snapshotBackoffTicks = 0;
+  /** True while chaos testing has killed this replica's Paxos learner role, which includes the state. */
+  private isLearnerDown = false;
+
+  private readonly options: LogOptions;
+  private readonly ports: LogPorts;
+  private readonly node: PaxosNode;
+  private readonly driver: LogDriver;
+  private readonly tracer: Tracer;
+
+  constructor(private readonly deps: StateManagerDependencies) {
+    const { options, ports, node, logDriver } = deps;
+    const { state, log } = ports;
+    const { hooks } = deps.service;
+    this.options = options;
+    this.ports = ports;
+    this.node = node;
+    this.driver = logDriver;
+    this.tracer = deps.tracer;
+    const send = (to: ReplicaId, message: PeerMessage): void => void deps.traffic.send(to, message);
+    const timeoutTicks = deps.toTicks(SNAPSHOT_TIMEOUT_MS);
+    this.trust = new StateTrust(deps.toTicks(RELOAD_PROBATION_MS));
+    this.applyFailures = new ApplyFailureTracker(state);
+    this.digests = new StateDigests(options.digestSlots);
+    const handler: ApplierHandler = {
+      onApplied: (entry, results) => this.onApplied(entry, results),
+      onAppliedAsync: () => deps.onProgress(),
+      yieldThen: (task) =>
+        this.ports.endOfTurn(() => {
+          if (!this.deps.isStopped()) task();
+        }),
+      onStateBehindLog: () => {
+        if (this.snapshotBackoffTicks === 0) this.startSnapshot(this.randomPeerWithState());
+      },
+      onStateFailure: (error) => this.onFailure(error),
+      persistChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
+      onFlush: () => ports.listeners?.onStateWork?.('flush'),
+    };
+    this.applier = new Applier(
+      state,
+      log,
+      logDriver,
+      options.tickMs,
+      handler,
+      options.flushMs,
+      options.applyRecordsPerTurn,
+    );
+    this.catchUpRetention = new CatchUpRetention(state, timeoutTicks);
+    this.sender = new SnapshotSender(
+      state,
+      timeoutTicks,
+      send,
+      (error) => this.onSnapshotUnreadable(error),
+      this.catchUpRetention,
+    );
+    this.receiver = new SnapshotReceiver(
+      { createInstaller: () => hooks.createInstaller?.() ?? state.createInstaller() },
+      deps.toTicks(options.electionTimeoutMs),
+      timeoutTicks,
+      {
+        send,
+        isConnected: (peer) => deps.neighbors.has(peer),
+        onRefused: (from, snapshot) => {
+          this.lastPeerWithoutSnapshot = from;
+          if (snapshot !== undefined) hooks.onSnapshotRefused?.(snapshot);
+        },
+        beforeInstall: (slot) => this.pauseIfInstallable(slot),
+        onInstalled: (slot, configurations, from) => this.onSnapshotInstalled(slot, configurations, from),
+        onAborted: (reason, whileInstalling) => this.onSnapshotAborted(reason, whileInstalling),
+      },
+      options.witness ?? false,
+    );
+    this.truncator = new LogTruncator(options.snapshotSlots, state, node, logDriver, {
+      snapshotNeedsFrom: () => this.sender.logNeededFrom,
+      catchUpNeedsFrom: () => this.catchUpRetention.logNeededFrom,
+      archiveNeedsFrom: deps.logNeededFrom,
+      heldThrough: () => deps.membership.heldThrough,
+      purgeThrough: () => hooks.truncateThrough?.() ?? 0,
+    });
+  }
+
+  /** Why the state serves nothing, or '' if it is healthy. */
+  get unusableReason(): string {
+    const { stuckOn } = this.applyFailures;
+    // Also applies while a stuck replica retries, so that it does not briefly appear ready.
+    if (stuckOn !== null) return `it is stuck: ${stuckOn.message} repeatedly; see RECOVERY.md`;
+    return this.trust.reason;
+  }
+
+  /** The failure that this replica is stuck on, or null if it is not stuck. */
+  get applyFailure(): ApplyFailure | null {
+    return this.applyFailures.stuckOn?.failure ?? null;
+  }
+
+  /** The progress of copying another replica's state, or null if no copy is in progress. */
+  get copying(): NonNullable<LogStatus['copying']> | null {
+    const { progress } = this.receiver;
+    if (progress === null) return null;
+    return { from: progress.from, bytes: progress.bytes, ms: progress.ticks * this.options.tickMs };
+  }
+
+  /** Through this slot the replica has every chosen value on its disk. */
+  get durableThrough(): Slot {
+    return durableThrough(this.trust.isTrusted, this.ports.state, this.driver);
+  }
+
+  // Driven by the replica
+
+  /**
+   * Called at startup. Installing a snapshot first replaces the state and then truncates the log. After a crash between
+   * the two steps, the state is ahead of the log, and this performs the second step. (S10)
+   */
+  finishInstall(recovered: RecoveredLog): void {
+    const { appliedThrough: slot, configurations } = this.ports.state;
+    if (slot > recovered.chosenThrough) this.node.step({ type: 'snapshot-installed', slot, configurations });
+  }
+
+  tick(): void {
+    this.trust.tick();
+    this.snapshotBackoffTicks = Math.max(0, this.snapshotBackoffTicks - 1);
+    this.applier.tick();
+    this.sender.tick();
+    this.catchUpRetention.tick();
+    this.receiver.tick();
+    this.repair();
+    if (this.trust.isTrusted && !this.driver.hasFailed) this.truncator.truncate();
+  }
+
+  close(): void {
+    this.receiver.abort('stopping');
+    this.sender.closeAll();
+  }
+
+  onPeerMessage(from: ReplicaId, message: PeerMessage): void {
+    switch (message.type) {
+      case 'snapshot-fetch':
+        // `headOnly` marks a witness's request, which needs no data.
+        if (message.headOnly) this.sendLogBase(from);
+        else if (this.trust.isTrusted && !this.options.witness) this.sender.onFetch(from, message);
+        // Refuse immediately, so that two replicas that both need repair do not wait for each other.
+        else this.deps.traffic.send(from, { type: 'snapshot-gone', snapshotId: message.snapshotId });
+        return;
+      case 'snapshot-chunk':
+        return this.receiver.onChunk(from, message);
+      case 'snapshot-gone':
+        // We may be the receiver or the sender of the canceled transfer. Each side ignores ids that are not its own.
+        this.receiver.onSenderAborted(from, message.snapshotId);
+        return this.sender.onReceiverAborted(from, message.snapshotId);
+      case 'fetch':
+        return this.catchUpRetention.onLogFetch(from, message.fromSlot);
+      // A heartbeat carries the majority's digest, and both kinds of heartbeat response carry their sender's.
+      case 'heartbeat':
+        return this.checkDigest(message.digest);
+      case 'heartbeat-answer':
+      case 'eager-answer':
+        return this.digests.onPeer(from, message.digest);
+      default:
+    }
+  }
+
+  // Snapshots
+
+  /**
+   * Sends a witness the base of our log in place of a snapshot: the slot through which the log is truncated, and the
+   * configurations that apply there (log-head.ts). The witness skips to that slot. (Rule W2 of MEMBERSHIP.md)
+   */
+  sendLogBase(to: ReplicaId): void {
+    const base = logBaseOf(this.driver, this.node.history, this.deps.membership.heldThrough);
+    if (base === null) this.deps.traffic.send(to, { type: 'snapshot-gone', snapshotId: 0 });
+    else {
+      const singleChunk = {
+        snapshotId: LOG_BASE_SNAPSHOT_ID,
+        sequence: 0,
+        last: true,
+        records: new Uint8Array(0),
+      } as const;
+      this.deps.traffic.send(to, { type: 'snapshot-chunk', ...singleChunk, ...base });
+    }
+  }
+
+  /** Requests a snapshot from a peer, unless one is already being received or our own state is being reloaded. */
+  startSnapshot(preferred: ReplicaId | null): void {
+    const isReloading = this.trust.repair?.type === 'reloading';
+    if (this.isLearnerDown || isReloading || preferred === null || this.receiver.active) return;
+    // `preferred` may have no state to offer, because it is a witness or needs repair itself. If it has already
+    // refused, ask another peer.
+    const from =
+      preferred === this.lastPeerWithoutSnapshot
+        ? (this.randomPeerWithState(preferred) ?? preferred)
+        : preferred;
+    this.tracer.event('info', 'snapshot-wanted', { from, appliedThrough: this.ports.state.appliedThrough });
+    this.receiver.start(from);
+  }
+
+  /**
+   * A random connected peer that may have a state to offer, other than `except` if possible, or null if none is
+   * connected.
+   */
+  private randomPeerWithState(except?: ReplicaId): ReplicaId | null {
+    const members = this.node.history.latest?.configuration.members ?? [];
+    const nonWitnesses = this.deps.neighbors.ids.filter(
+      (id) => members.find(({ replicaId }) => replicaId === id)?.role !== 'witness',
+    );
+    const candidates = nonWitnesses.length > 1 ? nonWitnesses.filter((id) => id !== except) : nonWitnesses;
+    return candidates[Math.floor(this.ports.random() * candidates.length)] ?? null;
+  }
+
+  /** Pauses applying and returns '' if the snapshot may be installed. Otherwise returns the reason why not. */
+  private pauseIfInstallable(slot: Slot): string {
+    const refusal = this.whyNotInstallable(slot);
+    if (refusal === '') this.applier.pause();
+    return refusal;
+  }
+
+  /**
+   * Why a snapshot at `slot` may not be installed, or '' if it may.
+   *
+   * Rule: it must be newer than a trusted state, and the log must still hold every slot above it. (S9)
+   * Why safe: a distrusted state may move backward, because the log restores what came after the snapshot. Where the
+   *   log is truncated, nothing would restore it: the slots in between may be in no other state, and all other replicas
+   *   assume that we have them.
+   */
+  whyNotInstallable(slot: Slot): string {
+    if (this.trust.isTrusted && slot <= this.ports.state.appliedThrough)
+      return 'the current state is not older than the snapshot';
+    return slot < this.truncator.truncatedThrough ? 'the log is already truncated beyond the snapshot' : '';
+  }
+
+  private onSnapshotInstalled(
+    slot: Slot,
+    configurations: readonly ConfigurationAt[],
+    from?: ReplicaId,
+  ): void {
+    this.tracer.event('info', 'snapshot-installed', { slot, stateHash: this.ports.state.stateHash });
+    this.digests.reset();
+    this.node.digest = this.digests.latest;
+    this.node.step({ type: 'snapshot-installed', slot, configurations, from });
+    this.deps.onSkipped(slot);
+    this.resumeTrusted('snapshot');
+    this.deps.onProgress();
+  }
+
+  private onSnapshotAborted(reason: string, whileInstalling: boolean): void {
+    this.tracer.event('warn', 'snapshot-aborted', { reason });
+    // Back off, because the next peer may have nothing to offer either.
+    this.snapshotBackoffTicks = this.deps.toTicks(this.options.electionTimeoutMs);
+    if (!this.trust.isTrusted) this.trust.onNoSnapshot(whileInstalling);
+    // Our own state store failed a write, and must be reopened. Report that now: the next flush, which would also
+    // reveal it, may be a long time away.
+    else if (whileInstalling && !this.isLearnerDown) this.onInstallFailure(reason);
+  }
+
+  /** Our own disk failed to store a snapshot while the state was healthy. */
+  onInstallFailure(reason: string): void {
+    this.onFailure(new Error(`cannot install a snapshot: ${reason}`));
+  }
+
+  /**
+   * Called when reading a snapshot for a peer failed. That counts as a failure of our own state, unless the error is a
+   * KvdError other than KVD_STORAGE, such as a lack of capacity.
+   */
+  onSnapshotUnreadable(error: Error): void {
+    this.tracer.event('error', 'snapshot-read-failed', { error: error.message });
+    if (!(error instanceof KvdError) || error.code === 'KVD_STORAGE') this.onReadFailure(error);
+  }
+
+  // Chaos testing
+
+  /** Drops the learner's in-memory state. */
+  killLearner(): void {
+    this.isLearnerDown = true;
+    this.receiver.abort('the learner was killed');
+    this.sender.closeAll();
+    this.applier.pause();
+  }
+
+  /**
+   * Undoes `killLearner()` by reloading the state from disk.
+   * @param recovered returns what the log held when it was read from disk
+   * @param done called after the reload, to rebuild the Paxos roles that depend on the state
+   */
+  restoreLearner(recovered: () => RecoveredLog, done: () => void): void {
+    this.reloadFromDisk((error) => {
+      this.isLearnerDown = false;
+      done();
+      if (error) this.onFailure(error);
+      else {
+        this.finishInstall(recovered());
+        if (this.trust.isTrusted) this.applier.resume();
+      }
+      this.deps.onProgress();
+    });
+  }
+
+  // Failures and repair
+
+  /** The service or a snapshot could not read the state. */
+  onReadFailure(error: Error): void {
+    // A reload interrupts all readers, and after shutdown the stores are closed. Errors are meaningless then.
+    if (this.deps.isStopped() || this.isLearnerDown || this.trust.repair?.type === 'reloading') return;
+    if (this.randomPeerWithState() !== null) this.onFailure(error);
+    // No other replica has a state, and reloading this one would not improve it. So keep serving what can be read.
+    else this.tracer.event('error', 'state-read-failed', { error: error.message });
+  }
+
+  /** The state could not be read or written, or apply threw. */
+  private onFailure(error: Error): void {
+    if (!this.trust.isTrusted) return;
+    if (error instanceof ApplyError && this.applyFailures.onFailure(error)) {
+      const { details, ...failure } = error.failure;
+      const help = 'RECOVERY.md, "A command cannot be applied"';
+      this.tracer.event('error', 'apply-failed', { ...failure, ...details, help });
+    }
+    this.trust.onFailure(`the state failed: ${error.message}`, this.randomPeerWithState() !== null);
+    this.onDistrusted(error);
+  }
+
+  /** Compares our own state with the majority's digest. */
+  private checkDigest(majorityDigest: Digest): void {
+    // A witness has no state that could be wrong.
+    if (!this.trust.isTrusted || majorityDigest.slot === 0 || this.options.witness) return;
+    // `split` means that no hash has a majority.
+    const comparison = this.digests.compare(majorityDigest);
+    if (comparison === 'agrees') return;
+    const what = comparison === 'split' ? 'no majority agrees' : 'the majority disagrees';
+    const { leader } = this.node;
+    // Repair from the leader's snapshot. After a split, or if we are the leader, ask any peer (null).
+    const from = comparison === 'split' || leader === this.driver.replicaId ? null : leader;
+    this.tracer.event('error', 'state-diverged', { slot: majorityDigest.slot, what });
+    const reason = `${what} about the state after slot ${majorityDigest.slot}`;
+    this.trust.onDiverged(reason, from);
+    this.onDistrusted(new Error(reason));
+  }
+
+  private onDistrusted(cause: Error): void {
+    this.repairTicks = 0;
+    this.isDistrustedForBug = cause instanceof ApplyError;
+    this.applier.pause();
+    this.tracer.event('error', 'state-distrusted', { reason: this.trust.reason });
+    this.deps.onTrustChanged(cause);
+  }
+
+  /** Trusts the state again, and resumes from its current position. */
+  private resumeTrusted(how: 'reload' | 'snapshot'): void {
+    const wasTrusted = this.trust.isTrusted;
+    if (!wasTrusted && how === 'snapshot' && !this.isDistrustedForBug)
+      this.ports.listeners?.onStateRebuilt?.(this.trust.reason);
+    this.trust.onRepaired(how);
+    this.applier.resume();
+    if (!wasTrusted) this.deps.onTrustChanged(null);
+  }
+
+  private repair(): void {
+    const { repair } = this.trust;
+    if (repair === null || repair.type === 'reloading' || this.receiver.active || this.isLearnerDown) return;
+    this.repairTicks += 1;
+    const everyMs = this.applyFailure === null ? REPAIR_EVERY_MS : STUCK_REPAIR_EVERY_MS;
+    if (this.repairTicks % this.deps.toTicks(everyMs) !== 0) return;
+    if (repair.type === 'reload') return this.reload();
+    const peer = repair.from || this.randomPeerWithState();
+    if (peer !== null) this.startSnapshot(peer);
+    // The peers that had a state are gone.
+    else this.trust.onNoSnapshot(false);
+  }
+
+  private reloadFromDisk(done: (error: Error | null) => void): void {
+    const onEnded = this.ports.listeners?.onStateWork?.('reload');
+    this.ports.state.reload((error) => {
+      onEnded?.(error);
+      done(error);
+    });
+  }
+
+  private reload(): void {
+    this.trust.onReloadBegun();
+    this.sender.closeAll();
+    this.reloadFromDisk((error) => {
+      // The state is reloaded again when the learner is restored.
+      if (this.isLearnerDown) return this.trust.onReloadInterrupted();
+      const isTrustworthy = this.trust.onReloaded(this.randomPeerWithState() !== null);
+      const { appliedThrough, configurations } = this.ports.state;
+      if (error) this.tracer.event('error', 'state-reload-failed', { error: error.message });
+      // A state ahead of the log means that the last write of a snapshot installation reached the disk, although it
+      // reported a failure. Complete that installation. (S10)
+      else if (isTrustworthy && appliedThrough > this.node.chosenThrough)
+        this.onSnapshotInstalled(appliedThrough, configurations);
+      else if (isTrustworthy) this.resumeTrusted('reload');
+      this.deps.onProgress();
+    });
+  }
+
+  // Applying
+
+  private onApplied(entry: ChosenEntry, results: readonly unknown[]): void {
+    this.digests.onApplied(entry.slot, () => this.ports.state.stateHash);
+    this.updateDigest();
+    this.truncator.onApplied(entry);
+    this.catchUpRetention.onApplied(entry);
+    this.deps.onApplied(entry, results);
+  }
+
+  /**
+   * Sets the digest that heartbeats and their responses carry. A follower reports
+   * its own digest. A leader reports the majority's, and also compares its own state with that.
+   */
+  private updateDigest(): void {
+    const configuration = this.node.isLeading ? this.node.history.at(this.node.chosenThrough + 1) : null;
+    if (!configuration) {
+      this.node.digest = this.digests.latest;
+      return;
+    }
+    const dataVoters = votersOf(configuration).filter((member) => member.role === 'voter');
+    const majorityDigest = this.digests.tally(
+      this.driver.replicaId,
+      dataVoters.map((member) => member.replicaId),
+    );
+    this.node.digest = majorityDigest;
+    this.checkDigest(majorityDigest);
+  }
+}

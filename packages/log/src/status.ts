@@ -1,0 +1,174 @@
+/**
+ * Builds the status: the replica's role, its progress, whether it is ready, and the members that it
+ * knows. If the replica is not an ordinary voter, `reason` says why.
+ *
+ * Some names differ from the usual terms: the role `founding` means bootstrapping, `level` is the cluster version, and
+ * `cutThrough` is the last truncated log slot. An incarnation is the identity of a data directory, and changes when the
+ * disk is lost. A witness votes but stores no data.
+ */
+import type { Configuration } from '@kvd/paxos';
+import type { LogStatus } from './api.js';
+import type { ReplicaComponents } from './components.js';
+
+export type StatusSources = Pick<
+  ReplicaComponents,
+  | 'identity'
+  | 'options'
+  | 'ports'
+  | 'node'
+  | 'logDriver'
+  | 'neighbors'
+  | 'versions'
+  | 'sites'
+  | 'membership'
+  | 'killedRoles'
+  | 'isStopped'
+  | 'stateManager'
+  | 'serving'
+  | 'requests'
+>;
+
+export function describeStatus(deps: StatusSources): LogStatus {
+  const { node, logDriver, identity, ports, options } = deps;
+  const { phase, votes, isBootstrapped, leader, ballot, clusterId } = node.status();
+  const { state } = ports;
+  const { copying, applyFailure } = deps.stateManager;
+  const [role, reason] = roleOf(deps, phase, votes, isBootstrapped);
+  const catchingUp = catchingUpReason(deps);
+  const configuration = node.history.latest?.configuration;
+  const layout = configuration === undefined ? null : deps.sites.layoutOf(configuration);
+  return {
+    id: identity.replicaId,
+    address: options.address,
+    role,
+    reason,
+    clusterId,
+    leader,
+    ballot,
+    chosenThrough: node.chosenThrough,
+    appliedThrough: state.appliedThrough,
+    cutThrough: logDriver.truncatedThrough,
+    stateHash: state.stateHash,
+    incarnation: identity.incarnation,
+    ready: isReady(deps, leader),
+    ...(catchingUp !== '' && { catchingUp }),
+    ...(applyFailure !== null && { applyFailure }),
+    // The Paxos roles that chaos testing has killed.
+    down: [...deps.killedRoles],
+    pendingRequests: deps.requests.unanswered,
+    ...(copying !== null && { copying }),
+    configurationSlot: node.history.latest?.slot ?? 0,
+    level: deps.versions.current,
+    ownLevel: deps.versions.supported,
+    holdsUpgrade: options.holdUpgrade ?? false,
+    site: deps.sites.ownSite,
+    preferredSites: deps.sites.preferredSites,
+    ...(node.isLeading && deps.membership.preference.isPinned && { leaderPinned: true }),
+    ...(layout !== null && { layout }),
+    members: membersOf(deps, configuration),
+  };
+}
+
+/**
+ * Returns the role and the reason for it, or '' if it needs none.
+ * @param phase how far the replica is in becoming leader. Probing is Raft's pre-vote.
+ * @param votes whether the replica is a voting member
+ * @param isBootstrapped whether the replica knows the cluster's initial configuration
+ */
+function roleOf(
+  deps: StatusSources,
+  phase: 'idle' | 'probing' | 'preparing' | 'leading',
+  votes: boolean,
+  isBootstrapped: boolean,
+): [LogStatus['role'], string] {
+  if (deps.isStopped()) return ['stopped', 'stopped'];
+  if (!deps.logDriver.isWritable) return ['stopped', 'its log failed, so it does not vote'];
+  if (deps.node.rolledBack) return ['stopped', 'its data directory was rolled back to an older copy'];
+  // Why peers ignore this replica, or '' if they do not.
+  const muted = deps.ports.transport.whyMuted?.() ?? '';
+  if (muted !== '') return ['stopped', muted];
+  if (!isBootstrapped) {
+    if (deps.node.knowsCluster)
+      return ['founding', 'its data directory is new: it is copying all data from the other replicas'];
+    // Quarantine (moving damaged files aside) forbids a replica to take part in bootstrapping.
+    const reason = deps.options.mayBootstrap
+      ? 'waiting for all founding members'
+      : 'its data directory was quarantined: it is waiting for a peer that knows the cluster';
+    return ['founding', reason];
+  }
+  if (!votes) return ['learner', learnerReason(deps)];
+  if (deps.stateManager.unusableReason !== '') return ['follower', deps.stateManager.unusableReason];
+  if (phase === 'leading') return ['leader', ''];
+  if (deps.options.witness) return ['witness', ''];
+  const why = deps.serving.isStateBehindLog
+    ? 'it is waiting for a snapshot from a peer: the slots that its state needs are no longer in its log'
+    : '';
+  return [phase === 'idle' ? 'follower' : 'candidate', why];
+}
+
+function learnerReason({ node, identity, options }: StatusSources): string {
+  const members = node.history.latest?.configuration.members ?? [];
+  const listed = members.find(({ replicaId }) => replicaId === identity.replicaId);
+  if (listed === undefined) {
+    // A replica that an earlier configuration lists, or that was started as an initial member, was once a member.
+    const hint =
+      node.history.listsMember(identity) || options.initialMembers?.length
+        ? 'it was removed'
+        : 'add it with kvctl member add';
+    return `it is not a member: ${hint}`;
+  }
+  if (listed.incarnation !== identity.incarnation)
+    return 'it lost its disk (the configuration lists another incarnation), and does not vote until it is readmitted';
+  return listed.promoteTo === undefined ? '' : `it will be a ${listed.promoteTo} when it has caught up`;
+}
+
+/** Can a linearizable request be served, here or by the leader? */
+function isReady(deps: StatusSources, leader: number): boolean {
+  if (deps.isStopped() || deps.stateManager.unusableReason !== '' || leader === 0) return false;
+  // The replica could forward requests. But if it counted as ready while unable to vote, a rolling restart would stop
+  // the next replica, and the majority would be lost.
+  if (!deps.logDriver.isWritable || deps.node.rolledBack) return false;
+  if (deps.ports.transport.whyMuted?.()) return false;
+  if (deps.serving.isStateBehindLog) return false;
+  // Slot 1 holds the initial configuration. Until this replica has learned it, only the leader may know it.
+  if (!deps.node.history.isBootstrapped) return false;
+  // A leader is established once it knows everything that was chosen under older ballots.
+  if (leader === deps.identity.replicaId) return deps.node.isEstablished;
+  return deps.neighbors.has(leader);
+}
+
+/**
+ * What this replica still has to catch up on, or '' if nothing. A rolling restart should wait for '' before it stops
+ * the next replica, even if this replica is ready. A lost disk counts only for a voter or witness: the cluster does not
+ * depend on a learner's vote.
+ */
+function catchingUpReason({ serving, stateManager, node, identity, ports }: StatusSources): string {
+  const { history, leader } = node;
+  const listed = history.latest?.configuration.members.find(
+    ({ replicaId }) => replicaId === identity.replicaId,
+  );
+  if (listed !== undefined && listed.role !== 'learner' && listed.incarnation !== identity.incarnation)
+    return 'it lost its disk, and cannot vote yet';
+  if (leader === 0 || !serving.isFarBehind) return '';
+  if (ports.state.appliedThrough === 0) return 'it has no data yet';
+  if (stateManager.copying !== null) return 'it is receiving a snapshot';
+  return `it is ${serving.slotsBehind(node.peerChosenThrough(leader))} slots behind the leader`;
+}
+
+function membersOf(deps: StatusSources, configuration: Configuration | undefined): LogStatus['members'] {
+  return (configuration?.members ?? []).map((member) => {
+    const isSelf = member.replicaId === deps.identity.replicaId;
+    return {
+      id: member.replicaId,
+      address: deps.neighbors.addressOf(member),
+      role: member.role,
+      incarnation: member.incarnation,
+      connected: isSelf || deps.neighbors.find(member) !== undefined,
+      chosenThrough: isSelf ? deps.node.chosenThrough : deps.node.peerChosenThrough(member.replicaId),
+      level: deps.versions.ofMember(member),
+      holdsUpgrade: deps.versions.isHeldBy(member),
+      site: deps.sites.siteOf(member),
+      roundTripMs: deps.sites.roundTripTo(member.replicaId),
+    };
+  });
+}

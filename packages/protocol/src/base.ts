@@ -1,0 +1,33 @@
+/**
+ * @kvd/protocol/base: the part of the protocol that has no keys, jobs or tokens. It is all that the packages of the
+ * replicated log may import from this package.
+ */
+export * from './copies.js';
+export * from './errors.js';
+export * from './membership/founding.js';
+export * from './limits.js';
+export type * from './membership/members.js';
+export * from './membership/sites.js';
+export type * from './membership/identifiers.js';
+export { unsupportedPlatformReason } from './platforms.js';
+export * from './cluster-version.js';
+export * from './capacity-reserve.js';
+export * from './fifo.js';
+export * from './msgpack/codec.js';
+export { identifier } from './msgpack/identifier-codec.js';
+export { MsgpackReader, type ReaderPurpose } from './msgpack/msgpack-reader.js';
+export { MsgpackWriter } from './msgpack/msgpack-writer.js';
+export * from './msgpack/packed.js';
+export * from './json/json-object.js';
+export { membersQueryJson, parseMembersReport, readMembersQuery } from './json/members-json.js';
+export * from './text/certificates.js';
+export * from './text/error-text.js';
+export * from './text/option-names.js';
+export { closestName } from './text/did-you-mean.js';
+export * from './text/tls-errors.js';
+export * from './text/wrong-endpoint.js';
+export { fsErrorReason } from './text/fs-error-reason.js';
+export { parseTime } from './text/time-text.js';
+export * from './text/pasted-text.js';
+export * from './text/plain-text.js';
+export * from './requests/log-requests.js';

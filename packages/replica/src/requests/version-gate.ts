@@ -1,0 +1,63 @@
+/** Keeps requests out of the log until every member supports them (PROTOCOL.md, "Cluster versions"). */
+import {
+  type Request,
+  NO_TOKEN,
+  type TokenId,
+  clusterVersionOfRequest,
+  isFinalization,
+  versionOf,
+} from '@kvd/protocol';
+import type { ReplicaContext } from '@kvd/log';
+import type { ReplicaId } from '@kvd/paxos';
+
+/** Whether the cluster version is high enough for a request. */
+export type VersionCheck =
+  /** The request may proceed: all members support it, or the leader decides. */
+  | { readonly type: 'passed' }
+  /** This replica was just elected, and must first learn what earlier leaders got chosen. The request waits. */
+  | { readonly type: 'undecided' }
+  | { readonly type: 'too-low'; readonly message: string };
+
+const PASSED: VersionCheck = { type: 'passed' };
+const UNDECIDED: VersionCheck = { type: 'undecided' };
+
+export class VersionGate {
+  constructor(private readonly deps: Pick<ReplicaContext, 'node' | 'versions' | 'neighbors'>) {}
+
+  /**
+   * Checks whether all members support the request.
+   *
+   * Rule: an established leader (one that has learned everything chosen before its election) decides. Any other replica
+   *   may lack the slots that raised the cluster version, and rejects only what its leader would not support.
+   * Why it matters: a cluster version that is too low for tokens also implies that no request needs one.
+   */
+  checkRequest(request: Request, token: TokenId): VersionCheck {
+    const { node, versions } = this.deps;
+    const required = clusterVersionOfRequest(request);
+    const { history, isLeading, isEstablished, leader } = node;
+    // A write with an auth token needs capability `tokens` to be logged with it. In older clusters it is not refused,
+    // but logged without the token. So a new leader must first be sure of the version.
+    const hasToken = request.type === 'mutate' && token !== NO_TOKEN;
+    const requiredWithToken = hasToken ? Math.max(required, versionOf('tokens')) : required;
+    // The fast path: most requests need no particular cluster version.
+    if (requiredWithToken === 0 || requiredWithToken <= versions.current) return PASSED;
+    // A new cluster gets its version with its first configuration, which the first leader has yet to get chosen.
+    if (!history.isBootstrapped) return isLeading ? UNDECIDED : PASSED;
+    if (isLeading && !isEstablished) return UNDECIDED;
+    if (isLeading && isFinalization(request)) return PASSED;
+    if (required <= versions.current || (!isLeading && this.isSupportedBy(leader, required))) return PASSED;
+    const members = history.latest?.configuration.members ?? [];
+    const outdated = members.filter((member) => (versions.ofMember(member) ?? 0) < required);
+    const problem = `this request requires cluster version ${required}, but the cluster is at version ${versions.current}`;
+    if (outdated.length === 0 && members.some((member) => versions.isHeldBy(member)))
+      return { type: 'too-low', message: `${problem}: the upgrade is held until kvctl upgrade finalize` };
+    const ids = outdated.map(({ replicaId }) => replicaId).join(', ') || '(unknown, or upgraded just now)';
+    const names = outdated.length === 1 ? `replica ${ids} runs` : `replicas ${ids} run`;
+    return { type: 'too-low', message: `${problem}: ${names} an older release, or cannot be reached` };
+  }
+
+  /** Does the leader support this cluster version? True while there is no leader, because the request waits for one. */
+  private isSupportedBy(leader: ReplicaId, required: number): boolean {
+    return this.deps.neighbors.withId(leader).every(({ supportedVersion }) => supportedVersion >= required);
+  }
+}

@@ -1,0 +1,164 @@
+/**
+ * The components that work on the key-value state: its request server, watches, and the leader's background work. A
+ * witness has none of them.
+ */
+import type { ReplicatedLog } from '@kvd/log';
+import type { Trace } from './log-events.js';
+import type { ClockReading, KvStateMachine } from './ports.js';
+import type { FairScheduler } from './flow-control/fair-scheduler.js';
+import type { HostClock, ReplicaOptions, ReplicaPorts } from './api.js';
+import type { InternalRequests } from './requests/internal-requests.js';
+import { JournalTrimmer } from './leadership/journal-trimmer.js';
+import { KeyExpirer } from './expiry/key-expirer.js';
+import { LeaderMaintenance } from './leadership/leader-maintenance.js';
+import { LeaderQueueTimers } from './leadership/queue-timers.js';
+import { PurgeCoordinator } from './erasure/purge-coordinator.js';
+import type { ReplicaPurger } from './erasure/replica-purger.js';
+import { StoreServer } from './requests/store-server.js';
+import { WatchAuthorizer } from './watches/watch-authorizer.js';
+import { WatchHub } from './watches/watch-hub.js';
+
+/** Without a leader, watches stay open for at least this long, and for at least this many election timeouts. */
+const LEADERLESS_MS_MIN = 10_000;
+const LEADERLESS_ELECTIONS = 5;
+
+export interface StoreDependencies {
+  readonly log: ReplicatedLog;
+  readonly state: KvStateMachine;
+  readonly options: ReplicaOptions;
+  readonly ports: ReplicaPorts;
+  readonly tracer: Trace;
+  readonly scheduler: FairScheduler;
+  readonly internalRequests: InternalRequests;
+  readonly purger: ReplicaPurger;
+}
+
+export class Store {
+  readonly state: KvStateMachine;
+  readonly server: StoreServer;
+  readonly watches: WatchHub;
+  readonly watchAuthorizer: WatchAuthorizer;
+  readonly purgeCoordinator: PurgeCoordinator;
+  private readonly log: ReplicatedLog;
+  private readonly maintenance: LeaderMaintenance;
+  private readonly journalTrimmer: JournalTrimmer;
+  private readonly queueTimers: LeaderQueueTimers;
+  private readonly keyExpirer: KeyExpirer;
+
+  constructor({
+    log,
+    state,
+    options,
+    ports,
+    tracer,
+    scheduler,
+    internalRequests,
+    purger,
+  }: StoreDependencies) {
+    const { tickMs, electionTimeoutMs } = options;
+    const { identity, node, neighbors, traffic, toTicks, membership } = log;
+    const { propose } = internalRequests;
+    const clusterVersion = (): number => log.versions.current;
+    const onReadFailure = (error: Error): void => log.stateManager.onReadFailure(error);
+    this.log = log;
+    this.state = state;
+    this.server = new StoreServer({
+      log,
+      state,
+      scheduler,
+      sendInternal: (command, done) => internalRequests.send(command, done),
+      expireNow: () => this.keyExpirer.startRound(),
+      purgeProgress: () => this.purgeCoordinator.progress,
+    });
+    const leaderlessMs = Math.max(LEADERLESS_MS_MIN, LEADERLESS_ELECTIONS * electionTimeoutMs);
+    this.watches = new WatchHub(state, tracer, {
+      tickMs,
+      leaderlessMs,
+      requestCurrentRevision: (callback) => internalRequests.requestCurrentRevision(leaderlessMs, callback),
+      onStateFailure: onReadFailure,
+    });
+    this.watchAuthorizer = new WatchAuthorizer(state, this.watches, tracer, tickMs);
+    this.maintenance = new LeaderMaintenance(state, tickMs, propose, clusterVersion, options.history);
+    this.journalTrimmer = new JournalTrimmer(state, tickMs, propose);
+    this.keyExpirer = new KeyExpirer({
+      state,
+      tickMs,
+      clock: this.server.leaderClock,
+      clusterVersion,
+      hasWaitingReads: () => this.server.expiryBarrier.hasWaitingReads,
+      isLeading: () => !log.stopped && node.isEstablished,
+      propose,
+      drain: () => log.loop.drain(),
+      onReadFailure,
+    });
+    // Without a cron evaluator from the host, cron schedules never fire.
+    this.queueTimers = new LeaderQueueTimers(
+      state,
+      ports.nextTime ?? (() => ({ kind: 'never' })),
+      propose,
+      tracer,
+      onReadFailure,
+    );
+    this.purgeCoordinator = new PurgeCoordinator({
+      identity,
+      options,
+      state,
+      node,
+      neighbors,
+      traffic,
+      toTicks,
+      membership,
+      ownPurger: purger,
+      propose,
+    });
+  }
+
+  tickAsLeader(now: ClockReading): void {
+    this.maintenance.tick(now.clusterMs);
+    this.journalTrimmer.tick(now.clusterMs);
+    this.keyExpirer.tick();
+    this.queueTimers.tick(now, this.log.versions.current);
+  }
+
+  afterTick(): void {
+    const { requests, node } = this.log;
+    if (requests.isSweepTick) this.server.sweep();
+    this.watches.tick(node.leader !== 0);
+    this.watchAuthorizer.tick(requests.wallMs);
+  }
+
+  afterSubmit(): void {
+    // The request for the current revision may have been sent, so watches opened later cannot share it.
+    this.watches.sealStarts();
+    this.purgeCoordinator.proposeNoops();
+  }
+
+  afterApply(): void {
+    // Runs first, so that a watch that lost its permission receives nothing that was written afterward.
+    this.watchAuthorizer.onApplied();
+    this.watches.onRevisions();
+  }
+
+  onStateDistrusted(reason: string): void {
+    this.server.retryWaitingReads('the state of this replica is not trusted');
+    // The clients can resume their watches on a replica whose state is correct.
+    this.watches.endAll('KVD_STATE_DIVERGED', reason);
+  }
+
+  /** See Replica.runTimers(). */
+  runTimers(clock: HostClock): boolean {
+    const { log } = this;
+    const wallMs = clock.peekMs();
+    this.server.setAgreedTime(wallMs, clock);
+    const { leadingBallot, isEstablished } = log.node;
+    if (leadingBallot === null || !isEstablished) return false;
+    log.loop.applyDeferredSlots();
+    const { clusterMs } = this.state;
+    log.clock.startLeadership(leadingBallot, clusterMs);
+    this.keyExpirer.startRound();
+    this.queueTimers.tick({ clusterMs: log.clock.read(clusterMs), wallMs }, log.versions.current);
+    const isBusy = this.keyExpirer.isBusy || this.queueTimers.isBusy;
+    log.loop.drain();
+    return isBusy;
+  }
+}
