@@ -422,6 +422,24 @@ importers:
         specifier: workspace:*
         version: link:../protocol
 
+  packages/machine:
+    dependencies:
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../storage
+      '@msgpack/msgpack':
+        specifier: ^3.1.3
+        version: 3.1.3
+
   packages/otel:
     dependencies:
       '@kvd/client':

@@ -61,6 +61,7 @@ const arrows: Record<string, readonly string[]> = {
   recovery: ['paxos', 'protocol', 'log', 'replica', 'storage', 'state', 'data-directory'],
   'data-directory': ['paxos', 'processes', 'protocol', 'log', 'replica', 'storage', 'state'],
   state: ['paxos', 'protocol', 'log', 'replica', 'storage'],
+  machine: ['paxos', 'protocol', 'log', 'storage'],
   storage: ['paxos', 'protocol', 'log'],
   replica: ['paxos', 'protocol', 'log'],
   log: ['paxos', 'protocol'],
@@ -73,7 +74,7 @@ const arrows: Record<string, readonly string[]> = {
 };
 
 /** The packages of the replicated log. They know nothing of the key-value service. */
-const LOG_PACKAGES = ['paxos', 'log', 'storage', 'transport'];
+const LOG_PACKAGES = ['paxos', 'log', 'storage', 'transport', 'machine'];
 
 /** Packages that must behave alike on real and on simulated machines, with the builtins that each may use. */
 const deterministic: Record<string, readonly string[]> = {

@@ -75,6 +75,8 @@ export interface LogOptions {
   readonly batchCommands: number;
   /** How many applied slots stay in the log for replicas that lag. */
   readonly snapshotSlots: number;
+  /** The most bytes that those slots may have. Defaults to LOG_RETENTION_BYTES. */
+  readonly retentionBytes?: number;
   /** The maximum number of entries in one promise (phase 1b) message; more are sent in pages. Defaults to 1,024. */
   readonly promiseEntries?: number;
   /**
@@ -195,6 +197,8 @@ export interface ReplicaListeners {
   readonly onCluster?: (clusterId: ClusterId) => void;
   /** The log or the state failed, or the data directory turned out to be an older copy of itself. */
   readonly onFailure?: (failure: ReplicaFailure) => void;
+  /** A bug has ended the main loop, and only stop() still works. Without this listener, the process ends. */
+  readonly onInternalError?: (error: unknown) => void;
   /** Called when a flush or reload of the state begins. Returns a function that is called when it ends. */
   readonly onStateWork?: (work: 'flush' | 'reload') => (error: Error | null) => void;
   /** A state that was damaged or had diverged was replaced by a peer's. `reason` describes the problem. */

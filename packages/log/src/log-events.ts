@@ -73,6 +73,7 @@ export type LogEvent =
   | 'snapshot-installed'
   | 'snapshot-read-failed'
   | 'snapshot-wanted'
+  | 'snapshot-write-failed'
   | 'state-distrusted'
   | 'state-diverged'
   | 'state-read-failed'

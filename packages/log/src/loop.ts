@@ -58,6 +58,7 @@ export interface MainLoopDependencies
 
 export class MainLoop {
   private isRunning = false;
+  private hasFailed = false;
   /** True while an endOfTurn callback is scheduled. */
   private isDrainScheduled = false;
   /** True if the last run left chosen slots to a later one. */
@@ -174,14 +175,20 @@ export class MainLoop {
 
   /**
    * Runs the loop; called after each input. It terminates because ports complete only asynchronously. After an error
-   * the loop never runs again, and the host exits.
+   * the loop never runs again, and the host exits or stops the replica.
    */
   drain(policy: ApplyPolicy = 'apply-now'): void {
+    if (this.hasFailed) return this.deps.finishStop();
     if (this.isRunning || this.deps.isStopped()) return;
     this.isRunning = true;
     try {
       this.run(policy);
     } catch (error) {
+      const { onInternalError } = this.deps.ports.listeners ?? {};
+      if (onInternalError !== undefined) {
+        this.hasFailed = true;
+        return onInternalError(error);
+      }
       // Also throw in a separate event loop turn, so that the process ends even if a caller catches the throw below.
       this.deps.ports.endOfTurn(() => {
         throw asInternalError(error);

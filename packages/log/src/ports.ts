@@ -71,6 +71,10 @@ export interface StateMachine {
   readonly dirtyRecords?: number;
   /** True if so much has changed that a flush should not wait for its timer. */
   readonly needsFlush?: boolean;
+  /** True if the state cannot continue from the log, and needs a peer's snapshot. */
+  readonly needsSnapshot?: boolean;
+  /** True if apply() itself may write to disk. It then gets only slots that the log on disk records as chosen. */
+  readonly persistsOnApply?: boolean;
 
   /**
    * Loads the data that apply() will need and cannot read synchronously. If it returns true, apply() may be
@@ -83,12 +87,12 @@ export interface StateMachine {
    * and gives the same results on every replica.
    *
    * Returns one result for each command of a batch, in order, or none if the batch had no effect because its leader was
-   * superseded.
+   * superseded. Returns null to yield to the event loop, and is then called with the same slot again.
    *
    * An ApplyError, from here or from prepare(), means a bug in the state machine. Any other error means that its disk
    * failed. After either, the state must be reloaded.
    */
-  apply(slot: Slot, value: Value): readonly unknown[];
+  apply(slot: Slot, value: Value): readonly unknown[] | null;
   /** Sets aside the unflushed changes through the last applied slot for writeFrozen(), and returns that slot. */
   freeze(): Slot;
   /** Writes what was frozen, with its appliedThrough, as one atomic, synced batch. One at a time. */

@@ -136,11 +136,12 @@ export class ServingStatus {
   }
 
   /**
-   * True if the slots that the state needs next were truncated from the log, so only a peer's snapshot can help. Never
+   * True if the slots that the state needs next are truncated or of no use to it, so only a peer's snapshot can help. Never
    * true for a witness, which votes but keeps no state.
    */
   get isStateBehindLog(): boolean {
     const { options, ports, logDriver } = this.deps;
+    if (ports.state.needsSnapshot === true) return true;
     return !options.witness && ports.state.appliedThrough < logDriver.truncatedThrough;
   }
 }

@@ -96,7 +96,7 @@ export const ERRORS = {
   KVD_UNAUTHENTICATED: meaning(401, 4, 'not-done', false),
   /** The client chose the id of an existing lease. */
   KVD_LEASE_EXISTS: meaning(409, 1, 'not-done', false),
-  /** The apply() function of an application's own replicated object rejected the command. */
+  /** The apply() function of an application's own state machine or replicated object rejected the command. */
   KVD_REJECTED: meaning(409, 1, 'not-done', false),
   /** The last attempt of the job has failed, or it was canceled. */
   KVD_JOB_FAILED: meaning(409, 1, 'not-done', false),
@@ -104,6 +104,10 @@ export const ERRORS = {
   KVD_JOB_CANCELED: meaning(409, 1, 'not-done', false),
   /** A replay of the job's handler made other calls than its history records. */
   KVD_NONDETERMINISTIC: meaning(409, 1, 'not-done', false),
+  /** The state machine given to `kvd/log` has thrown, or does not fit its log. The replica has stopped. */
+  KVD_MACHINE_FAILED: meaning(500, 3, 'unknown', false),
+  /** `kvd/log` has passed the command to apply(), once, but cannot report what that returned. */
+  KVD_RESULT_LOST: meaning(410, 4, 'unknown', false),
 } as const satisfies Record<string, ErrorMeaning>;
 
 /** The `code` of a KvdError: one of the keys of ERRORS. */

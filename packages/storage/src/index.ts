@@ -4,6 +4,7 @@ export {
   type Block,
   BLOCK_HEADER_BYTES,
   type BlockFile,
+  blockLengthOf,
   encodeBlockFrame,
   BlockReader,
   encodeEndBody,

@@ -47,9 +47,10 @@ export class LogTruncator {
     private readonly node: PaxosNode,
     private readonly driver: LogDriver,
     private readonly handler: LogTruncatorHandler,
+    retentionBytes = LOG_RETENTION_BYTES,
   ) {
-    this.window = new LogWindow(snapshotSlots, LOG_RETENTION_BYTES);
-    this.archiveWindow = new LogWindow(ARCHIVE_WINDOW_FACTOR * snapshotSlots, LOG_RETENTION_BYTES);
+    this.window = new LogWindow(snapshotSlots, retentionBytes);
+    this.archiveWindow = new LogWindow(ARCHIVE_WINDOW_FACTOR * snapshotSlots, retentionBytes);
   }
 
   /** The log is truncated through this slot, at the latest when the current write completes. */

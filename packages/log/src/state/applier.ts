@@ -49,6 +49,7 @@ export class Applier {
   /** True while waiting for a read (of the next entry's data, or of a page of the log), or for the next turn. */
   private isWaiting = false;
   private paused = false;
+  private isStopped = false;
   /** Incremented on each pause. Completions from an older generation are ignored. */
   private generation = 0;
   /** The current flush: the last slot that it includes, and whether its write has begun. */
@@ -80,7 +81,7 @@ export class Applier {
 
   push(entries: readonly ChosenEntry[]): void {
     for (const entry of entries) {
-      const bytes = entry.value.type === 'batch' ? entry.value.bytes.length : 0;
+      const bytes = bytesOf(entry);
       if (this.queue.length >= QUEUE_SLOTS_MAX || this.queuedBytes + bytes > QUEUE_BYTES_MAX) return;
       this.queue.push(entry);
       this.queuedBytes += bytes;
@@ -99,6 +100,9 @@ export class Applier {
         this.flush();
         return;
       }
+      if (this.state.needsSnapshot === true) return this.handler.onStateBehindLog();
+      if (this.state.persistsOnApply === true && this.state.appliedThrough >= this.driver.chosenThrough)
+        return this.handler.persistChosenThrough();
       const entry = this.takeNext(this.state.appliedThrough + 1);
       if (!entry) {
         this.replay(this.state.appliedThrough + 1, chosenThrough);
@@ -139,7 +143,9 @@ export class Applier {
     )
       return;
     this.dirtyTicks = 0;
-    this.currentFlush = { slot: this.state.freeze(), hasWriteBegun: false };
+    const slot = this.state.freeze();
+    if (this.isStopped) return;
+    this.currentFlush = { slot, hasWriteBegun: false };
     this.writeFlush();
   }
 
@@ -159,9 +165,15 @@ export class Applier {
     this.currentFlush = null;
   }
 
+  /** Pauses for good. The state machine may cause this from inside any of its methods. */
+  stop(): void {
+    this.isStopped = true;
+    this.pause();
+  }
+
   /** Resumes from the state's current position. */
   resume(): void {
-    this.paused = false;
+    this.paused = this.isStopped;
     this.queue = [];
     this.queuedBytes = 0;
     this.dirtyTicks = 0;
@@ -175,7 +187,7 @@ export class Applier {
     const entry = this.queue[staleCount];
     const found = entry?.slot === slot ? entry : null;
     for (const removed of this.queue.splice(0, found ? staleCount + 1 : staleCount)) {
-      this.queuedBytes -= removed.value.type === 'batch' ? removed.value.bytes.length : 0;
+      this.queuedBytes -= bytesOf(removed);
     }
     return found;
   }
@@ -203,11 +215,16 @@ export class Applier {
     return isLoaded === true;
   }
 
-  /** Returns an estimate of the number of records that the slot changed. */
+  /** Returns an estimate of the number of records that the slot changed. An unfinished slot uses up the turn. */
   private apply(entry: ChosenEntry): number {
     const dirtyRecordsBefore = this.state.dirtyRecords ?? 0;
     const results = this.catchFailure(() => this.state.apply(entry.slot, entry.value));
-    if (!results) return 0;
+    if (this.paused) return 0;
+    if (results === null) {
+      this.queue.unshift(entry);
+      this.queuedBytes += bytesOf(entry);
+      return this.recordsPerTurn;
+    }
     const changedRecords = Math.max(results.length, (this.state.dirtyRecords ?? 0) - dirtyRecordsBefore);
     this.handler.onApplied(entry, results);
     if (this.state.needsFlush === true) this.flush();
@@ -248,7 +265,7 @@ export class Applier {
       }
       this.queue = entries.map(({ slot, value }: LogEntry) => ({ slot, value }));
       this.queuedBytes = 0;
-      for (const { value } of this.queue) this.queuedBytes += value.type === 'batch' ? value.bytes.length : 0;
+      for (const entry of this.queue) this.queuedBytes += bytesOf(entry);
       if (entries.length === 0) return;
       this.pump(chosenThrough);
       this.handler.onAppliedAsync();
@@ -291,3 +308,5 @@ export class Applier {
     this.handler.onStateFailure(error);
   }
 }
+
+const bytesOf = ({ value }: ChosenEntry): number => (value.type === 'batch' ? value.bytes.length : 0);

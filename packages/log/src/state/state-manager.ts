@@ -171,13 +171,20 @@ export class StateManager {
       },
       options.witness ?? false,
     );
-    this.truncator = new LogTruncator(options.snapshotSlots, state, node, logDriver, {
-      snapshotNeedsFrom: () => this.sender.logNeededFrom,
-      catchUpNeedsFrom: () => this.catchUpRetention.logNeededFrom,
-      archiveNeedsFrom: deps.logNeededFrom,
-      heldThrough: () => deps.membership.heldThrough,
-      purgeThrough: () => hooks.truncateThrough?.() ?? 0,
-    });
+    this.truncator = new LogTruncator(
+      options.snapshotSlots,
+      state,
+      node,
+      logDriver,
+      {
+        snapshotNeedsFrom: () => this.sender.logNeededFrom,
+        catchUpNeedsFrom: () => this.catchUpRetention.logNeededFrom,
+        archiveNeedsFrom: deps.logNeededFrom,
+        heldThrough: () => deps.membership.heldThrough,
+        purgeThrough: () => hooks.truncateThrough?.() ?? 0,
+      },
+      options.retentionBytes,
+    );
   }
 
   /** Why the state serves nothing, or '' if it is healthy. */

@@ -1,5 +1,5 @@
 /**
- * Checksummed block framing for backups and archived logs:
+ * Checksummed block framing for backups, archived logs and the snapshots of `kvd/log`:
  *
  *     kind (1) | length of the body (4) | CRC-32 of kind, length and body (4) | body
  *
@@ -24,6 +24,11 @@ export function encodeBlockFrame(kind: number, body: Uint8Array): Buffer {
   return bytes;
 }
 
+/** The length of a whole block, according to its header. */
+export function blockLengthOf(header: Buffer): number {
+  return BLOCK_HEADER_BYTES + header.readUInt32BE(LENGTH_OFFSET);
+}
+
 export interface Block {
   readonly kind: number;
   readonly body: Buffer;
@@ -41,7 +46,7 @@ export interface BlockFile {
 }
 
 /** Verifies the checksum of a complete block and parses it. */
-export function decodeBlock(bytes: Buffer, { damagedError }: BlockFile): Block {
+export function decodeBlock(bytes: Buffer, { damagedError }: Pick<BlockFile, 'damagedError'>): Block {
   const body = bytes.subarray(BLOCK_HEADER_BYTES);
   if (bytes.readUInt32BE(CRC_OFFSET) !== crcOf(bytes, body)) throw damagedError('a block fails its checksum');
   return { kind: bytes.readUInt8(0), body, bytes };

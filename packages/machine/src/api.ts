@@ -1,0 +1,48 @@
+/** The arguments and results of the calls of `kvd/log`. */
+
+export interface CallOptions {
+  /** How long to wait, in ms, at most an hour. Default: 5,000 for commands and reads, and 600,000 for changes of members. */
+  readonly timeoutMs?: number;
+  /** Stops waiting. The call then fails with KVD_CLOSED, or with KVD_OUTCOME_UNKNOWN if it may still take effect. */
+  readonly signal?: AbortSignal;
+}
+
+export interface SubmitOptions extends CallOptions {
+  /**
+   * An idempotency key of at most 256 bytes. For at least an hour, a command with the same id gets the outcome of the
+   * first, at any replica and across restarts. A different command with that id fails with KVD_IDEMPOTENCY_CONFLICT.
+   */
+  readonly id?: string;
+}
+
+export interface MemberStatus {
+  readonly id: number;
+  readonly address: string;
+  readonly role: 'voter' | 'learner' | 'witness';
+  /** True if this replica is connected to the member, or is that member. */
+  readonly connected: boolean;
+}
+
+/** One replica's view of the cluster. */
+export interface MachineStatus {
+  readonly id: number;
+  /** Empty until the cluster is bootstrapped. */
+  readonly clusterId: string;
+  /** A replica that is joining, or has lost its disk, is a `learner`. `founding` means that it knows no members yet. */
+  readonly role: 'leader' | 'follower' | 'candidate' | 'learner' | 'witness' | 'founding' | 'stopped';
+  /** Why the replica is not an ordinary, up-to-date voter. Empty if it is. */
+  readonly reason: string;
+  /** The leader's id, or 0 if none is known. */
+  readonly leader: number;
+  /** True if the replica knows a leader and has caught up. A rolling restart waits for this. */
+  readonly ready: boolean;
+  /** The index of the last command that this replica has applied. */
+  readonly index: number;
+  /** The index of the last command in this replica's latest snapshot, or 0. */
+  readonly snapshotIndex: number;
+  /** The version of `apply()` that is in effect. 0 until the first leader has set it. */
+  readonly version: number;
+  /** The commands that were submitted here, and have no outcome yet. */
+  readonly pendingCommands: number;
+  readonly members: readonly MemberStatus[];
+}

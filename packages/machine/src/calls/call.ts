@@ -1,0 +1,68 @@
+/** A call of the application that waits for the cluster, with its deadline and its AbortSignal. */
+import { checkOptionNames, type ErrorCode, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol/base';
+import type { CallOptions } from '../api.js';
+
+export const DEFAULT_TIMEOUT_MS = 5_000;
+
+/** @throws KvdError KVD_BAD_REQUEST, or KVD_CLOSED if the signal has already fired */
+export function checkCallOptions<Options extends CallOptions>(
+  name: string,
+  options: Options,
+  ...otherNames: (keyof Options & string)[]
+): void {
+  const { timeoutMs = 1, signal } = checkOptionNames(name, options, ['timeoutMs', 'signal', ...otherNames]);
+  if (typeof timeoutMs !== 'number' || !(timeoutMs > 0 && timeoutMs <= TIMEOUT_MS_MAX))
+    throw new KvdError('KVD_BAD_REQUEST', `timeoutMs must be a positive number of at most ${TIMEOUT_MS_MAX}`);
+  if (signal !== undefined && typeof signal?.aborted !== 'boolean')
+    throw new KvdError('KVD_BAD_REQUEST', 'signal must be an AbortSignal');
+  if (signal?.aborted === true)
+    throw withCause(new KvdError('KVD_CLOSED', 'the call was aborted; nothing was done'), signal.reason);
+}
+
+export class Call<Result> {
+  readonly promise: Promise<Result>;
+  isSettled = false;
+  /** True once the call may take effect, whatever its caller is told. */
+  mayHaveEffect = false;
+  private resolvePromise!: (result: Result) => void;
+  private rejectPromise!: (error: unknown) => void;
+
+  constructor(
+    readonly deadlineMs: number,
+    private readonly signal: AbortSignal | undefined,
+  ) {
+    this.promise = new Promise((resolve, reject) => {
+      this.resolvePromise = resolve;
+      this.rejectPromise = reject;
+    });
+  }
+
+  resolve(result: Result): void {
+    this.isSettled = true;
+    this.resolvePromise(result);
+  }
+
+  reject(error: unknown): void {
+    this.isSettled = true;
+    this.rejectPromise(error);
+  }
+
+  /** Stops waiting. `code` applies only if nothing was done. */
+  giveUp(code: ErrorCode, reason: string, cause?: unknown): void {
+    if (this.isSettled) return;
+    const error = this.mayHaveEffect
+      ? new KvdError('KVD_OUTCOME_UNKNOWN', `${reason}; it may have been applied, or may still be`)
+      : new KvdError(code, `${reason}; nothing was done`);
+    this.reject(cause === undefined ? error : withCause(error, cause));
+  }
+
+  /**
+   * Gives up if the time is over or the signal has fired, and returns true if the call still waits. Signals are polled,
+   * because thousands of calls may share one.
+   */
+  check(nowMs: number, timeoutCode: ErrorCode, waitingFor: string): boolean {
+    if (this.signal?.aborted === true) this.giveUp('KVD_CLOSED', 'the call was aborted', this.signal.reason);
+    else if (nowMs >= this.deadlineMs) this.giveUp(timeoutCode, `timed out waiting for ${waitingFor}`);
+    return !this.isSettled;
+  }
+}

@@ -1,0 +1,115 @@
+/**
+ * Changes of members, and transfers of leadership. Each asks the leader for its report until that shows the wanted
+ * result, and requests the change while the report shows that it has not begun. So it survives changes of the leader.
+ */
+import type { ReplicatedLog } from '@kvd/log';
+import { KvdError, type MemberChange, type MembersReport, REPLICA_ID_MAX } from '@kvd/protocol/base';
+import type { CallOptions } from '../api.js';
+import { REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
+import type { Response } from '../wire.js';
+import { Call, checkCallOptions } from './call.js';
+
+const DEFAULT_TIMEOUT_MS = 600_000;
+/** A refusal is final when it has lasted this long. A replica that was just opened may still be connecting. */
+const REFUSED_MS = 3_000;
+
+type Change = Extract<MemberChange, { type: 'add' | 'remove' | 'move-leader' }>;
+
+interface PendingChange {
+  readonly change: Change;
+  readonly call: Call<void>;
+  isRequestInFlight: boolean;
+  refusedSinceMs: number | null;
+}
+
+export class MemberChanges {
+  private pending: PendingChange[] = [];
+
+  constructor(
+    private readonly log: ReplicatedLog,
+    private readonly steadyMs: () => number,
+  ) {}
+
+  get calls(): readonly Call<void>[] {
+    return this.pending.map(({ call }) => call);
+  }
+
+  /** @throws KvdError */
+  begin(name: string, change: Change, options: CallOptions = {}): Promise<void> {
+    const id = change.replicaId;
+    if (!Number.isInteger(id) || id < 1 || id > REPLICA_ID_MAX)
+      throw new KvdError('KVD_BAD_REQUEST', `${name} takes the id of a replica, a positive integer`);
+    checkCallOptions(name, options);
+    const call = new Call<void>(this.steadyMs() + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS), options.signal);
+    const pending = { change, call, isRequestInFlight: false, refusedSinceMs: null };
+    this.pending.push(pending);
+    this.request(pending, null);
+    return call.promise;
+  }
+
+  tick(): void {
+    this.pending = this.pending.filter(({ call, change }) =>
+      call.check(this.steadyMs(), 'KVD_UNAVAILABLE', `the change of replica ${change.replicaId}`),
+    );
+    for (const pending of this.pending) if (!pending.isRequestInFlight) this.request(pending, null);
+  }
+
+  /** This replica was removed, and gets no more reports. */
+  onRemoved(): void {
+    for (const { change, call } of this.pending)
+      if (change.type === 'remove' && change.replicaId === this.log.identity.replicaId) call.resolve();
+  }
+
+  /** Without a change, it asks for a report. */
+  private request(pending: PendingChange, change: Change | null): void {
+    pending.isRequestInFlight = true;
+    pending.call.mayHaveEffect ||= change !== null;
+    sendRequest(
+      this.log,
+      { type: 'members', timeoutMs: REQUEST_TIMEOUT_MS, change, plan: false, force: false },
+      (response) => {
+        pending.isRequestInFlight = false;
+        if (change !== null) this.onResponse(pending, response);
+        else if (response.type === 'members' && !pending.call.isSettled)
+          this.onReport(pending, response.report);
+      },
+    );
+  }
+
+  private onReport(pending: PendingChange, report: MembersReport): void {
+    const { change, call } = pending;
+    const progress = progressOf(change, report);
+    if (progress === 'done') call.resolve();
+    else if (progress === 'begun') call.mayHaveEffect = true;
+    else if (
+      change.type === 'add' &&
+      !report.waiting.some(({ id }) => id === change.replicaId) &&
+      !report.members.some(({ id }) => id === change.replicaId)
+    )
+      this.onRefused(
+        pending,
+        `replica ${change.replicaId} is not connected: open it with the option join, and try again`,
+      );
+    else this.request(pending, change);
+  }
+
+  private onResponse(pending: PendingChange, response: Response): void {
+    if (response.type === 'error' && response.code === 'KVD_MEMBERS_REFUSED')
+      this.onRefused(pending, response.message);
+    else pending.refusedSinceMs = null;
+  }
+
+  private onRefused(pending: PendingChange, message: string): void {
+    pending.refusedSinceMs ??= this.steadyMs();
+    if (this.steadyMs() - pending.refusedSinceMs >= REFUSED_MS)
+      pending.call.reject(new KvdError('KVD_MEMBERS_REFUSED', message));
+  }
+}
+
+function progressOf({ type, replicaId }: Change, report: MembersReport): 'not-begun' | 'begun' | 'done' {
+  if (type === 'move-leader') return report.leader === replicaId ? 'done' : 'not-begun';
+  const member = report.members.find(({ id }) => id === replicaId);
+  if (type === 'add' && member?.role === 'learner') return member.promoteTo === null ? 'not-begun' : 'begun';
+  if ((member === undefined) === (type === 'add')) return 'not-begun';
+  return report.done ? 'done' : 'begun';
+}

@@ -1,0 +1,9 @@
+/** Runs an application's own state machine on the replicated log, without I/O. Begin with machine-replica.ts. */
+export type * from './api.js';
+export * from './machine.js';
+export { MachineReplica } from './machine-replica.js';
+export type * from './ports.js';
+export { checkMachine } from './state/machine-driver.js';
+export { MachineState } from './state/machine-state.js';
+export { decodeValue, encodeValue } from './values.js';
+export { entryCodec, machinePeerCodec } from './wire.js';

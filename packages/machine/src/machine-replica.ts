@@ -1,0 +1,316 @@
+/**
+ * One replica of an application's state machine. This class plugs the machine into the replicated log (service.ts in
+ * @kvd/log), takes the application's calls, and has the order of startup and shutdown.
+ */
+import {
+  type ForwardedRequest,
+  type LogService,
+  type ReplicaListeners,
+  ReplicatedLog,
+  type StateMachine,
+} from '@kvd/log';
+import {
+  type ErrorResponse,
+  KvdError,
+  type MembersRequest,
+  type MembersResponse,
+  messageOf,
+  withCause,
+} from '@kvd/protocol/base';
+import type { CallOptions, MachineStatus, SubmitOptions } from './api.js';
+import { MemberChanges } from './calls/member-changes.js';
+import type { Machine } from './machine.js';
+import { MachineService } from './machine-service.js';
+import type { MachineOptions, MachinePorts } from './ports.js';
+import { createRequest, type MachineRequest, sendRequest } from './requests.js';
+import { checkMachine, MachineError } from './state/machine-driver.js';
+import { MachineState } from './state/machine-state.js';
+import { machinePeerCodec, type Message, type Request } from './wire.js';
+
+/** How long stop() waits for pending calls. */
+const STOP_GRACE_MS = 1_000;
+/** The log that is kept for lagging replicas. Every start verifies it. */
+const RETENTION_BYTES = 64 * 1024 * 1024;
+
+export class MachineReplica<Command = unknown, Result = unknown> {
+  readonly log: ReplicatedLog;
+  /** Null on a witness, and once the machine has failed or the replica has stopped. */
+  private service: MachineService | null;
+  private readonly memberChanges: MemberChanges;
+  private hasStarted = false;
+  private failure: KvdError | null = null;
+  private stopping: { readonly reason: Error | undefined; readonly done: Promise<void> } | null = null;
+  /** What start() and stop() wait for. The conditions are checked in each pass of the main loop. */
+  private waiters: { readonly isDone: () => boolean; readonly resolve: () => void }[] = [];
+
+  /** Loads the latest snapshot. */
+  static async open<Command, Result>(
+    machine: Machine<Command, Result>,
+    options: MachineOptions,
+    ports: MachinePorts,
+  ): Promise<MachineReplica<Command, Result>> {
+    checkMachine(machine);
+    if (ports.witnessState !== undefined) return new MachineReplica(null, ports.witnessState, options, ports);
+    const state = new MachineState(machine, options, ports);
+    await state.open().catch((error: unknown) => {
+      throw error instanceof MachineError
+        ? error
+        : withCause(new KvdError('KVD_STORAGE', `the snapshot cannot be read: ${messageOf(error)}`), error);
+    });
+    return new MachineReplica(state, state, options, ports);
+  }
+
+  private constructor(
+    readonly state: MachineState | null,
+    port: StateMachine,
+    options: MachineOptions,
+    private readonly ports: MachinePorts,
+  ) {
+    this.log = new ReplicatedLog(
+      {
+        retentionBytes: RETENTION_BYTES,
+        ...options,
+        witness: state === null,
+        flushMs: Number.POSITIVE_INFINITY,
+      },
+      { ...ports, state: port, listeners: this.createListeners() },
+      this.createService(),
+    );
+    this.memberChanges = new MemberChanges(this.log, ports.steadyMs);
+    this.service = state && new MachineService(this.log, state, ports);
+    if (state !== null) state.onFailure = (error) => this.fail(error);
+  }
+
+  private createListeners(): ReplicaListeners {
+    const { listeners } = this.ports;
+    return {
+      ...listeners,
+      onFailure: (failure) => {
+        if (failure.kind === 'removed') this.memberChanges.onRemoved();
+        if (!this.hasStarted && 'error' in failure)
+          this.fail(
+            withCause(
+              new KvdError('KVD_STORAGE', `the log cannot be replayed: ${failure.error.message}`),
+              failure.error,
+            ),
+          );
+        listeners?.onFailure?.(failure);
+      },
+      onInternalError: (error) => this.fail(withCause(new KvdError('KVD_INTERNAL', messageOf(error)), error)),
+    };
+  }
+
+  private createService(): LogService {
+    return {
+      codec: machinePeerCodec,
+      onForwarded: (_from, { forwardId, request }: ForwardedRequest<Request>, sink) =>
+        this.log.requests.add(createRequest(this.log, sink, forwardId, request, true)),
+      handleAsLeader: (pending: MachineRequest) => {
+        const { request } = pending;
+        if (request.type !== 'mutate') this.log.requests.confirm(pending);
+        else if (pending.changesVersion || this.service?.versions.holdsCommands === false)
+          this.log.requests.propose(pending, request.command);
+        else this.log.requests.postpone(pending);
+      },
+      serve: (pending: MachineRequest, slot) => {
+        if (pending.request.type === 'members') this.log.membership.handleRequest(pending, pending.request);
+        else pending.reply({ type: 'read-index', slot });
+      },
+      batchTimeMs: () => Math.max(0, Math.floor(this.ports.wallMs())),
+      hooks: {
+        onTick: () => {
+          this.memberChanges.tick();
+          this.service?.tick();
+        },
+        afterReads: () => {
+          this.service?.pump();
+          if (this.waiters.length > 0) this.checkWaiters();
+        },
+        onStateReplaced: () => this.service?.submitter.onStateReplaced(),
+        isFollowingLog: () => this.waiters.length > 0 || this.service?.hasPendingCalls === true,
+        onPeerMessage: (from, message: Message) => this.service?.onPeerMessage(from, message),
+      },
+    };
+  }
+
+  /** Starts the log, and replays it. That needs neither ticks nor peers. If it fails, the host must call stop(). */
+  async start(): Promise<void> {
+    const { log, state } = this;
+    const { chosenThrough } = this.ports.log.recovered;
+    log.start();
+    await this.until(
+      () => state === null || state.appliedThrough >= chosenThrough || log.serving.isStateBehindLog,
+    );
+    if (this.failure !== null) throw this.failure;
+    if (state !== null) this.checkRecovered(state);
+    this.hasStarted = true;
+  }
+
+  private checkRecovered({ driver, index }: MachineState): void {
+    const { serving, node, identity } = this.log;
+    if (serving.isStateBehindLog) {
+      const members = node.history.latest?.configuration.members ?? [];
+      if (members.some(({ replicaId, role }) => replicaId !== identity.replicaId && role !== 'witness'))
+        return;
+      throw new KvdError(
+        'KVD_STORAGE',
+        'the snapshot is damaged or missing, and neither the log nor another member can replace it; nothing was changed',
+      );
+    }
+    // The machine gets a command only once the log has it on disk (`persistsOnApply`), so no crash explains this.
+    if (driver.index > index)
+      throw new MachineError(
+        `durableIndex() is ${driver.index}, but this replica's log ends at index ${index}, so the two do not belong together. The machine was not changed. To rebuild it from the cluster, remove its storage`,
+      );
+  }
+
+  // The application's calls
+
+  submit(command: Command, options?: SubmitOptions): Promise<Result> {
+    return this.call(() => this.requireService().submitter.submit(command, options) as Promise<Result>);
+  }
+
+  read<T>(reader: () => T, options?: CallOptions): Promise<Awaited<T>> {
+    return this.call(() => this.requireService().reader.read(reader, options) as Promise<Awaited<T>>);
+  }
+
+  addMember(replicaId: number, options?: CallOptions): Promise<void> {
+    return this.call(() =>
+      this.memberChanges.begin(
+        'addMember()',
+        { type: 'add', replicaId, promote: true, replaces: 0 },
+        options,
+      ),
+    );
+  }
+
+  removeMember(replicaId: number, options?: CallOptions): Promise<void> {
+    return this.call(() =>
+      this.memberChanges.begin('removeMember()', { type: 'remove', replicaId }, options),
+    );
+  }
+
+  transferLeadership(replicaId: number, options?: CallOptions): Promise<void> {
+    return this.call(() =>
+      this.memberChanges.begin('transferLeadership()', { type: 'move-leader', replicaId }, options),
+    );
+  }
+
+  /** Sends one membership request of any kind. */
+  requestMembers(request: MembersRequest, done: (response: MembersResponse | ErrorResponse) => void): void {
+    sendRequest(this.log, request, (response) => done(response as MembersResponse | ErrorResponse));
+    this.log.loop.drainAtEndOfTurn();
+  }
+
+  /** Never runs the main loop at once, so the state does not change in the middle of the application's code. */
+  private call<T>(begin: () => Promise<T>): Promise<T> {
+    try {
+      if (this.stopping !== null || this.failure !== null)
+        throw withCause(new KvdError('KVD_CLOSED', `${this.whyClosed}; nothing was done`), this.closeReason);
+      this.log.loop.drainAtEndOfTurn();
+      return begin();
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
+  private requireService(): MachineService {
+    if (this.service !== null) return this.service;
+    throw new KvdError('KVD_BAD_REQUEST', 'a witness keeps no state; submit and read at another replica');
+  }
+
+  get isLeader(): boolean {
+    return this.stopping === null && this.failure === null && this.log.node.isLeading;
+  }
+
+  status(): MachineStatus {
+    const { id, clusterId, role, reason, leader, ready, catchingUp = '', members } = this.log.status();
+    return {
+      id,
+      clusterId,
+      role,
+      reason: this.closeReason?.message ?? (reason || catchingUp),
+      leader,
+      ready: ready && catchingUp === '' && this.failure === null,
+      index: this.state?.index ?? 0,
+      snapshotIndex: this.state?.stored?.head.index ?? 0,
+      version: this.state?.version ?? 0,
+      pendingCommands: this.service?.submitter.pendingCommands ?? 0,
+      members: members.map((member) => ({
+        id: member.id,
+        address: member.address,
+        role: member.role,
+        connected: member.connected,
+      })),
+    };
+  }
+
+  // Shutdown
+
+  /** The host keeps ticking until it resolves. The machine is not called afterward. */
+  stop(reason?: Error): Promise<void> {
+    this.stopping ??= { reason, done: this.shutDown(reason === undefined && this.hasStarted) };
+    return this.stopping.done;
+  }
+
+  private async shutDown(isGraceful: boolean): Promise<void> {
+    const { log, ports } = this;
+    const { node, logDriver } = log;
+    const waitBriefly = (isDone: () => boolean): Promise<void> => {
+      const deadlineMs = ports.steadyMs() + STOP_GRACE_MS;
+      log.loop.drainAtEndOfTurn();
+      return this.until(() => !isGraceful || isDone() || ports.steadyMs() >= deadlineMs);
+    };
+    await waitBriefly(() => this.service?.hasPendingCalls !== true || node.leader === 0);
+    this.releaseMachine();
+    // The next start recovers all that was applied, even without a quorum.
+    const { chosenThrough } = node;
+    if (isGraceful) node.step({ type: 'persist-chosen-through' });
+    await waitBriefly(() => logDriver.chosenThrough >= chosenThrough || logDriver.hasFailed);
+    log.requests.failAll('KVD_UNAVAILABLE', 'the replica is stopping');
+    await new Promise<void>((resolve) => log.stop(resolve));
+    await this.state?.close();
+  }
+
+  private fail(error: KvdError): void {
+    if (this.failure !== null) return;
+    this.failure = error;
+    this.releaseMachine();
+    this.checkWaiters();
+    if (this.hasStarted) this.ports.onMachineFailure(error);
+  }
+
+  /** From now on, nothing is applied, read or captured: after a failure, the machine may be half changed. */
+  private releaseMachine(): void {
+    for (const call of [...this.memberChanges.calls, ...(this.service?.calls ?? [])])
+      call.giveUp('KVD_CLOSED', this.whyClosed, this.closeReason);
+    this.service = null;
+    this.log.stateManager.applier.stop();
+    void this.state?.close();
+  }
+
+  private get closeReason(): Error | undefined {
+    return this.failure ?? this.stopping?.reason;
+  }
+
+  private get whyClosed(): string {
+    return this.closeReason === undefined
+      ? 'the log is closed'
+      : `the replica has stopped (${this.closeReason.message})`;
+  }
+
+  /** Also resolves if the machine fails. */
+  private until(isDone: () => boolean): Promise<void> {
+    return new Promise((resolve) => {
+      this.waiters.push({ isDone, resolve });
+      this.checkWaiters();
+    });
+  }
+
+  private checkWaiters(): void {
+    for (const waiter of this.waiters.splice(0)) {
+      if (this.failure !== null || waiter.isDone()) waiter.resolve();
+      else this.waiters.push(waiter);
+    }
+  }
+}

@@ -1,0 +1,64 @@
+/** What became of a command, and how that is stored for a retry with the same id. */
+import {
+  bin,
+  decodeAs,
+  encodeAs,
+  type ErrorCode,
+  errorCode,
+  KvdError,
+  messageOf,
+  messageText,
+  type OneOf,
+  Union,
+  VALUE_BYTES_MAX,
+} from '@kvd/protocol/base';
+import { decodeValue, encodeValue } from './values.js';
+
+export type Outcome =
+  | { readonly type: 'returned'; readonly value: unknown }
+  | { readonly type: 'failed'; readonly code: ErrorCode; readonly message: string; readonly cause?: unknown }
+  /** The machine applied the command in an earlier process, which did not get to store the outcome. */
+  | { readonly type: 'missing' };
+
+export const MISSING: Outcome = { type: 'missing' };
+export const OUTCOME_BYTES_MAX = VALUE_BYTES_MAX + 16;
+
+const STORED = {
+  value: [1, { bytes: bin('result', VALUE_BYTES_MAX) }],
+  undefined: [2, {}],
+  failed: [3, { code: errorCode, message: messageText }],
+} as const;
+const storedCodec = new Union<OneOf<typeof STORED>>('outcome', STORED);
+
+/** A missing outcome has no bytes. */
+export function encodeOutcome(outcome: Outcome): Uint8Array {
+  if (outcome.type === 'missing') return new Uint8Array(0);
+  if (outcome.type === 'failed') return encodeAs(storedCodec, outcome);
+  if (outcome.value === undefined) return encodeAs(storedCodec, { type: 'undefined' });
+  try {
+    return encodeAs(storedCodec, { type: 'value', bytes: encodeValue(outcome.value, 'its result') });
+  } catch (error) {
+    const message = `the command was applied, but ${messageOf(error)}`;
+    return encodeAs(storedCodec, { type: 'failed', code: 'KVD_RESULT_LOST', message });
+  }
+}
+
+export function decodeOutcome(bytes: Uint8Array): Outcome {
+  if (bytes.length === 0) return MISSING;
+  const stored = decodeAs(storedCodec, bytes, 'outcome');
+  if (stored.type === 'failed') return stored;
+  return { type: 'returned', value: stored.type === 'value' ? decodeValue(stored.bytes) : undefined };
+}
+
+/** The outcome as its caller gets it. A result may be a part of the state, which later commands would change. */
+export function detached(outcome: Outcome): Outcome {
+  if (outcome.type !== 'returned' || outcome.value === undefined || typeof outcome.value === 'number')
+    return outcome;
+  return decodeOutcome(encodeOutcome(outcome));
+}
+
+export function errorOf({ code, message, cause }: Extract<Outcome, { type: 'failed' }>): KvdError {
+  const error = new KvdError(code, message);
+  if (cause !== undefined) error.cause = cause;
+  return error;
+}

@@ -1,0 +1,56 @@
+/** What a replica of an application's machine needs from its host, which is `openLog()` or the simulator. */
+import type { LogOptions, LogPorts, WitnessState } from '@kvd/log';
+import type { KvdError } from '@kvd/protocol/base';
+
+/** A directory for snapshots and a few small files. Its methods reject if the disk fails. */
+export interface MachineFiles {
+  /** The names of the files, without drafts. */
+  list(): Promise<readonly string[]>;
+  /** The file stays readable until it is closed, even if it is removed. */
+  open(name: string): Promise<ReadableFile>;
+  /** Begins a file that has no name yet. A crash discards it. */
+  createDraft(): Promise<DraftFile>;
+  /** Removes a file durably, if it exists. */
+  remove(name: string): Promise<void>;
+  /**
+   * Appends to a file, which is created if necessary. The bytes survive the end of the process, but perhaps not a power
+   * failure. Errors are ignored.
+   */
+  appendUnsynced(name: string, bytes: Uint8Array): void;
+}
+
+export interface ReadableFile {
+  readonly size: number;
+  /** Returns a new buffer, which is shorter than `length` only at the end of the file. */
+  read(position: number, length: number): Promise<Buffer>;
+  /** Never rejects. */
+  close(): Promise<void>;
+}
+
+export interface DraftFile {
+  /** The caller may reuse `bytes` once this has settled. */
+  append(bytes: Uint8Array): Promise<void>;
+  /** Syncs the contents, and then names the file atomically and durably. */
+  commit(name: string): Promise<void>;
+  /** Removes the draft, unless it was committed. Never rejects. */
+  discard(): Promise<void>;
+}
+
+export interface MachineOptions extends Omit<LogOptions, 'flushMs' | 'witness'> {
+  /** The most bytes in one block of a snapshot. Default: 1 MiB. */
+  readonly snapshotBlockBytes?: number;
+  /** Applying yields to the event loop after this long. With 0, it yields after every command. Default: 10. */
+  readonly applySliceMs?: number;
+}
+
+export interface MachinePorts extends Omit<LogPorts, 'state' | 'steadyMs'> {
+  readonly files: MachineFiles;
+  /** Given on a witness, which never calls its machine. */
+  readonly witnessState?: WitnessState;
+  /** A clock that is never set, for timeouts. */
+  readonly steadyMs: () => number;
+  /** The time in ms since 1970. */
+  readonly wallMs: () => number;
+  /** Called once, if the machine fails after `start()` has resolved. The host must then call `stop()`. */
+  readonly onMachineFailure: (error: KvdError) => void;
+}

@@ -1,0 +1,55 @@
+/** Passes this service's requests to the log, which brings them to the leader. */
+import {
+  deadlineOf,
+  PendingRequest,
+  type ReplicatedLog,
+  type ResponseSink,
+  STOPPING_REFUSAL,
+} from '@kvd/log';
+import { errorResponse } from '@kvd/protocol/base';
+import type { Request, Response } from './wire.js';
+
+/** The timeout of one request. A call that waits for longer sends another. */
+export const REQUEST_TIMEOUT_MS = 5_000;
+
+export class MachineRequest extends PendingRequest<Request, Response> {
+  /** True for the entries of the version manager, which are not held back like commands. */
+  changesVersion = false;
+
+  /** Every entry has an effect at most once. */
+  protected isDeduplicated(): boolean {
+    return true;
+  }
+}
+
+/** `forwarded` is true if the request must not be passed on to another replica. */
+export function createRequest(
+  { requests }: ReplicatedLog,
+  sink: ResponseSink<Response>,
+  requestId: number,
+  request: Request,
+  forwarded: boolean,
+): MachineRequest {
+  return new MachineRequest(
+    sink,
+    requestId,
+    request,
+    deadlineOf(request, requests),
+    forwarded,
+    requests.outstanding,
+    requests.arrivalWallMs,
+  );
+}
+
+/** Sends a request of this replica. `done` may be called synchronously. The caller then runs the main loop. */
+export function sendRequest(log: ReplicatedLog, request: Request, done: (response: Response) => void): void {
+  if (log.isStopping) done(errorResponse(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message));
+  else log.requests.add(createRequest(log, { reply: (_id, response) => done(response) }, 0, request, false));
+}
+
+/** True if the replica knows a leader, and would soon apply a slot that is chosen now. */
+export function isCaughtUp({ node, serving }: ReplicatedLog): boolean {
+  return (
+    node.leader !== 0 && serving.readRefusal === null && !serving.isFarBehind && !serving.isStateBehindLog
+  );
+}

@@ -1,0 +1,174 @@
+/** Makes all calls of the application's machine, checks that it keeps its contract, and knows which index it is at. */
+import { isPromise, isUint8Array } from 'node:util/types';
+import { KvdError, messageOf } from '@kvd/protocol/base';
+import {
+  type ApplyContext,
+  type Machine,
+  Rejection,
+  type RestoreContext,
+  type SnapshotChunks,
+} from '../machine.js';
+import type { Outcome } from '../outcome.js';
+import type { MachineFiles } from '../ports.js';
+
+/** Exists while a machine with storage of its own is being restored. */
+const RESTORING = 'restoring';
+/** The index of a machine whose restore has not finished. Every snapshot is ahead of it. */
+const UNKNOWN_INDEX = -1;
+
+/** A failure of the application's machine, as opposed to one of the disk. It stops the replica. */
+export class MachineError extends KvdError {
+  /** The index of the command that could not be applied, if that is what failed. */
+  declare index?: number;
+
+  constructor(message: string, details: { readonly cause?: unknown; readonly index?: number } = {}) {
+    super('KVD_MACHINE_FAILED', 'cause' in details ? `${message}: ${messageOf(details.cause)}` : message);
+    Object.assign(this, details);
+  }
+}
+
+/** @throws KvdError KVD_BAD_REQUEST */
+export function checkMachine(machine: Machine<never>): void {
+  const refuse = (problem: string): never => {
+    throw new KvdError('KVD_BAD_REQUEST', problem);
+  };
+  if (typeof machine !== 'object' || machine === null)
+    refuse('machine must be an object with apply(), snapshot() and restore()');
+  for (const name of ['apply', 'snapshot', 'restore'] as const)
+    if (typeof machine[name] !== 'function') refuse(`machine.${name} must be a function`);
+  if (!['undefined', 'function'].includes(typeof machine.durableIndex))
+    refuse('machine.durableIndex must be a function');
+  const { version = 1, oldestVersion = 1 } = machine;
+  if (!Number.isSafeInteger(version) || version < 1) refuse('machine.version must be a positive integer');
+  if (!Number.isSafeInteger(oldestVersion) || oldestVersion < 1 || oldestVersion > version)
+    refuse('machine.oldestVersion must be an integer from 1 to machine.version');
+}
+
+export class MachineDriver {
+  /** The last command that the machine has. It is ahead of the metadata while that is being rebuilt from the log. */
+  index = 0;
+  readonly version: number;
+  readonly hasOwnStorage: boolean;
+  private readonly oldestVersion: number;
+
+  constructor(
+    private readonly machine: Machine,
+    private readonly files: MachineFiles,
+  ) {
+    this.version = machine.version ?? 1;
+    this.oldestVersion = machine.oldestVersion ?? 1;
+    this.hasOwnStorage = machine.durableIndex !== undefined;
+  }
+
+  get isRestoring(): boolean {
+    return this.index === UNKNOWN_INDEX;
+  }
+
+  async recover(): Promise<void> {
+    if (!this.hasOwnStorage) return;
+    const wasInterrupted = (await this.files.list()).includes(RESTORING);
+    this.index = wasInterrupted ? UNKNOWN_INDEX : await this.readDurableIndex();
+  }
+
+  private async readDurableIndex(): Promise<number> {
+    try {
+      const index = await this.machine.durableIndex?.();
+      if (index !== undefined && Number.isSafeInteger(index) && index >= 0) return index;
+      throw new TypeError(
+        `it must return an integer of at least 0, but returned ${String(index)} (${typeof index})`,
+      );
+    } catch (cause) {
+      throw new MachineError('durableIndex() failed', { cause });
+    }
+  }
+
+  /** @throws MachineError if the version in effect is newer than this program */
+  requireVersion(version: number): void {
+    if (version > this.version)
+      throw new MachineError(
+        `version ${version} of apply() is in effect, but this program has only version ${this.version}`,
+      );
+  }
+
+  /** @throws MachineError */
+  apply(command: unknown, context: ApplyContext): Outcome {
+    const { index, version } = context;
+    if (version < this.oldestVersion)
+      throw new MachineError(
+        `command ${index} needs version ${version} of apply(), but oldestVersion is ${this.oldestVersion}; run a program that has both until the newer one is in effect`,
+        { index },
+      );
+    this.index = index;
+    try {
+      const value = this.machine.apply(command, context);
+      if (typeof value !== 'object' || !isPromise(value)) return { type: 'returned', value };
+      value.catch(() => undefined);
+      throw new TypeError('it must be synchronous, but returned a promise');
+    } catch (cause) {
+      if (cause instanceof Rejection)
+        return { type: 'failed', code: 'KVD_REJECTED', message: cause.message, cause };
+      throw new MachineError(`apply() failed at index ${index}`, { cause, index });
+    }
+  }
+
+  /** @throws MachineError */
+  snapshot(): SnapshotChunks {
+    try {
+      const chunks = this.machine.snapshot();
+      const object: object = Object(chunks);
+      if (Symbol.iterator in object || Symbol.asyncIterator in object) return chunks;
+      throw new TypeError('it must return an iterable or an async iterable, and cannot be an async function');
+    } catch (cause) {
+      throw new MachineError('snapshot() failed', { cause });
+    }
+  }
+
+  /** @throws MachineError, or the error with which `chunks` has failed */
+  async restore(chunks: AsyncIterable<Uint8Array>, context: RestoreContext): Promise<void> {
+    this.index = UNKNOWN_INDEX;
+    if (this.hasOwnStorage) await (await this.files.createDraft()).commit(RESTORING);
+    // The first error decides whether the disk or the machine has failed, whatever the machine does with it.
+    const errors: unknown[] = [];
+    async function* observed(): AsyncGenerator<Uint8Array> {
+      const iterator = chunks[Symbol.asyncIterator]();
+      for (;;) {
+        const next = await iterator.next().catch((error: unknown) => {
+          errors.push(error);
+          throw error;
+        });
+        if (next.done === true) return;
+        yield next.value;
+      }
+    }
+    try {
+      await this.machine.restore(observed(), context);
+    } catch (cause) {
+      errors.push(new MachineError(`restore() failed for the snapshot at index ${context.index}`, { cause }));
+    }
+    if (errors.length > 0) throw errors[0];
+    if (this.hasOwnStorage) await this.files.remove(RESTORING);
+    this.index = context.index;
+  }
+}
+
+/** Regroups a machine's chunks into blocks of `blockBytes`. Each is valid until the next is requested. @throws MachineError */
+export async function* inBlocks(chunks: SnapshotChunks, blockBytes: number): AsyncGenerator<Uint8Array> {
+  const block = Buffer.allocUnsafe(blockBytes);
+  let used = 0;
+  try {
+    for await (const chunk of chunks) {
+      if (!isUint8Array(chunk))
+        throw new TypeError(`each chunk must be a Uint8Array, but one is of type ${typeof chunk}`);
+      for (let offset = 0; offset < chunk.length; ) {
+        const part = chunk.subarray(offset, offset + blockBytes - used);
+        block.set(part, used);
+        offset += part.length;
+        used = (used + part.length) % blockBytes;
+        if (used === 0) yield block;
+      }
+    }
+  } catch (cause) {
+    throw new MachineError('snapshot() failed', { cause });
+  }
+  if (used > 0) yield block.subarray(0, used);
+}

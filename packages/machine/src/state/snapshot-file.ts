@@ -1,0 +1,113 @@
+/**
+ * The format of a snapshot, on disk and between replicas: a sequence of checksummed blocks (blocks.ts in @kvd/storage).
+ *
+ *     head | sessions… | ids… | the machine's bytes… | end
+ *
+ * The end block has a checksum of the other blocks' checksums, so that none can be missing or out of order.
+ */
+import { crc32 } from 'node:zlib';
+import { decodeAs, encodeAs, identifier, list, record, uint } from '@kvd/protocol/base';
+import {
+  type Block,
+  BLOCK_HEADER_BYTES,
+  damaged,
+  decodeBlock,
+  encodeBlockFrame,
+  blockLengthOf,
+} from '@kvd/storage';
+import type { ReadableFile } from '../ports.js';
+import { headCodec, Metadata } from './metadata.js';
+
+const KIND = { head: 1, sessions: 2, ids: 3, machine: 4, end: 5 } as const;
+const BLOCK_BYTES_MAX = 2 * 1024 * 1024;
+const SESSIONS_PER_BLOCK = 4096;
+
+const sessionsCodec = list(
+  'sessions',
+  SESSIONS_PER_BLOCK,
+  record('session', { session: identifier('session'), sequence: uint('sequence'), usedMs: uint('time') }),
+);
+const endCodec = uint('checksum');
+
+type BlockContent = Pick<Block, 'kind'> & { readonly body: Uint8Array };
+
+/** The blocks of the metadata as it is now. */
+export function captureMetadata({ head, sessions, ids }: Metadata): readonly BlockContent[] {
+  const blocks: BlockContent[] = [{ kind: KIND.head, body: encodeAs(headCodec, head) }];
+  const { all } = sessions;
+  while (all.length > 0)
+    blocks.push({ kind: KIND.sessions, body: encodeAs(sessionsCodec, all.splice(0, SESSIONS_PER_BLOCK)) });
+  return [...blocks, ...ids.capture().map((body) => ({ kind: KIND.ids, body }))];
+}
+
+export async function* encodeSnapshot(
+  metadata: readonly BlockContent[],
+  machineBlocks: AsyncIterable<Uint8Array>,
+): AsyncGenerator<Buffer> {
+  let checksum = 0;
+  const encode = (kind: number, body: Uint8Array): Buffer => {
+    const block = encodeBlockFrame(kind, body);
+    checksum = withBlock(checksum, block);
+    return block;
+  };
+  for (const { kind, body } of metadata) yield encode(kind, body);
+  for await (const body of machineBlocks) yield encode(KIND.machine, body);
+  yield encode(KIND.end, encodeAs(endCodec, checksum));
+}
+
+const withBlock = (checksum: number, block: Buffer): number =>
+  crc32(block.subarray(0, BLOCK_HEADER_BYTES), checksum);
+
+/** Verifies the blocks of one snapshot, in order. */
+export class SnapshotVerifier {
+  isComplete = false;
+  private checksum = 0;
+
+  /** @throws StoreError damaged */
+  verify(bytes: Buffer): Block {
+    if (this.isComplete || bytes.length < BLOCK_HEADER_BYTES)
+      throw damaged('a block is misplaced or incomplete');
+    const block = decodeBlock(bytes, { damagedError: damaged });
+    this.isComplete = block.kind === KIND.end;
+    if (this.isComplete && decodeAs(endCodec, block.body, 'end') !== this.checksum)
+      throw damaged('a block is missing or out of order');
+    this.checksum = withBlock(this.checksum, bytes);
+    return block;
+  }
+}
+
+/** @throws StoreError damaged */
+export async function* readBlocks(file: ReadableFile): AsyncGenerator<Block> {
+  const verifier = new SnapshotVerifier();
+  for (let position = 0; !verifier.isComplete; ) {
+    const bytes = await readBlockAt(file, position);
+    position += bytes.length;
+    yield verifier.verify(bytes);
+  }
+}
+
+/** Reads one block without verifying it. @throws StoreError damaged */
+async function readBlockAt(file: ReadableFile, position: number): Promise<Buffer> {
+  const header = await file.read(position, BLOCK_HEADER_BYTES);
+  if (header.length < BLOCK_HEADER_BYTES) throw damaged('the file ends early');
+  const length = blockLengthOf(header);
+  if (length > BLOCK_BYTES_MAX) throw damaged(`a block has the invalid length ${length}`);
+  return file.read(position, length);
+}
+
+/** Reads no further than the metadata goes. */
+export async function readMetadata(file: ReadableFile): Promise<Metadata> {
+  let metadata = new Metadata();
+  for await (const { kind, body } of readBlocks(file)) {
+    if (kind === KIND.head) metadata = new Metadata(decodeAs(headCodec, body, 'head'));
+    else if (kind === KIND.ids) metadata.ids.load(body);
+    else if (kind === KIND.sessions)
+      for (const session of decodeAs(sessionsCodec, body, 'sessions')) metadata.sessions.add(session);
+    else break;
+  }
+  return metadata;
+}
+
+export async function* readMachineBytes(file: ReadableFile): AsyncGenerator<Uint8Array> {
+  for await (const { kind, body } of readBlocks(file)) if (kind === KIND.machine) yield body;
+}

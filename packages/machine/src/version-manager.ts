@@ -1,0 +1,111 @@
+/**
+ * Makes a new version of apply() take effect. Every replica reports its version to the leader. When all have a newer
+ * one, the leader holds commands back, and proposes `prepare-version`, at which every replica takes a snapshot. When
+ * all have stored theirs, it proposes `set-version`.
+ *
+ * Rule: `set-version` has an effect only if no command was applied since its `prepare-version`.
+ * Why it matters: once a version is in effect, every member has a snapshot of all commands of earlier versions. So a
+ *   program without the old rules never replays one of them, whenever the members have crashed.
+ *
+ * Commands are held back only while every member is reporting and able to take its snapshot.
+ */
+import type { ReplicatedLog } from '@kvd/log';
+import type { Identity, Incarnation } from '@kvd/paxos';
+import { encodeAs } from '@kvd/protocol/base';
+import { createRequest, isCaughtUp, REQUEST_TIMEOUT_MS } from './requests.js';
+import type { MachineState } from './state/machine-state.js';
+import { type Entry, entryCodec, type Message, type VersionReport } from './wire.js';
+
+/** A report counts for this many election timeouts. */
+const REPORT_ELECTIONS = 2;
+
+export class VersionManager {
+  private readonly reports = new Map<Incarnation, VersionReport & { readonly untilTick: number }>();
+  private isUpgrading = false;
+  private isProposing = false;
+
+  constructor(
+    private readonly log: ReplicatedLog,
+    private readonly state: MachineState,
+  ) {}
+
+  /** True while the leader must not propose commands. */
+  get holdsCommands(): boolean {
+    return this.isUpgrading || this.state.version === 0;
+  }
+
+  onReport({ incarnation }: Identity, report: VersionReport): void {
+    const { requests, toTicks, options } = this.log;
+    this.reports.set(incarnation, {
+      ...report,
+      untilTick: requests.nowTick + toTicks(REPORT_ELECTIONS * options.electionTimeoutMs),
+    });
+  }
+
+  tick(): void {
+    const { log, state } = this;
+    const { node, requests } = log;
+    this.isUpgrading = false;
+    for (const [incarnation, { untilTick }] of this.reports)
+      if (untilTick < requests.nowTick) this.reports.delete(incarnation);
+    // A replica that has nothing newer stays silent, which prevents an upgrade.
+    if (state.driver.version <= state.version || node.leader === 0) return;
+    const report = {
+      version: state.driver.version,
+      snapshotSlot: state.durableThrough,
+      canSnapshot: isCaughtUp(log) && !state.schedule.hasFailed,
+    };
+    if (!node.isLeading)
+      return void log.traffic.sendForService<Message>(node.leader, { type: 'version-report', ...report });
+    this.onReport(log.identity, report);
+    if (node.isEstablished) this.lead();
+  }
+
+  private lead(): void {
+    const { node, neighbors, membership, identity } = this.log;
+    const { head } = this.state.metadata;
+    const { progress } = membership;
+    const members = (node.history.latest?.configuration.members ?? []).filter(
+      ({ role, promoteTo }) => role !== 'witness' && promoteTo !== 'witness',
+    );
+    // Replicas that are joining count too. The first version does not wait for a member that is down.
+    const connected = neighbors.all
+      .map((peer) => peer.identity)
+      .filter((peer) => progress.isWitness(peer) !== true);
+    const replicas =
+      head.version === 0
+        ? [
+            identity,
+            ...connected.filter((peer) => progress.isNewLeader || this.reports.has(peer.incarnation)),
+          ]
+        : [...members, ...connected];
+    const reports = replicas.flatMap(({ incarnation }) => this.reports.get(incarnation) ?? []);
+    const version = Math.min(...reports.map((report) => report.version));
+    if (reports.length < replicas.length || version <= head.version) return;
+    const { preparedSlot } = head;
+    if (head.version === 0) return this.propose({ type: 'set-version', version, preparedSlot });
+    this.isUpgrading = reports.every(({ canSnapshot }) => canSnapshot);
+    if (!this.isUpgrading) return;
+    if (head.preparedVersion !== version) this.propose({ type: 'prepare-version', version });
+    else if (reports.every(({ snapshotSlot }) => snapshotSlot >= preparedSlot))
+      this.propose({ type: 'set-version', version, preparedSlot });
+  }
+
+  private propose(entry: Entry): void {
+    if (this.isProposing) return;
+    this.isProposing = true;
+    const reply = (): void => {
+      this.isProposing = false;
+    };
+    const command = encodeAs(entryCodec, entry);
+    const request = createRequest(
+      this.log,
+      { reply },
+      0,
+      { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command },
+      true,
+    );
+    request.changesVersion = true;
+    this.log.requests.add(request);
+  }
+}

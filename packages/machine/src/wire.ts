@@ -1,0 +1,119 @@
+/** What this service puts into the log, and what it adds to the protocol between replicas. The numbers never change. */
+import { PeerCodec } from '@kvd/log';
+import {
+  bin,
+  bool,
+  type Codec,
+  codec,
+  type Decoded,
+  errorFields,
+  IDEMPOTENCY_KEY_BYTES_MAX,
+  identifier,
+  isMutateRequest,
+  list,
+  membersReportCodec,
+  membersRequestCodec,
+  type OneOf,
+  REQUEST_BYTES_MAX,
+  str,
+  timeoutCodec as timeoutMs,
+  uint,
+  Union,
+  VALUE_BYTES_MAX,
+} from '@kvd/protocol/base';
+import { OUTCOME_BYTES_MAX } from './outcome.js';
+
+export const GROUP_COMMANDS_MAX = 512;
+
+/** An application's command. */
+export interface EncodedCommand {
+  /** Its idempotency key, or ''. */
+  readonly id: string;
+  readonly bytes: Uint8Array;
+}
+
+const id = str('id', IDEMPOTENCY_KEY_BYTES_MAX);
+const version = uint('version');
+
+/** Handwritten for speed. */
+const command: Codec<EncodedCommand> = codec(
+  (out, value) => {
+    out.array(2);
+    id.write(out, value.id);
+    out.bin(value.bytes);
+  },
+  (reader) => {
+    reader.expectArray(2, 'command');
+    return { id: id.read(reader), bytes: reader.readBin('command', VALUE_BYTES_MAX) };
+  },
+);
+
+const ENTRIES = {
+  /** Commands that one process has submitted together. To the log, they are one command (sessions.ts). */
+  group: [
+    1,
+    {
+      session: identifier('session'),
+      sequence: uint('sequence'),
+      /** The group of the same session that must be applied first, or 0. */
+      after: uint('previous sequence'),
+      commands: list('commands', GROUP_COMMANDS_MAX, command),
+    },
+  ],
+  /** The two steps of a change of version (version-manager.ts). */
+  'prepare-version': [2, { version }],
+  'set-version': [3, { version, preparedSlot: uint('slot') }],
+} as const;
+
+export type Entry = OneOf<typeof ENTRIES>;
+export type Group = OneOf<typeof ENTRIES, 'group'>;
+export const entryCodec = new Union<Entry>('entry', ENTRIES);
+
+const REQUESTS = {
+  /** `command` is an Entry. */
+  mutate: [1, { timeoutMs, command: bin('entry', REQUEST_BYTES_MAX) }],
+  'read-index': [2, { timeoutMs }],
+  members: [3, membersRequestCodec],
+} as const;
+
+const RESPONSES = {
+  /** True if the entry has taken effect, in this attempt or an earlier one. */
+  result: [1, { result: bool('applied') }],
+  'read-index': [2, { slot: uint('slot') }],
+  members: [3, { report: membersReportCodec }],
+  error: [4, errorFields],
+} as const;
+
+const versionReport = {
+  /** The newest version that the sender's program has. */
+  version,
+  /** The slot of the sender's latest snapshot. */
+  snapshotSlot: uint('slot'),
+  /** True if the sender has caught up, and its last attempt to write a snapshot did not fail. */
+  canSnapshot: bool('can snapshot'),
+};
+
+const MESSAGES = {
+  'version-report': [64, versionReport],
+  /** Asks for the stored outcome of the command with this id and index (outcome-finder.ts). */
+  'outcome-query': [65, { id, index: uint('index') }],
+  'outcome-reply': [66, { index: uint('index'), outcome: bin('outcome', OUTCOME_BYTES_MAX) }],
+} as const;
+
+export type Request = OneOf<typeof REQUESTS>;
+export type Response = OneOf<typeof RESPONSES>;
+export type VersionReport = Decoded<typeof versionReport>;
+export type Message<Type extends keyof typeof MESSAGES = keyof typeof MESSAGES> = OneOf<
+  typeof MESSAGES,
+  Type
+>;
+
+export const machinePeerCodec = new PeerCodec<Request, Response, Message>(
+  {
+    requestCodec: new Union<Request>('request', REQUESTS),
+    responseCodec: new Union<Response>('response', RESPONSES),
+    requestBytesHint: (request) => (isMutateRequest(request) ? request.command.length : 0),
+    responseBytesHint: () => 0,
+  },
+  MESSAGES,
+);
